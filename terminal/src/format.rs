@@ -60,7 +60,7 @@ pub(crate) fn strip(shares: impl Iterator<Item = f64>) -> String {
     shares.map(|share| LEVELS[((share.clamp(0.0, 1.0) * 8.0) as usize).min(7)]).collect()
 }
 
-/// Reads `1s`, `500ms`, `2m` or a number of seconds.
+/// Parses `1s`, `500ms`, `2m` or a number of seconds.
 pub(crate) fn read_span(text: &str) -> Result<Duration, String> {
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let number: f64 = text[..end].parse().map_err(|_| format!("invalid duration `{text}`; examples: 1s, 500ms, 2m"))?;
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_short() {
+    fn formats_quantities() {
         assert_eq!([bytes(12), bytes(1536), bytes(3 << 30)], ["12 B", "1.5 KiB", "3.0 GiB"]);
         assert_eq!([count(999.6), count(12_345.0), count(2.5e6)], ["1000", "12.3k", "2.5M"]);
         assert_eq!([micros(1.25), micros(850.0), micros(1500.0), micros(2e6)], ["1.2 us", "850 us", "1.5 ms", "2.0 s"]);
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_read_with_their_unit() {
+    fn parses_durations_with_units() {
         assert_eq!(read_span("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(read_span("1.5"), Ok(Duration::from_millis(1500)));
         assert_eq!(read_span("2m"), Ok(Duration::from_secs(120)));

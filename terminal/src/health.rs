@@ -1,19 +1,19 @@
-//! What is wrong with a server, as far as its `INFO` tells: a function from what was measured to what to do.
+//! Detects server problems from `INFO` and suggests a fix for each.
 
 use crate::format::{bytes, percent};
 use crate::info::Info;
 use serde::Serialize;
 
-/// Beyond this, keys are about to be evicted or refused, and connections too.
+/// Above this usage, keys are about to be evicted or rejected, or connections to be rejected.
 const FULL: f64 = 0.9;
-/// A core that works for so much of its time makes its clients wait.
+/// Above this utilization, a core delays its clients.
 const SATURATED: f64 = 0.95;
-/// A replica that has not been heard for so long is behind.
+/// A replica that has not responded for this long is lagging.
 const REPLICA_LAG_S_MAX: f64 = 10.0;
-/// A member of a replica set that lacks more log entries than this is behind.
+/// A replica set member that is missing more log entries than this is lagging.
 const MEMBER_LAG_ENTRIES_MAX: f64 = 10_000.0;
 
-/// Something that keeps a server from being as it should.
+/// A health problem.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Problem {
     /// What was measured.
@@ -24,21 +24,21 @@ pub(crate) struct Problem {
 
 pub(crate) fn problems(info: &Info) -> Vec<Problem> {
     let mut found = Vec::new();
-    let mut tell = |what: String, fix: &str| found.push(Problem { what, fix: fix.to_owned() });
+    let mut report = |what: String, fix: &str| found.push(Problem { what, fix: fix.to_owned() });
     if info.is("loading", "1") {
         let done = info.get("loading_loaded_perc").unwrap_or("some");
-        tell(format!("loading data: {done} % done"), "wait for loading to finish; clients receive LOADING errors until then");
+        report(format!("loading data: {done} % done"), "wait for loading to finish; clients receive LOADING errors until then");
     }
     if info.is("log_refuses_writes", "1") || info.is("aof_last_write_status", "err") {
-        tell("writes are rejected because the WAL cannot be written".to_owned(), "free disk space on the data volume");
+        report("writes are rejected because the WAL cannot be written".to_owned(), "free disk space on the data volume");
     } else if info.is("log_disk_low", "1") {
-        tell("the disk is nearly full".to_owned(), "free disk space on the data volume");
+        report("the disk is nearly full".to_owned(), "free disk space on the data volume");
     }
     if info.is("rdb_last_bgsave_status", "err") {
-        tell("the last snapshot failed".to_owned(), "check the server log, then run BGSAVE");
+        report("the last snapshot failed".to_owned(), "check the server log, then run BGSAVE");
     }
     if info.is("archive_last_status", "err") {
-        tell("the last archive run failed".to_owned(), "check the server log");
+        report("the last archive run failed".to_owned(), "check the server log");
     }
     if let Some(problem) = memory(info) {
         found.push(problem);
@@ -53,7 +53,7 @@ pub(crate) fn problems(info: &Info) -> Vec<Problem> {
     found
 }
 
-/// Memory that is full matters where nothing makes room.
+/// High memory usage is a problem only if eviction cannot free space.
 fn memory(info: &Info) -> Option<Problem> {
     let (used, max) = (info.count("used_memory")?, info.count("maxmemory")?);
     let share = used as f64 / max as f64;
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_is_well_has_no_problems() {
+    fn healthy_server_has_no_problems() {
         check("loading:0 used_memory:10 maxmemory:100 maxmemory_policy:noeviction core0:utilisation=0.9 slave0:state=online,lag=1", &[]);
         check("used_memory:99 maxmemory:100 maxmemory_policy:allkeys-lru", &[]);
         check("used_memory:99 maxmemory:0 maxmemory_policy:noeviction", &[]);
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_with_what_was_measured() {
+    fn problems_include_measured_values() {
         check("loading:1 loading_loaded_perc:42.00", &["loading data: 42.00 % done"]);
         check("log_refuses_writes:1 log_disk_low:1", &["writes are rejected because the WAL cannot be written"]);
         check("log_disk_low:1", &["the disk is nearly full"]);

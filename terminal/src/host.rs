@@ -1,27 +1,27 @@
-//! This machine, as its kernel shows it in files below a folder: `/`, or another one in tests. What cannot be read is not known.
+//! Access to the host's kernel settings through files under a root directory: `/`, or a fake in tests. Unreadable values are unknown.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
-/// See the head of this file.
+/// A host's `/proc`, `/sys` and other files.
 pub(crate) struct Host {
     root: PathBuf,
 }
 
 impl Host {
-    /// The machine whose files lie below `root`.
+    /// The host whose files are under `root`.
     pub(crate) fn at(root: impl Into<PathBuf>) -> Host {
         Host { root: root.into() }
     }
 
-    /// This one.
-    pub(crate) fn here() -> Host {
+    /// The local host.
+    pub(crate) fn local() -> Host {
         Host::at("/")
     }
 
-    /// Where a file of it lies, named as on the machine itself.
+    /// Resolves an absolute host path under the root.
     pub(crate) fn path(&self, path: &str) -> PathBuf {
         self.root.join(path.trim_start_matches('/'))
     }
@@ -30,7 +30,7 @@ impl Host {
         fs::read_to_string(self.path(path)).ok()
     }
 
-    /// What a setting of the kernel is: of several words, the one in brackets.
+    /// Reads a kernel setting. For a list of choices, returns the selected one, which is in brackets.
     pub(crate) fn value(&self, path: &str) -> Option<String> {
         let text = self.text(path)?;
         let text = text.trim();
@@ -42,7 +42,7 @@ impl Host {
         self.value(path)?.parse().ok()
     }
 
-    /// What is in a folder, in the order of the numbers in their names.
+    /// Lists a directory, sorted by the trailing number in each name.
     pub(crate) fn names(&self, folder: &str) -> Vec<String> {
         let entries = fs::read_dir(self.path(folder)).into_iter().flatten().flatten();
         let mut names: Vec<String> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
@@ -50,22 +50,22 @@ impl Host {
         names
     }
 
-    /// Whether anybody may change it: the kernel gives some settings to read only, such as interrupts that a driver spreads by itself.
+    /// Whether the setting has any write permission. Some are read-only, such as the affinity of driver-managed interrupts.
     pub(crate) fn is_settable(&self, path: &str) -> bool {
         fs::metadata(self.path(path)).is_ok_and(|file| file.permissions().mode() & 0o222 != 0)
     }
 
-    /// Changes a setting of the kernel, and makes sure that it holds.
+    /// Writes a kernel setting and verifies that it took effect.
     pub(crate) fn set(&self, path: &str, value: &str) -> io::Result<()> {
-        let words = if path.ends_with("_cpus") { grouped_mask(value) } else { value.to_owned() };
-        OpenOptions::new().write(true).truncate(true).open(self.path(path))?.write_all(words.as_bytes())?;
+        let text = if path.ends_with("_cpus") { grouped_mask(value) } else { value.to_owned() };
+        OpenOptions::new().write(true).truncate(true).open(self.path(path))?.write_all(text.as_bytes())?;
         match self.value(path) {
             Some(now) if now == value => Ok(()),
             now => Err(io::Error::other(format!("the write succeeded but the value is still {}", now.unwrap_or_default()))),
         }
     }
 
-    /// The processors that run.
+    /// The online CPUs.
     pub(crate) fn processors(&self) -> Vec<usize> {
         let ranges = self.text("/sys/devices/system/cpu/online").unwrap_or_default();
         let numbers = ranges.trim().split(',').filter_map(|range| {
@@ -75,22 +75,22 @@ impl Host {
         numbers.flatten().collect()
     }
 
-    /// Whether it is a container, whose kernel belongs to the machine below.
+    /// Whether this is a container, which shares its host's kernel.
     pub(crate) fn is_container(&self) -> bool {
-        let marks = ["/.dockerenv", "/run/.containerenv", "/run/systemd/container"];
-        let layered = |mount: &str| mount.split(' ').nth(4) == Some("/") && mount.contains(" - overlay ");
-        marks.iter().any(|mark| self.path(mark).exists())
-            || self.text("/proc/self/mountinfo").is_some_and(|mounts| mounts.lines().any(layered))
+        let markers = ["/.dockerenv", "/run/.containerenv", "/run/systemd/container"];
+        let is_overlay_root = |mount: &str| mount.split(' ').nth(4) == Some("/") && mount.contains(" - overlay ");
+        markers.iter().any(|marker| self.path(marker).exists())
+            || self.text("/proc/self/mountinfo").is_some_and(|mounts| mounts.lines().any(is_overlay_root))
     }
 
-    /// Whether a hypervisor runs it.
+    /// Whether this is a virtual machine.
     pub(crate) fn is_virtual(&self) -> bool {
         let has_flag = |line: &str| line.starts_with("flags") && line.split(' ').any(|flag| flag == "hypervisor");
         self.text("/proc/cpuinfo").is_some_and(|text| text.lines().any(has_flag))
     }
 
-    /// Whether a program of this name runs.
-    pub(crate) fn runs(&self, name: &str) -> bool {
+    /// Whether a process with this name is running.
+    pub(crate) fn is_running(&self, name: &str) -> bool {
         self.names("/proc").iter().any(|process| {
             process.bytes().all(|byte| byte.is_ascii_digit())
                 && self.text(&format!("/proc/{process}/comm")).is_some_and(|comm| comm.trim() == name)
@@ -104,7 +104,7 @@ pub(crate) fn last_number(name: &str) -> Option<u64> {
     name[name.len() - digits..].parse().ok()
 }
 
-/// A set of processors in hexadecimal digits.
+/// Formats a CPU set as a hexadecimal mask.
 pub(crate) fn mask_of(processors: &[usize]) -> String {
     let digit = |place: usize| {
         let bits: u32 = (0..4).filter(|bit| processors.contains(&(place * 4 + bit))).map(|bit| 1 << bit).sum();
@@ -113,14 +113,14 @@ pub(crate) fn mask_of(processors: &[usize]) -> String {
     (0..=processors.last().map_or(0, |last| last / 4)).rev().map(digit).collect()
 }
 
-/// The same as the kernel reads it, with a comma for each 32.
+/// Converts a mask to the kernel's format, with a comma every 32 bits.
 fn grouped_mask(mask: &str) -> String {
     let mut groups: Vec<&str> = mask.as_bytes().rchunks(8).map(|group| std::str::from_utf8(group).expect("hexadecimal digits")).collect();
     groups.reverse();
     groups.join(",")
 }
 
-/// A set of processors without what the kernel writes for looks: `00000000,0000000f` is `f`.
+/// Strips commas and leading zeros from a mask: `00000000,0000000f` becomes `f`.
 fn plain_mask(text: &str) -> String {
     let digits = text.replace(',', "");
     let digits = digits.trim_start_matches('0');
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_masks_are_read_as_the_kernel_writes_them() {
+    fn parses_kernel_names_and_masks() {
         for (name, number) in [("eth0-TxRx-12", Some(12)), ("virtio3-input.0", Some(0)), ("virtio3-rx", None), ("7", Some(7))] {
             assert_eq!(last_number(name), number, "{name}");
         }

@@ -1,9 +1,9 @@
-//! `INFO` as fields: of any server that has it, whichever sections it tells.
+//! Parses `INFO` from any server, whichever sections it reports.
 
 use crate::reply::harmless;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
-/// Everything one `INFO` said.
+/// A parsed `INFO` reply.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Info {
     sections: Vec<Section>,
@@ -25,7 +25,7 @@ impl Info {
                 if info.sections.is_empty() {
                     info.sections.push(Section { name: "info".to_owned(), fields: Vec::new() });
                 }
-                let section = info.sections.last_mut().expect("one was made");
+                let section = info.sections.last_mut().expect("a section was pushed above");
                 section.fields.push((name.to_owned(), harmless(value)));
             }
         }
@@ -36,7 +36,7 @@ impl Info {
         self.sections.iter().flat_map(|section| &section.fields)
     }
 
-    /// A field that says something.
+    /// Returns a field's value unless it is missing or empty.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.fields().find(|(field, _)| field == name).map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     }
@@ -53,17 +53,17 @@ impl Info {
         self.get(name) == Some(value)
     }
 
-    /// Fields whose names begin like this, without that beginning: `cmdstat_`.
-    pub(crate) fn named<'a>(&'a self, beginning: &'a str) -> impl Iterator<Item = (&'a str, Row<'a>)> {
-        self.fields().filter_map(move |(name, value)| Some((name.strip_prefix(beginning)?, Row(value))))
+    /// Returns the fields whose names start with `prefix`, such as `cmdstat_`, with the prefix removed.
+    pub(crate) fn named<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, Row<'a>)> {
+        self.fields().filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?, Row(value))))
     }
 
-    /// Fields that are numbered: `core0`, `db3`, `slave1`.
-    pub(crate) fn numbered<'a>(&'a self, beginning: &'a str) -> impl Iterator<Item = (u32, Row<'a>)> {
-        self.named(beginning).filter_map(|(number, row)| Some((number.parse().ok()?, row)))
+    /// Returns numbered fields, such as `core0`, `db3` or `slave1`.
+    pub(crate) fn numbered<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (u32, Row<'a>)> {
+        self.named(prefix).filter_map(|(number, row)| Some((number.parse().ok()?, row)))
     }
 
-    /// What the server calls itself, and its version.
+    /// The server's name and version.
     pub(crate) fn server(&self) -> (String, String) {
         let name = self.get("server_name").unwrap_or("redis").to_owned();
         let version = self.get(&format!("{name}_version")).or_else(|| self.get("redis_version")).unwrap_or("(unknown version)");
@@ -71,7 +71,7 @@ impl Info {
     }
 }
 
-/// A field that holds several: `keys=1,expires=0`.
+/// A field with subfields: `keys=1,expires=0`.
 #[derive(Clone, Copy)]
 pub(crate) struct Row<'a>(&'a str);
 
@@ -86,7 +86,7 @@ impl<'a> Row<'a> {
 }
 
 impl Serialize for Info {
-    /// Sections with their fields; what is a number becomes one.
+    /// Serializes each section as an object. Integer values become numbers.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(Some(self.sections.len()))?;
         for section in &self.sections {
@@ -117,7 +117,7 @@ mod tests {
         # Cores\r\ncore0:utilisation=0.5000,cpu=0\r\ncore1:utilisation=1,cpu=4\r\n# Keyspace\r\ndb3:keys=7,expires=0\r\n";
 
     #[test]
-    fn fields_are_found_whatever_their_section() {
+    fn finds_fields_in_any_section() {
         let info = Info::parse(TEXT);
         assert_eq!(info.server(), ("corewheel".to_owned(), "0.1.0".to_owned()));
         assert_eq!((info.get("config_file"), info.get("nothing")), (None, None));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_does_not_name_itself_is_redis() {
+    fn server_name_defaults_to_redis() {
         assert_eq!(Info::parse("redis_version:7.0.15\n").server(), ("redis".to_owned(), "7.0.15".to_owned()));
     }
 

@@ -72,10 +72,10 @@ impl Link {
     /// Negotiates RESP3, falling back to RESP2 if the server lacks `HELLO`.
     fn handshake(&mut self, login: &Login, name: &str) -> Result<(), ToolError> {
         let user = login.user.as_deref().unwrap_or("default").as_bytes();
-        let mut words: Vec<&[u8]> = vec![b"HELLO", b"3"];
-        words.extend(login.password.iter().flat_map(|password| [&b"AUTH"[..], user, password]));
-        words.extend([&b"SETNAME"[..], name.as_bytes()]);
-        match self.call(&words)? {
+        let mut args: Vec<&[u8]> = vec![b"HELLO", b"3"];
+        args.extend(login.password.iter().flat_map(|password| [&b"AUTH"[..], user, password]));
+        args.extend([&b"SETNAME"[..], name.as_bytes()]);
+        match self.call(&args)? {
             Value::Error(text) if text.starts_with("NOAUTH") => return Ok(()),
             Value::Error(text) if text.starts_with("WRONGPASS") => return Err(ToolError::Refused(text)),
             Value::Error(_) => {
@@ -109,22 +109,22 @@ impl Link {
     }
 
     /// Sends a request and returns its reply, including error replies.
-    pub(crate) fn call<W: AsRef<[u8]>>(&mut self, words: &[W]) -> Result<Value, ToolError> {
-        self.send(words)?;
+    pub(crate) fn call<W: AsRef<[u8]>>(&mut self, args: &[W]) -> Result<Value, ToolError> {
+        self.send(args)?;
         self.next()
     }
 
     /// Runs a space-separated command and fails on an error reply.
     pub(crate) fn ask(&mut self, line: &str) -> Result<Value, ToolError> {
-        let words: Vec<&str> = line.split(' ').collect();
-        match self.call(&words)? {
+        let args: Vec<&str> = line.split(' ').collect();
+        match self.call(&args)? {
             Value::Error(text) => Err(ToolError::Refused(format!("{line} failed on {}: {text}", self.endpoint))),
             reply => Ok(reply),
         }
     }
 
-    pub(crate) fn send<W: AsRef<[u8]>>(&mut self, words: &[W]) -> Result<(), ToolError> {
-        self.connection.send(words).map_err(|error| self.failed(&error))
+    pub(crate) fn send<W: AsRef<[u8]>>(&mut self, args: &[W]) -> Result<(), ToolError> {
+        self.connection.send(args).map_err(|error| self.failed(&error))
     }
 
     /// Sends `count` encoded requests and returns their replies.

@@ -1,4 +1,4 @@
-//! `corewheel status`: one screen of how a server is, and an exit code that says whether it is well.
+//! `corewheel status`: a one-screen summary of a server, with an exit status that indicates its health.
 
 use crate::format::{bytes, count, micros, percent, span, strip};
 use crate::health::{Problem, problems};
@@ -6,7 +6,7 @@ use crate::histogram::Histogram;
 use crate::info::Info;
 use crate::link::{Link, WaitPolicy};
 use crate::target::TargetOptions;
-use crate::{EXIT_WRONG, Output, ToolError, ended, is_colourful, reply};
+use crate::{EXIT_WRONG, Output, ToolError, ended, reply, use_color};
 use clap::Args;
 use serde::Serialize;
 use std::fmt::Write as _;
@@ -31,7 +31,7 @@ const EXAMPLES: &str = "Examples:
 Exit status: 0 healthy, 1 unhealthy, 2 usage error, 6 connection failed.
 Also works with Redis and Valkey, which report fewer fields.";
 
-/// How a server is. What it does not tell is left out.
+/// A server's status. Values that the server does not report are omitted.
 #[derive(Debug, Serialize)]
 struct Status {
     address: String,
@@ -47,14 +47,14 @@ struct Status {
     cores: Vec<CoreStatus>,
     memory: MemoryStatus,
     keys: u64,
-    /// Of reads since the server started.
+    /// For reads since startup.
     hit_ratio: Option<f64>,
     ops_per_second: u64,
     latency_us: Option<Latency>,
     clients: ClientStatus,
     durability: Durability,
     replicas: Vec<Replica>,
-    /// A summary of this node's place in its replica set.
+    /// A summary of this node's role in its replica set.
     #[serde(skip_serializing_if = "Option::is_none")]
     replica_set: Option<String>,
 }
@@ -74,11 +74,11 @@ struct MemoryStatus {
     max_bytes: Option<u64>,
     resident_bytes: u64,
     policy: String,
-    /// None if that is not to be expected, or not told.
+    /// `None` if memory is not forecast to fill, or the server reports no forecast.
     full_in_s: Option<u64>,
 }
 
-/// How long commands took on their core since the server started, without the network: bounds of a histogram whose steps double.
+/// Server-side command latency since startup, excluding the network. Values are bucket bounds of a power-of-two histogram.
 #[derive(Debug, Serialize)]
 struct Latency {
     p50: u64,
@@ -98,11 +98,11 @@ struct ClientStatus {
 struct Durability {
     promise: String,
     log_bytes: Option<u64>,
-    /// Replies that wait for the disk.
+    /// Replies awaiting fsync.
     waiting_replies: Option<u64>,
     last_snapshot_s_ago: Option<u64>,
     disk_free_bytes: Option<u64>,
-    /// None if that is not to be expected, or not told.
+    /// `None` if the disk is not forecast to fill, or the server reports no forecast.
     disk_full_in_s: Option<u64>,
 }
 
@@ -115,18 +115,18 @@ struct Replica {
 
 /// Runs `corewheel status`.
 pub fn run(options: StatusOptions) -> ExitCode {
-    ended(tell(&options))
+    ended(execute(&options))
 }
 
-fn tell(options: &StatusOptions) -> Result<u8, ToolError> {
+fn execute(options: &StatusOptions) -> Result<u8, ToolError> {
     let (endpoint, login) = options.target.resolve()?;
     let mut link = Link::connect(&endpoint, &login, "corewheel-status", WaitPolicy::short())?;
     let info = Info::parse(&reply::text(&link.ask("INFO everything")?).unwrap_or_default());
-    // Redis has it since 7.0, and a user may have no right to it.
+    // Optional: Redis added it in 7.0, and the user may lack permission.
     let latency = link.ask("LATENCY HISTOGRAM").ok();
     let status = Status::read(&info, latency.as_ref().and_then(latency_of), link.endpoint().to_string());
     let text = match options.output {
-        Output::Text => status.text(is_colourful()),
+        Output::Text => status.text(use_color()),
         Output::Json => serde_json::to_string_pretty(&status).expect("plain fields") + "\n",
     };
     print!("{text}");
@@ -198,9 +198,9 @@ impl Status {
         }
     }
 
-    /// One screen. The longest list, of cores, takes a character each.
-    fn text(&self, colourful: bool) -> String {
-        let paint = |code: &str, text: &str| if colourful { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() };
+    /// Renders one screen. Cores, the longest list, take one character each.
+    fn text(&self, colored: bool) -> String {
+        let paint = |code: &str, text: &str| if colored { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() };
         let verdict = if self.healthy { paint("32", "healthy") } else { paint("31", "unhealthy") };
         let mut text = format!("{} {} at {}: {verdict}\n\n", self.server, self.version, self.address);
         let mut line = |name: &str, value: String| {
@@ -306,7 +306,7 @@ mod tests {
         db0:keys=4,expires=0\ndb2:keys=3,expires=0\nslave0:ip=r,port=1,state=online,offset=1,lag=0\n";
 
     #[test]
-    fn one_screen_tells_it_all() {
+    fn renders_full_status() {
         let latency = Some(Latency { p50: 8, p99: 64, p999: 2048 });
         let text = Status::read(&Info::parse(INFO), latency, "h:1".to_owned()).text(false);
         let expected = "corewheel 0.1.0 at h:1: healthy
@@ -328,19 +328,19 @@ mod tests {
             text.contains("2.0 MiB resident; full in 2 hours\n") && text.contains("; disk has 1.0 MiB left, full in 1 hour\n"),
             "{text}"
         );
-        let resting = Status::read(&Info::parse("memory_full_in_s:-1\ndisk_free_bytes:0\ndisk_full_in_s:-1"), None, "h:1".to_owned());
-        assert!(!resting.text(false).contains("full in"));
+        let steady = Status::read(&Info::parse("memory_full_in_s:-1\ndisk_free_bytes:0\ndisk_full_in_s:-1"), None, "h:1".to_owned());
+        assert!(!steady.text(false).contains("full in"));
     }
 
     #[test]
-    fn what_is_wrong_comes_last_with_what_to_do() {
+    fn problems_are_listed_last_with_fixes() {
         let status = Status::read(&Info::parse("log_disk_low:1"), None, "h:1".to_owned());
         assert!(!status.healthy);
         assert!(status.text(false).ends_with("\n  ! the disk is nearly full\n    free disk space on the data volume\n"));
     }
 
     #[test]
-    fn an_older_server_tells_less() {
+    fn tolerates_missing_fields_of_older_servers() {
         let status = Status::read(&Info::parse("redis_version:6.0.16\nrole:slave\n"), None, "h:1".to_owned());
         let json = serde_json::to_value(&status).unwrap();
         assert_eq!((json["server"].as_str(), json["role"].as_str()), (Some("redis"), Some("replica")));

@@ -1,4 +1,4 @@
-//! A connection that outlasts restarts and follows the leader of a replica set, and redirects to other groups.
+//! A connection that survives restarts, tracks the leader of a replica set and follows redirects to other groups.
 
 use crate::link::{Link, WaitPolicy};
 use crate::target::Login;
@@ -17,7 +17,7 @@ const OUTAGE_MAX: Duration = Duration::from_secs(30);
 /// Errors of a node that cannot serve now, although another may.
 const UNAVAILABLE: [&str; 6] = ["READONLY", "MOVED", "CLUSTERDOWN", "LOADING", "TRYAGAIN", "UNBLOCKED"];
 
-/// Those that guarantee that the command did not run.
+/// The errors that guarantee that the command did not run.
 const REJECTED: [&str; 4] = ["READONLY", "MOVED", "CLUSTERDOWN", "LOADING"];
 
 /// Tries the known nodes in turn until one serves the command.

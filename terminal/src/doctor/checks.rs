@@ -1,31 +1,31 @@
-//! What is wrong with a server's surroundings: functions from facts to findings, each with what was measured, why it matters and what to do.
+//! The diagnostic checks. Each maps collected facts to a finding with the measured value, the reason it matters and a fix.
 
 use super::facts::{Disk, Facts, Machine};
 use crate::format::{bytes, percent};
 use crate::health::problems;
-use crate::tune::{Matter, State};
+use crate::tune::{State, TunerResult};
 use serde::Serialize;
 
-/// What a finding asks for. The worst comes last.
+/// Severity of a finding, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Verdict {
     Good,
-    /// It works; better is to be had.
+    /// The server works, but could be improved.
     Advice,
-    /// It fails, or will.
+    /// The server is failing, or will fail.
     Bad,
 }
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Finding {
     pub(super) check: &'static str,
     pub(super) verdict: Verdict,
     pub(super) measured: String,
-    /// Why it matters; empty where all is well.
+    /// Why it matters; empty if the verdict is good.
     pub(super) reason: String,
-    /// What to type, or to change.
+    /// The command to run or the setting to change.
     pub(super) fix: String,
 }
 
@@ -37,7 +37,7 @@ fn finding(check: &'static str, verdict: Verdict, measured: impl Into<String>, r
     Some(Finding { check, verdict, measured: measured.into(), reason: reason.to_owned(), fix: fix.into() })
 }
 
-/// Everything that can be said. What nobody told is left out.
+/// Runs all checks, skipping those whose inputs are unavailable.
 pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
     let checks = [backend, memory_limit, access, durability, files];
     let now = problems(&facts.info).into_iter().map(|problem| Finding {
@@ -50,7 +50,7 @@ pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
     now.chain(checks.iter().filter_map(|check| check(facts))).chain(machine(facts)).collect()
 }
 
-/// Redis and its relatives fork to save, which asks other things of a machine.
+/// Redis and its derivatives fork to save, so they need different host settings.
 fn is_corewheel(facts: &Facts) -> bool {
     facts.info.get("corewheel_version").is_some()
 }
@@ -71,13 +71,13 @@ fn backend(facts: &Facts) -> Option<Finding> {
 }
 
 fn memory_limit(facts: &Facts) -> Option<Finding> {
-    /// Buffers of the kernel and page tables count as well.
+    /// Leaves headroom for kernel buffers and page tables.
     const SHARE_MAX: f64 = 0.9;
     const CHECK: &str = "memory limit";
     let max = facts.info.count("maxmemory")?;
     let group = facts.machine.as_ref().and_then(|machine| machine.memory_bytes_max);
-    let told = [facts.info.count("available_memory"), facts.info.count("total_system_memory"), group];
-    let available = told.into_iter().flatten().filter(|bytes| *bytes > 0).min()?;
+    let limits = [facts.info.count("available_memory"), facts.info.count("total_system_memory"), group];
+    let available = limits.into_iter().flatten().filter(|bytes| *bytes > 0).min()?;
     let wanted = available / 10 * 8;
     let fix = format!("CONFIG SET maxmemory {wanted}, and update the configuration file");
     if max == 0 {
@@ -100,7 +100,7 @@ fn requires_certificates(facts: &Facts) -> bool {
 
 fn access(facts: &Facts) -> Option<Finding> {
     const CHECK: &str = "access";
-    let asks = facts.asks_for_password?;
+    let has_password = facts.requires_password?;
     let bind = facts.config.get("bind").map_or("", String::as_str);
     let is_loopback = |address: &str| {
         matches!(address.trim_start_matches('-'), "::1" | "localhost") || address.trim_start_matches('-').starts_with("127.")
@@ -108,8 +108,8 @@ fn access(facts: &Facts) -> Option<Finding> {
     let is_open = if bind.is_empty() { !facts.is_local } else { !bind.split_whitespace().all(is_loopback) };
     let is_protected = facts.config.get("protected-mode").is_some_and(|mode| mode == "yes") && facts.is_local;
     let listening = if bind.is_empty() { "unknown addresses".to_owned() } else { bind.to_owned() };
-    match (asks, is_open) {
-        _ if requires_certificates(facts) && (!asks || !facts.open_users.is_empty()) => {
+    match (has_password, is_open) {
+        _ if requires_certificates(facts) && (!has_password || !facts.open_users.is_empty()) => {
             good(CHECK, format!("client certificate required on {listening}"))
         }
         (true, _) if !facts.open_users.is_empty() => {
@@ -133,14 +133,14 @@ fn access(facts: &Facts) -> Option<Finding> {
 
 fn durability(facts: &Facts) -> Option<Finding> {
     const CHECK: &str = "durability";
-    let promise = facts.info.get("durability").or_else(|| facts.info.is("aof_enabled", "1").then_some("append-only file"))?;
-    if promise == "none" {
+    let policy = facts.info.get("durability").or_else(|| facts.info.is("aof_enabled", "1").then_some("append-only file"))?;
+    if policy == "none" {
         return good(CHECK, "none: data is lost on restart");
     }
     let Some(Disk { filesystem, is_rotational }) = facts.machine.as_ref().and_then(|machine| machine.disk.as_ref()) else {
-        return good(CHECK, promise);
+        return good(CHECK, policy);
     };
-    let measured = format!("{promise} on {filesystem}");
+    let measured = format!("{policy} on {filesystem}");
     let dir = facts.config.get("dir").map_or("the data directory", String::as_str);
     match filesystem.as_str() {
         "tmpfs" | "ramfs" => {
@@ -157,7 +157,7 @@ fn durability(facts: &Facts) -> Option<Finding> {
             let reason = "This is the container's writable layer, so data is lost when the container is replaced.";
             finding(CHECK, Verdict::Bad, measured, reason, format!("mount a volume at {dir}"))
         }
-        _ if *is_rotational == Some(true) && promise.contains("batch") => {
+        _ if *is_rotational == Some(true) && policy.contains("batch") => {
             let reason = "Each write waits several milliseconds for fsync on a rotational disk.";
             finding(CHECK, Verdict::Advice, measured, reason, "use a solid-state disk, or CONFIG SET durability periodic:1000")
         }
@@ -166,19 +166,19 @@ fn durability(facts: &Facts) -> Option<Finding> {
 }
 
 fn files(facts: &Facts) -> Option<Finding> {
-    /// Listeners, rings and files of each core.
-    const OWN_EACH_CORE: u64 = 32;
+    /// Descriptors per core for listeners, rings and files.
+    const RESERVED_PER_CORE: u64 = 32;
     /// The default of `maxclients`, before a server lowered it.
-    const CLIENTS_USUAL: u64 = 10_000;
+    const MAXCLIENTS_DEFAULT: u64 = 10_000;
     const CHECK: &str = "file descriptors";
     let Machine { files_max, files_open, .. } = facts.machine.as_ref()?;
     let (max, clients) = ((*files_max)?, facts.info.count("maxclients")?);
-    let own = OWN_EACH_CORE * (facts.info.count("cores").unwrap_or(1) + 1);
+    let reserved = RESERVED_PER_CORE * (facts.info.count("cores").unwrap_or(1) + 1);
     let measured = format!("limit {max}{}, maxclients {clients}", files_open.map_or_else(String::new, |open| format!(", {open} open")));
-    if max > clients + own {
+    if max > clients + reserved {
         return good(CHECK, measured);
     }
-    let wanted = clients.max(CLIENTS_USUAL) + own;
+    let wanted = clients.max(MAXCLIENTS_DEFAULT) + reserved;
     let reason = "Each client needs a file descriptor; the server reduced maxclients to fit the limit.";
     finding(
         CHECK,
@@ -189,10 +189,10 @@ fn files(facts: &Facts) -> Option<Finding> {
     )
 }
 
-/// What `tune` would change of the machine.
+/// Findings for the kernel settings that `tune` would change.
 fn machine(facts: &Facts) -> Vec<Finding> {
     let Some(Machine { matters, is_container, .. }) = &facts.machine else { return Vec::new() };
-    let told = matters.iter().map(|Matter { name, state, found, reason, .. }| {
+    let findings = matters.iter().map(|TunerResult { name, state, found, reason, .. }| {
         if *state != State::Wanting {
             return good(name, found);
         }
@@ -200,7 +200,7 @@ fn machine(facts: &Facts) -> Vec<Finding> {
         let flag = if is_corewheel(facts) { "" } else { " --for-redis" };
         finding(name, Verdict::Advice, found, reason, format!("{place}corewheel tune apply --only {name}{flag}"))
     });
-    told.flatten().collect()
+    findings.flatten().collect()
 }
 
 #[cfg(test)]
@@ -208,28 +208,28 @@ mod tests {
     use super::*;
     use crate::info::Info;
 
-    fn matter(name: &'static str, state: State) -> Matter {
-        Matter { name, state, found: "as it is".to_owned(), reason: "It matters.", changes: Vec::new() }
+    fn tuner_result(name: &'static str, state: State) -> TunerResult {
+        TunerResult { name, state, found: "as it is".to_owned(), reason: "It matters.", changes: Vec::new() }
     }
 
-    /// Facts of a server with these fields of `INFO` and settings, on a machine that is as it should be.
+    /// Facts for a server with these `INFO` fields and settings, on a well-configured host.
     fn facts(info: &str, config: &[(&str, &str)]) -> Facts {
         let machine = Machine {
             files_max: Some(100_000),
-            matters: vec![matter("clock", State::Good), matter("frequency", State::Skipped)],
+            matters: vec![tuner_result("clock", State::Good), tuner_result("frequency", State::Skipped)],
             ..Machine::default()
         };
         Facts {
             info: Info::parse(&info.replace(' ', "\n")),
             config: config.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
-            asks_for_password: Some(true),
+            requires_password: Some(true),
             open_users: Vec::new(),
             is_local: true,
             machine: Some(machine),
         }
     }
 
-    const OURS: &str =
+    const COREWHEEL_INFO: &str =
         "corewheel_version:1 io_backend:io_uring maxclients:10000 cores:2 maxmemory:70 total_system_memory:100 durability:batch";
 
     /// The findings that are not good, with their verdict.
@@ -242,7 +242,7 @@ mod tests {
     }
 
     fn changed(change: impl FnOnce(&mut Facts, &mut Machine)) -> Facts {
-        let mut facts = facts(OURS, &[]);
+        let mut facts = facts(COREWHEEL_INFO, &[]);
         let mut machine = facts.machine.take().unwrap();
         change(&mut facts, &mut machine);
         facts.machine = Some(machine);
@@ -250,8 +250,8 @@ mod tests {
     }
 
     #[test]
-    fn where_all_is_well_everything_was_looked_at() {
-        let facts = facts(OURS, &[("bind", "0.0.0.0")]);
+    fn healthy_server_passes_all_checks() {
+        let facts = facts(COREWHEEL_INFO, &[("bind", "0.0.0.0")]);
         check(&facts, &[]);
         assert_eq!(examine(&facts).len(), 7);
     }
@@ -270,25 +270,25 @@ mod tests {
     }
 
     #[test]
-    fn what_tune_would_change_is_advice_that_can_be_typed() {
+    fn untuned_settings_suggest_tune_command() {
         for (info, is_container, expected) in [
-            (OURS, false, "corewheel tune apply --only swapping"),
+            (COREWHEEL_INFO, false, "corewheel tune apply --only swapping"),
             ("redis_version:7", false, "corewheel tune apply --only swapping --for-redis"),
-            (OURS, true, "on the container host: corewheel tune apply --only swapping"),
+            (COREWHEEL_INFO, true, "on the container host: corewheel tune apply --only swapping"),
         ] {
             let mut facts = facts(info, &[]);
-            facts.machine = Some(Machine { matters: vec![matter("swapping", State::Wanting)], is_container, ..Machine::default() });
+            facts.machine = Some(Machine { matters: vec![tuner_result("swapping", State::Wanting)], is_container, ..Machine::default() });
             let found = examine(&facts).pop().unwrap();
             assert_eq!((found.check, found.verdict, found.fix.as_str()), ("swapping", Verdict::Advice, expected));
         }
     }
 
     #[test]
-    fn client_certificates_replace_a_password_only_on_a_tls_only_server() {
+    fn client_certificates_replace_password_only_if_tls_only() {
         let with = |change| {
             let config = [("bind", "*"), ("port", "0"), ("tls-port", "7000"), ("tls-auth-clients", "yes"), change];
-            let mut facts = Facts { asks_for_password: Some(false), ..facts(OURS, &config) };
-            facts.config.iter_mut().for_each(|(name, value)| *value = crate::doctor::redaction::shown(name, value));
+            let mut facts = Facts { requires_password: Some(false), ..facts(COREWHEEL_INFO, &config) };
+            facts.config.iter_mut().for_each(|(name, value)| *value = crate::doctor::redaction::redact(name, value));
             facts
         };
         check(&with(("http-plain", "off")), &[]);
@@ -298,15 +298,15 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_password_matters_where_others_get_in() {
+    fn missing_password_is_bad_if_remotely_reachable() {
         let open = |bind: &str, protected: &str| Facts {
-            asks_for_password: Some(false),
-            ..facts(OURS, &[("bind", bind), ("protected-mode", protected)])
+            requires_password: Some(false),
+            ..facts(COREWHEEL_INFO, &[("bind", bind), ("protected-mode", protected)])
         };
         check(&open("127.0.0.1 -::1", "no"), &[]);
         check(&open("* -::*", "yes"), &[]);
         check(&open("0.0.0.0", "no"), &[("access", Verdict::Bad)]);
-        let with_open_user = |bind| Facts { asks_for_password: Some(true), open_users: vec!["app".into()], ..open(bind, "yes") };
+        let with_open_user = |bind| Facts { requires_password: Some(true), open_users: vec!["app".into()], ..open(bind, "yes") };
         check(&with_open_user("0.0.0.0"), &[("access", Verdict::Bad)]);
         check(&with_open_user("127.0.0.1"), &[]);
         check(&Facts { is_local: false, machine: None, config: Default::default(), ..open("", "") }, &[("access", Verdict::Bad)]);

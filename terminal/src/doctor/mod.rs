@@ -1,6 +1,6 @@
-//! `corewheel doctor`: what keeps a server from being as good as it could be, with the measured value, the reason and what to type.
+//! `corewheel doctor`: reports problems with a server, each with the measured value, the reason and a fix.
 //!
-//! It only looks. Of the machine it says something where the server runs on this one.
+//! All checks are read-only. Host checks run only if the server is local.
 
 mod bundle;
 mod checks;
@@ -9,7 +9,7 @@ mod redaction;
 
 use crate::link::{Link, WaitPolicy};
 use crate::target::TargetOptions;
-use crate::{EXIT_WRONG, Output, ToolError, ended, is_colourful, reply};
+use crate::{EXIT_WRONG, Output, ToolError, ended, reply, use_color};
 use checks::{Finding, Verdict, examine};
 use clap::Args;
 use facts::Facts;
@@ -46,14 +46,14 @@ struct Report {
     address: String,
     server: String,
     version: String,
-    /// Whether the machine was looked at, or only what the server tells.
+    /// Whether host checks ran in addition to the server checks.
     machine_examined: bool,
     findings: Vec<Finding>,
 }
 
 /// Runs `corewheel doctor`.
 pub fn run(options: DoctorOptions) -> ExitCode {
-    ended(tell(&options))
+    ended(execute(&options))
 }
 
 /// Checks a server on this host, given its replies to `INFO everything`, `CONFIG GET *` and `ACL LIST`. Returns the findings, worst first.
@@ -63,7 +63,7 @@ pub fn diagnose(info: &Value, config: &Value, users: &Value) -> serde_json::Valu
     serde_json::json!(findings)
 }
 
-fn tell(options: &DoctorOptions) -> Result<u8, ToolError> {
+fn execute(options: &DoctorOptions) -> Result<u8, ToolError> {
     let (endpoint, login) = options.target.resolve()?;
     let mut link = Link::connect(&endpoint, &login, "corewheel-doctor", WaitPolicy::short())?;
     let facts = Facts::gather(&mut link, &endpoint, &login)?;
@@ -76,20 +76,20 @@ fn tell(options: &DoctorOptions) -> Result<u8, ToolError> {
         bundle::write(path, &files(&mut link, &facts, &report, &json)?, now_s)?;
         eprintln!("wrote {}; review it before sharing", path.display());
     }
-    let text = if options.output == Output::Json { json } else { report.text(is_colourful()) };
+    let text = if options.output == Output::Json { json } else { report.text(use_color()) };
     print!("{text}");
     let is_bad = report.findings.iter().any(|finding| finding.verdict == Verdict::Bad);
     Ok(if is_bad { EXIT_WRONG } else { 0 })
 }
 
-/// What goes into a bundle.
+/// Collects the files of a support bundle.
 fn files(link: &mut Link, facts: &Facts, report: &Report, json: &str) -> Result<Vec<(&'static str, String)>, ToolError> {
-    // What this server does not know is said in its place.
+    // If the server rejects a command, include the error instead.
     let mut ask = |line: &str| match link.ask(line) {
         Err(ToolError::Refused(why)) => Ok(Value::Error(why)),
         answer => answer,
     };
-    let latency = [ask("LATENCY LATEST")?, ask("LATENCY HISTOGRAM")?].map(|told| told.to_string()).join("\n");
+    let latency = [ask("LATENCY LATEST")?, ask("LATENCY HISTOGRAM")?].map(|value| value.to_string()).join("\n");
     let advice = ask("LATENCY DOCTOR")?;
     let info = ask("INFO everything")?;
     let machine =
@@ -107,9 +107,9 @@ fn files(link: &mut Link, facts: &Facts, report: &Report, json: &str) -> Result<
 }
 
 impl Report {
-    /// What is worst comes first.
-    fn text(&self, colourful: bool) -> String {
-        let paint = |code: &str, text: &str| if colourful { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() };
+    /// Renders the findings, worst first.
+    fn text(&self, colored: bool) -> String {
+        let paint = |code: &str, text: &str| if colored { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() };
         let mut text = format!("{} {} at {}\n\n", self.server, self.version, self.address);
         let mut findings: Vec<&Finding> = self.findings.iter().collect();
         findings.sort_by_key(|finding| std::cmp::Reverse(finding.verdict));
@@ -137,7 +137,7 @@ mod tests {
     use crate::info::Info;
 
     #[test]
-    fn the_worst_comes_first_with_what_to_type() {
+    fn report_lists_worst_first_with_fixes() {
         let facts = Facts { info: Info::parse("corewheel_version:1\nio_backend:io_uring\nlog_disk_low:1\n"), ..Facts::default() };
         let report = Report {
             address: "h:1".to_owned(),

@@ -1,40 +1,40 @@
-//! What of settings and requests may leave in a bundle: no passwords, and none of the users' data.
+//! Redacts passwords and user data from the settings and requests in a support bundle.
 
 use crate::reply::{field, harmless, parts, text};
 use shards::wire::Value;
 
 const HIDDEN: &str = "(hidden)";
-/// Parts of names whose values are secrets.
+/// Substrings of the names of secret settings.
 const SECRET: [&str; 6] = ["pass", "auth", "secret", "token", "credential", "masteruser"];
 
-/// A setting's value as it may be shown.
-pub(super) fn shown(name: &str, value: &str) -> String {
+/// Returns a setting's value, redacted if it is secret.
+pub(super) fn redact(name: &str, value: &str) -> String {
     let name = name.to_ascii_lowercase();
     let is_secret = SECRET.iter().any(|part| name.contains(part)) || (value.contains("://") && value.contains('@'));
     if is_secret && name != "tls-auth-clients" && !value.is_empty() { HIDDEN.to_owned() } else { harmless(value) }
 }
 
-/// The slow log with names and sizes: arguments are keys and values.
-pub(super) fn slow_log(told: &Value) -> String {
-    let lines = parts(told).iter().filter_map(|entry| {
-        let [_, at, us, words, ..] = parts(entry) else { return None };
-        let bytes: usize = parts(words).iter().skip(1).filter_map(text).map(|word| word.len()).sum();
-        let name = parts(words).first().and_then(text)?.to_uppercase();
-        let count = parts(words).len() - 1;
+/// Formats the slow log with command names and sizes only, because arguments contain keys and values.
+pub(super) fn slow_log(value: &Value) -> String {
+    let lines = parts(value).iter().filter_map(|entry| {
+        let [_, at, us, args, ..] = parts(entry) else { return None };
+        let bytes: usize = parts(args).iter().skip(1).filter_map(text).map(|arg| arg.len()).sum();
+        let name = parts(args).first().and_then(text)?.to_uppercase();
+        let count = parts(args).len() - 1;
         Some(format!("{} {:>9} us  {name}, {count} arguments, {bytes} bytes\n", text(at)?, text(us)?))
     });
     lines.collect()
 }
 
-/// Hot and large keys without their names, in the order in which `HOTKEYS` and `BIGKEYS` tell them to whoever may ask.
+/// Formats hot and big keys without their names. The order matches `HOTKEYS` and `BIGKEYS`, where an authorized user can look them up.
 pub(super) fn keys(hot: &Value, big: &Value) -> String {
-    let line = |told: &Value, kind: &str, fields: [&str; 2]| {
-        let (db, name_bytes) = (field(told, "db").and_then(text)?, field(told, "key").and_then(text)?.len());
-        let figures = fields.map(|name| format!("{name} {}", field(told, name).and_then(text).unwrap_or_default())).join(", ");
+    let line = |value: &Value, kind: &str, fields: [&str; 2]| {
+        let (db, name_bytes) = (field(value, "db").and_then(text)?, field(value, "key").and_then(text)?.len());
+        let figures = fields.map(|name| format!("{name} {}", field(value, name).and_then(text).unwrap_or_default())).join(", ");
         Some(format!("{kind}: {figures}, namespace {db}, key length {name_bytes}\n"))
     };
-    let hot = parts(hot).iter().filter_map(|told| line(told, "hot", ["reads-per-second", "writes-per-second"]));
-    hot.chain(parts(big).iter().filter_map(|told| line(told, "big", ["type", "bytes"]))).collect()
+    let hot = parts(hot).iter().filter_map(|value| line(value, "hot", ["reads-per-second", "writes-per-second"]));
+    hot.chain(parts(big).iter().filter_map(|value| line(value, "big", ["type", "bytes"]))).collect()
 }
 
 #[cfg(test)]
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_are_hidden_and_the_rest_is_not() {
+    fn redacts_only_secrets() {
         for (name, value, expected) in [
             ("requirepass", "hunter2", HIDDEN),
             ("requirepass", "", ""),
@@ -52,21 +52,21 @@ mod tests {
             ("archive-to", "https://me:hunter2@store", HIDDEN),
             ("maxmemory", "100", "100"),
         ] {
-            assert_eq!(shown(name, value), expected, "{name}");
+            assert_eq!(redact(name, value), expected, "{name}");
         }
     }
 
     #[test]
-    fn names_of_keys_stay() {
-        let told = b"*1\r\n%4\r\n$3\r\nkey\r\n$5\r\nalice\r\n$2\r\ndb\r\n:0\r\n$4\r\ntype\r\n$4\r\nhash\r\n$5\r\nbytes\r\n:70\r\n";
-        let told = Value::take(told).unwrap().unwrap().0;
-        assert_eq!(keys(&Value::Null, &told), "big: type hash, bytes 70, namespace 0, key length 5\n");
+    fn key_names_are_omitted() {
+        let value = b"*1\r\n%4\r\n$3\r\nkey\r\n$5\r\nalice\r\n$2\r\ndb\r\n:0\r\n$4\r\ntype\r\n$4\r\nhash\r\n$5\r\nbytes\r\n:70\r\n";
+        let value = Value::take(value).unwrap().unwrap().0;
+        assert_eq!(keys(&Value::Null, &value), "big: type hash, bytes 70, namespace 0, key length 5\n");
     }
 
     #[test]
-    fn of_slow_requests_only_the_name_leaves() {
-        let told =
+    fn slow_log_omits_arguments() {
+        let value =
             Value::take(b"*1\r\n*4\r\n:9\r\n:1700000000\r\n:12000\r\n*3\r\n$3\r\nset\r\n$2\r\nme\r\n$7\r\nhunter2\r\n").unwrap().unwrap().0;
-        assert_eq!(slow_log(&told), "1700000000     12000 us  SET, 2 arguments, 9 bytes\n");
+        assert_eq!(slow_log(&value), "1700000000     12000 us  SET, 2 arguments, 9 bytes\n");
     }
 }

@@ -1,4 +1,4 @@
-//! Reads definition files, and reports their problems in the format of compilers.
+//! Reads definition files, and reports their problems as compiler-style diagnostics.
 
 use crate::{ToolError, reply};
 use statemachine::{Definition, Report, Severity};

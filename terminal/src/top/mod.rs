@@ -1,6 +1,6 @@
-//! `corewheel top`: a server live, on a screen of its own.
+//! `corewheel top`: a live, full-screen server monitor.
 //!
-//! The terminal is put back whatever ends the program: a key, an error, a signal, a panic.
+//! The terminal is restored on every exit path: a key press, an error, a signal or a panic.
 
 mod sample;
 mod screen;
@@ -8,7 +8,7 @@ mod screen;
 use crate::format::read_span;
 use crate::link::{Link, WaitPolicy};
 use crate::target::TargetOptions;
-use crate::{EXIT_INTERRUPTED, ToolError, ended, is_colourful};
+use crate::{EXIT_INTERRUPTED, ToolError, ended, use_color};
 use clap::Args;
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
@@ -25,8 +25,8 @@ use std::thread;
 use std::time::Duration;
 
 const NAME: &str = "corewheel-top";
-/// How long a key, a signal or a sample may wait for its effect.
-const LOOK: Duration = Duration::from_millis(100);
+/// Maximum delay before a key press, a signal or a sample takes effect.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Monitor cores, commands, slow requests, clients and memory in real time.
 #[derive(Args)]
@@ -63,20 +63,20 @@ fn show(options: &TopOptions) -> Result<u8, ToolError> {
     for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] {
         signal_hook::flag::register(signal, stop.clone()).map_err(ToolError::step("cannot install signal handlers"))?;
     }
-    end_where_stuck(stop.clone());
-    let mut terminal = Taken::take()?;
+    start_exit_watchdog(stop.clone());
+    let mut terminal = TerminalGuard::enter()?;
     let mut screen = Screen {
         address,
         sample: Sample::default(),
         order: Order::default(),
         shows_keys: false,
         is_paused: false,
-        trouble: Some("loading".to_owned()),
-        is_colourful: is_colourful(),
+        error: Some("loading".to_owned()),
+        use_color: use_color(),
     };
     while !stop.load(Ordering::SeqCst) {
         terminal.0.draw(|frame| screen.draw(frame)).map_err(failed())?;
-        if event::poll(LOOK).map_err(failed())?
+        if event::poll(POLL_INTERVAL).map_err(failed())?
             && let Event::Key(key) = event::read().map_err(failed())?
             && key.kind == KeyEventKind::Press
         {
@@ -93,17 +93,16 @@ fn show(options: &TopOptions) -> Result<u8, ToolError> {
         }
         for sample in samples.try_iter().filter(|_| !screen.is_paused) {
             match sample {
-                Ok(sample) => (screen.sample, screen.trouble) = (sample, None),
-                Err(trouble) => screen.trouble = Some(trouble),
+                Ok(sample) => (screen.sample, screen.error) = (sample, None),
+                Err(message) => screen.error = Some(message),
             }
         }
     }
     Ok(EXIT_INTERRUPTED)
 }
 
-/// Ends the program when it should have ended and has not: reading keys from a terminal that is gone never comes back, and takes a whole
-/// processor.
-fn end_where_stuck(stop: Arc<AtomicBool>) {
+/// Starts a watchdog that exits the process if the main loop does not. Reading keys from a closed terminal never returns and spins a CPU.
+fn start_exit_watchdog(stop: Arc<AtomicBool>) {
     const GRACE: Duration = Duration::from_secs(1);
     thread::spawn(move || {
         while !stop.load(Ordering::SeqCst) && window_size().is_ok() {
@@ -119,23 +118,23 @@ fn failed() -> impl FnOnce(io::Error) -> ToolError {
     ToolError::step("terminal error")
 }
 
-/// A terminal with a screen of ours on it, which goes with this. Never dropped by itself: it would say on the standard error that it cannot show
-/// the cursor of a terminal that is gone, and panic because that is gone too.
-struct Taken(ManuallyDrop<DefaultTerminal>);
+/// Restores the terminal when dropped. The inner terminal is never dropped: if the terminal has closed, its destructor would report the
+/// failure to show the cursor on standard error, which has also closed, and panic.
+struct TerminalGuard(ManuallyDrop<DefaultTerminal>);
 
-impl Taken {
-    /// A panic, too, puts the terminal back before it is told.
-    fn take() -> Result<Taken, ToolError> {
-        ratatui::try_init().map(ManuallyDrop::new).map(Taken).map_err(|error| {
+impl TerminalGuard {
+    /// Enters full-screen mode. A panic also restores the terminal before its message is printed.
+    fn enter() -> Result<TerminalGuard, ToolError> {
+        ratatui::try_init().map(ManuallyDrop::new).map(TerminalGuard).map_err(|error| {
             let _ = ratatui::try_restore();
             failed()(error)
         })
     }
 }
 
-impl Drop for Taken {
+impl Drop for TerminalGuard {
     fn drop(&mut self) {
-        // A terminal that is gone needs nothing back.
+        // Errors are ignored, because a closed terminal needs no restoring.
         let _ = self.0.show_cursor();
         let _ = ratatui::try_restore();
     }

@@ -1,4 +1,4 @@
-//! What a server is doing now: the difference between two looks at it, and a thread that looks.
+//! Polls a server on a background thread and computes rates from consecutive snapshots.
 
 use crate::ToolError;
 use crate::histogram::Histogram;
@@ -13,16 +13,16 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Slow requests that are asked for: with where their time went, or as other servers tell them.
+/// Slow log queries: with a time breakdown, and the fallback for other servers.
 const SLOW: [&str; 2] = ["SLOWLOG TIMES 32", "SLOWLOG GET 32"];
-/// Keys that are asked for.
+/// Queries for hot and big keys.
 const HOT: &str = "HOTKEYS COUNT 32";
 const BIG: &str = "BIGKEYS COUNT 32";
-/// A list of more clients would cost the server more than it tells.
+/// Above this many clients, `CLIENT LIST` is too expensive for the server.
 const CLIENTS_MAX: u64 = 2_000;
 
-/// One look: everything the server told at that moment.
-pub(super) struct Look {
+/// The server's statistics at one point in time.
+pub(super) struct Snapshot {
     pub(super) at: Instant,
     pub(super) info: Info,
     latencies: BTreeMap<String, Histogram>,
@@ -32,14 +32,14 @@ pub(super) struct Look {
     big: Vec<BigKey>,
 }
 
-/// What a screen shows.
+/// The data for one screen.
 #[derive(Default)]
 pub(super) struct Sample {
     pub(super) info: Info,
-    /// How busy each core is, from 0 to 1. Of a server that does not tell its cores, its processor time as one.
+    /// Utilization of each core, from 0 to 1. For a server without per-core statistics, its total CPU usage as one entry.
     pub(super) cores: Vec<f64>,
     pub(super) ops_per_second: f64,
-    /// Of reads since the last look; `None` if there were none.
+    /// For reads since the last snapshot; `None` if there were none.
     pub(super) hit_ratio: Option<f64>,
     pub(super) evicted_per_second: f64,
     pub(super) expired_per_second: f64,
@@ -50,35 +50,35 @@ pub(super) struct Sample {
     pub(super) big: Vec<BigKey>,
 }
 
-/// A command since the last look.
+/// A command's statistics since the last snapshot.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Command {
     pub(super) name: String,
     pub(super) per_second: f64,
-    /// On average, on the server.
-    pub(super) us_each: f64,
+    /// Mean server-side latency.
+    pub(super) mean_us: f64,
     /// `None` where the server keeps no histograms.
     pub(super) p99_us: Option<u64>,
 }
 
 impl Command {
-    /// Time of a core that it takes, in seconds per second.
+    /// CPU time used, in seconds per second.
     pub(super) fn load(&self) -> f64 {
-        self.per_second * self.us_each / 1e6
+        self.per_second * self.mean_us / 1e6
     }
 }
 
-/// A request that took long.
+/// A slow log entry.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Slow {
     pub(super) at_s: u64,
     pub(super) us: f64,
     pub(super) request: String,
-    /// What took most of that time, if the server tells.
-    pub(super) mostly: String,
+    /// The phase that took the most time, if the server reports it.
+    pub(super) slowest_phase: String,
 }
 
-/// A key that is asked for often.
+/// A frequently accessed key.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct HotKey {
     pub(super) name: String,
@@ -86,7 +86,7 @@ pub(super) struct HotKey {
     pub(super) writes_per_second: f64,
 }
 
-/// A key that takes much memory.
+/// A key with high memory usage.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct BigKey {
     pub(super) name: String,
@@ -99,14 +99,14 @@ pub(super) struct BigKey {
 pub(super) struct Client {
     pub(super) name: String,
     pub(super) command: String,
-    /// In its buffers on the server.
+    /// Memory used by its buffers on the server.
     pub(super) bytes: u64,
 }
 
-impl Look {
-    fn take(link: &mut Link) -> Result<Look, ToolError> {
+impl Snapshot {
+    fn take(link: &mut Link) -> Result<Snapshot, ToolError> {
         let info = Info::parse(&text(&link.ask("INFO everything")?).unwrap_or_default());
-        // What an older server does not know, or the user has no right to, is empty.
+        // A command that is unsupported or not permitted yields an empty result.
         let mut ask = |line: &str| match link.ask(line) {
             Err(ToolError::Refused(_)) => Ok(Value::Null),
             answer => answer,
@@ -121,42 +121,47 @@ impl Look {
         let big = parts(&ask(BIG)?).iter().filter_map(BigKey::read).collect();
         let are_few = info.count("connected_clients").unwrap_or(0) <= CLIENTS_MAX;
         let clients = if are_few { text(&ask("CLIENT LIST")?).unwrap_or_default().lines().map(Client::read).collect() } else { Vec::new() };
-        Ok(Look { at: Instant::now(), info, latencies, slow, clients, hot, big })
+        Ok(Snapshot { at: Instant::now(), info, latencies, slow, clients, hot, big })
     }
 }
 
 impl Slow {
-    fn read(told: &Value) -> Option<Slow> {
-        let [_, at, us, words, ..] = parts(told) else { return None };
-        let words: Vec<String> = parts(words).iter().filter_map(text).collect();
-        Some(Slow { at_s: number(at)? as u64, us: number(us)? as f64, request: words.join(" "), mostly: String::new() })
+    fn read(entry: &Value) -> Option<Slow> {
+        let [_, at, us, args, ..] = parts(entry) else { return None };
+        let args: Vec<String> = parts(args).iter().filter_map(text).collect();
+        Some(Slow { at_s: number(at)? as u64, us: number(us)? as f64, request: args.join(" "), slowest_phase: String::new() })
     }
 
-    fn read_timed(told: &Value) -> Option<Slow> {
-        const PARTS: [&str; 6] = ["parse", "queue", "hop", "apply", "sync", "send"];
-        let told_us = |name: &str| field(told, &format!("{name}-us")).and_then(number);
-        let words: Vec<String> = parts(field(told, "command")?).iter().filter_map(text).collect();
-        let mostly = PARTS.into_iter().max_by_key(|name| told_us(name))?.to_owned();
-        Some(Slow { at_s: number(field(told, "at-ms")?)? as u64 / 1000, us: told_us("total")? as f64, request: words.join(" "), mostly })
+    fn read_timed(entry: &Value) -> Option<Slow> {
+        const PHASES: [&str; 6] = ["parse", "queue", "hop", "apply", "sync", "send"];
+        let phase_us = |name: &str| field(entry, &format!("{name}-us")).and_then(number);
+        let args: Vec<String> = parts(field(entry, "command")?).iter().filter_map(text).collect();
+        let slowest_phase = PHASES.into_iter().max_by_key(|name| phase_us(name))?.to_owned();
+        Some(Slow {
+            at_s: number(field(entry, "at-ms")?)? as u64 / 1000,
+            us: phase_us("total")? as f64,
+            request: args.join(" "),
+            slowest_phase,
+        })
     }
 }
 
 impl HotKey {
-    fn read(told: &Value) -> Option<HotKey> {
-        let rate = |name: &str| Some(number(field(told, name)?)? as f64);
-        Some(HotKey { name: name_of(told)?, reads_per_second: rate("reads-per-second")?, writes_per_second: rate("writes-per-second")? })
+    fn read(entry: &Value) -> Option<HotKey> {
+        let rate = |name: &str| Some(number(field(entry, name)?)? as f64);
+        Some(HotKey { name: name_of(entry)?, reads_per_second: rate("reads-per-second")?, writes_per_second: rate("writes-per-second")? })
     }
 }
 
 impl BigKey {
-    fn read(told: &Value) -> Option<BigKey> {
-        Some(BigKey { name: name_of(told)?, kind: text(field(told, "type")?)?, bytes: number(field(told, "bytes")?)? as u64 })
+    fn read(entry: &Value) -> Option<BigKey> {
+        Some(BigKey { name: name_of(entry)?, kind: text(field(entry, "type")?)?, bytes: number(field(entry, "bytes")?)? as u64 })
     }
 }
 
-/// A key's name, with its namespace where that is not the first.
-fn name_of(told: &Value) -> Option<String> {
-    let (key, db) = (text(field(told, "key")?)?, number(field(told, "db")?)?);
+/// A key's name, prefixed with its namespace unless that is 0.
+fn name_of(entry: &Value) -> Option<String> {
+    let (key, db) = (text(field(entry, "key")?)?, number(field(entry, "db")?)?);
     Some(if db == 0 { key } else { format!("{db}/{key}") })
 }
 
@@ -169,25 +174,25 @@ impl Client {
 }
 
 impl Sample {
-    /// What happened from one look to the next.
-    pub(super) fn between(before: &Look, now: &Look) -> Sample {
+    /// Computes the rates between two snapshots.
+    pub(super) fn between(before: &Snapshot, now: &Snapshot) -> Sample {
         let seconds = now.at.duration_since(before.at).as_secs_f64().max(1e-3);
-        let grown = |name: &str| {
+        let delta = |name: &str| {
             let [before, now] = [&before.info, &now.info].map(|info| info.number(name).unwrap_or(0.0));
-            // Counts begin again with CONFIG RESETSTAT and with the server.
+            // Counters reset on CONFIG RESETSTAT and on restart.
             if now < before { now } else { now - before }
         };
-        let (hits, misses) = (grown("keyspace_hits"), grown("keyspace_misses"));
+        let (hits, misses) = (delta("keyspace_hits"), delta("keyspace_misses"));
         let mut cores: Vec<f64> = now.info.numbered("core").filter_map(|(_, row)| row.number("utilisation")).collect();
         if cores.is_empty() {
-            cores.push((grown("used_cpu_user") + grown("used_cpu_sys")) / seconds);
+            cores.push((delta("used_cpu_user") + delta("used_cpu_sys")) / seconds);
         }
         Sample {
             cores,
-            ops_per_second: grown("total_commands_processed") / seconds,
+            ops_per_second: delta("total_commands_processed") / seconds,
             hit_ratio: (hits + misses > 0.0).then(|| hits / (hits + misses)),
-            evicted_per_second: grown("evicted_keys") / seconds,
-            expired_per_second: grown("expired_keys") / seconds,
+            evicted_per_second: delta("evicted_keys") / seconds,
+            expired_per_second: delta("expired_keys") / seconds,
             commands: commands(before, now, seconds),
             info: now.info.clone(),
             slow: now.slow.clone(),
@@ -198,16 +203,16 @@ impl Sample {
     }
 }
 
-fn commands(before: &Look, now: &Look, seconds: f64) -> Vec<Command> {
+fn commands(before: &Snapshot, now: &Snapshot, seconds: f64) -> Vec<Command> {
     let earlier: BTreeMap<&str, Row<'_>> = before.info.named("cmdstat_").collect();
     let mut commands = Vec::new();
     for (name, row) in now.info.named("cmdstat_") {
-        let grown = |field: &str| {
+        let delta = |field: &str| {
             let now = row.number(field).unwrap_or(0.0);
             let before = earlier.get(name).and_then(|row| row.number(field)).unwrap_or(0.0);
             if now < before { now } else { now - before }
         };
-        let calls = grown("calls");
+        let calls = delta("calls");
         if calls == 0.0 {
             continue;
         }
@@ -215,15 +220,15 @@ fn commands(before: &Look, now: &Look, seconds: f64) -> Vec<Command> {
         commands.push(Command {
             name: name.replace('|', " "),
             per_second: calls / seconds,
-            us_each: grown("usec") / calls,
+            mean_us: delta("usec") / calls,
             p99_us: latency.and_then(|latency| latency.quantile(0.99)),
         });
     }
     commands
 }
 
-/// Looks at a server every so often on a thread of its own, so that a server that is slow to answer does not hold up the screen. A message is
-/// a sample, or why there is none; then it connects again.
+/// Polls the server on a separate thread, so that a slow server does not block the screen. Each message is a sample or an error; after an
+/// error, the thread reconnects.
 pub(super) fn watch(
     mut link: Link,
     endpoint: Endpoint,
@@ -234,8 +239,8 @@ pub(super) fn watch(
     let (send, samples) = sync_channel(1);
     thread::spawn(move || {
         loop {
-            // Ends when nobody listens any more.
-            let Err(why) = look_until_trouble(&mut link, every, &send) else { return };
+            // Exit when the receiver is dropped.
+            let Err(why) = poll_until_error(&mut link, every, &send) else { return };
             if send.send(Err(why)).is_err() {
                 return;
             }
@@ -243,7 +248,7 @@ pub(super) fn watch(
                 thread::sleep(every);
                 match Link::connect(&endpoint, &login, name, WaitPolicy::short()) {
                     Ok(link) => break link,
-                    Err(trouble) if send.send(Err(trouble.to_string())).is_err() => return,
+                    Err(error) if send.send(Err(error.to_string())).is_err() => return,
                     Err(_) => {}
                 }
             };
@@ -252,15 +257,15 @@ pub(super) fn watch(
     samples
 }
 
-fn look_until_trouble(link: &mut Link, every: Duration, send: &SyncSender<Result<Sample, String>>) -> Result<(), String> {
-    /// The first difference is shown soon; what follows is smoother.
+fn poll_until_error(link: &mut Link, every: Duration, send: &SyncSender<Result<Sample, String>>) -> Result<(), String> {
+    /// A short first interval shows data quickly; later, longer intervals are smoother.
     const FIRST: Duration = Duration::from_millis(250);
-    let mut before = Look::take(link).map_err(|trouble| trouble.to_string())?;
+    let mut before = Snapshot::take(link).map_err(|error| error.to_string())?;
     let mut pause = FIRST.min(every);
     loop {
         thread::sleep(pause);
         pause = every;
-        let now = Look::take(link).map_err(|trouble| trouble.to_string())?;
+        let now = Snapshot::take(link).map_err(|error| error.to_string())?;
         if send.send(Ok(Sample::between(&before, &now))).is_err() {
             return Ok(());
         }
@@ -272,47 +277,47 @@ fn look_until_trouble(link: &mut Link, every: Duration, send: &SyncSender<Result
 mod tests {
     use super::*;
 
-    fn look(at: Instant, info: &str) -> Look {
+    fn snapshot(at: Instant, info: &str) -> Snapshot {
         let info = Info::parse(&info.replace(' ', "\n"));
-        Look { at, info, latencies: BTreeMap::new(), slow: Vec::new(), clients: Vec::new(), hot: Vec::new(), big: Vec::new() }
+        Snapshot { at, info, latencies: BTreeMap::new(), slow: Vec::new(), clients: Vec::new(), hot: Vec::new(), big: Vec::new() }
     }
 
     #[test]
-    fn a_sample_is_what_happened_between_two_looks() {
+    fn sample_is_difference_between_snapshots() {
         let at = Instant::now();
-        let before = look(
+        let before = snapshot(
             at,
             "total_commands_processed:100 keyspace_hits:10 keyspace_misses:10 cmdstat_get:calls=10,usec=100 cmdstat_set:calls=5,usec=5",
         );
-        let now = look(
+        let now = snapshot(
             at + Duration::from_secs(2),
             "total_commands_processed:300 keyspace_hits:13 keyspace_misses:11 cmdstat_get:calls=30,usec=140 cmdstat_set:calls=5,usec=5 \
              core0:utilisation=0.5 core1:utilisation=0.25",
         );
         let sample = Sample::between(&before, &now);
         assert_eq!((sample.ops_per_second, sample.hit_ratio, sample.cores), (100.0, Some(0.75), vec![0.5, 0.25]));
-        assert_eq!(sample.commands, [Command { name: "get".to_owned(), per_second: 10.0, us_each: 2.0, p99_us: None }]);
+        assert_eq!(sample.commands, [Command { name: "get".to_owned(), per_second: 10.0, mean_us: 2.0, p99_us: None }]);
     }
 
     #[test]
-    fn counts_that_began_again_are_not_negative() {
+    fn counter_reset_does_not_give_negative_rate() {
         let at = Instant::now();
         let [before, now] =
-            [(0, 100), (1, 7)].map(|(s, count)| look(at + Duration::from_secs(s), &format!("total_commands_processed:{count}")));
+            [(0, 100), (1, 7)].map(|(s, count)| snapshot(at + Duration::from_secs(s), &format!("total_commands_processed:{count}")));
         let sample = Sample::between(&before, &now);
         assert_eq!((sample.ops_per_second, sample.hit_ratio), (7.0, None));
     }
 
     #[test]
-    fn slow_requests_and_clients_are_read() {
-        let told = Value::take(b"*4\r\n:9\r\n:1700000000\r\n:12000\r\n*2\r\n$4\r\nKEYS\r\n$1\r\n*\r\n").unwrap().unwrap().0;
+    fn parses_slow_log_keys_and_clients() {
+        let entry = Value::take(b"*4\r\n:9\r\n:1700000000\r\n:12000\r\n*2\r\n$4\r\nKEYS\r\n$1\r\n*\r\n").unwrap().unwrap().0;
         assert_eq!(
-            Slow::read(&told),
-            Some(Slow { at_s: 1_700_000_000, us: 12_000.0, request: "KEYS *".to_owned(), mostly: String::new() })
+            Slow::read(&entry),
+            Some(Slow { at_s: 1_700_000_000, us: 12_000.0, request: "KEYS *".to_owned(), slowest_phase: String::new() })
         );
         let timed = b"%5\r\n$5\r\nat-ms\r\n:9000\r\n$8\r\ntotal-us\r\n:70\r\n$8\r\napply-us\r\n:20\r\n$7\r\nsync-us\r\n:50\r\n$7\r\ncommand\r\n*1\r\n$4\r\nPING\r\n";
         let timed = Slow::read_timed(&Value::take(timed).unwrap().unwrap().0);
-        assert_eq!(timed, Some(Slow { at_s: 9, us: 70.0, request: "PING".to_owned(), mostly: "sync".to_owned() }));
+        assert_eq!(timed, Some(Slow { at_s: 9, us: 70.0, request: "PING".to_owned(), slowest_phase: "sync".to_owned() }));
         let big = b"%4\r\n$3\r\nkey\r\n$1\r\na\r\n$2\r\ndb\r\n:3\r\n$4\r\ntype\r\n$4\r\nhash\r\n$5\r\nbytes\r\n:70\r\n";
         let big = BigKey::read(&Value::take(big).unwrap().unwrap().0);
         assert_eq!(big, Some(BigKey { name: "3/a".to_owned(), kind: "hash".to_owned(), bytes: 70 }));

@@ -1,4 +1,4 @@
-//! The screen of `corewheel top`: a function from a sample to cells. Everything fits 80 columns and 24 lines.
+//! Renders a sample for `corewheel top`. The layout fits 80 columns and 24 lines.
 
 use super::sample::{BigKey, Client, Command, HotKey, Sample, Slow};
 use crate::format::{bytes, count, micros, percent, span};
@@ -9,32 +9,32 @@ use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Cell, Paragraph, Row, Table};
 
-/// Cores side by side, so that four lines hold 64 at 80 columns.
+/// Columns per core, so that four lines hold 64 cores at 80 columns.
 const CORE_WIDTH: usize = 5;
-/// From here on a core is nearly out of time.
+/// Utilization at which a core is shown as nearly saturated.
 const BUSY: f64 = 0.8;
 
 /// How commands are ordered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Order {
-    /// By the time of cores that they take.
+    /// By CPU time.
     #[default]
     Load,
     Rate,
     Latency,
 }
 
-/// What is drawn.
+/// The state of the display.
 pub(super) struct Screen {
     pub(super) address: String,
     pub(super) sample: Sample,
     pub(super) order: Order,
-    /// Keys stand where clients and memory do.
+    /// Show hot and big keys instead of clients and memory.
     pub(super) shows_keys: bool,
     pub(super) is_paused: bool,
-    /// Why there is nothing newer.
-    pub(super) trouble: Option<String>,
-    pub(super) is_colourful: bool,
+    /// Why the sample is stale.
+    pub(super) error: Option<String>,
+    pub(super) use_color: bool,
 }
 
 impl Screen {
@@ -65,8 +65,8 @@ impl Screen {
         frame.render_widget(self.keys(), keys);
     }
 
-    fn paint(&self, colour: Color) -> Style {
-        if self.is_colourful { Style::new().fg(colour) } else { Style::new() }
+    fn paint(&self, color: Color) -> Style {
+        if self.use_color { Style::new().fg(color) } else { Style::new() }
     }
 
     fn head(&self) -> Paragraph<'_> {
@@ -89,11 +89,11 @@ impl Screen {
         Paragraph::new(vec![first, Line::from(second)])
     }
 
-    /// How busy each core is, in hundredths.
+    /// Utilization of each core, in percent.
     fn cores(&self, width: u16) -> Paragraph<'_> {
         let each = |busy: &f64| {
-            let colour = if *busy >= BUSY { Color::Red } else { Color::Green };
-            let style = if *busy >= 0.005 { self.paint(colour) } else { self.paint(Color::DarkGray) };
+            let color = if *busy >= BUSY { Color::Red } else { Color::Green };
+            let style = if *busy >= 0.005 { self.paint(color) } else { self.paint(Color::DarkGray) };
             Span::styled(format!("{:>3}% ", (busy * 100.0).round().min(999.0)), style)
         };
         let spans: Vec<Span<'_>> = self.sample.cores.iter().map(each).collect();
@@ -110,12 +110,12 @@ impl Screen {
         let weight = |command: &Command| match self.order {
             Order::Load => command.load(),
             Order::Rate => command.per_second,
-            Order::Latency => command.p99_us.map_or(command.us_each, |us| us as f64),
+            Order::Latency => command.p99_us.map_or(command.mean_us, |us| us as f64),
         };
         commands.sort_by(|a, b| weight(b).total_cmp(&weight(a)));
         let rows = commands.into_iter().take(area.height.into()).map(|command| {
             let p99 = command.p99_us.map_or_else(|| "-".to_owned(), |us| micros(us as f64));
-            [command.name.clone(), count(command.per_second), micros(command.us_each), p99]
+            [command.name.clone(), count(command.per_second), micros(command.mean_us), p99]
         });
         let widths = [Constraint::Fill(1), Constraint::Length(7), Constraint::Length(8), Constraint::Length(8)];
         frame.render_widget(self.table(["COMMAND", "PER S", "MEAN", "P99"], widths, rows.collect()), area);
@@ -136,7 +136,7 @@ impl Screen {
         slow.sort_by(|a, b| b.us.total_cmp(&a.us));
         let rows = slow.into_iter().take(area.height.into()).map(|slow| {
             let ago = now_s.map_or_else(String::new, |now| short(now.saturating_sub(slow.at_s)));
-            [slow.request.clone(), micros(slow.us), slow.mostly.clone(), ago]
+            [slow.request.clone(), micros(slow.us), slow.slowest_phase.clone(), ago]
         });
         let widths = [Constraint::Fill(1), Constraint::Length(8), Constraint::Length(6), Constraint::Length(4)];
         frame.render_widget(self.table(["SLOW REQUEST", "TOOK", "MOSTLY", "AGO"], widths, rows.collect()), area);
@@ -156,7 +156,7 @@ impl Screen {
         frame.render_widget(self.table(["BIG KEY", "TYPE", "BYTES"], widths, rows.collect()), area);
     }
 
-    /// Where memory is, and what each namespace holds.
+    /// Draws the memory breakdown and the key count of each namespace.
     fn draw_memory(&self, frame: &mut Frame<'_>, area: Rect) {
         let Sample { info, evicted_per_second, expired_per_second, .. } = &self.sample;
         let parts = [
@@ -166,15 +166,15 @@ impl Screen {
             ("clients", "mem_clients_normal"),
             ("resident", "used_memory_rss"),
         ];
-        // Who tells records and tables apart needs no sum of them.
-        let is_told = |name: &str| name != "data" || info.get("memory_records").is_none();
+        // Omit the dataset total if the server reports records and tables separately.
+        let is_shown = |name: &str| name != "data" || info.get("memory_records").is_none();
         let mut rows: Vec<[String; 2]> = parts
             .into_iter()
-            .filter(|(name, _)| is_told(name))
+            .filter(|(name, _)| is_shown(name))
             .filter_map(|(name, field)| Some([name.to_owned(), bytes(info.count(field)?)]))
             .collect();
-        let gone = format!("{}, {}/s", count(*expired_per_second), count(*evicted_per_second));
-        rows.push(["expired, evicted".to_owned(), gone]);
+        let removals = format!("{}, {}/s", count(*expired_per_second), count(*evicted_per_second));
+        rows.push(["expired, evicted".to_owned(), removals]);
         rows.extend(info.numbered("db").map(|(db, row)| {
             let keys = count(row.number("keys").unwrap_or(0.0));
             [format!("namespace {db}"), format!("{keys} keys")]
@@ -184,8 +184,8 @@ impl Screen {
     }
 
     fn keys(&self) -> Paragraph<'_> {
-        if let Some(trouble) = &self.trouble {
-            return Paragraph::new(harmless(trouble)).style(self.paint(Color::Red).add_modifier(Modifier::BOLD));
+        if let Some(error) = &self.error {
+            return Paragraph::new(harmless(error)).style(self.paint(Color::Red).add_modifier(Modifier::BOLD));
         }
         let mark = |order, text: &str| if self.order == order { format!("[{text}]") } else { text.to_owned() };
         let order = [(Order::Load, "t time"), (Order::Rate, "r rate"), (Order::Latency, "l latency")]
@@ -219,28 +219,20 @@ mod tests {
             server_time_usec:1000000000\nmemory_records:1024\nmemory_tables:2048\nused_memory_dataset:3072\nmem_clients_normal:400\nused_memory_rss:4096\n\
             db0:keys=7,expires=0\n";
         let command =
-            |name: &str, per_second, us_each, p99_us| Command { name: name.to_owned(), per_second, us_each, p99_us: Some(p99_us) };
+            |name: &str, per_second, mean_us, p99_us| Command { name: name.to_owned(), per_second, mean_us, p99_us: Some(p99_us) };
         let sample = Sample {
             info: Info::parse(info),
             cores: (0..cores).map(|core| core as f64 / cores as f64).collect(),
             ops_per_second: 12_345.0,
             hit_ratio: Some(0.5),
             commands: vec![command("get", 12_000.0, 1.0, 64), command("keys", 1.0, 50_000.0, 65_536), command("set", 300.0, 2.0, 128)],
-            slow: vec![Slow { at_s: 990, us: 50_000.0, request: "KEYS \x1b*".to_owned(), mostly: "apply".to_owned() }],
+            slow: vec![Slow { at_s: 990, us: 50_000.0, request: "KEYS \x1b*".to_owned(), slowest_phase: "apply".to_owned() }],
             hot: vec![HotKey { name: "config".to_owned(), reads_per_second: 9_000.0, writes_per_second: 1.0 }],
             big: vec![BigKey { name: "3/log".to_owned(), kind: "stream".to_owned(), bytes: 1 << 30 }],
             clients: vec![Client { name: "worker".to_owned(), command: "get".to_owned(), bytes: 400 }],
             ..Sample::default()
         };
-        Screen {
-            address: "h:1".to_owned(),
-            sample,
-            order: Order::Load,
-            shows_keys: false,
-            is_paused: false,
-            trouble: None,
-            is_colourful: false,
-        }
+        Screen { address: "h:1".to_owned(), sample, order: Order::Load, shows_keys: false, is_paused: false, error: None, use_color: false }
     }
 
     fn drawn(screen: &Screen, width: u16, height: u16) -> Vec<String> {
@@ -271,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_take_the_place_of_clients_and_memory() {
+    fn key_view_replaces_clients_and_memory() {
         let lines = drawn(&Screen { shows_keys: true, ..screen(2) }, 80, 24);
         let whole = lines.join("\n");
         for part in ["HOT KEY", "config", "9000", "BIG KEY", "3/log", "stream", "1.0 GiB", "SLOW REQUEST", "[k keys]"] {
@@ -281,13 +273,13 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_sorted_as_asked_for() {
+    fn commands_follow_sort_order() {
         let first = |order| drawn(&Screen { order, ..screen(2) }, 80, 24)[4].split(' ').next().map(str::to_owned);
         assert_eq!([Order::Load, Order::Rate, Order::Latency].map(first), ["keys", "get", "keys"].map(|name| Some(name.to_owned())));
     }
 
     #[test]
-    fn many_cores_take_more_lines_and_a_tiny_terminal_is_survived() {
+    fn handles_many_cores_and_tiny_terminals() {
         let lines = drawn(&screen(32), 80, 24);
         assert!(lines[2].ends_with("47%") && lines[3].starts_with(" 50%"), "{lines:?}");
         drawn(&screen(64), 5, 2);
@@ -295,8 +287,8 @@ mod tests {
     }
 
     #[test]
-    fn trouble_takes_the_last_line() {
-        let lines = drawn(&Screen { trouble: Some("h:1 closed the connection".to_owned()), ..screen(1) }, 80, 24);
+    fn error_replaces_last_line() {
+        let lines = drawn(&Screen { error: Some("h:1 closed the connection".to_owned()), ..screen(1) }, 80, 24);
         assert_eq!(lines[23], "h:1 closed the connection");
     }
 }

@@ -1,12 +1,12 @@
-//! `corewheel tune`: makes a machine as a server wants it, and takes it back.
+//! `corewheel tune`: applies and reverts the kernel settings recommended for a server.
 //!
-//! Nothing changes before somebody says `apply`, and no server ever does that by itself. What was there before is written down first. Everything
-//! is a file of the kernel, so what is changed lasts until the machine starts again.
+//! Only an explicit `apply` changes settings; the server never does. The original values are recorded first. All settings are kernel files,
+//! so changes last until reboot.
 
 mod record;
 mod tuners;
 
-pub(crate) use tuners::Needs;
+pub(crate) use tuners::ServerProfile;
 
 use crate::host::Host;
 use crate::{EXIT_WRONG, Output, ToolError, ended};
@@ -16,7 +16,7 @@ use serde::Serialize;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use tuners::{Knob, Outlook, TUNERS, Tuner};
+use tuners::{Assessment, Setting, TUNERS, Tuner};
 
 /// Tune kernel settings: preview, apply or revert changes.
 #[derive(Args)]
@@ -61,64 +61,64 @@ enum What {
     Verify,
 }
 
-/// One matter, as it stands here.
+/// The result of one tuner on this host.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Matter {
+pub(crate) struct TunerResult {
     pub(crate) name: &'static str,
     pub(crate) state: State,
-    /// What was found; or why it is left alone.
+    /// The current value, or the reason for skipping.
     pub(crate) found: String,
-    /// Why it matters, where it is not as it should be.
+    /// Why the setting matters; empty unless it needs a change.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) reason: &'static str,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) changes: Vec<Knob>,
+    pub(crate) changes: Vec<Setting>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum State {
     Good,
-    /// Better is to be had.
+    /// The setting should be changed.
     Wanting,
-    /// There is nothing that could be set here.
+    /// The setting cannot be changed here.
     Skipped,
 }
 
 /// Runs `corewheel tune`.
 pub fn run(options: TuneOptions) -> ExitCode {
-    ended(tell(&options, &mut std::io::stdout()))
+    ended(execute(&options, &mut std::io::stdout()))
 }
 
-fn tell(options: &TuneOptions, out: &mut impl Write) -> Result<u8, ToolError> {
+fn execute(options: &TuneOptions, out: &mut impl Write) -> Result<u8, ToolError> {
     let host = Host::at(&options.root);
     let chosen = chosen(&options.only)?;
     let what = options.what.unwrap_or(What::Plan);
     if what == What::Revert {
         return revert(&host, &chosen, out);
     }
-    let mut matters = look(&host, Needs { forks: options.for_redis }, &chosen);
-    let is_any_wanting = matters.iter().any(|matter| !matter.changes.is_empty());
+    let mut results = inspect(&host, ServerProfile { forks: options.for_redis }, &chosen);
+    let needs_changes = results.iter().any(|result| !result.changes.is_empty());
     if options.output == Output::Json {
         let code = match what {
-            // People hear what went wrong, programs see how it is now.
-            What::Apply if is_any_wanting => {
-                let code = apply(&host, &matters, &mut std::io::stderr())?;
-                matters = look(&host, Needs { forks: options.for_redis }, &chosen);
+            // Failures go to standard error, and the JSON shows the resulting state.
+            What::Apply if needs_changes => {
+                let code = apply(&host, &results, &mut std::io::stderr())?;
+                results = inspect(&host, ServerProfile { forks: options.for_redis }, &chosen);
                 code
             }
-            What::Verify if is_any_wanting => EXIT_WRONG,
+            What::Verify if needs_changes => EXIT_WRONG,
             _ => 0,
         };
-        say(out, serde_json::to_string_pretty(&matters).expect("plain fields") + "\n")?;
+        write_output(out, serde_json::to_string_pretty(&results).expect("plain fields") + "\n")?;
         return Ok(code);
     }
-    say(out, if what == What::List { matters.iter().map(Matter::line).collect() } else { plan_text(&matters) })?;
+    write_output(out, if what == What::List { results.iter().map(TunerResult::line).collect() } else { plan_text(&results) })?;
     match what {
-        What::Apply if is_any_wanting => apply(&host, &matters, out),
-        What::Verify if is_any_wanting => Ok(EXIT_WRONG),
-        What::Plan if is_any_wanting => {
-            say(
+        What::Apply if needs_changes => apply(&host, &results, out),
+        What::Verify if needs_changes => Ok(EXIT_WRONG),
+        What::Plan if needs_changes => {
+            write_output(
                 out,
                 "\nNothing was changed. Run `corewheel tune apply` to apply these changes and `corewheel tune revert` to undo them.\n",
             )?;
@@ -128,7 +128,7 @@ fn tell(options: &TuneOptions, out: &mut impl Write) -> Result<u8, ToolError> {
     }
 }
 
-fn say(out: &mut impl Write, text: impl AsRef<str>) -> Result<(), ToolError> {
+fn write_output(out: &mut impl Write, text: impl AsRef<str>) -> Result<(), ToolError> {
     match out.write_all(text.as_ref().as_bytes()).map_err(ToolError::step("cannot write output")) {
         // A closed pipe must not cut `apply` short or hide the exit status of `verify`.
         Err(ToolError::BrokenPipe) => Ok(()),
@@ -136,18 +136,18 @@ fn say(out: &mut impl Write, text: impl AsRef<str>) -> Result<(), ToolError> {
     }
 }
 
-/// How everything stands, whoever may change it.
-pub(crate) fn matters(host: &Host, needs: Needs) -> Vec<Matter> {
-    TUNERS.iter().map(|tuner| Matter::of(tuner, host, needs, false)).collect()
+/// Runs all tuners, including those whose settings cannot be changed from inside a container.
+pub(crate) fn inspect_all(host: &Host, profile: ServerProfile) -> Vec<TunerResult> {
+    TUNERS.iter().map(|tuner| TunerResult::of(tuner, host, profile, false)).collect()
 }
 
-/// How these stand, as far as they can be changed from here.
-fn look(host: &Host, needs: Needs, chosen: &[&Tuner]) -> Vec<Matter> {
+/// Runs the chosen tuners. In a container, settings that need a change are reported as skipped.
+fn inspect(host: &Host, profile: ServerProfile, chosen: &[&Tuner]) -> Vec<TunerResult> {
     let is_container = host.is_container();
-    chosen.iter().map(|tuner| Matter::of(tuner, host, needs, is_container)).collect()
+    chosen.iter().map(|tuner| TunerResult::of(tuner, host, profile, is_container)).collect()
 }
 
-/// What is named, or all.
+/// The tuners named in `only`, or all if it is empty.
 fn chosen(only: &[String]) -> Result<Vec<&'static Tuner>, ToolError> {
     if let Some(unknown) = only.iter().find(|name| !TUNERS.iter().any(|tuner| tuner.name == **name)) {
         let known = TUNERS.map(|tuner| tuner.name).join(", ");
@@ -156,16 +156,18 @@ fn chosen(only: &[String]) -> Result<Vec<&'static Tuner>, ToolError> {
     Ok(TUNERS.iter().filter(|tuner| only.is_empty() || only.iter().any(|name| name == tuner.name)).collect())
 }
 
-impl Matter {
-    fn of(tuner: &Tuner, host: &Host, needs: Needs, is_container: bool) -> Matter {
-        let matter = |state, found| Matter { name: tuner.name, state, found, reason: "", changes: Vec::new() };
-        match (tuner.look)(host, needs) {
-            Outlook::Good(found) => matter(State::Good, found),
-            Outlook::Skipped(why) => matter(State::Skipped, why),
-            Outlook::Wanting { found, .. } if is_container => {
-                matter(State::Skipped, format!("{found}; containers share the host's kernel, so run this on the host"))
+impl TunerResult {
+    fn of(tuner: &Tuner, host: &Host, profile: ServerProfile, is_container: bool) -> TunerResult {
+        let result = |state, found| TunerResult { name: tuner.name, state, found, reason: "", changes: Vec::new() };
+        match (tuner.inspect)(host, profile) {
+            Assessment::Good(found) => result(State::Good, found),
+            Assessment::Skipped(why) => result(State::Skipped, why),
+            Assessment::Wanting { found, .. } if is_container => {
+                result(State::Skipped, format!("{found}; containers share the host's kernel, so run this on the host"))
             }
-            Outlook::Wanting { found, knobs } => Matter { reason: tuner.reason, changes: knobs, ..matter(State::Wanting, found) },
+            Assessment::Wanting { found, settings } => {
+                TunerResult { reason: tuner.reason, changes: settings, ..result(State::Wanting, found) }
+            }
         }
     }
 
@@ -179,62 +181,62 @@ impl Matter {
     }
 }
 
-fn plan_text(matters: &[Matter]) -> String {
+fn plan_text(results: &[TunerResult]) -> String {
     let mut text = String::new();
-    for matter in matters {
-        text += &matter.line();
-        if matter.state == State::Wanting {
-            text += &format!("{:28}{}\n", "", matter.reason);
+    for result in results {
+        text += &result.line();
+        if result.state == State::Wanting {
+            text += &format!("{:28}{}\n", "", result.reason);
         }
-        for Knob { path, now, wanted } in &matter.changes {
+        for Setting { path, now, wanted } in &result.changes {
             text += &format!("{:28}{path}: {now} -> {wanted}\n", "");
         }
     }
     text
 }
 
-fn apply(host: &Host, matters: &[Matter], out: &mut impl Write) -> Result<u8, ToolError> {
-    Record::load(host)?.note(matters)?;
-    let knobs: Vec<&Knob> = matters.iter().flat_map(|matter| &matter.changes).collect();
-    let failures = set_all(host, knobs.iter().map(|knob| (knob.path.as_str(), knob.wanted.as_str())), out)?;
-    let done = knobs.len() - failures.len();
-    let all = knobs.len();
-    say(out, format!("\n{done} of {all} settings changed until the next reboot. Run `corewheel tune revert` to undo.\n"))?;
+fn apply(host: &Host, results: &[TunerResult], out: &mut impl Write) -> Result<u8, ToolError> {
+    Record::load(host)?.add(results)?;
+    let settings: Vec<&Setting> = results.iter().flat_map(|result| &result.changes).collect();
+    let failures = set_all(host, settings.iter().map(|setting| (setting.path.as_str(), setting.wanted.as_str())), out)?;
+    let done = settings.len() - failures.len();
+    let all = settings.len();
+    write_output(out, format!("\n{done} of {all} settings changed until the next reboot. Run `corewheel tune revert` to undo.\n"))?;
     Ok(if failures.is_empty() { 0 } else { EXIT_WRONG })
 }
 
-/// Changes all that can be changed. The files of those that could not.
+/// Writes as many settings as possible. Returns the paths that failed.
 fn set_all<'a>(host: &Host, wanted: impl Iterator<Item = (&'a str, &'a str)>, out: &mut impl Write) -> Result<Vec<&'a str>, ToolError> {
     let mut failures = Vec::new();
     for (path, value) in wanted {
         if let Err(error) = host.set(path, value) {
             let hint = if error.kind() == std::io::ErrorKind::PermissionDenied { "; requires root" } else { "" };
-            say(out, format!("  cannot set {path} to {value}: {error}{hint}\n"))?;
+            write_output(out, format!("  cannot set {path} to {value}: {error}{hint}\n"))?;
             failures.push(path);
         }
     }
     Ok(failures)
 }
 
-/// Makes everything as it was before the first change, but for what somebody else has changed since.
+/// Restores the original values, except those that another program has changed since.
 fn revert(host: &Host, chosen: &[&Tuner], out: &mut impl Write) -> Result<u8, ToolError> {
     let mut record = Record::load(host)?;
     let is_chosen = |change: &Change| chosen.iter().any(|tuner| tuner.name == change.matter);
     let (changes, mut kept): (Vec<Change>, Vec<Change>) = record.changes().iter().cloned().partition(is_chosen);
     if changes.is_empty() {
-        say(out, "Nothing was changed by `corewheel tune apply`.\n")?;
+        write_output(out, "Nothing was changed by `corewheel tune apply`.\n")?;
         return Ok(0);
     }
     let now = |change: &Change| host.value(&change.path);
     let (ours, others): (Vec<&Change>, Vec<&Change>) = changes.iter().partition(|change| now(change).as_ref() == Some(&change.after));
     for change in others.iter().filter(|change| now(change).as_ref() != Some(&change.before)) {
         let now = now(change).unwrap_or_else(|| "gone".to_owned());
-        say(out, format!("  skipped {}: another program changed it to {now}\n", change.path))?;
+        write_output(out, format!("  skipped {}: another program changed it to {now}\n", change.path))?;
     }
     let failures = set_all(host, ours.iter().rev().map(|change| (change.path.as_str(), change.before.as_str())), out)?;
     kept.extend(changes.iter().filter(|change| failures.contains(&change.path.as_str())).cloned());
-    say(out, format!("{} settings restored.\n", ours.len() - failures.len()))?;
-    record.keep(kept)?;
+    write_output(out, format!("{} settings restored.\n", ours.len() - failures.len()))?;
+    record.retain(kept)?;
     Ok(if failures.is_empty() { 0 } else { EXIT_WRONG })
 }
 
@@ -244,7 +246,7 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::symlink;
 
-    /// A machine of files, removed in the end.
+    /// A fake host in a temporary directory, removed on drop.
     struct Fake(PathBuf);
 
     impl Fake {
@@ -272,7 +274,7 @@ mod tests {
             let only = only.iter().map(|name| (*name).to_owned()).collect();
             let options = TuneOptions { what: Some(what), only, for_redis: false, output, root: self.0.clone() };
             let mut out = Vec::new();
-            let code = tell(&options, &mut out).unwrap_or_else(|trouble| panic!("{trouble}"));
+            let code = execute(&options, &mut out).unwrap_or_else(|error| panic!("{error}"));
             (code, String::from_utf8(out).expect("text"))
         }
     }
@@ -283,7 +285,7 @@ mod tests {
         }
     }
 
-    /// Four processors, and a card with two queues whose interrupts meet on the first.
+    /// A host with four CPUs and a NIC with two queues, whose interrupts both go to CPU 0.
     fn bare_metal(name: &str) -> Fake {
         let fake = Fake::new(
             name,
@@ -317,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_applied_holds_and_can_be_taken_back() {
+    fn apply_verify_and_revert() {
         let fake = bare_metal("whole");
         let changed = [
             ("sys/devices/system/cpu/cpu0/cpufreq/scaling_governor", "powersave\n", "performance"),
@@ -333,18 +335,18 @@ mod tests {
         assert!(code == 0 && plan.contains("/proc/sys/vm/swappiness: 60 -> 1") && plan.contains("Nothing was changed."), "{plan}");
         assert_eq!(fake.run(What::Verify, &[]).0, EXIT_WRONG);
         for (path, before, _) in changed {
-            assert_eq!(fake.read(path), before, "{path}: nothing was to change");
+            assert_eq!(fake.read(path), before, "{path}: plan and verify must not change it");
         }
-        let (code, told) = fake.run(What::Apply, &[]);
-        assert_eq!(code, 0, "{told}");
+        let (code, output) = fake.run(What::Apply, &[]);
+        assert_eq!(code, 0, "{output}");
         for (path, _, after) in changed {
             assert_eq!(fake.read(path), after, "{path}");
         }
         assert_eq!(fake.run(What::Verify, &[]).0, 0);
-        assert_eq!(fake.read("proc/irq/40/smp_affinity_list"), "0\n", "it was on a processor of its own");
-        assert_eq!(fake.read("sys/class/net/lo/queues/rx-0/rps_cpus"), "00000000\n", "there is no card behind it");
-        let (code, told) = fake.run(What::Revert, &[]);
-        assert!(code == 0 && told.ends_with("settings restored.\n"), "{told}");
+        assert_eq!(fake.read("proc/irq/40/smp_affinity_list"), "0\n", "already on the right CPU");
+        assert_eq!(fake.read("sys/class/net/lo/queues/rx-0/rps_cpus"), "00000000\n", "loopback is not a NIC");
+        let (code, output) = fake.run(What::Revert, &[]);
+        assert!(code == 0 && output.ends_with("settings restored.\n"), "{output}");
         for (path, before, _) in changed.iter().filter(|(path, ..)| !path.ends_with("_cpus")) {
             assert_eq!(fake.read(path), before.trim(), "{path}");
         }
@@ -353,22 +355,22 @@ mod tests {
     }
 
     #[test]
-    fn the_first_value_is_remembered_and_others_changes_are_left_alone() {
+    fn revert_restores_originals_and_skips_external_changes() {
         let fake = bare_metal("twice");
         fake.run(What::Apply, &["swapping", "accept-queue"]);
         assert_eq!(fake.read("proc/sys/vm/swappiness"), "1");
-        assert_eq!(fake.read("sys/devices/system/cpu/cpu0/cpufreq/scaling_governor"), "powersave\n", "it was not named");
-        // Somebody has another opinion meanwhile.
+        assert_eq!(fake.read("sys/devices/system/cpu/cpu0/cpufreq/scaling_governor"), "powersave\n", "not selected by --only");
+        // Another program changes the setting.
         fake.write("proc/sys/vm/swappiness", "50\n");
         fake.run(What::Apply, &["swapping"]);
         fake.write("proc/sys/net/core/somaxconn", "65535\n");
         assert!(fake.run(What::Revert, &["clock"]).1.starts_with("Nothing was changed"));
-        let (code, told) = fake.run(What::Revert, &["accept-queue"]);
-        assert!(code == 0 && told.contains("/proc/sys/net/core/somaxconn: another program changed it to 65535"), "{told}");
-        assert_eq!(fake.read("proc/sys/vm/swappiness"), "1", "it was not named");
+        let (code, output) = fake.run(What::Revert, &["accept-queue"]);
+        assert!(code == 0 && output.contains("/proc/sys/net/core/somaxconn: another program changed it to 65535"), "{output}");
+        assert_eq!(fake.read("proc/sys/vm/swappiness"), "1", "not selected by --only");
         assert_eq!(fake.run(What::Revert, &[]), (0, "1 settings restored.\n".to_owned()));
         assert_eq!((fake.read("proc/sys/vm/swappiness"), fake.read("proc/sys/net/core/somaxconn")), ("60".into(), "65535\n".into()));
-        // The next start of the machine is the end of it: whoever sets the same value then is somebody else.
+        // A reboot invalidates the record: the same value afterwards was set by another program.
         fake.run(What::Apply, &["swapping"]);
         fake.write("proc/sys/kernel/random/boot_id", "another\n");
         assert!(fake.run(What::Revert, &[]).1.starts_with("Nothing was changed"));
@@ -376,33 +378,33 @@ mod tests {
     }
 
     #[test]
-    fn programs_read_how_it_is_after_a_change() {
+    fn json_output_shows_state_after_apply() {
         let fake = bare_metal("programs");
         for (what, code, state) in [(What::Verify, EXIT_WRONG, "wanting"), (What::Apply, 0, "good"), (What::Verify, 0, "good")] {
-            let (ended, told) = fake.run_as(what, &["swapping"], Output::Json);
-            let told: serde_json::Value = serde_json::from_str(&told).expect("one document");
-            assert_eq!((ended, &told[0]["name"], &told[0]["state"]), (code, &"swapping".into(), &state.into()));
+            let (status, output) = fake.run_as(what, &["swapping"], Output::Json);
+            let output: serde_json::Value = serde_json::from_str(&output).expect("one document");
+            assert_eq!((status, &output[0]["name"], &output[0]["state"]), (code, &"swapping".into(), &state.into()));
         }
     }
 
     #[test]
-    fn what_cannot_be_set_is_left_alone_with_a_reason() {
+    fn unavailable_settings_are_skipped_with_reason() {
         let fake = bare_metal("reasons");
         fake.write("proc/7/comm", "irqbalance\n");
-        fs::remove_dir_all(fake.0.join("sys/devices/system/cpu/cpu0")).expect("it is there");
+        fs::remove_dir_all(fake.0.join("sys/devices/system/cpu/cpu0")).expect("the fixture has it");
         fake.write("proc/cpuinfo", "processor : 0\nflags : fpu hypervisor sse\n");
         fake.write("sys/devices/system/clocksource/clocksource0/available_clocksource", "hpet\n");
         let (_, list) = fake.run(What::List, &["interrupts", "frequency", "clock"]);
         for reason in ["managed by irqbalance", "controlled by the hypervisor", "no stable TSC"] {
             assert!(list.contains(reason), "{reason}: {list}");
         }
-        // The kernel may know a setting and not give it away.
-        fs::remove_file(fake.0.join("proc/sys/vm/swappiness")).expect("it is there");
+        // The kernel may not expose a setting.
+        fs::remove_file(fake.0.join("proc/sys/vm/swappiness")).expect("the fixture has it");
         assert!(fake.run(What::List, &["swapping"]).1.contains("this kernel has no vm.swappiness"));
         fake.write("run/.containerenv", "");
-        let (code, told) = fake.run(What::Apply, &[]);
-        assert!(code == 0 && told.contains("run this on the host") && fake.read("proc/sys/net/core/somaxconn") == "128\n", "{told}");
+        let (code, output) = fake.run(What::Apply, &[]);
+        assert!(code == 0 && output.contains("run this on the host") && fake.read("proc/sys/net/core/somaxconn") == "128\n", "{output}");
         let options = TuneOptions { what: None, only: vec!["speed".into()], for_redis: false, output: Output::Text, root: fake.0.clone() };
-        assert!(matches!(tell(&options, &mut Vec::new()), Err(ToolError::Usage(why)) if why.contains("one of huge-pages, ")));
+        assert!(matches!(execute(&options, &mut Vec::new()), Err(ToolError::Usage(why)) if why.contains("one of huge-pages, ")));
     }
 }

@@ -1,7 +1,7 @@
-//! What was changed and how it was before, in a file: written before anything changes, so that everything can be taken back whatever happens.
+//! The record of changed settings and their original values. It is written before any change, so that every change can be reverted.
 
-use super::Matter;
-use super::tuners::Knob;
+use super::TunerResult;
+use super::tuners::Setting;
 use crate::ToolError;
 use crate::host::Host;
 use serde::{Deserialize, Serialize};
@@ -9,29 +9,29 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-/// Where it is, unless somebody says otherwise.
+/// The record's default path.
 pub(super) const RECORD: &str = "/var/lib/corewheel-tune/before.json";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Change {
-    /// Of which matter it is.
+    /// The name of the tuner.
     pub(super) matter: String,
     pub(super) path: String,
-    /// As it was before the first change.
+    /// The value before the first change.
     pub(super) before: String,
     pub(super) after: String,
 }
 
-/// See the head of this file.
+/// The record file and its contents.
 pub(super) struct Record {
     path: PathBuf,
     saved: Saved,
 }
 
-/// What the file holds.
+/// The file's contents.
 #[derive(Default, Serialize, Deserialize)]
 struct Saved {
-    /// Since which start of the machine: the next one undoes everything.
+    /// The boot ID, because a reboot undoes all changes.
     boot: String,
     changes: Vec<Change>,
 }
@@ -54,9 +54,10 @@ impl Record {
         &self.saved.changes
     }
 
-    /// Remembers what is about to be changed. What it was before an earlier change stays.
-    pub(super) fn note(&mut self, matters: &[Matter]) -> Result<(), ToolError> {
-        for (matter, Knob { path, now, wanted }) in matters.iter().flat_map(|matter| matter.changes.iter().map(|knob| (matter.name, knob)))
+    /// Records the pending changes. A setting that was changed before keeps its original value.
+    pub(super) fn add(&mut self, results: &[TunerResult]) -> Result<(), ToolError> {
+        for (matter, Setting { path, now, wanted }) in
+            results.iter().flat_map(|result| result.changes.iter().map(|setting| (result.name, setting)))
         {
             match self.saved.changes.iter_mut().find(|change| change.path == *path) {
                 Some(change) => change.after.clone_from(wanted),
@@ -69,8 +70,8 @@ impl Record {
         self.save()
     }
 
-    /// Leaves only these; none, and the file goes.
-    pub(super) fn keep(&mut self, left: Vec<Change>) -> Result<(), ToolError> {
+    /// Retains only these changes. Deletes the file if there are none.
+    pub(super) fn retain(&mut self, left: Vec<Change>) -> Result<(), ToolError> {
         self.saved.changes = left;
         if self.saved.changes.is_empty() {
             return fs::remove_file(&self.path).map_err(ToolError::step(self.path.display()));
@@ -80,13 +81,13 @@ impl Record {
 
     fn save(&self) -> Result<(), ToolError> {
         let folder = self.path.parent().unwrap_or(Path::new("/"));
-        let aside = self.path.with_extension("tmp");
+        let temporary = self.path.with_extension("tmp");
         let text = serde_json::to_vec_pretty(&self.saved).expect("plain fields");
         let written = fs::create_dir_all(folder).and_then(|()| {
-            let mut file = File::create(&aside)?;
+            let mut file = File::create(&temporary)?;
             file.write_all(&text)?;
             file.sync_all()?;
-            fs::rename(&aside, &self.path)?;
+            fs::rename(&temporary, &self.path)?;
             File::open(folder)?.sync_all()
         });
         written.map_err(ToolError::step(format!("cannot record the original values in {}", self.path.display())))
