@@ -2,6 +2,7 @@
 
 import select
 import sys
+import time
 import unittest
 from pathlib import Path
 from typing import Any
@@ -142,6 +143,17 @@ class Isolation(unittest.TestCase):
         player = self.player(SqlServer())
         schedule = "a CREATE UNIQUE INDEX ON t (v); b! INSERT INTO t VALUES (3, 10)"
         self.assertEqual([player.play(level, schedule)[1][1] for level in LEVELS], [b"23505", b"40001", b"40001"])
+
+    def test_deleting_a_dropped_table_fails_no_transaction(self) -> None:
+        """The session first plans its read for the dropped table, whose rows are deleted in the background."""
+        player = self.player(SqlServer())
+        session = player.sessions["a"]
+        player.admin.execute(f"{SETUP}; INSERT INTO t SELECT n, n FROM generate_series(3, 20000) n")
+        session.execute(get(20_000))
+        player.admin.execute(SETUP)
+        session.execute(f"BEGIN ISOLATION LEVEL SERIALIZABLE; {get(20_000)}; {put(1, 11)}")
+        time.sleep(1)
+        self.assertEqual(session.execute("COMMIT").statusmessage, "COMMIT")
 
     def test_a_deadlock_aborts_one_transaction(self) -> None:
         player = self.player(SqlServer())

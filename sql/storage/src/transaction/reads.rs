@@ -46,11 +46,10 @@ impl Transaction {
         self.take_guards().await?;
         let (mut values, mut missing) = (vec![None; keys.len()], Vec::new());
         for (index, key) in keys.iter().enumerate() {
-            let mut state = self.open_state()?;
+            let state = self.open_state()?;
             if let Some(own) = state.writes.get(key, view) {
                 values[index] = own;
             } else if !state.is_known_empty(key) {
-                state.note_read(view, || KeyRange::key(key));
                 missing.push(index);
             }
         }
@@ -59,6 +58,8 @@ impl Transaction {
             let batch = missing.as_slice().iter().take(BATCH_KEYS_MAX);
             let args = batch.fold(Args::of(&[]).flag(view == View::Latest), |args, index| args.arg(&keys[*index]));
             for (value, index) in self.request("SQL.GET", &args, Delivery::Pipelined).await?.list()?.into_iter().zip(&mut missing) {
+                // Not before the reply, which may reveal that the statement was planned for a table that has been dropped.
+                self.state().note_read(view, || KeyRange::key(&keys[index]));
                 values[index] = value.optional(Reply::bytes)?;
             }
         }
