@@ -22,6 +22,9 @@ const THREAD_POLL_NS: u64 = 1_000_000;
 /// The interval of periodic maintenance: rates, idle clients, the memory budget.
 const PERIODIC_TICK_NS: u64 = 100_000_000;
 
+/// After this long without I/O, a member's core may sleep through every other periodic tick.
+const IDLE_NS: u64 = 2_000_000_000;
+
 /// The event loop's own deadlines.
 pub(super) struct Timers {
     tick_next: MonotonicNs,
@@ -189,7 +192,10 @@ impl<K: Kernel> Core<K> {
         {
             return Wait::Poll;
         }
-        let mut until_ns = self.timers.tick_next.min(self.commands.timeout_next()).min(self.blocked.due()).since(self.now.monotonic);
+        let is_idle =
+            self.member.is_member() && self.now.monotonic.since(self.timers.worked_at) >= IDLE_NS && self.clients.pause().is_none();
+        let tick = MonotonicNs(self.timers.tick_next.0 + if is_idle { PERIODIC_TICK_NS } else { 0 });
+        let mut until_ns = tick.min(self.commands.timeout_next()).min(self.blocked.due()).since(self.now.monotonic);
         until_ns = until_ns.min(self.stores_due().since(self.now.monotonic));
         if let Some(ns) = self.recovery.as_ref().map(Recovery::wait_ns) {
             until_ns = until_ns.min(ns);

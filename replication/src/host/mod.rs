@@ -120,7 +120,7 @@ impl Platform for HostPlatform {
     }
 
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()>>> {
-        if self.is_glommio() { Box::pin(glommio::timer::sleep(duration)) } else { Box::pin(tokio::time::sleep(duration)) }
+        if self.is_glommio() { Box::pin(uring::sleep(duration)) } else { Box::pin(tokio::time::sleep(duration)) }
     }
 
     fn resolve<'a>(&'a self, address: &'a str) -> Pending<'a, Vec<String>> {

@@ -2,6 +2,7 @@
 
 use crate::platform::{AsyncRead, AsyncWrite, File, Pending, ReadBuf, Socket};
 use glommio::io::{DmaFile, OpenOptions, PollState, PollableFd};
+use glommio::timer::Timer;
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 use socket2::{Domain, Type};
 use std::future::poll_fn;
@@ -67,6 +68,22 @@ pub(super) fn run<T>(executor: &LocalExecutor, main: impl Future<Output = T>) ->
         drop(idle);
         output
     }))
+}
+
+/// glommio 0.12 registers a timer again on every poll and cancels only the last registration. The others would pile up, and each
+/// wake the thread, so this polls it once per waker.
+pub(super) fn sleep(duration: Duration) -> impl Future<Output = ()> {
+    let (deadline, mut timer, mut registered) = (Instant::now() + duration, Timer::new(duration), None::<Waker>);
+    poll_fn(move |cx| {
+        if Instant::now() >= deadline {
+            return Poll::Ready(());
+        }
+        if registered.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+            return Poll::Pending;
+        }
+        registered = Some(cx.waker().clone());
+        Pin::new(&mut timer).poll(cx).map(drop)
+    })
 }
 
 pub(super) struct Listener(PollableFd<TcpListener>);
