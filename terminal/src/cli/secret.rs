@@ -14,7 +14,7 @@ pub(super) fn may_hold_secret(line: &str) -> bool {
     match split_words(line.as_bytes()) {
         Some(words) => words.iter().any(|word| is_keyword(&String::from_utf8_lossy(word))),
         // An unbalanced quote prevents tokenizing, so search the whole line.
-        None => SECRET_KEYWORDS.iter().any(|keyword| line.to_ascii_lowercase().contains(keyword)),
+        None => SECRET_KEYWORDS.iter().chain(&["password", "-pass"]).any(|keyword| line.to_ascii_lowercase().contains(keyword)),
     }
 }
 
@@ -35,6 +35,7 @@ mod tests {
             "ACL SETUSER me on >hunter2",
             "MIGRATE h 1 k 0 5 AUTH2 me hunter2",
             "AUTH \"hunter2",
+            "CONFIG SET tls-key-file-pass \"hunter2",
         ] {
             assert!(may_hold_secret(line), "{line}");
         }

@@ -137,7 +137,8 @@ impl Session {
 
     /// Tracks the session state to restore after a reconnect.
     fn track_state(&mut self, args: &[Vec<u8>], reply: &Value) {
-        if let Value::Error(_) = reply {
+        if let Value::Error(error) = reply {
+            self.is_in_transaction &= !error.starts_with("EXECABORT");
             return;
         }
         match (args[0].to_ascii_lowercase().as_slice(), &args[1..]) {
