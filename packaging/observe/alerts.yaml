@@ -23,6 +23,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of maxmemory"
           description: "This is normal for a cache with an eviction policy. Without one, writes will fail with OOM: raise maxmemory or set maxmemory-policy."
+      - alert: CorewheelMemoryFull
+        expr: corewheel_memory_full == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has reached maxmemory and refuses to add data"
+          description: "No key can be evicted. Delete data, raise maxmemory or set maxmemory-policy."
+      - alert: CorewheelNamespaceFull
+        expr: corewheel_memory_full_namespaces > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} namespaces of {{ $labels.instance }} have reached max-memory and refuse to add data"
+          description: "NAMESPACE LIST shows them. Delete data, raise the quota or give the namespace an eviction policy."
       - alert: CorewheelMemoryFullSoon
         expr: corewheel_memory_full_in_seconds < 14400 and on (job, instance) corewheel_memory_evicts == 0
         for: 15m
