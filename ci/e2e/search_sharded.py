@@ -1,12 +1,14 @@
 """Search in a sharded cluster: every query equals the brute-force model while documents change and partitions move."""
 
+import contextlib
 import random
 import sys
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from e2e.system_records import COREWHEEL
-from judge.replica_set import wait_for
+from judge import resp
+from judge.replica_set import Node, wait_for
 from judge.sharded import ShardedCluster
 from search import model
 
@@ -33,8 +35,26 @@ def check_while_moving(cluster: ShardedCluster, hashes: model.Hashes, groups: li
     print(f"{rounds} rounds of queries during the moves")
 
 
+def check_shared_calls(first: Node, second: Node) -> None:
+    """While one user's queries wait for another group, a second user's are still sent to it."""
+
+    def calls_in_use() -> int:
+        lines = first.http("GET", "/metrics")[1].decode().splitlines()
+        return next(int(line.split()[-1]) for line in lines if line.startswith('corewheel_share_used{resource="group-calls"}'))
+
+    with contextlib.ExitStack() as stack:
+        *greedy, other = (stack.enter_context(first.client()) for _ in range(71))
+        assert other.call("AUTH", "tenant", "x") == b"OK"
+        second.pause()
+        stack.callback(second.resume)
+        for clients, expected in ((greedy, 48), ([other], 49)):
+            for client in clients:
+                client.send(resp.encode(["FT.SEARCH", "docs", "*", "LIMIT", 0, 0]))
+            wait_for(f"{expected} calls", lambda: calls_in_use() == expected)  # noqa: B023 - called within the iteration
+
+
 def main() -> None:
-    with ShardedCluster(COREWHEEL, groups=2, nodes=1) as cluster:
+    with ShardedCluster(COREWHEEL, groups=2, nodes=1, flags=["--peer-election-ms", "10000", "--peer-suspect-ms", "30000", "--peer-dead-ms", "60000"]) as cluster:
         first, second = (group.leader() for group in cluster.groups.values())
         second.call(*model.CREATE)
         assert first.call("FT._LIST") == second.call("FT._LIST") == [b"docs"]
@@ -52,6 +72,8 @@ def main() -> None:
         with second.client() as client:
             assert client.call("AUTH", "tenant", "x") == b"OK"
             model.check(client.call, {key: fields for key, fields in hashes.items() if key.startswith(b"doc:1")}, rng)
+
+        check_shared_calls(first, second)
 
         first.call(*"FT.CREATE some PREFIX 1 doc:2 SCHEMA tag TAG".split())
         cluster.drain("g1", wait=False)

@@ -177,6 +177,17 @@ def replica_set(old: str, new: str) -> None:
         assert group.call("FT.SEARCH", "docs", "text1", "NOCONTENT") == [1, b"doc:1"]
 
 
+def check_replacement_is_refused(cluster: ShardedCluster, name: str) -> None:
+    [lost], [waiting] = cluster.groups[name].nodes, cluster.create_group(name, 1).nodes
+    assert lost.stop() == 0
+    waiting.start()
+    try:
+        wait_for("a refusal", lambda: "finalize-upgrade" in cluster.cli("cluster", "force-recover", node=waiting).stderr)
+    finally:
+        waiting.kill()
+    lost.start()
+
+
 def sharded(old: str, new: str) -> None:
     with ShardedCluster(old, groups=2) as cluster:
         cluster.rebalance()
@@ -191,6 +202,7 @@ def sharded(old: str, new: str) -> None:
             print("  adding a group before the upgrade is finalized")
             main.binary = new
             added = cluster.add_group("added", nodes=1)
+            check_replacement_is_refused(cluster, "added")
             cluster.rebalance()
             wait_level(cluster.live(), OLD_LEVEL)
             roll(other, other.nodes[:1], old, load)
