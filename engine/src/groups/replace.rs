@@ -22,9 +22,9 @@ use std::time::Duration;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(100);
 
-/// The stores that each namespace has only one of, and what losing them means.
-const SINGLE_STORES: [(&str, &str); 2] =
-    [("kv", "versioned keys, leases and locks: revisions and fencing tokens will repeat"), ("sm", "state machines: offsets will repeat")];
+/// The stores that each namespace has only one of: their names, contents and counters.
+const SINGLE_STORES: [(&str, &str, &str); 2] =
+    [("kv", "versioned keys, leases and locks", "revisions and fencing tokens"), ("sm", "state machines", "offsets")];
 
 /// A waiting node's request to found a lost group again.
 #[derive(Clone, Serialize, Deserialize)]
@@ -83,7 +83,9 @@ impl Replacement {
             false => format!("All keys, job queues and SQL databases are lost in {scope}."),
         }];
         let is_lost = |store: &str| partitions.contains(&PartitionId::of(Slot::of(store.as_bytes())).0);
-        warnings.extend(SINGLE_STORES.iter().filter(|(store, _)| is_lost(store)).map(|(_, what)| format!("This includes all {what}.")));
+        for (_, contents, counters) in SINGLE_STORES.iter().filter(|(store, ..)| is_lost(store)) {
+            warnings.push(format!("This includes all {contents}: {counters} will repeat, unless restored with --raise-counters."));
+        }
         if lost == GroupId::FIRST {
             warnings.push("Users, namespaces and functions come from the other groups. Changes that they had not copied are lost.".into());
         }

@@ -15,8 +15,19 @@ pub fn encode(floor: u64) -> Vec<u8> {
 
 /// Puts the floor in this shard's system records in force on all cores.
 pub(crate) fn adopt(shard: &Shard) {
-    let floor = shard.system_records().get(RECORD).and_then(|value| str::from_utf8(value.get(1..)?).ok()?.parse().ok());
-    shard.stores().counter_floor().store(floor.unwrap_or(0), SeqCst);
+    shard.stores().counter_floor().store(read(shard.system_records()), SeqCst);
+}
+
+fn read(records: &Records) -> u64 {
+    records.get(RECORD).and_then(|value| str::from_utf8(value.get(1..)?).ok()?.parse().ok()).unwrap_or(0)
+}
+
+/// Keeps a group's own floor in the records that it copies from another group, if its own is higher.
+pub(crate) fn keep_higher(stored: &Records, mut copied: Records) -> Records {
+    if read(stored) > read(&copied) {
+        copied.extend(retained(stored));
+    }
+    copied
 }
 
 /// The record, which no command changes.

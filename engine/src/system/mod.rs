@@ -9,7 +9,7 @@
 //! | Name | Value |
 //! | --- | --- |
 //! | `user/NAME`, `role/NAME` | ACL rules, with hashed passwords and tokens |
-//! | `revoked/HASH` | Sequence number of the revocation of a token or namespace |
+//! | `revoked/HASH` | Sequence number of the revocation of a token, user or namespace |
 //! | `namespace/NUMBER` | The definition, as in the `namespaces` setting |
 //! | `index/NUMBER/NAME` | A search index of that namespace: the length-prefixed arguments of `FT.CREATE` |
 //! | `setting/NAME` | In a replica set, a setting that affects replay |

@@ -4,6 +4,7 @@ use super::{Effect, encoded};
 use crate::groups::control::{Pairs, Update, Version};
 use crate::groups::map::{ClusterMap, GroupState, RECORDS, View};
 use crate::groups::tasks::peers;
+use crate::persistence::counter_floor;
 use crate::runtime::core::Core;
 use netio::{Kernel, MonotonicNs};
 use replication::{Admission, CallError, GroupId, Registration, Responder};
@@ -177,7 +178,9 @@ impl<K: Kernel> Core<K> {
         }
         self.executor.journal.begin_group();
         self.replace_records(View { own, map }.records(), is_cluster_record);
-        let changes = records.map_or(0, |records| self.replace_records(records.into_iter().collect(), |name| !is_cluster_record(name)));
+        let records =
+            records.map(|records| counter_floor::keep_higher(self.executor.shard.system_records(), records.into_iter().collect()));
+        let changes = records.map_or(0, |records| self.replace_records(records, |name| !is_cluster_record(name)));
         let libraries = libraries.is_some_and(|libraries| self.replace_libraries(&libraries));
         self.executor.journal.end_group();
         self.publish_copied(changes > 0, libraries);
