@@ -1,7 +1,7 @@
-//! Lists, sets, hashes and sorted sets, and streams ([`streams`]), as a plain map holds them, and what it answers to commands on them.
+//! Reference model and workload for lists, sets, hashes and sorted sets. Streams are in [`streams`].
 //!
-//! A value is one line of text: its kind, then its elements, a blank before each. Those of a list are in order, others by their
-//! bytes, each followed by what belongs to it: so two collections are the same exactly if their texts are.
+//! A value is one line of text: its type, then its elements, each after a space. List elements keep their order. Others are sorted
+//! bytewise, each followed by its value or score. Two collections are therefore equal exactly when their texts are.
 
 use crate::history::State;
 use crate::streams;
@@ -9,28 +9,28 @@ use netio::sim::Rng;
 use shards::{Db, Shard};
 use std::collections::BTreeMap;
 
-/// Keys of each kind; a command names its kind's.
+/// Keys per type. A command only names keys of its own type.
 const KEYS: u64 = 2;
-/// Elements that are added at once now and then: more than leave a shard in one piece.
+/// Size range of the occasional bulk insert, large enough that a shard serializes the collection in several chunks.
 const MANY: u64 = 400;
-/// How old an element may be that is asked for: some of them are still there.
+/// Maximum age, in generated values, of an element that a command refers to. Some of those elements still exist.
 const AGE_MAX: u64 = 400;
 
-/// What a client asks next of collections.
-pub(crate) fn draw(chance: &mut Rng, value_next: &mut u64) -> Vec<String> {
-    if chance.one_in(4) {
-        return streams::draw(chance, value_next);
+/// Generates a random collection command.
+pub(crate) fn generate(rng: &mut Rng, next_value: &mut u64) -> Vec<String> {
+    if rng.one_in(4) {
+        return streams::generate(rng, next_value);
     }
-    let count = if chance.one_in(5) { 100 + chance.below(MANY) } else { 1 + chance.below(3) };
-    let known = format!("e{}", value_next.saturating_sub(chance.below(AGE_MAX)));
+    let count = if rng.one_in(5) { 100 + rng.below(MANY) } else { 1 + rng.below(3) };
+    let known = format!("e{}", next_value.saturating_sub(rng.below(AGE_MAX)));
     let mut new = |each: &dyn Fn(u64) -> String| {
-        let from = *value_next + 1;
-        *value_next += count;
-        (from..=*value_next).map(each).collect::<Vec<_>>().join(" ")
+        let from = *next_value + 1;
+        *next_value += count;
+        (from..=*next_value).map(each).collect::<Vec<_>>().join(" ")
     };
-    let (key, other, number) = (chance.below(KEYS), chance.below(KEYS), chance.below(50));
-    let kind = ["list", "set", "hash", "sorted"][chance.below(4) as usize];
-    let line = match chance.below(24) {
+    let (key, other, number) = (rng.below(KEYS), rng.below(KEYS), rng.below(50));
+    let kind = ["list", "set", "hash", "sorted"][rng.below(4) as usize];
+    let line = match rng.below(24) {
         0..3 => format!("RPUSH list{key} {}", new(&|number| format!("e{number}"))),
         3 => format!("LPUSH list{key} {}", new(&|number| format!("e{number}"))),
         4 => format!("LPOP list{key}"),
@@ -54,14 +54,14 @@ pub(crate) fn draw(chance: &mut Rng, value_next: &mut u64) -> Vec<String> {
     line.split(' ').map(str::to_owned).collect()
 }
 
-/// What a plain map answers to a command on a collection; `None` if it is another command.
-pub(crate) fn apply(state: &mut State, db: u16, words: &[&str]) -> Option<String> {
-    if let Some(reply) = streams::apply(state, db, words) {
+/// Applies a collection command to the model and returns its reply, or `None` for any other command.
+pub(crate) fn apply(state: &mut State, db: u16, args: &[&str]) -> Option<String> {
+    if let Some(reply) = streams::apply(state, db, args) {
         return Some(reply);
     }
-    let (name, key) = (*words.first()?, *words.get(1)?);
-    let place = (db, key.to_owned());
-    let rest = &words[2..];
+    let (name, key) = (*args.first()?, *args.get(1)?);
+    let db_key = (db, key.to_owned());
+    let rest = &args[2..];
     let kind = match name {
         "RPUSH" | "LPUSH" | "LPOP" | "RPOP" | "LTRIM" | "LREM" | "LMOVE" => "list",
         "SADD" | "SREM" | "SMOVE" => "set",
@@ -70,7 +70,7 @@ pub(crate) fn apply(state: &mut State, db: u16, words: &[&str]) -> Option<String
         _ => return None,
     };
     if kind != "list" {
-        let mut map = Map::of(state.get(&place));
+        let mut map = Map::of(state.get(&db_key));
         let before = map.0.len();
         let reply = match (name, rest) {
             ("SADD", members) => {
@@ -86,22 +86,22 @@ pub(crate) fn apply(state: &mut State, db: u16, words: &[&str]) -> Option<String
                 map.0.len() - before
             }
             ("SMOVE", [other, member]) => {
-                let is_there = map.0.contains_key(*member);
-                if is_there && *other != key {
+                let is_member = map.0.contains_key(*member);
+                if is_member && *other != key {
                     map.0.remove(*member);
                     let other = (db, (*other).to_owned());
                     let mut target = Map::of(state.get(&other));
                     target.put(member, "");
                     target.store(state, other, kind);
                 }
-                usize::from(is_there)
+                usize::from(is_member)
             }
             (_, members) => members.iter().filter(|member| map.0.remove(**member).is_some()).count(),
         };
-        map.store(state, place, kind);
+        map.store(state, db_key, kind);
         return Some(format!(":{reply}"));
     }
-    let mut list: Vec<String> = elements(state.get(&place)).map(str::to_owned).collect();
+    let mut list: Vec<String> = elements(state.get(&db_key)).map(str::to_owned).collect();
     let reply = match (name, rest) {
         ("RPUSH", new) => {
             list.extend(new.iter().map(|element| (*element).to_owned()));
@@ -111,9 +111,9 @@ pub(crate) fn apply(state: &mut State, db: u16, words: &[&str]) -> Option<String
             list.splice(..0, new.iter().rev().map(|element| (*element).to_owned()));
             format!(":{}", list.len())
         }
-        ("LTRIM", [start, behind]) => {
+        ("LTRIM", [start, stop]) => {
             let number = |text: &str| text.parse::<usize>().expect("a number");
-            let end = (list.len() + 1).saturating_sub(number(&behind[1..]));
+            let end = (list.len() + 1).saturating_sub(number(&stop[1..]));
             list = list.into_iter().take(end).skip(number(start)).collect();
             "+OK".to_owned()
         }
@@ -137,28 +137,28 @@ pub(crate) fn apply(state: &mut State, db: u16, words: &[&str]) -> Option<String
             }
             reply
         }
-        other => panic!("the model does not know {other:?}"),
+        other => panic!("the model does not support {other:?}"),
     };
     if list.is_empty() {
-        state.remove(&place);
+        state.remove(&db_key);
     } else {
-        state.insert(place, format!("{kind} {}", list.join(" ")));
+        state.insert(db_key, format!("{kind} {}", list.join(" ")));
     }
     Some(reply)
 }
 
-/// What a server's shard holds under a key that is no string.
-pub(crate) fn shown(shard: &Shard, db: Db, key: &[u8], now: u64) -> String {
+/// Renders the shard's value for a non-string key in the model's text format.
+pub(crate) fn render(shard: &Shard, db: Db, key: &[u8], now: u64) -> String {
     let (mut kind, mut list, mut map, mut stream) = ("", Vec::new(), Map(BTreeMap::new()), None);
     shard.remake(db, &shard.key(key), now, &mut |command| {
         if command[0] == b"RESTORE" {
-            return stream = Some(streams::shown(command[3]));
+            return stream = Some(streams::render(command[3]));
         }
-        let words: Vec<&str> = command.iter().map(|word| std::str::from_utf8(word).expect("text")).collect();
-        let pairs = || words[2..].chunks_exact(2);
-        match words[0] {
-            "RPUSH" => (kind, _) = ("list", list.extend(words[2..].iter().map(|element| (*element).to_owned()))),
-            "SADD" => (kind, _) = ("set", words[2..].iter().for_each(|member| map.put(member, ""))),
+        let args: Vec<&str> = command.iter().map(|word| std::str::from_utf8(word).expect("text")).collect();
+        let pairs = || args[2..].chunks_exact(2);
+        match args[0] {
+            "RPUSH" => (kind, _) = ("list", list.extend(args[2..].iter().map(|element| (*element).to_owned()))),
+            "SADD" => (kind, _) = ("set", args[2..].iter().for_each(|member| map.put(member, ""))),
             "HSET" => (kind, _) = ("hash", pairs().for_each(|pair| map.put(pair[0], pair[1]))),
             "ZADD" => (kind, _) = ("sorted", pairs().for_each(|pair| map.put(pair[1], pair[0]))),
             _ => {}
@@ -174,33 +174,33 @@ fn elements(value: Option<&String>) -> impl Iterator<Item = &str> {
     value.into_iter().flat_map(|value| value.split(' ').skip(1))
 }
 
-/// Members, and what belongs to each: a value, a score, or nothing.
+/// Maps each member to its value or score. Set members map to an empty string.
 struct Map(BTreeMap<String, String>);
 
 impl Map {
     fn of(value: Option<&String>) -> Map {
         let mut map = Map(BTreeMap::new());
         elements(value).for_each(|element| {
-            let (member, with) = element.split_once('=').expect("a member");
-            map.put(member, with);
+            let (member, data) = element.split_once('=').expect("a member");
+            map.put(member, data);
         });
         map
     }
 
-    fn put(&mut self, member: &str, with: &str) {
-        self.0.insert(member.to_owned(), with.to_owned());
+    fn put(&mut self, member: &str, data: &str) {
+        self.0.insert(member.to_owned(), data.to_owned());
     }
 
     fn text(&self, kind: &str) -> String {
-        self.0.iter().fold(kind.to_owned(), |text, (member, with)| text + " " + member + "=" + with)
+        self.0.iter().fold(kind.to_owned(), |text, (member, data)| text + " " + member + "=" + data)
     }
 
-    /// Nothing is left of an empty one.
-    fn store(&self, state: &mut State, place: (u16, String), kind: &str) {
+    /// Writes the collection to `state`, or deletes the key if the collection is empty.
+    fn store(&self, state: &mut State, db_key: (u16, String), kind: &str) {
         if self.0.is_empty() {
-            state.remove(&place);
+            state.remove(&db_key);
         } else {
-            state.insert(place, self.text(kind));
+            state.insert(db_key, self.text(kind));
         }
     }
 }
@@ -210,15 +210,15 @@ mod tests {
     use crate::{Recipe, World};
     use netio::sim::Rng;
 
-    /// What the map answers is what a server does that is not disturbed.
+    /// The model's replies and final state match those of a server without faults.
     #[test]
-    fn the_map_answers_as_a_server_does() {
-        let (mut world, mut chance, mut state, mut value_next) = (World::new(Recipe::new(1, 2)), Rng::new(1), super::State::new(), 0);
+    fn model_matches_the_server() {
+        let (mut world, mut rng, mut state, mut next_value) = (World::new(Recipe::new(1, 2)), Rng::new(1), super::State::new(), 0);
         let mut client = world.client();
         for _ in 0..2000 {
-            let words = super::draw(&mut chance, &mut value_next);
-            let reply = world.ask(&mut client, &words.join(" ")).to_string();
-            assert_eq!(crate::history::apply(&mut state, 0, &words), reply, "{words:?}");
+            let args = super::generate(&mut rng, &mut next_value);
+            let reply = world.ask(&mut client, &args.join(" ")).to_string();
+            assert_eq!(crate::history::apply(&mut state, 0, &args), reply, "{args:?}");
         }
         let count: usize = world.cores.iter().map(|core| core.shard().len(shards::Db(0))).sum();
         assert_eq!(count, state.len());
@@ -226,7 +226,7 @@ mod tests {
             for ((_, key), value) in &state {
                 let shard = core.shard();
                 if shard.peek(shards::Db(0), &shard.key(key.as_bytes()), 0).is_some() {
-                    assert_eq!(super::shown(shard, shards::Db(0), key.as_bytes(), 0), *value);
+                    assert_eq!(super::render(shard, shards::Db(0), key.as_bytes(), 0), *value);
                 }
             }
         }

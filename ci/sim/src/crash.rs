@@ -1,14 +1,13 @@
-//! A server that crashes again and again on one disk, and clients that remember what it said to them.
+//! Crash simulation: a server restarts repeatedly on one disk while its clients record what it acknowledged.
 //!
-//! [`CrashWorld::run`] does what a [`Plan`] says: it starts a server, lets clients work, stops everything at some operation on
-//! files, starts it again, perhaps on another number of cores and with the clock moved, and compares what is there with what the
-//! [`Model`] says may be there. The same seed gives the same history. A failure is a [`Finding`], not a panic, so that a test
-//! may expect one.
+//! [`CrashWorld::run`] executes a [`Plan`]. It starts a server, runs clients, crashes at some file operation and restarts, possibly with a
+//! different core count and a shifted clock. It then checks the recovered data against the [`Model`]. The same seed gives the same history.
+//! A failure is returned as a [`Finding`] rather than a panic, so that a test can expect one.
 
 use crate::collections;
 use crate::model::{Aftermath, DBS_EACH, Model, Moment, Place, Seen};
-use crate::plan::{End, Fault, Life, Plan, other_ladder};
-use crate::workload::{LONG_MS, draw, draw_where_keys_go, key};
+use crate::plan::{End, Fault, Life, Plan, next_policy};
+use crate::workload::{LONG_MS, generate, generate_for_eviction, key};
 use crate::{Client, MAIN, Value, open_cores};
 use engine::config::settings::Settings;
 use engine::mesh::slot_map::SlotMap;
@@ -25,37 +24,37 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// The smallest files a log may have, so that there are many.
+/// The minimum WAL segment size, so that there are many segments.
 const SEGMENT_BYTES: u64 = 64 * 1024;
-/// Passes over all cores that one life may take before it counts as stuck.
+/// Passes over all cores after which a life counts as stuck.
 const PASSES_MAX: usize = 200_000;
-/// Turns of one core that stand for an operation on files where there are none.
-const TURNS_EACH: u64 = 8;
-/// How long a client does nothing now and then, and how long all do before a crash.
-const REST_NS_MAX: u64 = 20_000_000;
+/// Event-loop iterations that stand in for one file operation on a server without persistence.
+const ITERATIONS_PER_FILE_OP: u64 = 8;
+/// The longest pause of a single client, and the longest idle period of all clients before a crash.
+const PAUSE_NS_MAX: u64 = 20_000_000;
 const IDLE_NS_MAX: u64 = 400_000_000;
-/// How often cores tell each other how much memory they use.
-const ROUND_NS: u64 = 100_000_000;
+/// The interval at which cores exchange their memory usage.
+const TICK_NS: u64 = 100_000_000;
 
-/// What a world did.
+/// Statistics of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Times the server was stopped.
+    /// Number of times the server was stopped.
     pub crashes: u64,
-    /// Starts that the server refused because its files were damaged.
+    /// Startups refused because of corrupt files.
     pub refused: u64,
-    /// Turns of cores.
+    /// Event-loop iterations, summed over all cores.
     pub turns: u64,
-    /// Commands that were answered.
+    /// Commands that received a reply.
     pub answers: u64,
-    /// Writes that nobody had been promised and that were lost.
+    /// Lost writes that the durability policy allowed to be lost.
     pub lost: u64,
-    /// Stands for everything that happened.
+    /// A hash of the whole history.
     pub digest: u64,
 }
 
 impl Report {
-    /// Adds what another world did.
+    /// Adds the statistics of another run.
     pub fn add(&mut self, other: &Report) {
         self.crashes += other.crashes;
         self.refused += other.refused;
@@ -69,19 +68,19 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report { crashes, refused, turns, answers, lost, digest } = self;
-        write!(f, "{crashes} crashes, {answers} commands answered, {lost} writes lost that may be, {refused} damaged disks refused")?;
-        write!(f, ", {turns} turns, digest {digest:016x}")
+        write!(f, "{crashes} crashes, {answers} commands answered, {lost} permitted write losses, {refused} damaged disks refused")?;
+        write!(f, ", {turns} iterations, digest {digest:016x}")
     }
 }
 
-/// Something that must not be.
+/// A violation that a run detected.
 #[derive(Debug)]
 pub struct Finding {
-    /// What was to happen.
+    /// The plan that was executed.
     pub plan: Box<Plan>,
-    /// In which life it was found.
+    /// The index of the life in which it was detected.
     pub life: usize,
-    /// What it is.
+    /// A description of the violation.
     pub why: String,
 }
 
@@ -91,35 +90,35 @@ impl fmt::Display for Finding {
     }
 }
 
-/// A server on its disk, its clients and what they remember.
+/// A server with its disk, its clients and the model of their writes.
 pub struct CrashWorld {
     net: SimNet,
     disk: SimDisk,
-    /// Whether the server has a directory.
-    keeps: bool,
+    /// Whether the server has a data directory.
+    is_persistent: bool,
     plan: Plan,
-    chance: Rng,
+    rng: Rng,
     model: Model,
     clock: Clock,
     settings: Settings,
-    /// What files are encrypted with, as an operator gives it.
+    /// The encryption keys, in key file format.
     keys_text: String,
-    /// The moment of the last crash.
+    /// The time of the last crash.
     crashed: Moment,
-    /// Clients were let in since the last crash.
+    /// Whether clients have connected since the last crash.
     has_served: bool,
-    /// The last server stopped because it was asked to.
-    ended_in_order: bool,
-    /// Files of which a bit flipped.
-    rotted: Vec<PathBuf>,
+    /// Whether the last server stopped because of `SHUTDOWN`.
+    shut_down_cleanly: bool,
+    /// Files in which a bit was flipped.
+    corrupted_files: Vec<PathBuf>,
     /// How the last life ended.
     end: End,
-    /// What was there when everybody had been answered, where all of it is safe and keys go to make room.
+    /// The data after the last reply. Recorded only when eviction is enabled and all writes are durable.
     before: Option<BTreeMap<Place, Seen>>,
-    /// Turns until the crash.
-    turns_left: Option<u64>,
-    /// No value is written twice.
-    value_next: u64,
+    /// Event-loop iterations until the crash.
+    iterations_left: Option<u64>,
+    /// A counter that makes every written value unique.
+    next_value: u64,
     cores: Vec<Core<Sim>>,
     writers: Vec<Writer>,
     reader: Option<Reader>,
@@ -130,17 +129,17 @@ pub struct CrashWorld {
 /// A client that writes.
 struct Writer {
     client: Client,
-    /// The database that is chosen.
+    /// The selected database.
     db: u16,
-    /// What it asked and has no reply to.
-    open: VecDeque<Open>,
-    /// Does nothing until then.
-    rests_until_ns: u64,
+    /// Requests that await a reply.
+    pending: VecDeque<Pending>,
+    /// The client sends nothing before this time.
+    paused_until_ns: u64,
 }
 
-/// What a reply belongs to.
+/// The kind of request that awaits a reply.
 #[derive(Debug)]
-enum Open {
+enum Pending {
     Select,
     Command,
 }
@@ -148,29 +147,29 @@ enum Open {
 /// A client that reads what others wrote.
 struct Reader {
     client: Client,
-    asked: Option<(usize, Place)>,
+    pending: Option<(usize, Place)>,
 }
 
-/// Somebody who saves and sets while others work.
+/// A client that takes snapshots and changes settings during the workload.
 struct Operator {
     client: Client,
-    asked: Option<Order>,
+    pending: Option<AdminRequest>,
 }
 
-/// What an operator waits for.
+/// An operator's request that awaits a reply.
 #[derive(Clone, Copy, Debug)]
-enum Order {
-    /// May be refused, and a snapshot may fail.
+enum AdminRequest {
+    /// May be rejected, and the snapshot may fail.
     Save,
     Set,
-    Ladder,
-    /// Whether a log that began while the server ran has what was there before.
+    Durability,
+    /// Checks whether a WAL that was enabled at runtime has its base snapshot.
     Base,
 }
 
-/// What the entry clocks of all cores can say, from what the wall clock said at what moments.
+/// Bounds on the entry clocks of all cores, derived from past wall-clock readings.
 struct Clock {
-    /// A moment and the least a clock said then.
+    /// A monotonic time in nanoseconds, and the lowest possible entry clock at that time.
     min: (u64, u64),
     max: (u64, u64),
 }
@@ -180,75 +179,75 @@ impl Clock {
         let now = net.now();
         let (ns, wall_ms) = (now.monotonic.0, now.wall.0);
         let elapsed_ms = |since_ns: u64| (ns - since_ns) / 1_000_000;
-        // Cores count whole milliseconds, and may round each way.
+        // Cores count whole milliseconds and may round either way.
         let clock_min = (self.min.1 + elapsed_ms(self.min.0)).saturating_sub(1).max(wall_ms);
         let clock_max = (self.max.1 + elapsed_ms(self.max.0) + 2).max(wall_ms);
         Moment { ns, clock_min, clock_max }
     }
 
-    /// The wall clock has moved, and a new process knows no other yet.
+    /// Resets the bounds for a new process, which so far knows only the wall clock. That clock may have moved.
     fn restart(&mut self, before: Moment, net: &SimNet) {
         let now = net.now();
         self.min = (now.monotonic.0, now.wall.0);
         self.max = (now.monotonic.0, before.clock_max.max(now.wall.0));
     }
 
-    /// All cores have learned from the log that it is so late at least.
-    fn learn(&mut self, floor: u64, net: &SimNet) {
+    /// Records that recovery advanced every core's clock to at least `floor`.
+    fn raise_floor(&mut self, floor: u64, net: &SimNet) {
         let now = net.now();
         self.min = (now.monotonic.0, now.wall.0.max(floor));
     }
 }
 
-/// Why a life did not go on.
+/// Why a life ended early.
 enum Stopped {
-    /// As planned.
+    /// The planned crash happened.
     Crashed,
-    /// A core gave up, and says why.
+    /// A core failed with this error.
     Failed(String),
-    /// The server says that its files are damaged.
+    /// The server reported corrupt files.
     Damaged(String),
-    /// The server says that its files are damaged, and they are.
+    /// The server refused to start on a disk that can corrupt files.
     Refused,
-    /// Something is not as it must be.
-    Wrong(String),
+    /// A check failed.
+    Violation(String),
 }
 
 impl From<String> for Stopped {
     fn from(why: String) -> Stopped {
-        Stopped::Wrong(why)
+        Stopped::Violation(why)
     }
 }
 
 impl CrashWorld {
-    /// Lives a plan to its end, or to a start that the server refuses because the disk damaged its files, where that may be. On a
-    /// server that keeps its data or, to see what that looks like, on one that does not.
-    pub fn run(plan: &Plan, keeps: bool) -> Result<Report, Box<Finding>> {
-        let mut world = CrashWorld::new(plan.clone(), keeps);
-        // After the last crash nobody does anything any more; what it left must be right as well.
+    /// Runs a plan to its end, or until the server legitimately refuses to start on corrupt files. If `is_persistent` is false, the server
+    /// has no data directory, which lets tests confirm that data loss is detected.
+    pub fn run(plan: &Plan, is_persistent: bool) -> Result<Report, Box<Finding>> {
+        let mut world = CrashWorld::new(plan.clone(), is_persistent);
+        // A final life without commands checks what the last crash left.
         let last = Life { commands: 0, crash_in_loading: None, crash_at: None, wall_jump_ms: 0, ..plan.lives[0].clone() };
         for (index, life) in plan.lives.iter().chain([&last]).enumerate() {
-            match world.live(life).or_else(|stopped| world.excuse(stopped)) {
+            match world.run_life(life).or_else(|stopped| world.check_stop(stopped)) {
                 Ok(()) => world.crash(life.end),
                 Err(Stopped::Refused) => break,
-                Err(Stopped::Wrong(why) | Stopped::Failed(why) | Stopped::Damaged(why)) => {
+                Err(Stopped::Violation(why) | Stopped::Failed(why) | Stopped::Damaged(why)) => {
                     return Err(Box::new(Finding { plan: Box::new(plan.clone()), life: index, why }));
                 }
-                Err(Stopped::Crashed) => unreachable!("a crash is always excused"),
+                Err(Stopped::Crashed) => unreachable!("a planned crash is never an error"),
             }
         }
         world.report.digest = world.net.digest();
         Ok(world.report)
     }
 
-    fn new(plan: Plan, keeps: bool) -> CrashWorld {
-        let mut chance = Rng::new(plan.seed ^ 0xC4A5_0002);
+    fn new(plan: Plan, is_persistent: bool) -> CrashWorld {
+        let mut rng = Rng::new(plan.seed ^ 0xC4A5_0002);
         let network = SimOptions { delay_ns: 1_000..=50_000, ..SimOptions::default() };
-        let net = SimNet::new(chance.bits(), network);
-        let disk = SimDisk::new(chance.bits(), plan.fault.options());
+        let net = SimNet::new(rng.bits(), network);
+        let disk = SimDisk::new(rng.bits(), plan.fault.options());
         net.insert_disk(0, disk.clone());
         let mut settings = Settings { memory_bytes_max: 1 << 30, db_count: plan.db_count(), ..Settings::default() };
-        if keeps {
+        if is_persistent {
             settings.dir = Some(PathBuf::from("/data"));
             settings.log_segment_bytes = SEGMENT_BYTES;
             settings.snapshot_log_bytes = plan.snapshot_log_bytes;
@@ -256,7 +255,7 @@ impl CrashWorld {
             settings = settings.changed(&[("maxmemory-policy".to_owned(), plan.policy.to_owned())]).expect("a policy");
             settings.log_compression = plan.compression.parse().expect("a compression");
             let durability = ("durability".to_owned(), plan.ladder.to_string());
-            settings = settings.changed(&[durability]).expect("a ladder as it is shown");
+            settings = settings.changed(&[durability]).expect("a displayed policy can be parsed");
         }
         let core_of = |key: &str, cores| SlotMap::new(cores).core_of(Slot::of(key.as_bytes())).0;
         let now = net.now();
@@ -267,21 +266,21 @@ impl CrashWorld {
         CrashWorld {
             net,
             disk,
-            keeps,
-            chance,
+            is_persistent,
+            rng,
             model,
             clock,
             settings,
             keys_text: String::new(),
             plan,
             crashed,
-            ended_in_order: false,
+            shut_down_cleanly: false,
             has_served: false,
-            rotted: Vec::new(),
+            corrupted_files: Vec::new(),
             end: End::Kill,
             before: None,
-            turns_left: None,
-            value_next: 0,
+            iterations_left: None,
+            next_value: 0,
             cores: Vec::new(),
             writers: Vec::new(),
             reader: None,
@@ -290,19 +289,19 @@ impl CrashWorld {
         }
     }
 
-    /// Whether a life may have ended like this.
-    fn excuse(&mut self, stopped: Stopped) -> Result<(), Stopped> {
+    /// Checks whether the plan allows a life to end for this reason.
+    fn check_stop(&mut self, stopped: Stopped) -> Result<(), Stopped> {
         match stopped {
             Stopped::Crashed => Ok(()),
-            // A server stops for good when its disk does not keep what it was given, and when there is no room to begin.
+            // A server exits after a failed write or sync, and when the disk is full at startup.
             Stopped::Failed(_) if self.plan.fault == Fault::Fails || (self.plan.fault == Fault::Full && self.writers.is_empty()) => Ok(()),
             Stopped::Failed(why) => Err(format!("a core failed: {why}").into()),
-            Stopped::Damaged(why) => Err(format!("files are said to be damaged on a disk that damages none: {why}").into()),
+            Stopped::Damaged(why) => Err(format!("corruption reported on a disk that corrupts nothing: {why}").into()),
             Stopped::Refused => {
                 self.report.refused += 1;
                 Err(Stopped::Refused)
             }
-            wrong => Err(wrong),
+            violation => Err(violation),
         }
     }
 
@@ -310,12 +309,12 @@ impl CrashWorld {
         self.clock.at(&self.net)
     }
 
-    /// From a start to the moment of the crash.
-    fn live(&mut self, life: &Life) -> Result<(), Stopped> {
+    /// Runs one life, from startup to the crash.
+    fn run_life(&mut self, life: &Life) -> Result<(), Stopped> {
         self.net.move_wall_clock(life.wall_jump_ms);
         self.start(life.cores);
         if let Some(at) = life.crash_in_loading {
-            self.arm(Some(at));
+            self.schedule_crash(Some(at));
             match self.load() {
                 Err(Stopped::Crashed) => {
                     self.crash(life.end);
@@ -324,13 +323,13 @@ impl CrashWorld {
                 other => other?,
             }
         }
-        self.arm(None);
+        self.schedule_crash(None);
         self.load()?;
-        let seen = self.look()?;
+        let seen = self.scan_keys()?;
         let after = self.aftermath(&seen, self.crashed)?;
         let verdict = self.model.judge(&after)?;
-        if std::mem::take(&mut self.ended_in_order) && verdict.lost > 0 {
-            return Err(format!("{} writes are lost though the server stopped in order", verdict.lost).into());
+        if std::mem::take(&mut self.shut_down_cleanly) && verdict.lost > 0 {
+            return Err(format!("{} writes are lost despite a clean shutdown", verdict.lost).into());
         }
         if let Some(before) = self.before.take() {
             self.compare_evicted(&before, &seen)?;
@@ -338,73 +337,75 @@ impl CrashWorld {
         self.report.lost += verdict.lost;
         self.model.go_on(&verdict, &after);
         self.model.begin_life(life.cores);
-        self.clock.learn(verdict.clock_floor, &self.net);
-        self.let_clients_in();
-        self.leave_little_room()?;
-        self.arm(life.crash_at);
+        self.clock.raise_floor(verdict.clock_floor, &self.net);
+        self.connect_clients();
+        self.limit_memory()?;
+        self.schedule_crash(life.crash_at);
         self.serve(life)?;
         if life.end == End::Shutdown {
             self.shut_down()?;
         }
         let is_safe = life.end == End::Shutdown || self.model.ladder().levels().all(|level| level == Level::Batch);
         if self.plan.room_bytes.is_some() && is_safe && !self.plan.operated {
-            self.before = Some(self.look()?);
+            self.before = Some(self.scan_keys()?);
         }
         Ok(())
     }
 
-    /// Starts a server on what there is.
+    /// Starts a server on the existing disk.
     fn start(&mut self, cores: u16) {
         self.clock.restart(self.crashed, &self.net);
-        if self.keeps && self.plan.encrypted {
-            // One more with every start: the newest encrypts, all are needed.
+        if self.is_persistent && self.plan.encrypted {
+            // Each start adds a key. The newest one encrypts, and all are needed to decrypt.
             self.keys_text += &format!("{0} {0:064x}\n", self.keys_text.lines().count() + 1);
             self.settings.keys = Keyring::parse(&self.keys_text).expect("numbered keys");
         }
-        // The fewest buffers that do: opening them is most of what a start costs here.
+        // Allocating receive buffers dominates the startup cost here, so use as few as possible.
         let options = Options { receive_buffers: 64, ..Options::default() };
-        (self.cores, _) = open_cores(&self.net, cores, self.settings.clone(), options, self.chance.bits());
+        (self.cores, _) = open_cores(&self.net, cores, self.settings.clone(), options, self.rng.bits());
     }
 
-    /// Lets the crash come at the operation on files of this number from now.
-    fn arm(&mut self, at: Option<u64>) {
-        if self.keeps {
+    /// Schedules a crash `at` file operations from now.
+    fn schedule_crash(&mut self, at: Option<u64>) {
+        if self.is_persistent {
             self.disk.crash_at(at.unwrap_or(u64::MAX / 2));
         } else {
-            self.turns_left = at.map(|at| at * TURNS_EACH);
+            self.iterations_left = at.map(|at| at * ITERATIONS_PER_FILE_OP);
         }
     }
 
-    /// Turns until every core serves.
+    /// Runs until every core is serving.
     fn load(&mut self) -> Result<(), Stopped> {
         for _ in 0..PASSES_MAX {
             if self.cores.iter().all(Core::is_serving) {
                 return Ok(());
             }
             match self.pass() {
-                Err(Stopped::Failed(why) | Stopped::Damaged(why)) if self.has_whole_snapshot() => {
-                    return Err(Stopped::Wrong(format!("only snapshots are damaged, one that is kept is not, and yet: {why}")));
+                Err(Stopped::Failed(why) | Stopped::Damaged(why)) if self.has_intact_snapshot() => {
+                    return Err(Stopped::Violation(format!(
+                        "startup failed although only snapshots are corrupt and a retained one is intact: {why}"
+                    )));
                 }
                 Err(Stopped::Failed(_) | Stopped::Damaged(_)) if self.plan.fault.may_damage() => return Err(Stopped::Refused),
                 other => other?,
             }
         }
-        Err("the server does not come up".to_owned().into())
+        Err("the server does not start".to_owned().into())
     }
 
-    /// Whether bits flipped in snapshots only, and one of those that are to be kept is whole: with its log it must be enough.
-    fn has_whole_snapshot(&self) -> bool {
+    /// Whether only snapshots are corrupt and a retained one is intact. That snapshot and its WAL must suffice for recovery.
+    fn has_intact_snapshot(&self) -> bool {
         let of_snapshot = |path: &PathBuf| path.starts_with("/data/snap");
         let files = self.disk.files();
         let manifests = files.iter().map(|(path, _)| path).filter(|path| path.ends_with("manifest") && of_snapshot(path));
         let mut folders: Vec<_> = manifests.filter_map(|path| path.parent()).collect();
         folders.sort_unstable();
         let mut kept = folders.into_iter().rev().take(self.plan.snapshot_keep as usize);
-        let is_whole = |folder: &std::path::Path| !self.rotted.iter().any(|path| path.starts_with(folder));
-        !self.rotted.is_empty() && self.rotted.iter().all(of_snapshot) && kept.any(is_whole)
+        let is_intact = |folder: &std::path::Path| !self.corrupted_files.iter().any(|path| path.starts_with(folder));
+        !self.corrupted_files.is_empty() && self.corrupted_files.iter().all(of_snapshot) && kept.any(is_intact)
     }
 
-    /// One turn of every core; time passes if there was nothing to do.
+    /// Runs one event-loop iteration on every core, and advances time if there is no work.
     fn pass(&mut self) -> Result<(), Stopped> {
         for core in self.cores.iter_mut().filter(|core| !core.is_stopped()) {
             let wait = core.wait();
@@ -415,22 +416,22 @@ impl CrashWorld {
                 Some(refusal) => return Err(Stopped::Failed(refusal.to_string())),
                 None => {}
             }
-            if let Some(turns) = &mut self.turns_left {
+            if let Some(turns) = &mut self.iterations_left {
                 *turns -= 1;
                 if *turns == 0 {
                     return Err(Stopped::Crashed);
                 }
             }
         }
-        // What came for a core that has stopped stays where it is.
+        // Events for a stopped core are never consumed, so the network would stay busy.
         if !self.net.busy() || self.cores.iter().any(Core::is_stopped) {
             self.net.advance_to_next_event();
         }
         if self.disk.crashed() { Err(Stopped::Crashed) } else { Ok(()) }
     }
 
-    /// Everything that is visible.
-    fn look(&self) -> Result<BTreeMap<Place, Seen>, Stopped> {
+    /// Returns all visible keys.
+    fn scan_keys(&self) -> Result<BTreeMap<Place, Seen>, Stopped> {
         let mut seen = BTreeMap::new();
         let placement = SlotMap::new(self.cores.len() as u16);
         let mut misplaced = None;
@@ -443,11 +444,11 @@ impl CrashWorld {
                     cursor = shard.scan(Db(db), cursor, usize::MAX, core.clock_ms(), &mut |found| {
                         let key = String::from_utf8_lossy(found.key).into_owned();
                         if placement.core_of(Slot::of(found.key)) != id {
-                            misplaced = Some(format!("core {} has {db}/{key}, which is not its own", id.0));
+                            misplaced = Some(format!("core {} has {db}/{key}, which belongs to another core", id.0));
                         }
                         let value = match found.kind {
                             Kind::String => String::from_utf8_lossy(found.value).into_owned(),
-                            _ => collections::shown(shard, Db(db), found.key, core.clock_ms()),
+                            _ => collections::render(shard, Db(db), found.key, core.clock_ms()),
                         };
                         seen.insert((db, key), Seen { value, deadline: found.deadline.map(|deadline| deadline.0) });
                     });
@@ -457,7 +458,7 @@ impl CrashWorld {
                 }
             }
         }
-        misplaced.map_or(Ok(seen), |why| Err(Stopped::Wrong(why)))
+        misplaced.map_or(Ok(seen), |why| Err(Stopped::Violation(why)))
     }
 
     fn aftermath<'s>(&self, seen: &'s BTreeMap<Place, Seen>, crashed: Moment) -> Result<Aftermath<'s>, Stopped> {
@@ -465,34 +466,34 @@ impl CrashWorld {
         let clock_ms = clocks().min().unwrap_or(0)..=clocks().max().unwrap_or(0);
         let ahead = self.now().clock_max;
         if *clock_ms.end() > ahead {
-            return Err(format!("the entry clock is at {}, nothing brings it above {ahead}", clock_ms.end()).into());
+            return Err(format!("the entry clock is at {}, above its upper bound {ahead}", clock_ms.end()).into());
         }
         let syncs_late = matches!(self.plan.fault, Fault::Slow | Fault::Full);
         let page_cache = self.end != End::PowerLoss && self.plan.fault == Fault::Nothing;
         Ok(Aftermath { crashed, clock_ms, seen, syncs_late, page_cache, keys_go: self.plan.room_bytes.is_some() })
     }
 
-    fn let_clients_in(&mut self) {
+    fn connect_clients(&mut self) {
         self.has_served = true;
         let at: SocketAddr = MAIN.parse().expect("an address");
-        let writer = |author: u16| {
-            let db = author * DBS_EACH;
+        let writer = |client_id: u16| {
+            let db = client_id * DBS_EACH;
             let mut client = Client::connect(&self.net, at);
             client.send_words(&[b"SELECT", db.to_string().as_bytes()]);
-            Writer { client, db, open: VecDeque::from([Open::Select]), rests_until_ns: 0 }
+            Writer { client, db, pending: VecDeque::from([Pending::Select]), paused_until_ns: 0 }
         };
         self.writers = (0..self.plan.clients).map(writer).collect();
-        self.reader = Some(Reader { client: Client::connect(&self.net, at), asked: None });
-        let operates = self.keeps && self.plan.operated;
-        self.operator = operates.then(|| Operator { client: Client::connect(&self.net, at), asked: None });
+        self.reader = Some(Reader { client: Client::connect(&self.net, at), pending: None });
+        let operates = self.is_persistent && self.plan.operated;
+        self.operator = operates.then(|| Operator { client: Client::connect(&self.net, at), pending: None });
     }
 
-    /// Sets the memory that may be used to a little more than what is, so that keys must go.
-    fn leave_little_room(&mut self) -> Result<(), Stopped> {
-        let Some(room_bytes) = self.plan.room_bytes.filter(|_| self.keeps) else { return Ok(()) };
+    /// Sets `maxmemory` slightly above the current usage, to force evictions.
+    fn limit_memory(&mut self) -> Result<(), Stopped> {
+        let Some(room_bytes) = self.plan.room_bytes.filter(|_| self.is_persistent) else { return Ok(()) };
         let mut client = Client::connect(&self.net, MAIN.parse().expect("an address"));
-        // Everybody has told everybody how much it uses by then.
-        let until_ns = self.net.now().monotonic.0 + 2 * ROUND_NS;
+        // By then, all cores have exchanged their memory usage.
+        let until_ns = self.net.now().monotonic.0 + 2 * TICK_NS;
         while self.net.now().monotonic.0 < until_ns {
             self.pass()?;
         }
@@ -503,10 +504,10 @@ impl CrashWorld {
         if set == "+OK" { Ok(()) } else { Err(format!("maxmemory {max} was answered with {set}").into()) }
     }
 
-    /// Waits for a reply while nobody else asks for anything.
-    fn ask(&mut self, client: &mut Client, words: &[&str]) -> Result<String, Stopped> {
-        let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-        client.send_words(&words);
+    /// Sends a command and waits for its reply while the other clients are idle.
+    fn ask(&mut self, client: &mut Client, args: &[&str]) -> Result<String, Stopped> {
+        let args: Vec<&[u8]> = args.iter().map(|word| word.as_bytes()).collect();
+        client.send_words(&args);
         for _ in 0..PASSES_MAX {
             client.pump();
             match client.take_reply() {
@@ -515,33 +516,33 @@ impl CrashWorld {
                 None => self.pass()?,
             }
         }
-        Err("an operator waits for a reply that does not come".to_owned().into())
+        Err("timed out waiting for the operator's reply".to_owned().into())
     }
 
-    /// A key that was there when everybody had been answered is there; one that had to go is gone after an orderly stop.
+    /// Checks that keys present after the last reply survived, and that evicted keys stay gone after a clean shutdown.
     fn compare_evicted(&self, before: &BTreeMap<Place, Seen>, seen: &BTreeMap<Place, Seen>) -> Result<(), Stopped> {
-        let may_pass = |(place, _): &(&Place, &Seen)| self.plan.ladder.level(Db(place.0)) != Level::None;
-        let lost = before.iter().filter(may_pass).find(|(place, was)| was.deadline.is_none() && seen.get(*place) != Some(*was));
-        let back = seen.iter().filter(may_pass).find(|(place, is)| is.deadline.is_none() && !before.contains_key(*place));
-        match (lost, back) {
-            (Some((place, _)), _) => Err(format!("{place:?} was there when the server ended, and had not made room").into()),
-            (_, Some((place, _))) if self.end == End::Shutdown => Err(format!("{place:?} had made room, and is back").into()),
+        let is_logged = |(place, _): &(&Place, &Seen)| self.plan.ladder.level(Db(place.0)) != Level::None;
+        let lost = before.iter().filter(is_logged).find(|(place, was)| was.deadline.is_none() && seen.get(*place) != Some(*was));
+        let resurrected = seen.iter().filter(is_logged).find(|(place, is)| is.deadline.is_none() && !before.contains_key(*place));
+        match (lost, resurrected) {
+            (Some((place, _)), _) => Err(format!("{place:?} existed when the server stopped, but is missing or changed").into()),
+            (_, Some((place, _))) if self.end == End::Shutdown => Err(format!("{place:?} was evicted, but reappeared").into()),
             _ => Ok(()),
         }
     }
 
-    /// Clients work until they have given so many commands and have all replies, or until the crash.
+    /// Runs the clients until all of the life's commands have replies, or until the crash.
     fn serve(&mut self, life: &Life) -> Result<(), Stopped> {
         let mut left = life.commands;
         for _ in 0..PASSES_MAX {
             self.take_replies()?;
-            if left == 0 && self.writers.iter().all(|writer| writer.open.is_empty()) {
+            if left == 0 && self.writers.iter().all(|writer| writer.pending.is_empty()) {
                 let idle_ns = match self.plan.fault {
                     fault if fault.may_damage() => IDLE_NS_MAX,
-                    _ if self.chance.one_in(3) => self.chance.below(IDLE_NS_MAX),
+                    _ if self.rng.one_in(3) => self.rng.below(IDLE_NS_MAX),
                     _ => 0,
                 };
-                // What tells of what was written last is written where it belongs.
+                // The records that vouch for the last writes must not be misdirected.
                 self.disk.set_options(DiskOptions { misdirect_one_in: 0, ..self.plan.fault.options() });
                 let until_ns = self.net.now().monotonic.0 + idle_ns;
                 while self.net.now().monotonic.0 < until_ns {
@@ -551,24 +552,24 @@ impl CrashWorld {
             }
             for index in 0..self.writers.len() {
                 let writer = &self.writers[index];
-                let may = (writer.open.len() as u64) < self.plan.open_max && writer.rests_until_ns <= self.net.now().monotonic.0;
-                if may && left > 0 && self.chance.one_in(2) {
+                let can_send = (writer.pending.len() as u64) < self.plan.open_max && writer.paused_until_ns <= self.net.now().monotonic.0;
+                if can_send && left > 0 && self.rng.one_in(2) {
                     left -= 1;
                     self.command(index);
                     if left == life.commands / 2 {
-                        self.jump(life.wall_jump_within_ms);
+                        self.move_clock(life.wall_jump_within_ms);
                     }
                 }
             }
-            self.read_something();
+            self.read_random_key();
             self.operate();
             self.pass()?;
         }
-        Err("clients wait for replies that do not come".to_owned().into())
+        Err("timed out waiting for replies".to_owned().into())
     }
 
-    /// Somebody sets the clock while clients are served.
-    fn jump(&mut self, by_ms: i64) {
+    /// Moves the wall clock while the server is running.
+    fn move_clock(&mut self, by_ms: i64) {
         let before = self.now();
         self.net.move_wall_clock(by_ms);
         let now = self.net.now();
@@ -576,16 +577,16 @@ impl CrashWorld {
         self.clock.max = (before.ns, before.clock_max.max(now.wall.0));
     }
 
-    /// The server is asked to stop, and stops when everything is safe.
+    /// Sends `SHUTDOWN` and waits for all cores to stop, which they do once everything is durable.
     fn shut_down(&mut self) -> Result<(), Stopped> {
-        self.arm(None);
+        self.schedule_crash(None);
         if let Some(reader) = &mut self.reader {
             // A faulty disk may fail the final snapshot.
             reader.client.send_words(&[b"SHUTDOWN", b"FORCE"]);
         }
         for _ in 0..PASSES_MAX {
             if self.cores.iter().all(Core::is_stopped) {
-                self.ended_in_order = true;
+                self.shut_down_cleanly = true;
                 return Ok(());
             }
             self.pass()?;
@@ -593,132 +594,132 @@ impl CrashWorld {
         Err("the server does not stop".to_owned().into())
     }
 
-    /// Before anything is lost, everything that was answered is there.
+    /// Checks, before the crash, that every acknowledged write is visible.
     fn compare(&self) -> Result<(), Stopped> {
-        let seen = self.look()?;
+        let seen = self.scan_keys()?;
         let verdict = self.model.judge(&self.aftermath(&seen, self.now())?)?;
         if verdict.lost == 0 { Ok(()) } else { Err(format!("{} writes had no effect", verdict.lost).into()) }
     }
 
     fn take_replies(&mut self) -> Result<(), Stopped> {
         let now = self.now();
-        for (author, writer) in self.writers.iter_mut().enumerate() {
+        for (client_id, writer) in self.writers.iter_mut().enumerate() {
             writer.client.pump();
             while let Some(reply) = writer.client.take_reply() {
                 self.report.answers += 1;
                 let reply = reply.to_string();
-                match writer.open.pop_front() {
-                    Some(Open::Command) => self.model.answer(author, &reply, now)?,
-                    Some(Open::Select) if reply == "+OK" => {}
-                    open => return Err(format!("client {author} was told {reply}, open: {open:?}").into()),
+                match writer.pending.pop_front() {
+                    Some(Pending::Command) => self.model.answer(client_id, &reply, now)?,
+                    Some(Pending::Select) if reply == "+OK" => {}
+                    pending => return Err(format!("client {client_id} got {reply}, pending: {pending:?}").into()),
                 }
             }
         }
-        self.take_answer_to_operator()?;
+        self.take_operator_replies()?;
         let Some(reader) = &mut self.reader else { return Ok(()) };
         reader.client.pump();
         while let Some(reply) = reader.client.take_reply() {
-            // The reply to `SELECT` is of no interest.
+            // Ignore the reply to `SELECT`.
             let reply = reply.to_string();
             if reply != "+OK"
-                && let Some((author, place)) = reader.asked.take()
+                && let Some((client_id, place)) = reader.pending.take()
                 && !reply.starts_with('-')
             {
-                self.model.read(author, &place, &reply, now)?;
+                self.model.read(client_id, &place, &reply, now)?;
             }
         }
         Ok(())
     }
 
-    /// The client that only reads looks at a key of somebody.
-    fn read_something(&mut self) {
+    /// Occasionally makes the reader fetch a key of a random writer.
+    fn read_random_key(&mut self) {
         let Some(reader) = &mut self.reader else { return };
-        if reader.asked.is_some() || !self.chance.one_in(4) {
+        if reader.pending.is_some() || !self.rng.one_in(4) {
             return;
         }
-        let author = self.chance.below(u64::from(self.plan.clients)) as usize;
-        let place = (author as u16 * DBS_EACH + self.chance.below(u64::from(DBS_EACH)) as u16, key(&mut self.chance, 0));
+        let client_id = self.rng.below(u64::from(self.plan.clients)) as usize;
+        let place = (client_id as u16 * DBS_EACH + self.rng.below(u64::from(DBS_EACH)) as u16, key(&mut self.rng, 0));
         reader.client.send_words(&[b"SELECT", place.0.to_string().as_bytes()]);
         reader.client.send_words(&[b"GET", place.1.as_bytes()]);
-        reader.asked = Some((author, place));
+        reader.pending = Some((client_id, place));
     }
 
-    fn take_answer_to_operator(&mut self) -> Result<(), Stopped> {
+    fn take_operator_replies(&mut self) -> Result<(), Stopped> {
         let Some(operator) = &mut self.operator else { return Ok(()) };
         operator.client.pump();
         while let Some(reply) = operator.client.take_reply() {
             let reply = reply.to_string();
-            match operator.asked.take() {
-                Some(Order::Save) if reply.starts_with(['+', '-']) => {}
-                Some(Order::Set) if reply == "+OK" => {}
-                Some(Order::Ladder) if reply == "+OK" => self.model.answer_ladder(),
-                Some(Order::Base) if reply.contains("log_base_pending:1") => {}
-                Some(Order::Base) if reply.contains("log_base_pending:0") => self.model.note_base(),
-                order => return Err(format!("an operator was told {reply}, waiting for {order:?}").into()),
+            match operator.pending.take() {
+                Some(AdminRequest::Save) if reply.starts_with(['+', '-']) => {}
+                Some(AdminRequest::Set) if reply == "+OK" => {}
+                Some(AdminRequest::Durability) if reply == "+OK" => self.model.answer_ladder(),
+                Some(AdminRequest::Base) if reply.contains("log_base_pending:1") => {}
+                Some(AdminRequest::Base) if reply.contains("log_base_pending:0") => self.model.note_base(),
+                request => return Err(format!("the operator got {reply}, pending: {request:?}").into()),
             }
         }
         Ok(())
     }
 
-    /// The operator saves, or changes how the log is kept.
+    /// Occasionally makes the operator take a snapshot, or query or change the WAL settings.
     fn operate(&mut self) {
         let now = self.now();
-        let CrashWorld { chance, operator, model, plan, .. } = self;
-        let Some(operator) = operator.as_mut().filter(|operator| operator.asked.is_none()) else { return };
-        if !chance.one_in(60) {
+        let CrashWorld { rng, operator, model, plan, .. } = self;
+        let Some(operator) = operator.as_mut().filter(|operator| operator.pending.is_none()) else { return };
+        if !rng.one_in(60) {
             return;
         }
         let set = |name: &str, value: String| vec!["CONFIG".to_owned(), "SET".to_owned(), name.to_owned(), value];
-        let (order, words) = match chance.below(8) {
-            0 => (Order::Save, vec!["SAVE".to_owned()]),
-            1 => (Order::Save, vec!["BGSAVE".to_owned()]),
-            2 => (Order::Set, set("log-compression", ["none", "lz4", "zstd"][chance.below(3) as usize].to_owned())),
-            3 | 4 => (Order::Base, vec!["INFO".to_owned(), "persistence".to_owned()]),
+        let (request, args) = match rng.below(8) {
+            0 => (AdminRequest::Save, vec!["SAVE".to_owned()]),
+            1 => (AdminRequest::Save, vec!["BGSAVE".to_owned()]),
+            2 => (AdminRequest::Set, set("log-compression", ["none", "lz4", "zstd"][rng.below(3) as usize].to_owned())),
+            3 | 4 => (AdminRequest::Base, vec!["INFO".to_owned(), "persistence".to_owned()]),
             _ => {
-                let next = other_ladder(chance, &plan.ladder, plan.clients);
-                let words = set("durability", next.to_string());
+                let next = next_policy(rng, &plan.ladder, plan.clients);
+                let args = set("durability", next.to_string());
                 model.ask_ladder(next, now);
-                (Order::Ladder, words)
+                (AdminRequest::Durability, args)
             }
         };
-        let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-        operator.client.send_words(&words);
-        operator.asked = Some(order);
+        let args: Vec<&[u8]> = args.iter().map(|word| word.as_bytes()).collect();
+        operator.client.send_words(&args);
+        operator.pending = Some(request);
     }
 
-    /// A client gives a command.
-    fn command(&mut self, author: usize) {
+    /// Makes a writer send a random command.
+    fn command(&mut self, client_id: usize) {
         let now = self.now();
-        let CrashWorld { chance, writers, model, plan, value_next, .. } = self;
-        let writer = &mut writers[author];
-        if chance.one_in(8) {
-            writer.rests_until_ns = now.ns + chance.below(REST_NS_MAX);
+        let CrashWorld { rng, writers, model, plan, next_value, .. } = self;
+        let writer = &mut writers[client_id];
+        if rng.one_in(8) {
+            writer.paused_until_ns = now.ns + rng.below(PAUSE_NS_MAX);
         }
-        if chance.one_in(8) {
+        if rng.one_in(8) {
             writer.db ^= 1;
             writer.client.send_words(&[b"SELECT", writer.db.to_string().as_bytes()]);
-            writer.open.push_back(Open::Select);
+            writer.pending.push_back(Pending::Select);
         }
         let alone = plan.clients == 1;
-        let stays = |key: &str| model.stays_until(author, writer.db, key, now.clock_max + LONG_MS / 2);
-        let words = match plan.room_bytes {
-            Some(_) => draw_where_keys_go(chance, value_next),
-            None if plan.collections && chance.one_in(2) => collections::draw(chance, value_next),
-            None => draw(chance, writer.db, alone, value_next, stays),
+        let stays = |key: &str| model.stays_until(client_id, writer.db, key, now.clock_max + LONG_MS / 2);
+        let args = match plan.room_bytes {
+            Some(_) => generate_for_eviction(rng, next_value),
+            None if plan.collections && rng.one_in(2) => collections::generate(rng, next_value),
+            None => generate(rng, writer.db, alone, next_value, stays),
         };
-        let parts: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+        let parts: Vec<&[u8]> = args.iter().map(|word| word.as_bytes()).collect();
         writer.client.send_words(&parts);
-        writer.open.push_back(Open::Command);
-        model.call(author, writer.db, words, now);
+        writer.pending.push_back(Pending::Command);
+        model.call(client_id, writer.db, args, now);
     }
 
-    /// Everything stops. What had left for the clients before still arrives.
+    /// Stops the server. Replies that are already in flight still reach the clients.
     fn crash(&mut self, end: End) {
         let now = self.now();
         if std::mem::take(&mut self.has_served) {
             (self.crashed, self.end) = (now, end);
         } else {
-            // What may be lost is counted from the moment when clients were last served, and by the worst that came since.
+            // Losses are measured from when clients were last served, assuming the most severe crash since then.
             self.crashed.clock_max = now.clock_max;
             self.end = if self.end == End::PowerLoss { self.end } else { end };
         }
@@ -731,10 +732,10 @@ impl CrashWorld {
         self.disk.set_options(self.plan.fault.options());
         if self.plan.fault == Fault::Rots {
             let files: Vec<(PathBuf, u64)> = self.disk.files().into_iter().filter(|(_, bytes)| *bytes > 0).collect();
-            if let Some((path, bytes)) = files.get(self.chance.below(files.len().max(1) as u64) as usize) {
-                let (at, bit) = (self.chance.below(*bytes), self.chance.below(8) as u32);
-                self.disk.flip_bit(path, at, bit).expect("the file is there");
-                self.rotted.push(path.clone());
+            if let Some((path, bytes)) = files.get(self.rng.below(files.len().max(1) as u64) as usize) {
+                let (at, bit) = (self.rng.below(*bytes), self.rng.below(8) as u32);
+                self.disk.flip_bit(path, at, bit).expect("the file exists");
+                self.corrupted_files.push(path.clone());
             }
         }
         while self.writers.iter().any(|writer| !writer.client.is_closed()) && self.net.advance_to_next_event() {

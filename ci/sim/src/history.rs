@@ -1,8 +1,8 @@
-//! What clients saw, and whether one server doing one thing at a time could have shown it.
+//! A linearizability checker for client histories.
 //!
-//! A history is linearizable if every operation can be given a moment between its call and its return so that, in the order of
-//! those moments, a plain map would have given the same replies (Herlihy and Wing, 1990). Found by trying, after Wing and Gong, with
-//! the states already tried remembered, as Lowe describes. Small histories only: a few clients with one operation each under way.
+//! A history is linearizable if each operation can be assigned a point between its call and its return such that a sequential map,
+//! executing them in that order, gives the same replies (Herlihy and Wing, 1990). The checker uses Wing and Gong's backtracking search with
+//! Lowe's memoization. It only suits small histories: a few clients, each with one operation in flight.
 
 use crate::collections;
 use std::collections::{BTreeMap, HashSet};
@@ -10,46 +10,46 @@ use std::collections::{BTreeMap, HashSet};
 /// One operation as a client saw it.
 #[derive(Clone, Debug)]
 pub struct Operation {
-    /// When it was asked, in steps of the simulation.
+    /// The simulation step at which the request was sent.
     pub called: u64,
-    /// When its reply was there.
+    /// The step at which the reply arrived.
     pub returned: u64,
-    /// The database its client had chosen.
+    /// The client's selected database.
     pub db: u16,
-    /// Its words.
+    /// The command name and arguments.
     pub words: Vec<String>,
-    /// Its reply, as one line of text.
+    /// The reply, as one line of text.
     pub reply: String,
 }
 
-/// The plain map, of every database's keys.
+/// The sequential model: the value of each key in each database.
 pub type State = BTreeMap<(u16, String), String>;
 
-/// An order of the operations that explains them, as indices; `None` if there is none.
+/// Returns a linearization as indices into `history`, or `None` if there is none.
 pub fn explain(history: &[Operation]) -> Option<Vec<usize>> {
-    let mut search = Search { history, order: Vec::new(), done: vec![false; history.len()], tried: HashSet::new() };
-    search.go(&State::new()).then_some(search.order)
+    let mut search = Search { history, order: Vec::new(), done: vec![false; history.len()], visited: HashSet::new() };
+    search.extend_order(&State::new()).then_some(search.order)
 }
 
 struct Search<'a> {
     history: &'a [Operation],
     order: Vec<usize>,
     done: Vec<bool>,
-    tried: HashSet<(Vec<bool>, State)>,
+    visited: HashSet<(Vec<bool>, State)>,
 }
 
 impl Search<'_> {
-    fn go(&mut self, state: &State) -> bool {
+    fn extend_order(&mut self, state: &State) -> bool {
         if self.order.len() == self.history.len() {
             return true;
         }
-        if !self.tried.insert((self.done.clone(), state.clone())) {
+        if !self.visited.insert((self.done.clone(), state.clone())) {
             return false;
         }
-        // Whoever is next must have been called before the first of the others returned.
-        let open = |search: &Self| (0..search.history.len()).filter(|index| !search.done[*index]).collect::<Vec<_>>();
-        let first_return = open(self).into_iter().map(|index| self.history[index].returned).min().expect("some are open");
-        for index in open(self) {
+        // The next operation must have been called before any other pending operation returned.
+        let pending = |search: &Self| (0..search.history.len()).filter(|index| !search.done[*index]).collect::<Vec<_>>();
+        let first_return = pending(self).into_iter().map(|index| self.history[index].returned).min().expect("an operation is pending");
+        for index in pending(self) {
             let operation = &self.history[index];
             if operation.called > first_return {
                 continue;
@@ -60,7 +60,7 @@ impl Search<'_> {
             }
             self.done[index] = true;
             self.order.push(index);
-            if self.go(&next) {
+            if self.extend_order(&next) {
                 return true;
             }
             self.order.pop();
@@ -70,18 +70,18 @@ impl Search<'_> {
     }
 }
 
-/// What a plain map answers to a client of this database. Knows the commands that the workloads use, and their replies as text.
+/// Applies a command to database `db` of the model, and returns the reply as text. Supports the commands that the workloads use.
 ///
 /// # Panics
 /// On any other command.
-pub fn apply(state: &mut State, db: u16, words: &[String]) -> String {
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+pub fn apply(state: &mut State, db: u16, args: &[String]) -> String {
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let at = |key: &str| (db, key.to_owned());
     let quoted = |value: Option<&String>| value.map_or_else(|| "nil".to_owned(), |value| format!("\"{value}\""));
-    if let Some(reply) = collections::apply(state, db, &words) {
+    if let Some(reply) = collections::apply(state, db, &args) {
         return reply;
     }
-    match words.as_slice() {
+    match args.as_slice() {
         ["GET", key] => quoted(state.get(&at(key))),
         ["SET", key, value] => {
             state.insert(at(key), (*value).to_owned());
@@ -162,12 +162,12 @@ pub fn apply(state: &mut State, db: u16, words: &[String]) -> String {
                 Some(format!("[\"{key}\" {popped}]"))
             })
             .unwrap_or_else(|| "nil[]".to_owned()),
-        // A transaction or a script: each word is a command.
+        // A transaction or a script: each argument is a command.
         ["MULTI" | "EVAL" | "EVAL UNDECLARED", lines @ ..] => {
             let replies = lines.iter().map(|line| apply(state, db, &line.split(' ').map(str::to_owned).collect::<Vec<_>>()));
             format!("[{}]", replies.collect::<Vec<_>>().join(" "))
         }
-        other => panic!("the model does not know {other:?}"),
+        other => panic!("the model does not support {other:?}"),
     }
 }
 
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn overlapping_operations_may_happen_in_either_order_and_others_may_not() {
+    fn only_overlapping_operations_can_be_reordered() {
         let overlap = [operation(0, 10, "SET a 1", "+OK"), operation(5, 15, "GET a", "nil")];
         assert!(explain(&overlap).is_some());
         let apart = [operation(0, 4, "SET a 1", "+OK"), operation(5, 15, "GET a", "nil")];
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn half_of_a_write_of_two_keys_is_found_out() {
+    fn detects_a_torn_multi_key_write() {
         let torn = [operation(0, 10, "MSET a 1 b 1", "+OK"), operation(2, 8, "MGET a b", "[\"1\" nil]")];
         assert!(explain(&torn).is_none());
         let whole = [operation(0, 10, "MSET a 1 b 1", "+OK"), operation(2, 8, "MGET a b", "[\"1\" \"1\"]")];
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_between_the_parts_of_a_flush_is_found_out() {
+    fn detects_a_write_interleaved_with_a_flush() {
         let flushed = |seen| {
             let read = operation(11, 12, "MGET a b", seen);
             [operation(0, 10, "MSET a 1 b 1", "+OK"), operation(0, 10, "FLUSHALL", "+OK"), read]
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn databases_change_places() {
+    fn swapdb_exchanges_databases() {
         let mut state = State::new();
         let mut ask = |db, line: &str| apply(&mut state, db, &line.split(' ').map(str::to_owned).collect::<Vec<_>>());
         ask(0, "SET a 0");
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_goes_back_is_found_out() {
+    fn detects_a_stale_read() {
         let back = [operation(0, 20, "SET a 1", "+OK"), operation(1, 3, "GET a", "\"1\""), operation(4, 6, "GET a", "nil")];
         assert!(explain(&back).is_none());
     }

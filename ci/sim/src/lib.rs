@@ -27,70 +27,70 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Where the server listens for everybody.
+/// The server's main address.
 const MAIN: &str = "10.0.0.1:6379";
-/// The first core's own port.
+/// The first per-core port.
 const CLUSTER_PORT_FIRST: u16 = 7000;
-/// Passes over all cores that a reply may take before the test counts as stuck.
+/// Passes over all cores after which a wait counts as stuck.
 const PASSES_MAX: usize = 200_000;
 
-/// What a server is made of.
+/// The configuration of a simulated server.
 pub struct Recipe {
-    /// Decides every delay, every split and every chance.
+    /// Seeds all delays, packet splits and other random choices.
     pub seed: u64,
-    /// How many cores.
+    /// The number of cores.
     pub cores: u16,
-    /// Whether each core listens on a port of its own as well.
+    /// Whether each core also listens on its own port.
     pub cluster_ports: bool,
-    /// How nasty the network is.
+    /// Network delays and faults.
     pub network: SimOptions,
-    /// What the operator set.
+    /// The server's settings.
     pub settings: Settings,
 }
 
 impl Recipe {
-    /// A server with so many cores on an ordinarily nasty network.
+    /// A server with `cores` cores and the default network faults.
     pub fn new(seed: u64, cores: u16) -> Recipe {
         let settings = Settings { memory_bytes_max: 1 << 30, ..Settings::default() };
         Recipe { seed, cores, cluster_ports: false, network: SimOptions::default(), settings }
     }
 
-    /// Changes a setting by its name in `CONFIG`.
+    /// Changes a setting by its `CONFIG` name.
     pub fn set(mut self, name: &str, value: &str) -> Recipe {
         self.settings = self.settings.changed(&[(name.to_owned(), value.to_owned())]).expect("a valid setting");
         self
     }
 
-    /// Keeps what is written in this directory of the simulated disk, in files as small as they may be.
+    /// Enables persistence in this directory of the simulated disk, with the minimum WAL segment size.
     pub fn with_directory(mut self, path: &str) -> Recipe {
         self.settings.dir = Some(path.into());
         self.settings.log_segment_bytes = LOG_SEGMENT_BYTES_MIN;
         self
     }
 
-    /// Lets every core listen on its own port as well.
+    /// Makes each core also listen on its own port.
     pub fn with_cluster_ports(mut self) -> Recipe {
         self.cluster_ports = true;
         self
     }
 }
 
-/// A server, its network, and the seed that decides everything about both.
+/// A simulated server and its network, both determined by a seed.
 pub struct World {
     /// The network and the clock.
     pub net: SimNet,
     /// The server's cores.
     pub cores: Vec<Core<Sim>>,
-    /// Printed when something fails, so that it can be seen again.
+    /// Printed on failure, so that the run can be reproduced.
     pub seed: u64,
-    /// What the operator set, for the next start.
+    /// The settings for the next start.
     settings: Settings,
     starts: u64,
     shared: Arc<SharedState>,
 }
 
 impl World {
-    /// A server that listens, with no clients yet.
+    /// Starts a listening server without clients.
     pub fn new(recipe: Recipe) -> World {
         let Recipe { seed, cores, cluster_ports, network, mut settings } = recipe;
         let net = SimNet::new(seed, network);
@@ -99,7 +99,7 @@ impl World {
         World { net, cores, seed, settings, starts: 1, shared }
     }
 
-    /// Kills the server and starts it again on so many cores, on the same disk. Every client's connection is gone.
+    /// Kills the server and restarts it on the same disk with `cores` cores. All connections are lost.
     pub fn restart(&mut self, cores: u16) {
         self.cores.clear();
         self.starts += 1;
@@ -125,36 +125,36 @@ impl World {
         self.recover();
     }
 
-    /// What the operator sets, for the next start.
+    /// The settings for the next start.
     pub fn settings_mut(&mut self) -> &mut Settings {
         &mut self.settings
     }
 
-    /// A client of the main port; chance decides which core takes it.
+    /// Connects to the main port. A random core accepts the connection.
     pub fn client(&self) -> Client {
         self.client_at(MAIN.parse().expect("an address"))
     }
 
-    /// A client of one core's own port.
+    /// Connects to a core's own port.
     pub fn client_of_core(&self, core: u16) -> Client {
         self.client_of_port(CLUSTER_PORT_FIRST + core)
     }
 
-    /// A client of a port at which the server may listen.
+    /// Connects to a port on which the server may be listening.
     pub fn client_of_port(&self, port: u16) -> Client {
         let mut at: SocketAddr = MAIN.parse().expect("an address");
         at.set_port(port);
         self.client_at(at)
     }
 
-    /// The server's own gateway, if [`Settings::door`] says where that comes in.
+    /// Connects as the server's gateway, through the internal socket in [`Settings::door`].
     ///
     /// # Panics
-    /// If there is no door.
+    /// If no gateway socket is configured.
     pub fn gateway(&mut self) -> Client {
-        let door = self.settings.door.clone().expect("a door");
-        let mut client = Client::of(&self.net, self.net.connect_unix(&door.socket));
-        assert_eq!(self.ask(&mut client, &format!("GATEWAY OPEN {}", door.secret())).to_string(), "+OK");
+        let gateway = self.settings.door.clone().expect("a gateway socket is configured");
+        let mut client = Client::of(&self.net, self.net.connect_unix(&gateway.socket));
+        assert_eq!(self.ask(&mut client, &format!("GATEWAY OPEN {}", gateway.secret())).to_string(), "+OK");
         client
     }
 
@@ -162,7 +162,7 @@ impl World {
         Client::connect(&self.net, at)
     }
 
-    /// Sends a command written as a person would, and waits for its reply.
+    /// Sends a command line and waits for its reply.
     #[track_caller]
     pub fn ask(&mut self, client: &mut Client, line: &str) -> Value {
         client.send(line);
@@ -178,10 +178,10 @@ impl World {
             found = client.take_reply();
             found.is_some()
         });
-        found.expect("just found")
+        found.expect("the wait ends only with a reply")
     }
 
-    /// Waits until the server has closed the connection. What it said before stays to be read.
+    /// Waits until the server has closed the connection. Earlier replies can still be read.
     #[track_caller]
     pub fn closed(&mut self, client: &mut Client) {
         self.run_until("a closed connection", |_| {
@@ -190,7 +190,7 @@ impl World {
         });
     }
 
-    /// Turns all cores, and lets time pass when none has anything to do, until `done` says so.
+    /// Runs all cores until `done` returns true, advancing time whenever they are idle.
     #[track_caller]
     pub fn run_until(&mut self, what: &str, mut done: impl FnMut(&SimNet) -> bool) {
         for _ in 0..PASSES_MAX {
@@ -205,7 +205,7 @@ impl World {
         panic!("stuck waiting for {what}; seed {}", self.seed);
     }
 
-    /// Lets so much time pass, with everything that is due meanwhile.
+    /// Runs the server for `duration` of simulated time.
     pub fn pass(&mut self, duration: Duration) {
         let until = self.net.now().monotonic.0 + duration.as_nanos() as u64;
         while self.net.now().monotonic.0 < until {
@@ -217,16 +217,16 @@ impl World {
         self.turn_all();
     }
 
-    /// One turn of every core.
+    /// Runs one event-loop iteration on every core.
     pub fn turn_all(&mut self) {
         for core in &mut self.cores {
             let wait = core.wait();
-            core.turn(wait).expect("a simulated turn does not fail");
+            core.turn(wait).expect("a simulated iteration does not fail");
         }
     }
 }
 
-/// The cores of one server, listening for everybody.
+/// Creates the cores of one server and makes them listen.
 fn open_cores(net: &SimNet, cores: u16, mut settings: Settings, options: Options, seed: u64) -> (Vec<Core<Sim>>, Arc<SharedState>) {
     let placement = SlotMap::new(cores);
     let main: SocketAddr = MAIN.parse().expect("an address");
@@ -236,8 +236,8 @@ fn open_cores(net: &SimNet, cores: u16, mut settings: Settings, options: Options
     settings.cpus = (0..usize::from(cores)).collect();
     let settings = Arc::new(settings);
     let now = net.now();
-    let mut chance = Rng::new(seed);
-    let shared = Arc::new(SharedState::new(placement, now.wall, now.monotonic, || chance.bits()));
+    let mut rng = Rng::new(seed);
+    let shared = Arc::new(SharedState::new(placement, now.wall, now.monotonic, || rng.bits()));
     let kernels: Vec<Sim> = placement.cores().map(|_| net.kernel(options.clone())).collect();
     let wakers: Vec<_> = kernels.iter().map(Kernel::waker).collect();
     let cores = placement
@@ -247,14 +247,14 @@ fn open_cores(net: &SimNet, cores: u16, mut settings: Settings, options: Options
         .map(|((id, kernel), mut peers)| {
             peers.set_wakers(&wakers);
             let mut core = Core::new(id, placement, kernel, settings.clone(), shared.clone(), peers);
-            core.listen().expect("nobody else listens in this world");
+            core.listen().expect("the simulated ports are free");
             core
         })
         .collect();
     (cores, shared)
 }
 
-/// One connection, and what it has not yet sent or looked at.
+/// A client connection with its send and receive buffers.
 pub struct Client {
     net: SimNet,
     id: ClientId,
@@ -263,7 +263,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client that begins to connect.
+    /// Starts connecting to `at`.
     fn connect(net: &SimNet, at: SocketAddr) -> Client {
         Client::of(net, net.connect(at))
     }
@@ -272,21 +272,21 @@ impl Client {
         Client { net: net.clone(), id, unsent: Vec::new(), received: Vec::new() }
     }
 
-    /// Sends a command written as a person would: words, with quotes where needed.
+    /// Sends a command line of space-separated arguments, quoted where needed.
     pub fn send(&mut self, line: &str) {
-        let words = split_words(line.as_bytes()).expect("balanced quotes");
-        let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
-        self.send_words(&words);
+        let args = split_words(line.as_bytes()).expect("balanced quotes");
+        let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+        self.send_words(&args);
     }
 
-    /// Sends a command of these words.
-    pub fn send_words(&mut self, words: &[&[u8]]) {
+    /// Sends a command given as separate arguments.
+    pub fn send_words(&mut self, args: &[&[u8]]) {
         let mut bytes = Vec::new();
-        put_request(&mut bytes, words);
+        put_request(&mut bytes, args);
         self.send_bytes(&bytes);
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     pub fn send_bytes(&mut self, bytes: &[u8]) {
         self.unsent.extend_from_slice(bytes);
         self.pump();
@@ -297,27 +297,27 @@ impl Client {
         self.unsent.extend_from_slice(bytes);
     }
 
-    /// Sends what the socket takes, and reads nothing. Returns how many bytes are still unsent.
+    /// Sends as much as the socket accepts, without reading. Returns the number of unsent bytes.
     pub fn push(&mut self) -> usize {
         let sent = self.net.client_send(self.id, &self.unsent);
         self.unsent.drain(..sent);
         self.unsent.len()
     }
 
-    /// Sends what the socket takes, reads what has arrived.
+    /// Sends as much as the socket accepts, and reads what has arrived.
     pub fn pump(&mut self) {
         self.push();
         self.received.extend(self.net.client_received(self.id));
     }
 
-    /// The next whole reply, if it is there.
+    /// Takes the next reply, if it has arrived completely.
     pub fn take_reply(&mut self) -> Option<Value> {
         let (value, length) = Value::take(&self.received).unwrap_or_else(|garbled| panic!("{garbled}"))?;
         self.received.drain(..length);
         Some(value)
     }
 
-    /// Everything received and not yet taken, as it is.
+    /// Takes all received bytes without parsing them.
     pub fn take_bytes(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.received)
     }
@@ -327,7 +327,7 @@ impl Client {
         self.net.client_view(self.id) != ClientView::Open
     }
 
-    /// Says that nothing more will come. Replies still do.
+    /// Half-closes the connection. Replies can still arrive.
     pub fn finish(&mut self) {
         self.net.client_finish(self.id);
     }
@@ -338,7 +338,7 @@ impl Client {
     }
 }
 
-/// Plays a script on servers of one core and of three, on several seeds each. See [`play`].
+/// Runs a script on servers with one, two and three cores, with different seeds. See [`play`].
 #[track_caller]
 pub fn check(script: &str) {
     for (seed, cores) in [(1, 1), (2, 3), (3, 3), (4, 2)] {
@@ -346,9 +346,10 @@ pub fn check(script: &str) {
     }
 }
 
-/// Plays a script: `CLIENT> COMMAND` lines, each followed by `= REPLY`. Clients come when they are first named; `CLIENT@N>`
-/// comes through core N's own port. `…` in a reply stands for anything. `=` without a reply means that none is sent; `= CLOSED`
-/// that the connection ends.
+/// Runs a script of `CLIENT> COMMAND` lines, each followed by `= REPLY`.
+///
+/// A client connects when it is first named, and `CLIENT@N>` connects to core N's own port. `…` in a reply is a wildcard. A bare `=`
+/// expects no reply, and `= CLOSED` expects the connection to close.
 #[track_caller]
 pub fn play(world: &mut World, script: &str) {
     let mut clients: Vec<(String, Client)> = Vec::new();
@@ -361,14 +362,18 @@ pub fn play(world: &mut World, script: &str) {
             let client = &mut clients[current].1;
             match expected {
                 "" => {
-                    // Whatever was sent for the last command would come before the answer to this one.
+                    // Any reply to the last command would arrive before this one's.
                     client.send("ECHO nothing-before-this");
                     assert_eq!(world.reply(client).to_string(), "\"nothing-before-this\"", "{last}; seed {}", world.seed);
                 }
                 "CLOSED" => world.closed(client),
                 _ => {
                     let got = world.reply(client).to_string();
-                    assert!(fits(expected, got.trim_end()), "{last}\n  expected {expected}\n       got {got}\n  seed {}", world.seed);
+                    assert!(
+                        matches_pattern(expected, got.trim_end()),
+                        "{last}\n  expected {expected}\n       got {got}\n  seed {}",
+                        world.seed
+                    );
                 }
             }
             continue;
@@ -390,8 +395,8 @@ pub fn play(world: &mut World, script: &str) {
     }
 }
 
-/// Whether `got` is `expected`, where `…` stands for anything.
-fn fits(expected: &str, got: &str) -> bool {
+/// Whether `got` matches `expected`, in which `…` is a wildcard.
+fn matches_pattern(expected: &str, got: &str) -> bool {
     let parts: Vec<&str> = expected.split('…').collect();
     let [first, middle @ .., last] = &parts[..] else { return expected == got };
     let Some(mut rest) = got.strip_prefix(first) else { return false };

@@ -1,4 +1,4 @@
-//! What a seed decides about a world that crashes: the machine, the promise, the lives and their ends.
+//! The crash scenario that a seed generates: disk faults, durability policy, and the server's lives and how they end.
 
 use crate::model::DBS_EACH;
 use engine::persistence::wal::policy::{DurabilityPolicy, Level};
@@ -6,60 +6,60 @@ use netio::sim::{DiskOptions, Rng};
 use shards::Db;
 use std::fmt;
 
-/// The machine and everything that will happen to it.
+/// A server configuration and the sequence of crashes to apply to it.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Decides the rest.
+    /// The seed that generated the other fields.
     pub seed: u64,
-    /// What the server promises to keep.
+    /// The durability policy at startup.
     pub ladder: DurabilityPolicy,
-    /// How many clients write; each has [`DBS_EACH`] databases to itself.
+    /// The number of writing clients. Each has [`DBS_EACH`] databases to itself.
     pub clients: u16,
-    /// Commands a client may have open at once.
+    /// The maximum number of requests in flight per client.
     pub open_max: u64,
-    /// What the disk does wrong.
+    /// The disk fault to inject.
     pub fault: Fault,
-    /// Bytes of log after which a snapshot is made; 0 for never.
+    /// WAL bytes that trigger a snapshot, or 0 for never.
     pub snapshot_log_bytes: u64,
-    /// How many snapshots are kept.
+    /// The number of snapshots to retain.
     pub snapshot_keep: u32,
-    /// Whether somebody operates the server while clients work: saves, and changes what it promises.
+    /// Whether an operator takes snapshots and changes the durability policy during the workload.
     pub operated: bool,
-    /// Whether files are encrypted, with one key more in every life.
+    /// Whether files are encrypted. Each life adds a key.
     pub encrypted: bool,
-    /// How frames are compressed: `none`, `lz4` or `zstd`.
+    /// The frame compression: `none`, `lz4` or `zstd`.
     pub compression: &'static str,
-    /// So many bytes are left for more keys when clients come, and others must go; `None`: there is room for all.
+    /// Free bytes below `maxmemory` when clients connect, to force evictions. With `None`, all keys fit.
     pub room_bytes: Option<u64>,
-    /// Which go.
+    /// The eviction policy.
     pub policy: &'static str,
-    /// Whether clients have lists, sets, hashes and sorted sets beside strings.
+    /// Whether clients use collections as well as strings.
     pub collections: bool,
-    /// From one start to the next crash, one after the other.
+    /// The server's lives, in order.
     pub lives: Vec<Life>,
 }
 
-/// What a disk does wrong, beside losing what was not synced.
+/// A disk fault, in addition to the loss of unsynced data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Nothing.
+    /// No fault.
     Nothing,
-    /// Some requests take longer than everything else together.
+    /// Some requests are extremely slow.
     Slow,
-    /// Syncs and writes fail now and then.
+    /// Syncs and writes fail occasionally.
     Fails,
-    /// There is no room now and then.
+    /// The disk is occasionally full.
     Full,
     /// A bit flips between two lives. The server may refuse to start.
     Rots,
-    /// Writes end elsewhere in their file now and then. The server may refuse to start.
+    /// Writes occasionally land at the wrong offset of their file. The server may refuse to start.
     Misdirects,
-    /// Syncs do nothing. Nothing can be promised on such a disk; no seed decides it.
+    /// Syncs have no effect. Such a disk permits no guarantees, so no seed selects it.
     Lies,
 }
 
 impl Fault {
-    /// How such a disk behaves.
+    /// The simulated disk's options for this fault.
     pub fn options(self) -> DiskOptions {
         let good = DiskOptions { latency_ns: 10_000..=200_000, ..DiskOptions::default() };
         match self {
@@ -72,26 +72,26 @@ impl Fault {
         }
     }
 
-    /// Whether the server may say that its files are damaged.
+    /// Whether this fault can corrupt files.
     pub fn may_damage(self) -> bool {
         matches!(self, Fault::Rots | Fault::Misdirects)
     }
 }
 
-/// From a start to the crash that ends it.
+/// One run of the server, from startup to the crash.
 #[derive(Clone, Debug)]
 pub struct Life {
-    /// How many cores.
+    /// The number of cores.
     pub cores: u16,
-    /// How far the wall clock was moved before it, in milliseconds.
+    /// How far the wall clock moves before startup, in milliseconds.
     pub wall_jump_ms: i64,
-    /// A crash while it starts, at this operation on files.
+    /// The file operation at which to crash during startup.
     pub crash_in_loading: Option<u64>,
-    /// How far the wall clock is moved while clients are served.
+    /// How far the wall clock moves while clients are served, in milliseconds.
     pub wall_jump_within_ms: i64,
-    /// How many commands clients give.
+    /// The number of commands that clients send.
     pub commands: u64,
-    /// The operation on files, of those while clients are served, that is the last; `None`: the crash comes after the last reply.
+    /// The file operation to crash at, counted from when clients are served. With `None`, the crash follows the last reply.
     pub crash_at: Option<u64>,
     /// How it ends.
     pub end: End,
@@ -100,28 +100,28 @@ pub struct Life {
 /// How a life ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The process is killed; what it wrote stays, synced or not.
+    /// The process is killed. Written data survives, synced or not.
     Kill,
-    /// The machine loses power: nothing stays but what was synced, and any part of the rest.
+    /// The machine loses power. Synced data survives, along with an arbitrary part of the rest.
     PowerLoss,
-    /// It is asked to stop, and loses nothing, unless it crashes before.
+    /// A clean shutdown, which loses nothing unless a crash comes first.
     Shutdown,
 }
 
-/// An hour, in milliseconds: how far a wall clock jumps.
+/// The largest wall-clock jump: one hour.
 const JUMP_MS_MAX: u64 = 3_600_000;
 
 impl Plan {
-    /// What this seed decides, for so many crashes.
+    /// Generates the plan for a seed, with `crashes` lives.
     pub fn of(seed: u64, crashes: usize) -> Plan {
         Plan::on(seed, crashes, None)
     }
 
-    /// The same on a disk with this fault, if one is named.
-    pub fn on(seed: u64, crashes: usize, named: Option<Fault>) -> Plan {
-        let mut chance = Rng::new(seed ^ 0xC4A5_0001);
-        let clients = 1 + chance.below(3) as u16;
-        let fault = match chance.below(16) {
+    /// Like [`Plan::of`], but optionally forces a disk fault.
+    pub fn on(seed: u64, crashes: usize, forced_fault: Option<Fault>) -> Plan {
+        let mut rng = Rng::new(seed ^ 0xC4A5_0001);
+        let clients = 1 + rng.below(3) as u16;
+        let fault = match rng.below(16) {
             0 | 1 => Fault::Slow,
             2 | 3 => Fault::Fails,
             4 => Fault::Full,
@@ -129,18 +129,18 @@ impl Plan {
             6 => Fault::Misdirects,
             _ => Fault::Nothing,
         };
-        let fault = named.unwrap_or(fault);
-        // What an older snapshot has of a namespace in no log cannot be told from damage.
-        let ladder = ladder(&mut chance, clients, !fault.may_damage());
-        let open_max = 1 + chance.below(4);
-        let snapshot_log_bytes = if chance.one_in(3) { 0 } else { 2_000 + chance.below(10_000) };
-        let lives = (0..crashes).map(|_| life(&mut chance, fault)).collect();
-        let snapshot_keep = 1 + chance.below(3) as u32;
-        let (operated, encrypted) = (chance.one_in(3), chance.one_in(4));
-        let compression = ["none", "none", "lz4", "zstd"][chance.below(4) as usize];
-        let room_bytes = chance.one_in(8).then(|| chance.below(40_000));
-        let policy = ["allkeys-lru", "allkeys-lfu", "allkeys-random", "volatile-ttl"][chance.below(4) as usize];
-        let collections = chance.one_in(2);
+        let fault = forced_fault.unwrap_or(fault);
+        // Falling back to an older snapshot reverts unlogged namespaces, which is indistinguishable from corruption.
+        let ladder = random_policy(&mut rng, clients, !fault.may_damage());
+        let open_max = 1 + rng.below(4);
+        let snapshot_log_bytes = if rng.one_in(3) { 0 } else { 2_000 + rng.below(10_000) };
+        let lives = (0..crashes).map(|_| life(&mut rng, fault)).collect();
+        let snapshot_keep = 1 + rng.below(3) as u32;
+        let (operated, encrypted) = (rng.one_in(3), rng.one_in(4));
+        let compression = ["none", "none", "lz4", "zstd"][rng.below(4) as usize];
+        let room_bytes = rng.one_in(8).then(|| rng.below(40_000));
+        let policy = ["allkeys-lru", "allkeys-lfu", "allkeys-random", "volatile-ttl"][rng.below(4) as usize];
+        let collections = rng.one_in(2);
         Plan {
             seed,
             ladder,
@@ -165,57 +165,57 @@ impl Plan {
     }
 }
 
-/// Mostly the promise that most people rely on.
-fn ladder(chance: &mut Rng, clients: u16, may_forget: bool) -> DurabilityPolicy {
-    let default = level(chance);
-    if level(chance) == Level::Batch {
+/// Generates a durability policy, favoring `batch`, on which most users rely.
+fn random_policy(rng: &mut Rng, clients: u16, allow_unlogged: bool) -> DurabilityPolicy {
+    let default = level(rng);
+    if level(rng) == Level::Batch {
         return DurabilityPolicy::of(default);
     }
-    // Each client has a level for itself. Somebody's writes are logged, or there would be nothing to see.
-    let forgets = |chance: &mut Rng, client: u16| may_forget && client > 0 && chance.one_in(4);
-    of_clients(default, (0..clients).map(|client| if forgets(chance, client) { Level::None } else { level(chance) }))
+    // Each client gets its own level. Client 0 is always logged, so that there is something to check.
+    let is_unlogged = |rng: &mut Rng, client: u16| allow_unlogged && client > 0 && rng.one_in(4);
+    per_client_policy(default, (0..clients).map(|client| if is_unlogged(rng, client) { Level::None } else { level(rng) }))
 }
 
-/// What an operator may make of a ladder while the server runs. A namespace that was logged `at_start` stays logged; another may
-/// be, and cease to be.
-pub(crate) fn other_ladder(chance: &mut Rng, at_start: &DurabilityPolicy, clients: u16) -> DurabilityPolicy {
-    let mut other = |at_start: Level| if at_start == Level::None && chance.one_in(2) { at_start } else { level(chance) };
+/// Generates a policy to switch to at runtime. A namespace that was logged `at_start` stays logged. For the others, logging may be turned
+/// on and off.
+pub(crate) fn next_policy(rng: &mut Rng, at_start: &DurabilityPolicy, clients: u16) -> DurabilityPolicy {
+    let mut other = |at_start: Level| if at_start == Level::None && rng.one_in(2) { at_start } else { level(rng) };
     let default = other(at_start.default_level());
-    of_clients(default, (0..clients).map(|client| other(at_start.level(Db(client * DBS_EACH)))))
+    per_client_policy(default, (0..clients).map(|client| other(at_start.level(Db(client * DBS_EACH)))))
 }
 
-fn level(chance: &mut Rng) -> Level {
-    match chance.below(8) {
-        0 => Level::Every { n: 1 + chance.below(8) as u32 },
-        1 | 2 => Level::Periodic { ms: 5 + chance.below(100) as u32 },
+fn level(rng: &mut Rng) -> Level {
+    match rng.below(8) {
+        0 => Level::Every { n: 1 + rng.below(8) as u32 },
+        1 | 2 => Level::Periodic { ms: 5 + rng.below(100) as u32 },
         _ => Level::Batch,
     }
 }
 
-fn of_clients(default: Level, own: impl Iterator<Item = Level>) -> DurabilityPolicy {
+fn per_client_policy(default: Level, own: impl Iterator<Item = Level>) -> DurabilityPolicy {
     let own = (0..).zip(own);
     let own = own.flat_map(|(client, level): (u16, Level)| (0..DBS_EACH).map(move |db| format!(" {}={level}", client * DBS_EACH + db)));
-    format!("{default}{}", own.collect::<String>()).parse().expect("a ladder as it is shown")
+    format!("{default}{}", own.collect::<String>()).parse().expect("a displayed policy can be parsed")
 }
 
-fn life(chance: &mut Rng, fault: Fault) -> Life {
-    let mut jump = |one_in: u64| match chance.below(one_in) {
-        0 => -(chance.below(JUMP_MS_MAX) as i64),
-        1 => chance.below(JUMP_MS_MAX) as i64,
+fn life(rng: &mut Rng, fault: Fault) -> Life {
+    let mut jump = |one_in: u64| match rng.below(one_in) {
+        0 => -(rng.below(JUMP_MS_MAX) as i64),
+        1 => rng.below(JUMP_MS_MAX) as i64,
         _ => 0,
     };
     let (wall_jump_ms, wall_jump_within_ms) = (jump(6), jump(20));
-    // Now and then nobody does anything: two restarts must show the same.
-    let commands = if chance.one_in(8) { 0 } else { 5 + chance.below(60) };
+    // Some lives have no commands, to check that two consecutive restarts recover the same data.
+    let commands = if rng.one_in(8) { 0 } else { 5 + rng.below(60) };
     Life {
-        cores: 1 + chance.below(4) as u16,
+        cores: 1 + rng.below(4) as u16,
         wall_jump_ms,
         wall_jump_within_ms,
-        crash_in_loading: chance.one_in(6).then(|| 1 + chance.below(40)),
+        crash_in_loading: rng.one_in(6).then(|| 1 + rng.below(40)),
         commands,
-        // What is damaged is known as damage once something later on the disk tells of it.
-        crash_at: (commands > 0 && !chance.one_in(5) && !fault.may_damage()).then(|| 1 + chance.below(60)),
-        end: match chance.below(7) {
+        // Corruption is detectable only once a later record on the disk vouches for the affected data.
+        crash_at: (commands > 0 && !rng.one_in(5) && !fault.may_damage()).then(|| 1 + rng.below(60)),
+        end: match rng.below(7) {
             0 => End::Shutdown,
             1 | 2 => End::Kill,
             _ if fault.may_damage() => End::Kill,
@@ -242,12 +242,12 @@ impl fmt::Display for Plan {
             collections,
             lives,
         } = self;
-        write!(f, "seed {seed}: {ladder}, {clients} clients with {open_max} commands open at most, on a disk with the fault {fault:?}")?;
+        write!(f, "seed {seed}: {ladder}, {clients} clients with up to {open_max} commands in flight, disk fault {fault:?}")?;
         write!(f, ", a snapshot every {snapshot_log_bytes} bytes of log, {snapshot_keep} kept, compression {compression}")?;
         write!(f, "{}{}", if *encrypted { ", encrypted" } else { "" }, if *operated { ", operated" } else { "" })?;
         write!(f, "{}", if *collections { ", with collections" } else { "" })?;
         if let Some(bytes) = room_bytes {
-            write!(f, ", room for {bytes} bytes more, {policy}")?;
+            write!(f, ", {bytes} bytes free, {policy}")?;
         }
         for (index, life) in lives.iter().enumerate() {
             let Life { cores, wall_jump_ms, wall_jump_within_ms, crash_in_loading, commands, crash_at, end } = life;
@@ -256,7 +256,7 @@ impl fmt::Display for Plan {
                 "\n  life {index}: {cores} cores, the clock {wall_jump_ms:+} ms, later {wall_jump_within_ms:+} ms, {commands} commands"
             )?;
             if let Some(at) = crash_in_loading {
-                write!(f, ", a crash while it starts at operation {at}")?;
+                write!(f, ", a crash during startup at operation {at}")?;
             }
             match crash_at {
                 Some(at) => write!(f, ", {end:?} at operation {at}")?,

@@ -1,22 +1,22 @@
-//! What a command answers, and what it leaves, on a server that does one thing after the other.
+//! The reply and effect of a command under sequential execution.
 
 use super::{Deadline, Expected, Moment, Place, Stored};
 use crate::history;
 use std::collections::BTreeMap;
 
-/// The time to live that a command gives.
-pub(super) fn timed_ms(words: &[String]) -> Option<u64> {
-    let at = words.iter().position(|word| word == "PX")?;
-    words.get(at + 1)?.parse().ok()
+/// The TTL that a command sets.
+pub(super) fn ttl_ms(args: &[String]) -> Option<u64> {
+    let at = args.iter().position(|arg| arg == "PX")?;
+    args.get(at + 1)?.parse().ok()
 }
 
-/// What a command answers, and what is there after it.
-pub(super) fn effect(before: &BTreeMap<Place, Stored>, db: u16, words: &[String], called: Moment) -> (Expected, BTreeMap<Place, Stored>) {
+/// Returns a command's expected reply and the state after it.
+pub(super) fn effect(before: &BTreeMap<Place, Stored>, db: u16, args: &[String], called: Moment) -> (Expected, BTreeMap<Place, Stored>) {
     let mut after = before.clone();
-    let line: Vec<&str> = words.iter().map(String::as_str).collect();
+    let line: Vec<&str> = args.iter().map(String::as_str).collect();
     let at = |key: &str| (db, key.to_owned());
-    let deadline = timed_ms(words).map(|ms| Deadline { earliest: called.clock_min + ms, latest: u64::MAX });
-    let told = |stored: Option<&Stored>| match stored {
+    let deadline = ttl_ms(args).map(|ms| Deadline { earliest: called.clock_min + ms, latest: u64::MAX });
+    let expect_value = |stored: Option<&Stored>| match stored {
         Some(stored) if stored.deadline.is_some() => Expected::Timed(stored.clone()),
         stored => Expected::Text(stored.map_or_else(|| "nil".to_owned(), |stored| format!("\"{}\"", stored.value))),
     };
@@ -26,16 +26,16 @@ pub(super) fn effect(before: &BTreeMap<Place, Stored>, db: u16, words: &[String]
             Expected::Text("+OK".to_owned())
         }
         ["GETEX", key, rest @ ..] => {
-            // Only asked for keys that are surely there, unless what put them there was refused.
+            // Only sent for keys that are certain to exist, unless the write that created them was rejected.
             if let Some(stored) = after.get_mut(&at(key)) {
                 stored.deadline = if rest == ["PERSIST"] { None } else { deadline };
             }
-            told(before.get(&at(key)))
+            expect_value(before.get(&at(key)))
         }
-        ["GET", key] => told(before.get(&at(key))),
+        ["GET", key] => expect_value(before.get(&at(key))),
         ["DEL", key] if before.get(&at(key)).is_some_and(|stored| stored.deadline.is_some()) => {
             let deadline = after.remove(&at(key)).and_then(|stored| stored.deadline);
-            Expected::Removed(deadline.expect("just seen"))
+            Expected::Removed(deadline.expect("checked by the match guard"))
         }
         ["SWAPDB", ..] => {
             after = before.iter().map(|((of, key), stored)| ((of ^ 1, key.clone()), stored.clone())).collect();
@@ -43,9 +43,13 @@ pub(super) fn effect(before: &BTreeMap<Place, Stored>, db: u16, words: &[String]
         }
         _ => {
             let mut plain: history::State = before.iter().map(|(place, stored)| (place.clone(), stored.value.clone())).collect();
-            let reply = history::apply(&mut plain, db, words);
-            let kept = |place: &Place, value: &String| before.get(place).filter(|stored| stored.value == *value).and_then(|s| s.deadline);
-            after = plain.into_iter().map(|(place, value)| (place.clone(), Stored { deadline: kept(&place, &value), value })).collect();
+            let reply = history::apply(&mut plain, db, args);
+            let retained_expiry =
+                |place: &Place, value: &String| before.get(place).filter(|stored| stored.value == *value).and_then(|s| s.deadline);
+            after = plain
+                .into_iter()
+                .map(|(place, value)| (place.clone(), Stored { deadline: retained_expiry(&place, &value), value }))
+                .collect();
             Expected::Text(reply)
         }
     };

@@ -1,11 +1,11 @@
-//! The proof that the simulator can fail: each deliberate fault is found within a hundred seeds.
+//! Shows that the simulator can detect bugs: each injected fault is found within a hundred seeds.
 
 use engine::fault_injection::{self, Bug};
 use simulation::crash::CrashWorld;
 use simulation::plan::{Fault, Plan};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// The faults that are tried.
+/// The faults to inject.
 const FAULTS: [Bug; 12] = [
     Bug::SyncSkipped,
     Bug::AckedBeforeSync,
@@ -21,28 +21,28 @@ const FAULTS: [Bug; 12] = [
     Bug::CutTakenForSafe,
 ];
 
-/// Crashes of one world.
+/// Crashes per run.
 const CRASHES: usize = 10;
 /// Seeds within which a fault must be found.
 const SEEDS: u64 = 100;
 
-/// The world of a seed in which this fault could show.
+/// A plan for this seed in which the fault can have an effect.
 fn plan(bug: Bug, seed: u64) -> Plan {
     match bug {
-        // What is damaged must be, and what is read after it.
+        // Needs corrupt data, followed by more data to read.
         Bug::DamageTakenForTornTail => Plan::on(seed, CRASHES, Some(Fault::Rots)),
-        // Elsewhere keys are held, and nothing is cut.
+        // At other levels, keys stay locked and no WAL is truncated.
         Bug::CutTakenForSafe => {
-            let ladder = "periodic:20".parse().expect("a ladder");
+            let ladder = "periodic:20".parse().expect("a valid policy");
             Plan { ladder, operated: false, room_bytes: None, ..Plan::on(seed, CRASHES, Some(Fault::Slow)) }
         }
         _ => Plan::of(seed, CRASHES),
     }
 }
 
-/// The first seed that finds this fault, and how. A fault may also show as a broken invariant of the server's own.
-fn finds(bug: Bug) -> Option<(u64, String)> {
-    let quiet = std::panic::take_hook();
+/// The first seed that detects this fault, and its failure message. A fault may also trip one of the server's own assertions.
+fn first_failing_seed(bug: Bug) -> Option<(u64, String)> {
+    let previous_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
     let found = (1..=SEEDS).find_map(|seed| {
         let run = || fault_injection::with(Some(bug), || CrashWorld::run(&plan(bug, seed), true));
@@ -55,15 +55,15 @@ fn finds(bug: Bug) -> Option<(u64, String)> {
             }
         }
     });
-    std::panic::set_hook(quiet);
+    std::panic::set_hook(previous_hook);
     found
 }
 
 #[test]
-fn every_planted_fault_is_found() {
+fn every_injected_fault_is_detected() {
     let mut missed = Vec::new();
     for bug in FAULTS {
-        match finds(bug) {
+        match first_failing_seed(bug) {
             Some((seed, why)) => println!("{bug:?}: found by seed {seed}: {why}"),
             None => missed.push(bug),
         }
