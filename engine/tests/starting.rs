@@ -1,4 +1,4 @@
-//! How a server starts on the real machine, and what it leaves undone where it cannot.
+//! Server startup on the real kernel, and its behavior when startup fails.
 
 use engine::config::args::{ServerOptions, Switch};
 use engine::runtime::server::Server;
@@ -9,7 +9,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-/// A listener on a port whose lower neighbour is free.
+/// Binds a port whose preceding port is free.
 fn upper_of_two() -> TcpListener {
     loop {
         let upper = TcpListener::bind(("127.0.0.1", 0)).unwrap();
@@ -20,7 +20,7 @@ fn upper_of_two() -> TcpListener {
 }
 
 #[test]
-fn nobody_is_answered_before_every_core_listens() {
+fn no_replies_until_every_core_listens() {
     let taken = upper_of_two();
     let socket = std::env::temp_dir().join(format!("corewheel-machine-{}.sock", std::process::id()));
     let options = ServerOptions {
@@ -34,7 +34,7 @@ fn nobody_is_answered_before_every_core_listens() {
     let settings = options.into_config().unwrap().settings;
     let ended = AtomicBool::new(false);
     let (failure, answer) = thread::scope(|scope| {
-        // The first core listens while the second finds its port taken, and tries again for a while.
+        // The first core listens while the second finds its port in use and retries for a while.
         let client = scope.spawn(|| {
             let mut answer = String::new();
             while !ended.load(Ordering::Relaxed) {

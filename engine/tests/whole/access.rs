@@ -1,10 +1,10 @@
-//! Users, as clients meet them: on several cores, so that whoever changes one and whoever is changed are seldom on the same.
+//! ACL users and roles. Tests also run on several cores, so that an administrator and the affected client are rarely on the same one.
 
 mod revocation;
 
 use simulation::{Recipe, World, play};
 
-/// The same conversation on one core and on three, from several seeds.
+/// Runs a script on one, two and three cores, with different seeds.
 #[track_caller]
 fn check(script: &str) {
     for (seed, cores) in [(1, 1), (2, 3), (3, 3), (4, 2)] {
@@ -13,7 +13,7 @@ fn check(script: &str) {
 }
 
 #[test]
-fn a_user_may_do_what_its_rules_say_and_no_more() {
+fn user_is_limited_by_its_rules() {
     check(
         r#"
         a> ACL SETUSER worker on >pw ~job:* %R~conf:* +@read +set +mset +select|1 -@dangerous
@@ -65,19 +65,19 @@ fn a_user_may_do_what_its_rules_say_and_no_more() {
 }
 
 #[test]
-fn a_pipeline_is_judged_request_by_request() {
+fn pipelined_requests_are_authorized_individually() {
     let mut world = World::new(Recipe::new(3, 3));
     let (mut a, mut b) = (world.client(), world.client());
     world.ask(&mut a, "ACL SETUSER me on nopass ~a* +set +get");
     for line in ["AUTH me x", "SET a1 1", "SET b1 1", "GET a1", "AUTH default x", "GET b1"] {
         b.send(line);
     }
-    let told: Vec<String> = (0..6).map(|_| world.reply(&mut b).to_string()).collect();
-    assert_eq!(told, ["+OK", "+OK", "-NOPERM No permissions to access a key", "\"1\"", "+OK", "nil"]);
+    let replies: Vec<String> = (0..6).map(|_| world.reply(&mut b).to_string()).collect();
+    assert_eq!(replies, ["+OK", "+OK", "-NOPERM No permissions to access a key", "\"1\"", "+OK", "nil"]);
 }
 
 #[test]
-fn who_is_removed_is_closed() {
+fn deleting_a_user_closes_its_connections() {
     check(
         r#"
         a> ACL SETUSER one on nopass +@all ~* &*
@@ -117,7 +117,7 @@ fn who_is_removed_is_closed() {
 }
 
 #[test]
-fn a_user_is_told_as_the_rules_that_make_it() {
+fn getuser_and_list_show_the_rules() {
     check(
         r#"
         a> ACL SETUSER u
@@ -161,7 +161,7 @@ fn a_user_is_told_as_the_rules_that_make_it() {
 }
 
 #[test]
-fn what_was_refused_is_remembered() {
+fn denials_are_logged_and_counted() {
     check(
         r#"
         a> ACL SETUSER me on >pw ~a +get +acl|whoami
@@ -197,7 +197,7 @@ fn what_was_refused_is_remembered() {
 }
 
 #[test]
-fn rights_can_be_tried_for_somebody_else() {
+fn dryrun_checks_another_users_permissions() {
     check(
         r#"
         a> ACL SETUSER me +@all -@dangerous %R~read* %W~write*
@@ -221,7 +221,7 @@ fn rights_can_be_tried_for_somebody_else() {
 }
 
 #[test]
-fn who_came_before_a_password_stays_and_who_comes_after_needs_it() {
+fn new_password_spares_authenticated_connections() {
     check(
         r#"
         a> CONFIG SET requirepass pw
@@ -255,7 +255,7 @@ fn who_came_before_a_password_stays_and_who_comes_after_needs_it() {
 }
 
 #[test]
-fn a_transaction_is_judged_when_it_is_queued_and_when_it_runs() {
+fn transaction_is_authorized_at_queueing_and_exec() {
     check(
         r#"
         a> ACL SETUSER me on nopass ~a* +@all -incr
@@ -291,7 +291,7 @@ fn a_transaction_is_judged_when_it_is_queued_and_when_it_runs() {
 }
 
 #[test]
-fn a_script_may_do_what_its_caller_may() {
+fn script_has_its_callers_permissions() {
     check(
         r#"
         a> ACL SETUSER me on nopass ~a* +eval +get +set +multi +exec
@@ -317,7 +317,7 @@ fn a_script_may_do_what_its_caller_may() {
 }
 
 #[test]
-fn a_sort_looks_into_other_keys_only_for_who_may_read_all() {
+fn sort_patterns_require_access_to_all_keys() {
     check(
         r#"
         a> RPUSH list 2 1
@@ -341,7 +341,7 @@ fn a_sort_looks_into_other_keys_only_for_who_may_read_all() {
 }
 
 #[test]
-fn who_may_not_hear_a_channel_any_more_is_closed() {
+fn losing_channel_access_closes_subscribers() {
     check(
         r#"
         a> ACL SETUSER me on nopass +@all &news &bar:*
@@ -371,7 +371,7 @@ fn who_may_not_hear_a_channel_any_more_is_closed() {
 }
 
 #[test]
-fn who_may_not_watch_commands_or_all_keys_any_more_is_closed() {
+fn losing_access_closes_monitor_and_bcast_clients() {
     check(
         r#"
         a> ACL SETUSER me on nopass +@all ~* &*
@@ -395,7 +395,7 @@ fn who_may_not_watch_commands_or_all_keys_any_more_is_closed() {
 }
 
 #[test]
-fn a_user_of_one_database_stays_there() {
+fn user_is_confined_to_its_databases() {
     check(
         r#"
         a> SET secret 1
@@ -463,7 +463,7 @@ fn a_user_of_one_database_stays_there() {
 }
 
 #[test]
-fn a_user_of_one_database_manages_no_other() {
+fn confined_user_cannot_manage_other_namespaces() {
     check(
         r#"
         a> NAMESPACE CREATE shop DB 1
@@ -525,7 +525,7 @@ fn a_user_of_one_database_manages_no_other() {
 }
 
 #[test]
-fn a_transaction_is_judged_by_the_databases_that_it_selects() {
+fn exec_rechecks_access_to_selected_databases() {
     check(
         r#"
         a> ACL SETUSER me on nopass +@all ~* db=0,1
@@ -551,7 +551,7 @@ fn a_transaction_is_judged_by_the_databases_that_it_selects() {
 }
 
 #[test]
-fn a_role_is_what_several_may_do() {
+fn roles_grant_shared_permissions() {
     check(
         r#"
         a> ACL ROLES
@@ -607,7 +607,7 @@ fn a_role_is_what_several_may_do() {
 }
 
 #[test]
-fn who_may_not_hear_a_channel_any_more_by_its_role_is_closed() {
+fn role_losing_channel_access_closes_subscribers() {
     check(
         r#"
         a> ACL SETROLE listener +subscribe &news:*

@@ -1,11 +1,11 @@
-//! Clients that wait for a key, whichever cores it, they and those who push are on.
+//! Blocking commands, with the key, the blocked client and the writer on any combination of cores.
 
 use netio::sim::Rng;
 use simulation::{Client, Recipe, Value, World, check};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Lets the server go on until so many clients wait.
+/// Runs the server until `count` clients are blocked.
 #[track_caller]
 fn until_blocked(world: &mut World, count: usize) {
     let mut watcher = world.client();
@@ -18,40 +18,40 @@ fn until_blocked(world: &mut World, count: usize) {
     }
 }
 
-/// Asks with a connection of its own.
-fn ask_anew(world: &mut World, line: &str) -> Value {
+/// Sends a command on a new connection and returns its reply.
+fn ask_on_new_connection(world: &mut World, line: &str) -> Value {
     let mut client = world.client();
     let reply = world.ask(&mut client, line);
     client.close();
     reply
 }
 
-/// Whatever a client was sent when nothing is left to do.
-fn told(world: &mut World, client: &mut Client) -> String {
+/// Lets the server go idle, then returns the client's next reply, or an empty string if there is none.
+fn reply_when_idle(world: &mut World, client: &mut Client) -> String {
     world.pass(Duration::from_millis(50));
     client.pump();
     client.take_reply().map_or_else(String::new, |reply| reply.to_string())
 }
 
-/// Nobody touches the key when somebody has left an entry lying for long enough.
+/// The reader must wake when a pending entry has been idle long enough, although nothing touches the key.
 #[test]
-fn who_waits_for_what_others_leave_unacknowledged_has_it_in_time() {
+fn blocked_claim_wakes_when_entry_becomes_idle() {
     for (seed, cores) in [(1, 1), (2, 3), (3, 4)] {
         let mut world = World::new(Recipe::new(seed, cores));
         for line in ["XADD a 1-1 f v", "XGROUP CREATE a g 0", "XGROUP CREATE b g 0 MKSTREAM", "XREADGROUP GROUP g x STREAMS a >"] {
-            ask_anew(&mut world, line);
+            ask_on_new_connection(&mut world, line);
         }
         let mut waiting = world.client();
-        let begun = world.net.now().monotonic;
+        let start = world.net.now().monotonic;
         waiting.send("XREADGROUP GROUP g y BLOCK 0 CLAIM 2000 STREAMS a b > >");
-        assert_eq!(world.reply(&mut waiting).parts()[0].parts()[1].parts()[0].parts()[3].integer(), 1, "given once before");
-        let ms = world.net.now().monotonic.since(begun) / 1_000_000;
+        assert_eq!(world.reply(&mut waiting).parts()[0].parts()[1].parts()[0].parts()[3].integer(), 1, "delivered once before");
+        let ms = world.net.now().monotonic.since(start) / 1_000_000;
         assert!((1900..2200).contains(&ms), "{ms} ms, {cores} cores");
     }
 }
 
 #[test]
-fn what_is_there_is_taken_at_once() {
+fn available_elements_are_popped_without_blocking() {
     check(
         r#"
         a> RPUSH l 1 2 3 4
@@ -97,7 +97,7 @@ fn what_is_there_is_taken_at_once() {
 }
 
 #[test]
-fn one_element_is_taken_from_whichever_core_has_it() {
+fn moves_and_multi_key_pops_work_across_cores() {
     check(
         r#"
         a> RPUSH a 1 2 3
@@ -147,7 +147,7 @@ fn one_element_is_taken_from_whichever_core_has_it() {
 }
 
 #[test]
-fn who_came_first_is_served_first() {
+fn blocked_clients_are_served_in_fifo_order() {
     for (seed, cores, keys) in [(1, 1, "l"), (2, 2, "l"), (3, 3, "l"), (4, 1, "a b l"), (5, 4, "{l}a {l}b l"), (6, 3, "a l b c d")] {
         let mut world = World::new(Recipe::new(seed, cores));
         let mut clients: Vec<Client> = (0..6).map(|_| world.client()).collect();
@@ -157,7 +157,7 @@ fn who_came_first_is_served_first() {
         }
         let mut pusher = world.client();
         assert_eq!(world.ask(&mut pusher, "RPUSH l 0 1 2").integer(), 3);
-        assert_eq!(world.ask(&mut pusher, "RPUSH l 3").integer(), 1, "the others were taken first");
+        assert_eq!(world.ask(&mut pusher, "RPUSH l 3").integer(), 1, "the earlier elements were already popped");
         world.ask(&mut pusher, "RPUSH l 4 5 6");
         for (index, client) in clients.iter_mut().enumerate() {
             assert_eq!(world.reply(client).to_string(), format!("[\"l\" \"{index}\"]"), "seed {seed}");
@@ -168,14 +168,14 @@ fn who_came_first_is_served_first() {
 }
 
 #[test]
-fn a_wait_ends_in_time_and_takes_nothing_afterwards() {
+fn timed_out_client_pops_nothing() {
     for (seed, cores, keys) in [(1, 1, "l"), (2, 3, "l"), (3, 3, "a l b c"), (4, 2, "a l b c")] {
         let mut world = World::new(Recipe::new(seed, cores));
         let mut client = world.client();
         world.ask(&mut client, "PING");
-        let begun = world.net.now().monotonic;
+        let start = world.net.now().monotonic;
         assert_eq!(world.ask(&mut client, &format!("BRPOP {keys} 0.25")).to_string(), "nil[]");
-        let ms = world.net.now().monotonic.since(begun) / 1_000_000;
+        let ms = world.net.now().monotonic.since(start) / 1_000_000;
         assert!((250..300).contains(&ms), "{ms} ms; seed {seed}");
         world.ask(&mut client, "RPUSH l x");
         assert_eq!(world.ask(&mut client, "LLEN l").integer(), 1);
@@ -184,7 +184,7 @@ fn a_wait_ends_in_time_and_takes_nothing_afterwards() {
 }
 
 #[test]
-fn who_hung_up_while_it_waited_is_not_listed() {
+fn disconnected_blocked_client_is_not_listed() {
     for (seed, cores, keys) in [(1, 1, "l"), (2, 3, "l"), (3, 3, "a l b c"), (4, 2, "a l b c"), (5, 3, "k")] {
         let mut world = World::new(Recipe::new(seed, cores));
         let (mut client, mut other) = (world.client(), world.client());
@@ -193,7 +193,7 @@ fn who_hung_up_while_it_waited_is_not_listed() {
         until_blocked(&mut world, 1);
         client.close();
         other.send("CLIENT LIST");
-        // The end and the question are both there when a core turns next.
+        // The disconnect and the request both arrive before the next event-loop iteration.
         world.net.advance(Duration::from_millis(1));
         assert_eq!(world.reply(&mut other).text().lines().count(), 1, "seed {seed}");
         until_blocked(&mut world, 0);
@@ -201,7 +201,7 @@ fn who_hung_up_while_it_waited_is_not_listed() {
 }
 
 #[test]
-fn others_end_a_wait() {
+fn client_unblock_ends_a_wait() {
     for (seed, cores, keys) in [(1, 1, "l"), (2, 3, "l"), (3, 3, "a l b c"), (4, 2, "a l b c")] {
         let mut world = World::new(Recipe::new(seed, cores));
         let (mut client, mut other) = (world.client(), world.client());
@@ -222,27 +222,27 @@ fn others_end_a_wait() {
 }
 
 #[test]
-fn nothing_is_taken_for_who_has_gone() {
+fn nothing_is_popped_for_disconnected_clients() {
     for (seed, cores, keys) in [(1, 1, "l"), (2, 3, "l"), (3, 3, "a l b c"), (4, 2, "a l b c")] {
         let mut world = World::new(Recipe::new(seed, cores));
         let mut other = world.client();
-        let (mut gone, mut killed, mut stays) = (world.client(), world.client(), world.client());
+        let (mut disconnected, mut killed, mut remaining) = (world.client(), world.client(), world.client());
         let id = world.ask(&mut killed, "CLIENT ID").integer();
-        for (index, client) in [&mut gone, &mut killed, &mut stays].into_iter().enumerate() {
+        for (index, client) in [&mut disconnected, &mut killed, &mut remaining].into_iter().enumerate() {
             client.send(&format!("BLPOP {keys} 0"));
             until_blocked(&mut world, index + 1);
         }
-        gone.close();
+        disconnected.close();
         until_blocked(&mut world, 2);
         assert_eq!(world.ask(&mut other, &format!("CLIENT KILL ID {id}")).integer(), 1);
         world.ask(&mut other, "RPUSH l x y");
-        assert_eq!(world.reply(&mut stays).to_string(), "[\"l\" \"x\"]", "seed {seed}");
+        assert_eq!(world.reply(&mut remaining).to_string(), "[\"l\" \"x\"]", "seed {seed}");
         assert_eq!(world.ask(&mut other, "LRANGE l 0 -1").to_string(), "[\"y\"]");
     }
 }
 
 #[test]
-fn whoever_stops_sending_while_it_waits_hears_no_answer_to_what_came_after() {
+fn half_close_while_blocked_drops_later_requests() {
     for (seed, cores) in [(1, 1), (2, 2), (3, 2), (4, 2), (5, 3), (6, 3)] {
         let mut world = World::new(Recipe::new(seed, cores));
         let mut client = world.client();
@@ -253,14 +253,14 @@ fn whoever_stops_sending_while_it_waits_hears_no_answer_to_what_came_after() {
         client.finish();
         world.closed(&mut client);
         client.pump();
-        assert_eq!(client.take_reply(), None, "it would take it for that of BLPOP; seed {seed}");
+        assert_eq!(client.take_reply(), None, "the client would mistake it for the reply to BLPOP; seed {seed}");
         let mut other = world.client();
         assert_eq!(world.ask(&mut other, "EXISTS k").integer(), 0);
     }
 }
 
 #[test]
-fn one_who_is_served_serves_the_next() {
+fn blmove_wakes_a_chain_of_blocked_clients() {
     for (seed, cores) in [(1, 1), (2, 2), (3, 3), (4, 4), (5, 4)] {
         let mut world = World::new(Recipe::new(seed, cores));
         let mut clients: Vec<Client> = (0..5).map(|_| world.client()).collect();
@@ -278,10 +278,10 @@ fn one_who_is_served_serves_the_next() {
 }
 
 #[test]
-fn only_the_right_kind_of_value_ends_a_wait() {
+fn only_the_matching_type_unblocks() {
     for (seed, cores) in [(1, 1), (2, 3), (3, 2)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let (mut list, mut set, mut moves, mut other) = (world.client(), world.client(), world.client(), world.client());
+        let (mut list, mut set, mut mover, mut other) = (world.client(), world.client(), world.client(), world.client());
         list.send("BLPOP k 0");
         set.send("BZPOPMAX k 0");
         until_blocked(&mut world, 2);
@@ -289,36 +289,36 @@ fn only_the_right_kind_of_value_ends_a_wait() {
             world.ask(&mut other, line);
         }
         assert_eq!(world.reply(&mut set).to_string(), "[\"k\" \"b\" \"2\"]");
-        assert_eq!(told(&mut world, &mut list), "");
+        assert_eq!(reply_when_idle(&mut world, &mut list), "");
         world.ask(&mut other, "RPUSH source x");
         world.ask(&mut other, "RENAME source k");
         assert_eq!(world.reply(&mut list).to_string(), "[\"k\" \"x\"]");
-        // What a move goes to must be a list; if not, the element stays.
+        // If the destination is not a list, the element stays in the source.
         world.ask(&mut other, "SET k word");
-        moves.send("BLMOVE source k LEFT LEFT 0");
+        mover.send("BLMOVE source k LEFT LEFT 0");
         until_blocked(&mut world, 1);
         world.ask(&mut other, "RPUSH source y");
-        assert!(world.reply(&mut moves).to_string().starts_with("-WRONGTYPE"));
+        assert!(world.reply(&mut mover).to_string().starts_with("-WRONGTYPE"));
         assert_eq!(world.ask(&mut other, "LLEN source").integer(), 1);
     }
 }
 
 #[test]
-fn a_key_that_comes_with_its_database_ends_a_wait() {
+fn swapdb_unblocks_clients() {
     for (seed, cores) in [(1, 1), (2, 3)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let (mut waits, mut other) = (world.client(), world.client());
-        waits.send("BLPOP k 0");
+        let (mut waiter, mut other) = (world.client(), world.client());
+        waiter.send("BLPOP k 0");
         until_blocked(&mut world, 1);
         for line in ["SELECT 1", "RPUSH k x", "FLUSHDB", "RPUSH k y", "SWAPDB 0 1"] {
             world.ask(&mut other, line);
         }
-        assert_eq!(world.reply(&mut waits).to_string(), "[\"k\" \"y\"]");
+        assert_eq!(world.reply(&mut waiter).to_string(), "[\"k\" \"y\"]");
     }
 }
 
 #[test]
-fn what_follows_a_wait_waits_too() {
+fn requests_behind_a_blocked_command_wait() {
     for (seed, cores) in [(1, 1), (2, 3), (3, 3)] {
         let mut world = World::new(Recipe::new(seed, cores));
         let (mut client, mut other) = (world.client(), world.client());
@@ -327,7 +327,7 @@ fn what_follows_a_wait_waits_too() {
         }
         assert_eq!(world.reply(&mut client).to_string(), "+OK");
         until_blocked(&mut world, 1);
-        assert_eq!(told(&mut world, &mut client), "");
+        assert_eq!(reply_when_idle(&mut world, &mut client), "");
         world.ask(&mut other, "SET a 2");
         world.ask(&mut other, "LPUSH l x");
         for expected in ["[\"l\" \"x\"]", "\"2\"", "nil[]", "\"end\""] {
@@ -336,77 +336,77 @@ fn what_follows_a_wait_waits_too() {
     }
 }
 
-/// Elements are pushed, moved and taken by clients that wait on one core or on several, for a moment or for ever, and are told to stop now
-/// and then. Each element is taken once, and what was not taken is still there.
+/// Clients push, move and pop elements. They block on one core or several, with or without a timeout, and are occasionally unblocked. Each
+/// element must be popped exactly once or still be in a list.
 #[test]
-fn nothing_is_lost_and_nothing_is_taken_twice() {
+fn elements_are_neither_lost_nor_duplicated() {
     const KEYS: u64 = 5;
     for seed in 0..40 {
         let cores = 1 + seed as u16 % 4;
         let mut world = World::new(Recipe::new(seed, cores));
-        let mut chance = Rng::new(seed);
-        let mut takers: Vec<(Client, i64)> = (0..8).map(|_| (world.client(), 0)).collect();
-        for (client, id) in &mut takers {
+        let mut rng = Rng::new(seed);
+        let mut consumers: Vec<(Client, i64)> = (0..8).map(|_| (world.client(), 0)).collect();
+        for (client, id) in &mut consumers {
             *id = world.ask(client, "CLIENT ID").integer();
         }
         let mut other = world.client();
-        let mut idle: BTreeSet<usize> = (0..takers.len()).collect();
+        let mut idle: BTreeSet<usize> = (0..consumers.len()).collect();
         let (mut pushed, mut taken): (u64, BTreeMap<String, usize>) = (0, BTreeMap::new());
-        let mut hear = |reply: Value| {
-            // A list and its element, or an element that was moved and will come again.
+        let mut record = |reply: Value| {
+            // A pop returns the key and the element. A move returns only the element, which is counted later.
             if let Value::Array(parts) = reply {
                 *taken.entry(parts[1].to_string()).or_default() += 1;
             }
         };
         for _ in 0..400 {
-            let key = |chance: &mut Rng| format!("k{}", chance.below(KEYS));
-            match chance.below(10) {
+            let key = |rng: &mut Rng| format!("k{}", rng.below(KEYS));
+            match rng.below(10) {
                 0..4 => {
-                    let elements: Vec<String> = (0..1 + chance.below(3)).map(|nth| format!("e{}", pushed + nth)).collect();
+                    let elements: Vec<String> = (0..1 + rng.below(3)).map(|nth| format!("e{}", pushed + nth)).collect();
                     pushed += elements.len() as u64;
-                    other.send(&format!("RPUSH {} {}", key(&mut chance), elements.join(" ")));
+                    other.send(&format!("RPUSH {} {}", key(&mut rng), elements.join(" ")));
                 }
-                4 => other.send(&format!("LMOVE {} {} LEFT RIGHT", key(&mut chance), key(&mut chance))),
-                5 => other.send(&format!("CLIENT UNBLOCK {}", takers[chance.below(8) as usize].1)),
+                4 => other.send(&format!("LMOVE {} {} LEFT RIGHT", key(&mut rng), key(&mut rng))),
+                5 => other.send(&format!("CLIENT UNBLOCK {}", consumers[rng.below(8) as usize].1)),
                 _ => {
                     let Some(index) = idle.pop_first() else { continue };
-                    let limit = ["0", "0", "0.002", "0.03"][chance.below(4) as usize];
-                    let line = match chance.below(4) {
-                        0 => format!("BLMOVE {} {} LEFT RIGHT {limit}", key(&mut chance), key(&mut chance)),
-                        1 => format!("BLPOP {} {limit}", key(&mut chance)),
-                        _ => format!("BRPOP {} {} {} {limit}", key(&mut chance), key(&mut chance), key(&mut chance)),
+                    let limit = ["0", "0", "0.002", "0.03"][rng.below(4) as usize];
+                    let line = match rng.below(4) {
+                        0 => format!("BLMOVE {} {} LEFT RIGHT {limit}", key(&mut rng), key(&mut rng)),
+                        1 => format!("BLPOP {} {limit}", key(&mut rng)),
+                        _ => format!("BRPOP {} {} {} {limit}", key(&mut rng), key(&mut rng), key(&mut rng)),
                     };
-                    takers[index].0.send(&line);
+                    consumers[index].0.send(&line);
                 }
             }
-            if chance.one_in(3) {
-                world.pass(Duration::from_micros(chance.below(3000)));
+            if rng.one_in(3) {
+                world.pass(Duration::from_micros(rng.below(3000)));
             }
-            for (index, (client, _)) in takers.iter_mut().enumerate().filter(|(index, _)| !idle.contains(index)).collect::<Vec<_>>() {
+            for (index, (client, _)) in consumers.iter_mut().enumerate().filter(|(index, _)| !idle.contains(index)).collect::<Vec<_>>() {
                 client.pump();
                 if let Some(reply) = client.take_reply() {
-                    hear(reply);
+                    record(reply);
                     idle.insert(index);
                 }
             }
         }
-        // What was sent last may still move elements while they are counted.
+        // Wait for the last requests, which could otherwise move elements during the count.
         other.send("ECHO done");
         while world.reply(&mut other).to_string() != "\"done\"" {}
-        for index in (0..takers.len()).filter(|index| !idle.contains(index)) {
-            let (client, id) = &mut takers[index];
-            // It may have begun to wait, and it may have been served.
+        for index in (0..consumers.len()).filter(|index| !idle.contains(index)) {
+            let (client, id) = &mut consumers[index];
+            // The client may not have blocked yet, or may already have been served.
             loop {
-                ask_anew(&mut world, &format!("CLIENT UNBLOCK {id}"));
+                ask_on_new_connection(&mut world, &format!("CLIENT UNBLOCK {id}"));
                 client.pump();
                 if let Some(reply) = client.take_reply() {
-                    break hear(reply);
+                    break record(reply);
                 }
             }
         }
         let mut left = 0;
         for key in 0..KEYS {
-            let list = ask_anew(&mut world, &format!("LRANGE k{key} 0 -1"));
+            let list = ask_on_new_connection(&mut world, &format!("LRANGE k{key} 0 -1"));
             left += list.parts().len();
             list.parts().iter().for_each(|element| *taken.entry(element.to_string()).or_default() += 1);
         }
@@ -415,9 +415,9 @@ fn nothing_is_lost_and_nothing_is_taken_twice() {
     }
 }
 
-/// Who reads from now on is given what comes while it waits, on any number of cores, and nothing that was there.
+/// Reading from `$` returns entries added during the wait and no older ones, on any number of cores.
 #[test]
-fn readers_of_streams_wait_for_what_comes() {
+fn stream_readers_block_for_new_entries() {
     for cores in [1, 2, 3, 5] {
         let mut world = World::new(Recipe::new(77, cores));
         let (mut reader, mut writer) = (world.client(), world.client());

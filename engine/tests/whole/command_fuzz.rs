@@ -286,7 +286,7 @@ fn server_commands_survive_bad_arguments_in_every_context() {
 }
 
 #[test]
-fn malformed_routing_arguments_are_rejected_and_change_nothing() {
+fn malformed_routing_arguments_change_nothing() {
     simulation::check(
         r#"
         a> MULTI
@@ -314,7 +314,7 @@ fn malformed_routing_arguments_are_rejected_and_change_nothing() {
 }
 
 #[test]
-fn copy_with_a_repeated_db_option_is_logged_for_the_last_database() {
+fn copy_logs_the_last_repeated_db_option() {
     for cores in [1, 3] {
         let mut world = durable::world(1, cores, "batch");
         simulation::play(&mut world, "a> SET a 1\n= +OK\na> COPY a d DB 1 DB 2\n= :1");

@@ -94,7 +94,7 @@ fn pipeline(rng: &mut Rng, templates: &[&str], len: usize) -> String {
 }
 
 #[test]
-fn pipelined_scripts_with_undeclared_keys_run_once_and_in_order() {
+fn pipelined_undeclared_key_scripts_run_once_in_order() {
     const TEMPLATES: &[&str] = &[
         r#"EVAL "return redis.call('RPUSH', KEYS[1], '%')" 1 a"#,
         r#"EVAL "return redis.call('RPOP', KEYS[1])" 1 a"#,
@@ -121,7 +121,7 @@ fn pipelined_scripts_with_undeclared_keys_run_once_and_in_order() {
 }
 
 #[test]
-fn a_script_that_restarts_after_yielding_is_not_overtaken() {
+fn script_restarted_after_yielding_is_not_overtaken() {
     const SLOW: &str =
         r#"EVAL "redis.call('INCR', KEYS[1]) for _ = 1, 2e6 do end return redis.call('INCRBY', 'b', redis.call('INCR', KEYS[1]))" 1 a"#;
     const FAST: &str = r#"EVAL "return redis.call('INCR', KEYS[1])" 1 a"#;
@@ -166,7 +166,7 @@ fn invalidations_keep_their_place_among_replies() {
 }
 
 #[test]
-fn a_transaction_invalidates_only_the_reads_before_its_writes() {
+fn transaction_invalidates_only_reads_before_its_writes() {
     const TEMPLATES: &[&str] = &[
         "MULTI; INCR a; GET a; EXEC",
         "MULTI; GET b; INCR b; EXEC",
@@ -202,7 +202,7 @@ fn notifications_precede_replies_to_later_requests() {
 }
 
 #[test]
-fn a_blocked_client_gets_its_reply_before_the_invalidation_that_it_causes() {
+fn unblocked_reply_precedes_its_own_invalidation() {
     compare(|session, _| {
         session.run(0, "CLIENT TRACKING ON");
         for (source, target) in [("s{a}", "a"), ("s{b}", "b"), ("s{a}", "b"), ("s{b}", "a")] {
@@ -220,7 +220,7 @@ fn a_blocked_client_gets_its_reply_before_the_invalidation_that_it_causes() {
 }
 
 #[test]
-fn the_tracking_table_limit_is_for_the_whole_server() {
+fn tracking_table_limit_is_server_wide() {
     compare(|session, _| {
         session.run(0, "CONFIG SET tracking-table-max-keys 1; CLIENT TRACKING ON");
         KEYS.iter().for_each(|key| session.clients[0].send(&format!("GET {key}")));
@@ -230,7 +230,7 @@ fn the_tracking_table_limit_is_for_the_whole_server() {
 }
 
 #[test]
-fn the_tracking_table_limit_holds_when_one_shard_has_most_keys() {
+fn tracking_table_limit_holds_with_skewed_shards() {
     compare(|session, _| {
         session.run(0, "CONFIG SET tracking-table-max-keys 64; CLIENT TRACKING ON");
         (0..64).for_each(|key| session.run(0, &format!("GET {{a}}{key}")));
@@ -260,7 +260,7 @@ fn read_all_keys() -> String {
 }
 
 #[test]
-fn a_cross_shard_command_pushes_in_the_order_of_one_shard() {
+fn cross_shard_pushes_keep_single_shard_order() {
     for start in [Session::new, durable] {
         compare_on(start, |session, rng| {
             session.run(1, "CONFIG SET notify-keyspace-events KAn; CLIENT TRACKING ON; PSUBSCRIBE *");
@@ -275,7 +275,7 @@ fn a_cross_shard_command_pushes_in_the_order_of_one_shard() {
 }
 
 #[test]
-fn overlapping_cross_shard_commands_keep_the_order_of_each_keys_notifications() {
+fn overlapping_commands_keep_per_key_notification_order() {
     for start in [Session::new, durable] {
         compare_on(start, |session, rng| {
             session.run(1, "CONFIG SET notify-keyspace-events KA; PSUBSCRIBE *");
@@ -291,7 +291,7 @@ fn overlapping_cross_shard_commands_keep_the_order_of_each_keys_notifications() 
 }
 
 #[test]
-fn a_redirected_invalidation_does_not_wait_for_the_tracking_clients_core() {
+fn redirected_invalidation_bypasses_the_tracking_clients_core() {
     let mut cases = 0;
     for seed in 1..=12 {
         let mut session = Session::new(seed, 8);
@@ -314,7 +314,7 @@ fn a_redirected_invalidation_does_not_wait_for_the_tracking_clients_core() {
 }
 
 #[test]
-fn the_slow_log_and_statistics_show_each_command_once_with_its_client() {
+fn slowlog_and_statistics_show_each_command_once() {
     const OTHERS: &[&str] = &[
         "KEYS none",
         "SCAN 0 MATCH none COUNT 9999",
@@ -355,7 +355,7 @@ fn the_slow_log_and_statistics_show_each_command_once_with_its_client() {
 }
 
 #[test]
-fn a_second_pause_waits_for_a_pause_of_all_and_never_shortens_one() {
+fn second_pause_waits_and_never_shortens_one() {
     compare(|session, _| {
         let start = session.world.net.now().monotonic;
         let elapsed_s = |session: &Session| session.world.net.now().monotonic.since(start) / 1_000_000_000;
@@ -369,7 +369,7 @@ fn a_second_pause_waits_for_a_pause_of_all_and_never_shortens_one() {
 }
 
 #[test]
-fn a_blocked_command_is_authorized_again_when_it_is_served() {
+fn blocked_command_is_reauthorized_when_served() {
     compare(|session, _| {
         session.run(0, "ACL SETUSER app on nopass +@all ~*; AUTH app x");
         for (keys, key) in [("a", "a"), ("b", "b"), ("a b", "b")] {
@@ -418,7 +418,7 @@ fn nothing_is_evicted_before_a_transaction_pauses_clients() {
 }
 
 #[test]
-fn a_busy_script_fails_health_checks_on_every_core() {
+fn busy_script_fails_health_checks_on_every_core() {
     let Session { mut world, mut clients, .. } = Session::new(3, 3);
     world.ask(&mut clients[0], "CONFIG SET busy-reply-threshold 10");
     // Simulated time does not advance by itself while a script runs.
@@ -439,7 +439,7 @@ fn a_busy_script_fails_health_checks_on_every_core() {
 }
 
 #[test]
-fn messages_per_request_do_not_grow_with_the_core_count() {
+fn messages_per_request_do_not_grow_with_cores() {
     const TOUCH: &str = r#"EVAL "redis.call('ZADD', KEYS[1], 2, 'm') return redis.call('INCR', ARGV[1])" 1 a"#;
     for cores in [2, 8, 32] {
         let mut session = Session::new(7, cores);
@@ -479,7 +479,7 @@ fn pipelined_scripts_share_one_round_trip() {
 }
 
 #[test]
-fn a_script_waits_for_unrelated_locks_on_its_own_shard() {
+fn script_waits_for_unrelated_locks_on_its_shard() {
     let mut session = Session::new(2, 8);
     session.run(0, "SET {a}x 1");
     (0..50).for_each(|_| session.clients[1].send("COPY {a}x b REPLACE"));
@@ -494,16 +494,16 @@ fn polling_is_fair_and_has_a_budget() {
     let mut kernel = net.kernel(Options::default());
     let mut meshes = Mesh::all(SlotMap::new(70));
     let wakers = vec![kernel.waker(); meshes.len()];
-    for way in [Channel::Ask, Channel::Answer] {
+    for channel in [Channel::Ask, Channel::Answer] {
         for sender in (1..70).chain(1..70) {
             meshes[sender].set_wakers(&wakers);
-            meshes[sender].outbox(CoreId(0), way).put_heavy(MeshMessage::Emptied, BATCH_BYTES_TARGET);
+            meshes[sender].outbox(CoreId(0), channel).put_heavy(MeshMessage::Emptied, BATCH_BYTES_TARGET);
             meshes[sender].publish(&mut kernel, None);
         }
         let (receiver, mut senders) = (&mut meshes[0], Vec::new());
         while receiver.has_work() {
             let before = senders.len();
-            while let Some((from, _)) = if way == Channel::Ask { receiver.next_asks() } else { receiver.next_answers() } {
+            while let Some((from, _)) = if channel == Channel::Ask { receiver.next_asks() } else { receiver.next_answers() } {
                 senders.push(from.0);
             }
             assert!((1..=32).contains(&(senders.len() - before)), "an iteration takes some batches, but not all");

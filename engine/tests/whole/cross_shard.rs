@@ -86,7 +86,7 @@ impl Server {
 }
 
 #[test]
-fn every_multi_key_command_costs_the_same_on_several_shards() {
+fn multi_key_commands_cost_the_same_across_shards() {
     for command in COMMANDS_BY_NUMBER.iter().filter(|command| !matches!(command.spread, Spread::Single | Spread::Everywhere)) {
         assert!(lines(CHEAP).any(|line| line.starts_with(&format!("{} ", command.name.to_uppercase()))), "no case for {}", command.name);
     }
@@ -138,7 +138,7 @@ fn watched_transactions_lock_keys_only_across_shards() {
 }
 
 #[test]
-fn a_write_that_races_with_an_endless_script_stays_atomic() {
+fn write_racing_an_endless_script_stays_atomic() {
     let mut interrupted = false;
     for (seed, end) in (1..=20).zip(["SCRIPT KILL", "SHUTDOWN NOSAVE"].into_iter().cycle()) {
         let mut server = Server::new(seed, 3);

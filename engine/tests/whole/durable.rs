@@ -1,4 +1,4 @@
-//! The log and its ladder on a simulated disk: who is told what when, and what is there after the power was gone.
+//! The WAL and its durability levels on a simulated disk: when replies are sent, and what survives a power loss.
 
 use engine::runtime::core::FatalError;
 use netio::SimDisk;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const DIR: &str = "/data";
 
-/// How long the disk takes for whatever it is asked, where a test looks between question and answer.
+/// A disk that takes 20 ms per request, so that tests can observe the server while a request is pending.
 pub(crate) const SLOW: DiskOptions = DiskOptions { latency_ns: 20_000_000..=20_000_000, ..DISK };
 
 /// A disk without faults.
@@ -26,37 +26,37 @@ pub(crate) const DISK: DiskOptions = DiskOptions {
     lies: false,
 };
 
-/// A server that serves, with a log at this level.
+/// Starts a server with this durability policy, and waits until it is serving.
 pub(crate) fn world(seed: u64, cores: u16, durability: &str) -> World {
     let mut world = World::new(Recipe::new(seed, cores).with_directory(DIR).set("durability", durability));
-    serves(&mut world);
+    wait_for_recovery(&mut world);
     world
 }
 
-/// Asks until recovery is over.
-fn serves(world: &mut World) {
+/// Polls until recovery has finished.
+fn wait_for_recovery(world: &mut World) {
     let mut client = world.client();
     for _ in 0..10_000 {
-        let said = world.ask(&mut client, "DBSIZE").to_string();
-        if !said.contains("LOADING") {
+        let reply = world.ask(&mut client, "DBSIZE").to_string();
+        if !reply.contains("LOADING") {
             return;
         }
     }
     panic!("recovery does not end; seed {}", world.seed);
 }
 
-/// Whether every core comes to its end after what a client has said. One that has is not turned any more, as in a process.
-fn ends(world: &mut World, client: &mut Client) -> bool {
+/// Returns whether all cores stop after the client's request. As in a real process, a stopped core runs no more iterations.
+fn wait_for_stop(world: &mut World, client: &mut Client) -> bool {
     for _ in 0..100_000 {
         client.pump();
         for core in world.cores.iter_mut().filter(|core| !core.is_stopped()) {
             let wait = core.wait();
-            core.turn(wait).expect("a simulated turn does not fail");
+            core.turn(wait).expect("a simulated iteration does not fail");
         }
         if world.cores.iter().all(|core| core.is_stopped()) {
             return true;
         }
-        // What is still on its way to a core that has ended is never taken.
+        // Events for a stopped core are never consumed, so the network would stay busy.
         if !world.net.busy() || world.cores.iter().any(|core| core.is_stopped()) {
             world.net.advance_to_next_event();
         }
@@ -68,7 +68,7 @@ pub(crate) fn disk(world: &World) -> SimDisk {
     world.net.disk(0)
 }
 
-/// Goes on for long enough that a crash which was planned has come.
+/// Runs long enough for a scheduled crash to happen.
 pub(crate) fn until_crashed(world: &mut World) {
     for _ in 0..400 {
         world.turn_all();
@@ -78,15 +78,15 @@ pub(crate) fn until_crashed(world: &mut World) {
     }
 }
 
-/// The power fails, comes back, and the server starts on so many cores.
+/// Cuts the power, restarts on `cores` cores, and waits for recovery.
 pub(crate) fn lose_power(world: &mut World, cores: u16) {
     world.cores.clear();
     disk(world).lose_power();
     world.restart(cores);
-    serves(world);
+    wait_for_recovery(world);
 }
 
-/// Sends a line; the reply if it came within so many milliseconds.
+/// Sends a command, and returns its reply if it arrives within `ms` milliseconds.
 pub(crate) fn answered_within(world: &mut World, client: &mut Client, line: &str, ms: u64) -> Option<String> {
     let until = world.net.now().monotonic.0 + ms * 1_000_000;
     client.send(line);
@@ -106,7 +106,7 @@ pub(crate) fn answered_within(world: &mut World, client: &mut Client, line: &str
 }
 
 #[test]
-fn what_was_acknowledged_at_batch_survives_the_power() {
+fn batch_writes_survive_power_loss() {
     for seed in 1..=12 {
         let cores = 1 + seed as u16 % 3;
         let mut world = world(seed, cores, "batch");
@@ -120,7 +120,7 @@ fn what_was_acknowledged_at_batch_survives_the_power() {
         assert_eq!(world.ask(&mut client, "COPY k:2 k:98").to_string(), ":1");
         assert_eq!(world.ask(&mut client, "DEL k:3 k:4 k:0").to_string(), ":3");
         let digest = world.ask(&mut client, "DEBUG DIGEST").to_string();
-        // On fewer or more cores than before, too.
+        // Restart with a different core count.
         lose_power(&mut world, 1 + (seed as u16 + 1) % 3);
         let mut client = world.client();
         assert_eq!(
@@ -134,7 +134,7 @@ fn what_was_acknowledged_at_batch_survives_the_power() {
 }
 
 #[test]
-fn a_flush_of_all_cores_survives_whole() {
+fn flushdb_and_swapdb_recover_on_all_cores() {
     for seed in 1..=6 {
         let mut world = world(seed, 3, "batch");
         let mut client = world.client();
@@ -155,7 +155,7 @@ fn a_flush_of_all_cores_survives_whole() {
 }
 
 #[test]
-fn at_batch_a_reply_waits_for_the_disk_and_other_reads_do_not() {
+fn batch_reply_waits_for_fsync_unlike_unrelated_reads() {
     for cores in [1, 3] {
         let mut world = world(3, cores, "batch");
         let mut writer = world.client();
@@ -163,7 +163,7 @@ fn at_batch_a_reply_waits_for_the_disk_and_other_reads_do_not() {
         world.ask(&mut writer, "SET old 1");
         disk(&world).set_options(SLOW);
         assert_eq!(answered_within(&mut world, &mut writer, "SET new 2", 8), None, "the disk takes 20 ms");
-        // Not even somebody else may see it before it is safe, nor learn of it by a write that it makes fail.
+        // Other clients must not observe the write before it is durable, not even through a write that fails because of it.
         assert_eq!(answered_within(&mut world, &mut reader, "GET old", 4).as_deref(), Some("\"1\""));
         assert_eq!(answered_within(&mut world, &mut reader, "GET new", 4), None);
         assert_eq!(world.reply(&mut writer).to_string(), "+OK");
@@ -174,7 +174,7 @@ fn at_batch_a_reply_waits_for_the_disk_and_other_reads_do_not() {
 }
 
 #[test]
-fn replies_stay_in_order_when_some_wait_for_the_disk() {
+fn replies_stay_ordered_while_awaiting_fsync() {
     for (seed, cores) in [(1, 1), (2, 2), (3, 4)] {
         let mut world = world(seed, cores, "batch");
         let mut client = world.client();
@@ -198,16 +198,16 @@ fn replies_stay_in_order_when_some_wait_for_the_disk() {
 }
 
 #[test]
-fn what_comes_turn_after_turn_shares_a_sync_and_waits_no_longer_than_it_is_worth() {
+fn group_commit_shares_syncs_with_bounded_delay() {
     let mut world = world(14, 1, "batch");
-    let mut judge = world.client();
-    let syncs = |world: &mut World, judge: &mut Client| -> u64 {
-        let info = world.ask(judge, "INFO persistence").text();
-        info.lines().find_map(|line| line.strip_prefix("log_syncs:")).expect("there is a log").trim().parse().expect("a number")
+    let mut admin = world.client();
+    let syncs = |world: &mut World, admin: &mut Client| -> u64 {
+        let info = world.ask(admin, "INFO persistence").text();
+        info.lines().find_map(|line| line.strip_prefix("log_syncs:")).expect("the WAL is enabled").trim().parse().expect("a number")
     };
     disk(&world).set_options(DiskOptions { latency_ns: 1..=1, ..DISK });
-    let before = syncs(&mut world, &mut judge);
-    // Something arrives in every turn.
+    let before = syncs(&mut world, &mut admin);
+    // Writes arrive in every iteration.
     let mut clients: Vec<Client> = (0..30).map(|_| world.client()).collect();
     let step = |world: &mut World, clients: &mut [Client]| {
         clients.iter_mut().for_each(|client| client.send("INCR k"));
@@ -219,13 +219,13 @@ fn what_comes_turn_after_turn_shares_a_sync_and_waits_no_longer_than_it_is_worth
     for client in &mut clients {
         (0..50).for_each(|_| assert!(world.reply(client).integer() > 0));
     }
-    let shared = syncs(&mut world, &mut judge) - before;
-    assert!(shared <= 45, "{shared} syncs for what came in 50 turns");
-    // One alone is not made to wait for others.
+    let shared = syncs(&mut world, &mut admin) - before;
+    assert!(shared <= 45, "{shared} syncs for the writes of 50 iterations");
+    // A lone write does not wait for others.
     let alone = world.net.now().monotonic;
-    world.ask(&mut judge, "SET alone x");
+    world.ask(&mut admin, "SET alone x");
     assert!(world.net.now().monotonic.since(alone) < 1_000_000);
-    // And a stream that never ends does not put off its own sync for ever.
+    // A continuous stream of writes does not postpone its sync indefinitely.
     (0..500).for_each(|_| step(&mut world, &mut clients));
     for client in &mut clients {
         let answered = std::iter::from_fn(|| client.take_reply()).count();
@@ -234,7 +234,7 @@ fn what_comes_turn_after_turn_shares_a_sync_and_waits_no_longer_than_it_is_worth
 }
 
 #[test]
-fn a_count_bounds_what_may_be_lost() {
+fn every_n_bounds_lost_writes() {
     let mut world = world(5, 1, "every:4");
     // Lets the record of the feature level be synced.
     world.pass(Duration::from_millis(10));
@@ -255,31 +255,35 @@ fn a_count_bounds_what_may_be_lost() {
 }
 
 #[test]
-fn a_period_bounds_what_may_be_lost_even_on_a_slow_disk() {
+fn periodic_bounds_loss_even_on_a_slow_disk() {
     let mut world = world(6, 1, "periodic:100");
     let mut client = world.client();
     for number in 0..40 {
-        assert_eq!(answered_within(&mut world, &mut client, &format!("SET k:{number} x"), 3).as_deref(), Some("+OK"), "nobody waits");
+        assert_eq!(
+            answered_within(&mut world, &mut client, &format!("SET k:{number} x"), 3).as_deref(),
+            Some("+OK"),
+            "no reply waits for fsync"
+        );
         world.pass(Duration::from_millis(10));
     }
     world.cores.clear();
     disk(&world).lose_power();
     world.restart(1);
-    serves(&mut world);
+    wait_for_recovery(&mut world);
     let mut client = world.client();
     let kept = world.ask(&mut client, "DBSIZE").integer();
     assert!((28..=40).contains(&kept), "{kept} of 40 were kept, one was written every 10 ms");
-    // A disk that takes longer than the period: then the reply waits.
+    // If a sync takes longer than the period, replies wait.
     disk(&world).set_options(DiskOptions { latency_ns: 400_000_000..=400_000_000, ..DISK });
     world.ask(&mut client, "SET slow 1");
     world.pass(Duration::from_millis(120));
-    assert_eq!(answered_within(&mut world, &mut client, "SET slow 2", 50), None, "something is older than the period and not safe");
+    assert_eq!(answered_within(&mut world, &mut client, "SET slow 2", 50), None, "an unsynced write is older than the period");
     let mut reader = world.client();
-    assert_eq!(answered_within(&mut world, &mut reader, "GET slow", 50).as_deref(), Some("\"2\""), "reads go on");
+    assert_eq!(answered_within(&mut world, &mut reader, "GET slow", 50).as_deref(), Some("\"2\""), "reads continue");
 }
 
 #[test]
-fn a_killed_process_loses_nothing_older_than_a_moment_at_any_level() {
+fn kill_loses_only_recent_writes_at_any_level() {
     for level in ["periodic:60000", "every:100000"] {
         let mut world = world(7, 2, level);
         let mut client = world.client();
@@ -290,7 +294,7 @@ fn a_killed_process_loses_nothing_older_than_a_moment_at_any_level() {
         world.cores.clear();
         disk(&world).kill();
         world.restart(2);
-        serves(&mut world);
+        wait_for_recovery(&mut world);
         let mut client = world.client();
         assert_eq!(world.ask(&mut client, "DBSIZE").integer(), 30, "{level}");
     }
@@ -317,7 +321,7 @@ fn each_namespace_has_its_own_level() {
 }
 
 #[test]
-fn a_failed_sync_stops_the_core_and_releases_nothing() {
+fn failed_sync_stops_the_core_without_acknowledging() {
     let mut world = world(9, 1, "batch");
     let mut client = world.client();
     world.ask(&mut client, "SET a 1");
@@ -336,7 +340,7 @@ fn a_failed_sync_stops_the_core_and_releases_nothing() {
     let FatalError::Log(why) = halt else { panic!("{halt}") };
     assert!(why.contains("sync") && why.contains("/data/log/"), "{why}");
     client.pump();
-    assert!(client.take_reply().is_none(), "what failed is not acknowledged");
+    assert!(client.take_reply().is_none(), "the failed write is not acknowledged");
 }
 
 #[test]
@@ -348,15 +352,15 @@ fn a_full_disk_refuses_writes_and_recovers() {
         let value = "v".repeat(2000);
         let mut written = 0;
         let refused = loop {
-            let said = world.ask(&mut client, &format!("SET k:{written} {value}")).to_string();
-            if said != "+OK" {
-                break said;
+            let reply = world.ask(&mut client, &format!("SET k:{written} {value}")).to_string();
+            if reply != "+OK" {
+                break reply;
             }
             written += 1;
             assert!(written < 2000, "never full");
         };
         assert!(refused.starts_with("-MISCONF the WAL disk is full"), "{refused}");
-        assert_eq!(world.ask(&mut client, "STRLEN k:0").integer(), 2000, "reads go on");
+        assert_eq!(world.ask(&mut client, "STRLEN k:0").integer(), 2000, "reads continue");
         assert_eq!(world.ask(&mut client, "GET none").to_string(), "nil");
         let info = world.ask(&mut client, "INFO persistence").to_string();
         assert!(info.contains("log_refuses_writes:1") && info.contains("aof_last_write_status:err"), "{info}");
@@ -366,12 +370,12 @@ fn a_full_disk_refuses_writes_and_recovers() {
         let keys = world.ask(&mut client, "DBSIZE").integer();
         lose_power(&mut world, cores);
         let mut client = world.client();
-        assert_eq!(world.ask(&mut client, "DBSIZE").integer(), keys, "nothing acknowledged is missing, nothing refused is there");
+        assert_eq!(world.ask(&mut client, "DBSIZE").integer(), keys, "exactly the acknowledged writes survive");
     }
 }
 
 #[test]
-fn what_was_evicted_or_expired_stays_away() {
+fn expired_keys_stay_expired_after_recovery() {
     let mut world = world(11, 1, "batch");
     let mut client = world.client();
     world.ask(&mut client, "SET brief x PX 50");
@@ -386,7 +390,7 @@ fn what_was_evicted_or_expired_stays_away() {
 }
 
 #[test]
-fn an_orderly_stop_keeps_everything_at_every_level() {
+fn clean_shutdown_loses_nothing_at_any_level() {
     for level in ["periodic:3600000", "every:1000000", "batch"] {
         let mut world = world(12, 2, level);
         let mut client = world.client();
@@ -394,32 +398,32 @@ fn an_orderly_stop_keeps_everything_at_every_level() {
             world.ask(&mut client, &format!("SET k:{number} x"));
         }
         client.send("SHUTDOWN NOSAVE");
-        assert!(ends(&mut world, &mut client), "{level}");
+        assert!(wait_for_stop(&mut world, &mut client), "{level}");
         lose_power(&mut world, 1);
         let mut client = world.client();
         assert_eq!(world.ask(&mut client, "DBSIZE").integer(), 30, "{level}");
     }
 }
 
-/// One core hears of it first, the other a tenth of a second later, however far each is with recovery.
+/// One core learns of the shutdown first and the other 100 ms later, at any stage of their recovery.
 #[test]
-fn a_stop_while_the_directory_is_loaded_ends_every_core() {
-    for moment in 0..16 {
+fn shutdown_during_recovery_stops_every_core() {
+    for step in 0..16 {
         for core in 0..2 {
-            let mut world = World::new(Recipe::new(moment, 2).with_directory(DIR).with_cluster_ports());
+            let mut world = World::new(Recipe::new(step, 2).with_directory(DIR).with_cluster_ports());
             disk(&world).set_options(SLOW);
             let mut client = world.client_of_core(core);
-            world.pass(Duration::from_millis(moment * 20));
+            world.pass(Duration::from_millis(step * 20));
             client.send("SHUTDOWN NOSAVE");
-            assert!(ends(&mut world, &mut client), "{moment}, core {core}");
+            assert!(wait_for_stop(&mut world, &mut client), "{step}, core {core}");
             world.restart(2);
-            serves(&mut world);
+            wait_for_recovery(&mut world);
         }
     }
 }
 
 #[test]
-fn waitaof_tells_when_all_cores_are_safe() {
+fn waitaof_waits_for_all_cores() {
     for cores in [1, 3] {
         let mut world = world(13, cores, "periodic:2000");
         let mut client = world.client();
@@ -433,8 +437,8 @@ fn waitaof_tells_when_all_cores_are_safe() {
         assert_eq!(world.ask(&mut client, "WAITAOF 0 0 0").to_string(), "[:1 :0]");
         disk(&world).set_options(DiskOptions { latency_ns: 3_000_000_000..=3_000_000_000, ..DISK });
         world.ask(&mut client, "SET k:0 y");
-        assert_eq!(answered_within(&mut world, &mut client, "WAITAOF 1 0 500", 2000).as_deref(), Some("[:0 :0]"), "patience ends");
-        assert_eq!(world.ask(&mut client, "GET k:0").to_string(), "\"y\"", "and the connection goes on");
+        assert_eq!(answered_within(&mut world, &mut client, "WAITAOF 1 0 500", 2000).as_deref(), Some("[:0 :0]"), "the wait times out");
+        assert_eq!(world.ask(&mut client, "GET k:0").to_string(), "\"y\"", "the connection remains usable");
         disk(&world).set_options(DISK);
         lose_power(&mut world, cores);
         let mut client = world.client();
@@ -443,7 +447,7 @@ fn waitaof_tells_when_all_cores_are_safe() {
 }
 
 #[test]
-fn who_asks_for_more_safety_has_it_when_told_so() {
+fn raising_durability_syncs_before_replying() {
     for seed in 1..=4 {
         let mut world = world(seed, 2, "periodic:60000");
         let mut client = world.client();
@@ -460,12 +464,12 @@ fn who_asks_for_more_safety_has_it_when_told_so() {
 }
 
 #[test]
-fn a_command_over_several_cores_is_there_whole_or_not_at_all() {
+fn cross_shard_write_is_atomic_across_a_crash() {
     for seed in 1..=40 {
         let mut world = world(seed, 3, "batch");
         let mut client = world.client();
         world.ask(&mut client, "MSET a 0 b 0 c 0 d 0 e 0 f 0");
-        // The machine dies somewhere in the middle of it.
+        // The machine crashes partway through the write.
         let requests = disk(&world).requests();
         disk(&world).crash_at(requests + 1 + seed % 7);
         client.send("MSET a 1 b 1 c 1 d 1 e 1 f 1");
@@ -480,18 +484,18 @@ fn a_command_over_several_cores_is_there_whole_or_not_at_all() {
     }
 }
 
-/// Whether what is logged still waits for the snapshot that it goes on from.
+/// Whether the WAL is still waiting for its base snapshot.
 fn base_is_pending(world: &mut World, client: &mut Client) -> bool {
     world.ask(client, "INFO persistence").text().contains("log_base_pending:1")
 }
 
 #[test]
-fn logging_can_be_switched_on_and_counts_when_there_is_a_snapshot_of_what_was_there() {
+fn enabling_the_wal_requires_a_base_snapshot() {
     for (seed, cores) in [(15, 1), (16, 2), (17, 3)] {
         let mut world = world(seed, cores, "none");
         let mut client = world.client();
         world.ask(&mut client, "MSET n 10 a 1 b 2 c 3 d 4 e 5");
-        // The power fails before that snapshot is there: what is left is what would have been left without the log, which is nothing.
+        // If the power fails before the base snapshot exists, the result is the same as without a WAL: nothing survives.
         disk(&world).set_options(SLOW);
         assert_eq!(world.ask(&mut client, "CONFIG SET appendonly yes").to_string(), "+OK");
         assert_eq!(world.ask(&mut client, "INCR n").to_string(), ":11");
@@ -501,8 +505,8 @@ fn logging_can_be_switched_on_and_counts_when_there_is_a_snapshot_of_what_was_th
         disk(&world).set_options(DISK);
         lose_power(&mut world, 1 + cores % 3);
         let mut client = world.client();
-        assert_eq!(world.ask(&mut client, "DBSIZE").to_string(), ":0", "neither half of it; {cores} cores");
-        // And the same once it is.
+        assert_eq!(world.ask(&mut client, "DBSIZE").to_string(), ":0", "neither old nor new writes survive; {cores} cores");
+        // Repeat, but let the base snapshot finish.
         world.ask(&mut client, "MSET n 20 a 1 b 2 c 3 d 4 e 5");
         assert_eq!(world.ask(&mut client, "CONFIG SET durability batch").to_string(), "+OK");
         world.ask(&mut client, "INCR n");
@@ -516,12 +520,12 @@ fn logging_can_be_switched_on_and_counts_when_there_is_a_snapshot_of_what_was_th
 }
 
 #[test]
-fn a_log_that_goes_on_from_a_snapshot_is_refused_without_it() {
+fn wal_without_its_base_snapshot_prevents_startup() {
     let cases = [(1, "manifest"), (3, "manifest"), (1, "c0000.snap"), (3, "c0000.snap")];
-    // All of it does, or what one namespace did.
-    let cases = ["none", "batch 0=none"].iter().flat_map(|ladder| cases.map(|(cores, file)| (ladder, cores, file)));
-    for (ladder, cores, file) in cases {
-        let mut world = world(18, cores, ladder);
+    // Either the whole WAL or a single namespace depends on the snapshot.
+    let cases = ["none", "batch 0=none"].iter().flat_map(|policy| cases.map(|(cores, file)| (policy, cores, file)));
+    for (policy, cores, file) in cases {
+        let mut world = world(18, cores, policy);
         let mut client = world.client();
         world.ask(&mut client, "SET n 10");
         assert_eq!(world.ask(&mut client, "CONFIG SET durability batch").to_string(), "+OK");
@@ -532,16 +536,16 @@ fn a_log_that_goes_on_from_a_snapshot_is_refused_without_it() {
         world.cores.clear();
         disk(&world).lose_power();
         let file = PathBuf::from(DIR).join("snap/00000001").join(file);
-        // Both copies of a header, or the first block.
+        // Corrupt both copies of the header, or the first block.
         for at in if file.ends_with("manifest") { [20, 20 + 4096] } else { [4096 + 70, 4096 + 90] } {
-            disk(&world).flip_bit(&file, at, 1).expect("it is there");
+            disk(&world).flip_bit(&file, at, 1).expect("the file exists");
         }
         world.restart(cores);
         let refusal = loop {
             if let Some(refusal) = world.cores[0].refusal() {
                 break refusal.to_string();
             }
-            assert!(!world.cores[0].is_serving(), "it must not serve 1 for 11");
+            assert!(!world.cores[0].is_serving(), "it must not serve n=1 instead of n=11");
             world.turn_all();
             if !world.net.busy() {
                 world.net.advance_to_next_event();
@@ -552,14 +556,14 @@ fn a_log_that_goes_on_from_a_snapshot_is_refused_without_it() {
 }
 
 #[test]
-fn one_namespace_alone_can_be_logged_from_the_middle_on() {
+fn wal_can_be_enabled_for_one_namespace() {
     for (seed, cores) in [(14, 1), (19, 2), (20, 3)] {
         let mut world = world(seed, cores, "batch 3=none");
         let (mut logged, mut client) = (world.client(), world.client());
         world.ask(&mut client, "SELECT 3");
         world.ask(&mut client, "MSET a 1 b 2 c 3 d 4 n 10");
-        // The power fails before a snapshot has what is there: of this namespace what would have been left without the log, which is
-        // nothing, and of the others everything.
+        // If the power fails before the base snapshot exists, this namespace loses everything, as it would without a WAL. The others lose
+        // nothing.
         disk(&world).set_options(SLOW);
         assert_eq!(world.ask(&mut client, "CONFIG SET durability batch").to_string(), "+OK");
         assert_eq!(world.ask(&mut client, "INCR n").to_string(), ":11");
@@ -569,15 +573,15 @@ fn one_namespace_alone_can_be_logged_from_the_middle_on() {
         assert_eq!(world.ask(&mut logged, "MOVE z 3").to_string(), ":1");
         assert!(base_is_pending(&mut world, &mut client));
         assert!(world.ask(&mut client, "WAITAOF 1 0 0").to_string().starts_with("-ERR the WAL is not durable"));
-        assert_eq!(world.ask(&mut logged, "WAITAOF 1 0 0").to_string(), "[:1 :0]", "the others have all they had");
+        assert_eq!(world.ask(&mut logged, "WAITAOF 1 0 0").to_string(), "[:1 :0]", "the other namespaces are still durable");
         assert!(world.ask(&mut logged, "SWAPDB 0 3").to_string().contains("a base snapshot is pending"));
         disk(&world).set_options(DISK);
         lose_power(&mut world, 1 + cores % 3);
         let (mut logged, mut client) = (world.client(), world.client());
         assert_eq!(world.ask(&mut logged, "MGET a b x y z").to_string(), "[\"1\" \"2\" \"1\" \"2\" nil]", "{cores} cores");
         world.ask(&mut client, "SELECT 3");
-        assert_eq!(world.ask(&mut client, "DBSIZE").to_string(), ":0", "neither half of it; {cores} cores");
-        // And the same once it is, even if the next start has it in no log again.
+        assert_eq!(world.ask(&mut client, "DBSIZE").to_string(), ":0", "neither old nor new writes survive; {cores} cores");
+        // Repeat, but let the base snapshot finish. The data survives, although the namespace is unlogged again after the restart.
         world.ask(&mut client, "MSET a 1 b 2 c 3 n 20");
         assert_eq!(world.ask(&mut client, "CONFIG SET durability batch").to_string(), "+OK");
         world.ask(&mut client, "INCR n");
@@ -594,7 +598,7 @@ fn one_namespace_alone_can_be_logged_from_the_middle_on() {
 }
 
 #[test]
-fn what_one_namespace_lost_stays_lost_and_nothing_else_goes() {
+fn entries_without_a_base_snapshot_stay_dropped() {
     let mut world = world(21, 2, "batch 3=none");
     let mut client = world.client();
     world.ask(&mut client, "SELECT 3");
@@ -604,7 +608,7 @@ fn what_one_namespace_lost_stays_lost_and_nothing_else_goes() {
     assert_eq!(world.ask(&mut client, "CONFIG SET durability batch").to_string(), "+OK");
     world.ask(&mut client, "APPEND kept -new");
     disk(&world).set_options(DISK);
-    // The first start leaves the new entries out, and every later one does, though they are older now than what was written since.
+    // The first restart skips the new entries. So must every later one, although newer entries now follow them.
     for start in 0..3 {
         lose_power(&mut world, 1 + start);
         let mut client = world.client();

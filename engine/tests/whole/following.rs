@@ -1,10 +1,10 @@
-//! A server that follows another, as its clients see it. The other one is out of reach here: what comes of it is judged by `ci/conformance`.
+//! Client-visible behavior of a replica. Its primary is unreachable here; `ci/conformance` tests the replication itself.
 
 use simulation::{Recipe, World, play};
 use std::time::Duration;
 
 #[test]
-fn clients_of_a_follower_may_only_read() {
+fn replica_is_read_only() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(3, cores));
         play(
@@ -80,7 +80,7 @@ fn clients_of_a_follower_may_only_read() {
 }
 
 #[test]
-fn a_follower_hides_what_is_over_and_leaves_it_to_its_leader() {
+fn replica_hides_expired_keys_without_deleting_them() {
     let mut world = World::new(Recipe::new(4, 2));
     let mut client = world.client();
     for index in 0..20 {
@@ -91,14 +91,14 @@ fn a_follower_hides_what_is_over_and_leaves_it_to_its_leader() {
     for index in 0..20 {
         assert_eq!(world.ask(&mut client, &format!("EXISTS k:{index}")).integer(), 0);
     }
-    assert_eq!(world.ask(&mut client, "DBSIZE").integer(), 20, "the leader has not said that they are gone");
+    assert_eq!(world.ask(&mut client, "DBSIZE").integer(), 20, "the primary has not deleted them");
     assert_eq!(world.ask(&mut client, "REPLICAOF NO ONE").to_string(), "+OK");
     world.pass(Duration::from_secs(1));
     assert_eq!(world.ask(&mut client, "DBSIZE").integer(), 0);
 }
 
 #[test]
-fn who_waits_for_a_key_does_not_wait_for_a_follower() {
+fn replicaof_unblocks_blocked_clients() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(5, cores));
         let (mut waiting, mut client) = (world.client(), world.client());

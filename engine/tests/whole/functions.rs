@@ -1,4 +1,4 @@
-//! Libraries of functions: one set for all cores, as lasting as keys.
+//! Function libraries, which all cores share and which are as durable as keys.
 
 use crate::durable::{self, DISK, SLOW, answered_within, disk, lose_power};
 use crate::scripts::ask;
@@ -6,45 +6,45 @@ use netio::sim::Rng;
 use simulation::{Client, World};
 use std::time::Duration;
 
-/// A library of one function of the same name, which answers `says`.
-fn library(name: &str, says: u64) -> String {
-    format!("#!lua name={name}\nredis.register_function('{name}', function() return {says} end)")
+/// A library with one function of the same name, which returns `result`.
+fn library(name: &str, result: u64) -> String {
+    format!("#!lua name={name}\nredis.register_function('{name}', function() return {result} end)")
 }
 
 /// Names and sources of all libraries, as one line.
-fn listed(world: &mut World, client: &mut Client) -> String {
+fn list_libraries(world: &mut World, client: &mut Client) -> String {
     ask(world, client, &["FUNCTION", "LIST", "WITHCODE"])
 }
 
 #[test]
-fn what_was_acknowledged_survives_the_power_on_any_number_of_cores() {
+fn libraries_survive_power_loss_and_core_changes() {
     for seed in 1..=16 {
         let cores = 1 + seed as u16 % 4;
         let mut world = durable::world(seed, cores, ["batch", "batch 3=none", "every:1", "none 1=batch"][seed as usize / 4 % 4]);
         let mut clients: Vec<Client> = (0..5).map(|_| world.client()).collect();
-        let mut chance = Rng::new(seed);
+        let mut rng = Rng::new(seed);
         let mut round = |world: &mut World| {
             for number in 0..30 {
-                let client = &mut clients[chance.below(5) as usize];
-                let name = format!("f{}", chance.below(6));
-                let words: Vec<String> = match chance.below(12) {
+                let client = &mut clients[rng.below(5) as usize];
+                let name = format!("f{}", rng.below(6));
+                let args: Vec<String> = match rng.below(12) {
                     0..7 => vec!["LOAD".into(), "REPLACE".into(), library(&name, number)],
                     7..10 => vec!["DELETE".into(), name],
                     10 => vec!["FLUSH".into()],
                     _ => vec!["RESTORE".into(), "no payload".into()],
                 };
-                let words: Vec<&str> = ["FUNCTION"].into_iter().chain(words.iter().map(String::as_str)).collect();
-                ask(world, client, &words);
+                let args: Vec<&str> = ["FUNCTION"].into_iter().chain(args.iter().map(String::as_str)).collect();
+                ask(world, client, &args);
             }
             ask(world, &mut clients[0], &["FUNCTION", "LOAD", "REPLACE", &library("last", 7)]);
-            listed(world, &mut clients[3])
+            list_libraries(world, &mut clients[3])
         };
         let before = round(&mut world);
         lose_power(&mut world, 1 + (seed as u16 + 1) % 4);
         let mut client = world.client();
-        assert_eq!(listed(&mut world, &mut client), before, "seed {seed}");
+        assert_eq!(list_libraries(&mut world, &mut client), before, "seed {seed}");
         assert_eq!(world.ask(&mut client, "FCALL last 0").to_string(), ":7");
-        // And again out of snapshots with what came after them.
+        // Repeat, recovering from snapshots and the WAL after them.
         clients = (0..5).map(|_| world.client()).collect();
         let mut round = |world: &mut World| {
             for number in 0..12 {
@@ -55,26 +55,26 @@ fn what_was_acknowledged_survives_the_power_on_any_number_of_cores() {
                 }
             }
             assert_eq!(world.ask(&mut clients[1], "FUNCTION DELETE f0").to_string(), "+OK");
-            listed(world, &mut clients[3])
+            list_libraries(world, &mut clients[3])
         };
         let before = round(&mut world);
         lose_power(&mut world, cores);
         let mut client = world.client();
-        assert_eq!(listed(&mut world, &mut client), before, "seed {seed}");
+        assert_eq!(list_libraries(&mut world, &mut client), before, "seed {seed}");
         assert_eq!(world.ask(&mut client, "FCALL f1 0").to_string(), ":111");
         assert_eq!(world.ask(&mut client, "FCALL f0 0").to_string(), "-ERR Function not found");
     }
 }
 
 #[test]
-fn nobody_is_told_of_a_function_that_could_be_gone_after_a_crash() {
+fn function_is_invisible_until_durable() {
     for cores in [1, 3] {
         let mut world = durable::world(5, cores, "batch");
         let mut clients: Vec<Client> = (0..6).map(|_| world.client()).collect();
         ask(&mut world, &mut clients[0], &["FUNCTION", "LOAD", &library("old", 1)]);
         disk(&world).set_options(SLOW);
-        let words = ["FUNCTION", "LOAD", &library("new", 2)].map(|word| word.as_bytes().to_vec());
-        clients[0].send_words(&words.iter().map(|word| &word[..]).collect::<Vec<_>>());
+        let args = ["FUNCTION", "LOAD", &library("new", 2)].map(|arg| arg.as_bytes().to_vec());
+        clients[0].send_words(&args.iter().map(|arg| &arg[..]).collect::<Vec<_>>());
         assert_eq!(answered_within(&mut world, &mut clients[0], "PING", 5), None, "the disk takes 20 ms");
         for client in &mut clients[1..] {
             for (line, answer) in
@@ -83,7 +83,7 @@ fn nobody_is_told_of_a_function_that_could_be_gone_after_a_crash() {
                 assert_eq!(answered_within(&mut world, client, line, 2).as_deref(), Some(answer), "{line}, {cores} cores");
             }
         }
-        // Nor does it learn of it by a change that fails.
+        // A change that fails because of the new library must not reveal it early either.
         let before = world.net.now().monotonic;
         let refused = ask(&mut world, &mut clients[1], &["FUNCTION", "LOAD", &library("new", 3)]);
         assert_eq!(refused, "-ERR Library 'new' already exists");
@@ -97,7 +97,7 @@ fn nobody_is_told_of_a_function_that_could_be_gone_after_a_crash() {
 }
 
 #[test]
-fn a_restore_is_there_whole_or_not_at_all() {
+fn function_restore_is_atomic_across_a_crash() {
     let mut seen = [0, 0];
     for seed in 1..=30 {
         let mut world = durable::world(seed, 2, "batch");
@@ -109,7 +109,7 @@ fn a_restore_is_there_whole_or_not_at_all() {
         let payload = world.reply(&mut client).bytes().to_vec();
         world.ask(&mut client, "FUNCTION FLUSH");
         ask(&mut world, &mut client, &["FUNCTION", "LOAD", &library("d", 1)]);
-        let before = listed(&mut world, &mut client);
+        let before = list_libraries(&mut world, &mut client);
         disk(&world).crash_at(1 + seed % 3);
         client.send_words(&[b"FUNCTION", b"RESTORE", &payload, b"FLUSH"]);
         durable::until_crashed(&mut world);
@@ -118,16 +118,16 @@ fn a_restore_is_there_whole_or_not_at_all() {
         disk(&world).set_options(DISK);
         lose_power(&mut world, 1 + seed as u16 % 3);
         let mut client = world.client();
-        let after = listed(&mut world, &mut client);
+        let after = list_libraries(&mut world, &mut client);
         let is_whole = ["name=a", "name=b", "name=c"].iter().all(|name| after.contains(name)) && !after.contains("name=d");
         assert!(is_whole || (!acknowledged && after == before), "{after}; seed {seed}, acknowledged: {acknowledged}");
         seen[usize::from(is_whole)] += 1;
     }
-    assert!(seen.iter().all(|count| *count > 0), "{seen:?}: the crash came always before, or always after");
+    assert!(seen.iter().all(|count| *count > 0), "{seen:?}: the crash was always before or always after the restore");
 }
 
 #[test]
-fn what_was_there_before_logging_was_switched_on_is_kept_with_the_keys() {
+fn base_snapshot_includes_existing_libraries() {
     for cores in [1, 3] {
         let mut world = durable::world(3, cores, "none");
         let mut client = world.client();
@@ -142,9 +142,9 @@ fn what_was_there_before_logging_was_switched_on_is_kept_with_the_keys() {
     }
 }
 
-/// A quarter of `maxmemory` for all copies: one for each core, and two more.
+/// All copies of the libraries, one per core plus two, may use a quarter of `maxmemory`.
 #[test]
-fn libraries_have_their_part_of_the_memory_and_no_more() {
+fn library_memory_is_limited() {
     let mut world = durable::world(3, 2, "none");
     let mut client = world.client();
     world.ask(&mut client, "CONFIG SET maxmemory 64mb");
@@ -152,7 +152,7 @@ fn libraries_have_their_part_of_the_memory_and_no_more() {
     assert_eq!(ask(&mut world, &mut client, &["FUNCTION", "LOAD", &large("a")]), "\"a\"");
     let refused = "-OOM command not allowed when used memory > 'maxmemory'.";
     assert_eq!(ask(&mut world, &mut client, &["FUNCTION", "LOAD", &large("b")]), refused);
-    assert_eq!(ask(&mut world, &mut client, &["SET", "k", &large("b")]), "+OK", "there is room for keys");
+    assert_eq!(ask(&mut world, &mut client, &["SET", "k", &large("b")]), "+OK", "keys still fit");
     assert_eq!(world.ask(&mut client, "FCALL a 0").to_string(), ":1");
 }
 

@@ -1,4 +1,4 @@
-//! What `INFO` counts.
+//! `INFO` counters.
 
 use simulation::{Client, Recipe, World, check};
 use std::time::Duration;
@@ -10,7 +10,7 @@ fn field(world: &mut World, client: &mut Client, section: &str, name: &str) -> O
 }
 
 #[test]
-fn hashes_are_counted_while_fields_of_them_have_deadlines() {
+fn subexpiry_counts_hashes_with_field_ttls() {
     for (seed, cores) in [(1, 1), (2, 3)] {
         let mut world = World::new(Recipe::new(seed, cores));
         let mut client = world.client();
@@ -28,38 +28,38 @@ fn hashes_are_counted_while_fields_of_them_have_deadlines() {
         ] {
             let reply = world.ask(&mut client, line).to_string();
             assert!(!reply.starts_with('-'), "{line}: {reply}");
-            let told = field(&mut world, &mut client, "keyspace", "db0").expect("there are keys");
-            assert!(told.ends_with(&format!(",subexpiry={expected}")), "{line}: {told}");
+            let stats = field(&mut world, &mut client, "keyspace", "db0").expect("there are keys");
+            assert!(stats.ends_with(&format!(",subexpiry={expected}")), "{line}: {stats}");
         }
         world.pass(Duration::from_millis(500));
-        let told = field(&mut world, &mut client, "keyspace", "db0").expect("there are keys");
-        assert!(told.ends_with(",subexpiry=0"), "{told}");
+        let stats = field(&mut world, &mut client, "keyspace", "db0").expect("there are keys");
+        assert!(stats.ends_with(",subexpiry=0"), "{stats}");
     }
 }
 
 #[test]
-fn errors_are_told_in_their_own_bytes() {
+fn errorstats_preserves_non_utf8_names() {
     let mut world = World::new(Recipe::new(3, 2));
     let mut client = world.client();
     client.send_words(&[b"EVAL", b"return redis.error_reply('\xff\xfeBAD oops')", b"0"]);
     world.reply(&mut client);
     client.send("INFO errorstats");
-    let mut told = Vec::new();
+    let mut received = Vec::new();
     let wanted = b"errorstat_\xff\xfeBAD:count=1\r\n";
     world.run_until("the name of the error", |_| {
         client.pump();
-        told.extend(client.take_bytes());
-        told.windows(wanted.len()).any(|bytes| bytes == wanted)
+        received.extend(client.take_bytes());
+        received.windows(wanted.len()).any(|bytes| bytes == wanted)
     });
 }
 
 #[test]
-fn an_element_that_moves_is_one_change() {
+fn moving_an_element_counts_as_one_change() {
     let mut world = World::new(Recipe::new(4, 1));
     let mut client = world.client();
     world.ask(&mut client, "RPUSH l 1 2 3");
     let mut changes = |world: &mut World| -> u64 {
-        field(world, &mut client, "persistence", "rdb_changes_since_last_save").and_then(|told| told.parse().ok()).expect("a number")
+        field(world, &mut client, "persistence", "rdb_changes_since_last_save").and_then(|text| text.parse().ok()).expect("a number")
     };
     let before = changes(&mut world);
     let mut other = world.client();
@@ -69,9 +69,9 @@ fn an_element_that_moves_is_one_change() {
     }
 }
 
-/// As in Redis, which counts anything below -5 as -5.
+/// As in Redis, which treats anything below -5 as -5.
 #[test]
-fn any_negative_size_of_a_packed_list_is_taken() {
+fn any_negative_listpack_size_is_accepted() {
     check(
         r#"
         a> CONFIG SET list-max-listpack-size -6

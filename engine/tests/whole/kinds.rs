@@ -1,4 +1,4 @@
-//! Replicas of another kind, and keys that change their kind: nobody is told to do to a string what was done to a hash.
+//! Replication to Redis replicas while keys change type: a replica must never receive a hash command for a string.
 
 use crate::replicas::{Hashes, Replica, assert_same};
 use engine::mesh::slot_map::SlotMap;
@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 #[test]
-fn a_field_that_expires_when_a_replica_begins_to_listen_is_taken_from_no_other_kind() {
+fn field_expiry_during_full_sync_respects_type_changes() {
     let placement = SlotMap::new(3);
     for seed in 1..=3 {
         let mut world = World::new(Recipe::new(seed, 3));
         let mut writer = world.client();
-        // More than may be on its way to a socket that nobody reads, so that the hashes, in the last partitions, come later.
+        // More data than can be in flight to an unread socket, so the hashes in the last partitions are sent later.
         let value = "v".repeat(100_000);
         for number in 0..100 {
             world.ask(&mut writer, &format!("SET k:{number} {value}"));
@@ -33,9 +33,9 @@ fn a_field_that_expires_when_a_replica_begins_to_listen_is_taken_from_no_other_k
         world.pass(Duration::from_millis(50));
         let mut client = world.client();
         let mut is_first = true;
-        let mut replica = Replica::follow(&mut world, &mut client, |world| {
+        let mut replica = Replica::full_sync(&mut world, &mut client, |world| {
             if std::mem::take(&mut is_first) {
-                // Fields go in slices, for many turns.
+                // Fields expire in batches over many iterations.
                 world.ask(&mut writer, "DEBUG SET-ACTIVE-EXPIRE 1");
                 while !world.ask(&mut writer, "INFO replication").text().contains("state=send_bulk") {}
                 hashes.iter().for_each(|hash| drop(world.ask(&mut writer, &format!("SET {hash} v"))));
@@ -46,26 +46,26 @@ fn a_field_that_expires_when_a_replica_begins_to_listen_is_taken_from_no_other_k
     }
 }
 
-/// Strings of the first database.
+/// The string keys of database 0.
 type Strings = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// One command on a few keys that are strings, short hashes and long ones in turn.
-fn command(chance: &mut Rng, round: u64) -> String {
-    let key = |chance: &mut Rng| format!("k:{}", chance.below(12));
-    let (a, b) = (key(chance), key(chance));
-    let (field, soon) = (chance.below(30), 1 + chance.below(60));
-    // A field that is longer than a packed hash takes, so that the hash is a long one.
-    let long = "l".repeat(if chance.one_in(4) { 100 } else { 1 });
-    match chance.below(16) {
+/// A random command on a few keys that alternate between strings, small hashes and large hashes.
+fn command(rng: &mut Rng, round: u64) -> String {
+    let key = |rng: &mut Rng| format!("k:{}", rng.below(12));
+    let (a, b) = (key(rng), key(rng));
+    let (field, ttl_ms) = (rng.below(30), 1 + rng.below(60));
+    // A field too long for a listpack, which forces the large hash encoding.
+    let long = "l".repeat(if rng.one_in(4) { 100 } else { 1 });
+    match rng.below(16) {
         0 => format!("SET {a} {round}"),
-        1 => format!("SET {a} {round} PX {soon}"),
+        1 => format!("SET {a} {round} PX {ttl_ms}"),
         2 => format!("DEL {a}"),
         3 => format!("RENAME {a} {b}"),
         4 => format!("COPY {a} {b} REPLACE"),
         5 => format!("MSET {a} {round} {b} {round}"),
-        6 => format!("PEXPIRE {a} {soon}"),
-        7 => format!("HPEXPIRE {a} {soon} FIELDS 2 {field} count"),
-        8 => format!("HSETEX {a} PX {soon} FIELDS 2 {field} {round} more {long}"),
+        6 => format!("PEXPIRE {a} {ttl_ms}"),
+        7 => format!("HPEXPIRE {a} {ttl_ms} FIELDS 2 {field} count"),
+        8 => format!("HSETEX {a} PX {ttl_ms} FIELDS 2 {field} {round} more {long}"),
         9 => format!("HDEL {a} {field} count"),
         10 => format!("HINCRBY {a} count 1"),
         11 => format!("HGETDEL {a} FIELDS 1 {field}"),
@@ -75,7 +75,7 @@ fn command(chance: &mut Rng, round: u64) -> String {
     }
 }
 
-/// What the first database holds, asked key by key: strings, and hashes.
+/// Reads all strings and hashes of database 0, key by key.
 fn contents(world: &mut World, client: &mut Client) -> (Strings, Hashes) {
     let (mut strings, mut hashes) = (Strings::new(), Hashes::new());
     for key in world.ask(client, "KEYS *").parts().to_vec() {
@@ -91,66 +91,66 @@ fn contents(world: &mut World, client: &mut Client) -> (Strings, Hashes) {
     (strings, hashes)
 }
 
-/// Leaves so little room that keys have to go for others.
-fn leave_little_room(world: &mut World) {
+/// Lowers `maxmemory` far enough to force evictions.
+fn limit_memory(world: &mut World) {
     let mut client = world.client();
-    // Every core has said how much it uses by then.
+    // By then, every core has reported its memory usage.
     world.pass(Duration::from_millis(300));
-    let told = world.ask(&mut client, "INFO memory").text();
-    let used: u64 = told.lines().find_map(|line| line.strip_prefix("used_memory:")?.parse().ok()).expect("how much is used");
+    let info = world.ask(&mut client, "INFO memory").text();
+    let used: u64 = info.lines().find_map(|line| line.strip_prefix("used_memory:")?.parse().ok()).expect("INFO has used_memory");
     world.ask(&mut client, &format!("CONFIG SET maxmemory {}", used + 20_000));
 }
 
 #[test]
-fn a_replica_that_comes_while_keys_change_their_kind_refuses_nothing_and_holds_what_the_server_holds() {
+fn full_sync_survives_concurrent_type_changes() {
     let mut evicted = 0;
     for seed in 1..=40 {
-        let mut chance = Rng::new(seed);
+        let mut rng = Rng::new(seed);
         let mut world = World::new(Recipe::new(seed, [1, 3, 2, 5][(seed % 4) as usize]).set("maxmemory-policy", "allkeys-random"));
         let mut writers: Vec<Client> = (0..4).map(|_| world.client()).collect();
         let mut round = 0;
         let mut write = |world: &mut World| {
             round += 1;
-            let writer = &mut writers[chance.below(4) as usize];
-            writer.send(&command(&mut chance, round));
-            if chance.one_in(30) {
-                world.pass(Duration::from_millis(chance.below(20)));
+            let writer = &mut writers[rng.below(4) as usize];
+            writer.send(&command(&mut rng, round));
+            if rng.one_in(30) {
+                world.pass(Duration::from_millis(rng.below(20)));
             }
             writer.pump();
             while writer.take_reply().is_some() {}
         };
         (0..300).for_each(|_| write(&mut world));
-        // One that follows already is told the same as one that comes.
+        // A replica that is already online must receive the same changes as one that is syncing.
         let mut clients = [world.client(), world.client()];
-        let elder = Replica::follow(&mut world, &mut clients[0], &mut write);
+        let first = Replica::full_sync(&mut world, &mut clients[0], &mut write);
         if seed % 3 == 0 {
-            leave_little_room(&mut world);
+            limit_memory(&mut world);
         }
-        let mut replicas = [elder, Replica::follow(&mut world, &mut clients[1], &mut write)];
+        let mut replicas = [first, Replica::full_sync(&mut world, &mut clients[1], &mut write)];
         for _ in 0..400 {
             write(&mut world);
             replicas[1].receive(&mut world, &mut clients[1]);
-            replicas[1].carry_out(&mut clients[1]);
+            replicas[1].apply_received(&mut clients[1]);
         }
-        // What has a deadline goes, and that is said.
+        // Let the TTLs expire and the deletions propagate.
         world.pass(Duration::from_millis(200));
         let mut reader = world.client();
         reader.send("WAIT 2 0");
         while reader.take_reply().is_none() {
             for (replica, client) in replicas.iter_mut().zip(&mut clients) {
                 replica.receive(&mut world, client);
-                replica.carry_out(client);
-                assert!(!client.is_closed(), "let go; seed {seed}");
+                replica.apply_received(client);
+                assert!(!client.is_closed(), "the replica was disconnected; seed {seed}");
             }
             reader.pump();
         }
-        let ours = contents(&mut world, &mut reader);
-        for (which, replica) in ["the elder", "the younger"].iter().zip(replicas) {
+        let expected = contents(&mut world, &mut reader);
+        for (which, replica) in ["first replica", "second replica"].iter().zip(replicas) {
             let strings = replica.keys.into_iter().map(|((_, key), (value, _))| (key, value)).collect();
-            assert_eq!((strings, replica.hashes), ours, "{which}, seed {seed}");
+            assert_eq!((strings, replica.hashes), expected, "{which}, seed {seed}");
         }
-        let told = world.ask(&mut reader, "INFO stats").text();
-        evicted += told.lines().find_map(|line| line.strip_prefix("evicted_keys:")?.parse::<u64>().ok()).expect("a count");
+        let info = world.ask(&mut reader, "INFO stats").text();
+        evicted += info.lines().find_map(|line| line.strip_prefix("evicted_keys:")?.parse::<u64>().ok()).expect("a count");
     }
-    assert!(evicted > 0, "keys had to make room");
+    assert!(evicted > 0, "no keys were evicted");
 }

@@ -1,11 +1,11 @@
-//! A server that is told to listen elsewhere while it runs: on all cores or on none.
+//! Changing the listen address at runtime, which takes effect on all cores or on none.
 
 use netio::{Kernel, Listen, Options};
 use simulation::{Recipe, World};
 
-/// Whether a stranger is served at this port.
+/// Whether a new client is served on this port.
 fn is_served(world: &mut World, port: u16) -> bool {
-    // Chance decides which core takes a client.
+    // A random core accepts each connection, so try several.
     let answers = (0..6).map(|_| {
         let mut client = world.client_of_port(port);
         client.send("PING");
@@ -23,7 +23,7 @@ fn is_served(world: &mut World, port: u16) -> bool {
 }
 
 #[test]
-fn a_server_moves_to_another_port_and_keeps_its_clients() {
+fn changing_the_port_keeps_existing_clients() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(1, cores));
         let mut operator = world.client();
@@ -31,7 +31,7 @@ fn a_server_moves_to_another_port_and_keeps_its_clients() {
         assert_eq!((is_served(&mut world, 6379), is_served(&mut world, 7000)), (false, true));
         assert_eq!(world.ask(&mut operator, "CONFIG GET port").to_string(), "[\"port\" \"7000\"]");
         assert!(world.ask(&mut operator, "INFO server").text().contains("tcp_port:7000"));
-        // And back, at once.
+        // Switch back immediately.
         assert_eq!(world.ask(&mut operator, "CONFIG SET port 6379").to_string(), "+OK");
         assert_eq!((is_served(&mut world, 6379), is_served(&mut world, 7000)), (true, false));
         assert_eq!(world.ask(&mut operator, "CONFIG SET bind \"\"").to_string(), "+OK");
@@ -42,7 +42,7 @@ fn a_server_moves_to_another_port_and_keeps_its_clients() {
 }
 
 #[test]
-fn a_port_that_cannot_be_had_changes_nothing() {
+fn unavailable_port_changes_nothing() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(2, cores));
         let mut neighbour = world.net.kernel_of(9, Options::default());
@@ -53,7 +53,7 @@ fn a_port_that_cannot_be_had_changes_nothing() {
         assert!(refused.starts_with(expected), "{refused}");
         assert_eq!(world.ask(&mut operator, "CONFIG GET maxclients").to_string(), "[\"maxclients\" \"10000\"]");
         assert!(is_served(&mut world, 6379));
-        // Of two addresses, one is to be had.
+        // Only one of the two addresses is available.
         neighbour.listen(&Listen::Tcp("10.0.0.2:6379".parse().unwrap())).unwrap();
         let refused = world.ask(&mut operator, "CONFIG SET bind \"10.0.0.3 10.0.0.2\"").to_string();
         assert!(refused.contains("'bind') - Failed to bind to specified addresses"), "{refused}");
@@ -63,7 +63,7 @@ fn a_port_that_cannot_be_had_changes_nothing() {
 }
 
 #[test]
-fn a_port_of_a_core_is_not_for_everybody() {
+fn main_port_cannot_be_a_per_core_port() {
     let mut world = World::new(Recipe::new(3, 3).with_cluster_ports());
     let (mut operator, mut own) = (world.client(), world.client_of_core(1));
     let slots = world.ask(&mut own, "CLUSTER SLOTS");

@@ -1,9 +1,9 @@
-//! How somebody proves to be a user: tokens beside passwords, for how long, and how often they may be wrong.
+//! Authentication: tokens alongside passwords, token expiry, and lockout after failed logins.
 
 use simulation::{Client, Recipe, Value, World, check, play};
 use std::time::Duration;
 
-/// A server whose default user needs a password, and a client that has said it.
+/// A server whose default user has a password, and an authenticated client.
 fn world(recipe: Recipe) -> (World, Client) {
     let mut world = World::new(recipe.set("requirepass", "secret"));
     let mut admin = world.client();
@@ -11,16 +11,16 @@ fn world(recipe: Recipe) -> (World, Client) {
     (world, admin)
 }
 
-/// A new token of `app`.
+/// Creates a token for the user `app`.
 fn token(world: &mut World, admin: &mut Client, rest: &str) -> String {
     match world.ask(admin, &format!("ACL ADDTOKEN app {rest}")) {
-        Value::Bulk(word) => String::from_utf8(word).unwrap(),
+        Value::Bulk(bytes) => String::from_utf8(bytes).unwrap(),
         other => panic!("no token: {other}"),
     }
 }
 
 #[test]
-fn a_token_is_a_login_until_it_is_taken_back() {
+fn token_authenticates_until_revoked() {
     let (mut world, mut admin) = world(Recipe::new(1, 3));
     assert_eq!(world.ask(&mut admin, "ACL SETUSER app on ~* +get +acl|whoami").to_string(), "+OK");
     let (first, second) = (token(&mut world, &mut admin, "ci"), token(&mut world, &mut admin, "cron"));
@@ -29,17 +29,20 @@ fn a_token_is_a_login_until_it_is_taken_back() {
         assert!(!matches!(world.ask(&mut client, &login), Value::Error(_)), "{login}");
         assert_eq!(world.ask(&mut client, "ACL WHOAMI").to_string(), "\"app\"");
     }
-    let told = world.ask(&mut admin, "ACL GETUSER app").to_string();
-    assert!(told.ends_with("\"tokens\" [\"ci\" \"cron\"]]"), "{told}");
-    let kept = world.ask(&mut admin, "ACL LIST").to_string();
-    assert!(kept.contains(" token=ci:") && !kept.contains(&first) && !kept.contains(&first[4..]), "{kept}");
+    let user_info = world.ask(&mut admin, "ACL GETUSER app").to_string();
+    assert!(user_info.ends_with("\"tokens\" [\"ci\" \"cron\"]]"), "{user_info}");
+    let acl_list = world.ask(&mut admin, "ACL LIST").to_string();
+    assert!(acl_list.contains(" token=ci:") && !acl_list.contains(&first) && !acl_list.contains(&first[4..]), "{acl_list}");
     assert_eq!(world.ask(&mut admin, "ACL DELTOKEN app ci").to_string(), ":1");
     assert_eq!(world.ask(&mut admin, "ACL DELTOKEN app ci").to_string(), ":0");
     let mut client = world.client();
     assert!(world.ask(&mut client, &format!("AUTH {first}")).to_string().starts_with("-WRONGPASS"));
-    assert!(world.ask(&mut client, &format!("AUTH default {second}")).to_string().starts_with("-WRONGPASS"), "it is another's");
+    assert!(
+        world.ask(&mut client, &format!("AUTH default {second}")).to_string().starts_with("-WRONGPASS"),
+        "the token belongs to another user"
+    );
     assert_eq!(world.ask(&mut client, &format!("AUTH {second}")).to_string(), "+OK");
-    // Whoever takes all passwords away leaves no way in.
+    // `resetpass` also removes all tokens.
     assert_eq!(world.ask(&mut admin, "ACL SETUSER app resetpass").to_string(), "+OK");
     world.closed(&mut client);
     client = world.client();
@@ -47,7 +50,7 @@ fn a_token_is_a_login_until_it_is_taken_back() {
 }
 
 #[test]
-fn who_came_with_a_token_goes_with_it() {
+fn token_expiry_closes_its_connections() {
     let (mut world, mut admin) = world(Recipe::new(2, 2));
     assert_eq!(world.ask(&mut admin, "ACL SETUSER app on >pw ~* +get").to_string(), "+OK");
     let token = token(&mut world, &mut admin, "ci EX 100");
@@ -59,12 +62,12 @@ fn who_came_with_a_token_goes_with_it() {
     assert_eq!(world.ask(&mut short, "GET a").to_string(), "nil");
     world.pass(Duration::from_secs(10));
     world.closed(&mut short);
-    assert_eq!(world.ask(&mut long, "GET a").to_string(), "nil", "a password holds for as long as it likes");
+    assert_eq!(world.ask(&mut long, "GET a").to_string(), "nil", "a password login does not expire");
     assert!(world.ask(&mut other, &format!("AUTH {token}")).to_string().starts_with("-WRONGPASS"));
 }
 
 #[test]
-fn tokens_have_names_and_rules_make_them() {
+fn tokens_are_named_and_defined_by_rules() {
     let rule = format!("token=ci:{}", "ab".repeat(32));
     check(&format!(
         "
@@ -87,7 +90,7 @@ fn tokens_have_names_and_rules_make_them() {
 }
 
 #[test]
-fn who_fails_too_often_has_to_wait() {
+fn repeated_login_failures_cause_a_lockout() {
     let recipe = Recipe::new(3, 2).set("login-failures-max", "3").set("login-lockout", "60").set("requirepass", "secret");
     let mut world = World::new(recipe);
     play(

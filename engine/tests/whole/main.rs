@@ -1,10 +1,10 @@
-//! The engine as clients see it: whole cores on the simulated network.
+//! Tests of the engine as clients see it, with complete cores on the simulated network.
 
-/// Who may do what.
+/// ACL users and roles.
 mod access;
-/// Clients that wait for a key.
+/// Blocking commands.
 mod blocked;
-/// What clients may make the server hold.
+/// Limits on client resources and memory.
 mod bounds;
 /// Malformed commands in every execution context.
 mod command_fuzz;
@@ -12,21 +12,21 @@ mod command_fuzz;
 mod core_count;
 /// The cost of cross-shard commands.
 mod cross_shard;
-/// What the log promises, by level.
+/// The guarantees of each durability level.
 mod durable;
-/// What clients may do while this server follows another.
+/// Client-visible behavior of a replica.
 mod following;
-/// Libraries of functions: as lasting as keys.
+/// Function libraries and their durability.
 mod functions;
-/// What `INFO` counts.
+/// `INFO` counters.
 mod info;
-/// Replicas of another kind, and keys that change their kind.
+/// Replication to Redis replicas while keys change type.
 mod kinds;
-/// Listening elsewhere while clients are served.
+/// Changing the listen address at runtime.
 mod listening;
-/// Tokens, and logins that fail.
+/// Tokens and failed logins.
 mod logins;
-/// Every command, by every role.
+/// The permissions of every role for every command.
 mod matrix;
 /// Databases with names, limits and rules for their keys.
 mod namespaces;
@@ -36,35 +36,35 @@ mod notices;
 mod one_clock;
 /// Publish and subscribe.
 mod pubsub;
-/// What a directory is recovered to, and what is refused.
+/// WAL recovery and corruption detection.
 mod recovery;
 /// Replay reproduces execution, whatever the clocks do.
 mod replay_clock;
-/// Servers of another kind that follow this one.
+/// Replication to Redis replicas.
 mod replicas;
 /// Scripts.
 mod scripts;
-/// What the log is when it is compressed and encrypted.
+/// WAL compression and encryption.
 mod sealed;
-/// What the engine answers itself, command by command.
+/// Connection and server commands.
 mod serve;
-/// Several cores and clients at once: order, and commands on many keys.
+/// Reply order and multi-key atomicity with several cores and clients.
 mod several;
 /// Limits that tenants share.
 mod shares;
 /// The snapshot that precedes a shutdown.
 mod shutdown;
-/// Requests that took long, of all cores.
+/// The slow log across cores.
 mod slowlog;
-/// Snapshots: made while commands go on, kept, recovered from, and what they make superfluous.
+/// Snapshots: concurrent writes, retention, recovery and WAL truncation.
 mod snapshots;
 /// Versioned stores and the coordination commands.
 mod stores;
 /// Users and namespaces across crashes and configuration changes.
 mod system_records;
-/// What is traced of requests, and where their time went.
+/// Request traces and their timing breakdown.
 mod traces;
-/// Copies that clients keep of keys.
+/// Client-side caching (`CLIENT TRACKING`).
 mod tracking;
-/// Transactions: queued, watched, whole.
+/// `MULTI`, `EXEC` and `WATCH`.
 mod transactions;

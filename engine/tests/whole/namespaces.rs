@@ -1,4 +1,4 @@
-//! Databases with a name, limits and rules for how long their keys live.
+//! Namespaces: databases with a name, limits and key retention rules.
 
 mod erasure;
 
@@ -6,7 +6,7 @@ use simulation::{Client, Recipe, Value, World, check, play};
 use std::time::Duration;
 
 #[test]
-fn a_namespace_is_made_selected_changed_and_dropped() {
+fn create_select_configure_and_drop() {
     check(
         "
         a> NAMESPACE CREATE shop max-keys 100
@@ -50,21 +50,21 @@ fn a_namespace_is_made_selected_changed_and_dropped() {
 }
 
 #[test]
-fn a_full_namespace_refuses_writes_and_others_go_on() {
+fn full_namespace_rejects_only_its_own_writes() {
     for (seed, cores) in [(1, 1), (2, 3)] {
-        // Cores that write one after the other each round up their part of what is left.
+        // Cores that write in sequence each round up their share of the remaining quota.
         let keys_max = 10 + usize::from(cores) - 1;
         let mut world = World::new(Recipe::new(seed, cores).set("namespaces", "1 name=small max-keys=10 max-value-size=100"));
         let mut client = world.client();
         world.ask(&mut client, "SELECT small");
-        let mut told: Vec<String> = Vec::new();
+        let mut replies: Vec<String> = Vec::new();
         for number in 0..20 {
-            told.push(world.ask(&mut client, &format!("SET key:{number} x")).to_string());
+            replies.push(world.ask(&mut client, &format!("SET key:{number} x")).to_string());
             world.pass(Duration::from_millis(200));
         }
-        let taken = told.iter().filter(|reply| *reply == "+OK").count();
-        assert!((10..=keys_max).contains(&taken), "{told:?}; seed {seed}");
-        assert!(told[19].starts_with("-OOM") && told[19].contains("max-keys"), "{}", told[19]);
+        let accepted = replies.iter().filter(|reply| *reply == "+OK").count();
+        assert!((10..=keys_max).contains(&accepted), "{replies:?}; seed {seed}");
+        assert!(replies[19].starts_with("-OOM") && replies[19].contains("max-keys"), "{}", replies[19]);
         if cores > 1 {
             continue;
         }
@@ -133,7 +133,7 @@ fn a_full_namespace_refuses_writes_and_others_go_on() {
 }
 
 #[test]
-fn keys_renamed_to_other_cores_leave_no_room_behind() {
+fn cross_core_rename_does_not_bypass_max_keys() {
     let mut world = World::new(Recipe::new(11, 2).set("namespaces", "1 max-keys=3"));
     let mut client = world.client();
     world.ask(&mut client, "SELECT 1");
@@ -141,13 +141,13 @@ fn keys_renamed_to_other_cores_leave_no_room_behind() {
         world.ask(&mut client, "SET a 1");
         world.ask(&mut client, &format!("RENAME a z{number}"));
     }
-    let held = world.ask(&mut client, "DBSIZE").integer();
-    assert!((3..=4).contains(&held), "{held}: each core rounds up its part of what is left");
+    let key_count = world.ask(&mut client, "DBSIZE").integer();
+    assert!((3..=4).contains(&key_count), "{key_count}: each core rounds up its share of the remaining quota");
 }
 
-/// The same where the cores' shards are lent to whoever writes: to a transaction, or to a script, whose first write needs room.
+/// Here, shard ownership is transferred to a transaction, or to a script whose first write needs free quota.
 #[test]
-fn keys_that_transactions_and_scripts_carry_to_other_cores_leave_no_room_behind() {
+fn transactions_and_scripts_do_not_bypass_max_keys() {
     for cores in [2, 3] {
         for attempt in [
             "MULTI; RENAME a z{n}; EXEC; SET a 1",
@@ -167,10 +167,10 @@ fn keys_that_transactions_and_scripts_carry_to_other_cores_leave_no_room_behind(
                     world.ask(&mut client, &line.replace("{n}", &number.to_string()));
                 }
             }
-            let held = world.ask(&mut client, "DBSIZE").integer();
+            let key_count = world.ask(&mut client, "DBSIZE").integer();
             assert!(
-                (3..3 + i64::from(cores)).contains(&held),
-                "{attempt}: {held} keys, where each core rounds up its part of what is left"
+                (3..3 + i64::from(cores)).contains(&key_count),
+                "{attempt}: {key_count} keys; each core rounds up its share of the remaining quota"
             );
         }
     }
@@ -188,15 +188,18 @@ fn a_script_exceeds_max_keys_only_by_the_reserve() {
         let mut client = world.client();
         world.ask(&mut client, "SELECT 1");
         let reply = world.ask(&mut client, &format!("EVAL \"for i = 1, 1500 do redis.call({body}) end\" 0")).to_string();
-        let (held, context) = (world.ask(&mut client, "DBSIZE").integer(), format!("{body}; {cores} cores, {eviction}: {reply}"));
+        let (key_count, context) = (world.ask(&mut client, "DBSIZE").integer(), format!("{body}; {cores} cores, {eviction}: {reply}"));
         assert_eq!(reply.contains("max-keys"), eviction == "noeviction", "{context}");
         // A core does not see the keys of the other cores' last commands.
-        assert!(held <= 1050 + 2 * i64::from(cores - 1) && (held >= 1048 || eviction != "noeviction"), "{held} keys; {context}");
+        assert!(
+            key_count <= 1050 + 2 * i64::from(cores - 1) && (key_count >= 1048 || eviction != "noeviction"),
+            "{key_count} keys; {context}"
+        );
     }
 }
 
 #[test]
-fn a_member_moved_to_a_new_set_needs_room_for_it() {
+fn smove_to_a_new_set_needs_quota() {
     for (seed, cores) in [(12, 1), (13, 3)] {
         let mut world = World::new(Recipe::new(seed, cores).set("namespaces", "1 max-keys=3"));
         let mut client = world.client();
@@ -209,9 +212,9 @@ fn a_member_moved_to_a_new_set_needs_room_for_it() {
                 world.ask(&mut client, &line);
             }
         }
-        let held = world.ask(&mut client, "DBSIZE").integer();
-        assert!((3..3 + i64::from(cores)).contains(&held), "{held}: each core rounds up its part of what is left");
-        // Sets that are there take members.
+        let key_count = world.ask(&mut client, "DBSIZE").integer();
+        assert!((3..3 + i64::from(cores)).contains(&key_count), "{key_count}: each core rounds up its share of the remaining quota");
+        // Existing sets still accept members.
         assert_eq!(world.ask(&mut client, "SADD to0 a").to_string(), ":1");
         assert_eq!(world.ask(&mut client, "SMOVE to0 also0 a").to_string(), ":1");
     }
@@ -229,14 +232,14 @@ fn a_namespace_evicts_its_own_keys_only() {
         assert_eq!(world.ask(&mut client, &format!("SET key:{number} x")).to_string(), "+OK");
         world.pass(Duration::from_millis(20));
     }
-    let held = world.ask(&mut client, "DBSIZE").integer();
-    assert!((40..=52).contains(&held), "{held}");
+    let key_count = world.ask(&mut client, "DBSIZE").integer();
+    assert!((40..=52).contains(&key_count), "{key_count}");
     world.ask(&mut client, "SELECT 0");
     assert_eq!(world.ask(&mut client, "DBSIZE").integer(), 100);
 }
 
 #[test]
-fn only_so_many_clients_select_a_namespace() {
+fn max_clients_limits_select() {
     check(
         "
         a> NAMESPACE CREATE few max-clients 1
@@ -265,11 +268,11 @@ fn only_so_many_clients_select_a_namespace() {
     );
 }
 
-/// How many `PING`s a second clients are answered who send without end, over this time.
+/// Measures the `PING` replies per second that flooding clients receive over `duration`.
 fn answered_per_second(world: &mut World, clients: &mut [Client], duration: Duration) -> u64 {
     let (began, mut bytes) = (world.net.now().monotonic, 0);
     while world.net.now().monotonic.since(began) < duration.as_nanos() as u64 {
-        // Time goes on to whatever happens next, which may be further.
+        // Time jumps to the next event, which may be more than a millisecond away.
         world.pass(Duration::from_millis(1));
         for client in &mut *clients {
             client.pump();
@@ -281,38 +284,38 @@ fn answered_per_second(world: &mut World, clients: &mut [Client], duration: Dura
 }
 
 #[test]
-fn who_sends_more_than_its_rate_waits_and_loses_nothing() {
+fn max_ops_throttles_without_dropping_requests() {
     let mut world = World::new(Recipe::new(4, 1).set("namespaces", "1 max-ops=1000"));
-    let (mut flood, mut calm) = ([world.client()], world.client());
+    let (mut flood, mut other) = ([world.client()], world.client());
     assert_eq!(world.ask(&mut flood[0], "SELECT 1").to_string(), "+OK");
     flood[0].queue_bytes(&b"*1\r\n$4\r\nPING\r\n".repeat(20_000));
     answered_per_second(&mut world, &mut flood, Duration::from_millis(100));
     let rate = answered_per_second(&mut world, &mut flood, Duration::from_secs(2));
-    assert!((950..=1050).contains(&rate), "{rate} a second");
-    assert_eq!(world.ask(&mut calm, "PING").to_string(), "+PONG");
-    // Without the limit all that is left is answered.
-    assert_eq!(world.ask(&mut calm, "NAMESPACE CONFIG 1 max-ops 0").to_string(), "+OK");
+    assert!((950..=1050).contains(&rate), "{rate} per second");
+    assert_eq!(world.ask(&mut other, "PING").to_string(), "+PONG");
+    // Without the limit, all remaining requests are answered.
+    assert_eq!(world.ask(&mut other, "NAMESPACE CONFIG 1 max-ops 0").to_string(), "+OK");
     let rate = answered_per_second(&mut world, &mut flood, Duration::from_millis(500));
-    assert!(rate > 30_000, "{rate} a second");
+    assert!(rate > 30_000, "{rate} per second");
     assert_eq!(world.ask(&mut flood[0], "PING").to_string(), "+PONG");
 }
 
 #[test]
-fn a_rate_holds_for_all_cores_together() {
+fn max_ops_applies_across_all_cores() {
     let mut world = World::new(Recipe::new(5, 3).set("namespaces", "1 max-ops=3000"));
     let mut floods: Vec<Client> = (0..9).map(|_| world.client()).collect();
     for flood in &mut floods {
         assert_eq!(world.ask(flood, "SELECT 1").to_string(), "+OK");
         flood.queue_bytes(&b"*1\r\n$4\r\nPING\r\n".repeat(20_000));
     }
-    // Cores have to hear of each other first.
+    // The cores must first learn of each other's load.
     answered_per_second(&mut world, &mut floods, Duration::from_millis(500));
     let rate = answered_per_second(&mut world, &mut floods, Duration::from_secs(1));
-    assert!((2700..=3400).contains(&rate), "{rate} a second");
+    assert!((2700..=3400).contains(&rate), "{rate} per second");
 }
 
 #[test]
-fn keys_live_as_long_as_their_namespace_says() {
+fn default_ttl_and_retention_apply_to_keys() {
     for (seed, cores) in [(6, 1), (7, 3)] {
         let mut world = World::new(Recipe::new(seed, cores).set("namespaces", "1 default-ttl=100 retention=user::10"));
         play(
@@ -370,7 +373,7 @@ fn keys_live_as_long_as_their_namespace_says() {
 }
 
 #[test]
-fn retention_finds_keys_that_were_there_before_it() {
+fn retention_applies_to_existing_keys() {
     let mut world = World::new(Recipe::new(8, 2));
     let mut client = world.client();
     for number in 0..50 {
@@ -390,7 +393,7 @@ fn field(report: &Value, name: &str) -> String {
 }
 
 #[test]
-fn what_is_erased_is_reported() {
+fn erase_reports_deleted_keys() {
     for (seed, cores) in [(9, 1), (10, 3)] {
         let mut world = World::new(Recipe::new(seed, cores));
         let mut client = world.client();
@@ -403,8 +406,8 @@ fn what_is_erased_is_reported() {
             world.reply(&mut client);
         }
         let report = world.ask(&mut client, "NAMESPACE ERASE 0 user:42:");
-        let told = ["keys", "string", "list", "hash", "complete"].map(|name| field(&report, name));
-        assert_eq!(told, [":2001", ":2000", ":1", ":0", ":1"], "{report}; seed {seed}");
+        let counts = ["keys", "string", "list", "hash", "complete"].map(|name| field(&report, name));
+        assert_eq!(counts, [":2001", ":2000", ":1", ":0", ":1"], "{report}; seed {seed}");
         assert_eq!(world.ask(&mut client, "DBSIZE").integer(), 2000);
         let again = world.ask(&mut client, "NAMESPACE ERASE 0 user:42:");
         assert_eq!((field(&again, "keys"), field(&again, "passes")), (":0".to_owned(), ":1".to_owned()));

@@ -1,10 +1,10 @@
-//! Keyspace notifications: what is said of keys, by whom it is heard, and when.
+//! Keyspace notifications: which events are sent, to whom, and when.
 
 use simulation::{Client, Recipe, World, check, play};
 use std::time::Duration;
 
 #[test]
-fn nothing_is_said_before_somebody_asks_for_it() {
+fn notifications_are_off_by_default() {
     check(
         r#"
         l> PSUBSCRIBE __key*
@@ -29,13 +29,13 @@ fn nothing_is_said_before_somebody_asks_for_it() {
     );
 }
 
-/// Whichever cores have the keys, and whether the command ran on one of them, on a scratch shard, or in a transaction.
+/// Holds whichever cores own the keys, and whether the command runs on one of them, on a scratch shard or in a transaction.
 #[test]
-fn every_key_of_a_command_is_told_of_once() {
+fn each_key_is_notified_once() {
     for (seed, cores) in [(1, 1), (2, 2), (3, 3), (4, 5)] {
         let mut world = World::new(Recipe::new(seed, cores).set("notify-keyspace-events", "EA"));
-        let (mut listener, mut writer) = (world.client(), world.client());
-        world.ask(&mut listener, "PSUBSCRIBE __keyevent@*");
+        let (mut subscriber, mut writer) = (world.client(), world.client());
+        world.ask(&mut subscriber, "PSUBSCRIBE __keyevent@*");
         for (lines, expected) in [
             (&["MSET a 1 b 2 c 3 d 4"][..], &["set a", "set b", "set c", "set d"][..]),
             (&["RENAME a e"], &["rename_from a", "rename_to e"]),
@@ -49,71 +49,71 @@ fn every_key_of_a_command_is_told_of_once() {
                 let reply = world.ask(&mut writer, line).to_string();
                 assert!(!reply.starts_with('-'), "{line}: {reply}");
             }
-            let mut told: Vec<String> = Vec::new();
+            let mut events: Vec<String> = Vec::new();
             for _ in expected {
-                let message = world.reply(&mut listener);
+                let message = world.reply(&mut subscriber);
                 let event = message.parts()[2].text();
-                told.push(format!("{} {}", event.trim_start_matches("__keyevent@0__:"), message.parts()[3].text()));
+                events.push(format!("{} {}", event.trim_start_matches("__keyevent@0__:"), message.parts()[3].text()));
             }
-            // What different cores say comes in no order.
+            // Events from different cores arrive in any order.
             let mut expected: Vec<&str> = expected.to_vec();
-            told.sort_unstable();
+            events.sort_unstable();
             expected.sort_unstable();
-            assert_eq!(told, expected, "{lines:?}, seed {seed}, {cores} cores");
-            assert_eq!(world.ask(&mut listener, "PING").to_string(), "[\"pong\" \"\"]", "{lines:?}: nothing more");
+            assert_eq!(events, expected, "{lines:?}, seed {seed}, {cores} cores");
+            assert_eq!(world.ask(&mut subscriber, "PING").to_string(), "[\"pong\" \"\"]", "{lines:?}: nothing more");
         }
     }
 }
 
 #[test]
-fn a_key_that_expires_is_told_of_when_its_time_comes() {
+fn key_expiry_is_notified_on_time() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(5, cores).set("notify-keyspace-events", "Ex"));
-        let (mut listener, mut writer) = (world.client(), world.client());
-        world.ask(&mut listener, "SUBSCRIBE __keyevent@0__:expired");
+        let (mut subscriber, mut writer) = (world.client(), world.client());
+        world.ask(&mut subscriber, "SUBSCRIBE __keyevent@0__:expired");
         for number in 0..20 {
             world.ask(&mut writer, &format!("SET k:{number} v PX {}", 1000 + 10 * number));
         }
-        let begun = world.net.now().monotonic;
+        let start = world.net.now().monotonic;
         for number in 0..20 {
-            assert_eq!(world.reply(&mut listener).parts()[2].text(), format!("k:{number}"), "{cores} cores");
+            assert_eq!(world.reply(&mut subscriber).parts()[2].text(), format!("k:{number}"), "{cores} cores");
         }
-        let ms = world.net.now().monotonic.since(begun) / 1_000_000;
-        assert!((1000..1300).contains(&ms), "{ms} ms: nobody has looked at any of them");
+        let ms = world.net.now().monotonic.since(start) / 1_000_000;
+        assert!((1000..1300).contains(&ms), "{ms} ms, without any access to the keys");
     }
 }
 
-/// A hash whose last field goes in this way is gone, which is told in the words for that.
+/// When its last field expires, the hash is deleted with a `del` event.
 #[test]
-fn fields_that_expire_are_told_of_when_their_time_comes() {
+fn field_expiry_is_notified_on_time() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(5, cores).set("notify-keyspace-events", "EA"));
-        let (mut listener, mut writer) = (world.client(), world.client());
+        let (mut subscriber, mut writer) = (world.client(), world.client());
         for line in ["HSET h a 1 b 2 c 3", "HPEXPIRE h 1000 FIELDS 1 a", "HPEXPIRE h 2000 FIELDS 2 b c", "HSET k a 1 b 2", "PEXPIRE k 3000"]
         {
             assert!(!world.ask(&mut writer, line).to_string().starts_with('-'), "{line}");
         }
-        world.ask(&mut listener, "PSUBSCRIBE __keyevent@*");
-        let begun = world.net.now().monotonic;
+        world.ask(&mut subscriber, "PSUBSCRIBE __keyevent@*");
+        let start = world.net.now().monotonic;
         for (event, key, ms) in [("hexpired", "h", 1000), ("hexpired", "h", 2000), ("del", "h", 2000), ("expired", "k", 3000)] {
-            let message = world.reply(&mut listener);
+            let message = world.reply(&mut subscriber);
             assert_eq!((message.parts()[2].text(), message.parts()[3].text()), (format!("__keyevent@0__:{event}"), key.to_owned()));
-            let passed_ms = world.net.now().monotonic.since(begun) / 1_000_000;
+            let passed_ms = world.net.now().monotonic.since(start) / 1_000_000;
             assert!((ms - 5..ms + 100).contains(&passed_ms), "{event} after {passed_ms} ms, {cores} cores");
         }
-        // Those that are over when somebody looks first, too.
+        // Fields that expire lazily on access are notified too.
         world.ask(&mut writer, "DEBUG SET-ACTIVE-EXPIRE 0");
         world.ask(&mut writer, "HSETEX h PX 10 FIELDS 1 a 1");
         world.ask(&mut writer, "HSET h b 2");
         world.pass(Duration::from_millis(50));
         world.ask(&mut writer, "HSET h c 3");
-        while world.reply(&mut listener).parts()[2].text() != "__keyevent@0__:hexpired" {}
-        assert_eq!(world.reply(&mut listener).parts()[2].text(), "__keyevent@0__:hset");
+        while world.reply(&mut subscriber).parts()[2].text() != "__keyevent@0__:hexpired" {}
+        assert_eq!(world.reply(&mut subscriber).parts()[2].text(), "__keyevent@0__:hset");
     }
 }
 
 #[test]
-fn who_changes_a_key_hears_of_it_behind_the_answer() {
+fn writer_gets_its_notification_after_the_reply() {
     let script = r#"
         a> HELLO 3
         = {…}
@@ -129,13 +129,13 @@ fn who_changes_a_key_hears_of_it_behind_the_answer() {
     play(&mut World::new(Recipe::new(6, 1).set("notify-keyspace-events", "EAm")), script);
 }
 
-/// As redis-server 7.0.15: who reads a stream looks for it twice, who moves an element does not read.
+/// As in redis-server 7.0.15, `XREAD` looks up a stream twice, and moving an element does not count as a read.
 #[test]
-fn keys_that_are_missing_are_told_of_by_whoever_reads_them() {
+fn reads_of_missing_keys_notify_keymiss() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(7, cores).set("notify-keyspace-events", "Em"));
-        let (mut listener, mut reader, mut writer) = (world.client(), world.client(), world.client());
-        world.ask(&mut listener, "SUBSCRIBE __keyevent@0__:keymiss");
+        let (mut subscriber, mut reader, mut writer) = (world.client(), world.client(), world.client());
+        world.ask(&mut subscriber, "SUBSCRIBE __keyevent@0__:keymiss");
         for (line, expected) in [
             ("GET a", "a"),
             ("XREAD STREAMS a b c 0 $ 0", "a a b b c c"),
@@ -149,49 +149,49 @@ fn keys_that_are_missing_are_told_of_by_whoever_reads_them() {
             ("RPOPLPUSH b c", ""),
         ] {
             world.ask(&mut reader, line);
-            assert_eq!(missed(&mut world, &mut listener), expected, "{line}, {cores} cores");
+            assert_eq!(missed(&mut world, &mut subscriber), expected, "{line}, {cores} cores");
         }
-        // Who is woken has looked before.
+        // A woken reader does not report its misses again.
         reader.send("XREAD BLOCK 0 STREAMS a b c 0 0 0");
         world.pass(Duration::from_millis(10));
-        assert_eq!(missed(&mut world, &mut listener), "a a b b c c", "{cores} cores");
+        assert_eq!(missed(&mut world, &mut subscriber), "a a b b c c", "{cores} cores");
         world.ask(&mut writer, "XADD b 1-1 f v");
         assert!(world.reply(&mut reader).to_string().contains("1-1"));
-        assert_eq!(missed(&mut world, &mut listener), "", "{cores} cores");
+        assert_eq!(missed(&mut world, &mut subscriber), "", "{cores} cores");
     }
 }
 
-/// The keys that were told of since this was last asked, in order.
-fn missed(world: &mut World, listener: &mut Client) -> String {
+/// The keys notified since the last call, sorted.
+fn missed(world: &mut World, subscriber: &mut Client) -> String {
     world.pass(Duration::from_millis(10));
-    listener.pump();
-    let mut keys: Vec<String> = std::iter::from_fn(|| listener.take_reply()).map(|message| message.parts()[2].text()).collect();
+    subscriber.pump();
+    let mut keys: Vec<String> = std::iter::from_fn(|| subscriber.take_reply()).map(|message| message.parts()[2].text()).collect();
     keys.sort_unstable();
     keys.join(" ")
 }
 
-/// Whatever was told is there after the power went, whether its writer was answered or not.
+/// Every notified write survives a power loss, whether or not its writer got a reply.
 #[test]
-fn what_a_crash_could_take_back_is_not_told() {
-    let mut heard = 0;
+fn only_durable_writes_are_notified() {
+    let mut notified = 0;
     for seed in 1..=12 {
         let mut world = crate::durable::world(seed, 1 + seed as u16 % 3, "batch");
-        let (mut listener, mut writer) = (world.client(), world.client());
+        let (mut subscriber, mut writer) = (world.client(), world.client());
         world.ask(&mut writer, "CONFIG SET notify-keyspace-events EA");
-        world.ask(&mut listener, "SUBSCRIBE __keyevent@0__:set");
+        world.ask(&mut subscriber, "SUBSCRIBE __keyevent@0__:set");
         (0..200).for_each(|number| writer.send(&format!("SET k:{number} v")));
         world.pass(Duration::from_micros(200 + 150 * seed));
-        listener.pump();
-        let mut told = Vec::new();
-        while let Some(message) = listener.take_reply() {
-            told.push(message.parts()[2].text());
+        subscriber.pump();
+        let mut events = Vec::new();
+        while let Some(message) = subscriber.take_reply() {
+            events.push(message.parts()[2].text());
         }
-        heard += told.len();
+        notified += events.len();
         crate::durable::lose_power(&mut world, 2);
         let mut reader = world.client();
-        for key in told {
+        for key in events {
             assert_eq!(world.ask(&mut reader, &format!("GET {key}")).to_string(), "\"v\"", "{key}, seed {seed}");
         }
     }
-    assert!(heard > 100, "{heard}: the power went before anything was told");
+    assert!(notified > 100, "{notified}: the power failed before enough notifications were sent");
 }

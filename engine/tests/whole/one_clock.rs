@@ -70,7 +70,7 @@ fn keys_with_one_expiry_time_vanish_together() {
 }
 
 #[test]
-fn time_stands_still_in_a_script_and_matches_its_ttls() {
+fn script_time_is_frozen_and_matches_its_ttls() {
     const SCRIPT: &str = "local first = redis.call('TIME')
         local start = os.clock()
         while os.clock() < start + 0.02 do end
@@ -99,7 +99,7 @@ fn scripts_in_one_iteration_see_different_microseconds() {
 }
 
 #[test]
-fn a_rerun_script_logs_the_count_that_it_caches() {
+fn rerun_script_logs_its_cached_count() {
     let mut world = World::new(Recipe::new(1, 2).with_directory("/data"));
     world.recover();
     let mut client = world.client();

@@ -1,4 +1,4 @@
-//! Recovery from logs written by hand: what counts, what does not, and what makes a start impossible.
+//! Recovery from WAL files that the tests construct: what is applied, what is skipped, and what prevents startup.
 
 use engine::mesh::slot_map::SlotMap;
 use engine::persistence::data_dir::DataDir;
@@ -18,17 +18,17 @@ use std::path::PathBuf;
 const DIR: &str = "/data";
 const NODE: NodeId = NodeId(*b"recovery's node!");
 const ALIGN_BYTES: u32 = 512;
-/// The clock of entries that do not say otherwise: an hour before the world begins.
+/// The default clock of an entry: one hour before the simulation starts.
 const CLOCK_MS: u64 = 1_767_225_600_000 - 3_600_000;
 
-/// The directory before the server starts.
+/// The data directory before the server starts.
 struct Disk {
     kernel: Sim,
     world: World,
 }
 
 impl Disk {
-    /// An empty directory of this node.
+    /// An empty data directory with this node's ID.
     fn new(recipe: Recipe) -> Disk {
         let world = World::new(recipe.with_directory(DIR));
         world.net.insert_disk(1, world.net.disk(0));
@@ -42,14 +42,14 @@ impl Disk {
     }
 
     fn ask(&mut self, request: FileRequest) -> FileDone {
-        self.try_ask(request).expect("the simulated disk does it")
+        self.try_request(request).expect("the file request succeeds")
     }
 
-    fn try_ask(&mut self, request: FileRequest) -> Result<FileDone, FileFailure> {
+    fn try_request(&mut self, request: FileRequest) -> Result<FileDone, FileFailure> {
         self.kernel.file(1, request);
         let mut events = Vec::new();
         loop {
-            self.kernel.turn(Wait::Poll, &mut events).expect("a simulated turn does not fail");
+            self.kernel.turn(Wait::Poll, &mut events).expect("a simulated iteration does not fail");
             if let Some(Event::File { outcome, .. }) = events.pop() {
                 return outcome;
             }
@@ -58,7 +58,7 @@ impl Disk {
     }
 
     fn write(&mut self, path: PathBuf, bytes: &[u8]) {
-        let _ = self.try_ask(FileRequest::Unlink { path: path.clone() });
+        let _ = self.try_request(FileRequest::Unlink { path: path.clone() });
         let FileDone::Opened { file, .. } = self.ask(FileRequest::Create { path, bytes: 0 }) else { panic!("created") };
         let mut buffer = Aligned::with_capacity(bytes.len());
         buffer.extend_from_slice(bytes);
@@ -85,10 +85,10 @@ impl Disk {
         self.write(directory().segment(log.header.stream, log.header.seq), &log.bytes);
     }
 
-    /// Writes the openings of generations 1 to `newest`, none of which decided anything.
-    fn open_generations(&mut self, newest: u64) {
+    /// Writes the manifests of generations 1 to `newest`, each with an empty recovery plan.
+    fn write_manifests(&mut self, newest: u64) {
         for generation in 1..=newest {
-            let opening = shards::wal::GenerationManifest {
+            let manifest = shards::wal::GenerationManifest {
                 node: NODE,
                 generation: Generation(generation),
                 core_count: 1,
@@ -96,11 +96,11 @@ impl Disk {
                 clock_ms: 0,
                 created_ms: 0,
             };
-            self.write(directory().opening(Generation(generation)), &opening.to_bytes());
+            self.write(directory().opening(Generation(generation)), &manifest.to_bytes());
         }
     }
 
-    /// Waits until the server serves, or refuses.
+    /// Runs until the server is serving, or returns its startup error.
     fn start(&mut self) -> Option<RecoveryError> {
         for _ in 0..10_000 {
             if let Some(refusal) = self.world.cores[0].refusal() {
@@ -117,7 +117,7 @@ impl Disk {
         panic!("stuck in recovery");
     }
 
-    /// Starts, and shows what the keys are.
+    /// Starts the server and returns the values of these keys.
     #[track_caller]
     fn values(&mut self, keys: &[&str]) -> Vec<String> {
         let refusal = self.start();
@@ -130,7 +130,7 @@ impl Disk {
     fn damage(&mut self) -> Damage {
         match self.start() {
             Some(RecoveryError::Damaged(damage)) => damage,
-            other => panic!("started, or something else: {other:?}"),
+            other => panic!("expected corruption, got {other:?}"),
         }
     }
 }
@@ -168,7 +168,7 @@ struct Log {
 }
 
 impl Log {
-    /// The first segment of a stream.
+    /// The first segment of a core's WAL.
     fn new(generation: u64, core: u16, core_count: u16) -> Log {
         let placement = SlotMap::new(core_count);
         let header =
@@ -176,13 +176,13 @@ impl Log {
         Log { bytes: header.to_bytes().to_vec(), header, next: 1, synced: 0 }
     }
 
-    /// The one behind it.
+    /// The segment that follows this one.
     fn next_segment(&self) -> Log {
         let header = SegmentHeader { seq: self.header.seq + 1, ..self.header.clone() };
         Log { bytes: header.to_bytes().to_vec(), header, next: self.next, synced: self.synced }
     }
 
-    /// A frame of commands, each of which is one entry. Says that everything before it was durable.
+    /// Appends a frame with one entry per command. The frame marks all earlier entries as synced.
     fn frame(&mut self, commands: &[&str]) -> &mut Log {
         self.frame_at(CLOCK_MS, commands)
     }
@@ -192,19 +192,19 @@ impl Log {
         for command in commands {
             encode_words(command, clock_ms, None, &mut payload);
         }
-        self.seal(clock_ms, commands.len() as u32, &payload)
+        self.append_frame(clock_ms, commands.len() as u32, &payload)
     }
 
-    /// A frame of one share of a command over several cores.
+    /// Appends a frame with this core's part of a cross-shard command.
     fn part(&mut self, command: &str, number: u64, mode: PartMode, participants: &[u16]) -> &mut Log {
         let mut buffer = Vec::new();
         let participants = Cores::write(participants.iter().copied(), &mut buffer);
         let mut payload = Vec::new();
         encode_words(command, CLOCK_MS, Some(Part { origin: 0, number, mode, participants }), &mut payload);
-        self.seal(CLOCK_MS, 1, &payload)
+        self.append_frame(CLOCK_MS, 1, &payload)
     }
 
-    fn seal(&mut self, clock_ms: u64, entry_count: u32, payload: &[u8]) -> &mut Log {
+    fn append_frame(&mut self, clock_ms: u64, entry_count: u32, payload: &[u8]) -> &mut Log {
         let (_, seed) = SegmentHeader::read(&self.bytes).expect("just written");
         let spec = FrameSpec {
             at: self.bytes.len() as u64,
@@ -250,7 +250,7 @@ fn key_of(core: u16, cores: u16) -> String {
 }
 
 #[test]
-fn an_empty_directory_gets_a_name_and_a_generation_and_serves() {
+fn empty_directory_is_initialized() {
     let mut disk = Disk::new(Recipe::new(1, 2));
     disk.ask(FileRequest::Unlink { path: directory().node() });
     assert_eq!(disk.values(&["a"]), ["nil"]);
@@ -262,27 +262,27 @@ fn an_empty_directory_gets_a_name_and_a_generation_and_serves() {
 }
 
 #[test]
-fn logs_of_two_cores_are_applied_on_any_number_of_cores() {
+fn two_core_wal_replays_on_any_core_count() {
     let (a, b) = (key_of(0, 2), key_of(1, 2));
     for cores in [1, 2, 3, 5] {
         let mut disk = Disk::new(Recipe::new(u64::from(cores), cores));
-        disk.open_generations(1);
+        disk.write_manifests(1);
         let mut first = Log::new(1, 0, 2);
         first.frame(&[&format!("SET {a} 1"), &format!("INCR {a}")]).frame(&[&format!("APPEND {a} x")]);
         disk.put(&first);
         disk.put(Log::new(1, 1, 2).frame(&[&format!("SET {b} other"), &format!("SET {b} last")]));
         assert_eq!(disk.values(&[&a, &b]), ["\"2x\"", "\"last\""], "{cores} cores");
-        // Once more, with what this start has decided, on yet another number.
+        // Recover again on another core count, using the manifest that this start wrote.
         disk.world.restart(cores % 3 + 1);
         assert_eq!(disk.values(&[&a, &b]), ["\"2x\"", "\"last\""], "{cores} cores, again");
     }
 }
 
 #[test]
-fn generations_are_applied_in_order_and_a_flush_empties_its_own_partitions() {
+fn generations_replay_in_order_with_per_core_flushes() {
     let (a, b) = (key_of(0, 2), key_of(1, 2));
     let mut disk = Disk::new(Recipe::new(3, 2));
-    disk.open_generations(2);
+    disk.write_manifests(2);
     disk.put(Log::new(1, 0, 1).frame(&[&format!("SET {a} old"), &format!("SET {b} old")]));
     disk.put(Log::new(2, 0, 2).frame(&["FLUSHALL", &format!("SET {a} new")]));
     disk.put(Log::new(2, 1, 2).frame(&[&format!("APPEND {b} er")]));
@@ -290,12 +290,12 @@ fn generations_are_applied_in_order_and_a_flush_empties_its_own_partitions() {
 }
 
 #[test]
-fn what_expired_stays_away_whatever_the_clock_says_now() {
+fn expired_keys_stay_expired_with_an_earlier_clock() {
     let mut disk = Disk::new(Recipe::new(4, 2));
-    disk.open_generations(1);
+    disk.write_manifests(1);
     let now = disk.world.net.now().wall.0;
     let mut log = Log::new(1, 0, 1);
-    // The last entry is an hour ahead of the clock the machine shows after the restart.
+    // The last entry is an hour ahead of the system clock after the restart.
     log.frame_at(now, &["SET short v PX 1000", "SET long v PX 7200000", "SET kept v PX 10"]).frame_at(now + 5, &["PERSIST kept"]);
     log.frame_at(now + 3_600_000, &["SET other v"]);
     disk.put(&log);
@@ -306,19 +306,19 @@ fn what_expired_stays_away_whatever_the_clock_says_now() {
 }
 
 #[test]
-fn a_torn_tail_is_left_out_and_stays_out() {
+fn torn_tail_is_dropped_permanently() {
     for cores in [1, 2] {
         let mut disk = Disk::new(Recipe::new(5, cores));
-        disk.open_generations(1);
+        disk.write_manifests(1);
         let mut log = Log::new(1, 0, 1);
         log.frame(&["SET a 1"]).frame(&["SET a 2"]);
         let whole = log.bytes.len();
         log.frame(&["SET a 3"]);
-        // The last write reached the disk in part.
+        // The last write reached the disk only partially.
         log.bytes[whole + FRAME_HEADER_BYTES + 3] ^= 0xFF;
         disk.put(&log);
         assert_eq!(disk.values(&["a"]), ["\"2\""]);
-        // What was decided holds, even if the bytes were to come back.
+        // The recorded end still applies if the bytes reappear.
         log.bytes[whole + FRAME_HEADER_BYTES + 3] ^= 0xFF;
         disk.put(&log);
         disk.world.restart(cores);
@@ -327,10 +327,10 @@ fn a_torn_tail_is_left_out_and_stays_out() {
 }
 
 #[test]
-fn damage_before_the_tail_is_refused_with_its_place_and_what_would_be_lost() {
+fn mid_wal_corruption_reports_location_and_loss() {
     for cores in [1, 3] {
         let mut disk = Disk::new(Recipe::new(6, cores));
-        disk.open_generations(1);
+        disk.write_manifests(1);
         let mut log = Log::new(1, 0, 1);
         log.frame(&["SET a 1"]);
         let at = log.bytes.len();
@@ -340,7 +340,7 @@ fn damage_before_the_tail_is_refused_with_its_place_and_what_would_be_lost() {
         let damage = disk.damage();
         assert_eq!((damage.file, damage.at), (directory().segment(stream(1, 0), 0), at as u64));
         assert_eq!(damage.loss, Some(Loss { stream: stream(1, 0), from: Lsn(2), known: Lsn(3) }));
-        // Nothing was changed: with the bit back, everything is there.
+        // The failed start changed nothing: with the bit restored, all data is recovered.
         log.bytes[at + FRAME_HEADER_BYTES + 3] ^= 1;
         disk.put(&log);
         disk.world.restart(cores);
@@ -349,10 +349,10 @@ fn damage_before_the_tail_is_refused_with_its_place_and_what_would_be_lost() {
 }
 
 #[test]
-fn nobody_is_served_by_a_core_that_refuses() {
+fn failed_recovery_serves_no_client() {
     for seed in 1..6 {
         let mut disk = Disk::new(Recipe::new(seed, 2));
-        disk.open_generations(1);
+        disk.write_manifests(1);
         let mut log = Log::new(1, 0, 1);
         let at = log.bytes.len();
         log.frame(&["SET a 1"]).frame(&["SET a 2"]);
@@ -370,42 +370,42 @@ fn nobody_is_served_by_a_core_that_refuses() {
                     refusals += 1;
                 }
             }
-            assert!(disk.world.cores.iter().all(|core| core.is_loading()), "a core that refuses serves");
+            assert!(disk.world.cores.iter().all(|core| core.is_loading()), "a core is serving despite the failed recovery");
             if !disk.world.net.busy() {
                 disk.world.net.advance_to_next_event();
             }
         }
-        assert!(refusals > 0, "nobody asked in time");
+        assert!(refusals > 0, "no request arrived in time");
     }
 }
 
 #[test]
-fn an_end_that_was_decided_makes_everything_before_it_needed() {
+fn entries_before_a_recorded_end_are_required() {
     let mut disk = Disk::new(Recipe::new(7, 1));
-    disk.open_generations(1);
+    disk.write_manifests(1);
     let mut log = Log::new(1, 0, 1);
     log.frame(&["SET a 1"]);
     let at = log.bytes.len();
     log.frame(&["SET a 2"]);
     disk.put(&log);
     assert_eq!(disk.values(&["a"]), ["\"2\""]);
-    // The last frame was never followed by one that calls it durable, but a whole server was built upon it.
+    // No later frame marks the last one as synced, but a server has already run on top of it.
     log.bytes.truncate(at);
     disk.put(&log);
     disk.world.restart(1);
     assert_eq!(disk.damage().loss, Some(Loss { stream: stream(1, 0), from: Lsn(2), known: Lsn(2) }));
 }
 
-/// What `corewheel repair` writes: an end before the damage, after an end that was decided behind it.
+/// `corewheel repair` records an end before the corruption, although an older manifest has one after it.
 #[test]
-fn of_two_ends_that_were_decided_the_earlier_counts() {
+fn earlier_of_two_recorded_ends_wins() {
     let mut disk = Disk::new(Recipe::new(7, 1));
-    disk.open_generations(1);
+    disk.write_manifests(1);
     let mut log = Log::new(1, 0, 1);
     log.frame(&["SET a 1"]).frame(&["SET a 2"]);
     disk.put(&log);
     for (generation, end) in [(2, 3), (3, 2)] {
-        let opening = shards::wal::GenerationManifest {
+        let manifest = shards::wal::GenerationManifest {
             node: NODE,
             generation: Generation(generation),
             core_count: 1,
@@ -413,7 +413,7 @@ fn of_two_ends_that_were_decided_the_earlier_counts() {
             clock_ms: 0,
             created_ms: 0,
         };
-        disk.write(directory().opening(Generation(generation)), &opening.to_bytes());
+        disk.write(directory().opening(Generation(generation)), &manifest.to_bytes());
     }
     for _ in 0..2 {
         assert_eq!(disk.values(&["a"]), ["\"1\""]);
@@ -422,7 +422,7 @@ fn of_two_ends_that_were_decided_the_earlier_counts() {
 }
 
 #[test]
-fn segments_follow_each_other_and_none_may_be_missing() {
+fn missing_segment_prevents_startup() {
     let logs = || {
         let mut first = Log::new(1, 0, 1);
         first.frame(&["SET a 1"]);
@@ -435,7 +435,7 @@ fn segments_follow_each_other_and_none_may_be_missing() {
     };
     for missing in 0..3 {
         let mut disk = Disk::new(Recipe::new(8, 1));
-        disk.open_generations(1);
+        disk.write_manifests(1);
         for (index, log) in logs().iter().enumerate() {
             if index != missing {
                 disk.put(log);
@@ -448,11 +448,11 @@ fn segments_follow_each_other_and_none_may_be_missing() {
     }
 }
 
-/// It was never finished, or somebody took its manifest: which of the two, the log behind it tells.
+/// The snapshot was either never finished or has lost its manifest. The WAL shows which.
 #[test]
-fn a_snapshot_without_its_manifest_is_kept_until_nothing_needs_it() {
+fn snapshot_without_manifest_is_kept_until_unneeded() {
     let mut disk = Disk::new(Recipe::new(8, 1));
-    disk.open_generations(1);
+    disk.write_manifests(1);
     let mut first = Log::new(1, 0, 1);
     first.frame(&["SET a 1"]);
     let mut second = first.next_segment();
@@ -462,7 +462,7 @@ fn a_snapshot_without_its_manifest_is_kept_until_nothing_needs_it() {
     disk.ask(FileRequest::MakeDirectory { path: folder.clone() });
     disk.write(directory().snapshot_file(3, 0), &[0xAA; SEGMENT_HEADER_BYTES]);
     let damage = disk.damage();
-    assert_eq!(damage.file, directory().manifest(3), "what the log was compacted for");
+    assert_eq!(damage.file, directory().manifest(3), "the WAL was truncated for this snapshot");
     assert_eq!(disk.names(folder.to_str().unwrap()), ["c0000.snap"]);
     disk.world.restart(1);
     disk.put(&first);
@@ -470,25 +470,25 @@ fn a_snapshot_without_its_manifest_is_kept_until_nothing_needs_it() {
     assert_eq!(disk.names("/data/snap"), [""; 0]);
 }
 
-/// A file has its whole room until something in the next one is durable: what is shorter before was not left so by a crash.
+/// A segment keeps its preallocated size until the next one has durable data, so a crash cannot leave it shorter before then.
 #[test]
-fn a_newest_file_that_became_shorter_is_refused_and_so_is_one_whose_next_is_gone() {
-    let room = SEGMENT_HEADER_BYTES + 8 * ALIGN_BYTES as usize;
-    let roomy = |mut log: Log| {
-        log.header.room_bytes = room as u64;
+fn truncated_or_missing_last_segment_prevents_startup() {
+    let capacity = SEGMENT_HEADER_BYTES + 8 * ALIGN_BYTES as usize;
+    let preallocated = |mut log: Log| {
+        log.header.room_bytes = capacity as u64;
         log.bytes = log.header.to_bytes().to_vec();
         log
     };
-    let mut first = roomy(Log::new(1, 0, 1));
+    let mut first = preallocated(Log::new(1, 0, 1));
     first.frame(&["SET a 1"]).frame(&["APPEND a 2"]);
-    let mut second = roomy(first.next_segment());
+    let mut second = preallocated(first.next_segment());
     second.frame(&["APPEND a 3"]).frame(&["APPEND a 4"]);
     let full = second.bytes.clone();
     let mut disk = Disk::new(Recipe::new(8, 1));
-    disk.open_generations(1);
+    disk.write_manifests(1);
     disk.put(&first);
-    // Between frames, behind the last one, and before the first.
-    for bytes in [full.len() - ALIGN_BYTES as usize, full.len(), room - ALIGN_BYTES as usize, SEGMENT_HEADER_BYTES] {
+    // Truncate between frames, after the last one, and before the first.
+    for bytes in [full.len() - ALIGN_BYTES as usize, full.len(), capacity - ALIGN_BYTES as usize, SEGMENT_HEADER_BYTES] {
         second.bytes = full.clone();
         second.bytes.resize(bytes, 0);
         disk.put(&second);
@@ -502,16 +502,16 @@ fn a_newest_file_that_became_shorter_is_refused_and_so_is_one_whose_next_is_gone
     assert!(damage.why.contains("shorter than its preallocated"), "{}", damage.why);
     disk.world.restart(1);
     second.bytes = full;
-    second.bytes.resize(room, 0);
+    second.bytes.resize(capacity, 0);
     disk.put(&second);
     assert_eq!(disk.values(&["a"]), ["\"1234\""]);
 }
 
 #[test]
-fn a_command_that_not_every_core_has_is_left_out_alone_if_its_keys_were_held() {
+fn incomplete_locked_command_is_skipped_alone() {
     let (a, b) = (key_of(0, 2), key_of(1, 2));
     let mut disk = Disk::new(Recipe::new(9, 2));
-    disk.open_generations(1);
+    disk.write_manifests(1);
     let mut first = Log::new(1, 0, 2);
     first.part(&format!("SET {a} whole"), 1, PartMode::Held, &[0, 1]).part(&format!("SET {a} half"), 2, PartMode::Held, &[0, 1]);
     first.frame(&[&format!("APPEND {a} +")]);
@@ -524,10 +524,10 @@ fn a_command_that_not_every_core_has_is_left_out_alone_if_its_keys_were_held() {
 }
 
 #[test]
-fn a_command_that_not_every_core_has_ends_its_stream_if_its_keys_were_not_held() {
+fn incomplete_unlocked_command_truncates_its_wal() {
     let (a, b) = (key_of(0, 2), key_of(1, 2));
     let mut disk = Disk::new(Recipe::new(10, 3));
-    disk.open_generations(1);
+    disk.write_manifests(1);
     let mut first = Log::new(1, 0, 2);
     first.part(&format!("SET {a} whole"), 1, PartMode::Cut, &[0, 1]).part(&format!("SET {a} half"), 2, PartMode::Cut, &[0, 1]);
     first.frame(&[&format!("APPEND {a} +")]);
@@ -540,7 +540,7 @@ fn a_command_that_not_every_core_has_ends_its_stream_if_its_keys_were_not_held()
 }
 
 #[test]
-fn files_that_belong_elsewhere_are_refused() {
+fn foreign_files_prevent_startup() {
     let mut other = Log::new(1, 0, 1);
     other.header.node = NodeId([7; 16]);
     other.bytes = other.header.to_bytes().to_vec();
@@ -549,15 +549,15 @@ fn files_that_belong_elsewhere_are_refused() {
     moved.bytes = moved.header.to_bytes().to_vec();
     for (log, why) in [(other, "a different data directory"), (moved, "does not match the file name")] {
         let mut disk = Disk::new(Recipe::new(11, 2));
-        disk.open_generations(1);
+        disk.write_manifests(1);
         disk.write(directory().segment(stream(1, 0), 0), &log.bytes);
         assert!(disk.damage().why.contains(why));
     }
     let mut disk = Disk::new(Recipe::new(12, 1));
     disk.put(Log::new(1, 0, 1).frame(&["SET a 1"]));
-    assert_eq!(disk.damage().file, directory().opening(Generation(1)), "a stream without its generation's opening");
+    assert_eq!(disk.damage().file, directory().opening(Generation(1)), "a WAL without its generation manifest");
     let mut disk = Disk::new(Recipe::new(13, 1));
-    disk.open_generations(1);
+    disk.write_manifests(1);
     disk.ask(FileRequest::Unlink { path: directory().node() });
     assert_eq!(disk.damage().file, directory().node());
 }
@@ -582,10 +582,10 @@ fn unfinished_files_are_deleted() {
 }
 
 #[test]
-fn nobody_is_served_before_everything_is_there() {
+fn clients_get_loading_until_recovery_ends() {
     for cores in [1, 3] {
         let mut disk = Disk::new(Recipe::new(16, cores));
-        disk.open_generations(1);
+        disk.write_manifests(1);
         let mut log = Log::new(1, 0, 1);
         for number in 0..200 {
             log.frame(&[&format!("SET key:{number} v")]);
@@ -606,9 +606,9 @@ fn nobody_is_served_before_everything_is_there() {
 }
 
 #[test]
-fn what_is_asked_the_moment_recovery_ends_waits_for_the_core_that_knows() {
+fn requests_as_recovery_ends_see_all_data() {
     let mut disk = Disk::new(Recipe::new(17, 4));
-    disk.open_generations(1);
+    disk.write_manifests(1);
     let mut log = Log::new(1, 0, 1);
     log.frame(&(0..50).map(|number| format!("SET key:{number} v")).collect::<Vec<_>>().iter().map(String::as_str).collect::<Vec<_>>());
     disk.put(&log);
@@ -627,17 +627,17 @@ fn what_is_asked_the_moment_recovery_ends_waits_for_the_core_that_knows() {
 }
 
 #[test]
-fn whoever_comes_to_a_new_directory_at_once_waits_instead_of_being_refused() {
+fn early_clients_wait_for_a_new_directory() {
     for (seed, cores) in [(1, 1), (2, 2), (3, 3)] {
         let mut disk = Disk::new(Recipe::new(seed, cores));
         let mut client = disk.world.client();
         assert_eq!(disk.world.ask(&mut client, "SET a 1").to_string(), "+OK");
-        assert!(!disk.world.cores.iter().any(|core| core.is_loading()), "it was answered when all was ready");
+        assert!(!disk.world.cores.iter().any(|core| core.is_loading()), "the reply came after initialization");
     }
 }
 
 #[test]
-fn nobody_waits_long_for_a_new_directory_on_a_disk_that_does_not_answer() {
+fn wait_for_a_new_directory_times_out() {
     let mut disk = Disk::new(Recipe::new(1, 2));
     crate::durable::disk(&disk.world).set_options(DiskOptions { latency_ns: 5_000_000_000..=5_000_000_000, ..crate::durable::DISK });
     let mut client = disk.world.client();

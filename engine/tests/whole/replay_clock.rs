@@ -16,7 +16,7 @@ fn replayed_state_equals_live_state_under_clock_drift() {
 }
 
 #[test]
-fn observed_expiry_survives_a_restart_with_an_earlier_clock() {
+fn observed_expiry_survives_restart_with_earlier_clock() {
     let reads = ["GET a", "PERSIST a", "MGET a b c", "KEYS a", "HGET h f", "COPY a b", "MULTI;GET a;GET b;GET c;EXEC"];
     for (seed, read) in (1..).zip(reads) {
         for (cores, active_expiry) in [(1, 1), (3, 0), (3, 1)] {
@@ -40,7 +40,7 @@ fn observed_expiry_survives_a_restart_with_an_earlier_clock() {
 }
 
 #[test]
-fn rotating_a_list_of_one_element_keeps_its_ttl_on_replay() {
+fn replayed_single_element_rotation_keeps_the_ttl() {
     let mut world = World::new(Recipe::new(1, 2).with_directory("/data"));
     play(&mut world, "a> RPUSH l x\n= :1\na> EXPIRE l 100\n= :1\na> RPOPLPUSH l l\n= \"x\"");
     world.power_cycle(2);
@@ -65,7 +65,7 @@ fn replay_skewed(corrects: bool, setup: &str, last: &str) -> (Option<Resolution>
 }
 
 #[test]
-fn skewed_entries_are_recovered_where_the_outcome_can_be_decided() {
+fn skewed_entries_are_recovered_when_unambiguous() {
     for (setup, last) in [
         ("SET k 1 PX 10", "PERSIST k"),
         ("SET k 1 PX 10", "EXPIRE k 100"),

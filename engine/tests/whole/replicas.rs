@@ -1,4 +1,4 @@
-//! Replicas of another kind: what they are given and told makes them hold what the server holds.
+//! Replication to Redis replicas: the RDB file and the command stream must reproduce the server's data.
 
 use netio::sim::Rng;
 use shards::rdb::{Entry, Item, Reader, Value, decode_functions};
@@ -8,23 +8,23 @@ use simulation::{Client, Recipe, World};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A key of a database, and what it holds until when.
+/// The value and expiry time of each string, by database and key.
 type Keys = BTreeMap<(u16, Vec<u8>), (Vec<u8>, Option<u64>)>;
 
-/// The same of hashes; their deadlines are not looked at.
+/// The fields of each hash, by database and key. Expiry times are ignored.
 pub(crate) type Hashes = BTreeMap<(u16, Vec<u8>), BTreeMap<Vec<u8>, Vec<u8>>>;
 
-/// What Redis does with a master's keys and commands. It expires nothing by itself.
+/// A model of a Redis replica. It never expires keys by itself.
 #[derive(Default)]
 pub(crate) struct Replica {
     id: String,
     offset: u64,
     pub(crate) keys: Keys,
     pub(crate) hashes: Hashes,
-    /// Sources of functions by the names of their libraries.
+    /// The source code of each function library, by name.
     libraries: BTreeMap<String, Vec<u8>>,
     db: u16,
-    /// What has come and was not understood yet.
+    /// Bytes received but not yet parsed.
     bytes: Vec<u8>,
     commands: Vec<String>,
     /// Commands that wait for `EXEC`.
@@ -32,24 +32,24 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    fn greet(world: &mut World, client: &mut Client) {
+    fn handshake(world: &mut World, client: &mut Client) {
         assert_eq!(world.ask(client, "PING").to_string(), "+PONG");
         assert_eq!(world.ask(client, "REPLCONF listening-port 7777").to_string(), "+OK");
         assert_eq!(world.ask(client, "REPLCONF capa eof capa psync2").to_string(), "+OK");
     }
 
-    /// Asks for the keys, takes them while `meanwhile` happens, and says that it has them.
-    pub(crate) fn follow(world: &mut World, client: &mut Client, mut meanwhile: impl FnMut(&mut World)) -> Replica {
-        Replica::greet(world, client);
+    /// Performs a full sync, calling `meanwhile` throughout the transfer, and acknowledges it.
+    pub(crate) fn full_sync(world: &mut World, client: &mut Client, mut meanwhile: impl FnMut(&mut World)) -> Replica {
+        Replica::handshake(world, client);
         client.send("PSYNC ? -1");
         let mut replica = Replica::default();
         let mut mark: Option<(String, usize)> = None;
         loop {
             meanwhile(world);
             replica.receive(world, client);
-            assert!(!client.is_closed(), "let go; seed {}", world.seed);
+            assert!(!client.is_closed(), "the replica was disconnected; seed {}", world.seed);
             if mark.is_none() {
-                mark = replica.take_head();
+                mark = replica.take_header();
             }
             let Some((mark, at)) = &mark else { continue };
             if replica.bytes.len() < at + mark.len() || !replica.bytes.ends_with(mark.as_bytes()) {
@@ -73,29 +73,29 @@ impl Replica {
     }
 
     /// `+FULLRESYNC id offset`, then `$EOF:mark`.
-    fn take_head(&mut self) -> Option<(String, usize)> {
+    fn take_header(&mut self) -> Option<(String, usize)> {
         while self.bytes.first() == Some(&b'\n') {
             self.bytes.remove(0);
         }
         let text = String::from_utf8_lossy(&self.bytes).into_owned();
         let (first, rest) = text.split_once("\r\n")?;
         let (second, _) = rest.split_once("\r\n")?;
-        let words: Vec<&str> = first.split(' ').collect();
-        assert_eq!((words[0], words[1].len()), ("+FULLRESYNC", 40), "{first}");
-        (self.id, self.offset) = (words[1].to_owned(), words[2].parse().expect("an offset"));
-        let mark = second.strip_prefix("$EOF:").expect("a file whose length is not known").to_owned();
+        let args: Vec<&str> = first.split(' ').collect();
+        assert_eq!((args[0], args[1].len()), ("+FULLRESYNC", 40), "{first}");
+        (self.id, self.offset) = (args[1].to_owned(), args[2].parse().expect("an offset"));
+        let mark = second.strip_prefix("$EOF:").expect("an EOF-delimited transfer").to_owned();
         assert_eq!(mark.len(), 40);
         self.bytes.drain(..first.len() + second.len() + 4);
         Some((mark, 1))
     }
 
     fn load(&mut self, file: &[u8]) {
-        let mut reader = Reader::begin(file).expect("a head");
+        let mut reader = Reader::begin(file).expect("an RDB header");
         loop {
-            match reader.next().expect("a file that is whole, checksum and all") {
+            match reader.next().expect("a complete RDB file with a valid checksum") {
                 Item::Key(Entry { db, key, value: Value::String(value), expires_at_ms }) => {
                     let before = self.keys.insert((db as u16, key.to_vec()), (value.to_vec(), expires_at_ms));
-                    assert!(before.is_none(), "a key that came twice: {}", key.escape_ascii());
+                    assert!(before.is_none(), "duplicate key: {}", key.escape_ascii());
                 }
                 Item::Key(Entry { db, key, value: Value::Collection(hash), .. }) if hash.kind() == Kind::Hash => {
                     let fields = hash.pairs().map(|(field, value)| (field.to_vec(), value.to_vec())).collect();
@@ -116,18 +116,18 @@ impl Replica {
         assert!(before.is_none() || replaces, "a replica would refuse {name}: {:?}", self.commands.last());
     }
 
-    fn change_libraries(&mut self, words: &[Vec<u8>]) {
-        match &words[1].to_ascii_lowercase()[..] {
-            b"load" => self.load_library(words.last().expect("a source"), words.len() > 3),
+    fn change_libraries(&mut self, args: &[Vec<u8>]) {
+        match &args[1].to_ascii_lowercase()[..] {
+            b"load" => self.load_library(args.last().expect("a source"), args.len() > 3),
             b"delete" => {
-                let gone = self.libraries.remove(&*String::from_utf8_lossy(&words[2]));
+                let gone = self.libraries.remove(&*String::from_utf8_lossy(&args[2]));
                 assert!(gone.is_some(), "a replica would refuse {:?}", self.commands.last());
             }
             b"flush" => self.libraries.clear(),
             b"restore" => {
-                assert_eq!(words[3].to_ascii_lowercase(), b"flush");
+                assert_eq!(args[3].to_ascii_lowercase(), b"flush");
                 self.libraries.clear();
-                decode_functions(&words[2]).expect("a payload").iter().for_each(|code| self.load_library(code, false));
+                decode_functions(&args[2]).expect("a payload").iter().for_each(|code| self.load_library(code, false));
             }
             _ => panic!("a replica was sent {:?}", self.commands.last()),
         }
@@ -137,70 +137,71 @@ impl Replica {
         client.send(&format!("REPLCONF ACK {}", self.offset));
     }
 
-    /// Carries out what has come.
-    pub(crate) fn carry_out(&mut self, client: &mut Client) {
+    /// Applies the commands received so far.
+    pub(crate) fn apply_received(&mut self, client: &mut Client) {
         let mut spans = Vec::new();
         let mut at = 0;
         while let Parsed::Request { bytes } = {
             spans.clear();
             parse(&self.bytes[at..], &Limits::OPEN, &mut spans)
         } {
-            let words: Vec<Vec<u8>> =
+            let args: Vec<Vec<u8>> =
                 spans.iter().map(|span| self.bytes[at + span.start as usize..][..span.len as usize].to_vec()).collect();
             at += bytes;
             self.offset += bytes as u64;
-            self.take(words, client);
+            self.handle_command(args, client);
         }
         self.bytes.drain(..at);
     }
 
-    fn take(&mut self, words: Vec<Vec<u8>>, client: &mut Client) {
-        let text: Vec<String> = words.iter().map(|word| word.escape_ascii().to_string()).collect();
+    fn handle_command(&mut self, args: Vec<Vec<u8>>, client: &mut Client) {
+        let text: Vec<String> = args.iter().map(|arg| arg.escape_ascii().to_string()).collect();
         self.commands.push(text.join(" "));
         let name = text[0].to_ascii_lowercase();
         match (&mut self.transaction, name.as_str()) {
             (None, "multi") => self.transaction = Some(Vec::new()),
             (Some(_), "exec") => {
-                let commands = self.transaction.take().expect("just seen");
-                commands.iter().for_each(|words| self.apply(words));
+                let commands = self.transaction.take().expect("matched above");
+                commands.iter().for_each(|args| self.apply(args));
             }
-            (Some(queue), _) => queue.push(words),
+            (Some(queue), _) => queue.push(args),
             (None, "replconf") => self.acknowledge(client),
-            (None, _) => self.apply(&words),
+            (None, _) => self.apply(&args),
         }
     }
 
-    fn apply(&mut self, words: &[Vec<u8>]) {
-        let name = words[0].to_ascii_lowercase();
+    fn apply(&mut self, args: &[Vec<u8>]) {
+        let name = args[0].to_ascii_lowercase();
         let db = self.db;
-        let number = |word: &[u8]| String::from_utf8_lossy(word).parse::<i64>().expect("a number");
-        let key = |index: usize| (db, words[index].clone());
+        let number = |arg: &[u8]| String::from_utf8_lossy(arg).parse::<i64>().expect("a number");
+        let key = |index: usize| (db, args[index].clone());
         if matches!(name.as_slice(), b"set" | b"mset" | b"del" | b"unlink") {
-            words[1..].iter().for_each(|word| drop(self.hashes.remove(&(db, word.clone()))));
+            args[1..].iter().for_each(|arg| drop(self.hashes.remove(&(db, arg.clone()))));
         }
         let is_for_hashes = name.starts_with(b"h");
-        let others = if is_for_hashes { self.keys.contains_key(&key(1)) } else { words.len() > 1 && self.hashes.contains_key(&key(1)) };
-        assert!(!others || name.starts_with(b"p"), "a replica would refuse {:?}: another kind", self.commands.last());
+        let has_other_type =
+            if is_for_hashes { self.keys.contains_key(&key(1)) } else { args.len() > 1 && self.hashes.contains_key(&key(1)) };
+        assert!(!has_other_type || name.starts_with(b"p"), "a replica would refuse {:?}: wrong type", self.commands.last());
         match name.as_slice() {
             b"ping" => {}
-            b"function" => self.change_libraries(words),
-            b"select" => self.db = number(&words[1]) as u16,
+            b"function" => self.change_libraries(args),
+            b"select" => self.db = number(&args[1]) as u16,
             b"set" => {
-                let deadline = words.get(4).map(|at| number(at) as u64);
-                assert!(words.len() == 3 || (words.len() == 5 && words[3] == b"PXAT"), "{:?}", self.commands.last());
-                self.keys.insert(key(1), (words[2].clone(), deadline));
+                let expires_at = args.get(4).map(|at| number(at) as u64);
+                assert!(args.len() == 3 || (args.len() == 5 && args[3] == b"PXAT"), "{:?}", self.commands.last());
+                self.keys.insert(key(1), (args[2].clone(), expires_at));
             }
-            b"del" | b"unlink" => words[1..].iter().for_each(|word| drop(self.keys.remove(&(db, word.clone())))),
-            b"mset" => words[1..].chunks(2).for_each(|pair| drop(self.keys.insert((db, pair[0].clone()), (pair[1].clone(), None)))),
-            b"append" => self.keys.entry(key(1)).or_default().0.extend_from_slice(&words[2]),
+            b"del" | b"unlink" => args[1..].iter().for_each(|arg| drop(self.keys.remove(&(db, arg.clone())))),
+            b"mset" => args[1..].chunks(2).for_each(|pair| drop(self.keys.insert((db, pair[0].clone()), (pair[1].clone(), None)))),
+            b"append" => self.keys.entry(key(1)).or_default().0.extend_from_slice(&args[2]),
             b"incr" | b"incrby" | b"decr" | b"decrby" => {
-                let by = words.get(2).map_or(1, |by| number(by));
+                let by = args.get(2).map_or(1, |by| number(by));
                 let value = &mut self.keys.entry(key(1)).or_insert_with(|| (b"0".to_vec(), None)).0;
                 *value = (number(value) + if name.starts_with(b"decr") { -by } else { by }).to_string().into_bytes();
             }
             b"pexpireat" => {
                 if let Some(entry) = self.keys.get_mut(&key(1)) {
-                    entry.1 = Some(number(&words[2]) as u64);
+                    entry.1 = Some(number(&args[2]) as u64);
                 }
             }
             b"persist" => {
@@ -209,32 +210,32 @@ impl Replica {
                 }
             }
             b"setrange" => {
-                let from = number(&words[2]) as usize;
+                let from = number(&args[2]) as usize;
                 let value = &mut self.keys.entry(key(1)).or_default().0;
-                value.resize(value.len().max(from + words[3].len()), 0);
-                value[from..from + words[3].len()].copy_from_slice(&words[3]);
+                value.resize(value.len().max(from + args[3].len()), 0);
+                value[from..from + args[3].len()].copy_from_slice(&args[3]);
             }
             b"hset" => {
                 let hash = self.hashes.entry(key(1)).or_default();
-                words[2..].chunks(2).for_each(|pair| drop(hash.insert(pair[0].clone(), pair[1].clone())));
+                args[2..].chunks(2).for_each(|pair| drop(hash.insert(pair[0].clone(), pair[1].clone())));
             }
             b"hdel" => {
                 if let Some(hash) = self.hashes.get_mut(&key(1)) {
-                    words[2..].iter().for_each(|field| drop(hash.remove(field)));
+                    args[2..].iter().for_each(|field| drop(hash.remove(field)));
                 }
                 self.hashes.retain(|_, hash| !hash.is_empty());
             }
             b"hincrby" => {
-                let value = self.hashes.entry(key(1)).or_default().entry(words[2].clone()).or_insert_with(|| b"0".to_vec());
-                *value = (number(value) + number(&words[3])).to_string().into_bytes();
+                let value = self.hashes.entry(key(1)).or_default().entry(args[2].clone()).or_insert_with(|| b"0".to_vec());
+                *value = (number(value) + number(&args[3])).to_string().into_bytes();
             }
-            // It removes no field by itself.
+            // A replica never expires fields by itself.
             b"hpexpireat" | b"hpersist" => {}
             b"flushall" => self.keys.clear(),
             b"flushdb" => self.keys.retain(|(of, _), _| *of != db),
             b"swapdb" => {
-                let (a, b) = (number(&words[1]) as u16, number(&words[2]) as u16);
-                let turned = |of: u16| {
+                let (a, b) = (number(&args[1]) as u16, number(&args[2]) as u16);
+                let swapped = |of: u16| {
                     if of == a {
                         b
                     } else if of == b {
@@ -243,31 +244,31 @@ impl Replica {
                         of
                     }
                 };
-                self.keys = std::mem::take(&mut self.keys).into_iter().map(|((of, key), entry)| ((turned(of), key), entry)).collect();
+                self.keys = std::mem::take(&mut self.keys).into_iter().map(|((of, key), entry)| ((swapped(of), key), entry)).collect();
             }
             _ => panic!("a replica was sent {:?}", self.commands.last()),
         }
     }
 
-    /// Turns until it has carried out everything that was written before.
+    /// Runs until the replica has applied all earlier writes.
     pub(crate) fn catch_up(&mut self, world: &mut World, client: &mut Client) {
-        let mut asker = world.client();
-        asker.send("WAIT 1 0");
+        let mut waiter = world.client();
+        waiter.send("WAIT 1 0");
         for _ in 0..200_000 {
             self.receive(world, client);
-            self.carry_out(client);
-            asker.pump();
-            if let Some(reply) = asker.take_reply() {
+            self.apply_received(client);
+            waiter.pump();
+            if let Some(reply) = waiter.take_reply() {
                 assert_eq!(reply.integer(), 1);
                 return;
             }
-            assert!(!client.is_closed(), "let go; seed {}", world.seed);
+            assert!(!client.is_closed(), "the replica was disconnected; seed {}", world.seed);
         }
-        panic!("it does not catch up; seed {}", world.seed);
+        panic!("the replica does not catch up; seed {}", world.seed);
     }
 }
 
-/// What the server holds, asked key by key.
+/// Reads the server's data, key by key.
 fn contents(world: &mut World, client: &mut Client, dbs: u16) -> Keys {
     let mut found = Keys::new();
     for db in 0..dbs {
@@ -275,8 +276,8 @@ fn contents(world: &mut World, client: &mut Client, dbs: u16) -> Keys {
         for key in world.ask(client, "KEYS *").parts().to_vec() {
             let key = key.text();
             let value = world.ask(client, &format!("GET {key}")).text().into_bytes();
-            let deadline = world.ask(client, &format!("PEXPIRETIME {key}")).integer();
-            found.insert((db, key.into_bytes()), (value, u64::try_from(deadline).ok()));
+            let expires_at = world.ask(client, &format!("PEXPIRETIME {key}")).integer();
+            found.insert((db, key.into_bytes()), (value, u64::try_from(expires_at).ok()));
         }
     }
     world.ask(client, "SELECT 0");
@@ -286,7 +287,7 @@ fn contents(world: &mut World, client: &mut Client, dbs: u16) -> Keys {
 #[track_caller]
 pub(crate) fn assert_same(world: &mut World, replica: &Replica) {
     let mut client = world.client();
-    let ours = contents(world, &mut client, 3);
+    let on_primary = contents(world, &mut client, 3);
     let keys = |keys: &Keys| {
         keys.iter()
             .map(|((db, key), (value, at))| {
@@ -294,24 +295,28 @@ pub(crate) fn assert_same(world: &mut World, replica: &Replica) {
             })
             .collect::<Vec<_>>()
     };
-    let (a, b) = (keys(&ours), keys(&replica.keys));
-    let only_ours: Vec<_> = a.iter().filter(|line| !b.contains(line)).collect();
-    let only_theirs: Vec<_> = b.iter().filter(|line| !a.contains(line)).collect();
-    assert!(ours == replica.keys, "seed {}\nonly here: {only_ours:#?}\nonly there: {only_theirs:#?}", world.seed);
+    let (a, b) = (keys(&on_primary), keys(&replica.keys));
+    let only_primary: Vec<_> = a.iter().filter(|line| !b.contains(line)).collect();
+    let only_replica: Vec<_> = b.iter().filter(|line| !a.contains(line)).collect();
+    assert!(
+        on_primary == replica.keys,
+        "seed {}\nonly on the primary: {only_primary:#?}\nonly on the replica: {only_replica:#?}",
+        world.seed
+    );
 }
 
-/// One command of a client that does anything.
-fn command(chance: &mut Rng, round: u64, with_swaps: bool) -> String {
-    let key = |chance: &mut Rng| format!("k:{}", chance.below(60));
-    let (a, b) = (key(chance), key(chance));
-    match chance.below(if with_swaps { 28 } else { 27 }) {
+/// A random command.
+fn command(rng: &mut Rng, round: u64, with_swaps: bool) -> String {
+    let key = |rng: &mut Rng| format!("k:{}", rng.below(60));
+    let (a, b) = (key(rng), key(rng));
+    match rng.below(if with_swaps { 28 } else { 27 }) {
         0 => format!("SET {a} {round}"),
-        1 => format!("SET {a} {round} PX {}", 20 + chance.below(400)),
+        1 => format!("SET {a} {round} PX {}", 20 + rng.below(400)),
         2 => format!("APPEND {a} x{round}"),
-        3 => format!("APPEND long:{} y{round}", chance.below(3)),
-        4 => format!("INCRBY n:{} {}", chance.below(5), chance.below(100)),
-        5 => format!("DECR n:{}", chance.below(5)),
-        6 => format!("INCRBYFLOAT f:{} 0.1", chance.below(3)),
+        3 => format!("APPEND long:{} y{round}", rng.below(3)),
+        4 => format!("INCRBY n:{} {}", rng.below(5), rng.below(100)),
+        5 => format!("DECR n:{}", rng.below(5)),
+        6 => format!("INCRBYFLOAT f:{} 0.1", rng.below(3)),
         7 => format!("MSET {a} m{round} {b} m k:x m"),
         8 => format!("MSETNX {a} nx{round} {b} nx"),
         9 => format!("DEL {a} {b}"),
@@ -320,20 +325,20 @@ fn command(chance: &mut Rng, round: u64, with_swaps: bool) -> String {
         12 => format!("COPY {a} {b} REPLACE"),
         13 => format!("COPY {a} {b} DB 1 REPLACE"),
         14 => format!("MOVE {a} 2"),
-        15 => format!("PEXPIRE {a} {}", chance.below(300)),
+        15 => format!("PEXPIRE {a} {}", rng.below(300)),
         16 => format!("EXPIRE {a} -1"),
         17 => format!("GETEX {a} PX 200"),
         18 => format!("PERSIST {a}"),
-        19 => format!("SETRANGE {a} {} zz", chance.below(9)),
+        19 => format!("SETRANGE {a} {} zz", rng.below(9)),
         20 => format!("BITOP XOR {a} {b} n:1"),
         21 => format!("GETDEL {a}"),
         22 => format!("SET {a} {round} KEEPTTL"),
         23 => format!("SETEX {a} 1 s{round}"),
         24 => "SELECT 0".to_owned(),
         25 => "SELECT 1".to_owned(),
-        26 if chance.one_in(20) => ["FLUSHALL", "FLUSHDB"][chance.below(2) as usize].to_owned(),
-        27 if chance.one_in(8) => "SWAPDB 0 1".to_owned(),
-        _ => format!("SET j:{} {round}", chance.below(300)),
+        26 if rng.one_in(20) => ["FLUSHALL", "FLUSHDB"][rng.below(2) as usize].to_owned(),
+        27 if rng.one_in(8) => "SWAPDB 0 1".to_owned(),
+        _ => format!("SET j:{} {round}", rng.below(300)),
     }
 }
 
@@ -354,9 +359,9 @@ fn fill(world: &mut World, client: &mut Client) {
 }
 
 #[test]
-fn a_replica_that_comes_while_anything_is_written_holds_what_the_server_holds() {
+fn full_sync_survives_concurrent_writes() {
     for seed in 1..=24 {
-        let mut chance = Rng::new(seed);
+        let mut rng = Rng::new(seed);
         let cores = [1, 3, 2, 5][(seed % 4) as usize];
         let recipe = Recipe::new(seed, cores);
         let mut world = World::new(if seed % 3 == 0 { recipe.with_directory("/data") } else { recipe });
@@ -368,21 +373,21 @@ fn a_replica_that_comes_while_anything_is_written_holds_what_the_server_holds() 
         let mut round = 0;
         let mut write = |world: &mut World, with_swaps: bool| {
             round += 1;
-            let writer = &mut writers[chance.below(4) as usize];
-            writer.send(&command(&mut chance, round, with_swaps));
-            if chance.one_in(50) {
-                world.pass(Duration::from_millis(chance.below(60)));
+            let writer = &mut writers[rng.below(4) as usize];
+            writer.send(&command(&mut rng, round, with_swaps));
+            if rng.one_in(50) {
+                world.pass(Duration::from_millis(rng.below(60)));
             }
             writer.pump();
             while writer.take_reply().is_some() {}
         };
-        let mut replica = Replica::follow(&mut world, &mut client, |world| write(world, false));
+        let mut replica = Replica::full_sync(&mut world, &mut client, |world| write(world, false));
         for _ in 0..400 {
             write(&mut world, true);
             replica.receive(&mut world, &mut client);
-            replica.carry_out(&mut client);
+            replica.apply_received(&mut client);
         }
-        // What has a deadline goes, and that is said.
+        // Let the TTLs expire and the deletions propagate.
         world.pass(Duration::from_secs(3));
         replica.catch_up(&mut world, &mut client);
         assert_same(&mut world, &replica);
@@ -391,65 +396,65 @@ fn a_replica_that_comes_while_anything_is_written_holds_what_the_server_holds() 
 }
 
 #[test]
-fn a_replica_that_comes_while_functions_change_has_them_all() {
+fn full_sync_survives_concurrent_function_changes() {
     for seed in 1..=40 {
-        let mut chance = Rng::new(seed);
+        let mut rng = Rng::new(seed);
         let mut world = World::new(Recipe::new(seed, 1 + seed as u16 % 3));
         world.pass(Duration::from_millis(20));
         let (mut writer, mut client) = (world.client(), world.client());
         let mut number = 0;
         let mut change = |_: &mut World| {
             number += 1;
-            let name = format!("f{}", chance.below(4));
+            let name = format!("f{}", rng.below(4));
             let code = format!("#!lua name={name}\nredis.register_function('{name}', function() return {number} end)");
-            let words: Vec<&[u8]> = match chance.below(9) {
+            let args: Vec<&[u8]> = match rng.below(9) {
                 0..4 => vec![b"LOAD", b"REPLACE", code.as_bytes()],
                 4 => vec![b"LOAD", code.as_bytes()],
                 5..8 => vec![b"DELETE", name.as_bytes()],
                 _ => vec![b"FLUSH"],
             };
-            writer.send_words(&[&[&b"FUNCTION"[..]], &words[..]].concat());
+            writer.send_words(&[&[&b"FUNCTION"[..]], &args[..]].concat());
             writer.pump();
             while writer.take_reply().is_some() {}
         };
         (0..5).for_each(|_| change(&mut world));
-        let mut replica = Replica::follow(&mut world, &mut client, &mut change);
+        let mut replica = Replica::full_sync(&mut world, &mut client, &mut change);
         for _ in 0..30 {
             change(&mut world);
             replica.receive(&mut world, &mut client);
-            replica.carry_out(&mut client);
+            replica.apply_received(&mut client);
         }
         writer.send("PING");
         while world.reply(&mut writer).to_string() != "+PONG" {}
         replica.catch_up(&mut world, &mut client);
         let dumped = world.ask(&mut writer, "FUNCTION DUMP").bytes().to_vec();
-        let theirs: Vec<Vec<u8>> = replica.libraries.values().cloned().collect();
-        assert_eq!(decode_functions(&dumped).expect("a payload"), theirs, "seed {seed}");
+        let on_replica: Vec<Vec<u8>> = replica.libraries.values().cloned().collect();
+        assert_eq!(decode_functions(&dumped).expect("a payload"), on_replica, "seed {seed}");
     }
 }
 
 #[test]
-fn a_replica_goes_on_where_it_was_as_long_as_that_is_kept() {
+fn partial_resync_works_within_the_backlog() {
     for (seed, cores) in [(1, 1), (2, 3)] {
         let mut world = World::new(Recipe::new(seed, cores).set("repl-backlog-size", "16384"));
         let (mut writer, mut client) = (world.client(), world.client());
         world.ask(&mut writer, "SET a 1");
-        let mut replica = Replica::follow(&mut world, &mut client, |_| {});
+        let mut replica = Replica::full_sync(&mut world, &mut client, |_| {});
         replica.catch_up(&mut world, &mut client);
         for (line, refusal) in [
             ("FAILOVER", "-ERR coordinated failover is not supported"),
             ("FAILOVER TO 10.1.1.1 7", "-ERR FAILOVER target HOST and PORT is not a replica."),
             ("FAILOVER FORCE", "-ERR FAILOVER with force option requires both a timeout and target HOST and IP."),
         ] {
-            let told = world.ask(&mut writer, line).to_string();
-            assert!(told.starts_with(refusal), "{line}: {told}");
+            let reply = world.ask(&mut writer, line).to_string();
+            assert!(reply.starts_with(refusal), "{line}: {reply}");
         }
         client.close();
         for number in 0..20 {
             world.ask(&mut writer, &format!("INCRBY a {number}"));
         }
         let mut again = world.client();
-        Replica::greet(&mut world, &mut again);
+        Replica::handshake(&mut world, &mut again);
         again.send(&format!("PSYNC {} {}", replica.id, replica.offset + 1));
         assert_eq!(world.reply(&mut again).to_string(), format!("+CONTINUE {}", replica.id));
         replica.catch_up(&mut world, &mut again);
@@ -459,10 +464,10 @@ fn a_replica_goes_on_where_it_was_as_long_as_that_is_kept() {
         for number in 0..400 {
             world.ask(&mut writer, &format!("SET b:{number} {}", "v".repeat(100)));
         }
-        // What is not kept any more, another stream's name, and what was never said.
+        // An offset no longer in the backlog, a different replication ID, and an offset in the future.
         for (id, offset) in [(replica.id.as_str(), replica.offset + 1), (&"0".repeat(40), 5), (&replica.id, 1 << 40)] {
             let mut late = world.client();
-            Replica::greet(&mut world, &mut late);
+            Replica::handshake(&mut world, &mut late);
             late.send(&format!("PSYNC {id} {offset}"));
             assert!(world.reply(&mut late).text().starts_with("FULLRESYNC "), "{id} {offset}");
             late.close();
@@ -472,7 +477,7 @@ fn a_replica_goes_on_where_it_was_as_long_as_that_is_kept() {
 }
 
 #[test]
-fn who_may_not_follow_is_told_why() {
+fn invalid_replication_requests_are_rejected() {
     simulation::check(
         r#"
         a> REPLCONF capa
@@ -517,11 +522,11 @@ fn who_may_not_follow_is_told_why() {
 }
 
 #[test]
-fn replicas_are_shown_and_can_be_killed_and_one_that_speaks_is_closed() {
+fn replicas_are_listed_killable_and_closed_on_misuse() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(5, cores));
         let (mut other, mut client) = (world.client(), world.client());
-        let mut replica = Replica::follow(&mut world, &mut client, |_| {});
+        let mut replica = Replica::full_sync(&mut world, &mut client, |_| {});
         world.ask(&mut other, "SET a 1");
         replica.catch_up(&mut world, &mut client);
         let info = world.ask(&mut other, "INFO replication").text();
@@ -537,15 +542,15 @@ fn replicas_are_shown_and_can_be_killed_and_one_that_speaks_is_closed() {
         world.pass(Duration::from_millis(300));
         assert!(world.ask(&mut other, "INFO replication").text().contains("connected_slaves:0\r\n"));
 
-        let mut speaks = world.client();
-        let _ = Replica::follow(&mut world, &mut speaks, |_| {});
-        speaks.send("GET a");
-        world.closed(&mut speaks);
+        let mut misbehaving = world.client();
+        let _ = Replica::full_sync(&mut world, &mut misbehaving, |_| {});
+        misbehaving.send("GET a");
+        world.closed(&mut misbehaving);
     }
 }
 
 #[test]
-fn with_too_few_replicas_nothing_is_written() {
+fn min_replicas_to_write_rejects_writes() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(5, cores));
         let (mut other, mut client) = (world.client(), world.client());
@@ -555,7 +560,7 @@ fn with_too_few_replicas_nothing_is_written() {
             assert_eq!(world.ask(&mut other, line).to_string(), "-NOREPLICAS Not enough good replicas to write.", "{line}; {cores} cores");
         }
         assert_eq!(world.ask(&mut other, "GET a").to_string(), "\"1\"");
-        let mut replica = Replica::follow(&mut world, &mut client, |_| {});
+        let mut replica = Replica::full_sync(&mut world, &mut client, |_| {});
         replica.catch_up(&mut world, &mut client);
         world.pass(Duration::from_millis(300));
         assert_eq!(world.ask(&mut other, "SET a 2").to_string(), "+OK", "{cores} cores");
@@ -563,7 +568,7 @@ fn with_too_few_replicas_nothing_is_written() {
 }
 
 #[test]
-fn who_must_know_how_long_the_file_is_gets_it_whole_and_follows() {
+fn replica_without_eof_gets_length_prefixed_rdb() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(6, cores));
         let (mut writer, mut client) = (world.client(), world.client());
@@ -597,7 +602,7 @@ fn who_must_know_how_long_the_file_is_gets_it_whole_and_follows() {
 }
 
 #[test]
-fn who_wants_the_keys_only_gets_a_file_and_the_end() {
+fn rdb_only_sync_closes_after_the_file() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(6, cores));
         let mut writer = world.client();
@@ -617,13 +622,13 @@ fn who_wants_the_keys_only_gets_a_file_and_the_end() {
         let mut replica = Replica::default();
         replica.load(&bytes[begin..bytes.len() - mark.len()]);
         assert_same(&mut world, &replica);
-        assert!(world.ask(&mut writer, "INFO replication").text().contains("repl_backlog_active:0\r\n"), "nobody listens");
+        assert!(world.ask(&mut writer, "INFO replication").text().contains("repl_backlog_active:0\r\n"), "no replica needs the backlog");
     }
 }
 
-/// Each core gives some elements at a time, and in the file they must be together.
+/// Each core serializes a few elements at a time, but a collection must be contiguous in the file.
 #[test]
-fn long_collections_of_several_cores_are_whole_in_the_file() {
+fn large_collections_are_contiguous_in_the_rdb() {
     let mut world = World::new(Recipe::new(7, 3));
     let mut writer = world.client();
     let element = |number: usize| format!("{number}{}", ".".repeat(number % 60));
@@ -631,14 +636,14 @@ fn long_collections_of_several_cores_are_whole_in_the_file() {
     for key in 0..12 {
         let name = ["RPUSH", "SADD", "HSET", "ZADD"][key % 4];
         for from in (0..9000).step_by(500) {
-            let words: Vec<String> = (from..from + 500)
+            let args: Vec<String> = (from..from + 500)
                 .map(|number| match key % 4 {
                     2 => format!("{} {key}", element(number)),
                     3 => format!("{number} {}", element(number)),
                     _ => element(number),
                 })
                 .collect();
-            world.ask(&mut writer, &format!("{name} {key} {}", words.join(" ")));
+            world.ask(&mut writer, &format!("{name} {key} {}", args.join(" ")));
         }
         expected.insert(key.to_string().into_bytes(), (0..9000).map(|number| element(number).into_bytes()).collect::<Vec<_>>());
         world.ask(&mut writer, &format!("SET s{key} {}", "v".repeat(1 + key * 100)));
@@ -659,10 +664,10 @@ fn long_collections_of_several_cores_are_whole_in_the_file() {
     world.closed(&mut client);
     let bytes = client.take_bytes();
     let begin = bytes.windows(5).position(|window| window == b"REDIS").expect("a file");
-    let mut reader = Reader::begin(&bytes[begin..bytes.len() - 40]).expect("a head");
+    let mut reader = Reader::begin(&bytes[begin..bytes.len() - 40]).expect("an RDB header");
     let (mut strings, mut streams) = (0, 0);
     loop {
-        match reader.next().expect("a file that is whole, checksum and all") {
+        match reader.next().expect("a complete RDB file with a valid checksum") {
             Item::Key(Entry { value: Value::Collection(stream), .. }) if stream.kind() == Kind::Stream => {
                 let mut number = 0;
                 stream.visit_entries(&mut |id, fields| {
@@ -677,7 +682,7 @@ fn long_collections_of_several_cores_are_whole_in_the_file() {
                 streams += 1;
             }
             Item::Key(Entry { key, value: Value::Collection(collection), .. }) => {
-                let mut wanted = expected.remove(key).expect("a key that comes once");
+                let mut wanted = expected.remove(key).expect("each key appears once");
                 let mut found: Vec<Vec<u8>> = match collection.kind() {
                     Kind::Hash => collection.pairs().map(|(field, _)| field.to_vec()).collect(),
                     Kind::SortedSet => collection.scored().map(|(member, _)| member.to_vec()).collect(),
@@ -699,48 +704,48 @@ fn long_collections_of_several_cores_are_whole_in_the_file() {
 }
 
 #[test]
-fn a_replica_that_does_not_read_is_let_go_and_nobody_else_notices() {
+fn slow_replica_is_closed_without_affecting_others() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(7, cores).set("client-output-buffer-limit", "replica 300000 0 0"));
-        let (mut writer, mut asleep, mut awake) = (world.client(), world.client(), world.client());
-        let mut replica = Replica::follow(&mut world, &mut awake, |_| {});
-        let _ = Replica::follow(&mut world, &mut asleep, |_| {});
+        let (mut writer, mut stalled, mut healthy) = (world.client(), world.client(), world.client());
+        let mut replica = Replica::full_sync(&mut world, &mut healthy, |_| {});
+        let _ = Replica::full_sync(&mut world, &mut stalled, |_| {});
         let value = "v".repeat(1000);
         let mut written = 0;
         while world.ask(&mut writer, "INFO replication").text().contains("connected_slaves:2") {
             for _ in 0..50 {
                 written += 1;
                 assert_eq!(world.ask(&mut writer, &format!("SET k:{written} {value}")).to_string(), "+OK");
-                replica.receive(&mut world, &mut awake);
-                replica.carry_out(&mut awake);
+                replica.receive(&mut world, &mut healthy);
+                replica.apply_received(&mut healthy);
             }
-            assert!(written < 3000, "it holds {written} values for who does not read");
+            assert!(written < 3000, "{written} values are buffered for a replica that does not read");
         }
-        assert!(written > 300, "let go after {written} values");
-        world.closed(&mut asleep);
-        replica.catch_up(&mut world, &mut awake);
+        assert!(written > 300, "disconnected after {written} values");
+        world.closed(&mut stalled);
+        replica.catch_up(&mut world, &mut healthy);
         assert_same(&mut world, &replica);
     }
 }
 
 #[test]
-fn databases_exchanged_while_keys_are_given_end_that_and_it_begins_again() {
+fn swapdb_aborts_a_full_sync() {
     let mut world = World::new(Recipe::new(8, 3));
     let mut writer = world.client();
-    // More than may be on its way to a socket that nobody reads.
+    // More data than can be in flight to an unread socket.
     let value = "v".repeat(100_000);
     for number in 0..100 {
         world.ask(&mut writer, &format!("SET k:{number} {number}{value}"));
     }
     let mut client = world.client();
-    Replica::greet(&mut world, &mut client);
+    Replica::handshake(&mut world, &mut client);
     client.send("PSYNC ? -1");
     world.pass(Duration::from_millis(50));
     assert!(world.ask(&mut writer, "INFO replication").text().contains("state=send_bulk"));
     world.ask(&mut writer, "SWAPDB 0 1");
     world.closed(&mut client);
     let mut client = world.client();
-    let mut replica = Replica::follow(&mut world, &mut client, |_| {});
+    let mut replica = Replica::full_sync(&mut world, &mut client, |_| {});
     world.ask(&mut writer, "SWAPDB 1 2");
     replica.catch_up(&mut world, &mut client);
     assert_same(&mut world, &replica);
@@ -748,7 +753,7 @@ fn databases_exchanged_while_keys_are_given_end_that_and_it_begins_again() {
 }
 
 #[test]
-fn snapshots_are_made_while_a_replica_is_given_the_keys() {
+fn save_works_during_a_full_sync() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(9, cores).with_directory("/data"));
         world.pass(Duration::from_millis(200));
@@ -757,7 +762,7 @@ fn snapshots_are_made_while_a_replica_is_given_the_keys() {
         let mut saver = world.client();
         saver.send("SAVE");
         let mut client = world.client();
-        let mut replica = Replica::follow(&mut world, &mut client, |_| {});
+        let mut replica = Replica::full_sync(&mut world, &mut client, |_| {});
         assert_eq!(world.reply(&mut saver).to_string(), "+OK");
         world.pass(Duration::from_secs(1));
         replica.catch_up(&mut world, &mut client);
@@ -767,63 +772,63 @@ fn snapshots_are_made_while_a_replica_is_given_the_keys() {
 }
 
 #[test]
-fn an_orderly_stop_tells_replicas_all_that_was_acknowledged() {
+fn clean_shutdown_replicates_all_acknowledged_writes() {
     for (seed, cores) in [(1, 1), (2, 3), (3, 3), (4, 5)] {
         let mut world = World::new(Recipe::new(seed, cores));
         let mut client = world.client();
-        let mut replica = Replica::follow(&mut world, &mut client, |_| {});
+        let mut replica = Replica::full_sync(&mut world, &mut client, |_| {});
         replica.catch_up(&mut world, &mut client);
         let mut writers: Vec<Client> = (0..4).map(|_| world.client()).collect();
-        let mut told = vec![0; writers.len()];
+        let mut acknowledged = vec![0; writers.len()];
         for (index, writer) in writers.iter_mut().enumerate() {
             for number in 0..500 {
                 writer.queue_bytes(format!("SET {index}:{number} v\r\n").as_bytes());
             }
         }
-        let (mut turns, mut asked, mut stopper) = (0, false, world.client());
+        let (mut iterations, mut shutdown_sent, mut stopper) = (0, false, world.client());
         while !world.cores.iter().all(|core| core.is_stopped()) {
-            turns += 1;
-            assert!(turns < 100_000, "it does not stop; seed {seed}");
-            for (writer, told) in writers.iter_mut().zip(&mut told) {
+            iterations += 1;
+            assert!(iterations < 100_000, "the server does not stop; seed {seed}");
+            for (writer, acknowledged) in writers.iter_mut().zip(&mut acknowledged) {
                 writer.pump();
                 while let Some(reply) = writer.take_reply() {
                     assert_eq!(reply.to_string(), "+OK");
-                    *told += 1;
+                    *acknowledged += 1;
                 }
             }
-            if !asked && told.iter().sum::<usize>() > 600 {
-                asked = true;
+            if !shutdown_sent && acknowledged.iter().sum::<usize>() > 600 {
+                shutdown_sent = true;
                 stopper.send("SHUTDOWN NOSAVE");
             }
             replica.receive(&mut world, &mut client);
-            replica.carry_out(&mut client);
+            replica.apply_received(&mut client);
         }
         world.closed(&mut client);
         replica.receive(&mut world, &mut client);
-        replica.carry_out(&mut client);
-        for (index, told) in told.iter().enumerate() {
-            for number in 0..*told {
+        replica.apply_received(&mut client);
+        for (index, acknowledged) in acknowledged.iter().enumerate() {
+            for number in 0..*acknowledged {
                 let key = (0, format!("{index}:{number}").into_bytes());
-                assert!(replica.keys.contains_key(&key), "{index}:{number} was acknowledged and not told; seed {seed}");
+                assert!(replica.keys.contains_key(&key), "{index}:{number} was acknowledged but not replicated; seed {seed}");
             }
         }
     }
 }
 
 #[test]
-fn a_flush_of_one_core_alone_makes_replicas_begin_again() {
+fn single_core_flush_forces_a_full_sync() {
     let mut world = World::new(Recipe::new(3, 3).with_cluster_ports());
     let mut writer = world.client();
     fill(&mut world, &mut writer);
     let mut client = world.client();
-    let mut replica = Replica::follow(&mut world, &mut client, |_| {});
+    let mut replica = Replica::full_sync(&mut world, &mut client, |_| {});
     replica.catch_up(&mut world, &mut client);
     let mut node = world.client_of_core(1);
     assert_eq!(world.ask(&mut node, "FLUSHALL").to_string(), "+OK");
     world.closed(&mut client);
     let mut client = world.client();
-    let mut again = Replica::follow(&mut world, &mut client, |_| {});
-    assert_ne!(again.id, replica.id, "nobody may go on in a stream that has a gap");
+    let mut again = Replica::full_sync(&mut world, &mut client, |_| {});
+    assert_ne!(again.id, replica.id, "a stream with a gap must not be resumable");
     again.catch_up(&mut world, &mut client);
     world.pass(Duration::from_secs(1));
     again.catch_up(&mut world, &mut client);
@@ -831,11 +836,11 @@ fn a_flush_of_one_core_alone_makes_replicas_begin_again() {
 }
 
 #[test]
-fn a_replica_is_told_what_expired_in_a_script_that_ran_twice() {
+fn expiry_in_a_rerun_script_is_replicated() {
     for cores in [1, 2, 5] {
         let mut world = World::new(Recipe::new(9, cores));
         let (mut other, mut client) = (world.client(), world.client());
-        let mut replica = Replica::follow(&mut world, &mut client, |_| {});
+        let mut replica = Replica::full_sync(&mut world, &mut client, |_| {});
         assert_eq!(world.ask(&mut other, "DEBUG SET-ACTIVE-EXPIRE 0").to_string(), "+OK");
         for key in 0..20 {
             world.ask(&mut other, &format!("SET {key} v PX 5"));
@@ -853,11 +858,11 @@ fn a_replica_is_told_what_expired_in_a_script_that_ran_twice() {
 }
 
 #[test]
-fn a_replica_stays_when_a_long_script_empties_everything() {
+fn flushall_in_a_long_script_keeps_replicas() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(9, cores));
         let (mut other, mut client) = (world.client(), world.client());
-        let mut replica = Replica::follow(&mut world, &mut client, |_| {});
+        let mut replica = Replica::full_sync(&mut world, &mut client, |_| {});
         world.ask(&mut other, "MSET a 1 b 2 c 3");
         let script = b"for _ = 1, 12000000 do end redis.call('FLUSHALL') return redis.call('SET', KEYS[1], 1)";
         other.send_words(&[b"EVAL", script, b"1", b"d"]);
@@ -868,12 +873,12 @@ fn a_replica_stays_when_a_long_script_empties_everything() {
 }
 
 #[test]
-fn the_stream_shows_no_write_that_a_crash_loses() {
+fn only_durable_writes_are_replicated() {
     use crate::durable::{DISK, SLOW, disk, world};
     for (seed, write) in (1..).zip(["SET a shown", "MSET a shown b shown c shown"]) {
         let world = &mut world(seed, 3, "batch");
         let (mut link, mut writer) = (world.client(), world.client());
-        let mut replica = Replica::follow(world, &mut link, |_| {});
+        let mut replica = Replica::full_sync(world, &mut link, |_| {});
         disk(world).set_options(SLOW);
         writer.send(write);
         while !replica.bytes.windows(5).any(|bytes| bytes == b"shown") {

@@ -1,26 +1,26 @@
-//! Scripts: on one core's keys, on those of several, with keys that they do not declare.
+//! Scripts with keys on one core, keys on several cores, and undeclared keys.
 
 use crate::durable;
 use netio::sim::Rng;
 use simulation::{Client, Recipe, World};
 use std::time::Duration;
 
-/// Words and what each is answered, on one core and on several: the answers do not tell how many there are.
+/// Checks that each command gets its expected reply, whatever the number of cores.
 #[track_caller]
 fn check(script: &[(&[&str], &str)]) {
     for cores in [1, 2, 3, 5] {
         let mut world = World::new(Recipe::new(cores.into(), cores));
         let mut client = world.client();
-        for (words, expected) in script {
-            let got = ask(&mut world, &mut client, words);
-            assert_eq!(got, *expected, "{words:?}; {cores} cores");
+        for (args, expected) in script {
+            let got = ask(&mut world, &mut client, args);
+            assert_eq!(got, *expected, "{args:?}; {cores} cores");
         }
     }
 }
 
-pub(crate) fn ask(world: &mut World, client: &mut Client, words: &[&str]) -> String {
-    let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-    client.send_words(&words);
+pub(crate) fn ask(world: &mut World, client: &mut Client, args: &[&str]) -> String {
+    let args: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
+    client.send_words(&args);
     world.reply(client).to_string()
 }
 
@@ -41,7 +41,7 @@ fn a_script_runs_commands_and_answers() {
 }
 
 #[test]
-fn a_transaction_knows_the_scripts_that_everybody_knows() {
+fn transactions_share_the_global_script_cache() {
     check(&[
         (&["MULTI"], "+OK"),
         (&["SCRIPT", "LOAD", "return {KEYS[1],7}"], "+QUEUED"),
@@ -59,20 +59,20 @@ fn a_transaction_knows_the_scripts_that_everybody_knows() {
 }
 
 #[test]
-fn commands_of_scripts_are_timed_from_when_they_begin() {
+fn script_commands_are_timed_from_their_start() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(5, cores));
         let mut client = world.client();
         world.pass(Duration::from_secs(1));
         ask(&mut world, &mut client, &["EVAL", "for i = 1, 5 do redis.call('INCR', KEYS[1]) end", "1", "n"]);
-        assert_eq!(ask(&mut world, &mut client, &["SLOWLOG", "LEN"]), ":0", "none of them took as long as the server has been there");
+        assert_eq!(ask(&mut world, &mut client, &["SLOWLOG", "LEN"]), ":0", "no command is timed from server startup");
         let stats = ask(&mut world, &mut client, &["INFO", "commandstats"]);
         assert!(stats.contains("cmdstat_incr:calls=5,usec=0,"), "{stats}");
     }
 }
 
 #[test]
-fn a_script_is_known_on_all_cores_by_its_digest() {
+fn evalsha_works_on_every_core() {
     for cores in [1, 4] {
         let mut world = World::new(Recipe::new(3, cores));
         let mut clients: Vec<Client> = (0..8).map(|_| world.client()).collect();
@@ -92,7 +92,7 @@ fn a_script_is_known_on_all_cores_by_its_digest() {
 }
 
 #[test]
-fn keys_of_several_cores_and_undeclared_ones_are_as_good_as_any() {
+fn cross_shard_and_undeclared_keys_work() {
     const MOVE: &str = "local got = redis.call('GET', ARGV[1])
         redis.call('SET', KEYS[1], got or 'none')
         redis.call('DEL', ARGV[1])
@@ -123,7 +123,7 @@ fn scripts_are_part_of_transactions() {
 }
 
 #[test]
-fn a_script_is_told_of_the_server() {
+fn script_can_query_server_state() {
     check(&[
         (&["EVAL", "return redis.call('INFO', 'server'):match('redis_version:7') ~= nil", "0"], ":1"),
         (&["EVAL", "return #redis.call('COMMAND', 'INFO', 'GET')[1] >= 6", "0"], ":1"),
@@ -134,7 +134,7 @@ fn a_script_is_told_of_the_server() {
 }
 
 #[test]
-fn what_a_script_must_not_do_is_refused() {
+fn forbidden_script_commands_are_rejected() {
     check(&[
         (
             &["EVAL_RO", "return redis.pcall('SET', KEYS[1], 1)['err']", "1", "a"],
@@ -153,7 +153,7 @@ fn what_a_script_must_not_do_is_refused() {
 }
 
 #[test]
-fn a_script_behind_one_that_wrote_can_be_killed() {
+fn script_after_a_writing_script_is_killable() {
     let mut world = World::new(Recipe::new(5, 1));
     let (mut client, mut other) = (world.client(), world.client());
     client.send("MULTI");
@@ -168,9 +168,9 @@ fn a_script_behind_one_that_wrote_can_be_killed() {
     assert_eq!(world.ask(&mut other, "GET a").to_string(), "\"1\"");
 }
 
-/// Scripts that move an amount between two accounts, declared or not, beside transactions that do: the sum stays, and whoever adds up sees it.
+/// Scripts transfer an amount between two accounts, declared or not. Every reader must see the same total.
 #[test]
-fn scripts_are_never_seen_half_done() {
+fn scripts_are_atomic() {
     const MOVE: &str = "local from, to = KEYS[1], KEYS[2] or ARGV[1]
         redis.call('DECRBY', from, 3)
         if redis.call('EXISTS', to) == 1 then redis.call('INCRBY', to, 3) else redis.call('INCRBY', from, 3) end
@@ -178,21 +178,21 @@ fn scripts_are_never_seen_half_done() {
     const SUM: &str = "local sum = 0 for _, key in ipairs({'a', 'b', 'c', 'd', 'e'}) do sum = sum + redis.call('GET', key) end return sum";
     for (seed, cores) in [(41, 1), (42, 2), (43, 3), (44, 5)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let mut chance = Rng::new(seed);
+        let mut rng = Rng::new(seed);
         let mut clients: Vec<(Client, Vec<bool>)> = (0..6).map(|_| (world.client(), Vec::new())).collect();
         assert_eq!(ask(&mut world, &mut clients[0].0, &["MSET", "a", "100", "b", "100", "c", "100", "d", "100", "e", "100"]), "+OK");
         for _ in 0..40 {
             for (client, sums) in &mut clients {
                 let mut keys = ["a", "b", "c", "d", "e"];
-                chance.shuffle(&mut keys);
-                let words: Vec<&str> = match chance.below(4) {
+                rng.shuffle(&mut keys);
+                let args: Vec<&str> = match rng.below(4) {
                     0 => vec!["EVAL", MOVE, "2", keys[0], keys[1]],
                     1 => vec!["EVAL", MOVE, "1", keys[0], keys[1]],
                     2 => vec!["EVAL", SUM, "0"],
                     _ => vec!["MGET", "a", "b", "c", "d", "e"],
                 };
-                let is_sum = words[0] == "MGET" || words[1] == SUM;
-                client.send_words(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>());
+                let is_sum = args[0] == "MGET" || args[1] == SUM;
+                client.send_words(&args.iter().map(|arg| arg.as_bytes()).collect::<Vec<_>>());
                 sums.push(is_sum);
             }
         }
@@ -214,7 +214,7 @@ fn scripts_are_never_seen_half_done() {
 }
 
 #[test]
-fn functions_are_on_all_cores_and_come_back_from_a_dump() {
+fn functions_are_shared_and_restorable() {
     const LIBRARY: &str =
         "#!lua name=bank\nredis.register_function('put', function(keys, args) return redis.call('SET', keys[1], args[1]) end)
         redis.register_function{function_name='see', callback=function(keys) return redis.call('GET', keys[1]) end, flags={'no-writes'}}";
@@ -250,11 +250,11 @@ fn functions_are_on_all_cores_and_come_back_from_a_dump() {
     }
 }
 
-/// A loop that is left in the middle at least once.
+/// A loop long enough to yield at least once.
 const LONG: &str = "for _ = 1, 12000000 do end";
 
 #[test]
-fn a_long_script_is_answered_when_what_it_did_is_durable() {
+fn long_script_replies_once_durable() {
     for cores in [1, 3] {
         let mut world = durable::world(7, cores, "batch");
         let mut client = world.client();
@@ -268,7 +268,7 @@ fn a_long_script_is_answered_when_what_it_did_is_durable() {
     }
 }
 
-/// Has the server end, and waits for it.
+/// Sends `SHUTDOWN NOSAVE` and waits for all cores to stop.
 #[track_caller]
 fn shut_down(world: &mut World, stopper: &mut Client) {
     stopper.send("SHUTDOWN NOSAVE");
@@ -279,11 +279,11 @@ fn shut_down(world: &mut World, stopper: &mut Client) {
         world.turn_all();
         world.net.advance(Duration::from_millis(1));
     }
-    panic!("it does not end; {} cores", world.cores.len());
+    panic!("the server does not stop; {} cores", world.cores.len());
 }
 
 #[test]
-fn a_server_ends_while_a_script_that_has_written_never_would() {
+fn shutdown_interrupts_an_endless_writing_script() {
     for cores in [1, 3] {
         let mut world = durable::world(7, cores, "batch");
         let (mut client, mut stopper) = (world.client(), world.client());
@@ -300,7 +300,7 @@ fn a_server_ends_while_a_script_that_has_written_never_would() {
 }
 
 #[test]
-fn nothing_follows_from_what_a_script_did_that_the_end_of_the_server_cut_off() {
+fn script_interrupted_by_shutdown_has_no_effect() {
     for cores in [1, 2, 3] {
         let mut world = durable::world(7, cores, "batch");
         let (mut client, mut stopper) = (world.client(), world.client());
@@ -319,12 +319,12 @@ fn nothing_follows_from_what_a_script_did_that_the_end_of_the_server_cut_off() {
         }
         shut_down(&mut world, &mut stopper);
         client.pump();
-        let told = std::iter::from_fn(|| client.take_reply()).nth(3).map(|reply| reply.to_string()).unwrap_or_default();
-        assert!(told.is_empty() || told.starts_with("-EXECABORT"), "{told}; {cores} cores");
+        let result = std::iter::from_fn(|| client.take_reply()).nth(3).map(|reply| reply.to_string()).unwrap_or_default();
+        assert!(result.is_empty() || result.starts_with("-EXECABORT"), "{result}; {cores} cores");
         for (nth, waiter) in waiters.iter_mut().enumerate() {
             waiter.pump();
-            let told = waiter.take_reply().map(|reply| reply.to_string()).unwrap_or_default();
-            assert!(told.is_empty() || told.starts_with("-BUSY"), "waiter {nth} was told {told}; {cores} cores");
+            let result = waiter.take_reply().map(|reply| reply.to_string()).unwrap_or_default();
+            assert!(result.is_empty() || result.starts_with("-BUSY"), "waiter {nth} got {result}; {cores} cores");
         }
         durable::lose_power(&mut world, cores);
         let mut client = world.client();
@@ -332,14 +332,14 @@ fn nothing_follows_from_what_a_script_did_that_the_end_of_the_server_cut_off() {
     }
 }
 
-/// Commands on keys of several cores included: they hold each of them, and the one in the script's hands cannot be held.
+/// This includes cross-shard commands: they lock each of their shards, and the script's shard cannot be locked.
 #[test]
-fn whoever_needs_a_core_that_a_script_has_for_too_long_is_told_so() {
+fn commands_needing_a_busy_shard_get_busy() {
     const BUSY: &str = "-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
     let mut world = World::new(Recipe::new(5, 3));
     let (mut client, mut other, mut waiter, mut early) = (world.client(), world.client(), world.client(), world.client());
     assert_eq!(world.ask(&mut other, "CONFIG SET busy-reply-threshold 100").to_string(), "+OK");
-    // These keys are on one core each.
+    // Each of these keys is on a different core.
     waiter.send("BLMOVE a b LEFT LEFT 0");
     world.pass(Duration::from_millis(10));
     client.send_words(&[b"EVAL", b"while true do end", b"1", b"a"]);
@@ -349,33 +349,33 @@ fn whoever_needs_a_core_that_a_script_has_for_too_long_is_told_so() {
         world.turn_all();
         world.net.advance(Duration::from_millis(100));
     }
-    assert_eq!(world.reply(&mut early).to_string(), BUSY, "it came before it was known");
+    assert_eq!(world.reply(&mut early).to_string(), BUSY, "it was sent before the script counted as busy");
     for (line, expected) in [("RENAME b a", BUSY), ("FLUSHALL", BUSY), ("SET b 1", BUSY), ("PING", BUSY), ("SCRIPT KILL", "+OK")] {
         assert_eq!(world.ask(&mut other, line).to_string(), expected, "{line}");
     }
     assert!(world.reply(&mut client).to_string().contains("killed"));
     assert_eq!(world.ask(&mut other, "RPUSH a x").to_string(), ":1");
-    assert_eq!(world.reply(&mut waiter).to_string(), "\"x\"", "whoever waits for keys has gone on waiting");
+    assert_eq!(world.reply(&mut waiter).to_string(), "\"x\"", "the blocked client kept waiting");
 }
 
-/// Whoever waited is gone before the script that has one of its keys' cores ends: what comes for it stays.
+/// The blocked client disconnects while a script occupies the core of one of its keys. A later push must stay in the list.
 #[test]
-fn nothing_is_taken_for_a_client_that_left_while_a_script_had_its_keys() {
+fn client_that_disconnects_during_a_script_pops_nothing() {
     for line in ["BLPOP a b 0", "BLMPOP 0 2 a b LEFT"] {
         let mut world = World::new(Recipe::new(5, 3));
         let (mut waiter, mut client, mut other) = (world.client(), world.client(), world.client());
-        let go_on = |world: &mut World| {
+        let run_briefly = |world: &mut World| {
             for _ in 0..4 {
                 world.turn_all();
                 world.net.advance(Duration::from_millis(1));
             }
         };
         client.send_words(&[b"EVAL", b"for _ = 1, 60 do for _ = 1, 1000000 do end end", b"1", b"a"]);
-        go_on(&mut world);
+        run_briefly(&mut world);
         waiter.send(line);
-        go_on(&mut world);
+        run_briefly(&mut world);
         waiter.close();
-        go_on(&mut world);
+        run_briefly(&mut world);
         assert_eq!(world.ask(&mut other, "RPUSH b x").to_string(), ":1", "{line}");
         world.reply(&mut client);
         assert_eq!(world.ask(&mut other, "LRANGE b 0 -1").to_string(), "[\"x\"]", "{line}");
@@ -383,7 +383,7 @@ fn nothing_is_taken_for_a_client_that_left_while_a_script_had_its_keys() {
 }
 
 #[test]
-fn a_script_whose_reply_is_to_be_skipped_says_nothing() {
+fn client_reply_skip_applies_to_scripts() {
     for cores in [1, 2, 3, 5] {
         let mut world = World::new(Recipe::new(cores.into(), cores));
         let mut client = world.client();
@@ -396,7 +396,7 @@ fn a_script_whose_reply_is_to_be_skipped_says_nothing() {
 }
 
 #[test]
-fn scripts_and_transactions_that_write_wait_for_the_end_of_a_pause() {
+fn pause_delays_writing_scripts_and_transactions() {
     for (cores, mode) in [(1, "WRITE"), (3, "WRITE"), (3, "ALL")] {
         let mut world = World::new(Recipe::new(5, cores));
         let (mut writer, mut script, mut other) = (world.client(), world.client(), world.client());
@@ -415,34 +415,34 @@ fn scripts_and_transactions_that_write_wait_for_the_end_of_a_pause() {
     }
 }
 
-/// Somebody always waits for the shards; who only wants to know something is answered all the same, and replicas hear of it.
+/// A script is always waiting for the shards. Informational commands must still be answered.
 #[test]
-fn questions_are_answered_while_shards_go_from_hand_to_hand() {
+fn info_is_answered_during_continuous_shard_transfers() {
     for (seed, cores) in [(1, 2), (2, 4)] {
         let mut world = World::new(Recipe::new(seed, cores));
         let mut writers: Vec<Client> = (0..8).map(|_| world.client()).collect();
-        let mut asker = world.client();
-        assert_eq!(world.ask(&mut asker, "PING").to_string(), "+PONG");
+        let mut observer = world.client();
+        assert_eq!(world.ask(&mut observer, "PING").to_string(), "+PONG");
         for writer in &mut writers {
             for _ in 0..300 {
                 writer.send_words(&[b"EVAL", b"return redis.call('MSET', KEYS[1], 1, KEYS[2], 1, KEYS[3], 1)", b"3", b"a", b"b", b"c"]);
             }
         }
         (0..40).for_each(|_| world.turn_all());
-        assert!(world.ask(&mut asker, "INFO clients").text().contains("connected_clients:9"));
-        let mut told = 0;
+        assert!(world.ask(&mut observer, "INFO clients").text().contains("connected_clients:9"));
+        let mut completed = 0;
         for writer in &mut writers {
             writer.pump();
             while writer.take_reply().is_some() {
-                told += 1;
+                completed += 1;
             }
         }
-        assert!(told < 1200, "{told} scripts ran before one question was answered; seed {seed}");
+        assert!(completed < 1200, "{completed} scripts ran before INFO was answered; seed {seed}");
     }
 }
 
 #[test]
-fn a_script_that_says_what_it_needs_is_taken_at_its_word() {
+fn script_flags_are_honored() {
     const WRITE: &str = "return redis.call('SET', KEYS[1], 1)";
     let with = |flags: &str| format!("#!lua {flags}\n{WRITE}");
     let refused = "-OOM command not allowed when used memory > 'maxmemory'.";
@@ -462,9 +462,9 @@ fn a_script_that_says_what_it_needs_is_taken_at_its_word() {
     ]);
 }
 
-/// A failure is one, whoever passes it on.
+/// An error counts once, however it is propagated.
 #[test]
-fn an_error_in_a_script_is_counted_once() {
+fn script_error_is_counted_once() {
     check(&[
         (&["CONFIG", "RESETSTAT"], "+OK"),
         (&["SET", "word", "x"], "+OK"),
@@ -483,39 +483,39 @@ fn an_error_in_a_script_is_counted_once() {
 }
 
 #[test]
-fn what_a_script_said_of_itself_holds_when_it_goes_on_after_a_slice() {
+fn script_flags_persist_after_yielding() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(5, cores));
         let mut client = world.client();
         let script = "#!lua flags=no-writes\nfor i = 1, 3e7 do end return redis.pcall('SET', KEYS[1], 1)";
-        let told = ask(&mut world, &mut client, &["EVAL", script, "1", "a"]);
-        assert_eq!(told, "-ERR Write commands are not allowed from read-only scripts.", "{cores} cores");
+        let error = ask(&mut world, &mut client, &["EVAL", script, "1", "a"]);
+        assert_eq!(error, "-ERR Write commands are not allowed from read-only scripts.", "{cores} cores");
     }
 }
 
 #[test]
-fn scripts_that_only_read_go_on_in_a_pause_for_writes_and_what_replicas_hear_of_waits() {
+fn write_pause_allows_read_scripts_but_delays_publish() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(5, cores));
-        let (mut reader, mut speaker, mut other) = (world.client(), world.client(), world.client());
+        let (mut reader, mut publisher, mut other) = (world.client(), world.client(), world.client());
         assert_eq!(world.ask(&mut other, "CLIENT PAUSE 500 WRITE").to_string(), "+OK");
         assert_eq!(ask(&mut world, &mut reader, &["EVAL", "#!lua flags=no-writes\nreturn 1", "0"]), ":1");
         assert_eq!(ask(&mut world, &mut reader, &["EVAL_RO", "return redis.call('GET', KEYS[1])", "1", "a"]), "nil");
         assert_eq!(world.ask(&mut reader, "MULTI").to_string(), "+OK");
         assert_eq!(ask(&mut world, &mut reader, &["EVAL", "#!lua flags=no-writes\nreturn 1", "0"]), "+QUEUED");
         assert_eq!(world.ask(&mut reader, "EXEC").to_string(), "[:1]");
-        speaker.send("PUBLISH c m");
+        publisher.send("PUBLISH c m");
         world.pass(Duration::from_millis(200));
-        speaker.pump();
-        assert!(speaker.take_reply().is_none(), "{cores} cores");
+        publisher.pump();
+        assert!(publisher.take_reply().is_none(), "{cores} cores");
         world.pass(Duration::from_millis(500));
-        assert_eq!(world.reply(&mut speaker).to_string(), ":0");
+        assert_eq!(world.reply(&mut publisher).to_string(), ":0");
     }
 }
 
-/// While a script runs for ever, `EXEC` is refused and its transaction gone; a function ends by `FUNCTION KILL` alone.
+/// During an endless function, `EXEC` fails and discards its transaction. Only `FUNCTION KILL` ends the function.
 #[test]
-fn who_comes_while_a_script_never_ends_is_told_how_to_end_it() {
+fn busy_error_names_the_right_kill_command() {
     let mut world = World::new(Recipe::new(5, 1));
     let (mut client, mut other, mut runner) = (world.client(), world.client(), world.client());
     ask(
@@ -527,13 +527,13 @@ fn who_comes_while_a_script_never_ends_is_told_how_to_end_it() {
     assert_eq!(world.ask(&mut other, "SET a 1").to_string(), "+QUEUED");
     assert_eq!(world.ask(&mut client, "CONFIG SET busy-reply-threshold 2").to_string(), "+OK");
     runner.send("FCALL endless 0");
-    // While it runs, no event would let the time pass.
+    // While the function runs, no event advances simulated time.
     for _ in 0..4 {
         world.turn_all();
         world.net.advance(Duration::from_millis(200));
     }
-    let told = world.ask(&mut other, "EXEC").to_string();
-    assert!(told.starts_with("-EXECABORT Transaction discarded because of: BUSY "), "{told}");
+    let error = world.ask(&mut other, "EXEC").to_string();
+    assert!(error.starts_with("-EXECABORT Transaction discarded because of: BUSY "), "{error}");
     assert!(world.ask(&mut other, "FUNCTION STATS").to_string().contains("\"command\" [\"FCALL\" \"endless\" \"0\"] \"duration_ms\""));
     assert!(world.ask(&mut other, "SCRIPT KILL").to_string().contains("You can only call FUNCTION KILL"));
     assert_eq!(world.ask(&mut other, "FUNCTION KILL").to_string(), "+OK");
@@ -555,7 +555,7 @@ fn blocking_commands_return_immediately() {
 }
 
 #[test]
-fn a_script_that_restarts_on_all_shards_does_not_lose_stream_entries() {
+fn script_restart_does_not_lose_stream_entries() {
     const READ: &str = "local read = redis.call('XREADGROUP', 'GROUP', 'g', 'c', 'STREAMS', 'a', '>') redis.call('GET', 'b') return #read";
     check(&[(&["XADD", "a", "1", "f", "v"], "\"1-0\""), (&["XGROUP", "CREATE", "a", "g", "0"], "+OK"), (&["EVAL", READ, "1", "a"], ":1")]);
 }

@@ -1,4 +1,4 @@
-//! What lies on the disk when the log is compressed and encrypted, who can read it again, and where keys never show.
+//! WAL compression and encryption: the on-disk contents, key rotation, and keeping keys secret.
 
 use engine::persistence::codec::Compression;
 use engine::persistence::keyring::Keyring;
@@ -13,12 +13,12 @@ use std::time::Duration;
 const KEY_1: &str = "8d0f2a6c11e94b7fa3c5d7e90b1d2f4e6a8c0e1f3b5d7f90123456789abcdef1";
 const KEY_2: &str = "c1a70b9d3e5f81726354a5b6c7d8e9fa0b1c2d3e4f5061728394a5b6c7d8e9f2";
 
-/// A value that is long enough to be found, and that compresses.
+/// A compressible value that is long enough to search for.
 const VALUE: &str = "a-value-that-nobody-else-may-read";
 
 fn keys(lines: &[(u32, &str)]) -> Keyring {
     let text: Vec<String> = lines.iter().map(|(number, key)| format!("{number} {key}")).collect();
-    Keyring::parse(&text.join("\n")).expect("good lines")
+    Keyring::parse(&text.join("\n")).expect("valid key lines")
 }
 
 fn world(seed: u64, cores: u16, compression: Compression, keys: Keyring) -> World {
@@ -29,7 +29,7 @@ fn world(seed: u64, cores: u16, compression: Compression, keys: Keyring) -> Worl
     world
 }
 
-/// Waits until the server serves, or refuses.
+/// Runs until the server is serving, or returns its startup error.
 fn start(world: &mut World) -> Option<RecoveryError> {
     for _ in 0..20_000 {
         if let Some(refusal) = world.cores[0].refusal() {
@@ -46,7 +46,7 @@ fn start(world: &mut World) -> Option<RecoveryError> {
     panic!("recovery does not end; seed {}", world.seed);
 }
 
-/// Kills the server; it starts again on so many cores, with these keys.
+/// Cuts the power and restarts on `cores` cores with these keys.
 fn restart(world: &mut World, cores: u16, keys: &Keyring) -> Option<RecoveryError> {
     world.cores.clear();
     world.net.disk(0).lose_power();
@@ -73,7 +73,7 @@ fn check(world: &mut World, name: &str, count: usize) {
     }
 }
 
-/// The segments of the log: their headers, and all that is in them.
+/// The path, header and contents of each WAL segment.
 fn segments(world: &World) -> Vec<(PathBuf, SegmentHeader, Vec<u8>)> {
     let disk = world.net.disk(0);
     let logs = disk.files().into_iter().map(|(path, _)| path).filter(|path| path.extension().is_some_and(|end| end == "log"));
@@ -85,22 +85,22 @@ fn segments(world: &World) -> Vec<(PathBuf, SegmentHeader, Vec<u8>)> {
     .collect()
 }
 
-fn holds(bytes: &[u8], what: &[u8]) -> bool {
-    bytes.windows(what.len()).any(|window| window == what)
+fn contains_bytes(bytes: &[u8], needle: &[u8]) -> bool {
+    bytes.windows(needle.len()).any(|window| window == needle)
 }
 
-/// Whether any file on the disk holds these bytes.
-fn disk_holds(world: &World, what: &[u8]) -> bool {
+/// Whether any file on the disk contains these bytes.
+fn disk_contains(world: &World, needle: &[u8]) -> bool {
     let disk = world.net.disk(0);
-    disk.files().iter().any(|(path, _)| holds(&disk.contents(path).expect("it is listed"), what))
+    disk.files().iter().any(|(path, _)| contains_bytes(&disk.contents(path).expect("it is listed"), needle))
 }
 
-fn raw(key: &str) -> Vec<u8> {
+fn decode_hex(key: &str) -> Vec<u8> {
     (0..key.len()).step_by(2).map(|at| u8::from_str_radix(&key[at..at + 2], 16).expect("hexadecimal")).collect()
 }
 
 #[test]
-fn what_is_sealed_survives_the_power_and_shows_nothing() {
+fn encoded_wal_recovers_and_hides_plaintext() {
     let mut stored = HashMap::new();
     for (seed, compression, key) in [
         (1, Compression::None, false),
@@ -110,19 +110,19 @@ fn what_is_sealed_survives_the_power_and_shows_nothing() {
         (5, Compression::Lz4, true),
         (6, Compression::Zstd, true),
     ] {
-        let given = if key { keys(&[(1, KEY_1)]) } else { Keyring::default() };
-        let mut world = world(seed, 2, compression, given.clone());
+        let keyring = if key { keys(&[(1, KEY_1)]) } else { Keyring::default() };
+        let mut world = world(seed, 2, compression, keyring.clone());
         let mut client = world.client();
         write(&mut world, &mut client, "k", 600);
         let info = world.ask(&mut client, "INFO persistence").to_string();
         assert!(info.contains(&format!("log_compression:{compression}\\r\\nlog_key_number:{}\\r", u8::from(key))), "{info}");
-        // Of what is compressed only, pieces may be there letter by letter, or not.
+        // Data that is compressed but not encrypted may or may not contain the value verbatim.
         if key || compression == Compression::None {
-            assert_eq!(disk_holds(&world, VALUE.as_bytes()), !key, "{compression} {key}");
+            assert_eq!(disk_contains(&world, VALUE.as_bytes()), !key, "{compression} {key}");
         }
         let bytes: usize = segments(&world).iter().map(|(_, _, bytes)| bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0)).sum();
         stored.insert((compression.to_string(), key), bytes);
-        assert_eq!(restart(&mut world, 1 + seed as u16 % 3, &given), None);
+        assert_eq!(restart(&mut world, 1 + seed as u16 % 3, &keyring), None);
         check(&mut world, "k", 600);
         let mut client = world.client();
         assert_eq!(world.ask(&mut client, "DBSIZE").integer(), 600);
@@ -134,12 +134,12 @@ fn what_is_sealed_survives_the_power_and_shows_nothing() {
 }
 
 #[test]
-fn keys_rotate_over_restarts_and_wrong_ones_are_named() {
+fn keys_rotate_and_wrong_keys_are_reported() {
     let (one, both, two) = (keys(&[(1, KEY_1)]), keys(&[(1, KEY_1), (2, KEY_2)]), keys(&[(2, KEY_2)]));
     let mut world = world(7, 2, Compression::Lz4, Keyring::default());
     let mut client = world.client();
     write(&mut world, &mut client, "plain", 50);
-    assert_eq!(restart(&mut world, 2, &one), None, "what is not encrypted is read as it is");
+    assert_eq!(restart(&mut world, 2, &one), None, "unencrypted data is still readable");
     let mut client = world.client();
     write(&mut world, &mut client, "one", 50);
     assert_eq!(restart(&mut world, 1, &both), None);
@@ -149,26 +149,26 @@ fn keys_rotate_over_restarts_and_wrong_ones_are_named() {
     numbers.sort_unstable();
     numbers.dedup();
     assert_eq!(numbers, [0, 1, 2]);
-    for (given, why) in [
+    for (keyring, why) in [
         (Keyring::default(), "encrypted with key 1, and no key was given"),
         (two, "encrypted with key 1, and the only key given is 2"),
         (keys(&[(1, KEY_1)]), "encrypted with key 2, and the only key given is 1"),
         (keys(&[(1, KEY_2), (2, KEY_2)]), "key 1 is not the one it was encrypted with"),
         (keys(&[(1, KEY_1), (2, KEY_1)]), "key 2 is not the one it was encrypted with"),
     ] {
-        let refusal = restart(&mut world, 2, &given).expect("a key is missing or wrong");
-        let said = refusal.to_string();
-        assert!(matches!(refusal, RecoveryError::Key { .. }) && said.contains(why) && said.contains("/data/log/g"), "{said}");
-        assert!(!said.contains(&KEY_1[..8]) && !said.contains(&KEY_2[..8]));
+        let refusal = restart(&mut world, 2, &keyring).expect("a key is missing or wrong");
+        let error = refusal.to_string();
+        assert!(matches!(refusal, RecoveryError::Key { .. }) && error.contains(why) && error.contains("/data/log/g"), "{error}");
+        assert!(!error.contains(&KEY_1[..8]) && !error.contains(&KEY_2[..8]));
     }
-    assert_eq!(restart(&mut world, 3, &both), None, "a refusal has changed nothing");
+    assert_eq!(restart(&mut world, 3, &both), None, "the failed starts changed nothing");
     for name in ["plain", "one", "two"] {
         check(&mut world, name, 50);
     }
 }
 
 #[test]
-fn snapshots_are_sealed_as_the_log_is() {
+fn snapshots_are_encrypted_like_the_wal() {
     for (seed, compression) in [(30, Compression::None), (31, Compression::Lz4), (32, Compression::Zstd)] {
         let (one, both) = (keys(&[(1, KEY_1)]), keys(&[(1, KEY_1), (2, KEY_2)]));
         let mut world = world(seed, 2, compression, one.clone());
@@ -185,13 +185,13 @@ fn snapshots_are_sealed_as_the_log_is() {
             .map(|path| SegmentHeader::read(&disk.contents(&path).expect("it is listed")).expect("a header").0.key_number)
             .collect();
         numbers.dedup();
-        assert_eq!(numbers, [1, 2], "of the first snapshot's files, and of the second's");
-        assert!(!disk_holds(&world, VALUE.as_bytes()), "{compression}");
-        // The newest is of key 2: nobody may take it for damaged, and go back to the one before.
-        for (given, why) in
+        assert_eq!(numbers, [1, 2], "the keys of the first and second snapshot");
+        assert!(!disk_contains(&world, VALUE.as_bytes()), "{compression}");
+        // The newest snapshot uses key 2. Recovery must not mistake it for corrupt and fall back to the older one.
+        for (keyring, why) in
             [(one, "encrypted with key 2, and the only key given is 1"), (keys(&[(1, KEY_1), (2, KEY_1)]), "key 2 is not the one")]
         {
-            let refusal = restart(&mut world, 2, &given).expect("a key is missing or wrong");
+            let refusal = restart(&mut world, 2, &keyring).expect("a key is missing or wrong");
             assert!(matches!(refusal, RecoveryError::Key { .. }) && refusal.to_string().contains(why), "{refusal}");
         }
         assert_eq!(restart(&mut world, 1, &both), None);
@@ -200,7 +200,7 @@ fn snapshots_are_sealed_as_the_log_is() {
     }
 }
 
-/// A file of keys that goes with the test.
+/// A temporary key file, deleted on drop.
 struct KeyFile(PathBuf);
 
 impl KeyFile {
@@ -208,7 +208,7 @@ impl KeyFile {
         KeyFile(std::env::temp_dir().join(format!("corewheel-{}-{name}", std::process::id())))
     }
 
-    fn say(&self, text: &str) {
+    fn write_text(&self, text: &str) {
         std::fs::write(&self.0, text).expect("a temporary file");
     }
 }
@@ -234,15 +234,15 @@ fn a_new_key_is_used_without_a_restart() {
         (format!("1 {KEY_1}\n2 {}", &KEY_2[1..]), "line 2: a key must be 64 hexadecimal digits"),
         (String::new(), "no key found"),
     ] {
-        file.say(&text);
-        let said = world.ask(&mut client, "CONFIG SET encryption-reload yes").to_string();
-        assert!(said.contains(why) && !said.contains(&KEY_2[1..9]), "{said}");
+        file.write_text(&text);
+        let error = world.ask(&mut client, "CONFIG SET encryption-reload yes").to_string();
+        assert!(error.contains(why) && !error.contains(&KEY_2[1..9]), "{error}");
     }
     assert!(world.ask(&mut client, "INFO persistence").to_string().contains("log_key_number:1\\r"), "a refused file changes nothing");
-    file.say(&format!("1 {KEY_1}\n2 {KEY_2}\n"));
+    file.write_text(&format!("1 {KEY_1}\n2 {KEY_2}\n"));
     assert_eq!(world.ask(&mut client, "CONFIG SET encryption-reload yes").to_string(), "+OK");
     assert!(world.ask(&mut client, "INFO persistence").to_string().contains("log_key_number:2\\r"));
-    // Two segments of each core, of which the first may have been ready before.
+    // Fill two segments per core, because the first may have been prepared before the reload.
     write(&mut world, &mut client, "after", 4000);
     let newest = |core: u16| {
         let mut of_core: Vec<_> = segments(&world).into_iter().filter(|(_, header, _)| header.stream.core == core).collect();
@@ -256,21 +256,21 @@ fn a_new_key_is_used_without_a_restart() {
 }
 
 #[test]
-fn no_place_in_a_file_is_ever_written_twice_under_one_key() {
+fn no_offset_is_rewritten_under_one_key() {
     for seed in 20..26 {
-        let given = keys(&[(1, KEY_1)]);
-        let mut world = world(seed, 2, Compression::Lz4, given.clone());
+        let keyring = keys(&[(1, KEY_1)]);
+        let mut world = world(seed, 2, Compression::Lz4, keyring.clone());
         let options = world.net.disk(0).options();
-        // What was seen once at a place: header and all.
+        // The first frame seen at each offset, including its header.
         let mut seen: HashMap<(PathBuf, u64), Vec<u8>> = HashMap::new();
         let mut prefixes: HashMap<PathBuf, u32> = HashMap::new();
         for round in 0..30 {
             if round % 10 == 9 {
-                assert_eq!(restart(&mut world, 1 + (seed as u16 + round) % 3, &given), None, "seed {seed}");
+                assert_eq!(restart(&mut world, 1 + (seed as u16 + round) % 3, &keyring), None, "seed {seed}");
             }
             let mut client = world.client();
             write(&mut world, &mut client, &format!("r{round}"), 40);
-            // A disk that is full for a while gets the same frame again.
+            // While the disk is full, the same frame is retried.
             world.net.disk(0).set_options(DiskOptions { full_one_in: 3, ..options.clone() });
             client.send("SET again 1");
             world.pass(Duration::from_millis(120));
@@ -289,18 +289,18 @@ fn no_place_in_a_file_is_ever_written_twice_under_one_key() {
             }
         }
         assert!(seen.len() > 100 && prefixes.len() > 4, "{} frames in {} files", seen.len(), prefixes.len());
-        let mut drawn: Vec<u32> = prefixes.into_values().collect();
-        let files = drawn.len();
-        drawn.sort_unstable();
-        drawn.dedup();
-        assert_eq!(drawn.len(), files, "prefixes are drawn anew for every file");
+        let mut distinct: Vec<u32> = prefixes.into_values().collect();
+        let files = distinct.len();
+        distinct.sort_unstable();
+        distinct.dedup();
+        assert_eq!(distinct.len(), files, "every file has its own nonce prefix");
     }
 }
 
 #[test]
-fn keys_show_nowhere() {
+fn encryption_keys_never_leak() {
     let file = KeyFile::new("hidden");
-    file.say(&format!("1 {KEY_1}\n2 {KEY_2}\n"));
+    file.write_text(&format!("1 {KEY_1}\n2 {KEY_2}\n"));
     let mut recipe = Recipe::new(9, 1).with_directory("/data");
     recipe.settings.keys = keys(&[(1, KEY_1)]);
     recipe.settings.encryption_key_file = Some(file.0.clone());
@@ -308,7 +308,7 @@ fn keys_show_nowhere() {
     let mut world = World::new(recipe);
     assert_eq!(start(&mut world), None);
     let mut client = world.client();
-    let mut said = shown;
+    let mut output = shown;
     for line in [
         "CONFIG SET encryption-reload yes",
         "CONFIG GET *",
@@ -319,22 +319,25 @@ fn keys_show_nowhere() {
         "DEBUG OBJECT none",
         "COMMAND DOCS CONFIG",
     ] {
-        said.push_str(&world.ask(&mut client, line).to_string());
+        output.push_str(&world.ask(&mut client, line).to_string());
     }
     write(&mut world, &mut client, "k", 100);
-    said.push_str(&restart(&mut world, 1, &keys(&[(1, KEY_2)])).expect("a wrong key").to_string());
-    said.push_str(&format!("{:?}", world.cores[0].refusal()));
-    assert!(said.contains("encryption-key-file") && said.contains("the only key given is 1"), "the right things were asked for: {said}");
+    output.push_str(&restart(&mut world, 1, &keys(&[(1, KEY_2)])).expect("a wrong key").to_string());
+    output.push_str(&format!("{:?}", world.cores[0].refusal()));
+    assert!(
+        output.contains("encryption-key-file") && output.contains("the only key given is 1"),
+        "the output covers the key settings and errors: {output}"
+    );
     for key in [KEY_1, KEY_2] {
-        // Eight digits in a row, in either case, and four bytes as they are or as numbers in a list.
-        let lower = said.to_ascii_lowercase();
+        // Look for eight consecutive hex digits in either case, and for key bytes, raw or as a list of numbers.
+        let lower = output.to_ascii_lowercase();
         for at in 0..=key.len() - 8 {
-            assert!(!lower.contains(&key[at..at + 8]), "{said}");
+            assert!(!lower.contains(&key[at..at + 8]), "{output}");
         }
-        let bytes = raw(key);
-        assert!(!said.contains(&format!("{}, {}, {}", bytes[0], bytes[1], bytes[2])));
-        for what in [&bytes[..4], &bytes[28..], key.as_bytes()] {
-            assert!(!disk_holds(&world, what), "on the disk");
+        let bytes = decode_hex(key);
+        assert!(!output.contains(&format!("{}, {}, {}", bytes[0], bytes[1], bytes[2])));
+        for needle in [&bytes[..4], &bytes[28..], key.as_bytes()] {
+            assert!(!disk_contains(&world, needle), "on the disk");
         }
     }
 }

@@ -1,10 +1,10 @@
-//! What the engine answers itself: words, shapes in both dialects, and that all cores agree.
+//! Connection and server commands: reply texts, RESP2 and RESP3 shapes, and consistency across cores.
 
 use simulation::{Recipe, Value, World, check, play};
 use std::time::Duration;
 
 #[test]
-fn hello_agrees_on_the_dialect() {
+fn hello_negotiates_the_protocol() {
     check(
         r#"
         a> HELLO
@@ -34,7 +34,7 @@ fn hello_agrees_on_the_dialect() {
 }
 
 #[test]
-fn nobody_gets_in_without_the_password() {
+fn requirepass_is_enforced() {
     let recipe = || Recipe::new(9, 3).set("requirepass", "open sesame");
     play(
         &mut World::new(recipe()),
@@ -88,7 +88,7 @@ fn nobody_gets_in_without_the_password() {
 }
 
 #[test]
-fn who_asks_a_sentinel_is_told_of_this_server() {
+fn sentinel_commands_describe_this_server() {
     let recipe = || Recipe::new(9, 3).set("requirepass", "pw").set("sentinel-master-name", "main");
     play(
         &mut World::new(recipe()),
@@ -144,7 +144,7 @@ fn databases_are_chosen_by_number() {
 }
 
 #[test]
-fn every_core_knows_every_client() {
+fn client_list_and_kill_span_all_cores() {
     for seed in 1..5 {
         let mut world = World::new(Recipe::new(seed, 3));
         let mut clients: Vec<_> = (0..9).map(|_| world.client()).collect();
@@ -172,22 +172,22 @@ fn every_core_knows_every_client() {
 }
 
 #[test]
-fn who_has_hung_up_is_not_listed() {
+fn disconnected_client_is_not_listed() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(5, cores));
-        let (mut asker, mut other) = (world.client(), world.client());
+        let (mut admin, mut other) = (world.client(), world.client());
         world.ask(&mut other, "PING");
-        world.ask(&mut asker, "PING");
+        world.ask(&mut admin, "PING");
         other.close();
-        asker.send("CLIENT LIST");
-        // The end and the question are both there when a core turns next.
+        admin.send("CLIENT LIST");
+        // The disconnect and the request both arrive before the next event-loop iteration.
         world.net.advance(Duration::from_millis(1));
-        assert_eq!(world.reply(&mut asker).text().lines().count(), 1, "{cores} cores");
+        assert_eq!(world.reply(&mut admin).text().lines().count(), 1, "{cores} cores");
     }
 }
 
 #[test]
-fn a_client_that_does_not_read_is_closed_when_it_is_killed() {
+fn client_kill_closes_a_non_reading_client() {
     let mut world = World::new(Recipe::new(3, 2));
     let (mut a, mut slow) = (world.client(), world.client());
     let id = world.ask(&mut slow, "CLIENT ID").integer();
@@ -199,12 +199,12 @@ fn a_client_that_does_not_read_is_closed_when_it_is_killed() {
     assert_eq!(world.ask(&mut a, &format!("CLIENT KILL ID {id}")).integer(), 1);
     world.closed(&mut slow);
     assert_eq!(world.ask(&mut a, "CLIENT LIST").text().lines().count(), 1);
-    assert_eq!(world.ask(&mut a, "CLIENT KILL SKIPME no").integer(), 1, "the answer comes before the end");
+    assert_eq!(world.ask(&mut a, "CLIENT KILL SKIPME no").integer(), 1, "the reply precedes the close");
     world.closed(&mut a);
 }
 
 #[test]
-fn words_about_clients() {
+fn client_subcommands() {
     check(
         r#"
         a> CLIENT SETNAME "a b"
@@ -264,7 +264,7 @@ fn words_about_clients() {
 }
 
 #[test]
-fn replies_that_are_not_wanted_are_not_sent() {
+fn client_reply_suppresses_replies() {
     check(
         r#"
         a> CLIENT REPLY SKIP
@@ -291,7 +291,7 @@ fn replies_that_are_not_wanted_are_not_sent() {
 }
 
 #[test]
-fn looking_whether_a_key_is_there_is_not_using_it() {
+fn metadata_reads_do_not_reset_idle_time() {
     let mut world = World::new(Recipe::new(1, 2));
     let mut a = world.client();
     world.ask(&mut a, "SET k 1");
@@ -304,20 +304,23 @@ fn looking_whether_a_key_is_there_is_not_using_it() {
 }
 
 #[test]
-fn requests_that_cannot_run_are_counted_with_their_command() {
+fn rejected_calls_are_counted_per_command() {
     let mut world = World::new(Recipe::new(1, 1));
     let mut a = world.client();
     for line in ["SET k", "CLIENT SETNAME", "NOTHING"] {
         world.ask(&mut a, line);
     }
-    let told = world.ask(&mut a, "INFO commandstats").text();
+    let report = world.ask(&mut a, "INFO commandstats").text();
     for name in ["set", "client|setname"] {
-        assert!(told.contains(&format!("cmdstat_{name}:calls=0,usec=0,usec_per_call=0.00,rejected_calls=1,failed_calls=0\r\n")), "{told}");
+        assert!(
+            report.contains(&format!("cmdstat_{name}:calls=0,usec=0,usec_per_call=0.00,rejected_calls=1,failed_calls=0\r\n")),
+            "{report}"
+        );
     }
 }
 
 #[test]
-fn what_is_used_with_no_touch_goes_on_ageing() {
+fn no_touch_preserves_idle_time() {
     for (seed, cores) in [(1, 1), (2, 3), (3, 3)] {
         let mut world = World::new(Recipe::new(seed, cores));
         let (mut quiet, mut other) = (world.client(), world.client());
@@ -333,7 +336,7 @@ fn what_is_used_with_no_touch_goes_on_ageing() {
             assert!(age(&mut world, number) >= 20, "k:{number} on {cores} cores; seed {seed}");
         }
         assert_eq!(world.ask(&mut quiet, "TOUCH k:1 k:2 k:3").integer(), 3);
-        (1..=3).for_each(|number| assert_eq!(age(&mut world, number), 0, "TOUCH says what it does"));
+        (1..=3).for_each(|number| assert_eq!(age(&mut world, number), 0, "TOUCH overrides NO-TOUCH"));
         world.ask(&mut quiet, "CLIENT NO-TOUCH OFF");
         world.ask(&mut quiet, "MGET k:4 k:5 k:6");
         (4..=6).for_each(|number| assert_eq!(age(&mut world, number), 0, "k:{number}"));
@@ -341,37 +344,37 @@ fn what_is_used_with_no_touch_goes_on_ageing() {
 }
 
 #[test]
-fn who_waits_for_replicas_waits_for_the_timeout_and_holds_up_nobody() {
+fn wait_times_out_without_blocking_others() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(4, cores));
-        let (mut waits, mut other) = (world.client(), world.client());
+        let (mut waiter, mut other) = (world.client(), world.client());
         let began = world.net.now().monotonic;
-        waits.send("WAIT 1 250");
-        waits.send("PING");
+        waiter.send("WAIT 1 250");
+        waiter.send("PING");
         world.pass(Duration::from_millis(200));
-        waits.pump();
-        assert_eq!(waits.take_reply(), None);
+        waiter.pump();
+        assert_eq!(waiter.take_reply(), None);
         assert_eq!(world.ask(&mut other, "SET k v").to_string(), "+OK");
-        assert_eq!(world.reply(&mut waits).to_string(), ":0");
+        assert_eq!(world.reply(&mut waiter).to_string(), ":0");
         let ms = world.net.now().monotonic.since(began) / 1_000_000;
         assert!((250..=350).contains(&ms), "answered after {ms} ms");
-        assert_eq!(world.reply(&mut waits).to_string(), "+PONG");
-        // For ever is until the client goes, or the server.
-        waits.send("WAIT 1 0");
-        let mut goes = world.client();
-        goes.send("WAIT 2 0");
+        assert_eq!(world.reply(&mut waiter).to_string(), "+PONG");
+        // A wait without a timeout ends when the client disconnects or the server stops.
+        waiter.send("WAIT 1 0");
+        let mut leaver = world.client();
+        leaver.send("WAIT 2 0");
         world.pass(Duration::from_secs(60));
-        goes.close();
+        leaver.close();
         world.pass(Duration::from_secs(1));
         assert!(world.ask(&mut other, "INFO clients").text().contains("connected_clients:2\r"));
         other.send("SHUTDOWN");
-        assert_eq!(world.reply(&mut waits).to_string(), ":0");
-        world.closed(&mut waits);
+        assert_eq!(world.reply(&mut waiter).to_string(), ":0");
+        world.closed(&mut waiter);
     }
 }
 
 #[test]
-fn a_pause_holds_commands_on_keys_on_every_core() {
+fn pause_delays_key_commands_on_every_core() {
     for (seed, cores) in [(1, 1), (2, 3), (3, 3)] {
         let mut world = World::new(Recipe::new(seed, cores));
         let (mut a, mut b) = (world.client(), world.client());
@@ -391,21 +394,21 @@ fn a_pause_holds_commands_on_keys_on_every_core() {
 }
 
 #[test]
-fn a_pause_of_all_holds_commands_without_keys_but_not_those_for_operators() {
+fn pause_all_delays_ping_but_not_admin_commands() {
     let mut world = World::new(Recipe::new(1, 2));
     let (mut a, mut b) = (world.client(), world.client());
     assert_eq!(world.ask(&mut a, "CLIENT PAUSE 60000").to_string(), "+OK");
     b.send("PING");
     world.pass(Duration::from_millis(500));
     b.pump();
-    assert_eq!(b.take_reply(), None, "clients find out with PING whether they are paused");
+    assert_eq!(b.take_reply(), None, "clients use PING to detect a pause");
     assert!(world.ask(&mut a, "INFO clients").text().contains("blocked_clients:1\r"));
     assert_eq!(world.ask(&mut a, "CLIENT UNPAUSE").to_string(), "+OK");
     assert_eq!(world.reply(&mut b).to_string(), "+PONG");
 }
 
 #[test]
-fn settings_change_on_all_cores_or_nowhere() {
+fn config_set_is_atomic_across_cores() {
     check(
         r#"
         a> CONFIG GET maxclients timeout
@@ -443,7 +446,7 @@ fn settings_change_on_all_cores_or_nowhere() {
 }
 
 #[test]
-fn a_pipeline_of_alike_requests_counts_each() {
+fn similar_pipelined_requests_are_counted_individually() {
     let mut world = World::new(Recipe::new(1, 1));
     let mut client = world.client();
     for number in 0..21 {
@@ -460,15 +463,15 @@ fn a_pipeline_of_alike_requests_counts_each() {
     let histogram = format!("{:?}", world.ask(&mut client, "LATENCY HISTOGRAM sadd"));
     assert!(histogram.contains("21"), "{histogram}");
 
-    // Where every request counts as slow, each is told of by itself.
+    // When every request counts as slow, each gets its own entry.
     world.ask(&mut client, "CONFIG SET slowlog-log-slower-than 0");
     world.ask(&mut client, "SLOWLOG RESET");
     for number in 0..10 {
         client.send(&format!("SADD set other:{number}"));
     }
     (0..10).for_each(|_| drop(world.reply(&mut client)));
-    let told = world.ask(&mut client, "SLOWLOG GET -1").to_string();
-    assert!((0..10).all(|number| told.contains(&format!("other:{number}"))), "{told}");
+    let report = world.ask(&mut client, "SLOWLOG GET -1").to_string();
+    assert!((0..10).all(|number| report.contains(&format!("other:{number}"))), "{report}");
 }
 
 #[test]
@@ -509,7 +512,7 @@ fn counts_are_summed_over_cores() {
 }
 
 #[test]
-fn slow_requests_of_all_cores_are_in_one_log() {
+fn slowlog_covers_all_cores() {
     for (seed, cores) in [(1, 1), (2, 3)] {
         let mut world = World::new(Recipe::new(seed, cores).set("slowlog-log-slower-than", "0"));
         let mut a = world.client();
@@ -536,7 +539,7 @@ fn slow_requests_of_all_cores_are_in_one_log() {
 }
 
 #[test]
-fn slow_requests_tell_where_their_time_went() {
+fn slowlog_times_breaks_down_latency() {
     for (seed, cores) in [(1, 1), (2, 3)] {
         let mut world = World::new(Recipe::new(seed, cores).set("slowlog-log-slower-than", "0"));
         let mut a = world.client();
@@ -552,14 +555,14 @@ fn slow_requests_tell_where_their_time_went() {
             let names: Vec<String> = slow.parts().iter().step_by(2).map(Value::to_string).collect();
             let expected = ["id", "at-ms", "total-us", "parse-us", "queue-us", "hop-us", "apply-us", "sync-us", "send-us", "command"];
             assert_eq!(names[..10], expected.map(|name| format!("\"{name}\"")));
-            // Whoever ran it, its client is known as soon as it is answered.
+            // Whichever core ran the command, the entry names its client as soon as the reply is sent.
             assert!(slow.to_string().ends_with("\"client-name\" \"me\"]"), "{slow}");
         }
     }
 }
 
 #[test]
-fn hot_and_big_keys_of_all_cores_are_told_together() {
+fn hotkeys_and_bigkeys_cover_all_cores() {
     for (seed, cores) in [(1, 1), (2, 3)] {
         let mut world = World::new(Recipe::new(seed, cores).set("hotkeys-sample", "1"));
         let mut a = world.client();
@@ -581,7 +584,7 @@ fn hot_and_big_keys_of_all_cores_are_told_together() {
 }
 
 #[test]
-fn words_about_the_server() {
+fn server_commands() {
     check(
         r#"
         a> ECHO hello
@@ -679,7 +682,7 @@ fn words_about_the_server() {
 }
 
 #[test]
-fn debug_is_for_those_who_may() {
+fn debug_command_can_be_disabled() {
     let mut recipe = Recipe::new(8, 2);
     recipe.settings.debug_command = "no".into();
     play(
@@ -701,16 +704,16 @@ fn a_shutdown_ends_every_core() {
     clients[0].send("SHUTDOWN NOSAVE");
     for client in &mut clients {
         world.closed(client);
-        assert!(client.take_bytes().is_empty(), "the end is the answer");
+        assert!(client.take_bytes().is_empty(), "the connection closes without a reply");
     }
 }
 
 #[test]
-fn those_who_watch_see_every_cores_commands_and_no_secret() {
+fn monitor_covers_all_cores_and_redacts_secrets() {
     for (seed, cores) in [(1, 1), (2, 3), (3, 3)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let (mut watcher, mut a, mut b) = (world.client(), world.client(), world.client());
-        assert_eq!(world.ask(&mut watcher, "MONITOR").to_string(), "+OK");
+        let (mut monitor, mut a, mut b) = (world.client(), world.client(), world.client());
+        assert_eq!(world.ask(&mut monitor, "MONITOR").to_string(), "+OK");
         world.ask(&mut a, "SET k \"a\\nb\"");
         world.ask(&mut b, "SELECT 3");
         world.ask(&mut b, "MGET k l m n");
@@ -719,13 +722,13 @@ fn those_who_watch_see_every_cores_commands_and_no_secret() {
         world.ask(&mut b, "HELLO 2 AUTH default pw2");
         let mut lines = Vec::new();
         for _ in 0..5 {
-            lines.push(world.reply(&mut watcher).text());
+            lines.push(world.reply(&mut monitor).text());
         }
         // Lines of different cores may overtake each other.
-        lines.sort_by_key(|line| line.split_once("] ").map(|(_, words)| words.to_owned()));
-        let words: Vec<&str> = lines.iter().map(|line| line.split_once("] ").expect("a place and words").1).collect();
+        lines.sort_by_key(|line| line.split_once("] ").map(|(_, args)| args.to_owned()));
+        let args: Vec<&str> = lines.iter().map(|line| line.split_once("] ").expect("a prefix and arguments").1).collect();
         assert_eq!(
-            words,
+            args,
             [
                 r#""AUTH" "(redacted)" "(redacted)""#,
                 r#""HELLO" "2" "AUTH" "(redacted)" "(redacted)""#,
@@ -735,16 +738,16 @@ fn those_who_watch_see_every_cores_commands_and_no_secret() {
             ]
         );
         assert!(lines.iter().any(|line| line.contains(" [3 ")), "{lines:?}");
-        assert_eq!(world.ask(&mut watcher, "RESET").to_string(), "+RESET");
+        assert_eq!(world.ask(&mut monitor, "RESET").to_string(), "+RESET");
         world.ask(&mut b, "GET k");
         world.pass(Duration::from_millis(10));
-        watcher.pump();
-        assert_eq!(watcher.take_reply(), None, "nobody watches any more");
+        monitor.pump();
+        assert_eq!(monitor.take_reply(), None, "RESET ends monitoring");
     }
 }
 
 #[test]
-fn scan_walks_all_cores_and_every_key_once() {
+fn scan_returns_every_key_once() {
     for (seed, cores) in [(1, 1), (2, 2), (3, 7)] {
         let mut world = World::new(Recipe::new(seed, cores));
         let mut a = world.client();
@@ -752,7 +755,7 @@ fn scan_walks_all_cores_and_every_key_once() {
         for key in &expected {
             world.ask(&mut a, &format!("SET {key} x"));
         }
-        assert_eq!(world.ask(&mut a, "SCAN 0 COUNT 100000").parts()[0].text(), "0", "who asks for all gets all in one answer");
+        assert_eq!(world.ask(&mut a, "SCAN 0 COUNT 100000").parts()[0].text(), "0", "a large COUNT finishes in one call");
         let (mut cursor, mut seen) = ("0".to_owned(), Vec::new());
         loop {
             let step = world.ask(&mut a, &format!("SCAN {cursor} COUNT 20"));
@@ -779,7 +782,7 @@ fn scan_walks_all_cores_and_every_key_once() {
 }
 
 #[test]
-fn cores_show_themselves_as_cluster_nodes() {
+fn cores_appear_as_cluster_nodes() {
     let mut world = World::new(Recipe::new(4, 3).with_cluster_ports());
     play(
         &mut world,
@@ -836,10 +839,9 @@ fn cores_show_themselves_as_cluster_nodes() {
     assert_eq!(world.ask(&mut client, "CLUSTER REPLICAS nobody").to_string(), "-ERR Unknown node nobody");
 }
 
-/// Clients that find out for themselves whether they talk to a cluster would do without databases and commands on keys of several
-/// cores.
+/// Otherwise, clients that auto-detect a cluster would stop using databases and cross-core multi-key commands.
 #[test]
-fn the_main_port_is_no_cluster_to_any_client() {
+fn main_port_does_not_report_cluster_mode() {
     play(
         &mut World::new(Recipe::new(4, 3).with_cluster_ports()),
         r#"
@@ -860,7 +862,7 @@ fn the_main_port_is_no_cluster_to_any_client() {
 }
 
 #[test]
-fn memory_is_told_by_part() {
+fn memory_stats_reports_a_breakdown() {
     for proto in [2, 3] {
         let mut world = World::new(Recipe::new(6, 2));
         let mut a = world.client();

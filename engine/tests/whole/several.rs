@@ -1,11 +1,11 @@
-//! Several cores, several clients: replies in order, and commands on many keys that nobody sees half done.
+//! Several cores and clients: replies stay in order, and multi-key commands are atomic.
 
 use netio::sim::Rng;
 use simulation::{Client, Recipe, World};
 use std::time::Duration;
 
-/// What is asked in a pipeline, and how its reply begins.
-const QUESTIONS: &[(&str, &str)] = &[
+/// Requests to pipeline, each with the expected prefix of its reply.
+const REQUESTS: &[(&str, &str)] = &[
     ("SET k:1 x", "+OK"),
     ("GET k:2", ""),
     ("MGET k:1 k:2 k:3 k:4 k:5", "["),
@@ -26,34 +26,34 @@ const QUESTIONS: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn replies_leave_in_the_order_of_their_requests() {
+fn replies_are_sent_in_request_order() {
     for (seed, cores) in [(1, 1), (2, 2), (3, 3), (4, 3), (5, 5), (6, 1)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let mut chance = Rng::new(seed);
+        let mut rng = Rng::new(seed);
         let mut clients: Vec<(Client, Vec<String>)> = (0..4).map(|_| (world.client(), Vec::new())).collect();
         for (index, (client, expected)) in clients.iter_mut().enumerate() {
             for number in 0..300 {
-                let (question, answer) = QUESTIONS[chance.below(QUESTIONS.len() as u64) as usize];
-                client.send(question);
-                expected.push(answer.to_owned());
-                if chance.one_in(2) {
+                let (request, reply_prefix) = REQUESTS[rng.below(REQUESTS.len() as u64) as usize];
+                client.send(request);
+                expected.push(reply_prefix.to_owned());
+                if rng.one_in(2) {
                     client.send(&format!("ECHO {index}:{number}"));
                     expected.push(format!("\"{index}:{number}\""));
                 }
             }
         }
         for (client, expected) in &mut clients {
-            for (position, begin) in expected.iter().enumerate() {
+            for (position, prefix) in expected.iter().enumerate() {
                 let got = world.reply(client).to_string();
-                assert!(got.starts_with(begin.as_str()), "reply {position}: wanted {begin}, got {got}; seed {seed}, {cores} cores");
+                assert!(got.starts_with(prefix.as_str()), "reply {position}: wanted {prefix}, got {got}; seed {seed}, {cores} cores");
             }
         }
     }
 }
 
-/// As a reader that looks at one stream after the other would hear of it.
+/// The error is the one that checking the streams sequentially would find first.
 #[test]
-fn a_reader_of_several_cores_hears_of_the_first_mistake() {
+fn cross_shard_xread_reports_the_first_error() {
     const BAD_ID: &str = "-ERR Invalid stream ID";
     const BAD_SIGN: &str = "-ERR The > ID can be specified only";
     for cores in 1..=5 {
@@ -64,7 +64,7 @@ fn a_reader_of_several_cores_hears_of_the_first_mistake() {
             world.ask(&mut client, &format!("SET text{number} x"));
         }
         for number in 0..4 {
-            for (line, begin) in [
+            for (line, prefix) in [
                 (format!("XREAD STREAMS s0 text{number} s1 0 0 x"), "-WRONGTYPE"),
                 (format!("XREAD STREAMS s0 s{number} text1 0 x 0"), BAD_ID),
                 (format!("XREAD STREAMS s1 text{number} s2 x 0 0"), BAD_ID),
@@ -74,15 +74,15 @@ fn a_reader_of_several_cores_hears_of_the_first_mistake() {
                 (format!("XREAD STREAMS s{number} s1 s2 $ + 1-1"), "["),
             ] {
                 let got = world.ask(&mut client, &line).to_string();
-                assert!(got.starts_with(begin), "{line}: {got}; {cores} cores");
+                assert!(got.starts_with(prefix), "{line}: {got}; {cores} cores");
             }
         }
     }
 }
 
-/// A pipeline often does the same to one key many times; such requests are read by comparing them with the one before.
+/// Pipelines often repeat a command on one key. The parser handles such a request by comparing it with the previous one.
 #[test]
-fn requests_that_begin_alike_are_answered_as_one_by_one() {
+fn similar_pipelined_requests_match_sequential_execution() {
     const FORMS: [&str; 16] = [
         "RPUSH list #",
         "RPUSH list # #",
@@ -102,119 +102,119 @@ fn requests_that_begin_alike_are_answered_as_one_by_one() {
         "COPY text text# REPLACE",
     ];
     for (seed, cores) in [(21, 1), (22, 1), (23, 3), (24, 3)] {
-        let mut chance = Rng::new(seed);
+        let mut rng = Rng::new(seed);
         let mut lines = Vec::new();
         while lines.len() < 2000 {
-            let form = FORMS[chance.below(FORMS.len() as u64) as usize];
-            for _ in 0..=chance.below(8) {
-                let word = "7".repeat(1 + chance.below(12) as usize);
+            let form = FORMS[rng.below(FORMS.len() as u64) as usize];
+            for _ in 0..=rng.below(8) {
+                let word = "7".repeat(1 + rng.below(12) as usize);
                 lines.push(form.replace('#', &word));
             }
         }
         let (mut together, mut alone) = (World::new(Recipe::new(seed, cores)), World::new(Recipe::new(seed, cores)));
-        let (mut hasty, mut patient) = (together.client(), alone.client());
-        lines.iter().for_each(|line| hasty.send(line));
+        let (mut pipelined, mut sequential) = (together.client(), alone.client());
+        lines.iter().for_each(|line| pipelined.send(line));
         for (position, line) in lines.iter().enumerate() {
-            let (got, wanted) = (together.reply(&mut hasty).to_string(), alone.ask(&mut patient, line).to_string());
+            let (got, wanted) = (together.reply(&mut pipelined).to_string(), alone.ask(&mut sequential, line).to_string());
             assert_eq!(got, wanted, "reply {position}, to {line}; seed {seed}, {cores} cores");
         }
     }
 }
 
 #[test]
-fn what_was_said_before_the_end_is_answered() {
+fn requests_before_a_half_close_are_answered() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(8, cores));
         for round in 1..=20 {
-            let (mut in_pieces, mut hasty) = (world.client(), world.client());
+            let (mut in_pieces, mut pipelined) = (world.client(), world.client());
             in_pieces.send_bytes(b"*2\r\n$4\r\nINCR\r\n$6\r\npie");
             world.pass(Duration::from_millis(1));
             in_pieces.send_bytes(b"ces\r\n");
             in_pieces.finish();
             assert_eq!(world.reply(&mut in_pieces).to_string(), format!(":{round}"), "{cores} cores");
             for line in ["INCR hasty", "CLIENT GETNAME", "PING", "GET hasty"] {
-                hasty.send(line);
+                pipelined.send(line);
             }
-            hasty.finish();
+            pipelined.finish();
             for reply in [&format!(":{round}"), "nil", "+PONG", &format!("\"{round}\"")] {
-                assert_eq!(world.reply(&mut hasty).to_string(), reply, "{cores} cores");
+                assert_eq!(world.reply(&mut pipelined).to_string(), reply, "{cores} cores");
             }
             world.closed(&mut in_pieces);
-            world.closed(&mut hasty);
+            world.closed(&mut pipelined);
         }
     }
 }
 
 #[test]
-fn a_handshake_in_one_packet_is_answered_in_order() {
+fn pipelined_handshake_is_answered_in_order() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(7, cores));
         let mut client = world.client();
         for line in ["hello 3", "client SETINFO LIB-NAME ioredis", "info", "PING", "SLOWLOG LEN", "DBSIZE", "GET none"] {
             client.send(line);
         }
-        let begins = ["{\"server\"", "+OK", "=txt:# Server", "+PONG", ":0", ":0", "null"];
-        for begin in begins {
+        let prefixes = ["{\"server\"", "+OK", "=txt:# Server", "+PONG", ":0", ":0", "null"];
+        for prefix in prefixes {
             let got = world.reply(&mut client).to_string();
-            assert!(got.starts_with(begin), "wanted {begin}, got {got}; {cores} cores");
+            assert!(got.starts_with(prefix), "wanted {prefix}, got {got}; {cores} cores");
         }
     }
 }
 
-/// Writers set all keys to their own word, readers must never see two words; on the way the same keys are counted, deleted
-/// and set only if absent, and all there is is emptied or exchanged.
+/// Writers set all keys to one unique value, and readers must never see two different values. Meanwhile, clients also count, delete and
+/// conditionally set the same keys, and flush or swap databases.
 #[test]
-fn commands_on_many_keys_are_never_seen_half_done() {
+fn multi_key_commands_are_atomic() {
     const KEYS: [&str; 7] = ["a", "b", "c", "d", "e", "f", "g"];
     for (seed, cores) in [(11, 2), (12, 3), (13, 3), (14, 7), (15, 5)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let mut chance = Rng::new(seed);
-        let mut clients: Vec<(Client, Vec<Wish>)> = (0..8).map(|_| (world.client(), Vec::new())).collect();
+        let mut rng = Rng::new(seed);
+        let mut clients: Vec<(Client, Vec<Expect>)> = (0..8).map(|_| (world.client(), Vec::new())).collect();
         for round in 0..60 {
-            for (index, (client, wishes)) in clients.iter_mut().enumerate() {
+            for (index, (client, expectations)) in clients.iter_mut().enumerate() {
                 let mut keys = KEYS;
-                chance.shuffle(&mut keys);
-                let (line, wish) = match (index % 2, chance.below(8)) {
-                    (0, 0) => (format!("DEL {}", keys.join(" ")), Wish::NoneOrAll),
+                rng.shuffle(&mut keys);
+                let (line, expectation) = match (index % 2, rng.below(8)) {
+                    (0, 0) => (format!("DEL {}", keys.join(" ")), Expect::NoneOrAll),
                     (0, 1) => {
                         let pairs: Vec<String> = keys.iter().map(|key| format!("{key} n{index}:{round}")).collect();
-                        (format!("MSETNX {}", pairs.join(" ")), Wish::Number)
+                        (format!("MSETNX {}", pairs.join(" ")), Expect::Number)
                     }
-                    (0, 2) => (["FLUSHALL", "FLUSHDB", "SWAPDB 0 1"][chance.below(3) as usize].to_owned(), Wish::Ok),
+                    (0, 2) => (["FLUSHALL", "FLUSHDB", "SWAPDB 0 1"][rng.below(3) as usize].to_owned(), Expect::Ok),
                     (0, _) => {
                         let pairs: Vec<String> = keys.iter().map(|key| format!("{key} w{index}:{round}")).collect();
-                        (format!("MSET {}", pairs.join(" ")), Wish::Ok)
+                        (format!("MSET {}", pairs.join(" ")), Expect::Ok)
                     }
-                    (_, 0) => (format!("EXISTS {}", keys.join(" ")), Wish::NoneOrAll),
-                    _ => (format!("MGET {}", keys.join(" ")), Wish::OneWord),
+                    (_, 0) => (format!("EXISTS {}", keys.join(" ")), Expect::NoneOrAll),
+                    _ => (format!("MGET {}", keys.join(" ")), Expect::SameValue),
                 };
                 client.send(&line);
-                wishes.push(wish);
+                expectations.push(expectation);
             }
         }
-        for (client, wishes) in &mut clients {
-            for wish in wishes.iter() {
+        for (client, expectations) in &mut clients {
+            for expectation in expectations.iter() {
                 let got = world.reply(client);
-                let fits = match wish {
-                    Wish::Ok => got.to_string() == "+OK",
-                    Wish::Number => matches!(got.integer(), 0 | 1),
-                    Wish::NoneOrAll => got.integer() == 0 || got.integer() == KEYS.len() as i64,
-                    Wish::OneWord => got.parts().iter().all(|part| *part == got.parts()[0]),
+                let is_expected = match expectation {
+                    Expect::Ok => got.to_string() == "+OK",
+                    Expect::Number => matches!(got.integer(), 0 | 1),
+                    Expect::NoneOrAll => got.integer() == 0 || got.integer() == KEYS.len() as i64,
+                    Expect::SameValue => got.parts().iter().all(|part| *part == got.parts()[0]),
                 };
-                assert!(fits, "{got}; seed {seed}, {cores} cores");
+                assert!(is_expected, "{got}; seed {seed}, {cores} cores");
             }
         }
     }
 }
 
-/// A request on two keys of one core waits because the first is held; the next of the same client, on the second key alone, must
+/// A request on two keys of one core waits because the first key is locked. The same client's next request, on only the second key, must
 /// not overtake it.
 #[test]
-fn a_request_that_waits_for_one_of_its_keys_is_not_overtaken_on_the_other() {
+fn request_waiting_for_a_lock_is_not_overtaken() {
     for (seed, cores) in [(21, 2), (22, 3), (23, 4), (24, 5)] {
         let mut world = World::new(Recipe::new(seed, cores));
         let mut others: Vec<Client> = (0..4).map(|_| world.client()).collect();
-        // One for each core to be the one that owns the keys, or not to be.
+        // Enough clients that some are on the core that owns the keys and some are not.
         let mut clients: Vec<Client> = (0..6).map(|_| world.client()).collect();
         for round in 0..80 {
             for (index, other) in others.iter_mut().enumerate() {
@@ -236,15 +236,15 @@ fn a_request_that_waits_for_one_of_its_keys_is_not_overtaken_on_the_other() {
 }
 
 /// What a reply must look like.
-enum Wish {
+enum Expect {
     Ok,
     Number,
     NoneOrAll,
-    OneWord,
+    SameValue,
 }
 
 #[test]
-fn keys_that_move_between_cores_arrive_whole() {
+fn keys_move_between_cores_intact() {
     for (seed, cores) in [(21, 2), (22, 3), (23, 5)] {
         let mut world = World::new(Recipe::new(seed, cores));
         let mut a = world.client();
@@ -267,15 +267,15 @@ fn keys_that_move_between_cores_arrive_whole() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_server() {
+fn simulation_is_deterministic() {
     let history = |seed| {
         let mut world = World::new(Recipe::new(seed, 3));
         let mut clients: Vec<Client> = (0..5).map(|_| world.client()).collect();
-        let mut chance = Rng::new(seed);
+        let mut rng = Rng::new(seed);
         for _ in 0..200 {
-            let client = &mut clients[chance.below(5) as usize];
-            let key = chance.below(50);
-            world.ask(client, &format!("SET k:{key} {}", chance.below(1000)));
+            let client = &mut clients[rng.below(5) as usize];
+            let key = rng.below(50);
+            world.ask(client, &format!("SET k:{key} {}", rng.below(1000)));
             world.ask(client, "MGET k:1 k:2 k:3 k:4");
         }
         world.net.digest()
@@ -285,7 +285,7 @@ fn the_same_seed_is_the_same_server() {
 }
 
 #[test]
-fn a_key_without_its_value_is_refused_whatever_core_it_is_on() {
+fn mset_without_a_value_is_rejected() {
     let mut world = World::new(Recipe::new(41, 3));
     let mut client = world.client();
     for line in ["MSET k7 k1 v k0 v", "MSET a 1 b", "MSETNX a 1 b 2 c", "MSET a 1 b 2 c 3 d"] {
@@ -296,7 +296,7 @@ fn a_key_without_its_value_is_refused_whatever_core_it_is_on() {
 }
 
 #[test]
-fn a_flush_through_a_cores_own_port_is_that_cores_alone_and_answered_in_order() {
+fn per_core_flush_is_local_and_ordered() {
     let mut world = World::new(Recipe::new(42, 3).with_cluster_ports());
     let mut client = world.client();
     for number in 0..50 {

@@ -56,7 +56,7 @@ fn a_user_leaves_connections_for_others() {
 }
 
 #[test]
-fn an_address_that_never_logs_in_leaves_connections_for_others() {
+fn unauthenticated_address_leaves_connections_for_others() {
     let (mut world, _admin) = world(Recipe::new(2, 3).set("maxclients", "65"));
     let _idle: Vec<_> = (0..60).map(|_| connect(&mut world, "PING => -NOAUTH")).collect();
     let mut refused = world.client();
@@ -95,7 +95,7 @@ fn dedicated_gateway_connections_count_as_their_user() {
 }
 
 #[test]
-fn refused_gateway_requests_spend_no_quota_and_reveal_no_name() {
+fn refused_gateway_requests_spend_and_reveal_nothing() {
     let (mut world, mut admin) = world(Recipe::new(5, 3));
     run(&mut world, &mut admin, "NAMESPACE CONFIG a max-ops 1");
     world.pass(Duration::from_secs(10));
@@ -131,7 +131,7 @@ fn namespace_0_is_charged_only_for_its_own_users() {
 }
 
 #[test]
-fn a_loaded_script_is_charged_once_until_the_flush() {
+fn loaded_script_is_charged_once_until_flushed() {
     let (mut world, mut admin) = world(Recipe::new(7, 3));
     let (mut a, mut b) = (connect(&mut world, "AUTH a pw"), connect(&mut world, "AUTH b pw"));
     run(&mut world, &mut a, "MULTI; SCRIPT LOAD \"return 1\" => +QUEUED; EXEC => [\"e0e1f9fa");
@@ -143,7 +143,7 @@ fn a_loaded_script_is_charged_once_until_the_flush() {
 }
 
 #[test]
-fn clients_that_never_read_leave_buffering_for_another_user() {
+fn non_reading_clients_leave_buffers_for_others() {
     let mut world = World::new(Recipe::new(8, 1).set("maxmemory", "100mb"));
     connect(&mut world, &format!("ACL SETUSER a on >pw ~* +@all; ACL SETUSER b on >pw ~* +@all; SET large {}", "x".repeat(500_000)));
     let mut stuck: Vec<_> = (0..4).map(|_| connect(&mut world, "AUTH a pw")).collect();

@@ -46,7 +46,7 @@ fn writes_acknowledged_during_a_shutdown_are_saved() {
 }
 
 #[test]
-fn a_failed_save_cancels_the_shutdown_unless_it_is_forced() {
+fn failed_save_cancels_shutdown_unless_forced() {
     let mut world = start(snapshot_only(1, 3));
     world.net.disk(0).set_options(DiskOptions { capacity_bytes: 0, ..DiskOptions::default() });
     play(
@@ -74,7 +74,7 @@ fn abort_cancels_a_shutdown_that_is_saving() {
 }
 
 #[test]
-fn commands_that_are_not_paused_neither_cancel_a_shutdown_nor_lose_writes() {
+fn unpaused_commands_neither_cancel_shutdown_nor_lose_writes() {
     for cores in [1, 3] {
         let (mut world, writes, _) = shut_down_during(cores, |_| "CLIENT UNPAUSE".to_owned());
         assert_eq!(world.ask(&mut world.client(), "INCRBY k 0").integer(), writes, "{cores} cores");

@@ -1,10 +1,10 @@
-//! The slow log of a server of many cores.
+//! The slow log of a multi-core server.
 
 use simulation::{Recipe, Value, World};
 
-/// Though many cores have part of it.
+/// The order and length limit are global, although each core holds part of the log.
 #[test]
-fn the_slow_log_has_one_order_and_one_bound() {
+fn slowlog_has_a_global_order_and_limit() {
     for (seed, cores) in [(1, 1), (2, 2), (3, 3)] {
         let mut world = World::new(Recipe::new(seed, cores).set("slowlog-log-slower-than", "0"));
         let mut client = world.client();

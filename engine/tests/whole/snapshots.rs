@@ -1,4 +1,4 @@
-//! Snapshots on a simulated disk: what they show, what they make superfluous, and what happens when one cannot be made or read.
+//! Snapshots on a simulated disk: their contents, WAL truncation, and failures to write or read them.
 
 use engine::persistence::recovery::RecoveryError;
 use netio::SimDisk;
@@ -16,12 +16,12 @@ fn recipe(seed: u64, cores: u16) -> Recipe {
 
 fn world(recipe: Recipe) -> World {
     let mut world = World::new(recipe);
-    serves(&mut world);
+    wait_for_recovery(&mut world);
     world
 }
 
 /// Waits until recovery is over.
-fn serves(world: &mut World) {
+fn wait_for_recovery(world: &mut World) {
     for _ in 0..20_000 {
         assert_eq!(world.cores[0].refusal(), None);
         if !world.cores.iter().any(|core| core.is_loading()) {
@@ -43,16 +43,16 @@ fn lose_power(world: &mut World, cores: u16) {
     world.cores.clear();
     disk(world).lose_power();
     world.restart(cores);
-    serves(world);
+    wait_for_recovery(world);
 }
 
-/// Numbers of the snapshots that have a manifest.
-fn kept(world: &World) -> Vec<u64> {
+/// IDs of the snapshots that have a manifest.
+fn snapshot_ids(world: &World) -> Vec<u64> {
     let manifests = disk(world).files().into_iter().map(|(path, _)| path).filter(|path| path.ends_with("manifest"));
     manifests.filter_map(|path| snapshot_id(path.parent()?.file_name()?.to_str()?)).collect()
 }
 
-/// Files of the log, and their bytes.
+/// The WAL segments and their sizes.
 fn log_files(world: &World) -> Vec<(PathBuf, u64)> {
     let is_log = |path: &PathBuf| path.file_name().and_then(|name| name.to_str()).is_some_and(|name| segment_of(name).is_some());
     disk(world).files().into_iter().filter(|(path, _)| is_log(path)).collect()
@@ -64,13 +64,13 @@ fn info(world: &mut World, client: &mut Client, field: &str) -> String {
     text[from..].split("\\r\\n").next().expect("a value").to_owned()
 }
 
-/// All databases' contents as one number, whatever core has them.
+/// A digest of all databases that does not depend on the number of cores.
 fn digest(world: &mut World, client: &mut Client) -> String {
     world.ask(client, "DEBUG DIGEST").to_string()
 }
 
 #[test]
-fn what_was_saved_is_there_on_any_number_of_cores_and_the_log_is_short() {
+fn snapshot_truncates_wal_and_loads_on_any_cores() {
     for (seed, cores) in [(1, 1), (2, 2), (3, 3)] {
         let mut world = world(recipe(seed, cores));
         let mut client = world.client();
@@ -85,7 +85,7 @@ fn what_was_saved_is_there_on_any_number_of_cores_and_the_log_is_short() {
         assert_eq!(world.ask(&mut client, "SAVE").to_string(), "+OK");
         assert!(world.ask(&mut client, "LASTSAVE").integer() >= before + 2);
         assert_eq!(info(&mut world, &mut client, "rdb_changes_since_last_save"), "0");
-        assert_eq!((kept(&world), info(&mut world, &mut client, "rdb_saves")), (vec![1], "1".to_owned()));
+        assert_eq!((snapshot_ids(&world), info(&mut world, &mut client, "rdb_saves")), (vec![1], "1".to_owned()));
         assert!(log_files(&world).len() <= 2 * usize::from(cores), "{:?}", log_files(&world));
         world.ask(&mut client, "APPEND k:7 +");
         world.ask(&mut client, "DEL k:8");
@@ -96,24 +96,24 @@ fn what_was_saved_is_there_on_any_number_of_cores_and_the_log_is_short() {
             assert_eq!(digest(&mut world, &mut client), expected, "seed {seed}, now {cores} cores");
             assert_eq!(world.ask(&mut client, "STRLEN k:7").integer(), 302);
         }
-        // What the generations before have left goes with the second snapshot of this one.
+        // The second snapshot of this generation deletes the files of earlier generations.
         let mut client = world.client();
         for _ in 0..2 {
             assert_eq!(world.ask(&mut client, "SAVE").to_string(), "+OK");
         }
         assert!(log_files(&world).len() <= 2, "{:?}", log_files(&world));
-        assert_eq!(kept(&world).len(), 2);
+        assert_eq!(snapshot_ids(&world).len(), 2);
         lose_power(&mut world, 2);
         let mut client = world.client();
         assert_eq!(digest(&mut world, &mut client), expected);
     }
 }
 
-/// Clients that write whatever they like while snapshots are made one after the other.
+/// Clients send random writes during consecutive snapshots.
 #[test]
-fn commands_go_on_while_a_snapshot_is_made_and_none_is_lost_or_done_twice() {
+fn writes_during_snapshots_apply_exactly_once() {
     for seed in 1..=8 {
-        let mut chance = Rng::new(seed);
+        let mut rng = Rng::new(seed);
         let cores = 1 + (seed % 4) as u16;
         let mut world = world(recipe(seed, cores).set("durability", if seed % 3 == 0 { "periodic:50" } else { "batch" }));
         let mut client = world.client();
@@ -127,15 +127,15 @@ fn commands_go_on_while_a_snapshot_is_made_and_none_is_lost_or_done_twice() {
                 || info(&mut world, &mut client, "rdb_saves") != (round + 1).to_string()
             {
                 for writer in &mut writers {
-                    let (a, b) = (chance.below(400), chance.below(400));
-                    let line = match chance.below(12) {
+                    let (a, b) = (rng.below(400), rng.below(400));
+                    let line = match rng.below(12) {
                         0 => format!("MSET k:{a} {round} k:{b} {round}"),
                         1 => format!("RENAME k:{a} k:{b}"),
                         2 => format!("COPY k:{a} k:{b} REPLACE"),
                         3 => format!("DEL k:{a} k:{b}"),
-                        4 => format!("SET k:{a} t PX {}", 1 + chance.below(30)),
-                        5 if chance.one_in(20) => "FLUSHDB".to_owned(),
-                        6 if chance.one_in(10) => "SWAPDB 0 1".to_owned(),
+                        4 => format!("SET k:{a} t PX {}", 1 + rng.below(30)),
+                        5 if rng.one_in(20) => "FLUSHDB".to_owned(),
+                        6 if rng.one_in(10) => "SWAPDB 0 1".to_owned(),
                         7 => format!("SET k:{a} {}", "x".repeat(1000)),
                         _ => format!("APPEND k:{a} {round}"),
                     };
@@ -144,7 +144,7 @@ fn commands_go_on_while_a_snapshot_is_made_and_none_is_lost_or_done_twice() {
             }
         }
         assert_eq!(info(&mut world, &mut client, "rdb_last_bgsave_status"), "ok");
-        // Nothing that has a deadline is left to change the digest.
+        // Let all TTLs expire, so that the digest is stable.
         world.pass(Duration::from_millis(100));
         let expected = digest(&mut world, &mut client);
         assert_eq!(world.ask(&mut client, "WAITAOF 1 0 0").to_string(), "[:1 :0]");
@@ -156,21 +156,21 @@ fn commands_go_on_while_a_snapshot_is_made_and_none_is_lost_or_done_twice() {
     }
 }
 
-/// Collections that take many turns to be saved, and change in each of them.
+/// These collections take many iterations to serialize, and change in each of them.
 #[test]
-fn long_collections_are_saved_while_they_change_and_loaded_on_any_number_of_cores() {
+fn large_collections_are_saved_while_changing() {
     for seed in 1..=4 {
-        let mut chance = Rng::new(seed);
+        let mut rng = Rng::new(seed);
         let cores = 1 + (seed % 3) as u16;
         let mut world = world(recipe(seed, cores));
         let mut client = world.client();
         for from in (0..3000).step_by(250) {
-            let words = |of: &dyn Fn(u64) -> String| (from..from + 250).map(of).collect::<String>();
+            let args = |of: &dyn Fn(u64) -> String| (from..from + 250).map(of).collect::<String>();
             for line in [
-                format!("RPUSH list{}", words(&|number| format!(" e{number}{}", "-".repeat(number as usize % 50)))),
-                format!("SADD set{}", words(&|number| format!(" e{number}"))),
-                format!("HSET hash{}", words(&|number| format!(" e{number} {number}"))),
-                format!("ZADD sorted{}", words(&|number| format!(" {} e{number}", number * 7 % 100))),
+                format!("RPUSH list{}", args(&|number| format!(" e{number}{}", "-".repeat(number as usize % 50)))),
+                format!("SADD set{}", args(&|number| format!(" e{number}"))),
+                format!("HSET hash{}", args(&|number| format!(" e{number} {number}"))),
+                format!("ZADD sorted{}", args(&|number| format!(" {} e{number}", number * 7 % 100))),
             ] {
                 world.ask(&mut client, &line);
             }
@@ -187,10 +187,10 @@ fn long_collections_are_saved_while_they_change_and_loaded_on_any_number_of_core
             while info(&mut world, &mut client, "rdb_bgsave_in_progress") == "1"
                 || info(&mut world, &mut client, "rdb_saves") != (round + 1).to_string()
             {
-                const AT_ONCE: usize = 12;
-                for _ in 0..AT_ONCE {
-                    let (number, other) = (chance.below(3000), chance.below(3000));
-                    let line = match chance.below(26) {
+                const PIPELINE_DEPTH: usize = 12;
+                for _ in 0..PIPELINE_DEPTH {
+                    let (number, other) = (rng.below(3000), rng.below(3000));
+                    let line = match rng.below(26) {
                         0..3 => format!("LSET list {} s{round}", number / 2),
                         3 => format!("LPOP list {}", number / 500),
                         4 => format!("RPUSH list p{number}"),
@@ -211,8 +211,8 @@ fn long_collections_are_saved_while_they_change_and_loaded_on_any_number_of_core
                     };
                     writer.send(&line);
                 }
-                (0..AT_ONCE).for_each(|_| drop(world.reply(&mut writer)));
-                changes += AT_ONCE;
+                (0..PIPELINE_DEPTH).for_each(|_| drop(world.reply(&mut writer)));
+                changes += PIPELINE_DEPTH;
             }
             assert!(changes > 20, "{changes} changes while {cores} cores saved");
         }
@@ -226,7 +226,7 @@ fn long_collections_are_saved_while_they_change_and_loaded_on_any_number_of_core
 }
 
 #[test]
-fn a_snapshot_that_cannot_be_read_is_passed_over_for_the_one_before() {
+fn corrupt_snapshot_falls_back_to_the_previous() {
     for seed in 1..=6 {
         let mut world = world(recipe(seed, 2));
         let mut client = world.client();
@@ -237,23 +237,23 @@ fn a_snapshot_that_cannot_be_read_is_passed_over_for_the_one_before() {
             assert_eq!(world.ask(&mut client, "SAVE").to_string(), "+OK");
         }
         let expected = digest(&mut world, &mut client);
-        assert_eq!(kept(&world), [2, 3]);
+        assert_eq!(snapshot_ids(&world), [2, 3]);
         let files: Vec<(PathBuf, u64)> =
             disk(&world).files().into_iter().filter(|(path, _)| path.starts_with("/data/snap/00000003")).collect();
         let (path, _) = &files[seed as usize % files.len()];
-        // Behind the header, of which there are two copies; in the first block.
-        disk(&world).flip_bit(path, 4096 + 100, 3).expect("the file is there");
+        // Corrupt the first block, after the two copies of the header.
+        disk(&world).flip_bit(path, 4096 + 100, 3).expect("the file exists");
         lose_power(&mut world, 1 + seed as u16 % 3);
         let mut client = world.client();
         assert_eq!(digest(&mut world, &mut client), expected, "seed {seed}: {}", path.display());
-        // The next one takes the place of the one that cannot be used.
+        // New snapshots replace the corrupt one.
         assert_eq!(world.ask(&mut client, "SAVE").to_string(), "+OK");
         assert_eq!(world.ask(&mut client, "SAVE").to_string(), "+OK");
-        assert_eq!(kept(&world), [4, 5]);
-        // With none that can be used, and a log that begins in the middle, nothing is served.
+        assert_eq!(snapshot_ids(&world), [4, 5]);
+        // With no usable snapshot and a truncated WAL, the server refuses to start.
         world.cores.clear();
         for snapshot in [4, 5] {
-            disk(&world).flip_bit(&PathBuf::from(format!("/data/snap/{snapshot:08}/c0000.snap")), 4096 + 70, 1).expect("there");
+            disk(&world).flip_bit(&PathBuf::from(format!("/data/snap/{snapshot:08}/c0000.snap")), 4096 + 70, 1).expect("the file exists");
         }
         world.restart(2);
         let refusal = loop {
@@ -271,7 +271,7 @@ fn a_snapshot_that_cannot_be_read_is_passed_over_for_the_one_before() {
 }
 
 #[test]
-fn snapshots_are_made_by_size_and_by_time() {
+fn wal_size_and_interval_trigger_snapshots() {
     let mut world = world(recipe(1, 2).set("snapshot-log-bytes", "200000").set("snapshot-interval-s", "60"));
     let mut client = world.client();
     assert_eq!(world.ask(&mut client, "SAVE").to_string(), "+OK");
@@ -279,7 +279,7 @@ fn snapshots_are_made_by_size_and_by_time() {
     assert_eq!(info(&mut world, &mut client, "rdb_saves"), "1", "nothing was written");
     world.ask(&mut client, "SET a 1");
     world.pass(Duration::from_secs(1));
-    assert_eq!(info(&mut world, &mut client, "rdb_saves"), "2", "it was time, and there is something");
+    assert_eq!(info(&mut world, &mut client, "rdb_saves"), "2", "the interval has passed and there is a change");
     world.pass(Duration::from_secs(100));
     assert_eq!(info(&mut world, &mut client, "rdb_saves"), "2");
     assert_eq!(world.ask(&mut client, "CONFIG SET snapshot-interval-s 0").to_string(), "+OK");
@@ -287,8 +287,8 @@ fn snapshots_are_made_by_size_and_by_time() {
         world.ask(&mut client, &format!("SET k:{number} {}", "v".repeat(1000)));
     }
     world.pass(Duration::from_secs(1));
-    assert_eq!(info(&mut world, &mut client, "rdb_saves"), "3", "the log is long");
-    // What a restart finds counts too.
+    assert_eq!(info(&mut world, &mut client, "rdb_saves"), "3", "the WAL exceeded its size threshold");
+    // WAL bytes from before a restart count too.
     for number in 0..60 {
         world.ask(&mut client, &format!("SET k:{number} {}", "w".repeat(1000)));
     }
@@ -302,7 +302,7 @@ fn snapshots_are_made_by_size_and_by_time() {
 }
 
 #[test]
-fn without_a_log_what_was_saved_is_kept() {
+fn snapshot_persists_data_without_a_wal() {
     for (seed, cores) in [(1, 1), (2, 3)] {
         let mut world = world(recipe(seed, cores).set("durability", "none"));
         let mut client = world.client();
@@ -319,7 +319,7 @@ fn without_a_log_what_was_saved_is_kept() {
 }
 
 #[test]
-fn a_full_disk_ends_a_snapshot_and_nothing_else() {
+fn full_disk_fails_only_the_snapshot() {
     let mut world = world(recipe(4, 2).set("durability", "none"));
     let mut client = world.client();
     for number in 0..300 {
@@ -328,11 +328,11 @@ fn a_full_disk_ends_a_snapshot_and_nothing_else() {
     let used: u64 = disk(&world).files().iter().map(|(_, bytes)| bytes).sum();
     let options = disk(&world).options();
     disk(&world).set_options(netio::sim::DiskOptions { capacity_bytes: used + 100_000, ..options.clone() });
-    let said = world.ask(&mut client, "SAVE").to_string();
-    assert!(said.starts_with("-ERR snapshot failed: cannot "), "{said}");
+    let error = world.ask(&mut client, "SAVE").to_string();
+    assert!(error.starts_with("-ERR snapshot failed: cannot "), "{error}");
     assert_eq!(info(&mut world, &mut client, "rdb_last_bgsave_status"), "err");
-    assert_eq!((kept(&world), world.ask(&mut client, "GET k:1").to_string().len()), (vec![], 1002));
-    assert!(!disk(&world).files().iter().any(|(path, _)| path.starts_with("/data/snap")), "its room was given back");
+    assert_eq!((snapshot_ids(&world), world.ask(&mut client, "GET k:1").to_string().len()), (vec![], 1002));
+    assert!(!disk(&world).files().iter().any(|(path, _)| path.starts_with("/data/snap")), "the partial snapshot was deleted");
     disk(&world).set_options(options);
     assert_eq!(world.ask(&mut client, "SAVE").to_string(), "+OK");
     assert_eq!(info(&mut world, &mut client, "rdb_last_bgsave_status"), "ok");
@@ -351,7 +351,7 @@ fn fail_snapshot(world: &mut World, client: &mut Client) -> netio::sim::DiskOpti
 }
 
 #[test]
-fn a_failed_snapshot_stops_writes_until_a_retry_succeeds() {
+fn failed_snapshot_stops_writes_until_retry_succeeds() {
     for cores in [1, 3] {
         let mut world = world(recipe(4, cores).set("durability", "none").set("save", "3600 1").set("stop-writes-on-bgsave-error", "yes"));
         let (mut client, mut queued) = (world.client(), world.client());
@@ -385,7 +385,7 @@ fn a_failed_snapshot_stops_writes_until_a_retry_succeeds() {
 }
 
 #[test]
-fn a_failed_snapshot_does_not_stop_writes_by_default_or_with_a_wal() {
+fn failed_snapshot_allows_writes_by_default_or_with_wal() {
     for (name, value) in [("durability", "none"), ("stop-writes-on-bgsave-error", "yes")] {
         let mut world = world(recipe(4, 2).set("save", "3600 1").set(name, value));
         let mut client = world.client();
@@ -397,7 +397,7 @@ fn a_failed_snapshot_does_not_stop_writes_by_default_or_with_a_wal() {
 }
 
 #[test]
-fn who_waits_for_a_snapshot_is_told_that_the_server_stops() {
+fn shutdown_cancels_a_pending_save() {
     for cores in [1, 3] {
         let mut world = world(recipe(7, cores));
         let mut client = world.client();
@@ -413,7 +413,7 @@ fn who_waits_for_a_snapshot_is_told_that_the_server_stops() {
 }
 
 #[test]
-fn power_that_fails_while_a_snapshot_is_made_costs_nothing() {
+fn power_loss_during_a_snapshot_loses_nothing() {
     for seed in 1..=30 {
         let cores = 1 + (seed % 3) as u16;
         let mut world = world(recipe(seed, cores));
@@ -442,12 +442,12 @@ fn power_that_fails_while_a_snapshot_is_made_costs_nothing() {
         assert_eq!(world.ask(&mut client, "SAVE").to_string(), "+OK");
         lose_power(&mut world, cores);
         let mut client = world.client();
-        assert_eq!(digest(&mut world, &mut client), expected, "seed {seed}, from the snapshot after");
+        assert_eq!(digest(&mut world, &mut client), expected, "seed {seed}, from the next snapshot");
     }
 }
 
 #[test]
-fn one_snapshot_is_made_at_a_time_and_only_where_there_is_a_directory() {
+fn snapshots_are_exclusive_and_need_a_directory() {
     let mut world = world(recipe(6, 2));
     let mut client = world.client();
     for number in 0..500 {
@@ -461,9 +461,9 @@ fn one_snapshot_is_made_at_a_time_and_only_where_there_is_a_directory() {
     while info(&mut world, &mut client, "aof_rewrite_in_progress") == "1" {}
     let mut other = world.client();
     client.send("SAVE");
-    assert_eq!(world.ask(&mut other, "SET during save").to_string(), "+OK", "others go on");
+    assert_eq!(world.ask(&mut other, "SET during save").to_string(), "+OK", "other clients are still served");
     assert_eq!(world.reply(&mut client).to_string(), "+OK");
-    // Each is refused while one of its own kind is under way, and comes after one of the other.
+    // Each command is rejected while one of its own kind is running, and is scheduled after one of the other kind.
     for (line, answer) in [
         ("BGSAVE", "+Background saving started"),
         ("BGSAVE", "-ERR Background save already in progress"),

@@ -35,7 +35,7 @@ fn readers_and_watchers_wait_for_the_commit() {
 }
 
 #[test]
-fn writes_and_compaction_during_a_snapshot_recover_to_the_same_digest() {
+fn writes_and_compaction_during_a_snapshot_recover() {
     for cores in 1..=3 {
         let mut world = world(cores.into(), cores, "batch");
         let mut client = world.client();
@@ -56,7 +56,7 @@ fn writes_and_compaction_during_a_snapshot_recover_to_the_same_digest() {
 }
 
 #[test]
-fn a_restart_extends_a_lease_and_its_expiry_is_logged() {
+fn restart_extends_lease_and_expiry_is_logged() {
     let mut world = world(1, 3, "batch");
     ask(&mut world, "KV.INCR a TTL 1000");
     world.pass(Duration::from_millis(900));
@@ -69,7 +69,7 @@ fn a_restart_extends_a_lease_and_its_expiry_is_logged() {
 }
 
 #[test]
-fn a_write_pause_holds_back_expiry_and_lock_waiters() {
+fn write_pause_delays_expiry_and_lock_waiters() {
     let mut world = world(1, 2, "batch");
     for line in ["LEASE.GRANT 100 ID 1", "LEASE.GRANT 9000 ID 2", "LOCK.ACQUIRE m 1"] {
         ask(&mut world, line);

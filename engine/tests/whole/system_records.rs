@@ -68,7 +68,7 @@ impl Drop for AclFile {
 }
 
 #[test]
-fn acknowledged_changes_survive_power_loss_at_every_durability_level() {
+fn acknowledged_changes_survive_power_loss_at_every_level() {
     for (seed, level) in (1..).zip(["batch", "every:100", "periodic:60000", "none"]) {
         for then in ["FLUSHALL; FUNCTION FLUSH", "SAVE; SAVE; SAVE"] {
             let world = &mut world(seed, 2, level);
@@ -89,7 +89,7 @@ fn acknowledged_changes_survive_power_loss_at_every_durability_level() {
 }
 
 #[test]
-fn a_change_made_while_logging_is_being_enabled_survives() {
+fn change_while_enabling_the_wal_survives() {
     let world = &mut world(1, 2, "none");
     disk(world).set_options(SLOW);
     run(world, "SET k v; CONFIG SET appendonly yes; ACL SETUSER default >secret");
@@ -98,7 +98,7 @@ fn a_change_made_while_logging_is_being_enabled_survives() {
 }
 
 #[test]
-fn a_stored_durability_level_applies_from_the_first_write() {
+fn stored_durability_applies_from_the_first_write() {
     let world = &mut world(2, 2, "none");
     run(world, "NAMESPACE CREATE shop durability batch => :1");
     restart(world);
@@ -108,7 +108,7 @@ fn a_stored_durability_level_applies_from_the_first_write() {
 }
 
 #[test]
-fn clients_that_connect_during_recovery_get_the_stored_protection() {
+fn stored_users_protect_the_server_during_recovery() {
     for (cores, megabytes) in [(1, 0), (3, 0), (2, 6)] {
         let world = &mut world(3, cores, "batch");
         // The empty key is in partition 0, which a large recovery replays twice.
@@ -136,7 +136,7 @@ fn clients_that_connect_during_recovery_get_the_stored_protection() {
 }
 
 #[test]
-fn protected_mode_rejects_a_remote_gateway_client_that_invents_a_password() {
+fn protected_mode_rejects_remote_gateway_with_any_password() {
     let world = &mut world(3, 2, "batch");
     world.settings_mut().door = Some(GatewaySocket::new());
     restart(world);
@@ -148,7 +148,7 @@ fn protected_mode_rejects_a_remote_gateway_client_that_invents_a_password() {
 }
 
 #[test]
-fn the_most_recent_change_to_a_user_wins_and_revoked_tokens_stay_revoked() {
+fn latest_user_change_wins_and_revocations_persist() {
     let (world, file) = (&mut world(4, 2, "batch"), AclFile::new("precedence"));
     file.restart_with(world, "role reader ~* +get\nuser app on >one\nuser old on >pw");
     let mut admin = run(world, "ACL SETUSER saved on >pw");
@@ -185,7 +185,7 @@ fn a_new_salt_is_not_an_edit() {
 }
 
 #[test]
-fn requirepass_applies_when_it_is_new_or_the_server_would_be_open() {
+fn requirepass_applies_if_new_or_server_is_open() {
     let world = &mut world(6, 2, "batch");
     for (password, script) in [
         (Some("first"), "AUTH first; CONFIG SET requirepass rotated"),
@@ -220,7 +220,7 @@ fn the_most_recent_change_to_a_namespace_wins() {
 }
 
 #[test]
-fn acl_files_may_have_comments_and_a_byte_order_mark() {
+fn acl_file_may_have_comments_and_bom() {
     let (world, file) = (&mut world(8, 1, "batch"), AclFile::new("comments"));
     for line_end in ["\n", "\r\n", "\r"] {
         file.restart_with(

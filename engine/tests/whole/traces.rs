@@ -1,4 +1,4 @@
-//! What is traced of requests, through lanes and the log: each once, as a part of its caller's trace, with its own error and nobody else's.
+//! Request tracing across cores and the WAL. Each request is traced once, under its caller's trace, with only its own error.
 
 use crate::durable::SLOW;
 use engine::net::gateway_socket::GatewaySocket;
@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 const OTHER: &str = "00-0af7651916cd43dd8448eb211c80319c-00f067aa0ba902b7-01";
 
-/// How long a disk takes that is [`SLOW`].
+/// The latency of the [`SLOW`] disk.
 const DISK_NS: i64 = 20_000_000;
 
-/// One trace: who asked, what, and how it failed.
-type Told = (String, String, String);
+/// A trace's parent, command and error.
+type Summary = (String, String, String);
 
 fn recipe(seed: u64, cores: u16) -> Recipe {
     let mut recipe = Recipe::new(seed, cores);
@@ -24,22 +24,22 @@ fn take(world: &mut World, gateway: &mut Client) -> Vec<Value> {
     world.ask(gateway, "GATEWAY TRACES").parts().to_vec()
 }
 
-fn told(trace: &Value) -> Told {
-    let word = |index: usize| trace.parts()[index].text();
-    (word(0), word(1), word(3))
+fn summarize(trace: &Value) -> Summary {
+    let field = |index: usize| trace.parts()[index].text();
+    (field(0), field(1), field(3))
 }
 
-fn counted(traces: &[Value]) -> BTreeMap<Told, usize> {
+fn count_summaries(traces: &[Value]) -> BTreeMap<Summary, usize> {
     let mut counts = BTreeMap::new();
-    traces.iter().for_each(|trace| *counts.entry(told(trace)).or_default() += 1);
+    traces.iter().for_each(|trace| *counts.entry(summarize(trace)).or_default() += 1);
     counts
 }
 
 #[test]
-fn what_the_gateway_wants_traced_is_told_once_whoever_ran_it() {
+fn gateway_requests_are_traced_once_on_any_core() {
     for cores in [1, 3] {
         for seed in 1..6 {
-            // Whatever else is watched, or nothing.
+            // Run both with and without the other instrumentation.
             let others = if seed % 2 == 0 { ("64", "yes", "10000") } else { ("0", "no", "-1") };
             let recipe = recipe(seed, cores).set("hotkeys-sample", others.0).set("latency-tracking", others.1);
             let mut world = World::new(recipe.set("slowlog-log-slower-than", others.2));
@@ -57,7 +57,7 @@ fn what_the_gateway_wants_traced_is_told_once_whoever_ran_it() {
                     ("DBSIZE".to_owned(), "dbsize", ""),
                 ] {
                     world.ask(&mut gateway, &line);
-                    // Somebody whom nobody traces, on the same cores.
+                    // An untraced client on the same cores.
                     world.ask(&mut client, &format!("GET key:{round}"));
                     *expected.entry((parent.to_owned(), command.to_owned(), error.to_owned())).or_default() += 1;
                 }
@@ -65,16 +65,16 @@ fn what_the_gateway_wants_traced_is_told_once_whoever_ran_it() {
                 world.ask(&mut gateway, &format!("GET key:{round}"));
             }
             let traces = take(&mut world, &mut gateway);
-            assert_eq!(counted(&traces), expected, "seed {seed}, {cores} cores");
+            assert_eq!(count_summaries(&traces), expected, "seed {seed}, {cores} cores");
             assert!(traces.iter().all(|trace| trace.parts()[5].integer() > 0 && trace.parts()[6..].iter().all(|part| part.integer() >= 0)));
-            assert_eq!(take(&mut world, &mut gateway).len(), 0, "they are told once");
+            assert_eq!(take(&mut world, &mut gateway).len(), 0, "each trace is returned once");
             assert!(world.ask(&mut client, "GATEWAY TRACES").to_string().starts_with("-ERR this command is reserved"));
         }
     }
 }
 
 #[test]
-fn the_wait_for_the_disk_is_told_apart_from_the_lane() {
+fn fsync_wait_is_separate_from_cross_core_hop() {
     for cores in [1, 3] {
         let recipe = recipe(7, cores).with_directory("/data").set("durability", "batch").set("slowlog-log-slower-than", "0");
         let mut world = World::new(recipe);
@@ -98,7 +98,7 @@ fn the_wait_for_the_disk_is_told_apart_from_the_lane() {
 }
 
 #[test]
-fn a_sample_of_all_others_is_traced() {
+fn other_requests_are_sampled() {
     for cores in [1, 3] {
         let mut world = World::new(recipe(3, cores).set("hotkeys-sample", "1").set("trace-sample", "10"));
         let (mut gateway, mut client) = (world.gateway(), world.client());
@@ -107,6 +107,6 @@ fn a_sample_of_all_others_is_traced() {
         });
         let traces = take(&mut world, &mut gateway);
         assert!((60 - usize::from(cores)..=60).contains(&traces.len()), "{}", traces.len());
-        assert!(traces.iter().all(|trace| told(trace) == (String::new(), "get".to_owned(), String::new())));
+        assert!(traces.iter().all(|trace| summarize(trace) == (String::new(), "get".to_owned(), String::new())));
     }
 }

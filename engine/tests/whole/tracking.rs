@@ -1,11 +1,11 @@
-//! Clients that keep copies of keys: whoever's copy is out of date hears of it, and never before it has the copy.
+//! Client-side caching: a client with a stale value gets an invalidation, and never before the value itself.
 
 use netio::sim::Rng;
 use simulation::{Client, Recipe, Value, World, check};
 use std::collections::HashMap;
 
 #[test]
-fn a_copy_is_told_of_once_when_its_key_changes() {
+fn changed_key_is_invalidated_once() {
     check(
         r#"
         a> HELLO 3
@@ -62,34 +62,34 @@ fn a_copy_is_told_of_once_when_its_key_changes() {
     );
 }
 
-/// On one core and on several, in a transaction and in a script, also where the client does not want to hear of its own writes.
+/// Holds on one core and on several, in a transaction and in a script, and with `NOLOOP`.
 #[test]
-fn what_a_client_writes_and_then_reads_at_once_is_a_copy_like_any_other() {
+fn read_after_own_write_is_tracked() {
     let script = "redis.call('SET', KEYS[1], 1) redis.call('SET', KEYS[2], 1) return redis.call('GET', KEYS[1])";
-    for (cores, wish) in [(1, "ON"), (1, "ON NOLOOP"), (3, "ON"), (3, "ON NOLOOP")] {
+    for (cores, options) in [(1, "ON"), (1, "ON NOLOOP"), (3, "ON"), (3, "ON NOLOOP")] {
         for by_script in [false, true] {
             let mut world = World::new(Recipe::new(4, cores));
-            let (mut keeper, mut other) = (world.client(), world.client());
-            world.ask(&mut keeper, "HELLO 3");
-            world.ask(&mut keeper, &format!("CLIENT TRACKING {wish}"));
+            let (mut tracker, mut other) = (world.client(), world.client());
+            world.ask(&mut tracker, "HELLO 3");
+            world.ask(&mut tracker, &format!("CLIENT TRACKING {options}"));
             if by_script {
-                keeper.send_words(&[b"EVAL", script.as_bytes(), b"2", b"a", b"b"]);
-                keeper.send("PING");
+                tracker.send_words(&[b"EVAL", script.as_bytes(), b"2", b"a", b"b"]);
+                tracker.send("PING");
             } else {
-                ["MULTI", "SET a 1", "SET b 1", "GET a", "EXEC", "PING"].iter().for_each(|line| keeper.send(line));
+                ["MULTI", "SET a 1", "SET b 1", "GET a", "EXEC", "PING"].iter().for_each(|line| tracker.send(line));
             }
-            while world.reply(&mut keeper).to_string() != "+PONG" {}
+            while world.reply(&mut tracker).to_string() != "+PONG" {}
             world.ask(&mut other, "SET a 2");
             world.pass(std::time::Duration::from_millis(5));
-            keeper.pump();
-            let told = keeper.take_reply().map(|told| told.to_string());
-            assert_eq!(told.as_deref(), Some(">[\"invalidate\" [\"a\"]]"), "{cores} cores, {wish}, by script: {by_script}");
+            tracker.pump();
+            let push = tracker.take_reply().map(|push| push.to_string());
+            assert_eq!(push.as_deref(), Some(">[\"invalidate\" [\"a\"]]"), "{cores} cores, {options}, by script: {by_script}");
         }
     }
 }
 
 #[test]
-fn what_a_transaction_changes_is_told_behind_its_reply() {
+fn transaction_invalidations_follow_its_reply() {
     for (seed, cores) in (1..=12).map(|seed| (seed, [1, 2, 3][seed as usize % 3])) {
         let mut world = World::new(Recipe::new(seed, cores));
         let mut client = world.client();
@@ -97,14 +97,14 @@ fn what_a_transaction_changes_is_told_behind_its_reply() {
             world.ask(&mut client, line);
         }
         assert_eq!(world.ask(&mut client, "EXEC").to_string(), "[+OK +OK]", "seed {seed}, {cores} cores");
-        let mut told = [world.reply(&mut client).to_string(), world.reply(&mut client).to_string()];
-        told.sort();
-        assert_eq!(told, [">[\"invalidate\" [\"a\"]]", ">[\"invalidate\" [\"b\"]]"], "seed {seed}, {cores} cores");
+        let mut pushes = [world.reply(&mut client).to_string(), world.reply(&mut client).to_string()];
+        pushes.sort();
+        assert_eq!(pushes, [">[\"invalidate\" [\"a\"]]", ">[\"invalidate\" [\"b\"]]"], "seed {seed}, {cores} cores");
     }
 }
 
 #[test]
-fn wishes_are_checked_and_shown() {
+fn tracking_options_are_validated_and_reported() {
     check(
         r#"
         a> CLIENT TRACKINGINFO
@@ -149,7 +149,7 @@ fn wishes_are_checked_and_shown() {
 }
 
 #[test]
-fn who_listens_to_beginnings_hears_of_keys_it_never_read() {
+fn bcast_invalidates_keys_never_read() {
     check(
         r#"
         a> HELLO 3
@@ -174,94 +174,94 @@ fn who_listens_to_beginnings_hears_of_keys_it_never_read() {
 }
 
 #[test]
-fn another_connection_may_be_told_instead() {
+fn invalidations_can_be_redirected() {
     for (seed, cores) in [(1, 1), (2, 2), (3, 3), (4, 5)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let (mut ear, mut reader, mut writer) = (world.client(), world.client(), world.client());
-        let ear_id = world.ask(&mut ear, "CLIENT ID").integer();
-        world.ask(&mut ear, "SUBSCRIBE __redis__:invalidate");
-        assert_eq!(world.ask(&mut reader, &format!("CLIENT TRACKING ON REDIRECT {ear_id}")).to_string(), "+OK", "seed {seed}");
-        assert_eq!(world.ask(&mut reader, "CLIENT GETREDIR").integer(), ear_id);
+        let (mut target, mut reader, mut writer) = (world.client(), world.client(), world.client());
+        let target_id = world.ask(&mut target, "CLIENT ID").integer();
+        world.ask(&mut target, "SUBSCRIBE __redis__:invalidate");
+        assert_eq!(world.ask(&mut reader, &format!("CLIENT TRACKING ON REDIRECT {target_id}")).to_string(), "+OK", "seed {seed}");
+        assert_eq!(world.ask(&mut reader, "CLIENT GETREDIR").integer(), target_id);
         for number in 0..10 {
             world.ask(&mut reader, &format!("GET k:{number}"));
             world.ask(&mut writer, &format!("SET k:{number} v"));
-            assert_eq!(world.reply(&mut ear).to_string(), format!("[\"message\" \"__redis__:invalidate\" [\"k:{number}\"]]"));
+            assert_eq!(world.reply(&mut target).to_string(), format!("[\"message\" \"__redis__:invalidate\" [\"k:{number}\"]]"));
         }
         world.ask(&mut reader, "HELLO 3");
         world.ask(&mut reader, "GET k:0");
-        ear.close();
+        target.close();
         world.pass(std::time::Duration::from_millis(50));
         world.ask(&mut writer, "SET k:0 w");
-        assert_eq!(world.reply(&mut reader).to_string(), format!(">[\"tracking-redir-broken\" :{ear_id}]"), "seed {seed}");
+        assert_eq!(world.reply(&mut reader).to_string(), format!(">[\"tracking-redir-broken\" :{target_id}]"), "seed {seed}");
     }
 }
 
-/// Clients read and write by chance, one command after the other, and believe their copies. When all is quiet no copy is wrong.
+/// Clients read and write at random, one command at a time, and cache what they read. Once the server is idle, no cached value is stale.
 #[test]
-fn no_copy_stays_wrong() {
+fn no_cached_value_stays_stale() {
     for (seed, cores) in (1..=12).zip([1, 2, 3, 5].into_iter().cycle()) {
         let mut world = World::new(Recipe::new(seed, cores).set("tracking-table-max-keys", "12"));
-        let mut chance = Rng::new(seed);
+        let mut rng = Rng::new(seed);
         let mut clients: Vec<(Client, HashMap<String, String>)> = (0..5).map(|_| (world.client(), HashMap::new())).collect();
         for (client, _) in &mut clients {
             world.ask(client, "HELLO 3");
             world.ask(client, "CLIENT TRACKING ON");
         }
         for _ in 0..60 {
-            // All at once, so that reads and writes of a key meet.
-            let mut asked = Vec::new();
+            // All clients send at once, so that reads and writes of a key race.
+            let mut sent = Vec::new();
             for (client, _) in &mut clients {
-                let keys: Vec<String> = (0..1 + chance.below(4)).map(|_| format!("k:{}", chance.below(20))).collect();
-                let line = match chance.below(6) {
-                    0 => format!("SET {} {}", keys[0], chance.below(1000)),
-                    1 => format!("MSET {}", keys.iter().map(|key| format!("{key} {}", chance.below(1000))).collect::<Vec<_>>().join(" ")),
+                let keys: Vec<String> = (0..1 + rng.below(4)).map(|_| format!("k:{}", rng.below(20))).collect();
+                let line = match rng.below(6) {
+                    0 => format!("SET {} {}", keys[0], rng.below(1000)),
+                    1 => format!("MSET {}", keys.iter().map(|key| format!("{key} {}", rng.below(1000))).collect::<Vec<_>>().join(" ")),
                     2 => format!("DEL {}", keys.join(" ")),
-                    3 if chance.one_in(10) => "FLUSHALL".to_owned(),
+                    3 if rng.one_in(10) => "FLUSHALL".to_owned(),
                     _ => format!("MGET {}", keys.join(" ")),
                 };
                 client.send(&line);
-                asked.push((line.starts_with("MGET"), keys));
+                sent.push((line.starts_with("MGET"), keys));
             }
-            for ((client, copies), (is_read, keys)) in clients.iter_mut().zip(asked) {
+            for ((client, cache), (is_read, keys)) in clients.iter_mut().zip(sent) {
                 let answer = loop {
                     match world.reply(client) {
-                        Value::Push(parts) => forget(copies, &parts),
+                        Value::Push(parts) => invalidate(cache, &parts),
                         answer => break answer,
                     }
                 };
                 if is_read {
-                    copies.extend(keys.into_iter().zip(answer.parts().iter().map(Value::to_string)));
+                    cache.extend(keys.into_iter().zip(answer.parts().iter().map(Value::to_string)));
                 }
             }
         }
         world.pass(std::time::Duration::from_millis(100));
         let mut reader = world.client();
         world.ask(&mut reader, "HELLO 3");
-        let mut kept = 0;
-        for (client, copies) in &mut clients {
+        let mut checked = 0;
+        for (client, cache) in &mut clients {
             client.pump();
             while let Some(Value::Push(parts)) = client.take_reply() {
-                forget(copies, &parts);
+                invalidate(cache, &parts);
             }
-            for (key, copy) in copies {
-                kept += 1;
-                assert_eq!(world.ask(&mut reader, &format!("GET {key}")).to_string(), *copy, "{key}, seed {seed}, {cores} cores");
+            for (key, cached) in cache {
+                checked += 1;
+                assert_eq!(world.ask(&mut reader, &format!("GET {key}")).to_string(), *cached, "{key}, seed {seed}, {cores} cores");
             }
         }
-        assert!(kept > 0, "every copy was given up, and nothing was tested");
+        assert!(checked > 0, "every value was invalidated, so nothing was tested");
     }
 }
 
-fn forget(copies: &mut HashMap<String, String>, told: &[Value]) {
-    assert_eq!(told[0].text(), "invalidate");
-    match &told[1] {
-        Value::Null => copies.clear(),
-        keys => keys.parts().iter().for_each(|key| drop(copies.remove(&key.text()))),
+fn invalidate(cache: &mut HashMap<String, String>, push: &[Value]) {
+    assert_eq!(push[0].text(), "invalidate");
+    match &push[1] {
+        Value::Null => cache.clear(),
+        keys => keys.parts().iter().for_each(|key| drop(cache.remove(&key.text()))),
     }
 }
 
 #[test]
-fn a_flush_through_a_cores_own_port_reaches_every_client() {
+fn per_core_flush_invalidates_every_client() {
     let mut world = World::new(Recipe::new(9, 3).with_cluster_ports());
     let mut clients: Vec<Client> = (0..6).map(|_| world.client()).collect();
     for client in &mut clients {
@@ -274,9 +274,9 @@ fn a_flush_through_a_cores_own_port_reaches_every_client() {
     clients.iter_mut().for_each(|client| assert_eq!(world.reply(client).to_string(), ">[\"invalidate\" null]"));
 }
 
-/// One message for all keys of a turn that begin alike; what was read before that counts no more.
+/// One message covers all keys with the same prefix in an iteration. Keys read before `BCAST` was enabled are no longer tracked.
 #[test]
-fn who_listens_to_beginnings_hears_once_a_turn() {
+fn bcast_sends_one_message_per_iteration() {
     let mut world = World::new(Recipe::new(3, 1));
     let (mut client, mut other) = (world.client(), world.client());
     for line in ["HELLO 3", "CLIENT TRACKING ON", "GET b", "CLIENT TRACKING OFF", "CLIENT TRACKING ON BCAST"] {
@@ -287,9 +287,8 @@ fn who_listens_to_beginnings_hears_once_a_turn() {
     assert_eq!(world.ask(&mut client, "PING").to_string(), "+PONG");
 }
 
-/// All keys that a script declares count as read if it has read anything.
 #[test]
-fn the_keys_that_a_script_reads_are_tracked_instead_of_those_it_declares() {
+fn script_tracks_read_keys_not_declared_keys() {
     // The loop makes the script outlast its time slice.
     for (seed, cores, prologue) in [(1, 1, ""), (2, 3, ""), (3, 1, "for i = 1, 5e6 do end"), (4, 3, "for i = 1, 5e6 do end")] {
         let mut world = World::new(Recipe::new(seed, cores));

@@ -1,11 +1,11 @@
-//! `MULTI`, `EXEC`, `WATCH`: on one core's keys, on another's, on those of several, whole or not at all.
+//! `MULTI`, `EXEC` and `WATCH`: atomicity with keys on the client's core, on another core, and on several.
 
 use crate::durable;
 use netio::sim::Rng;
 use simulation::{Client, Recipe, World};
 use std::time::Duration;
 
-/// Lines and what each is answered, on one core and on several: the answers do not tell how many there are.
+/// Checks that each command gets its expected reply, whatever the number of cores.
 #[track_caller]
 fn check(script: &[(&str, &str)]) {
     for cores in [1, 2, 3, 5] {
@@ -44,7 +44,7 @@ fn commands_are_queued_and_run_in_order() {
 }
 
 #[test]
-fn a_command_that_is_refused_spoils_all() {
+fn rejected_command_aborts_the_transaction() {
     check(&[
         ("MULTI", "+OK"),
         ("SET a 1", "+QUEUED"),
@@ -63,7 +63,7 @@ fn a_command_that_is_refused_spoils_all() {
 }
 
 #[test]
-fn what_the_engine_answers_stands_at_its_place() {
+fn server_command_replies_keep_their_position() {
     check(&[
         ("MULTI", "+OK"),
         ("PING", "+QUEUED"),
@@ -81,24 +81,24 @@ fn what_the_engine_answers_stands_at_its_place() {
 }
 
 #[test]
-fn what_is_left_of_a_transaction_happens_without_its_client() {
-    for turns in 0..24 {
-        let mut world = World::new(Recipe::new(turns, 3));
-        let (mut ear, mut mouth, mut killer) = (world.client(), world.client(), world.client());
-        world.ask(&mut ear, "SUBSCRIBE news");
+fn transaction_finishes_after_its_client_is_killed() {
+    for iterations in 0..24 {
+        let mut world = World::new(Recipe::new(iterations, 3));
+        let (mut subscriber, mut publisher, mut killer) = (world.client(), world.client(), world.client());
+        world.ask(&mut subscriber, "SUBSCRIBE news");
         world.ask(&mut killer, "PING");
-        ["MULTI", "SET done 1", "CLIENT LIST", "PUBLISH news done", "EXEC"].iter().for_each(|line| mouth.send(line));
-        (0..turns).for_each(|_| world.turn_all());
+        ["MULTI", "SET done 1", "CLIENT LIST", "PUBLISH news done", "EXEC"].iter().for_each(|line| publisher.send(line));
+        (0..iterations).for_each(|_| world.turn_all());
         world.ask(&mut killer, "CLIENT KILL TYPE normal");
         let is_done = world.ask(&mut killer, "EXISTS done").to_string() == ":1";
         world.ask(&mut killer, "PUBLISH news last");
         let expected = if is_done { "[\"message\" \"news\" \"done\"]" } else { "[\"message\" \"news\" \"last\"]" };
-        assert_eq!(world.reply(&mut ear).to_string(), expected, "killed after {turns} turns");
+        assert_eq!(world.reply(&mut subscriber).to_string(), expected, "killed after {iterations} iterations");
     }
 }
 
 #[test]
-fn nothing_waits_in_the_middle_of_a_transaction() {
+fn nothing_blocks_inside_a_transaction() {
     check(&[
         ("MULTI", "+OK"),
         ("CLIENT UNPAUSE", "+QUEUED"),
@@ -112,7 +112,7 @@ fn nothing_waits_in_the_middle_of_a_transaction() {
 }
 
 #[test]
-fn commands_on_everything_are_one_with_the_others() {
+fn whole_keyspace_commands_join_the_transaction() {
     check(&[
         ("MSET a 1 b 2 c 3 d 4", "+OK"),
         ("MULTI", "+OK"),
@@ -133,9 +133,9 @@ fn commands_on_everything_are_one_with_the_others() {
 }
 
 #[test]
-fn a_watched_key_that_was_touched_stops_the_transaction() {
+fn modified_watched_key_aborts_the_transaction() {
     for cores in [1, 2, 3] {
-        for (touch, stops) in [
+        for (touch, aborts) in [
             ("SET b 1", true),
             ("DEL a", true),
             ("DEL none", false),
@@ -148,7 +148,7 @@ fn a_watched_key_that_was_touched_stops_the_transaction() {
             ("RENAME x b", true),
             ("BITOP OR a a none", true),
             ("BITOP OR other a none", false),
-            // As redis-server 7.0.15: a list is told of whatever was trimmed, a stream only if its entries are others.
+            // As in redis-server 7.0.15, any trim modifies a list, but a stream is modified only if its entries change.
             ("LTRIM list 0 -1", true),
             ("LTRIM none 0 -1", false),
             ("BITFIELD a SET u8 0 49", false),
@@ -156,7 +156,7 @@ fn a_watched_key_that_was_touched_stops_the_transaction() {
             ("XGROUP CREATE stream new 0", false),
             ("XSETID stream 1-1", false),
             ("XADD stream 1-2 f v", true),
-            // What groups are given is no change, whichever cores the streams are on.
+            // Delivering entries to a group is not a modification, whichever cores own the streams.
             ("XREADGROUP GROUP g c STREAMS stream more further > > >", false),
             ("XREADGROUP GROUP g c NOACK STREAMS stream more further > > >", false),
             ("XREADGROUP GROUP g c STREAMS stream more further 0 0 0", false),
@@ -175,15 +175,15 @@ fn a_watched_key_that_was_touched_stops_the_transaction() {
                 }
             }
             assert_eq!(world.ask(&mut client, "WATCH a b none list stream more further").to_string(), "+OK");
-            // Keys remember when they were read, which is no change.
+            // Updating a key's access time is not a modification.
             world.pass(Duration::from_secs(5));
             world.ask(&mut other, touch);
             for line in ["MULTI", "SET done 1", "EXISTS a b"] {
                 world.ask(&mut client, line);
             }
             let got = world.ask(&mut client, "EXEC").to_string();
-            assert_eq!(got == "nil[]", stops, "{touch} gave {got}; {cores} cores");
-            // One attempt ends it.
+            assert_eq!(got == "nil[]", aborts, "{touch} gave {got}; {cores} cores");
+            // One `EXEC` clears the watches.
             world.ask(&mut client, "MULTI");
             world.ask(&mut other, "SET a 2");
             assert_eq!(world.ask(&mut client, "EXEC").to_string(), "[]");
@@ -191,9 +191,9 @@ fn a_watched_key_that_was_touched_stops_the_transaction() {
     }
 }
 
-/// Clients count up keys of several cores in step, each by reading, and writing only if nobody was faster.
+/// Clients increment keys on several cores together, using optimistic locking.
 #[test]
-fn counting_by_watch_loses_nothing() {
+fn watch_prevents_lost_updates() {
     for (seed, cores) in [(1, 1), (2, 2), (3, 3), (4, 5)] {
         let mut world = World::new(Recipe::new(seed, cores));
         let mut clients: Vec<Client> = (0..6).map(|_| world.client()).collect();
@@ -232,40 +232,40 @@ fn counting_by_watch_loses_nothing() {
     }
 }
 
-/// Transactions over cores beside commands over cores and single ones: nobody ever sees two words.
+/// Cross-shard transactions race with multi-key and single commands. No reader may see two different values.
 #[test]
-fn transactions_are_never_seen_half_done() {
+fn transactions_are_atomic() {
     const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
     for (seed, cores) in [(31, 1), (32, 2), (33, 3), (34, 4), (35, 7)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let mut chance = Rng::new(seed);
+        let mut rng = Rng::new(seed);
         let mut clients: Vec<(Client, Vec<bool>)> = (0..8).map(|_| (world.client(), Vec::new())).collect();
         for round in 0..50 {
             for (index, (client, replies)) in clients.iter_mut().enumerate() {
                 let mut keys = KEYS;
-                chance.shuffle(&mut keys);
-                let word = format!("w{index}:{round}");
+                rng.shuffle(&mut keys);
+                let value = format!("w{index}:{round}");
                 // `true` where the reply shows the keys.
-                let mut say = |line: String, shows: bool| {
+                let mut send = |line: String, shows: bool| {
                     client.send(&line);
                     replies.push(shows);
                 };
-                match chance.below(5) {
-                    0 => say(format!("MSET {}", keys.map(|key| format!("{key} {word}")).join(" ")), false),
-                    1 => say(format!("MGET {}", keys.join(" ")), true),
+                match rng.below(5) {
+                    0 => send(format!("MSET {}", keys.map(|key| format!("{key} {value}")).join(" ")), false),
+                    1 => send(format!("MGET {}", keys.join(" ")), true),
                     2 => {
-                        say("MULTI".to_owned(), false);
-                        keys.iter().for_each(|key| say(format!("GET {key}"), false));
-                        say("EXEC".to_owned(), true);
+                        send("MULTI".to_owned(), false);
+                        keys.iter().for_each(|key| send(format!("GET {key}"), false));
+                        send("EXEC".to_owned(), true);
                     }
                     kind => {
-                        say("MULTI".to_owned(), false);
-                        keys.iter().for_each(|key| say(format!("SET {key} {word}"), false));
+                        send("MULTI".to_owned(), false);
+                        keys.iter().for_each(|key| send(format!("SET {key} {value}"), false));
                         if kind == 3 {
-                            say(format!("RENAME {} aside", keys[0]), false);
-                            say(format!("RENAME aside {}", keys[0]), false);
+                            send(format!("RENAME {} aside", keys[0]), false);
+                            send(format!("RENAME aside {}", keys[0]), false);
                         }
-                        say("EXEC".to_owned(), false);
+                        send("EXEC".to_owned(), false);
                     }
                 }
             }
@@ -280,10 +280,10 @@ fn transactions_are_never_seen_half_done() {
     }
 }
 
-/// Transactions write the same word to keys of all cores while the power fails at any moment. What is there afterwards is one word, at
-/// `batch` one that is not older than the last that was acknowledged.
+/// Transactions write one value to keys on all cores, and the power fails at a random time. Afterwards, all keys must hold the same value.
+/// At `batch`, it must not be older than the last acknowledged one.
 #[test]
-fn a_transaction_survives_the_power_whole_or_not_at_all() {
+fn transaction_is_atomic_across_power_loss() {
     const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
     let (mut acknowledged, mut interrupted) = (0, 0);
     for seed in 1..=40 {
@@ -291,62 +291,62 @@ fn a_transaction_survives_the_power_whole_or_not_at_all() {
         let durability = ["batch", "periodic:20", "every:3", "batch"][seed as usize / 4 % 4];
         let mut world = durable::world(seed, cores, durability);
         let mut client = world.client();
-        let mut chance = Rng::new(seed);
-        let mut told = 0;
+        let mut rng = Rng::new(seed);
+        let mut acked = 0;
         for number in 1..=30 {
             client.send("MULTI");
             let mut keys = KEYS;
-            chance.shuffle(&mut keys);
+            rng.shuffle(&mut keys);
             keys.iter().for_each(|key| client.send(&format!("SET {key} {number}")));
-            if chance.one_in(3) {
+            if rng.one_in(3) {
                 client.send(&format!("RENAME {} aside", keys[0]));
                 client.send(&format!("RENAME aside {}", keys[0]));
             }
             client.send(&format!("INCR count:{}", number % 7));
             client.send("EXEC");
         }
-        for _ in 0..chance.below(80) {
+        for _ in 0..rng.below(80) {
             world.turn_all();
             world.net.advance(Duration::from_micros(50));
             client.pump();
             while let Some(reply) = client.take_reply() {
-                told += i32::from(reply.to_string().starts_with("[+OK"));
+                acked += i32::from(reply.to_string().starts_with("[+OK"));
             }
         }
         durable::lose_power(&mut world, 1 + (seed as u16 + 1) % 3);
         let mut client = world.client();
         let got = world.ask(&mut client, "MGET a b c d e aside");
-        let words = got.parts();
-        assert!(words[..5].iter().all(|word| *word == words[0]), "{got}; seed {seed} at {durability}");
-        let kept = words[0].to_string().trim_matches('"').parse().unwrap_or(0);
-        assert!(durability != "batch" || kept >= told, "{kept} is there, {told} was told; seed {seed}");
+        let values = got.parts();
+        assert!(values[..5].iter().all(|value| *value == values[0]), "{got}; seed {seed} at {durability}");
+        let recovered = values[0].to_string().trim_matches('"').parse().unwrap_or(0);
+        assert!(durability != "batch" || recovered >= acked, "{recovered} recovered, {acked} acknowledged; seed {seed}");
         let counted: i64 = (0..7).map(|key| world.ask(&mut client, &format!("INCRBY count:{key} 0")).integer()).sum();
-        assert_eq!(counted, i64::from(kept), "seed {seed} at {durability}");
-        acknowledged += told;
-        interrupted += i32::from(kept > 0 && kept < 30);
+        assert_eq!(counted, i64::from(recovered), "seed {seed} at {durability}");
+        acknowledged += acked;
+        interrupted += i32::from(recovered > 0 && recovered < 30);
     }
-    assert!(acknowledged > 100 && interrupted > 10, "{acknowledged} were told, {interrupted} lives ended in the middle");
+    assert!(acknowledged > 100 && interrupted > 10, "{acknowledged} acknowledged, {interrupted} runs interrupted midway");
 }
 
 #[test]
-fn whoever_watches_sees_what_a_transaction_runs() {
+fn monitor_shows_transaction_commands() {
     for cores in [1, 3] {
         let mut world = World::new(Recipe::new(5, cores));
-        let (mut client, mut watcher) = (world.client(), world.client());
-        assert_eq!(world.ask(&mut watcher, "MONITOR").to_string(), "+OK");
+        let (mut client, mut monitor) = (world.client(), world.client());
+        assert_eq!(world.ask(&mut monitor, "MONITOR").to_string(), "+OK");
         world.pass(Duration::from_millis(200));
         for line in ["MULTI", "SET a 1", "PING", "EXEC", "EVAL return(redis.call([[GET]],KEYS[1])) 1 a"] {
             world.ask(&mut client, line);
         }
         for shown in ["\"MULTI\"", "\"SET\" \"a\" \"1\"", "\"PING\"", "\"EXEC\"", "\"1\" \"a\"", "[0 lua] \"GET\" \"a\""] {
-            let line = world.reply(&mut watcher).to_string();
+            let line = world.reply(&mut monitor).to_string();
             assert!(line.ends_with(shown), "{line} where {shown} was expected; {cores} cores");
         }
     }
 }
 
 #[test]
-fn through_a_cores_own_port_its_keys_are_all_that_there_are() {
+fn per_core_port_sees_only_its_own_keys() {
     let scripts = ["return redis.call('FLUSHALL')", "return redis.call('FLUSHDB')"];
     let empties: [&[&str]; 3] = [&["FLUSHALL"], &["EVAL", scripts[0], "0"], &["EVAL", scripts[1], "1", "c"]];
     for empty in empties {
@@ -356,9 +356,9 @@ fn through_a_cores_own_port_its_keys_are_all_that_there_are() {
         world.ask(&mut client, "MSET a 1 b 2 c 3 {c}2 4");
         let mut node = world.client_of_core(1);
         let queued: [&[&str]; 6] = [&["MULTI"], &["DBSIZE"], &["SCAN", "0", "COUNT", "100"], empty, &["KEYS", "*"], &["SET", "c", "5"]];
-        for words in queued {
-            node.send_words(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>());
-            assert!(["+OK", "+QUEUED"].contains(&world.reply(&mut node).to_string().as_str()), "{words:?}");
+        for args in queued {
+            node.send_words(&args.iter().map(|arg| arg.as_bytes()).collect::<Vec<_>>());
+            assert!(["+OK", "+QUEUED"].contains(&world.reply(&mut node).to_string().as_str()), "{args:?}");
         }
         let ran = world.ask(&mut node, "EXEC");
         let parts = ran.parts();

@@ -59,7 +59,7 @@ fn revoking_a_token_closes_only_its_connections() {
 }
 
 #[test]
-fn a_revoked_connection_in_wait_receives_no_more_messages() {
+fn revoked_connection_in_wait_receives_no_messages() {
     let mut world = World::new(Recipe::new(5, 2));
     let mut admin = run(&mut world, "ACL SETUSER app on ~* &* +@all");
     let token = new_token(&mut world, &mut admin, "ci");
@@ -68,7 +68,7 @@ fn a_revoked_connection_in_wait_receives_no_more_messages() {
 }
 
 #[test]
-fn revoking_a_token_ends_the_gateways_blocked_calls_and_sql_sessions() {
+fn revocation_ends_gateway_calls_and_sql_sessions() {
     let mut world = with_gateway(Recipe::new(6, 2));
     let mut admin = run(&mut world, "ACL SETUSER app on >pw role=read-write");
     let token = new_token(&mut world, &mut admin, "ci");
@@ -125,7 +125,7 @@ fn await_verifier(world: &mut World, client: &mut Client, mut is_done: impl FnMu
 }
 
 #[test]
-fn removing_a_signing_key_closes_the_connections_of_its_tokens() {
+fn removing_a_signing_key_closes_its_connections() {
     let mut world = with_gateway(Recipe::new(7, 1));
     let keys = KeyFile(std::env::temp_dir().join(format!("corewheel-revocation-{}.jwks", std::process::id())));
     keys.trust(&mut world, &["new", "old"]);
@@ -146,7 +146,7 @@ fn removing_a_signing_key_closes_the_connections_of_its_tokens() {
 }
 
 #[test]
-fn tokens_are_hidden_in_whichever_field_they_are_sent() {
+fn tokens_are_redacted_in_every_field() {
     let mut world = World::new(Recipe::new(8, 2).set("slowlog-log-slower-than", "0"));
     let mut admin = run(&mut world, "ACL SETUSER app on nopass ~a +get +set +client");
     let mut monitor = run(&mut world, "MONITOR");

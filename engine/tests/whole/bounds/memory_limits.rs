@@ -328,7 +328,7 @@ fn exempt_commands_run_within_the_namespace_reserve() {
 }
 
 #[test]
-fn a_full_server_refuses_only_transactions_that_add_data_or_are_huge() {
+fn full_server_refuses_only_growing_or_huge_transactions() {
     for cores in [1, 3] {
         let mut server = Server::new(World::new(Recipe::new(1, cores)), Limit::Server);
         server.run("MSET {a}k 1 {b}k 2");
@@ -433,7 +433,7 @@ fn evicting_server(limit: Limit, cores: u16) -> Server {
 }
 
 #[test]
-fn history_is_compacted_before_keys_are_evicted_or_writes_refused() {
+fn history_is_compacted_before_eviction_or_oom() {
     for (limit, cores) in SETUPS {
         let mut server = evicting_server(limit, cores);
         server.run(MACHINE);
@@ -482,7 +482,7 @@ fn the_share_of_history_is_a_setting() {
 }
 
 #[test]
-fn deleting_versioned_keys_frees_memory_unless_all_history_is_kept() {
+fn deleting_versioned_keys_frees_unretained_history() {
     for (limit, cores) in SETUPS {
         for keeps_all in [false, true] {
             let mut server = Server::new(World::new(Recipe::new(1, cores)), limit);
@@ -531,7 +531,7 @@ fn timeouts_keep_firing_in_bounded_memory() {
 }
 
 #[test]
-fn timers_that_add_data_wait_for_memory_and_the_others_fire() {
+fn only_timers_that_add_data_wait_for_memory() {
     for (limit, cores) in SETUPS {
         let context = format!("{limit:?}, {cores} cores");
         let mut server = evicting_server(limit, cores);
@@ -569,7 +569,7 @@ fn timers_that_add_data_wait_for_memory_and_the_others_fire() {
 }
 
 #[test]
-fn a_schedule_runs_beside_a_full_cache_and_evicts_none_of_it() {
+fn schedule_runs_without_evicting_a_full_cache() {
     for cores in [1, 3] {
         let mut server = Server::new(World::new(Recipe::new(1, cores).set("maxmemory-policy", "allkeys-lru")), Limit::Server);
         server.call_args(&["JOB.SCHEDULE", "q", "s", "* * * * * *", &"x".repeat(2000), "KEEP", "0"]);

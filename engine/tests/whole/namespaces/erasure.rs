@@ -47,7 +47,7 @@ fn populate(world: &mut World, client: &mut Client, user: &str, count: usize) {
 }
 
 #[test]
-fn services_lose_the_prefix_with_its_history_and_nothing_else() {
+fn erase_removes_only_matching_service_data_and_history() {
     const COUNT: i64 = 600;
     let mut world = world(1, 3, "batch");
     let mut client =
@@ -85,7 +85,7 @@ fn services_lose_the_prefix_with_its_history_and_nothing_else() {
 }
 
 #[test]
-fn an_erasure_that_leaves_something_is_not_complete() {
+fn partial_erasure_is_reported_as_incomplete() {
     let mut world = World::new(Recipe::new(2, 2));
     let mut admin = run(&mut world, "NAMESPACE CREATE shop => :1; SELECT shop; LEASE.GRANT 900000 ID 7 => [");
     populate(&mut world, &mut admin, "user:42", 1);
