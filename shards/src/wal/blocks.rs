@@ -1,7 +1,7 @@
 //! Sequential reader for snapshot blocks. A snapshot file is complete before it is used, so unlike in a WAL, any invalid block
 //! means corruption.
 
-use super::frame::{FrameHeader, FrameKind, Sight, frame_bytes, look};
+use super::frame::{FrameHeader, FrameKind, Parsed, frame_bytes, parse_frame};
 use super::{LogError, SEGMENT_HEADER_BYTES, SegmentHeader};
 
 /// A callback that receives a block's header and payload, and may reject them.
@@ -12,54 +12,54 @@ pub type TakeBlock<'a> = dyn FnMut(&FrameHeader, &[u8]) -> Result<(), LogError> 
 pub struct Blocks {
     seed: u32,
     align_bytes: u32,
-    /// The next block's number, and the offset of the first byte of `kept`.
+    /// The next block's number, and the offset of the first byte of `buffer`.
     number: u64,
     at: u64,
     /// Buffered bytes of an incomplete block.
-    kept: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
 impl Blocks {
-    /// Begins behind the header.
+    /// Starts reading after the file header.
     pub fn begin(header: &SegmentHeader, seed: u32) -> Blocks {
-        Blocks { seed, align_bytes: header.align_bytes, number: 0, at: SEGMENT_HEADER_BYTES as u64, kept: Vec::new() }
+        Blocks { seed, align_bytes: header.align_bytes, number: 0, at: SEGMENT_HEADER_BYTES as u64, buffer: Vec::new() }
     }
 
-    /// Takes consecutive bytes from [`SEGMENT_HEADER_BYTES`] on. Blocks that ended inside are given to `take` with their payload.
-    /// Keeps no more than the beginning of one.
+    /// Consumes consecutive bytes, starting at [`SEGMENT_HEADER_BYTES`], and passes each completed block to `take`. Buffers at most one
+    /// incomplete block.
     ///
     /// # Errors
-    /// If there is something else than the next block, or what `take` says; its place is in the file then.
+    /// If the bytes are not the next block, or `take` fails. The error's offset is relative to the file.
     pub fn feed(&mut self, bytes: &[u8], take: &mut TakeBlock<'_>) -> Result<(), LogError> {
-        let mut kept = std::mem::take(&mut self.kept);
-        if kept.is_empty() {
-            let used = self.walk(bytes, take)?;
-            self.kept.extend_from_slice(&bytes[used..]);
+        let mut buffer = std::mem::take(&mut self.buffer);
+        if buffer.is_empty() {
+            let used = self.parse(bytes, take)?;
+            self.buffer.extend_from_slice(&bytes[used..]);
             return Ok(());
         }
-        kept.extend_from_slice(bytes);
-        let used = self.walk(&kept, take)?;
-        kept.drain(..used);
-        self.kept = kept;
+        buffer.extend_from_slice(bytes);
+        let used = self.parse(&buffer, take)?;
+        buffer.drain(..used);
+        self.buffer = buffer;
         Ok(())
     }
 
-    /// Says that the file is over.
+    /// Signals the end of the file.
     ///
     /// # Errors
     /// If it ends within a block.
     pub fn finish(self) -> Result<(), LogError> {
-        if self.kept.is_empty() { Ok(()) } else { Err(LogError { place: self.at, why: "truncated block".into() }) }
+        if self.buffer.is_empty() { Ok(()) } else { Err(LogError { place: self.at, why: "truncated block".into() }) }
     }
 
-    fn walk(&mut self, bytes: &[u8], take: &mut TakeBlock<'_>) -> Result<usize, LogError> {
+    fn parse(&mut self, bytes: &[u8], take: &mut TakeBlock<'_>) -> Result<usize, LogError> {
         let mut used = 0;
         while used < bytes.len() {
             let refused = |why: &'static str| Err(LogError { place: self.at, why: why.into() });
-            let (header, payload) = match look(&bytes[used..], self.seed) {
-                Sight::Frame(header, payload) => (header, payload),
-                Sight::Beginning(_) => break,
-                Sight::Nothing => return refused("block checksum mismatch"),
+            let (header, payload) = match parse_frame(&bytes[used..], self.seed) {
+                Parsed::Frame(header, payload) => (header, payload),
+                Parsed::Incomplete(_) => break,
+                Parsed::Invalid => return refused("block checksum mismatch"),
             };
             if header.kind()? != FrameKind::Block {
                 return refused("invalid block header");
@@ -125,7 +125,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn blocks_come_out_as_they_went_in_whatever_the_chunks(
+        fn blocks_round_trip_for_any_chunking(
             payloads in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..3000), 0..8),
             chunk in 1usize..4000,
         ) {
@@ -134,7 +134,7 @@ mod tests {
         }
 
         #[test]
-        fn no_fault_goes_unseen(
+        fn corruption_is_always_detected(
             payloads in prop::collection::vec(prop::collection::vec(any::<u8>(), 1..900), 1..5),
             at in any::<prop::sample::Index>(),
             bit in 0u32..8,
@@ -147,14 +147,14 @@ mod tests {
             } else {
                 bytes[at] ^= 1 << bit;
             }
-            // A cut between two blocks is for whoever knows the file's length; padding means nothing.
+            // Truncation at a block boundary is detected by the caller, which knows the file's length. Padding is not checked.
             let found = read(&bytes, 700);
             prop_assert!(found.is_err() || found.unwrap() == payloads[..] || (cut && at.is_multiple_of(ALIGN_BYTES as usize)));
         }
     }
 
     #[test]
-    fn blocks_in_another_order_are_refused() {
+    fn reordered_blocks_are_rejected() {
         let (header, mut bytes) = file(&[vec![1; 100], vec![2; 100]]);
         let (first, second) = bytes[SEGMENT_HEADER_BYTES..].split_at_mut(512);
         first.swap_with_slice(second);

@@ -85,7 +85,7 @@ pub struct Cores<'a> {
 }
 
 impl<'a> Cores<'a> {
-    /// Writes `cores` into `buffer`, and lends them from there.
+    /// Encodes `cores` into `buffer` and borrows the result.
     pub fn write(cores: impl IntoIterator<Item = u16>, buffer: &'a mut Vec<u8>) -> Cores<'a> {
         buffer.clear();
         cores.into_iter().for_each(|core| varint::put(u64::from(core), buffer));
@@ -116,14 +116,14 @@ pub struct Words<'a> {
 }
 
 impl<'a> Words<'a> {
-    /// Writes `args` into `buffer`, and lends them from there. For entries that [`encode_command`] cannot say.
+    /// Encodes `args` into `buffer` and borrows the result. For entries that [`encode_command`] cannot express.
     pub fn write(args: Args<'_>, buffer: &'a mut Vec<u8>) -> Words<'a> {
         buffer.clear();
         args.iter_from(0).for_each(|arg| put_bytes(arg, buffer));
         Words { bytes: buffer, count: args.len() }
     }
 
-    /// How many, the name included; at least one.
+    /// The number of arguments, including the name; at least one.
     #[expect(clippy::len_without_is_empty, reason = "a command has a name")]
     pub fn len(&self) -> usize {
         self.count
@@ -135,7 +135,7 @@ impl<'a> Words<'a> {
         std::iter::from_fn(move || take_bytes(&mut bytes))
     }
 
-    /// The same as a request's arguments; their places are put into `spans`.
+    /// The arguments as an [`Args`], using `spans` as storage for their positions.
     pub fn spans<'s>(&self, spans: &'s mut Vec<Span>) -> Args<'s>
     where
         'a: 's,
@@ -156,7 +156,7 @@ impl<'a> Words<'a> {
             take_bytes(bytes)?;
         }
         let words = &start[..start.len() - bytes.len()];
-        // Places of words are spans, and those have 32 bits; no request is nearly as long.
+        // Spans have 32-bit offsets. No request comes near that length.
         u32::try_from(words.len()).ok()?;
         Some(Words { bytes: words, count })
     }
@@ -171,7 +171,7 @@ const KIND_EVICT: u8 = 3;
 const KIND_TICK: u8 = 4;
 const KIND_STORE_CHANGE: u8 = 5;
 
-/// Appends one entry. `clock_base_ms` is the clock of the frame that it will be in.
+/// Appends one entry. `clock_base_ms` is the clock of the frame that will hold it.
 pub fn encode(entry: &Entry<'_>, clock_base_ms: u64, out: &mut Vec<u8>) {
     let mut tag = match entry.body {
         Body::Command(_) => KIND_COMMAND,
@@ -180,7 +180,7 @@ pub fn encode(entry: &Entry<'_>, clock_base_ms: u64, out: &mut Vec<u8>) {
         Body::Tick => KIND_TICK,
         Body::StoreChange { .. } => KIND_STORE_CHANGE,
     };
-    let ahead = entry.clock_ms.wrapping_sub(clock_base_ms);
+    let clock_offset = entry.clock_ms.wrapping_sub(clock_base_ms);
     let body_bytes = match &entry.body {
         Body::Command(words) => varint::len(words.count as u64) + words.bytes.len(),
         Body::Store { key, record } => bytes_len(key) + 1 + record.map_or(0, bytes_len),
@@ -197,7 +197,7 @@ pub fn encode(entry: &Entry<'_>, clock_base_ms: u64, out: &mut Vec<u8>) {
     if entry.in_group {
         tag |= TAG_GROUP;
     }
-    put_head(tag, entry.partition, entry.db, ahead, part_bytes + body_bytes, out);
+    put_head(tag, entry.partition, entry.db, clock_offset, part_bytes + body_bytes, out);
     if let Some(part) = &entry.part {
         out.extend_from_slice(&part.origin.to_le_bytes());
         varint::put(part.number, out);
@@ -229,7 +229,7 @@ pub fn encode(entry: &Entry<'_>, clock_base_ms: u64, out: &mut Vec<u8>) {
     }
 }
 
-/// Ends a group: the entry that begins at `at`, the last one appended, has no successor any more.
+/// Ends a group by clearing the continuation flag of the last appended entry, which starts at `at`.
 ///
 /// # Panics
 /// If there is no entry.
@@ -240,7 +240,7 @@ pub fn end_group(at: usize, out: &mut [u8]) {
     out[tag] &= !TAG_GROUP;
 }
 
-/// Appends a command that is alone: no part, no group. What [`encode`] would append, without a copy of the arguments.
+/// Appends a standalone command, with no part or group. Equivalent to [`encode`], but without an extra copy of the arguments.
 #[inline]
 pub fn encode_command(partition: u16, db: Db, clock_ms: u64, clock_base_ms: u64, args: Args<'_>, out: &mut Vec<u8>) {
     let body_bytes = varint::len(args.len() as u64) + args.iter_from(0).map(bytes_len).sum::<usize>();
@@ -250,14 +250,14 @@ pub fn encode_command(partition: u16, db: Db, clock_ms: u64, clock_base_ms: u64,
 }
 
 #[inline]
-fn put_head(tag: u8, partition: u16, db: Db, ahead: u64, rest_bytes: usize, out: &mut Vec<u8>) {
-    let bytes = 1 + 2 + varint::len(u64::from(db.0)) + varint::len(ahead) + rest_bytes;
+fn put_head(tag: u8, partition: u16, db: Db, clock_offset: u64, rest_bytes: usize, out: &mut Vec<u8>) {
+    let bytes = 1 + 2 + varint::len(u64::from(db.0)) + varint::len(clock_offset) + rest_bytes;
     out.reserve(varint::VARINT_BYTES_MAX + bytes);
     varint::put(bytes as u64, out);
     out.push(tag);
     out.extend_from_slice(&partition.to_le_bytes());
     varint::put(u64::from(db.0), out);
-    varint::put(ahead, out);
+    varint::put(clock_offset, out);
 }
 
 #[inline]
@@ -294,16 +294,16 @@ fn take_u16(bytes: &mut &[u8]) -> Option<u16> {
     Some(u16::from_le_bytes(*taken))
 }
 
-/// The entries of a frame's payload as it was before it was compressed and encrypted, each with its Lsn. Ends after the
-/// first error, which says that a frame whose checksum held is not what this version writes. A payload that is still as it was
-/// stored, compressed or encrypted, begins with that error.
+/// Iterates over the entries of a frame's decompressed and decrypted payload, each with its LSN. Stops after the first error, which means
+/// that the frame has a valid checksum but is not in a format that this version writes. A payload that is still compressed or encrypted
+/// yields that error first.
 pub fn entries<'a>(payload: &'a [u8], header: &FrameHeader) -> Entries<'a> {
-    let is_open = header.flags.is_plain() || payload.len() == header.raw_bytes as usize;
-    let (left, count) = if is_open { (payload, header.entry_count) } else { (&payload[..0], 1) };
+    let is_decoded = header.flags.is_plain() || payload.len() == header.raw_bytes as usize;
+    let (left, count) = if is_decoded { (payload, header.entry_count) } else { (&payload[..0], 1) };
     Entries { payload, left, next: header.first_lsn, count, clock_base_ms: header.clock_ms }
 }
 
-/// Entries that were appended to `payload` and are not in a frame yet, `count` of them, with clocks counted from `clock_base_ms`.
+/// Iterates over `count` entries in `payload` that are not yet in a frame. Their clocks are relative to `clock_base_ms`.
 pub fn appended(payload: &[u8], count: u32, clock_base_ms: u64) -> Entries<'_> {
     Entries { payload, left: payload, next: Lsn(0), count, clock_base_ms }
 }
@@ -340,7 +340,7 @@ impl<'a> Iterator for Entries<'a> {
     }
 }
 
-/// One entry without its length; `None` if these bytes are not exactly one.
+/// Decodes an entry without its length prefix. `None` unless the bytes are exactly one entry.
 fn read(mut bytes: &[u8], clock_base_ms: u64) -> Option<Entry<'_>> {
     let bytes = &mut bytes;
     let tag = take_u8(bytes)?;
@@ -409,7 +409,7 @@ mod tests {
     }
 
     impl Owned {
-        fn with<T>(&self, look: impl FnOnce(&Entry<'_>) -> T) -> T {
+        fn with<T>(&self, check: impl FnOnce(&Entry<'_>) -> T) -> T {
             let (mut cores, mut words) = (Vec::new(), Vec::new());
             let part = self.part.as_ref().map(|(origin, number, is_cut, participants)| Part {
                 origin: *origin,
@@ -424,21 +424,21 @@ mod tests {
                 OwnedBody::Tick => Body::Tick,
             };
             let Owned { partition, db, clock_ms, in_group, .. } = *self;
-            look(&Entry { partition, db: Db(db), clock_ms, in_group, part, body })
+            check(&Entry { partition, db: Db(db), clock_ms, in_group, part, body })
         }
     }
 
-    fn with_args<T>(args: &[Vec<u8>], look: impl FnOnce(Args<'_>) -> T) -> T {
+    fn with_args<T>(args: &[Vec<u8>], check: impl FnOnce(Args<'_>) -> T) -> T {
         let (mut bytes, mut spans) = (Vec::new(), Vec::new());
         for arg in args {
             spans.push(Span { start: bytes.len() as u32, len: arg.len() as u32 });
             bytes.extend(arg);
         }
-        look(Args::new(&bytes, &spans))
+        check(Args::new(&bytes, &spans))
     }
 
-    fn bytes(most: usize) -> impl Strategy<Value = Vec<u8>> {
-        prop::collection::vec(any::<u8>(), 0..most)
+    fn bytes(len_max: usize) -> impl Strategy<Value = Vec<u8>> {
+        prop::collection::vec(any::<u8>(), 0..len_max)
     }
 
     fn owned() -> impl Strategy<Value = Owned> {
@@ -478,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_set_takes_what_the_budget_says() {
+    fn small_set_entry_has_expected_size() {
         let mut out = Vec::new();
         with_args(&[b"SET".to_vec(), vec![b'k'; 16], vec![b'v'; 64]], |args| encode_command(3, Db(0), CLOCK + 1, CLOCK, args, &mut out));
         assert_eq!(out.len(), 93);
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn the_layout_is_for_ever() {
+    fn layout_is_stable() {
         let entry = Owned {
             partition: 0x0102,
             db: 200,
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn a_payload_that_was_not_opened_is_refused() {
+    fn undecoded_payload_is_rejected() {
         let mut out = Vec::new();
         let body = Body::Evict { key: b"k" };
         encode(&Entry { partition: 1, db: Db(0), clock_ms: CLOCK, in_group: false, part: None, body }, CLOCK, &mut out);
@@ -518,19 +518,19 @@ mod tests {
     }
 
     #[test]
-    fn counts_that_do_not_fit_are_refused() {
+    fn wrong_entry_counts_are_rejected() {
         let mut out = Vec::new();
         with_args(&[b"GET".to_vec(), b"k".to_vec()], |args| encode_command(1, Db(0), CLOCK, CLOCK, args, &mut out));
         assert!(entries(&out, &header(1, 1)).all(|entry| entry.is_ok()));
-        assert_eq!(entries(&out, &header(0, 1)).filter(|entry| entry.is_err()).count(), 1, "more than was said");
-        assert_eq!(entries(&out, &header(2, 1)).filter(|entry| entry.is_err()).count(), 1, "less than was said");
+        assert_eq!(entries(&out, &header(0, 1)).filter(|entry| entry.is_err()).count(), 1, "more entries than declared");
+        assert_eq!(entries(&out, &header(2, 1)).filter(|entry| entry.is_err()).count(), 1, "fewer entries than declared");
         out[1] |= 0x40;
-        assert!(entries(&out, &header(1, 1)).next().unwrap().is_err(), "a bit of the tag that nobody knows");
+        assert!(entries(&out, &header(1, 1)).next().unwrap().is_err(), "an unknown tag bit");
     }
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(all in prop::collection::vec(owned(), 0..12), first in 1u64..1 << 60) {
+        fn encoding_round_trips(all in prop::collection::vec(owned(), 0..12), first in 1u64..1 << 60) {
             let mut out = Vec::new();
             all.iter().for_each(|entry| entry.with(|entry| encode(entry, CLOCK, &mut out)));
             let read: Vec<_> = entries(&out, &header(all.len() as u32, first)).collect();
@@ -551,18 +551,22 @@ mod tests {
         }
 
         #[test]
-        fn the_fast_way_writes_the_same(args in prop::collection::vec(bytes(300), 1..6), partition: u16, db in 0..300u16, ahead in 0u64..100_000) {
+        fn encode_command_matches_encode(
+            args in prop::collection::vec(bytes(300), 1..6), partition: u16, db in 0..300u16, clock_offset in 0u64..100_000
+        ) {
             let (mut fast, mut slow, mut words) = (Vec::new(), Vec::new(), Vec::new());
             with_args(&args, |args| {
-                encode_command(partition, Db(db), CLOCK + ahead, CLOCK, args, &mut fast);
+                encode_command(partition, Db(db), CLOCK + clock_offset, CLOCK, args, &mut fast);
                 let body = Body::Command(Words::write(args, &mut words));
-                encode(&Entry { partition, db: Db(db), clock_ms: CLOCK + ahead, in_group: false, part: None, body }, CLOCK, &mut slow);
+                encode(
+                    &Entry { partition, db: Db(db), clock_ms: CLOCK + clock_offset, in_group: false, part: None, body }, CLOCK, &mut slow
+                );
             });
             prop_assert_eq!(fast, slow);
         }
 
         #[test]
-        fn any_bytes_are_entries_in_one_way_or_refused(bytes in bytes(60), count in 0u32..4) {
+        fn accepted_bytes_are_canonical(bytes in bytes(60), count in 0u32..4) {
             let mut again = Vec::new();
             let all: Result<Vec<_>, _> = entries(&bytes, &header(count, 1)).collect();
             if let Ok(all) = all {
@@ -572,7 +576,7 @@ mod tests {
         }
 
         #[test]
-        fn nothing_is_read_from_a_cut(entry in owned(), cut in 0usize..1 << 16) {
+        fn truncated_entry_is_rejected(entry in owned(), cut in 0usize..1 << 16) {
             let mut out = Vec::new();
             entry.with(|entry| encode(entry, CLOCK, &mut out));
             let cut = cut % out.len();

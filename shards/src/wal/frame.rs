@@ -30,7 +30,7 @@ struct Stored {
     reserved: u32_ule,
 }
 
-/// What the checksum covers begins behind it.
+/// The offset at which the checksummed bytes start.
 const COVERED_AT: usize = 8;
 const _: () = assert!(size_of::<Stored>() == FRAME_HEADER_BYTES && align_of::<Stored>() == 1);
 
@@ -69,16 +69,16 @@ impl FrameFlags {
     pub const LZ4: FrameFlags = FrameFlags(0x10);
     /// The payload is a Zstandard frame.
     pub const ZSTD: FrameFlags = FrameFlags(0x20);
-    /// The payload, compressed or not, is encrypted with AES-256-GCM, its tag behind it.
+    /// The payload, compressed or not, is encrypted with AES-256-GCM and followed by its authentication tag.
     pub const ENCRYPTED: FrameFlags = FrameFlags(0x40);
 
-    /// Never written. Stands, once read, for a field in use that this version does not know.
+    /// Never written. Set when reading a frame that uses a field unknown to this version.
     const NEWER: FrameFlags = FrameFlags(1 << 31);
 
     const KIND: u32 = 0xF;
     const KNOWN: u32 = FrameFlags::KIND | FrameFlags::LZ4.0 | FrameFlags::ZSTD.0 | FrameFlags::ENCRYPTED.0;
 
-    /// What the frame is for; `None` if this version does not know it.
+    /// The frame's type, or `None` if this version does not know it.
     pub fn kind(self) -> Option<FrameKind> {
         Some(match self.0 & FrameFlags::KIND {
             1 => FrameKind::Entries,
@@ -90,23 +90,23 @@ impl FrameFlags {
         })
     }
 
-    /// Whether the payload is stored as it is.
+    /// Whether the payload is neither compressed nor encrypted.
     pub fn is_plain(self) -> bool {
         self.0 & !FrameFlags::KIND == 0
     }
 
-    /// These and those.
+    /// The union of both sets of flags.
     #[must_use]
     pub fn with(self, others: FrameFlags) -> FrameFlags {
         FrameFlags(self.0 | others.0)
     }
 
-    /// Whether all of `others` are among these.
+    /// Whether all flags in `others` are set.
     pub fn have(self, others: FrameFlags) -> bool {
         self.0 & others.0 == others.0
     }
 
-    /// Whether this version knows how such a payload is opened.
+    /// Whether this version can decode such a payload.
     fn are_known(self) -> bool {
         self.0 & !FrameFlags::KNOWN == 0 && !self.have(FrameFlags::LZ4.with(FrameFlags::ZSTD))
     }
@@ -149,12 +149,12 @@ pub struct FrameHeader {
     pub key_number: u32,
 }
 
-/// Bytes of a header that its checksum covers, and that encryption vouches for.
+/// The number of header bytes that the checksum covers and that encryption authenticates.
 pub const FRAME_VOUCHED_BYTES: usize = FRAME_HEADER_BYTES - COVERED_AT;
 
 impl FrameSpec {
-    /// All that the header of a frame with so many bytes of stored payload says, but for its checksum. An encrypted payload is
-    /// bound to it: behind another header it does not open.
+    /// The header fields after the checksum, for a frame with this stored payload length. They are the associated data of an encrypted
+    /// payload, which therefore fails to decrypt under any other header.
     pub fn vouched(&self, stored_bytes: u32) -> [u8; FRAME_VOUCHED_BYTES] {
         let mut vouched = [0; FRAME_VOUCHED_BYTES];
         vouched[..4].copy_from_slice(&stored_bytes.to_le_bytes());
@@ -170,8 +170,8 @@ impl FrameSpec {
     }
 }
 
-/// The 64 header bytes of a frame whose stored payload is `stored`; the caller writes header, payload, padding. `seed` is
-/// the file's, see [`super::SegmentHeader::read`].
+/// The 64 header bytes of a frame whose stored payload is `stored`. The caller writes the header, the payload and the padding. `seed` is
+/// the file's checksum seed; see [`super::SegmentHeader::read`].
 ///
 /// # Panics
 /// If the payload is 4 GiB or longer.
@@ -185,38 +185,38 @@ pub fn frame_header(spec: &FrameSpec, stored: &[u8], seed: u32) -> [u8; FRAME_HE
     header
 }
 
-/// How much of the file a frame takes, its padding included.
+/// A frame's size in the file, including padding.
 pub fn frame_bytes(stored_bytes: usize, align_bytes: u32) -> usize {
     (FRAME_HEADER_BYTES + stored_bytes).next_multiple_of(align_bytes as usize)
 }
 
 /// The result of trying to parse a frame at an offset.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Sight<'a> {
+pub(crate) enum Parsed<'a> {
     /// A frame with a valid checksum, and its stored payload.
     Frame(FrameHeader, &'a [u8]),
     /// Possibly an incomplete frame; this many bytes are needed, including the header.
-    Beginning(usize),
+    Incomplete(usize),
     /// Not a frame.
-    Nothing,
+    Invalid,
 }
 
-/// Looks for a frame at the start of `bytes`.
-pub(crate) fn look(bytes: &[u8], seed: u32) -> Sight<'_> {
+/// Parses a frame at the start of `bytes`.
+pub(crate) fn parse_frame(bytes: &[u8], seed: u32) -> Parsed<'_> {
     let Some((header, rest)) = bytes.split_at_checked(FRAME_HEADER_BYTES) else {
-        let is_like_it = bytes.iter().zip(MAGIC).all(|(byte, magic)| *byte == magic);
-        return if is_like_it { Sight::Beginning(FRAME_HEADER_BYTES) } else { Sight::Nothing };
+        let is_magic_prefix = bytes.iter().zip(MAGIC).all(|(byte, magic)| *byte == magic);
+        return if is_magic_prefix { Parsed::Incomplete(FRAME_HEADER_BYTES) } else { Parsed::Invalid };
     };
     if header[..4] != MAGIC {
-        return Sight::Nothing;
+        return Parsed::Invalid;
     }
-    let Ok(stored) = rkyv::access::<Stored, rancor::Failure>(header) else { return Sight::Nothing };
+    let Ok(stored) = rkyv::access::<Stored, rancor::Failure>(header) else { return Parsed::Invalid };
     let stored_bytes = stored.stored_bytes.to_native();
     let Some(payload) = rest.get(..stored_bytes as usize) else {
-        return Sight::Beginning(FRAME_HEADER_BYTES + stored_bytes as usize);
+        return Parsed::Incomplete(FRAME_HEADER_BYTES + stored_bytes as usize);
     };
     if crc32c::crc32c_append(crc32c::crc32c_append(seed, &header[COVERED_AT..]), payload) != stored.crc.to_native() {
-        return Sight::Nothing;
+        return Parsed::Invalid;
     }
     let flags = FrameFlags(stored.flags.to_native());
     let header = FrameHeader {
@@ -230,19 +230,19 @@ pub(crate) fn look(bytes: &[u8], seed: u32) -> Sight<'_> {
         flags: if stored.reserved.to_native() == 0 { flags } else { flags.with(FrameFlags::NEWER) },
         key_number: stored.key_number.to_native(),
     };
-    Sight::Frame(header, payload)
+    Parsed::Frame(header, payload)
 }
 
 impl FrameHeader {
-    /// What it is for.
+    /// The frame's type.
     ///
     /// # Errors
-    /// If this version cannot read it: then it is no damage, and must not be taken for one.
+    /// If this version cannot read the frame. That is not corruption and must not be treated as such.
     pub fn kind(&self) -> Result<FrameKind, LogError> {
-        let is_as_said = !self.flags.is_plain() || self.raw_bytes == self.stored_bytes;
-        let has_its_key = self.flags.have(FrameFlags::ENCRYPTED) == (self.key_number != 0);
+        let lengths_match = !self.flags.is_plain() || self.raw_bytes == self.stored_bytes;
+        let key_matches = self.flags.have(FrameFlags::ENCRYPTED) == (self.key_number != 0);
         match self.flags.kind() {
-            Some(kind) if self.flags.are_known() && is_as_said && has_its_key => Ok(kind),
+            Some(kind) if self.flags.are_known() && lengths_match && key_matches => Ok(kind),
             _ => Err(LogError { place: self.at, why: "frame written by a newer version".into() }),
         }
     }
@@ -254,35 +254,35 @@ impl FrameHeader {
     }
 }
 
-/// The frame at the start of `bytes`, which lie at `at` in the file whose seed this is; `None` if there is none that is whole
-/// and belongs there. For whoever looks behind what [`super::Scan`] stopped at.
+/// The frame at the start of `bytes`, which are at offset `at` in a file with this seed. `None` unless it is complete and was written for
+/// that offset. For inspecting data after the point where [`super::Scan`] stopped.
 pub fn frame_at(bytes: &[u8], at: u64, seed: u32) -> Option<(FrameHeader, &[u8])> {
-    match look(bytes, seed) {
-        Sight::Frame(header, payload) if header.at == at => Some((header, payload)),
+    match parse_frame(bytes, seed) {
+        Parsed::Frame(header, payload) if header.at == at => Some((header, payload)),
         _ => None,
     }
 }
 
-/// Reads the block number `number` of a manifest or opening, which are stored as they are, from the start of `bytes`, which
-/// lie at `at` in the file. Returns its header and payload; the next block is [`frame_bytes`] further on.
+/// Reads block `number` of a snapshot or generation manifest, which is neither compressed nor encrypted. `bytes` start at file offset `at`.
+/// Returns its header and payload; the next block is [`frame_bytes`] further on.
 ///
 /// # Errors
-/// If it is not whole and right.
+/// If the block is truncated, corrupt or misplaced.
 pub fn read_block(bytes: &[u8], at: u64, number: u64, seed: u32) -> Result<(FrameHeader, &[u8]), LogError> {
     let refused = |why: &'static str| Err(LogError { place: at, why: why.into() });
-    match look(bytes, seed) {
-        Sight::Frame(header, payload) => match header.kind()? {
+    match parse_frame(bytes, seed) {
+        Parsed::Frame(header, payload) => match header.kind()? {
             _ if !header.flags.is_plain() => refused("unexpected compressed or encrypted block"),
             FrameKind::Block if header.at == at && header.first_lsn.0 == number => Ok((header, payload)),
             FrameKind::Block => refused("misplaced block"),
             _ => refused("invalid block header"),
         },
-        Sight::Beginning(_) => refused("truncated block"),
-        Sight::Nothing => refused("block checksum mismatch"),
+        Parsed::Incomplete(_) => refused("truncated block"),
+        Parsed::Invalid => refused("block checksum mismatch"),
     }
 }
 
-/// Appends a block to a file that is `out` so far, padding included.
+/// Appends a padded block to `out`, which holds the file so far.
 pub(crate) fn append_block(out: &mut Vec<u8>, payload: &[u8], number: u64, clock_ms: u64, align_bytes: u32, seed: u32) {
     let spec = FrameSpec {
         at: out.len() as u64,
@@ -317,13 +317,13 @@ mod tests {
         }
     }
 
-    fn whole(payload: &[u8], seed: u32) -> Vec<u8> {
+    fn encoded(payload: &[u8], seed: u32) -> Vec<u8> {
         let spec = FrameSpec { raw_bytes: payload.len() as u32, ..spec() };
         [&frame_header(&spec, payload, seed)[..], payload].concat()
     }
 
     #[test]
-    fn the_layout_is_for_ever() {
+    fn layout_is_stable() {
         let header = frame_header(&spec(), b"abc", 7);
         assert_eq!(header[..4], *b"CWFR");
         assert_eq!(header[4..8], crc32c::crc32c_append(crc32c::crc32c_append(7, &header[8..]), b"abc").to_le_bytes());
@@ -335,24 +335,24 @@ mod tests {
     }
 
     #[test]
-    fn what_this_version_cannot_read_is_no_damage() {
+    fn newer_frames_are_not_corruption() {
         for (flags, raw_bytes, key_number) in [(0, 0, 0), (9, 0, 0), (0x31, 0, 0), (0x81, 0, 0), (0x41, 0, 0), (1, 0, 5), (1, 9, 0)] {
             let bytes = frame_header(&FrameSpec { flags: FrameFlags(flags), raw_bytes, key_number, ..spec() }, b"", 7);
-            let Sight::Frame(header, _) = look(&bytes, 7) else { panic!("the checksum holds") };
+            let Parsed::Frame(header, _) = parse_frame(&bytes, 7) else { panic!("the checksum is valid") };
             assert_eq!(header.kind().unwrap_err().place, 0x1000);
         }
-        let mut bytes = whole(b"x", 7);
+        let mut bytes = encoded(b"x", 7);
         bytes[62] = 1;
         let crc = crc32c::crc32c_append(7, &bytes[8..]);
         bytes[4..8].copy_from_slice(&crc.to_le_bytes());
-        let Sight::Frame(header, _) = look(&bytes, 7) else { panic!("the checksum holds") };
+        let Parsed::Frame(header, _) = parse_frame(&bytes, 7) else { panic!("the checksum is valid") };
         assert_eq!(header.kind().unwrap_err().place, 0x1000);
-        let bytes = whole(b"x", 7);
-        let Sight::Frame(header, _) = look(&bytes, 7) else { panic!("the checksum holds") };
+        let bytes = encoded(b"x", 7);
+        let Parsed::Frame(header, _) = parse_frame(&bytes, 7) else { panic!("the checksum is valid") };
         assert_eq!(header.kind(), Ok(FrameKind::Entries));
         for (flags, key_number) in [(0x11, 0), (0x21, 0), (0x41, 5), (0x51, 5), (0x61, 5)] {
             let bytes = frame_header(&FrameSpec { flags: FrameFlags(flags), key_number, ..spec() }, b"x", 7);
-            let Sight::Frame(header, _) = look(&[&bytes[..], b"x"].concat(), 7) else { panic!("the checksum holds") };
+            let Parsed::Frame(header, _) = parse_frame(&[&bytes[..], b"x"].concat(), 7) else { panic!("the checksum is valid") };
             assert_eq!((header.kind(), header.flags.is_plain()), (Ok(FrameKind::Entries), false));
             assert_eq!(header.vouched(), bytes[8..]);
         }
@@ -360,23 +360,25 @@ mod tests {
 
     proptest! {
         #[test]
-        fn one_flip_one_cut_or_another_file_is_never_believed(
+        fn corrupt_truncated_or_foreign_frames_are_rejected(
             payload in prop::collection::vec(any::<u8>(), 0..300), seed: u32, at in 0usize..1 << 16, bit in 0u32..8, other in 1u32..u32::MAX
         ) {
-            let bytes = whole(&payload, seed);
-            let Sight::Frame(header, stored) = look(&bytes, seed) else { panic!("just written") };
+            let bytes = encoded(&payload, seed);
+            let Parsed::Frame(header, stored) = parse_frame(&bytes, seed) else { panic!("just written") };
             prop_assert_eq!(stored, &payload[..]);
             prop_assert_eq!((header.first_lsn, header.synced_lsn, header.at), (Lsn(0x11), Lsn(0x10), 0x1000));
-            prop_assert_eq!(look(&bytes, seed ^ other), Sight::Nothing);
+            prop_assert_eq!(parse_frame(&bytes, seed ^ other), Parsed::Invalid);
             let at = at % bytes.len();
-            prop_assert!(!matches!(look(&bytes[..at], seed), Sight::Frame(..)));
+            prop_assert!(!matches!(parse_frame(&bytes[..at], seed), Parsed::Frame(..)));
             let mut flipped = bytes.clone();
             flipped[at] ^= 1 << bit;
-            prop_assert!(!matches!(look(&flipped, seed), Sight::Frame(..)));
+            prop_assert!(!matches!(parse_frame(&flipped, seed), Parsed::Frame(..)));
         }
 
         #[test]
-        fn blocks_are_read_where_they_belong(payloads in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..700), 1..5), seed: u32) {
+        fn blocks_are_valid_only_at_their_position(
+            payloads in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..700), 1..5), seed: u32
+        ) {
             let mut file = vec![0; 4096];
             for (number, payload) in payloads.iter().enumerate() {
                 append_block(&mut file, payload, number as u64, 5, 512, seed);

@@ -46,18 +46,18 @@ pub struct Manifest {
 }
 
 impl Manifest {
-    /// The whole file.
+    /// Encodes the whole file.
     pub fn to_bytes(&self) -> Vec<u8> {
         let stream = StreamId { generation: Generation(0), core: 0 };
         let core_count = self.files.len() as u16;
-        let archived = rkyv::to_bytes::<rancor::Error>(self).expect("memory is all it takes");
+        let archived = rkyv::to_bytes::<rancor::Error>(self).expect("serializing to memory cannot fail");
         to_file(SegmentKind::Manifest, self.node, stream, self.id, (core_count, self.created_ms, self.clock_ms), &archived)
     }
 
-    /// Reads the whole file.
+    /// Decodes the whole file.
     ///
     /// # Errors
-    /// If it is not one, or not whole and right.
+    /// If it is not a snapshot manifest, or is truncated or corrupt.
     pub fn read(bytes: &[u8]) -> Result<Manifest, LogError> {
         let (header, archived) = from_file(SegmentKind::Manifest, bytes)?;
         match rkyv::from_bytes::<Manifest, rancor::Error>(archived) {
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn encoding_round_trips() {
         for sections in [0, 1, 256] {
             let manifest = manifest(sections);
             assert_eq!(Manifest::read(&manifest.to_bytes()), Ok(manifest));
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn no_fault_makes_another_table() {
+    fn corruption_never_yields_another_manifest() {
         check_every_fault(&manifest(2).to_bytes(), Manifest::read);
     }
 }

@@ -59,10 +59,10 @@ impl fmt::Display for StreamId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct NodeId(pub [u8; 16]);
 
-/// An entry's partition that means every partition of its stream.
+/// The partition number of an entry that applies to every partition of its WAL.
 pub const PARTITION_ALL: u16 = u16::MAX;
 
-/// Length of a file's header; frames begin behind it.
+/// The length of a file's header. Frames start after it.
 pub const SEGMENT_HEADER_BYTES: usize = 4096;
 
 /// Length of a frame's header; the stored payload follows it.

@@ -27,28 +27,28 @@ pub struct GenerationManifest {
     pub created_ms: u64,
 }
 
-/// How decisions and tables of contents are aligned: written rarely, so as generously as any disk wants.
+/// The alignment of manifest files. They are written rarely, so it is large enough for any disk.
 pub(super) const ALIGN_BYTES: u32 = 4096;
 
 impl GenerationManifest {
-    /// The whole file.
+    /// Encodes the whole file.
     pub fn to_bytes(&self) -> Vec<u8> {
         let stream = StreamId { generation: self.generation, core: 0 };
-        let archived = rkyv::to_bytes::<rancor::Error>(self).expect("memory is all it takes");
+        let archived = rkyv::to_bytes::<rancor::Error>(self).expect("serializing to memory cannot fail");
         to_file(SegmentKind::Opening, self.node, stream, 0, (self.core_count, self.created_ms, self.clock_ms), &archived)
     }
 
-    /// Reads the whole file.
+    /// Decodes the whole file.
     ///
     /// # Errors
-    /// If it is not one, or not whole and right.
+    /// If it is not a generation manifest, or is truncated or corrupt.
     pub fn read(bytes: &[u8]) -> Result<GenerationManifest, LogError> {
         let (header, archived) = from_file(SegmentKind::Opening, bytes)?;
-        let opening: GenerationManifest = rkyv::from_bytes::<GenerationManifest, rancor::Error>(archived).map_err(|_| not_readable())?;
-        if opening.generation != header.stream.generation || opening.node != header.node {
+        let manifest: GenerationManifest = rkyv::from_bytes::<GenerationManifest, rancor::Error>(archived).map_err(|_| not_readable())?;
+        if manifest.generation != header.stream.generation || manifest.node != header.node {
             return Err(not_readable());
         }
-        Ok(opening)
+        Ok(manifest)
     }
 }
 
@@ -56,7 +56,7 @@ fn not_readable() -> LogError {
     LogError::new(SEGMENT_HEADER_BYTES, "the checksum is valid, but this version cannot decode the contents")
 }
 
-/// A file of one block.
+/// Encodes a file with one block.
 pub(super) fn to_file(
     kind: SegmentKind,
     node: NodeId,
@@ -83,7 +83,7 @@ pub(super) fn to_file(
     file
 }
 
-/// What [`to_file`] was given.
+/// The inverse of [`to_file`].
 pub(super) fn from_file(kind: SegmentKind, bytes: &[u8]) -> Result<(SegmentHeader, &[u8]), LogError> {
     let (header, seed) = SegmentHeader::read(bytes)?;
     if header.kind != kind {
@@ -100,7 +100,7 @@ pub(super) mod tests {
     use crate::wal::Lsn;
     use proptest::prelude::*;
 
-    fn opening(ends: Vec<(u64, u16, u64)>, dropped: Vec<(u64, u16, u16, u64)>) -> GenerationManifest {
+    fn manifest(ends: Vec<(u64, u16, u64)>, dropped: Vec<(u64, u16, u16, u64)>) -> GenerationManifest {
         let stream = |generation, core| StreamId { generation: Generation(generation), core };
         let plan = Plan {
             ends: ends.into_iter().map(|(generation, core, lsn)| (stream(generation, core), Lsn(lsn))).collect(),
@@ -116,7 +116,7 @@ pub(super) mod tests {
         }
     }
 
-    /// Whatever is done to one bit, and wherever a file is cut, it is read as it was written or not at all.
+    /// After any bit flip or truncation, a file either decodes to the original or fails.
     pub(crate) fn check_every_fault<T: PartialEq + std::fmt::Debug>(bytes: &[u8], read: impl Fn(&[u8]) -> Result<T, LogError>) {
         let expected = read(bytes).unwrap();
         for at in 0..bytes.len() {
@@ -138,13 +138,13 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn no_fault_makes_another_decision() {
-        let opening = opening(vec![(1, 0, 7), (1, 1, 9)], vec![(1, 0, 1, 4)]);
-        check_every_fault(&opening.to_bytes(), GenerationManifest::read);
+    fn corruption_never_yields_another_plan() {
+        let manifest = manifest(vec![(1, 0, 7), (1, 1, 9)], vec![(1, 0, 1, 4)]);
+        check_every_fault(&manifest.to_bytes(), GenerationManifest::read);
     }
 
     #[test]
-    fn a_file_under_another_name_is_refused() {
+    fn wrong_file_type_is_rejected() {
         let stream = StreamId { generation: Generation(9), core: 0 };
         let file = to_file(SegmentKind::Manifest, NodeId([0; 16]), stream, 0, (1, 1, 1), b"");
         assert!(GenerationManifest::read(&file).is_err());
@@ -152,12 +152,12 @@ pub(super) mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(ends in prop::collection::vec(any::<(u64, u16, u64)>(), 0..40),
+        fn encoding_round_trips(ends in prop::collection::vec(any::<(u64, u16, u64)>(), 0..40),
                                    dropped in prop::collection::vec(any::<(u64, u16, u16, u64)>(), 0..40)) {
-            let opening = opening(ends, dropped);
-            let bytes = opening.to_bytes();
+            let manifest = manifest(ends, dropped);
+            let bytes = manifest.to_bytes();
             prop_assert_eq!(bytes.len() % ALIGN_BYTES as usize, 0);
-            prop_assert_eq!(GenerationManifest::read(&bytes), Ok(opening));
+            prop_assert_eq!(GenerationManifest::read(&bytes), Ok(manifest));
         }
     }
 }

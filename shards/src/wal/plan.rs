@@ -26,62 +26,63 @@ pub struct FoundPart {
 }
 
 impl FoundPart {
-    /// The part of an entry, kept beyond it.
+    /// An owned copy of an entry's part.
     pub fn of(stream: StreamId, lsn: Lsn, part: &Part<'_>) -> FoundPart {
         let Part { origin, number, mode, participants } = part;
         FoundPart { stream, lsn, origin: *origin, number: *number, mode: *mode, participants: participants.iter().collect() }
     }
 
-    /// How a [`Plan`] names it if it does not count: stream, origin, number.
+    /// The key under which a [`Plan`] drops it: WAL, origin and number.
     pub fn name(&self) -> (StreamId, u16, u64) {
         (self.stream, self.origin, self.number)
     }
 
-    /// Whether it is a further entry of the same part: those of one group stand in a row.
+    /// Whether `part` belongs to the same command. The entries of one group are consecutive.
     pub fn is_of(&self, part: &Part<'_>) -> bool {
         (self.origin, self.number) == (part.origin, part.number)
     }
 }
 
-/// The number of a part that says where a stream goes on behind something that is in no log: a command that nobody completes, so
-/// that the stream ends there unless a snapshot holds what was before. The bits below are its Lsn's.
+/// Flags the number of a part that marks where a WAL resumes after unlogged changes. The part belongs to a command that never completes, so
+/// the WAL ends there unless a snapshot covers what came before. The lower bits hold the LSN.
 const GAP: u64 = 1 << 63;
-/// The number of one that says that there is such a snapshot.
+/// Flags the number of a part that records that such a snapshot exists.
 const FILLED: u64 = 1 << 62;
-/// Beside [`GAP`]: one namespace alone goes on like this. Which is in the 16 bits from [`DB_AT`] on, and the bits below are its Lsn's.
-const OF_ONE: u64 = 1 << 61;
+/// With [`GAP`], limits the gap to one namespace. The 16 bits from [`DB_AT`] hold its database, and the lower bits hold the LSN.
+const SINGLE_DB: u64 = 1 << 61;
 const DB_AT: u32 = 45;
-/// The core that has the part which never comes.
-const NOBODY: u16 = u16::MAX;
+/// The participant whose part never arrives.
+const ABSENT_CORE: u16 = u16::MAX;
 
-/// The part that an entry has to show a gap before it, in the stream of `core`; `buffer` is where its participants are put.
+/// The part that marks a gap before an entry in the WAL of `core`. `buffer` stores its participants.
 pub fn gap(core: u16, lsn: Lsn, buffer: &mut Vec<u8>) -> Part<'_> {
-    Part { origin: core, number: GAP | lsn.0, mode: PartMode::Cut, participants: Cores::write([core, NOBODY], buffer) }
+    Part { origin: core, number: GAP | lsn.0, mode: PartMode::Cut, participants: Cores::write([core, ABSENT_CORE], buffer) }
 }
 
-/// The same for one namespace beside others whose log is whole: without that snapshot its entries from here on are left out.
+/// Like [`gap`], for one namespace while the others are fully logged. Without a covering snapshot, that namespace's entries from here on
+/// are dropped.
 pub fn gap_of(core: u16, db: Db, lsn: Lsn, buffer: &mut Vec<u8>) -> Part<'_> {
-    let number = GAP | OF_ONE | u64::from(db.0) << DB_AT | (lsn.0 & ((1 << DB_AT) - 1));
-    Part { origin: core, number, mode: PartMode::Held, participants: Cores::write([core, NOBODY], buffer) }
+    let number = GAP | SINGLE_DB | u64::from(db.0) << DB_AT | (lsn.0 & ((1 << DB_AT) - 1));
+    Part { origin: core, number, mode: PartMode::Held, participants: Cores::write([core, ABSENT_CORE], buffer) }
 }
 
-/// The part that an entry has to show that a snapshot holds what is missing, from which on nobody may be without it.
+/// The part that records that a snapshot covers a gap. From this entry on, that snapshot is required.
 pub fn gap_filled(core: u16, lsn: Lsn, buffer: &mut Vec<u8>) -> Part<'_> {
     Part { origin: core, number: FILLED | lsn.0, mode: PartMode::Held, participants: Cores::write([core], buffer) }
 }
 
 impl FoundPart {
-    /// Whether it says that something is missing before it.
+    /// Whether it marks a gap before its entry.
     pub fn is_gap(&self) -> bool {
         self.number & GAP != 0
     }
 
-    /// The namespace that alone goes on behind a gap; `None` if it is no gap, or all do.
+    /// The namespace of a single-namespace gap. `None` if it is not a gap, or the gap affects all namespaces.
     pub fn gap_db(&self) -> Option<Db> {
-        (self.number & (GAP | OF_ONE) == GAP | OF_ONE).then_some(Db((self.number >> DB_AT) as u16))
+        (self.number & (GAP | SINGLE_DB) == GAP | SINGLE_DB).then_some(Db((self.number >> DB_AT) as u16))
     }
 
-    /// Whether it says that a snapshot holds that.
+    /// Whether it records that a snapshot covers a gap.
     pub fn fills_gap(&self) -> bool {
         self.number & (GAP | FILLED) == FILLED
     }
@@ -100,16 +101,15 @@ pub struct Plan {
 type Name = (Generation, u16, u64);
 
 impl Plan {
-    /// The greatest cut, at or before `ends`, in which every command over several cores counts everywhere or nowhere.
+    /// The latest cut, at or before `ends`, in which every cross-shard command is applied on all of its cores or on none.
     ///
-    /// `parts` are all that were found in the logs that are kept. For streams a snapshot has taken the beginning of, use
-    /// [`Plan::since`].
+    /// `parts` are all those found in the retained WALs. If a snapshot has replaced the start of some WALs, use [`Plan::since`].
     pub fn of(ends: Vec<(StreamId, Lsn)>, parts: &[FoundPart]) -> Plan {
         Plan::since(&[], ends, parts)
     }
 
-    /// The same when a snapshot holds what was before `starts`: the smallest `as_of` of each stream. A part before it has
-    /// happened, whatever is missing of its command, and bears witness for the others of the same command.
+    /// Like [`Plan::of`], when a snapshot covers everything before `starts`, the smallest `as_of` of each WAL. An earlier part is applied
+    /// even if its command is incomplete, and counts as present for the command's other parts.
     pub fn since(starts: &[(StreamId, Lsn)], ends: Vec<(StreamId, Lsn)>, parts: &[FoundPart]) -> Plan {
         let starts: BTreeMap<StreamId, Lsn> = starts.iter().copied().collect();
         let mut ends: BTreeMap<StreamId, Lsn> = ends.into_iter().collect();
@@ -134,18 +134,18 @@ impl Plan {
         Plan { ends: ends.into_iter().collect(), dropped }
     }
 
-    /// The first Lsn of a stream that does not count; `None` if nothing was decided about it.
+    /// The first excluded LSN of a WAL, or `None` if the plan does not cover it.
     pub fn end(&self, stream: StreamId) -> Option<Lsn> {
         self.ends.iter().find(|(other, _)| *other == stream).map(|(_, end)| *end)
     }
 
-    /// Whether a part is left out.
+    /// Whether a part is dropped.
     pub fn drops(&self, stream: StreamId, origin: u16, number: u64) -> bool {
         self.dropped.binary_search(&(stream, origin, number)).is_ok()
     }
 }
 
-/// Ends streams before parts that cut and whose command is not complete. Whether any end moved.
+/// Truncates WALs before the [`PartMode::Cut`] parts of incomplete commands. Returns whether any end moved.
 fn cut_once(commands: &BTreeMap<Name, Vec<&FoundPart>>, starts: &BTreeMap<StreamId, Lsn>, ends: &mut BTreeMap<StreamId, Lsn>) -> bool {
     let mut has_moved = false;
     for found in commands.values() {
@@ -189,13 +189,13 @@ mod tests {
     use PartMode::{Cut, Held};
 
     #[test]
-    fn a_whole_command_counts() {
+    fn complete_command_is_kept() {
         let plan = Plan::of(ends(&[10, 10]), &[part(0, 4, 1, Held, &[0, 1]), part(1, 9, 1, Cut, &[0, 1])]);
         assert_eq!(plan, Plan { ends: ends(&[10, 10]), dropped: vec![] });
     }
 
     #[test]
-    fn held_parts_go_alone() {
+    fn held_parts_are_dropped_individually() {
         let parts = [part(0, 4, 1, Held, &[0, 1, 2]), part(1, 10, 1, Held, &[0, 1, 2]), part(2, 3, 1, Held, &[0, 1, 2])];
         let plan = Plan::of(ends(&[10, 10, 10]), &parts);
         assert_eq!(plan, Plan { ends: ends(&[10, 10, 10]), dropped: vec![(stream(0), 0, 1), (stream(2), 0, 1)] });
@@ -204,8 +204,8 @@ mod tests {
     }
 
     #[test]
-    fn cuts_bring_others_down() {
-        // The second lacks its part on core 2, which ends core 1 before the first's.
+    fn cuts_cascade() {
+        // Command 2 lacks its part on core 2, which truncates core 1 before its part of command 1.
         let parts = [
             part(0, 8, 1, Cut, &[0, 1]),
             part(1, 7, 1, Cut, &[0, 1]),
@@ -218,14 +218,14 @@ mod tests {
     }
 
     #[test]
-    fn what_a_snapshot_holds_has_happened() {
+    fn parts_in_a_snapshot_are_kept() {
         let parts = [part(0, 4, 1, Cut, &[0, 1]), part(0, 8, 2, Held, &[0, 1]), part(1, 3, 2, Held, &[0, 1])];
         let starts = [(stream(0), Lsn(5)), (stream(1), Lsn(5))];
         assert_eq!(Plan::since(&starts, ends(&[10, 10]), &parts), Plan { ends: ends(&[10, 10]), dropped: vec![] });
     }
 
     #[test]
-    fn a_gap_ends_its_stream_or_leaves_out_what_one_namespace_did() {
+    fn gap_truncates_wal_or_drops_one_namespace() {
         let mut buffer = Vec::new();
         let found = |part: Part<'_>, lsn: u64| FoundPart::of(stream(0), Lsn(lsn), &part);
         let whole = found(gap(0, Lsn(4), &mut buffer), 4);
@@ -238,11 +238,11 @@ mod tests {
         let plan = Plan::of(ends(&[10]), &[one.clone(), filled]);
         assert_eq!(plan, Plan { ends: ends(&[10]), dropped: vec![(stream(0), 0, one.number)] });
         let behind = Plan::since(&[(stream(0), Lsn(7))], ends(&[10]), &[whole, one]);
-        assert_eq!(behind, Plan { ends: ends(&[10]), dropped: vec![] }, "a snapshot has it");
+        assert_eq!(behind, Plan { ends: ends(&[10]), dropped: vec![] }, "a snapshot covers the gap");
     }
 
     #[test]
-    fn the_same_number_in_another_generation_is_another_command() {
+    fn command_numbers_are_scoped_by_generation() {
         let mut other = part(1, 3, 1, Held, &[0, 1]);
         other.stream.generation = Generation(2);
         let mut all = ends(&[10, 10]);
@@ -251,14 +251,14 @@ mod tests {
         assert_eq!(plan.dropped, [(stream(0), 0, 1), (other.stream, 0, 1)]);
     }
 
-    /// Commands, each with a mode and the cores that have a part, appended to streams in this order.
+    /// Commands in log order, each with a mode and its participating cores.
     fn commands() -> impl Strategy<Value = Vec<(bool, Vec<u16>)>> {
         prop::collection::vec((any::<bool>(), prop::collection::btree_set(0..4u16, 1..4).prop_map(|set| set.into_iter().collect())), 0..20)
     }
 
     proptest! {
         #[test]
-        fn commands_count_everywhere_or_nowhere(commands in commands(), lost in prop::array::uniform4(0u64..12)) {
+        fn commands_are_atomic_across_wals(commands in commands(), lost in prop::array::uniform4(0u64..12)) {
             let (mut lengths, mut parts) = ([0u64; 4], Vec::new());
             for (number, (is_held, cores)) in commands.iter().enumerate() {
                 for core in cores {
@@ -275,7 +275,7 @@ mod tests {
             }
             for ((_, end), found) in plan.ends.iter().zip(&found) {
                 prop_assert!(end.0 <= *found);
-                // No more is cut than must be: a stream ends where it was torn, or before a part that cuts.
+                // The cut is minimal: a WAL ends where it was torn, or before a `Cut` part.
                 prop_assert!(end.0 == *found || parts.iter().any(|part| part.mode == Cut && part.lsn == *end));
             }
             if lost == [0; 4] {

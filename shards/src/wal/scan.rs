@@ -7,12 +7,12 @@
 //! A segment is preallocated and keeps its length until the next segment has durable data or the WAL is closed. A final segment
 //! that is shorter was therefore *cut* by something other than a crash, with unknown loss.
 
-use super::frame::{FrameHeader, FrameKind, Sight, frame_bytes, look};
+use super::frame::{FrameHeader, FrameKind, Parsed, frame_bytes, parse_frame};
 use super::{LogError, Lsn, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind};
 
 /// How a WAL ends. `end` is the first missing LSN; `segment` and `at` locate where its frame would be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "said above, and where not, here")]
+#[expect(missing_docs, reason = "the fields are described on the enum and its variants")]
 pub enum Tail {
     /// No data follows.
     Clean { end: Lsn, segment: u64, at: u64 },
@@ -26,15 +26,15 @@ pub enum Tail {
 }
 
 impl Tail {
-    /// The first Lsn that is not there.
+    /// The first missing LSN.
     pub fn end(&self) -> Lsn {
         match *self {
             Tail::Clean { end, .. } | Tail::Torn { end, .. } | Tail::Damaged { end, .. } | Tail::Cut { end, .. } => end,
         }
     }
 
-    /// The same for a stream whose end a later [`super::GenerationManifest`] has decided: all before `decided` must be there, and
-    /// what follows means nothing any more.
+    /// Reclassifies the tail of a WAL whose end a later [`super::GenerationManifest`] has fixed. All entries before `decided` must exist,
+    /// and later ones are ignored.
     pub fn decided(self, decided: Lsn) -> Tail {
         let (Tail::Clean { end, segment, at }
         | Tail::Torn { end, segment, at, .. }
@@ -67,9 +67,8 @@ struct Cut {
     room_bytes: u64,
 }
 
-/// How long a file becomes when it is over, of `used` bytes with frames and the room it was made with: as long as what is in it; and
-/// one block longer where that is all of its room or, for one large frame, more, because its length is to tell that another file
-/// follows it.
+/// The final length of a retired segment with `used` bytes of frames and `room_bytes` preallocated. It is normally `used`. If the frames
+/// fill or exceed the preallocation, one block is added, because the length must show that another segment follows.
 pub fn retired_bytes(used: u64, room_bytes: u64, align_bytes: u32) -> u64 {
     if used >= room_bytes { used + u64::from(align_bytes) } else { used }
 }
@@ -88,11 +87,11 @@ pub struct Scan {
     next: Lsn,
     /// The highest LSN known to have been durable.
     known: Lsn,
-    /// File offset of `kept`, or of the next input if `kept` is empty.
+    /// File offset of `buffer`, or of the next input if `buffer` is empty.
     at: u64,
     /// Buffered bytes of a possibly incomplete frame.
-    kept: Vec<u8>,
-    trouble: Option<ScanFault>,
+    buffer: Vec<u8>,
+    fault: Option<ScanFault>,
     /// Where the previous segment ended.
     ended: Option<(u64, u64)>,
     /// Invalid bytes that were followed by frames with no LSN gap.
@@ -103,8 +102,8 @@ pub struct Scan {
 }
 
 impl Scan {
-    /// Begins with the first segment there is. Everything from `expected` on must be there; entries before it may be, and
-    /// may be not: a snapshot has them.
+    /// Starts at the first existing segment. All entries from `expected` on are required. Earlier ones are optional, because a snapshot
+    /// covers them.
     pub fn begin(header: &SegmentHeader, seed: u32, expected: Lsn) -> Scan {
         Scan {
             seed,
@@ -115,8 +114,8 @@ impl Scan {
             next: Lsn(0),
             known: Lsn(0),
             at: SEGMENT_HEADER_BYTES as u64,
-            kept: Vec::new(),
-            trouble: None,
+            buffer: Vec::new(),
+            fault: None,
             ended: None,
             stray_bytes: 0,
             is_closed: false,
@@ -124,10 +123,10 @@ impl Scan {
         }
     }
 
-    /// Goes on with the next segment, once the one before it was fed whole.
+    /// Continues with the next segment, after the previous one has been fed completely.
     ///
     /// # Errors
-    /// If `header` is not that of the next one.
+    /// If `header` does not belong to the next segment.
     pub fn next_segment(&mut self, header: &SegmentHeader, seed: u32, take: &mut dyn FnMut(&FrameHeader, &[u8])) -> Result<(), LogError> {
         self.end_segment(take)?;
         if header.kind != SegmentKind::Log || header.seq != self.seq + 1 {
@@ -140,49 +139,48 @@ impl Scan {
         Ok(())
     }
 
-    /// Somebody else says that everything up to `lsn` was durable: an opening, a manifest, another core's part.
+    /// Records outside evidence that entries up to `lsn` were durable: a generation manifest, a snapshot manifest or another core's part.
     pub fn note_durable(&mut self, lsn: Lsn) {
         self.known = self.known.max(lsn);
     }
 
-    /// Takes consecutive bytes from [`SEGMENT_HEADER_BYTES`] on. Frames that ended inside and follow each other without a
-    /// gap are given to `take` with their stored payload. Keeps no more than one frame; after the first byte that is not
-    /// one, at worst the rest of a segment.
+    /// Consumes consecutive bytes, starting at [`SEGMENT_HEADER_BYTES`]. Passes each completed frame that continues the LSN sequence to
+    /// `take`, with its stored payload. Buffers at most one frame or, after invalid data, at worst the rest of the segment.
     ///
     /// # Errors
-    /// If a frame's checksum holds but this version cannot read it.
+    /// If a frame has a valid checksum but this version cannot read it.
     pub fn feed(&mut self, bytes: &[u8], take: &mut dyn FnMut(&FrameHeader, &[u8])) -> Result<(), LogError> {
-        if self.kept.is_empty() {
-            let used = self.walk(bytes, false, take)?;
-            self.kept.extend_from_slice(&bytes[used..]);
+        if self.buffer.is_empty() {
+            let used = self.parse(bytes, false, take)?;
+            self.buffer.extend_from_slice(&bytes[used..]);
             return Ok(());
         }
-        let mut kept = std::mem::take(&mut self.kept);
-        kept.extend_from_slice(bytes);
-        let used = self.walk(&kept, false, take)?;
-        kept.drain(..used);
-        self.kept = kept;
+        let mut buffer = std::mem::take(&mut self.buffer);
+        buffer.extend_from_slice(bytes);
+        let used = self.parse(&buffer, false, take)?;
+        buffer.drain(..used);
+        self.buffer = buffer;
         Ok(())
     }
 
-    /// Bytes that are neither frames nor zeros, though no entry is missing where they are: a lost mark, rotten padding.
+    /// Non-zero bytes outside frames at positions where no entry is missing, such as a lost mark or corrupt padding.
     pub fn stray_bytes(&self) -> u64 {
         self.stray_bytes
     }
 
-    /// Whether the last frame says that the stream was closed in order.
+    /// Whether the last frame records a clean shutdown.
     pub fn is_closed(&self) -> bool {
         self.is_closed
     }
 
-    /// What the stream's end is, once its last segment was fed whole. Frames may still come out of the bytes that were kept.
+    /// Classifies the WAL's end, after its last segment has been fed completely. Buffered bytes may still yield frames.
     ///
     /// # Errors
     /// As [`Scan::feed`].
     pub fn finish(mut self, take: &mut dyn FnMut(&FrameHeader, &[u8])) -> Result<Tail, LogError> {
         self.end_segment(take)?;
         let cut = self.cut.filter(|_| !self.is_closed);
-        let ScanFault { segment, at, bytes, .. } = *self.trouble();
+        let ScanFault { segment, at, bytes, .. } = *self.fault();
         let end = self.end();
         Ok(if self.known >= end {
             Tail::Damaged { end, segment, at, known: self.known }
@@ -195,52 +193,52 @@ impl Scan {
         })
     }
 
-    /// The first Lsn that is not there, as far as was read.
+    /// The first missing LSN so far.
     pub fn end(&self) -> Lsn {
         self.next.max(self.needed)
     }
 
-    /// Says that the segment was fed whole. [`Scan::next_segment`] and [`Scan::finish`] do so by themselves.
+    /// Signals the end of the current segment. [`Scan::next_segment`] and [`Scan::finish`] call it automatically.
     ///
     /// # Errors
     /// As [`Scan::feed`].
     pub fn end_segment(&mut self, take: &mut dyn FnMut(&FrameHeader, &[u8])) -> Result<(), LogError> {
-        let kept = std::mem::take(&mut self.kept);
-        self.walk(&kept, true, take)?;
+        let buffer = std::mem::take(&mut self.buffer);
+        self.parse(&buffer, true, take)?;
         if self.at < self.room_bytes || self.is_overfull() {
             self.cut = Some(Cut { segment: self.seq, at: self.at, room_bytes: self.room_bytes });
         }
         Ok(())
     }
 
-    /// Whether a file whose frames take all of its room, or more, has a block of zeros behind them: it is over, like one that was cut to
-    /// what is in it. See [`retired_bytes`].
+    /// Whether frames fill or exceed the preallocation and one block of zeros follows them. This marks a retired segment, as truncation
+    /// does for others. See [`retired_bytes`].
     fn is_overfull(&self) -> bool {
-        let was_made_with_room = self.room_bytes > 0;
-        let is_last_block = |trouble: &ScanFault| {
-            let is_behind_room = trouble.segment == self.seq && trouble.at >= self.room_bytes && trouble.bytes == 0;
-            is_behind_room && self.at == trouble.at + self.align_bytes as u64
+        let was_preallocated = self.room_bytes > 0;
+        let is_last_block = |fault: &ScanFault| {
+            let is_past_preallocation = fault.segment == self.seq && fault.at >= self.room_bytes && fault.bytes == 0;
+            is_past_preallocation && self.at == fault.at + self.align_bytes as u64
         };
-        was_made_with_room && self.trouble.as_ref().is_some_and(is_last_block)
+        was_preallocated && self.fault.as_ref().is_some_and(is_last_block)
     }
 
-    /// Reads frames from `bytes`, which lie at `self.at`; how many bytes are done with.
-    fn walk(&mut self, bytes: &[u8], is_all: bool, take: &mut dyn FnMut(&FrameHeader, &[u8])) -> Result<usize, LogError> {
+    /// Parses frames from `bytes`, which start at `self.at`. Returns the number of bytes consumed.
+    fn parse(&mut self, bytes: &[u8], is_final: bool, take: &mut dyn FnMut(&FrameHeader, &[u8])) -> Result<usize, LogError> {
         let mut used = 0;
         while used < bytes.len() {
             let left = &bytes[used..];
-            let step = match look(left, self.seed) {
-                Sight::Frame(header, payload) => self.pass_frame(&header, payload, take)?,
-                Sight::Beginning(_) if !is_all => break,
-                Sight::Beginning(_) | Sight::Nothing => {
-                    if left.len() < self.align_bytes && !is_all {
+            let step = match parse_frame(left, self.seed) {
+                Parsed::Frame(header, payload) => self.pass_frame(&header, payload, take)?,
+                Parsed::Incomplete(_) if !is_final => break,
+                Parsed::Incomplete(_) | Parsed::Invalid => {
+                    if left.len() < self.align_bytes && !is_final {
                         break;
                     }
                     self.pass_block(&left[..left.len().min(self.align_bytes)]);
                     self.align_bytes
                 }
             };
-            // The last frame's padding may be missing: zeros that are not there are as good.
+            // The last frame's padding may be missing, which is equivalent to zeros.
             let step = step.min(left.len());
             used += step;
             self.at += step as u64;
@@ -248,7 +246,7 @@ impl Scan {
         Ok(used)
     }
 
-    /// A frame whose checksum holds: the next one, or a witness. Returns its length.
+    /// Handles a frame with a valid checksum, which is either the next frame or only evidence of durability. Returns its length.
     fn pass_frame(&mut self, header: &FrameHeader, payload: &[u8], take: &mut dyn FnMut(&FrameHeader, &[u8])) -> Result<usize, LogError> {
         let kind = header.kind()?;
         let bytes = frame_bytes(payload.len(), self.align_bytes as u32);
@@ -256,24 +254,24 @@ impl Scan {
         let first = header.first_lsn;
         let is_next = first == self.next || (self.next < first && first <= self.needed);
         if !is_next || header.at != self.at || kind == FrameKind::Block {
-            // A sound beginning that comes too late: what is missing stood at the end of the segment before.
+            // A valid first frame with too high an LSN means that entries are missing at the end of the previous segment.
             if self.at == SEGMENT_HEADER_BYTES as u64
                 && header.at == self.at
                 && first > self.next
                 && let Some((segment, at)) = self.ended
             {
-                self.trouble.get_or_insert(ScanFault { segment, at, bytes: 0, seen: 0 });
+                self.fault.get_or_insert(ScanFault { segment, at, bytes: 0, seen: 0 });
             }
-            let trouble = self.trouble();
-            trouble.seen += bytes as u64;
-            trouble.bytes = trouble.seen;
+            let fault = self.fault();
+            fault.seen += bytes as u64;
+            fault.bytes = fault.seen;
             return Ok(bytes);
         }
         let Some(end) = first.0.checked_add(u64::from(header.entry_count)) else {
             return Err(LogError { place: self.at, why: "the entry count overflows the LSN".into() });
         };
-        if let Some(trouble) = self.trouble.take() {
-            self.stray_bytes += trouble.bytes;
+        if let Some(fault) = self.fault.take() {
+            self.stray_bytes += fault.bytes;
         }
         self.next = Lsn(end);
         self.cut = None;
@@ -282,19 +280,19 @@ impl Scan {
         Ok(bytes)
     }
 
-    /// One aligned block that is no frame's beginning.
+    /// Handles an aligned block that does not start a frame.
     fn pass_block(&mut self, block: &[u8]) {
         let (eights, rest) = block.as_chunks::<8>();
         let is_zero = eights.iter().fold(0, |bits, eight| bits | u64::from_ne_bytes(*eight)) == 0 && rest.iter().all(|byte| *byte == 0);
-        let trouble = self.trouble();
-        trouble.seen += block.len() as u64;
+        let fault = self.fault();
+        fault.seen += block.len() as u64;
         if !is_zero {
-            trouble.bytes = trouble.seen;
+            fault.bytes = fault.seen;
         }
     }
 
-    fn trouble(&mut self) -> &mut ScanFault {
-        self.trouble.get_or_insert(ScanFault { segment: self.seq, at: self.at, bytes: 0, seen: 0 })
+    fn fault(&mut self) -> &mut ScanFault {
+        self.fault.get_or_insert(ScanFault { segment: self.seq, at: self.at, bytes: 0, seen: 0 })
     }
 }
 

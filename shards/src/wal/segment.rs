@@ -22,7 +22,7 @@ const VERSION_MAX: u16 = FeatureLevel::LATEST.0 as u16;
 /// The oldest readable version.
 const VERSION_1: u16 = 1;
 
-/// Where the two copies are.
+/// The offsets of the two copies.
 const COPIES: [usize; 2] = [0, SEGMENT_HEADER_BYTES / 2];
 
 /// The on-disk layout of a file header.
@@ -165,14 +165,14 @@ impl SegmentHeader {
         for number in [self.align_bytes, self.key_number, self.nonce_prefix] {
             stored.extend_from_slice(&number.to_le_bytes());
         }
-        stored.try_into().expect("the fields are all of it")
+        stored.try_into().expect("the fields fill the header exactly")
     }
 
-    /// Reads a file's first block, from whichever copy holds. With it comes the *seed*, what the checksums of the file's
-    /// frames start from, so that a frame of another file never passes for one of this.
+    /// Reads a file's first block from whichever copy is valid. Also returns the *seed* of the file's frame checksums, which prevents a
+    /// frame of another file from passing as one of this file.
     ///
     /// # Errors
-    /// Says what is wrong with the first copy.
+    /// If both copies are invalid. The error describes the first.
     pub fn read(bytes: &[u8]) -> Result<(SegmentHeader, u32), LogError> {
         let [first, second] = COPIES.map(|at| read_copy(bytes.get(at..).unwrap_or_default()));
         first.or_else(|why| second.map_err(|_| why))
@@ -230,15 +230,15 @@ fn read_copy(bytes: &[u8]) -> Result<(SegmentHeader, u32), LogError> {
     Ok((header, seed))
 }
 
-/// A snapshot's table of contents.
+/// The file name of a snapshot's manifest.
 pub const MANIFEST_NAME: &str = "manifest";
 
-/// The name of a stream's file number `seq`.
+/// The file name of segment `seq` of a WAL.
 pub fn segment_name(stream: StreamId, seq: u64) -> String {
     format!("g{:08}-c{:04}-{seq:08}.log", stream.generation.0, stream.core)
 }
 
-/// What [`segment_name`] made `name` of; `None` for any other name.
+/// The inverse of [`segment_name`]; `None` for any other name.
 pub fn segment_of(name: &str) -> Option<(StreamId, u64)> {
     let (generation, rest) = name.strip_prefix('g')?.split_once("-c")?;
     let (core, seq) = rest.strip_suffix(".log")?.split_once('-')?;
@@ -247,12 +247,12 @@ pub fn segment_of(name: &str) -> Option<(StreamId, u64)> {
     (segment_name(stream, seq) == name).then_some((stream, seq))
 }
 
-/// The name of the file in which a generation says what it decided about those before it.
+/// The file name of a generation's manifest.
 pub fn opening_name(generation: Generation) -> String {
     format!("g{:08}.open", generation.0)
 }
 
-/// What [`opening_name`] made `name` of; `None` for any other name.
+/// The inverse of [`opening_name`]; `None` for any other name.
 pub fn opening_generation(name: &str) -> Option<Generation> {
     let generation = Generation(name.strip_prefix('g')?.strip_suffix(".open")?.parse().ok()?);
     (opening_name(generation) == name).then_some(generation)
@@ -263,7 +263,7 @@ pub fn snapshot_name(id: u64) -> String {
     format!("{id:08}")
 }
 
-/// What [`snapshot_name`] made `name` of; `None` for any other name.
+/// The inverse of [`snapshot_name`]; `None` for any other name.
 pub fn snapshot_id(name: &str) -> Option<u64> {
     name.parse().ok().filter(|id| snapshot_name(*id) == name)
 }
@@ -273,7 +273,7 @@ pub fn snapshot_file_name(core: u16) -> String {
     format!("c{core:04}.snap")
 }
 
-/// What [`snapshot_file_name`] made `name` of; `None` for any other name.
+/// The inverse of [`snapshot_file_name`]; `None` for any other name.
 pub fn snapshot_file_core(name: &str) -> Option<u16> {
     let core = name.strip_prefix('c')?.strip_suffix(".snap")?.parse().ok()?;
     (snapshot_file_name(core) == name).then_some(core)
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn the_layout_is_for_ever() {
+    fn layout_is_stable() {
         let bytes = header().to_bytes();
         assert_eq!(bytes[..24], *b"CWSEGMT1\x03\0\x01\0\x02\0\x04\0\x40\0\x80\0\0\x01\0\0");
         assert_eq!(bytes[24..40], *b"0123456789abcdef");
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_read_as_they_are_written() {
+    fn file_names_round_trip() {
         let stream = StreamId { generation: Generation(12), core: 3 };
         assert_eq!(segment_name(stream, 5), "g00000012-c0003-00000005.log");
         assert_eq!(opening_name(Generation(12)), "g00000012.open");
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_other_versions_and_owners_are_refused_in_words() {
+    fn invalid_headers_give_descriptive_errors() {
         for (at, value, why) in [
             (8, 5, "unsupported format version 5 (supported: 1 to 4); use a newer release"),
             (10, 9, "unknown file type"),
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn either_copy_will_do() {
+    fn either_header_copy_suffices() {
         let (header, seed) = SegmentHeader::read(&header().to_bytes()).unwrap();
         for copy in COPIES {
             let mut bytes = header.to_bytes();
@@ -379,7 +379,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn one_flip_is_never_believed(at in 0usize..STORED_BYTES, bit in 0u32..8) {
+        fn flipped_header_copy_is_never_accepted(at in 0usize..STORED_BYTES, bit in 0u32..8) {
             let (expected, seed) = SegmentHeader::read(&header().to_bytes()).unwrap();
             let mut bytes = header().to_bytes();
             bytes[at] ^= 1 << bit;

@@ -1,12 +1,12 @@
 //! Unsigned LEB128 integers: seven bits per byte, least significant first. Non-canonical encodings are rejected.
 
-/// Longest form: 64 bits.
+/// The encoded length of the largest 64-bit number.
 pub(crate) const VARINT_BYTES_MAX: usize = 10;
 
-/// How many bytes `number` takes.
+/// The encoded length of `number`.
 #[inline]
 pub(crate) fn len(number: u64) -> usize {
-    // Each started seven bits are a byte, and zero takes one as well.
+    // One byte per seven bits, rounded up. Zero also takes one byte.
     (70 - (number | 1).leading_zeros() as usize) / 7
 }
 
@@ -20,7 +20,7 @@ pub(crate) fn put(mut number: u64, out: &mut Vec<u8>) {
     out.push(number as u8);
 }
 
-/// Takes a number from the front of `bytes`. `None`, and `bytes` as it was, if there is none in its one form.
+/// Takes a number from the front of `bytes`. Returns `None` and leaves `bytes` unchanged if there is no canonical encoding.
 #[inline]
 pub(crate) fn take(bytes: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn the_edges() {
+    fn boundary_values() {
         for (number, expected) in [
             (0, &[0][..]),
             (1, &[1]),
@@ -74,7 +74,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_put_is_taken(number: u64, bits in 0u32..64, rest in prop::collection::vec(any::<u8>(), 0..4)) {
+        fn varints_round_trip(number: u64, bits in 0u32..64, rest in prop::collection::vec(any::<u8>(), 0..4)) {
             let number = number >> bits;
             let mut bytes = written(number);
             prop_assert_eq!(bytes.len(), len(number));
@@ -85,7 +85,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_have_one_meaning(bytes in prop::collection::vec(any::<u8>(), 0..14)) {
+        fn accepted_bytes_are_canonical(bytes in prop::collection::vec(any::<u8>(), 0..14)) {
             let mut left = &bytes[..];
             if let Some(number) = take(&mut left) {
                 prop_assert_eq!(&bytes[..bytes.len() - left.len()], &written(number)[..]);

@@ -1,16 +1,16 @@
-//! Lists of ids in chunks of one allocation class, so that a list costs four bytes an id and no slack per timer slot.
+//! Lists of IDs in fixed-size chunks, so that a list costs four bytes per ID and no spare capacity per timer slot.
 //!
-//! Lists join in constant time. Chunks come from pages of the wheel's own range of addresses, which are given back when
-//! they are empty; a chunk's number says where it is.
+//! Lists concatenate in O(1). Chunks come from the wheel's own arena, which releases pages when they become empty. A chunk's index
+//! determines its address.
 
 use crate::storage::arena::{PageSize, Slab, Unit};
 
-/// Ids in one chunk: with its two words of its own, 256 bytes.
+/// IDs per chunk. With its two header words, a chunk is 256 bytes.
 const IDS: usize = 62;
 const NONE: u32 = u32::MAX;
-/// Ids that a sample takes from one chunk.
+/// IDs that a sample takes from one chunk.
 const SAMPLE_IDS: usize = 2;
-/// Room for twice the ids a shard can have.
+/// Capacity for twice as many IDs as a shard can have.
 const PAGES_MAX: u32 = 1 << 18;
 
 #[derive(Clone, Copy)]
@@ -33,7 +33,7 @@ impl Unit for Chunk {
     }
 }
 
-/// A list of ids, in no order.
+/// An unordered list of IDs.
 #[derive(Clone, Copy)]
 pub(super) struct List {
     first: u32,
@@ -48,12 +48,12 @@ impl List {
     }
 }
 
-/// Where all lists of one wheel keep their chunks.
+/// The chunk storage for all lists of one wheel.
 pub(super) struct Chunks(Slab<Chunk>);
 
 impl Default for Chunks {
     fn default() -> Chunks {
-        // Lists are walked from end to end and pushed to at few places: small pages serve, and are had without a pause.
+        // Lists are read sequentially and appended to at few places, so small pages suffice, and they fault in without a pause.
         Chunks(Slab::new(PAGES_MAX, PageSize::Small))
     }
 }
@@ -86,7 +86,7 @@ impl Chunks {
             if list.first == NONE {
                 *list = List::EMPTY;
             }
-            self.0.give(index);
+            self.0.free(index);
         }
         Some(id)
     }
@@ -105,11 +105,11 @@ impl Chunks {
         *source = List::EMPTY;
     }
 
-    /// Shows the ids of up to `chunks` chunks in a row from a place picked by chance, a few of each, until `see` says
-    /// enough.
-    pub(super) fn sample(&self, chance: u64, chunks: usize, see: &mut dyn FnMut(u32) -> bool) {
+    /// Visits a few IDs from each of up to `chunks` consecutive chunks, starting at a position chosen by `random`, until `visit` returns
+    /// false.
+    pub(super) fn sample(&self, random: u64, chunks: usize, visit: &mut dyn FnMut(u32) -> bool) {
         let count = self.0.end() as usize;
-        let start = ((u128::from(chance) * count as u128) >> 64) as usize;
+        let start = ((u128::from(random) * count as u128) >> 64) as usize;
         for step in 0..chunks.min(count) {
             let index = ((start + step) % count) as u32;
             if !self.0.has(index) {
@@ -118,9 +118,9 @@ impl Chunks {
             // A free chunk has no ids.
             let chunk = self.0.get(index);
             let len = chunk.len as usize;
-            // Ids of one chunk are due at about the same time: more than a few of them would not be a sample.
+            // IDs in one chunk are due at about the same time, so taking more than a few would bias the sample.
             for step in 0..len.min(SAMPLE_IDS) {
-                if !see(chunk.ids[(chance as usize % len + step * (len / SAMPLE_IDS).max(1)) % len]) {
+                if !visit(chunk.ids[(random as usize % len + step * (len / SAMPLE_IDS).max(1)) % len]) {
                     return;
                 }
             }

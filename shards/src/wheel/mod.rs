@@ -1,27 +1,27 @@
-//! One hierarchical timing wheel for everything timed.
+//! A hierarchical timing wheel for all of a shard's timers.
 //!
-//! Holds 32-bit ids, at four bytes each; what an id means, and when it is due, its owner knows. So an entry cannot be
-//! taken out early: the owner lets a cancelled id come up and drops it then, or asks for a sweep. Insert is O(1); an id
-//! is moved at most once per level before it is due, ahead of its time and in slices as small as the owner likes.
+//! It stores only 32-bit IDs, at four bytes each; the owner knows what an ID means and when it is due. An entry therefore cannot be
+//! cancelled: the owner drops a cancelled ID when it fires, or runs a sweep. Insertion is O(1). An ID cascades at most once per level,
+//! ahead of its due time and in batches as small as the owner chooses.
 //!
-//! Time is in ticks of a millisecond and comes only from [`Wheel::advance`]. An id is never due early; it is due at the
-//! first `advance` at or after its time. Nothing here reads a clock or knows a record.
+//! Time is in millisecond ticks and comes only from [`Wheel::advance`]. An ID becomes due at the first `advance` at or after its time,
+//! never earlier. The wheel reads no clock and knows nothing about records.
 
 mod chunks;
 
 use chunks::{Chunks, List};
 
-/// Ids handed out at once, so that the owner can fetch what they name side by side.
+/// The maximum IDs per batch. Batching lets the owner prefetch what they refer to.
 pub const BATCH: usize = 32;
 
-/// Ids taken from the wheel. The owner now has them.
+/// IDs removed from the wheel, which the owner must now handle.
 pub struct Batch {
     ids: [u32; BATCH],
     len: usize,
 }
 
 impl Batch {
-    /// None yet.
+    /// An empty batch.
     pub const EMPTY: Batch = Batch { ids: [0; BATCH], len: 0 };
 
     /// The ids.
@@ -30,28 +30,28 @@ impl Batch {
     }
 }
 
-/// A slot of level 0 is one tick, of level 1 256 ticks, from there on 64 times as many a level.
+/// A slot spans one tick at level 0, 256 ticks at level 1, and 64 times more at each further level.
 const LEVELS: usize = 8;
 const SHIFTS: [u32; LEVELS] = [0, 8, 14, 20, 26, 32, 38, 44];
-/// Each level holds two turns of the one above: the one that runs, and the next, which is being filled from above.
+/// Each level spans two slots of the level above: the current one, and the next, which is being cascaded.
 const SLOTS: [usize; LEVELS] = [512, 128, 128, 128, 128, 128, 128, 128];
 const SLOTS_ALL: usize = 512 + 7 * 128;
 const _: () = assert!(SLOTS[1] << SHIFTS[1] >= 2 << SHIFTS[2] && SLOTS[0] >= 2 << SHIFTS[1]);
 
-/// Last time that can be asked for: 48 bits, as in records.
+/// The latest supported time: 48 bits, as in records.
 pub const TIME_MAX: u64 = (1 << 48) - 1;
 const _: () = assert!(TIME_MAX >> SHIFTS[LEVELS - 1] < SLOTS[LEVELS - 1] as u64);
 
-/// The wheel.
+/// A hierarchical timing wheel.
 pub struct Wheel {
     chunks: Chunks,
     slots: Vec<List>,
     /// A bit for each slot that is not empty.
     occupied: [u64; SLOTS_ALL / 64],
-    /// First slot of each level that is not opened yet, counted from time zero. What lies before it was handed to the
-    /// level below; of level 0, to `due`.
+    /// Each level's first unopened slot, counted from time zero. Earlier slots have been passed to the level below or, from level 0, to
+    /// `due`.
     opened: [u64; LEVELS],
-    /// What was opened but not handed down yet.
+    /// IDs from opened slots that have not been cascaded yet.
     opening: [List; LEVELS],
     opening_len: usize,
     due: List,
@@ -86,11 +86,11 @@ impl Wheel {
             len: 0,
             slot_lens: vec![0; SLOTS_ALL],
         };
-        wheel.turn_to(0);
+        wheel.set_time(0);
         wheel
     }
 
-    /// Ids in it, wherever they are.
+    /// The total number of IDs.
     pub fn len(&self) -> usize {
         self.len
     }
@@ -100,27 +100,27 @@ impl Wheel {
         self.len == 0
     }
 
-    /// Ids whose time has come and that nobody has taken yet.
+    /// The number of due IDs that have not been taken.
     pub fn due_len(&self) -> usize {
         self.due_len
     }
 
-    /// Ids on their way down that nobody has re-filed yet.
+    /// The number of IDs waiting to be cascaded.
     pub fn opening_len(&self) -> usize {
         self.opening_len
     }
 
-    /// Bytes of memory.
+    /// Memory used.
     pub fn bytes(&self) -> usize {
         self.chunks.bytes() + SLOTS_ALL * (size_of::<List>() + size_of::<u32>())
     }
 
-    /// Of those, bytes that hold something.
+    /// The part of that memory that holds data.
     pub fn bytes_used(&self) -> usize {
         self.chunks.bytes_used() + SLOTS_ALL * (size_of::<List>() + size_of::<u32>())
     }
 
-    /// Files an id under a time, which may have passed.
+    /// Schedules an ID at a time, which may be in the past.
     pub fn insert(&mut self, id: u32, at: u64) {
         let at = at.min(TIME_MAX);
         self.len += 1;
@@ -139,15 +139,15 @@ impl Wheel {
         self.occupied[slot / 64] |= 1 << (slot % 64);
     }
 
-    /// Lets time pass, to `now` inclusive. Cheap however much of it passes: ids are only handed on, see
-    /// [`Wheel::take_due`] and [`Wheel::take_opening`]. Time that goes back is ignored.
+    /// Advances time to `now`, inclusive. Cheap for any interval, because IDs are only queued for [`Wheel::take_due`] and
+    /// [`Wheel::take_opening`]. Earlier times are ignored.
     pub fn advance(&mut self, now: u64) {
         let now = now.min(TIME_MAX);
         if now < self.opened[0] {
             return;
         }
         if self.len == 0 {
-            return self.turn_to(now);
+            return self.set_time(now);
         }
         for level in (1..LEVELS).rev() {
             let target = (now >> SHIFTS[level]) + 2;
@@ -170,7 +170,7 @@ impl Wheel {
         self.opened[0] = now + 1;
     }
 
-    /// Goes back to time zero. Every id comes up through [`Wheel::take_opening`] or [`Wheel::take_due`], to be filed again.
+    /// Resets time to zero. Every ID is then returned by [`Wheel::take_opening`] or [`Wheel::take_due`], to be reinserted.
     pub(crate) fn rewind(&mut self) {
         for slot in 0..SLOTS_ALL {
             if self.slot_lens[slot] > 0 {
@@ -178,26 +178,26 @@ impl Wheel {
                 self.empty_slot(slot, |wheel| &mut wheel.opening[1]);
             }
         }
-        self.turn_to(0);
+        self.set_time(0);
     }
 
-    /// Takes ids whose time has come, if the owner's clock agrees; else it files them again. Whether there were any.
-    pub fn take_due(&mut self, batch: &mut Batch, most: usize) -> bool {
+    /// Takes due IDs, and returns whether there were any. The owner must reinsert those that are not due by its own clock.
+    pub fn take_due(&mut self, batch: &mut Batch, limit: usize) -> bool {
         let mut due = self.due;
-        self.take(&mut due, batch, most);
+        self.take(&mut due, batch, limit);
         self.due = due;
         self.due_len -= batch.len;
         batch.len > 0
     }
 
-    /// Takes ids on their way down a level; the owner files each again under its time, or drops it. Whether there were
-    /// any. To be done soon: until then they cannot become due.
-    pub fn take_opening(&mut self, batch: &mut Batch, most: usize) -> bool {
+    /// Takes IDs that must cascade to a lower level, and returns whether there were any. The owner reinserts or drops each. Call it
+    /// promptly, because they cannot become due until then.
+    pub fn take_opening(&mut self, batch: &mut Batch, limit: usize) -> bool {
         batch.len = 0;
         for level in 1..LEVELS {
             if !self.opening[level].is_empty() {
                 let mut list = self.opening[level];
-                self.take(&mut list, batch, most);
+                self.take(&mut list, batch, limit);
                 self.opening[level] = list;
                 self.opening_len -= batch.len;
                 break;
@@ -206,16 +206,16 @@ impl Wheel {
         batch.len > 0
     }
 
-    /// Begins to bring up every id once, so that the owner can drop those it has cancelled.
+    /// Starts a sweep, which yields every ID once so that the owner can drop cancelled ones.
     pub fn start_sweep(&mut self) {
         if self.sweep.is_none() {
             self.sweep = Some(0);
         }
     }
 
-    /// Takes ids that a sweep brought up; the owner files each again under its time, or drops it. `false` when the sweep
-    /// is over. Level 0 is included, because eviction retries until the cancelled entries have been freed.
-    pub fn take_sweep(&mut self, batch: &mut Batch, most: usize) -> bool {
+    /// Takes the next IDs of a sweep, each of which the owner reinserts or drops. Returns `false` when the sweep is finished. Level 0 is
+    /// included, because eviction retries until the cancelled entries have been freed.
+    pub fn take_sweep(&mut self, batch: &mut Batch, limit: usize) -> bool {
         batch.len = 0;
         while self.sweeping.is_empty() {
             let Some(slot) = self.sweep else { return false };
@@ -230,7 +230,7 @@ impl Wheel {
             self.sweep = Some(slot + (occupied.trailing_zeros() as usize).clamp(1, 64 - slot % 64));
         }
         let mut list = self.sweeping;
-        self.take(&mut list, batch, most);
+        self.take(&mut list, batch, limit);
         self.sweeping = list;
         true
     }
@@ -240,22 +240,21 @@ impl Wheel {
         self.sweep.is_some()
     }
 
-    /// The next time at which [`Wheel::advance`] and taking have something to do. Never later than anything is due;
-    /// earlier where ids must come down a level before.
+    /// The next time at which [`Wheel::advance`] yields work. Never later than the first due time, and earlier if IDs must cascade first.
     pub fn next_at(&self) -> Option<u64> {
         if self.due_len > 0 || self.opening_len > 0 || !self.sweeping.is_empty() {
             return Some(self.opened[0].saturating_sub(1));
         }
         let levels = (1..LEVELS).filter_map(|level| {
-            // A slot is opened one turn ahead.
+            // A slot is opened one slot ahead of its time.
             self.first_occupied(level).map(|number| (number.saturating_sub(1) << SHIFTS[level]).max(self.opened[0]))
         });
         self.first_occupied(0).into_iter().chain(levels).min()
     }
 
-    /// Shows some ids near a place picked by chance, until `see` says enough or `chunks` chunks of 62 were looked at.
-    pub fn sample(&self, chance: u64, chunks: usize, see: &mut dyn FnMut(u32) -> bool) {
-        self.chunks.sample(chance, chunks, see);
+    /// Visits some IDs near a position chosen by `random`, until `visit` returns false or `chunks` chunks of 62 have been read.
+    pub fn sample(&self, random: u64, chunks: usize, visit: &mut dyn FnMut(u32) -> bool) {
+        self.chunks.sample(random, chunks, visit);
     }
 
     /// Lets `update` replace the id stored at `cursor`, if any. Returns the next cursor in memory order; the first is zero.
@@ -263,17 +262,17 @@ impl Wheel {
         self.chunks.update_at(cursor, update)
     }
 
-    /// Sets the hands of an empty wheel.
-    fn turn_to(&mut self, now: u64) {
+    /// Sets the time of an empty wheel.
+    fn set_time(&mut self, now: u64) {
         self.opened[0] = now + 1;
         for (opened, shift) in self.opened.iter_mut().zip(SHIFTS).skip(1) {
             *opened = (now >> shift) + 2;
         }
     }
 
-    fn take(&mut self, list: &mut List, batch: &mut Batch, most: usize) {
+    fn take(&mut self, list: &mut List, batch: &mut Batch, limit: usize) {
         batch.len = 0;
-        while batch.len < BATCH.min(most) {
+        while batch.len < BATCH.min(limit) {
             let Some(id) = self.chunks.pop(list) else { break };
             batch.ids[batch.len] = id;
             batch.len += 1;
@@ -290,8 +289,7 @@ impl Wheel {
         self.occupied[slot / 64] &= !(1 << (slot % 64));
     }
 
-    /// The first slot of a level that holds something, counted from time zero. All that is held lies within one turn
-    /// of the level's slots from `opened`.
+    /// A level's first occupied slot, counted from time zero. All its entries lie within one rotation from `opened`.
     fn first_occupied(&self, level: usize) -> Option<u64> {
         let (count, start) = (SLOTS[level], self.opened[level]);
         let first_word = slot_of(level, 0) / 64;
@@ -314,7 +312,7 @@ impl Wheel {
     }
 }
 
-/// The place of a level's slot `number`, counted from time zero.
+/// The index in `slots` of a level's slot `number`, counted from time zero.
 fn slot_of(level: usize, number: u64) -> usize {
     let before = if level == 0 { 0 } else { SLOTS[0] + (level - 1) * SLOTS[1] };
     before + number as usize % SLOTS[level]
@@ -326,7 +324,7 @@ mod tests {
     use proptest::prelude::*;
     use std::collections::BTreeMap;
 
-    /// An owner that knows each id's time and never re-files late.
+    /// An owner that knows each ID's time and always cascades promptly.
     #[derive(Default)]
     struct Owner {
         wheel: Wheel,
@@ -343,22 +341,22 @@ mod tests {
             self.wheel.insert(self.next_id, at);
         }
 
-        /// Advances and takes all there is; what fired must be exactly what the model says.
-        fn advance(&mut self, now: u64, most: usize) {
+        /// Advances and takes everything. The fired IDs must match the model exactly.
+        fn advance(&mut self, now: u64, limit: usize) {
             self.now = self.now.max(now);
             let expected: Vec<u32> = self.times.iter().filter(|(_, at)| **at <= self.now).map(|(id, _)| *id).collect();
             self.wheel.advance(now);
             let mut fired = Vec::new();
             let mut batch = Batch::EMPTY;
             loop {
-                if self.wheel.take_opening(&mut batch, most) {
+                if self.wheel.take_opening(&mut batch, limit) {
                     for &id in batch.ids() {
                         *self.moves.entry(id).or_default() += 1;
                         if let Some(&at) = self.times.get(&id) {
                             self.wheel.insert(id, at);
                         }
                     }
-                } else if self.wheel.take_due(&mut batch, most) {
+                } else if self.wheel.take_due(&mut batch, limit) {
                     for &id in batch.ids() {
                         match self.times.get(&id) {
                             None => {}
@@ -387,7 +385,7 @@ mod tests {
         Insert { ahead: u64 },
         Later { pick: usize, ahead: u64 },
         Cancel { pick: usize },
-        Advance { by: u64, most: usize },
+        Advance { by: u64, limit: usize },
         Sweep,
     }
 
@@ -400,14 +398,16 @@ mod tests {
             6 => span().prop_map(|ahead| Step::Insert { ahead }),
             1 => (any::<usize>(), span()).prop_map(|(pick, ahead)| Step::Later { pick, ahead }),
             1 => any::<usize>().prop_map(|pick| Step::Cancel { pick }),
-            4 => (span(), 1..40usize).prop_map(|(by, most)| Step::Advance { by, most }),
+            4 => (span(), 1..40usize).prop_map(|(by, limit)| Step::Advance { by, limit }),
             1 => Just(Step::Sweep),
         ]
     }
 
     proptest! {
         #[test]
-        fn fires_what_is_due_and_nothing_else(start in prop_oneof![Just(0u64), Just(1_700_000_000_000u64)], steps in prop::collection::vec(step(), 1..200)) {
+        fn fires_what_is_due_and_nothing_else(
+            start in prop_oneof![Just(0u64), Just(1_700_000_000_000u64)], steps in prop::collection::vec(step(), 1..200)
+        ) {
             let mut owner = Owner::default();
             owner.advance(start, 8);
             for step in steps {
@@ -425,7 +425,7 @@ mod tests {
                             owner.times.remove(&id);
                         }
                     }
-                    Step::Advance { by, most } => owner.advance((owner.now + by).min(TIME_MAX - 1), most),
+                    Step::Advance { by, limit } => owner.advance((owner.now + by).min(TIME_MAX - 1), limit),
                     Step::Sweep => {
                         let mut batch = Batch::EMPTY;
                         owner.wheel.start_sweep();
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_moves_at_most_once_a_level() {
+    fn id_cascades_at_most_once_per_level() {
         let mut owner = Owner::default();
         owner.advance(1_700_000_000_000, 8);
         for ahead in [1u64, 511, 512, 40_000, 5_000_000, 100_000_000] {
@@ -467,7 +467,7 @@ mod tests {
         let (mut batch, mut seen) = (Batch::EMPTY, 0);
         while wheel.take_sweep(&mut batch, BATCH) {
             seen += batch.ids().len();
-            // Those that stay are filed again behind the sweep and not seen twice.
+            // Retained IDs are reinserted behind the sweep, so they are not seen twice.
             batch.ids().iter().filter(|id| **id % 2 == 0).for_each(|id| wheel.insert(*id, 10 + u64::from(*id) * 100));
         }
         assert_eq!((seen, wheel.len()), (10_000, 5000));
@@ -475,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_four_bytes_an_id_and_comes_back() {
+    fn ids_cost_four_bytes_and_are_freed() {
         let mut wheel = Wheel::new();
         let empty = wheel.bytes();
         (0..1_000_000).for_each(|id| wheel.insert(id, 1000 + u64::from(id) * 37));

@@ -38,13 +38,13 @@ fn header(seq: u64) -> SegmentHeader {
     }
 }
 
-/// What a frame of these Lsns holds, so that a taken one can be compared.
+/// A deterministic payload for the frame at this LSN, so that accepted frames can be verified.
 fn payload(first: u64, bytes: usize) -> Vec<u8> {
     (0..bytes).map(|index| (first as usize * 31 + index * 7) as u8).collect()
 }
 
-/// `shape`: per frame its entries (0: a mark), its payload's length, whether everything before it was durable, whether a
-/// segment begins with it. `spare` blocks of zeros end each file.
+/// `shape` gives each frame's entry count (0 for a mark), its payload length, whether everything before it was durable, and whether it
+/// starts a segment. Each file ends with `spare` blocks of zeros.
 fn stream(shape: &[(u32, usize, bool, bool)], spare: usize) -> Stream {
     let mut stream = Stream { files: vec![header(0).to_bytes().to_vec()], ..Stream::default() };
     let (mut next, mut synced) = (1, 0);
@@ -93,7 +93,7 @@ impl Spare for Vec<u8> {
     }
 }
 
-/// Scans it, fed in chunks of so many blocks; what was taken as (first, payload), and the tail.
+/// Scans the files in chunks of `chunk_blocks`. Returns the accepted frames as (first LSN, payload), and the tail.
 fn scan(files: &[Vec<u8>], chunk_blocks: usize, expected: Lsn, durable: Lsn) -> (Vec<(u64, Vec<u8>)>, Tail) {
     let (first, seed) = SegmentHeader::read(&files[0]).unwrap();
     let mut scan = Scan::begin(&first, seed, expected);
@@ -113,14 +113,14 @@ fn scan(files: &[Vec<u8>], chunk_blocks: usize, expected: Lsn, durable: Lsn) -> 
     (taken, tail)
 }
 
-/// What must come out, from which frames are still what they were.
+/// Checks a scan against the result expected from the frames that are still intact.
 fn check(before: &Stream, files: &[Vec<u8>], chunk_blocks: usize, witness: u64) {
-    let is_whole = |frame: &Written| {
+    let is_intact = |frame: &Written| {
         let place = frame.at..frame.at + frame.bytes;
         files[frame.segment].get(place.clone()) == Some(&before.files[frame.segment][place])
     };
     let (mut next, mut known, mut expected) = (1, witness, Vec::new());
-    for frame in before.frames.iter().filter(|frame| is_whole(frame)) {
+    for frame in before.frames.iter().filter(|frame| is_intact(frame)) {
         known = known.max(frame.synced);
         if frame.first == next {
             next += u64::from(frame.count);
@@ -132,8 +132,8 @@ fn check(before: &Stream, files: &[Vec<u8>], chunk_blocks: usize, witness: u64) 
     assert!(taken.iter().all(|(first, bytes)| *bytes == payload(*first, bytes.len())));
     assert_eq!(tail.end(), Lsn(next));
     assert_eq!(matches!(tail, Tail::Damaged { .. }), known >= next, "{tail:?}, known {known}");
-    if let Tail::Damaged { known: said, .. } = tail {
-        assert_eq!(said, Lsn(known));
+    if let Tail::Damaged { known: reported, .. } = tail {
+        assert_eq!(reported, Lsn(known));
     }
 }
 
@@ -163,8 +163,8 @@ fn fault() -> impl Strategy<Value = Fault> {
     ]
 }
 
-/// Does it to the last file that has frames for most faults. What a frame that went astray still says was durable.
-fn inflict(stream: &Stream, files: &mut [Vec<u8>], fault: &Fault) -> u64 {
+/// Injects a fault into the files. Returns the durable LSN that a misdirected frame still attests, or zero.
+fn inject(stream: &Stream, files: &mut [Vec<u8>], fault: &Fault) -> u64 {
     let total: usize = files.iter().map(|file| file.len() - SEGMENT_HEADER_BYTES).sum();
     let place = |at: usize| {
         let mut at = at % total.max(1);
@@ -207,7 +207,7 @@ fn inflict(stream: &Stream, files: &mut [Vec<u8>], fault: &Fault) -> u64 {
             }
             files[frame.segment][frame.at..frame.at + source.len()].fill(0);
             files[segment][to..to + source.len()].copy_from_slice(&source);
-            // In another file its checksum does not hold, and so it says nothing.
+            // In another file its checksum is invalid, so it attests nothing.
             return if segment == frame.segment { frame.synced } else { 0 };
         }
     }
@@ -218,12 +218,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1500))]
 
     #[test]
-    fn whatever_happens_nothing_wrong_is_taken_and_the_end_is_judged_by_what_was_durable(
+    fn faults_never_yield_wrong_entries_or_tails(
         shape in shape(), spare in 0..4usize, chunk_blocks in 1..20usize, fault in prop::option::weighted(0.9, fault())
     ) {
         let stream = stream(&shape, spare);
         let mut files = stream.files.clone();
-        let witness = fault.as_ref().map_or(0, |fault| inflict(&stream, &mut files, fault));
+        let witness = fault.as_ref().map_or(0, |fault| inject(&stream, &mut files, fault));
         check(&stream, &files, chunk_blocks, witness);
         if fault.is_none() {
             let (taken, tail) = scan(&files, chunk_blocks, Lsn(1), Lsn(0));
@@ -234,7 +234,7 @@ proptest! {
     }
 }
 
-/// Every byte of a small stream flipped, and every length it can be cut to.
+/// Flips every byte of a small WAL, and truncates it at many lengths.
 #[test]
 fn every_flip_and_every_cut() {
     let before = stream(&[(2, 100, true, false), (1, 600, true, false), (0, 0, true, false), (3, 10, false, true), (1, 5, true, false)], 2);
@@ -253,7 +253,7 @@ fn every_flip_and_every_cut() {
 }
 
 #[test]
-fn tails_say_where_they_begin() {
+fn tails_report_their_position() {
     let at = SEGMENT_HEADER_BYTES;
     let before = stream(&[(2, 100, true, false), (1, 100, true, false), (1, 100, true, true), (1, 100, true, false)], 4);
     let (_, tail) = scan(&before.files, 2, Lsn(1), Lsn(0));
@@ -272,8 +272,8 @@ fn tails_say_where_they_begin() {
 }
 
 #[test]
-fn what_is_missing_at_a_segment_s_end_is_missing_there() {
-    // Four frames, two in each segment; the first segment loses its last one to the byte.
+fn loss_at_segment_end_is_located_there() {
+    // Four frames, two per segment. The first segment loses exactly its last frame.
     let before = stream(&[(2, 100, true, false), (2, 100, true, false), (2, 100, true, true), (2, 100, true, false)], 0);
     let mut files = before.files.clone();
     let cut = before.frames[1].at;
@@ -284,16 +284,16 @@ fn what_is_missing_at_a_segment_s_end_is_missing_there() {
 }
 
 #[test]
-fn what_a_snapshot_has_is_not_missed() {
+fn entries_covered_by_a_snapshot_are_optional() {
     let before = stream(&[(2, 100, true, false), (1, 100, true, false), (1, 100, true, true), (1, 100, true, false)], 4);
-    // From 4 on everything is needed: the second segment alone will do, and so will a first one with a hole.
+    // If entries are needed from LSN 4, the second segment alone suffices, as does a first one with a hole.
     let (taken, tail) = scan(&before.files[1..], 2, Lsn(4), Lsn(0));
     assert_eq!((taken[0].0, tail.end()), (4, Lsn(6)));
     assert!(matches!(tail, Tail::Clean { .. }));
     let mut holed = before.files.clone();
     holed[0][SEGMENT_HEADER_BYTES + 70] ^= 1;
     assert!(matches!(scan(&holed, 2, Lsn(3), Lsn(0)).1, Tail::Clean { end: Lsn(6), .. }));
-    // From 2 on it will not.
+    // If they are needed from LSN 2, neither does.
     assert!(matches!(scan(&holed, 2, Lsn(2), Lsn(0)).1, Tail::Damaged { end: Lsn(2), known: Lsn(4), .. }));
     assert!(matches!(scan(&before.files[1..], 2, Lsn(3), Lsn(0)).1, Tail::Damaged { end: Lsn(3), known: Lsn(4), .. }));
     // An empty segment ends where it is expected to begin.
@@ -303,7 +303,7 @@ fn what_a_snapshot_has_is_not_missed() {
 }
 
 #[test]
-fn a_missing_segment_is_an_error_and_a_newer_frame_is_no_damage() {
+fn missing_segment_and_newer_frame_are_errors() {
     let before = stream(&[(2, 100, true, false), (1, 100, true, true), (1, 100, true, true)], 0);
     let (first, seed) = SegmentHeader::read(&before.files[0]).unwrap();
     let (third, third_seed) = SegmentHeader::read(&before.files[2]).unwrap();
@@ -322,7 +322,7 @@ fn a_missing_segment_is_an_error_and_a_newer_frame_is_no_damage() {
 
 #[test]
 fn a_lost_mark_loses_nothing_but_is_noticed() {
-    // Of the second, the length is lost: it seems to be a frame longer than the rest of the file.
+    // The second case corrupts the length, so the frame appears to extend past the end of the file.
     for (at, bit) in [(9, 4), (11, 64)] {
         let mut before = stream(&[(2, 100, true, false), (0, 0, true, false), (1, 100, true, false)], 1);
         before.files[0][SEGMENT_HEADER_BYTES + 512 + at] ^= bit;
@@ -344,8 +344,8 @@ fn a_lost_mark_loses_nothing_but_is_noticed() {
     check(&before, &long, 2, 0);
 }
 
-/// A stream whose files were made with so much room: full ones are cut to what is in them, the last one is not.
-fn roomy(shape: &[(u32, usize, bool, bool)], room_bytes: usize) -> Stream {
+/// A WAL with preallocated segments. Retired segments are truncated to their contents, and the last one is not.
+fn preallocated(shape: &[(u32, usize, bool, bool)], room_bytes: usize) -> Stream {
     let mut stream = Stream::default();
     let mut place = (0, 0);
     let plain = self::stream(shape, 0);
@@ -379,64 +379,64 @@ fn roomy(shape: &[(u32, usize, bool, bool)], room_bytes: usize) -> Stream {
 }
 
 #[test]
-fn a_file_that_became_shorter_was_cut_unless_the_stream_goes_on_behind_it() {
-    let room = SEGMENT_HEADER_BYTES + 8 * 512;
-    let before = roomy(&[(1, 100, true, false), (1, 100, true, false), (1, 100, true, true), (1, 100, true, false)], room);
+fn short_final_segment_is_reported_as_cut() {
+    let prealloc_bytes = SEGMENT_HEADER_BYTES + 8 * 512;
+    let before = preallocated(&[(1, 100, true, false), (1, 100, true, false), (1, 100, true, true), (1, 100, true, false)], prealloc_bytes);
     let clean = |files: &[Vec<u8>]| matches!(scan(files, 2, Lsn(1), Lsn(0)).1, Tail::Clean { .. });
-    assert!(before.files[0].len() < room && clean(&before.files), "the first file is over");
-    // Between two frames, where nothing else tells that there was more; or where only zeros were.
+    assert!(before.files[0].len() < prealloc_bytes && clean(&before.files), "the first segment is retired");
+    // Truncate between two frames, where nothing else shows the loss, and in the trailing zeros.
     for blocks in 0..8 {
         let mut files = before.files.clone();
         files[1].truncate(SEGMENT_HEADER_BYTES + blocks * 512);
         let at = (SEGMENT_HEADER_BYTES + blocks * 512) as u64;
         let end = Lsn(3 + blocks.min(2) as u64);
-        assert_eq!(scan(&files, 2, Lsn(1), Lsn(0)).1, Tail::Cut { end, segment: 1, at, room_bytes: room as u64 });
-        assert!(matches!(scan(&files, 2, Lsn(1), Lsn(0)).1.decided(end), Tail::Clean { .. }), "what a person decided counts");
+        assert_eq!(scan(&files, 2, Lsn(1), Lsn(0)).1, Tail::Cut { end, segment: 1, at, room_bytes: prealloc_bytes as u64 });
+        assert!(matches!(scan(&files, 2, Lsn(1), Lsn(0)).1.decided(end), Tail::Clean { .. }), "an operator's decision overrides the scan");
     }
-    // The file behind the first one is gone, or holds nothing.
+    // The second segment is missing or empty.
     let (_, tail) = scan(&before.files[..1], 2, Lsn(1), Lsn(0));
-    assert_eq!(tail, Tail::Cut { end: Lsn(3), segment: 0, at: before.files[0].len() as u64, room_bytes: room as u64 });
+    assert_eq!(tail, Tail::Cut { end: Lsn(3), segment: 0, at: before.files[0].len() as u64, room_bytes: prealloc_bytes as u64 });
     let mut files = before.files.clone();
     files[1][SEGMENT_HEADER_BYTES..].fill(0);
     assert!(matches!(scan(&files, 2, Lsn(1), Lsn(0)).1, Tail::Cut { segment: 0, .. }));
-    // One that was not full yet when the next was made ready has its room, and so has that.
-    files[0].resize(room, 0);
+    // A segment that was not yet full when the next was preallocated keeps its length, as does the next.
+    files[0].resize(prealloc_bytes, 0);
     assert!(clean(&files) && clean(&files[..1]));
     files[1].truncate(SEGMENT_HEADER_BYTES);
     assert!(matches!(scan(&files, 2, Lsn(1), Lsn(0)).1, Tail::Cut { segment: 1, .. }));
 }
 
 #[test]
-fn a_full_file_tells_that_another_follows_it() {
-    let room = SEGMENT_HEADER_BYTES + 2 * 512;
-    let mut before = roomy(&[(1, 100, true, false), (1, 100, true, false), (1, 100, true, true)], room);
-    let at = retired_bytes(before.files[0].len() as u64, room as u64, 512);
-    assert_eq!((before.files[0].len(), at), (room, room as u64 + 512));
-    assert!(matches!(scan(&before.files[..1], 2, Lsn(1), Lsn(0)).1, Tail::Clean { .. }), "it was not over yet");
+fn full_retired_segment_requires_a_successor() {
+    let prealloc_bytes = SEGMENT_HEADER_BYTES + 2 * 512;
+    let mut before = preallocated(&[(1, 100, true, false), (1, 100, true, false), (1, 100, true, true)], prealloc_bytes);
+    let at = retired_bytes(before.files[0].len() as u64, prealloc_bytes as u64, 512);
+    assert_eq!((before.files[0].len(), at), (prealloc_bytes, prealloc_bytes as u64 + 512));
+    assert!(matches!(scan(&before.files[..1], 2, Lsn(1), Lsn(0)).1, Tail::Clean { .. }), "the segment was not retired yet");
     before.files[0].resize(at as usize, 0);
     assert!(matches!(scan(&before.files, 2, Lsn(1), Lsn(0)).1, Tail::Clean { .. }));
     let (_, tail) = scan(&before.files[..1], 2, Lsn(1), Lsn(0));
-    assert_eq!(tail, Tail::Cut { end: Lsn(3), segment: 0, at, room_bytes: room as u64 });
-    // Nor is there a way to lose what came after one frame that is larger than the room.
+    assert_eq!(tail, Tail::Cut { end: Lsn(3), segment: 0, at, room_bytes: prealloc_bytes as u64 });
+    // A loss is also detected after a frame that exceeds the preallocation.
     let large = 4 * 512;
-    let mut before = roomy(&[(1, large, true, false), (1, 100, true, true)], room);
+    let mut before = preallocated(&[(1, large, true, false), (1, 100, true, true)], prealloc_bytes);
     let used = before.files[0].len();
-    assert!(used > room);
-    assert!(matches!(scan(&before.files[..1], 2, Lsn(1), Lsn(0)).1, Tail::Clean { .. }), "it was not over yet");
-    before.files[0].resize(retired_bytes(used as u64, room as u64, 512) as usize, 0);
+    assert!(used > prealloc_bytes);
+    assert!(matches!(scan(&before.files[..1], 2, Lsn(1), Lsn(0)).1, Tail::Clean { .. }), "the segment was not retired yet");
+    before.files[0].resize(retired_bytes(used as u64, prealloc_bytes as u64, 512) as usize, 0);
     assert!(matches!(scan(&before.files, 2, Lsn(1), Lsn(0)).1, Tail::Clean { .. }));
     assert!(matches!(scan(&before.files[..1], 2, Lsn(1), Lsn(0)).1, Tail::Cut { end: Lsn(2), segment: 0, .. }));
-    // A frame larger than the room that a crash tore is no sign of anything.
+    // An oversized frame torn by a crash does not indicate a loss.
     let mut torn = before.files[0][..SEGMENT_HEADER_BYTES].to_vec();
     torn.resize(at as usize, 0);
     assert!(matches!(scan(&[torn], 2, Lsn(1), Lsn(0)).1, Tail::Clean { .. }));
 }
 
 #[test]
-fn a_stream_that_ended_in_order_may_be_as_short_as_it_is() {
-    let room = SEGMENT_HEADER_BYTES + 8 * 512;
-    let mut before = roomy(&[(1, 100, true, false)], room);
-    let header = SegmentHeader { room_bytes: room as u64, ..header(0) };
+fn cleanly_closed_wal_may_be_short() {
+    let prealloc_bytes = SEGMENT_HEADER_BYTES + 8 * 512;
+    let mut before = preallocated(&[(1, 100, true, false)], prealloc_bytes);
+    let header = SegmentHeader { room_bytes: prealloc_bytes as u64, ..header(0) };
     before.files[0].truncate(SEGMENT_HEADER_BYTES + 512);
     let cut = |files: &[Vec<u8>]| matches!(scan(files, 2, Lsn(1), Lsn(0)).1, Tail::Cut { .. });
     assert!(cut(&before.files));
