@@ -1,7 +1,7 @@
-//! What is said about keys: the events of keyspace notifications, in the words that Redis uses.
+//! Keyspace notification events, with the names that Redis uses.
 //!
-//! A command tells nothing itself. What it touched (see [`crate::modified_keys`]) and what it was asked say it all, so that there is one place
-//! where events are named, and a command pays for them only when somebody wants to know.
+//! Commands do not emit events themselves. Events are derived from the modified keys (see [`crate::modified_keys`]) and the command's
+//! arguments, so they are named in one place and cost nothing when notifications are off.
 
 use crate::command::{Command, keys_of};
 use crate::key::Db;
@@ -9,7 +9,7 @@ use crate::modified_keys::{Fate, Touch};
 use crate::wire::Args;
 use std::fmt;
 
-/// Classes of events, a set of bits, and where they are told.
+/// A bit set of event classes and of the channels on which they are published.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Classes(u16);
 
@@ -17,14 +17,14 @@ macro_rules! classes {
     ($($(#[$doc:meta])* $name:ident = $bit:literal, $letter:literal;)*) => {
         impl Classes {
             $($(#[$doc])* pub const $name: Classes = Classes(1 << $bit);)*
-            /// Each with its letter, in the order in which Redis shows them.
+            /// Each class with its letter, in the order in which Redis prints them.
             const LETTERS: &'static [(Classes, char)] = &[$((Classes::$name, $letter)),*];
         }
     };
 }
 
 classes! {
-    /// What has nothing to do with a type: `del`, `expire`, `rename_from`.
+    /// Type-independent events: `del`, `expire`, `rename_from`.
     GENERIC = 0, 'g';
     /// Strings, bitmaps and HyperLogLogs.
     STRING = 1, '$';
@@ -36,21 +36,21 @@ classes! {
     HASH = 4, 'h';
     /// Sorted sets.
     SORTED_SET = 5, 'z';
-    /// Keys whose time has come.
+    /// Expired keys.
     EXPIRED = 6, 'x';
-    /// Keys that had to make room.
+    /// Evicted keys.
     EVICTED = 7, 'e';
     /// Streams.
     STREAM = 8, 't';
-    /// Modules, of which there are none.
+    /// Module events, which never occur.
     MODULE = 9, 'd';
-    /// Keys that were not there before.
+    /// New keys.
     NEW = 10, 'n';
-    /// Told on `__keyspace@<db>__:<key>`.
+    /// Publish on `__keyspace@<db>__:<key>`.
     BY_KEY = 11, 'K';
-    /// Told on `__keyevent@<db>__:<event>`.
+    /// Publish on `__keyevent@<db>__:<event>`.
     BY_EVENT = 12, 'E';
-    /// Keys that somebody read and that were not there.
+    /// Reads of missing keys.
     MISSED = 13, 'm';
 }
 
@@ -58,7 +58,7 @@ impl Classes {
     /// What `A` stands for.
     const ALL: Classes = Classes(0x3ff);
 
-    /// Reads letters; `None` if one is unknown.
+    /// Parses class letters; `None` if one is unknown.
     pub fn parse(text: &str) -> Option<Classes> {
         let mut classes = Classes(0);
         for letter in text.chars() {
@@ -68,15 +68,15 @@ impl Classes {
         Some(classes)
     }
 
-    /// Whether any of `other` is in it.
+    /// Whether any class in `other` is set.
     pub fn has(self, other: Classes) -> bool {
         self.0 & other.0 != 0
     }
 
-    /// Whether anything is told anywhere.
+    /// Whether at least one class and one channel are enabled.
     pub fn tells(self) -> bool {
-        let places = Classes::BY_KEY.0 | Classes::BY_EVENT.0;
-        self.0 & places != 0 && self.0 & !places != 0
+        let channels = Classes::BY_KEY.0 | Classes::BY_EVENT.0;
+        self.0 & channels != 0 && self.0 & !channels != 0
     }
 }
 
@@ -86,7 +86,7 @@ impl fmt::Display for Classes {
         if all {
             f.write_str("A")?;
         }
-        // With all of them Redis does not mention new keys, which are not among them.
+        // When printing `A`, Redis omits `n`, although `A` does not include it.
         let hidden = if all { Classes::ALL.0 | Classes::NEW.0 } else { 0 };
         Classes::LETTERS
             .iter()
@@ -95,12 +95,12 @@ impl fmt::Display for Classes {
     }
 }
 
-/// Something that happened to a key.
+/// A keyspace event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Event<'a> {
-    /// Who wants to know.
+    /// The event's class.
     pub class: Classes,
-    /// Its name.
+    /// The event's name.
     pub name: &'static str,
     /// The key's database.
     pub db: Db,
@@ -108,7 +108,7 @@ pub struct Event<'a> {
     pub key: &'a [u8],
 }
 
-/// What became of one key, all in all.
+/// The combined effect of a command on one key.
 struct Outcome<'a> {
     db: Db,
     key: &'a [u8],
@@ -118,27 +118,27 @@ struct Outcome<'a> {
     has_ended_fields: bool,
 }
 
-/// Names what was touched: by a command, or, without one, by the clock and for want of room.
-pub fn name_touches<'a>(by: Option<(&Command, Args<'a>)>, touches: impl Iterator<Item = Touch<'a>>, mut tell: impl FnMut(Event<'a>)) {
-    /// A command touches one key several times in a row, or two or three in turn.
-    const LOOKED_BACK: usize = 4;
+/// Converts key changes to events. `by` is the command that made them, or `None` for expiry and eviction.
+pub fn name_touches<'a>(by: Option<(&Command, Args<'a>)>, touches: impl Iterator<Item = Touch<'a>>, mut emit: impl FnMut(Event<'a>)) {
+    /// A command touches one key several times in a row, or alternates between two or three.
+    const LOOKBACK: usize = 4;
     let mut outcomes: Vec<Outcome<'_>> = Vec::new();
     for touch in touches {
         let Touch::Key(db, key, fate) = touch else { continue };
         match fate {
-            Fate::Expired => tell(Event { class: Classes::EXPIRED, name: "expired", db, key }),
-            Fate::FieldsExpired => tell(Event { class: Classes::HASH, name: "hexpired", db, key }),
+            Fate::Expired => emit(Event { class: Classes::EXPIRED, name: "expired", db, key }),
+            Fate::FieldsExpired => emit(Event { class: Classes::HASH, name: "hexpired", db, key }),
             Fate::Withered => {
-                tell(Event { class: Classes::HASH, name: "hexpired", db, key });
-                tell(Event { class: Classes::GENERIC, name: "del", db, key });
+                emit(Event { class: Classes::HASH, name: "hexpired", db, key });
+                emit(Event { class: Classes::GENERIC, name: "del", db, key });
             }
-            Fate::Evicted => tell(Event { class: Classes::EVICTED, name: "evicted", db, key }),
-            Fate::Joined => tell(Event { class: Classes::STREAM, name: "xgroup-createconsumer", db, key }),
-            Fate::Missed => tell(Event { class: Classes::MISSED, name: "keymiss", db, key }),
+            Fate::Evicted => emit(Event { class: Classes::EVICTED, name: "evicted", db, key }),
+            Fate::Joined => emit(Event { class: Classes::STREAM, name: "xgroup-createconsumer", db, key }),
+            Fate::Missed => emit(Event { class: Classes::MISSED, name: "keymiss", db, key }),
             Fate::Made | Fate::Written | Fate::Kept | Fate::Trimmed | Fate::FieldsEnded | Fate::Removed => {
                 let (is_new, is_trimmed, has_ended_fields) = (fate == Fate::Made, fate == Fate::Trimmed, fate == Fate::FieldsEnded);
                 let fate = Some(fate).filter(|_| !is_new && !is_trimmed && !has_ended_fields);
-                match outcomes.iter_mut().rev().take(LOOKED_BACK).find(|outcome| (outcome.db, outcome.key) == (db, key)) {
+                match outcomes.iter_mut().rev().take(LOOKBACK).find(|outcome| (outcome.db, outcome.key) == (db, key)) {
                     Some(outcome) => {
                         outcome.is_new |= is_new;
                         outcome.is_trimmed |= is_trimmed;
@@ -152,17 +152,17 @@ pub fn name_touches<'a>(by: Option<(&Command, Args<'a>)>, touches: impl Iterator
     }
     let Some((command, args)) = by else { return };
     if matches!(command.name, "rename" | "renamenx" | "move" | "smove") && outcomes.len() > 1 {
-        // Told from where to where, whichever was done first.
+        // Emit the source before the destination, whichever changed first.
         let is_source =
             |outcome: &Outcome<'_>| if command.name == "move" { outcome.fate == Some(Fate::Removed) } else { outcome.key == args.get(1) };
         outcomes.sort_by_key(|outcome| !is_source(outcome));
     }
     if matches!(command.name, "blmove" | "brpoplpush" | "lmove" | "rpoplpush") {
-        // Told in the order in which Redis does it: put first, then taken.
+        // As in Redis, emit the push before the pop.
         outcomes.sort_by_key(|outcome| outcome.key != args.get(2));
     }
     for Outcome { db, key, is_new, fate, is_trimmed, has_ended_fields } in outcomes {
-        let mut event = |class, name| tell(Event { class, name, db, key });
+        let mut event = |class, name| emit(Event { class, name, db, key });
         if is_new {
             event(Classes::NEW, "new");
         }
@@ -180,7 +180,7 @@ pub fn name_touches<'a>(by: Option<(&Command, Args<'a>)>, touches: impl Iterator
     }
 }
 
-/// A deadline that is past removes fields, whatever the command is called.
+/// An expiry time in the past deletes fields, whichever command set it.
 fn name_ended_fields(command: &Command, fate: Fate, event: &mut impl FnMut(Classes, &'static str)) {
     if command.name == "hsetex" {
         event(Classes::HASH, "hset");
@@ -195,7 +195,7 @@ fn name_removed(command: &Command, args: Args<'_>, key: &[u8], event: &mut impl 
     match command.name {
         "rename" | "renamenx" => return event(Classes::GENERIC, "rename_from"),
         "move" => return event(Classes::GENERIC, "move_from"),
-        // What takes elements out and leaves none says both.
+        // A command that removes the last element emits its own event and then `del`.
         "blmove" | "blmpop" | "blpop" | "brpop" | "brpoplpush" | "bzmpop" | "bzpopmax" | "bzpopmin" | "hdel" | "hgetdel" | "lmove"
         | "lmpop" | "lpop" | "lrem" | "ltrim" | "rpop" | "rpoplpush" | "smove" | "spop" | "srem" | "zmpop" | "zpopmax" | "zpopmin"
         | "zrem" | "zremrangebylex" | "zremrangebyrank" | "zremrangebyscore" => name_written(command, args, key, event),
@@ -206,10 +206,10 @@ fn name_removed(command: &Command, args: Args<'_>, key: &[u8], event: &mut impl 
 
 fn name_written(command: &Command, args: Args<'_>, key: &[u8], event: &mut impl FnMut(Classes, &'static str)) {
     use Classes as C;
-    let says = |from: usize, words: &[&str]| {
-        args.len() > from && args.iter_from(from).any(|arg| words.iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes())))
+    let has_option = |from: usize, names: &[&str]| {
+        args.len() > from && args.iter_from(from).any(|arg| names.iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes())))
     };
-    // The word behind the last key: from which end.
+    // The argument after the last key selects the end to pop from.
     let side = || keys_of(command, args).last().map_or(&b""[..], |last| if last + 1 < args.len() { args.get(last + 1) } else { &b""[..] });
     let popped = |left: bool| if left { "lpop" } else { "rpop" };
     let pushed = |left: bool| if left { "lpush" } else { "rpush" };
@@ -224,7 +224,7 @@ fn name_written(command: &Command, args: Args<'_>, key: &[u8], event: &mut impl 
         "setrange" => (C::STRING, "setrange"),
         "copy" => (C::GENERIC, "copy_to"),
         "expire" | "expireat" | "pexpire" | "pexpireat" => (C::GENERIC, "expire"),
-        "getex" => (C::GENERIC, if says(2, &["persist"]) { "persist" } else { "expire" }),
+        "getex" => (C::GENERIC, if has_option(2, &["persist"]) { "persist" } else { "expire" }),
         "move" => (C::GENERIC, "move_to"),
         "persist" => (C::GENERIC, "persist"),
         "rename" | "renamenx" => (C::GENERIC, "rename_to"),
@@ -281,8 +281,8 @@ fn name_written(command: &Command, args: Args<'_>, key: &[u8], event: &mut impl 
             // Options end where the first score begins.
             let is_option =
                 |arg: &&[u8]| ["nx", "xx", "gt", "lt", "ch", "incr"].iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes()));
-            let counts = args.iter_from(2).take_while(is_option).any(|arg| arg.eq_ignore_ascii_case(b"incr"));
-            (C::SORTED_SET, if counts { "zincr" } else { "zadd" })
+            let is_increment = args.iter_from(2).take_while(is_option).any(|arg| arg.eq_ignore_ascii_case(b"incr"));
+            (C::SORTED_SET, if is_increment { "zincr" } else { "zadd" })
         }
         "zdiffstore" => (C::SORTED_SET, "zdiffstore"),
         "zincrby" => (C::SORTED_SET, "zincr"),
@@ -302,18 +302,18 @@ fn name_written(command: &Command, args: Args<'_>, key: &[u8], event: &mut impl 
         "xgroup|setid" => (C::STREAM, "xgroup-setid"),
         "xsetid" => (C::STREAM, "xsetid"),
         "xtrim" => (C::STREAM, "xtrim"),
-        // The rest changes what only it can see, such as who has read how much of a stream.
+        // Other commands change only internal state, such as a consumer group's read position.
         _ => return,
     };
     const TIMES: [&str; 4] = ["ex", "px", "exat", "pxat"];
-    if command.name == "msetex" && says(keys_of(command, args).last().map_or(0, |last| last + 2), &TIMES) {
+    if command.name == "msetex" && has_option(keys_of(command, args).last().map_or(0, |last| last + 2), &TIMES) {
         event(C::GENERIC, "expire");
     }
     event(class, name);
-    if matches!(command.name, "setex" | "psetex") || (command.name == "set" && says(3, &TIMES)) {
+    if matches!(command.name, "setex" | "psetex") || (command.name == "set" && has_option(3, &TIMES)) {
         event(C::GENERIC, "expire");
     }
-    // Fields and values follow the options, and may be called like one.
+    // Fields and values follow the options and may look like one.
     let options = || args.iter_from(2).take_while(|arg| !arg.eq_ignore_ascii_case(b"fields"));
     if command.name == "hsetex" && options().any(|arg| TIMES.iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes()))) {
         event(C::HASH, "hexpire");

@@ -1,12 +1,11 @@
-//! What is remembered of a record's use, and who goes when memory is short.
+//! Access tracking, and eviction when memory is short.
 //!
-//! A record carries 24 bits: the second of its last use, or a minute and Redis' logarithmic counter, by the policy. When
-//! room is needed, a few neighbouring buckets picked by chance are looked at, or some entries of the wheel where only
-//! keys with a deadline may go; the worst of them and of those seen before goes. Which ones are picked depends on the
-//! shard's seed and its history alone.
+//! Each record has 24 access bits. Depending on the policy, they hold the second of its last use, or a minute and Redis' logarithmic
+//! counter. Eviction samples a few neighbouring buckets at random, or timer wheel entries under a volatile policy, and evicts the best
+//! candidate among those and earlier samples. The choice depends only on the shard's seed and history.
 //!
-//! What is freed at once counts at once, but the slot of a key with a deadline may stay until the wheel forgets it. It
-//! counts as used until then; eviction pays for sweeps as it goes, so that such slots stay a small part.
+//! Freed memory is credited immediately, but the slot of a key with a TTL may stay allocated until the wheel drops its entry. Eviction
+//! sweeps the wheel as it goes, so that such dead slots remain a small fraction.
 
 mod ledger;
 
@@ -24,30 +23,30 @@ use crate::storage::heap::{Handle, RECORD_BYTES_MIN};
 use crate::storage::record::Record;
 use crate::storage::table::{Entry, Place};
 
-/// Who may be removed to make room, and in which order. Redis' eight policies.
+/// Redis' eight eviction policies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Eviction {
-    /// Nobody: commands that need memory are refused.
+    /// Evict nothing, and reject commands that need memory.
     #[default]
     NoEviction,
-    /// The key unused for longest.
+    /// The least recently used key.
     AllKeysLru,
-    /// The key used least often.
+    /// The least frequently used key.
     AllKeysLfu,
-    /// Any key.
+    /// A random key.
     AllKeysRandom,
-    /// The key unused for longest, of those with a deadline.
+    /// The least recently used key with a TTL.
     VolatileLru,
-    /// The key used least often, of those with a deadline.
+    /// The least frequently used key with a TTL.
     VolatileLfu,
-    /// Any key with a deadline.
+    /// A random key with a TTL.
     VolatileRandom,
-    /// The key whose deadline is nearest.
+    /// The key that expires soonest.
     VolatileTtl,
 }
 
 impl Eviction {
-    /// All of them, in the order in which Redis lists them.
+    /// All policies, in the order in which Redis lists them.
     pub const ALL: [Eviction; 8] = [
         Eviction::VolatileLru,
         Eviction::VolatileLfu,
@@ -59,7 +58,7 @@ impl Eviction {
         Eviction::NoEviction,
     ];
 
-    /// As in `maxmemory-policy`.
+    /// The name used by `maxmemory-policy`.
     pub const fn name(self) -> &'static str {
         match self {
             Eviction::NoEviction => "noeviction",
@@ -73,23 +72,23 @@ impl Eviction {
         }
     }
 
-    /// The policy of this name, in any case.
+    /// Looks up a policy by name, ignoring case.
     pub fn named(name: &str) -> Option<Eviction> {
         Eviction::ALL.into_iter().find(|policy| policy.name().eq_ignore_ascii_case(name))
     }
 
-    /// Whether uses are counted rather than dated.
+    /// Whether this is an LFU policy.
     pub fn counts_uses(self) -> bool {
         matches!(self, Eviction::AllKeysLfu | Eviction::VolatileLfu)
     }
 
-    /// Whether only keys with a deadline may go.
+    /// Whether only keys with a TTL may be evicted.
     pub fn spares_lasting(self) -> bool {
         matches!(self, Eviction::VolatileLru | Eviction::VolatileLfu | Eviction::VolatileRandom | Eviction::VolatileTtl)
     }
 
-    /// The nearest policy where records remember what `other` needs.
-    pub(crate) fn as_remembered_by(self, other: Eviction) -> Eviction {
+    /// The closest policy that works with the access data, LRU or LFU, that `other` stores in records.
+    pub(crate) fn compatible_with(self, other: Eviction) -> Eviction {
         match (self, other.counts_uses()) {
             (Eviction::AllKeysLru, true) => Eviction::AllKeysLfu,
             (Eviction::VolatileLru, true) => Eviction::VolatileLfu,
@@ -105,7 +104,7 @@ impl Eviction {
 }
 
 impl Eviction {
-    /// Their names, in the same order.
+    /// The policy names, in the order of [`Eviction::ALL`].
     pub const NAMES: [&'static str; 8] = {
         let mut names = [""; 8];
         let mut index = 0;
@@ -117,12 +116,12 @@ impl Eviction {
     };
 }
 
-/// How the counter of uses grows and fades.
+/// The growth and decay of the LFU counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lfu {
-    /// `lfu-log-factor`: the larger, the more uses it takes to fill the counter.
+    /// `lfu-log-factor`: higher values need more accesses to saturate the counter.
     pub log_factor: u32,
-    /// `lfu-decay-time`: minutes after which an unused counter loses one; zero for never.
+    /// `lfu-decay-time`: idle minutes per decrement of the counter; zero disables decay.
     pub decay_minutes: u32,
 }
 
@@ -132,7 +131,7 @@ impl Default for Lfu {
     }
 }
 
-/// A new key's counter: enough to live until it is used a second time.
+/// A new key's counter, high enough for the key to survive until its second access.
 const COUNTER_START: u8 = 5;
 
 const CLOCK_MASK: u32 = (1 << 24) - 1;
@@ -143,76 +142,76 @@ pub(crate) fn clock_s(now: u64) -> u32 {
     (now / 1000) as u32 & CLOCK_MASK
 }
 
-/// How long ago a 24-bit clock was read.
+/// The time elapsed since a 24-bit clock value.
 #[inline]
 pub(crate) fn idle_ms(access: u32, now: u64) -> u64 {
     u64::from(clock_s(now).wrapping_sub(access) & CLOCK_MASK) * 1000
 }
 
-/// A minute and a counter, in 24 bits.
+/// Packs the current minute and an LFU counter into 24 bits.
 #[inline]
-pub(crate) fn counted(counter: u8, now: u64) -> u32 {
+pub(crate) fn lfu_access(counter: u8, now: u64) -> u32 {
     ((now / 60_000) as u32 & 0xFFFF) << 8 | u32::from(counter)
 }
 
-/// The counter as it has faded by now.
+/// The LFU counter after decay.
 #[inline]
-pub(crate) fn faded(access: u32, now: u64, lfu: Lfu) -> u8 {
+pub(crate) fn decayed_counter(access: u32, now: u64, lfu: Lfu) -> u8 {
     let minutes = ((now / 60_000) as u32).wrapping_sub(access >> 8) & 0xFFFF;
     let lost = minutes.checked_div(lfu.decay_minutes).unwrap_or(0);
     (access as u8).saturating_sub(lost.min(255) as u8)
 }
 
 impl Eviction {
-    /// What a new record remembers.
+    /// The access bits of a new record.
     #[inline]
     pub(crate) fn access_new(self, now: u64) -> u32 {
-        if self.counts_uses() { counted(COUNTER_START, now) } else { clock_s(now) }
+        if self.counts_uses() { lfu_access(COUNTER_START, now) } else { clock_s(now) }
     }
 
-    /// What a record remembers after one more use.
+    /// The access bits after one more access.
     #[inline]
-    pub(crate) fn access_used(self, access: u32, now: u64, lfu: Lfu, chance: &mut Rng) -> u32 {
+    pub(crate) fn access_used(self, access: u32, now: u64, lfu: Lfu, rng: &mut Rng) -> u32 {
         if !self.counts_uses() {
             return clock_s(now);
         }
-        let counter = faded(access, now, lfu);
+        let counter = decayed_counter(access, now, lfu);
         let above = u32::from(counter.saturating_sub(COUNTER_START));
-        // One more with probability 1 / (above * factor + 1), so that the counter grows as a logarithm.
-        let step = counter < 255 && chance.below((above * lfu.log_factor + 1) as usize) == 0;
-        counted(counter + u8::from(step), now)
+        // Increment with probability 1 / (above * factor + 1), so that the counter grows logarithmically.
+        let step = counter < 255 && rng.below((above * lfu.log_factor + 1) as usize) == 0;
+        lfu_access(counter + u8::from(step), now)
     }
 }
 
-/// Keys looked at to evict one. Redis looks at five.
+/// Keys sampled per eviction. Redis samples five.
 const SAMPLE: usize = 16;
-/// Buckets looked at for that, at most: in most, five to seven of eight places are taken.
+/// Maximum buckets sampled per table. Most buckets have five to seven of their eight slots filled.
 const SAMPLE_BUCKETS: usize = 4;
-/// Tables looked at for that, at most.
+/// Maximum tables sampled.
 const SAMPLE_TABLES: usize = 4;
-/// The same where only keys with a deadline count, of which there may be few.
+/// Maximum tables sampled under a volatile policy, where eligible keys may be rare.
 const SAMPLE_TABLES_TIMED: usize = 64;
-/// Places of the wheel looked at for that, and chunks from each on.
+/// Wheel positions sampled, and chunks read from each.
 const SAMPLE_PLACES: usize = 16;
 const SAMPLE_CHUNKS: usize = 64;
 /// Samples of the wheel before the tables are tried. A wheel that has shrunk is mostly empty chunks.
 const SAMPLE_ATTEMPTS: usize = 4;
-/// The best candidates of earlier looks that are kept.
+/// The number of candidates kept from earlier samples.
 const POOL: usize = 16;
-/// Keys that one call evicts at most: what a command adds is rarely more than a few, and the rest is done by ticks.
+/// Maximum evictions per call. A command rarely needs more than a few, and ticks do the rest.
 const EVICTIONS_PER_CALL: usize = 128;
-/// Entries swept for each key evicted whose slot the wheel still holds: so dead slots stay about a sixteenth.
+/// Wheel entries swept per eviction while there are dead slots, which keeps those at about a sixteenth.
 const SWEEP_PER_EVICTION: usize = 16;
-/// Records of cleared databases freed before anything is evicted.
-const DOOMED_PER_CALL: usize = 1024;
+/// Records of flushed databases that are freed before anything is evicted.
+const FREED_PER_CALL: usize = 1024;
 
-/// The best candidates seen, the very best last.
+/// The best candidates so far, in ascending order of score.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pool(Vec<Candidate>);
 
 #[derive(Clone, Copy, Debug)]
 struct Candidate {
-    /// The higher, the sooner it goes.
+    /// Higher scores are evicted first.
     score: u64,
     hash: u32,
     handle: Handle,
@@ -241,23 +240,23 @@ impl Pool {
     }
 }
 
-/// Keys that went by themselves and were not told of yet.
+/// Expired or evicted keys that have not been reported yet.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Victims {
-    are_noted: bool,
-    /// Database and key length of each; the keys one behind the other.
+    is_enabled: bool,
+    /// Each key's database and length. The keys are concatenated in `keys`.
     lens: Vec<(Db, usize)>,
     keys: Vec<u8>,
 }
 
 impl Victims {
-    pub(crate) fn noted(are_noted: bool) -> Victims {
-        Victims { are_noted, ..Victims::default() }
+    pub(crate) fn noted(is_enabled: bool) -> Victims {
+        Victims { is_enabled, ..Victims::default() }
     }
 
     #[inline]
     pub(crate) fn note(&mut self, db: Db, key: &[u8]) {
-        if self.are_noted {
+        if self.is_enabled {
             self.lens.push((db, key.len()));
             self.keys.extend_from_slice(key);
         }
@@ -279,44 +278,43 @@ impl Victims {
 }
 
 impl Shard {
-    /// Whether evicted keys are remembered until [`Shard::drain_victims`] tells of them. Whoever turns it on drains after
-    /// every [`Shard::make_room`] and [`Shard::tick`], each of which adds at most a few hundred.
+    /// Sets whether evicted keys are buffered for [`Shard::drain_victims`]. If enabled, the caller must drain after every
+    /// [`Shard::make_room`] and [`Shard::tick`], each of which adds at most a few hundred.
     pub fn note_victims(&mut self, noted: bool) {
         self.victims = Victims::noted(noted);
     }
 
-    /// Tells of each evicted key once, in order: a log must know, because what eviction chose depends on reads, which no log
-    /// knows.
+    /// Reports each evicted key once, in order. Evictions must be logged because they depend on reads, which are not.
     #[inline]
     pub fn drain_victims(&mut self, take: &mut dyn FnMut(Db, &[u8])) {
         self.victims.drain(take);
     }
 
-    /// Sets how many bytes may be used; `None` for no limit.
+    /// Sets the memory limit in bytes; `None` for no limit.
     pub fn set_memory_budget(&mut self, bytes: Option<usize>) {
         self.budget_bytes = bytes;
     }
 
-    /// Sets who goes when memory is short. What records remember means another thing under a policy that counts uses:
-    /// it is read as that from now on, and settles with use.
+    /// Sets the eviction policy. After a switch between LRU and LFU, existing access bits are reinterpreted and correct themselves with
+    /// use.
     pub fn set_eviction(&mut self, eviction: Eviction, lfu: Lfu) {
         (self.eviction, self.lfu) = (eviction, lfu);
         self.pool.0.clear();
     }
 
-    /// The policy in force.
+    /// The current policy.
     pub fn eviction(&self) -> Eviction {
         self.eviction
     }
 
-    /// Whether more is used than may be: than the budget, or than a shard can address.
+    /// Whether memory use exceeds the budget or nears the shard's address space limit.
     #[inline]
     pub fn is_over_budget(&self) -> bool {
         self.budget_bytes.is_some_and(|budget| self.used_bytes() > budget) || self.heap.is_almost_full()
     }
 
-    /// Frees memory until at most the budget is used, by the policy. `false` if nobody may go: the command that wanted
-    /// room is then refused. Bounded work: what a call leaves over, later calls and ticks do, and it answers `true`.
+    /// Evicts by the policy until memory use is within the budget. Returns `false` if nothing can be evicted, in which case the command
+    /// must be rejected. Work per call is bounded: if some remains, it returns `true` and later calls and ticks continue.
     #[inline]
     pub fn make_room(&mut self, now: u64) -> bool {
         !self.is_over_budget() || self.reclaim(now)
@@ -325,17 +323,17 @@ impl Shard {
     /// Evicts one slice of keys towards the budget, stopping at the first victim whose rank is below `floor`, or once
     /// [`Shard::live_bytes`] is down to `live_bytes_min`.
     fn evict(&mut self, floor: u64, live_bytes_min: usize, now: u64) -> bool {
-        self.free_doomed_larges(DOOMED_PER_CALL);
-        self.free_doomed(DOOMED_PER_CALL);
-        let has_removed = !self.doomed.is_empty() || self.larges.has_doomed();
+        self.free_pending_larges(FREED_PER_CALL);
+        self.free_pending_dbs(FREED_PER_CALL);
+        let has_removed = !self.pending_free.is_empty() || self.larges.has_pending_free();
         let mut has_evicted = false;
         for _ in 0..EVICTIONS_PER_CALL {
-            if !self.is_over_budget() || self.has_room_coming() {
+            if !self.is_over_budget() || self.has_enough_pending_free() {
                 return true;
             }
             let Some(victim) = self.next_victim(None, now) else { break };
             if self.eviction.rank(victim.candidate.score, now) < floor {
-                self.spare(&victim);
+                self.return_to_pool(&victim);
                 break;
             }
             self.remove_victim(&victim);
@@ -348,60 +346,59 @@ impl Shard {
                 }
             }
         }
-        has_evicted || ((has_removed || self.sweep_for_room()) && self.may_hold_more())
+        has_evicted || ((has_removed || self.sweep_for_memory()) && self.may_hold_more())
     }
 
-    /// Whether there can be room for one more key once everything that is removed is taken apart. Nobody knows how much that is, but keys
-    /// that stay take so much at the least.
+    /// Whether one more key could fit once all deleted data is freed. The exact usage is unknown, so this uses the minimum size of the
+    /// remaining keys.
     fn may_hold_more(&self) -> bool {
         let keys: usize = self.dbs.iter().map(Keyspace::len).sum();
         self.budget_bytes.is_none_or(|budget| (keys + 1) * RECORD_BYTES_MIN <= budget)
     }
 
-    /// Whether what is removed already is room enough, once it is taken apart: a large collection is not in this call, and one that
-    /// leaves into a snapshot only after that. Others need not go for it, nor for the stores' uncharged memory.
-    fn has_room_coming(&self) -> bool {
+    /// Whether freeing already deleted data will meet the budget. A large collection is freed later, and only after any snapshot of it. No
+    /// keys are evicted for that memory, or for the stores' uncharged memory.
+    fn has_enough_pending_free(&self) -> bool {
         self.budget_bytes.is_some_and(|budget| self.retained_bytes() <= budget) && !self.heap.is_almost_full()
     }
 
-    /// Nobody may go, but slots may be waiting for the wheel. Whether that was enough, or there are more of them.
-    fn sweep_for_room(&mut self) -> bool {
+    /// Sweeps dead slots when nothing can be evicted. Returns whether that met the budget or more dead slots remain.
+    fn sweep_for_memory(&mut self) -> bool {
         if self.dead.count == 0 {
             return false;
         }
         self.wheel.start_sweep();
-        self.sweep(DOOMED_PER_CALL);
+        self.sweep(FREED_PER_CALL);
         self.dead.count > 0 || !self.is_over_budget()
     }
 
-    /// Removes the best candidate: of all databases by the shard's policy, or of one by its own. `false` if there is none.
-    pub(crate) fn evict_one(&mut self, whose: Option<Db>, now: u64) -> bool {
-        let Some(victim) = self.next_victim(whose, now) else { return false };
+    /// Evicts the best candidate of all databases by the shard's policy, or of `only_db` by its own. Returns `false` if there is none.
+    pub(crate) fn evict_one(&mut self, only_db: Option<Db>, now: u64) -> bool {
+        let Some(victim) = self.next_victim(only_db, now) else { return false };
         self.remove_victim(&victim);
         true
     }
 
-    fn next_victim(&mut self, whose: Option<Db>, now: u64) -> Option<Victim> {
-        let eviction = whose.map_or(self.eviction, |db| self.eviction_of(db));
-        // What was seen for all says nothing of one.
-        let mut pool = if whose.is_none() { std::mem::take(&mut self.pool) } else { Pool::default() };
-        let victim = self.victim_from(&mut pool, whose, eviction, now);
-        if whose.is_none() {
+    fn next_victim(&mut self, only_db: Option<Db>, now: u64) -> Option<Victim> {
+        let eviction = only_db.map_or(self.eviction, |db| self.eviction_of(db));
+        // The shard-wide pool does not apply to a single database.
+        let mut pool = if only_db.is_none() { std::mem::take(&mut self.pool) } else { Pool::default() };
+        let victim = self.victim_from(&mut pool, only_db, eviction, now);
+        if only_db.is_none() {
             self.pool = pool;
         }
         victim
     }
 
-    fn victim_from(&mut self, pool: &mut Pool, whose: Option<Db>, eviction: Eviction, now: u64) -> Option<Victim> {
-        // Candidates may have been used or removed since they were seen; then the next one is tried, and in the end
-        // there is a fresh sample that holds nothing stale.
+    fn victim_from(&mut self, pool: &mut Pool, only_db: Option<Db>, eviction: Eviction, now: u64) -> Option<Victim> {
+        // Pooled candidates may have been accessed or removed since they were sampled. Stale ones are skipped, and a fresh sample follows.
         for attempt in 0..=SAMPLE_ATTEMPTS {
             // The wheel finds rare volatile keys, but only the tables give the uniform sample that a random policy needs.
             let uses_tables = attempt == if eviction.is_random() { 0 } else { SAMPLE_ATTEMPTS };
-            match whose {
+            match only_db {
                 _ if eviction == Eviction::NoEviction => return None,
                 None if eviction.spares_lasting() && !uses_tables => self.sample_wheel(pool, eviction, now),
-                _ => self.sample_tables(pool, whose, eviction, now),
+                _ => self.sample_tables(pool, only_db, eviction, now),
             }
             while let Some(candidate) = pool.0.pop() {
                 let Candidate { score, hash, handle, partition } = candidate;
@@ -412,7 +409,7 @@ impl Shard {
                 let Some((db, place)) = found else { continue };
                 let record = self.record(handle);
                 let current = self.score(eviction, record, now);
-                if (current >= score || eviction.is_random()) && self.may_go(db, record) {
+                if (current >= score || eviction.is_random()) && self.is_evictable(db, record) {
                     return Some(Victim { db, place, candidate: Candidate { score: current, ..candidate } });
                 }
             }
@@ -421,7 +418,7 @@ impl Shard {
     }
 
     /// Returns a victim to the pool. Random policies keep no candidates.
-    fn spare(&mut self, victim: &Victim) {
+    fn return_to_pool(&mut self, victim: &Victim) {
         if !self.eviction.is_random() {
             self.pool.offer(victim.candidate);
         }
@@ -443,96 +440,96 @@ impl Shard {
         self.remove_at(db, partition, place, handle);
     }
 
-    /// Whether the policy of its own database lets a record go.
-    fn may_go(&self, db: Db, record: Record<'_>) -> bool {
+    /// Whether the policy of the record's database allows evicting it.
+    fn is_evictable(&self, db: Db, record: Record<'_>) -> bool {
         let eviction = self.eviction_of(db);
         eviction != Eviction::NoEviction && (record.deadline().is_some() || !eviction.spares_lasting())
     }
 
-    /// How willingly a record would be missed.
+    /// A record's eviction score. Higher scores are evicted first.
     fn score(&self, eviction: Eviction, record: Record<'_>, now: u64) -> u64 {
         let access = record.access();
         match eviction {
             Eviction::AllKeysLfu | Eviction::VolatileLfu => {
-                // Among those used equally often, whoever rested longer goes first.
-                let rest_minutes = ((now / 60_000) as u32).wrapping_sub(access >> 8) & 0xFFFF;
-                u64::from(255 - faded(access, now, self.lfu)) << 16 | u64::from(rest_minutes)
+                // Among equal frequencies, evict the longest idle first.
+                let idle_minutes = ((now / 60_000) as u32).wrapping_sub(access >> 8) & 0xFFFF;
+                u64::from(255 - decayed_counter(access, now, self.lfu)) << 16 | u64::from(idle_minutes)
             }
             Eviction::VolatileTtl => u64::MAX - record.deadline().map_or(u64::MAX, |deadline| deadline.0),
             _ => idle_ms(access, now),
         }
     }
 
-    /// Looks at some neighbours anywhere in the tables, or in one database's; in small tables, at several places.
-    fn sample_tables(&mut self, pool: &mut Pool, whose: Option<Db>, eviction: Eviction, now: u64) {
-        let most = if eviction.is_random() { 1 } else { SAMPLE };
-        let may_be_seen = |db: usize| match whose {
-            Some(whose) => db == usize::from(whose.0),
+    /// Samples neighbouring entries at a random position in any table, or in those of `only_db`. Small tables need several positions.
+    fn sample_tables(&mut self, pool: &mut Pool, only_db: Option<Db>, eviction: Eviction, now: u64) {
+        let limit = if eviction.is_random() { 1 } else { SAMPLE };
+        let is_eligible = |db: usize| match only_db {
+            Some(only_db) => db == usize::from(only_db.0),
             None => self.eviction_of(Db(db as u16)) != Eviction::NoEviction,
         };
-        let seen_in: Vec<&Keyspace> = self
+        let eligible_dbs: Vec<&Keyspace> = self
             .dbs
             .iter()
             .enumerate()
-            .filter(|(db, keyspace)| keyspace.len() > 0 && may_be_seen(*db))
+            .filter(|(db, keyspace)| keyspace.len() > 0 && is_eligible(*db))
             .map(|(_, keyspace)| keyspace)
             .collect();
-        let len: usize = seen_in.iter().map(|keyspace| keyspace.len()).sum();
+        let len: usize = eligible_dbs.iter().map(|keyspace| keyspace.len()).sum();
         let spares_lasting = eviction.spares_lasting();
         let tables = if spares_lasting { SAMPLE_TABLES_TIMED } else { SAMPLE_TABLES };
-        if len == 0 || (spares_lasting && seen_in.iter().all(|keyspace| keyspace.timed() == 0)) {
+        if len == 0 || (spares_lasting && eligible_dbs.iter().all(|keyspace| keyspace.timed() == 0)) {
             return;
         }
-        let (heap, chance) = (&self.heap, &mut self.chance);
-        let mut seen = Vec::with_capacity(SAMPLE);
+        let (heap, rng) = (&self.heap, &mut self.chance);
+        let mut sampled = Vec::with_capacity(SAMPLE);
         for _ in 0..tables {
-            if seen.len() >= most {
+            if sampled.len() >= limit {
                 break;
             }
-            let nth = chance.below(len);
-            let (keyspace, nth) = keyspace_of_nth(&seen_in, nth);
-            let partition = keyspace.partition_of_nth(nth).expect("there are more keys than that");
+            let nth = rng.below(len);
+            let (keyspace, nth) = keyspace_of_nth(&eligible_dbs, nth);
+            let partition = keyspace.partition_of_nth(nth).expect("the index is below the key count");
             let table = keyspace.table(partition).expect("a partition with keys has a table");
-            let may_go = |entry: &Entry| !spares_lasting || Record::trusted(heap.bytes(entry.handle)).deadline().is_some();
+            let is_evictable = |entry: &Entry| !spares_lasting || Record::trusted(heap.bytes(entry.handle)).deadline().is_some();
             if eviction.is_random() {
-                let picked = (0..DRAWS_MAX).find_map(|_| table.pick(chance.next())).filter(may_go);
-                seen.extend(picked.map(|entry| (partition, entry)));
+                let picked = (0..DRAWS_MAX).find_map(|_| table.pick(rng.next())).filter(is_evictable);
+                sampled.extend(picked.map(|entry| (partition, entry)));
                 continue;
             }
-            table.visit_near(chance.next(), SAMPLE_BUCKETS, &mut |entry| {
+            table.visit_near(rng.next(), SAMPLE_BUCKETS, &mut |entry| {
                 heap.prefetch(entry.handle);
-                if may_go(&entry) {
-                    seen.push((partition, entry));
+                if is_evictable(&entry) {
+                    sampled.push((partition, entry));
                 }
-                seen.len() < SAMPLE
+                sampled.len() < SAMPLE
             });
         }
-        for (partition, Entry { hash, handle }) in seen {
+        for (partition, Entry { hash, handle }) in sampled {
             let score = self.score(eviction, self.record(handle), now);
             pool.offer(Candidate { score, hash, handle, partition });
         }
     }
 
-    /// Looks at some keys with a deadline, wherever the wheel has them.
+    /// Samples keys with a TTL from the timer wheel.
     fn sample_wheel(&mut self, pool: &mut Pool, eviction: Eviction, now: u64) {
-        let mut seen: Vec<Handle> = Vec::with_capacity(SAMPLE);
-        let most = if eviction.is_random() { 1 } else { SAMPLE };
+        let mut sampled: Vec<Handle> = Vec::with_capacity(SAMPLE);
+        let limit = if eviction.is_random() { 1 } else { SAMPLE };
         for _ in 0..SAMPLE_PLACES {
-            let (chance, heap) = (self.chance.next(), &self.heap);
+            let (random, heap) = (self.chance.next(), &self.heap);
             let mut left = 2;
-            self.wheel.sample(chance, SAMPLE_CHUNKS, &mut |id| {
+            self.wheel.sample(random, SAMPLE_CHUNKS, &mut |id| {
                 let handle = crate::expire::handle_of(id);
                 if !crate::storage::record::is_dead(heap.bytes(handle)) && Record::trusted(heap.bytes(handle)).deadline().is_some() {
-                    seen.push(handle);
+                    sampled.push(handle);
                     left -= 1;
                 }
-                left > 0 && seen.len() < most
+                left > 0 && sampled.len() < limit
             });
-            if seen.len() >= most {
+            if sampled.len() >= limit {
                 break;
             }
         }
-        for handle in seen {
+        for handle in sampled {
             let record = self.record(handle);
             let key = self.key(record.key());
             let (hash, partition, score) = (key.hash, key.partition(), self.score(eviction, record, now));
@@ -541,7 +538,7 @@ impl Shard {
     }
 }
 
-/// The database of the `nth` key, counted through all of them, and what is left of `nth` there.
+/// The database that holds the `nth` key overall, and the key's index within it.
 fn keyspace_of_nth<'a>(dbs: &[&'a Keyspace], mut nth: usize) -> (&'a Keyspace, usize) {
     for keyspace in dbs {
         match nth.checked_sub(keyspace.len()) {
@@ -549,7 +546,7 @@ fn keyspace_of_nth<'a>(dbs: &[&'a Keyspace], mut nth: usize) -> (&'a Keyspace, u
             Some(rest) => nth = rest,
         }
     }
-    unreachable!("there are more keys than that")
+    unreachable!("the index is below the key count")
 }
 
 #[cfg(test)]

@@ -1,11 +1,10 @@
-//! Time: which records are armed in the wheel, and what a tick does.
+//! Key expiry: the timer wheel's entries, and the periodic tick.
 //!
-//! Every armed record has exactly one entry in the wheel, its handle, and the wheel never gives an entry back early. So a
-//! deadline that moves later changes the record only, and the entry is filed again when it comes up; a record that goes
-//! leaves its slot behind as *dead* until its entry comes up, or a sweep fetches it. Dead slots are bounded: more than an
-//! eighth of what is armed starts a sweep.
+//! Every *armed* record has exactly one wheel entry, its handle, and entries cannot be cancelled. Extending a TTL therefore changes only
+//! the record, and the entry is rescheduled when it fires. Deleting an armed record leaves a *dead* slot until its entry fires or a sweep
+//! finds it. A sweep starts when dead slots exceed an eighth of the wheel's entries.
 //!
-//! A hash whose fields have deadlines is armed like a key with one: for the first moment at which anything of it ends.
+//! A hash with field TTLs is armed for the earliest expiry time of the key or any field.
 
 use crate::evict::Victims;
 use crate::key::{Db, Key, PartitionId};
@@ -15,32 +14,32 @@ use crate::storage::record::{self, Deadline, Record};
 use crate::storage::table::Place;
 use crate::wheel::{BATCH, Batch};
 
-/// Dead slots, and their bytes, that are not worth a sweep.
+/// The number and size of dead slots that are tolerated without a sweep.
 const DEAD_COUNT_SLACK: usize = 4096;
 const DEAD_BYTES_SLACK: usize = 1 << 20;
 
-/// How long a key lives on that is changed after its end, unless the change says more.
+/// The TTL of an expired key that is revived for a write, unless the write sets another.
 const REVIVED_MS: u64 = 1000;
 
-/// A field of a hash that is gone because its time had come.
+/// A hash field that has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExpiredField<'a> {
     /// The database of its hash.
     pub db: Db,
     /// The key of its hash.
     pub key: &'a [u8],
-    /// Its own name.
+    /// The field's name.
     pub name: &'a [u8],
 }
 
 impl Shard {
-    /// Whether keys stay when their time is over, and are only not shown: because somebody else says when they go, who may also say that
-    /// they live on. A deadline in the past then removes nothing either.
+    /// Sets whether expired keys are hidden instead of removed, because a primary decides when to delete or extend them. An expiry time in
+    /// the past then removes nothing either.
     pub fn keep_expired(&mut self, on: bool) {
         self.keeps_expired = on;
     }
 
-    /// Whether they do.
+    /// See [`Shard::keep_expired`].
     #[inline]
     pub fn keeps_expired(&self) -> bool {
         self.keeps_expired
@@ -51,12 +50,12 @@ impl Shard {
         (self.is_passive, self.keeps_expired) = (on, on);
     }
 
-    /// Whether a key that is given this deadline is gone at once.
+    /// Whether setting this expiry time deletes the key immediately.
     pub(crate) fn ends_at_once(&self, deadline: Deadline, now: u64) -> bool {
         deadline.0 <= now && !self.keeps_expired
     }
 
-    /// Lets a key that was kept be found for another moment: whoever says when it goes is about to change it. Whether it was over.
+    /// Briefly makes an expired but retained key visible again, because the primary is about to modify it. Returns whether it had expired.
     pub fn revive(&mut self, db: Db, key: &Key<'_>, now: u64) -> bool {
         let Some((_, handle)) = self.locate(db, key) else { return false };
         let record = self.record(handle);
@@ -107,16 +106,16 @@ impl Shard {
         revived
     }
 
-    /// Removes what is due by `now`, and goes on with other work that was put off, touching at most about `budget`
-    /// records. How many are still overdue.
+    /// Removes what has expired by `now` and continues deferred work, processing at most about `budget` records. Returns the number still
+    /// overdue.
     pub fn tick(&mut self, now: u64, budget: usize) -> usize {
         let mut left = budget;
         if !self.keeps_expired {
             left = self.expire_due(now, budget);
         }
         if left > 0 {
-            left = left.saturating_sub(self.free_doomed_larges(left));
-            left = left.saturating_sub(self.free_doomed(left));
+            left = left.saturating_sub(self.free_pending_larges(left));
+            left = left.saturating_sub(self.free_pending_dbs(left));
         }
         if self.wheel.is_sweeping() {
             self.sweep(left);
@@ -136,7 +135,7 @@ impl Shard {
             if let Some(table) = self.dbs[usize::from(db.0)].table(partition) {
                 table.visit(&mut |entry| {
                     let record = self.record(entry.handle);
-                    due.extend(record.wakes_at().filter(|at| at.0 <= now).map(|_| record.key().to_vec()));
+                    due.extend(record.first_expiry().filter(|at| at.0 <= now).map(|_| record.key().to_vec()));
                 });
             }
             for key in due {
@@ -156,7 +155,7 @@ impl Shard {
         self.wheel.rewind();
     }
 
-    /// What is left of the budget.
+    /// Returns the remaining budget.
     fn expire_due(&mut self, now: u64, budget: usize) -> usize {
         self.wheel.advance(now);
         if self.wheel.due_len() + self.wheel.opening_len() == 0 {
@@ -169,19 +168,18 @@ impl Shard {
         }
         while left > 0 && self.wheel.take_opening(&mut batch, left) {
             left -= batch.ids().len();
-            self.file_again(&batch);
+            self.reschedule(&batch);
         }
-        // What was opened late may be due already.
+        // Entries that were cascaded late may already be due.
         while left > 0 && self.wheel.take_due(&mut batch, left) {
             left = left.saturating_sub(self.fire(&batch, left, now));
         }
         left
     }
 
-    /// The earliest moment at which [`Shard::tick`] has something to do; may be early, never late. In the past if there
-    /// is work left over that has no time of its own.
+    /// The earliest time at which [`Shard::tick`] has work; it may be early, but never late. In the past if deferred work is pending.
     pub fn next_deadline(&self) -> Option<Deadline> {
-        if !self.doomed.is_empty() || self.larges.has_doomed() || self.wheel.is_sweeping() {
+        if !self.pending_free.is_empty() || self.larges.has_pending_free() || self.wheel.is_sweeping() {
             return Some(Deadline(0));
         }
         self.next_expiry().map(Deadline)
@@ -195,37 +193,35 @@ impl Shard {
     /// The earliest expiry time of a key or any of its fields, even if that time has passed.
     pub fn first_expiry(&self, db: Db, key: &Key<'_>) -> Option<u64> {
         let (_, handle) = self.locate(db, key)?;
-        self.record(handle).wakes_at().map(|at| at.0)
+        self.record(handle).first_expiry().map(|at| at.0)
     }
 
-    /// Records that put-off work has still to touch: cleared databases, entries on their way down the wheel.
+    /// The number of records that deferred work has yet to process, such as those of flushed databases and cascading wheel entries.
     pub fn backlog(&self) -> usize {
         self.wheel.due_len()
             + self.wheel.opening_len()
-            + self.larges.doomed_len()
-            + self.doomed.iter().map(|keyspace| keyspace.len()).sum::<usize>()
+            + self.larges.pending_free_len()
+            + self.pending_free.iter().map(|keyspace| keyspace.len()).sum::<usize>()
     }
 
-    /// Whether keys that are removed because their time has come are remembered until [`Shard::drain_expired`] tells of them.
-    /// Whoever turns it on drains after every command, which adds at most one for each of its keys, and every
-    /// [`Shard::tick`], which adds at most its budget.
+    /// Sets whether expired keys are buffered for [`Shard::drain_expired`]. If enabled, the caller must drain after every command, which
+    /// adds at most one entry per key, and after every [`Shard::tick`], which adds at most its budget.
     ///
-    /// The same goes for fields of hashes, see [`Shard::drain_expired_fields`]: a command adds at most those of one packed hash, and
-    /// those that it names.
+    /// This also covers hash fields; see [`Shard::drain_expired_fields`]. A command adds at most the fields of one packed hash, plus those
+    /// that it names.
     pub fn note_expired(&mut self, noted: bool) {
         self.expired = Victims::noted(noted);
         self.expired_fields = Victims::noted(noted);
     }
 
-    /// Tells of each removed key once, in order: a copy that does not expire keys by itself must be told. What a command has
-    /// done to the key since, it did afterwards.
+    /// Reports each expired key once, in order, for replicas that do not expire keys themselves. The expiry precedes any change that the
+    /// command made to the key.
     #[inline]
     pub fn drain_expired(&mut self, take: &mut dyn FnMut(Db, &[u8])) {
         self.expired.drain(take);
     }
 
-    /// Tells of each field that was removed because its time had come, once, in order. Not of those that went together with their
-    /// hash: that is told as one key.
+    /// Reports each expired hash field once, in order. Fields that expired together with their hash are reported as one key instead.
     #[inline]
     pub fn drain_expired_fields(&mut self, take: &mut dyn FnMut(ExpiredField<'_>)) {
         let mut key: Option<Vec<u8>> = None;
@@ -235,18 +231,18 @@ impl Shard {
         });
     }
 
-    /// A field went because its time had come.
+    /// Records that a field has expired.
     pub(crate) fn note_expired_field(&mut self, db: Db, key: &[u8], field: &[u8]) {
         self.counts.expired_fields += 1;
         self.expired_fields.note(db, key);
         self.expired_fields.note(db, field);
     }
 
-    /// Puts a record with a deadline into the wheel, if it is not there.
+    /// Adds a record with an expiry time to the wheel, unless it is already armed.
     #[inline]
     pub(crate) fn arm(&mut self, handle: Handle, now: u64) {
         let record = self.record(handle);
-        let Some(deadline) = record.wakes_at() else { return };
+        let Some(deadline) = record.first_expiry() else { return };
         if record.is_armed() {
             return;
         }
@@ -257,7 +253,7 @@ impl Shard {
         record::set_armed(self.heap.bytes_mut(handle), true);
     }
 
-    /// Lets go of a record that no table names any more. If the wheel still knows it, its slot stays until that is over.
+    /// Frees a record that is no longer in any table. If it is armed, its slot stays allocated until the wheel drops the entry.
     pub(crate) fn release(&mut self, handle: Handle) {
         if !self.record(handle).is_armed() {
             return self.heap.free(handle);
@@ -275,7 +271,7 @@ impl Shard {
         }
     }
 
-    /// Removes a record whose time has come.
+    /// Removes an expired record.
     pub(crate) fn expire_at(&mut self, db: Db, partition: PartitionId, place: Place, handle: Handle) {
         self.counts.expired += 1;
         let record = Record::trusted(self.heap.bytes(handle));
@@ -286,7 +282,7 @@ impl Shard {
         self.remove_at(db, partition, place, handle);
     }
 
-    /// Removes a key if its time has come, unless somebody else says when it goes.
+    /// Removes a key if it has expired, unless [`Shard::keep_expired`] is on.
     pub(crate) fn expire_if_over(&mut self, db: Db, key: &Key<'_>, now: u64) {
         if let Some((place, handle)) = self.locate(db, key)
             && self.record(handle).is_over(now)
@@ -296,19 +292,19 @@ impl Shard {
         }
     }
 
-    /// Handles what came up: expired records go, and expired fields, but not many more than `budget`; others are filed again. How
-    /// many records and fields were touched.
+    /// Processes due wheel entries: removes expired records and about `budget` expired fields at most, and reschedules the rest. Returns
+    /// the number of records and fields processed.
     fn fire(&mut self, batch: &Batch, budget: usize, now: u64) -> usize {
         self.prefetch_records(batch);
-        // Two rounds, so that the buckets of all are on their way before the first is looked at.
+        // Two passes, so that all buckets are prefetched before the first is read.
         let mut expired = [None; BATCH];
         for (index, &id) in batch.ids().iter().enumerate() {
             let handle = handle_of(id);
-            if !self.came_up(handle) {
+            if !self.disarm(handle) {
                 continue;
             }
-            if self.record(handle).wakes_at().is_none_or(|at| at.0 > now) {
-                self.file(handle);
+            if self.record(handle).first_expiry().is_none_or(|at| at.0 > now) {
+                self.schedule(handle);
                 continue;
             }
             let key = self.key(self.record(handle).key());
@@ -329,14 +325,14 @@ impl Shard {
         touched
     }
 
-    /// Removes a record that is over and not armed any more, or those of its fields that are. How many fields were touched.
+    /// Removes a disarmed record if it has expired, or else its expired fields. Returns the number of fields processed.
     fn expire(&mut self, handle: Handle, hash: u32, partition: PartitionId, budget: usize, now: u64) -> usize {
-        // A record does not say which database it is in; tables answer that without another look at memory.
+        // A record does not store its database. The tables reveal it without another memory access.
         let found = self.dbs.iter().enumerate().filter(|(_, keyspace)| keyspace.len() > 0).find_map(|(db, keyspace)| {
             let (place, _) = keyspace.table(partition)?.find(hash, |other| other == handle)?;
             Some((Db(db as u16), place))
         });
-        // Else it belongs to a cleared database, whose end frees it, or to a partition that is arriving.
+        // Otherwise it belongs to a flushed database, which will free it, or to a partition that is being imported.
         let Some((db, place)) = found else {
             self.postpone_hidden_timer(partition, handle, now);
             return 0;
@@ -348,19 +344,18 @@ impl Shard {
         0
     }
 
-    fn file_again(&mut self, batch: &Batch) {
+    fn reschedule(&mut self, batch: &Batch) {
         self.prefetch_records(batch);
         for &id in batch.ids() {
             let handle = handle_of(id);
-            if self.came_up(handle) {
-                self.file(handle);
+            if self.disarm(handle) {
+                self.schedule(handle);
             }
         }
     }
 
-    /// An entry has left the wheel: notes it in the record, or frees the slot where there is none any more. Whether there
-    /// is a record.
-    fn came_up(&mut self, handle: Handle) -> bool {
+    /// Handles an entry that has left the wheel: disarms its record, or frees its slot if it is dead. Returns whether the record exists.
+    fn disarm(&mut self, handle: Handle) -> bool {
         let bytes = self.heap.bytes(handle);
         if record::is_dead(bytes) {
             self.dead.count -= 1;
@@ -372,20 +367,20 @@ impl Shard {
         true
     }
 
-    fn file(&mut self, handle: Handle) {
-        if let Some(deadline) = self.record(handle).wakes_at() {
+    fn schedule(&mut self, handle: Handle) {
+        if let Some(deadline) = self.record(handle).first_expiry() {
             self.wheel.insert(handle.bits(), deadline.0);
             record::set_armed(self.heap.bytes_mut(handle), true);
         }
     }
 
-    /// Takes cleared databases apart. How many records were touched.
-    pub(crate) fn free_doomed(&mut self, budget: usize) -> usize {
+    /// Frees flushed databases incrementally. Returns the number of records processed.
+    pub(crate) fn free_pending_dbs(&mut self, budget: usize) -> usize {
         let (mut handles, mut done) = (Vec::new(), 0);
         while done < budget {
-            let Some(keyspace) = self.doomed.last_mut() else { break };
+            let Some(keyspace) = self.pending_free.last_mut() else { break };
             if !keyspace.take_segment(&mut self.heap, &mut handles) {
-                self.doomed.pop();
+                self.pending_free.pop();
                 continue;
             }
             done += handles.len().max(1);
@@ -393,7 +388,7 @@ impl Shard {
                 if let Some(ahead) = handles.get(index + BATCH) {
                     self.heap.prefetch(*ahead);
                 }
-                self.doom_large(handles[index]);
+                self.free_large_later(handles[index]);
                 self.release(handles[index]);
             }
             handles.clear();
@@ -401,12 +396,12 @@ impl Shard {
         done
     }
 
-    /// Drops dead slots, if there are too many of them.
+    /// Continues a running sweep, which frees dead slots.
     pub(crate) fn sweep(&mut self, mut budget: usize) {
         let mut batch = Batch::EMPTY;
         while budget > 0 && self.wheel.take_sweep(&mut batch, budget) {
             budget -= batch.ids().len();
-            self.file_again(&batch);
+            self.reschedule(&batch);
         }
     }
 

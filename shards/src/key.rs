@@ -1,4 +1,4 @@
-//! A key on its way through a core: its bytes, hashed once.
+//! Keys with their precomputed hash and slot, and database and partition IDs.
 
 use crate::slot::{SLOT_COUNT, Slot};
 use std::hash::{BuildHasher, Hasher};
@@ -23,14 +23,14 @@ impl PartitionId {
     }
 }
 
-/// A key's bytes with everything that is derived from them.
+/// A key's bytes, hash and slot.
 #[derive(Clone, Copy, Debug)]
 pub struct Key<'a> {
-    /// As the client sent them.
+    /// The bytes that the client sent.
     pub bytes: &'a [u8],
-    /// Seeded per process, so that nobody outside can aim at one bucket.
+    /// Seeded per process, so that clients cannot force collisions.
     pub hash: u32,
-    /// Where cluster clients look for it.
+    /// The cluster hash slot.
     pub slot: Slot,
 }
 
@@ -48,17 +48,17 @@ impl<'a> Key<'a> {
     }
 }
 
-/// The process' hash seed; the same on every core, so that a key hashed where it arrived need not be hashed again.
+/// The process's hash seed. All cores share it, so a key is hashed only once, on the core that receives it.
 #[derive(Clone, Copy, Debug)]
 pub struct KeySeed(u64);
 
 impl KeySeed {
-    /// From 64 bits of chance.
+    /// Creates a seed from 64 random bits.
     pub fn new(seed: u64) -> KeySeed {
         KeySeed(seed)
     }
 
-    /// For tables of one command's own.
+    /// A hasher for a command's temporary tables.
     pub(crate) fn hashing(&self) -> foldhash::fast::FixedState {
         foldhash::fast::FixedState::with_seed(self.0)
     }

@@ -1,16 +1,16 @@
-//! One numbered database of one shard: a table per partition, and its sums.
+//! One database of one shard: a table per partition, and running totals.
 //!
-//! A database nobody has used costs a few words; tables come with the first key.
+//! An unused database costs a few machine words. Its tables are allocated with the first key.
 
 use crate::key::{PARTITION_COUNT, PartitionId};
 use crate::storage::heap::{Handle, Heap};
 use crate::storage::record::{Deadline, Record};
 use crate::storage::table::{Entry, Place, Table};
 
-/// Tables of one database, before their directories.
+/// The size of one database's tables, excluding their directories.
 const TABLES_BYTES: usize = PARTITION_COUNT as usize * (size_of::<Table>() + size_of::<u32>());
 
-/// What an entry of the table costs at its usual fill.
+/// The cost of a table entry at the typical load factor.
 pub(crate) const ENTRY_BYTES: usize = 10;
 
 /// A database.
@@ -18,15 +18,15 @@ pub(crate) const ENTRY_BYTES: usize = 10;
 pub(crate) struct Keyspace {
     /// One per partition, or none yet.
     tables: Vec<Table>,
-    /// Entries of each, side by side, because sampling adds them up.
+    /// The entry count of each table, stored contiguously because sampling sums them.
     lens: Vec<u32>,
     len: usize,
     timed: usize,
-    /// Hashes with fields that have deadlines.
+    /// The number of hashes with field TTLs.
     hashes_timed: usize,
-    /// Sum of all deadlines, for the mean that `INFO` shows.
+    /// Sum of all expiry times, for the mean that `INFO` reports.
     deadline_sum: u128,
-    /// Memory of its records. What large collections hold beside theirs is not in it.
+    /// Memory used by records, excluding the elements of large collections.
     record_bytes: usize,
 }
 
@@ -50,28 +50,28 @@ impl Keyspace {
         self.len
     }
 
-    /// Keys with a deadline.
+    /// The number of keys with a TTL.
     pub(crate) fn timed(&self) -> usize {
         self.timed
     }
 
-    /// Hashes with fields that have deadlines.
+    /// The number of hashes with field TTLs.
     pub(crate) fn hashes_timed(&self) -> usize {
         self.hashes_timed
     }
 
-    /// Memory of its records, their share of the tables included.
+    /// Memory used by records, including their share of the tables.
     pub(crate) fn record_bytes(&self) -> usize {
         self.record_bytes + self.len * ENTRY_BYTES
     }
 
-    /// A record takes so much where it took something else.
+    /// Accounts for a record's change in size.
     #[inline]
     pub(crate) fn note_bytes(&mut self, before: usize, after: usize) {
         self.record_bytes = self.record_bytes + after - before;
     }
 
-    /// Mean of all deadlines.
+    /// The mean expiry time.
     pub(crate) fn deadline_mean(&self) -> Option<u64> {
         let timed = self.timed as u128;
         (timed > 0).then(|| (self.deadline_sum / timed) as u64)
@@ -85,7 +85,7 @@ impl Keyspace {
         }
     }
 
-    /// Exchanges one partition's entries with another database. Looks at each of them, for the sums.
+    /// Swaps one partition's entries with another database. Reads every record to update the totals.
     pub(crate) fn swap_partition(&mut self, other: &mut Keyspace, heap: &mut Heap, partition: PartitionId) {
         let index = usize::from(partition.0);
         let len = |keyspace: &Keyspace| keyspace.lens.get(index).copied().unwrap_or_default() as usize;
@@ -122,8 +122,7 @@ impl Keyspace {
         self.record_bytes += other.record_bytes;
     }
 
-    /// How many entries of a table have a deadline, the sum of those, the memory of all records, and how many hashes have fields with
-    /// deadlines.
+    /// A table's totals: keys with a TTL, the sum of their expiry times, record memory, and hashes with field TTLs.
     fn sums_of(&self, heap: &Heap, index: usize) -> (usize, u128, usize, usize) {
         let (mut timed, mut sum, mut bytes, mut hashes_timed) = (0, 0, 0, 0);
         self.tables[index].visit(&mut |entry| {
@@ -138,23 +137,23 @@ impl Keyspace {
         (timed, sum, bytes, hashes_timed)
     }
 
-    /// Makes room for so many entries of a partition that has none.
+    /// Reserves capacity for `entries` in an empty partition.
     pub(crate) fn reserve(&mut self, heap: &mut Heap, partition: PartitionId, entries: usize) {
         self.make_tables(heap);
-        self.shape(heap, partition, |table, heap| table.reserve(heap, entries));
+        self.resize_table(heap, partition, |table, heap| table.reserve(heap, entries));
     }
 
-    /// Gives back the room that a partition's entries do not need.
+    /// Releases a partition's unused capacity.
     pub(crate) fn fit(&mut self, heap: &mut Heap, partition: PartitionId) {
         if self.has_tables() {
-            self.shape(heap, partition, Table::fit);
+            self.resize_table(heap, partition, Table::fit);
         }
     }
 
-    fn shape(&mut self, heap: &mut Heap, partition: PartitionId, shape: impl FnOnce(&mut Table, &mut Heap)) {
+    fn resize_table(&mut self, heap: &mut Heap, partition: PartitionId, resize_table: impl FnOnce(&mut Table, &mut Heap)) {
         let table = &mut self.tables[usize::from(partition.0)];
         let before = table.directory_bytes();
-        shape(table, heap);
+        resize_table(table, heap);
         heap.note_directory(before, table.directory_bytes());
     }
 
@@ -186,7 +185,7 @@ impl Keyspace {
         self.tables[usize::from(partition.0)].replace(place, handle);
     }
 
-    /// Keeps the sums when a record's deadline changes, comes or goes.
+    /// Updates the totals when a record's expiry time is set, changed or cleared.
     #[inline]
     pub(crate) fn note_deadline(&mut self, old: Option<Deadline>, new: Option<Deadline>) {
         if let Some(old) = old {
@@ -199,20 +198,19 @@ impl Keyspace {
         }
     }
 
-    /// The same when a hash gets its first field with a deadline, or loses the last.
+    /// Updates the totals when a hash gets its first field TTL or loses its last.
     #[inline]
     pub(crate) fn note_field_deadlines(&mut self, had: bool, has: bool) {
         self.hashes_timed = self.hashes_timed + usize::from(has) - usize::from(had);
     }
 
-    /// The first partition from `from` on that holds anything.
+    /// The first non-empty partition at or after `from`.
     pub(crate) fn partition_from(&self, from: u16) -> Option<PartitionId> {
         let lens = self.lens.get(usize::from(from)..)?;
         lens.iter().position(|len| *len > 0).map(|ahead| PartitionId(from + ahead as u16))
     }
 
-    /// The partition that holds the `nth` key, counted through them in order: with a random number below `len`, each key
-    /// is equally likely to be in the partition picked.
+    /// The partition that holds the `nth` key. A random `nth` below `len` picks each partition in proportion to its size.
     pub(crate) fn partition_of_nth(&self, mut nth: usize) -> Option<PartitionId> {
         for (index, len) in self.lens.iter().enumerate() {
             match nth.checked_sub(*len as usize) {
@@ -227,7 +225,7 @@ impl Keyspace {
         self.tables.iter()
     }
 
-    /// Takes one segment apart, see [`Table::take_segment`]. `false` when nothing is left. Only for what is being dropped.
+    /// Removes one segment of a database that is being freed; see [`Table::take_segment`]. Returns `false` when nothing is left.
     pub(crate) fn take_segment(&mut self, heap: &mut Heap, handles: &mut Vec<Handle>) -> bool {
         while let Some(table) = self.tables.last_mut() {
             if table.take_segment(heap, handles) {
@@ -243,19 +241,19 @@ impl Keyspace {
         false
     }
 
-    /// Visits every entry there is.
+    /// Visits every entry.
     pub(crate) fn visit(&self, visit: &mut dyn FnMut(PartitionId, Entry)) {
         for (index, table) in self.tables.iter().enumerate() {
             table.visit(&mut |entry| visit(PartitionId(index as u16), entry));
         }
     }
 
-    /// Bytes beside the heap's blocks.
+    /// Memory outside the heap's blocks.
     pub(crate) fn directory_bytes(&self) -> usize {
         self.tables().map(Table::directory_bytes).sum::<usize>() + if self.tables.is_empty() { 0 } else { TABLES_BYTES }
     }
 
-    /// Proves that the sums are right.
+    /// Asserts that the totals are correct.
     ///
     /// # Panics
     /// If they are not.

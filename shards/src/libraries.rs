@@ -10,10 +10,10 @@ use crate::wal::{Body, Entry, LogError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The partition that they are kept with.
+/// The partition that stores the libraries.
 pub const LIBRARIES_AT: PartitionId = PartitionId(0);
 
-/// What a log's entries about them say instead of a database. No database has this number.
+/// The reserved database number of their WAL entries.
 pub const LIBRARIES: Db = Db(u16::MAX);
 
 /// A library name with its new source, or `None` to delete it.
@@ -29,11 +29,11 @@ impl Libraries {
         self.0.iter().map(|(name, code)| (&**name, code))
     }
 
-    /// What makes these sources out of the ones here: names to remove, and what to put. O(n) in their bytes.
+    /// The deletions and insertions that turn these libraries into `wanted`. O(n) in their size.
     pub fn steps_to<'a>(&self, wanted: &BTreeMap<&'a [u8], &'a [u8]>) -> Vec<LibraryStep<'a>> {
-        let gone = self.0.keys().filter(|name| !wanted.contains_key(&***name)).map(|name| (name.clone(), None));
+        let deleted = self.0.keys().filter(|name| !wanted.contains_key(&***name)).map(|name| (name.clone(), None));
         let put = wanted.iter().filter(|(name, code)| self.0.get(**name).is_none_or(|known| **known != ***code));
-        gone.chain(put.map(|(name, code)| ((*name).into(), Some(*code)))).collect()
+        deleted.chain(put.map(|(name, code)| ((*name).into(), Some(*code)))).collect()
     }
 }
 
@@ -43,7 +43,7 @@ impl Shard {
         &self.libraries
     }
 
-    /// Keeps a library in place of the one of this name; without a source, removes that.
+    /// Stores or replaces a library, or deletes it if `code` is `None`.
     pub fn store_library(&mut self, name: &[u8], code: Option<&[u8]>) {
         self.changes += 1;
         match code {
@@ -52,12 +52,12 @@ impl Shard {
         }
     }
 
-    /// Forgets all of them.
+    /// Discards all libraries.
     pub fn forget_libraries(&mut self) {
         self.libraries = Libraries::default();
     }
 
-    /// Does again what an entry says about them.
+    /// Applies a WAL entry of [`LIBRARIES`].
     pub(crate) fn replay_library(&mut self, entry: &Entry<'_>, partitions: &dyn Fn(u16) -> bool) -> Result<(), LogError> {
         let Body::Store { key: name, record: code } = entry.body else {
             return Err(refused("invalid entry type for a function library"));

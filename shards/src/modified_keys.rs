@@ -60,7 +60,7 @@ pub struct ModifiedKeys {
 /// Orders the events that one transaction causes on several shards: by command, then by the key's position in it.
 pub type Rank = (u64, u32);
 
-/// Bytes of keys that stay allocated between two commands.
+/// The key buffer capacity retained between commands.
 const KEYS_BYTES_KEPT: usize = 64 * 1024;
 
 /// The hit and miss counters saved by [`Shard::pause_lookup_counts`].
@@ -73,7 +73,7 @@ pub struct LookupCounts {
 }
 
 impl ModifiedKeys {
-    /// Each thing that happened, in order.
+    /// The events, in order.
     pub fn iter(&self) -> impl Iterator<Item = Touch<'_>> {
         self.iter_from(0)
     }
@@ -93,7 +93,7 @@ impl ModifiedKeys {
         })
     }
 
-    /// Whether nothing happened.
+    /// Whether there are no events.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.marks.is_empty()
@@ -119,8 +119,8 @@ impl ModifiedKeys {
 }
 
 impl Shard {
-    /// Whether what is touched is remembered until [`Shard::take_touched`]. Whoever turns it on takes it after every command and every
-    /// [`Shard::tick`]: there is no other bound. What was remembered so far is forgotten when it is turned off.
+    /// Sets whether key changes are buffered for [`Shard::take_touched`]. If enabled, the caller must take them after every command and
+    /// every [`Shard::tick`], because nothing else bounds the buffer. Disabling discards it.
     pub fn note_touched(&mut self, noted: bool) {
         (self.touches_noted, self.is_observed) = (noted, noted || self.indexing.is_on());
         if !noted {
@@ -128,24 +128,24 @@ impl Shard {
         }
     }
 
-    /// Whether what is touched is remembered.
+    /// Whether key changes are being recorded.
     #[inline]
     pub fn notes_touched(&self) -> bool {
         self.touches_noted
     }
 
-    /// Whether there is something to take; the one question of the fast path.
+    /// Whether any events are buffered. This is the only check on the fast path.
     #[inline]
     pub fn has_touched(&self) -> bool {
         !self.touched.is_empty()
     }
 
-    /// Takes what was touched. To be given back when it has been looked at, see [`Shard::recycle_touched`].
+    /// Takes the buffered events. Return the buffer afterwards with [`Shard::recycle_touched`].
     pub fn take_touched(&mut self) -> ModifiedKeys {
         std::mem::take(&mut self.touched)
     }
 
-    /// Takes the memory back.
+    /// Reuses the buffer from [`Shard::take_touched`].
     pub fn recycle_touched(&mut self, mut touched: ModifiedKeys) {
         if self.touched.is_empty() && touched.keys.capacity() <= KEYS_BYTES_KEPT {
             touched.marks.clear();
@@ -156,24 +156,24 @@ impl Shard {
         }
     }
 
-    /// Whether keys that were not there before, and keys that somebody looked for in vain, are told of too, while anything is.
+    /// Sets whether new keys and lookups of missing keys are also recorded while recording is on.
     pub fn note_news(&mut self, made: bool, missed: bool) {
         (self.made_noted, self.missed_noted) = (made, missed);
     }
 
-    /// Lookups count neither as hits nor as misses from now on, and nobody is told of keys that are missing: for lookups that a command makes
-    /// on its way and that Redis does not make. To be given back to [`Shard::resume_lookup_counts`].
+    /// Suspends hit and miss counting and key-miss events, for internal lookups that Redis does not make. Pass the result to
+    /// [`Shard::resume_lookup_counts`].
     pub fn pause_lookup_counts(&mut self) -> LookupCounts {
         let missed_noted = std::mem::take(&mut self.missed_noted);
         LookupCounts { hits: self.counts.hits, misses: self.counts.misses, missed_noted }
     }
 
-    /// They count again.
+    /// Resumes hit and miss counting.
     pub fn resume_lookup_counts(&mut self, counts: LookupCounts) {
         (self.counts.hits, self.counts.misses, self.missed_noted) = (counts.hits, counts.misses, counts.missed_noted);
     }
 
-    /// What was touched since this was last asked; it stays to be taken.
+    /// The events since the last call. They remain in the buffer.
     pub fn touched_lately(&mut self) -> impl Iterator<Item = Touch<'_>> {
         let from = std::mem::replace(&mut self.touched.named, self.touched.marks.len());
         self.touched.iter_from(from)
@@ -186,7 +186,7 @@ impl Shard {
         self.touched.ranks = ranks;
     }
 
-    /// What became of a record that is over.
+    /// The event for an expired record.
     pub(crate) fn fate_of(record: Record<'_>) -> Fate {
         if record.ends_at() == record.deadline() { Fate::Expired } else { Fate::Withered }
     }

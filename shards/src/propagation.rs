@@ -10,7 +10,7 @@ use crate::wire::{Args, Span};
 /// A reusable buffer of the commands to propagate in place of the last executed command.
 pub struct Propagation {
     /// Whether a WAL or replica needs the rewrite. If not, nothing is recorded.
-    is_heard: bool,
+    is_enabled: bool,
     /// [`Shard::changes`] after the rewritten command, which prevents attributing the rewrite to a later command.
     changes: u64,
     bytes: Vec<u8>,
@@ -21,26 +21,26 @@ pub struct Propagation {
 
 impl Default for Propagation {
     fn default() -> Propagation {
-        Propagation { is_heard: true, changes: 0, bytes: Vec::new(), spans: Vec::new(), ends: Vec::new() }
+        Propagation { is_enabled: true, changes: 0, bytes: Vec::new(), spans: Vec::new(), ends: Vec::new() }
     }
 }
 
-/// Bytes that stay allocated between two commands.
+/// The buffer capacity retained between commands.
 const BYTES_KEPT: usize = 64 * 1024;
 
 impl Propagation {
-    /// The commands, in order. [`key_of`] tells the key of each.
+    /// The commands, in order. [`key_of`] returns the key of each.
     pub fn commands(&self) -> impl ExactSizeIterator<Item = Args<'_>> {
         let starts = std::iter::once(0).chain(self.ends.iter().copied());
         starts.zip(&self.ends).map(|(from, to)| Args::new(&self.bytes, &self.spans[from..*to])).collect::<Vec<_>>().into_iter()
     }
 }
 
-/// The one key of a command that was retold.
+/// The single key of a rewritten command.
 pub fn key_of(args: Args<'_>) -> &[u8] {
-    let Resolved::Command(number) = resolve(args) else { unreachable!("what is retold is a command") };
+    let Resolved::Command(number) = resolve(args) else { unreachable!("a rewritten command is a known command") };
     let key = keys_of(COMMANDS_BY_NUMBER[usize::from(number)], args).next();
-    args.get(key.expect("what is retold has a key"))
+    args.get(key.expect("a rewritten command has a key"))
 }
 
 impl Propagation {
@@ -59,28 +59,28 @@ impl Propagation {
 }
 
 impl Shard {
-    /// Whether anybody will ask what the next commands come to: else nothing is written down. Somebody will, until told otherwise.
+    /// Sets whether rewrites for propagation are recorded. They are by default.
     #[inline]
-    pub fn heed_retold(&mut self, is_heard: bool) {
-        self.retold.is_heard = is_heard;
+    pub fn heed_retold(&mut self, is_enabled: bool) {
+        self.retold.is_enabled = is_enabled;
     }
 
-    /// The command that is running has made its last change, and came to this: words of commands of one key each.
+    /// Records the single-key commands to propagate in place of the running command. Call it after the command's last change.
     pub(crate) fn retell(&mut self, commands: &[&[&[u8]]]) {
-        if !self.retold.is_heard {
+        if !self.retold.is_enabled {
             return;
         }
         self.retold.changes = self.changes();
         self.retold.clear();
-        for words in commands {
-            words.iter().for_each(|word| self.retold.push(word));
+        for command in commands {
+            command.iter().for_each(|word| self.retold.push(word));
             self.retold.ends.push(self.retold.spans.len());
         }
     }
 
-    /// The same for a command that came to itself, but for the argument at `index`.
+    /// Like [`Shard::retell`], for a command that propagates as itself with the argument at `index` replaced.
     pub(crate) fn retell_with(&mut self, args: Args<'_>, index: usize, word: &[u8]) {
-        if !self.retold.is_heard {
+        if !self.retold.is_enabled {
             return;
         }
         self.retold.changes = self.changes();
@@ -91,7 +91,7 @@ impl Shard {
         self.retold.ends.push(self.retold.spans.len());
     }
 
-    /// What the command that has just changed something came to, if it said so.
+    /// The rewrite of the command that just changed data, if it recorded one.
     #[inline]
     pub fn retold(&self) -> Option<&Propagation> {
         (self.retold.changes == self.changes()).then_some(&self.retold)

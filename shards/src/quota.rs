@@ -36,23 +36,23 @@ pub(crate) struct Bounds {
     large_bytes: Vec<usize>,
 }
 
-/// Keys that one call evicts at most. What is left over then, later calls do.
+/// Maximum evictions per call. Later calls do the rest.
 const EVICTIONS_PER_CALL: usize = 128;
 
 impl Shard {
-    /// Sets what each database may hold, by number; nothing for no bounds at all.
+    /// Sets the quotas, indexed by database. An empty vector removes all quotas.
     pub fn set_bounds(&mut self, each: Vec<Bound>) {
         self.bounds.each = each;
         self.weigh_larges();
     }
 
-    /// Whether any database has one.
+    /// Whether any quotas are set.
     pub fn has_bounds(&self) -> bool {
         !self.bounds.each.is_empty()
     }
 
-    /// Memory of each database's keys, by number: records and their places in tables, large collections. What `MEMORY USAGE` says of
-    /// keys adds up to it, timers aside. O(n) in the large collections.
+    /// Memory used by each database: records, their table entries and large collections. This equals the sum of `MEMORY USAGE` over its
+    /// keys, excluding timers. O(n) in the number of large collections.
     pub fn bytes_by_db(&self) -> Vec<usize> {
         let mut totals: Vec<usize> = self
             .dbs
@@ -60,21 +60,21 @@ impl Shard {
             .zip(0..)
             .map(|(keyspace, db)| keyspace.record_bytes() + self.stores().bytes_of(db) + self.indexing.bytes_of(Db(db)))
             .collect();
-        self.larges.add_up(&self.heap, &mut totals);
+        self.larges.add_bytes_by_db(&self.heap, &mut totals);
         totals
     }
 
-    /// Looks again how much large collections have grown. Whoever sets bounds does so now and then. O(n) in how many there are.
+    /// Measures the large collections again. Call it periodically while quotas are set. O(n) in their number.
     pub fn weigh_larges(&mut self) {
         self.bounds.large_bytes.clear();
         if self.bounds.each.iter().any(|bound| bound.bytes_max.is_some()) {
             self.bounds.large_bytes.resize(self.dbs.len(), 0);
-            self.larges.add_up(&self.heap, &mut self.bounds.large_bytes);
+            self.larges.add_bytes_by_db(&self.heap, &mut self.bounds.large_bytes);
         }
     }
 
-    /// What a database holds, for its bound: records to the byte, large collections as they were last weighed, and no
-    /// [uncharged](crate::stores::Stores::uncharged_bytes) memory of its stores.
+    /// A database's usage for its quota: exact record sizes, large collections as last measured, and none of its stores'
+    /// [uncharged](crate::stores::Stores::uncharged_bytes) memory.
     pub fn bytes_of_db(&self, db: Db) -> usize {
         let number = usize::from(db.0);
         self.dbs[number].record_bytes()
@@ -83,10 +83,10 @@ impl Shard {
             + self.bounds.large_bytes.get(number).copied().unwrap_or(0)
     }
 
-    /// Makes room in a database for so many keys more, by its own policy and at the cost of its own keys only.
+    /// Frees quota for `keys_new` more keys in a database, evicting only its own keys by its own policy.
     ///
     /// # Errors
-    /// If it is full, and nobody may go.
+    /// If the quota is reached and nothing can be evicted.
     pub fn make_room_in(&mut self, db: Db, keys_new: usize, now: u64) -> Result<(), Full> {
         let Some(bound) = self.bounds.each.get(usize::from(db.0)).copied() else { return Ok(()) };
         if keys_new > 0 && bound.keys_max.is_some_and(|max| keys_new > max) {
@@ -108,11 +108,11 @@ impl Shard {
         bound.bytes_max.is_some_and(|max| self.bytes_of_db(db) > max).then_some(Full::Memory)
     }
 
-    /// Who goes of a database's keys. Records remember their use in one way, the shard's: where that counts uses, so does a policy that
-    /// would date them, and the other way round.
+    /// A database's effective eviction policy. Records store access data in the shard's format, so an LRU policy becomes LFU if the shard's
+    /// is LFU, and vice versa.
     pub(crate) fn eviction_of(&self, db: Db) -> Eviction {
         let own = self.bounds.each.get(usize::from(db.0)).and_then(|bound| bound.eviction);
-        own.map_or(self.eviction, |own| own.as_remembered_by(self.eviction))
+        own.map_or(self.eviction, |own| own.compatible_with(self.eviction))
     }
 
     /// Whether a database exceeds this shard's part of its memory quota.
@@ -142,7 +142,7 @@ impl Shard {
         }
     }
 
-    /// A large collection of so many bytes is about to go.
+    /// Subtracts a large collection that is about to be removed from its database's usage.
     pub(crate) fn note_large_gone(&mut self, db: Db, bytes: usize) {
         if let Some(held) = self.bounds.large_bytes.get_mut(usize::from(db.0)) {
             *held = held.saturating_sub(bytes);
@@ -176,24 +176,24 @@ mod tests {
     }
 
     #[test]
-    fn a_full_database_refuses_and_others_do_not() {
+    fn quota_limits_only_its_own_database() {
         let mut shard = shard(Bound { keys_max: Some(10), ..Bound::default() });
         assert_eq!((fill(&mut shard, 0, 50), fill(&mut shard, 1, 11)), (Ok(()), Err(Full::Keys)));
         assert_eq!((shard.len(Db(0)), shard.len(Db(1))), (50, 10));
-        assert_eq!(shard.make_room_in(Db(1), 0, NOW), Ok(()), "what is there may be written");
+        assert_eq!(shard.make_room_in(Db(1), 0, NOW), Ok(()), "existing keys can be written");
     }
 
     #[test]
-    fn it_makes_room_at_its_own_cost_by_its_own_policy() {
+    fn quota_evicts_own_keys_by_own_policy() {
         let mut shard = shard(Bound { keys_max: Some(40), eviction: Some(Eviction::AllKeysLru), ..Bound::default() });
         assert_eq!((fill(&mut shard, 0, 50), fill(&mut shard, 1, 500)), (Ok(()), Ok(())));
         assert_eq!((shard.len(Db(0)), shard.len(Db(1)), shard.counts().evicted), (50, 40, 460));
         shard.set_bounds(vec![Bound::default(), Bound { keys_max: Some(40), eviction: Some(Eviction::VolatileLru), ..Bound::default() }]);
-        assert_eq!(shard.make_room_in(Db(1), 1, NOW), Err(Full::Keys), "no key of it has a deadline");
+        assert_eq!(shard.make_room_in(Db(1), 1, NOW), Err(Full::Keys), "none of its keys has a TTL");
     }
 
     #[test]
-    fn memory_is_that_of_all_its_keys() {
+    fn memory_quota_covers_all_keys() {
         let bytes_max = Some(20_000);
         let mut shard = shard(Bound { bytes_max, ..Bound::default() });
         assert_eq!(fill(&mut shard, 1, 1000), Err(Full::Memory));
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_shard_takes_nothing_from_who_keeps_all() {
+    fn shard_eviction_spares_noeviction_database() {
         let mut shard = shard(Bound { eviction: Some(Eviction::NoEviction), ..Bound::default() });
         shard.set_eviction(Eviction::AllKeysLru, crate::evict::Lfu::default());
         assert_eq!((fill(&mut shard, 1, 300), fill(&mut shard, 0, 300)), (Ok(()), Ok(())));

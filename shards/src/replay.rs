@@ -19,14 +19,14 @@ use crate::system::SYSTEM_DB;
 use crate::wal::{Body, Entry, LogError, PARTITION_ALL};
 use crate::wire::{Args, Proto, Reply, Span};
 
-/// Memory that replaying uses again and again.
+/// Buffers that replay reuses.
 #[derive(Default)]
-pub(crate) struct Replaying {
+pub(crate) struct ReplayBuffers {
     spans: Vec<Span>,
     reply: Vec<u8>,
 }
 
-/// Of the thrown-away replies, what is kept for the next one.
+/// The capacity retained in the buffer for discarded replies.
 const REPLY_BYTES_KEPT: usize = 64 * 1024;
 
 pub(crate) fn refused(why: impl Into<String>) -> LogError {
@@ -34,12 +34,11 @@ pub(crate) fn refused(why: impl Into<String>) -> LogError {
 }
 
 impl Shard {
-    /// Does again what an entry says, as far as it concerns the wanted partitions: one for the entry's own, or each one of
-    /// those if it is for all. About the cost of the command.
+    /// Applies an entry to the partitions that `partitions` selects: its own, or each selected one if it applies to all. Costs about as
+    /// much as the command.
     ///
     /// # Errors
-    /// If this version would never have written such an entry. Then nothing was changed, and the shard's state is not what
-    /// the log says.
+    /// If this version could not have written the entry. Nothing is changed then, and the shard no longer matches the WAL.
     pub fn replay(&mut self, entry: &Entry<'_>, partitions: &dyn Fn(u16) -> bool) -> Result<(), LogError> {
         self.replay_with(entry, partitions, |shard, command| command.run(shard, entry.clock_ms).map(drop).map_err(refused))
     }
@@ -91,12 +90,12 @@ impl Shard {
         }
         match entry.body {
             Body::Command(words) => {
-                let Replaying { mut spans, mut reply } = std::mem::take(&mut self.replaying);
+                let ReplayBuffers { mut spans, mut reply } = std::mem::take(&mut self.replay_buffers);
                 let result =
                     self.logged_command(entry, words.spans(&mut spans), &mut reply).and_then(|mut command| run(self, &mut command));
                 reply.clear();
                 reply.shrink_to(REPLY_BYTES_KEPT);
-                self.replaying = Replaying { spans, reply };
+                self.replay_buffers = ReplayBuffers { spans, reply };
                 result
             }
             Body::Store { key, record: Some(record) } => {
@@ -131,7 +130,7 @@ impl Shard {
         Ok(LoggedCommand { command, handler, args, key, db: entry.db, reply })
     }
 
-    /// Commands on everything, done for some partitions only.
+    /// Applies a whole-database command to the selected partitions only.
     fn replay_everywhere(&mut self, entry: &Entry<'_>, partitions: &dyn Fn(u16) -> bool) -> Result<(), LogError> {
         let Body::Command(words) = entry.body else {
             return if entry.body == Body::Tick { Ok(()) } else { Err(refused("one key cannot be in all partitions")) };
@@ -154,35 +153,35 @@ impl Shard {
         Ok(())
     }
 
-    /// Empties some partitions of a database. The memory is given back in slices by later ticks.
+    /// Empties the selected partitions of a database. Later ticks free the memory.
     fn clear_partitions(&mut self, db: Db, partitions: &dyn Fn(u16) -> bool) {
-        self.overturn_before(&[db]);
+        self.before_replacing_dbs(&[db]);
         let mut cleared = Keyspace::default();
         for partition in (0..PARTITION_COUNT).filter(|partition| partitions(*partition)) {
             self.dbs[usize::from(db.0)].swap_partition(&mut cleared, &mut self.heap, PartitionId(partition));
         }
         if cleared.has_tables() {
-            self.settle_larges(&cleared, None);
-            self.doomed.push(cleared);
+            self.assign_larges(&cleared, None);
+            self.pending_free.push(cleared);
         }
     }
 
     /// Exchanges two databases' contents in some partitions.
     fn swap_partitions(&mut self, a: Db, b: Db, partitions: &dyn Fn(u16) -> bool) {
-        self.overturn_before(&[a, b]);
+        self.before_replacing_dbs(&[a, b]);
         let Ok([one, other]) = self.dbs.get_disjoint_mut([a, b].map(|db| usize::from(db.0))) else { return };
         for partition in (0..PARTITION_COUNT).filter(|partition| partitions(*partition)) {
             one.swap_partition(other, &mut self.heap, PartitionId(partition));
         }
         for db in [a, b] {
             let keyspace = std::mem::take(&mut self.dbs[usize::from(db.0)]);
-            self.settle_larges(&keyspace, Some(db));
+            self.assign_larges(&keyspace, Some(db));
             self.dbs[usize::from(db.0)] = keyspace;
         }
     }
 
-    /// The large collections of a keyspace are in this database now, or in none.
-    pub(crate) fn settle_larges(&mut self, keyspace: &Keyspace, db: Option<Db>) {
+    /// Assigns a keyspace's large collections to a database, or to none.
+    pub(crate) fn assign_larges(&mut self, keyspace: &Keyspace, db: Option<Db>) {
         if self.larges.is_empty() {
             return;
         }
@@ -190,7 +189,7 @@ impl Shard {
         keyspace.visit(&mut |_, entry| {
             let record = Record::trusted(heap.bytes(entry.handle));
             if record.tag().is_large() {
-                larges.settle(LargeId::of(record), db);
+                larges.set_db(LargeId::of(record), db);
             }
         });
     }
@@ -202,7 +201,7 @@ impl Shard {
     }
 }
 
-/// Entries are filtered by partition, so one that touches another than it says would be replayed in the wrong place.
+/// Entries are filtered by partition, so a key outside its entry's partition would be replayed on the wrong shard.
 fn in_partition(entry: &Entry<'_>, slot: Slot) -> Result<(), LogError> {
     if PartitionId::of(slot).0 == entry.partition { Ok(()) } else { Err(refused("a key outside its entry's partition")) }
 }

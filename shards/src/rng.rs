@@ -30,13 +30,13 @@ mod tests {
     use super::Rng;
 
     #[test]
-    fn one_seed_gives_one_stream() {
-        let mut chance = Rng::new(7);
+    fn same_seed_gives_same_sequence() {
+        let mut rng = Rng::new(7);
         // The published first output of SplitMix64 for seed 7 pins the stream: replicas depend on it.
-        let first: Vec<u64> = (0..3).map(|_| chance.next()).collect();
+        let first: Vec<u64> = (0..3).map(|_| rng.next()).collect();
         let mut again = Rng::new(7);
         assert_eq!(first, (0..3).map(|_| again.next()).collect::<Vec<_>>());
         assert_eq!(Rng::new(0).next(), 0xE220_A839_7B1D_CDAF);
-        assert!((0..1000).all(|_| chance.below(3) < 3));
+        assert!((0..1000).all(|_| rng.below(3) < 3));
     }
 }

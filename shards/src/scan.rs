@@ -1,7 +1,7 @@
-//! Walks over many records: `SCAN`, keys of a slot, a random key, digests.
+//! Scans over many records: `SCAN`, the keys of a slot, random keys and digests.
 //!
-//! Walks go by partition and hash, never by place in memory, so that a table may grow, split and shrink between two
-//! steps: a record that is there throughout is met exactly once.
+//! Scans advance by partition and hash, never by memory address, so a table may grow, split or shrink between steps. A record that exists
+//! throughout is visited exactly once.
 
 use crate::collection::stream::Moments;
 use crate::collection::{Large, View};
@@ -12,19 +12,19 @@ use crate::storage::record::{Deadline, Kind};
 use crate::storage::table::TableStats;
 use std::hash::Hasher;
 
-/// Records that [`Shard::random_key`] looks at before it takes the shard for empty. Those past their deadline are
-/// removed on the way, so that a second call looks at others.
-const RANDOM_LOOKS_MAX: usize = 16_384;
+/// Records that [`Shard::random_key`] tries before it treats the database as empty. Expired ones are removed along the way, so a second
+/// call tries others.
+const RANDOM_ATTEMPTS_MAX: usize = 16_384;
 
-/// Places drawn in one table until one is taken. All but the emptiest are at least three eighths full.
+/// Maximum draws to find an occupied slot in one table. All but the emptiest tables are at least three eighths full.
 pub(crate) const DRAWS_MAX: usize = 64;
 
-/// Home buckets one step of a scan visits for each record it is asked for, so that a step through an empty land ends.
+/// Home buckets that a scan step visits per requested record. Bounds the work on a sparse table.
 const RANGES_PER_COUNT: usize = 10;
 
 impl Shard {
-    /// Visits records in hash order from `cursor`, about `count` of them if there are so many, each live one that was
-    /// there throughout exactly once per full scan. Returns where to go on; zero at the end.
+    /// Visits about `count` live records in hash order from `cursor`. A full scan visits each record that exists throughout exactly once.
+    /// Returns the next cursor, or zero at the end.
     pub fn scan(&self, db: Db, cursor: Cursor, count: usize, now: u64, visit: &mut dyn FnMut(&Found<'_>)) -> Cursor {
         self.scan_with_expired(db, cursor, count, &mut |found| {
             if !found.is_over(now) {
@@ -33,11 +33,11 @@ impl Shard {
         })
     }
 
-    /// The same with those that are past their deadline and still there.
+    /// Like [`Shard::scan`], including expired records that have not been removed.
     pub(crate) fn scan_with_expired(&self, db: Db, cursor: Cursor, count: usize, visit: &mut dyn FnMut(&Found<'_>)) -> Cursor {
         let mut left = count.max(1);
         let mut ranges = left.saturating_mul(RANGES_PER_COUNT);
-        self.walk(db, cursor, PARTITION_COUNT, &mut |found| {
+        self.scan_ranges(db, cursor, PARTITION_COUNT, &mut |found| {
             if let Some(found) = found {
                 visit(found);
                 left = left.saturating_sub(1);
@@ -48,7 +48,7 @@ impl Shard {
         })
     }
 
-    /// Keys of one slot, for `CLUSTER COUNTKEYSINSLOT`. Looks at every record of the slot's partition.
+    /// Counts the keys of one slot, for `CLUSTER COUNTKEYSINSLOT`. Reads every record of the slot's partition.
     pub fn count_in_slot(&self, slot: Slot, now: u64) -> usize {
         let mut count = 0;
         self.visit_slot(slot, now, &mut |_| {
@@ -58,36 +58,36 @@ impl Shard {
         count
     }
 
-    /// Visits the keys of one slot in database 0 until `visit` says enough, for `CLUSTER GETKEYSINSLOT`.
+    /// Visits the keys of one slot in database 0 until `visit` returns false, for `CLUSTER GETKEYSINSLOT`.
     pub fn visit_slot(&self, slot: Slot, now: u64, visit: &mut dyn FnMut(&Found<'_>) -> bool) {
         let partition = PartitionId::of(slot).0;
-        let mut go_on = true;
-        self.walk(Db(0), Cursor::at(partition, 0), partition + 1, &mut |found| {
+        let mut continues = true;
+        self.scan_ranges(Db(0), Cursor::at(partition, 0), partition + 1, &mut |found| {
             if let Some(found) = found
-                && go_on
+                && continues
                 && Slot::of(found.key) == slot
                 && !found.is_over(now)
             {
-                go_on = visit(found);
+                continues = visit(found);
             }
-            go_on
+            continues
         });
     }
 
-    /// A key picked by this shard's own seeded chance, `None` when the database is empty.
+    /// A random key, chosen with the shard's seeded RNG, or `None` if the database is empty.
     pub fn random_key(&mut self, db: Db, now: u64) -> Option<Vec<u8>> {
-        for _ in 0..RANDOM_LOOKS_MAX {
+        for _ in 0..RANDOM_ATTEMPTS_MAX {
             let len = self.len(db);
             if len == 0 {
                 return None;
             }
             let nth = self.chance.below(len);
             let keyspace = &self.dbs[usize::from(db.0)];
-            let partition = keyspace.partition_of_nth(nth).expect("there are more keys than that");
+            let partition = keyspace.partition_of_nth(nth).expect("the index is below the key count");
             let table = keyspace.table(partition).expect("a partition with keys has a table");
-            // An empty place is no answer: drawing again in the same table keeps every key as likely as the next.
-            let chance = &mut self.chance;
-            let Some(entry) = (0..DRAWS_MAX).find_map(|_| table.pick(chance.next())) else { continue };
+            // Redraw in the same table after an empty slot, which keeps the choice uniform.
+            let rng = &mut self.chance;
+            let Some(entry) = (0..DRAWS_MAX).find_map(|_| table.pick(rng.next())) else { continue };
             let record = self.record(entry.handle);
             if !record.is_over(now) {
                 return Some(record.key().to_vec());
@@ -101,11 +101,11 @@ impl Shard {
         None
     }
 
-    /// A number that two shards, or a shard and its replica, share exactly when a database holds the same keys with the
-    /// same values and deadlines. The same in every process and version. Looks at every record.
+    /// A digest of a database's keys, values and expiry times, for comparing shards or replicas. It is the same in every process and
+    /// version. Reads every record.
     pub fn digest(&self, db: Db, now: u64) -> u64 {
         let mut digest = 0;
-        self.walk(db, Cursor::default(), PARTITION_COUNT, &mut |found| {
+        self.scan_ranges(db, Cursor::default(), PARTITION_COUNT, &mut |found| {
             if let Some(found) = found.filter(|found| !found.is_over(now)) {
                 digest ^= match found.kind {
                     Kind::String => digest_of(found),
@@ -117,7 +117,7 @@ impl Shard {
         digest
     }
 
-    /// The same of one value, whatever its key is called; zero if there is none.
+    /// A digest of one value that ignores its key's name, or zero if the key does not exist.
     pub fn digest_of_value(&self, db: Db, key: &Key<'_>, now: u64) -> u64 {
         match self.peek(db, key, now) {
             None => 0,
@@ -126,16 +126,16 @@ impl Shard {
         }
     }
 
-    /// The same whether the collection is packed or large, and in whichever order its members are kept.
-    fn digest_of_collection(&self, db: Db, found: &Found<'_>, named: &[u8], now: u64) -> u64 {
-        let view = self.peek_view(db, &self.key(found.key), found.kind, now).ok().flatten().expect("it was found a moment ago");
+    /// Independent of the collection's encoding and of the order in which its members are stored.
+    fn digest_of_collection(&self, db: Db, found: &Found<'_>, name: &[u8], now: u64) -> u64 {
+        let view = self.peek_view(db, &self.key(found.key), found.kind, now).ok().flatten().expect("the key was just found");
         if let View::Large(Large::Stream(stream), _) = view {
             let packed = stream.pack(Moments::Left);
-            let mut digest = RecordDigest::new(named, packed.len());
+            let mut digest = RecordDigest::new(name, packed.len());
             digest.value(&packed);
             return digest.finish(found.deadline);
         }
-        let mut digest = RecordDigest::new(named, view.len());
+        let mut digest = RecordDigest::new(name, view.len());
         let mut members = 0;
         let of_parts_until = |parts: &[&[u8]], deadline| {
             let mut digest = RecordDigest::new(parts[0], parts.len());
@@ -154,7 +154,7 @@ impl Shard {
         digest.finish(found.deadline)
     }
 
-    /// What the tables of a database are made of.
+    /// Statistics of a database's tables.
     pub fn table_stats(&self, db: Db) -> TableStats {
         let mut sum = TableStats::default();
         for stats in self.dbs[usize::from(db.0)].tables().map(|table| table.stats()) {
@@ -166,9 +166,9 @@ impl Shard {
         sum
     }
 
-    /// Walks home bucket by home bucket to partition `end`: `visit` sees each record, then `None` at the end of a
-    /// bucket's range, where alone a walk can stop. Returns where it stopped, zero if at the end.
-    fn walk(&self, db: Db, from: Cursor, end: u16, visit: &mut dyn FnMut(Option<&Found<'_>>) -> bool) -> Cursor {
+    /// Scans one home bucket at a time up to partition `end`. `visit` gets each record, then `None` at the end of a bucket's range, which
+    /// is the only point where the scan can stop. Returns the next cursor, or zero at the end.
+    fn scan_ranges(&self, db: Db, from: Cursor, end: u16, visit: &mut dyn FnMut(Option<&Found<'_>>) -> bool) -> Cursor {
         let keyspace = &self.dbs[usize::from(db.0)];
         let (mut partition, mut hash) = from.parts();
         while partition < end {
@@ -197,7 +197,7 @@ impl Cursor {
         Cursor(u64::from(partition) << 32 | u64::from(hash))
     }
 
-    /// Any number is some position: one past the last partition is the end.
+    /// Every value is a valid cursor. A partition past the last means the end.
     fn parts(self) -> (u16, u32) {
         (u16::try_from(self.0 >> 32).unwrap_or(u16::MAX), self.0 as u32)
     }
@@ -209,7 +209,7 @@ pub(crate) fn digest_of(found: &Found<'_>) -> u64 {
     digest.finish(found.deadline)
 }
 
-/// The digest of one record whose value comes in pieces.
+/// An incremental digest of one record.
 pub(crate) struct RecordDigest(seahash::SeaHasher);
 
 impl RecordDigest {

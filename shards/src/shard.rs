@@ -1,9 +1,9 @@
-//! Everything one core owns, and the few verbs that commands are written in.
+//! The data that one core owns, and the primitive operations that commands are built from.
 //!
-//! A verb never fails half-way: room is made before a command runs (see [`Shard::make_room`]), so that after the first
-//! change nothing can go wrong. No verb reads a clock: `now` is the entry's clock, and so replay gives the same bytes.
+//! An operation never fails halfway: memory is freed before a command runs (see [`Shard::make_room`]), so nothing can fail after the first
+//! change. No operation reads a clock. `now` is the WAL entry's timestamp, so replay produces the same bytes.
 //!
-//! Records go to other places in `carry`. Time and removal are in `expire`, walks over many records in `scan`, the memory limit in `evict`.
+//! Export and import are in `transfer`, expiry in `expire`, scans in `scan`, and the memory limit in `evict`.
 
 use crate::collection::{LargeId, Larges, PackLimits};
 use crate::defrag::{Defrag, DefragCounts};
@@ -14,7 +14,7 @@ use crate::libraries::Libraries;
 use crate::modified_keys::{Fate, ModifiedKeys};
 use crate::propagation::Propagation;
 use crate::quota::Bounds;
-use crate::replay::Replaying;
+use crate::replay::ReplayBuffers;
 use crate::rng::Rng;
 use crate::slot::Slot;
 use crate::snapshot::{NOT_WALKING, Walk};
@@ -29,44 +29,44 @@ pub use crate::storage::record::{Deadline, Kind, MalformedRecord};
 mod invariants;
 mod transfer;
 
-/// What to do with a key's deadline when its value is replaced.
+/// What happens to a key's TTL when its value is replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
-    /// The key lives until it is removed.
+    /// Clear the TTL.
     Never,
-    /// The deadline it had, if any.
+    /// Keep the existing TTL, if any.
     Keep,
-    /// A new deadline. The caller has checked that it lies ahead.
+    /// Set a new expiry time. The caller has checked that it is in the future.
     At(Deadline),
 }
 
-/// What a shard is made with.
+/// The parameters of a new shard.
 #[derive(Clone, Debug)]
 pub struct ShardConfig {
-    /// Of the key hash; the same on every core.
+    /// The seed of the key hash, shared by all cores.
     pub key_seed: KeySeed,
-    /// For everything random this shard does: sampling, `RANDOMKEY`, probabilistic counters.
+    /// The seed of the shard's RNG, used for sampling, `RANDOMKEY` and probabilistic counters.
     pub chance_seed: u64,
-    /// How many numbered databases there are.
+    /// The number of databases.
     pub db_count: u16,
 }
 
-/// A live record, seen in place.
+/// A borrowed view of a live record.
 #[derive(Clone, Copy, Debug)]
 pub struct Found<'a> {
     /// The key's bytes.
     pub key: &'a [u8],
-    /// What the value is.
+    /// The value's type.
     pub kind: Kind,
-    /// The value's bytes; of a collection, its packed elements, and nothing of a large one.
+    /// The value's bytes: the packed elements of a small collection, and empty for a large one.
     pub value: &'a [u8],
-    /// It is a large collection, whose elements are not in its record.
+    /// Whether it is a large collection, whose elements are outside the record.
     pub is_large: bool,
-    /// When it stops existing.
+    /// The key's expiry time.
     pub deadline: Option<Deadline>,
-    /// When nothing of it is left: a hash also ends with the last of its fields, if all of them have deadlines.
+    /// When the key disappears. A hash whose fields all have TTLs also disappears when the last one expires.
     pub ends_at: Option<Deadline>,
-    /// It is a hash some of whose fields have deadlines.
+    /// Whether it is a hash with field TTLs.
     pub is_timed: bool,
 }
 
@@ -86,98 +86,98 @@ impl<'a> Found<'a> {
         }
     }
 
-    /// Whether nothing of it is left.
+    /// Whether the key, or all of its fields, has expired.
     #[inline]
     pub(crate) fn is_over(&self, now: u64) -> bool {
         self.ends_at.is_some_and(|end| end.0 <= now)
     }
 }
 
-/// What eviction remembers of a record's use. Which of the two depends on the policy.
+/// A record's access data. The variant depends on the eviction policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Usage {
-    /// Time since it was last used. For every policy that does not count.
+    /// The time since the last access, for all policies except LFU.
     IdleMs(u64),
-    /// Redis' logarithmic counter of uses. For the LFU policies.
+    /// Redis' logarithmic access counter, for the LFU policies.
     Frequency(u8),
 }
 
-/// A live record seen from outside, for `OBJECT`, `MEMORY USAGE` and `DEBUG OBJECT`.
+/// A live record's metadata, for `OBJECT`, `MEMORY USAGE` and `DEBUG OBJECT`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Inspected {
-    /// All memory that goes when the record goes, its share of the table included.
+    /// The memory that deleting the record would free, including its share of the table.
     pub memory_bytes: usize,
-    /// What eviction remembers.
+    /// The access data used by eviction.
     pub usage: Usage,
 }
 
-/// A position of `SCAN`, in hash order and so independent of how the table grows. Zero starts and zero ends.
+/// A `SCAN` cursor. It follows hash order, so it survives table resizing. Zero is both the start and the end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cursor(pub u64);
 
 /// Counts since the last `CONFIG RESETSTAT`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Reads that found something.
+    /// Reads that found a key.
     pub hits: u64,
-    /// Reads that found nothing.
+    /// Reads that found no key.
     pub misses: u64,
-    /// Keys removed because their time had come.
+    /// Expired keys.
     pub expired: u64,
-    /// Fields of hashes removed because their time had come, those left out that went with their hash.
+    /// Expired hash fields, excluding those that expired together with their hash.
     pub expired_fields: u64,
-    /// Keys removed to make room.
+    /// Evicted keys.
     pub evicted: u64,
-    /// Large values that were removed and are taken apart in slices by later ticks.
+    /// Deleted large values that are freed incrementally by later ticks.
     pub removed_large: u64,
 }
 
-/// A removed collection of so many elements is gone as good as at once.
+/// A deleted collection up to this length is freed almost immediately, and is not counted in [`Counts::removed_large`].
 const AT_ONCE_LEN_MAX: usize = 64;
 
-/// Where a shard's memory is, in bytes.
+/// A breakdown of a shard's memory, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// Slots and allocations of records, dead ones included, and versioned stores.
+    /// Record slots and allocations, including dead ones, and versioned stores.
     pub records: usize,
-    /// Of those, slots that wait for the wheel to forget them.
+    /// The part of `records` in dead slots, which wait for the timer wheel to drop their entries.
     pub dead: usize,
-    /// Buckets of tables.
+    /// Hash table buckets.
     pub buckets: usize,
-    /// Directories of tables, and search indexes.
+    /// Hash table directories and search indexes.
     pub directories: usize,
     /// The timing wheel.
     pub wheel: usize,
-    /// All of it as the operating system sees it: holes in pages and pages kept warm included.
+    /// Resident memory, including unused parts of pages and cached free pages.
     pub resident: usize,
 }
 
 impl Memory {
-    /// Bytes that hold something: what the budget limits.
+    /// The bytes in use, which the budget limits.
     pub fn used(&self) -> usize {
         self.records + self.buckets + self.directories + self.wheel
     }
 }
 
-/// Everything one core owns. Belongs to that core alone.
+/// The data that one core owns exclusively.
 pub struct Shard {
     pub(crate) config: ShardConfig,
     pub(crate) heap: Heap,
     pub(crate) wheel: Wheel,
     pub(crate) dbs: Vec<Keyspace>,
-    /// Databases that were cleared and are being taken apart.
-    pub(crate) doomed: Vec<Keyspace>,
-    /// Slots of records that are gone while the wheel holds their handle, and their bytes.
+    /// Flushed databases that are being freed.
+    pub(crate) pending_free: Vec<Keyspace>,
+    /// Slots of deleted records whose handles are still in the wheel.
     pub(crate) dead: Dead,
     /// Collections that are not packed in their records.
     pub(crate) larges: Larges,
     pub(crate) pack_limits: PackLimits,
     pub(crate) counts: Counts,
-    /// How often anything changed that a log must know of; see [`Shard::changes`].
+    /// See [`Shard::changes`].
     pub(crate) changes: u64,
     /// How many of `changes` were to system records.
     pub(crate) system_changes: u64,
-    /// The node's, if it is this shard that keeps them.
+    /// The node's function libraries, if this shard stores them.
     pub(crate) libraries: Libraries,
     pub(crate) system_records: crate::system::Records,
     pub(crate) partitions: crate::partitions::Partitions,
@@ -186,10 +186,10 @@ pub struct Shard {
     pub(crate) scanned_from: u16,
     pub(crate) walk: Option<Box<Walk>>,
     pub(crate) digests: Vec<crate::snapshot::digest::DigestScan>,
-    /// What has come of a long record that is being loaded.
+    /// Evicted keys; see [`Shard::drain_victims`].
     pub(crate) victims: Victims,
     pub(crate) expired: Victims,
-    /// Fields, see [`Shard::drain_expired_fields`].
+    /// See [`Shard::drain_expired_fields`].
     pub(crate) expired_fields: Victims,
     pub(crate) touches_noted: bool,
     /// Whether `touches_noted` or `indexing` is on, so that a write checks one flag.
@@ -198,7 +198,7 @@ pub struct Shard {
     pub(crate) made_noted: bool,
     pub(crate) missed_noted: bool,
     pub(crate) touched: ModifiedKeys,
-    pub(crate) replaying: Replaying,
+    pub(crate) replay_buffers: ReplayBuffers,
     pub(crate) retold: Propagation,
     pub(crate) chance: Rng,
     pub(crate) eviction: Eviction,
@@ -209,17 +209,17 @@ pub struct Shard {
     pub(crate) keeps_expired: bool,
     /// See [`Shard::set_passive`].
     pub(crate) is_passive: bool,
-    /// Bytes that may be used, if there is a limit.
+    /// The memory limit, if any.
     pub(crate) budget_bytes: Option<usize>,
     /// Set if the limit is shared. `budget_bytes` is then the usage at which to consult the ledger again.
     pub(crate) membership: Option<Box<Membership>>,
     pub(crate) defrag: Defrag,
-    /// What single databases may hold; none if all may hold everything.
+    /// Per-database quotas.
     pub(crate) bounds: Bounds,
     pub(crate) pool: Pool,
 }
 
-/// Handles that only the wheel still knows.
+/// The number and size of slots that only the wheel still refers to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Dead {
     pub(crate) count: usize,
@@ -233,7 +233,7 @@ impl Shard {
             heap: Heap::new(),
             wheel: Wheel::new(),
             dbs: (0..config.db_count).map(|_| Keyspace::default()).collect(),
-            doomed: Vec::new(),
+            pending_free: Vec::new(),
             dead: Dead::default(),
             larges: Larges::default(),
             pack_limits: PackLimits::default(),
@@ -256,7 +256,7 @@ impl Shard {
             made_noted: false,
             missed_noted: false,
             touched: ModifiedKeys::default(),
-            replaying: Replaying::default(),
+            replay_buffers: ReplayBuffers::default(),
             retold: Propagation::default(),
             chance: Rng::new(config.chance_seed),
             eviction: Eviction::default(),
@@ -273,9 +273,9 @@ impl Shard {
         }
     }
 
-    /// The memory this shard will use next; see [`Prefaulter::keep`].
+    /// The handle that prefaults the memory this shard will use next; see [`Prefaulter::prepare_next`].
     pub fn ground(&self) -> Prefaulter {
-        self.heap.ground()
+        self.heap.prefaulter()
     }
 
     /// Hashes a key with this process' seed.
@@ -284,8 +284,8 @@ impl Shard {
         Key::new(bytes, &self.config.key_seed)
     }
 
-    /// First of two steps before a batch runs: asks for the cache line where the table would have this key. Takes what
-    /// a [`Key`] is made of, because whoever batches has often kept no more.
+    /// First prefetch stage before a batch runs: prefetches the key's bucket. Takes the parts of a [`Key`], because batching callers often
+    /// keep only those.
     #[inline]
     pub fn prefetch_bucket(&self, db: Db, slot: Slot, hash: u32) {
         if let Some(table) = self.dbs.get(usize::from(db.0)).and_then(|keyspace| keyspace.table(PartitionId::of(slot))) {
@@ -293,7 +293,7 @@ impl Shard {
         }
     }
 
-    /// Second step, a few keys later: asks for the lines of the record that seems to be this key's.
+    /// Second stage, a few keys later: prefetches the records that match the key's hash.
     #[inline]
     pub fn prefetch_record(&self, db: Db, slot: Slot, hash: u32) {
         if let Some(table) = self.dbs.get(usize::from(db.0)).and_then(|keyspace| keyspace.table(PartitionId::of(slot))) {
@@ -301,16 +301,14 @@ impl Shard {
         }
     }
 
-    /// Reads for a client: counts a hit or a miss and marks the record as used. Nothing past its deadline is ever found;
-    /// it is removed instead.
+    /// Reads a key for a client: counts a hit or a miss and updates the access data. An expired key is removed and never returned.
     #[inline]
     pub fn read(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<Found<'_>> {
         let handle = self.read_handle(db, key, now)?;
         Some(Found::new(self.record(handle)))
     }
 
-    /// Looks for a client that asks about a key, not for its value: counts a hit or a miss, and leaves it as it was how recently the key was
-    /// used.
+    /// Like [`Shard::read`], for metadata commands: counts a hit or a miss, but leaves the access data unchanged.
     pub(crate) fn look(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<Found<'_>> {
         let no_touch = std::mem::replace(&mut self.no_touch, true);
         let handle = self.read_handle(db, key, now);
@@ -318,7 +316,7 @@ impl Shard {
         handle.map(|handle| Found::new(self.record(handle)))
     }
 
-    /// [`Shard::read`], for those who want more than is told of what is found.
+    /// Like [`Shard::read`], but returns the record's handle.
     #[inline]
     pub(crate) fn read_handle(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<Handle> {
         let Some((place, handle)) = self.locate(db, key) else {
@@ -347,44 +345,42 @@ impl Shard {
         }
     }
 
-    /// Whether reads and writes leave it as it was how recently or how often a key was used, for `CLIENT NO-TOUCH`. What is
-    /// new counts as used all the same, and so does what [`Shard::touch`] is asked to mark.
+    /// Sets whether reads and writes leave access data unchanged, for `CLIENT NO-TOUCH`. New keys and [`Shard::touch`] still update it.
     pub fn set_no_touch(&mut self, on: bool) {
         self.no_touch = on;
     }
 
-    /// Looks without a trace: for conditions, `OBJECT`.
+    /// Looks up a key without side effects, for conditions and `OBJECT`.
     #[inline]
     pub fn peek(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Found<'_>> {
         self.locate_live(db, key, now).map(|(_, handle)| Found::new(self.record(handle)))
     }
 
-    /// A number that grows whenever a verb changes what a client could read later: so a command is worth a log entry exactly
-    /// if it moved meanwhile. Expiry does not move it, because it follows from the clock, nor does eviction, which tells of
-    /// its victims (see [`Shard::note_victims`]), nor what is only remembered of a record's use.
+    /// A counter that increases with every client-visible change, so a command must be logged exactly if it advanced the counter. It
+    /// ignores expiry, which follows from the clock; eviction, which is reported separately (see [`Shard::note_victims`]); and access data.
     #[inline]
     pub fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// Puts a value, replacing whatever was there.
+    /// Stores a value, replacing any existing one.
     #[inline]
     pub fn put(&mut self, db: Db, key: &Key<'_>, kind: Kind, value: &[u8], expiry: Expiry, now: u64) {
         self.put_tagged(db, key, Tag::of(kind), value, expiry, now);
     }
 
-    /// The same for a large collection, whose value is its number. What was there is let go, large collections included.
+    /// Like [`Shard::put`], with a tag; the value of a large collection is its ID. Frees the old value, including a large collection.
     pub(crate) fn put_tagged(&mut self, db: Db, key: &Key<'_>, tag: Tag, value: &[u8], expiry: Expiry, now: u64) {
         self.changes += 1;
         let located = self.locate(db, key);
         if self.is_scanned(key.partition()) {
-            self.leave_before(db, key, located.map(|(_, handle)| handle));
+            self.before_write(db, key, located.map(|(_, handle)| handle));
         }
         let old = located.map(|(_, handle)| self.record(handle)).filter(|record| !record.is_over(now));
         let deadline = match expiry {
             Expiry::Never => None,
             Expiry::Keep => old.and_then(Record::deadline),
-            Expiry::At(deadline) => Some(deadline.kept()),
+            Expiry::At(deadline) => Some(deadline.clamped()),
         };
         let old_access = old.map(Record::access);
         let access = match old_access {
@@ -404,7 +400,7 @@ impl Shard {
         let bytes = Shape::new(key.bytes.len(), value.len(), deadline).bytes();
         let field_end = if tag.is_timed() { FieldEnds::take(value).and_then(|(ends, _)| ends.first) } else { None };
         if tag.is_large() {
-            self.larges.settle(LargeId::of_value(value), Some(db));
+            self.larges.set_db(LargeId::of_value(value), Some(db));
         }
         let Some((place, handle)) = located else {
             let handle = self.heap.take(bytes);
@@ -419,15 +415,15 @@ impl Shard {
             self.counts.expired += 1;
             self.expired.note(db, key.bytes);
         }
-        self.doom_large(handle);
+        self.free_large_later(handle);
         let record = self.record(handle);
-        let (old_deadline, old_wake, armed) = (record.deadline(), record.wakes_at(), record.is_armed());
+        let (old_deadline, old_first_expiry, armed) = (record.deadline(), record.first_expiry(), record.is_armed());
         let had_field_deadlines = record.has_field_deadlines();
         let keyspace = &mut self.dbs[usize::from(db.0)];
         keyspace.note_deadline(old_deadline, deadline);
         keyspace.note_field_deadlines(had_field_deadlines, field_end.is_some());
         let wake = earlier(deadline, field_end);
-        if self.heap.fits_exactly(handle, bytes) && may_stay_armed(armed, old_wake, wake) {
+        if self.heap.fits_exactly(handle, bytes) && may_stay_armed(armed, old_first_expiry, wake) {
             let target = self.heap.bytes_mut(handle);
             record::write(target, tag, access, deadline, key.bytes, value);
             record::set_armed(target, armed);
@@ -438,13 +434,12 @@ impl Shard {
         self.replace(db, key.partition(), place, handle, new, now);
     }
 
-    /// Puts a value that came from outside: a string's bytes, or packed elements, which become a large collection if they are too
-    /// many for a record. The bytes were checked.
+    /// Stores a validated external value: a string, or packed elements, which become a large collection if they exceed the pack limits.
     pub(crate) fn put_packed(&mut self, db: Db, key: &Key<'_>, kind: Kind, value: &[u8], expiry: Expiry, now: u64) {
         self.put_packed_as(db, key, Tag::of(kind), value, expiry, now);
     }
 
-    /// The same where the value may be a hash whose fields have deadlines.
+    /// Like [`Shard::put_packed`], but also accepts a hash with field TTLs.
     pub(crate) fn put_packed_as(&mut self, db: Db, key: &Key<'_>, tag: Tag, value: &[u8], expiry: Expiry, now: u64) {
         let large = self.unpacked_if_collection(tag, value);
         self.put_either(db, key, tag, value, large, expiry, now);
@@ -458,7 +453,7 @@ impl Shard {
         }
     }
 
-    #[expect(clippy::too_many_arguments, reason = "those of `put`, and the other form")]
+    #[expect(clippy::too_many_arguments, reason = "the arguments of `put`, plus the large form")]
     fn put_either(&mut self, db: Db, key: &Key<'_>, tag: Tag, value: &[u8], large: Option<LargeId>, expiry: Expiry, now: u64) {
         match large {
             Some(id) if tag.is_timed() => {
@@ -470,28 +465,28 @@ impl Shard {
         }
     }
 
-    /// Makes the value exactly `value_bytes` long and lends it for writing; what is new is zero. Creates a string if the
-    /// key is absent; keeps the deadline. Growth is amortised, so that `APPEND` in a loop is linear.
+    /// Resizes the value to `value_bytes`, zero-filling new bytes, and returns it for writing. Creates a string if the key is absent, and
+    /// keeps the TTL. Growth is amortized, so `APPEND` in a loop is linear.
     ///
-    /// The caller has checked that the kind is right.
+    /// The caller must have checked the type.
     pub fn resize(&mut self, db: Db, key: &Key<'_>, value_bytes: usize, now: u64) -> &mut [u8] {
         if self.locate_live(db, key, now).is_none() {
             self.put(db, key, Kind::String, b"", Expiry::Never, now);
-            // It is one change.
+            // Creating and resizing count as one change.
             self.changes -= 1;
         }
-        let (place, old) = self.locate(db, key).expect("just put");
+        let (place, old) = self.locate(db, key).expect("the key was just stored");
         self.resize_at(db, key, (place, old), value_bytes, now).1
     }
 
-    /// The same where a live record was found, of whatever kind. Returns its handle as well, which may be another now; its place in
-    /// the table stays.
+    /// Like [`Shard::resize`], for a live record of any type that has already been looked up. Also returns the record's handle, which may
+    /// have changed. Its position in the table does not.
     pub(crate) fn resize_at(&mut self, db: Db, key: &Key<'_>, found: (Place, Handle), value_bytes: usize, now: u64) -> (Handle, &mut [u8]) {
         let (place, old) = found;
         self.changes += 1;
         self.touch_key(db, key.bytes, Fate::Written);
         if self.is_scanned(key.partition()) {
-            self.leave_before(db, key, Some(old));
+            self.before_write(db, key, Some(old));
         }
         if !self.no_touch {
             self.mark_used(old, now);
@@ -503,7 +498,7 @@ impl Shard {
         let is_wasteful = capacity > 2 * bytes.max(RECORD_BYTES_MAX / 16);
         let mut handle = old;
         if !shape.keeps_layout(value_bytes) || (!is_large && (bytes > capacity || is_wasteful)) || (is_large && bytes <= RECORD_BYTES_MAX) {
-            handle = self.heap.take(room_for(bytes, shape.bytes()));
+            handle = self.heap.take(capacity_for(bytes, shape.bytes()));
             let (source, target) = self.heap.bytes_pair(old, handle);
             let record = Record::trusted(source);
             let start = record::write_front(target, record.tag(), record.access(), deadline, record.key(), value_bytes);
@@ -512,7 +507,7 @@ impl Shard {
             self.replace(db, key.partition(), place, old, handle, now);
         } else if bytes > capacity || is_wasteful {
             let before = self.heap.bytes_of(handle);
-            self.heap.resize_large(handle, room_for(bytes, shape.bytes()));
+            self.heap.resize_large(handle, capacity_for(bytes, shape.bytes()));
             self.dbs[usize::from(db.0)].note_bytes(before, self.heap.bytes_of(handle));
         }
         let value = record::set_value_bytes(self.heap.bytes_mut(handle), value_bytes);
@@ -522,13 +517,13 @@ impl Shard {
         (handle, value)
     }
 
-    /// The value of a record for writing, after [`Shard::leave_before_change`].
+    /// The value of a record for writing, after [`Shard::before_change`].
     pub(crate) fn value_mut(&mut self, handle: Handle) -> &mut [u8] {
         let value_bytes = self.record(handle).shape().value_bytes;
         record::set_value_bytes(self.heap.bytes_mut(handle), value_bytes)
     }
 
-    /// Removes a key. Whether it was there.
+    /// Deletes a key. Returns whether it existed.
     pub fn delete(&mut self, db: Db, key: &Key<'_>, now: u64) -> bool {
         let Some((place, handle)) = self.locate(db, key) else { return false };
         if self.record(handle).is_over(now) {
@@ -541,12 +536,12 @@ impl Shard {
         true
     }
 
-    /// Sets or clears the deadline of a live key. Whether the key was there.
+    /// Sets or clears a live key's expiry time. Returns whether the key exists.
     pub fn set_deadline(&mut self, db: Db, key: &Key<'_>, deadline: Option<Deadline>, now: u64) -> bool {
         let Some((place, old)) = self.locate_live(db, key, now) else { return false };
-        let deadline = deadline.map(Deadline::kept);
+        let deadline = deadline.map(Deadline::clamped);
         let record = self.record(old);
-        let (old_deadline, old_wake, armed) = (record.deadline(), record.wakes_at(), record.is_armed());
+        let (old_deadline, old_first_expiry, armed) = (record.deadline(), record.first_expiry(), record.is_armed());
         let wake = earlier(deadline, record.field_ends().and_then(|ends| ends.first));
         if old_deadline == deadline {
             return true;
@@ -554,13 +549,13 @@ impl Shard {
         self.changes += 1;
         self.touch_key(db, key.bytes, Fate::Written);
         if self.is_scanned(key.partition()) {
-            self.leave_before(db, key, Some(old));
+            self.before_write(db, key, Some(old));
         }
         let bytes = Shape::new(key.bytes.len(), self.record(old).shape().value_bytes, deadline).bytes();
         self.dbs[usize::from(db.0)].note_deadline(old_deadline, deadline);
         if let (Some(before), Some(later)) = (old_deadline, deadline)
             && before.is_wide() == later.is_wide()
-            && may_stay_armed(armed, old_wake, wake)
+            && may_stay_armed(armed, old_first_expiry, wake)
         {
             record::set_deadline(self.heap.bytes_mut(old), later);
             return true;
@@ -573,19 +568,19 @@ impl Shard {
         true
     }
 
-    /// Marks a record as used, for `TOUCH`. Whether it was there.
+    /// Updates a key's access data, for `TOUCH`. Returns whether the key exists.
     pub fn touch(&mut self, db: Db, key: &Key<'_>, now: u64) -> bool {
         let Some((_, handle)) = self.locate_live(db, key, now) else { return false };
         self.mark_used(handle, now);
         true
     }
 
-    /// Looks at a record from outside, without a trace. `None` if absent.
+    /// A key's metadata, without side effects. `None` if the key does not exist.
     pub fn inspect(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Inspected> {
         let (_, handle) = self.locate_live(db, key, now)?;
         let record = self.record(handle);
         let usage = if self.eviction.counts_uses() {
-            Usage::Frequency(evict::faded(record.access(), now, self.lfu))
+            Usage::Frequency(evict::decayed_counter(record.access(), now, self.lfu))
         } else {
             Usage::IdleMs(evict::idle_ms(record.access(), now))
         };
@@ -594,53 +589,52 @@ impl Shard {
         Some(Inspected { memory_bytes: self.heap.bytes_of(handle) + ENTRY_BYTES + timer_bytes + large_bytes, usage })
     }
 
-    /// Makes eviction remember this of a live record, for `RESTORE`; nothing happens if the policy remembers the other
-    /// thing. Whether the key was there.
+    /// Sets a live key's access data, for `RESTORE`. Ignored if the policy uses the other variant. Returns whether the key exists.
     pub fn set_usage(&mut self, db: Db, key: &Key<'_>, usage: Usage, now: u64) -> bool {
         let Some((_, handle)) = self.locate_live(db, key, now) else { return false };
         let access = match (usage, self.eviction.counts_uses()) {
             (Usage::IdleMs(idle_ms), false) => evict::clock_s(now.saturating_sub(idle_ms)),
-            (Usage::Frequency(counter), true) => evict::counted(counter, now),
+            (Usage::Frequency(counter), true) => evict::lfu_access(counter, now),
             _ => return true,
         };
         record::set_access(self.heap.bytes_mut(handle), access);
         true
     }
 
-    /// Keys in a database, those past their deadline but not yet removed included, as Redis counts.
+    /// The number of keys in a database. As in Redis, it includes expired keys that have not been removed.
     pub fn len(&self, db: Db) -> usize {
         self.dbs[usize::from(db.0)].len()
     }
 
-    /// Keys of a database that have a deadline.
+    /// The number of keys with a TTL in a database.
     pub fn len_with_deadline(&self, db: Db) -> usize {
         self.dbs[usize::from(db.0)].timed()
     }
 
-    /// Hashes of a database with fields that have deadlines.
+    /// The number of hashes with field TTLs in a database.
     pub fn len_with_field_deadlines(&self, db: Db) -> usize {
         self.dbs[usize::from(db.0)].hashes_timed()
     }
 
-    /// The mean time its keys with a deadline have left, for `INFO keyspace`; zero if there are none.
+    /// The mean remaining TTL of a database's keys, for `INFO keyspace`. Zero if no key has one.
     pub fn ttl_ms_mean(&self, db: Db, now: u64) -> u64 {
         self.dbs[usize::from(db.0)].deadline_mean().map_or(0, |mean| mean.saturating_sub(now))
     }
 
-    /// How many databases there are.
+    /// The number of databases.
     pub fn db_count(&self) -> u16 {
         self.config.db_count
     }
 
-    /// Empties a database. The memory is given back in slices by later ticks, so that this returns at once.
+    /// Empties a database. Returns immediately; later ticks free the memory.
     pub fn clear(&mut self, db: Db) {
         self.changes += 1;
         self.touch_database(db);
-        self.overturn_before(&[db]);
-        self.larges.rehouse(db, None);
+        self.before_replacing_dbs(&[db]);
+        self.larges.swap_dbs(db, None);
         let cleared = std::mem::take(&mut self.dbs[usize::from(db.0)]);
         if cleared.has_tables() {
-            self.doomed.push(cleared);
+            self.pending_free.push(cleared);
         }
     }
 
@@ -649,18 +643,18 @@ impl Shard {
         self.changes += 1;
         self.touch_database(a);
         self.touch_database(b);
-        self.overturn_before(&[a, b]);
-        self.larges.rehouse(a, Some(b));
+        self.before_replacing_dbs(&[a, b]);
+        self.larges.swap_dbs(a, Some(b));
         self.dbs.swap(usize::from(a.0), usize::from(b.0));
     }
 
-    /// Makes a key that is there remember this use.
+    /// Sets the access bits of an existing key.
     pub(crate) fn set_access(&mut self, db: Db, key: &Key<'_>, access: u32) {
-        let (_, handle) = self.locate(db, key).expect("just put");
+        let (_, handle) = self.locate(db, key).expect("the key was just stored");
         record::set_access(self.heap.bytes_mut(handle), access);
     }
 
-    /// Where this shard's memory is.
+    /// A breakdown of this shard's memory.
     pub fn memory(&self) -> Memory {
         Memory {
             records: self.heap.bytes_records() + self.stores().bytes(),
@@ -672,13 +666,13 @@ impl Shard {
         }
     }
 
-    /// Bytes that hold something: what the budget limits.
+    /// The bytes in use, which the budget limits.
     #[inline]
     pub fn used_bytes(&self) -> usize {
         self.heap.bytes_records() + self.heap.bytes_blocks() + self.heap.bytes_directories() + self.wheel.bytes_used()
     }
 
-    /// What happened so far.
+    /// The statistics counters.
     pub fn counts(&self) -> &Counts {
         &self.counts
     }
@@ -700,7 +694,7 @@ impl Shard {
         table.find(key.hash, |handle| self.record(handle).key() == key.bytes)
     }
 
-    /// Where the record of a key that is there is: its place in the table, until the table changes, and its handle.
+    /// A live key's table position, valid until the table changes, and its handle.
     #[inline]
     pub(crate) fn locate_live(&self, db: Db, key: &Key<'_>, now: u64) -> Option<(Place, Handle)> {
         let (place, handle) = self.locate(db, key)?;
@@ -711,13 +705,13 @@ impl Shard {
     fn mark_used(&mut self, handle: Handle, now: u64) {
         let access = self.record(handle).access();
         let used = self.eviction.access_used(access, now, self.lfu, &mut self.chance);
-        // Most reads find the clock where it was; then the line stays clean.
+        // Most reads leave the access bits unchanged. Skipping the write keeps the cache line clean.
         if used != access {
             record::set_access(self.heap.bytes_mut(handle), used);
         }
     }
 
-    /// Lets the table name `new` instead of `old`, arms the one and lets go of the other.
+    /// Points the table entry at `new`, arms it, and releases `old`.
     pub(crate) fn replace(&mut self, db: Db, partition: PartitionId, place: Place, old: Handle, new: Handle, now: u64) {
         let keyspace = &mut self.dbs[usize::from(db.0)];
         keyspace.replace(partition, place, new);
@@ -726,16 +720,16 @@ impl Shard {
         self.release(old);
     }
 
-    /// Removes a record. Its handle is over with.
+    /// Removes a record, which invalidates its handle.
     pub(crate) fn remove_at(&mut self, db: Db, partition: PartitionId, place: Place, handle: Handle) {
         if self.is_scanned(partition) {
-            self.leave_before_removal(db, handle);
+            self.before_removal(db, handle);
         }
-        self.doom_large(handle);
+        self.free_large_later(handle);
         self.unlink_at(db, partition, place, handle);
     }
 
-    /// The same, and what the record names is somebody else's already.
+    /// Like [`Shard::remove_at`], but does not free the record's large collection, which already has another owner.
     fn unlink_at(&mut self, db: Db, partition: PartitionId, place: Place, handle: Handle) {
         self.unindex(db, handle);
         let record = self.record(handle);
@@ -747,21 +741,21 @@ impl Shard {
         self.release(handle);
     }
 
-    /// The record of a key that is there.
+    /// The record of a live key.
     pub(crate) fn live_record(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Record<'_>> {
         self.locate_live(db, key, now).map(|(_, handle)| self.record(handle))
     }
 
-    /// Something is about to happen to what a record of this key names.
+    /// Call before a key's value changes in place, so that a snapshot or digest in progress gets the old value.
     #[inline]
-    pub(crate) fn leave_before_change(&mut self, db: Db, key: &Key<'_>) {
+    pub(crate) fn before_change(&mut self, db: Db, key: &Key<'_>) {
         if self.is_scanned(key.partition()) {
             let old = self.locate(db, key).map(|(_, handle)| handle);
-            self.leave_before(db, key, old);
+            self.before_write(db, key, old);
         }
     }
 
-    /// What a live record names was changed in place.
+    /// Reports that a live key's value was changed in place.
     pub(crate) fn note_change(&mut self, db: Db, key: &Key<'_>, now: u64) {
         self.changes += 1;
         self.touch_key(db, key.bytes, Fate::Written);
@@ -772,7 +766,7 @@ impl Shard {
         }
     }
 
-    /// The same where its record was found.
+    /// Like [`Shard::note_change`], for a record that has already been looked up.
     #[inline]
     pub(crate) fn note_change_at(&mut self, db: Db, key: &Key<'_>, handle: Handle, fate: Fate, now: u64) {
         self.changes += 1;
@@ -782,31 +776,31 @@ impl Shard {
         }
     }
 
-    /// Large values that nobody can find any more and whose memory is not free yet.
+    /// The number of deleted large values whose memory has not been freed yet.
     pub fn removed_large_now(&self) -> usize {
         self.larges.removed_len()
     }
 
-    /// The large collection that a record names, if it does, will not be found any more.
-    pub(crate) fn doom_large(&mut self, handle: Handle) {
+    /// Schedules the record's large collection, if it has one, to be freed.
+    pub(crate) fn free_large_later(&mut self, handle: Handle) {
         let record = self.record(handle);
         if record.tag().is_large() {
             let id = LargeId::of(record);
             self.counts.removed_large += u64::from(self.larges.get(id).len() > AT_ONCE_LEN_MAX);
-            self.larges.doom(id);
+            self.larges.free_later(id);
         }
     }
 }
 
-/// Whether the wheel's one entry for a record still serves: it must not come up later than the deadline. When it was
-/// filed nobody knows, but never later than a deadline the record has had since.
+/// Whether a record's existing wheel entry is still usable, which requires that it fires no later than the new expiry time. The scheduled
+/// time is unknown, but is never later than any expiry time the record has had since it was armed.
 pub(crate) fn may_stay_armed(armed: bool, old: Option<Deadline>, new: Option<Deadline>) -> bool {
     !armed || new.is_none_or(|new| old.is_some_and(|old| new >= old))
 }
 
-/// Room to take for a record that grows to `bytes`: a quarter more for large ones, unless it more than doubles, which
-/// is rarely the first of many.
-fn room_for(bytes: usize, bytes_before: usize) -> usize {
+/// The capacity for a record that grows to `bytes`. A large record gets a quarter extra, unless it at least doubles, which is rarely the
+/// start of repeated growth.
+fn capacity_for(bytes: usize, bytes_before: usize) -> usize {
     if bytes > RECORD_BYTES_MAX && bytes > bytes_before && bytes < bytes_before * 2 { bytes + bytes / 4 } else { bytes }
 }
 

@@ -1,6 +1,6 @@
-//! Key to slot: the Redis Cluster rule, so that every cluster client can route.
+//! Maps keys to hash slots by the Redis Cluster rule, so that any cluster client can route them.
 
-/// How many slots there are.
+/// The number of slots.
 pub const SLOT_COUNT: u16 = 16_384;
 
 /// `CRC16(key or {hash tag}) mod 16384`.
@@ -28,8 +28,8 @@ fn has_brace(key: &[u8]) -> bool {
     let (eights, rest) = key.as_chunks::<8>();
     let mut found = 0;
     for eight in eights {
-        // A byte that is `{` becomes zero, and a zero byte borrows from its high bit. Bytes above it may seem to match
-        // by that borrow, which is no harm: a match is looked at again.
+        // A `{` byte becomes zero, and subtracting one from a zero byte sets its high bit. The borrow can cause false matches in higher
+        // bytes, which is harmless because a match is checked again.
         let word = u64::from_ne_bytes(*eight) ^ u64::from_ne_bytes([b'{'; 8]);
         found |= word.wrapping_sub(LOW) & !word & HIGH;
     }
@@ -67,7 +67,7 @@ fn crc16(bytes: &[u8]) -> u16 {
     crc
 }
 
-/// `CRC16_TABLES[n][b]` is the checksum of byte `b` followed by `n` zeros: what it adds to the whole.
+/// `CRC16_TABLES[n][b]` is the checksum of byte `b` followed by `n` zeros, which is that byte's contribution to the result.
 static CRC16_TABLES: [[u16; 256]; 8] = {
     let mut tables = [[0u16; 256]; 8];
     let mut index = 0;
@@ -94,13 +94,13 @@ mod tests {
     fn slots_match_the_cluster_specification() {
         // "123456789" is the check value of CRC-16/XMODEM.
         assert_eq!(crc16(b"123456789"), 0x31C3);
-        // Two of the eight-byte steps and a rest, against one byte at a time.
+        // Compare two eight-byte steps and a remainder with a bitwise implementation.
         let bytes = *b"corewheel turns on every core";
         for len in 0..bytes.len() {
-            let slowly = bytes[..len].iter().fold(0u16, |crc, byte| {
+            let bitwise = bytes[..len].iter().fold(0u16, |crc, byte| {
                 (0..8).fold(crc ^ u16::from(*byte) << 8, |crc, _| if crc & 0x8000 != 0 { crc << 1 ^ 0x1021 } else { crc << 1 })
             });
-            assert_eq!(crc16(&bytes[..len]), slowly, "{len} bytes");
+            assert_eq!(crc16(&bytes[..len]), bitwise, "{len} bytes");
         }
         for (key, slot) in [("foo", 12182), ("{foo}bar", 12182), ("", 0), ("{}foo", Slot::of(b"{}foo").0), ("a{b}{c}", Slot::of(b"b").0)] {
             assert_eq!(Slot::of(key.as_bytes()), Slot(slot), "{key}");

@@ -1,8 +1,8 @@
-//! What sets and hashes have in common: elements that are found by their bytes.
+//! Code shared by sets and hashes, whose elements are looked up by their bytes.
 //!
-//! A member of a set is a field whose value is empty, so that looking, picking by chance, scanning and changing are done once
-//! for both. [`Elements`] reads a collection in place. [`Editor`] changes one: it changes packed bytes in their
-//! record, or in a copy when more than one element changes, and makes a [`Members`] of them when they outgrow [`PackLimits`](super::PackLimits).
+//! A set member is treated as a field with an empty value, so lookup, random sampling, scanning and mutation are implemented once.
+//! [`Elements`] reads a collection in place. [`Editor`] modifies one: it edits packed bytes in the record, or in a copy if more than one
+//! element changes, and converts them to [`Members`] when they outgrow [`PackLimits`](super::PackLimits).
 
 use super::field_ttl::{Field, Timed};
 use super::members::Members;
@@ -18,16 +18,16 @@ use crate::wal::varint;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// Home buckets that a step of a scan visits for each element it is asked for, so that a step through an empty land ends.
+/// Home buckets that a scan step visits per requested element. Bounds the work on a sparse table.
 const RANGES_PER_COUNT: usize = 10;
 
-/// A large collection with more elements than so many times what is drawn from it is drawn from one by one; else all are passed.
-const DRAWN_SPARSELY: usize = 3;
+/// A large collection with at least this many times the sample size is sampled by random draws; others are scanned.
+const SPARSE_SAMPLE_RATIO: usize = 3;
 
-/// Beyond the packed bytes that are copied for a change, so that one more element does not copy them again.
-const ROOM_BYTES: usize = 144;
+/// Spare capacity in an edited copy of packed bytes, so that adding one element does not reallocate.
+const SPARE_BYTES: usize = 144;
 
-/// A set or a hash, seen in place.
+/// A borrowed view of a set or a hash.
 #[derive(Clone, Copy)]
 pub(crate) struct Elements<'a> {
     form: Form<'a>,
@@ -38,7 +38,7 @@ pub(crate) struct Elements<'a> {
 enum Form<'a> {
     Packed(Pack<'a>),
     Large(&'a Members, &'a Heap),
-    /// A hash some of whose fields have deadlines.
+    /// A hash with field TTLs.
     Timed(Timed<'a>),
 }
 
@@ -54,7 +54,7 @@ impl<'a> Elements<'a> {
         Elements { form, is_paired: kind == Kind::Hash }
     }
 
-    /// How many members; pairs of a hash.
+    /// The number of members, or of field-value pairs.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         match self.form {
@@ -64,7 +64,7 @@ impl<'a> Elements<'a> {
         }
     }
 
-    /// Whether looking for a member takes the same time whatever the length.
+    /// Whether lookups are O(1).
     #[inline]
     pub(crate) fn is_large(&self) -> bool {
         match self.form {
@@ -98,7 +98,7 @@ impl<'a> Elements<'a> {
         self.get(member).is_some()
     }
 
-    /// Shows every member and its value.
+    /// Visits every member and its value.
     pub(crate) fn visit(&self, visit: &mut dyn FnMut(&'a [u8], &'a [u8])) {
         match self.form {
             Form::Packed(pack) if self.is_paired => pack.pairs().for_each(|(field, value)| visit(field, value)),
@@ -108,32 +108,32 @@ impl<'a> Elements<'a> {
         }
     }
 
-    /// Shows members until `visit` says enough, and seldom more than a few after that.
+    /// Visits members until `visit` returns false. The underlying scan rarely reads more than a few further members.
     pub(crate) fn visit_until(&self, visit: &mut dyn FnMut(&'a [u8]) -> bool) {
-        let (mut cursor, mut go_on) = (0, true);
-        while go_on {
-            cursor = self.scan(cursor, 1, &mut |member, _| go_on = go_on && visit(member));
-            go_on &= cursor != 0;
+        let (mut cursor, mut continues) = (0, true);
+        while continues {
+            cursor = self.scan(cursor, 1, &mut |member, _| continues = continues && visit(member));
+            continues &= cursor != 0;
         }
     }
 
-    /// Some member, each as likely as the next, and its value. `None` if there are none.
-    pub(crate) fn pick(&self, chance: &mut Rng) -> Option<(&'a [u8], &'a [u8])> {
+    /// A uniformly random member and its value, or `None` if the collection is empty.
+    pub(crate) fn pick(&self, rng: &mut Rng) -> Option<(&'a [u8], &'a [u8])> {
         match self.form {
-            Form::Large(members, heap) => members.pick(heap, || chance.next()),
-            Form::Timed(timed) => timed.pick(chance).map(|field| (field.name, field.value)),
+            Form::Large(members, heap) => members.pick(heap, || rng.next()),
+            Form::Timed(timed) => timed.pick(rng).map(|field| (field.name, field.value)),
             Form::Packed(pack) if pack.len() == 0 => None,
-            Form::Packed(pack) if self.is_paired => pack.pairs().nth(chance.below(pack.len())),
-            Form::Packed(pack) => pack.iter().nth(chance.below(pack.len())).map(|member| (member, &b""[..])),
+            Form::Packed(pack) if self.is_paired => pack.pairs().nth(rng.below(pack.len())),
+            Form::Packed(pack) => pack.iter().nth(rng.below(pack.len())).map(|member| (member, &b""[..])),
         }
     }
 
-    /// Shows `count` different members picked by chance, or all if there are not so many.
-    pub(crate) fn sample(&self, count: usize, chance: &mut Rng, visit: &mut dyn FnMut(&'a [u8], &'a [u8])) {
-        if self.is_large() && self.len() / DRAWN_SPARSELY >= count {
+    /// Visits `count` distinct random members, or all if there are fewer.
+    pub(crate) fn sample(&self, count: usize, rng: &mut Rng, visit: &mut dyn FnMut(&'a [u8], &'a [u8])) {
+        if self.is_large() && self.len() / SPARSE_SAMPLE_RATIO >= count {
             let mut seen = BTreeSet::new();
             while seen.len() < count {
-                let Some((member, value)) = self.pick(chance) else { return };
+                let Some((member, value)) = self.pick(rng) else { return };
                 if seen.insert(member) {
                     visit(member, value);
                 }
@@ -142,13 +142,13 @@ impl<'a> Elements<'a> {
         }
         let mut sampling = Sampling::new(count, self.len());
         self.visit(&mut |member, value| {
-            if sampling.takes_next(chance) {
+            if sampling.takes_next(rng) {
                 visit(member, value);
             }
         });
     }
 
-    /// Shows about `count` members from `cursor` on; all of a packed collection. Returns where to go on, zero at the end.
+    /// Visits about `count` members from `cursor`, or all of a packed collection. Returns the next cursor, or zero at the end.
     pub(crate) fn scan(&self, cursor: u64, count: usize, visit: &mut dyn FnMut(&'a [u8], &'a [u8])) -> u64 {
         if !self.is_large() {
             self.visit(visit);
@@ -157,14 +157,14 @@ impl<'a> Elements<'a> {
         let Ok(mut at) = u32::try_from(cursor) else { return 0 };
         let mut left = count;
         for _ in 0..count.saturating_mul(RANGES_PER_COUNT) {
-            let mut see = |member: &'a [u8], value: &'a [u8]| {
+            let mut on_member = |member: &'a [u8], value: &'a [u8]| {
                 left = left.saturating_sub(1);
                 visit(member, value);
             };
             let next = match self.form {
                 Form::Packed(_) => None,
-                Form::Large(members, heap) => members.scan(heap, at, &mut see),
-                Form::Timed(timed) => timed.scan(at, &mut |field| see(field.name, field.value)),
+                Form::Large(members, heap) => members.scan(heap, at, &mut on_member),
+                Form::Timed(timed) => timed.scan(at, &mut |field| on_member(field.name, field.value)),
             };
             match next {
                 None => return 0,
@@ -178,7 +178,7 @@ impl<'a> Elements<'a> {
     }
 }
 
-/// Takes some of a number of things that are shown one after the other, each group of so many as likely as the next.
+/// Selection sampling: picks a uniformly random subset of a sequence of known length in one pass.
 pub(crate) struct Sampling {
     wanted: usize,
     left: usize,
@@ -189,10 +189,10 @@ impl Sampling {
         Sampling { wanted: wanted.min(of), left: of }
     }
 
-    /// Whether the next thing is one of them. Not to be asked more often than there are things.
+    /// Whether to select the next item. Call it at most once per item.
     #[inline]
-    pub(crate) fn takes_next(&mut self, chance: &mut Rng) -> bool {
-        let takes = self.wanted == self.left || chance.below(self.left) < self.wanted;
+    pub(crate) fn takes_next(&mut self, rng: &mut Rng) -> bool {
+        let takes = self.wanted == self.left || rng.below(self.left) < self.wanted;
         self.left -= 1;
         self.wanted -= usize::from(takes);
         takes
@@ -200,7 +200,7 @@ impl Sampling {
 }
 
 impl Shard {
-    /// Changes a set or a hash where it is, if it is one that is not packed, and its fields have no deadlines. See [`Shard::change_large`].
+    /// Modifies a large set, or a large hash without field TTLs, in place. See [`Shard::change_large`].
     #[inline]
     pub(crate) fn change_members<R>(
         &mut self,
@@ -216,7 +216,7 @@ impl Shard {
     }
 }
 
-/// A set or a hash that is being changed. Whoever has changed something must [`Editor::close`] it.
+/// An open edit of a set or a hash. The caller must call [`Editor::close`] after any change.
 pub(crate) struct Editor<'s, 'k> {
     shard: &'s mut Shard,
     db: Db,
@@ -228,30 +228,30 @@ pub(crate) struct Editor<'s, 'k> {
 }
 
 enum State {
-    /// There is no such key.
+    /// The key does not exist.
     Absent,
-    /// Packed in its record, with one change at most.
-    Resting(Place, Handle),
+    /// Packed in its record, with at most one change applied.
+    InRecord(Place, Handle),
     Packed(Packed),
     Large(OpenLarge),
-    /// Was packed when the change began. Rare, and so not where every command would have to carry it.
+    /// Outgrew the packed form during this edit. Boxed because it is rare.
     Outgrown(Box<Members>),
 }
 
 impl<'s, 'k> Editor<'s, 'k> {
-    /// Begins to change a set or a hash, which may not be there yet.
+    /// Opens a set or a hash for editing. The key need not exist.
     ///
     /// # Errors
-    /// If the key holds something else.
+    /// If the key holds another type.
     pub(crate) fn open(shard: &'s mut Shard, db: Db, key: Key<'k>, kind: Kind, now: u64) -> Result<Editor<'s, 'k>, WrongKind> {
         let found = shard.locate_live(db, &key, now);
         Editor::of(shard, db, key, kind, found, now)
     }
 
-    /// The same where what there is was found.
+    /// Like [`Editor::open`], for a key that has already been looked up.
     ///
     /// # Errors
-    /// If it is something else.
+    /// If the key holds another type.
     pub(crate) fn of(
         shard: &'s mut Shard,
         db: Db,
@@ -266,29 +266,29 @@ impl<'s, 'k> Editor<'s, 'k> {
         Ok(Editor::at(shard, db, key, kind, found, now))
     }
 
-    /// The same where it is known to be of this kind.
+    /// Like [`Editor::of`], when the type has already been checked.
     #[inline]
     pub(super) fn at(shard: &'s mut Shard, db: Db, key: Key<'k>, kind: Kind, found: Option<(Place, Handle)>, now: u64) -> Editor<'s, 'k> {
         let state = match found {
             None => State::Absent,
             Some((place, handle)) => {
                 let record = shard.record(handle);
-                debug_assert!(!record.tag().is_timed(), "fields with deadlines are changed elsewhere");
+                debug_assert!(!record.tag().is_timed(), "hashes with field TTLs use TimedEditor");
                 match record.tag().is_large() {
                     true => State::Large(OpenLarge { id: LargeId::of(record), record: handle }),
-                    false => State::Resting(place, handle),
+                    false => State::InRecord(place, handle),
                 }
             }
         };
         Editor { shard, db, key, kind, now, state, has_changed: false }
     }
 
-    /// As it is now.
+    /// The current contents.
     #[inline]
     pub(crate) fn elements(&self) -> Elements<'_> {
         let form = match &self.state {
             State::Absent => Form::Packed(Pack::of(0, b"")),
-            State::Resting(_, handle) => Form::Packed(Pack::trusted(self.shard.record(*handle).value())),
+            State::InRecord(_, handle) => Form::Packed(Pack::trusted(self.shard.record(*handle).value())),
             State::Packed(packed) => Form::Packed(packed.pack()),
             State::Large(open) => {
                 let (large, heap) = self.shard.large(open.id);
@@ -305,7 +305,7 @@ impl<'s, 'k> Editor<'s, 'k> {
         self.elements().get(member)
     }
 
-    /// Adds a member to a set. Whether it is new; if not, nothing changes.
+    /// Adds a member to a set. Returns whether it is new; if not, nothing changes.
     pub(crate) fn add(&mut self, member: &[u8]) -> bool {
         let is_new = match self.pack() {
             None => self.members().is_some_and(|(members, heap)| members.add(heap, member)),
@@ -315,7 +315,7 @@ impl<'s, 'k> Editor<'s, 'k> {
                     let (end, count) = (pack.elements().len(), pack.len() + 1);
                     self.splice(end..end, &[member], count);
                 } else {
-                    self.outgrow();
+                    self.convert_to_large();
                     self.put_large(member, b"");
                 }
                 true
@@ -325,7 +325,7 @@ impl<'s, 'k> Editor<'s, 'k> {
         is_new
     }
 
-    /// Gives a field of a hash this value. Whether it is new.
+    /// Sets a hash field. Returns whether it is new.
     pub(crate) fn set(&mut self, field: &[u8], value: &[u8]) -> bool {
         let is_new = match self.pack() {
             None => self.put_large(field, value),
@@ -333,7 +333,7 @@ impl<'s, 'k> Editor<'s, 'k> {
                 let (found, len, end) = (find(&pack, true, field), pack.len(), pack.elements().len());
                 let is_new = found.is_none();
                 if !self.shard.pack_limits.admits_pair(&pack, is_new, field, value) {
-                    self.outgrow();
+                    self.convert_to_large();
                     self.put_large(field, value);
                 } else if let Some(spot) = found {
                     self.splice(spot.value, &[value], len);
@@ -347,7 +347,7 @@ impl<'s, 'k> Editor<'s, 'k> {
         is_new
     }
 
-    /// Whether it was there.
+    /// Removes a member. Returns whether it existed.
     pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
         let was_there = match self.pack() {
             None => self.members().is_some_and(|(members, heap)| members.remove(heap, member)),
@@ -363,41 +363,41 @@ impl<'s, 'k> Editor<'s, 'k> {
         was_there
     }
 
-    /// Takes `count` members out, picked by the shard's chance, and shows each. There must be more than that.
+    /// Removes `count` random members and passes each to `taken`. The set must have more than `count`.
     pub(crate) fn take(&mut self, count: usize, taken: &mut dyn FnMut(&[u8])) {
         debug_assert!(count < self.elements().len());
         if count == 1 || self.elements().is_large() {
             let mut member = Vec::new();
             for _ in 0..count {
-                // Given back each time: removing may draw for what eviction remembers.
-                let mut chance = self.shard.chance.clone();
-                let Some((picked, _)) = self.elements().pick(&mut chance) else { break };
+                // Written back on each iteration, because a removal may use the RNG to update the LFU counter.
+                let mut rng = self.shard.chance.clone();
+                let Some((picked, _)) = self.elements().pick(&mut rng) else { break };
                 taken(picked);
                 member.clear();
                 member.extend_from_slice(picked);
-                self.shard.chance = chance;
+                self.shard.chance = rng;
                 self.remove(&member);
             }
         } else {
-            let mut chance = self.shard.chance.clone();
+            let mut rng = self.shard.chance.clone();
             let mut sampling = Sampling::new(count, self.elements().len());
             let mut rest = Packer::default();
-            self.elements().visit(&mut |member, _| if sampling.takes_next(&mut chance) { taken(member) } else { rest.push(member) });
+            self.elements().visit(&mut |member, _| if sampling.takes_next(&mut rng) { taken(member) } else { rest.push(member) });
             self.state = State::Packed(Packed::copy(&rest.finish()));
-            self.shard.chance = chance;
+            self.shard.chance = rng;
             self.has_changed |= count > 0;
         }
     }
 
-    /// Puts what has changed in its place; the key goes with the last element. The deadline stays.
+    /// Stores the changes, deleting the key if it is now empty. Keeps the key's TTL.
     pub(crate) fn close(self) {
         if !self.has_changed {
             return;
         }
         let Editor { shard, db, key, kind, now, state, .. } = self;
         match state {
-            // What was changed in its record is in its place.
-            State::Absent | State::Resting(..) => {}
+            // Changes made in the record are already stored.
+            State::Absent | State::InRecord(..) => {}
             State::Packed(packed) => shard.close(db, &key, kind, &packed.finish(), now),
             State::Large(open) => shard.close_large(db, &key, open, now),
             State::Outgrown(members) if members.len() == 0 => {
@@ -424,18 +424,18 @@ impl<'s, 'k> Editor<'s, 'k> {
         }
     }
 
-    /// Puts parts, each with its length, where others are among the packed elements, which are `count` then.
+    /// Replaces the byte range `at` of the packed elements with length-prefixed `parts`. `count` is the new element count.
     fn splice(&mut self, at: Range<usize>, parts: &[&[u8]], count: usize) {
         match &self.state {
-            // Most commands change one element; of more than one, the others are changed in a copy.
-            State::Resting(place, handle) if !self.has_changed && count > 0 => {
+            // Most commands change one element, which is done in place. Further changes go to a copy.
+            State::InRecord(place, handle) if !self.has_changed && count > 0 => {
                 let (place, handle) = (*place, *handle);
                 if self.splice_in_place((place, handle), at.clone(), parts, count) {
                     return;
                 }
                 self.state = State::Packed(Packed::copy(self.shard.record(handle).value()));
             }
-            State::Resting(_, handle) => self.state = State::Packed(Packed::copy(self.shard.record(*handle).value())),
+            State::InRecord(_, handle) => self.state = State::Packed(Packed::copy(self.shard.record(*handle).value())),
             State::Absent => self.state = State::Packed(Packed::empty()),
             _ => {}
         }
@@ -444,7 +444,7 @@ impl<'s, 'k> Editor<'s, 'k> {
         }
     }
 
-    /// The same in the record itself. `false`, and nothing happens, if the count takes another number of bytes.
+    /// Splices in the record itself. Returns `false` without changes if the encoded count would change length.
     fn splice_in_place(&mut self, found: (Place, Handle), at: Range<usize>, parts: &[&[u8]], count: usize) -> bool {
         let value = self.shard.record(found.1).value();
         let head_bytes = varint::len(count as u64);
@@ -455,8 +455,8 @@ impl<'s, 'k> Editor<'s, 'k> {
         let rest = start + bytes_of(parts);
         let new_len = len - end + rest;
         if rest < end {
-            // What is behind moves before the record ends in front of it.
-            self.shard.leave_before_change(self.db, &self.key);
+            // Move the tail before the record shrinks.
+            self.shard.before_change(self.db, &self.key);
             self.shard.value_mut(found.1).copy_within(end..len, rest);
         }
         let (handle, value) = self.shard.resize_at(self.db, &self.key, found, new_len, self.now);
@@ -465,21 +465,21 @@ impl<'s, 'k> Editor<'s, 'k> {
         }
         write_parts(parts, &mut value[start..rest]);
         put_length(count, &mut value[..head_bytes]);
-        self.state = State::Resting(found.0, handle);
+        self.state = State::InRecord(found.0, handle);
         true
     }
 
-    /// Whether it is new.
+    /// Returns whether the member is new.
     fn put_large(&mut self, member: &[u8], value: &[u8]) -> bool {
         let Some((members, heap)) = self.members() else { return false };
         members.set(heap, member, value)
     }
 
-    /// The large elements for changing, and what that takes.
+    /// The large form and its heap, for modification.
     fn members(&mut self) -> Option<(&mut Members, &mut Heap)> {
         if let State::Large(_) = self.state {
-            // Once is enough, and a second time finds nothing to do.
-            self.shard.leave_before_change(self.db, &self.key);
+            // Idempotent, so repeated calls are harmless.
+            self.shard.before_change(self.db, &self.key);
         }
         match &mut self.state {
             State::Outgrown(members) => Some((members, &mut self.shard.heap)),
@@ -491,10 +491,10 @@ impl<'s, 'k> Editor<'s, 'k> {
         }
     }
 
-    /// Makes packed elements large.
-    fn outgrow(&mut self) {
+    /// Converts the packed form to the large form.
+    fn convert_to_large(&mut self) {
         let Some(pack) = self.pack() else { return };
-        // They are read while the heap is written.
+        // Copied, because the elements are read while the heap is written.
         let packed = Packed::with(pack.len(), pack.elements());
         let pack = packed.pack();
         let members = if self.is_paired() {
@@ -506,10 +506,10 @@ impl<'s, 'k> Editor<'s, 'k> {
     }
 }
 
-/// Where an element is among packed ones.
+/// The position of an element in packed bytes.
 pub(super) struct Spot {
     pub(super) start: usize,
-    /// The value with its length; nothing, behind the member, in a set.
+    /// The length-prefixed value. In a set, the empty range after the member.
     pub(super) value: Range<usize>,
 }
 
@@ -530,31 +530,31 @@ pub(super) fn find(pack: &Pack<'_>, is_paired: bool, member: &[u8]) -> Option<Sp
     }
 }
 
-/// A copy of packed elements that is being changed.
+/// An editable copy of packed elements.
 pub(super) struct Packed {
-    /// The count as it was, then the elements.
+    /// The original count, then the elements.
     bytes: Vec<u8>,
     count: usize,
-    /// Bytes of the count as it was.
+    /// Encoded length of the original count.
     head_bytes: usize,
 }
 
 impl Packed {
     pub(super) fn empty() -> Packed {
-        let mut bytes = Vec::with_capacity(ROOM_BYTES);
+        let mut bytes = Vec::with_capacity(SPARE_BYTES);
         bytes.push(0);
         Packed { bytes, count: 0, head_bytes: 1 }
     }
 
-    /// Of a record's value.
+    /// Copies a record's value.
     pub(super) fn copy(value: &[u8]) -> Packed {
         let count = Pack::trusted(value).len();
-        let mut bytes = Vec::with_capacity(value.len() + ROOM_BYTES);
+        let mut bytes = Vec::with_capacity(value.len() + SPARE_BYTES);
         bytes.extend_from_slice(value);
         Packed { bytes, count, head_bytes: varint::len(count as u64) }
     }
 
-    /// Of elements without their count.
+    /// Copies elements that have no count prefix.
     fn with(count: usize, elements: &[u8]) -> Packed {
         let mut packed = Packed::empty();
         packed.bytes.extend_from_slice(elements);
@@ -571,7 +571,7 @@ impl Packed {
         Pack::of(self.count, self.elements())
     }
 
-    /// Puts parts, each with its length, where others are among the elements, which are `count` then.
+    /// Replaces the byte range `at` of the elements with length-prefixed `parts`. `count` is the new element count.
     pub(super) fn splice(&mut self, at: Range<usize>, parts: &[&[u8]], count: usize) {
         let (start, end, len) = (self.head_bytes + at.start, self.head_bytes + at.end, self.bytes.len());
         let rest = start + bytes_of(parts);
@@ -599,12 +599,12 @@ impl Packed {
     }
 }
 
-/// Bytes that parts take with their lengths.
+/// The encoded size of `parts`, including length prefixes.
 fn bytes_of(parts: &[&[u8]]) -> usize {
     parts.iter().map(|part| varint::len(part.len() as u64) + part.len()).sum()
 }
 
-/// Writes parts with their lengths, which take all of `target`.
+/// Writes length-prefixed parts, which must fill `target` exactly.
 fn write_parts(parts: &[&[u8]], mut target: &mut [u8]) {
     for part in parts {
         let (length, following) = target.split_at_mut(varint::len(part.len() as u64));
@@ -615,14 +615,14 @@ fn write_parts(parts: &[&[u8]], mut target: &mut [u8]) {
     }
 }
 
-/// Writes a number whose bytes are exactly so many.
+/// Writes a varint that fills `target` exactly.
 fn put_length(mut number: usize, target: &mut [u8]) {
     let last = target.len() - 1;
     for byte in &mut target[..last] {
         *byte = (number & 0x7F) as u8 | 0x80;
         number >>= 7;
     }
-    target[last] = number as u8; // What is left are seven bits at most.
+    target[last] = number as u8; // At most seven bits remain.
 }
 
 #[cfg(test)]

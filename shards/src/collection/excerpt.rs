@@ -74,7 +74,7 @@ fn elements<'a>(kind: Kind, elements: impl Iterator<Item = &'a [u8]>) -> Content
 
 impl Larges {
     fn can_change_shard(&self, id: LargeId) -> bool {
-        !self.is_leaving(id) && !self.get(id).is_undo_active() && self.members(id).is_none_or(|members| members.store.is_detached())
+        !self.is_in_snapshot(id) && !self.get(id).is_undo_active() && self.members(id).is_none_or(|members| members.store.is_detached())
     }
 }
 
@@ -166,7 +166,7 @@ impl Shard {
     pub fn carry_from(&mut self, source: &mut Shard, [from, to]: [(Db, Key<'_>); 2], placeholder: &[u8], is_move: bool, now: u64) -> usize {
         let expiry = Record::trusted(placeholder).deadline().map_or(Expiry::Never, Expiry::At);
         if is_move {
-            source.leave_before_change(from.0, &from.1);
+            source.before_change(from.0, &from.1);
         }
         let record = source.live_record(from.0, &from.1, now).expect("the source exists");
         let (tag, access, mut copied) = (record.tag(), record.access(), 0);

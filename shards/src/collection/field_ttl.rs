@@ -14,11 +14,11 @@ use crate::rng::Rng;
 use crate::storage::heap::{Heap, Relocation};
 use crate::storage::record::{DEADLINE_BYTES, Deadline, FieldEnds, Kind, Record, put_field_deadline, take_field_deadline};
 
-/// Places drawn by chance until a field that is not over must be looked for. So many are only in vain while the wheel has yet to
-/// free most of a large hash.
+/// Random draws before falling back to a scan for a live field. They all fail only while most of a large hash has expired but is not yet
+/// freed.
 const DRAWS_MAX: usize = 256;
 
-/// Whether a record's value is a whole hash of this form.
+/// Whether a record's value is a valid hash in this encoding.
 pub(crate) fn check(value: &[u8]) -> bool {
     let Some((ends, packed)) = FieldEnds::take(value) else { return false };
     Pack::check(Kind::Hash, packed)
@@ -28,21 +28,21 @@ pub(crate) fn check(value: &[u8]) -> bool {
         && ends == ends_of(&Pack::trusted(packed))
 }
 
-/// Fields with their deadlines and values, packed.
+/// Iterates over packed fields with their expiry times and values.
 #[inline]
 pub(crate) fn fields<'a>(pack: &Pack<'a>) -> impl Iterator<Item = Field<'a>> + Clone + use<'a> {
     pack.pairs().map(|(name, stored)| {
-        let (deadline, value) = take_field_deadline(stored).expect("each value has a deadline in front of it");
+        let (deadline, value) = take_field_deadline(stored).expect("each value has an expiry prefix");
         Field { name, value, deadline }
     })
 }
 
-/// When packed fields end.
+/// The expiry bounds of packed fields.
 pub(crate) fn ends_of(pack: &Pack<'_>) -> FieldEnds {
     FieldEnds::of(fields(pack).map(|field| field.deadline))
 }
 
-/// A value with its deadline in front, as it is packed.
+/// Encodes a value with its expiry prefix.
 pub(crate) fn stored(value: &[u8], deadline: Option<Deadline>) -> Vec<u8> {
     let mut bytes = vec![0; DEADLINE_BYTES + value.len()];
     put_field_deadline(deadline, &mut bytes[..DEADLINE_BYTES]);
@@ -55,7 +55,7 @@ pub(crate) fn value_of(packed: &[u8]) -> Vec<u8> {
     [&ends_of(&Pack::trusted(packed)).bytes(), packed].concat()
 }
 
-/// Packed fields as a hash without deadlines has them.
+/// Converts packed fields to the encoding without TTLs.
 pub(crate) fn without_deadlines(packed: &[u8]) -> Vec<u8> {
     let mut packer = Packer::default();
     fields(&Pack::trusted(packed)).for_each(|field| packer.push_pair(field.name, field.value));
@@ -99,16 +99,16 @@ impl<'a> Timed<'a> {
         Timed { form: Form::Large(members, heap), now }
     }
 
-    /// Whether looking for a field takes the same time whatever the length.
+    /// Whether lookups are O(1).
     pub(crate) fn is_large(&self) -> bool {
         matches!(self.form, Form::Large(..))
     }
 
-    /// How many fields. O(n) if packed.
+    /// The number of live fields. O(n) if packed.
     pub(crate) fn len(&self) -> usize {
         match self.form {
             Form::Packed(pack) => self.alive(&pack).count(),
-            Form::Large(members, _) => members.len() - members.over(self.now),
+            Form::Large(members, _) => members.len() - members.expired_len(self.now),
         }
     }
 
@@ -119,28 +119,28 @@ impl<'a> Timed<'a> {
         }
     }
 
-    /// Shows every field.
+    /// Visits every live field.
     pub(crate) fn visit(&self, visit: &mut dyn FnMut(Field<'a>)) {
         match self.form {
             Form::Packed(pack) => self.alive(&pack).for_each(visit),
-            Form::Large(members, heap) => members.members.visit_records(heap, |record| self.show(field_of(record), visit)),
+            Form::Large(members, heap) => members.members.visit_records(heap, |record| self.visit_if_live(field_of(record), visit)),
         }
     }
 
-    /// Some field, each as likely as the next. `None` if there are none.
-    pub(crate) fn pick(&self, chance: &mut Rng) -> Option<Field<'a>> {
+    /// A uniformly random live field, or `None` if there is none.
+    pub(crate) fn pick(&self, rng: &mut Rng) -> Option<Field<'a>> {
         let len = self.len();
         if len == 0 {
             return None;
         }
         let (members, heap) = match self.form {
-            Form::Packed(pack) => return self.alive(&pack).nth(chance.below(len)),
+            Form::Packed(pack) => return self.alive(&pack).nth(rng.below(len)),
             Form::Large(members, heap) => (members, heap),
         };
         let drawn = (0..DRAWS_MAX)
-            .find_map(|_| members.members.pick_record(heap, || chance.next()).map(field_of).filter(|field| !field.is_over(self.now)));
+            .find_map(|_| members.members.pick_record(heap, || rng.next()).map(field_of).filter(|field| !field.is_over(self.now)));
         drawn.or_else(|| {
-            let (mut nth, mut picked) = (chance.below(len), None);
+            let (mut nth, mut picked) = (rng.below(len), None);
             self.visit(&mut |field| {
                 picked = if nth == 0 { Some(field) } else { picked };
                 nth = nth.wrapping_sub(1);
@@ -149,18 +149,18 @@ impl<'a> Timed<'a> {
         })
     }
 
-    /// Shows the fields of some hashes, from `cursor` on; all of packed ones. Returns where to go on, `None` at the end.
+    /// Visits one hash range from `cursor`, or all fields of a packed hash. Returns the next cursor, or `None` at the end.
     pub(crate) fn scan(&self, cursor: u32, visit: &mut dyn FnMut(Field<'a>)) -> Option<u32> {
         match self.form {
             Form::Packed(_) => {
                 self.visit(visit);
                 None
             }
-            Form::Large(members, heap) => members.members.scan_records(heap, cursor, |record| self.show(field_of(record), visit)),
+            Form::Large(members, heap) => members.members.scan_records(heap, cursor, |record| self.visit_if_live(field_of(record), visit)),
         }
     }
 
-    fn show(&self, field: Field<'a>, visit: &mut dyn FnMut(Field<'a>)) {
+    fn visit_if_live(&self, field: Field<'a>, visit: &mut dyn FnMut(Field<'a>)) {
         if !field.is_over(self.now) {
             visit(field);
         }
@@ -180,12 +180,12 @@ pub(crate) struct TimedMembers {
 }
 
 impl TimedMembers {
-    /// Of fields none of which has a deadline yet. O(1).
+    /// Wraps fields that have no TTL yet. O(1).
     pub(crate) fn of(members: Members) -> TimedMembers {
         TimedMembers { members, order: Order::default() }
     }
 
-    /// Of fields that are all different.
+    /// Builds a hash from distinct fields.
     pub(crate) fn of_fields<'f>(fields: impl Iterator<Item = Field<'f>> + Clone, seed: &KeySeed, heap: &mut Heap) -> TimedMembers {
         let mut members = TimedMembers::of(Members::with_capacity(seed, fields.clone().count(), heap));
         for field in fields {
@@ -194,42 +194,42 @@ impl TimedMembers {
         members
     }
 
-    /// Its fields without their order, to let them leave: see [`super::snapshot_cursor`].
+    /// The fields without the expiry index, for snapshots; see [`super::snapshot_cursor`].
     pub(crate) fn members(&self) -> &Members {
         &self.members
     }
 
-    /// The same for changing nothing but that.
+    /// Like [`TimedMembers::members`]. The caller must not change the fields themselves.
     pub(crate) fn members_mut(&mut self) -> &mut Members {
         &mut self.members
     }
 
-    /// How many fields, those included that are over and not removed yet.
+    /// The number of fields, including expired ones that have not been removed.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.members.len()
     }
 
-    /// How many of them are over. O(log n).
-    fn over(&self, now: u64) -> usize {
+    /// The number of expired fields. O(log n).
+    fn expired_len(&self, now: u64) -> usize {
         self.order.place(|entry| entry.score <= now as f64)
     }
 
-    /// When they end. O(log n).
+    /// The expiry bounds. O(log n).
     pub(crate) fn ends(&self) -> FieldEnds {
         let timed = self.order.len();
         let at = |place| Deadline(self.order.at(place).score as u64);
         FieldEnds { first: (timed > 0).then(|| at(0)), last: (timed > 0 && timed == self.len()).then(|| at(timed - 1)) }
     }
 
-    /// A field, over or not.
+    /// Looks up a field, even if it has expired.
     pub(crate) fn get<'h>(&'h self, heap: &'h Heap, name: &[u8]) -> Option<Field<'h>> {
         self.members.find(heap, name).map(|handle| field_of(self.members.store.record(heap, handle)))
     }
 
-    /// Gives a field this value and this deadline. Whether it is new.
+    /// Sets a field's value and expiry time. Returns whether it is new.
     pub(crate) fn set(&mut self, heap: &mut Heap, name: &[u8], value: &[u8], deadline: Option<Deadline>) -> bool {
-        self.forget_deadline(heap, name);
+        self.unindex_deadline(heap, name);
         let (is_new, handle) = self.members.put_until(heap, name, value, deadline);
         if let Some(deadline) = deadline {
             let entry = Entry { score: deadline.0 as f64, handle };
@@ -240,21 +240,21 @@ impl TimedMembers {
         is_new
     }
 
-    /// Whether it was there.
+    /// Removes a field. Returns whether it existed.
     pub(crate) fn remove(&mut self, heap: &mut Heap, name: &[u8]) -> bool {
-        self.forget_deadline(heap, name);
+        self.unindex_deadline(heap, name);
         self.members.remove(heap, name)
     }
 
-    /// Removes fields that are over, the first ones first, at most so many, and shows the name of each. How many.
-    pub(crate) fn remove_over(&mut self, heap: &mut Heap, now: u64, most: usize, gone: &mut dyn FnMut(&[u8])) -> usize {
-        let count = self.over(now).min(most);
+    /// Removes up to `limit` expired fields, earliest first, and passes each name to `on_removed`. Returns the number removed.
+    pub(crate) fn remove_expired(&mut self, heap: &mut Heap, now: u64, limit: usize, on_removed: &mut dyn FnMut(&[u8])) -> usize {
+        let count = self.expired_len(now).min(limit);
         let mut name = Vec::new();
         for _ in 0..count {
             let entry = self.change_order(heap, |order| order.remove(0));
             name.clear();
             name.extend_from_slice(self.members.store.record(heap, entry.handle).key());
-            gone(&name);
+            on_removed(&name);
             self.members.remove(heap, &name);
         }
         count
@@ -281,20 +281,20 @@ impl TimedMembers {
         packer
     }
 
-    /// Memory of all fields, of their table and of their order.
+    /// Memory used by the fields, their table and the expiry index.
     pub(crate) fn bytes(&self, heap: &Heap) -> usize {
         self.members.bytes(heap) + self.order.bytes()
     }
 
-    /// Of that, what is not in the heap.
+    /// The part of that memory that is outside the heap.
     pub(crate) fn directory_bytes(&self) -> usize {
         self.members.directory_bytes() + self.order.bytes()
     }
 
-    /// Takes about so many pieces apart. How many; none when nothing is left.
+    /// Frees about `budget` allocations. Returns the number freed, or zero when nothing is left.
     pub(crate) fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
         let mut freed = 0;
-        // First the order, whose handles would otherwise name what is gone.
+        // Free the index first, or its handles would dangle.
         while freed < budget.max(1) {
             if !self.change_order(heap, Order::free_leaf) {
                 return freed + self.members.free_some(heap, budget - freed);
@@ -304,24 +304,24 @@ impl TimedMembers {
         freed
     }
 
-    /// Proves that each deadline is in the order, and nothing else.
+    /// Asserts that the expiry index holds exactly the fields with a TTL.
     ///
     /// # Panics
-    /// If that is not so.
+    /// If it does not.
     pub(crate) fn check(&self, heap: &Heap) {
         self.members.check(heap);
         self.order.check(&mut |left, right| key_of(left) < key_of(right));
         let mut timed = 0;
         self.members.visit_records(heap, |record| timed += usize::from(record.deadline().is_some()));
-        assert_eq!(timed, self.order.len(), "fields with a deadline");
+        assert_eq!(timed, self.order.len(), "number of fields with a TTL");
         self.order.visit(0..timed, Direction::Up, &mut |entry| {
             let deadline = self.members.store.record(heap, entry.handle).deadline().map(|deadline| deadline.0 as f64);
-            assert_eq!(deadline, Some(entry.score), "a field with two deadlines");
+            assert_eq!(deadline, Some(entry.score), "the index and the record disagree on an expiry time");
         });
     }
 
-    /// Takes a field's deadline out of the order, before its record changes.
-    fn forget_deadline(&mut self, heap: &mut Heap, name: &[u8]) {
+    /// Removes a field from the expiry index before its record changes.
+    fn unindex_deadline(&mut self, heap: &mut Heap, name: &[u8]) {
         let Some(handle) = self.members.find(heap, name) else { return };
         if let Some(deadline) = self.members.store.record(heap, handle).deadline() {
             let place = self.place(Entry { score: deadline.0 as f64, handle });
@@ -329,12 +329,12 @@ impl TimedMembers {
         }
     }
 
-    /// Where an entry is, or belongs.
+    /// The rank of an entry, or its insertion point.
     fn place(&self, entry: Entry) -> usize {
         self.order.place(|other| key_of(other) < key_of(entry))
     }
 
-    /// Does something that may change how much memory the order has.
+    /// Modifies the expiry index and accounts for its change in size.
     fn change_order<T>(&mut self, heap: &mut Heap, change: impl FnOnce(&mut Order) -> T) -> T {
         let before = self.order.bytes();
         let result = change(&mut self.order);
@@ -343,7 +343,7 @@ impl TimedMembers {
     }
 }
 
-/// What entries are ordered by: records of the same deadline need not be read for it.
+/// The sort key. Handles break ties, so comparisons read no records.
 #[inline]
 fn key_of(entry: Entry) -> (f64, u32) {
     (entry.score, entry.handle.bits())

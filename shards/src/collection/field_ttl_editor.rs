@@ -26,7 +26,7 @@ pub(crate) struct TimedEditor<'s, 'k> {
     was_timed: bool,
     has_changed: bool,
     /// Whether an expired field was removed. Clients see no change, but the record's expiry bounds may need updating.
-    has_settled: bool,
+    has_removed_expired: bool,
 }
 
 enum State {
@@ -38,7 +38,7 @@ enum State {
 }
 
 impl<'s, 'k> TimedEditor<'s, 'k> {
-    /// Begins to change the live hash that was found, or a new one.
+    /// Opens the live hash that was found, or a new one, for editing.
     pub(super) fn open(shard: &'s mut Shard, db: Db, key: Key<'k>, found: Option<(Place, Handle)>, now: u64) -> TimedEditor<'s, 'k> {
         let mut was_timed = false;
         let state = match found {
@@ -59,10 +59,10 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
                 }
             }
         };
-        TimedEditor { shard, db, key, now, state, was_timed, has_changed: false, has_settled: false }
+        TimedEditor { shard, db, key, now, state, was_timed, has_changed: false, has_removed_expired: false }
     }
 
-    /// A field that is not over.
+    /// Looks up a live field.
     pub(crate) fn get(&self, name: &[u8]) -> Option<Field<'_>> {
         let timed = match &self.state {
             State::Packed(packed) => Timed::packed(packed.pack(), self.now),
@@ -78,7 +78,7 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
         timed.get(name)
     }
 
-    /// Gives a field this value and this deadline, which lies ahead. Whether it is new.
+    /// Sets a field's value and expiry time, which must be in the future. Returns whether the field is new.
     pub(crate) fn set(&mut self, name: &[u8], value: &[u8], deadline: Option<Deadline>) -> bool {
         self.has_changed = true;
         if let State::Packed(packed) = &mut self.state {
@@ -95,19 +95,19 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
             let members = TimedMembers::of_fields(field_ttl::fields(&packed.pack()), &self.shard.config.key_seed, &mut self.shard.heap);
             self.state = State::Outgrown(Box::new(members));
         }
-        self.settle(name);
+        self.remove_if_expired(name);
         let (members, heap) = self.members();
         members.set(heap, name, value, deadline)
     }
 
-    /// Gives a field that is there this deadline, which lies ahead, or none.
+    /// Sets or clears the expiry time of an existing field. The time must be in the future.
     pub(crate) fn set_deadline(&mut self, name: &[u8], deadline: Option<Deadline>) {
         if let Some(value) = self.get(name).map(|field| field.value.to_vec()) {
             self.set(name, &value, deadline);
         }
     }
 
-    /// Whether it was there.
+    /// Removes a field. Returns whether it existed.
     pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
         let was_there = if let State::Packed(packed) = &mut self.state {
             let (found, len) = (find(&packed.pack(), true, name), packed.pack().len());
@@ -116,8 +116,8 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
             }
             found.is_some()
         } else {
-            self.settle(name);
-            // Looked at first: a removal that removes nothing must leave no trace.
+            self.remove_if_expired(name);
+            // Check first: removing a missing field must have no side effects.
             self.get(name).is_some() && {
                 let (members, heap) = self.members();
                 members.remove(heap, name)
@@ -127,9 +127,9 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
         was_there
     }
 
-    /// Puts what has changed in its place; the key goes with the last field. The key's deadline stays.
+    /// Stores the changes, deleting the key if it is now empty. Keeps the key's TTL.
     pub(crate) fn close(self) {
-        if !self.has_changed && !self.has_settled {
+        if !self.has_changed && !self.has_removed_expired {
             return;
         }
         let TimedEditor { shard, db, key, now, state, was_timed, has_changed, .. } = self;
@@ -156,7 +156,7 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
             }
             State::Large(id) => {
                 if let Some(found) = shard.locate(db, &key) {
-                    shard.renew_ends(db, key.partition(), found, id, now);
+                    shard.update_field_ends(db, key.partition(), found, id, now);
                 }
                 if has_changed {
                     shard.note_change(db, &key, now);
@@ -165,8 +165,8 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
         }
     }
 
-    /// Removes a field of a large hash if it is over, so that nobody takes it for one that is there.
-    fn settle(&mut self, name: &[u8]) {
+    /// Removes a field of a large hash if it has expired, so that it is not mistaken for a live one.
+    fn remove_if_expired(&mut self, name: &[u8]) {
         let (large, heap) = match &self.state {
             State::Large(id) => self.shard.large(*id),
             _ => return,
@@ -177,15 +177,15 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
             members.remove(heap, name);
             self.shard.note_expired_field(self.db, self.key.bytes, name);
             self.shard.touch_key(self.db, self.key.bytes, Fate::FieldsExpired);
-            self.has_settled = true;
+            self.has_removed_expired = true;
         }
     }
 
-    /// The large fields for changing, and what that takes.
+    /// The large form and its heap, for modification.
     fn members(&mut self) -> (&mut TimedMembers, &mut Heap) {
         if let State::Large(_) = self.state {
-            // Once is enough, and a second time finds nothing to do.
-            self.shard.leave_before_change(self.db, &self.key);
+            // Idempotent, so repeated calls are harmless.
+            self.shard.before_change(self.db, &self.key);
         }
         match &mut self.state {
             State::Outgrown(members) => (members, &mut self.shard.heap),
@@ -199,38 +199,38 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
 }
 
 impl Shard {
-    /// Removes fields that are over from a hash some of whose fields are not: all of a packed one, of a large one at most about
-    /// `budget`. How many were looked at. The hash's record may be another afterwards.
+    /// Removes expired fields from a hash that still has live ones: all of them if it is packed, otherwise up to about `budget`. Returns
+    /// the number examined. The hash's record may move.
     pub(crate) fn expire_fields(&mut self, db: Db, partition: PartitionId, found: (Place, Handle), budget: usize, now: u64) -> usize {
         let record = self.record(found.1);
         if !record.tag().is_large() {
-            let looked = Pack::trusted(&record.value()[FIELD_ENDS_BYTES..]).len();
+            let examined = Pack::trusted(&record.value()[FIELD_ENDS_BYTES..]).len();
             self.expire_packed_fields(db, partition, found, now);
-            return looked;
+            return examined;
         }
         let (id, key) = (LargeId::of(record), record.key().to_vec());
         if self.is_scanned(partition) {
-            self.leave_before_removal(db, found.1);
+            self.before_removal(db, found.1);
         }
         let Shard { larges, heap, expired_fields, .. } = self;
-        let count = larges.get_mut(id).timed_mut().remove_over(heap, now, budget, &mut |name| {
+        let count = larges.get_mut(id).timed_mut().remove_expired(heap, now, budget, &mut |name| {
             expired_fields.note(db, &key);
             expired_fields.note(db, name);
         });
         self.counts.expired_fields += count as u64;
         self.touch_key(db, &key, Fate::FieldsExpired);
-        self.renew_ends(db, partition, found, id, now);
+        self.update_field_ends(db, partition, found, id, now);
         count
     }
 
-    /// The same for a packed hash. Its record's handle.
+    /// Removes the expired fields of a packed hash. Returns the record's new handle.
     fn expire_packed_fields(&mut self, db: Db, partition: PartitionId, found: (Place, Handle), now: u64) -> Handle {
         let record = self.record(found.1);
         if record.field_ends().and_then(|ends| ends.first).is_none_or(|first| first.0 > now) {
             return found.1;
         }
         if self.is_scanned(partition) {
-            self.leave_before_removal(db, found.1);
+            self.before_removal(db, found.1);
         }
         let value = self.record(found.1).value().to_vec();
         let key = self.record(found.1).key().to_vec();
@@ -243,22 +243,22 @@ impl Shard {
             }
         }
         self.touch_key(db, &key, Fate::FieldsExpired);
-        self.renew(db, partition, found, &field_ttl::value_of(&packer.finish()), now)
+        self.rewrite_record(db, partition, found, &field_ttl::value_of(&packer.finish()), now)
     }
 
-    /// Says in the record of a large hash when its fields end now.
-    pub(crate) fn renew_ends(&mut self, db: Db, partition: PartitionId, found: (Place, Handle), id: LargeId, now: u64) {
+    /// Updates the expiry bounds in the record of a large hash.
+    pub(crate) fn update_field_ends(&mut self, db: Db, partition: PartitionId, found: (Place, Handle), id: LargeId, now: u64) {
         let Large::TimedHash(members) = self.large(id).0 else { return };
         let value = [&members.ends().bytes()[..], &id.bytes()].concat();
-        self.renew(db, partition, found, &value, now);
+        self.rewrite_record(db, partition, found, &value, now);
     }
 
-    /// Gives the record of a hash with deadlines another value, and lets the wheel know when it must come back. What the record
-    /// names stays. The record's handle.
-    fn renew(&mut self, db: Db, partition: PartitionId, found: (Place, Handle), value: &[u8], now: u64) -> Handle {
+    /// Replaces the record value of a hash with field TTLs and rearms its timer. A large collection that the record refers to is kept.
+    /// Returns the record's new handle.
+    fn rewrite_record(&mut self, db: Db, partition: PartitionId, found: (Place, Handle), value: &[u8], now: u64) -> Handle {
         let (place, old) = found;
         let record = self.record(old);
-        let (deadline, access, is_armed, old_wake) = (record.deadline(), record.access(), record.is_armed(), record.wakes_at());
+        let (deadline, access, is_armed, old_wake) = (record.deadline(), record.access(), record.is_armed(), record.first_expiry());
         let (tag, key) = (Tag::TIMED_HASH.with_large(record.tag().is_large()), record.key().to_vec());
         let field_end = FieldEnds::take(value).and_then(|(ends, _)| ends.first);
         let had_field_deadlines = record.has_field_deadlines();
@@ -278,18 +278,18 @@ impl Shard {
         new
     }
 
-    /// Proves that a record says rightly when its fields end.
+    /// Asserts that a record's expiry bounds match its fields.
     ///
     /// # Panics
-    /// If it does not.
+    /// If they do not.
     pub(crate) fn check_timed(&self, record: Record<'_>) {
         let ends = match record.tag().is_large() {
             false => field_ttl::ends_of(&Pack::trusted(&record.value()[FIELD_ENDS_BYTES..])),
             true => match self.larges.get(LargeId::of(record)) {
                 Large::TimedHash(members) => members.ends(),
-                _ => panic!("a record that says more than there is"),
+                _ => panic!("the record is tagged with field TTLs but its collection is not"),
             },
         };
-        assert_eq!(record.field_ends(), Some(ends), "when the fields of a hash end");
+        assert_eq!(record.field_ends(), Some(ends), "expiry bounds of a hash");
     }
 }

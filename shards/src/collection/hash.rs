@@ -1,4 +1,4 @@
-//! Hashes: fields, each with a value, and some with a deadline of their own.
+//! Hashes: fields with values and optional per-field TTLs.
 
 use super::PackLimits;
 use super::WrongKind;
@@ -11,39 +11,39 @@ use crate::storage::heap::Handle;
 use crate::storage::record::{Deadline, Kind};
 use crate::storage::table::Place;
 
-/// A hash that is being changed. Whoever has changed something must [`HashEditor::close`] it.
+/// An open edit of a hash. The caller must call [`HashEditor::close`] after any change.
 pub(crate) enum HashEditor<'s, 'k> {
-    /// No field has a deadline, and none is given one.
+    /// No field has or will get a TTL.
     Plain(Editor<'s, 'k>),
     Timed(TimedEditor<'s, 'k>),
 }
 
 impl Shard {
-    /// A hash for a client to read. `None` if there is no such key.
+    /// Reads a hash for a client. `None` if the key does not exist.
     ///
     /// # Errors
-    /// If the key holds something else.
+    /// If the key holds another type.
     #[inline]
     pub(crate) fn view_hash(&mut self, db: Db, key: &Key<'_>, now: u64) -> Result<Option<Elements<'_>>, WrongKind> {
         Ok(self.view(db, key, Kind::Hash, now)?.map(|view| Elements::of(view, Kind::Hash)))
     }
 
-    /// The same without a trace, and `None` as well if the key holds something else.
+    /// Like [`Shard::view_hash`], without side effects. Also `None` if the key holds another type.
     #[inline]
     pub(crate) fn peek_hash(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Elements<'_>> {
         let view = self.peek_view(db, key, Kind::Hash, now).ok().flatten()?;
         Some(Elements::of(view, Kind::Hash))
     }
 
-    /// When a field of a hash ends, if it does. `None` if there is no such field.
+    /// A hash field's expiry time, if it has one. The outer `None` means that the field does not exist.
     pub fn field_deadline(&self, db: Db, key: &Key<'_>, field: &[u8], now: u64) -> Option<Option<Deadline>> {
         self.peek_hash(db, key, now)?.field(field).map(|field| field.deadline)
     }
 
-    /// Begins to change a hash, which may not be there yet.
+    /// Opens a hash for editing. The key need not exist.
     ///
     /// # Errors
-    /// If the key holds something else.
+    /// If the key holds another type.
     #[inline]
     pub(crate) fn edit_hash<'k>(&mut self, db: Db, key: Key<'k>, now: u64) -> Result<HashEditor<'_, 'k>, WrongKind> {
         let now = self.changes_hash_at(db, &key, now);
@@ -51,10 +51,10 @@ impl Shard {
         self.edit_found_hash(db, key, found, now)
     }
 
-    /// The same where what there is at [that moment](Shard::changes_hash_at) was found.
+    /// Like [`Shard::edit_hash`], for a key already looked up at the time given by [`Shard::changes_hash_at`].
     ///
     /// # Errors
-    /// If it is something else.
+    /// If the key holds another type.
     pub(crate) fn edit_found_hash<'k>(
         &mut self,
         db: Db,
@@ -71,17 +71,18 @@ impl Shard {
         }
     }
 
-    /// The same for giving fields deadlines, or taking them away.
+    /// Like [`Shard::edit_hash`], for setting or clearing field TTLs.
     ///
     /// # Errors
-    /// If the key holds something else.
+    /// If the key holds another type.
     pub(crate) fn edit_fields<'k>(&mut self, db: Db, key: Key<'k>, now: u64) -> Result<TimedEditor<'_, 'k>, WrongKind> {
         let now = self.changes_hash_at(db, &key, now);
         let found = self.locate_hash(db, &key, now)?;
         Ok(TimedEditor::open(self, db, key, found, now))
     }
 
-    /// The moment as of which a hash is changed. Where somebody else says when fields go, none has ended by then: it may be about to live on.
+    /// The timestamp at which to edit a hash. With [`Shard::keep_expired`], it precedes every field's expiry time, because the primary may
+    /// be about to extend an expired field.
     #[inline]
     pub(crate) fn changes_hash_at(&self, db: Db, key: &Key<'_>, now: u64) -> u64 {
         if !self.keeps_expired() {
@@ -111,7 +112,7 @@ impl HashEditor<'_, '_> {
         }
     }
 
-    /// Gives a field this value, and no deadline. Whether it is new.
+    /// Sets a field and clears its TTL. Returns whether it is new.
     #[inline]
     pub(crate) fn set(&mut self, field: &[u8], value: &[u8]) -> bool {
         match self {
@@ -120,7 +121,7 @@ impl HashEditor<'_, '_> {
         }
     }
 
-    /// Gives a field this value, and leaves it its deadline, which is returned.
+    /// Sets a field and keeps its expiry time, which is returned.
     pub(crate) fn update(&mut self, field: &[u8], value: &[u8]) -> Option<Deadline> {
         match self {
             HashEditor::Plain(editor) => {
@@ -135,7 +136,7 @@ impl HashEditor<'_, '_> {
         }
     }
 
-    /// Whether it was there.
+    /// Removes a field. Returns whether it existed.
     #[inline]
     pub(crate) fn remove(&mut self, field: &[u8]) -> bool {
         match self {
@@ -144,7 +145,7 @@ impl HashEditor<'_, '_> {
         }
     }
 
-    /// Puts what has changed in its place; the key goes with the last field. The key's deadline stays.
+    /// Stores the changes, deleting the key if it is now empty. Keeps the key's TTL.
     #[inline]
     pub(crate) fn close(self) {
         match self {

@@ -1,7 +1,7 @@
 //! The elements of a large list, in order.
 //!
-//! A deque of nodes ([`node`]), each a few kilobytes of packed elements, or one element that is longer. Both ends are reached at
-//! once; whatever is in between costs a look at each node's count, from the nearer end, and the change of one node.
+//! A deque of nodes ([`node`]), each holding a few kilobytes of packed elements or one longer element. Both ends are O(1). An access in the
+//! middle sums node counts from the nearer end and then changes one node.
 
 mod edit;
 mod node;
@@ -32,7 +32,7 @@ pub(crate) enum End {
 }
 
 impl End {
-    /// The opposite one.
+    /// The opposite end.
     pub(crate) fn other(self) -> End {
         match self {
             End::Head => End::Tail,
@@ -41,25 +41,25 @@ impl End {
     }
 }
 
-/// A trim that cuts off more nodes leaves them to later ticks.
+/// A trim that removes more nodes than this frees them in later ticks.
 const FREED_AT_ONCE_MAX: usize = 64;
 
-/// See the head of this file.
+/// A large list.
 #[derive(Default)]
 pub(crate) struct List {
-    /// None of them empty.
+    /// No node is empty.
     nodes: VecDeque<Node>,
     len: usize,
-    /// Of all nodes.
+    /// Total size of the nodes' buffers.
     buffer_bytes: usize,
-    /// The last number that a node was marked with.
+    /// The last snapshot mark assigned to a node.
     mark: u64,
-    leaving: Option<Box<SnapshotCursor>>,
+    snapshot: Option<Box<SnapshotCursor>>,
     undo: UndoLog<Undo>,
 }
 
 impl List {
-    /// Of elements in order.
+    /// Builds a list from elements in order.
     pub(crate) fn of<'e>(elements: impl Iterator<Item = &'e [u8]>, heap: &mut Heap) -> List {
         let mut list = List::default();
         for element in elements {
@@ -78,7 +78,7 @@ impl List {
         pass.reallocate_node(&mut self.nodes, cursor, Node::reallocate)
     }
 
-    /// Memory of all nodes and of the deque, which is outside of the heap.
+    /// Memory used by the nodes and the deque, all outside the heap.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
         self.buffer_bytes + self.nodes.capacity() * size_of::<Node>()
@@ -87,8 +87,8 @@ impl List {
     /// Adds an element at one end.
     #[inline]
     pub(crate) fn push(&mut self, heap: &mut Heap, end: End, element: &[u8]) {
-        if self.leaving.is_some() {
-            self.keep_edge(end);
+        if self.snapshot.is_some() {
+            self.preserve_edge(end);
         }
         self.undo.record(|| Undo::Pop(end));
         self.len += 1;
@@ -97,7 +97,7 @@ impl List {
         }
     }
 
-    /// Adds an element that needs memory.
+    /// The slow path of a push, which allocates.
     #[inline(never)]
     fn grow(&mut self, heap: &mut Heap, end: End, element: &[u8]) {
         self.account(heap, |list| {
@@ -112,19 +112,19 @@ impl List {
         });
     }
 
-    /// Takes the element at one end, after showing it. Whether there was one.
+    /// Passes the element at one end to `visit`, then removes it. Returns whether there was one.
     #[inline]
-    pub(crate) fn pop(&mut self, heap: &mut Heap, end: End, show: impl FnOnce(&[u8])) -> bool {
-        if self.leaving.is_some() {
-            self.keep_edge(end);
+    pub(crate) fn pop(&mut self, heap: &mut Heap, end: End, visit: impl FnOnce(&[u8])) -> bool {
+        if self.snapshot.is_some() {
+            self.preserve_edge(end);
         }
         self.log_undo(|list| list.inverse_of_pop(end, 1));
         let Some(node) = self.edge_mut(end) else { return false };
-        show(node.edge(end).unwrap_or_default());
+        visit(node.edge(end).unwrap_or_default());
         node.drop_edge(end);
-        let is_over = node.len() == 0;
+        let is_emptied = node.len() == 0;
         self.len -= 1;
-        if is_over {
+        if is_emptied {
             self.drop_edge_node(heap, end);
         }
         true
@@ -139,7 +139,7 @@ impl List {
         });
     }
 
-    /// The elements from `index` on, that one first, on the way to one end. None if there is no such element.
+    /// Iterates from `index`, inclusive, toward one end. Empty if `index` is out of range.
     pub(crate) fn walk(&self, index: usize, toward: End) -> Walk<'_> {
         if index >= self.len {
             return Walk { nodes: vec_deque::Iter::default(), rest: &[], toward };
@@ -153,17 +153,17 @@ impl List {
         Walk { nodes, rest, toward }
     }
 
-    /// Gives the element at `index`, which must be there, other bytes.
+    /// Replaces the element at `index`, which must exist.
     pub(crate) fn set(&mut self, heap: &mut Heap, index: usize, element: &[u8]) {
         let (at, within) = self.locate(index);
-        self.keep(at);
+        self.preserve_node(at);
         self.log_undo(|list| Undo::Set(index, list.walk(index, End::Tail).next().unwrap_or_default().into()));
         if !self.nodes[at].overwrite(within, element) {
             self.splice(heap, index, 1, Some(element));
         }
     }
 
-    /// Puts an element before the one at `index`, or at the end for an index one past it.
+    /// Inserts an element before `index`, or appends it if `index` is the length.
     pub(crate) fn insert(&mut self, heap: &mut Heap, index: usize, element: &[u8]) {
         if index == 0 {
             self.push(heap, End::Head, element);
@@ -189,23 +189,23 @@ impl List {
         self.len = self.len + usize::from(with.is_some()) - cut;
     }
 
-    /// Removes elements that are these bytes, no more than `most`, those nearest to one end. How many there were.
-    pub(crate) fn remove_equal(&mut self, heap: &mut Heap, element: &[u8], most: usize, from: End) -> usize {
-        self.log_undo(|list| list.inverse_of_remove_equal(element, most, from));
+    /// Removes up to `limit` occurrences of `element`, starting at one end. Returns the number removed.
+    pub(crate) fn remove_equal(&mut self, heap: &mut Heap, element: &[u8], limit: usize, from: End) -> usize {
+        self.log_undo(|list| list.inverse_of_remove_equal(element, limit, from));
         let mut removed = 0;
         self.account(heap, |list| {
             let (mut edited, mut last) = (0, 0);
             for step in 0..list.nodes.len() {
-                if removed == most {
+                if removed == limit {
                     break;
                 }
                 let at = if from == End::Head { step } else { list.nodes.len() - 1 - step };
-                let there = list.nodes[at].count_equal(element);
-                if there > 0 {
-                    let going = there.min(most - removed);
-                    let skip = if from == End::Head { 0 } else { there - going };
-                    list.edit_node(at, |node| node.remove_equal(element, skip, going));
-                    removed += going;
+                let matches = list.nodes[at].count_equal(element);
+                if matches > 0 {
+                    let to_remove = matches.min(limit - removed);
+                    let skip = if from == End::Head { 0 } else { matches - to_remove };
+                    list.edit_node(at, |node| node.remove_equal(element, skip, to_remove));
+                    removed += to_remove;
                     (edited, last) = (edited + 1, at);
                 }
             }
@@ -224,7 +224,7 @@ impl List {
         removed
     }
 
-    /// Keeps only the elements of these positions. What is cut off comes back if it is much, to be taken apart later.
+    /// Keeps only the elements in `keep`. If many nodes are removed, returns them to be freed later.
     #[must_use]
     pub(crate) fn trim(&mut self, heap: &mut Heap, keep: Range<usize>) -> Option<List> {
         let mut cut = List::default();
@@ -234,12 +234,12 @@ impl List {
                 let (at, within) = list.locate(keep.end);
                 let from = at + usize::from(within > 0);
                 if within > 0 {
-                    list.keep(at);
+                    list.preserve_node(at);
                     list.nodes[at].keep(0, within);
                 }
                 let mut tail = list.nodes.split_off(from);
                 list.buffer_bytes -= buffer_bytes_of(&tail);
-                list.keep_cut(&mut tail, from);
+                list.preserve_trimmed(&mut tail, from);
                 cut.nodes.append(&mut tail);
                 list.len = keep.end;
             }
@@ -249,10 +249,10 @@ impl List {
                 let (at, within) = if kept == 0 { (list.nodes.len(), 0) } else { list.locate(keep.start) };
                 let mut head = list.nodes.drain(..at).collect();
                 list.buffer_bytes -= buffer_bytes_of(&head);
-                list.keep_cut(&mut head, 0);
+                list.preserve_trimmed(&mut head, 0);
                 cut.nodes.append(&mut head);
                 if within > 0 {
-                    list.keep(0);
+                    list.preserve_node(0);
                     let first = &mut list.nodes[0];
                     first.keep(within, first.len());
                 }
@@ -270,7 +270,7 @@ impl List {
         None
     }
 
-    /// Frees nodes of about so many elements. How many elements; none when nothing is left.
+    /// Frees nodes holding about `budget` elements. Returns the number of elements freed, or zero when nothing is left.
     pub(crate) fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
         let mut freed = 0;
         self.account(heap, |list| {
@@ -288,10 +288,10 @@ impl List {
         freed
     }
 
-    /// Proves that its sums are right and its nodes whole.
+    /// Asserts that the totals are correct and the nodes are valid.
     ///
     /// # Panics
-    /// If something is not as it must be.
+    /// If an invariant is violated.
     pub(crate) fn check(&self) {
         self.nodes.iter().for_each(Node::check);
         assert!(self.nodes.iter().all(|node| node.len() > 0), "an empty node");
@@ -307,7 +307,7 @@ impl List {
         }
     }
 
-    /// The node of the element at `index`, which must be there, and its number in that node.
+    /// The node index and the index within that node of element `index`, which must exist.
     fn locate(&self, index: usize) -> (usize, usize) {
         if index <= self.len / 2 {
             let mut within = index;
@@ -318,18 +318,18 @@ impl List {
                 within -= node.len();
             }
         } else {
-            let mut behind = self.len - index;
+            let mut from_tail = self.len - index;
             for (at, node) in self.nodes.iter().enumerate().rev() {
-                if behind <= node.len() {
-                    return (at, node.len() - behind);
+                if from_tail <= node.len() {
+                    return (at, node.len() - from_tail);
                 }
-                behind -= node.len();
+                from_tail -= node.len();
             }
         }
-        unreachable!("the nodes' lengths are the list's")
+        unreachable!("node lengths add up to the list's length")
     }
 
-    /// Does something that may change how much memory it has.
+    /// Runs `change` and accounts for the list's change in size.
     fn account(&mut self, heap: &mut Heap, change: impl FnOnce(&mut List)) {
         let before = self.bytes();
         change(self);
@@ -337,7 +337,7 @@ impl List {
     }
 
     fn edit_node<T>(&mut self, at: usize, edit: impl FnOnce(&mut Node) -> T) -> T {
-        self.keep(at);
+        self.preserve_node(at);
         let node = &mut self.nodes[at];
         self.buffer_bytes -= node.buffer_bytes();
         let result = edit(node);
@@ -352,14 +352,13 @@ impl List {
     }
 
     fn take_node(&mut self, at: usize) -> Node {
-        let node = self.nodes.remove(at).expect("the caller has seen it");
+        let node = self.nodes.remove(at).expect("the node index is in range");
         self.buffer_bytes -= node.buffer_bytes();
-        self.keep_taken(at, &node);
+        self.preserve_removed(at, &node);
         node
     }
 
-    /// Joins the nodes from `first` to before `after`, which have changed, with each other and their neighbours where both are
-    /// small: so many small changes do not leave many small nodes.
+    /// Merges small nodes among the changed range `first..after` and its neighbours, so that repeated edits do not leave many small nodes.
     fn join(&mut self, first: usize, after: usize) {
         for at in (first.saturating_sub(1)..after).rev() {
             if at + 1 < self.nodes.len() && self.nodes[at].should_join(&self.nodes[at + 1]) {
@@ -369,9 +368,9 @@ impl List {
         }
     }
 
-    /// The same for all nodes, of which some may be empty.
+    /// Merges small nodes across the whole list and drops empty ones.
     fn join_all(&mut self) {
-        if self.leaving.is_some() {
+        if self.snapshot.is_some() {
             return self.drop_empty();
         }
         let mut kept: VecDeque<Node> = VecDeque::with_capacity(self.nodes.len());
@@ -385,7 +384,7 @@ impl List {
         self.nodes = kept;
     }
 
-    /// Gives back what the deque has too much. Amortised: three quarters of what it moved before are gone.
+    /// Shrinks the deque once it is less than a quarter full, which amortizes the copy.
     fn shrink(&mut self) {
         const CAPACITY_MIN: usize = 16;
         let capacity = self.nodes.capacity();
@@ -402,7 +401,7 @@ fn buffer_bytes_of(nodes: &VecDeque<Node>) -> usize {
 /// See [`List::walk`].
 pub(crate) struct Walk<'a> {
     nodes: vec_deque::Iter<'a, Node>,
-    /// Of the node that is walked through.
+    /// The unread bytes of the current node.
     rest: &'a [u8],
     toward: End,
 }
@@ -412,7 +411,7 @@ impl<'a> Iterator for Walk<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<&'a [u8]> {
-        // Toward the tail an element is taken from the head of what is left.
+        // Moving toward the tail takes elements from the head of the unread bytes.
         let from = self.toward.other();
         if self.rest.is_empty() {
             self.rest = match from {
@@ -426,7 +425,7 @@ impl<'a> Iterator for Walk<'a> {
 }
 
 impl View<'_> {
-    /// Shows the elements of a list from `index` on, no more than `count`.
+    /// Visits up to `count` elements of a list from `index`.
     pub(crate) fn visit_range(&self, index: usize, count: usize, visit: impl FnMut(&[u8])) {
         match self {
             View::Packed(pack) => pack.iter().skip(index).take(count).for_each(visit),
@@ -435,22 +434,22 @@ impl View<'_> {
         }
     }
 
-    /// Shows positions and elements of a list from one end on, while `visit` says so.
+    /// Visits a list's indexes and elements from one end until `visit` returns false.
     pub(crate) fn visit_from(&self, end: End, visit: &mut dyn FnMut(usize, &[u8]) -> bool) {
         let mut index = 0;
         let last = self.len().saturating_sub(1);
-        let mut show = |element: &[u8]| {
+        let mut visit_next = |element: &[u8]| {
             let position = if end == End::Head { index } else { last - index };
             index += 1;
             visit(position, element)
         };
-        let goes_on = |is_on: bool| is_on;
+        let identity = |continues: bool| continues;
         match (self, end) {
-            (View::Packed(pack), End::Head) => pack.iter().map(&mut show).all(goes_on),
-            // A pack is read in one direction only, and it is small.
-            (View::Packed(pack), End::Tail) => pack.iter().collect::<Vec<_>>().into_iter().rev().map(&mut show).all(goes_on),
-            (View::Large(Large::List(list), _), End::Head) => list.walk(0, End::Tail).map(&mut show).all(goes_on),
-            (View::Large(Large::List(list), _), End::Tail) => list.walk(last, End::Head).map(&mut show).all(goes_on),
+            (View::Packed(pack), End::Head) => pack.iter().map(&mut visit_next).all(identity),
+            // A pack can only be read forwards, but it is small.
+            (View::Packed(pack), End::Tail) => pack.iter().collect::<Vec<_>>().into_iter().rev().map(&mut visit_next).all(identity),
+            (View::Large(Large::List(list), _), End::Head) => list.walk(0, End::Tail).map(&mut visit_next).all(identity),
+            (View::Large(Large::List(list), _), End::Tail) => list.walk(last, End::Head).map(&mut visit_next).all(identity),
             _ => unreachable!("only a list has ends"),
         };
     }

@@ -1,8 +1,7 @@
-//! The elements of a large set or hash, found by their bytes.
+//! The elements of a large set or hash, indexed by their bytes.
 //!
-//! Each element is a record of its own, member or field as key, a hash's value as value, and they are in a [`Table`] like the
-//! keys of a partition. So nothing here grows or shrinks with a pause, `SCAN` of any length is stable, a member can be picked
-//! at random, and what is removed gives its memory back at once.
+//! Each element is its own record, with the member or field as its key, stored in a [`Table`] like the keys of a partition. As a result,
+//! resizing never pauses, `SCAN` is stable at any size, random picks are possible, and removals free memory immediately.
 
 use super::field_ttl;
 use super::order::{self, Direction, Order};
@@ -22,28 +21,28 @@ const DETACHED_BYTES_MIN: usize = 256 * 1024;
 /// Defragmentation returns a collection to the shard's heap once it is this many times smaller than that.
 const REATTACH_RATIO: usize = 4;
 
-/// See the head of this file.
+/// A hash table of element records.
 pub(crate) struct Members {
     table: Table,
     pub(super) store: ElementStore,
     seed: KeySeed,
-    /// Of all elements' records.
+    /// Total size of the elements' records.
     record_bytes: usize,
-    /// The last mark that was used, see [`super::snapshot_cursor`].
+    /// The last snapshot mark; see [`super::snapshot_cursor`].
     mark: u32,
-    leaving: Option<Box<Leaving>>,
+    snapshot: Option<Box<SnapshotCursor>>,
     pub(super) undo: UndoLog<OldMember>,
 }
 
-/// Where a member is, or would be. Good until the members change, so that what was looked at is not looked up again to change it.
+/// The result of looking up a member, so that a write need not repeat it. Valid until the collection changes.
 #[derive(Clone, Copy)]
-pub(crate) struct Seat {
+pub(crate) struct Lookup {
     hash: u32,
     found: Option<(Place, Handle)>,
 }
 
-impl Seat {
-    /// The member's record, if it is there.
+impl Lookup {
+    /// The member's record, if it exists.
     #[inline]
     pub(crate) fn record(self) -> Option<Handle> {
         self.found.map(|(_, handle)| handle)
@@ -74,27 +73,27 @@ impl Index<'_> {
     }
 }
 
-/// What leaves of each element.
+/// What a snapshot emits for each element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Elements {
     /// A member.
     Members,
     /// A field and its value.
     Pairs,
-    /// A field, its deadline and its value.
+    /// A field, its expiry time and its value.
     Timed,
 }
 
-/// What is still to leave of a set or a hash.
-struct Leaving {
-    what: Elements,
-    /// Elements with lower hashes have left, or were not there. `None` when that is so of all.
+/// Serialization progress of a set or a hash.
+struct SnapshotCursor {
+    format: Elements,
+    /// Elements with lower hashes have been emitted or are new. `None` once that holds for all.
     from: Option<u32>,
     early: Early,
 }
 
 impl Members {
-    /// Of elements that are all different.
+    /// Builds a collection from distinct elements.
     pub(crate) fn of<'e>(elements: impl Iterator<Item = (&'e [u8], &'e [u8])> + Clone, shard: &mut Shard) -> Members {
         let mut members = Members::with_capacity(&shard.config.key_seed, elements.clone().count(), &mut shard.heap);
         for (member, value) in elements {
@@ -103,7 +102,7 @@ impl Members {
         members
     }
 
-    /// None yet.
+    /// An empty collection.
     pub(crate) fn new(seed: &KeySeed) -> Members {
         Members {
             table: Table::of_elements(),
@@ -111,7 +110,7 @@ impl Members {
             seed: *seed,
             record_bytes: 0,
             mark: 0,
-            leaving: None,
+            snapshot: None,
             undo: UndoLog::default(),
         }
     }
@@ -123,11 +122,11 @@ impl Members {
         if count >= DETACHED_LEN_MIN {
             members.switch_store(heap, None);
         }
-        members.grow(heap, |table, heap| table.reserve(heap, count));
+        members.change_table(heap, |table, heap| table.reserve(heap, count));
         members
     }
 
-    /// What its elements are hashed with.
+    /// The seed of the element hash.
     pub(crate) fn seed(&self) -> KeySeed {
         self.seed
     }
@@ -155,68 +154,68 @@ impl Members {
         self.seek(heap, member).record()
     }
 
-    /// Asks the processor for where the table would have a member of this hash.
+    /// Prefetches the bucket for an element hash.
     #[inline]
     pub(super) fn prefetch(&self, hash: u32) {
         self.table.prefetch(hash);
     }
 
-    /// The same, later, for the record that seems to be that member's.
+    /// Prefetches the records that match an element hash. Call it some time after [`Members::prefetch`].
     #[inline]
     pub(super) fn prefetch_record(&self, heap: &Heap, hash: u32) {
         self.table.visit_candidates(hash, |handle| self.store.prefetch(heap, handle));
     }
 
-    /// Where a member is, or would be.
+    /// Looks up a member.
     #[inline]
-    pub(crate) fn seek(&self, heap: &Heap, member: &[u8]) -> Seat {
+    pub(crate) fn seek(&self, heap: &Heap, member: &[u8]) -> Lookup {
         let hash = self.seed.hash(member);
-        Seat { hash, found: self.table.find(hash, |handle| self.store.record(heap, handle).key() == member) }
+        Lookup { hash, found: self.table.find(hash, |handle| self.store.record(heap, handle).key() == member) }
     }
 
-    /// Puts a member without a value. Whether it is new; if not, nothing changes.
+    /// Adds a member without a value. Returns whether it is new; if not, nothing changes.
     pub(crate) fn add(&mut self, heap: &mut Heap, member: &[u8]) -> bool {
-        let seat = self.seek(heap, member);
-        let is_new = seat.found.is_none() && self.put_at(heap, seat, member, b"", None).0;
+        let lookup = self.seek(heap, member);
+        let is_new = lookup.found.is_none() && self.put_at(heap, lookup, member, b"", None).0;
         self.detach_if_big(heap, None);
         is_new
     }
 
-    /// Puts a member, or gives it another value. Whether it is new.
+    /// Inserts or updates a member. Returns whether it is new.
     pub(crate) fn set(&mut self, heap: &mut Heap, member: &[u8], value: &[u8]) -> bool {
         let (is_new, _) = self.put(heap, member, value);
         self.detach_if_big(heap, None);
         is_new
     }
 
-    /// The same, and its record's handle, which is good until the member gets a value of another length or is removed.
-    /// The caller must call [`Members::detach_if_big`] once it has indexed the handle.
+    /// Like [`Members::set`], but also returns the record's handle, which is valid until the value's length changes or the member is
+    /// removed. The caller must call [`Members::detach_if_big`] once it has indexed the handle.
     pub(crate) fn put(&mut self, heap: &mut Heap, member: &[u8], value: &[u8]) -> (bool, Handle) {
         self.put_until(heap, member, value, None)
     }
 
-    /// The same with a deadline in its record, which means something to the caller alone.
+    /// Like [`Members::put`], and stores an expiry time that only the caller interprets.
     #[inline]
     pub(crate) fn put_until(&mut self, heap: &mut Heap, member: &[u8], value: &[u8], deadline: Option<Deadline>) -> (bool, Handle) {
-        let seat = self.seek(heap, member);
-        self.put_at(heap, seat, member, value, deadline)
+        let lookup = self.seek(heap, member);
+        self.put_at(heap, lookup, member, value, deadline)
     }
 
-    /// The same where the member's seat was found.
+    /// Like [`Members::put_until`], for a member that has already been looked up.
     #[inline]
     pub(crate) fn put_at(
         &mut self,
         heap: &mut Heap,
-        seat: Seat,
+        lookup: Lookup,
         member: &[u8],
         value: &[u8],
         deadline: Option<Deadline>,
     ) -> (bool, Handle) {
-        let Seat { hash, found } = seat;
-        debug_assert!(found.is_none_or(|(_, handle)| self.store.record(heap, handle).key() == member), "the members have changed since");
+        let Lookup { hash, found } = lookup;
+        debug_assert!(found.is_none_or(|(_, handle)| self.store.record(heap, handle).key() == member), "the lookup is stale");
         let bytes = Shape::new(member.len(), value.len(), deadline).bytes();
-        self.undo.record(|| old_member(&self.store, heap, member, seat.record()));
-        let mark = if self.leaving.is_some() { self.leave_early(heap, hash, found.map(|(_, handle)| handle)) } else { 0 };
+        self.undo.record(|| old_member(&self.store, heap, member, lookup.record()));
+        let mark = if self.snapshot.is_some() { self.emit_early(heap, hash, found.map(|(_, handle)| handle)) } else { 0 };
         if let Some((_, handle)) = found
             && self.store.fits_exactly(heap, handle, bytes)
         {
@@ -229,111 +228,111 @@ impl Members {
         match found {
             Some((place, old)) => {
                 self.table.replace(place, new);
-                self.let_go(heap, old);
+                self.free_record(heap, old);
             }
-            None => self.grow(heap, |table, heap| table.insert(heap, hash, new)),
+            None => self.change_table(heap, |table, heap| table.insert(heap, hash, new)),
         }
         (found.is_none(), new)
     }
 
-    /// Whether it was there.
+    /// Removes a member. Returns whether it existed.
     pub(crate) fn remove(&mut self, heap: &mut Heap, member: &[u8]) -> bool {
         let hash = self.seed.hash(member);
         let Some((place, handle)) = self.table.find(hash, |handle| self.store.record(heap, handle).key() == member) else { return false };
         self.undo.record(|| old_member(&self.store, heap, member, Some(handle)));
-        if self.leaving.is_some() {
-            self.leave_early(heap, hash, Some(handle));
+        if self.snapshot.is_some() {
+            self.emit_early(heap, hash, Some(handle));
         }
-        self.grow(heap, |table, heap| table.remove(heap, place));
-        self.let_go(heap, handle);
+        self.change_table(heap, |table, heap| table.remove(heap, place));
+        self.free_record(heap, handle);
         true
     }
 
-    /// Some member, each as likely as the next, and its value. `None` if there are none. `chance` gives 64 random bits each time.
-    pub(crate) fn pick<'h>(&'h self, heap: &'h Heap, chance: impl FnMut() -> u64) -> Option<(&'h [u8], &'h [u8])> {
-        self.pick_record(heap, chance).map(pair)
+    /// A uniformly random member and its value, or `None` if the collection is empty. `rng` must return 64 random bits per call.
+    pub(crate) fn pick<'h>(&'h self, heap: &'h Heap, rng: impl FnMut() -> u64) -> Option<(&'h [u8], &'h [u8])> {
+        self.pick_record(heap, rng).map(pair)
     }
 
-    /// The same for its record.
-    pub(crate) fn pick_record<'h>(&'h self, heap: &'h Heap, mut chance: impl FnMut() -> u64) -> Option<Record<'h>> {
+    /// Like [`Members::pick`], but returns the record.
+    pub(crate) fn pick_record<'h>(&'h self, heap: &'h Heap, mut rng: impl FnMut() -> u64) -> Option<Record<'h>> {
         if self.table.len() == 0 {
             return None;
         }
-        // An empty place is no answer: drawing again keeps every member as likely as the next.
+        // Redraw after an empty slot, which keeps the choice uniform.
         loop {
-            if let Some(Entry { handle, .. }) = self.table.pick(chance()) {
+            if let Some(Entry { handle, .. }) = self.table.pick(rng()) {
                 return Some(self.store.record(heap, handle));
             }
         }
     }
 
-    /// Shows the members of some hashes, from `cursor` on. Returns where to go on, `None` at the end. A member that is there all
-    /// the time is shown at least once, whatever happens between two calls.
+    /// Visits one hash range from `cursor`. Returns the next cursor, or `None` at the end. A member that exists throughout the scan is
+    /// visited at least once, whatever changes between calls.
     pub(crate) fn scan<'h>(&'h self, heap: &'h Heap, cursor: u32, visit: &mut dyn FnMut(&'h [u8], &'h [u8])) -> Option<u32> {
         self.scan_records(heap, cursor, |record| visit(record.key(), record.value()))
     }
 
-    /// The same for their records.
+    /// Like [`Members::scan`], but visits records.
     pub(crate) fn scan_records<'h>(&'h self, heap: &'h Heap, cursor: u32, mut visit: impl FnMut(Record<'h>)) -> Option<u32> {
         self.table.visit_range(cursor, &mut |entry| visit(self.store.record(heap, entry.handle)))
     }
 
-    /// Shows every member and its value.
+    /// Visits every member and its value.
     pub(crate) fn visit<'h>(&'h self, heap: &'h Heap, visit: &mut dyn FnMut(&'h [u8], &'h [u8])) {
         self.visit_records(heap, |record| visit(record.key(), record.value()));
     }
 
-    /// Shows every member's record.
+    /// Visits every member's record.
     pub(crate) fn visit_records<'h>(&'h self, heap: &'h Heap, mut visit: impl FnMut(Record<'h>)) {
         self.table.visit(&mut |entry| visit(self.store.record(heap, entry.handle)));
     }
 
-    /// Begins to leave as it is now, see [`super::snapshot_cursor`]. O(1).
-    pub(crate) fn begin_leaving(&mut self, what: Elements) {
+    /// Starts a snapshot of the current contents; see [`super::snapshot_cursor`]. O(1).
+    pub(crate) fn begin_snapshot(&mut self, format: Elements) {
         self.mark = self.mark % MARK_MAX + 1;
-        self.leaving = Some(Box::new(Leaving { what, from: Some(0), early: Early::default() }));
+        self.snapshot = Some(Box::new(SnapshotCursor { format, from: Some(0), early: Early::default() }));
     }
 
-    /// Ends that, whatever has left.
-    pub(crate) fn end_leaving(&mut self) {
-        self.leaving = None;
+    /// Ends the snapshot, finished or not.
+    pub(crate) fn end_snapshot(&mut self) {
+        self.snapshot = None;
     }
 
-    /// Bytes that wait to leave beside the elements themselves; `None` if it does not leave.
-    pub(crate) fn early_bytes(&self) -> Option<usize> {
-        self.leaving.as_ref().map(|leaving| leaving.early.bytes())
+    /// Memory saved for the snapshot, or `None` if there is none in progress.
+    pub(crate) fn snapshot_saved_bytes(&self) -> Option<usize> {
+        self.snapshot.as_ref().map(|snapshot| snapshot.early.bytes())
     }
 
-    /// Gives the next elements that leave. Whether those were the last.
-    pub(crate) fn leave(&mut self, heap: &mut Heap, budget: Budget, out: &mut Packer) -> bool {
-        let Some(mut leaving) = self.leaving.take() else { return true };
-        if !leaving.early.give(out) {
+    /// Emits the next elements. Returns whether the snapshot is complete.
+    pub(crate) fn emit_next(&mut self, heap: &mut Heap, budget: Budget, out: &mut Packer) -> bool {
+        let Some(mut snapshot) = self.snapshot.take() else { return true };
+        if !snapshot.early.pop_into(out) {
             let (mut entries, mut seen) = (Vec::new(), 0);
-            while let Some(from) = leaving.from.filter(|_| seen < budget.len && !budget.is_spent(out)) {
+            while let Some(from) = snapshot.from.filter(|_| seen < budget.len && !budget.is_spent(out)) {
                 entries.clear();
                 let next = self.table.visit_range(from, &mut |entry| entries.push(entry));
                 if let Some(next) = next {
                     self.table.visit_range(next, &mut |entry| self.store.prefetch(heap, entry.handle));
                 }
-                if !leave_range(&mut self.store, heap, &entries, self.mark, leaving.what, budget, out) {
+                if !emit_range(&mut self.store, heap, &entries, self.mark, snapshot.format, budget, out) {
                     break;
                 }
-                leaving.from = next;
+                snapshot.from = next;
                 seen += entries.len().max(1);
             }
         }
-        let is_over = leaving.from.is_none() && leaving.early.is_empty();
-        self.leaving = Some(leaving);
-        is_over
+        let is_done = snapshot.from.is_none() && snapshot.early.is_empty();
+        self.snapshot = Some(snapshot);
+        is_done
     }
 
-    /// The element of this hash is about to change, to go, or to come: as it was it leaves now, unless it has. The mark that says
-    /// so, for the record that it becomes.
+    /// Call before an element is changed, removed or added. Emits its old record unless the snapshot already has it. Returns the mark for
+    /// the new record.
     #[cold]
-    fn leave_early(&mut self, heap: &Heap, hash: u32, old: Option<Handle>) -> u32 {
-        let Some(leaving) = self.leaving.as_mut().filter(|leaving| leaving.from.is_some_and(|from| hash >= from)) else { return 0 };
+    fn emit_early(&mut self, heap: &Heap, hash: u32, old: Option<Handle>) -> u32 {
+        let Some(snapshot) = self.snapshot.as_mut().filter(|snapshot| snapshot.from.is_some_and(|from| hash >= from)) else { return 0 };
         if let Some(old) = old.map(|old| self.store.record(heap, old)).filter(|old| old.access() != self.mark) {
-            push(leaving.early.pack(), old, leaving.what);
+            push(snapshot.early.pack(), old, snapshot.format);
         }
         self.mark
     }
@@ -393,63 +392,68 @@ impl Members {
         }
     }
 
-    /// Memory of the table that is outside of the heap.
+    /// The table's memory outside the heap.
     pub(crate) fn directory_bytes(&self) -> usize {
         self.table.directory_bytes()
     }
 
-    /// Memory of all elements' records.
+    /// Memory used by the elements' records.
     pub(crate) fn record_bytes(&self) -> usize {
         self.record_bytes
     }
 
-    /// Memory of all elements and of the table.
+    /// Memory used by the elements and the table.
     pub(crate) fn bytes(&self, _heap: &Heap) -> usize {
         let stats = self.table.stats();
         self.record_bytes + stats.buckets * LINE_BYTES + stats.directory_bytes
     }
 
-    /// Proves what the rest relies on.
+    /// Asserts the internal invariants.
     ///
     /// # Panics
-    /// If something is not as it must be.
+    /// If an invariant is violated.
     pub(crate) fn check(&self, heap: &Heap) {
         self.table.check();
         let mut record_bytes = 0;
         self.table.visit(&mut |entry| {
-            assert_eq!(self.seed.hash(self.store.record(heap, entry.handle).key()), entry.hash, "an element filed under another");
+            assert_eq!(
+                self.seed.hash(self.store.record(heap, entry.handle).key()),
+                entry.hash,
+                "an element is stored under the wrong hash"
+            );
             record_bytes += self.store.bytes_of(heap, entry.handle);
         });
         assert_eq!(record_bytes, self.record_bytes);
         self.store.check(record_bytes, self.table.stats().buckets * LINE_BYTES);
     }
 
-    /// Removes about so many elements, all of one piece of the table. How many, or one if that was empty; zero when nothing is left.
+    /// Frees about `budget` elements, a table segment at a time. Returns the number freed, counting an empty segment as one, or zero when
+    /// nothing is left.
     pub(crate) fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
         let (mut handles, mut freed) = (Vec::new(), 0);
         while freed < budget.max(1) {
             let mut more = false;
-            self.grow(heap, |table, heap| more = table.take_segment(heap, &mut handles));
+            self.change_table(heap, |table, heap| more = table.take_segment(heap, &mut handles));
             if !more {
-                // What is left of the directory goes as well, and is not accounted for any more.
-                self.grow(heap, |table, _| *table = Table::of_elements());
+                // Free the rest of the directory too, and stop accounting for it.
+                self.change_table(heap, |table, _| *table = Table::of_elements());
                 break;
             }
             freed += handles.len().max(1);
             for handle in handles.drain(..) {
-                self.let_go(heap, handle);
+                self.free_record(heap, handle);
             }
         }
         freed
     }
 
-    fn let_go(&mut self, heap: &mut Heap, handle: Handle) {
+    fn free_record(&mut self, heap: &mut Heap, handle: Handle) {
         self.record_bytes -= self.store.bytes_of(heap, handle);
         self.store.free(heap, handle);
     }
 
-    /// Does something that may change how much memory the table has elsewhere.
-    fn grow(&mut self, heap: &mut Heap, change: impl FnOnce(&mut Table, &mut Heap)) {
+    /// Modifies the table and accounts for its change in size.
+    fn change_table(&mut self, heap: &mut Heap, change: impl FnOnce(&mut Table, &mut Heap)) {
         let (before, blocks_before) = (self.table.directory_bytes(), heap.bytes_blocks());
         change(&mut self.table, heap);
         self.store.note_blocks(blocks_before, heap.bytes_blocks());
@@ -466,13 +470,13 @@ fn pair(record: Record<'_>) -> (&[u8], &[u8]) {
     (record.key(), record.value())
 }
 
-/// Gives the elements of one range of hashes. `false` if the budget did not allow all: those that have left are marked then.
-fn leave_range(
+/// Emits the elements of one hash range. Returns `false` if the budget ran out, after marking those already emitted.
+fn emit_range(
     store: &mut ElementStore,
     heap: &mut Heap,
     entries: &[Entry],
     mark: u32,
-    what: Elements,
+    format: Elements,
     budget: Budget,
     out: &mut Packer,
 ) -> bool {
@@ -482,12 +486,12 @@ fn leave_range(
             continue;
         }
         if budget.is_spent(out) {
-            entries[..index].iter().for_each(|left| record::set_access(store.bytes_mut(heap, left.handle), mark));
+            entries[..index].iter().for_each(|emitted| record::set_access(store.bytes_mut(heap, emitted.handle), mark));
             return false;
         }
-        push(out, record, what);
+        push(out, record, format);
     }
-    // Nobody asks for marks behind the walk, and so none stays when it is through.
+    // Marks behind the cursor are never read. Clearing them here leaves none after a complete scan.
     for entry in entries {
         if store.record(heap, entry.handle).access() == mark {
             record::set_access(store.bytes_mut(heap, entry.handle), 0);
@@ -496,8 +500,8 @@ fn leave_range(
     true
 }
 
-fn push(out: &mut Packer, record: Record<'_>, what: Elements) {
-    match what {
+fn push(out: &mut Packer, record: Record<'_>, format: Elements) {
+    match format {
         Elements::Members => out.push(record.key()),
         Elements::Pairs => out.push_pair(record.key(), record.value()),
         Elements::Timed => out.push_pair(record.key(), &field_ttl::stored(record.value(), record.deadline())),

@@ -1,11 +1,10 @@
-//! Values made of elements.
+//! Collection types: lists, sets, sorted sets, hashes and streams.
 //!
-//! A small collection is packed in its record ([`pack`]); one that outgrows [`PackLimits`] becomes a structure of its own
-//! ([`Large`]) that no command is slow on because of its size, and stays one. Its record then holds only its number. Streams are
-//! such structures from the first entry on ([`stream`]).
+//! A small collection is packed in its record ([`pack`]). One that outgrows [`PackLimits`] becomes a separate structure ([`Large`]) that
+//! stays fast at any size, and never converts back. Its record then holds only its ID. Streams are always large ([`stream`]).
 //!
-//! A command looks at a collection with [`Shard::view`], and changes one between [`Shard::open`] and [`Shard::close`]. What
-//! becomes of a large one that is removed is taken apart in slices by later ticks.
+//! A command reads a collection with [`Shard::view`] and modifies one between [`Shard::open`] and [`Shard::close`]. A deleted large
+//! collection is freed incrementally by later ticks.
 
 pub(crate) mod elements;
 pub(crate) mod excerpt;
@@ -39,30 +38,29 @@ use pack::{Pack, Packer};
 use ranked::Ranked;
 use stream::{Moments, NodeLimits, Stream};
 
-/// Bytes of elements above which a collection is not packed any more to be carried elsewhere. A log would have it in one entry, and writes
-/// a frame of at most 1 GiB.
-const CARRIED_BYTES_MAX: usize = if cfg!(test) { 4 << 20 } else { 768 << 20 };
+/// The largest collection, in element bytes, that can be packed for export. It must fit in one WAL entry, and a frame is at most 1 GiB.
+const PORTABLE_BYTES_MAX: usize = if cfg!(test) { 4 << 20 } else { 768 << 20 };
 
-/// A key holds a value of another kind.
+/// The key holds another type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WrongKind;
 
-/// Above which a collection of a kind is not packed any more. Redis' settings of the same meaning.
+/// The sizes above which collections are no longer packed. They match Redis' settings of the same meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PackLimits {
-    /// Fields of a hash, and bytes of a field or a value.
+    /// Maximum fields in a hash, and maximum bytes in a field or value.
     pub hash: (usize, usize),
-    /// Members of a set that are all whole numbers.
+    /// Maximum members in a set of integers.
     pub int_set: usize,
-    /// Members of a set, and bytes of one.
+    /// Maximum members in a set, and maximum bytes in a member.
     pub set: (usize, usize),
-    /// Members of a sorted set, and bytes of one.
+    /// Maximum members in a sorted set, and maximum bytes in a member.
     pub sorted_set: (usize, usize),
-    /// Elements of a list if positive; else bytes: 4, 8, 16, 32 or 64 KiB for -1 to -5, and for less as for -5.
+    /// If positive, maximum elements in a list. Otherwise maximum bytes: 4, 8, 16, 32 or 64 KiB for -1 to -5; lower values act as -5.
     pub list: i64,
-    /// Bytes of a HyperLogLog that does not have all its registers written out.
+    /// Maximum bytes in a sparse HyperLogLog.
     pub hyperloglog: usize,
-    /// Of a stream, which is never packed in its record: when a node of its entries is full.
+    /// The limits of one stream node. A stream is never packed in its record.
     pub stream: NodeLimits,
 }
 
@@ -84,77 +82,77 @@ impl Default for PackLimits {
 pub(crate) enum Large {
     Set(Members),
     Hash(Members),
-    /// A hash some of whose fields have deadlines.
+    /// A hash with field TTLs.
     TimedHash(TimedMembers),
     List(List),
     SortedSet(Ranked),
     Stream(Box<Stream>),
 }
 
-/// Names a large collection of one shard.
+/// Identifies a large collection within a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LargeId(u32);
 
-/// Bytes of the value of a large collection's record.
+/// The encoded size of a [`LargeId`].
 const ID_BYTES: usize = size_of::<u32>();
 
 impl LargeId {
-    /// The value of the record that names it.
+    /// The ID as stored in a record's value.
     #[inline]
     pub(crate) fn bytes(self) -> [u8; ID_BYTES] {
         self.0.to_le_bytes()
     }
 
-    /// What the record of a large collection says.
+    /// The ID in a large collection's record.
     #[inline]
     pub(crate) fn of(record: Record<'_>) -> LargeId {
         LargeId::of_value(record.value())
     }
 
-    /// What the value of such a record says.
+    /// The ID in the value of such a record.
     #[inline]
     pub(crate) fn of_value(value: &[u8]) -> LargeId {
-        // What else is known of it stands before its number.
-        LargeId(u32::from_le_bytes(*value.last_chunk().expect("the number of a large collection")))
+        // Any metadata precedes the ID.
+        LargeId(u32::from_le_bytes(*value.last_chunk().expect("the value ends with a collection ID")))
     }
 }
 
-/// The large collections of one shard, and those on their way out.
+/// A shard's large collections, including those waiting to be freed.
 #[derive(Default)]
 pub(crate) struct Larges {
     slots: Vec<Option<Large>>,
-    /// Which database each is in; [`NOWHERE`] if its record is gone.
-    homes: Vec<u16>,
+    /// The database of each collection, or [`NO_DB`] if its record was deleted.
+    dbs: Vec<u16>,
     free: Vec<u32>,
-    /// Nobody can find them any more.
-    doomed: Vec<Large>,
+    /// Unreachable collections that later ticks free.
+    pending_free: Vec<Large>,
     /// Deleted, but still needed by a snapshot or a savepoint.
     held: Vec<LargeId>,
     /// See [`Shard::guests_mut`].
     guests: Vec<Shard>,
 }
 
-/// No database has this number.
-const NOWHERE: u16 = u16::MAX;
+/// Not a valid database number.
+const NO_DB: u16 = u16::MAX;
 
 impl Larges {
     fn insert(&mut self, large: Large) -> LargeId {
         let id = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
-            self.homes.push(NOWHERE);
-            u32::try_from(self.slots.len() - 1).expect("there are fewer collections than bytes of memory")
+            self.dbs.push(NO_DB);
+            u32::try_from(self.slots.len() - 1).expect("the number of collections fits in a u32")
         });
         self.slots[id as usize] = Some(large);
         LargeId(id)
     }
 
-    /// The record that named it is gone.
-    pub(crate) fn doom(&mut self, id: LargeId) {
-        self.homes[id.0 as usize] = NOWHERE;
-        if self.is_leaving(id) || self.get(id).is_undo_active() {
+    /// Schedules a collection whose record was deleted to be freed.
+    pub(crate) fn free_later(&mut self, id: LargeId) {
+        self.dbs[id.0 as usize] = NO_DB;
+        if self.is_in_snapshot(id) || self.get(id).is_undo_active() {
             return self.held.push(id);
         }
-        self.doomed.extend(self.slots[id.0 as usize].take());
+        self.pending_free.extend(self.slots[id.0 as usize].take());
         self.free.push(id.0);
     }
 
@@ -168,84 +166,84 @@ impl Larges {
         self.slots.len() == self.free.len()
     }
 
-    /// A record of this database names it from now on, or of none that can be found.
-    pub(crate) fn settle(&mut self, id: LargeId, db: Option<Db>) {
-        self.homes[id.0 as usize] = db.map_or(NOWHERE, |db| db.0);
+    /// Sets a collection's database. `None` means that no visible record refers to it.
+    pub(crate) fn set_db(&mut self, id: LargeId, db: Option<Db>) {
+        self.dbs[id.0 as usize] = db.map_or(NO_DB, |db| db.0);
     }
 
-    /// Which database it is in.
-    pub(crate) fn home(&self, id: LargeId) -> Option<Db> {
-        Some(Db(self.homes[id.0 as usize])).filter(|db| db.0 != NOWHERE)
+    /// A collection's database.
+    pub(crate) fn db_of(&self, id: LargeId) -> Option<Db> {
+        Some(Db(self.dbs[id.0 as usize])).filter(|db| db.0 != NO_DB)
     }
 
-    /// Those of each of two databases are in the other now; without another, in none.
-    pub(crate) fn rehouse(&mut self, a: Db, b: Option<Db>) {
-        let b = b.map_or(NOWHERE, |b| b.0);
-        for home in &mut self.homes {
-            *home = match *home {
-                home if home == a.0 => b,
-                home if home == b && b != NOWHERE => a.0,
-                home => home,
+    /// Swaps the collections of two databases. If `b` is `None`, those of `a` no longer belong to any.
+    pub(crate) fn swap_dbs(&mut self, a: Db, b: Option<Db>) {
+        let b = b.map_or(NO_DB, |b| b.0);
+        for db in &mut self.dbs {
+            *db = match *db {
+                db if db == a.0 => b,
+                db if db == b && b != NO_DB => a.0,
+                db => db,
             };
         }
     }
 
-    /// Memory of those of each database, added to `totals`. O(n) in how many there are.
-    pub(crate) fn add_up(&self, heap: &Heap, totals: &mut [usize]) {
-        for (large, home) in self.slots.iter().zip(&self.homes) {
-            if let (Some(large), Some(total)) = (large, totals.get_mut(usize::from(*home))) {
+    /// Adds each database's collection memory to `totals`. O(n) in the number of collections.
+    pub(crate) fn add_bytes_by_db(&self, heap: &Heap, totals: &mut [usize]) {
+        for (large, db) in self.slots.iter().zip(&self.dbs) {
+            if let (Some(large), Some(total)) = (large, totals.get_mut(usize::from(*db))) {
                 *total += large.bytes(heap);
             }
         }
     }
 
-    /// Memory that they account for beside the heap's own.
+    /// The collections' memory outside the heap.
     pub(crate) fn directory_bytes(&self) -> usize {
-        self.slots.iter().flatten().chain(&self.doomed).map(Large::directory_bytes).sum()
+        self.slots.iter().flatten().chain(&self.pending_free).map(Large::directory_bytes).sum()
     }
 
-    /// Proves what the rest relies on.
+    /// Asserts the internal invariants.
     ///
     /// # Panics
-    /// If something is not as it must be.
+    /// If an invariant is violated.
     pub(crate) fn check(&self, heap: &Heap) {
         self.slots.iter().flatten().for_each(|large| large.check(heap));
-        assert_eq!(self.slots.iter().filter(|slot| slot.is_none()).count(), self.free.len(), "numbers that are free");
+        assert_eq!(self.slots.iter().filter(|slot| slot.is_none()).count(), self.free.len(), "number of free IDs");
     }
 
-    /// Memory of those that nobody can find any more, about: their elements'.
+    /// Approximate memory of deleted collections that are not yet freed, counting only their elements.
     pub(crate) fn removed_bytes(&self) -> usize {
-        self.doomed.iter().chain(self.held.iter().map(|id| self.get(*id))).map(Large::element_bytes).sum()
+        self.pending_free.iter().chain(self.held.iter().map(|id| self.get(*id))).map(Large::element_bytes).sum()
     }
 
-    /// How many that is.
+    /// The number of deleted collections that are not yet freed.
     pub(crate) fn removed_len(&self) -> usize {
-        self.doomed.len() + self.held.len()
+        self.pending_free.len() + self.held.len()
     }
 
-    /// Whether some wait to be taken apart.
-    pub(crate) fn has_doomed(&self) -> bool {
-        !self.doomed.is_empty()
+    /// Whether any collection is waiting to be freed.
+    pub(crate) fn has_pending_free(&self) -> bool {
+        !self.pending_free.is_empty()
     }
 
-    /// Elements that are still to be taken apart.
-    pub(crate) fn doomed_len(&self) -> usize {
-        self.doomed.iter().map(Large::len).sum()
+    /// The number of elements waiting to be freed.
+    pub(crate) fn pending_free_len(&self) -> usize {
+        self.pending_free.iter().map(Large::len).sum()
     }
 
     #[inline]
     pub(crate) fn get(&self, id: LargeId) -> &Large {
-        self.slots[id.0 as usize].as_ref().expect("its record is there")
+        self.slots[id.0 as usize].as_ref().expect("the ID refers to a live collection")
     }
 
     #[inline]
     fn get_mut(&mut self, id: LargeId) -> &mut Large {
-        self.slots[id.0 as usize].as_mut().expect("its record is there")
+        self.slots[id.0 as usize].as_mut().expect("the ID refers to a live collection")
     }
 }
 
 impl Large {
-    /// How many elements; pairs of a hash; entries of a stream and those that are pending.
+    /// The number of elements, of a hash's pairs, or of a stream's entries plus pending entries.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         match self {
@@ -257,7 +255,7 @@ impl Large {
         }
     }
 
-    /// All of it, packed. O(n).
+    /// Packs the whole collection. O(n).
     pub(crate) fn pack(&self, heap: &Heap) -> Vec<u8> {
         let mut packer = Packer::default();
         match self {
@@ -273,7 +271,7 @@ impl Large {
         packer.finish()
     }
 
-    /// Memory that goes when it goes.
+    /// The memory that deleting it would free.
     pub(crate) fn bytes(&self, heap: &Heap) -> usize {
         match self {
             Large::Set(members) | Large::Hash(members) => members.bytes(heap),
@@ -284,7 +282,7 @@ impl Large {
         }
     }
 
-    /// Of that, what the elements take. O(1).
+    /// The part of that memory used by elements. O(1).
     pub(crate) fn element_bytes(&self) -> usize {
         match self {
             Large::Set(members) | Large::Hash(members) => members.record_bytes(),
@@ -295,7 +293,7 @@ impl Large {
         }
     }
 
-    /// Of that, what is not in the heap.
+    /// The part of that memory outside the heap.
     fn directory_bytes(&self) -> usize {
         match self {
             Large::Set(members) | Large::Hash(members) => members.directory_bytes(),
@@ -306,7 +304,7 @@ impl Large {
         }
     }
 
-    /// Proves what the rest relies on.
+    /// Asserts the internal invariants.
     fn check(&self, heap: &Heap) {
         match self {
             Large::Set(members) | Large::Hash(members) => members.check(heap),
@@ -322,29 +320,29 @@ impl Large {
     pub(crate) fn members(&self) -> &Members {
         match self {
             Large::Set(members) | Large::Hash(members) => members,
-            _ => unreachable!("only sets and hashes are asked for members"),
+            _ => unreachable!("only sets and hashes have members"),
         }
     }
 
-    /// The same for changing.
+    /// Like [`Large::members`], for modification.
     #[inline]
     pub(crate) fn members_mut(&mut self) -> &mut Members {
         match self {
             Large::Set(members) | Large::Hash(members) => members,
-            _ => unreachable!("only sets and hashes are asked for members"),
+            _ => unreachable!("only sets and hashes have members"),
         }
     }
 
-    /// The fields of a hash some of which have deadlines, or are about to.
+    /// The fields of a hash with field TTLs, converting a plain hash if needed.
     pub(crate) fn timed_mut(&mut self) -> &mut TimedMembers {
         if let Large::Hash(members) = self {
-            // Without its elements a table is a few words.
+            // The empty placeholder is only a few machine words.
             let members = std::mem::replace(members, Members::new(&members.seed()));
             *self = Large::TimedHash(TimedMembers::of(members));
         }
         match self {
             Large::TimedHash(members) => members,
-            _ => unreachable!("only fields of hashes have deadlines"),
+            _ => unreachable!("only hashes have field TTLs"),
         }
     }
 
@@ -368,7 +366,7 @@ impl Large {
         }
     }
 
-    /// Takes about so many elements apart. How many; none when nothing is left.
+    /// Frees about `budget` elements. Returns the number freed, or zero when nothing is left.
     fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
         match self {
             Large::Set(members) | Large::Hash(members) => members.free_some(heap, budget),
@@ -385,17 +383,17 @@ impl Large {
     }
 }
 
-/// A collection seen in place.
+/// A borrowed view of a collection.
 #[derive(Clone, Copy)]
 pub(crate) enum View<'a> {
     Packed(Pack<'a>),
     Large(&'a Large, &'a Heap),
-    /// A hash some of whose fields have deadlines.
+    /// A hash with field TTLs.
     Timed(Timed<'a>),
 }
 
 impl View<'_> {
-    /// How many elements; pairs of a hash.
+    /// The number of elements, or of a hash's pairs.
     pub(crate) fn len(&self) -> usize {
         match self {
             View::Packed(pack) => pack.len(),
@@ -404,17 +402,17 @@ impl View<'_> {
         }
     }
 
-    /// Shows the elements of a list, in order, or the members of a set.
+    /// Visits the elements of a list, in order, or the members of a set.
     pub(crate) fn visit(&self, visit: &mut dyn FnMut(&[u8])) {
         match self {
             View::Packed(pack) => pack.iter().for_each(visit),
             View::Large(Large::Set(members), heap) => members.visit(heap, &mut |member, _| visit(member)),
             View::Large(Large::List(list), _) => list.walk(0, End::Tail).for_each(visit),
-            View::Large(..) | View::Timed(_) => unreachable!("others have more than elements"),
+            View::Large(..) | View::Timed(_) => unreachable!("only lists and sets have plain elements"),
         }
     }
 
-    /// Shows the fields of a hash.
+    /// Visits the fields of a hash.
     pub(crate) fn visit_fields(&self, visit: &mut dyn FnMut(Field<'_>)) {
         match self {
             View::Packed(pack) => pack.pairs().for_each(|(name, value)| visit(Field { name, value, deadline: None })),
@@ -424,7 +422,7 @@ impl View<'_> {
         }
     }
 
-    /// Shows the members of a sorted set and their scores, in order.
+    /// Visits the members of a sorted set and their scores, in order.
     pub(crate) fn visit_scored(&self, visit: &mut dyn FnMut(&[u8], f64)) {
         match self {
             View::Packed(pack) => pack.scored().for_each(|(member, score)| visit(member, score)),
@@ -434,16 +432,15 @@ impl View<'_> {
     }
 }
 
-/// A collection that is being changed.
+/// A collection opened for editing.
 pub(crate) enum Open {
-    /// A copy of its packed bytes, `None` if there was no such key. [`Shard::close`] puts them back.
+    /// A copy of the packed bytes, or `None` if the key does not exist. [`Shard::close`] stores them.
     Packed(Option<Vec<u8>>),
     /// Changed in place, see [`Shard::large_mut`].
     Large(OpenLarge),
 }
 
-/// A large collection that is being changed, and the record that names it, which stays where it is meanwhile: so it is looked up
-/// once for each command.
+/// A large collection opened for editing, and its record. The record does not move during the edit, so a command looks it up only once.
 #[derive(Clone, Copy)]
 pub(crate) struct OpenLarge {
     pub(crate) id: LargeId,
@@ -451,15 +448,15 @@ pub(crate) struct OpenLarge {
 }
 
 impl Shard {
-    /// Up to which size collections are packed. Those that are not packed any more stay as they are.
+    /// Sets the pack limits. Collections that are already large stay large.
     pub fn set_pack_limits(&mut self, limits: PackLimits) {
         self.pack_limits = limits;
     }
 
-    /// Reads a collection for a client: counts a hit or a miss and marks it as used. `None` if there is no such key.
+    /// Reads a collection for a client: counts a hit or a miss and marks it as used. `None` if the key does not exist.
     ///
     /// # Errors
-    /// If the key holds something else.
+    /// If the key holds another type.
     pub(crate) fn view(&mut self, db: Db, key: &Key<'_>, kind: Kind, now: u64) -> Result<Option<View<'_>>, WrongKind> {
         let Some(handle) = self.read_handle(db, key, now) else { return Ok(None) };
         let record = self.record(handle);
@@ -469,7 +466,7 @@ impl Shard {
         Ok(Some(self.view_or_guest(db, key, record, now)))
     }
 
-    /// The same without a trace.
+    /// Like [`Shard::view`], without side effects.
     pub(crate) fn peek_view(&self, db: Db, key: &Key<'_>, kind: Kind, now: u64) -> Result<Option<View<'_>>, WrongKind> {
         let Some(record) = self.live_record(db, key, now) else { return Ok(None) };
         if record.kind() != kind {
@@ -478,7 +475,7 @@ impl Shard {
         Ok(Some(self.view_or_guest(db, key, record, now)))
     }
 
-    /// The collection that a record of this shard is, or names.
+    /// The collection that a record of this shard holds or refers to.
     pub(crate) fn view_of<'s>(&'s self, record: Record<'s>, now: u64) -> View<'s> {
         let tag = record.tag();
         if tag.is_timed() {
@@ -490,30 +487,29 @@ impl Shard {
         }
     }
 
-    /// The hash with deadlines that a record of this shard is, or names.
+    /// The hash with field TTLs that a record of this shard holds or refers to.
     fn timed_of<'s>(&'s self, record: Record<'s>, now: u64) -> Timed<'s> {
         if !record.tag().is_large() {
-            let (_, packed) = FieldEnds::take(record.value()).expect("what every hash of this form begins with");
+            let (_, packed) = FieldEnds::take(record.value()).expect("the value starts with expiry bounds");
             return Timed::packed(Pack::trusted(packed), now);
         }
         match self.larges.get(LargeId::of(record)) {
             Large::TimedHash(members) => Timed::large(members, &self.heap, now),
-            _ => unreachable!("the record says that its fields have deadlines"),
+            _ => unreachable!("the record is tagged as a hash with field TTLs"),
         }
     }
 
-    /// Begins to change a collection, which may not be there yet. Nothing else may happen to the shard before
-    /// [`Shard::close`], except to what this returns.
+    /// Opens a collection for editing. The key need not exist. Until [`Shard::close`], only the returned collection may change.
     ///
     /// # Errors
-    /// If the key holds something else.
+    /// If the key holds another type.
     #[inline]
     pub(crate) fn open(&mut self, db: Db, key: &Key<'_>, kind: Kind, now: u64) -> Result<Open, WrongKind> {
         let found = self.locate_live(db, key, now).map(|(_, handle)| handle);
         self.open_at(found, db, key, kind)
     }
 
-    /// The same where it is known which live record the key has, if it has one.
+    /// Like [`Shard::open`], given the key's live record, if any.
     #[inline]
     pub(crate) fn open_at(&mut self, found: Option<Handle>, db: Db, key: &Key<'_>, kind: Kind) -> Result<Open, WrongKind> {
         let Some(handle) = found else { return Ok(Open::Packed(None)) };
@@ -525,25 +521,25 @@ impl Shard {
             return Ok(Open::Packed(Some(record.value().to_vec())));
         }
         let id = LargeId::of(record);
-        self.leave_before_change(db, key);
+        self.before_change(db, key);
         Ok(Open::Large(OpenLarge { id, record: handle }))
     }
 
-    /// A large collection, for reading, and the heap that its elements are in.
+    /// A large collection and the heap that holds its elements.
     #[inline]
     pub(crate) fn large(&self, id: LargeId) -> (&Large, &Heap) {
         (self.larges.get(id), &self.heap)
     }
 
-    /// A large collection that was opened, and what changing it takes.
+    /// An opened large collection and its heap, for modification.
     #[inline]
     pub(crate) fn large_mut(&mut self, id: LargeId) -> (&mut Large, &mut Heap) {
         (self.larges.get_mut(id), &mut self.heap)
     }
 
-    /// Changes a large collection with this tag where it is; `found` is the live record of its key. `None`, and nothing has happened, if it
-    /// is packed or something else: what there is to open and to close for any collection is more than one element takes. `change` also says
-    /// whether it has changed anything.
+    /// Modifies a large collection with this tag in place; `found` is the key's live record. This fast path exists because the generic open
+    /// and close cost more than changing one element. `change` returns its result and whether it modified anything. Returns `None` without
+    /// changes if the value is packed or has another tag.
     #[inline]
     pub(crate) fn change_large<R>(
         &mut self,
@@ -560,7 +556,7 @@ impl Shard {
             return None;
         }
         let open = OpenLarge { id: LargeId::of(record), record: handle };
-        self.leave_before_change(db, key);
+        self.before_change(db, key);
         let (large, heap) = self.large_mut(open.id);
         let (result, has_changed) = change(large, heap);
         if has_changed {
@@ -569,8 +565,7 @@ impl Shard {
         Some(result)
     }
 
-    /// Ends a change of a packed collection that has changed something: puts the bytes, or removes the key if nothing is left.
-    /// The deadline stays. What it held must not have been large.
+    /// Stores a modified packed collection, deleting the key if it is empty. Keeps the key's TTL. The old value must not be large.
     pub(crate) fn close(&mut self, db: Db, key: &Key<'_>, kind: Kind, packed: &[u8], now: u64) {
         if Pack::trusted(packed).len() == 0 {
             self.delete(db, key, now);
@@ -579,17 +574,16 @@ impl Shard {
         }
     }
 
-    /// Ends a change of a packed collection that has become a large one. The deadline stays.
+    /// Stores a packed collection that has become large. Keeps the key's TTL.
     pub(crate) fn close_as_large(&mut self, db: Db, key: &Key<'_>, kind: Kind, large: Large, now: u64) {
         let id = self.larges.insert(large);
         self.put_tagged(db, key, Tag::large(kind), &id.bytes(), Expiry::Keep, now);
     }
 
-    /// Ends a change of a large collection that has changed something: it counts as used, and its key is removed if nothing
-    /// is left.
+    /// Finishes the edit of a modified large collection: counts an access, and deletes the key if it is empty.
     #[inline]
     pub(crate) fn close_large(&mut self, db: Db, key: &Key<'_>, open: OpenLarge, now: u64) {
-        debug_assert_eq!(self.locate_live(db, key, now).map(|(_, handle)| handle), Some(open.record), "the record has moved meanwhile");
+        debug_assert_eq!(self.locate_live(db, key, now).map(|(_, handle)| handle), Some(open.record), "the record moved during the edit");
         if self.larges.get(open.id).len() == 0 {
             self.delete(db, key, now);
         } else {
@@ -597,26 +591,25 @@ impl Shard {
         }
     }
 
-    /// Whether a key can be given away in one piece, by [`Shard::export`] or as the payload of `DUMP`: all but the very longest
-    /// collections can, and what is absent.
+    /// Whether a key can be exported in one piece, by [`Shard::export`] or as a `DUMP` payload. True for missing keys and for all but the
+    /// very largest collections.
     pub fn is_portable(&self, db: Db, key: &Key<'_>, now: u64) -> bool {
-        self.value_bytes(db, key, now) <= CARRIED_BYTES_MAX
+        self.value_bytes(db, key, now) <= PORTABLE_BYTES_MAX
     }
 
-    /// About how many bytes a key's value has; none if there is no such key. O(1).
+    /// The approximate size of a key's value, or zero if the key does not exist. O(1).
     pub fn value_bytes(&self, db: Db, key: &Key<'_>, now: u64) -> usize {
         let Some(record) = self.live_record(db, key, now) else { return 0 };
         if record.tag().is_large() { self.larges.get(LargeId::of(record)).element_bytes() } else { record.value().len() }
     }
 
-    /// The value that a record would have if its large collection were packed, if it is one.
+    /// The packed value of a record's large collection, or `None` if it has none.
     pub(crate) fn flattened(&self, record: Record<'_>) -> Option<Vec<u8>> {
         let packed = record.tag().is_large().then(|| self.larges.get(LargeId::of(record)).pack(&self.heap))?;
         Some(if record.tag().is_timed() { field_ttl::value_of(&packed) } else { packed })
     }
 
-    /// Makes a large hash of packed fields with deadlines, if there are too many or too long ones for a record. The bytes were
-    /// checked.
+    /// Builds a large hash from validated packed fields with TTLs, if they exceed the pack limits.
     pub(crate) fn unpacked_timed(&mut self, packed: &[u8]) -> Option<LargeId> {
         let pack = Pack::trusted(packed);
         let (count_max, bytes_max) = self.pack_limits.hash;
@@ -627,10 +620,10 @@ impl Shard {
         Some(self.larges.insert(Large::TimedHash(members)))
     }
 
-    /// Makes a large collection of packed elements, if there are too many or too long ones for a record. The bytes were checked.
+    /// Builds a large collection from validated packed elements, if they exceed the pack limits.
     pub(crate) fn unpacked(&mut self, kind: Kind, packed: &[u8]) -> Option<LargeId> {
         if kind == Kind::Stream {
-            let stream = Box::new(Stream::unpack(packed, self.pack_limits.stream).expect("the caller has checked it"));
+            let stream = Box::new(Stream::unpack(packed, self.pack_limits.stream).expect("the caller validated the bytes"));
             self.heap.note_directory(0, stream.bytes());
             return Some(self.larges.insert(Large::Stream(stream)));
         }
@@ -651,7 +644,7 @@ impl Shard {
 
     fn large_of(&mut self, kind: Kind, pack: &Pack<'_>) -> Large {
         match kind {
-            Kind::String | Kind::Stream => unreachable!("they are not made of elements"),
+            Kind::String | Kind::Stream => unreachable!("strings and streams have no packed elements"),
             Kind::Set => Large::Set(Members::of(pack.iter().map(|member| (member, &b""[..])), self)),
             Kind::Hash => Large::Hash(Members::of(pack.pairs(), self)),
             Kind::List => Large::List(List::of(pack.iter(), &mut self.heap)),
@@ -659,7 +652,7 @@ impl Shard {
         }
     }
 
-    /// Puts the first elements of a collection of which more come, replacing whatever was there.
+    /// Stores the first part of a multi-part collection, replacing any existing value.
     pub(crate) fn import_part(&mut self, db: Db, key: &Key<'_>, part: Record<'_>, now: u64) {
         let expiry = part.deadline().map_or(Expiry::Never, Expiry::At);
         if part.kind() == Kind::Stream {
@@ -677,7 +670,8 @@ impl Shard {
         self.set_access(db, key, part.access());
     }
 
-    /// Adds elements to it. `false` if it is not there, of another kind, or has one of them: then what it holds is of no use.
+    /// Appends a further part. Returns `false` if the key is missing, has another type or already has one of the elements; its contents are
+    /// then unusable.
     pub(crate) fn import_more(&mut self, db: Db, key: &Key<'_>, part: Record<'_>, now: u64) -> bool {
         self.indexing.note_key(db, key.bytes);
         let Some(record) = self.live_record(db, key, 0).filter(|record| record.tag() == part.tag().with_large(true)) else { return false };
@@ -688,13 +682,13 @@ impl Shard {
             Large::Hash(members) => pack.pairs().all(|(field, value)| members.set(heap, field, value)),
             Large::TimedHash(members) => {
                 let are_new = field_ttl::fields(&pack).all(|field| members.set(heap, field.name, field.value, field.deadline));
-                let found = self.locate(db, key).expect("just seen");
-                self.renew_ends(db, key.partition(), found, id, now);
+                let found = self.locate(db, key).expect("the key was just found");
+                self.update_field_ends(db, key.partition(), found, id, now);
                 are_new
             }
             Large::Stream(stream) => {
                 let before = stream.bytes();
-                let is_next = stream.take_in(part.value(), limits).is_some();
+                let is_next = stream.append_part(part.value(), limits).is_some();
                 heap.note_directory(before, stream.bytes());
                 is_next
             }
@@ -706,28 +700,28 @@ impl Shard {
         }
     }
 
-    /// A part of a stream that nobody can find any more.
+    /// Schedules an unreachable part of a stream to be freed.
     pub(crate) fn doom_stream_part(&mut self, part: Stream) {
         self.heap.note_directory(0, part.bytes());
-        self.doom_part(Large::Stream(Box::new(part)));
+        self.free_part_later(Large::Stream(Box::new(part)));
     }
 
-    /// A part of a large collection that nobody can find any more.
-    pub(crate) fn doom_part(&mut self, part: Large) {
-        self.larges.doomed.push(part);
+    /// Schedules an unreachable part of a large collection to be freed.
+    pub(crate) fn free_part_later(&mut self, part: Large) {
+        self.larges.pending_free.push(part);
     }
 
-    /// Takes large collections apart that nobody can find any more. How many elements were touched.
-    pub(crate) fn free_doomed_larges(&mut self, budget: usize) -> usize {
+    /// Frees deleted large collections incrementally. Returns the number of elements processed.
+    pub(crate) fn free_pending_larges(&mut self, budget: usize) -> usize {
         let mut done = 0;
         while done < budget {
-            let Some(large) = self.larges.doomed.last_mut() else { break };
+            let Some(large) = self.larges.pending_free.last_mut() else { break };
             match large.free_some(&mut self.heap, budget - done) {
                 0 => {
-                    // An empty table may still have room.
+                    // An empty table may still hold memory.
                     let left = large.directory_bytes();
                     self.heap.note_directory(left, 0);
-                    self.larges.doomed.pop();
+                    self.larges.pending_free.pop();
                 }
                 freed => done += freed,
             }
@@ -743,15 +737,15 @@ impl PackLimits {
         pack.len() <= count_max && pack.iter().all(|element| element.len() <= bytes_max)
     }
 
-    /// Whether a set does.
+    /// Whether a set stays packed.
     pub(crate) fn fits_set(&self, pack: &Pack<'_>) -> bool {
         let (count_max, bytes_max) = self.set;
         (pack.len() <= count_max && pack.iter().all(|member| member.len() <= bytes_max)) || self.fits_int_set(pack)
     }
 
-    /// Whether a list of so many elements and so many packed bytes does.
+    /// Whether a list of `count` elements and `bytes` packed bytes stays packed.
     pub(crate) fn fits_list(&self, count: usize, bytes: usize) -> bool {
-        /// Of a list that is limited by its elements, which may be long.
+        /// Byte limit for a list that is limited by count, since its elements may be long.
         const BYTES_MAX: usize = 8 << 10;
         match usize::try_from(self.list) {
             Ok(count_max) => count <= count_max.max(1) && bytes <= BYTES_MAX,
@@ -759,19 +753,19 @@ impl PackLimits {
         }
     }
 
-    /// Whether a sorted set does.
+    /// Whether a sorted set stays packed.
     pub(crate) fn fits_sorted_set(&self, pack: &Pack<'_>) -> bool {
         let (count_max, bytes_max) = self.sorted_set;
         pack.len() <= count_max && pack.scored().all(|(member, _)| member.len() <= bytes_max)
     }
 
-    /// Whether a set is one of few whole numbers.
+    /// Whether a set is a small set of integers.
     pub(crate) fn fits_int_set(&self, pack: &Pack<'_>) -> bool {
-        pack.len() <= self.int_set && pack.iter().all(is_whole_number)
+        pack.len() <= self.int_set && pack.iter().all(is_integer)
     }
 }
 
-/// Whether a member is a number that Redis keeps as one.
-fn is_whole_number(member: &[u8]) -> bool {
+/// Whether Redis would store the member as an integer.
+fn is_integer(member: &[u8]) -> bool {
     crate::number::parse_i64(member).is_some()
 }

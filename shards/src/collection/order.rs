@@ -1,20 +1,18 @@
-//! The order of a large sorted set: records by score, found by place.
+//! The score index of a large sorted set: an order-statistic B+tree of records.
 //!
-//! A B+tree whose inner nodes know how many entries each child has, and the first of them. So the place of an entry, the
-//! entry at a place, and the place where a bound falls are each one way down. Entries are the score and the record's handle;
-//! the order among equal scores is the caller's, who can read records.
+//! Inner nodes store each child's entry count and first entry, so finding an entry's rank, the entry at a rank or the rank of a bound takes
+//! one descent. An entry is a score and a record handle. The caller, which can read records, breaks ties between equal scores.
 //!
-//! Nodes are allocations of their own, so that nothing grows with a pause. They need not be half full: two neighbours are
-//! joined when they fit well into one, and a node that is full at its end goes on in an empty one, which keeps a set dense
-//! that grows at its end.
+//! Each node is a separate allocation, so growth never pauses. Nodes need not be half full: two neighbours merge when they fit well into
+//! one, and appending to a full node starts an empty one, which keeps an append-only set dense.
 
 use crate::storage::heap::{Handle, Relocation};
 use std::ops::Range;
 
-/// Most entries of a leaf, and children of an inner node.
+/// Maximum entries in a leaf, and maximum children of an inner node.
 const WIDTH_MAX: usize = 64;
 
-/// Neighbours that have no more together are joined: well below the most, so that a set that breathes does not split again.
+/// Neighbours with at most this combined width merge. Well below the maximum, so that a set whose size oscillates does not split again.
 const JOINED_MAX: usize = WIDTH_MAX * 3 / 4;
 
 const LEAF_BYTES: usize = size_of::<Entries>();
@@ -27,7 +25,7 @@ pub(crate) struct Entry {
     pub(crate) handle: Handle,
 }
 
-/// Which way to walk.
+/// The direction of a traversal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Direction {
     /// From the lowest score up.
@@ -36,11 +34,11 @@ pub(crate) enum Direction {
     Down,
 }
 
-/// See the head of this file.
+/// An order-statistic B+tree.
 #[derive(Default)]
 pub(crate) struct Order {
     root: Option<Node>,
-    /// Of all nodes.
+    /// Total size of the nodes.
     bytes: usize,
 }
 
@@ -53,11 +51,11 @@ struct Inner {
     /// The first entry of each child.
     firsts: Entries,
     counts: [u32; WIDTH_MAX],
-    /// Never grows beyond the room it was made with.
+    /// Never grows beyond its initial capacity.
     children: Vec<Node>,
 }
 
-/// Scores apart from handles: a search reads many of the one and few of the other.
+/// Scores and handles are in separate arrays, because a search reads many scores and few handles.
 #[derive(Clone)]
 struct Entries {
     len: usize,
@@ -66,17 +64,17 @@ struct Entries {
 }
 
 impl Order {
-    /// How many entries.
+    /// The number of entries.
     pub(crate) fn len(&self) -> usize {
         self.root.as_ref().map_or(0, Node::len)
     }
 
-    /// Memory of all nodes.
+    /// Memory used by the nodes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// How many entries are `before` something: those for which it holds must come first.
+    /// The number of entries for which `before` holds. They must precede all others.
     pub(crate) fn place(&self, mut before: impl FnMut(Entry) -> bool) -> usize {
         let (mut place, mut next) = (0, self.root.as_ref());
         while let Some(node) = next {
@@ -92,9 +90,9 @@ impl Order {
         place
     }
 
-    /// The entry at a place that there is.
+    /// The entry at a rank, which must exist.
     pub(crate) fn at(&self, mut place: usize) -> Entry {
-        let mut node = self.root.as_ref().expect("a place in it");
+        let mut node = self.root.as_ref().expect("the rank is in range");
         loop {
             match node {
                 Node::Leaf(entries) => return entries.get(place),
@@ -107,21 +105,21 @@ impl Order {
         }
     }
 
-    /// Puts an entry at a place; those from there on move up.
+    /// Inserts an entry at a rank, shifting later entries up.
     pub(crate) fn insert(&mut self, place: usize, entry: Entry) {
         self.insert_by(&mut ToGap(place), entry);
     }
 
-    /// Puts an entry in its place, in one way down. Of those with its score, the ones that are `before` it come first.
+    /// Inserts an entry by score in one descent. Among equal scores, it follows those for which `before` holds.
     pub(crate) fn insert_scored(&mut self, entry: Entry, before: impl FnMut(Handle) -> bool) {
         self.insert_by(&mut ToScoredGap(entry.score, before), entry);
     }
 
-    fn insert_by(&mut self, way: &mut impl Way, entry: Entry) {
+    fn insert_by(&mut self, descent: &mut impl Descent, entry: Entry) {
         let bytes = &mut self.bytes;
         let root = self.root.get_or_insert_with(|| Node::leaf(Entries::new(), bytes));
-        if let Some(right) = root.insert(way, entry, bytes) {
-            let left = self.root.take().expect("just there");
+        if let Some(right) = root.insert(descent, entry, bytes) {
+            let left = self.root.take().expect("the root exists");
             let mut inner = Inner::new();
             inner.put(0, left);
             inner.put(1, right);
@@ -129,20 +127,20 @@ impl Order {
         }
     }
 
-    /// Takes the entry out of a place that there is; those behind it move down.
+    /// Removes the entry at a rank, which must exist, shifting later entries down.
     pub(crate) fn remove(&mut self, place: usize) -> Entry {
         self.remove_by(&mut ToPlace(place))
     }
 
-    /// Takes out the last of those with this score that hold `up_to` something, in one way down. There must be one, and all before it
-    /// must hold it too.
+    /// Removes the last entry with this score for which `up_to` holds, in one descent. There must be one, and `up_to` must also hold for
+    /// all earlier entries with this score.
     pub(crate) fn remove_scored(&mut self, score: f64, up_to: impl FnMut(Handle) -> bool) -> Entry {
         self.remove_by(&mut ToScored(score, up_to))
     }
 
-    fn remove_by(&mut self, way: &mut impl Way) -> Entry {
-        let root = self.root.as_mut().expect("a place in it");
-        let entry = root.remove(way, &mut self.bytes);
+    fn remove_by(&mut self, descent: &mut impl Descent) -> Entry {
+        let root = self.root.as_mut().expect("the rank is in range");
+        let entry = root.remove(descent, &mut self.bytes);
         while let Some(Node::Inner(inner)) = &mut self.root
             && inner.children.len() == 1
         {
@@ -188,7 +186,7 @@ impl Order {
         }
     }
 
-    /// Shows the entries at some places, all of which there are.
+    /// Visits the entries in a range of ranks, all of which must exist.
     pub(crate) fn visit(&self, places: Range<usize>, direction: Direction, visit: &mut dyn FnMut(Entry)) {
         if let Some(root) = &self.root
             && !places.is_empty()
@@ -197,7 +195,7 @@ impl Order {
         }
     }
 
-    /// Gives back the memory of the last leaf. `false` if there was none. The order is only good for more of the same after it.
+    /// Frees the last leaf, or returns `false` if there is none. Afterwards the tree supports only further calls of this method.
     pub(crate) fn free_leaf(&mut self) -> bool {
         let Some(root) = &mut self.root else { return false };
         if root.free_leaf(&mut self.bytes) {
@@ -206,7 +204,7 @@ impl Order {
         true
     }
 
-    /// Proves that counts and first entries are what they say, and that entries are `in_order`.
+    /// Asserts that the cached counts and first entries are correct, and that entries are `in_order`.
     ///
     /// # Panics
     /// If they are not.
@@ -223,18 +221,18 @@ impl Order {
     }
 }
 
-/// The way from the root down to an entry, or to a gap between two.
-trait Way {
-    /// The child in which it goes on.
+/// Guides a descent from the root to an entry, or to a gap between entries.
+trait Descent {
+    /// The child to descend into.
     fn child(&mut self, inner: &Inner) -> usize;
-    /// Where in a leaf it ends.
+    /// The final index in the leaf.
     fn place(&mut self, leaf: &Entries) -> usize;
 }
 
-/// To the entry at a place that there is.
+/// To the entry at an existing rank.
 struct ToPlace(usize);
 
-impl Way for ToPlace {
+impl Descent for ToPlace {
     fn child(&mut self, inner: &Inner) -> usize {
         let at;
         (at, self.0) = inner.child_of(self.0);
@@ -246,10 +244,10 @@ impl Way for ToPlace {
     }
 }
 
-/// To the gap in front of a place.
+/// To the gap before a rank.
 struct ToGap(usize);
 
-impl Way for ToGap {
+impl Descent for ToGap {
     fn child(&mut self, inner: &Inner) -> usize {
         let at;
         (at, self.0) = inner.child_for(self.0);
@@ -261,10 +259,10 @@ impl Way for ToGap {
     }
 }
 
-/// To the gap behind all with a lower score, and behind those with this score that come before.
+/// To the gap after all lower scores and after the equal scores for which the predicate holds.
 struct ToScoredGap<F>(f64, F);
 
-impl<F: FnMut(Handle) -> bool> Way for ToScoredGap<F> {
+impl<F: FnMut(Handle) -> bool> Descent for ToScoredGap<F> {
     fn child(&mut self, inner: &Inner) -> usize {
         inner.firsts.count_before(self.0, &mut self.1).saturating_sub(1)
     }
@@ -274,16 +272,16 @@ impl<F: FnMut(Handle) -> bool> Way for ToScoredGap<F> {
     }
 }
 
-/// To the entry in front of such a gap.
+/// To the entry just before that gap.
 struct ToScored<F>(f64, F);
 
-impl<F: FnMut(Handle) -> bool> Way for ToScored<F> {
+impl<F: FnMut(Handle) -> bool> Descent for ToScored<F> {
     fn child(&mut self, inner: &Inner) -> usize {
-        inner.firsts.count_before(self.0, &mut self.1).checked_sub(1).expect("an entry that is there")
+        inner.firsts.count_before(self.0, &mut self.1).checked_sub(1).expect("the entry exists")
     }
 
     fn place(&mut self, leaf: &Entries) -> usize {
-        leaf.count_before(self.0, &mut self.1).checked_sub(1).expect("an entry that is there")
+        leaf.count_before(self.0, &mut self.1).checked_sub(1).expect("the entry exists")
     }
 }
 
@@ -305,7 +303,7 @@ impl Node {
         }
     }
 
-    /// Entries below it.
+    /// The number of entries in the subtree.
     fn len(&self) -> usize {
         match self {
             Node::Leaf(entries) => entries.len,
@@ -313,7 +311,7 @@ impl Node {
         }
     }
 
-    /// Entries or children of its own.
+    /// The number of direct entries or children.
     fn width(&self) -> usize {
         match self {
             Node::Leaf(entries) => entries.len,
@@ -328,11 +326,11 @@ impl Node {
         }
     }
 
-    /// What did not fit goes into a node to the right of this one.
-    fn insert(&mut self, way: &mut impl Way, entry: Entry, bytes: &mut usize) -> Option<Node> {
+    /// Returns the new right sibling if the node split.
+    fn insert(&mut self, descent: &mut impl Descent, entry: Entry, bytes: &mut usize) -> Option<Node> {
         match self {
             Node::Leaf(entries) => {
-                let place = way.place(entries);
+                let place = descent.place(entries);
                 if entries.len < WIDTH_MAX {
                     entries.insert(place, entry);
                     return None;
@@ -346,44 +344,45 @@ impl Node {
                 Some(Node::leaf(right, bytes))
             }
             Node::Inner(inner) => {
-                let at = way.child(inner);
-                let Some(new) = inner.children[at].insert(way, entry, bytes) else {
+                let at = descent.child(inner);
+                let Some(new) = inner.children[at].insert(descent, entry, bytes) else {
                     inner.counts[at] += 1;
-                    // What comes before the first of another child goes to the end of the one before.
+                    // Only the first child's first entry can change: an entry that precedes another child goes to the end of the previous
+                    // one.
                     if at == 0 {
                         inner.firsts.set(0, inner.children[0].first());
                     }
                     return None;
                 };
-                inner.note(at);
-                inner.take_in(at + 1, new).map(|right| Node::inner(right, bytes))
+                inner.refresh_child(at);
+                inner.insert_child(at + 1, new).map(|right| Node::inner(right, bytes))
             }
         }
     }
 
-    fn replace(&mut self, way: &mut impl Way, entry: Entry) {
+    fn replace(&mut self, descent: &mut impl Descent, entry: Entry) {
         match self {
             Node::Leaf(entries) => {
-                let place = way.place(entries);
+                let place = descent.place(entries);
                 entries.set(place, entry);
             }
             Node::Inner(inner) => {
-                let at = way.child(inner);
-                inner.children[at].replace(way, entry);
+                let at = descent.child(inner);
+                inner.children[at].replace(descent, entry);
                 inner.firsts.set(at, inner.children[at].first());
             }
         }
     }
 
-    fn remove(&mut self, way: &mut impl Way, bytes: &mut usize) -> Entry {
+    fn remove(&mut self, descent: &mut impl Descent, bytes: &mut usize) -> Entry {
         match self {
             Node::Leaf(entries) => {
-                let place = way.place(entries);
+                let place = descent.place(entries);
                 entries.remove(place)
             }
             Node::Inner(inner) => {
-                let at = way.child(inner);
-                let entry = inner.children[at].remove(way, bytes);
+                let at = descent.child(inner);
+                let entry = inner.children[at].remove(descent, bytes);
                 if inner.children[at].width() == 0 {
                     *bytes -= inner.drop_child(at).own_bytes();
                 } else {
@@ -419,9 +418,9 @@ impl Node {
         }
     }
 
-    /// Whether nothing is left of it.
+    /// Frees the last leaf of the subtree. Returns whether the subtree is now empty.
     fn free_leaf(&mut self, bytes: &mut usize) -> bool {
-        let is_over = match self {
+        let is_emptied = match self {
             Node::Leaf(_) => true,
             Node::Inner(inner) => {
                 if inner.children.last_mut().is_none_or(|last| last.free_leaf(bytes)) {
@@ -430,30 +429,30 @@ impl Node {
                 inner.children.is_empty()
             }
         };
-        if is_over {
+        if is_emptied {
             *bytes -= self.own_bytes();
         }
-        is_over
+        is_emptied
     }
 
-    fn check(&self, bytes: &mut usize, see: &mut dyn FnMut(Entry)) {
+    fn check(&self, bytes: &mut usize, visit: &mut dyn FnMut(Entry)) {
         *bytes += self.own_bytes();
         match self {
-            Node::Leaf(entries) => (0..entries.len).for_each(|at| see(entries.get(at))),
+            Node::Leaf(entries) => (0..entries.len).for_each(|at| visit(entries.get(at))),
             Node::Inner(inner) => {
                 assert_eq!(inner.firsts.len, inner.children.len());
-                assert_eq!(inner.children.capacity(), WIDTH_MAX, "room that is not accounted");
+                assert_eq!(inner.children.capacity(), WIDTH_MAX, "capacity differs from the accounted size");
                 for (at, child) in inner.children.iter().enumerate() {
                     assert!(child.width() > 0, "an empty node");
                     assert_eq!((inner.counts[at] as usize, inner.firsts.get(at)), (child.len(), child.first()));
-                    child.check(bytes, see);
+                    child.check(bytes, visit);
                 }
             }
         }
     }
 }
 
-/// The part of a child that begins at place `start`.
+/// Visits the part of `places` that lies in a child whose first rank is `start`.
 fn visit_part(child: &Node, start: usize, count: usize, places: &Range<usize>, direction: Direction, visit: &mut dyn FnMut(Entry)) {
     let part = places.start.max(start)..places.end.min(start + count);
     if !part.is_empty() {
@@ -461,7 +460,7 @@ fn visit_part(child: &Node, start: usize, count: usize, places: &Range<usize>, d
     }
 }
 
-/// Where to split a full node that gets something at a place: a set that grows at its end leaves full nodes behind.
+/// Where to split a full node for an insertion at `place`. Appending leaves the old node full.
 fn split_at(place: usize) -> usize {
     if place == WIDTH_MAX { WIDTH_MAX } else { WIDTH_MAX / 2 }
 }
@@ -479,7 +478,7 @@ impl Inner {
         sum(&self.counts[..self.children.len()])
     }
 
-    /// The child that has the entry at a place, and its place there.
+    /// The child that holds the entry at a rank, and the rank within that child.
     fn child_of(&self, mut place: usize) -> (usize, usize) {
         let mut at = 0;
         while place >= self.counts[at] as usize && at + 1 < self.children.len() {
@@ -489,7 +488,7 @@ impl Inner {
         (at, place)
     }
 
-    /// The child that takes a new entry at a place: of two neighbours the first, at its end.
+    /// The child that receives a new entry at a rank. At a boundary, this is the end of the left child.
     fn child_for(&self, mut place: usize) -> (usize, usize) {
         let mut at = 0;
         while place > self.counts[at] as usize && at + 1 < self.children.len() {
@@ -499,24 +498,24 @@ impl Inner {
         (at, place)
     }
 
-    /// A child has changed.
-    fn note(&mut self, at: usize) {
-        // Entries are records, which have 32-bit names.
+    /// Updates the cached count and first entry of a changed child.
+    fn refresh_child(&mut self, at: usize) {
+        // The count fits, because records have 32-bit handles.
         self.counts[at] = self.children[at].len() as u32;
         self.firsts.set(at, self.children[at].first());
     }
 
-    /// Puts a child where there is room for it.
+    /// Inserts a child into a node that is not full.
     fn put(&mut self, at: usize, child: Node) {
         let len = self.children.len();
         self.counts.copy_within(at..len, at + 1);
         self.firsts.insert(at, child.first());
         self.children.insert(at, child);
-        self.note(at);
+        self.refresh_child(at);
     }
 
-    /// Puts a child. What does not fit goes into a new node.
-    fn take_in(&mut self, at: usize, child: Node) -> Option<Inner> {
+    /// Inserts a child. Returns the new right sibling if the node split.
+    fn insert_child(&mut self, at: usize, child: Node) -> Option<Inner> {
         if self.children.len() < WIDTH_MAX {
             self.put(at, child);
             return None;
@@ -541,7 +540,7 @@ impl Inner {
         self.children.remove(at)
     }
 
-    /// Makes one of two neighbours that fit into one. Whether they do.
+    /// Merges two neighbours if they fit into one node. Returns whether they did.
     fn join(&mut self, at: usize, bytes: &mut usize) -> bool {
         let Some(right) = self.children.get(at + 1) else { return false };
         if self.children[at].width() + right.width() > JOINED_MAX {
@@ -557,9 +556,9 @@ impl Inner {
                 left.counts[from..from + len].copy_from_slice(&right.counts[..len]);
                 left.children.append(&mut right.children);
             }
-            _ => unreachable!("children of one node are of one kind"),
+            _ => unreachable!("siblings are at the same level"),
         }
-        self.note(at);
+        self.refresh_child(at);
         true
     }
 }
@@ -572,7 +571,7 @@ impl Entries {
     #[inline]
     fn get(&self, at: usize) -> Entry {
         debug_assert!(at < self.len);
-        Entry { score: self.scores[at], handle: self.handles[at].expect("an entry") }
+        Entry { score: self.scores[at], handle: self.handles[at].expect("the slot is occupied") }
     }
 
     fn set(&mut self, at: usize, entry: Entry) {
@@ -612,7 +611,7 @@ impl Entries {
         self.len = len;
     }
 
-    /// How many have a lower score, or this one and come `before` something.
+    /// The number of entries with a lower score, or with this score and for which `before` holds.
     #[inline]
     fn count_before(&self, score: f64, before: &mut impl FnMut(Handle) -> bool) -> usize {
         let scores = &self.scores[..self.len];
@@ -622,7 +621,7 @@ impl Entries {
         }
         let equal = scores[lower..].partition_point(|other| *other == score);
         let handles = &self.handles[lower..lower + equal];
-        lower + handles.partition_point(|handle| before(handle.expect("an entry")))
+        lower + handles.partition_point(|handle| before(handle.expect("the slot is occupied")))
     }
 
     fn partition_point(&self, mut before: impl FnMut(Entry) -> bool) -> usize {
@@ -684,35 +683,35 @@ mod tests {
     }
 
     #[test]
-    fn it_grows_and_shrinks_from_any_side() {
+    fn grows_and_shrinks_in_any_order() {
         const LEN: u32 = 10_000;
         let scattered = |number: u32| (u64::from(number) * 7919 % u64::from(LEN)) as u32;
-        let ways: [&dyn Fn(u32) -> u32; 3] = [&|number| number, &|number| LEN - 1 - number, &scattered];
-        for way_in in ways {
-            for way_out in ways {
+        let orders: [&dyn Fn(u32) -> u32; 3] = [&|number| number, &|number| LEN - 1 - number, &scattered];
+        for insert_order in orders {
+            for remove_order in orders {
                 let (mut order, mut model) = (Order::default(), Vec::new());
-                (0..LEN).for_each(|number| put(&mut order, &mut model, way_in(number)));
+                (0..LEN).for_each(|number| put(&mut order, &mut model, insert_order(number)));
                 check_same(&order, &model);
                 let grown = order.bytes();
                 assert!(grown < LEN as usize * 30, "{grown} bytes");
-                (0..LEN * 9 / 10).for_each(|number| put(&mut order, &mut model, way_out(number)));
+                (0..LEN * 9 / 10).for_each(|number| put(&mut order, &mut model, remove_order(number)));
                 check_same(&order, &model);
                 assert!(order.bytes() * 3 < grown, "{} of {grown} bytes are left", order.bytes());
-                (LEN * 9 / 10..LEN).for_each(|number| put(&mut order, &mut model, way_out(number)));
+                (LEN * 9 / 10..LEN).for_each(|number| put(&mut order, &mut model, remove_order(number)));
                 assert_eq!((order.len(), order.bytes()), (0, 0));
             }
         }
     }
 
     #[test]
-    fn what_grows_at_its_end_is_dense() {
+    fn appends_leave_full_nodes() {
         let mut order = Order::default();
         (0..64 * 64).for_each(|number| order.insert(number as usize, entry(number)));
         assert_eq!(order.bytes(), 64 * LEAF_BYTES + INNER_BYTES);
     }
 
     #[test]
-    fn it_is_freed_leaf_by_leaf() {
+    fn frees_one_leaf_at_a_time() {
         let mut order = Order::default();
         (0..20_000).for_each(|number| order.insert(number as usize, entry(number)));
         let mut last = order.bytes();
@@ -727,8 +726,9 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(60))]
 
         #[test]
-        fn it_is_like_a_sorted_vector(
-            runs in prop::collection::vec((0..3000u32, 1..300u32, 1..4u32), 1..40), parts in prop::collection::vec((0.0..1.0f64, 0.0..1.0f64), 8)
+        fn matches_sorted_vector(
+            runs in prop::collection::vec((0..3000u32, 1..300u32, 1..4u32), 1..40),
+            parts in prop::collection::vec((0.0..1.0f64, 0.0..1.0f64), 8)
         ) {
             let (mut order, mut model) = (Order::default(), Vec::new());
             for (from, len, step) in runs {

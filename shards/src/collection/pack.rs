@@ -1,8 +1,8 @@
-//! A small collection: its elements one after the other, in the value of its record.
+//! The packed encoding of a small collection, stored in its record's value.
 //!
-//! `count (varint) | element | element ...`, each element `length (varint) | bytes`; members of a sorted set are followed by
-//! their score, eight bytes. The same bytes, whatever their number, are the form in which a large collection leaves its shard:
-//! in a log, a snapshot, on the way to another core.
+//! `count (varint) | element | element ...`, where each element is `length (varint) | bytes`. A sorted set's members are each followed by
+//! an eight-byte score. Large collections use the same encoding, at any size, outside their shard: in the WAL, in snapshots and between
+//! cores.
 //!
 //! | kind | elements |
 //! | --- | --- |
@@ -11,16 +11,16 @@
 //! | sorted set | by score, then by bytes, each member once |
 //! | hash | field, value, field, value; each field once. The count is that of the pairs |
 //!
-//! A stream is packed in its own way, see [`super::stream`]; it begins with a count as well.
+//! Streams have their own encoding, which also starts with a count; see [`super::stream`].
 
 use super::stream::{NodeLimits, Stream};
 use crate::storage::record::Kind;
 use crate::wal::varint;
 
-/// Bytes of a score: a double, little-endian, never "not a number".
+/// The size of a score: a little-endian double that is never NaN.
 pub(crate) const SCORE_BYTES: usize = 8;
 
-/// Elements read in place. Bytes of our own heap; [`Pack::check`] looks at all others first.
+/// Borrowed packed elements. Bytes from outside the shard's heap must first pass [`Pack::check`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pack<'a> {
     count: usize,
@@ -28,7 +28,7 @@ pub(crate) struct Pack<'a> {
 }
 
 impl<'a> Pack<'a> {
-    /// Bytes that [`Packer`] made.
+    /// Wraps bytes produced by a [`Packer`].
     #[inline]
     pub(crate) fn trusted(bytes: &'a [u8]) -> Pack<'a> {
         let mut elements = bytes;
@@ -36,13 +36,13 @@ impl<'a> Pack<'a> {
         Pack { count, elements }
     }
 
-    /// So many elements that a [`Packer`] made, without the count in front.
+    /// Wraps `count` elements produced by a [`Packer`], without the count prefix.
     #[inline]
     pub(crate) fn of(count: usize, elements: &'a [u8]) -> Pack<'a> {
         Pack { count, elements }
     }
 
-    /// Whether `bytes` are a collection of this kind, whole and in the one form it has. O(n log n).
+    /// Whether `bytes` are a complete, canonical collection of this kind. O(n log n).
     pub(crate) fn check(kind: Kind, bytes: &[u8]) -> bool {
         Pack::try_check(kind, bytes).is_some()
     }
@@ -53,7 +53,7 @@ impl<'a> Pack<'a> {
         }
         let mut rest = bytes;
         let count = usize::try_from(varint::take(&mut rest)?).ok()?;
-        // Each element takes a byte at least, so that a count that lies reserves nothing.
+        // Each element takes at least one byte, so a bogus count cannot cause a large allocation.
         if count == 0 || count > rest.len() {
             return None;
         }
@@ -83,19 +83,19 @@ impl<'a> Pack<'a> {
         (rest.is_empty() && is_unique).then_some(())
     }
 
-    /// How many elements; pairs of a hash.
+    /// The number of elements, or of a hash's pairs.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.count
     }
 
-    /// The elements' bytes, without the count in front.
+    /// The elements' bytes, without the count prefix.
     #[inline]
     pub(crate) fn elements(&self) -> &'a [u8] {
         self.elements
     }
 
-    /// The elements of a list or a set; fields and values of a hash in turns.
+    /// The elements of a list or a set, or a hash's alternating fields and values.
     #[inline]
     pub(crate) fn iter(&self) -> Elements<'a> {
         Elements(self.elements)
@@ -121,7 +121,7 @@ impl<'a> Pack<'a> {
 pub(crate) struct Elements<'a>(&'a [u8]);
 
 impl Elements<'_> {
-    /// Bytes of those still to come.
+    /// The number of unread bytes.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
         self.0.len()
@@ -137,12 +137,12 @@ impl<'a> Iterator for Elements<'a> {
     }
 }
 
-/// Takes an element from the front of packed ones.
+/// Takes an element from the front of packed bytes.
 #[inline]
 pub(crate) fn take_element<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let mut after = *rest;
     let length = match after {
-        // Most are short, and their length is one byte.
+        // Most elements are short, with a one-byte length.
         [length @ ..0x80, following @ ..] => {
             after = following;
             usize::from(*length)
@@ -161,7 +161,7 @@ fn take_score(rest: &mut &[u8]) -> Option<f64> {
     Some(f64::from_le_bytes(*score))
 }
 
-/// Makes the bytes of a collection, element by element.
+/// Builds a packed collection incrementally.
 #[derive(Debug, Default)]
 pub(crate) struct Packer {
     count: usize,
@@ -184,7 +184,7 @@ impl Packer {
         self.put(value);
     }
 
-    /// Appends a member and its score: the caller keeps the order.
+    /// Appends a member and its score. The caller must append in order.
     #[inline]
     pub(crate) fn push_scored(&mut self, member: &[u8], score: f64) {
         self.count += 1;
@@ -192,13 +192,13 @@ impl Packer {
         self.elements.extend_from_slice(&score.to_le_bytes());
     }
 
-    /// How many elements so far; pairs of a hash.
+    /// The number of elements so far, or of a hash's pairs.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.count
     }
 
-    /// Bytes of the elements so far.
+    /// The size of the elements so far.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
         self.elements.len()
@@ -230,7 +230,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn the_layout_is_for_ever() {
+    fn layout_is_stable() {
         let mut packer = Packer::default();
         packer.push(b"a");
         packer.push(b"");
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_lie_are_refused() {
+    fn malformed_bytes_are_rejected() {
         let good: [(Kind, &[u8]); 4] = [
             (Kind::List, b"\x02\x01a\x01a"),
             (Kind::Set, b"\x02\x01b\x01a"),
@@ -253,14 +253,14 @@ mod tests {
         ];
         for (kind, bytes) in good {
             assert!(Pack::check(kind, bytes), "{kind:?}");
-            assert!((0..bytes.len()).all(|length| !Pack::check(kind, &bytes[..length])), "cut {kind:?}");
-            assert!(!Pack::check(kind, &[bytes, b"\0"].concat()), "{kind:?} and more");
+            assert!((0..bytes.len()).all(|length| !Pack::check(kind, &bytes[..length])), "truncated {kind:?}");
+            assert!(!Pack::check(kind, &[bytes, b"\0"].concat()), "{kind:?} with trailing bytes");
         }
         let bad: [(Kind, &[u8], &str); 7] = [
-            (Kind::List, b"\x00", "nothing"),
-            (Kind::List, b"\xFF\xFF\xFF\xFF\x0F\x01a", "a count that lies"),
-            (Kind::Set, b"\x02\x01a\x01a", "a member twice"),
-            (Kind::Hash, b"\x02\x01a\x00\x01a\x01x", "a field twice"),
+            (Kind::List, b"\x00", "empty"),
+            (Kind::List, b"\xFF\xFF\xFF\xFF\x0F\x01a", "wrong count"),
+            (Kind::Set, b"\x02\x01a\x01a", "duplicate member"),
+            (Kind::Hash, b"\x02\x01a\x00\x01a\x01x", "duplicate field"),
             (Kind::SortedSet, b"\x02\x01b\0\0\0\0\0\0\0\0\x01a\0\0\0\0\0\0\0\0", "members out of order"),
             (Kind::SortedSet, b"\x02\x01a\0\0\0\0\0\0\xF0\x3F\x01b\0\0\0\0\0\0\0\0", "scores out of order"),
             (Kind::SortedSet, b"\x01\x01a\0\0\0\0\0\0\xF8\x7F", "not a number"),
@@ -272,7 +272,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_packed_is_read(elements in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 1..40)) {
+        fn packing_round_trips(elements in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 1..40)) {
             let mut packer = Packer::default();
             elements.iter().for_each(|element| packer.push(element));
             let bytes = packer.finish();
@@ -283,7 +283,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_do_harm(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
+        fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
             for kind in [Kind::List, Kind::Set, Kind::SortedSet, Kind::Hash] {
                 if Pack::check(kind, &bytes) {
                     let pack = Pack::trusted(&bytes);

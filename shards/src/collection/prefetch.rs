@@ -15,21 +15,21 @@ use crate::slot::Slot;
 pub struct SoughtIn(LargeId);
 
 impl Shard {
-    /// What collections find an element by.
+    /// The hash that collections use to look up an element.
     #[inline]
     pub fn hash_element(&self, element: &[u8]) -> u32 {
         self.config.key_seed.hash(element)
     }
 
-    /// The large collection under a key of this slot and hash. Waits for the key's own lines, which should have been asked for before.
+    /// The large collection under a key with this slot and hash. It reads the key's bucket and record, so prefetch those first.
     pub fn seek_collection(&self, db: Db, slot: Slot, hash: u32) -> Option<SoughtIn> {
         let table = self.dbs.get(usize::from(db.0))?.table(PartitionId::of(slot))?;
-        // The hash alone will do: another key's collection would be as harmless as one that changes.
+        // Matching the hash alone is enough: prefetching from another key's collection is harmless.
         let (_, handle) = table.find(hash, |handle| self.record(handle).tag().is_large())?;
         Some(SoughtIn(LargeId::of(self.record(handle))))
     }
 
-    /// First step: asks for the cache line where the collection would have an element of this hash, if it finds its elements so.
+    /// First stage: prefetches the bucket for an element hash, if the collection has a hash table.
     #[inline]
     pub fn prefetch_element_bucket(&self, SoughtIn(collection): SoughtIn, element: u32) {
         if let Some(members) = self.larges.members(collection) {
@@ -37,7 +37,7 @@ impl Shard {
         }
     }
 
-    /// Second step, a few requests later: asks for the lines of the record that seems to be the element's.
+    /// Second stage, a few requests later: prefetches the records that match the element hash.
     #[inline]
     pub fn prefetch_element_record(&self, SoughtIn(collection): SoughtIn, element: u32) {
         if let Some(members) = self.larges.members(collection) {
@@ -47,7 +47,7 @@ impl Shard {
 }
 
 impl Larges {
-    /// What a collection finds its elements by; `None` if it has none that are found by their bytes, or is gone.
+    /// A collection's hash table, or `None` if it has none or was freed.
     #[inline]
     pub(super) fn members(&self, id: LargeId) -> Option<&Members> {
         match self.slots.get(id.0 as usize)?.as_ref()? {
@@ -81,17 +81,17 @@ mod tests {
     }
 
     fn push_many(shard: &mut Shard, name: &[u8]) {
-        let mut list = shard.edit_list(DB, key(name), None, 0).expect("it is not there yet");
+        let mut list = shard.edit_list(DB, key(name), None, 0).expect("the key does not exist yet");
         list.push(End::Tail, [&b"a"[..]; 20].into_iter());
         list.close();
     }
 
     #[test]
-    fn only_large_collections_are_looked_into() {
+    fn only_large_collections_are_prefetched() {
         let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(SEED), chance_seed: 5, db_count: 1 });
         shard.pack_limits = PackLimits { set: (2, 64), list: 2, ..PackLimits::default() };
         for (name, members) in [(&b"small"[..], 2), (b"large", 20)] {
-            let mut set = Editor::open(&mut shard, DB, key(name), Kind::Set, 0).expect("it is not there yet");
+            let mut set = Editor::open(&mut shard, DB, key(name), Kind::Set, 0).expect("the key does not exist yet");
             (0..members).for_each(|member| assert!(set.add(&[b'a' + member])));
             set.close();
         }
@@ -101,18 +101,18 @@ mod tests {
             assert!(seek(&shard, name).is_none(), "{}", String::from_utf8_lossy(name));
         }
         let element = shard.hash_element(b"a");
-        let ask = |shard: &Shard, collection| {
+        let prefetch = |shard: &Shard, collection| {
             shard.prefetch_element_bucket(collection, element);
             shard.prefetch_element_record(collection, element);
         };
-        ask(&shard, seek(&shard, b"list").expect("a large list"));
+        prefetch(&shard, seek(&shard, b"list").expect("a large list"));
         let collection = seek(&shard, b"large").expect("a large set");
-        ask(&shard, collection);
+        prefetch(&shard, collection);
 
-        // It is gone when the steps are taken; later its number is another collection's.
+        // The collection is deleted before the prefetch, and later its ID is reused.
         assert!(shard.delete(DB, &key(b"large"), 0));
-        ask(&shard, collection);
+        prefetch(&shard, collection);
         push_many(&mut shard, b"other");
-        ask(&shard, collection);
+        prefetch(&shard, collection);
     }
 }

@@ -1,9 +1,9 @@
-//! A large sorted set: its members by their bytes, and by score.
+//! A large sorted set, indexed by member and by score.
 //!
-//! Members are records whose value is their score ([`Members`]); the [`Order`] holds their handles. The same score is in both
-//! places, so that most steps of a search need no record.
+//! Members are records whose value is their score ([`Members`]), and the [`Order`] holds their handles. The score is stored in both, so
+//! most search steps read no record.
 
-use super::members::{Index, Members, Seat};
+use super::members::{Index, Lookup, Members};
 use super::order::{Direction, Entry, Order};
 use super::pack::{Packer, SCORE_BYTES};
 use super::snapshot_cursor::{Budget, Early, MARK_MAX};
@@ -15,33 +15,33 @@ use crate::storage::heap::{Heap, Relocation};
 use crate::storage::record;
 use std::ops::Range;
 
-/// See the head of this file.
+/// A large sorted set.
 pub(crate) struct Ranked {
     members: Members,
     order: Order,
-    /// The last mark that was used, see [`super::snapshot_cursor`].
+    /// The last snapshot mark; see [`super::snapshot_cursor`].
     mark: u32,
-    leaving: Option<Box<Leaving>>,
+    snapshot: Option<Box<SnapshotCursor>>,
 }
 
-/// What is still to leave of a sorted set. It leaves in order, because then it is made again in order.
-struct Leaving {
+/// Serialization progress of a sorted set. Members are emitted in order, so that loading rebuilds the set in order.
+struct SnapshotCursor {
     next: Next,
     early: Early,
 }
 
-/// Where the members begin that have not left.
+/// The position of the first member not yet emitted.
 enum Next {
-    /// None has.
+    /// Nothing has been emitted.
     Start,
     /// At this score and member.
     At(f64, Box<[u8]>),
-    /// All have.
+    /// Everything has been emitted.
     End,
 }
 
 impl Next {
-    /// Whether a member is one of them.
+    /// Whether a member is at or ahead of the cursor.
     fn covers(&self, score: f64, member: &[u8]) -> bool {
         match self {
             Next::Start => true,
@@ -51,15 +51,15 @@ impl Next {
     }
 }
 
-/// Where a member of a sorted set is, or would be, and its score if it is there. Good until the set changes.
+/// The result of looking up a member, with its score if it exists. Valid until the set changes.
 #[derive(Clone, Copy)]
-pub(crate) struct Standing {
-    seat: Seat,
+pub(crate) struct ScoredLookup {
+    lookup: Lookup,
     pub(crate) score: Option<f64>,
 }
 
 impl Ranked {
-    /// Of members that are all different, in order.
+    /// Builds a set from distinct members in sorted order.
     pub(crate) fn of<'e>(scored: impl Iterator<Item = (&'e [u8], f64)>, shard: &mut Shard) -> Ranked {
         let mut ranked = Ranked::new(&shard.config.key_seed);
         for (place, (member, score)) in scored.enumerate() {
@@ -70,9 +70,9 @@ impl Ranked {
         ranked
     }
 
-    /// None yet.
+    /// An empty set.
     pub(crate) fn new(seed: &KeySeed) -> Ranked {
-        Ranked { members: Members::new(seed), order: Order::default(), mark: 0, leaving: None }
+        Ranked { members: Members::new(seed), order: Order::default(), mark: 0, snapshot: None }
     }
 
     #[inline]
@@ -80,7 +80,7 @@ impl Ranked {
         self.members.len()
     }
 
-    /// Its members by their bytes.
+    /// The member table.
     #[inline]
     pub(super) fn members(&self) -> &Members {
         &self.members
@@ -96,24 +96,24 @@ impl Ranked {
         self.members.get(heap, member).map(score_of)
     }
 
-    /// The place of a member, and its score.
+    /// A member's rank and score.
     pub(crate) fn find(&self, heap: &Heap, member: &[u8]) -> Option<(usize, f64)> {
         let score = self.score(heap, member)?;
         Some((self.place(heap, &Point::At(score, member)), score))
     }
 
-    /// How many members lie before a point.
+    /// The number of members before a point.
     pub(crate) fn place(&self, heap: &Heap, point: &Point<'_>) -> usize {
         self.order.place(|entry| point.is_past(entry.score, || self.members.name(heap, entry.handle)))
     }
 
-    /// The member at a place that there is, and its score.
+    /// The member and score at a rank, which must exist.
     pub(crate) fn at<'h>(&'h self, heap: &'h Heap, place: usize) -> (&'h [u8], f64) {
         let entry = self.order.at(place);
         (self.members.name(heap, entry.handle), entry.score)
     }
 
-    /// Adds a member that is most likely the last one, and certainly new. Whether it was.
+    /// Adds a member that is expected to be new and usually sorts last. Returns whether it was new.
     pub(crate) fn append(&mut self, heap: &mut Heap, member: &[u8], score: f64) -> bool {
         let len = self.len();
         let is_last = len == 0 || {
@@ -129,26 +129,26 @@ impl Ranked {
         self.len() > len
     }
 
-    /// Puts a member, or gives it another score.
+    /// Inserts a member or updates its score.
     pub(crate) fn set(&mut self, heap: &mut Heap, member: &[u8], score: f64) {
-        let standing = self.standing(heap, member);
-        self.set_at(heap, standing, member, score);
+        let found = self.seek(heap, member);
+        self.set_at(heap, found, member, score);
     }
 
-    /// What a member has, and where, so that it can be changed at once.
+    /// Looks up a member for a following [`Ranked::set_at`].
     #[inline]
-    pub(crate) fn standing(&self, heap: &Heap, member: &[u8]) -> Standing {
-        let seat = self.members.seek(heap, member);
-        Standing { seat, score: seat.record().map(|handle| score_of(self.members.store.record(heap, handle).value())) }
+    pub(crate) fn seek(&self, heap: &Heap, member: &[u8]) -> ScoredLookup {
+        let lookup = self.members.seek(heap, member);
+        ScoredLookup { lookup, score: lookup.record().map(|handle| score_of(self.members.store.record(heap, handle).value())) }
     }
 
-    /// Puts a member, or gives it another score, where it was found.
-    pub(crate) fn set_at(&mut self, heap: &mut Heap, standing: Standing, member: &[u8], score: f64) {
-        if let Some(before) = standing.score {
-            self.take_out(heap, member, before);
+    /// Like [`Ranked::set`], for a member that has already been looked up.
+    pub(crate) fn set_at(&mut self, heap: &mut Heap, found: ScoredLookup, member: &[u8], score: f64) {
+        if let Some(before) = found.score {
+            self.unindex(heap, member, before);
         }
-        let handle = self.members.put_at(heap, standing.seat, member, &score.to_le_bytes(), None).1;
-        if self.leaving.as_ref().is_some_and(|leaving| leaving.next.covers(score, member)) {
+        let handle = self.members.put_at(heap, found.lookup, member, &score.to_le_bytes(), None).1;
+        if self.snapshot.as_ref().is_some_and(|snapshot| snapshot.next.covers(score, member)) {
             record::set_access(self.members.store.bytes_mut(heap, handle), self.mark);
         }
         let before = self.order.bytes();
@@ -161,36 +161,36 @@ impl Ranked {
         self.members.detach_if_big(heap, Some(Index { order: &mut self.order, breaks_ties_by_handle: false }));
     }
 
-    /// Whether it was there.
+    /// Removes a member. Returns whether it existed.
     pub(crate) fn remove(&mut self, heap: &mut Heap, member: &[u8]) -> bool {
         let Some(score) = self.score(heap, member) else { return false };
-        self.take_out(heap, member, score);
+        self.unindex(heap, member, score);
         self.members.remove(heap, member)
     }
 
-    /// Takes a member that is there out of the order, before it gets another place or goes.
-    fn take_out(&mut self, heap: &mut Heap, member: &[u8], score: f64) {
+    /// Removes an existing member from the score index before it is moved or deleted.
+    fn unindex(&mut self, heap: &mut Heap, member: &[u8], score: f64) {
         let before = self.order.bytes();
         let entry = self.order.remove_scored(score, |other| self.members.name(heap, other) <= member);
         heap.note_directory(before, self.order.bytes());
-        debug_assert_eq!(self.members.name(heap, entry.handle), member, "a member whose place is another's");
-        self.leave_early(heap, entry);
+        debug_assert_eq!(self.members.name(heap, entry.handle), member, "the index entry belongs to another member");
+        self.emit_early(heap, entry);
     }
 
-    /// Removes the member at a place that there is.
+    /// Removes the member at a rank, which must exist.
     pub(crate) fn remove_at(&mut self, heap: &mut Heap, place: usize) {
         let entry = self.change_order(heap, |order| order.remove(place));
-        self.leave_early(heap, entry);
+        self.emit_early(heap, entry);
         let member = self.members.name(heap, entry.handle).to_vec();
         self.members.remove(heap, &member);
     }
 
-    /// Shows the members at some places, all of which there are, and their scores.
+    /// Visits the members and scores in a range of ranks, all of which must exist.
     pub(crate) fn visit<'h>(&'h self, heap: &'h Heap, places: Range<usize>, direction: Direction, visit: &mut dyn FnMut(&'h [u8], f64)) {
         self.order.visit(places, direction, &mut |entry| visit(self.members.name(heap, entry.handle), entry.score));
     }
 
-    /// Shows the members of some hashes, as [`Members::scan`] does.
+    /// Visits one hash range, like [`Members::scan`].
     pub(crate) fn scan(&self, heap: &Heap, cursor: u32, visit: &mut dyn FnMut(&[u8], f64)) -> Option<u32> {
         self.members.scan(heap, cursor, &mut |member, score| visit(member, score_of(score)))
     }
@@ -206,29 +206,29 @@ impl Ranked {
         next.or_else(|| self.order.defrag(pass, cursor))
     }
 
-    /// Begins to leave as it is now, see [`super::snapshot_cursor`]. O(1).
-    pub(crate) fn begin_leaving(&mut self) {
+    /// Starts a snapshot of the current contents; see [`super::snapshot_cursor`]. O(1).
+    pub(crate) fn begin_snapshot(&mut self) {
         self.mark = self.mark % MARK_MAX + 1;
-        self.leaving = Some(Box::new(Leaving { next: Next::Start, early: Early::default() }));
+        self.snapshot = Some(Box::new(SnapshotCursor { next: Next::Start, early: Early::default() }));
     }
 
-    /// Ends that, whatever has left.
-    pub(crate) fn end_leaving(&mut self) {
-        self.leaving = None;
+    /// Ends the snapshot, finished or not.
+    pub(crate) fn end_snapshot(&mut self) {
+        self.snapshot = None;
     }
 
-    /// Bytes that wait to leave beside the members themselves; `None` if it does not leave.
-    pub(crate) fn early_bytes(&self) -> Option<usize> {
-        self.leaving.as_ref().map(|leaving| leaving.early.bytes())
+    /// Memory saved for the snapshot, or `None` if there is none in progress.
+    pub(crate) fn snapshot_saved_bytes(&self) -> Option<usize> {
+        self.snapshot.as_ref().map(|snapshot| snapshot.early.bytes())
     }
 
-    /// Gives the next members that leave. Whether those were the last.
-    pub(crate) fn leave(&mut self, heap: &mut Heap, budget: Budget, out: &mut Packer) -> bool {
-        let Some(mut leaving) = self.leaving.take() else { return true };
-        if leaving.early.give(out) {
+    /// Emits the next members. Returns whether the snapshot is complete.
+    pub(crate) fn emit_next(&mut self, heap: &mut Heap, budget: Budget, out: &mut Packer) -> bool {
+        let Some(mut snapshot) = self.snapshot.take() else { return true };
+        if snapshot.early.pop_into(out) {
             *out = in_order(out);
         } else {
-            let place = match &leaving.next {
+            let place = match &snapshot.next {
                 Next::Start => 0,
                 Next::At(score, member) => self.place(heap, &Point::At(*score, member)),
                 Next::End => self.len(),
@@ -246,54 +246,54 @@ impl Ranked {
                 }
                 let record = self.members.store.record(heap, entry.handle);
                 if record.access() == self.mark {
-                    // Nobody asks for marks behind the walk, and so none stays when it is through.
+                    // Marks behind the cursor are never read. Clearing them here leaves none after a complete scan.
                     record::set_access(self.members.store.bytes_mut(heap, entry.handle), 0);
                 } else {
                     out.push_scored(record.key(), entry.score);
                 }
                 passed += 1;
             }
-            leaving.next = if place + passed < self.len() {
+            snapshot.next = if place + passed < self.len() {
                 let (member, score) = self.at(heap, place + passed);
                 Next::At(score, member.into())
             } else {
                 Next::End
             };
         }
-        let is_over = matches!(leaving.next, Next::End) && leaving.early.is_empty();
-        self.leaving = Some(leaving);
-        is_over
+        let is_done = matches!(snapshot.next, Next::End) && snapshot.early.is_empty();
+        self.snapshot = Some(snapshot);
+        is_done
     }
 
-    /// A member is about to change or to go: as it was it leaves now, unless it has.
+    /// Call before a member is changed or removed. Emits its old state unless the snapshot already has it.
     #[inline]
-    fn leave_early(&mut self, heap: &Heap, entry: Entry) {
-        let Some(leaving) = &mut self.leaving else { return };
+    fn emit_early(&mut self, heap: &Heap, entry: Entry) {
+        let Some(snapshot) = &mut self.snapshot else { return };
         let record = self.members.store.record(heap, entry.handle);
-        if record.access() != self.mark && leaving.next.covers(entry.score, record.key()) {
-            leaving.early.pack().push_scored(record.key(), entry.score);
+        if record.access() != self.mark && snapshot.next.covers(entry.score, record.key()) {
+            snapshot.early.pack().push_scored(record.key(), entry.score);
         }
     }
 
-    /// Memory of all members' records.
+    /// Memory used by the members' records.
     pub(crate) fn record_bytes(&self) -> usize {
         self.members.record_bytes()
     }
 
-    /// Memory of all members, of their table and of their order.
+    /// Memory used by the members, their table and the score index.
     pub(crate) fn bytes(&self, heap: &Heap) -> usize {
         self.members.bytes(heap) + self.order.bytes()
     }
 
-    /// Of that, what is not in the heap.
+    /// The part of that memory that is outside the heap.
     pub(crate) fn directory_bytes(&self) -> usize {
         self.members.directory_bytes() + self.order.bytes()
     }
 
-    /// Takes about so many pieces apart. How many; none when nothing is left.
+    /// Frees about `budget` allocations. Returns the number freed, or zero when nothing is left.
     pub(crate) fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
         let mut freed = 0;
-        // First the order, whose handles would otherwise name what is gone.
+        // Free the index first, or its handles would dangle.
         while freed < budget.max(1) {
             if !self.change_order(heap, |order| order.free_leaf()) {
                 return freed + self.members.free_some(heap, budget - freed);
@@ -303,7 +303,7 @@ impl Ranked {
         freed
     }
 
-    /// Proves that both sides hold the same.
+    /// Asserts that the member table and the score index agree.
     ///
     /// # Panics
     /// If they do not.
@@ -314,13 +314,13 @@ impl Ranked {
         self.order.check(&mut |left, right| key(left) < key(right));
         self.order.visit(0..self.len(), Direction::Up, &mut |entry| {
             let score = self.score(heap, self.members.name(heap, entry.handle)).map(f64::to_bits);
-            assert_eq!(score, Some(entry.score.to_bits()), "a member with two scores");
+            assert_eq!(score, Some(entry.score.to_bits()), "the index and the record disagree on a score");
             count += 1;
         });
         assert_eq!(count, self.len());
     }
 
-    /// Does something that may change how much memory the order has.
+    /// Modifies the score index and accounts for its change in size.
     fn change_order<T>(&mut self, heap: &mut Heap, change: impl FnOnce(&mut Order) -> T) -> T {
         let before = self.order.bytes();
         let result = change(&mut self.order);
@@ -329,10 +329,10 @@ impl Ranked {
     }
 }
 
-/// The same members by score, then by bytes, as a pack must have them.
+/// Sorts members by score and then by bytes, as the packed encoding requires.
 fn in_order(packer: &Packer) -> Packer {
     let mut scored: Vec<(f64, &[u8])> = packer.pack().scored().map(|(member, score)| (score, member)).collect();
-    scored.sort_by(|left, right| left.partial_cmp(right).expect("a score is a number"));
+    scored.sort_by(|left, right| left.partial_cmp(right).expect("scores are never NaN"));
     let mut sorted = Packer::default();
     scored.into_iter().for_each(|(score, member)| sorted.push_scored(member, score));
     sorted

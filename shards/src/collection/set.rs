@@ -1,8 +1,8 @@
-//! Sets: members, each once, in no order.
+//! Sets: unordered collections of unique members.
 
 use super::elements::{Editor, Elements};
 use super::pack::{Pack, Packer};
-use super::{PackLimits, WrongKind, is_whole_number};
+use super::{PackLimits, WrongKind, is_integer};
 use crate::key::{Db, Key};
 use crate::number::I64_BYTES_MAX;
 use crate::shard::{Expiry, Shard};
@@ -10,31 +10,31 @@ use crate::storage::record::{Kind, Tag};
 use std::collections::HashSet;
 
 impl Shard {
-    /// A set for a client to read. `None` if there is no such key.
+    /// Reads a set for a client. `None` if the key does not exist.
     ///
     /// # Errors
-    /// If the key holds something else.
+    /// If the key holds another type.
     #[inline]
     pub(crate) fn view_set(&mut self, db: Db, key: &Key<'_>, now: u64) -> Result<Option<Elements<'_>>, WrongKind> {
         Ok(self.view(db, key, Kind::Set, now)?.map(|view| Elements::of(view, Kind::Set)))
     }
 
-    /// The same without a trace, so that several can be looked at side by side.
+    /// Like [`Shard::view_set`], without side effects, so that several sets can be borrowed at once.
     #[inline]
     pub(crate) fn peek_set(&self, db: Db, key: &Key<'_>, now: u64) -> Result<Option<Elements<'_>>, WrongKind> {
         Ok(self.peek_view(db, key, Kind::Set, now)?.map(|view| Elements::of(view, Kind::Set)))
     }
 
-    /// Begins to change a set, which may not be there yet.
+    /// Opens a set for editing. The key need not exist.
     ///
     /// # Errors
-    /// If the key holds something else.
+    /// If the key holds another type.
     #[inline]
     pub(crate) fn edit_set<'k>(&mut self, db: Db, key: Key<'k>, now: u64) -> Result<Editor<'_, 'k>, WrongKind> {
         Editor::open(self, db, key, Kind::Set, now)
     }
 
-    /// Puts a set of these members, all different, whatever the key held; removes the key if there are none.
+    /// Replaces the key's value with a set of these distinct members, or deletes the key if there are none.
     pub(crate) fn put_set(&mut self, db: Db, key: &Key<'_>, members: Packer, now: u64) {
         if members.len() == 0 {
             self.delete(db, key, now);
@@ -53,30 +53,30 @@ impl PackLimits {
     pub(crate) fn admits_member(&self, pack: &Pack<'_>, member: &[u8]) -> bool {
         let (count_max, bytes_max) = self.set;
         let count = pack.len() + 1;
-        // What is packed is either short or a whole number, and those are short as well, unless somebody set it otherwise.
+        // Packed members are short or integers, and integers are short too unless the limit is configured very low.
         let others_are_short = || bytes_max >= I64_BYTES_MAX || pack.iter().all(|other| other.len() <= bytes_max);
         if count <= count_max && member.len() <= bytes_max && others_are_short() {
             return true;
         }
-        // More than that are packed only if all are whole numbers: then that was seen when they became so many.
-        let others_are_whole = || count > count_max + 1 || pack.iter().all(is_whole_number);
-        count <= self.int_set && is_whole_number(member) && others_are_whole()
+        // A larger set is packed only if all members are integers, which was checked when it first exceeded `count_max`.
+        let others_are_integers = || count > count_max + 1 || pack.iter().all(is_integer);
+        count <= self.int_set && is_integer(member) && others_are_integers()
     }
 }
 
-/// How several sets become one.
+/// A set operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Algebra {
-    /// What is in all of them.
+    /// Members of every set.
     Intersection,
-    /// What is in any of them.
+    /// Members of any set.
     Union,
-    /// What is in the first and in no other.
+    /// Members of the first set and of no other.
     Difference,
 }
 
 impl Algebra {
-    /// Shows each member of the result once; of an intersection until `visit` says enough. A set that is `None` is empty.
+    /// Visits each member of the result once. An intersection stops when `visit` returns false. A `None` set is empty.
     pub(crate) fn apply<'a>(self, shard: &Shard, sets: &[Option<Elements<'a>>], visit: &mut dyn FnMut(&'a [u8]) -> bool) {
         match self {
             Algebra::Intersection => intersect(sets, visit),
@@ -88,7 +88,7 @@ impl Algebra {
 
 fn intersect<'a>(sets: &[Option<Elements<'a>>], visit: &mut dyn FnMut(&'a [u8]) -> bool) {
     let Some(mut sets) = sets.iter().copied().collect::<Option<Vec<_>>>() else { return };
-    // Each member of the smallest must be in the others, and is most likely missing in the next smallest.
+    // Probe the other sets for each member of the smallest. The next smallest is the most likely to lack it.
     sets.sort_by_key(Elements::len);
     let Some((smallest, others)) = sets.split_first() else { return };
     smallest.visit_until(&mut |member| !others.iter().all(|other| other.contains(member)) || visit(member));
@@ -107,7 +107,7 @@ fn unite<'a>(shard: &Shard, sets: &[Option<Elements<'a>>], visit: &mut dyn FnMut
 
 fn subtract<'a>(shard: &Shard, sets: &[Option<Elements<'a>>], visit: &mut dyn FnMut(&'a [u8]) -> bool) {
     let Some((Some(first), others)) = sets.split_first() else { return };
-    // A large set finds a member at once; packed ones are short, and together find it as quickly.
+    // Large sets have O(1) lookups. Packed sets are short, so they are merged into one hash set.
     let mut excluded = HashSet::with_hasher(shard.config.key_seed.hashing());
     for other in others.iter().flatten().filter(|other| !other.is_large()) {
         other.visit(&mut |member, _| {
@@ -134,13 +134,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn sets_combine_as_sets_do(
+        fn set_operations_match_model(
             models in prop::collection::vec(prop::collection::btree_set(0..60u32, 1..60), 3),
             asked in prop::collection::vec(0..NAMES.len(), 1..5),
             limit in 1..20usize,
         ) {
             let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(5), chance_seed: 5, db_count: 1 });
-            // Some are packed, some are not.
+            // Some sets are packed and some are large.
             shard.pack_limits = PackLimits { set: (20, 64), int_set: 20, ..PackLimits::default() };
             for (name, model) in NAMES.iter().zip(&models) {
                 let mut packer = Packer::default();
@@ -157,13 +157,13 @@ mod tests {
                     Algebra::Union => &all | other,
                     Algebra::Difference => &all - other,
                 });
-                let mut shown = Vec::new();
+                let mut visited = Vec::new();
                 algebra.apply(&shard, &sets, &mut |member| {
-                    shown.push(String::from_utf8_lossy(member).parse::<u32>().unwrap());
+                    visited.push(String::from_utf8_lossy(member).parse::<u32>().unwrap());
                     true
                 });
-                shown.sort();
-                prop_assert_eq!(shown, expected.iter().copied().collect::<Vec<_>>(), "{:?}", algebra);
+                visited.sort();
+                prop_assert_eq!(visited, expected.iter().copied().collect::<Vec<_>>(), "{:?}", algebra);
             }
             let mut count = 0;
             Algebra::Intersection.apply(&shard, &sets, &mut |_| {

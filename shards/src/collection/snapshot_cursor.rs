@@ -17,14 +17,14 @@ use super::{Large, LargeId, Larges};
 use crate::storage::heap::Heap;
 use std::collections::VecDeque;
 
-/// Marks are numbers from 1 to this one: there are 24 bits for them.
+/// Marks range from 1 to this value, because they have 24 bits.
 pub(crate) const MARK_MAX: u32 = (1 << 24) - 1;
 
-/// A collection of more elements, or more bytes, leaves in parts.
+/// A collection with more elements or bytes than this is emitted in parts.
 const WHOLE_LEN_MAX: usize = 256;
 const WHOLE_BYTES_MAX: usize = 64 * 1024;
 
-/// Bytes after which elements that leave early are put into another pack.
+/// Elements emitted early start a new pack after this many bytes.
 const EARLY_PACK_BYTES: usize = 32 * 1024;
 
 /// Output limits for one serialization step.
@@ -37,7 +37,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// Whether this is as much as one step gives. One element always leaves.
+    /// Whether the step's output is full. A step always emits at least one element.
     #[inline]
     pub(crate) fn is_spent(&self, out: &Packer) -> bool {
         out.len() > 0 && (out.len() >= self.len || out.bytes() >= self.bytes)
@@ -52,18 +52,18 @@ pub(crate) struct Early {
 }
 
 impl Early {
-    /// Where the next one goes.
+    /// The pack that receives the next element.
     pub(crate) fn pack(&mut self) -> &mut Packer {
         let full_bytes = self.packs.back().map_or(EARLY_PACK_BYTES, Packer::bytes);
         if full_bytes >= EARLY_PACK_BYTES {
             self.closed_bytes += self.packs.back().map_or(0, Packer::bytes);
             self.packs.push_back(Packer::default());
         }
-        self.packs.back_mut().expect("there is one now")
+        self.packs.back_mut().expect("a pack was just added")
     }
 
-    /// Gives the oldest ones, if there are any.
-    pub(crate) fn give(&mut self, out: &mut Packer) -> bool {
+    /// Moves the oldest pack to `out`. Returns whether there was one.
+    pub(crate) fn pop_into(&mut self, out: &mut Packer) -> bool {
         let Some(pack) = self.packs.pop_front() else { return false };
         if !self.packs.is_empty() {
             self.closed_bytes -= pack.bytes();
@@ -82,67 +82,67 @@ impl Early {
 }
 
 impl Large {
-    /// Whether it is too much to be packed in one turn.
-    fn leaves_in_parts(&self) -> bool {
+    /// Whether the collection is too big to pack in one step.
+    fn needs_parts(&self) -> bool {
         match self {
             Large::Stream(stream) => stream.is_longer_than(WHOLE_LEN_MAX, WHOLE_BYTES_MAX),
             _ => self.len() > WHOLE_LEN_MAX || self.element_bytes() > WHOLE_BYTES_MAX,
         }
     }
 
-    fn begin_leaving(&mut self) {
+    fn begin_snapshot(&mut self) {
         match self {
-            Large::Set(members) => members.begin_leaving(Elements::Members),
-            Large::Hash(members) => members.begin_leaving(Elements::Pairs),
-            Large::TimedHash(timed) => timed.members_mut().begin_leaving(Elements::Timed),
-            Large::Stream(stream) => stream.begin_leaving(),
-            Large::List(list) => list.begin_leaving(),
-            Large::SortedSet(ranked) => ranked.begin_leaving(),
+            Large::Set(members) => members.begin_snapshot(Elements::Members),
+            Large::Hash(members) => members.begin_snapshot(Elements::Pairs),
+            Large::TimedHash(timed) => timed.members_mut().begin_snapshot(Elements::Timed),
+            Large::Stream(stream) => stream.begin_snapshot(),
+            Large::List(list) => list.begin_snapshot(),
+            Large::SortedSet(ranked) => ranked.begin_snapshot(),
         }
     }
 
-    /// What comes back was kept for that, and is of no use any more.
-    fn end_leaving(&mut self) -> Option<Box<Stream>> {
+    /// Ends the snapshot. Returns a stream's saved state, which is no longer needed.
+    fn end_snapshot(&mut self) -> Option<Box<Stream>> {
         match self {
-            Large::Set(members) | Large::Hash(members) => members.end_leaving(),
-            Large::TimedHash(timed) => timed.members_mut().end_leaving(),
-            Large::Stream(stream) => return stream.end_leaving(),
-            Large::List(list) => list.end_leaving(),
-            Large::SortedSet(ranked) => ranked.end_leaving(),
+            Large::Set(members) | Large::Hash(members) => members.end_snapshot(),
+            Large::TimedHash(timed) => timed.members_mut().end_snapshot(),
+            Large::Stream(stream) => return stream.end_snapshot(),
+            Large::List(list) => list.end_snapshot(),
+            Large::SortedSet(ranked) => ranked.end_snapshot(),
         }
         None
     }
 
-    /// Bytes that wait to leave beside the collection; `None` if it does not leave.
-    fn early_bytes(&self) -> Option<usize> {
+    /// Memory saved for the snapshot, or `None` if there is none in progress.
+    fn snapshot_saved_bytes(&self) -> Option<usize> {
         match self {
-            Large::Set(members) | Large::Hash(members) => members.early_bytes(),
-            Large::TimedHash(timed) => timed.members().early_bytes(),
-            Large::Stream(stream) => stream.early_bytes(),
-            Large::List(list) => list.early_bytes(),
-            Large::SortedSet(ranked) => ranked.early_bytes(),
+            Large::Set(members) | Large::Hash(members) => members.snapshot_saved_bytes(),
+            Large::TimedHash(timed) => timed.members().snapshot_saved_bytes(),
+            Large::Stream(stream) => stream.snapshot_saved_bytes(),
+            Large::List(list) => list.snapshot_saved_bytes(),
+            Large::SortedSet(ranked) => ranked.snapshot_saved_bytes(),
         }
     }
 
-    /// Gives the next elements that leave: those of a list in order, others in any. Whether those were the last.
-    fn leave(&mut self, heap: &mut Heap, budget: Budget, out: &mut Packer) -> bool {
+    /// Emits the next elements: a list's in order, others in any order. Returns whether the snapshot is complete.
+    fn emit_next(&mut self, heap: &mut Heap, budget: Budget, out: &mut Packer) -> bool {
         match self {
-            Large::Set(members) | Large::Hash(members) => members.leave(heap, budget, out),
-            Large::TimedHash(timed) => timed.members_mut().leave(heap, budget, out),
-            Large::Stream(_) => unreachable!("its parts are not made of elements alone"),
-            Large::List(list) => list.leave(budget, out),
-            Large::SortedSet(ranked) => ranked.leave(heap, budget, out),
+            Large::Set(members) | Large::Hash(members) => members.emit_next(heap, budget, out),
+            Large::TimedHash(timed) => timed.members_mut().emit_next(heap, budget, out),
+            Large::Stream(_) => unreachable!("streams are emitted by emit_stream_part"),
+            Large::List(list) => list.emit_next(budget, out),
+            Large::SortedSet(ranked) => ranked.emit_next(heap, budget, out),
         }
     }
 }
 
 impl Larges {
-    /// Lets a collection leave part by part as it is now, whatever becomes of it, until [`Larges::end_leaving`]. How many
-    /// elements it has, or entries; `None`, and nothing happens, if it is short enough to be packed at once. O(1).
-    pub(crate) fn begin_leaving(&mut self, id: LargeId) -> Option<usize> {
+    /// Starts an incremental snapshot of a collection, isolated from later changes until [`Larges::end_snapshot`]. Returns the number of
+    /// elements or stream entries, or `None` without starting if it is small enough to pack at once. O(1).
+    pub(crate) fn begin_snapshot(&mut self, id: LargeId) -> Option<usize> {
         let large = self.get_mut(id);
-        large.leaves_in_parts().then(|| {
-            large.begin_leaving();
+        large.needs_parts().then(|| {
+            large.begin_snapshot();
             match large {
                 Large::Stream(stream) => stream.entries().len(),
                 _ => large.len(),
@@ -150,44 +150,44 @@ impl Larges {
         })
     }
 
-    /// The next part of one that leaves and is no stream. Whether that was the last.
-    pub(crate) fn leave(&mut self, heap: &mut Heap, id: LargeId, budget: Budget, out: &mut Packer) -> bool {
-        self.get_mut(id).leave(heap, budget, out)
+    /// Emits the next part of a collection other than a stream. Returns whether it was the last.
+    pub(crate) fn emit_next(&mut self, heap: &mut Heap, id: LargeId, budget: Budget, out: &mut Packer) -> bool {
+        self.get_mut(id).emit_next(heap, budget, out)
     }
 
-    /// The next part of a stream that leaves. There may be none though there is more.
-    pub(crate) fn leave_stream(&mut self, heap: &mut Heap, id: LargeId, budget: Budget) -> Option<Part> {
-        let Large::Stream(stream) = self.get_mut(id) else { unreachable!("its record says that it is a stream") };
-        let (part, gone) = (stream.leave(budget), stream.take_gone());
-        self.doom_stream(heap, gone);
+    /// Emits the next part of a stream. `None` does not imply that the snapshot is complete.
+    pub(crate) fn emit_stream_part(&mut self, heap: &mut Heap, id: LargeId, budget: Budget) -> Option<Part> {
+        let Large::Stream(stream) = self.get_mut(id) else { unreachable!("the record is tagged as a stream") };
+        let (part, garbage) = (stream.emit_next(budget), stream.take_garbage());
+        self.free_stream_later(heap, garbage);
         part
     }
 
-    /// Ends that, whatever has left. One whose record is gone is taken apart from now on.
-    pub(crate) fn end_leaving(&mut self, heap: &mut Heap, id: LargeId) {
-        let gone = self.get_mut(id).end_leaving();
-        self.doom_stream(heap, gone);
+    /// Ends the snapshot, finished or not. A collection that was deleted meanwhile can now be freed.
+    pub(crate) fn end_snapshot(&mut self, heap: &mut Heap, id: LargeId) {
+        let garbage = self.get_mut(id).end_snapshot();
+        self.free_stream_later(heap, garbage);
         if let Some(index) = self.held.iter().position(|held| *held == id) {
             self.held.swap_remove(index);
-            self.doom(id);
+            self.free_later(id);
         }
     }
 
-    /// What was kept beside a stream is of no use any more.
-    fn doom_stream(&mut self, heap: &mut Heap, gone: Option<Box<Stream>>) {
-        if let Some(gone) = gone {
-            heap.note_directory(0, gone.bytes());
-            self.doomed.push(Large::Stream(gone));
+    /// Schedules a stream's saved snapshot state to be freed.
+    fn free_stream_later(&mut self, heap: &mut Heap, garbage: Option<Box<Stream>>) {
+        if let Some(garbage) = garbage {
+            heap.note_directory(0, garbage.bytes());
+            self.pending_free.push(Large::Stream(garbage));
         }
     }
 
-    /// Whether somebody still wants to see it as it was.
-    pub(crate) fn is_leaving(&self, id: LargeId) -> bool {
-        self.get(id).early_bytes().is_some()
+    /// Whether a snapshot of the collection is in progress.
+    pub(crate) fn is_in_snapshot(&self, id: LargeId) -> bool {
+        self.get(id).snapshot_saved_bytes().is_some()
     }
 
-    /// See [`Large::early_bytes`].
-    pub(crate) fn early_bytes(&self, id: LargeId) -> usize {
-        self.get(id).early_bytes().unwrap_or(0)
+    /// See [`Large::snapshot_saved_bytes`].
+    pub(crate) fn snapshot_saved_bytes(&self, id: LargeId) -> usize {
+        self.get(id).snapshot_saved_bytes().unwrap_or(0)
     }
 }

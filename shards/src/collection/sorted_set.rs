@@ -1,11 +1,11 @@
-//! A sorted set, whichever of its two forms it has.
+//! A sorted set in either encoding.
 //!
-//! Everything that is asked of its order is asked in places: a [`Point`] falls between two of them, a range is the places
-//! between two points. Packed ones are searched from their start, large ones by their order.
+//! All order queries use ranks: a [`Point`] lies between two ranks, and a range is the ranks between two points. Packed sets are searched
+//! linearly, large ones through their score index.
 
 use super::order::Direction;
 use super::pack::{Pack, Packer, SCORE_BYTES};
-use super::ranked::{Ranked, Standing};
+use super::ranked::{Ranked, ScoredLookup};
 use super::{Large, LargeId, Open, OpenLarge, View, WrongKind};
 use crate::key::{Db, Key};
 use crate::shard::{Expiry, Kind, Shard};
@@ -17,24 +17,24 @@ use std::ops::Range;
 /// A point between two members.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Point<'a> {
-    /// Before all of them.
+    /// Before all members.
     Start,
-    /// Behind all of them.
+    /// After all members.
     End,
-    /// Before those with this score or more.
+    /// Before members with this score or higher.
     BeforeScore(f64),
-    /// Behind those with this score or less.
+    /// After members with this score or lower.
     AfterScore(f64),
     /// Before this member, if all have the same score.
     BeforeMember(&'a [u8]),
-    /// Behind it.
+    /// After this member, if all have the same score.
     AfterMember(&'a [u8]),
-    /// Where this member is with this score, or would be.
+    /// The position or insertion point of this score and member.
     At(f64, &'a [u8]),
 }
 
 impl Point<'_> {
-    /// Whether a member lies before it. What the member is, is only asked if it matters.
+    /// Whether a member lies before this point. `member` is called only if needed.
     #[inline]
     pub(crate) fn is_past<'m>(&self, score: f64, member: impl FnOnce() -> &'m [u8]) -> bool {
         match *self {
@@ -49,7 +49,7 @@ impl Point<'_> {
     }
 }
 
-/// A sorted set seen in place.
+/// A borrowed view of a sorted set.
 #[derive(Clone, Copy)]
 pub(crate) enum SortedSet<'a> {
     Packed(Pack<'a>),
@@ -57,16 +57,16 @@ pub(crate) enum SortedSet<'a> {
 }
 
 impl<'a> SortedSet<'a> {
-    /// What a record of this kind is.
+    /// Wraps the view of a sorted set's record.
     pub(crate) fn of(view: View<'a>) -> SortedSet<'a> {
         match view {
             View::Packed(pack) => SortedSet::Packed(pack),
             View::Large(Large::SortedSet(ranked), heap) => SortedSet::Large(ranked, heap),
-            _ => unreachable!("the record says that it is a sorted set"),
+            _ => unreachable!("the record is tagged as a sorted set"),
         }
     }
 
-    /// How many members.
+    /// The number of members.
     pub(crate) fn len(&self) -> usize {
         match self {
             SortedSet::Packed(pack) => pack.len(),
@@ -82,7 +82,7 @@ impl<'a> SortedSet<'a> {
         }
     }
 
-    /// The place of a member, and its score.
+    /// A member's rank and score.
     pub(crate) fn find(&self, member: &[u8]) -> Option<(usize, f64)> {
         match self {
             SortedSet::Packed(pack) => {
@@ -92,7 +92,7 @@ impl<'a> SortedSet<'a> {
         }
     }
 
-    /// How many members lie before a point.
+    /// The number of members before a point.
     pub(crate) fn place(&self, point: &Point<'_>) -> usize {
         match self {
             SortedSet::Packed(pack) => pack.scored().take_while(|(member, score)| point.is_past(*score, || member)).count(),
@@ -100,26 +100,26 @@ impl<'a> SortedSet<'a> {
         }
     }
 
-    /// The places between two points; none if they are the wrong way round.
+    /// The ranks between two points. Empty if the points are reversed.
     pub(crate) fn places(&self, points: &[Point<'_>; 2]) -> Range<usize> {
         let start = self.place(&points[0]);
         start..self.place(&points[1]).max(start)
     }
 
-    /// The member at a place that there is, and its score.
+    /// The member and score at a rank, which must exist.
     pub(crate) fn at(&self, place: usize) -> (&'a [u8], f64) {
         match self {
-            SortedSet::Packed(pack) => pack.scored().nth(place).expect("a place in it"),
+            SortedSet::Packed(pack) => pack.scored().nth(place).expect("the rank is in range"),
             SortedSet::Large(ranked, heap) => ranked.at(heap, place),
         }
     }
 
-    /// Shows the members at some places, all of which there are, and their scores.
+    /// Visits the members and scores in a range of ranks, all of which must exist.
     pub(crate) fn visit(&self, places: Range<usize>, direction: Direction, visit: &mut dyn FnMut(&'a [u8], f64)) {
         match self {
             SortedSet::Packed(pack) => {
                 let part = pack.scored().skip(places.start).take(places.len());
-                // It can only be read forwards.
+                // A pack can only be read forwards.
                 match direction {
                     Direction::Down if places.len() > 1 => {
                         part.collect::<Vec<_>>().into_iter().rev().for_each(|(member, score)| visit(member, score));
@@ -131,13 +131,13 @@ impl<'a> SortedSet<'a> {
         }
     }
 
-    /// Shows all members and their scores, from the lowest score up.
+    /// Visits all members and their scores in ascending order.
     pub(crate) fn visit_all(&self, visit: &mut dyn FnMut(&'a [u8], f64)) {
         self.visit(0..self.len(), Direction::Up, visit);
     }
 }
 
-/// A sorted set that is being changed. It must be closed, and nothing is put back before.
+/// An open edit of a sorted set. It must be closed, which stores the changes.
 pub(crate) struct SortedSetEdit<'s, 'k> {
     shard: &'s mut Shard,
     db: Db,
@@ -150,17 +150,17 @@ pub(crate) struct SortedSetEdit<'s, 'k> {
 enum Form {
     /// The value of its record.
     Packed(Vec<u8>),
-    /// One that was large before.
+    /// Already large before this edit.
     Large(OpenLarge),
-    /// One that is large since this change. Rare, and so not where every command would have to carry it.
+    /// Outgrew the packed form during this edit. Boxed because it is rare.
     Grown(Box<Ranked>),
 }
 
 impl<'s, 'k> SortedSetEdit<'s, 'k> {
-    /// Begins to change a sorted set, which may not be there yet.
+    /// Opens a sorted set for editing. The key need not exist.
     ///
     /// # Errors
-    /// If the key holds something else.
+    /// If the key holds another type.
     pub(crate) fn open(shard: &'s mut Shard, db: Db, key: &Key<'k>, now: u64) -> Result<SortedSetEdit<'s, 'k>, WrongKind> {
         let form = match shard.open(db, key, Kind::SortedSet, now)? {
             Open::Packed(bytes) => Form::Packed(bytes.unwrap_or_else(|| Packer::default().finish())),
@@ -169,7 +169,7 @@ impl<'s, 'k> SortedSetEdit<'s, 'k> {
         Ok(SortedSetEdit { shard, db, key: *key, now, form, changed: false })
     }
 
-    /// What it is now.
+    /// The current contents.
     pub(crate) fn view(&self) -> SortedSet<'_> {
         match &self.form {
             Form::Packed(bytes) => SortedSet::Packed(Pack::trusted(bytes)),
@@ -178,30 +178,30 @@ impl<'s, 'k> SortedSetEdit<'s, 'k> {
         }
     }
 
-    /// Gives a member the score that `decide` answers to the one it has, if any. Both of them; nothing changes if they are the same
-    /// or the answer is none.
+    /// Sets a member's score to the result of `decide`, which receives the current score, if any. Returns the old and new scores. Nothing
+    /// changes if they are equal or `decide` returns `None`.
     ///
     /// # Errors
-    /// What `decide` says.
+    /// If `decide` fails.
     pub(crate) fn update<E>(
         &mut self,
         member: &[u8],
         decide: impl FnOnce(Option<f64>) -> Result<Option<f64>, E>,
     ) -> Result<(Option<f64>, Option<f64>), E> {
-        let standing = match self.view() {
+        let found = match self.view() {
             SortedSet::Packed(_) => None,
-            SortedSet::Large(ranked, heap) => Some(ranked.standing(heap, member)),
+            SortedSet::Large(ranked, heap) => Some(ranked.seek(heap, member)),
         };
-        let before = standing.map_or_else(|| self.view().score(member), |standing| standing.score);
+        let before = found.map_or_else(|| self.view().score(member), |found| found.score);
         let after = decide(before)?;
         if let Some(score) = after.filter(|score| before != Some(*score)) {
-            self.set(member, standing, score);
+            self.set(member, found, score);
         }
         Ok((before, after))
     }
 
-    /// Puts a member, or gives it another score. Where it stands is known if the set is large.
-    fn set(&mut self, member: &[u8], standing: Option<Standing>, score: f64) {
+    /// Inserts a member or updates its score. `found` is its lookup result if the set is large.
+    fn set(&mut self, member: &[u8], found: Option<ScoredLookup>, score: f64) {
         debug_assert!(!score.is_nan());
         self.changed = true;
         if let Form::Packed(bytes) = &mut self.form {
@@ -214,13 +214,13 @@ impl<'s, 'k> SortedSetEdit<'s, 'k> {
             self.form = Form::Grown(Box::new(Ranked::of(pack.scored(), self.shard)));
         }
         let (ranked, heap) = self.large();
-        match standing {
-            Some(standing) => ranked.set_at(heap, standing, member, score),
+        match found {
+            Some(found) => ranked.set_at(heap, found, member, score),
             None => ranked.set(heap, member, score),
         }
     }
 
-    /// Whether it was there.
+    /// Removes a member. Returns whether it existed.
     pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
         let removed = if let Form::Packed(bytes) = &mut self.form {
             cut_member(bytes, member)
@@ -232,14 +232,14 @@ impl<'s, 'k> SortedSetEdit<'s, 'k> {
         removed
     }
 
-    /// Removes the members at some places, all of which there are.
+    /// Removes the members in a range of ranks, all of which must exist.
     pub(crate) fn remove_places(&mut self, places: Range<usize>) {
         self.changed |= !places.is_empty();
         if let Form::Packed(bytes) = &mut self.form {
             return cut_places(bytes, places);
         }
         if matches!(self.form, Form::Large(_)) && places.len() == self.view().len() {
-            // Closing removes the key: what it names is then taken apart in slices.
+            // Closing then deletes the key, and the collection is freed incrementally.
             self.form = Form::Packed(Packer::default().finish());
             return;
         }
@@ -249,7 +249,7 @@ impl<'s, 'k> SortedSetEdit<'s, 'k> {
         }
     }
 
-    /// Puts back what has changed, if something has. A key of which nothing is left is removed.
+    /// Stores any changes, deleting the key if it is now empty.
     pub(crate) fn close(self) {
         if !self.changed {
             return;
@@ -263,30 +263,30 @@ impl<'s, 'k> SortedSetEdit<'s, 'k> {
         }
     }
 
-    /// Once it is not packed.
+    /// The large form and its heap. The set must not be packed.
     fn large(&mut self) -> (&mut Ranked, &mut Heap) {
         match &mut self.form {
-            Form::Packed(_) => unreachable!("the caller has looked"),
+            Form::Packed(_) => unreachable!("the caller checked that the set is large"),
             Form::Grown(ranked) => (ranked, &mut self.shard.heap),
             Form::Large(open) => match self.shard.large_mut(open.id) {
                 (Large::SortedSet(ranked), heap) => (ranked, heap),
-                _ => unreachable!("the record says that it is a sorted set"),
+                _ => unreachable!("the record is tagged as a sorted set"),
             },
         }
     }
 }
 
-/// A score as it is kept in a pack: Redis forgets the sign of a zero in small sorted sets, and in no others.
+/// Normalizes negative zero, as Redis does in small sorted sets only.
 fn packed_score(score: f64) -> f64 {
     score + 0.0
 }
 
-/// Bytes of one member of a pack.
+/// The encoded size of a member and its score.
 fn packed_bytes(member: &[u8]) -> usize {
     varint::len(member.len() as u64) + member.len() + SCORE_BYTES
 }
 
-/// Lets a pack begin with another count.
+/// Rewrites a pack's count prefix.
 fn recount(bytes: &mut Vec<u8>, count: usize) {
     let before = Pack::trusted(bytes).len();
     let mut head = Vec::new();
@@ -294,7 +294,7 @@ fn recount(bytes: &mut Vec<u8>, count: usize) {
     bytes.splice(..varint::len(before as u64), head);
 }
 
-/// Takes a member out of a pack. Whether it was there.
+/// Removes a member from a pack. Returns whether it existed.
 fn cut_member(bytes: &mut Vec<u8>, member: &[u8]) -> bool {
     let found = SortedSet::Packed(Pack::trusted(bytes)).find(member);
     if let Some((place, _)) = found {
@@ -311,7 +311,7 @@ fn cut_places(bytes: &mut Vec<u8>, places: Range<usize>) {
     recount(bytes, count - places.len());
 }
 
-/// Puts a member into a pack that does not have it.
+/// Inserts a new member into a pack.
 fn put_member(bytes: &mut Vec<u8>, member: &[u8], score: f64) {
     let pack = Pack::trusted(bytes);
     let place = SortedSet::Packed(pack).place(&Point::At(score, member));
@@ -324,14 +324,13 @@ fn put_member(bytes: &mut Vec<u8>, member: &[u8], score: f64) {
     recount(bytes, count + 1);
 }
 
-/// Where the member at a place begins in a pack's bytes.
+/// The byte offset of the member at a rank.
 fn offset_of(pack: &Pack<'_>, place: usize) -> usize {
     varint::len(pack.len() as u64) + pack.scored().take(place).map(|(member, _)| packed_bytes(member)).sum::<usize>()
 }
 
 impl Shard {
-    /// Replaces whatever a key holds by a sorted set of these members, which are in order and all different; removes the key if
-    /// there are none.
+    /// Replaces the key's value with a sorted set of these distinct, sorted members, or deletes the key if there are none.
     pub(crate) fn store_sorted_set(&mut self, db: Db, key: &Key<'_>, scored: &[(&[u8], f64)], now: u64) {
         let (count_max, bytes_max) = self.pack_limits.sorted_set;
         if scored.is_empty() {

@@ -1,7 +1,7 @@
-//! A stream: entries in the order of their identifiers, and how far groups of consumers have read them.
+//! A stream: entries ordered by ID, and the read positions of its consumer groups.
 //!
-//! In its shard it is always a structure of its own, however small ([`row`], [`group`]); everywhere else it is packed ([`packed`]). An
-//! empty one stays: it remembers what its last identifier was.
+//! In its shard a stream is always a large collection, however small ([`row`], [`group`]). Everywhere else it is packed ([`packed`]). An
+//! empty stream is not deleted, because it must remember its last ID.
 
 pub(crate) mod group;
 pub(crate) mod id;
@@ -32,19 +32,19 @@ use snapshot_cursor::SnapshotCursor;
 use std::collections::BTreeMap;
 use undo::Undo;
 
-/// See the head of this file.
+/// A stream's entries, metadata and consumer groups.
 #[derive(Default)]
 pub(crate) struct Stream {
     entries: Row,
-    /// The greatest identifier that was ever used here.
+    /// The highest ID ever used.
     last: EntryId,
-    /// The greatest of the entries that were removed one by one.
+    /// The highest ID of an individually deleted entry.
     last_removed: EntryId,
-    /// How many entries there ever were.
+    /// The number of entries ever added.
     added: u64,
     groups: BTreeMap<Box<[u8]>, Group>,
     group_bytes: usize,
-    leaving: Option<Box<SnapshotCursor>>,
+    snapshot: Option<Box<SnapshotCursor>>,
     undo: UndoLog<Undo>,
 }
 
@@ -66,13 +66,13 @@ impl Stream {
         self.added
     }
 
-    /// Memory, all of it outside of the heap.
+    /// Memory used, all outside the heap.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Stream>() + self.entries.bytes() + self.group_bytes
     }
 
-    /// Adds an entry. Its identifier must be above the last.
+    /// Appends an entry. Its ID must be greater than the last.
     #[inline]
     pub(crate) fn push<'f>(
         &mut self,
@@ -86,7 +86,7 @@ impl Stream {
         self.added += 1;
     }
 
-    /// Removes an entry. Whether it was there.
+    /// Removes an entry. Returns whether it existed.
     pub(crate) fn remove(&mut self, id: EntryId) -> bool {
         let was_there = self.entries.remove(id);
         if was_there {
@@ -95,14 +95,14 @@ impl Stream {
         was_there
     }
 
-    /// Removes the oldest entries. How many, and those that are so much that they are better taken apart later.
+    /// Removes the oldest entries. Returns their number and, if there are many, the entries themselves to be freed later.
     #[must_use]
     pub(crate) fn trim(&mut self, trim: &Trim) -> (usize, Option<Stream>) {
         let (removed, cut) = self.entries.trim(trim);
         (removed, cut.map(|entries| Stream { entries, last: self.last, ..Stream::default() }))
     }
 
-    /// What `XSETID` says.
+    /// Applies `XSETID`.
     pub(crate) fn set_last(&mut self, last: EntryId, added: Option<u64>, last_removed: Option<EntryId>) {
         self.last = last;
         self.entries.note_last(last);
@@ -120,13 +120,13 @@ impl Stream {
         self.groups.get(name)
     }
 
-    /// Changes a group that there is. What is read of the entries meanwhile is lent.
+    /// Modifies an existing group. `edit` also gets read access to the entries.
     pub(crate) fn edit_group<T>(&mut self, name: &[u8], edit: impl FnOnce(&mut Group, Reading<'_>) -> T) -> T {
-        let Stream { entries, last, last_removed, added, groups, group_bytes, leaving, undo } = self;
-        let group = groups.get_mut(name).expect("the caller has seen it");
+        let Stream { entries, last, last_removed, added, groups, group_bytes, snapshot, undo } = self;
+        let group = groups.get_mut(name).expect("the group exists");
         let reading = Reading { entries, last: *last, last_removed: *last_removed, added: *added };
-        if let Some(leaving) = leaving {
-            leaving.lend(name, group);
+        if let Some(snapshot) = snapshot {
+            snapshot.before_group_edit(name, group);
         }
         *group_bytes -= group.bytes();
         if undo.is_active() {
@@ -135,49 +135,49 @@ impl Stream {
         let result = edit(group, reading);
         undo.record(|| Undo::EditGroup(name.into(), group.end_undo()));
         *group_bytes += group.bytes();
-        if let Some(leaving) = leaving {
-            leaving.take_back(name, group);
+        if let Some(snapshot) = snapshot {
+            snapshot.after_group_edit(name, group);
         }
         result
     }
 
-    /// Adds a group, whose name none has.
+    /// Adds a group. The name must be unused.
     pub(crate) fn add_group(&mut self, name: &[u8], group: Group) {
-        if let Some(leaving) = &mut self.leaving {
-            leaving.note_new(name);
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.note_new(name);
         }
         self.group_bytes += group.bytes() + name.len();
         self.groups.insert(name.into(), group);
         self.undo.record(|| Undo::RemoveGroup(name.into()));
     }
 
-    /// Removes a group. What it has not acknowledged comes back, to be taken apart later: nothing if it is still to leave.
+    /// Removes a group. Returns a stream that holds it, to be freed later; that stream is empty if a snapshot still needs the group.
     pub(crate) fn remove_group(&mut self, name: &[u8]) -> Option<Stream> {
         let group = self.groups.remove(name)?;
         self.undo.record(|| Undo::AddGroup(name.into(), Box::new(group.copy())));
         self.group_bytes -= group.bytes() + name.len();
-        let group = match &mut self.leaving {
-            Some(leaving) => leaving.keep_removed(name, group),
+        let group = match &mut self.snapshot {
+            Some(snapshot) => snapshot.preserve_removed(name, group),
             None => Some(group),
         };
-        let mut gone = Stream::default();
+        let mut garbage = Stream::default();
         if let Some(group) = group {
-            gone.add_group(name, group);
+            garbage.add_group(name, group);
         }
-        Some(gone)
+        Some(garbage)
     }
 
-    /// What its counts say, for a group that reads it.
+    /// The read-only view that consumer groups use.
     pub(crate) fn reading(&self) -> Reading<'_> {
         Reading { entries: &self.entries, last: self.last, last_removed: self.last_removed, added: self.added }
     }
 
-    /// Entries, and pending ones.
+    /// The number of entries plus pending entries.
     pub(crate) fn weight(&self) -> usize {
         self.entries.len() + self.groups.values().map(Group::pending_len).sum::<usize>()
     }
 
-    /// Frees about so many entries and pending ones. How many; none when nothing is left.
+    /// Frees about `budget` entries and pending entries. Returns the number freed, or zero when nothing is left.
     pub(crate) fn free_some(&mut self, budget: usize) -> usize {
         let mut freed = self.entries.free_some(budget);
         while freed < budget
@@ -186,7 +186,7 @@ impl Stream {
             let before = group.bytes();
             freed += group.free_some(budget - freed);
             if freed < budget {
-                // Nothing is left of it.
+                // The group is fully freed.
                 self.group_bytes -= before + name.len();
                 freed += 1;
             } else {
@@ -197,14 +197,14 @@ impl Stream {
         freed
     }
 
-    /// Proves what the rest relies on.
+    /// Asserts the internal invariants.
     ///
     /// # Panics
-    /// If something is not as it must be.
+    /// If an invariant is violated.
     pub(crate) fn check(&self) {
         self.entries.check();
         self.groups.values().for_each(Group::check);
-        assert!(self.entries.last_id().is_none_or(|id| id <= self.last), "an entry behind the last");
+        assert!(self.entries.last_id().is_none_or(|id| id <= self.last), "an entry's ID exceeds the last ID");
         assert_eq!(self.groups.iter().map(|(name, group)| group.bytes() + name.len()).sum::<usize>(), self.group_bytes);
     }
 
@@ -214,7 +214,7 @@ impl Stream {
     }
 }
 
-/// A stream as a group reads it.
+/// A stream's entries and counters, as a consumer group sees them.
 #[derive(Clone, Copy)]
 pub(crate) struct Reading<'s> {
     pub(crate) entries: &'s Row,
@@ -224,12 +224,12 @@ pub(crate) struct Reading<'s> {
 }
 
 impl Reading<'_> {
-    /// Whether an entry behind this one, or it itself, may have been removed from between others.
+    /// Whether an entry at or after `id` may have been deleted individually.
     fn has_gap_from(&self, id: EntryId) -> bool {
         self.entries.len() > 0 && self.last_removed > EntryId::MIN && id <= self.last_removed
     }
 
-    /// How many entries there ever were up to this one, if that can be said.
+    /// The number of entries ever added up to `id`, if it can be determined.
     pub(crate) fn count_to(&self, id: EntryId) -> Option<u64> {
         let first = self.entries.first().map(|entry| entry.id);
         if self.added == 0 {
@@ -245,16 +245,16 @@ impl Reading<'_> {
             return (id == self.last).then_some(self.added);
         }
         let (first, len) = (first?, self.entries.len() as u64);
-        let is_whole = self.last_removed == EntryId::MIN || self.last_removed < first;
+        let has_no_gaps = self.last_removed == EntryId::MIN || self.last_removed < first;
         match id.cmp(&first) {
-            _ if !is_whole => None,
+            _ if !has_no_gaps => None,
             std::cmp::Ordering::Less => Some(self.added.saturating_sub(len)),
             std::cmp::Ordering::Equal => Some(self.added.saturating_sub(len) + 1),
             std::cmp::Ordering::Greater => None,
         }
     }
 
-    /// How many entries a group has not read, if that can be said.
+    /// The number of entries that a group has not read, if it can be determined.
     pub(crate) fn lag(&self, group: &Group) -> Option<i64> {
         let read = match group.read {
             _ if self.added == 0 => return Some(0),
@@ -264,7 +264,7 @@ impl Reading<'_> {
         Some((self.added as i64).wrapping_sub(read as i64))
     }
 
-    /// A group is given this entry: it has read up to there, if it had not read further.
+    /// Advances a group's read position to a delivered entry, unless it is already past it.
     pub(crate) fn advance(&self, group: &mut Group, id: EntryId) {
         if id <= group.last {
             return;
@@ -282,7 +282,7 @@ impl Reading<'_> {
     }
 }
 
-/// A stream of a shard, found for changing. Good until its key changes in another way.
+/// A stream that has been looked up for editing. Valid until its key changes in another way.
 #[derive(Clone, Copy)]
 pub(crate) struct FoundStream {
     handle: Handle,
@@ -290,10 +290,10 @@ pub(crate) struct FoundStream {
 }
 
 impl Shard {
-    /// Finds a stream. `None` if there is no such key.
+    /// Finds a stream. `None` if the key does not exist.
     ///
     /// # Errors
-    /// If the key holds something else.
+    /// If the key holds another type.
     #[inline]
     pub(crate) fn find_stream(&self, db: Db, key: &Key<'_>, now: u64) -> Result<Option<FoundStream>, WrongKind> {
         self.locate_live(db, key, now).map(|(_, handle)| self.stream_at(handle)).transpose()
@@ -304,7 +304,7 @@ impl Shard {
         if record.kind() == Kind::Stream { Ok(FoundStream { handle, id: LargeId::of(record) }) } else { Err(WrongKind) }
     }
 
-    /// One that was found.
+    /// The stream behind a lookup result.
     #[inline]
     pub(crate) fn stream(&self, found: FoundStream) -> &Stream {
         stream_of(self.larges.get(found.id))
@@ -313,58 +313,58 @@ impl Shard {
     /// Reads a stream for a client: counts a hit or a miss and marks it as used.
     ///
     /// # Errors
-    /// If the key holds something else.
+    /// If the key holds another type.
     pub(crate) fn read_stream(&mut self, db: Db, key: &Key<'_>, now: u64) -> Result<Option<&Stream>, WrongKind> {
         Ok(self.look_up_stream(db, key, now)?.map(|found| self.stream(found)))
     }
 
-    /// The same for who reads it and changes what its groups know.
+    /// Like [`Shard::read_stream`], for commands that also update consumer groups.
     ///
     /// # Errors
-    /// If the key holds something else.
+    /// If the key holds another type.
     pub(crate) fn look_up_stream(&mut self, db: Db, key: &Key<'_>, now: u64) -> Result<Option<FoundStream>, WrongKind> {
         self.read_handle(db, key, now).map(|handle| self.stream_at(handle)).transpose()
     }
 
-    /// Starts an empty stream at a key that is not there.
+    /// Creates an empty stream. The key must not exist.
     pub(crate) fn start_stream(&mut self, db: Db, key: &Key<'_>, now: u64) -> FoundStream {
         let stream = Box::new(Stream::default());
         self.heap.note_directory(0, stream.bytes());
         self.close_as_large(db, key, Kind::Stream, Large::Stream(stream), now);
         match self.find_stream(db, key, now) {
             Ok(Some(found)) => found,
-            _ => unreachable!("it was put there"),
+            _ => unreachable!("the stream was just created"),
         }
     }
 
-    /// Changes a stream. Whoever has changed something that a log must know of tells so with [`Shard::note_stream_change`].
+    /// Modifies a stream. If the change must be logged, the caller reports it with [`Shard::note_stream_change`].
     #[inline]
     pub(crate) fn edit_stream<T>(&mut self, db: Db, key: &Key<'_>, found: FoundStream, edit: impl FnOnce(&mut Stream) -> T) -> T {
-        self.leave_before_change(db, key);
-        let (Large::Stream(stream), heap) = self.large_mut(found.id) else { unreachable!("its record says that it is a stream") };
+        self.before_change(db, key);
+        let (Large::Stream(stream), heap) = self.large_mut(found.id) else { unreachable!("the record is tagged as a stream") };
         let before = stream.bytes();
         let result = edit(stream);
         heap.note_directory(before, stream.bytes());
         result
     }
 
-    /// A stream that was found has changed.
+    /// Reports a change to a stream.
     #[inline]
     pub(crate) fn note_stream_change(&mut self, db: Db, key: &Key<'_>, found: FoundStream, now: u64) {
         self.note_change_at(db, key, found.handle, Fate::Written, now);
     }
 
-    /// The same where its entries are as they were.
+    /// Reports a change that left the stream's entries untouched.
     pub(crate) fn note_stream_kept(&mut self, db: Db, key: &Key<'_>, found: FoundStream, now: u64) {
         self.note_change_at(db, key, found.handle, Fate::Kept, now);
     }
 }
 
-/// The stream that a large collection is.
+/// Unwraps a large collection that is a stream.
 #[inline]
 pub(crate) fn stream_of(large: &Large) -> &Stream {
     match large {
         Large::Stream(stream) => stream,
-        _ => unreachable!("its record says that it is a stream"),
+        _ => unreachable!("the record is tagged as a stream"),
     }
 }

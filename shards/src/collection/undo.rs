@@ -86,8 +86,8 @@ impl Larges {
     pub(crate) fn end_undo(&mut self, ids: impl Iterator<Item = LargeId>) {
         ids.for_each(|id| self.get_mut(id).set_undo_active(false));
         for id in std::mem::take(&mut self.held) {
-            if self.home(id).is_none() {
-                self.doom(id);
+            if self.db_of(id).is_none() {
+                self.free_later(id);
             }
         }
     }

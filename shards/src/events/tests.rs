@@ -1,4 +1,4 @@
-//! Events by command, as redis-server 7.0.15 tells them, and the letters of their classes.
+//! Tests each command's events against those of redis-server 7.0.15, and the class letters.
 
 use super::*;
 use crate::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, resolve};
@@ -6,8 +6,8 @@ use crate::key::KeySeed;
 use crate::shard::{Shard, ShardConfig};
 use crate::wire::{Proto, Reply, Span};
 
-/// What is told of a command on a shard that notes everything.
-fn told(shard: &mut Shard, line: &str) -> String {
+/// Runs a command on a shard that records everything, and returns its events.
+fn events(shard: &mut Shard, line: &str) -> String {
     let (mut bytes, mut spans) = (Vec::new(), Vec::new());
     for word in line.split(' ') {
         spans.push(Span { start: bytes.len() as u32, len: word.len() as u32 });
@@ -16,22 +16,22 @@ fn told(shard: &mut Shard, line: &str) -> String {
     let args = Args::new(&bytes, &spans);
     let Resolved::Command(number) = resolve(args) else { panic!("no command: {line}") };
     let command = COMMANDS_BY_NUMBER[usize::from(number)];
-    let Handler::Shard(handler) = command.handler else { panic!("not of a shard: {line}") };
+    let Handler::Shard(handler) = command.handler else { panic!("not a shard command: {line}") };
     let key = shard.key(keys_of(command, args).next().map_or(b"", |index| args.get(index)));
     let mut reply = Vec::new();
     handler(shard, &mut Call { args, key, db: Db(0), now: 1000, reply: Reply::new(&mut reply, Proto::Resp2) });
     assert_ne!(reply.first(), Some(&b'-'), "{line}: {}", String::from_utf8_lossy(&reply));
-    let mut told = Vec::new();
+    let mut events = Vec::new();
     let touched = shard.take_touched();
     name_touches(Some((command, args)), touched.iter(), |event| {
         let place = if event.db == Db(0) { String::new() } else { format!("{}:", event.db.0) };
-        told.push(format!("{} {place}{}", event.name, String::from_utf8_lossy(event.key)));
+        events.push(format!("{} {place}{}", event.name, String::from_utf8_lossy(event.key)));
     });
-    told.join(", ")
+    events.join(", ")
 }
 
 #[test]
-fn every_change_has_the_name_that_redis_gives_it() {
+fn event_names_match_redis() {
     let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 2, db_count: 2 });
     shard.note_touched(true);
     shard.note_news(true, true);
@@ -101,13 +101,13 @@ fn every_change_has_the_name_that_redis_gives_it() {
         ("expire c 0", "del c"),
         ("flushall", ""),
     ] {
-        assert_eq!(told(&mut shard, line), expected, "{line}");
+        assert_eq!(events(&mut shard, line), expected, "{line}");
     }
 }
 
 #[test]
-fn classes_are_written_as_redis_writes_them() {
-    for (said, shown) in [
+fn class_letters_match_redis() {
+    for (input, expected) in [
         ("KEA", "AKE"),
         ("AKE", "AKE"),
         ("g$", "g$"),
@@ -118,7 +118,7 @@ fn classes_are_written_as_redis_writes_them() {
         ("KEg$lshzxetdn", "AKE"),
         ("", ""),
     ] {
-        assert_eq!(Classes::parse(said).expect(said).to_string(), shown, "{said}");
+        assert_eq!(Classes::parse(input).expect(input).to_string(), expected, "{input}");
     }
     assert_eq!(Classes::parse("KEq"), None);
     assert!(Classes::parse("Kx").unwrap().tells() && !Classes::parse("KE").unwrap().tells() && !Classes::parse("A").unwrap().tells());

@@ -155,7 +155,7 @@ impl Shard {
         let Some(member) = self.membership.take() else { return };
         let rank = member.account().rank.load(Relaxed);
         let may_have_first_victim = self.publish_usage(&member) && rank < RANK_KEY_MIN;
-        if may_have_first_victim || (rank == RANK_FLUSHED) == self.doomed.is_empty() {
+        if may_have_first_victim || (rank == RANK_FLUSHED) == self.pending_free.is_empty() {
             self.publish_victim(&member, now);
         }
         let must_check = member.account().debt_bytes.load(Relaxed) > 0 || member.ledger.is_exhausted.load(Relaxed);
@@ -311,10 +311,10 @@ impl Shard {
             let mean = account.victim_bytes.load(Relaxed);
             account.victim_bytes.store(if mean == 0 { bytes } else { (7 * mean + bytes) / 8 }, Relaxed);
             rank = self.eviction.rank(victim.candidate.score, now);
-            self.spare(&victim);
+            self.return_to_pool(&victim);
         }
         account.evictable_keys.store(keys, Relaxed);
-        account.rank.store(if self.doomed.is_empty() { rank } else { RANK_FLUSHED }, Relaxed);
+        account.rank.store(if self.pending_free.is_empty() { rank } else { RANK_FLUSHED }, Relaxed);
     }
 
     fn evictable_keys(&self) -> usize {

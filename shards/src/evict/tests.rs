@@ -1,4 +1,4 @@
-//! Eviction beside a model of Redis', and the promises of each policy.
+//! Compares eviction with a model of Redis' algorithm, and tests each policy's guarantees.
 
 use super::*;
 use crate::key::KeySeed;
@@ -37,30 +37,30 @@ impl Zipf {
         )
     }
 
-    fn draw(&self, chance: &mut Rng) -> usize {
-        let point = (chance.next() >> 11) as f64 / (1u64 << 53) as f64 * self.0[self.0.len() - 1];
+    fn draw(&self, rng: &mut Rng) -> usize {
+        let point = (rng.next() >> 11) as f64 / (1u64 << 53) as f64 * self.0[self.0.len() - 1];
         self.0.partition_point(|sum| *sum < point)
     }
 }
 
-/// Redis' way: five keys by chance, a pool of sixteen, the best of it goes.
+/// Redis' algorithm: sample five keys into a pool of sixteen, and evict the best.
 struct Redis {
     eviction: Eviction,
     capacity: usize,
     keys: Vec<usize>,
     access: BTreeMap<usize, (usize, u32)>,
     pool: Vec<(u64, usize)>,
-    chance: Rng,
+    rng: Rng,
 }
 
 impl Redis {
     fn new(eviction: Eviction, capacity: usize) -> Redis {
-        Redis { eviction, capacity, keys: Vec::new(), access: BTreeMap::new(), pool: Vec::new(), chance: Rng::new(5) }
+        Redis { eviction, capacity, keys: Vec::new(), access: BTreeMap::new(), pool: Vec::new(), rng: Rng::new(5) }
     }
 
     fn use_key(&mut self, key: usize, now: u64) -> bool {
         if let Some((_, access)) = self.access.get_mut(&key) {
-            *access = self.eviction.access_used(*access, now, Lfu::default(), &mut self.chance);
+            *access = self.eviction.access_used(*access, now, Lfu::default(), &mut self.rng);
             return true;
         }
         while self.keys.len() >= self.capacity {
@@ -73,10 +73,13 @@ impl Redis {
 
     fn evict(&mut self, now: u64) {
         for _ in 0..5 {
-            let key = self.keys[self.chance.below(self.keys.len())];
+            let key = self.keys[self.rng.below(self.keys.len())];
             let access = self.access[&key].1;
-            let score =
-                if self.eviction.counts_uses() { u64::from(255 - faded(access, now, Lfu::default())) } else { idle_ms(access, now) };
+            let score = if self.eviction.counts_uses() {
+                u64::from(255 - decayed_counter(access, now, Lfu::default()))
+            } else {
+                idle_ms(access, now)
+            };
             if !self.pool.iter().any(|(_, other)| *other == key) {
                 self.pool.push((score, key));
             }
@@ -96,16 +99,16 @@ impl Redis {
     }
 }
 
-/// Hit ratios of ours and of Redis' way, with room for about a tenth of the keys, on the same requests.
+/// The hit ratios of the shard and the Redis model on the same requests, with capacity for about a tenth of the keys.
 fn hit_ratios(eviction: Eviction, requests: usize) -> (f64, f64) {
     const KEYS: usize = 20_000;
     let zipf = Zipf::new(KEYS);
     let mut ours = shard(9, eviction, 170_000);
-    let run = |chance: &mut Rng, hit: &mut dyn FnMut(usize, u64) -> bool| {
+    let run = |rng: &mut Rng, hit: &mut dyn FnMut(usize, u64) -> bool| {
         let mut hits = 0;
         for step in 0..requests {
-            // Ranks are spread over the names, and the time between two requests is a millisecond.
-            let key = zipf.draw(chance) * 7919 % KEYS;
+            // Ranks are scattered over the key names, and requests are one millisecond apart.
+            let key = zipf.draw(rng) * 7919 % KEYS;
             let is_hit = hit(key, START + step as u64);
             hits += usize::from(is_hit && step >= requests / 2);
         }
@@ -142,7 +145,7 @@ fn lru_hits_at_least_as_often_as_redis() {
 }
 
 #[test]
-fn every_policy_keeps_the_budget_and_its_promise() {
+fn policies_respect_budget_and_eligibility() {
     for eviction in Eviction::ALL {
         let budget = 400_000;
         let mut shard = shard(3, eviction, budget);
@@ -151,7 +154,7 @@ fn every_policy_keeps_the_budget_and_its_promise() {
             let now = START + index as u64 / 10;
             let bytes = key_bytes(index);
             let key = shard.key(&bytes);
-            // One in three lives for ever; deadlines of the others are days ahead.
+            // A third of the keys have no TTL; the others expire days ahead.
             let expiry =
                 if index % 3 == 0 { Expiry::Never } else { Expiry::At(Deadline(START + 86_400_000 + (index as u64 * 7919) % 86_400_000)) };
             if index % 3 == 0 && index >= 3000 {
@@ -166,19 +169,19 @@ fn every_policy_keeps_the_budget_and_its_promise() {
         }
         shard.check();
         let name = eviction.name();
-        // A wheel's page and a segment's growth may come on top of what was checked.
+        // A wheel page and a segment's growth may be allocated after the budget check.
         assert!(used_max < budget + (70 << 10), "{name}: {used_max} used");
         assert_eq!(refused > 0, eviction == Eviction::NoEviction, "{name}: {refused} refused");
         assert_eq!(shard.counts().evicted > 0, eviction != Eviction::NoEviction, "{name}");
-        let timeless: usize = [Db(0), Db(1)].into_iter().map(|db| shard.len(db) - shard.len_with_deadline(db)).sum();
+        let persistent: usize = [Db(0), Db(1)].into_iter().map(|db| shard.len(db) - shard.len_with_deadline(db)).sum();
         if name.starts_with("volatile") {
-            assert_eq!(timeless, 1000, "{name} took a key that lives for ever");
+            assert_eq!(persistent, 1000, "{name} evicted a key without a TTL");
         }
     }
 }
 
 #[test]
-fn nobody_may_go_is_said_and_not_for_ever() {
+fn writes_fail_only_while_nothing_is_evictable() {
     let mut shard = shard(4, Eviction::VolatileLru, 100_000);
     let mut index = 0;
     while shard.make_room(START) {
@@ -188,17 +191,17 @@ fn nobody_may_go_is_said_and_not_for_ever() {
         index += 1;
     }
     assert!(index > 100);
-    assert!(!shard.make_room(START), "only keys that live for ever");
+    assert!(!shard.make_room(START), "no key has a TTL");
     shard.clear(Db(0));
     while shard.is_over_budget() {
         assert!(shard.make_room(START));
     }
 }
 
-/// Room on its way lets writes go on, but not where it cannot be enough.
+/// Memory that is about to be freed lets writes proceed, unless it cannot be enough.
 #[test]
-fn what_is_removed_is_no_room_if_what_stays_is_too_much() {
-    for (budget, goes_on) in [(1, false), (100 * 16, false), (10_000, true)] {
+fn pending_frees_count_only_if_sufficient() {
+    for (budget, is_admitted) in [(1, false), (100 * 16, false), (10_000, true)] {
         let mut shard = shard(6, Eviction::NoEviction, usize::MAX);
         for index in 0..20_000 {
             let bytes = key_bytes(index);
@@ -207,13 +210,13 @@ fn what_is_removed_is_no_room_if_what_stays_is_too_much() {
         }
         shard.clear(Db(1));
         shard.set_memory_budget(Some(budget));
-        assert_eq!(shard.make_room(START), goes_on, "{budget}");
-        assert!(shard.backlog() > 0, "the rest is still to be taken apart");
+        assert_eq!(shard.make_room(START), is_admitted, "{budget}");
+        assert!(shard.backlog() > 0, "the rest is still to be freed");
     }
 }
 
 #[test]
-fn nearest_deadlines_go_first() {
+fn volatile_ttl_evicts_soonest_expiry_first() {
     let mut shard = shard(5, Eviction::VolatileTtl, 300_000);
     let deadline = |index: usize| START + 10_000 + (index * 7919 % 20_000) as u64 * 1000;
     for index in 0..20_000 {
@@ -248,29 +251,29 @@ fn one_seed_evicts_the_same_keys() {
 }
 
 #[test]
-fn the_counter_grows_as_a_logarithm_and_fades() {
-    let (mut chance, lfu, policy) = (Rng::new(1), Lfu::default(), Eviction::AllKeysLfu);
+fn lfu_counter_grows_logarithmically_and_decays() {
+    let (mut rng, lfu, policy) = (Rng::new(1), Lfu::default(), Eviction::AllKeysLfu);
     let mut access = policy.access_new(START);
     let mut after = Vec::new();
     for uses in 1..=1_000_000 {
-        access = policy.access_used(access, START, lfu, &mut chance);
+        access = policy.access_used(access, START, lfu, &mut rng);
         if [100, 1000, 100_000, 1_000_000].contains(&uses) {
-            after.push(faded(access, START, lfu));
+            after.push(decayed_counter(access, START, lfu));
         }
     }
     // Redis documents 10, 18, 142 and 255 for factor 10.
     assert!((8..14).contains(&after[0]) && (15..23).contains(&after[1]), "{after:?}");
     assert!((130..155).contains(&after[2]) && after[3] == 255, "{after:?}");
-    assert_eq!(faded(access, START + 60_000 * 55, lfu), 200);
-    assert_eq!(faded(access, START + 60_000 * 1000, lfu), 0);
-    assert_eq!(faded(access, START + 60_000 * 1000, Lfu { decay_minutes: 0, ..lfu }), 255);
+    assert_eq!(decayed_counter(access, START + 60_000 * 55, lfu), 200);
+    assert_eq!(decayed_counter(access, START + 60_000 * 1000, lfu), 0);
+    assert_eq!(decayed_counter(access, START + 60_000 * 1000, Lfu { decay_minutes: 0, ..lfu }), 255);
     assert_eq!(idle_ms(clock_s(START), START + 5_500), 5_000);
 }
 
-/// A large collection that was evicted is taken apart later, or leaves into a snapshot first: nobody else goes meanwhile.
+/// An evicted large collection is freed later, possibly after a snapshot. No other key is evicted meanwhile.
 #[test]
-fn nobody_goes_for_room_that_is_coming() {
-    for is_walked in [false, true] {
+fn no_eviction_while_pending_frees_suffice() {
+    for has_snapshot in [false, true] {
         let mut shard = shard(1, Eviction::AllKeysLru, usize::MAX);
         let large = shard.key(b"large");
         let mut editor = shard.edit_set(Db(0), large, START).unwrap();
@@ -280,7 +283,7 @@ fn nobody_goes_for_room_that_is_coming() {
             let bytes = key_bytes(index);
             shard.put(Db(0), &shard.key(&bytes), Kind::String, b"v", Expiry::Never, START + 100_000);
         }
-        if is_walked {
+        if has_snapshot {
             shard.snapshot_begin(large.partition(), START);
         }
         shard.set_memory_budget(Some(shard.used_bytes() - 100_000));
@@ -288,7 +291,7 @@ fn nobody_goes_for_room_that_is_coming() {
             assert!(shard.make_room(START + 100_000));
         }
         let evicted = shard.counts().evicted;
-        assert!(evicted < 200, "{evicted} keys went before the oldest one");
+        assert!(evicted < 200, "{evicted} keys were evicted before the oldest one");
         for _ in 0..10 {
             assert!(shard.make_room(START + 100_000));
         }

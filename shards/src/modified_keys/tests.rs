@@ -15,32 +15,32 @@ fn run(shard: &mut Shard, line: &str, now: u64) {
     let args = Args::new(&bytes, &spans);
     let Resolved::Command(number) = resolve(args) else { panic!("no command: {line}") };
     let command = COMMANDS_BY_NUMBER[usize::from(number)];
-    let Handler::Shard(handler) = command.handler else { panic!("not of a shard: {line}") };
+    let Handler::Shard(handler) = command.handler else { panic!("not a shard command: {line}") };
     let key = shard.key(keys_of(command, args).next().map_or(b"", |index| args.get(index)));
     let mut reply = Vec::new();
     handler(shard, &mut Call { args, key, db: Db(0), now, reply: Reply::new(&mut reply, Proto::Resp2) });
     assert_ne!(reply.first(), Some(&b'-'), "{line}: {}", String::from_utf8_lossy(&reply));
 }
 
-fn told(shard: &mut Shard) -> String {
+fn events(shard: &mut Shard) -> String {
     let touched = shard.take_touched();
-    let mut told: Vec<String> = touched
+    let mut events: Vec<String> = touched
         .iter()
         .map(|touch| match touch {
             Touch::Key(_, key, fate) => format!("{} {fate:?}", String::from_utf8_lossy(key)),
             Touch::Database(db) => format!("database {}", db.0),
         })
         .collect();
-    told.dedup();
+    events.dedup();
     shard.recycle_touched(touched);
-    told.join(", ")
+    events.join(", ")
 }
 
 #[test]
-fn what_a_command_changed_is_told_and_nothing_else() {
+fn commands_report_exactly_their_changes() {
     let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 2, db_count: 2 });
     run(&mut shard, "set early 1", 1);
-    assert!(!shard.has_touched(), "nobody wants to know");
+    assert!(!shard.has_touched(), "recording is off");
     shard.note_touched(true);
     for (line, expected) in [
         ("set a 1", "a Written"),
@@ -76,22 +76,22 @@ fn what_a_command_changed_is_told_and_nothing_else() {
         ("swapdb 0 1", "database 0, database 1"),
     ] {
         run(&mut shard, line, 1);
-        assert_eq!(told(&mut shard), expected, "{line}");
+        assert_eq!(events(&mut shard), expected, "{line}");
     }
 }
 
 #[test]
-fn what_goes_by_itself_is_told() {
+fn expiry_is_reported() {
     let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 2, db_count: 1 });
     shard.note_touched(true);
     for key in ["a", "b", "c"] {
         run(&mut shard, &format!("set {key} v px 10"), 1);
     }
-    told(&mut shard);
+    events(&mut shard);
     run(&mut shard, "get a", 20);
-    assert_eq!(told(&mut shard), "a Expired");
+    assert_eq!(events(&mut shard), "a Expired");
     run(&mut shard, "set b new", 20);
-    assert_eq!(told(&mut shard), "b Expired, b Written");
+    assert_eq!(events(&mut shard), "b Expired, b Written");
     shard.tick(20, usize::MAX);
-    assert_eq!(told(&mut shard), "c Expired");
+    assert_eq!(events(&mut shard), "c Expired");
 }

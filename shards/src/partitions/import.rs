@@ -92,7 +92,7 @@ impl Shard {
         let HiddenCopy { dbs, stores } = self.partitions.imports.remove(&partition).expect("checked above").copy;
         for (mut hidden, db) in dbs.into_iter().zip(0..) {
             // A flush or swap of the visible databases may have reassigned them.
-            self.settle_larges(&hidden, Some(Db(db)));
+            self.assign_larges(&hidden, Some(Db(db)));
             self.dbs[usize::from(db)].take_partition(&mut hidden, &mut self.heap, partition);
             self.free_later(hidden);
         }

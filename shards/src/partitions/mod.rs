@@ -249,8 +249,8 @@ impl Shard {
 
     fn free_later(&mut self, keyspace: Keyspace) {
         if keyspace.has_tables() {
-            self.settle_larges(&keyspace, None);
-            self.doomed.push(keyspace);
+            self.assign_larges(&keyspace, None);
+            self.pending_free.push(keyspace);
         }
     }
 

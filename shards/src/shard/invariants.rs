@@ -6,43 +6,43 @@ use crate::key::Db;
 use crate::keyspace::{ENTRY_BYTES, Keyspace};
 
 impl Shard {
-    /// Proves what the rest relies on: tables, sums, the wheel's one entry per armed record. Looks at every record; for
-    /// tests and `DEBUG`.
+    /// Asserts the invariants of the tables, the totals and the wheel, which has one entry per armed record. Reads every record; for tests
+    /// and `DEBUG`.
     ///
     /// # Panics
-    /// If something is not as it must be.
+    /// If an invariant is violated.
     pub fn check(&self) {
         let mut armed = 0;
         let alive = self.dbs.iter().enumerate().map(|(number, keyspace)| (keyspace, Some(Db(number as u16))));
-        for (keyspace, db) in alive.chain(self.doomed.iter().map(|keyspace| (keyspace, None))) {
-            let is_doomed = db.is_none();
+        for (keyspace, db) in alive.chain(self.pending_free.iter().map(|keyspace| (keyspace, None))) {
+            let is_flushed = db.is_none();
             let (mut timed, mut hashes_timed, mut len, mut record_bytes) = (0, 0, 0, 0);
             keyspace.visit(&mut |partition, entry| {
                 let record = self.record(entry.handle);
                 let key = self.key(record.key());
-                assert_eq!((key.hash, key.partition()), (entry.hash, partition), "a record filed under another key");
-                let bytes = if is_doomed { 0 } else { record.bytes().len() };
+                assert_eq!((key.hash, key.partition()), (entry.hash, partition), "a record is stored under the wrong hash or partition");
+                let bytes = if is_flushed { 0 } else { record.bytes().len() };
                 assert!(bytes <= self.heap.capacity(entry.handle));
-                assert!(is_doomed || record.is_armed() || record.wakes_at().is_none(), "a deadline that nobody watches");
-                if !is_doomed && record.tag().is_timed() {
+                assert!(is_flushed || record.is_armed() || record.first_expiry().is_none(), "a record with an expiry time is not armed");
+                if !is_flushed && record.tag().is_timed() {
                     self.check_timed(record);
                 }
                 if record.tag().is_large() {
-                    assert_eq!(self.larges.home(LargeId::of(record)), db, "a large collection counted elsewhere");
+                    assert_eq!(self.larges.db_of(LargeId::of(record)), db, "a large collection is assigned to the wrong database");
                 }
                 len += 1;
                 record_bytes += self.heap.bytes_of(entry.handle) + ENTRY_BYTES;
                 timed += usize::from(record.deadline().is_some());
-                hashes_timed += usize::from(!is_doomed && record.has_field_deadlines());
+                hashes_timed += usize::from(!is_flushed && record.has_field_deadlines());
                 armed += usize::from(record.is_armed());
             });
-            if !is_doomed {
+            if !is_flushed {
                 keyspace.check();
                 assert_eq!((len, timed, record_bytes), (keyspace.len(), keyspace.timed(), keyspace.record_bytes()));
                 assert_eq!(hashes_timed, keyspace.hashes_timed());
             }
         }
-        let mut directories: usize = self.dbs.iter().chain(&self.doomed).map(Keyspace::directory_bytes).sum();
+        let mut directories: usize = self.dbs.iter().chain(&self.pending_free).map(Keyspace::directory_bytes).sum();
         directories += self.partitions.hidden_store_bytes();
         for hidden in self.partitions.hidden_keyspaces() {
             directories += hidden.directory_bytes();

@@ -1,4 +1,4 @@
-//! The whole shard beside a plain map of what it should hold.
+//! Tests the whole shard against a map model.
 
 use super::*;
 use crate::collection::pack::{Pack, Packer};
@@ -13,14 +13,14 @@ fn shard(db_count: u16) -> Shard {
     Shard::new(ShardConfig { key_seed: KeySeed::new(11), chance_seed: 12, db_count })
 }
 
-/// A value and its deadline.
-type Kept = (Vec<u8>, Option<u64>);
+/// A value and its expiry time.
+type Stored = (Vec<u8>, Option<u64>);
 
 #[derive(Default)]
-struct Model(BTreeMap<(u16, Vec<u8>), Kept>);
+struct Model(BTreeMap<(u16, Vec<u8>), Stored>);
 
 impl Model {
-    fn get(&self, db: Db, key: &[u8], now: u64) -> Option<&Kept> {
+    fn get(&self, db: Db, key: &[u8], now: u64) -> Option<&Stored> {
         self.0.get(&(db.0, key.to_vec())).filter(|(_, deadline)| deadline.is_none_or(|deadline| deadline > now))
     }
 }
@@ -95,7 +95,7 @@ fn compare(shard: &mut Shard, model: &Model, now: u64) {
         loop {
             cursor = shard.scan(db, cursor, 7, now, &mut |found| {
                 let record = (found.value.to_vec(), found.deadline.map(|deadline| deadline.0));
-                assert!(seen.insert((db.0, found.key.to_vec()), record).is_none(), "met twice");
+                assert!(seen.insert((db.0, found.key.to_vec()), record).is_none(), "visited twice");
             });
             if cursor == Cursor::default() {
                 break;
@@ -109,7 +109,7 @@ fn compare(shard: &mut Shard, model: &Model, now: u64) {
             let key = shard.key(bytes);
             shard.prefetch_bucket(db, key.slot, key.hash);
             shard.prefetch_record(db, key.slot, key.hash);
-            let found = shard.peek(db, &key, now).expect("it was just met");
+            let found = shard.peek(db, &key, now).expect("the scan just visited it");
             assert_eq!((found.key, found.value, found.deadline.map(|deadline| deadline.0)), (&bytes[..], &value[..], *deadline));
         }
     }
@@ -119,7 +119,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     #[test]
-    fn does_what_a_map_does(steps in prop::collection::vec(step(), 1..600)) {
+    fn matches_map_model(steps in prop::collection::vec(step(), 1..600)) {
         let (mut shard, mut model, mut now) = (shard(2), Model::default(), START);
         for (index, step) in steps.into_iter().enumerate() {
             let db = Db((index % 7 == 0).into());
@@ -141,10 +141,10 @@ proptest! {
                     let key = shard.key(&bytes);
                     let (mut expected, deadline) = model.get(db, &bytes, now).cloned().unwrap_or_default();
                     expected.resize(len, 0);
-                    let lent = shard.resize(db, &key, len, now);
-                    prop_assert_eq!(&*lent, &expected[..]);
-                    if let (Some(lent), Some(expected)) = (lent.last_mut(), expected.last_mut()) {
-                        (*lent, *expected) = (index as u8, index as u8);
+                    let resized = shard.resize(db, &key, len, now);
+                    prop_assert_eq!(&*resized, &expected[..]);
+                    if let (Some(resized), Some(expected)) = (resized.last_mut(), expected.last_mut()) {
+                        (*resized, *expected) = (index as u8, index as u8);
                     }
                     model.0.insert((db.0, bytes), (expected, deadline));
                 }
@@ -174,8 +174,9 @@ proptest! {
                     let left = shard.tick(now, budget);
                     if left == 0 && shard.backlog() == 0 {
                         for db in [Db(0), Db(1)] {
-                            let expected = model.0.iter().filter(|((in_db, key), _)| *in_db == db.0 && model.get(db, key, now).is_some()).count();
-                            prop_assert_eq!(shard.len(db), expected, "what is due has gone");
+                            let expected =
+                                model.0.iter().filter(|((in_db, key), _)| *in_db == db.0 && model.get(db, key, now).is_some()).count();
+                            prop_assert_eq!(shard.len(db), expected, "all expired keys are removed");
                         }
                     }
                 }
@@ -212,7 +213,7 @@ proptest! {
             }
         }
         compare(&mut shard, &model, now);
-        // In the end everything goes, and so does the memory.
+        // Flushing everything frees all memory.
         shard.clear(Db(0));
         shard.clear(Db(1));
         now += 1 << 41;
@@ -223,7 +224,7 @@ proptest! {
 }
 
 #[test]
-fn dead_slots_are_bounded_however_often_deadlines_move_earlier() {
+fn shortening_ttls_keeps_dead_slots_bounded() {
     let mut shard = shard(1);
     for round in 0..100u64 {
         for index in 0..1000 {
@@ -239,7 +240,7 @@ fn dead_slots_are_bounded_however_often_deadlines_move_earlier() {
 }
 
 #[test]
-fn later_deadlines_cost_nothing_in_the_wheel() {
+fn extending_a_ttl_adds_no_wheel_entry() {
     let mut shard = shard(1);
     let key = shard.key(b"session");
     for round in 0..100_000u64 {
@@ -254,10 +255,10 @@ fn later_deadlines_cost_nothing_in_the_wheel() {
     assert_eq!(shard.counts().expired, 1);
 }
 
-/// Sixteen keys a millisecond for two seconds, set long before and just before: each is gone with the first tick of
-/// its time, though a tick may touch only sixty-four records, those on their way down the wheel included.
+/// Sixteen keys expire per millisecond for two seconds, some set long before and some just before. Each is removed by the first tick at its
+/// expiry time, although a tick may process only 64 records, including cascading wheel entries.
 #[test]
-fn keys_go_within_a_tick_of_their_time() {
+fn keys_expire_within_one_tick() {
     let mut shard = shard(1);
     let at = |index: u64| START + 30_000 + index * 7919 % 32_000 / 16;
     for index in 0..32_000 {
@@ -276,7 +277,7 @@ fn keys_go_within_a_tick_of_their_time() {
 }
 
 #[test]
-fn appending_in_a_loop_moves_little() {
+fn repeated_appends_are_amortized() {
     let mut shard = shard(1);
     let key = shard.key(b"log");
     for len in 1..=300_000usize {
@@ -349,7 +350,7 @@ fn random_keys_are_spread_evenly() {
 }
 
 #[test]
-fn expired_keys_are_told_of_before_what_replaced_them() {
+fn expired_keys_are_reported_once_in_order() {
     let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 2 });
     shard.note_expired(true);
     for name in [&b"read"[..], b"replaced", b"grown", b"ticked", b"deleted", b"lives"] {
@@ -366,16 +367,16 @@ fn expired_keys_are_told_of_before_what_replaced_them() {
     let key = shard.key(b"deleted");
     assert!(!shard.delete(Db(1), &key, 20));
     shard.tick(20, 100);
-    let mut told = Vec::new();
-    shard.drain_expired(&mut |db, key| told.push((db, String::from_utf8_lossy(key).into_owned())));
-    assert_eq!(told, ["read", "replaced", "grown", "deleted", "ticked"].map(|key| (Db(1), key.to_owned())));
-    shard.drain_expired(&mut |_, key| panic!("{} was told twice", key.escape_ascii()));
+    let mut reported = Vec::new();
+    shard.drain_expired(&mut |db, key| reported.push((db, String::from_utf8_lossy(key).into_owned())));
+    assert_eq!(reported, ["read", "replaced", "grown", "deleted", "ticked"].map(|key| (Db(1), key.to_owned())));
+    shard.drain_expired(&mut |_, key| panic!("{} was reported twice", key.escape_ascii()));
     shard.note_expired(false);
     shard.tick(200, 100);
-    shard.drain_expired(&mut |_, key| panic!("nobody wants to know of {}", key.escape_ascii()));
+    shard.drain_expired(&mut |_, key| panic!("{} was reported while recording was off", key.escape_ascii()));
 }
 
-/// Collections of every kind, so long that some are not packed.
+/// A packed collection of any type with `count` elements.
 fn collection(kind: Kind, count: u32) -> Vec<u8> {
     let mut packer = Packer::default();
     for index in 0..count {
@@ -389,7 +390,7 @@ fn collection(kind: Kind, count: u32) -> Vec<u8> {
     packer.finish()
 }
 
-/// What a collection holds, whatever its form and order.
+/// A collection's contents, independent of encoding and storage order.
 fn elements(kind: Kind, packed: &[u8]) -> Vec<Vec<u8>> {
     let pack = Pack::trusted(packed);
     let mut elements: Vec<Vec<u8>> = match kind {
@@ -404,7 +405,7 @@ fn elements(kind: Kind, packed: &[u8]) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn collections_that_come_from_outside_are_packed_or_large() {
+fn imported_collections_are_packed_or_large() {
     let mut shard = shard(1);
     for kind in [Kind::List, Kind::Set, Kind::SortedSet, Kind::Hash] {
         for (before, count) in [(0, 3), (3, 2000), (2000, 3), (3, 2000)] {
@@ -427,14 +428,14 @@ fn collections_that_come_from_outside_are_packed_or_large() {
     }
     let key = shard.key(b"key");
     assert!(shard.delete(Db(0), &key, START));
-    while shard.larges.has_doomed() {
-        shard.free_doomed_larges(100);
+    while shard.larges.has_pending_free() {
+        shard.free_pending_larges(100);
     }
-    assert_eq!((shard.len(Db(0)), shard.larges.doomed_len()), (0, 0));
+    assert_eq!((shard.len(Db(0)), shard.larges.pending_free_len()), (0, 0));
 }
 
 #[test]
-fn what_is_kept_after_its_end_can_live_on() {
+fn retained_expired_keys_can_be_revived() {
     let mut shard = shard(1);
     shard.keep_expired(true);
     for name in [&b"renewed"[..], b"changed", b"over"] {
@@ -444,14 +445,14 @@ fn what_is_kept_after_its_end_can_live_on() {
     let now = START + 5000;
     let [renewed, changed, over] = [&b"renewed"[..], b"changed", b"over"].map(|name| shard.key(name));
     assert_eq!(shard.tick(now, 100), 0);
-    assert!(shard.read(Db(0), &over, now).is_none(), "nobody is shown it");
+    assert!(shard.read(Db(0), &over, now).is_none(), "an expired key is hidden");
     assert_eq!((shard.len(Db(0)), shard.next_deadline()), (3, None));
     assert!(shard.revive(Db(0), &renewed, now) && shard.set_deadline(Db(0), &renewed, None, now));
     assert!(shard.revive(Db(0), &changed, now) && shard.read(Db(0), &changed, now).is_some());
-    assert!(!shard.revive(Db(0), &changed, now), "it is not over any more");
+    assert!(!shard.revive(Db(0), &changed, now), "the key is no longer expired");
     shard.check();
     shard.keep_expired(false);
     (0..3000).for_each(|ms| assert!(shard.tick(now + ms, 100) < 3));
-    assert_eq!(shard.len(Db(0)), 1, "only what has no end any more");
+    assert_eq!(shard.len(Db(0)), 1, "only the key without a TTL remains");
     shard.check();
 }

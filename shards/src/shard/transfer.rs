@@ -7,29 +7,29 @@ use crate::storage::record::{self, MalformedRecord, Record, Shape};
 use std::borrow::Cow;
 
 impl Shard {
-    /// The whole record as bytes in its one layout, for another core, a log or a peer. `None` when absent.
+    /// The whole record in its canonical layout, for another core, the WAL or a peer. `None` if the key does not exist.
     pub fn export(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Vec<u8>> {
         let (_, handle) = self.locate_live(db, key, now)?;
         let mut bytes = self.whole(self.record(handle)).into_owned();
-        // Whether a wheel holds it is this shard's own affair.
+        // The armed flag is local to this shard.
         record::set_armed(&mut bytes, false);
         Some(bytes)
     }
 
-    /// Puts a record that [`Shard::export`] gave, under `key` (which may differ from the one it had). Replaces.
-    /// `Err` if the bytes are not a record.
+    /// Stores a record from [`Shard::export`] under `key`, which may differ from its original key, replacing any existing value. Fails if
+    /// the bytes are not a valid record.
     pub fn import(&mut self, db: Db, key: &Key<'_>, record: &[u8], now: u64) -> Result<(), MalformedRecord> {
         let record = Record::check(record)?;
         let large = self.unpacked_if_collection(record.tag(), record.value());
         if large.is_none() && self.locate(db, key).is_none() && record.key() == key.bytes {
-            // The bytes as they are: a record has only one layout.
+            // The layout is canonical, so the bytes can be copied unchanged.
             self.changes += 1;
             if self.made_noted {
                 self.touch_key(db, key.bytes, Fate::Made);
             }
             self.touch_key(db, key.bytes, Fate::Written);
             if self.is_scanned(key.partition()) {
-                self.leave_before(db, key, None);
+                self.before_write(db, key, None);
             }
             let handle = self.heap.take(record.bytes().len());
             self.heap.bytes_mut(handle)[..record.bytes().len()].copy_from_slice(record.bytes());
@@ -46,11 +46,11 @@ impl Shard {
         Ok(())
     }
 
-    /// The same for a stream whose entries are as they were: who watches it or keeps a copy is not told, as where its groups were changed in
-    /// place.
+    /// Like [`Shard::import`], for a stream whose entries are unchanged. As with an in-place change to its groups, `WATCH` and client
+    /// tracking are not notified.
     ///
     /// # Errors
-    /// If the bytes are not a record.
+    /// If the bytes are not a valid record.
     pub fn import_kept(&mut self, db: Db, key: &Key<'_>, record: &[u8], now: u64) -> Result<(), MalformedRecord> {
         let noted = std::mem::replace(&mut self.touches_noted, false);
         let outcome = self.import(db, key, record, now);
@@ -59,21 +59,21 @@ impl Shard {
         outcome
     }
 
-    /// Gives a large collection another key or another database, deadline and all, however long it is; whatever was there is replaced.
-    /// `false`, and nothing happens, if the source is anything else.
+    /// Moves a large collection of any size, with its TTL, to another key or database, replacing any existing value. Returns `false`
+    /// without changes if the source is not a large collection.
     pub(crate) fn carry_large(&mut self, source: (Db, &Key<'_>), target: (Db, &Key<'_>), now: u64) -> bool {
         let Some(record) = self.live_record(source.0, source.1, now).filter(|record| record.tag().is_large()) else { return false };
         let (tag, value, access, deadline) = (record.tag(), record.value().to_vec(), record.access(), record.deadline());
-        self.leave_before_change(source.0, source.1);
+        self.before_change(source.0, source.1);
         self.put_tagged(target.0, target.1, tag, &value, deadline.map_or(Expiry::Never, Expiry::At), now);
         self.set_access(target.0, target.1, access);
-        let (place, handle) = self.locate(source.0, source.1).expect("another key was put");
+        let (place, handle) = self.locate(source.0, source.1).expect("storing the target leaves the source in place");
         self.touch_key(source.0, source.1.bytes, Fate::Removed);
         self.unlink_at(source.0, source.1.partition(), place, handle);
         true
     }
 
-    /// A record with all of its value: that of a large collection is made now. O(n) then.
+    /// A record's bytes with its full value. Packs a large collection, in O(n).
     pub(crate) fn whole<'s>(&self, record: Record<'s>) -> Cow<'s, [u8]> {
         let Some(value) = self.flattened(record) else { return Cow::Borrowed(record.bytes()) };
         let (key, deadline) = (record.key(), record.deadline());

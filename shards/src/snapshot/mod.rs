@@ -20,7 +20,7 @@ use crate::shard::{Found, Shard};
 use crate::storage::record::{Deadline, Kind, MalformedRecord, Record, Tag};
 use crate::wal::{Generation, LogError, Lsn, varint};
 
-/// A record longer than this leaves in slices.
+/// A longer record is emitted in slices.
 pub const RECORD_BYTES_WHOLE_MAX: usize = 1024 * 1024;
 
 /// Length of a slice.
@@ -31,56 +31,56 @@ pub const SLICE_BYTES: usize = 256 * 1024;
 pub enum SnapshotItem<'a> {
     /// A partition's records follow.
     SectionStart {
-        /// Whose.
+        /// The partition number.
         partition: u16,
-        /// The first entry that these records do not show yet.
+        /// The first WAL entry that these records do not include.
         as_of: (Generation, Lsn),
-        /// The entry clock then: records over by it are left out.
+        /// The entry clock at that point. Records that had expired by then are omitted.
         clock_ms: u64,
     },
     /// A record, in the form of [`Shard::export`].
     Record {
         /// Its database.
         db: Db,
-        /// All of it.
+        /// The whole record.
         bytes: &'a [u8],
     },
-    /// A piece of a long record. Pieces follow each other in order, though other records may come between.
+    /// A slice of a long record. Slices are in order, though other records may come between them.
     Slice {
         /// Its database.
         db: Db,
         /// The record's length.
         total: u64,
-        /// Where in it this piece belongs.
+        /// The slice's offset in the record.
         offset: u64,
-        /// The piece.
+        /// The slice.
         bytes: &'a [u8],
     },
-    /// Some elements of a long collection, as a record of their own. Parts follow each other, though other records may come
-    /// between; elements of a list are in order.
+    /// Some elements of a large collection, encoded as a record. Parts are consecutive, though other records may come between them. A
+    /// list's elements are in order.
     Part {
         /// Its database.
         db: Db,
-        /// How many elements the collection has.
+        /// The collection's total number of elements.
         total: u64,
-        /// How many of them came before.
+        /// The number of elements in earlier parts.
         offset: u64,
         /// A record of these elements only.
         bytes: &'a [u8],
     },
-    /// Some of a long stream, as a record of its own: a run of its entries, or of what is pending of one group. Parts follow each other
-    /// in order, though other records may come between.
+    /// Part of a large stream, encoded as a record: a run of entries, or of one group's pending entries. Parts are in order, though other
+    /// records may come between them.
     StreamPart {
         /// Its database.
         db: Db,
-        /// What comes behind.
+        /// What remains after this part.
         rest: StreamRest,
         /// A record of this part only.
         bytes: &'a [u8],
     },
-    /// A library of functions, in the section of [`crate::LIBRARIES_AT`]. It is no record, and not counted.
+    /// A function library, in the section of [`crate::LIBRARIES_AT`]. Not part of the section's count or digest.
     Library {
-        /// What it is called.
+        /// The library's name.
         name: &'a [u8],
         /// Its source.
         code: &'a [u8],
@@ -103,23 +103,23 @@ pub enum SnapshotItem<'a> {
     },
     /// The ownership of the section's partition, if it has ever moved.
     Ownership(Ownership),
-    /// All records of a partition have come.
+    /// The end of a partition's records.
     SectionEnd {
-        /// Whose.
+        /// The partition number.
         partition: u16,
-        /// How many there were.
+        /// The number of records.
         count: u64,
-        /// The exclusive or of the digests of their bytes.
+        /// XOR of the record digests.
         digest: u64,
     },
-    /// What has come of a partition counts for nothing: it begins again.
+    /// Discards the partition's items so far, because its scan restarted.
     Void {
-        /// Whose.
+        /// The partition number.
         partition: u16,
     },
     /// The file is complete.
     End {
-        /// How many sections it has, those that count for nothing left out.
+        /// The number of sections, excluding discarded ones.
         sections: u16,
     },
 }
@@ -138,7 +138,7 @@ const STORE: u8 = 11;
 const OWNERSHIP: u8 = 12;
 
 impl<'a> SnapshotItem<'a> {
-    /// Appends it.
+    /// Appends the encoded item to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match *self {
             SnapshotItem::SectionStart { partition, as_of: (generation, lsn), clock_ms } => {
@@ -200,7 +200,7 @@ impl<'a> SnapshotItem<'a> {
     /// Takes an item from the front of a block's payload; `None` at its end.
     ///
     /// # Errors
-    /// If there is something else. Nothing is taken then.
+    /// If the next bytes are not a valid item. Nothing is consumed then.
     pub fn take(block: &mut &'a [u8]) -> Result<Option<SnapshotItem<'a>>, LogError> {
         if block.is_empty() {
             return Ok(None);
@@ -211,7 +211,7 @@ impl<'a> SnapshotItem<'a> {
         Ok(Some(item))
     }
 
-    /// The key of a record that is whole, to ask for its cache lines ahead of [`Shard::load`].
+    /// The key of a whole record, for prefetching ahead of [`Shard::load`].
     pub fn key(&self) -> Option<&'a [u8]> {
         let SnapshotItem::Record { bytes, .. } = *self else { return None };
         Record::check(bytes).ok().map(Record::key)
@@ -226,7 +226,7 @@ fn put_named(tag: u8, name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// Appends a record as an item. What a wheel holds is left out: that is one shard's own affair.
+/// Appends a record as an item. Clears the armed flag, which is local to a shard.
 fn put_record(db: Db, bytes: &[u8], out: &mut Vec<u8>) {
     out.push(RECORD);
     varint::put(u64::from(db.0), out);
@@ -246,9 +246,11 @@ fn take<'a>(bytes: &mut &'a [u8]) -> Option<SnapshotItem<'a>> {
             as_of: (Generation(u64::from_le_bytes(fixed(bytes)?)), Lsn(u64::from_le_bytes(fixed(bytes)?))),
             clock_ms: u64::from_le_bytes(fixed(bytes)?),
         },
-        RECORD => SnapshotItem::Record { db: db(bytes)?, bytes: run(bytes)? },
-        SLICE => SnapshotItem::Slice { db: db(bytes)?, total: varint::take(bytes)?, offset: varint::take(bytes)?, bytes: run(bytes)? },
-        PART => SnapshotItem::Part { db: db(bytes)?, total: varint::take(bytes)?, offset: varint::take(bytes)?, bytes: run(bytes)? },
+        RECORD => SnapshotItem::Record { db: db(bytes)?, bytes: take_bytes(bytes)? },
+        SLICE => {
+            SnapshotItem::Slice { db: db(bytes)?, total: varint::take(bytes)?, offset: varint::take(bytes)?, bytes: take_bytes(bytes)? }
+        }
+        PART => SnapshotItem::Part { db: db(bytes)?, total: varint::take(bytes)?, offset: varint::take(bytes)?, bytes: take_bytes(bytes)? },
         STREAM_PART => SnapshotItem::StreamPart {
             db: db(bytes)?,
             rest: StreamRest {
@@ -257,11 +259,11 @@ fn take<'a>(bytes: &mut &'a [u8]) -> Option<SnapshotItem<'a>> {
                 consumers: varint::take(bytes)?,
                 pending: varint::take(bytes)?,
             },
-            bytes: run(bytes)?,
+            bytes: take_bytes(bytes)?,
         },
-        LIBRARY => SnapshotItem::Library { name: run(bytes)?, code: run(bytes)? },
-        SYSTEM => SnapshotItem::System { name: run(bytes)?, value: run(bytes)? },
-        STORE => SnapshotItem::Store { name: run(bytes)?, chunk: run(bytes)?, db: db(bytes)? },
+        LIBRARY => SnapshotItem::Library { name: take_bytes(bytes)?, code: take_bytes(bytes)? },
+        SYSTEM => SnapshotItem::System { name: take_bytes(bytes)?, value: take_bytes(bytes)? },
+        STORE => SnapshotItem::Store { name: take_bytes(bytes)?, chunk: take_bytes(bytes)?, db: db(bytes)? },
         OWNERSHIP => SnapshotItem::Ownership(Ownership::from_bytes(fixed(bytes)?)?),
         SECTION_END => SnapshotItem::SectionEnd {
             partition: u16::from_le_bytes(fixed(bytes)?),
@@ -280,7 +282,7 @@ fn fixed<const BYTES: usize>(bytes: &mut &[u8]) -> Option<[u8; BYTES]> {
     Some(*taken)
 }
 
-fn run<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+fn take_bytes<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let len = usize::try_from(varint::take(bytes)?).ok()?;
     let (taken, rest) = bytes.split_at_checked(len)?;
     *bytes = rest;
@@ -290,13 +292,13 @@ fn run<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
 /// Whether a loaded record is a whole value or part of one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extent {
-    /// All of it.
+    /// The whole value.
     Whole,
-    /// The first elements of a collection of so many.
+    /// The first part of a collection with this many elements.
     First(u64),
     /// The first part of a stream.
     FirstOfStream,
-    /// More of the collection that came before.
+    /// A further part of the preceding collection.
     Next,
 }
 
@@ -305,14 +307,14 @@ pub enum Extent {
 pub struct Loaded<'a> {
     /// Its database.
     pub db: Db,
-    /// All of it.
+    /// The record's bytes.
     pub bytes: &'a [u8],
-    /// How much that is.
+    /// How much of the value it holds.
     pub extent: Extent,
 }
 
-/// Why a part is refused.
-const PART_ASTRAY: &str = "collection part is out of sequence";
+/// The error for a part that is out of sequence.
+const PART_OUT_OF_SEQUENCE: &str = "collection part is out of sequence";
 
 /// Reassembles sliced records and validates the order of collection parts. Buffers at most one record.
 #[derive(Clone, Debug, Default)]
@@ -329,24 +331,24 @@ struct Parts {
     db: Db,
     head: (Tag, Option<Deadline>, Box<[u8]>),
     total: u64,
-    /// Elements that have come.
+    /// The number of elements read so far.
     len: u64,
-    /// Of a stream instead: what is still to come.
+    /// For a stream, what remains to be read.
     rest: StreamRest,
 }
 
 impl Assembly {
-    /// The record that ends with this item, if one does. Items that are no records give none.
+    /// Returns the record that this item completes, if any.
     pub(crate) fn add<'s>(&'s mut self, item: &SnapshotItem<'s>) -> Result<Option<(Db, Record<'s>, Extent)>, LogError> {
-        let not_one = |MalformedRecord| LogError::new(0, "malformed record in a block with a valid checksum");
+        let malformed = |MalformedRecord| LogError::new(0, "malformed record in a block with a valid checksum");
         match *item {
-            SnapshotItem::Record { db, bytes } => Ok(Some((db, Record::check(bytes).map_err(not_one)?, Extent::Whole))),
+            SnapshotItem::Record { db, bytes } => Ok(Some((db, Record::check(bytes).map_err(malformed)?, Extent::Whole))),
             SnapshotItem::Part { db, total, offset, bytes } => {
-                let record = Record::check(bytes).map_err(not_one)?;
+                let record = Record::check(bytes).map_err(malformed)?;
                 Ok(Some((db, record, self.add_part(db, total, offset, record)?)))
             }
             SnapshotItem::StreamPart { db, rest, bytes } => {
-                let record = Record::check(bytes).map_err(not_one)?;
+                let record = Record::check(bytes).map_err(malformed)?;
                 Ok(Some((db, record, self.add_stream_part(db, rest, record)?)))
             }
             SnapshotItem::Slice { db, total, offset, bytes } => {
@@ -361,7 +363,7 @@ impl Assembly {
                 if (self.bytes.len() as u64) < total {
                     return Ok(None);
                 }
-                Ok(Some((db, Record::check(&self.bytes).map_err(not_one)?, Extent::Whole)))
+                Ok(Some((db, Record::check(&self.bytes).map_err(malformed)?, Extent::Whole)))
             }
             _ => {
                 *self = Assembly::default();
@@ -371,7 +373,7 @@ impl Assembly {
     }
 
     fn add_part(&mut self, db: Db, total: u64, offset: u64, record: Record<'_>) -> Result<Extent, LogError> {
-        let wrong = LogError::new(0, PART_ASTRAY);
+        let wrong = LogError::new(0, PART_OUT_OF_SEQUENCE);
         if matches!(record.kind(), Kind::String | Kind::Stream) {
             return Err(wrong);
         }
@@ -393,21 +395,21 @@ impl Assembly {
     fn add_stream_part(&mut self, db: Db, rest: StreamRest, record: Record<'_>) -> Result<Extent, LogError> {
         let head = (record.tag(), record.deadline(), record.key().into());
         let extent = match &self.parts {
-            _ if record.kind() != Kind::Stream => return Err(LogError::new(0, PART_ASTRAY)),
+            _ if record.kind() != Kind::Stream => return Err(LogError::new(0, PART_OUT_OF_SEQUENCE)),
             None => Extent::FirstOfStream,
             Some(parts) if rest < parts.rest && (parts.db, &parts.head) == (db, &head) => Extent::Next,
-            Some(_) => return Err(LogError::new(0, PART_ASTRAY)),
+            Some(_) => return Err(LogError::new(0, PART_OUT_OF_SEQUENCE)),
         };
         self.parts = (!rest.is_over()).then_some(Parts { db, head, total: 0, len: 0, rest });
         Ok(extent)
     }
 
-    /// Whether a collection has begun of which more parts come.
+    /// Whether more parts of a collection are expected.
     pub(crate) fn has_parts(&self) -> bool {
         self.parts.is_some()
     }
 
-    /// Whether there are slices or parts of something that is not whole.
+    /// Whether a sliced record or a multi-part collection is incomplete.
     pub(crate) fn is_open(&self) -> bool {
         (self.bytes.len() as u64) < self.total || self.has_parts()
     }
@@ -422,18 +424,18 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Takes the next item; at a section's end, compares. A start and a void begin again at nothing. Gives the record that
-    /// came with this item, if one did.
+    /// Adds the next item, and verifies the totals at a section's end. A section start or a void resets them. Returns the record that this
+    /// item completes, if any.
     ///
     /// # Errors
-    /// If a record is none, or if the section is not what its end says.
+    /// If a record is malformed, or the section's count or digest does not match.
     pub fn add<'s>(&'s mut self, item: &SnapshotItem<'s>) -> Result<Option<Loaded<'s>>, LogError> {
         match *item {
             SnapshotItem::Record { .. } | SnapshotItem::Slice { .. } | SnapshotItem::Part { .. } | SnapshotItem::StreamPart { .. } => {}
             SnapshotItem::SectionEnd { count, digest, .. } => {
-                let is_right = !self.assembly.is_open() && (count, digest) == (self.count, self.digest);
+                let is_valid = !self.assembly.is_open() && (count, digest) == (self.count, self.digest);
                 *self = Tally::default();
-                return if is_right { Ok(None) } else { Err(LogError::new(0, "section record count or digest mismatch")) };
+                return if is_valid { Ok(None) } else { Err(LogError::new(0, "section record count or digest mismatch")) };
             }
             SnapshotItem::Library { .. } | SnapshotItem::System { .. } | SnapshotItem::Store { .. } | SnapshotItem::Ownership(_) => {
                 return Ok(None);
@@ -454,12 +456,12 @@ impl Tally {
     }
 }
 
-/// Where in its stream a part belongs.
+/// A part's position in its stream.
 fn place_of(rest: StreamRest) -> [u64; 4] {
     [rest.nodes, rest.groups, rest.consumers, rest.pending]
 }
 
-/// The digest of a part of a collection, and of the numbers that say where it belongs.
+/// The digest of a collection part and its position.
 fn digest_of_part(record: Record<'_>, place: &[u64]) -> u64 {
     let mut digest = RecordDigest::new(record.key(), record.value().len());
     digest.value(record.value());
@@ -468,41 +470,41 @@ fn digest_of_part(record: Record<'_>, place: &[u64]) -> u64 {
 }
 
 impl Shard {
-    /// Makes room for `count` keys of a partition that are about to be loaded, so that its table need not grow step by step.
-    /// Does nothing for a table that has entries.
+    /// Reserves capacity for `count` keys that are about to be loaded into a partition, so that its table need not grow incrementally. Does
+    /// nothing if the table has entries.
     pub fn load_ahead(&mut self, db: Db, partition: PartitionId, count: usize) {
         if db.0 < self.db_count() {
             self.dbs[usize::from(db.0)].reserve(&mut self.heap, partition, count);
         }
     }
 
-    /// Puts a snapshot's record into this shard, `now` being its section's clock. `key` is the record's, if it is hashed already.
+    /// Loads a snapshot's record. `now` is its section's clock, and `key` is the record's key if it is already hashed.
     ///
     /// # Errors
-    /// If it is not a record, or of a database that there is not, or not what follows the one before. Nothing was put then.
+    /// If the record is malformed, is in a database that does not exist, or does not continue the preceding one. Nothing is stored then.
     pub fn load(&mut self, loaded: &Loaded<'_>, key: Option<Key<'_>>, now: u64) -> Result<(), LogError> {
         let Loaded { db, bytes: record, extent } = *loaded;
-        let not_one = |MalformedRecord| LogError::new(0, "malformed record in a block with a valid checksum");
+        let malformed = |MalformedRecord| LogError::new(0, "malformed record in a block with a valid checksum");
         if db.0 >= self.db_count() {
             let why = format!("a record of database {}, and there are {}: set `databases` as it was", db.0, self.db_count());
             return Err(LogError { place: 0, why: why.into() });
         }
         let key = match key {
             Some(key) => key,
-            None => self.key(Record::check(record).map_err(not_one)?.key()),
+            None => self.key(Record::check(record).map_err(malformed)?.key()),
         };
         match extent {
-            Extent::Whole => self.import(db, &key, record, now).map_err(not_one),
+            Extent::Whole => self.import(db, &key, record, now).map_err(malformed),
             Extent::First(_) | Extent::FirstOfStream => {
-                self.import_part(db, &key, Record::check(record).map_err(not_one)?, now);
+                self.import_part(db, &key, Record::check(record).map_err(malformed)?, now);
                 Ok(())
             }
-            Extent::Next if self.import_more(db, &key, Record::check(record).map_err(not_one)?, now) => Ok(()),
+            Extent::Next if self.import_more(db, &key, Record::check(record).map_err(malformed)?, now) => Ok(()),
             Extent::Next => Err(LogError::new(0, "collection part does not match the preceding collection")),
         }
     }
 
-    /// Gives back what [`Shard::load_ahead`] took of a partition and nobody needs.
+    /// Releases the capacity that [`Shard::load_ahead`] reserved for a partition but that was not used.
     pub fn loaded(&mut self, partition: PartitionId) {
         for keyspace in &mut self.dbs {
             keyspace.fit(&mut self.heap, partition);
@@ -519,10 +521,10 @@ mod tests {
         (1..11u8, any::<u16>(), any::<[u64; 3]>(), prop::collection::vec(any::<u8>(), 6..300))
     }
 
-    fn with<T>((tag, small, [a, b, c], bytes): &(u8, u16, [u64; 3], Vec<u8>), look: impl FnOnce(SnapshotItem<'_>) -> T) -> T {
+    fn with<T>((tag, small, [a, b, c], bytes): &(u8, u16, [u64; 3], Vec<u8>), check: impl FnOnce(SnapshotItem<'_>) -> T) -> T {
         let mut bytes = bytes.clone();
-        bytes[0] &= !0x40; // No record says that a wheel holds it.
-        look(match tag {
+        bytes[0] &= !0x40; // Encoding clears the armed flag.
+        check(match tag {
             1 => SnapshotItem::SectionStart { partition: *small, as_of: (Generation(*a), Lsn(*b)), clock_ms: *c },
             2 => SnapshotItem::Record { db: Db(*small), bytes: &bytes },
             3 => SnapshotItem::Slice { db: Db(*small), total: *a, offset: *b, bytes: &bytes },
@@ -540,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn the_layout_is_for_ever() {
+    fn layout_is_stable() {
         let mut out = Vec::new();
         SnapshotItem::SectionStart { partition: 1, as_of: (Generation(2), Lsn(3)), clock_ms: 4 }.encode(&mut out);
         SnapshotItem::Record { db: Db(200), bytes: b"\x00abc" }.encode(&mut out);
@@ -561,7 +563,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_out_of_order_are_refused() {
+    fn out_of_order_slices_are_rejected() {
         let slice = |db, total, offset, bytes| SnapshotItem::Slice { db: Db(db), total, offset, bytes };
         for second in [
             slice(0, 10, 4, b"abc"),
@@ -577,12 +579,12 @@ mod tests {
         }
         let mut tally = Tally::default();
         tally.add(&slice(0, 10, 0, b"abc")).unwrap();
-        assert!(tally.add(&SnapshotItem::SectionEnd { partition: 0, count: 0, digest: 0 }).is_err(), "a record that is not whole");
+        assert!(tally.add(&SnapshotItem::SectionEnd { partition: 0, count: 0, digest: 0 }).is_err(), "an incomplete record");
     }
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(items in prop::collection::vec(item(), 0..10), cut in 0usize..1 << 16) {
+        fn encoding_round_trips(items in prop::collection::vec(item(), 0..10), cut in 0usize..1 << 16) {
             let mut out = Vec::new();
             items.iter().for_each(|item| with(item, |item| item.encode(&mut out)));
             let mut left = &out[..];
@@ -600,7 +602,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_do_harm(bytes in prop::collection::vec(any::<u8>(), 0..80)) {
+        fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..80)) {
             let (mut left, mut tally) = (&bytes[..], Tally::default());
             while let Ok(Some(item)) = SnapshotItem::take(&mut left) {
                 let _ = (item.key(), tally.add(&item).is_ok());

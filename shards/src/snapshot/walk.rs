@@ -22,50 +22,49 @@ use crate::storage::record::{self, Deadline, Kind, Record, Shape, Tag};
 use crate::storage::table::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// What [`Shard`] compares partitions with while nothing is walked: no partition has this number.
+/// The value of `Shard::scanned_from` while no scan is running. It is above every partition number.
 pub(crate) const NOT_WALKING: u16 = u16::MAX;
 
-/// Entries looked at together, so that their records are on their way before the first is read.
+/// Entries per batch, so that their records are prefetched before the first is read.
 const ENTRIES_AHEAD: usize = 16;
 
 /// The outcome of one scan step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// There is more.
+    /// The scan has more to emit.
     More,
-    /// That was all.
+    /// The scan is complete.
     Done {
-        /// How many records were given.
+        /// The number of records emitted.
         count: u64,
-        /// The exclusive or of the digests of their bytes.
+        /// XOR of the record digests.
         digest: u64,
     },
-    /// The partition was emptied or exchanged as a whole: what was given counts for nothing, and the walk is over. Begin
-    /// again.
+    /// The partition was flushed or swapped. The scan has ended, and its output must be discarded. Start a new one.
     Restart,
 }
 
 /// The state of a scan in progress.
 pub(crate) struct Walk {
     partition: PartitionId,
-    /// Records over by then are left out.
+    /// Records that expire by this time are omitted.
     clock_ms: u64,
-    /// Database and hash from which on nothing was walked.
+    /// The scan position: the first database and hash not yet visited.
     db: u16,
     hash: u32,
-    /// Keys not walked yet whose records of that moment have left, or that had none.
-    met: BTreeMap<u16, BTreeSet<Box<[u8]>>>,
-    met_bytes: usize,
-    /// Items made between two steps.
+    /// Keys ahead of the scan whose old record has been emitted, or that had none.
+    changed: BTreeMap<u16, BTreeSet<Box<[u8]>>>,
+    changed_bytes: usize,
+    /// Items emitted between steps.
     out: Vec<u8>,
-    /// Long records that the walk has come to. The first one may be on its way.
+    /// Long records that the scan has reached. The first may be partly emitted.
     long: VecDeque<Long>,
-    /// Large collections that the walk has come to, or that were about to change before. They leave after those records, one after the
-    /// other.
+    /// Large collections that the scan has reached, or that were modified ahead of it. They are emitted one at a time, after the long
+    /// records.
     collections: VecDeque<Collection>,
     count: u64,
     digest: u64,
-    is_overturned: bool,
+    is_invalidated: bool,
 }
 
 /// A long record that is being emitted in slices.
@@ -73,7 +72,7 @@ struct Long {
     db: Db,
     key: Box<[u8]>,
     hash: u32,
-    /// Bytes that have left.
+    /// The number of bytes emitted.
     offset: usize,
     digest: RecordDigest,
 }
@@ -82,19 +81,19 @@ struct Long {
 struct Collection {
     db: Db,
     id: LargeId,
-    /// What its record said.
+    /// The metadata of its record when its snapshot began.
     tag: Tag,
     access: u32,
     deadline: Option<Deadline>,
     key: Box<[u8]>,
-    /// How many elements it had, and how many of them have left; of a stream, how many parts have.
+    /// Its original number of elements, and the number emitted. For a stream, `offset` counts parts.
     total: usize,
     offset: usize,
 }
 
 impl Collection {
-    /// Appends some elements of it as a record. Returns its digest.
-    fn give(&mut self, packer: Packer, out: &mut Vec<u8>) -> u64 {
+    /// Appends some of its elements as a record. Returns their digest.
+    fn emit(&mut self, packer: Packer, out: &mut Vec<u8>) -> u64 {
         let (len, packed) = (packer.len(), packer.finish());
         let bytes = self.record_of(&if self.tag.is_timed() { field_ttl::value_of(&packed) } else { packed });
         let (total, offset) = (self.total as u64, self.offset as u64);
@@ -103,15 +102,15 @@ impl Collection {
         digest_of_part(Record::trusted(&bytes), &[offset])
     }
 
-    /// The same for a part of a stream.
-    fn give_of_stream(&mut self, part: &Part, out: &mut Vec<u8>) -> u64 {
+    /// Like [`Collection::emit`], for a part of a stream.
+    fn emit_stream(&mut self, part: &Part, out: &mut Vec<u8>) -> u64 {
         let bytes = self.record_of(&part.packed);
         SnapshotItem::StreamPart { db: self.db, rest: part.rest, bytes: &bytes }.encode(out);
         self.offset += 1;
         digest_of_part(Record::trusted(&bytes), &place_of(part.rest))
     }
 
-    /// A record of its own for a part.
+    /// Wraps a part's value in a record.
     fn record_of(&self, value: &[u8]) -> Vec<u8> {
         let shape = Shape::new(self.key.len(), value.len(), self.deadline);
         let mut bytes = vec![0; shape.bytes()];
@@ -121,8 +120,8 @@ impl Collection {
 }
 
 impl Walk {
-    /// A record as it was: what is over is left out.
-    fn give(&mut self, db: Db, record: Record<'_>) {
+    /// Emits a record, unless it has expired.
+    fn emit(&mut self, db: Db, record: Record<'_>) {
         if !record.is_over(self.clock_ms) {
             self.count += 1;
             self.digest ^= digest_of(&Found::new(record));
@@ -130,12 +129,12 @@ impl Walk {
         }
     }
 
-    fn has_met(&self, db: u16, key: &[u8]) -> bool {
-        self.met.get(&db).is_some_and(|met| met.contains(key))
+    fn has_changed(&self, db: u16, key: &[u8]) -> bool {
+        self.changed.get(&db).is_some_and(|changed| changed.contains(key))
     }
 
-    /// The next piece of the first long record, or all that is left of it.
-    fn give_slice(&mut self, record: Record<'_>, bytes_max: usize) {
+    /// Emits the next slice of the first long record, up to `bytes_max`.
+    fn emit_slice(&mut self, record: Record<'_>, bytes_max: usize) {
         let Some(long) = self.long.front_mut() else { return };
         let bytes = record.bytes();
         let piece = &bytes[long.offset..bytes.len().min(long.offset.saturating_add(bytes_max))];
@@ -158,8 +157,8 @@ impl Walk {
 }
 
 impl Shard {
-    /// Begins to walk one partition, all databases of it, as it is now; ends the walk before, if there was one. Records
-    /// over by `clock_ms`, the entry clock, are left out. Between two steps anything may happen to the shard. O(1).
+    /// Starts a point-in-time scan of one partition in all databases, aborting any previous scan. Records that expire by `clock_ms`, the
+    /// entry clock, are omitted. The shard may change freely between steps. O(1).
     pub fn snapshot_begin(&mut self, partition: PartitionId, clock_ms: u64) {
         self.snapshot_abort();
         self.walk = Some(Box::new(Walk {
@@ -167,28 +166,28 @@ impl Shard {
             clock_ms,
             db: 0,
             hash: 0,
-            met: BTreeMap::new(),
-            met_bytes: 0,
+            changed: BTreeMap::new(),
+            changed_bytes: 0,
             out: Vec::new(),
             long: VecDeque::new(),
             collections: VecDeque::new(),
             count: 0,
             digest: 0,
-            is_overturned: false,
+            is_invalidated: false,
         }));
         self.update_scanned_from();
     }
 
-    /// Appends whole items to `out`: those that commands made meanwhile, then about so many records or bytes, whichever
-    /// comes first; at least one if any is left. [`Step::Restart`] if no walk is under way.
+    /// Appends whole items to `out`: first those emitted by commands since the last step, then up to about `records` records or `bytes`
+    /// bytes, and at least one if any remain. Returns [`Step::Restart`] if no scan is in progress.
     pub fn snapshot_step(&mut self, records: usize, bytes: usize, out: &mut Vec<u8>) -> Step {
         let Some(mut walk) = self.walk.take() else { return Step::Restart };
-        if walk.is_overturned {
+        if walk.is_invalidated {
             self.update_scanned_from();
             return Step::Restart;
         }
         out.append(&mut walk.out);
-        // Steps write to the caller's buffer; what comes between two of them waits in the walk's own.
+        // A step writes to the caller's buffer. Items emitted between steps wait in the scan's own.
         std::mem::swap(&mut walk.out, out);
         let from = walk.out.len();
         let mut left = records.max(1);
@@ -218,15 +217,15 @@ impl Shard {
         Step::More
     }
 
-    /// Ends a walk, whatever has come of it.
+    /// Ends the scan, finished or not.
     pub fn snapshot_abort(&mut self) {
         if let Some(walk) = self.walk.take() {
-            self.let_stay(walk.collections);
+            self.end_collections(walk.collections);
         }
         self.update_scanned_from();
     }
 
-    /// Whether a change in this partition must first call [`Shard::leave_before`]. One comparison while nothing is scanned.
+    /// Whether a change in this partition must first call [`Shard::before_write`]. One comparison while nothing is scanned.
     #[inline]
     pub(crate) fn is_scanned(&self, partition: PartitionId) -> bool {
         partition.0 >= self.scanned_from && self.has_scan_of(partition)
@@ -239,7 +238,7 @@ impl Shard {
 
     /// The partition of the snapshot scan.
     pub(crate) fn walked(&self) -> Option<PartitionId> {
-        self.walk.as_ref().filter(|walk| !walk.is_overturned).map(|walk| walk.partition)
+        self.walk.as_ref().filter(|walk| !walk.is_invalidated).map(|walk| walk.partition)
     }
 
     pub(crate) fn update_scanned_from(&mut self) {
@@ -247,114 +246,113 @@ impl Shard {
         self.scanned_from = partitions.min().map_or(NOT_WALKING, |partition| partition.0);
     }
 
-    /// Bytes that the walk under way keeps beside the shard: about what was changed since it began and has not left yet.
+    /// Extra memory held by the current scan, roughly the data that has changed since it began and is not yet written out.
     pub fn snapshot_bytes(&self) -> usize {
         let Some(walk) = &self.walk else { return 0 };
-        let early_bytes = walk.collections.iter().map(|collection| self.larges.early_bytes(collection.id)).sum::<usize>();
-        walk.met_bytes + walk.out.capacity() + early_bytes
+        let snapshot_saved_bytes = walk.collections.iter().map(|collection| self.larges.snapshot_saved_bytes(collection.id)).sum::<usize>();
+        walk.changed_bytes + walk.out.capacity() + snapshot_saved_bytes
     }
 
-    /// Something is about to happen to a key of the partition that is walked: what it was must leave first. `old` is its
-    /// record, if there is one.
+    /// Call before a key in a scanned partition changes, so that its old value is emitted first. `old` is its record, if any.
     #[cold]
-    pub(crate) fn leave_before(&mut self, db: Db, key: &Key<'_>, old: Option<Handle>) {
+    pub(crate) fn before_write(&mut self, db: Db, key: &Key<'_>, old: Option<Handle>) {
         self.digest_before_change(db, key, old);
-        let Some(mut walk) = self.walk.take_if(|walk| walk.partition == key.partition() && !walk.is_overturned) else { return };
+        let Some(mut walk) = self.walk.take_if(|walk| walk.partition == key.partition() && !walk.is_invalidated) else { return };
         let (hash, key) = (key.hash, key.bytes);
         if (db.0, hash) < (walk.db, walk.hash) {
             if let Some(index) = walk.long.iter().position(|long| long.db == db && *long.key == *key) {
-                self.leave_long(&mut walk, index);
+                self.finish_long(&mut walk, index);
             }
-        } else if !walk.has_met(db.0, key) {
+        } else if !walk.has_changed(db.0, key) {
             if let Some(old) = old
                 && !self.begin_collection(&mut walk, db, old)
             {
-                walk.give(db, Record::trusted(&self.whole(self.record(old))));
+                walk.emit(db, Record::trusted(&self.whole(self.record(old))));
             }
-            walk.met.entry(db.0).or_default().insert(key.into());
-            walk.met_bytes += key.len() + size_of::<Box<[u8]>>();
+            walk.changed.entry(db.0).or_default().insert(key.into());
+            walk.changed_bytes += key.len() + size_of::<Box<[u8]>>();
         }
         self.walk = Some(walk);
     }
 
-    /// The same for a record that is about to be removed.
+    /// Like [`Shard::before_write`], for a record that is about to be removed.
     #[cold]
-    pub(crate) fn leave_before_removal(&mut self, db: Db, handle: Handle) {
+    pub(crate) fn before_removal(&mut self, db: Db, handle: Handle) {
         let key = self.record(handle).key().to_vec();
-        self.leave_before(db, &self.key(&key), Some(handle));
+        self.before_write(db, &self.key(&key), Some(handle));
     }
 
-    /// Databases are about to be emptied, or exchanged with each other, as a whole. Unless the walk has been through with
-    /// all of them, or has nothing to find in any, it is over.
-    pub(crate) fn overturn_before(&mut self, dbs: &[Db]) {
+    /// Call before databases are flushed or swapped. This invalidates the scan, unless it has finished all of them or all are empty in its
+    /// partition.
+    pub(crate) fn before_replacing_dbs(&mut self, dbs: &[Db]) {
         self.indexing.note_databases(dbs);
         self.digest_before_replacing(|_, db| dbs.contains(&db));
         let Some(walk) = &mut self.walk else { return };
-        let is_walked = |db: &Db| db.0 < walk.db && walk.long.iter().all(|long| long.db != *db);
-        // An empty one may have been full when the walk began, but all of that has left by now.
+        let is_finished = |db: &Db| db.0 < walk.db && walk.long.iter().all(|long| long.db != *db);
+        // An empty table may have had records when the scan began, but all have been emitted by now.
         let is_empty = |db: &Db| self.dbs[usize::from(db.0)].table(walk.partition).is_none_or(|table| table.len() == 0);
-        if !dbs.iter().all(is_walked) && !dbs.iter().all(is_empty) {
-            walk.is_overturned = true;
-            (walk.met, walk.met_bytes, walk.out, walk.long) = Default::default();
+        if !dbs.iter().all(is_finished) && !dbs.iter().all(is_empty) {
+            walk.is_invalidated = true;
+            (walk.changed, walk.changed_bytes, walk.out, walk.long) = Default::default();
             let collections = std::mem::take(&mut walk.collections);
             self.update_scanned_from();
-            self.let_stay(collections);
+            self.end_collections(collections);
         }
     }
 
-    /// Collections need not leave any more.
-    fn let_stay(&mut self, collections: VecDeque<Collection>) {
-        collections.into_iter().for_each(|collection| self.larges.end_leaving(&mut self.heap, collection.id));
+    /// Ends the snapshots of these collections.
+    fn end_collections(&mut self, collections: VecDeque<Collection>) {
+        collections.into_iter().for_each(|collection| self.larges.end_snapshot(&mut self.heap, collection.id));
     }
 
-    /// Lets a record's collection leave part by part from now on, as it is. `false`, and nothing happens, if it can leave at once.
+    /// Starts an incremental snapshot of a record's collection. Returns `false` without starting one if the record can be emitted at once.
     fn begin_collection(&mut self, walk: &mut Walk, db: Db, handle: Handle) -> bool {
         let record = Record::trusted(self.heap.bytes(handle));
         if !record.tag().is_large() {
             return false;
         }
         if record.is_over(walk.clock_ms) {
-            return true; // It does not leave at all.
+            return true; // Expired, so nothing is emitted.
         }
         let id = LargeId::of(record);
-        let Some(total) = self.larges.begin_leaving(id) else { return false };
+        let Some(total) = self.larges.begin_snapshot(id) else { return false };
         let (tag, access, deadline) = (record.tag().with_large(false), record.access(), record.deadline());
         walk.collections.push_back(Collection { db, id, tag, access, deadline, key: record.key().into(), total, offset: 0 });
         true
     }
 
-    /// The next part of the collection that is the first one. How many elements it gave.
+    /// Emits the next part of the first queued collection. Returns the number of elements emitted.
     fn step_collection(&mut self, walk: &mut Walk, budget: Budget) -> usize {
         let Some(collection) = walk.collections.front_mut() else { return 0 };
         let was_first = collection.offset == 0;
         let (len, digest, is_over) = if collection.tag.kind() == Kind::Stream {
-            let Some(part) = self.larges.leave_stream(&mut self.heap, collection.id, budget) else { return 0 };
-            (part.len, collection.give_of_stream(&part, &mut walk.out), part.rest.is_over())
+            let Some(part) = self.larges.emit_stream_part(&mut self.heap, collection.id, budget) else { return 0 };
+            (part.len, collection.emit_stream(&part, &mut walk.out), part.rest.is_over())
         } else {
             let mut packer = Packer::default();
-            let is_over = self.larges.leave(&mut self.heap, collection.id, budget, &mut packer);
+            let is_over = self.larges.emit_next(&mut self.heap, collection.id, budget, &mut packer);
             let len = packer.len();
-            (len, if len > 0 { collection.give(packer, &mut walk.out) } else { 0 }, is_over)
+            (len, if len > 0 { collection.emit(packer, &mut walk.out) } else { 0 }, is_over)
         };
         walk.count += u64::from(was_first && collection.offset > 0);
         walk.digest ^= digest;
         if is_over {
-            // Of a stream it is told behind each part what is missing.
-            let is_whole = collection.tag.kind() == Kind::Stream || collection.offset == collection.total;
-            assert!(is_whole, "a collection leaves as it was");
-            self.larges.end_leaving(&mut self.heap, collection.id);
+            // Each part of a stream carries its own count of what remains.
+            let is_complete = collection.tag.kind() == Kind::Stream || collection.offset == collection.total;
+            assert!(is_complete, "a snapshot emits exactly the original elements");
+            self.larges.end_snapshot(&mut self.heap, collection.id);
             walk.collections.pop_front();
         }
         len
     }
 
-    /// Gives the rest of a long record that is about to change.
-    fn leave_long(&self, walk: &mut Walk, index: usize) {
+    /// Emits the rest of a long record that is about to change.
+    fn finish_long(&self, walk: &mut Walk, index: usize) {
         if index == 0 {
             self.step_long(walk, usize::MAX);
         } else if let Some(long) = walk.long.remove(index) {
-            let record = self.record_of(walk.partition, &long).expect("it has not changed since the walk came to it");
-            walk.give(long.db, record);
+            let record = self.record_of(walk.partition, &long).expect("the record is unchanged since the scan reached it");
+            walk.emit(long.db, record);
         }
     }
 
@@ -364,17 +362,17 @@ impl Shard {
         Some(self.record(handle))
     }
 
-    /// The next piece of the first long record.
+    /// Emits the next slice of the first long record.
     fn step_long(&self, walk: &mut Walk, bytes_max: usize) {
         let Some(long) = walk.long.front() else { return };
-        let record = self.record_of(walk.partition, long).expect("it has not changed since the walk came to it");
-        walk.give_slice(record, bytes_max);
+        let record = self.record_of(walk.partition, long).expect("the record is unchanged since the scan reached it");
+        walk.emit_slice(record, bytes_max);
     }
 
-    /// Walks on over about so many records; how many there were, and whether that was the end.
-    fn step_entries(&mut self, walk: &mut Walk, most: usize) -> (usize, bool) {
+    /// Scans about `limit` records. Returns the number visited, and whether the scan reached the end.
+    fn step_entries(&mut self, walk: &mut Walk, limit: usize) -> (usize, bool) {
         let mut entries: Vec<(Db, Entry)> = Vec::with_capacity(2 * ENTRIES_AHEAD);
-        while entries.len() < most {
+        while entries.len() < limit {
             let Some(keyspace) = self.dbs.get(usize::from(walk.db)) else { break };
             let db = Db(walk.db);
             let next = keyspace.table(walk.partition).and_then(|table| {
@@ -390,7 +388,7 @@ impl Shard {
         }
         for (db, Entry { hash, handle }) in &entries {
             let record = self.record(*handle);
-            if walk.has_met(db.0, record.key()) {
+            if walk.has_changed(db.0, record.key()) {
                 continue;
             }
             if record.is_over(walk.clock_ms) || self.begin_collection(walk, *db, *handle) {
@@ -398,9 +396,9 @@ impl Shard {
             }
             let record = self.record(*handle);
             let whole = self.whole(record);
-            // What is large and was not let leave in parts is short.
+            // A large collection that is not emitted in parts is short.
             if whole.len() <= RECORD_BYTES_WHOLE_MAX || record.tag().is_large() {
-                walk.give(*db, Record::trusted(&whole));
+                walk.emit(*db, Record::trusted(&whole));
             } else {
                 let digest = RecordDigest::new(record.key(), record.value().len());
                 walk.long.push_back(Long { db: *db, key: record.key().into(), hash: *hash, offset: 0, digest });

@@ -35,7 +35,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Every kind there is.
+    /// All value types.
     pub const ALL: [Kind; 6] = [Kind::String, Kind::List, Kind::Set, Kind::SortedSet, Kind::Hash, Kind::Stream];
 }
 
@@ -45,22 +45,22 @@ impl Kind {
 pub(crate) struct Tag(u8);
 
 impl Tag {
-    /// A value that is in its record.
+    /// The tag of a value stored in its record.
     #[inline]
     pub(crate) const fn of(kind: Kind) -> Tag {
         Tag(kind as u8)
     }
 
-    /// A collection that is elsewhere. Means something in one shard's memory only.
+    /// The tag of a large collection. Meaningful only in one shard's memory.
     #[inline]
     pub(crate) const fn large(kind: Kind) -> Tag {
         Tag(kind as u8 | KIND_LARGE)
     }
 
-    /// A hash in its record whose fields have deadlines.
+    /// The tag of a packed hash with field TTLs.
     pub(crate) const TIMED_HASH: Tag = Tag(Kind::Hash as u8 | FLAG_EXTENDED);
 
-    /// The same for a collection that is elsewhere, and back.
+    /// This tag with the large flag set or cleared.
     #[inline]
     pub(crate) fn with_large(self, is_large: bool) -> Tag {
         Tag(if is_large { self.0 | KIND_LARGE } else { self.0 & !KIND_LARGE })
@@ -71,7 +71,7 @@ impl Tag {
         Kind::ALL[usize::from(self.0 & KIND_MASK & !KIND_LARGE)]
     }
 
-    /// Whether it is a hash whose fields have deadlines, so that [`FieldEnds`] stand before its value.
+    /// Whether it is a hash with field TTLs, whose value is prefixed with [`FieldEnds`].
     #[inline]
     pub(crate) fn is_timed(self) -> bool {
         self.0 & FLAG_EXTENDED != 0
@@ -94,9 +94,9 @@ impl Deadline {
     /// The latest deadline that a client can set. The compact layout stores it as all ones.
     pub const FAR: Deadline = Deadline(i64::MAX as u64);
 
-    /// The deadline a record will have when it is given this one.
+    /// The expiry time as a record stores it, clamped to [`Deadline::FAR`].
     #[inline]
-    pub(crate) fn kept(self) -> Deadline {
+    pub(crate) fn clamped(self) -> Deadline {
         self.min(Deadline::FAR)
     }
 
@@ -117,22 +117,22 @@ pub(crate) struct FieldEnds {
     pub(crate) last: Option<Deadline>,
 }
 
-/// Bytes of [`FieldEnds`].
+/// The encoded size of [`FieldEnds`].
 pub(crate) const FIELD_ENDS_BYTES: usize = 2 * DEADLINE_BYTES;
 
 impl FieldEnds {
-    /// Of the deadlines of all fields, in any order.
+    /// Computes the bounds from all fields' expiry times, in any order.
     pub(crate) fn of(deadlines: impl Iterator<Item = Option<Deadline>>) -> FieldEnds {
-        let (mut first, mut last, mut stays) = (None, None, false);
+        let (mut first, mut last, mut has_persistent) = (None, None, false);
         for deadline in deadlines {
-            stays |= deadline.is_none();
+            has_persistent |= deadline.is_none();
             last = last.max(deadline);
             first = earlier(first, deadline);
         }
-        FieldEnds { first, last: last.filter(|_| !stays) }
+        FieldEnds { first, last: last.filter(|_| !has_persistent) }
     }
 
-    /// What stands before the value.
+    /// Encodes the value prefix.
     pub(crate) fn bytes(self) -> [u8; FIELD_ENDS_BYTES] {
         let mut bytes = [0; FIELD_ENDS_BYTES];
         put_field_deadline(self.first, &mut bytes[..DEADLINE_BYTES]);
@@ -140,7 +140,7 @@ impl FieldEnds {
         bytes
     }
 
-    /// Takes them from the front of a value.
+    /// Splits the bounds off the front of a value.
     #[inline]
     pub(crate) fn take(value: &[u8]) -> Option<(FieldEnds, &[u8])> {
         let (first, rest) = take_field_deadline(value)?;
@@ -149,15 +149,15 @@ impl FieldEnds {
     }
 }
 
-/// Writes when a field ends into six bytes; zero if it stays.
+/// Writes a field's expiry time in six bytes; zero if it has none.
 #[inline]
 pub(crate) fn put_field_deadline(deadline: Option<Deadline>, target: &mut [u8]) {
     let deadline = deadline.map_or(0, |deadline| deadline.0);
-    debug_assert!(deadline <= Deadline::MAX.0, "a deadline that no client can give a field");
+    debug_assert!(deadline <= Deadline::MAX.0, "a field's expiry time is out of range");
     target.copy_from_slice(&deadline.to_le_bytes()[..DEADLINE_BYTES]);
 }
 
-/// Takes from the front when a field ends, and gives what stands behind it.
+/// Splits a field's expiry time off the front of `bytes`.
 #[inline]
 pub(crate) fn take_field_deadline(bytes: &[u8]) -> Option<(Option<Deadline>, &[u8])> {
     let (taken, rest) = bytes.split_first_chunk::<DEADLINE_BYTES>()?;
@@ -199,16 +199,16 @@ pub(crate) const DEADLINE_BYTES: usize = 6;
 const _: () = assert!(HEAD_BYTES == 6 && LONG_BYTES == 8 && align_of::<Head>() == 1 && align_of::<LongLengths>() == 1);
 
 const KIND_MASK: u8 = 0x0F;
-/// The value is not the collection but its number.
+/// The value is a large collection's ID.
 const KIND_LARGE: u8 = 0x08;
-/// Not a record any more: a slot kept until the wheel has forgotten its handle.
+/// A deleted record's slot, reserved until the wheel drops its handle.
 const KIND_DEAD: u8 = 0x0F;
 const FLAG_DEADLINE: u8 = 0x10;
 const FLAG_LONG: u8 = 0x20;
-/// The wheel holds one entry with this record's handle. Means something in one process' memory only.
+/// The wheel holds one entry with this record's handle. Meaningful only in one process's memory.
 const FLAG_ARMED: u8 = 0x40;
-/// Something is known about the value that stands before it. Of a hash it is when its fields end ([`FieldEnds`]); other kinds have
-/// room for other parts to come (version, lease, label).
+/// The value is prefixed with metadata. For a hash this is [`FieldEnds`]. For other types it is reserved for extensions (version, lease,
+/// label).
 const FLAG_EXTENDED: u8 = 0x80;
 
 /// Marks a wide deadline, in the last byte of the head of a record with long lengths.
@@ -250,7 +250,7 @@ impl Shape {
         HEAD_BYTES + if self.is_long() { LONG_BYTES } else { 0 }
     }
 
-    /// Whether a value of another length leaves everything before it where it is.
+    /// Whether a value of this length keeps the same header layout.
     pub(crate) fn keeps_layout(self, value_bytes: usize) -> bool {
         self.is_long() == Shape { value_bytes, ..self }.is_long()
     }
@@ -261,14 +261,14 @@ impl Shape {
 pub(crate) struct Record<'a>(&'a [u8]);
 
 impl<'a> Record<'a> {
-    /// Bytes that this process wrote as a record and has kept to itself since.
+    /// Wraps bytes that this process wrote as a record and that have stayed in its memory.
     #[inline]
     pub(crate) fn trusted(bytes: &'a [u8]) -> Record<'a> {
-        debug_assert!(Record(bytes).extent().is_some_and(|extent| extent <= bytes.len()), "not a record of ours");
+        debug_assert!(Record(bytes).extent().is_some_and(|extent| extent <= bytes.len()), "not a valid record");
         Record(bytes)
     }
 
-    /// Bytes from anywhere: exactly one record, of a kind we know, in the only layout its lengths allow.
+    /// Validates untrusted bytes: exactly one record, of a known type, in the canonical layout for its lengths.
     pub(crate) fn check(bytes: &'a [u8]) -> Result<Record<'a>, MalformedRecord> {
         let head = bytes.get(..HEAD_BYTES).ok_or(MalformedRecord)?;
         let head = rkyv::access::<Head, rancor::Failure>(head).map_err(|_| MalformedRecord)?;
@@ -283,18 +283,18 @@ impl<'a> Record<'a> {
         }
         let is_long = head.kind_flags & FLAG_LONG != 0;
         let blank = head.key_bytes == 0 && head.value_bytes == 0;
-        let is_whole = match kind {
+        let is_valid = match kind {
             Kind::String => true,
             _ if is_timed => field_ttl::check(record.value()),
             _ => Pack::check(*kind, record.value()),
         };
-        if is_long != record.shape().is_long() || (is_long && !blank && !record.deadline().is_some_and(Deadline::is_wide)) || !is_whole {
+        if is_long != record.shape().is_long() || (is_long && !blank && !record.deadline().is_some_and(Deadline::is_wide)) || !is_valid {
             return Err(MalformedRecord);
         }
         Ok(record)
     }
 
-    /// Whole length if the parts that say so are there, without trusting anything.
+    /// The record's total length, or `None` if its header is truncated. Safe on untrusted bytes.
     fn extent(self) -> Option<usize> {
         let parts = header_bytes(*self.0.first()?);
         if self.0.len() < parts {
@@ -306,8 +306,8 @@ impl<'a> Record<'a> {
 
     #[inline]
     fn head(self) -> &'a Head {
-        // SAFETY: a record begins with a head, which is six plain bytes in any pattern; `trusted`, `check` and `extent`
-        // have seen that there are so many.
+        // SAFETY: a record starts with a header, which is six bytes that are valid in any bit pattern. `trusted`, `check` and `extent` have
+        // verified that they are present.
         unsafe { rkyv::access_unchecked::<Head>(self.0.get_unchecked(..HEAD_BYTES)) }
     }
 
@@ -317,7 +317,7 @@ impl<'a> Record<'a> {
         if head.kind_flags & FLAG_LONG == 0 {
             return (usize::from(head.key_bytes), usize::from(head.value_bytes));
         }
-        // SAFETY: with this flag the long lengths follow the head, eight plain bytes in any pattern.
+        // SAFETY: with this flag the long lengths follow the header, as eight bytes that are valid in any bit pattern.
         let long = unsafe { rkyv::access_unchecked::<LongLengths>(self.0.get_unchecked(HEAD_BYTES..HEAD_BYTES + LONG_BYTES)) };
         (long.key_bytes.to_native() as usize, long.value_bytes.to_native() as usize)
     }
@@ -350,7 +350,7 @@ impl<'a> Record<'a> {
     #[inline]
     pub(crate) fn key(self) -> &'a [u8] {
         let (start, (key_bytes, _)) = (header_bytes(self.head().kind_flags), self.lengths());
-        // SAFETY: a record is at least as long as its flags and lengths say, see `trusted` and `check`.
+        // SAFETY: a record is at least as long as its flags and lengths imply; see `trusted` and `check`.
         unsafe { self.0.get_unchecked(start..start + key_bytes) }
     }
 
@@ -362,7 +362,7 @@ impl<'a> Record<'a> {
         unsafe { self.0.get_unchecked(start..start + value_bytes) }
     }
 
-    /// The packed elements of a collection that is in its record.
+    /// The elements of a packed collection.
     pub(crate) fn elements(self) -> Pack<'a> {
         let packed = FieldEnds::take(self.value()).filter(|_| self.tag().is_timed()).map(|(_, packed)| packed);
         Pack::trusted(packed.unwrap_or(self.value()))
@@ -385,32 +385,32 @@ impl<'a> Record<'a> {
         Some(if deadline > Deadline::MAX { Deadline::FAR } else { deadline })
     }
 
-    /// Whether its time has come, or that of its last field.
+    /// Whether the key, or its last field, has expired.
     #[inline]
     pub(crate) fn is_over(self, now: u64) -> bool {
-        // One look at the flags tells that most records have no time at all.
+        // For most records, the flags alone show that there is no expiry time.
         self.head().kind_flags & (FLAG_DEADLINE | FLAG_EXTENDED) != 0 && self.has_ended(now)
     }
 
-    /// Apart, so that the question above is small enough to be asked in place.
+    /// Out of line, so that [`Record::is_over`] is small enough to inline.
     #[inline(never)]
     fn has_ended(self, now: u64) -> bool {
         self.ends_at().is_some_and(|end| end.0 <= now)
     }
 
-    /// When nothing is left of it: its deadline, or that of its last field.
+    /// When the key disappears: its own expiry time or that of its last field, whichever is earlier.
     #[inline]
     pub(crate) fn ends_at(self) -> Option<Deadline> {
         earlier(self.deadline(), self.field_ends().and_then(|ends| ends.last))
     }
 
-    /// When something of it ends: what the wheel must know.
+    /// The earliest expiry time of the key or any field, which is when its timer must fire.
     #[inline]
-    pub(crate) fn wakes_at(self) -> Option<Deadline> {
+    pub(crate) fn first_expiry(self) -> Option<Deadline> {
         earlier(self.deadline(), self.field_ends().and_then(|ends| ends.first))
     }
 
-    /// When fields end, if they have deadlines.
+    /// The field expiry bounds of a hash with field TTLs.
     #[inline]
     pub(crate) fn field_ends(self) -> Option<FieldEnds> {
         if self.head().kind_flags & FLAG_EXTENDED == 0 {
@@ -419,7 +419,7 @@ impl<'a> Record<'a> {
         FieldEnds::take(self.value()).map(|(ends, _)| ends)
     }
 
-    /// Whether it is a hash with fields that have deadlines. One that had some may have none left.
+    /// Whether any hash field has a TTL. A hash in that encoding may have none left.
     #[inline]
     pub(crate) fn has_field_deadlines(self) -> bool {
         self.field_ends().is_some_and(|ends| ends.first.is_some())
@@ -437,7 +437,7 @@ impl<'a> Record<'a> {
     }
 }
 
-/// The earlier of two points in time that there may not be.
+/// The earlier of two optional times.
 #[inline]
 pub(crate) fn earlier(a: Option<Deadline>, b: Option<Deadline>) -> Option<Deadline> {
     match (a, b) {
@@ -446,13 +446,13 @@ pub(crate) fn earlier(a: Option<Deadline>, b: Option<Deadline>) -> Option<Deadli
     }
 }
 
-/// Writes a record over whatever `target` held; it is not armed. `target` may be longer.
+/// Writes an unarmed record at the start of `target`, which may be longer.
 pub(crate) fn write(target: &mut [u8], tag: Tag, access: u32, deadline: Option<Deadline>, key: &[u8], value: &[u8]) {
     let value_start = write_front(target, tag, access, deadline, key, value.len());
     target[value_start..value_start + value.len()].copy_from_slice(value);
 }
 
-/// The same for all but the value. Returns where that starts.
+/// Writes everything except the value. Returns the value's offset.
 pub(crate) fn write_front(target: &mut [u8], tag: Tag, access: u32, deadline: Option<Deadline>, key: &[u8], value_bytes: usize) -> usize {
     let shape = Shape::new(key.len(), value_bytes, deadline);
     let [access_0, access_1, access_2, _] = access.to_le_bytes();
@@ -475,12 +475,12 @@ pub(crate) fn write_front(target: &mut [u8], tag: Tag, access: u32, deadline: Op
     start + key.len()
 }
 
-/// Changes the deadline of a record that has one of the same width.
+/// Changes the expiry time of a record that has one of the same width.
 #[inline]
 pub(crate) fn set_deadline(target: &mut [u8], deadline: Deadline) {
     debug_assert!(target[0] & FLAG_DEADLINE != 0);
     let start = HEAD_BYTES + if target[0] & FLAG_LONG != 0 { LONG_BYTES } else { 0 };
-    let bytes = deadline.kept().0.to_le_bytes();
+    let bytes = deadline.clamped().0.to_le_bytes();
     target[start..start + DEADLINE_BYTES].copy_from_slice(&bytes[..DEADLINE_BYTES]);
     if deadline.is_wide() {
         target[4..HEAD_BYTES].copy_from_slice(&[bytes[6], bytes[7] | WIDE_MARK]);
@@ -499,13 +499,13 @@ pub(crate) fn set_value_bytes(target: &mut [u8], value_bytes: usize) -> &mut [u8
     &mut target[shape.key_start() + shape.key_bytes..shape.bytes()]
 }
 
-/// Notes a use.
+/// Sets the access bits.
 #[inline]
 pub(crate) fn set_access(target: &mut [u8], access: u32) {
     target[1..4].copy_from_slice(&access.to_le_bytes()[..3]);
 }
 
-/// Notes whether the wheel holds this record's handle.
+/// Sets whether the wheel holds this record's handle.
 #[inline]
 pub(crate) fn set_armed(target: &mut [u8], armed: bool) {
     if armed {
@@ -521,10 +521,10 @@ pub(crate) fn set_dead(target: &mut [u8]) {
     target[0] = KIND_DEAD;
 }
 
-/// Whether a slot in the wheel holds a record no more.
+/// Whether a slot that the wheel refers to no longer holds a record.
 #[inline]
 pub(crate) fn is_dead(bytes: &[u8]) -> bool {
-    // A large record's body is freed at once; then nothing is left to read.
+    // A large record's body is freed immediately, which leaves no bytes to read.
     bytes.first().is_none_or(|flags| flags & KIND_MASK == KIND_DEAD)
 }
 
@@ -551,7 +551,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_pair_takes_what_the_budget_says() {
+    fn record_sizes_match_the_documented_layout() {
         assert_eq!(written(None, &[1; 16], &[2; 16]).len(), 38);
         assert_eq!(written(Some(1), &[1; 16], &[2; 16]).len(), 44);
         assert_eq!(written(None, &[1; 255], &[2; 255]).len(), 516);
@@ -559,7 +559,7 @@ mod tests {
     }
 
     #[test]
-    fn the_layout_is_for_ever() {
+    fn layout_is_stable() {
         assert_eq!(written(Some(Deadline::FAR.0), b"k", b"v"), b"\x10\x56\x34\x12\x01\x01\xff\xff\xff\xff\xff\xffkv");
         assert_eq!(
             written(Some(0x0807_0605_0403_0201), b"k", b"v"),
@@ -572,11 +572,11 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_lie_are_refused() {
+    fn malformed_bytes_are_rejected() {
         let good = written(Some(5), b"key", b"value");
         assert!(Record::check(&good).is_ok());
         for len in 0..good.len() {
-            assert!(Record::check(&good[..len]).is_err(), "cut to {len}");
+            assert!(Record::check(&good[..len]).is_err(), "truncated to {len}");
         }
         for (flags, why) in [
             (0x16, "unknown kind"),
@@ -584,8 +584,8 @@ mod tests {
             (0x18, "large"),
             (0x1F, "dead"),
             (0x50, "armed"),
-            (0x90, "a string whose fields end"),
-            (0x94, "a hash whose fields end, and no fields"),
+            (0x90, "a string with field TTLs"),
+            (0x94, "a hash with field TTLs but no fields"),
             (0x30, "long"),
             (0x00, "no deadline"),
         ] {
@@ -596,7 +596,7 @@ mod tests {
         let mut long = written(None, b"k", &[7; 256]);
         assert!(Record::check(&long).is_ok());
         long[4] = 1;
-        assert!(Record::check(&long).is_err(), "two places that say the length");
+        assert!(Record::check(&long).is_err(), "both short and long lengths");
         let mut short = vec![0x20, 0, 0, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0];
         short.extend(b"kv");
         assert!(Record::check(&short).is_err(), "long lengths that were not needed");
@@ -606,8 +606,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(key in prop::collection::vec(any::<u8>(), 0..300), value in prop::collection::vec(any::<u8>(), 0..600),
-                                   deadline in prop::option::of(prop_oneof![0..=Deadline::MAX.0, 0..Deadline::FAR.0, Just(Deadline::FAR.0)]), armed: bool, access in 0u32..1 << 24) {
+        fn encoding_round_trips(key in prop::collection::vec(any::<u8>(), 0..300), value in prop::collection::vec(any::<u8>(), 0..600),
+            deadline in prop::option::of(prop_oneof![0..=Deadline::MAX.0, 0..Deadline::FAR.0, Just(Deadline::FAR.0)]),
+            armed: bool, access in 0u32..1 << 24) {
             let mut bytes = written(deadline, &key, &value);
             set_armed(&mut bytes, armed);
             set_access(&mut bytes, access);
@@ -625,7 +626,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_do_harm(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
+        fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
             if let Ok(record) = Record::check(&bytes) {
                 prop_assert_eq!(record.bytes(), &bytes[..]);
                 let _ = (record.key(), record.value(), record.deadline(), record.kind());

@@ -1,4 +1,4 @@
-//! Sets and hashes against a map, packed and large: what they hold, what changed, what they give back.
+//! Tests packed and large sets and hashes against a map model: contents, change counts and freed memory.
 
 use super::*;
 use crate::collection::PackLimits;
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const NOW: u64 = 1_000;
 const DB: Db = Db(0);
-/// Small, so that tests cross them all the time.
+/// Small, so that tests cross them often.
 const LIMITS: PackLimits =
     PackLimits { hash: (6, 24), int_set: 9, set: (6, 24), sorted_set: (6, 24), list: 6, stream: NodeLimits::USUAL, hyperloglog: 3000 };
 
@@ -28,10 +28,10 @@ type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
 fn contents(shard: &Shard, key: &[u8], kind: Kind) -> Model {
     let mut model = Model::new();
-    if let Some(view) = shard.peek_view(DB, &shard.key(key), kind, NOW).expect("its kind") {
+    if let Some(view) = shard.peek_view(DB, &shard.key(key), kind, NOW).expect("the type matches") {
         let elements = Elements::of(view, kind);
         elements.visit(&mut |member, value| {
-            assert!(model.insert(member.to_vec(), value.to_vec()).is_none(), "a member twice");
+            assert!(model.insert(member.to_vec(), value.to_vec()).is_none(), "duplicate member");
             assert_eq!(elements.get(member), Some(value));
         });
         assert_eq!(elements.len(), model.len());
@@ -68,7 +68,7 @@ fn change() -> impl Strategy<Value = Change> {
     ]
 }
 
-/// Does it to the collection and to the model, and says whether anything has changed.
+/// Applies a change to the collection and the model. Returns whether anything changed.
 fn apply(editor: &mut Editor<'_, '_>, model: &mut Model, change: &Change, kind: Kind) -> bool {
     match change {
         Change::Put(member, value) if kind == Kind::Hash => {
@@ -85,7 +85,7 @@ fn apply(editor: &mut Editor<'_, '_>, model: &mut Model, change: &Change, kind: 
             assert_eq!(was_there, model.remove(member).is_some());
             was_there
         }
-        // Only members of sets are taken.
+        // `take` applies to sets only.
         Change::Take(count) if kind == Kind::Set && *count < model.len() => {
             let mut taken = BTreeSet::new();
             editor.take(*count, &mut |member| assert!(taken.insert(member.to_vec()), "taken twice"));
@@ -97,28 +97,29 @@ fn apply(editor: &mut Editor<'_, '_>, model: &mut Model, change: &Change, kind: 
     }
 }
 
-/// What must be large, and may have become so before.
+/// Whether the contents exceed the pack limits. A smaller collection may still be large from earlier.
 fn must_be_large(model: &Model, kind: Kind) -> bool {
     let lengths_fit = |limit| model.iter().all(|(member, value)| member.len() <= limit && value.len() <= limit);
     match kind {
         Kind::Hash => model.len() > LIMITS.hash.0 || !lengths_fit(LIMITS.hash.1),
         _ => {
-            let is_whole = model.keys().all(|member| crate::number::parse_i64(member).is_some());
+            let all_integers = model.keys().all(|member| crate::number::parse_i64(member).is_some());
             let is_short = model.len() <= LIMITS.set.0 && lengths_fit(LIMITS.set.1);
-            !(is_short || (is_whole && model.len() <= LIMITS.int_set))
+            !(is_short || (all_integers && model.len() <= LIMITS.int_set))
         }
     }
 }
 
 proptest! {
     #[test]
-    fn a_collection_is_what_was_done_to_it(
-        is_hash: bool, deadline in prop::option::of(Just(Deadline(90_000))), commands in prop::collection::vec(prop::collection::vec(change(), 1..5), 1..60)
+    fn collection_matches_model(
+        is_hash: bool, deadline in prop::option::of(Just(Deadline(90_000))),
+        commands in prop::collection::vec(prop::collection::vec(change(), 1..5), 1..60)
     ) {
         let kind = if is_hash { Kind::Hash } else { Kind::Set };
         let (mut shard, mut model) = (shard(LIMITS), Model::new());
         let idle_bytes = {
-            // Tables of the database come with the first key, and stay.
+            // The database's tables are allocated with the first key and never freed.
             let key = shard.key(b"k");
             shard.put(DB, &key, Kind::String, b"v", Expiry::Never, NOW);
             shard.delete(DB, &key, NOW);
@@ -139,7 +140,7 @@ proptest! {
             let large = is_large(&shard, b"k", kind);
             prop_assert!(large || !must_be_large(&model, kind), "{:?} is packed", model);
             was_large = (was_large || large) && !model.is_empty();
-            prop_assert!(model.is_empty() || large == was_large, "a large collection stays one");
+            prop_assert!(model.is_empty() || large == was_large, "a large collection stays large");
             if !existed && !model.is_empty() {
                 shard.set_deadline(DB, &key, deadline, NOW);
             }
@@ -147,7 +148,7 @@ proptest! {
             shard.check();
         }
         let key = shard.key(b"k");
-        // The same on another shard.
+        // Export and import on another shard give the same contents.
         if let Some(record) = shard.export(DB, &key, NOW) {
             let mut other = self::shard(LIMITS);
             other.import(DB, &key, &record, NOW).unwrap();
@@ -155,16 +156,18 @@ proptest! {
             prop_assert_eq!(other.digest(DB, NOW), shard.digest(DB, NOW));
             other.check();
         }
-        // What is gone gives all its memory back.
+        // Deleting the key frees all its memory.
         shard.delete(DB, &key, NOW);
         shard.tick(100_000, 100_000);
         shard.tick(200_000, 100_000);
         shard.check();
-        prop_assert!(shard.used_bytes() <= idle_bytes + shard.memory().dead + shard.memory().wheel, "{} of {idle_bytes}", shard.used_bytes());
+        prop_assert!(
+            shard.used_bytes() <= idle_bytes + shard.memory().dead + shard.memory().wheel, "{} of {idle_bytes}", shard.used_bytes()
+        );
     }
 
     #[test]
-    fn a_walk_gives_what_was_there_when_it_began(
+    fn snapshot_has_contents_at_its_start(
         is_hash: bool, first in prop::collection::vec(change(), 1..40), then in prop::collection::vec(change(), 1..40)
     ) {
         let kind = if is_hash { Kind::Hash } else { Kind::Set };
@@ -186,7 +189,7 @@ proptest! {
                 end => break end,
             }
         };
-        let Step::Done { count, digest } = end else { panic!("nothing was overturned") };
+        let Step::Done { count, digest } = end else { panic!("unexpected snapshot restart") };
         prop_assert_eq!(count, len as u64);
         let (mut tally, mut left, mut loaded) = (Tally::default(), &out[..], self::shard(LIMITS));
         while let Some(item) = SnapshotItem::take(&mut left).unwrap() {
@@ -203,7 +206,9 @@ proptest! {
     }
 
     #[test]
-    fn a_scan_shows_what_stays(len in 1..600usize, count in 1..50usize, churn in prop::collection::vec((any::<bool>(), 0..300u32), 0..200)) {
+    fn scan_visits_stable_members_once(
+        len in 1..600usize, count in 1..50usize, churn in prop::collection::vec((any::<bool>(), 0..300u32), 0..200)
+    ) {
         let mut shard = shard(LIMITS);
         let key = shard.key(b"k");
         let mut editor = Editor::open(&mut shard, DB, key, Kind::Set, NOW).unwrap();
@@ -211,17 +216,17 @@ proptest! {
         editor.close();
         let (mut cursor, mut seen, mut churn) = (0, BTreeMap::new(), churn.iter());
         for steps in 0.. {
-            prop_assert!(steps <= len, "a scan without end");
+            prop_assert!(steps <= len, "the scan does not terminate");
             let view = shard.peek_view(DB, &key, Kind::Set, NOW).unwrap().unwrap();
-            let mut shown = 0;
+            let mut visited = 0;
             cursor = Elements::of(view, Kind::Set).scan(cursor, count, &mut |member, _| {
                 *seen.entry(member.to_vec()).or_insert(0) += 1;
-                shown += 1;
+                visited += 1;
             });
             if cursor == 0 {
                 break;
             }
-            prop_assert!(shown >= count, "{shown} of {count}");
+            prop_assert!(visited >= count, "{visited} of {count}");
             let mut editor = Editor::open(&mut shard, DB, key, Kind::Set, NOW).unwrap();
             for (add, index) in churn.by_ref().take(20) {
                 let other = format!("other:{index}");
@@ -235,7 +240,7 @@ proptest! {
     }
 
     #[test]
-    fn samples_are_of_different_members(len in 1..400usize, count in 0..500usize, seed: u64) {
+    fn sampled_members_are_distinct(len in 1..400usize, count in 0..500usize, seed: u64) {
         let mut shard = shard(PackLimits { set: (200, 24), ..LIMITS });
         let key = shard.key(b"k");
         let mut editor = Editor::open(&mut shard, DB, key, Kind::Set, NOW).unwrap();
@@ -249,7 +254,7 @@ proptest! {
 }
 
 #[test]
-fn no_member_is_likelier_than_another() {
+fn sampling_is_uniform() {
     for len in [5, 40] {
         let mut shard = shard(LIMITS);
         let key = shard.key(b"k");
@@ -258,12 +263,12 @@ fn no_member_is_likelier_than_another() {
         editor.close();
         assert_eq!(is_large(&shard, b"k", Kind::Set), len > LIMITS.set.0);
         let view = shard.peek_view(DB, &key, Kind::Set, NOW).unwrap().unwrap();
-        let (elements, mut chance) = (Elements::of(view, Kind::Set), Rng::new(1));
+        let (elements, mut rng) = (Elements::of(view, Kind::Set), Rng::new(1));
         const DRAWS: usize = 8_000;
         for different in [1, len / 5, len / 2] {
             let mut counts = BTreeMap::new();
             for _ in 0..DRAWS / different {
-                elements.sample(different, &mut chance, &mut |member, _| *counts.entry(member).or_insert(0usize) += 1);
+                elements.sample(different, &mut rng, &mut |member, _| *counts.entry(member).or_insert(0usize) += 1);
             }
             let mean = DRAWS / different * different / len;
             assert_eq!(counts.len(), len);
@@ -275,7 +280,7 @@ fn no_member_is_likelier_than_another() {
 }
 
 #[test]
-fn whole_numbers_are_packed_longer() {
+fn integer_sets_have_a_higher_pack_limit() {
     let mut shard = shard(LIMITS);
     let key = shard.key(b"k");
     let add = |shard: &mut Shard, members: &[&[u8]]| {
@@ -296,7 +301,7 @@ fn whole_numbers_are_packed_longer() {
 }
 
 #[test]
-fn a_key_of_another_kind_is_left_alone() {
+fn wrong_type_is_rejected() {
     let mut shard = shard(LIMITS);
     let key = shard.key(b"k");
     shard.put(DB, &key, Kind::String, b"v", Expiry::Never, NOW);
@@ -307,7 +312,7 @@ fn a_key_of_another_kind_is_left_alone() {
 }
 
 #[test]
-fn counts_that_need_another_byte() {
+fn count_crosses_varint_length_boundary() {
     let mut shard = shard(PackLimits::default());
     let key = shard.key(b"k");
     for len in [126, 127, 128, 129, 128, 127, 126] {
@@ -329,17 +334,17 @@ fn counts_that_need_another_byte() {
 }
 
 #[test]
-fn records_of_all_lengths_are_changed_in_their_place() {
+fn in_place_edits_work_at_all_record_lengths() {
     let mut shard = shard(PackLimits { hash: (2000, 3000), ..LIMITS });
-    let (key, mut chance, mut model) = (shard.key(b"k"), Rng::new(3), Model::new());
+    let (key, mut rng, mut model) = (shard.key(b"k"), Rng::new(3), Model::new());
     for step in 0..3000 {
-        // Grows to a few hundred fields, and some of them to more than a slot holds, and goes back to nothing.
+        // Grows to a few hundred fields, some larger than a slot, then shrinks to nothing.
         let puts = if step < 1500 { 9 } else { 2 };
-        let field = chance.below(400).to_string().into_bytes();
+        let field = rng.below(400).to_string().into_bytes();
         let mut editor = Editor::open(&mut shard, DB, key, Kind::Hash, NOW).unwrap();
-        if chance.below(10) < puts {
-            let bytes_max = if chance.below(40) == 0 { 2000 } else { 40 };
-            let value = vec![step as u8; chance.below(bytes_max)];
+        if rng.below(10) < puts {
+            let bytes_max = if rng.below(40) == 0 { 2000 } else { 40 };
+            let value = vec![step as u8; rng.below(bytes_max)];
             assert_eq!(editor.set(&field, &value), model.insert(field, value).is_none());
         } else {
             assert_eq!(editor.remove(&field), model.remove(&field).is_some());
@@ -363,7 +368,7 @@ fn records_of_all_lengths_are_changed_in_their_place() {
 }
 
 #[test]
-fn what_is_too_long_for_one_piece_stays_where_it_is() {
+fn oversized_collection_cannot_be_moved_or_dumped() {
     let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(5), chance_seed: 5, db_count: 2 });
     let (key, target) = (shard.key(b"k"), shard.key(b"target"));
     let value = vec![b'v'; 64 << 10];

@@ -11,10 +11,10 @@ fn shard() -> Shard {
     Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 2 })
 }
 
-/// Gives a hash fields that end after so many milliseconds each.
+/// Adds fields to a hash, each with an optional TTL in milliseconds.
 fn fill(shard: &mut Shard, key: &[u8], fields: impl Iterator<Item = (u32, Option<u64>)>) {
     let key = shard.key(key);
-    let mut hash = shard.edit_fields(DB, key, NOW).expect("nothing else is there");
+    let mut hash = shard.edit_fields(DB, key, NOW).expect("the key holds no other type");
     for (number, after_ms) in fields {
         hash.set(&number.to_le_bytes(), b"value", after_ms.map(|after_ms| Deadline(NOW + after_ms)));
     }
@@ -22,7 +22,7 @@ fn fill(shard: &mut Shard, key: &[u8], fields: impl Iterator<Item = (u32, Option
 }
 
 #[test]
-fn many_fields_that_end_at_once_go_in_slices() {
+fn mass_field_expiry_is_incremental() {
     const COUNT: u32 = 200_000;
     const BUDGET: usize = 1000;
     let mut shard = shard();
@@ -39,22 +39,22 @@ fn many_fields_that_end_at_once_go_in_slices() {
         assert!(expired - before <= BUDGET as u64 + 64, "a tick took {} fields", expired - before);
         ticks += 1;
         before = expired;
-        // Nobody sees what is over, whether or not it is gone.
+        // Expired fields are hidden even before they are freed.
         let key = shard.key(b"many");
         assert_eq!(shard.peek_hash(DB, &key, NOW + 50).map(|hash| hash.len()), Some(1));
         if left == 0 {
             break;
         }
-        assert_eq!(shard.next_deadline(), Some(Deadline(NOW + 50)), "somebody must come back at once");
+        assert_eq!(shard.next_deadline(), Some(Deadline(NOW + 50)), "the next tick is due immediately");
     }
     assert!(ticks >= 200_000 / (BUDGET as u32 + 64));
     assert_eq!((before, shard.counts().expired), (u64::from(COUNT), 0));
     shard.check();
-    assert!(shard.used_bytes() < few_bytes + 256 * 1024, "{} where {few_bytes} were enough", shard.used_bytes());
+    assert!(shard.used_bytes() < few_bytes + 256 * 1024, "{} bytes used, baseline {few_bytes}", shard.used_bytes());
 }
 
 #[test]
-fn a_hash_goes_with_its_last_field() {
+fn hash_is_deleted_with_its_last_field() {
     let mut shard = shard();
     let empty_bytes = shard.used_bytes();
     for (key, count) in [(&b"small"[..], 3), (b"large", 5000)] {
@@ -70,17 +70,17 @@ fn a_hash_goes_with_its_last_field() {
     shard.drain_expired(&mut |_, key| keys.push(key.to_vec()));
     keys.sort();
     assert_eq!(keys, [&b"large"[..], b"small"]);
-    // The last ones went with their hash.
+    // The last fields were removed with their hash.
     assert_eq!((shard.len(DB), fields), (0, 2 + 5000 - 250));
     while shard.backlog() > 0 || shard.next_deadline().is_some() {
         shard.tick(NOW + 30, 1000);
     }
     shard.check();
-    assert!(shard.used_bytes() < empty_bytes + 128 * 1024, "{} where {empty_bytes} were enough", shard.used_bytes());
+    assert!(shard.used_bytes() < empty_bytes + 128 * 1024, "{} bytes used, baseline {empty_bytes}", shard.used_bytes());
 }
 
 #[test]
-fn a_deadline_that_comes_closer_is_met() {
+fn shortened_ttl_fires_on_time() {
     let mut shard = shard();
     for (key, count) in [(&b"small"[..], 3), (b"large", 5000)] {
         fill(&mut shard, key, (0..count).map(|number| (number, Some(1_000_000))));
@@ -92,7 +92,7 @@ fn a_deadline_that_comes_closer_is_met() {
 }
 
 #[test]
-fn bytes_that_lie_are_refused() {
+fn malformed_bytes_are_rejected() {
     let fields = [(&b"a"[..], Some(Deadline(7))), (b"b", None)];
     let mut packer = Packer::default();
     fields.iter().for_each(|(name, deadline)| packer.push_pair(name, &stored(b"v", *deadline)));
@@ -102,9 +102,9 @@ fn bytes_that_lie_are_refused() {
     for place in [0, 6] {
         let mut bad = good.clone();
         bad[place] = 9;
-        assert!(!check(&bad), "ends that are not those of the fields");
+        assert!(!check(&bad), "expiry bounds that do not match the fields");
     }
     let mut packer = Packer::default();
     packer.push_pair(b"a", b"short");
-    assert!(!check(&[&[0; 12][..], &packer.finish()].concat()), "a value without a deadline");
+    assert!(!check(&[&[0; 12][..], &packer.finish()].concat()), "a value without an expiry prefix");
 }

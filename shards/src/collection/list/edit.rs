@@ -1,4 +1,4 @@
-//! A list that is being changed, whatever its form.
+//! Edits a list in either encoding.
 
 use super::packed::{PackedList, packed_bytes};
 use super::{End, List};
@@ -9,7 +9,7 @@ use crate::storage::heap::{Handle, Heap};
 use crate::storage::record::{Kind, Tag};
 use std::ops::Range;
 
-/// A list between [`Shard::edit_list`] and [`EditedList::close`], which must follow if anything was changed, and only then.
+/// An open edit from [`Shard::edit_list`]. Call [`EditedList::close`] if and only if something changed.
 pub(crate) struct EditedList<'s, 'k> {
     shard: &'s mut Shard,
     db: Db,
@@ -20,16 +20,16 @@ pub(crate) struct EditedList<'s, 'k> {
 
 enum Form {
     Packed(PackedList),
-    /// It was packed, or is new. Rare, and so not where every command would have to carry it.
+    /// Outgrew the packed form, or was created large, during this edit. Boxed because it is rare.
     Grown(Box<List>),
     Large(OpenLarge),
 }
 
 impl Shard {
-    /// Begins to change a list, which is empty if there is no such key; `found` is the live record of its key.
+    /// Opens a list for editing. `found` is the key's live record; without one, the list is empty.
     ///
     /// # Errors
-    /// If the key holds something else.
+    /// If the key holds another type.
     #[inline]
     pub(crate) fn edit_list<'s, 'k>(
         &'s mut self,
@@ -47,7 +47,7 @@ impl Shard {
 }
 
 impl Shard {
-    /// Changes a list where it is, if it is one that is not packed. See [`Shard::change_large`]. `change` must change something.
+    /// Modifies a large list in place; see [`Shard::change_large`]. `change` must modify it.
     #[inline]
     pub(crate) fn change_long_list<R>(
         &mut self,
@@ -58,14 +58,14 @@ impl Shard {
         change: impl FnOnce(&mut List, &mut Heap) -> R,
     ) -> Option<R> {
         self.change_large(db, key, found, Tag::large(Kind::List), now, |large, heap| {
-            let Large::List(list) = large else { unreachable!("its record says that it is a list") };
+            let Large::List(list) = large else { unreachable!("the record is tagged as a list") };
             (change(list, heap), true)
         })
     }
 }
 
 impl EditedList<'_, '_> {
-    /// How many elements there are now.
+    /// The current number of elements.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         match &self.form {
@@ -75,15 +75,15 @@ impl EditedList<'_, '_> {
         }
     }
 
-    /// Adds elements at one end, one after the other.
+    /// Pushes each element in turn at one end.
     #[inline]
     pub(crate) fn push<'e>(&mut self, end: End, elements: impl Iterator<Item = &'e [u8]> + Clone) {
         let (count, bytes) = match &self.form {
-            // Only what is packed may grow out of its form.
+            // Only a packed list can outgrow its encoding.
             Form::Packed(_) => elements.clone().fold((0, 0), |(count, bytes), element| (count + 1, bytes + packed_bytes(element.len()))),
             _ => (0, 0),
         };
-        self.make_room(count, bytes);
+        self.convert_if_needed(count, bytes);
         match &mut self.form {
             Form::Packed(packed) => packed.push(end, elements),
             form => {
@@ -93,15 +93,15 @@ impl EditedList<'_, '_> {
         }
     }
 
-    /// Removes elements at one end, after showing them from that end on.
+    /// Removes up to `count` elements from one end, passing each to `visit` in pop order.
     #[inline]
-    pub(crate) fn pop(&mut self, end: End, count: usize, show: &mut dyn FnMut(&[u8])) {
+    pub(crate) fn pop(&mut self, end: End, count: usize, visit: &mut dyn FnMut(&[u8])) {
         match &mut self.form {
-            Form::Packed(packed) => packed.pop(end, count, show),
+            Form::Packed(packed) => packed.pop(end, count, visit),
             form => {
                 let (list, heap) = large(self.shard, form);
                 for _ in 0..count {
-                    if !list.pop(heap, end, &mut *show) {
+                    if !list.pop(heap, end, &mut *visit) {
                         break;
                     }
                 }
@@ -109,7 +109,7 @@ impl EditedList<'_, '_> {
         }
     }
 
-    /// Where the first element is that is these bytes.
+    /// The index of the first occurrence of `element`.
     pub(crate) fn position(&self, element: &[u8]) -> Option<usize> {
         let mut found = None;
         self.view().visit_from(End::Head, &mut |position, other| {
@@ -119,9 +119,9 @@ impl EditedList<'_, '_> {
         found
     }
 
-    /// Gives the element at `index`, which must be there, other bytes.
+    /// Replaces the element at `index`, which must exist.
     pub(crate) fn set(&mut self, index: usize, element: &[u8]) {
-        self.make_room(0, packed_bytes(element.len()));
+        self.convert_if_needed(0, packed_bytes(element.len()));
         match &mut self.form {
             Form::Packed(packed) => packed.replace(index, 1, element),
             form => {
@@ -131,9 +131,9 @@ impl EditedList<'_, '_> {
         }
     }
 
-    /// Puts an element before the one at `index`, or at the end for an index one past it.
+    /// Inserts an element before `index`, or appends it if `index` is the length.
     pub(crate) fn insert(&mut self, index: usize, element: &[u8]) {
-        self.make_room(1, packed_bytes(element.len()));
+        self.convert_if_needed(1, packed_bytes(element.len()));
         match &mut self.form {
             Form::Packed(packed) => packed.replace(index, 0, element),
             form => {
@@ -143,31 +143,31 @@ impl EditedList<'_, '_> {
         }
     }
 
-    /// Removes elements that are these bytes, no more than `most`, those nearest to one end. How many there were.
-    pub(crate) fn remove_equal(&mut self, element: &[u8], most: usize, from: End) -> usize {
+    /// Removes up to `limit` occurrences of `element`, starting at one end. Returns the number removed.
+    pub(crate) fn remove_equal(&mut self, element: &[u8], limit: usize, from: End) -> usize {
         match &mut self.form {
-            Form::Packed(packed) => packed.remove_equal(element, most, from),
+            Form::Packed(packed) => packed.remove_equal(element, limit, from),
             form => {
                 let (list, heap) = large(self.shard, form);
-                list.remove_equal(heap, element, most, from)
+                list.remove_equal(heap, element, limit, from)
             }
         }
     }
 
-    /// Keeps only the elements of these positions.
+    /// Keeps only the elements in `keep`.
     pub(crate) fn trim(&mut self, keep: Range<usize>) {
         match &mut self.form {
             Form::Packed(packed) => packed.trim(keep),
             form => {
                 let (list, heap) = large(self.shard, form);
                 if let Some(cut) = list.trim(heap, keep) {
-                    self.shard.doom_part(Large::List(cut));
+                    self.shard.free_part_later(Large::List(cut));
                 }
             }
         }
     }
 
-    /// Ends a change. The key is removed if nothing is left.
+    /// Stores the changes, deleting the key if it is now empty.
     #[inline]
     pub(crate) fn close(self) {
         let EditedList { shard, db, key, now, form } = self;
@@ -181,7 +181,7 @@ impl EditedList<'_, '_> {
     fn view(&self) -> View<'_> {
         match &self.form {
             Form::Packed(packed) => View::Packed(packed.pack()),
-            Form::Grown(_) => unreachable!("nobody looks at what has just grown"),
+            Form::Grown(_) => unreachable!("a list is not read after it grows in the same edit"),
             Form::Large(open) => {
                 let (large, heap) = self.shard.large(open.id);
                 View::Large(large, heap)
@@ -189,8 +189,8 @@ impl EditedList<'_, '_> {
         }
     }
 
-    /// Before a packed list gets so many elements and bytes more: if they are too many for it, it is not packed any more.
-    fn make_room(&mut self, elements: usize, bytes: usize) {
+    /// Converts a packed list to a large one if adding this many elements and bytes would exceed the limits.
+    fn convert_if_needed(&mut self, elements: usize, bytes: usize) {
         if let Form::Packed(packed) = &self.form
             && !self.shard.pack_limits.fits_list(packed.len() + elements, packed.bytes().len() + bytes)
         {
@@ -199,15 +199,15 @@ impl EditedList<'_, '_> {
     }
 }
 
-/// A list that is not packed, and what changing it takes.
+/// The large form and its heap, for modification.
 #[inline]
 fn large<'a>(shard: &'a mut Shard, form: &'a mut Form) -> (&'a mut List, &'a mut Heap) {
     match form {
-        Form::Packed(_) => unreachable!("the caller has seen that it is not"),
+        Form::Packed(_) => unreachable!("the caller checked that the list is large"),
         Form::Grown(list) => (list, &mut shard.heap),
         Form::Large(open) => match shard.large_mut(open.id) {
             (Large::List(list), heap) => (list, heap),
-            _ => unreachable!("its record says that it is a list"),
+            _ => unreachable!("the record is tagged as a list"),
         },
     }
 }

@@ -1,36 +1,36 @@
-//! A run of a large list's elements, one after the other, read from either side.
+//! A node of a large list: consecutive elements that can be read from either end.
 //!
-//! Each element is `length (varint) | bytes | the length's bytes backwards`. The elements lie somewhere in the buffer, so that
-//! taking one from either side moves nothing, and adding one moves nothing while there is room on that side.
+//! Each element is `length (varint) | bytes | the length's bytes backwards`. The elements can start anywhere in the buffer, so a pop moves
+//! nothing, and neither does a push while that side has space.
 
 use super::End;
 use crate::storage::heap::Relocation;
 use crate::wal::varint;
 
-/// Most bytes of a buffer, unless it holds a single element that needs more: few enough to be copied in passing.
+/// Maximum buffer size, unless a single element needs more. Small enough to copy cheaply.
 pub(super) const NODE_BYTES: usize = 4096;
 
-/// Bytes of the smallest buffer.
+/// Minimum buffer size.
 const BUFFER_BYTES_MIN: usize = 512;
 
-/// An element that takes more bytes does not make a buffer grow: if there is no room it gets one of its own, of just its
-/// size, because what a full buffer leaves unused at its end can be as long as the element that did not fit.
+/// A larger element does not grow a buffer. If it does not fit, it gets its own buffer of the exact size, because a full buffer can waste
+/// as many bytes as the element that did not fit.
 const ALONE_BYTES_MIN: usize = BUFFER_BYTES_MIN;
 
-/// See the head of this file.
+/// Consecutive list elements in one buffer.
 pub(super) struct Node {
     buffer: Box<[u8]>,
-    /// Where in the buffer the elements are.
+    /// The byte range of the elements in the buffer.
     start: usize,
     end: usize,
-    /// How many they are.
+    /// The number of elements.
     len: usize,
-    /// Its number among those that were changed while the list left, see [`super::snapshot_cursor`]; else zero.
+    /// Identifies a node that changed during a snapshot, or zero; see [`super::snapshot_cursor`].
     pub(super) mark: u64,
 }
 
 impl Node {
-    /// A node of one element, with room on the side of this end if it is a small one.
+    /// A node with one element. A small element leaves free space at `end`.
     pub(super) fn of(element: &[u8], end: End) -> Node {
         let bytes = encoded_bytes(element.len());
         let buffer = vec![0; bytes.max(BUFFER_BYTES_MIN)].into_boxed_slice();
@@ -40,11 +40,11 @@ impl Node {
         };
         let mut node = Node { buffer, start: at, end: at, len: 0, mark: 0 };
         let is_pushed = node.push(end, element);
-        debug_assert!(is_pushed, "the buffer was made for it");
+        debug_assert!(is_pushed, "the buffer was sized for the element");
         node
     }
 
-    /// A node of elements that are encoded already, in pieces, without room for more.
+    /// A node made of already encoded pieces, with no free space.
     fn of_pieces(pieces: &[&[u8]], len: usize) -> Node {
         let buffer = pieces.concat().into_boxed_slice();
         Node { start: 0, end: buffer.len(), buffer, len, mark: 0 }
@@ -56,12 +56,12 @@ impl Node {
         }
     }
 
-    /// A node of the same elements.
+    /// A copy with the same elements.
     pub(super) fn copy(&self) -> Node {
         Node::of_pieces(&[self.content()], self.len)
     }
 
-    /// Its elements, first to last.
+    /// Iterates from first to last.
     pub(super) fn iter(&self) -> impl Iterator<Item = &[u8]> {
         Run(self.content())
     }
@@ -71,25 +71,25 @@ impl Node {
         self.len
     }
 
-    /// Bytes of its elements.
+    /// The encoded size of the elements.
     #[inline]
     pub(super) fn used_bytes(&self) -> usize {
         self.end - self.start
     }
 
-    /// Bytes of memory.
+    /// The allocated size.
     #[inline]
     pub(super) fn buffer_bytes(&self) -> usize {
         self.buffer.len()
     }
 
-    /// Its elements as they are encoded.
+    /// The encoded elements.
     #[inline]
     pub(super) fn content(&self) -> &[u8] {
         &self.buffer[self.start..self.end]
     }
 
-    /// Adds an element at one end if there is room. Whether there was.
+    /// Adds an element at one end. Returns `false` if it does not fit.
     #[inline]
     pub(super) fn push(&mut self, end: End, element: &[u8]) -> bool {
         let bytes = encoded_bytes(element.len());
@@ -108,8 +108,8 @@ impl Node {
         true
     }
 
-    /// Makes room at one end for an element of so many bytes, if such a node should have it. Amortised: what is moved has at
-    /// least as much room afterwards.
+    /// Makes space at one end for an element of `element_bytes`, unless it belongs in a new node. The buffer gets at least as much free
+    /// space as is copied, which amortizes the copy.
     pub(super) fn grow(&mut self, end: End, element_bytes: usize) -> bool {
         let more = encoded_bytes(element_bytes);
         let wanted = self.used_bytes() + more;
@@ -121,7 +121,7 @@ impl Node {
         true
     }
 
-    /// Gives it another buffer, all of whose room is on the side of this end.
+    /// Moves the elements to a new buffer whose free space is all at `end`.
     fn move_to(&mut self, end: End, buffer_bytes: usize) {
         let used = self.used_bytes();
         let start = match end {
@@ -139,7 +139,7 @@ impl Node {
         take(&mut self.content(), end)
     }
 
-    /// Takes the element at one end away.
+    /// Removes the element at one end.
     #[inline]
     pub(super) fn drop_edge(&mut self, end: End) {
         let mut rest = self.content();
@@ -152,7 +152,7 @@ impl Node {
         self.len -= taken;
     }
 
-    /// Where in its content the element of this number begins; where the last one ends for one past it.
+    /// The byte offset of element `within` in the content, or the content's length if `within` is the element count.
     pub(super) fn offset(&self, within: usize) -> usize {
         let mut rest = self.content();
         if within <= self.len / 2 {
@@ -168,19 +168,19 @@ impl Node {
         }
     }
 
-    /// Keeps only the elements of these numbers.
+    /// Keeps only the elements `from..to`.
     pub(super) fn keep(&mut self, from: usize, to: usize) {
         let (low, high) = (self.offset(from), self.offset(to));
         (self.start, self.end, self.len) = (self.start + low, self.start + high, to - from);
     }
 
-    /// How many elements are these bytes.
+    /// Counts the occurrences of `element`.
     pub(super) fn count_equal(&self, element: &[u8]) -> usize {
         Run(self.content()).filter(|other| *other == element).count()
     }
 
-    /// Removes elements that are these bytes: of those it has, not the first `skip`, and no more than `most`.
-    pub(super) fn remove_equal(&mut self, element: &[u8], skip: usize, most: usize) {
+    /// Removes up to `limit` occurrences of `element`, skipping the first `skip`.
+    pub(super) fn remove_equal(&mut self, element: &[u8], skip: usize, limit: usize) {
         let (mut read, mut write, mut seen, end) = (self.start, self.start, 0, self.end);
         let bytes = encoded_bytes(element.len());
         while read < end {
@@ -188,7 +188,7 @@ impl Node {
             let is_equal = take(&mut rest, End::Head) == Some(element);
             let after = end - rest.len();
             seen += usize::from(is_equal);
-            if is_equal && seen > skip && seen - skip <= most {
+            if is_equal && seen > skip && seen - skip <= limit {
                 debug_assert_eq!(after - read, bytes);
                 self.len -= 1;
             } else {
@@ -205,18 +205,18 @@ impl Node {
         }
     }
 
-    /// Gives the element of this number other bytes if they are as many. Whether they are.
+    /// Overwrites element `within` if the new one has the same length. Returns whether it did.
     pub(super) fn overwrite(&mut self, within: usize, element: &[u8]) -> bool {
         let from = self.start + self.offset(within);
         let mut rest = &self.buffer[from..self.end];
-        let is_as_long = take(&mut rest, End::Head).is_some_and(|old| old.len() == element.len());
-        if is_as_long {
+        let is_same_length = take(&mut rest, End::Head).is_some_and(|old| old.len() == element.len());
+        if is_same_length {
             encode(&mut self.buffer[from..from + encoded_bytes(element.len())], element);
         }
-        is_as_long
+        is_same_length
     }
 
-    /// What it becomes if `cut` elements from number `within` on are replaced: up to three nodes, as full as they may be.
+    /// The up to three nodes that result from replacing `cut` elements at `within`, each filled as far as allowed.
     pub(super) fn replaced(&self, within: usize, cut: usize, with: Option<&[u8]>) -> Vec<Node> {
         let content = self.content();
         let (head, tail) = (&content[..self.offset(within)], &content[self.offset(within + cut)..]);
@@ -238,7 +238,7 @@ impl Node {
         nodes.into_iter().filter(|node| node.len > 0).collect()
     }
 
-    /// Whether both are better one node.
+    /// Whether the two nodes are small enough to merge.
     pub(super) fn should_join(&self, next: &Node) -> bool {
         self.used_bytes() + next.used_bytes() <= NODE_BYTES / 2
     }
@@ -254,13 +254,13 @@ impl Node {
         self.len += next.len;
     }
 
-    /// Proves that it reads the same from both sides.
+    /// Asserts that the node reads the same from both ends.
     ///
     /// # Panics
     /// If it does not.
     pub(super) fn check(&self) {
         assert!(self.start <= self.end && self.end <= self.buffer.len());
-        assert!(self.buffer.len() <= NODE_BYTES || self.len == 1, "only one element makes a long node");
+        assert!(self.buffer.len() <= NODE_BYTES || self.len == 1, "an oversized node holds exactly one element");
         let forwards: Vec<&[u8]> = Run(self.content()).collect();
         let mut rest = self.content();
         let mut backwards: Vec<&[u8]> = std::iter::from_fn(|| take(&mut rest, End::Tail)).collect();
@@ -282,13 +282,13 @@ impl<'a> Iterator for Run<'a> {
     }
 }
 
-/// Bytes that an element takes in a node.
+/// The encoded size of an element in a node.
 #[inline]
 fn encoded_bytes(element_bytes: usize) -> usize {
     element_bytes + 2 * varint::len(element_bytes as u64)
 }
 
-/// Encodes an element in just the bytes that it takes.
+/// Encodes an element that fills `target` exactly.
 #[inline]
 fn encode(target: &mut [u8], element: &[u8]) {
     let mut rest = element.len();
@@ -307,7 +307,7 @@ fn encode(target: &mut [u8], element: &[u8]) {
     target[low..high].copy_from_slice(element);
 }
 
-/// Takes the element at one end of encoded ones. `None` if there is none.
+/// Takes the element at one end of encoded bytes. `None` if they are empty.
 #[inline]
 pub(super) fn take<'a>(rest: &mut &'a [u8], end: End) -> Option<&'a [u8]> {
     let bytes = *rest;
@@ -330,7 +330,7 @@ pub(super) fn take<'a>(rest: &mut &'a [u8], end: End) -> Option<&'a [u8]> {
     }
 }
 
-/// A length of several bytes, and how many they are.
+/// Decodes a multi-byte length. Returns it and its encoded size.
 #[cold]
 fn long_length(bytes: &[u8], end: End) -> (usize, usize) {
     let (mut length, mut frame) = (0, 0);

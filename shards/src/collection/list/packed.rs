@@ -1,20 +1,20 @@
-//! Changes of a list that is packed in its record.
+//! Edits a list that is packed in its record.
 
 use super::End;
 use crate::collection::pack::Pack;
 use crate::wal::varint;
 use std::ops::Range;
 
-/// The bytes of a list's record, being changed.
+/// An editable copy of a packed list.
 pub(super) struct PackedList {
     bytes: Vec<u8>,
     len: usize,
-    /// Bytes of the count in front of the elements.
+    /// Encoded length of the count prefix.
     head_bytes: usize,
 }
 
 impl PackedList {
-    /// Of a record's value, or an empty list.
+    /// Wraps a record's value, or starts an empty list.
     pub(super) fn of(bytes: Option<Vec<u8>>) -> PackedList {
         let bytes = bytes.unwrap_or_else(|| vec![0]);
         let len = Pack::trusted(&bytes).len();
@@ -26,19 +26,19 @@ impl PackedList {
         self.len
     }
 
-    /// What its record is to hold.
+    /// The new record value.
     #[inline]
     pub(super) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Its elements.
+    /// The elements.
     #[inline]
     pub(super) fn pack(&self) -> Pack<'_> {
         Pack::trusted(&self.bytes)
     }
 
-    /// Adds elements at one end, one after the other.
+    /// Pushes each element in turn at one end.
     pub(super) fn push<'e>(&mut self, end: End, elements: impl Iterator<Item = &'e [u8]> + Clone) {
         let (count, more) = elements.clone().fold((0, 0), |(count, bytes), element| (count + 1, bytes + packed_bytes(element.len())));
         let at = self.splice(if end == End::Head { 0..0 } else { self.len..self.len }, count, more);
@@ -58,15 +58,15 @@ impl PackedList {
         }
     }
 
-    /// Replaces `cut` elements from `index` on by another.
+    /// Replaces `cut` elements at `index` with `element`.
     pub(super) fn replace(&mut self, index: usize, cut: usize, element: &[u8]) {
         let bytes = packed_bytes(element.len());
         let at = self.splice(index..index + cut, 1, bytes);
         write(&mut self.bytes[at..at + bytes], element);
     }
 
-    /// Removes elements at one end, after showing them from that end on.
-    pub(super) fn pop(&mut self, end: End, count: usize, show: &mut dyn FnMut(&[u8])) {
+    /// Removes up to `count` elements from one end, passing each to `visit` in pop order.
+    pub(super) fn pop(&mut self, end: End, count: usize, visit: &mut dyn FnMut(&[u8])) {
         let count = count.min(self.len);
         let popped = match end {
             End::Head => 0..count,
@@ -74,60 +74,60 @@ impl PackedList {
         };
         let elements = self.pack().iter().skip(popped.start).take(count);
         match end {
-            End::Tail if count > 1 => elements.collect::<Vec<_>>().into_iter().rev().for_each(show),
-            _ => elements.for_each(show),
+            End::Tail if count > 1 => elements.collect::<Vec<_>>().into_iter().rev().for_each(visit),
+            _ => elements.for_each(visit),
         }
         self.splice(popped, 0, 0);
     }
 
-    /// Removes elements that are these bytes, no more than `most`, those nearest to one end. How many there were.
-    pub(super) fn remove_equal(&mut self, element: &[u8], most: usize, from: End) -> usize {
-        let there = self.pack().iter().filter(|other| *other == element).count();
-        let going = there.min(most);
-        if going == 0 {
+    /// Removes up to `limit` occurrences of `element`, starting at one end. Returns the number removed.
+    pub(super) fn remove_equal(&mut self, element: &[u8], limit: usize, from: End) -> usize {
+        let matches = self.pack().iter().filter(|other| *other == element).count();
+        let to_remove = matches.min(limit);
+        if to_remove == 0 {
             return 0;
         }
-        let skip = if from == End::Head { 0 } else { there - going };
+        let skip = if from == End::Head { 0 } else { matches - to_remove };
         let (mut kept, mut seen) = (Vec::with_capacity(self.bytes.len()), 0);
-        varint::put((self.len - going) as u64, &mut kept);
+        varint::put((self.len - to_remove) as u64, &mut kept);
         self.head_bytes = kept.len();
         for other in self.pack().iter() {
             let is_equal = other == element;
             seen += usize::from(is_equal);
-            if !is_equal || seen <= skip || seen > skip + going {
+            if !is_equal || seen <= skip || seen > skip + to_remove {
                 varint::put(other.len() as u64, &mut kept);
                 kept.extend_from_slice(other);
             }
         }
         self.bytes = kept;
-        self.len -= going;
-        going
+        self.len -= to_remove;
+        to_remove
     }
 
-    /// Keeps only the elements of these positions.
+    /// Keeps only the elements in `keep`.
     pub(super) fn trim(&mut self, keep: Range<usize>) {
         self.splice(keep.end..self.len, 0, 0);
         self.splice(0..keep.start, 0, 0);
     }
 
-    /// Makes room for `count` elements of so many bytes where those of `cut` were. Where in the bytes.
-    fn splice(&mut self, cut: Range<usize>, count: usize, room_bytes: usize) -> usize {
+    /// Replaces the elements in `cut` with a gap of `gap_bytes` for `count` elements. Returns the gap's byte offset.
+    fn splice(&mut self, cut: Range<usize>, count: usize, gap_bytes: usize) -> usize {
         let at = self.offset(cut.start);
         let end = if cut.is_empty() { at } else { self.offset(cut.end) };
         self.len = self.len - cut.len() + count;
         let head_bytes = varint::len(self.len as u64);
-        // The count, what is before the cut, the room, what is behind it: each moves as far as what is before it grows.
+        // Layout: count, prefix, gap, suffix. Each piece shifts by the growth of those before it.
         let from = at - self.head_bytes + head_bytes;
-        let (behind, behind_to) = (end..self.bytes.len(), from + room_bytes);
-        let bytes = behind_to + behind.len();
+        let (suffix, suffix_to) = (end..self.bytes.len(), from + gap_bytes);
+        let bytes = suffix_to + suffix.len();
         self.bytes.resize(bytes.max(self.bytes.len()), 0);
-        // The pieces move apart or together; the one that would be written over goes first.
-        if behind_to >= end {
-            self.bytes.copy_within(behind, behind_to);
+        // Move first the piece that would otherwise be overwritten.
+        if suffix_to >= end {
+            self.bytes.copy_within(suffix, suffix_to);
             self.bytes.copy_within(self.head_bytes..at, head_bytes);
         } else {
             self.bytes.copy_within(self.head_bytes..at, head_bytes);
-            self.bytes.copy_within(behind, behind_to);
+            self.bytes.copy_within(suffix, suffix_to);
         }
         self.bytes.truncate(bytes);
         write_varint(&mut self.bytes[..head_bytes], self.len);
@@ -135,7 +135,7 @@ impl PackedList {
         from
     }
 
-    /// Where in the bytes the element of this number begins.
+    /// The byte offset of element `index`.
     fn offset(&self, index: usize) -> usize {
         if index == self.len {
             return self.bytes.len();
@@ -148,20 +148,20 @@ impl PackedList {
     }
 }
 
-/// Bytes that an element takes in a pack.
+/// The encoded size of an element in a pack.
 #[inline]
 pub(super) fn packed_bytes(element_bytes: usize) -> usize {
     varint::len(element_bytes as u64) + element_bytes
 }
 
-/// Writes an element in just the bytes that it takes.
+/// Writes an element that fills `target` exactly.
 fn write(target: &mut [u8], element: &[u8]) {
     let frame = target.len() - element.len();
     write_varint(&mut target[..frame], element.len());
     target[frame..].copy_from_slice(element);
 }
 
-/// Writes a number in just the bytes that it takes.
+/// Writes a varint that fills `target` exactly.
 fn write_varint(target: &mut [u8], mut number: usize) {
     let last = target.len() - 1;
     for (index, byte) in target.iter_mut().enumerate() {

@@ -1,7 +1,7 @@
 //! Incremental point-in-time serialization of a large list, node by node.
 //!
 //! Elements must be emitted in order, so none can be emitted early. Instead, a node is copied before it changes, and the copy is
-//! attached to the live node at that position ([`Was`]) until the cursor arrives. Copies with no live node after them are emitted
+//! attached to the live node at that position ([`Saved`]) until the cursor arrives. Copies with no live node after them are emitted
 //! last.
 
 use super::{End, List, Node};
@@ -15,15 +15,15 @@ pub(super) struct SnapshotCursor {
     /// Index of the next live node. Earlier nodes have been emitted or are new.
     at: usize,
     /// Saved state for nodes ahead of the cursor, keyed by node mark.
-    changed: BTreeMap<u64, Was>,
+    changed: BTreeMap<u64, Saved>,
     /// Saved nodes that follow all live nodes.
     rest: VecDeque<Node>,
     /// Memory used by saved nodes.
-    kept_bytes: usize,
+    saved_bytes: usize,
 }
 
 /// The snapshot's contents at the position of a live node.
-struct Was {
+struct Saved {
     /// Saved nodes to emit first.
     before: VecDeque<Node>,
     /// Whether the live node is unchanged since the snapshot began, and so is emitted after `before`.
@@ -31,175 +31,175 @@ struct Was {
 }
 
 impl SnapshotCursor {
-    /// What was where this node is.
-    fn was(&mut self, node: &mut Node, last_mark: &mut u64) -> &mut Was {
+    /// The saved state at this node's position, created if needed.
+    fn saved_at(&mut self, node: &mut Node, last_mark: &mut u64) -> &mut Saved {
         if !self.changed.contains_key(&node.mark) {
             *last_mark += 1;
             node.mark = *last_mark;
         }
-        self.changed.entry(node.mark).or_insert(Was { before: VecDeque::new(), is_same: true })
+        self.changed.entry(node.mark).or_insert(Saved { before: VecDeque::new(), is_same: true })
     }
 
-    /// Takes all that was where a node is that has been taken out.
-    fn take_was(&mut self, node: &Node) -> Was {
-        self.changed.remove(&node.mark).unwrap_or(Was { before: VecDeque::new(), is_same: true })
+    /// Takes the saved state of a node that was removed.
+    fn take_saved(&mut self, node: &Node) -> Saved {
+        self.changed.remove(&node.mark).unwrap_or(Saved { before: VecDeque::new(), is_same: true })
     }
 
-    fn give(&mut self, node: &Node, out: &mut Packer) {
-        self.kept_bytes -= node.buffer_bytes();
+    fn emit(&mut self, node: &Node, out: &mut Packer) {
+        self.saved_bytes -= node.buffer_bytes();
         node.iter().for_each(|element| out.push(element));
     }
 }
 
 impl List {
-    /// Begins to leave as it is now. O(1).
-    pub(crate) fn begin_leaving(&mut self) {
-        self.leaving = Some(Box::default());
+    /// Starts a snapshot of the current contents. O(1).
+    pub(crate) fn begin_snapshot(&mut self) {
+        self.snapshot = Some(Box::default());
     }
 
-    /// Ends that, whatever has left.
-    pub(crate) fn end_leaving(&mut self) {
-        self.leaving = None;
+    /// Ends the snapshot, finished or not.
+    pub(crate) fn end_snapshot(&mut self) {
+        self.snapshot = None;
     }
 
-    /// Bytes that are kept beside the list to leave; `None` if it does not leave.
-    pub(crate) fn early_bytes(&self) -> Option<usize> {
-        self.leaving.as_ref().map(|leaving| leaving.kept_bytes)
+    /// Memory saved for the snapshot, or `None` if there is none in progress.
+    pub(crate) fn snapshot_saved_bytes(&self) -> Option<usize> {
+        self.snapshot.as_ref().map(|snapshot| snapshot.saved_bytes)
     }
 
-    /// Gives the next elements that leave, all of a node at once. Whether those were the last.
-    pub(crate) fn leave(&mut self, budget: Budget, out: &mut Packer) -> bool {
-        let Some(leaving) = &mut self.leaving else { return true };
+    /// Emits the next elements, a whole node at a time. Returns whether the snapshot is complete.
+    pub(crate) fn emit_next(&mut self, budget: Budget, out: &mut Packer) -> bool {
+        let Some(snapshot) = &mut self.snapshot else { return true };
         for _ in 0..budget.len.max(1) {
             if budget.is_spent(out) {
                 return false;
             }
-            let Some(node) = self.nodes.get(leaving.at) else {
-                let Some(old) = leaving.rest.pop_front() else { return true };
-                leaving.give(&old, out);
+            let Some(node) = self.nodes.get(snapshot.at) else {
+                let Some(old) = snapshot.rest.pop_front() else { return true };
+                snapshot.emit(&old, out);
                 continue;
             };
             let mut is_same = true;
-            if let Some(was) = leaving.changed.get_mut(&node.mark) {
-                if let Some(old) = was.before.pop_front() {
-                    leaving.give(&old, out);
+            if let Some(saved) = snapshot.changed.get_mut(&node.mark) {
+                if let Some(old) = saved.before.pop_front() {
+                    snapshot.emit(&old, out);
                     continue;
                 }
-                is_same = was.is_same;
-                leaving.changed.remove(&node.mark);
+                is_same = saved.is_same;
+                snapshot.changed.remove(&node.mark);
             }
             if is_same {
                 node.iter().for_each(|element| out.push(element));
             }
-            leaving.at += 1;
+            snapshot.at += 1;
         }
         false
     }
 
-    /// A node is about to change.
+    /// Call before the node at `at` changes.
     #[inline]
-    pub(super) fn keep(&mut self, at: usize) {
-        let Some(leaving) = self.leaving.as_mut().filter(|leaving| at >= leaving.at) else { return };
+    pub(super) fn preserve_node(&mut self, at: usize) {
+        let Some(snapshot) = self.snapshot.as_mut().filter(|snapshot| at >= snapshot.at) else { return };
         let node = &mut self.nodes[at];
-        let was = leaving.was(node, &mut self.mark);
-        if std::mem::take(&mut was.is_same) {
+        let saved = snapshot.saved_at(node, &mut self.mark);
+        if std::mem::take(&mut saved.is_same) {
             let old = node.copy();
             let bytes = old.buffer_bytes();
-            was.before.push_back(old);
-            leaving.kept_bytes += bytes;
+            saved.before.push_back(old);
+            snapshot.saved_bytes += bytes;
         }
     }
 
-    /// The node at one end is, if there is any.
+    /// Call before the node at one end, if any, changes.
     #[cold]
-    pub(super) fn keep_edge(&mut self, end: End) {
+    pub(super) fn preserve_edge(&mut self, end: End) {
         if let Some(last) = self.nodes.len().checked_sub(1) {
-            self.keep(if end == End::Head { 0 } else { last });
+            self.preserve_node(if end == End::Head { 0 } else { last });
         }
     }
 
-    /// A node was put at a place: nothing of it leaves.
+    /// Call after inserting a node at `at`. The snapshot skips it.
     #[inline]
     pub(super) fn note_new(&mut self, at: usize) {
-        let Some(leaving) = &mut self.leaving else { return };
-        if at <= leaving.at {
-            leaving.at += 1;
+        let Some(snapshot) = &mut self.snapshot else { return };
+        if at <= snapshot.at {
+            snapshot.at += 1;
         } else {
-            leaving.was(&mut self.nodes[at], &mut self.mark).is_same = false;
+            snapshot.saved_at(&mut self.nodes[at], &mut self.mark).is_same = false;
         }
     }
 
-    /// This node was taken out of a place.
+    /// Call after removing `node` from index `at`.
     #[inline]
-    pub(super) fn keep_taken(&mut self, at: usize, node: &Node) {
-        let Some(leaving) = &mut self.leaving else { return };
-        if at < leaving.at {
-            leaving.at -= 1;
+    pub(super) fn preserve_removed(&mut self, at: usize, node: &Node) {
+        let Some(snapshot) = &mut self.snapshot else { return };
+        if at < snapshot.at {
+            snapshot.at -= 1;
             return;
         }
-        let Was { mut before, is_same } = leaving.take_was(node);
+        let Saved { mut before, is_same } = snapshot.take_saved(node);
         if is_same {
             let old = node.copy();
-            leaving.kept_bytes += old.buffer_bytes();
+            snapshot.saved_bytes += old.buffer_bytes();
             before.push_back(old);
         }
-        self.keep_before(at, before);
+        self.attach_before(at, before);
     }
 
-    /// These nodes were cut off, the first of them from a place. Those that are still to leave are taken out of them.
-    pub(super) fn keep_cut(&mut self, cut: &mut VecDeque<Node>, from: usize) {
-        let Some(leaving) = &mut self.leaving else { return };
-        let ahead = cut.split_off(leaving.at.saturating_sub(from).min(cut.len()));
-        leaving.at = if from == 0 { leaving.at.saturating_sub(cut.len() + ahead.len()) } else { leaving.at.min(from) };
-        let mut kept = VecDeque::new();
+    /// Call after trimming the nodes `cut`, which started at index `from`. Takes those that the snapshot still needs out of `cut`.
+    pub(super) fn preserve_trimmed(&mut self, cut: &mut VecDeque<Node>, from: usize) {
+        let Some(snapshot) = &mut self.snapshot else { return };
+        let ahead = cut.split_off(snapshot.at.saturating_sub(from).min(cut.len()));
+        snapshot.at = if from == 0 { snapshot.at.saturating_sub(cut.len() + ahead.len()) } else { snapshot.at.min(from) };
+        let mut preserved = VecDeque::new();
         for node in ahead {
-            let Was { mut before, is_same } = leaving.take_was(&node);
-            kept.append(&mut before);
+            let Saved { mut before, is_same } = snapshot.take_saved(&node);
+            preserved.append(&mut before);
             if is_same {
-                leaving.kept_bytes += node.buffer_bytes();
-                kept.push_back(node);
+                snapshot.saved_bytes += node.buffer_bytes();
+                preserved.push_back(node);
             } else {
                 cut.push_back(node);
             }
         }
-        self.keep_before(from, kept);
+        self.attach_before(from, preserved);
     }
 
-    /// Takes out the nodes that are empty, without joining others: those are what they were.
+    /// Drops empty nodes without merging others, which the snapshot relies on being unchanged.
     pub(super) fn drop_empty(&mut self) {
-        let Some(mut leaving) = self.leaving.take() else { return };
-        let (mut kept, mut behind) = (VecDeque::new(), 0);
+        let Some(mut snapshot) = self.snapshot.take() else { return };
+        let (mut preserved, mut emitted) = (VecDeque::new(), 0);
         for (index, mut node) in std::mem::take(&mut self.nodes).into_iter().enumerate() {
-            let is_ahead = index >= leaving.at;
+            let is_ahead = index >= snapshot.at;
             if node.len() == 0 {
                 self.buffer_bytes -= node.buffer_bytes();
                 if is_ahead {
-                    kept.append(&mut leaving.take_was(&node).before);
+                    preserved.append(&mut snapshot.take_saved(&node).before);
                 }
                 continue;
             }
-            behind += usize::from(!is_ahead);
-            if !kept.is_empty() {
-                put_before(std::mem::take(&mut kept), &mut leaving.was(&mut node, &mut self.mark).before);
+            emitted += usize::from(!is_ahead);
+            if !preserved.is_empty() {
+                put_before(std::mem::take(&mut preserved), &mut snapshot.saved_at(&mut node, &mut self.mark).before);
             }
             self.nodes.push_back(node);
         }
-        put_before(kept, &mut leaving.rest);
-        leaving.at = behind;
-        self.leaving = Some(leaving);
+        put_before(preserved, &mut snapshot.rest);
+        snapshot.at = emitted;
+        self.snapshot = Some(snapshot);
     }
 
-    /// What was in front of the node at a place, or behind all.
-    fn keep_before(&mut self, at: usize, kept: VecDeque<Node>) {
-        let Some(leaving) = self.leaving.as_mut().filter(|_| !kept.is_empty()) else { return };
+    /// Attaches saved nodes before the live node at `at`, or after all live nodes.
+    fn attach_before(&mut self, at: usize, preserved: VecDeque<Node>) {
+        let Some(snapshot) = self.snapshot.as_mut().filter(|_| !preserved.is_empty()) else { return };
         match self.nodes.get_mut(at) {
-            Some(node) => put_before(kept, &mut leaving.was(node, &mut self.mark).before),
-            None => put_before(kept, &mut leaving.rest),
+            Some(node) => put_before(preserved, &mut snapshot.saved_at(node, &mut self.mark).before),
+            None => put_before(preserved, &mut snapshot.rest),
         }
     }
 }
 
-/// Puts some in front of others, moving the fewer of them.
+/// Prepends `first` to `others`, moving the shorter of the two.
 fn put_before(mut first: VecDeque<Node>, others: &mut VecDeque<Node>) {
     if first.len() >= others.len() {
         first.append(others);

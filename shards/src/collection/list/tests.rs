@@ -1,4 +1,4 @@
-//! Lists against a deque, in both forms, and the memory they keep.
+//! Tests both list encodings against a deque model, and their memory use.
 
 use super::node::NODE_BYTES;
 use super::packed::PackedList;
@@ -17,7 +17,7 @@ enum Step {
     Trim(usize, usize),
 }
 
-/// Lengths around every edge: of a varint, of what gets a node of its own, of a node.
+/// Lengths around each boundary: varint width, the own-node threshold and the node size.
 fn element() -> impl Strategy<Value = Vec<u8>> {
     let length = prop_oneof![10 => 0..4usize, 3 => 125..131usize, 3 => 505..520usize, 2 => 1000..4200usize, 1 => 16_380..16_390usize];
     (length, prop::sample::select(vec![1u8, 2])).prop_map(|(length, byte)| vec![byte; length])
@@ -29,7 +29,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => (any::<bool>(), 1..200usize).prop_map(|(head, times)| Step::Pop(head, times)),
         4 => (any::<usize>(), element()).prop_map(|(index, element)| Step::Set(index, element)),
         4 => (any::<usize>(), element(), 1..30usize).prop_map(|(index, element, times)| Step::Insert(index, element, times)),
-        2 => (element(), 1..40usize, any::<bool>()).prop_map(|(element, most, head)| Step::Remove(element, most, head)),
+        2 => (element(), 1..40usize, any::<bool>()).prop_map(|(element, limit, head)| Step::Remove(element, limit, head)),
         1 => (0..80usize, 0..80usize).prop_map(|(head, tail)| Step::Trim(head, tail)),
     ]
 }
@@ -67,15 +67,15 @@ fn apply(list: &mut List, heap: &mut Heap, model: &mut VecDeque<Vec<u8>>, step: 
                 model.insert(index, element.clone());
             }
         }
-        Step::Remove(element, most, head) => {
-            let mut going: Vec<usize> = (0..model.len()).filter(|index| model[*index] == element).collect();
+        Step::Remove(element, limit, head) => {
+            let mut to_remove: Vec<usize> = (0..model.len()).filter(|index| model[*index] == element).collect();
             if !head {
-                going.reverse();
+                to_remove.reverse();
             }
-            going.truncate(most);
-            assert_eq!(list.remove_equal(heap, &element, most, end(head)), going.len());
-            going.sort_unstable();
-            for index in going.into_iter().rev() {
+            to_remove.truncate(limit);
+            assert_eq!(list.remove_equal(heap, &element, limit, end(head)), to_remove.len());
+            to_remove.sort_unstable();
+            for index in to_remove.into_iter().rev() {
                 model.remove(index);
             }
         }
@@ -96,18 +96,18 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(150))]
 
     #[test]
-    fn a_list_is_a_deque(steps in prop::collection::vec(step(), 1..50), looks in prop::collection::vec(any::<usize>(), 8)) {
+    fn large_list_matches_deque(steps in prop::collection::vec(step(), 1..50), probes in prop::collection::vec(any::<usize>(), 8)) {
         let (mut heap, mut list, mut model) = (Heap::new(), List::default(), VecDeque::new());
         for step in steps {
             apply(&mut list, &mut heap, &mut model, step);
             list.check();
             prop_assert_eq!(list.len(), model.len());
             prop_assert_eq!(list.bytes(), heap.bytes_directories());
-            for look in &looks {
-                let index = look % (model.len() + 2);
+            for probe in &probes {
+                let index = probe % (model.len() + 2);
                 prop_assert!(list.walk(index, End::Tail).take(20).eq(model.iter().skip(index).take(20)), "forwards from {}", index);
-                let behind = model.iter().take(index + 1).rev().take(if index < model.len() { 20 } else { 0 });
-                prop_assert!(list.walk(index, End::Head).take(20).eq(behind), "backwards from {}", index);
+                let backwards = model.iter().take(index + 1).rev().take(if index < model.len() { 20 } else { 0 });
+                prop_assert!(list.walk(index, End::Head).take(20).eq(backwards), "backwards from {}", index);
             }
         }
         prop_assert!(list.walk(0, End::Tail).eq(model.iter()));
@@ -116,7 +116,7 @@ proptest! {
     }
 }
 
-/// What a list of `count` elements of so many bytes takes, made by `make`.
+/// The memory of a list that `make` fills with `count` elements of `bytes` each.
 fn bytes_of(count: usize, bytes: usize, make: impl Fn(&mut List, &mut Heap, &[u8])) -> usize {
     let (mut heap, mut list) = (Heap::new(), List::default());
     for _ in 0..count {
@@ -140,7 +140,7 @@ fn elements_of_any_length_waste_little() {
 }
 
 #[test]
-fn many_small_changes_in_the_middle_leave_no_small_nodes() {
+fn middle_edits_leave_no_small_nodes() {
     let inserted = bytes_of(20_000, 10, |list, heap, element| {
         let (index, long) = (list.len().min(2), [b'y'; NODE_BYTES]);
         match list.len() {
@@ -159,9 +159,9 @@ fn many_small_changes_in_the_middle_leave_no_small_nodes() {
     assert!(list.bytes() < 2000 * 3 * 4, "{} bytes", list.bytes());
 }
 
-/// A queue and a stack: nothing is moved but nodes' beginnings and ends.
+/// As a queue or a stack, a list only moves its nodes' start and end offsets.
 #[test]
-fn what_goes_through_leaves_nothing_behind() {
+fn push_and_pop_do_not_leak_memory() {
     for (push, pop) in [(End::Head, End::Tail), (End::Tail, End::Head), (End::Tail, End::Tail), (End::Head, End::Head)] {
         let (mut heap, mut list) = (Heap::new(), List::default());
         for number in 0..50_000u32 {
@@ -175,11 +175,11 @@ fn what_goes_through_leaves_nothing_behind() {
         assert!(list.bytes() <= full + 2 * NODE_BYTES, "{} after {full}", list.bytes());
         while list.pop(&mut heap, pop, |_| {}) {}
         list.check();
-        assert!(list.bytes() <= NODE_BYTES, "{} bytes of nothing", list.bytes());
+        assert!(list.bytes() <= NODE_BYTES, "an empty list uses {} bytes", list.bytes());
     }
 }
 
-/// Around the length at which the count in front takes a second byte.
+/// Edits around the length at which the count prefix needs a second byte.
 #[derive(Clone, Debug)]
 enum PackedStep {
     Push(bool, usize),
@@ -194,14 +194,14 @@ fn packed_step() -> impl Strategy<Value = PackedStep> {
         3 => (any::<bool>(), 1..5usize).prop_map(|(head, count)| PackedStep::Push(head, count)),
         2 => (any::<bool>(), 0..5usize).prop_map(|(head, count)| PackedStep::Pop(head, count)),
         4 => (0..128usize, any::<bool>(), 0..3usize).prop_map(|(index, is_new, length)| PackedStep::Replace(index, is_new, length)),
-        1 => (1..3usize, any::<bool>()).prop_map(|(most, head)| PackedStep::Remove(most, head)),
+        1 => (1..3usize, any::<bool>()).prop_map(|(limit, head)| PackedStep::Remove(limit, head)),
         1 => (0..2usize, 0..2usize).prop_map(|(head, tail)| PackedStep::Trim(head, tail)),
     ]
 }
 
 proptest! {
     #[test]
-    fn a_packed_list_is_a_deque(first in 120..130usize, steps in prop::collection::vec(packed_step(), 1..30)) {
+    fn packed_list_matches_deque(first in 120..130usize, steps in prop::collection::vec(packed_step(), 1..30)) {
         let (mut packed, mut model, mut number) = (PackedList::of(None), VecDeque::new(), 0u8);
         let mut next = |length: usize| {
             number = number.wrapping_add(1);
@@ -227,10 +227,11 @@ proptest! {
                     packed.replace(index, usize::from(!is_new), &element);
                     if is_new { model.insert(index, element) } else { model[index] = element }
                 }
-                PackedStep::Remove(most, head) => {
+                PackedStep::Remove(limit, head) => {
                     let equal = (0..model.len()).filter(|index| model[*index].is_empty());
-                    let mut equal: Vec<usize> = if head { equal.take(most).collect() } else { equal.collect::<Vec<_>>().into_iter().rev().take(most).collect() };
-                    prop_assert_eq!(packed.remove_equal(b"", most, end(head)), equal.len());
+                    let mut equal: Vec<usize> =
+                        if head { equal.take(limit).collect() } else { equal.collect::<Vec<_>>().into_iter().rev().take(limit).collect() };
+                    prop_assert_eq!(packed.remove_equal(b"", limit, end(head)), equal.len());
                     equal.sort_unstable();
                     equal.into_iter().rev().for_each(|index| drop(model.remove(index)));
                 }

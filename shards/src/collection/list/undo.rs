@@ -55,10 +55,10 @@ impl List {
     }
 
     #[cold]
-    pub(super) fn inverse_of_remove_equal(&self, element: &[u8], most: usize, from: End) -> Undo {
+    pub(super) fn inverse_of_remove_equal(&self, element: &[u8], limit: usize, from: End) -> Undo {
         let index = |steps: usize| if from == End::Head { steps } else { self.len.saturating_sub(steps + 1) };
         let equal = self.walk(index(0), from.other()).enumerate().filter(|(_, other)| *other == element);
-        let mut indexes: Vec<usize> = equal.take(most).map(|(steps, _)| index(steps)).collect();
+        let mut indexes: Vec<usize> = equal.take(limit).map(|(steps, _)| index(steps)).collect();
         indexes.sort_unstable();
         Undo::Insert(indexes, element.into())
     }

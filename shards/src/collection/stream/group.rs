@@ -1,45 +1,45 @@
-//! A consumer group: how far it has read a stream, and which entries its consumers were given and have not acknowledged.
+//! A consumer group: its read position, and the entries that were delivered but not acknowledged.
 //!
-//! An entry that was given is pending, of one consumer. All pending ones of a group are in order of their identifiers, and so are
-//! those of each consumer. Names are in the order of their bytes.
+//! A delivered entry is pending for one consumer. The pending lists of the group and of each consumer are ordered by ID. Consumers are
+//! ordered by the bytes of their names.
 
 mod snapshot_cursor;
 mod undo;
 
 use super::id::EntryId;
 use crate::collection::undo::UndoLog;
-pub(super) use snapshot_cursor::{Left, Was};
+pub(super) use snapshot_cursor::{Remaining, SavedGroup};
 use std::collections::{BTreeMap, BTreeSet};
 pub(super) use undo::GroupUndo;
 
-/// Names a consumer of one group while it is there.
+/// Identifies a consumer within its group, for as long as the consumer exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ConsumerId(u32);
 
 impl ConsumerId {
-    /// Different for each consumer of a group.
+    /// Unique among a group's consumers.
     pub(super) fn index(self) -> u32 {
         self.0
     }
 }
 
-/// An entry that a consumer was given.
+/// A delivered, unacknowledged entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Pending {
     pub(crate) consumer: ConsumerId,
-    /// How often it was given to somebody.
+    /// The number of deliveries.
     pub(crate) count: u32,
-    /// When it was last.
+    /// The time of the last delivery.
     pub(crate) at_ms: u64,
 }
 
-/// Who reads for a group.
+/// A member of a consumer group.
 #[derive(Clone, Debug)]
 pub(crate) struct Consumer {
     name: Box<[u8]>,
-    /// When it last asked for something.
+    /// The time of its last request.
     pub(crate) seen_ms: u64,
-    /// When it last got something, if ever.
+    /// The time of its last successful read or claim, if any.
     pub(crate) active_ms: Option<u64>,
     pending: BTreeSet<EntryId>,
 }
@@ -49,37 +49,37 @@ impl Consumer {
         &self.name
     }
 
-    /// How many entries it has not acknowledged.
+    /// The number of its pending entries.
     pub(crate) fn pending_len(&self) -> usize {
         self.pending.len()
     }
 
-    /// Those from one on.
+    /// Its pending entries, starting at `from`.
     pub(crate) fn pending_from(&self, from: EntryId) -> impl Iterator<Item = EntryId> {
         self.pending.range(from..).copied()
     }
 }
 
-/// See the head of this file.
+/// A consumer group.
 #[derive(Debug, Default)]
 pub(crate) struct Group {
-    /// The last entry that was given to anybody.
+    /// The last delivered ID.
     pub(crate) last: EntryId,
-    /// How many entries there ever were up to that one, if that is known.
+    /// The number of entries ever added up to `last`, if known.
     pub(crate) read: Option<u64>,
     pending: BTreeMap<EntryId, Pending>,
     names: BTreeMap<Box<[u8]>, ConsumerId>,
     consumers: Vec<Option<Consumer>>,
-    /// Of those, the ones that are not there any more.
+    /// Unused indexes in `consumers`.
     free: Vec<u32>,
-    /// Of names and consumers.
+    /// Memory used by `names` and `consumers`.
     consumer_bytes: usize,
-    /// What it was when its stream began to leave: here while either is looked at.
-    pub(super) was: Option<Box<Was>>,
+    /// The group's snapshot state. Present only while the group is being edited or emitted.
+    pub(super) saved: Option<Box<SavedGroup>>,
     undo: UndoLog<GroupUndo>,
 }
 
-/// What a pending entry takes in the two trees, whose nodes are a little more than half full where entries are added at the end.
+/// The size of a pending entry in the two B-trees, whose nodes are just over half full when entries are appended.
 const PENDING_BYTES: usize = 96;
 
 impl Group {
@@ -87,29 +87,29 @@ impl Group {
         Group { last, read, ..Group::default() }
     }
 
-    /// Memory, about.
+    /// Approximate memory used.
     pub(super) fn bytes(&self) -> usize {
         size_of::<Group>() + self.consumer_bytes + self.pending.len() * PENDING_BYTES
     }
 
-    /// The consumer of this name.
+    /// Looks up a consumer by name.
     pub(crate) fn find(&self, name: &[u8]) -> Option<ConsumerId> {
         self.names.get(name).copied()
     }
 
-    /// A consumer that there is.
+    /// An existing consumer.
     #[inline]
     pub(crate) fn consumer(&self, id: ConsumerId) -> &Consumer {
-        self.consumers[id.0 as usize].as_ref().expect("who has the number has seen the consumer")
+        self.consumers[id.0 as usize].as_ref().expect("the consumer ID is valid")
     }
 
-    /// The same for changing.
+    /// An existing consumer, for modification.
     #[inline]
     pub(crate) fn consumer_mut(&mut self, id: ConsumerId) -> &mut Consumer {
-        if self.was.is_some() {
-            self.keep_consumer(id);
+        if self.saved.is_some() {
+            self.preserve_consumer(id);
         }
-        let consumer = self.consumers[id.0 as usize].as_mut().expect("who has the number has seen the consumer");
+        let consumer = self.consumers[id.0 as usize].as_mut().expect("the consumer ID is valid");
         self.undo.record(|| GroupUndo::Times { consumer: id, seen_ms: consumer.seen_ms, active_ms: consumer.active_ms });
         consumer
     }
@@ -119,30 +119,30 @@ impl Group {
         self.names.values().map(|id| (*id, self.consumer(*id)))
     }
 
-    /// Adds a consumer, whose name nobody has.
+    /// Adds a consumer. The name must be unused.
     pub(crate) fn add(&mut self, name: &[u8], now: u64) -> ConsumerId {
         let consumer = Consumer { name: name.into(), seen_ms: now, active_ms: None, pending: BTreeSet::new() };
         let free = self.free.pop().unwrap_or_else(|| {
             self.consumers.push(None);
-            u32::try_from(self.consumers.len() - 1).expect("there are fewer consumers than bytes of memory")
+            u32::try_from(self.consumers.len() - 1).expect("the number of consumers fits in a u32")
         });
         let id = ConsumerId(free);
         self.consumer_bytes += bytes_of(&consumer);
         self.consumers[free as usize] = Some(consumer);
-        if self.was.is_some() {
-            self.keep_new_consumer(name);
+        if self.saved.is_some() {
+            self.note_new_consumer(name);
         }
         self.names.insert(name.into(), id);
         self.undo.record(|| GroupUndo::RemoveConsumer(id));
         id
     }
 
-    /// Removes a consumer and what it has not acknowledged. How much that was.
+    /// Removes a consumer and its pending entries. Returns the number of those entries.
     pub(crate) fn remove(&mut self, id: ConsumerId) -> usize {
-        if self.was.is_some() {
+        if self.saved.is_some() {
             let pending: Vec<EntryId> = self.consumer(id).pending_from(EntryId::MIN).collect();
-            pending.into_iter().for_each(|entry| self.keep_pending(id, entry, self.pending(entry)));
-            self.keep_consumer(id);
+            pending.into_iter().for_each(|entry| self.preserve_pending(id, entry, self.pending(entry)));
+            self.preserve_consumer(id);
         }
         let Some(consumer) = self.consumers[id.0 as usize].take() else { return 0 };
         self.free.push(id.0);
@@ -157,7 +157,7 @@ impl Group {
         consumer.pending.len()
     }
 
-    /// How many entries are pending.
+    /// The number of pending entries.
     pub(crate) fn pending_len(&self) -> usize {
         self.pending.len()
     }
@@ -168,7 +168,7 @@ impl Group {
         self.pending.get(&entry).copied()
     }
 
-    /// Pending entries from one on, in order.
+    /// Pending entries in order, starting at `from`.
     pub(crate) fn pending_from(&self, from: EntryId) -> impl Iterator<Item = (EntryId, Pending)> {
         self.pending.range(from..).map(|(entry, pending)| (*entry, *pending))
     }
@@ -178,15 +178,15 @@ impl Group {
         self.pending.last_key_value().map(|(entry, _)| *entry)
     }
 
-    /// Makes an entry pending, or says something else of one that is: it is the consumer's then, whoever had it.
+    /// Adds or updates a pending entry, and assigns it to the given consumer.
     pub(crate) fn give(&mut self, entry: EntryId, pending: Pending) {
         let before = self.pending.insert(entry, pending);
         self.undo.record(|| GroupUndo::Pending(entry, before));
-        if self.was.is_some() {
+        if self.saved.is_some() {
             if let Some(before) = before {
-                self.keep_pending(before.consumer, entry, Some(before));
+                self.preserve_pending(before.consumer, entry, Some(before));
             }
-            self.keep_pending(pending.consumer, entry, None);
+            self.preserve_pending(pending.consumer, entry, None);
         }
         if before.is_some_and(|before| before.consumer == pending.consumer) {
             return;
@@ -197,19 +197,19 @@ impl Group {
         self.consumer_mut(pending.consumer).pending.insert(entry);
     }
 
-    /// An entry is not pending any more. Whether it was.
+    /// Removes a pending entry. Returns whether it was pending.
     pub(crate) fn acknowledge(&mut self, entry: EntryId) -> bool {
         let Some(pending) = self.pending.remove(&entry) else { return false };
         self.undo.record(|| GroupUndo::Pending(entry, Some(pending)));
-        if self.was.is_some() {
-            self.keep_pending(pending.consumer, entry, Some(pending));
+        if self.saved.is_some() {
+            self.preserve_pending(pending.consumer, entry, Some(pending));
         }
         self.consumer_mut(pending.consumer).pending.remove(&entry)
     }
 
-    /// Forgets about so many pending entries, for good. How many; none when nothing is left.
+    /// Frees about `budget` pending entries. Returns the number freed, or zero when nothing is left.
     pub(super) fn free_some(&mut self, budget: usize) -> usize {
-        let mut freed = self.was.as_mut().map_or(0, |was| was.free_some(budget));
+        let mut freed = self.saved.as_mut().map_or(0, |saved| saved.free_some(budget));
         while freed < budget
             && let Some((entry, pending)) = self.pending.pop_last()
         {
@@ -219,13 +219,13 @@ impl Group {
         freed
     }
 
-    /// Proves that what consumers have is what is pending.
+    /// Asserts that the consumers' pending lists match the group's.
     ///
     /// # Panics
-    /// If it is not.
+    /// If they do not.
     pub(super) fn check(&self) {
         for (entry, pending) in &self.pending {
-            assert!(self.consumer(pending.consumer).pending.contains(entry), "a pending entry that its consumer does not know");
+            assert!(self.consumer(pending.consumer).pending.contains(entry), "a pending entry is missing from its consumer's list");
         }
         assert_eq!(self.consumers().map(|(_, consumer)| consumer.pending_len()).sum::<usize>(), self.pending.len());
         assert_eq!(self.consumers().map(|(_, consumer)| bytes_of(consumer)).sum::<usize>(), self.consumer_bytes);

@@ -1,29 +1,29 @@
-//! What names an entry of a stream: a millisecond, and a number within it.
+//! Stream entry IDs: a millisecond timestamp and a sequence number.
 
 use crate::number::{self, Digits};
 
-/// See the head of this file. Ordered by time, then by number.
+/// The ID of a stream entry. Ordered by time, then by sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EntryId {
-    /// Milliseconds since 1970, if it was made here; clients may say any number.
+    /// Unix milliseconds if the server generated the ID. Clients may supply any number.
     pub ms: u64,
-    /// Tells apart what is of one millisecond.
+    /// Distinguishes entries within one millisecond.
     pub seq: u64,
 }
 
-/// Longest argument that is read as an identifier, as in Redis.
+/// The longest argument that is parsed as an ID, as in Redis.
 const ARGUMENT_BYTES_MAX: usize = 127;
 
-/// Bytes of the longest text of one.
+/// The length of the longest formatted ID.
 const TEXT_BYTES_MAX: usize = 41;
 
 impl EntryId {
-    /// Before every entry: none has it.
+    /// Less than every entry's ID.
     pub const MIN: EntryId = EntryId { ms: 0, seq: 0 };
-    /// The last that an entry can have.
+    /// The highest possible ID.
     pub const MAX: EntryId = EntryId { ms: u64::MAX, seq: u64::MAX };
 
-    /// The one after it; `None` for the last.
+    /// The next ID, or `None` after the highest.
     #[inline]
     pub fn next(self) -> Option<EntryId> {
         match (self.ms.checked_add(1), self.seq.checked_add(1)) {
@@ -33,7 +33,7 @@ impl EntryId {
         }
     }
 
-    /// The one before it; `None` for the first.
+    /// The previous ID, or `None` before the lowest.
     pub fn previous(self) -> Option<EntryId> {
         match (self.ms.checked_sub(1), self.seq.checked_sub(1)) {
             (_, Some(seq)) => Some(EntryId { seq, ..self }),
@@ -42,13 +42,13 @@ impl EntryId {
         }
     }
 
-    /// Reads `ms` or `ms-seq`. Where only `ms` is said, the number is `seq_missing`.
+    /// Parses `ms` or `ms-seq`. A missing sequence number defaults to `seq_missing`.
     pub fn parse(text: &[u8], seq_missing: u64) -> Option<EntryId> {
         let (ms, seq) = split(text)?;
         Some(EntryId { ms: parse_number(ms)?, seq: seq.map_or(Some(seq_missing), parse_number)? })
     }
 
-    /// Reads the `ms` of `ms-*`.
+    /// Parses the `ms` of `ms-*`.
     pub(crate) fn parse_open(text: &[u8]) -> Option<u64> {
         match split(text)? {
             (ms, Some(b"*")) => parse_number(ms),
@@ -56,7 +56,7 @@ impl EntryId {
         }
     }
 
-    /// As clients see it: `ms-seq`.
+    /// Formats the ID as `ms-seq`.
     #[inline]
     pub fn text(self) -> IdText {
         let mut text = IdText { bytes: [0; TEXT_BYTES_MAX], len: 0 };
@@ -75,7 +75,7 @@ pub struct IdText {
 }
 
 impl IdText {
-    /// Its bytes.
+    /// The text as bytes.
     #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes[..self.len]
@@ -88,7 +88,7 @@ impl IdText {
     }
 }
 
-/// The two parts of an argument; what C would read of it ends with the first NUL.
+/// Splits an argument into its two parts. As in C, it ends at the first NUL.
 fn split(text: &[u8]) -> Option<(&[u8], Option<&[u8]>)> {
     if text.len() > ARGUMENT_BYTES_MAX {
         return None;
@@ -103,8 +103,8 @@ fn split(text: &[u8]) -> Option<(&[u8], Option<&[u8]>)> {
     })
 }
 
-/// A number by the rules of Redis for these: what has no plain form is read as C's `strtoull` does, so that blanks, a sign or zeros may
-/// stand in front, and a minus counts down from 2^64.
+/// Parses an ID component as Redis does. Non-canonical input follows C's `strtoull`: leading whitespace, a sign and leading zeros are
+/// allowed, and a negative number wraps around 2^64.
 fn parse_number(text: &[u8]) -> Option<u64> {
     if let Some(number) = number::parse_i64(text) {
         return u64::try_from(number).ok();
@@ -131,7 +131,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn identifiers_as_redis_reads_them() {
+    fn ids_parse_as_in_redis() {
         let id = |ms, seq| Some(EntryId { ms, seq });
         for (text, expected) in [
             ("5", id(5, 9)),

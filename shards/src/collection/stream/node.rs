@@ -1,8 +1,8 @@
-//! A run of a stream's entries, one behind the other in one buffer.
+//! A node of a stream: consecutive entries in one buffer.
 //!
-//! `names of the first entry's fields | entry | entry ...`, each entry `length | ms | seq | names | values`. Its `ms` counts from the
-//! node's first identifier, and so does its `seq` within that millisecond. Most entries have the same fields: then only a zero
-//! stands for the names, else their number and they themselves. Names and values are `length | bytes`; all numbers are varints.
+//! `names of the first entry's fields | entry | entry ...`, where each entry is `length | ms | seq | names | values`. `ms` is relative to
+//! the node's first ID, and so is `seq` within that same millisecond. Most entries have the same fields as the first, and store a zero for
+//! `names`; others store the count and the names. Names and values are `length | bytes`, and all numbers are varints.
 
 use super::id::EntryId;
 use crate::collection::pack::take_element;
@@ -10,25 +10,25 @@ use crate::rdb::listpack::{EMPTY_BYTES, number_bytes, text_bytes};
 use crate::storage::heap::Relocation;
 use crate::wal::varint;
 
-/// Bytes of the smallest buffer: a stream of one short entry takes no more.
+/// Minimum buffer size, which fits a stream with one short entry.
 const BUFFER_BYTES_MIN: usize = 64;
 
-/// See the head of this file.
+/// Consecutive stream entries in one buffer.
 #[derive(Clone)]
 pub(super) struct Node {
-    /// The first that an entry here had: what the others are counted from.
+    /// The first ID ever stored in this node. Other IDs are relative to it.
     base: EntryId,
     bytes: Vec<u8>,
-    /// Of the names in front.
+    /// The size and number of the shared field names at the start.
     names_bytes: u32,
     names_count: u32,
-    /// Where the first entry is, and the last.
+    /// Byte offsets of the first and last entry.
     first_at: u32,
     last_at: u32,
     len: u32,
-    /// How many there were besides.
+    /// The number of entries that were removed.
     removed: u32,
-    /// Bytes that Redis' form of all it was given would take; see [`Node::redis_bytes`].
+    /// See [`Node::redis_bytes`].
     redis_bytes: u32,
 }
 
@@ -39,27 +39,27 @@ pub(crate) struct Entry<'a> {
     pub(crate) fields: Fields<'a>,
 }
 
-/// The fields of an entry with their values, in order. A field may come more than once.
+/// An entry's fields and values, in order. A field may repeat.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fields<'a> {
-    /// How many there are still.
+    /// The number of remaining fields.
     count: usize,
     names: &'a [u8],
     values: &'a [u8],
 }
 
 impl<'a> Fields<'a> {
-    /// So many, the names behind each other, and the values.
+    /// Wraps `count` encoded names and values.
     pub(super) fn new(count: usize, names: &'a [u8], values: &'a [u8]) -> Fields<'a> {
         Fields { count, names, values }
     }
 
-    /// The names as they are kept.
+    /// The encoded names.
     pub(super) fn names(&self) -> &'a [u8] {
         self.names
     }
 
-    /// The values as they are kept.
+    /// The encoded values.
     pub(super) fn values(&self) -> &'a [u8] {
         self.values
     }
@@ -92,13 +92,13 @@ impl Node {
             redis_bytes += text_bytes(name);
             names_count += 1;
         }
-        // In front of the names it counts the entries, those that were removed, and the names; behind them is a zero.
+        // Redis stores the live, deleted and field counts before the names, and a zero after them.
         let redis_bytes = (EMPTY_BYTES + redis_bytes + 3 * number_bytes(0) + number_bytes(i64::from(names_count))) as u32;
         let end = bytes.len() as u32;
         Node { base: id, bytes, names_bytes: end, names_count, first_at: end, last_at: end, len: 0, removed: 0, redis_bytes }
     }
 
-    /// No entry here was ever before it.
+    /// A lower bound on every ID ever stored in this node.
     #[inline]
     pub(super) fn base(&self) -> EntryId {
         self.base
@@ -109,45 +109,45 @@ impl Node {
         self.len as usize
     }
 
-    /// How many entries it was given, those included that are not there any more.
+    /// The number of entries ever added, including removed ones.
     #[inline]
-    pub(super) fn given(&self) -> usize {
+    pub(super) fn added_len(&self) -> usize {
         (self.len + self.removed) as usize
     }
 
-    /// Bytes that Redis' form of all it was given would take. By them nodes end where they do there, so that a rough trim leaves as many
-    /// entries.
+    /// The size that Redis' encoding of all entries ever added would have. Nodes split by this size, as in Redis, so that an approximate
+    /// trim keeps the same number of entries.
     #[inline]
     pub(super) fn redis_bytes(&self) -> usize {
         self.redis_bytes as usize
     }
 
-    /// Bytes of memory.
+    /// The allocated size.
     #[inline]
     pub(super) fn buffer_bytes(&self) -> usize {
         self.bytes.capacity()
     }
 
-    /// The last entry's identifier.
+    /// The last entry's ID.
     #[inline]
     pub(super) fn last_id(&self) -> EntryId {
         self.entry_at(self.last_at as usize).0.id
     }
 
-    /// Adds an entry behind all others.
+    /// Appends an entry.
     #[inline]
     pub(super) fn push<'f>(&mut self, id: EntryId, fields: impl ExactSizeIterator<Item = (&'f [u8], &'f [u8])> + Clone) {
         let start = self.bytes.len();
-        let is_alike = self.has_names(fields.clone());
+        let has_same_names = self.has_names(fields.clone());
         let bytes = &mut self.bytes;
         bytes.push(0);
         let ms = id.ms - self.base.ms;
         varint::put(ms, bytes);
         varint::put(if ms == 0 { id.seq - self.base.seq } else { id.seq }, bytes);
         let count = fields.len() as i64;
-        // Its flags, its identifier, and at the end how many parts it has.
+        // Redis stores the flags, the ID and a trailing element count.
         let mut redis_bytes = number_bytes(0) + number_bytes(ms as i64) + number_bytes(id.seq.wrapping_sub(self.base.seq) as i64);
-        if is_alike {
+        if has_same_names {
             bytes.push(0);
             redis_bytes += number_bytes(count + 3);
         } else {
@@ -179,13 +179,13 @@ impl Node {
         fields.len() == self.names_count as usize && fields.all(|(name, _)| take_element(&mut names) == Some(name))
     }
 
-    /// Its entries, in order.
+    /// The entries, in order.
     #[inline]
     pub(super) fn entries(&self) -> Entries<'_> {
         Entries { node: self, at: self.first_at as usize }
     }
 
-    /// Removes an entry. Whether it was there.
+    /// Removes an entry. Returns whether it existed.
     pub(super) fn remove(&mut self, id: EntryId) -> bool {
         let (mut at, mut before) = (self.first_at as usize, self.first_at as usize);
         while at < self.bytes.len() {
@@ -204,7 +204,7 @@ impl Node {
 
     fn cut(&mut self, at: usize, before: usize, after: usize) {
         if at == self.first_at as usize {
-            // What is in front of the others stays where it is until the node goes.
+            // Bytes before the first entry stay until the node is freed.
             self.first_at = after as u32;
         } else {
             self.bytes.drain(at..after);
@@ -214,12 +214,12 @@ impl Node {
         self.removed += 1;
     }
 
-    /// Removes entries from the first on while `goes` says so. How many.
-    pub(super) fn cut_front(&mut self, mut goes: impl FnMut(EntryId) -> bool) -> usize {
+    /// Removes entries from the front while `should_remove` holds. Returns the number removed.
+    pub(super) fn cut_front(&mut self, mut should_remove: impl FnMut(EntryId) -> bool) -> usize {
         let len = self.len;
         while self.len > 0 {
             let (entry, after) = self.entry_at(self.first_at as usize);
-            if !goes(entry.id) {
+            if !should_remove(entry.id) {
                 break;
             }
             self.first_at = after as u32;
@@ -229,7 +229,7 @@ impl Node {
         (len - self.len) as usize
     }
 
-    /// A copy without the entries behind this one. It must have others.
+    /// A copy without the entries after `last`. At least one entry must remain.
     pub(super) fn until(&self, last: EntryId) -> Node {
         let first_at = self.first_at as usize;
         let (mut at, mut last_at, mut len) = (first_at, first_at, self.len);
@@ -245,18 +245,18 @@ impl Node {
                 (last_at, at, len) = (at, after, len + 1);
             }
         }
-        // What was in front of the first entry is left out.
+        // Omit the dead bytes before the first entry.
         let bytes = [&self.bytes[..self.names_bytes as usize], &self.bytes[first_at..at]].concat();
         let last_at = (last_at - first_at) as u32 + self.names_bytes;
         Node { bytes, first_at: self.names_bytes, last_at, len, removed: 0, ..*self }
     }
 
-    /// Gives back what it will not need: nothing more is added.
+    /// Releases spare capacity once no more entries will be added.
     pub(super) fn close(&mut self) {
         self.bytes.shrink_to_fit();
     }
 
-    /// The entry at a place, and where the next one is.
+    /// The entry at a byte offset, and the offset of the next one.
     #[inline]
     fn entry_at(&self, at: usize) -> (Entry<'_>, usize) {
         let mut rest = &self.bytes[at..];
@@ -278,7 +278,7 @@ impl Node {
         (Entry { id, fields }, after)
     }
 
-    /// Proves that it reads as it was written.
+    /// Asserts that the node decodes consistently.
     ///
     /// # Panics
     /// If it does not.
@@ -287,7 +287,7 @@ impl Node {
         let mut last = None;
         for entry in self.entries() {
             assert!(last.is_none_or(|last| last < entry.id) && entry.id >= self.base, "entries in order");
-            assert!(entry.fields.len() > 0 && entry.fields.count() == entry.fields.len(), "whole fields");
+            assert!(entry.fields.len() > 0 && entry.fields.count() == entry.fields.len(), "complete fields");
             last = Some(entry.id);
         }
         assert_eq!((self.entries().count(), last), (self.len(), Some(self.last_id())));
@@ -318,7 +318,7 @@ impl<'a> Iterator for Entries<'a> {
     }
 }
 
-/// Takes a number that was written here.
+/// Takes a varint from trusted node bytes.
 #[inline]
 fn take_number(rest: &mut &[u8]) -> u64 {
     match **rest {
@@ -327,7 +327,7 @@ fn take_number(rest: &mut &[u8]) -> u64 {
             *rest = after;
             u64::from(number)
         }
-        _ => varint::take(rest).expect("a node holds whole numbers"),
+        _ => varint::take(rest).expect("a node holds valid varints"),
     }
 }
 
@@ -338,7 +338,7 @@ pub(super) fn put_element(element: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(element);
 }
 
-/// Makes room for the length of a long entry, behind the one byte that was kept for it.
+/// Expands the one byte reserved for an entry's length into a multi-byte varint.
 #[cold]
 fn put_long_length(bytes: &mut Vec<u8>, start: usize, length: usize) {
     let mut head = Vec::with_capacity(varint::VARINT_BYTES_MAX);

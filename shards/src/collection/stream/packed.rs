@@ -1,15 +1,15 @@
-//! A stream outside of its shard: in a log, a snapshot, on the way to another core.
+//! The packed encoding of a stream, used in the WAL, in snapshots and between cores.
 //!
-//! `entries | last | added | last removed`, then each entry, the number of groups, and each group. Identifiers are `ms | seq`; an
-//! entry's count from the one before it. Names of fields that are those of the entry before are left out. All numbers are varints, names and
-//! values `length | bytes`. There is one form for each stream, and every other is refused.
+//! `entries | last | added | last removed`, then each entry, the number of groups, and each group. IDs are `ms | seq`, and an entry's ID is
+//! relative to the previous one. Field names are omitted if they equal the previous entry's. All numbers are varints, and names and values
+//! are `length | bytes`. The encoding is canonical, and any other form is rejected.
 //!
-//! | of | after its identifier or name |
+//! | item | after its ID or name |
 //! | --- | --- |
-//! | an entry | number of fields, or 0 if they are named alike; names; values |
-//! | a group | last entry given; how many were read, plus one, or 0; consumers; pending entries |
-//! | a consumer | when it was seen; when it was active, plus one, or 0 |
-//! | a pending entry | its consumer's number; when it was given; how often |
+//! | an entry | number of fields, or 0 if the names repeat; names; values |
+//! | a group | last delivered ID; entries read plus one, or 0; consumers; pending entries |
+//! | a consumer | seen time; active time plus one, or 0 |
+//! | a pending entry | consumer index; delivery time; delivery count |
 
 use super::group::{ConsumerId, Group, Pending};
 use super::id::EntryId;
@@ -20,7 +20,7 @@ use crate::collection::pack::take_element;
 use crate::wal::varint;
 use std::ops::ControlFlow;
 
-/// Whether the moments at which consumers were seen are told: they change without a trace.
+/// Whether to include consumers' seen and active times, which change without counting as a modification.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Moments {
     Told,
@@ -28,8 +28,8 @@ pub(crate) enum Moments {
 }
 
 impl Stream {
-    /// All of it. O(n).
-    pub(crate) fn pack(&self, moments: Moments) -> Vec<u8> {
+    /// Packs the whole stream. O(n).
+    pub(crate) fn pack(&self, times: Moments) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.entries.bytes() + 64);
         varint::put(self.entries.len() as u64, &mut out);
         put_id(self.last, &mut out);
@@ -37,7 +37,7 @@ impl Stream {
         put_id(self.last_removed, &mut out);
         let (mut before, mut names): (EntryId, &[u8]) = (EntryId::MIN, &[]);
         self.entries.visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |Entry { id, fields }| {
-            put_step(before, id, &mut out);
+            put_delta(before, id, &mut out);
             if fields.names() == names {
                 out.push(0);
             } else {
@@ -51,21 +51,21 @@ impl Stream {
         varint::put(self.groups.len() as u64, &mut out);
         for (name, group) in &self.groups {
             put_element(name, &mut out);
-            put_group(group, moments, &mut out);
+            put_group(group, times, &mut out);
         }
         out
     }
 
-    /// The stream that was packed. `None` if the bytes are not one, whole and in its one form. O(n).
+    /// Decodes a packed stream. `None` unless the bytes are complete and canonical. O(n).
     pub(crate) fn unpack(bytes: &[u8], limits: NodeLimits) -> Option<Stream> {
         let mut stream = Stream::default();
-        stream.take_in(bytes, limits)?;
+        stream.append_part(bytes, limits)?;
         Some(stream)
     }
 
-    /// Adds a part that left behind what is here ([`Stream::leave`]). `None` if it is none: what is here is of no use then. O(n) in the
+    /// Appends the next part from [`Stream::emit_next`]. Returns `None` if it is invalid, which leaves the stream unusable. O(n) in the
     /// part.
-    pub(crate) fn take_in(&mut self, bytes: &[u8], limits: NodeLimits) -> Option<()> {
+    pub(crate) fn append_part(&mut self, bytes: &[u8], limits: NodeLimits) -> Option<()> {
         let mut rest = bytes;
         let rest = &mut rest;
         let count = take_count(rest)?;
@@ -73,14 +73,14 @@ impl Stream {
         let top = self.entries.last_id().unwrap_or_default();
         let (mut before, mut names, mut names_count): (EntryId, &[u8], usize) = (EntryId::MIN, &[], 0);
         for _ in 0..count {
-            let id = take_step(before, rest)?;
-            let said = take_count(rest)?;
-            if said > 0 {
-                let own = take_elements(said, rest)?;
+            let id = take_delta(before, rest)?;
+            let field_count = take_count(rest)?;
+            if field_count > 0 {
+                let own = take_elements(field_count, rest)?;
                 if own == names {
                     return None;
                 }
-                (names, names_count) = (own, said);
+                (names, names_count) = (own, field_count);
             }
             let values = take_elements(names_count, rest)?;
             if names_count == 0 || id > self.last || id <= top {
@@ -105,13 +105,13 @@ impl Stream {
     }
 }
 
-fn put_group(group: &Group, moments: Moments, out: &mut Vec<u8>) {
+fn put_group(group: &Group, times: Moments, out: &mut Vec<u8>) {
     put_id(group.last, out);
     varint::put(group.read.map_or(0, |read| read + 1), out);
     varint::put(group.consumers().len() as u64, out);
     let mut numbers = Vec::new();
     for (number, (id, consumer)) in group.consumers().enumerate() {
-        let (seen_ms, active_ms) = if moments == Moments::Told { (consumer.seen_ms, consumer.active_ms) } else { (0, None) };
+        let (seen_ms, active_ms) = if times == Moments::Told { (consumer.seen_ms, consumer.active_ms) } else { (0, None) };
         put_element(consumer.name(), out);
         varint::put(seen_ms, out);
         varint::put(active_ms.map_or(0, |at| at + 1), out);
@@ -121,7 +121,7 @@ fn put_group(group: &Group, moments: Moments, out: &mut Vec<u8>) {
     varint::put(group.pending_len() as u64, out);
     let mut before = EntryId::MIN;
     for (entry, pending) in group.pending_from(EntryId::MIN) {
-        put_step(before, entry, out);
+        put_delta(before, entry, out);
         let at = numbers.binary_search_by_key(&pending.consumer.index(), |(id, _)| id.index()).expect("a consumer of this group");
         varint::put(numbers[at].1, out);
         varint::put(pending.at_ms, out);
@@ -130,7 +130,7 @@ fn put_group(group: &Group, moments: Moments, out: &mut Vec<u8>) {
     }
 }
 
-/// Adds to a group what was packed of one. What is pending there must be new.
+/// Merges a packed group into `group`. Its pending entries must be new.
 fn take_group(group: &mut Group, rest: &mut &[u8]) -> Option<()> {
     (group.last, group.read) = (take_id(rest)?, varint::take(rest)?.checked_sub(1));
     let mut consumers: Vec<ConsumerId> = Vec::new();
@@ -149,7 +149,7 @@ fn take_group(group: &mut Group, rest: &mut &[u8]) -> Option<()> {
     let (mut before, len) = (EntryId::MIN, group.pending_len());
     let count = take_count(rest)?;
     for _ in 0..count {
-        let entry = take_step(before, rest)?;
+        let entry = take_delta(before, rest)?;
         let consumer = *consumers.get(usize::try_from(varint::take(rest)?).ok()?)?;
         let (at_ms, count) = (varint::take(rest)?, u32::try_from(varint::take(rest)?).ok()?);
         group.give(entry, Pending { consumer, count, at_ms });
@@ -167,15 +167,15 @@ fn take_id(rest: &mut &[u8]) -> Option<EntryId> {
     Some(EntryId { ms: varint::take(rest)?, seq: varint::take(rest)? })
 }
 
-/// An identifier behind another one.
-fn put_step(before: EntryId, id: EntryId, out: &mut Vec<u8>) {
+/// Encodes an ID relative to a smaller one.
+fn put_delta(before: EntryId, id: EntryId, out: &mut Vec<u8>) {
     let ms = id.ms - before.ms;
     varint::put(ms, out);
     varint::put(if ms == 0 { id.seq - before.seq } else { id.seq }, out);
 }
 
-/// `None` also if it is not behind the other one. The first there can be is that behind [`EntryId::MIN`].
-fn take_step(before: EntryId, rest: &mut &[u8]) -> Option<EntryId> {
+/// Decodes a relative ID, or `None` unless it is greater than `before`. The smallest possible result follows [`EntryId::MIN`].
+fn take_delta(before: EntryId, rest: &mut &[u8]) -> Option<EntryId> {
     let (ms, seq) = (varint::take(rest)?, varint::take(rest)?);
     match (ms, seq) {
         (0, 0) => None,
@@ -184,12 +184,12 @@ fn take_step(before: EntryId, rest: &mut &[u8]) -> Option<EntryId> {
     }
 }
 
-/// How many of something follow, each of which takes a byte at least: a count that lies reserves nothing.
+/// Takes a count of items that each need at least one byte, so a bogus count cannot cause a large allocation.
 fn take_count(rest: &mut &[u8]) -> Option<usize> {
     usize::try_from(varint::take(rest)?).ok().filter(|count| *count <= rest.len())
 }
 
-/// So many elements as they are.
+/// Takes `count` elements without decoding them.
 fn take_elements<'a>(count: usize, rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let from = *rest;
     for _ in 0..count {

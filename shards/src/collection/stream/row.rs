@@ -1,6 +1,7 @@
-//! The entries of a stream: a row of nodes ([`Node`]), found by their first identifiers.
+//! The entries of a stream: a sequence of nodes ([`Node`]) ordered by their first IDs.
 //!
-//! An entry is added to the last node; one is found by halving, and a look at the entries of one node. Whole nodes go at once.
+//! Entries are appended to the last node. A lookup is a binary search over nodes, then a scan of one node. Trimming drops whole nodes at
+//! once.
 
 mod snapshot_cursor;
 mod undo;
@@ -12,17 +13,17 @@ use snapshot_cursor::SnapshotCursor;
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
-/// When a node is full and another begins, as Redis' settings of the same meaning say; zero is no limit.
+/// The limits at which a new stream node starts, matching Redis' settings of the same meaning. Zero means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeLimits {
-    /// Bytes of its entries, as Redis would keep them.
+    /// Maximum size of the entries in Redis' encoding.
     pub bytes: usize,
-    /// Entries, those included that were removed.
+    /// Maximum number of entries, including removed ones.
     pub entries: usize,
 }
 
 impl NodeLimits {
-    /// Those of Redis, if nobody says others.
+    /// Redis' defaults.
     pub const USUAL: NodeLimits = NodeLimits { bytes: 4096, entries: 100 };
 }
 
@@ -32,15 +33,15 @@ impl Default for NodeLimits {
     }
 }
 
-/// A node never holds more bytes, whatever the limits, unless a single entry does: nodes leave, and are copied, at once.
+/// The size limit of a node whatever the settings, unless a single entry exceeds it. Nodes are emitted and copied in one step.
 const NODE_BYTES_MAX: usize = 256 * 1024;
 
-/// What a stream is cut down to.
+/// What a trim keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keep {
-    /// So many of the last entries.
+    /// This many of the newest entries.
     Last(usize),
-    /// Those from this one on.
+    /// Entries with this ID or higher.
     From(EntryId),
 }
 
@@ -48,39 +49,39 @@ pub(crate) enum Keep {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Trim {
     pub(crate) keep: Keep,
-    /// Only whole nodes go, so that somewhat more may stay.
+    /// Approximate trim: only whole nodes are removed, so some extra entries may remain.
     pub(crate) is_rough: bool,
-    /// No more entries than that go at once.
+    /// The maximum number of entries to remove.
     pub(crate) most: usize,
 }
 
-/// Into which direction entries are shown.
+/// The direction of a traversal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Toward {
     Newer,
     Older,
 }
 
-/// See the head of this file.
+/// The entries of a stream.
 #[derive(Default)]
 pub(crate) struct Row {
-    /// None of them empty.
+    /// No node is empty.
     nodes: VecDeque<Node>,
     len: usize,
-    /// Of all nodes.
+    /// Total size of the nodes' buffers.
     buffer_bytes: usize,
-    leaving: Option<Box<SnapshotCursor>>,
+    snapshot: Option<Box<SnapshotCursor>>,
     undo: Option<Box<undo::SavedNodes>>,
 }
 
-/// A trim that cuts off more nodes leaves them to later ticks.
+/// A trim that removes more nodes than this frees them in later ticks.
 const FREED_AT_ONCE_MAX: usize = 64;
 
 impl Row {
-    /// Of nodes in any order, to be given away or taken apart.
+    /// Wraps nodes, in any order, to be emitted or freed.
     fn of(nodes: VecDeque<Node>) -> Row {
         let (len, buffer_bytes) = nodes.iter().fold((0, 0), |(len, bytes), node| (len + node.len(), bytes + node.buffer_bytes()));
-        Row { nodes, len, buffer_bytes, leaving: None, undo: None }
+        Row { nodes, len, buffer_bytes, snapshot: None, undo: None }
     }
 
     #[inline]
@@ -88,23 +89,23 @@ impl Row {
         self.len
     }
 
-    /// How many nodes there are.
+    /// The number of nodes.
     pub(crate) fn nodes(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Memory.
+    /// Memory used.
     #[inline]
     pub(super) fn bytes(&self) -> usize {
         self.buffer_bytes + self.nodes.capacity() * size_of::<Node>()
     }
 
-    /// Of that, what the nodes take: none if there are no entries.
+    /// The part of that memory used by node buffers. Zero if there are no entries.
     pub(super) fn buffer_bytes(&self) -> usize {
         self.buffer_bytes
     }
 
-    /// Adds an entry, whose identifier is above all others'.
+    /// Appends an entry. Its ID must be greater than all others.
     #[inline]
     pub(super) fn push<'f>(
         &mut self,
@@ -117,7 +118,7 @@ impl Row {
             self.begin_node(id, fields.clone());
         }
         self.save_node(self.nodes.len() - 1);
-        let Some(last) = self.nodes.back_mut() else { unreachable!("there is one now") };
+        let Some(last) = self.nodes.back_mut() else { unreachable!("a node exists or was just added") };
         let before = last.buffer_bytes();
         last.push(id, fields);
         self.buffer_bytes = self.buffer_bytes + last.buffer_bytes() - before;
@@ -141,64 +142,64 @@ impl Row {
         self.nodes.front()?.entries().next()
     }
 
-    /// The last entry's identifier.
+    /// The last entry's ID.
     #[inline]
     pub(crate) fn last_id(&self) -> Option<EntryId> {
         self.nodes.back().map(Node::last_id)
     }
 
-    /// One entry.
+    /// Looks up an entry.
     pub(crate) fn get(&self, id: EntryId) -> Option<Entry<'_>> {
         self.nodes.get(self.find(id)?)?.entries().find(|entry| entry.id >= id).filter(|entry| entry.id == id)
     }
 
-    /// The node where an entry would be.
+    /// The index of the node that would hold an ID.
     #[inline]
     fn find(&self, id: EntryId) -> Option<usize> {
         self.nodes.partition_point(|node| node.base() <= id).checked_sub(1)
     }
 
-    /// Shows the entries between two identifiers, both included, one after the other until `show` says enough.
-    pub(crate) fn visit<'s>(&'s self, from: EntryId, to: EntryId, toward: Toward, show: &mut dyn FnMut(Entry<'s>) -> ControlFlow<()>) {
+    /// Visits the entries in `from..=to` until `visit` breaks.
+    pub(crate) fn visit<'s>(&'s self, from: EntryId, to: EntryId, toward: Toward, visit: &mut dyn FnMut(Entry<'s>) -> ControlFlow<()>) {
         let _ = match toward {
-            Toward::Newer => self.visit_newer(from, to, show),
-            Toward::Older => self.visit_older(from, to, show),
+            Toward::Newer => self.visit_newer(from, to, visit),
+            Toward::Older => self.visit_older(from, to, visit),
         };
     }
 
-    fn visit_newer<'s>(&'s self, from: EntryId, to: EntryId, show: &mut dyn FnMut(Entry<'s>) -> ControlFlow<()>) -> ControlFlow<()> {
+    fn visit_newer<'s>(&'s self, from: EntryId, to: EntryId, visit: &mut dyn FnMut(Entry<'s>) -> ControlFlow<()>) -> ControlFlow<()> {
         for node in self.nodes.range(self.find(from).unwrap_or(0)..) {
             for entry in node.entries() {
                 if entry.id > to {
                     return ControlFlow::Break(());
                 }
                 if entry.id >= from {
-                    show(entry)?;
+                    visit(entry)?;
                 }
             }
         }
         ControlFlow::Continue(())
     }
 
-    fn visit_older<'s>(&'s self, from: EntryId, to: EntryId, show: &mut dyn FnMut(Entry<'s>) -> ControlFlow<()>) -> ControlFlow<()> {
+    fn visit_older<'s>(&'s self, from: EntryId, to: EntryId, visit: &mut dyn FnMut(Entry<'s>) -> ControlFlow<()>) -> ControlFlow<()> {
         let end = self.find(to).map_or(0, |last| last + 1);
         for node in self.nodes.range(..end).rev() {
-            // A node is read in one direction only, and it is small.
+            // A node can only be read forwards, but it is small.
             let entries: Vec<Entry<'_>> = node.entries().take_while(|entry| entry.id <= to).collect();
             for entry in entries.into_iter().rev() {
                 if entry.id < from {
                     return ControlFlow::Break(());
                 }
-                show(entry)?;
+                visit(entry)?;
             }
         }
         ControlFlow::Continue(())
     }
 
-    /// Removes an entry. Whether it was there.
+    /// Removes an entry. Returns whether it existed.
     pub(super) fn remove(&mut self, id: EntryId) -> bool {
         let Some(at) = self.find(id) else { return false };
-        self.keep(at);
+        self.preserve_node(at);
         if !self.nodes[at].remove(id) {
             return false;
         }
@@ -211,35 +212,35 @@ impl Row {
         true
     }
 
-    /// Removes the oldest entries. How many, and those that are so much that they are better taken apart later.
+    /// Removes the oldest entries. Returns their number and, if there are many, the entries themselves to be freed later.
     #[must_use]
     pub(super) fn trim(&mut self, trim: &Trim) -> (usize, Option<Row>) {
-        let (mut whole, mut removed, mut is_over) = (0, 0, false);
+        let (mut whole_nodes, mut removed, mut is_done) = (0, 0, false);
         for node in &self.nodes {
             let left = self.len - removed;
-            is_over = matches!(trim.keep, Keep::Last(most) if left <= most) || removed + node.len() > trim.most;
-            let goes = match trim.keep {
-                Keep::Last(most) => left - node.len() >= most,
+            is_done = matches!(trim.keep, Keep::Last(count) if left <= count) || removed + node.len() > trim.most;
+            let is_trimmed = match trim.keep {
+                Keep::Last(count) => left - node.len() >= count,
                 Keep::From(first) => node.last_id() < first,
             };
-            if is_over || !goes {
+            if is_done || !is_trimmed {
                 break;
             }
-            whole += 1;
+            whole_nodes += 1;
             removed += node.len();
         }
-        let cut = self.cut_nodes(whole, removed);
-        let goes = |id: EntryId, left: usize| match trim.keep {
-            Keep::Last(most) => left > most,
+        let cut = self.cut_nodes(whole_nodes, removed);
+        let is_trimmed = |id: EntryId, left: usize| match trim.keep {
+            Keep::Last(count) => left > count,
             Keep::From(first) => id < first,
         };
-        if !is_over && !trim.is_rough && self.first().is_some_and(|first| goes(first.id, self.len)) {
-            self.keep(0);
+        if !is_done && !trim.is_rough && self.first().is_some_and(|first| is_trimmed(first.id, self.len)) {
+            self.preserve_node(0);
             let mut left = self.len;
             let rest = self.nodes[0].cut_front(|id| {
-                let goes = goes(id, left);
-                left -= usize::from(goes);
-                goes
+                let is_trimmed = is_trimmed(id, left);
+                left -= usize::from(is_trimmed);
+                is_trimmed
             });
             self.len -= rest;
             removed += rest;
@@ -252,7 +253,7 @@ impl Row {
     pub(crate) fn trim_candidates(&self, trim: &Trim, last: EntryId, is_protected: impl Fn(EntryId) -> bool) -> (Vec<EntryId>, usize) {
         let (mut ids, mut leading) = (Vec::new(), None);
         let is_excess = |id: EntryId, removed_before: usize| match trim.keep {
-            Keep::Last(most) => self.len - removed_before > most,
+            Keep::Last(count) => self.len - removed_before > count,
             Keep::From(first) => id < first,
         };
         for node in &self.nodes {
@@ -287,13 +288,13 @@ impl Row {
         self.len -= len;
         self.buffer_bytes -= nodes.iter().map(Node::buffer_bytes).sum::<usize>();
         self.shrink();
-        if let Some(leaving) = &mut self.leaving {
-            leaving.keep_cut(&mut nodes);
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.preserve_trimmed(&mut nodes);
         }
         (nodes.len() > FREED_AT_ONCE_MAX).then(|| Row::of(nodes))
     }
 
-    /// Frees nodes of about so many entries. How many entries; none when nothing is left.
+    /// Frees nodes holding about `budget` entries. Returns the number of entries freed, or zero when nothing is left.
     pub(super) fn free_some(&mut self, budget: usize) -> usize {
         let mut freed = 0;
         while freed < budget.max(1)
@@ -309,7 +310,7 @@ impl Row {
         freed
     }
 
-    /// Gives back what the deque has too much. Amortised: three quarters of what it moved before are gone.
+    /// Shrinks the deque once it is less than a quarter full, which amortizes the copy.
     fn shrink(&mut self) {
         const CAPACITY_MIN: usize = 16;
         let capacity = self.nodes.capacity();
@@ -318,10 +319,10 @@ impl Row {
         }
     }
 
-    /// Proves that its sums are right and its nodes whole and in order.
+    /// Asserts that the totals are correct and the nodes are valid and in order.
     ///
     /// # Panics
-    /// If something is not as it must be.
+    /// If an invariant is violated.
     pub(super) fn check(&self) {
         self.nodes.iter().for_each(Node::check);
         assert!(self.nodes.iter().zip(self.nodes.iter().skip(1)).all(|(node, next)| node.last_id() < next.base()), "nodes in order");
@@ -335,9 +336,9 @@ impl Row {
     }
 }
 
-/// Whether an entry of so many bytes begins another node.
+/// Whether an entry of `more_bytes` must start a new node.
 #[inline]
 fn is_full(node: &Node, limits: NodeLimits, more_bytes: usize) -> bool {
     let bytes_max = if limits.bytes == 0 { NODE_BYTES_MAX } else { limits.bytes.min(NODE_BYTES_MAX) };
-    node.redis_bytes() + more_bytes >= bytes_max || (limits.entries > 0 && node.given() >= limits.entries)
+    node.redis_bytes() + more_bytes >= bytes_max || (limits.entries > 0 && node.added_len() >= limits.entries)
 }

@@ -1,8 +1,8 @@
 //! Incremental point-in-time serialization of a stream: entries node by node, then consumer groups in name order.
 //!
-//! Each part is a self-contained packed stream, which the reader merges with [`Stream::take_in`].
+//! Each part is a self-contained packed stream, which the reader merges with [`Stream::append_part`].
 
-use super::group::{Left, Was};
+use super::group::{Remaining, SavedGroup};
 use super::{EntryId, Group, Moments, Stream};
 use crate::collection::snapshot_cursor::Budget;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ pub struct StreamRest {
 }
 
 impl StreamRest {
-    /// Whether that was all.
+    /// Whether nothing remains.
     pub fn is_over(&self) -> bool {
         *self == StreamRest::default()
     }
@@ -46,206 +46,206 @@ pub(super) struct SnapshotCursor {
     /// Groups whose names sort before this have been emitted.
     from: Box<[u8]>,
     /// Saved state of the remaining groups that have changed.
-    changed: BTreeMap<Box<[u8]>, GroupWas>,
+    changed: BTreeMap<Box<[u8]>, GroupChange>,
     /// Memory used by `changed`.
-    kept_bytes: usize,
+    saved_bytes: usize,
     /// Saved state that has been emitted and is waiting to be freed.
-    gone: Option<Box<Stream>>,
+    garbage: Option<Box<Stream>>,
 }
 
 /// How a group has changed since the snapshot began.
-enum GroupWas {
+enum GroupChange {
     /// The group did not exist, so a live group with this name is skipped.
     Missing,
     /// The saved state, or `None` while the live group holds it to record further changes.
-    Changed(Option<Box<Was>>),
+    Changed(Option<Box<SavedGroup>>),
     /// The group was destroyed. A live group with this name is a different one.
     Removed(Box<Group>),
 }
 
-impl GroupWas {
-    /// Memory, about.
+impl GroupChange {
+    /// Approximate memory used.
     fn bytes(&self) -> usize {
-        size_of::<GroupWas>()
+        size_of::<GroupChange>()
             + match self {
-                GroupWas::Missing | GroupWas::Changed(None) => 0,
-                GroupWas::Changed(Some(was)) => was.kept_bytes(),
-                GroupWas::Removed(group) => group.bytes(),
+                GroupChange::Missing | GroupChange::Changed(None) => 0,
+                GroupChange::Changed(Some(saved)) => saved.saved_bytes(),
+                GroupChange::Removed(group) => group.bytes(),
             }
     }
 }
 
 impl SnapshotCursor {
-    /// A group is about to change.
-    pub(super) fn lend(&mut self, name: &[u8], group: &mut Group) {
+    /// Call before a group changes. Attaches its snapshot state, so that it records the change.
+    pub(super) fn before_group_edit(&mut self, name: &[u8], group: &mut Group) {
         if name < &*self.from {
             return;
         }
         match self.changed.get_mut(name) {
             None => {
-                group.begin_leaving();
-                self.keep(name, GroupWas::Changed(None));
+                group.begin_snapshot();
+                self.insert_change(name, GroupChange::Changed(None));
             }
-            Some(GroupWas::Changed(was)) => {
-                group.was = was.take();
-                self.kept_bytes -= group.was.as_ref().map_or(0, |was| was.kept_bytes());
+            Some(GroupChange::Changed(saved)) => {
+                group.saved = saved.take();
+                self.saved_bytes -= group.saved.as_ref().map_or(0, |saved| saved.saved_bytes());
             }
-            Some(GroupWas::Missing | GroupWas::Removed(_)) => {}
+            Some(GroupChange::Missing | GroupChange::Removed(_)) => {}
         }
     }
 
-    /// It has.
-    pub(super) fn take_back(&mut self, name: &[u8], group: &mut Group) {
-        if let Some(changes) = group.was.take()
-            && let Some(GroupWas::Changed(was)) = self.changed.get_mut(name)
+    /// Call after a group has changed. Detaches its snapshot state.
+    pub(super) fn after_group_edit(&mut self, name: &[u8], group: &mut Group) {
+        if let Some(changes) = group.saved.take()
+            && let Some(GroupChange::Changed(saved)) = self.changed.get_mut(name)
         {
-            self.kept_bytes += changes.kept_bytes();
-            *was = Some(changes);
+            self.saved_bytes += changes.saved_bytes();
+            *saved = Some(changes);
         }
     }
 
-    /// A group was added.
+    /// Call after adding a group.
     pub(super) fn note_new(&mut self, name: &[u8]) {
         if name >= &*self.from && !self.changed.contains_key(name) {
-            self.keep(name, GroupWas::Missing);
+            self.insert_change(name, GroupChange::Missing);
         }
     }
 
-    /// A group was removed. It comes back unless it is still to leave.
-    pub(super) fn keep_removed(&mut self, name: &[u8], mut group: Group) -> Option<Group> {
-        self.lend(name, &mut group);
-        if group.was.is_none() {
+    /// Call after removing a group. Returns the group unless the snapshot still needs it.
+    pub(super) fn preserve_removed(&mut self, name: &[u8], mut group: Group) -> Option<Group> {
+        self.before_group_edit(name, &mut group);
+        if group.saved.is_none() {
             return Some(group);
         }
-        self.forget(name);
-        self.keep(name, GroupWas::Removed(Box::new(group)));
+        self.remove_change(name);
+        self.insert_change(name, GroupChange::Removed(Box::new(group)));
         None
     }
 
-    fn keep(&mut self, name: &[u8], was: GroupWas) {
-        self.kept_bytes += name.len() + was.bytes();
-        self.changed.insert(name.into(), was);
+    fn insert_change(&mut self, name: &[u8], saved: GroupChange) {
+        self.saved_bytes += name.len() + saved.bytes();
+        self.changed.insert(name.into(), saved);
     }
 
-    fn forget(&mut self, name: &[u8]) -> Option<GroupWas> {
-        let was = self.changed.remove(name)?;
-        self.kept_bytes -= name.len() + was.bytes();
-        Some(was)
+    fn remove_change(&mut self, name: &[u8]) -> Option<GroupChange> {
+        let saved = self.changed.remove(name)?;
+        self.saved_bytes -= name.len() + saved.bytes();
+        Some(saved)
     }
 }
 
 impl Stream {
-    /// Whether there is more in it.
+    /// Whether the stream exceeds `len` entries or `bytes` bytes.
     pub(crate) fn is_longer_than(&self, len: usize, bytes: usize) -> bool {
         self.entries.len() > len || self.entries.buffer_bytes() + self.group_bytes > bytes
     }
 
-    /// Begins to leave as it is now. O(1).
-    pub(crate) fn begin_leaving(&mut self) {
-        self.entries.begin_leaving();
-        self.leaving = Some(Box::new(SnapshotCursor {
+    /// Starts a snapshot of the current contents. O(1).
+    pub(crate) fn begin_snapshot(&mut self) {
+        self.entries.begin_snapshot();
+        self.snapshot = Some(Box::new(SnapshotCursor {
             last: self.last,
             last_removed: self.last_removed,
             added: self.added,
             groups: self.groups.len(),
             from: Box::default(),
             changed: BTreeMap::new(),
-            kept_bytes: 0,
-            gone: None,
+            saved_bytes: 0,
+            garbage: None,
         }));
     }
 
-    /// Ends that, whatever has left. What was kept for it comes back, to be taken apart later.
+    /// Ends the snapshot, finished or not. Returns the saved state, to be freed later.
     #[must_use]
-    pub(crate) fn end_leaving(&mut self) -> Option<Box<Stream>> {
-        let leaving = self.leaving.take()?;
-        let mut gone = leaving.gone.unwrap_or_default();
-        gone.entries = self.entries.end_leaving();
-        for (name, was) in leaving.changed {
-            match was {
-                GroupWas::Removed(group) => gone.add_group(&name, *group),
-                GroupWas::Changed(was) => gone.add_group(&name, Group::of_was(was)),
-                GroupWas::Missing => {}
+    pub(crate) fn end_snapshot(&mut self) -> Option<Box<Stream>> {
+        let snapshot = self.snapshot.take()?;
+        let mut garbage = snapshot.garbage.unwrap_or_default();
+        garbage.entries = self.entries.end_snapshot();
+        for (name, saved) in snapshot.changed {
+            match saved {
+                GroupChange::Removed(group) => garbage.add_group(&name, *group),
+                GroupChange::Changed(saved) => garbage.add_group(&name, Group::from_saved(saved)),
+                GroupChange::Missing => {}
             }
         }
-        Some(gone)
+        Some(garbage)
     }
 
-    /// Bytes that are kept beside the stream to leave; `None` if it does not leave.
-    pub(crate) fn early_bytes(&self) -> Option<usize> {
-        self.leaving.as_ref().map(|leaving| self.entries.kept_bytes() + leaving.kept_bytes)
+    /// Memory saved for the snapshot, or `None` if there is none in progress.
+    pub(crate) fn snapshot_saved_bytes(&self) -> Option<usize> {
+        self.snapshot.as_ref().map(|snapshot| self.entries.saved_bytes() + snapshot.saved_bytes)
     }
 
-    /// Gives the next part that leaves: a node of entries, or some of a group. There may be none though there is more.
-    pub(crate) fn leave(&mut self, budget: Budget) -> Option<Part> {
-        let leaving = self.leaving.as_mut()?;
-        let (last, last_removed, added) = (leaving.last, leaving.last_removed, leaving.added);
+    /// Emits the next part: a node of entries, or part of a group. `None` does not imply that the snapshot is complete.
+    pub(crate) fn emit_next(&mut self, budget: Budget) -> Option<Part> {
+        let snapshot = self.snapshot.as_mut()?;
+        let (last, last_removed, added) = (snapshot.last, snapshot.last_removed, snapshot.added);
         let mut part = Stream { last, last_removed, added, ..Stream::default() };
-        let mut rest = StreamRest { groups: leaving.groups as u64, ..StreamRest::default() };
-        if self.entries.leaving_len() > 0 {
-            part.entries = self.entries.leave();
-            rest.nodes = self.entries.leaving_len() as u64;
+        let mut rest = StreamRest { groups: snapshot.groups as u64, ..StreamRest::default() };
+        if self.entries.unemitted_nodes() > 0 {
+            part.entries = self.entries.emit_next();
+            rest.nodes = self.entries.unemitted_nodes() as u64;
         } else {
-            let (name, group, left) = self.leave_group(budget)?;
+            let (name, group, remaining) = self.emit_group(budget)?;
             part.groups.insert(name, group);
-            rest = StreamRest { groups: rest.groups - 1, consumers: left.consumers as u64, pending: left.pending as u64, ..rest };
+            rest = StreamRest { groups: rest.groups - 1, consumers: remaining.consumers as u64, pending: remaining.pending as u64, ..rest };
         }
         let len = part.weight() + part.groups.values().map(|group| group.consumers().len()).sum::<usize>();
         Some(Part { packed: part.pack(Moments::Told), len, rest })
     }
 
-    /// Some of the next group, and how much of it is still to leave.
-    fn leave_group(&mut self, budget: Budget) -> Option<(Box<[u8]>, Group, Left)> {
-        let leaving = self.leaving.as_mut()?;
-        let here = self.groups.range_mut::<[u8], _>((Bound::Included(&*leaving.from), Bound::Unbounded)).next();
-        let name = here.iter().map(|(name, _)| *name).chain(leaving.changed.keys().next()).min()?.clone();
-        let here = here.filter(|(other, _)| **other == name).map(|(_, group)| group);
+    /// Emits part of the next group, with the counts of what remains of it.
+    fn emit_group(&mut self, budget: Budget) -> Option<(Box<[u8]>, Group, Remaining)> {
+        let snapshot = self.snapshot.as_mut()?;
+        let live = self.groups.range_mut::<[u8], _>((Bound::Included(&*snapshot.from), Bound::Unbounded)).next();
+        let name = live.iter().map(|(name, _)| *name).chain(snapshot.changed.keys().next()).min()?.clone();
+        let live = live.filter(|(other, _)| **other == name).map(|(_, group)| group);
         let mut removed = None;
-        let was = leaving.forget(&name);
-        let is_removed = matches!(was, Some(GroupWas::Removed(_)));
-        let group = match was {
-            Some(GroupWas::Missing) => {
-                leaving.from = behind(name);
+        let saved = snapshot.remove_change(&name);
+        let is_removed = matches!(saved, Some(GroupChange::Removed(_)));
+        let group = match saved {
+            Some(GroupChange::Missing) => {
+                snapshot.from = successor(name);
                 return None;
             }
-            Some(GroupWas::Removed(group)) => removed.insert(*group),
-            Some(GroupWas::Changed(was)) => {
-                let group = here.expect("it has changed and was not removed");
-                group.was = was;
+            Some(GroupChange::Removed(group)) => removed.insert(*group),
+            Some(GroupChange::Changed(saved)) => {
+                let group = live.expect("a changed group is still live");
+                group.saved = saved;
                 group
             }
             None => {
-                let group = here.expect("nothing has become of it");
-                group.begin_leaving();
+                let group = live.expect("an unchanged group is still live");
+                group.begin_snapshot();
                 group
             }
         };
-        let before = group.left();
-        let part = group.leave(budget);
-        let left = group.left();
-        let was = if is_removed { None } else { group.was.take() };
-        if left.is_over() {
-            leaving.groups -= 1;
-            leaving.from = behind(name.clone());
-            let gone = removed.unwrap_or_else(|| Group::of_was(was));
-            leaving.gone.get_or_insert_default().add_group(&name, gone);
+        let before = group.remaining();
+        let part = group.emit_next(budget);
+        let remaining = group.remaining();
+        let saved = if is_removed { None } else { group.saved.take() };
+        if remaining.is_over() {
+            snapshot.groups -= 1;
+            snapshot.from = successor(name.clone());
+            let garbage = removed.unwrap_or_else(|| Group::from_saved(saved));
+            snapshot.garbage.get_or_insert_default().add_group(&name, garbage);
         } else if let Some(group) = removed {
-            leaving.keep(&name, GroupWas::Removed(Box::new(group)));
+            snapshot.insert_change(&name, GroupChange::Removed(Box::new(group)));
         } else {
-            leaving.keep(&name, GroupWas::Changed(was));
+            snapshot.insert_change(&name, GroupChange::Changed(saved));
         }
-        // Without progress there is nothing to say, unless the group had nothing at all.
-        (left != before || left.is_over()).then_some((name, part, left))
+        // Emit nothing without progress, unless the group was empty.
+        (remaining != before || remaining.is_over()).then_some((name, part, remaining))
     }
 
-    /// What has left and was kept for it, to be taken apart later.
-    pub(crate) fn take_gone(&mut self) -> Option<Box<Stream>> {
-        self.leaving.as_mut()?.gone.take()
+    /// Takes the saved state that has been emitted, to be freed later.
+    pub(crate) fn take_garbage(&mut self) -> Option<Box<Stream>> {
+        self.snapshot.as_mut()?.garbage.take()
     }
 }
 
-/// The first name behind another: none is between the two.
-fn behind(name: Box<[u8]>) -> Box<[u8]> {
+/// The next possible name in byte order.
+fn successor(name: Box<[u8]>) -> Box<[u8]> {
     let mut next = name.into_vec();
     next.push(0);
     next.into()

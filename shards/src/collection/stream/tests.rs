@@ -1,4 +1,4 @@
-//! Streams against a map, their packed form, and what removing them gives back.
+//! Tests streams against a map model, their packed encoding, and the memory freed by removals.
 
 use super::*;
 use crate::collection::snapshot_cursor::Budget;
@@ -6,26 +6,26 @@ use crate::storage::heap::Heap;
 use proptest::prelude::*;
 use std::ops::{Bound, ControlFlow};
 
-type Words = Vec<(Vec<u8>, Vec<u8>)>;
+type FieldPairs = Vec<(Vec<u8>, Vec<u8>)>;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// So many entries, each so far behind the last.
-    Add(u64, u64, Words, usize),
-    /// The entry of this number.
+    /// Appends several entries, each with this offset from the last ID.
+    Add(u64, u64, FieldPairs, usize),
+    /// Removes the nth entry.
     Remove(usize),
     Trim(bool, usize, usize),
     Group(u8),
-    /// A consumer is given so many, or acknowledges some.
-    Give(u8, u8, usize),
+    /// Delivers this many entries to a consumer.
+    Deliver(u8, u8, usize),
     Acknowledge(u8, usize),
-    Leave(u8, u8),
-    /// As `XSETID` does it: identifiers that were trimmed away may come again.
+    RemoveConsumer(u8, u8),
+    /// Like `XSETID`, so that trimmed IDs can be reused.
     SetLast,
 }
 
-/// Few names, so that many entries have the same; values around the edges of lengths and of nodes.
-fn fields() -> impl Strategy<Value = Words> {
+/// Few names, so that many entries share them. Values are near the varint and node size boundaries.
+fn fields() -> impl Strategy<Value = FieldPairs> {
     let name = prop::sample::select(vec![&b"a"[..], b"b", b"", b"temperature"]).prop_map(<[u8]>::to_vec);
     let length = prop_oneof![10 => 0..12usize, 2 => 100..140usize, 1 => 4000..5000usize];
     prop::collection::vec((name, length.prop_map(|length| vec![b'v'; length])), 1..4)
@@ -33,24 +33,26 @@ fn fields() -> impl Strategy<Value = Words> {
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        8 => (0..3u64, 0..4u64, fields(), prop_oneof![1..4usize, 1..250usize]).prop_map(|(ms, seq, words, times)| Step::Add(ms, seq, words, times)),
+        8 => (0..3u64, 0..4u64, fields(), prop_oneof![1..4usize, 1..250usize])
+            .prop_map(|(ms, seq, field_pairs, times)| Step::Add(ms, seq, field_pairs, times)),
         4 => any::<usize>().prop_map(Step::Remove),
-        2 => (any::<bool>(), 0..300usize, prop_oneof![Just(usize::MAX), 0..200usize]).prop_map(|(rough, keep, most)| Step::Trim(rough, keep, most)),
+        2 => (any::<bool>(), 0..300usize, prop_oneof![Just(usize::MAX), 0..200usize])
+            .prop_map(|(rough, keep, most)| Step::Trim(rough, keep, most)),
         2 => (0..3u8).prop_map(Step::Group),
-        4 => (0..3u8, 0..3u8, 0..50usize).prop_map(|(group, consumer, count)| Step::Give(group, consumer, count)),
+        4 => (0..3u8, 0..3u8, 0..50usize).prop_map(|(group, consumer, count)| Step::Deliver(group, consumer, count)),
         3 => (0..3u8, any::<usize>()).prop_map(|(group, nth)| Step::Acknowledge(group, nth)),
-        1 => (0..3u8, 0..3u8).prop_map(|(group, consumer)| Step::Leave(group, consumer)),
+        1 => (0..3u8, 0..3u8).prop_map(|(group, consumer)| Step::RemoveConsumer(group, consumer)),
         1 => Just(Step::SetLast),
     ]
 }
 
-type Model = BTreeMap<EntryId, Words>;
+type Model = BTreeMap<EntryId, FieldPairs>;
 
-fn pairs(words: &Words) -> impl ExactSizeIterator<Item = (&[u8], &[u8])> + Clone {
-    words.iter().map(|(name, value)| (&name[..], &value[..]))
+fn pairs(field_pairs: &FieldPairs) -> impl ExactSizeIterator<Item = (&[u8], &[u8])> + Clone {
+    field_pairs.iter().map(|(name, value)| (&name[..], &value[..]))
 }
 
-fn shown(stream: &Stream, from: EntryId, to: EntryId, toward: Toward) -> Vec<(EntryId, Words)> {
+fn visited(stream: &Stream, from: EntryId, to: EntryId, toward: Toward) -> Vec<(EntryId, FieldPairs)> {
     let mut all = Vec::new();
     stream.entries().visit(from, to, toward, &mut |Entry { id, fields }| {
         all.push((id, fields.map(|(name, value)| (name.to_vec(), value.to_vec())).collect()));
@@ -61,12 +63,12 @@ fn shown(stream: &Stream, from: EntryId, to: EntryId, toward: Toward) -> Vec<(En
 
 fn apply(stream: &mut Stream, model: &mut Model, limits: NodeLimits, step: Step) {
     match step {
-        Step::Add(ms, seq, words, times) => {
+        Step::Add(ms, seq, field_pairs, times) => {
             for _ in 0..times {
                 let last = stream.last();
                 let id = EntryId { ms: last.ms + ms, seq: if ms > 0 { seq } else { last.seq + seq + 1 } };
-                stream.push(limits, id, pairs(&words));
-                model.insert(id, words.clone());
+                stream.push(limits, id, pairs(&field_pairs));
+                model.insert(id, field_pairs.clone());
             }
         }
         Step::Remove(nth) => {
@@ -80,7 +82,7 @@ fn apply(stream: &mut Stream, model: &mut Model, limits: NodeLimits, step: Step)
                 Some(first) if most % 2 == 0 => Keep::From(*first),
                 _ => Keep::Last(keep),
             };
-            // The limit is only ever given to a rough one.
+            // Only an approximate trim has a limit.
             let (removed, cut) = stream.trim(&Trim { keep, is_rough, most: if is_rough { most } else { usize::MAX } });
             cut.iter().for_each(Stream::check);
             let due = match keep {
@@ -92,7 +94,7 @@ fn apply(stream: &mut Stream, model: &mut Model, limits: NodeLimits, step: Step)
         }
         Step::Group(group) if stream.group(&[group]).is_none() => stream.add_group(&[group], Group::new(EntryId::MIN, Some(0))),
         Step::Group(group) => drop(stream.remove_group(&[group])),
-        Step::Give(group, consumer, count) if stream.group(&[group]).is_some() => stream.edit_group(&[group], |group, reading| {
+        Step::Deliver(group, consumer, count) if stream.group(&[group]).is_some() => stream.edit_group(&[group], |group, reading| {
             let consumer = group.find(&[consumer]).unwrap_or_else(|| group.add(&[consumer], 5));
             let mut given = Vec::new();
             reading.entries.visit(group.last.next().unwrap(), EntryId::MAX, Toward::Newer, &mut |entry| {
@@ -110,12 +112,12 @@ fn apply(stream: &mut Stream, model: &mut Model, limits: NodeLimits, step: Step)
             assert_eq!(id.is_some_and(|id| group.acknowledge(id)), len > 0);
             assert_eq!(group.pending_len(), len.saturating_sub(1));
         }),
-        Step::Leave(group, consumer) if stream.group(&[group]).is_some() => stream.edit_group(&[group], |group, _| {
+        Step::RemoveConsumer(group, consumer) if stream.group(&[group]).is_some() => stream.edit_group(&[group], |group, _| {
             let len = group.pending_len();
             let left = group.find(&[consumer]).map_or(0, |consumer| group.remove(consumer));
             assert_eq!(group.pending_len(), len - left);
         }),
-        Step::Give(..) | Step::Acknowledge(..) | Step::Leave(..) => {}
+        Step::Deliver(..) | Step::Acknowledge(..) | Step::RemoveConsumer(..) => {}
         Step::SetLast => {
             let last = stream.entries().last_id().unwrap_or_default().max(stream.last_removed());
             stream.set_last(last, None, None);
@@ -127,7 +129,9 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn a_stream_is_a_map(steps in prop::collection::vec(step(), 1..40), entries in 0..12usize, bytes in prop_oneof![Just(0usize), Just(4096)]) {
+    fn stream_matches_model(
+        steps in prop::collection::vec(step(), 1..40), entries in 0..12usize, bytes in prop_oneof![Just(0usize), Just(4096)]
+    ) {
         let limits = NodeLimits { bytes, entries };
         let (mut stream, mut model) = (Stream::default(), Model::new());
         for step in steps {
@@ -136,23 +140,23 @@ proptest! {
             prop_assert_eq!(stream.entries().len(), model.len());
             prop_assert_eq!(stream.entries().last_id(), model.last_key_value().map(|(id, _)| *id));
         }
-        let all: Vec<(EntryId, Words)> = model.clone().into_iter().collect();
-        prop_assert_eq!(&shown(&stream, EntryId::MIN, EntryId::MAX, Toward::Newer), &all);
+        let all: Vec<(EntryId, FieldPairs)> = model.clone().into_iter().collect();
+        prop_assert_eq!(&visited(&stream, EntryId::MIN, EntryId::MAX, Toward::Newer), &all);
         for (from, to) in [(0, 1), (all.len() / 3, all.len() / 2), (all.len() / 2, all.len())] {
             let bound = |at: usize| all.get(at).map_or(EntryId::MAX, |(id, _)| *id);
             let (from, to) = (bound(from), bound(to).previous().unwrap_or_default());
             let part: Vec<_> = if from > to { vec![] } else { model.range((Bound::Included(from), Bound::Included(to))).collect() };
-            let part: Vec<_> = part.into_iter().map(|(id, words)| (*id, words.clone())).collect();
-            prop_assert_eq!(&shown(&stream, from, to, Toward::Newer), &part);
-            prop_assert_eq!(shown(&stream, from, to, Toward::Older), part.into_iter().rev().collect::<Vec<_>>());
+            let part: Vec<_> = part.into_iter().map(|(id, field_pairs)| (*id, field_pairs.clone())).collect();
+            prop_assert_eq!(&visited(&stream, from, to, Toward::Newer), &part);
+            prop_assert_eq!(visited(&stream, from, to, Toward::Older), part.into_iter().rev().collect::<Vec<_>>());
         }
-        for (id, words) in all.iter().step_by(7) {
-            let found = stream.entries().get(*id).expect("it is there");
-            prop_assert!(found.fields.eq(pairs(words)));
+        for (id, field_pairs) in all.iter().step_by(7) {
+            let found = stream.entries().get(*id).expect("the entry exists");
+            prop_assert!(found.fields.eq(pairs(field_pairs)));
         }
-        // Outside it is the same, whatever the nodes are.
+        // The packed form does not depend on node boundaries.
         let packed = stream.pack(Moments::Told);
-        let again = Stream::unpack(&packed, NodeLimits::default()).expect("packed by us");
+        let again = Stream::unpack(&packed, NodeLimits::default()).expect("the stream was just packed");
         again.check();
         prop_assert_eq!(again.pack(Moments::Told), packed);
         while stream.free_some(50) > 0 {
@@ -162,16 +166,16 @@ proptest! {
     }
 
     #[test]
-    fn a_stream_leaves_as_it_was(
+    fn snapshot_has_contents_at_its_start(
         first in prop::collection::vec(step(), 1..30), then in prop::collection::vec((step(), 0..4usize), 0..80),
-        len in 1..60usize, entries in 1..12usize, goes_on: bool
+        len in 1..60usize, entries in 1..12usize, finishes: bool
     ) {
         let limits = NodeLimits { bytes: 4096, entries };
         let (mut stream, mut model) = (Stream::default(), Model::new());
         first.into_iter().for_each(|step| apply(&mut stream, &mut model, limits, step));
         if stream.is_longer_than(0, 0) {
             let expected = stream.pack(Moments::Told);
-            stream.begin_leaving();
+            stream.begin_snapshot();
             let (mut left, mut rest, mut changes) = (Stream::default(), None, then.into_iter());
             while rest.is_none_or(|rest: StreamRest| !rest.is_over()) {
                 let parts = match changes.next() {
@@ -180,13 +184,13 @@ proptest! {
                         stream.check();
                         parts
                     }
-                    None if goes_on => 1,
+                    None if finishes => 1,
                     None => break,
                 };
                 for _ in 0..parts {
-                    let Some(part) = stream.leave(Budget { len, bytes: 1000 }) else { continue };
-                    prop_assert!(rest.is_none_or(|before| part.rest < before), "{:?} behind {:?}", part.rest, rest);
-                    prop_assert!(left.take_in(&part.packed, NodeLimits::default()).is_some());
+                    let Some(part) = stream.emit_next(Budget { len, bytes: 1000 }) else { continue };
+                    prop_assert!(rest.is_none_or(|before| part.rest < before), "{:?} after {:?}", part.rest, rest);
+                    prop_assert!(left.append_part(&part.packed, NodeLimits::default()).is_some());
                     left.check();
                     rest = Some(part.rest);
                     if part.rest.is_over() {
@@ -197,24 +201,24 @@ proptest! {
             if rest.is_some_and(|rest| rest.is_over()) {
                 prop_assert_eq!(left.pack(Moments::Told), expected);
             }
-            let mut gone = stream.end_leaving().expect("it was leaving");
-            while gone.free_some(20) > 0 {}
-            prop_assert_eq!((gone.weight(), gone.entries().bytes(), gone.group_bytes), (0, 0, 0));
+            let mut garbage = stream.end_snapshot().expect("a snapshot was in progress");
+            while garbage.free_some(20) > 0 {}
+            prop_assert_eq!((garbage.weight(), garbage.entries().bytes(), garbage.group_bytes), (0, 0, 0));
         }
         stream.check();
         prop_assert_eq!(stream.entries().len(), model.len());
     }
 
     #[test]
-    fn bytes_that_lie_are_refused(steps in prop::collection::vec(step(), 1..6), at: usize, bit in 0..8u32) {
+    fn malformed_bytes_are_rejected(steps in prop::collection::vec(step(), 1..6), at: usize, bit in 0..8u32) {
         let (mut stream, mut model) = (Stream::default(), Model::new());
         steps.into_iter().for_each(|step| apply(&mut stream, &mut model, NodeLimits::default(), step));
         let packed = stream.pack(Moments::Told);
-        prop_assert!(Stream::unpack(&packed[..at % packed.len()], NodeLimits::default()).is_none(), "cut");
-        prop_assert!(Stream::unpack(&[&packed[..], b"\0"].concat(), NodeLimits::default()).is_none(), "and more");
+        prop_assert!(Stream::unpack(&packed[..at % packed.len()], NodeLimits::default()).is_none(), "truncated");
+        prop_assert!(Stream::unpack(&[&packed[..], b"\0"].concat(), NodeLimits::default()).is_none(), "trailing bytes");
         let mut other = packed.clone();
         other[at % packed.len()] ^= 1 << bit;
-        // What is still a stream has one form.
+        // Anything that still decodes is canonical.
         if let Some(stream) = Stream::unpack(&other, NodeLimits::default()) {
             stream.check();
             prop_assert_eq!(stream.pack(Moments::Told), other);
@@ -223,7 +227,7 @@ proptest! {
 }
 
 #[test]
-fn the_packed_form_is_for_ever() {
+fn packed_layout_is_stable() {
     let mut stream = Stream::default();
     for (ms, value) in [(5, b"x"), (5, b"y"), (7, b"z")] {
         let id = EntryId { ms, seq: stream.last().seq + 1 };
@@ -242,7 +246,7 @@ fn the_packed_form_is_for_ever() {
 }
 
 #[test]
-fn a_stream_of_one_short_entry_is_small_and_what_goes_gives_its_memory_back() {
+fn tiny_stream_is_small_and_removals_free_memory() {
     let mut stream = Stream::default();
     stream.push(NodeLimits::default(), EntryId { ms: 1, seq: 1 }, [(&b"field"[..], &b"value"[..])].into_iter());
     assert!(stream.bytes() < 700, "{} bytes", stream.bytes());
@@ -257,11 +261,11 @@ fn a_stream_of_one_short_entry_is_small_and_what_goes_gives_its_memory_back() {
     }
     shard.check();
     let cut = shard.edit_stream(db, &key, found, |stream| stream.trim(&Trim { keep: Keep::Last(5), is_rough: false, most: usize::MAX }).1);
-    shard.doom_stream_part(cut.expect("many nodes are taken apart later"));
+    shard.doom_stream_part(cut.expect("a large trim is freed later"));
     shard.check();
     shard.delete(db, &key, 1);
-    while shard.larges.has_doomed() {
-        shard.free_doomed_larges(100);
+    while shard.larges.has_pending_free() {
+        shard.free_pending_larges(100);
         shard.check();
     }
     assert_eq!(shard.memory().directories, shard.memory().directories.min(before + 4096));

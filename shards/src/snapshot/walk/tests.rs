@@ -1,4 +1,4 @@
-//! Random histories while a partition is walked: what comes out is a frozen copy of what it was.
+//! Runs random changes during a partition scan, whose output must equal the partition at its start.
 
 use super::*;
 use crate::evict::{Eviction, Lfu};
@@ -16,7 +16,7 @@ fn shard() -> Shard {
     Shard::new(ShardConfig { key_seed: KeySeed::new(11), chance_seed: 12, db_count: DBS })
 }
 
-/// Database and key to value and deadline.
+/// Maps database and key to value and expiry time.
 type Frozen = BTreeMap<(u16, Vec<u8>), (Vec<u8>, Option<u64>)>;
 
 fn frozen(shard: &Shard, partition: PartitionId, now: u64) -> Frozen {
@@ -37,13 +37,13 @@ fn frozen(shard: &Shard, partition: PartitionId, now: u64) -> Frozen {
     all
 }
 
-/// What a walk gave, each record once.
-fn thawed(items: &[u8]) -> Frozen {
+/// Decodes a scan's output, asserting that no record repeats.
+fn decode(items: &[u8]) -> Frozen {
     let (mut left, mut all, mut assembly) = (items, Frozen::new(), super::super::Assembly::default());
     while let Some(item) = SnapshotItem::take(&mut left).unwrap() {
         if let Some((db, record, _)) = assembly.add(&item).unwrap() {
-            let kept = (record.value().to_vec(), record.deadline().map(|at| at.0));
-            assert!(all.insert((db.0, record.key().to_vec()), kept).is_none(), "{:?} left twice", record.key());
+            let value = (record.value().to_vec(), record.deadline().map(|at| at.0));
+            assert!(all.insert((db.0, record.key().to_vec()), value).is_none(), "{:?} was emitted twice", record.key());
         }
     }
     all
@@ -86,7 +86,7 @@ fn change() -> impl Strategy<Value = (u16, Change)> {
     (0..DBS, change)
 }
 
-/// Most keys are in the walked partition, some are not.
+/// Most keys are in the scanned partition, some are not.
 fn key_bytes(key: u16) -> Vec<u8> {
     if key % 11 == 10 { format!("other:{key}").into_bytes() } else { format!("{{w}}{key}").into_bytes() }
 }
@@ -138,21 +138,21 @@ fn apply(shard: &mut Shard, db: Db, change: &Change, salt: usize, now: &mut u64)
     }
 }
 
-/// A walk, and what it must give.
-struct Watched {
+/// A scan and its expected output.
+struct CheckedScan {
     expected: Frozen,
     clock_ms: u64,
     out: Vec<u8>,
 }
 
-impl Watched {
-    fn begin(shard: &mut Shard, partition: PartitionId, now: u64) -> Watched {
+impl CheckedScan {
+    fn begin(shard: &mut Shard, partition: PartitionId, now: u64) -> CheckedScan {
         shard.snapshot_begin(partition, now);
-        Watched { expected: frozen(shard, partition, now), clock_ms: now, out: Vec::new() }
+        CheckedScan { expected: frozen(shard, partition, now), clock_ms: now, out: Vec::new() }
     }
 
     fn check(self, partition: PartitionId, count: u64, digest: u64) {
-        assert_eq!(thawed(&self.out), self.expected);
+        assert_eq!(decode(&self.out), self.expected);
         assert_eq!(count, self.expected.len() as u64);
         let (mut tally, mut left, mut loaded) = (Tally::default(), &self.out[..], shard());
         while let Some(item) = SnapshotItem::take(&mut left).unwrap() {
@@ -174,7 +174,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(120))]
 
     #[test]
-    fn a_walk_gives_a_frozen_copy_whatever_happens_meanwhile(
+    fn snapshot_is_isolated_from_concurrent_changes(
         before in prop::collection::vec(change(), 0..150), during in prop::collection::vec(change(), 0..300)
     ) {
         let (mut shard, mut now) = (shard(), START);
@@ -185,21 +185,21 @@ proptest! {
                 apply(&mut shard, Db(*db), change, salt, &mut now);
             }
         }
-        let mut watched = Watched::begin(&mut shard, partition, now);
+        let mut scan = CheckedScan::begin(&mut shard, partition, now);
         let last = [(0, Change::Step { records: usize::MAX, bytes: usize::MAX })];
         for (salt, (db, change)) in during.iter().chain(last.iter().cycle().take(20)).enumerate() {
             let Change::Step { records, bytes } = *change else {
                 apply(&mut shard, Db(*db), change, salt + 1000, &mut now);
                 continue;
             };
-            match shard.snapshot_step(records, bytes, &mut watched.out) {
+            match shard.snapshot_step(records, bytes, &mut scan.out) {
                 Step::More => {}
                 Step::Done { count, digest } => {
-                    watched.check(partition, count, digest);
+                    scan.check(partition, count, digest);
                     prop_assert_eq!(shard.snapshot_bytes(), 0);
-                    watched = Watched::begin(&mut shard, partition, now);
+                    scan = CheckedScan::begin(&mut shard, partition, now);
                 }
-                Step::Restart => watched = Watched::begin(&mut shard, partition, now),
+                Step::Restart => scan = CheckedScan::begin(&mut shard, partition, now),
             }
         }
         shard.check();
@@ -233,10 +233,9 @@ fn a_step_keeps_to_its_budget() {
     }
 }
 
-/// A long record leaves slice by slice; what changes one that has begun makes the rest leave at once, and one that has not,
-/// all of it.
+/// A long record is emitted in slices. A write emits the rest of it at once, or all of it if it has not been started.
 #[test]
-fn long_records_leave_in_slices() {
+fn long_records_are_emitted_in_slices() {
     let mut shard = shard();
     let partition = PartitionId::of(Slot::of(b"w"));
     let value = |salt: u8| vec![salt; 2 * RECORD_BYTES_WHOLE_MAX];
@@ -245,38 +244,38 @@ fn long_records_leave_in_slices() {
         let key = shard.key(bytes.as_bytes());
         shard.put(Db(0), &key, Kind::String, &value(index), Expiry::At(Deadline(START + 1000)), START);
     }
-    let mut watched = Watched::begin(&mut shard, partition, START);
-    assert_eq!(shard.snapshot_step(100, SLICE_BYTES / 2, &mut watched.out), Step::More);
-    while watched.out.is_empty() {
-        assert_eq!(shard.snapshot_step(100, SLICE_BYTES / 2, &mut watched.out), Step::More);
+    let mut scan = CheckedScan::begin(&mut shard, partition, START);
+    assert_eq!(shard.snapshot_step(100, SLICE_BYTES / 2, &mut scan.out), Step::More);
+    while scan.out.is_empty() {
+        assert_eq!(shard.snapshot_step(100, SLICE_BYTES / 2, &mut scan.out), Step::More);
     }
-    assert!(watched.out.len() < SLICE_BYTES + 100);
+    assert!(scan.out.len() < SLICE_BYTES + 100);
     for index in 0..4u8 {
         let bytes = format!("{{w}}{index}");
         let key = shard.key(bytes.as_bytes());
         if index % 2 == 0 { shard.resize(Db(0), &key, 5, START).fill(9) } else { assert!(shard.delete(Db(0), &key, START)) }
     }
-    let Step::Done { count, digest } = shard.snapshot_step(100, usize::MAX, &mut watched.out) else { panic!("there is nothing left") };
-    watched.check(partition, count, digest);
+    let Step::Done { count, digest } = shard.snapshot_step(100, usize::MAX, &mut scan.out) else { panic!("the scan should be done") };
+    scan.check(partition, count, digest);
 }
 
-/// A database emptied behind the walk's back changes nothing that was given.
+/// Flushing a database that has been scanned does not affect the output.
 #[test]
-fn only_what_is_not_walked_yet_is_begun_again() {
+fn only_unscanned_databases_force_a_restart() {
     let mut shard = shard();
     let partition = PartitionId::of(Slot::of(b"w"));
     let key = shard.key(b"{w}1");
     for db in [0, 2] {
         shard.put(Db(db), &key, Kind::String, b"v", Expiry::Never, START);
     }
-    let mut watched = Watched::begin(&mut shard, partition, START);
-    assert_eq!(shard.snapshot_step(1, 1, &mut watched.out), Step::More);
+    let mut scan = CheckedScan::begin(&mut shard, partition, START);
+    assert_eq!(shard.snapshot_step(1, 1, &mut scan.out), Step::More);
     shard.clear(Db(0));
     shard.clear(Db(1));
-    let Step::Done { count: 2, digest } = shard.snapshot_step(9, 1 << 20, &mut watched.out) else { panic!("both were there") };
-    watched.check(partition, 2, digest);
+    let Step::Done { count: 2, digest } = shard.snapshot_step(9, 1 << 20, &mut scan.out) else { panic!("expected both records") };
+    scan.check(partition, 2, digest);
 
-    // What was walked comes where it was not: it would be given twice.
+    // Swapping a scanned database with an unscanned one would emit its records twice.
     shard.put(Db(0), &key, Kind::String, b"v", Expiry::Never, START);
     shard.snapshot_begin(partition, START);
     assert_eq!(shard.snapshot_step(1, 1, &mut Vec::new()), Step::More);

@@ -16,10 +16,10 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::ptr::NonNull;
 
-/// One page: large enough that the longest tail no stride divides is small, small enough to empty now and then.
+/// The page size: large enough that little is wasted after the last slot, small enough that pages regularly become empty.
 pub(crate) const PAGE_BYTES: usize = 1 << 16;
 
-/// Empty pages kept warm at least, so that a set that breathes does not fault all the time.
+/// The minimum number of free pages kept resident, so that oscillating usage does not fault repeatedly.
 const WARM_PAGES_MIN: usize = 32;
 
 /// The kernel page size that backs an arena.
@@ -46,7 +46,7 @@ pub(crate) struct Arena {
     cold: BinaryHeap<Reverse<u32>>,
     /// State of each huge-page region used so far.
     steps: Vec<Step>,
-    ground: Prefaulter,
+    prefaulter: Prefaulter,
 }
 
 /// A region of the arena the size of one huge page.
@@ -58,24 +58,24 @@ struct Step {
     is_split: bool,
 }
 
-// SAFETY: the range belongs to this value alone; nothing about it is tied to the thread that reserved it.
+// SAFETY: this value owns the range exclusively, and the range is not tied to the thread that reserved it.
 unsafe impl Send for Arena {}
 
 impl Arena {
-    /// Reserves addresses for at most `pages_max` pages; fewer where the process may not have so many.
+    /// Reserves address space for `pages_max` pages, or fewer if the process's limits require it.
     ///
     /// # Panics
-    /// If not even 64 MiB of addresses can be had: there is nothing a shard could do then.
+    /// If not even 64 MiB can be reserved, since a shard cannot run without that.
     pub(crate) fn reserve(pages_max: u32, size: PageSize) -> Arena {
         let mut pages = pages_max;
         loop {
-            // Opening step by step costs a quarter of a millisecond a step on some machines, so it is the second choice.
+            // Making the range accessible step by step costs 0.25 ms per step on some machines, so it is the fallback.
             for opened in [true, false] {
-                if let Some(base) = machine::reserve(pages as usize * PAGE_BYTES, opened, size) {
+                if let Some(base) = sys::reserve(pages as usize * PAGE_BYTES, opened, size) {
                     let open = if opened { pages } else { 0 };
-                    let ground = Prefaulter::new(base.as_ptr(), pages);
+                    let prefaulter = Prefaulter::new(base.as_ptr(), pages);
                     let (warm, cold) = (BinaryHeap::new(), BinaryHeap::new());
-                    return Arena { base, reserved: pages, open, fresh: 1, warm, cold, steps: Vec::new(), ground };
+                    return Arena { base, reserved: pages, open, fresh: 1, warm, cold, steps: Vec::new(), prefaulter };
                 }
             }
             assert!(pages > 1024, "cannot reserve 64 MiB of addresses for a shard; see `ulimit -v`");
@@ -94,15 +94,15 @@ impl Arena {
         address.addr().wrapping_sub(self.base().addr()) < self.reserved as usize * PAGE_BYTES
     }
 
-    /// Where this range is prepared ahead of need.
-    pub(crate) fn ground(&self) -> Prefaulter {
-        self.ground.clone()
+    /// The prefaulter of this range.
+    pub(crate) fn prefaulter(&self) -> Prefaulter {
+        self.prefaulter.clone()
     }
 
-    /// An empty page, `None` when the range is used up. Its bytes are whatever they were.
+    /// Allocates a page with arbitrary contents, or returns `None` if the range is exhausted.
     pub(crate) fn take(&mut self) -> Option<u32> {
-        let given_back = self.warm.pop().or_else(|| self.cold.pop()).map(|Reverse(page)| page);
-        let page = given_back.or_else(|| self.take_fresh())?;
+        let reused = self.warm.pop().or_else(|| self.cold.pop()).map(|Reverse(page)| page);
+        let page = reused.or_else(|| self.take_fresh())?;
         let step = (page / STEP_PAGES) as usize;
         if step == self.steps.len() {
             self.steps.push(Step::default());
@@ -111,7 +111,7 @@ impl Arena {
         Some(page)
     }
 
-    /// A page that was never handed out.
+    /// Allocates a page that has never been used.
     fn take_fresh(&mut self) -> Option<u32> {
         if self.fresh == self.reserved {
             return None;
@@ -119,7 +119,7 @@ impl Arena {
         if self.fresh >= self.open {
             let pages = STEP_PAGES.min(self.reserved - self.open);
             // SAFETY: `open..open + pages` lies within the reserved range, because `open < reserved`.
-            let opened = unsafe { machine::open(self.base().add(self.open as usize * PAGE_BYTES), pages as usize * PAGE_BYTES) };
+            let opened = unsafe { sys::open(self.base().add(self.open as usize * PAGE_BYTES), pages as usize * PAGE_BYTES) };
             if !opened {
                 return None;
             }
@@ -128,13 +128,13 @@ impl Arena {
         self.fresh += 1;
         let page = self.fresh - 1;
         if page == 1 || page.is_multiple_of(STEP_PAGES) {
-            self.ground.begin(page / STEP_PAGES);
+            self.prefaulter.begin(page / STEP_PAGES);
         }
         Some(page)
     }
 
-    /// Takes back an empty page that [`Arena::take`] gave.
-    pub(crate) fn give(&mut self, page: u32) {
+    /// Frees an empty page from [`Arena::take`].
+    pub(crate) fn free(&mut self, page: u32) {
         debug_assert!(page > 0 && page < self.fresh);
         let step = page / STEP_PAGES;
         self.steps[step as usize].used -= 1;
@@ -143,7 +143,7 @@ impl Arena {
         } else {
             self.discard(page);
         }
-        self.mend_if_empty(step);
+        self.release_region_if_empty(step);
     }
 
     /// Returns a bounded number of warm pages to the operating system. Returns the free page that [`Arena::take`] yields next, which
@@ -152,7 +152,7 @@ impl Arena {
         for _ in 0..WARM_PAGES_MIN {
             let Some(Reverse(page)) = self.warm.pop() else { break };
             self.discard(page);
-            self.mend_if_empty(page / STEP_PAGES);
+            self.release_region_if_empty(page / STEP_PAGES);
         }
         self.warm.peek().or(self.cold.peek()).map(|page| page.0)
     }
@@ -166,24 +166,24 @@ impl Arena {
 
     fn discard(&mut self, page: u32) {
         // SAFETY: the page is accessible and free, so nothing refers to its bytes.
-        unsafe { machine::discard(self.base().add(page as usize * PAGE_BYTES), PAGE_BYTES) };
+        unsafe { sys::discard(self.base().add(page as usize * PAGE_BYTES), PAGE_BYTES) };
         self.cold.push(Reverse(page));
         self.steps[(page / STEP_PAGES) as usize].is_split = true;
     }
 
-    fn mend_if_empty(&mut self, step: u32) {
+    fn release_region_if_empty(&mut self, step: u32) {
         let Step { used, is_split } = self.steps[step as usize];
         if used == 0 && is_split && (step + 1) * STEP_PAGES <= self.fresh {
-            self.mend(step);
+            self.release_region(step);
         }
     }
 
-    /// Gives a step back as a whole, all of whose pages are empty. Since Linux 6.14 the table of its small pages goes with them, which
-    /// is what stands in the way of a huge one. About 2 us, for 32 pages that were emptied.
-    fn mend(&mut self, step: u32) {
+    /// Releases a fully empty huge-page region as a whole. Since Linux 6.14 this also frees its small-page table, which would otherwise
+    /// prevent a huge page. Takes about 2 us per 32 emptied pages.
+    fn release_region(&mut self, step: u32) {
         let start = (step * STEP_PAGES) as usize * PAGE_BYTES;
-        // SAFETY: every page of the step was begun and is empty: nobody refers to its bytes, and nobody prepares them any more.
-        unsafe { machine::discard(self.base().add(start), STEP_PAGES as usize * PAGE_BYTES) };
+        // SAFETY: every page of the region has been allocated before and is now free, so nothing refers to its bytes or prefaults them.
+        unsafe { sys::discard(self.base().add(start), STEP_PAGES as usize * PAGE_BYTES) };
         let cold = &mut self.cold;
         self.warm.retain(|page| {
             let stays = page.0 / STEP_PAGES != step;
@@ -195,13 +195,13 @@ impl Arena {
         self.steps[step as usize].is_split = false;
     }
 
-    /// Pages in somebody's hands.
+    /// The number of allocated pages.
     pub(crate) fn pages_used(&self) -> usize {
         self.fresh as usize - 1 - self.warm.len() - self.cold.len()
     }
 
-    /// Whether only a sixteenth, or 64 MiB, of the range can still be given: then nothing may grow, whatever the budget says.
-    /// What is left is for the command under way, for tables that split, and for slots of other sizes.
+    /// Whether less than a sixteenth of the range, or 64 MiB, is free. Nothing may grow then, regardless of the budget. The remainder is
+    /// reserved for the running command, table splits and slots of other sizes.
     #[inline]
     pub(crate) fn is_almost_full(&self) -> bool {
         const PAGES_SPARE: usize = 1024;
@@ -209,7 +209,7 @@ impl Arena {
         left < PAGES_SPARE.min(self.reserved as usize / 16)
     }
 
-    /// Bytes of pages that are backed by memory, used or kept warm. Not those that were only prepared.
+    /// The size of allocated and warm pages. Excludes pages that are only prefaulted.
     pub(crate) fn bytes_resident(&self) -> usize {
         (self.fresh as usize - 1 - self.cold.len()) * PAGE_BYTES
     }
@@ -217,33 +217,33 @@ impl Arena {
 
 impl Drop for Arena {
     fn drop(&mut self) {
-        self.ground.end();
+        self.prefaulter.end();
         // SAFETY: the range was reserved with this length, and nothing borrowed from it can outlive its owner.
-        unsafe { machine::release(self.base, self.reserved as usize * PAGE_BYTES) }
+        unsafe { sys::release(self.base, self.reserved as usize * PAGE_BYTES) }
     }
 }
 
-/// Gives memory to a part of a range that may be used by others meanwhile; no byte of it changes. Whether the kernel can do
-/// it (Linux 5.14). Lack of memory is not told: who writes there will hear of it.
+/// Prefaults part of a range without changing its bytes, so other threads may use it meanwhile. Returns whether the kernel supports this
+/// (Linux 5.14). Running out of memory is not reported; it surfaces on the first write.
 pub(super) fn populate(start: *mut u8, bytes: usize) -> bool {
-    machine::populate(start, bytes)
+    sys::populate(start, bytes)
 }
 
-/// The few calls that deal in address ranges.
+/// System calls on address ranges.
 #[cfg(not(miri))]
-mod machine {
+mod sys {
     use super::PageSize;
     use std::ptr::NonNull;
 
     const ALIGN_BYTES: usize = 2 << 20;
 
-    /// Addresses aligned to a huge page. Memory comes with the first touch; where the kernel wants to have promised all of
-    /// it beforehand, only what is not `opened` can be had.
+    /// Reserves addresses aligned to a huge page. Memory is allocated on first touch. Under strict overcommit accounting, only a range that
+    /// is not `opened` can be reserved.
     pub(super) fn reserve(bytes: usize, opened: bool, size: PageSize) -> Option<NonNull<u8>> {
         let whole = bytes + ALIGN_BYTES;
         let protection = if opened { libc::PROT_READ | libc::PROT_WRITE } else { libc::PROT_NONE };
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
-        // SAFETY: a new anonymous mapping at an address of the kernel's choice touches nothing of ours.
+        // SAFETY: a new anonymous mapping at a kernel-chosen address overlaps no existing memory.
         let start = unsafe { libc::mmap(std::ptr::null_mut(), whole, protection, flags, -1, 0) };
         if start == libc::MAP_FAILED {
             return None;
@@ -251,8 +251,8 @@ mod machine {
         let start = start.cast::<u8>();
         let before = start.align_offset(ALIGN_BYTES);
         let after = ALIGN_BYTES - before;
-        // SAFETY: both pieces lie in the mapping just made, outside the aligned part, and nobody has seen them. The advice
-        // concerns the aligned part only and changes no byte; where it is refused, small pages serve.
+        // SAFETY: both unmapped pieces lie in the new mapping, outside the aligned part, and nothing refers to them. The advice covers only
+        // the aligned part and changes no byte; if it fails, small pages are used.
         unsafe {
             let advice = if size == PageSize::Huge { libc::MADV_HUGEPAGE } else { libc::MADV_NOHUGEPAGE };
             libc::madvise(start.add(before).cast(), bytes, advice);
@@ -266,45 +266,44 @@ mod machine {
         }
     }
 
-    /// Makes a part of a reserved range accessible. Whether the kernel agreed.
+    /// Makes part of a reserved range accessible. Returns whether that succeeded.
     ///
     /// # Safety
     /// The part lies within one reserved range.
     pub(super) unsafe fn open(start: *mut u8, bytes: usize) -> bool {
-        // SAFETY: promised by the caller; changing the protection of an unused part disturbs nobody.
+        // SAFETY: guaranteed by the caller; changing the protection of an unused part affects nothing else.
         unsafe { libc::mprotect(start.cast(), bytes, libc::PROT_READ | libc::PROT_WRITE) == 0 }
     }
 
-    /// As the function of the same name above.
+    /// See [`super::populate`].
     pub(super) fn populate(start: *mut u8, bytes: usize) -> bool {
-        // SAFETY: this advice changes no byte that anybody could read; where nothing is mapped, or the part is not open, it
-        // fails.
+        // SAFETY: this advice changes no readable byte, and fails if the part is unmapped or inaccessible.
         let result = unsafe { libc::madvise(start.cast(), bytes, libc::MADV_POPULATE_WRITE) };
         result == 0 || std::io::Error::last_os_error().raw_os_error() != Some(libc::EINVAL)
     }
 
-    /// Gives memory back while keeping the addresses; what is read there next is zero.
+    /// Releases memory but keeps the addresses, which then read as zero.
     ///
     /// # Safety
-    /// Nobody holds references into the part.
+    /// There must be no references into the part.
     pub(super) unsafe fn discard(start: *mut u8, bytes: usize) {
-        // SAFETY: promised by the caller. A refusal leaves the memory where it is, which is safe.
+        // SAFETY: guaranteed by the caller. On failure the memory stays allocated, which is safe.
         unsafe { libc::madvise(start.cast(), bytes, libc::MADV_DONTNEED) };
     }
 
     /// Ends a reservation.
     ///
     /// # Safety
-    /// `base` and `bytes` are those of one reservation, and nobody holds references into it.
+    /// `base` and `bytes` must describe one reservation, with no references into it.
     pub(super) unsafe fn release(base: NonNull<u8>, bytes: usize) {
-        // SAFETY: promised by the caller.
+        // SAFETY: guaranteed by the caller.
         unsafe { libc::munmap(base.as_ptr().cast(), bytes) };
     }
 }
 
-/// The same on the ordinary allocator, where an interpreter watches every access.
+/// The same interface on the global allocator, so that Miri can check every access.
 #[cfg(miri)]
-mod machine {
+mod sys {
     use super::PageSize;
     use std::alloc::{Layout, alloc, dealloc};
     use std::ptr::NonNull;
@@ -343,41 +342,41 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn what_is_in_use_stays_when_everything_around_it_is_given_back() {
-        let (mut arena, mut chance) = (Arena::reserve(1 << 10, PageSize::Huge), Rng::new(1));
+    fn used_pages_survive_release_of_neighbours() {
+        let (mut arena, mut rng) = (Arena::reserve(1 << 10, PageSize::Huge), Rng::new(1));
         let mut taken: Vec<u32> = Vec::new();
         let word = |arena: &Arena, page: u32| arena.base().wrapping_add(page as usize * PAGE_BYTES).cast::<u32>();
         for round in 0..40 {
-            // Full, then almost empty, so that whole steps are given back again and again.
-            let wanted = if round % 2 == 0 { 300 } else { chance.below(5) };
+            // Alternate between full and almost empty, so that whole regions are released repeatedly.
+            let wanted = if round % 2 == 0 { 300 } else { rng.below(5) };
             while taken.len() < wanted {
-                let page = arena.take().expect("there are more");
-                // SAFETY: the page is in our hands, and its first word is aligned as the page is.
+                let page = arena.take().expect("the arena is not full");
+                // SAFETY: the test owns the page, and its first word is page-aligned.
                 unsafe { word(&arena, page).write(page) };
                 taken.push(page);
             }
             while taken.len() > wanted {
-                arena.give(taken.swap_remove(chance.below(taken.len())));
+                arena.free(taken.swap_remove(rng.below(taken.len())));
             }
             // SAFETY: as above.
-            assert!(taken.iter().all(|page| unsafe { word(&arena, *page).read() } == *page), "a page in use was given back or away");
+            assert!(taken.iter().all(|page| unsafe { word(&arena, *page).read() } == *page), "a page in use was released or reallocated");
             assert_eq!(arena.pages_used(), taken.len());
             assert_eq!(arena.steps.iter().map(|step| step.used as usize).sum::<usize>(), taken.len());
         }
-        taken.drain(..).for_each(|page| arena.give(page));
-        assert!(arena.steps.iter().rev().skip(1).all(|step| !step.is_split), "a step that is empty is whole");
+        taken.drain(..).for_each(|page| arena.free(page));
+        assert!(arena.steps.iter().rev().skip(1).all(|step| !step.is_split), "an empty region is not split");
     }
 
     #[test]
-    fn a_range_says_that_it_is_almost_full_before_it_is() {
+    fn almost_full_leaves_a_reserve() {
         let mut arena = Arena::reserve(2048, PageSize::Huge);
         let mut taken = Vec::new();
         while !arena.is_almost_full() {
             taken.push(arena.take().expect("not full yet"));
         }
         assert!(taken.len() > 1800, "{}", taken.len());
-        assert!((0..100).all(|_| arena.take().is_some()), "what is left serves the command under way");
-        taken.drain(..200).for_each(|page| arena.give(page));
-        assert!(!arena.is_almost_full(), "pages given back count");
+        assert!((0..100).all(|_| arena.take().is_some()), "the reserve serves the running command");
+        taken.drain(..200).for_each(|page| arena.free(page));
+        assert!(!arena.is_almost_full(), "freed pages count as available");
     }
 }

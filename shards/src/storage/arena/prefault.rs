@@ -9,14 +9,14 @@ use super::PAGE_BYTES;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-/// One step: a huge page.
+/// The prefaulting step: one huge page.
 const STEP_BYTES: usize = 2 << 20;
 
-/// Pages of an arena in one step.
+/// Arena pages per step.
 pub(super) const STEP_PAGES: u32 = (STEP_BYTES / PAGE_BYTES) as u32;
 
-/// Steps kept ready: memory that is resident and holds nothing, 4 MiB a shard. At a million inserts of 100 bytes a second
-/// a step is used up in 20 ms, so that one is enough for a host that needs 20 ms a page, and the other for bad luck.
+/// Steps kept prefaulted, which is 4 MiB of unused resident memory per shard. A million 100-byte inserts per second use a step in 20 ms, so
+/// one step covers a host that needs 20 ms per page, and the second is a margin.
 const STEPS_AHEAD: u32 = 2;
 
 /// A handle for prefaulting the unused part of one arena. Clones share the same state.
@@ -50,17 +50,18 @@ impl Prefaulter {
         }))
     }
 
-    /// Names what the shard calls when there is something to prepare, once in 2 MiB and when it ends. The first name holds.
+    /// Sets the callback that the shard invokes each time it starts another 2 MiB, and when it is dropped. Only the first call has an
+    /// effect.
     pub fn on_need(&self, wake: impl Fn() + Send + Sync + 'static) {
         let _ = self.0.wake.set(Box::new(wake));
     }
 
-    /// Prepares one huge page, if one is due: two are kept ready, none for a shard that has never held a record. Whether it
-    /// did something. May take as long as the kernel needs to find and clear 2 MiB; for one thread at a time.
+    /// Prefaults one huge page if needed, and returns whether it did. Two are kept ready, or none for a shard that has never held a record.
+    /// May block while the kernel allocates and zeroes 2 MiB. Call it from one thread at a time.
     pub fn prepare_next(&self) -> bool {
         let shared = &self.0;
         let begun = shared.begun.load(Ordering::Acquire);
-        // What the shard has begun by itself is its own.
+        // Skip the steps that the shard has already started.
         let ready = shared.ready.load(Ordering::Relaxed).max(begun);
         if begun == 0 || self.is_over() || ready >= shared.steps.min(begun + STEPS_AHEAD) {
             return false;
@@ -77,18 +78,18 @@ impl Prefaulter {
         true
     }
 
-    /// Whether there will never be anything to prepare again: the shard is gone, or the kernel cannot do it.
+    /// Whether prefaulting has ended for good, because the shard was dropped or the kernel does not support it.
     pub fn is_over(&self) -> bool {
         self.0.over.load(Ordering::Acquire)
     }
 
-    /// The shard begins to use a step: time for another.
+    /// Call when the shard starts to use a step, so that another is prefaulted.
     pub(super) fn begin(&self, step: u32) {
         self.0.begun.store(step + 1, Ordering::Release);
         self.wake();
     }
 
-    /// The range is about to be released. Waits until nobody touches it.
+    /// Call before the range is unmapped. Waits for any prefault in progress.
     pub(super) fn end(&self) {
         self.0.over.store(true, Ordering::Release);
         *self.0.base.lock().unwrap_or_else(PoisonError::into_inner) = 0;
@@ -108,13 +109,13 @@ mod tests {
     use super::*;
 
     #[test]
-    #[cfg_attr(miri, ignore = "asks the kernel")]
-    fn what_a_shard_has_not_begun_is_touched_and_holds_nothing() {
+    #[cfg_attr(miri, ignore = "needs system calls")]
+    fn prefaults_zeroed_pages_ahead_of_use() {
         let mut arena = Arena::reserve(STEP_PAGES * 8, PageSize::Huge);
-        let ground = arena.ground();
+        let prefaulter = arena.prefaulter();
         let ready = || {
-            while ground.prepare_next() {}
-            ground.0.ready.load(Ordering::Relaxed)
+            while prefaulter.prepare_next() {}
+            prefaulter.0.ready.load(Ordering::Relaxed)
         };
         assert_eq!(ready(), 0, "a shard without records gets nothing");
         arena.take().expect("an empty range");
@@ -122,27 +123,27 @@ mod tests {
         let pages: Vec<u32> = (0..STEP_PAGES * 2).map(|_| arena.take().expect("not full")).collect();
         assert_eq!(ready(), 3 + STEPS_AHEAD);
         for page in pages {
-            // SAFETY: the page was just handed out, and this test is its only owner.
+            // SAFETY: the page was just allocated, and this test is its only owner.
             let first = unsafe { arena.base().add(page as usize * PAGE_BYTES).read() };
             assert_eq!(first, 0);
         }
         while arena.take().is_some() {}
-        assert!(!ground.prepare_next(), "nothing lies behind the range's end");
+        assert!(!prefaulter.prepare_next(), "nothing is prefaulted past the end of the range");
     }
 
     #[test]
-    fn a_shard_calls_once_a_step_and_when_it_goes() {
+    fn wakes_once_per_step_and_on_drop() {
         let mut arena = Arena::reserve(STEP_PAGES * 4, PageSize::Huge);
-        let (ground, calls) = (arena.ground(), Arc::new(AtomicU32::new(0)));
+        let (prefaulter, calls) = (arena.prefaulter(), Arc::new(AtomicU32::new(0)));
         let counted = calls.clone();
-        ground.on_need(move || {
+        prefaulter.on_need(move || {
             counted.fetch_add(1, Ordering::Relaxed);
         });
         while arena.take().is_some() {}
         assert_eq!(calls.load(Ordering::Relaxed), 4);
-        assert!(!ground.is_over());
+        assert!(!prefaulter.is_over());
         drop(arena);
         assert_eq!(calls.load(Ordering::Relaxed), 5);
-        assert!(ground.is_over() && !ground.prepare_next());
+        assert!(prefaulter.is_over() && !prefaulter.prepare_next());
     }
 }

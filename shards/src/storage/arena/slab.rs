@@ -39,7 +39,7 @@ struct Page {
 
 const NONE: u32 = u32::MAX;
 
-/// A page that holds nothing, or is not ours.
+/// The metadata of an empty or unowned page.
 const VACANT: Page = Page { free: NONE, fresh: 0, used: 0, open_at: NONE };
 
 impl<T: Unit> Slab<T> {
@@ -49,16 +49,16 @@ impl<T: Unit> Slab<T> {
         (PAGE_BYTES / size_of::<T>()) as u32
     };
 
-    /// An empty slab with addresses for so many pages. Costs no memory until it is used.
+    /// An empty slab with address space for `pages_max` pages. Uses no memory until the first allocation.
     pub(crate) fn new(pages_max: u32, size: PageSize) -> Slab<T> {
         let arena = Arena::reserve(pages_max, size);
         Slab { arena, pages: Vec::new(), open: Vec::new(), pages_used: 0, units_used: 0, units: std::marker::PhantomData }
     }
 
-    /// A new unit, blank.
+    /// Allocates a blank unit.
     ///
     /// # Panics
-    /// If the range is used up.
+    /// If the address range is exhausted.
     pub(crate) fn take(&mut self) -> u32 {
         let number = match self.open.last() {
             Some(&number) => number,
@@ -76,14 +76,14 @@ impl<T: Unit> Slab<T> {
         if page.free == NONE && page.fresh == Self::PAGE_UNITS {
             self.leave_open(number);
         }
-        // SAFETY: the page is the arena's gift and open for writing; the unit lies in it, aligned, because pages are aligned to
-        // more than a unit and hold a whole number of them; `&mut self` says that nobody reads it.
+        // SAFETY: the page came from the arena and is writable. The unit lies within it and is aligned, because pages are more strictly
+        // aligned than units and hold a whole number of them. `&mut self` rules out readers.
         unsafe { self.address(index).write(T::BLANK) };
         index
     }
 
-    /// Takes back a unit that [`Slab::take`] gave.
-    pub(crate) fn give(&mut self, index: u32) {
+    /// Frees a unit from [`Slab::take`].
+    pub(crate) fn free(&mut self, index: u32) {
         let (number, within) = (index / Self::PAGE_UNITS, index % Self::PAGE_UNITS);
         let Page { free, used, open_at, .. } = self.pages[number as usize];
         let unit = self.get_mut(index);
@@ -95,61 +95,61 @@ impl<T: Unit> Slab<T> {
         if open_at == NONE {
             self.enter_open(number);
         }
-        // The last one stays, so that a list that breathes does not give and take it all the time.
+        // Keep the last open page, so that oscillating usage does not free and allocate it repeatedly.
         if used == 1 && self.open.len() > 1 {
             self.leave_open(number);
             self.pages[number as usize] = VACANT;
             self.pages_used -= 1;
-            self.arena.give(number);
+            self.arena.free(number);
         }
     }
 
-    /// A unit, which may be one that was given back.
+    /// A unit, which may have been freed.
     ///
     /// # Panics
-    /// If it was never taken, or its page is gone.
+    /// If it was never allocated, or its page was released.
     #[inline]
     pub(crate) fn get(&self, index: u32) -> &T {
-        // SAFETY: `unit` proves that it was written.
+        // SAFETY: `unit` asserts that it was initialized.
         unsafe { &*self.unit(index) }
     }
 
-    /// The same for writing.
+    /// Like [`Slab::get`], for writing.
     #[inline]
     pub(crate) fn get_mut(&mut self, index: u32) -> &mut T {
         // SAFETY: as in `get`; `&mut self` makes it the only reference.
         unsafe { &mut *self.unit(index) }
     }
 
-    /// Whether [`Slab::get`] can answer.
+    /// Whether [`Slab::get`] accepts this index.
     pub(crate) fn has(&self, index: u32) -> bool {
         self.pages.get((index / Self::PAGE_UNITS) as usize).is_some_and(|page| index % Self::PAGE_UNITS < page.fresh)
     }
 
-    /// Numbers of units are below this.
+    /// An exclusive upper bound on unit indexes.
     pub(crate) fn end(&self) -> u32 {
         self.pages.len() as u32 * Self::PAGE_UNITS
     }
 
-    /// Bytes of memory.
+    /// Memory used.
     pub(crate) fn bytes(&self) -> usize {
         self.pages_used * PAGE_BYTES + self.pages.capacity() * size_of::<Page>()
     }
 
-    /// Of those, bytes of units that are in use.
+    /// The part of that memory in allocated units.
     pub(crate) fn bytes_used(&self) -> usize {
         self.units_used * size_of::<T>()
     }
 
     #[inline]
     fn unit(&self, index: u32) -> *mut T {
-        assert!(index % Self::PAGE_UNITS < self.pages[(index / Self::PAGE_UNITS) as usize].fresh, "a unit nobody was given");
+        assert!(index % Self::PAGE_UNITS < self.pages[(index / Self::PAGE_UNITS) as usize].fresh, "the unit was never allocated");
         self.address(index)
     }
 
     #[inline]
     fn address(&self, index: u32) -> *mut T {
-        // Within the range for every unit of a page that the arena gave.
+        // Within the range for every unit of an allocated page.
         self.arena.base().cast::<T>().wrapping_add(index as usize)
     }
 
@@ -202,27 +202,27 @@ mod tests {
     }
 
     #[test]
-    fn every_unit_keeps_what_it_was_given_and_empty_pages_go_back() {
+    fn units_keep_contents_and_empty_pages_are_freed() {
         let mut slab = Slab::<Numbered>::new(1024, PageSize::Small);
-        let (mut chance, mut held) = (Rng::new(7), Vec::new());
+        let (mut rng, mut held) = (Rng::new(7), Vec::new());
         for number in 0..20_000 {
             let growing = number % 4000 < 2000;
-            if held.is_empty() || chance.next() % 8 < if growing { 6 } else { 2 } {
+            if held.is_empty() || rng.next() % 8 < if growing { 6 } else { 2 } {
                 let index = slab.take();
                 assert_eq!(*slab.get(index), Numbered::BLANK);
                 slab.get_mut(index).number = number;
                 held.push((index, number));
             } else {
-                let (index, number) = held.swap_remove(chance.next() as usize % held.len());
+                let (index, number) = held.swap_remove(rng.next() as usize % held.len());
                 assert_eq!(slab.get(index).number, number);
-                slab.give(index);
+                slab.free(index);
             }
             let pages_min = held.len().div_ceil(16);
             assert_eq!(slab.bytes_used(), held.len() * size_of::<Numbered>());
             assert!(slab.pages_used >= pages_min && slab.arena.pages_used() == slab.pages_used);
         }
         assert!(held.iter().all(|(index, number)| slab.has(*index) && slab.get(*index).number == *number));
-        held.into_iter().for_each(|(index, _)| slab.give(index));
+        held.into_iter().for_each(|(index, _)| slab.free(index));
         assert_eq!(slab.pages_used, 1, "the last page stays");
         assert_eq!(slab.open.len(), 1);
     }

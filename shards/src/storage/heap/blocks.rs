@@ -8,11 +8,11 @@ use crate::storage::arena::{Arena, PAGE_BYTES};
 /// One cache line: a bucket.
 pub(crate) const LINE_BYTES: usize = 64;
 
-/// Lines of one page.
+/// Cache lines per page.
 const PAGE_LINES: usize = PAGE_BYTES / LINE_BYTES;
 const WORDS: usize = PAGE_LINES / 64;
 
-/// Longest block that lives in a page.
+/// The longest block that is stored in a page.
 pub(super) const BLOCK_LINES_MAX: usize = 128;
 
 /// Defragmentation empties pages with fewer allocated lines.
@@ -55,8 +55,8 @@ impl Blocks {
         }
     }
 
-    /// Finds room for `lines`, at most [`BLOCK_LINES_MAX`]. Returns the arena's page and the first line in it, `None` when
-    /// the arena has no page left.
+    /// Allocates `lines` cache lines, at most [`BLOCK_LINES_MAX`]. Returns the arena page and the first line in it, or `None` if the arena
+    /// is exhausted.
     pub(super) fn take(&mut self, arena: &mut Arena, lines: usize) -> Option<(u32, usize)> {
         debug_assert!((1..=BLOCK_LINES_MAX).contains(&lines));
         let index = match self.by_run[lines..].iter().find(|first| **first != NONE) {
@@ -93,7 +93,7 @@ impl Blocks {
         place
     }
 
-    /// Takes back what [`Blocks::take`] gave.
+    /// Frees a block from [`Blocks::take`].
     pub(super) fn free(&mut self, arena: &mut Arena, page: u32, start: usize, lines: usize) {
         let index = self.index_of[page as usize];
         self.unlink(index);
@@ -104,7 +104,7 @@ impl Blocks {
             }
             self.vacant.push(index);
             self.page_count -= 1;
-            arena.give(page);
+            arena.free(page);
         } else {
             self.link(index);
         }
@@ -115,12 +115,12 @@ impl Blocks {
         self.page_count
     }
 
-    /// Bytes that describe the pages.
+    /// The size of the page metadata.
     pub(super) fn bytes(&self) -> usize {
         self.pages.capacity() * size_of::<BlockPage>() + (self.vacant.capacity() + self.index_of.capacity()) * size_of::<u32>()
     }
 
-    /// Lines that are taken.
+    /// The number of allocated lines.
     pub(super) fn lines_taken(&self) -> usize {
         self.pages.iter().flat_map(|page| page.taken).map(|word| word.count_ones() as usize).sum()
     }
@@ -171,8 +171,8 @@ impl Blocks {
     }
 }
 
-/// Calls `see` with start and length of each run of zeros.
-fn runs(taken: &[u64; WORDS], mut see: impl FnMut(usize, usize)) {
+/// Calls `visit` with the start and length of each free run.
+fn runs(taken: &[u64; WORDS], mut visit: impl FnMut(usize, usize)) {
     let mut at = 0;
     while at < PAGE_LINES {
         let start = at + distance(taken, at, false);
@@ -180,12 +180,12 @@ fn runs(taken: &[u64; WORDS], mut see: impl FnMut(usize, usize)) {
             return;
         }
         let len = distance(taken, start, true);
-        see(start, len);
+        visit(start, len);
         at = start + len;
     }
 }
 
-/// How far it is from line `from` to the next that is taken, or is not; the page's end counts as either.
+/// The distance from line `from` to the next allocated line, or free line if `to_taken` is false, or else to the end of the page.
 fn distance(taken: &[u64; WORDS], from: usize, to_taken: bool) -> usize {
     let mut at = from;
     while at < PAGE_LINES {
@@ -232,13 +232,13 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn blocks_never_overlap_and_their_pages_go_back() {
-        let (mut arena, mut blocks, mut chance) = (Arena::reserve(1 << 14, PageSize::Huge), Blocks::new(), Rng::new(3));
+    fn blocks_never_overlap_and_pages_are_freed() {
+        let (mut arena, mut blocks, mut rng) = (Arena::reserve(1 << 14, PageSize::Huge), Blocks::new(), Rng::new(3));
         let mut live: BTreeMap<(u32, usize), usize> = BTreeMap::new();
         let (mut lines_live, mut holes_worst) = (0, 0.0f64);
         for step in 0..40_000 {
-            if live.len() < 3000 || chance.below(2) == 0 {
-                let lines = 16 + chance.below(48) / 4 * 4;
+            if live.len() < 3000 || rng.below(2) == 0 {
+                let lines = 16 + rng.below(48) / 4 * 4;
                 let place = blocks.take(&mut arena, lines).unwrap();
                 let end = place.1 + lines;
                 assert!(end <= PAGE_LINES);
@@ -249,7 +249,7 @@ mod tests {
                 live.insert(place, lines);
                 lines_live += lines;
             } else {
-                let place = *live.keys().nth(chance.below(live.len())).unwrap();
+                let place = *live.keys().nth(rng.below(live.len())).unwrap();
                 let lines = live.remove(&place).unwrap();
                 blocks.free(&mut arena, place.0, place.1, lines);
                 lines_live -= lines;

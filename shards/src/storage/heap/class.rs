@@ -5,27 +5,27 @@
 
 use crate::storage::arena::PAGE_BYTES;
 
-/// Longest record that lives in a page. Longer ones have an allocation of their own.
+/// The longest record that is stored in a page. Longer ones are allocated separately.
 pub(crate) const RECORD_BYTES_MAX: usize = 2048;
 
-/// A free slot holds the number of the next one; 16 also keeps a page below the slots a handle can count.
+/// A free slot must hold the next one's index. 16 bytes also keeps the slots per page within what a handle can address.
 pub(crate) const RECORD_BYTES_MIN: usize = 16;
 
-/// Up to here every length has its own stride.
+/// Up to this length, every length has its own stride.
 const EXACT_BYTES_MAX: usize = 192;
 const EXACT_COUNT: usize = EXACT_BYTES_MAX - RECORD_BYTES_MIN + 1;
 
-/// Slots a handle can count within one page.
+/// The number of slots that a handle can address in one page.
 const SLOTS_MAX: usize = 1 << 12;
 const _: () = assert!(PAGE_BYTES / RECORD_BYTES_MIN <= SLOTS_MAX);
 
 const STEP_COUNT: usize = count_steps();
 const RECORD_COUNT: usize = EXACT_COUNT + STEP_COUNT;
-/// How many classes there are.
+/// The number of classes.
 pub(crate) const CLASS_COUNT: usize = RECORD_COUNT + 1;
 const _: () = assert!(CLASS_COUNT < 256, "a class is kept in one byte");
 
-/// Descriptors of large records have pages of their own, so that all bodies can be found.
+/// Descriptors of large records have their own pages, so that all bodies can be enumerated.
 pub(crate) const CLASS_DESCRIPTOR: u8 = (CLASS_COUNT - 1) as u8;
 /// Bytes of one descriptor's slot.
 pub(crate) const DESCRIPTOR_BYTES: usize = RECORD_BYTES_MIN;
@@ -33,7 +33,7 @@ pub(crate) const DESCRIPTOR_BYTES: usize = RECORD_BYTES_MIN;
 /// Bytes per slot of each class.
 pub(crate) static STRIDES: [u16; CLASS_COUNT] = strides();
 
-/// Steps above [`EXACT_BYTES_MAX`] are looked up by eighths of their length.
+/// Maps lengths above [`EXACT_BYTES_MAX`], in units of 8 bytes, to classes.
 static STEPS: [u8; (RECORD_BYTES_MAX - EXACT_BYTES_MAX) / 8] = steps();
 
 /// The class for a record of `bytes`, at most [`RECORD_BYTES_MAX`].
@@ -53,7 +53,7 @@ pub(crate) fn slots_per_page(class: u8) -> u16 {
     (PAGE_BYTES / usize::from(STRIDES[usize::from(class)])) as u16
 }
 
-/// The stride after `stride`: at most 1/16 more, dividing a page with nearly nothing left.
+/// The next stride: at most 1/16 larger, and dividing a page with almost no remainder.
 const fn stride_after(stride: usize) -> usize {
     let limit = stride + stride / 16;
     let slots = PAGE_BYTES.div_ceil(limit);
@@ -92,7 +92,7 @@ const fn steps() -> [u8; (RECORD_BYTES_MAX - EXACT_BYTES_MAX) / 8] {
     let mut steps = [0; (RECORD_BYTES_MAX - EXACT_BYTES_MAX) / 8];
     let (mut index, mut class) = (0, EXACT_COUNT);
     while index < steps.len() {
-        // The shortest length that looks here; steps are at least 8 apart, so the longest is at most one class above.
+        // Use the shortest length for this index. Strides are at least 8 apart, so the longest needs at most the next class.
         while (strides[class] as usize) < EXACT_BYTES_MAX + 1 + index * 8 {
             class += 1;
         }

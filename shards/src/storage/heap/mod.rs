@@ -33,7 +33,7 @@ const LARGE: u32 = 1 << 31;
 const PAGES_MAX: u32 = LARGE >> SLOT_BITS;
 
 impl Handle {
-    /// The handle that these bits are; zero is none.
+    /// The handle with these bits, or `None` for zero.
     #[inline]
     pub(crate) fn from_bits(bits: u32) -> Option<Handle> {
         NonZeroU32::new(bits).map(Handle)
@@ -111,7 +111,7 @@ const SLOT_NONE: u16 = u16::MAX;
 const RANGE_USED_UP: &str = "the shard's range of addresses is used up: 32 GiB of small records and tables";
 
 impl Heap {
-    /// An empty heap with addresses for 32 GiB of small records. Costs no memory until it is used.
+    /// An empty heap with address space for 32 GiB of small records. Uses no memory until the first allocation.
     pub(crate) fn new() -> Heap {
         Heap {
             arena: Arena::reserve(PAGES_MAX, PageSize::Huge),
@@ -128,15 +128,15 @@ impl Heap {
         }
     }
 
-    /// Where memory is prepared ahead of need.
-    pub(crate) fn ground(&self) -> Prefaulter {
-        self.arena.ground()
+    /// The arena's prefaulter.
+    pub(crate) fn prefaulter(&self) -> Prefaulter {
+        self.arena.prefaulter()
     }
 
-    /// Room for a record of `bytes`. Contents are arbitrary.
+    /// Allocates space for a record of `bytes`, with arbitrary contents.
     ///
     /// # Panics
-    /// If the range of addresses is used up, or aborts if the machine has no memory: limits are enforced before.
+    /// If the address range is exhausted. Aborts if the machine is out of memory. Limits are enforced before this call.
     pub(crate) fn take(&mut self, bytes: usize) -> Handle {
         if bytes <= RECORD_BYTES_MAX {
             let class = record_class(bytes);
@@ -156,7 +156,7 @@ impl Heap {
         handle
     }
 
-    /// Whether a record of `bytes` would get a slot of the same stride, so that it may be written over this one.
+    /// Whether a record of `bytes` would get the same stride, so that it can overwrite this one.
     #[inline]
     pub(crate) fn fits_exactly(&self, handle: Handle, bytes: usize) -> bool {
         if handle.is_large() {
@@ -165,28 +165,28 @@ impl Heap {
         bytes <= RECORD_BYTES_MAX && STRIDES[usize::from(record_class(bytes))] == self.strides[handle.page()]
     }
 
-    /// Bytes that may be written behind a handle.
+    /// The writable size of a handle's allocation.
     #[inline]
     pub(crate) fn capacity(&self, handle: Handle) -> usize {
         if handle.is_large() { self.descriptor(handle).capacity as usize } else { usize::from(self.strides[handle.page()]) }
     }
 
-    /// Bytes this handle costs, all included.
+    /// The total memory of a handle's allocation.
     pub(crate) fn bytes_of(&self, handle: Handle) -> usize {
         self.capacity(handle) + if handle.is_large() { DESCRIPTOR_BYTES } else { 0 }
     }
 
-    /// What a handle names. As long as its capacity; empty if only the handle is still reserved.
+    /// A handle's bytes, up to its capacity. Empty if the body has been freed and only the handle is reserved.
     #[inline]
     pub(crate) fn bytes(&self, handle: Handle) -> &[u8] {
         let (start, len) = self.extent(handle);
-        // SAFETY: `extent` gives memory that this heap owns for as long as the handle lives; it was handed out by
-        // `take_slot` or `alloc`, is open, and is only written through `&mut self`. Any byte pattern is a `u8`; memory
-        // of pages is zeroed by the kernel and bodies are written before they are read.
+        // SAFETY: `extent` returns memory that this heap owns for as long as the handle is valid. It came from `take_slot` or `alloc`, is
+        // accessible, and is only written through `&mut self`. Any bit pattern is a valid `u8`; the kernel zeroes pages, and bodies are
+        // written before they are read.
         unsafe { std::slice::from_raw_parts(start, len) }
     }
 
-    /// The same for writing.
+    /// Like [`Heap::bytes`], for writing.
     #[inline]
     pub(crate) fn bytes_mut(&mut self, handle: Handle) -> &mut [u8] {
         let (start, len) = self.extent(handle);
@@ -194,7 +194,7 @@ impl Heap {
         unsafe { std::slice::from_raw_parts_mut(start, len) }
     }
 
-    /// The same for two different handles at once, the first for reading.
+    /// The bytes of two different handles: the first for reading, the second for writing.
     pub(crate) fn bytes_pair(&mut self, source: Handle, target: Handle) -> (&[u8], &mut [u8]) {
         assert!(source != target);
         let (from, from_len) = self.extent(source);
@@ -203,17 +203,17 @@ impl Heap {
         unsafe { (std::slice::from_raw_parts(from, from_len), std::slice::from_raw_parts_mut(to, to_len)) }
     }
 
-    /// Asks the processor for a record's lines. Never waits for memory beyond the table of strides.
+    /// Prefetches a record's cache lines. Reads no memory except the stride table.
     #[inline]
     pub(crate) fn prefetch(&self, handle: Handle) {
         let Some(&stride) = self.strides.get(handle.page()) else { return };
         let start = self.slot_address(handle.page(), handle.slot(), stride).cast_const();
         prefetch(start);
-        // The head, the key and a short value; a longer one is streamed by the processor itself.
+        // Covers the header, the key and a short value. The hardware prefetcher streams a longer one.
         prefetch(start.wrapping_add(usize::from(stride).min(LINE_BYTES + 1) - 1));
     }
 
-    /// Makes a large record's room at least `bytes`, keeping what it holds as far as it fits. The handle stays.
+    /// Resizes a large record's allocation to at least `bytes`, keeping the contents that fit. The handle does not change.
     pub(crate) fn resize_large(&mut self, handle: Handle, bytes: usize) {
         assert!(handle.is_large() && bytes > RECORD_BYTES_MAX);
         let old = self.descriptor(handle);
@@ -227,7 +227,7 @@ impl Heap {
         self.bytes_large = self.bytes_large - old_capacity + capacity;
     }
 
-    /// Whether a record behind this handle has an allocation of its own.
+    /// Whether the record has a separate allocation.
     #[inline]
     pub(crate) fn is_large(&self, handle: Handle) -> bool {
         handle.is_large()
@@ -242,19 +242,19 @@ impl Heap {
         if body.is_null() {
             return;
         }
-        // SAFETY: the body was allocated with this layout and nobody refers to it any more.
+        // SAFETY: the body was allocated with this layout, and nothing refers to it any more.
         unsafe { dealloc(body, large_layout(capacity as usize)) };
         self.bytes_large -= capacity as usize;
         self.set_descriptor(handle, Descriptor { body: std::ptr::null_mut(), capacity: 0 });
     }
 
-    /// Whether there is hardly any room for small records and tables, see [`Arena::is_almost_full`].
+    /// Whether the address space for small records and tables is nearly exhausted; see [`Arena::is_almost_full`].
     #[inline]
     pub(crate) fn is_almost_full(&self) -> bool {
         self.arena.is_almost_full()
     }
 
-    /// Ends a handle.
+    /// Frees a handle and its memory.
     pub(crate) fn free(&mut self, handle: Handle) {
         if handle.is_large() {
             self.free_body(handle);
@@ -277,15 +277,15 @@ impl Heap {
             unsafe { alloc(block_layout(lines)) }
         };
         let Some(start) = NonNull::new(start) else { handle_alloc_error(block_layout(lines)) };
-        // SAFETY: the slot, or the allocation, has exactly this many bytes and nobody else refers to it.
+        // SAFETY: the slot or allocation has exactly this many bytes, and nothing else refers to it.
         unsafe { start.write_bytes(0, lines * LINE_BYTES) };
         start
     }
 
-    /// Takes back a block.
+    /// Frees a block.
     ///
     /// # Safety
-    /// `start` came from [`Heap::take_block`] with the same `lines`, it counts toward this heap, and nobody refers to it.
+    /// `start` came from [`Heap::take_block`] with the same `lines`, it counts toward this heap, and nothing refers to it.
     pub(crate) unsafe fn free_block(&mut self, start: NonNull<u8>, lines: usize) {
         self.bytes_block -= lines * LINE_BYTES;
         if self.arena.contains(start.as_ptr()) {
@@ -293,12 +293,12 @@ impl Heap {
             self.blocks.free(&mut self.arena, (offset / PAGE_BYTES) as u32, offset % PAGE_BYTES / LINE_BYTES, lines);
         } else {
             self.bytes_block_large -= lines * LINE_BYTES;
-            // SAFETY: promised by the caller.
+            // SAFETY: guaranteed by the caller.
             unsafe { dealloc(start.as_ptr(), block_layout(lines)) };
         }
     }
 
-    /// Bytes in slots and bodies of records, those only reserved included.
+    /// The size of record slots and bodies, including slots that are only reserved.
     #[inline]
     pub(crate) fn bytes_records(&self) -> usize {
         self.bytes_record + self.bytes_large
@@ -316,19 +316,24 @@ impl Heap {
         self.bytes_directory
     }
 
-    /// Lets the heap account for memory that a table has elsewhere.
+    /// Accounts for a change in memory that is allocated outside the heap.
     #[inline]
     pub(crate) fn note_directory(&mut self, bytes_before: usize, bytes: usize) {
         self.bytes_directory = self.bytes_directory + bytes - bytes_before;
     }
 
-    /// Bytes of memory behind everything: pages in use or kept warm, bodies, and what describes the pages.
+    /// Resident memory: allocated and warm pages, separate allocations, and page metadata.
     pub(crate) fn bytes_resident(&self) -> usize {
-        let described = self.pages.capacity() * size_of::<Page>() + self.strides.capacity() * size_of::<u16>() + self.blocks.bytes();
-        self.arena.bytes_resident() + self.bytes_large + self.bytes_block_large + self.bytes_pool_slack + self.bytes_directory + described
+        let metadata_bytes = self.pages.capacity() * size_of::<Page>() + self.strides.capacity() * size_of::<u16>() + self.blocks.bytes();
+        self.arena.bytes_resident()
+            + self.bytes_large
+            + self.bytes_block_large
+            + self.bytes_pool_slack
+            + self.bytes_directory
+            + metadata_bytes
     }
 
-    /// Proves that pages, their free slots and the sums agree.
+    /// Asserts that the pages, their free lists and the totals agree.
     ///
     /// # Panics
     /// If they do not.
@@ -355,7 +360,7 @@ impl Heap {
 
     #[inline]
     fn slot_address(&self, page: usize, slot: usize, stride: u16) -> *mut u8 {
-        // Within the reserved range for every handle this heap made; only computed, not dereferenced.
+        // Within the reserved range for every handle of this heap. The address is only computed here, not dereferenced.
         self.arena.base().wrapping_add(page * PAGE_BYTES + slot * usize::from(stride))
     }
 
@@ -365,7 +370,7 @@ impl Heap {
             let Descriptor { body, capacity } = self.descriptor(handle);
             return (if body.is_null() { NonNull::dangling().as_ptr() } else { body }, capacity as usize);
         }
-        debug_assert!((handle.slot() as u16) < self.pages[handle.page()].fresh, "a handle nobody was given");
+        debug_assert!((handle.slot() as u16) < self.pages[handle.page()].fresh, "the handle was never allocated");
         let stride = self.strides[handle.page()];
         (self.slot_address(handle.page(), handle.slot(), stride), usize::from(stride))
     }
@@ -402,7 +407,7 @@ impl Heap {
         } else {
             let slot = page.free;
             let start = self.arena.base().wrapping_add(index as usize * PAGE_BYTES + usize::from(slot) * usize::from(stride));
-            // SAFETY: a slot in the free chain holds the next one's number in its first two bytes, see `free_slot`.
+            // SAFETY: a slot in the free list holds the next one's index in its first two bytes; see `free_slot`.
             page.free = unsafe { start.cast::<u16>().read_unaligned() };
             slot
         };
@@ -419,7 +424,7 @@ impl Heap {
         let page = &mut self.pages[index];
         debug_assert!(page.used > 0 && (slot as u16) < page.fresh);
         let was_full = page.free == SLOT_NONE && page.fresh == slots_per_page(page.class);
-        // SAFETY: the slot is in this page, at least 16 bytes long, and its owner has just let go of it.
+        // SAFETY: the slot is in this page, is at least 16 bytes long, and has just been released by its owner.
         unsafe { start.cast::<u16>().write_unaligned(page.free) };
         page.free = slot as u16;
         page.used -= 1;
@@ -430,11 +435,11 @@ impl Heap {
         if emptied {
             self.unlink(index as u32);
             self.strides[index] = 0;
-            self.arena.give(index as u32);
+            self.arena.free(index as u32);
         }
     }
 
-    /// The slots of a page that are in somebody's hands.
+    /// The allocated slots of a page.
     fn slots_used(&self, index: usize) -> Vec<u16> {
         let Page { mut free, fresh, .. } = self.pages[index];
         let mut is_free = vec![false; usize::from(fresh)];
@@ -485,7 +490,7 @@ impl Heap {
 
 impl Drop for Heap {
     fn drop(&mut self) {
-        // Bodies of large records are the only memory outside the arena; descriptor pages name them all.
+        // Bodies of large records are the only memory outside the arena, and the descriptor pages list them all.
         for index in 0..self.pages.len() {
             if self.pages[index].class == CLASS_DESCRIPTOR && self.strides[index] != 0 {
                 for slot in self.slots_used(index) {
@@ -497,7 +502,7 @@ impl Drop for Heap {
     }
 }
 
-/// Asks the processor for one cache line. Any address will do.
+/// Prefetches one cache line. Any address is safe.
 #[inline(always)]
 pub(crate) fn prefetch(address: *const u8) {
     #[cfg(all(target_arch = "x86_64", not(miri)))]
@@ -509,7 +514,7 @@ pub(crate) fn prefetch(address: *const u8) {
     let _ = address;
 }
 
-/// Steps of a quarter of a power of two, as the allocator below rounds anyway; whole machine pages above 128 KiB.
+/// Rounds up in steps of a quarter of a power of two, as the global allocator does anyway, and to whole OS pages above 128 KiB.
 fn large_capacity(bytes: usize) -> usize {
     let step = if bytes > 128 << 10 { 4096 } else { (bytes.next_power_of_two() / 8).max(16) };
     bytes.div_ceil(step) * step
@@ -534,9 +539,13 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever is taken and freed, no two records share a byte and nothing is lost.
+        /// For any sequence of allocations and frees, records never overlap and nothing leaks.
         #[test]
-        fn records_keep_their_bytes(steps in prop::collection::vec((0..10u8, prop_oneof![4 => 0..200usize, 1 => 0..5000usize, 1 => 0..200_000usize], any::<u16>()), 1..400)) {
+        fn records_keep_their_bytes(
+            steps in prop::collection::vec(
+                (0..10u8, prop_oneof![4 => 0..200usize, 1 => 0..5000usize, 1 => 0..200_000usize], any::<u16>()), 1..400
+            )
+        ) {
             let mut heap = Heap::new();
             let mut live: BTreeMap<u32, u8> = BTreeMap::new();
             for (index, (dice, bytes, pick)) in steps.into_iter().enumerate() {
@@ -546,7 +555,7 @@ mod tests {
                         let handle = heap.take(bytes);
                         prop_assert!(heap.capacity(handle) >= bytes && heap.fits_exactly(handle, bytes));
                         fill(&mut heap, handle, index as u8);
-                        prop_assert!(live.insert(handle.bits(), index as u8).is_none(), "handed out twice");
+                        prop_assert!(live.insert(handle.bits(), index as u8).is_none(), "allocated twice");
                     }
                     (6, Some(handle)) if heap.is_large(handle) => {
                         let kept = heap.capacity(handle).min(bytes);
@@ -574,7 +583,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_goes_back() {
+    fn freed_memory_is_released() {
         let mut heap = Heap::new();
         let handles: Vec<Handle> = (0..500_000).map(|_| heap.take(38)).collect();
         let full = heap.bytes_resident();

@@ -30,12 +30,12 @@ impl Bucket {
         self.handles[BUCKET_ENTRIES - 1] != 0
     }
 
-    /// A bit for each entry with this hash. Empty entries count as hash zero: look at the handle too.
+    /// A bit for each entry with this hash. Empty entries match hash zero, so check the handle too.
     #[inline]
     pub(super) fn matches(&self, hash: u32) -> u32 {
         #[cfg(target_arch = "x86_64")]
-        // SAFETY: a bucket is aligned to its 64 bytes and begins with eight hashes; SSE2 is part of every x86-64. The compiler
-        // makes five times as many instructions of the loop below.
+        // SAFETY: a bucket is 64-byte aligned and starts with eight hashes; SSE2 is part of every x86-64. The loop below compiles to five
+        // times as many instructions.
         unsafe {
             use std::arch::x86_64::{__m128i, _mm_castsi128_ps, _mm_cmpeq_epi32, _mm_load_si128, _mm_movemask_ps, _mm_set1_epi32};
             let (halves, wanted) = (self.hashes.as_ptr().cast::<__m128i>(), _mm_set1_epi32(hash as i32));
@@ -62,7 +62,7 @@ impl Bucket {
         self.handles[index] = handle.bits();
     }
 
-    /// Entries are packed to the front: each look halves where the last one can be.
+    /// A binary search, since entries are packed at the front.
     #[inline]
     pub(super) fn len(&self) -> usize {
         const _: () = assert!(BUCKET_ENTRIES == 8);
@@ -91,7 +91,7 @@ impl Bucket {
         self.handles[index] = entry.handle.bits();
     }
 
-    /// Takes one entry out; the last one fills its place.
+    /// Removes an entry and moves the last one into its slot.
     #[inline]
     pub(super) fn take(&mut self, index: usize) {
         let last = self.len() - 1;

@@ -18,21 +18,21 @@ use segment::Segment;
 
 use crate::storage::heap::{Handle, Heap, Relocation, prefetch};
 
-/// Most buckets of a segment before it splits: from here to twice as many, by partition.
-const BUCKETS_MAX_LEAST: usize = 32;
+/// The size in buckets at which a segment splits ranges from this to twice this, depending on the partition.
+const SPLIT_BUCKETS_MIN: usize = 32;
 
-/// Entries per bucket, on average over a segment, above which it grows: 7 of 8.
+/// The mean entries per bucket above which a segment grows: 7 of 8.
 const FILL_MAX: usize = 7;
 const _: () = assert!(FILL_MAX < BUCKET_ENTRIES, "some bucket is not full, or lookups would not end");
 
 /// Entries per bucket below which a segment shrinks.
 const FILL_MIN: usize = 3;
 
-/// The directory doubles only where it has at least so many entries per pointer, so that unlucky hashes cannot make it
-/// large: then segments grow beyond their most instead.
+/// The directory doubles only if it has at least this many entries per pointer, so that skewed hashes cannot inflate it. Segments then grow
+/// past their maximum instead.
 const ENTRIES_PER_POINTER_MIN: usize = 32;
 
-/// Deepest split: beyond it, hashes have too few bits left to tell entries apart.
+/// The maximum depth. Beyond it, hashes have too few bits left to distinguish entries.
 const DEPTH_MAX: u32 = 24;
 
 /// The hash table of one partition or large collection.
@@ -93,14 +93,14 @@ impl Table {
             len: 0,
             shift: 32,
             deepest: 0,
-            buckets_max: (BUCKETS_MAX_LEAST + BUCKETS_MAX_LEAST * share / 256) as u32,
+            buckets_max: (SPLIT_BUCKETS_MIN + SPLIT_BUCKETS_MIN * share / 256) as u32,
             growth_parts: 16,
             is_detached: false,
         }
     }
 
-    /// An empty table whose segments grow by four times as much each time: a quarter as many entries move for each that comes, and each
-    /// takes about a byte more. For elements of collections, which come by the hundred thousand to one table.
+    /// An empty table whose segments grow in steps four times as large. Inserts move a quarter as many entries, and each entry costs about
+    /// one more byte. For collection elements, which can arrive by the hundred thousand in one table.
     pub(crate) fn of_elements() -> Table {
         let mut table = Table::new(0);
         table.growth_parts = 4;
@@ -129,7 +129,7 @@ impl Table {
         self.len
     }
 
-    /// Asks the processor for the home bucket of a hash.
+    /// Prefetches the home bucket of a hash.
     #[inline]
     pub(crate) fn prefetch(&self, hash: u32) {
         if let Some(segment) = self.directory.get(self.index(hash)) {
@@ -137,7 +137,7 @@ impl Table {
         }
     }
 
-    /// Asks the processor for the records that a lookup of `hash` will compare.
+    /// Prefetches the records that a lookup of `hash` will compare.
     #[inline]
     pub(crate) fn prefetch_records(&self, hash: u32, heap: &Heap) {
         self.visit_candidates(hash, |handle| heap.prefetch(handle));
@@ -165,9 +165,9 @@ impl Table {
         }
     }
 
-    /// The entry with this hash that `is_it`.
+    /// The entry with this hash for which `is_match` holds.
     #[inline]
-    pub(crate) fn find(&self, hash: u32, mut is_it: impl FnMut(Handle) -> bool) -> Option<(Place, Handle)> {
+    pub(crate) fn find(&self, hash: u32, mut is_match: impl FnMut(Handle) -> bool) -> Option<(Place, Handle)> {
         let segment = self.directory.get(self.index(hash))?;
         let mut at = segment.home(hash);
         loop {
@@ -176,7 +176,7 @@ impl Table {
             while bits != 0 {
                 let index = bits.trailing_zeros() as usize;
                 if let Some(handle) = bucket.handle(index)
-                    && is_it(handle)
+                    && is_match(handle)
                 {
                     return Some((Place { hash, bucket: at as u32, index: index as u8 }, handle));
                 }
@@ -189,14 +189,14 @@ impl Table {
         }
     }
 
-    /// Lets an entry name another record of the same key.
+    /// Points an entry at another record of the same key.
     #[inline]
     pub(crate) fn replace(&mut self, place: Place, handle: Handle) {
         let index = self.index(place.hash);
         self.directory[index].bucket_mut(place.bucket as usize).set_handle(usize::from(place.index), handle);
     }
 
-    /// Makes an empty table ready for about so many entries, as it would be had they come one by one. Without effect on any other.
+    /// Sizes an empty table as if about `entries` had been inserted one by one. Does nothing to a table that is not empty.
     pub(crate) fn reserve(&mut self, heap: &mut Heap, entries: usize) {
         if !self.directory.is_empty() || entries == 0 {
             return;
@@ -209,8 +209,8 @@ impl Table {
         (self.shift, self.deepest) = (32 - depth, 1 << depth);
     }
 
-    /// Gives back what [`Table::reserve`] took for entries that never came: all of it if none did, else down to what so many
-    /// entries are given at most.
+    /// Releases unused capacity from [`Table::reserve`]: all of it if the table is empty, and otherwise down to the most that its entries
+    /// would normally get.
     pub(crate) fn fit(&mut self, heap: &mut Heap) {
         if self.len == 0 {
             return self.clear(heap);
@@ -227,7 +227,7 @@ impl Table {
         }
     }
 
-    /// Adds an entry. The caller has seen that its key is absent.
+    /// Adds an entry. The caller must have checked that its key is absent.
     pub(crate) fn insert(&mut self, heap: &mut Heap, hash: u32, handle: Handle) {
         if self.directory.is_empty() {
             self.directory.push(Segment::new(heap, 1, 0, self.is_detached));
@@ -236,7 +236,7 @@ impl Table {
         }
         let mut first = self.first(self.index(hash));
         if self.lens[first] as usize >= self.directory[first].bucket_count() * FILL_MAX {
-            self.make_room(heap, first);
+            self.grow_or_split(heap, first);
             first = self.first(self.index(hash));
         }
         self.directory[first].insert(Entry { hash, handle });
@@ -245,7 +245,7 @@ impl Table {
         self.len += 1;
     }
 
-    /// Takes an entry out.
+    /// Removes an entry.
     pub(crate) fn remove(&mut self, heap: &mut Heap, place: Place) {
         let first = self.first(self.index(place.hash));
         self.directory[first].remove(place.bucket as usize, usize::from(place.index));
@@ -253,12 +253,12 @@ impl Table {
         self.len -= 1;
         let buckets = self.directory[first].bucket_count();
         if (self.lens[first] as usize) < buckets * FILL_MIN && (buckets > 1 || self.len == 0 || self.shift < 32) {
-            self.give_room(heap, first);
+            self.shrink_or_merge(heap, first);
         }
     }
 
-    /// Takes one segment out, whole, and puts the handles it held into `handles`. `false` when there was none left.
-    /// The table is only good for more of the same after it.
+    /// Removes one segment and appends its handles to `handles`. Returns `false` if none was left. Afterwards the table supports only
+    /// further calls of this method.
     pub(crate) fn take_segment(&mut self, heap: &mut Heap, handles: &mut Vec<Handle>) -> bool {
         let Some(index) = self.directory.len().checked_sub(1) else { return false };
         let first = self.first(index);
@@ -271,11 +271,11 @@ impl Table {
         true
     }
 
-    /// Visits, in no order, every entry whose hash lies in the range that starts at `from` and ends with `from`'s home
-    /// bucket, wherever overflow has put them. Returns where the next range starts, `None` at the end of the table.
+    /// Visits, in no particular order, every entry whose hash lies between `from` and the end of `from`'s home bucket, including entries
+    /// displaced by overflow. Returns the start of the next range, or `None` at the end of the table.
     ///
-    /// Ranges are of hashes, so that an entry that is there throughout is in exactly one of those that a walk makes,
-    /// however the table changes between.
+    /// Ranges are defined by hash, so an entry that exists throughout a scan is in exactly one of them, however the table changes between
+    /// calls.
     pub(crate) fn visit_range(&self, from: u32, visit: &mut dyn FnMut(Entry)) -> Option<u32> {
         let segment = self.directory.get(self.index(from))?;
         let home = segment.home(from);
@@ -284,7 +284,7 @@ impl Table {
         loop {
             let bucket = segment.bucket(at);
             for entry in bucket.entries() {
-                // Several segments never share a bucket, so the end needs a look only within this one.
+                // Segments never share a bucket, so the upper bound matters only within this one.
                 if entry.hash >= from && next.is_none_or(|next| entry.hash < next) {
                     visit(entry);
                 }
@@ -333,11 +333,10 @@ impl Table {
         next
     }
 
-    /// Looks at entries from a place picked by chance on, bucket by bucket, until `visit` says enough or so many buckets
-    /// were seen.
-    pub(crate) fn visit_near(&self, chance: u64, buckets: usize, visit: &mut dyn FnMut(Entry) -> bool) {
-        let Some(segment) = self.directory.get(self.index(chance as u32)) else { return };
-        let mut at = (((chance >> 32) * segment.bucket_count() as u64) >> 32) as usize;
+    /// Visits entries from a position chosen by `random`, until `visit` returns false or `buckets` buckets have been read.
+    pub(crate) fn visit_near(&self, random: u64, buckets: usize, visit: &mut dyn FnMut(Entry) -> bool) {
+        let Some(segment) = self.directory.get(self.index(random as u32)) else { return };
+        let mut at = (((random >> 32) * segment.bucket_count() as u64) >> 32) as usize;
         for _ in 0..segment.bucket_count().min(buckets) {
             for entry in segment.bucket(at).entries() {
                 if !visit(entry) {
@@ -357,14 +356,14 @@ impl Table {
         }
     }
 
-    /// The entry at a place picked by chance: each one of the picked segment equally likely; `None` where it is empty.
-    pub(crate) fn pick(&self, chance: u64) -> Option<Entry> {
-        let segment = self.directory.get(self.index(chance as u32))?;
-        let bucket = (((chance >> 35) * segment.bucket_count() as u64) >> 29) as usize;
-        segment.bucket(bucket).get((chance >> 32) as usize % BUCKET_ENTRIES)
+    /// The entry in the slot chosen by `random`, uniformly within the chosen segment. `None` if that slot is empty.
+    pub(crate) fn pick(&self, random: u64) -> Option<Entry> {
+        let segment = self.directory.get(self.index(random as u32))?;
+        let bucket = (((random >> 35) * segment.bucket_count() as u64) >> 29) as usize;
+        segment.bucket(bucket).get((random >> 32) as usize % BUCKET_ENTRIES)
     }
 
-    /// What it is made of.
+    /// The table's statistics.
     pub(crate) fn stats(&self) -> TableStats {
         let mut stats = TableStats { entries: self.len, directory_bytes: self.directory_bytes(), ..TableStats::default() };
         let mut index = 0;
@@ -376,7 +375,7 @@ impl Table {
         stats
     }
 
-    /// Bytes beside the heap's blocks.
+    /// Memory outside the heap's blocks.
     pub(crate) fn directory_bytes(&self) -> usize {
         self.directory.capacity() * size_of::<Segment>() + self.lens.capacity() * size_of::<u32>()
     }
@@ -390,13 +389,13 @@ impl Table {
         32 - self.shift
     }
 
-    /// How many pointers in a row name this segment.
+    /// The number of consecutive directory slots that point to this segment.
     #[inline]
     fn pointers(&self, segment: Segment) -> usize {
         1 << (self.depth() - segment.depth())
     }
 
-    /// The first of the pointers that name the same segment as the one at `index`.
+    /// The first directory slot that points to the same segment as `index`.
     #[inline]
     fn first(&self, index: usize) -> usize {
         index & !(self.pointers(self.directory[index]) - 1)
@@ -407,15 +406,15 @@ impl Table {
         self.lens[first] = len as u32;
     }
 
-    /// Makes a segment longer, or two of it.
-    fn make_room(&mut self, heap: &mut Heap, first: usize) {
+    /// Grows or splits a segment.
+    fn grow_or_split(&mut self, heap: &mut Heap, first: usize) {
         let segment = self.directory[first];
         if segment.bucket_count() >= self.buckets_max as usize && segment.depth() < DEPTH_MAX {
             let may_double = self.len / ENTRIES_PER_POINTER_MIN >= self.directory.len() * 2;
             if segment.depth() < self.depth() || may_double {
                 let upper = segment.entries_upper();
                 let len = self.lens[first] as usize;
-                // Splitting helps only if it divides.
+                // Split only if both halves get a reasonable share.
                 if upper >= len / 8 && len - upper >= len / 8 {
                     return self.split(heap, first, len - upper, upper);
                 }
@@ -427,7 +426,7 @@ impl Table {
         segment.free(heap);
     }
 
-    /// How long a segment of so many buckets grows.
+    /// The next size of a segment with this many buckets.
     fn longer_than(&self, buckets: usize) -> usize {
         buckets + (buckets / self.growth_parts as usize).max(1)
     }
@@ -465,8 +464,8 @@ impl Table {
         self.deepest = 0;
     }
 
-    /// Makes a segment shorter, or joins it with the one it was split from.
-    fn give_room(&mut self, heap: &mut Heap, first: usize) {
+    /// Shrinks a segment, or merges it with its sibling.
+    fn shrink_or_merge(&mut self, heap: &mut Heap, first: usize) {
         if self.len == 0 {
             return self.clear(heap);
         }
@@ -476,7 +475,7 @@ impl Table {
             let other_first = first ^ pointers;
             let other = self.directory[other_first];
             let together = len + self.lens[other_first] as usize;
-            // Well below what would split again, so that a set that breathes does not do both in turn.
+            // Merge well below the split size, so that oscillating usage does not alternate between the two.
             if other.depth() == segment.depth() && together <= self.buckets_max as usize * FILL_MIN {
                 return self.merge(heap, first.min(other_first), pointers * 2, together);
             }
@@ -518,10 +517,10 @@ impl Table {
         (self.directory, self.lens, self.shift, self.deepest) = (Vec::new(), Vec::new(), 32, 0);
     }
 
-    /// Proves what the rest relies on. For tests and `DEBUG`.
+    /// Asserts the internal invariants. For tests and `DEBUG`.
     ///
     /// # Panics
-    /// If something is not as it must be.
+    /// If an invariant is violated.
     pub(crate) fn check(&self) {
         let (mut index, mut len, mut deepest) = (0, 0, 0);
         assert_eq!(self.directory.len(), if self.directory.is_empty() { 0 } else { 1 << self.depth() });
@@ -532,7 +531,7 @@ impl Table {
             let low = (index as u64) << self.shift;
             let high = ((index + pointers) as u64) << self.shift;
             let entries = segment.check();
-            assert!(segment.entries().all(|entry| (low..high).contains(&u64::from(entry.hash))), "an entry in a foreign segment");
+            assert!(segment.entries().all(|entry| (low..high).contains(&u64::from(entry.hash))), "an entry is in the wrong segment");
             assert_eq!(entries, self.lens[index] as usize);
             assert!(entries <= segment.bucket_count() * FILL_MAX);
             len += entries;
@@ -545,7 +544,7 @@ impl Table {
     }
 }
 
-/// Buckets for so many entries and a few more.
+/// The number of buckets for `entries`, with some headroom.
 fn buckets_for(entries: usize) -> usize {
     (entries + 1 + entries / 16).div_ceil(FILL_MAX)
 }

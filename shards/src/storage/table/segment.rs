@@ -16,7 +16,7 @@ const DEPTH_BITS: u32 = 5;
 const COUNT_BITS: u32 = 64 - ADDRESS_BITS - DEPTH_BITS;
 
 impl Segment {
-    /// An empty one.
+    /// An empty segment.
     pub(super) fn new(heap: &mut Heap, bucket_count: usize, depth: u32, is_detached: bool) -> Segment {
         Segment::at(heap.take_block(bucket_count, is_detached), bucket_count, depth)
     }
@@ -42,7 +42,7 @@ impl Segment {
     fn at(block: NonNull<u8>, bucket_count: usize, depth: u32) -> Segment {
         let address = block.as_ptr().expose_provenance() as u64;
         assert!(address.is_multiple_of(64) && address >> 47 == 0, "user addresses have 47 bits");
-        // Two million entries whose hashes share more bits than a directory can split by: the hash is broken.
+        // Overflow needs two million entries whose hashes share more bits than the directory can split on, which means a broken hash.
         assert!(bucket_count < 1 << COUNT_BITS && depth < 1 << DEPTH_BITS, "a segment of {bucket_count} buckets at depth {depth}");
         Segment(address >> 6 | u64::from(depth) << ADDRESS_BITS | (bucket_count as u64) << (ADDRESS_BITS + DEPTH_BITS))
     }
@@ -53,7 +53,7 @@ impl Segment {
         unsafe { std::alloc::dealloc(self.start().cast(), block_layout(self.bucket_count())) }
     }
 
-    /// Gives the buckets back. This copy and all others must not be used again.
+    /// Frees the buckets. No copy of this segment may be used afterwards.
     pub(super) fn free(self, heap: &mut Heap) {
         let start = NonNull::new(self.start().cast::<u8>()).expect("a segment has an address");
         // SAFETY: the address and count are those of `take_block`, and the table has dropped every pointer to it.
@@ -75,13 +75,13 @@ impl Segment {
         std::ptr::with_exposed_provenance_mut(((self.0 & ((1 << ADDRESS_BITS) - 1)) << 6) as usize)
     }
 
-    /// The home bucket of a hash: its share of the segment's range.
+    /// The home bucket of a hash, scaled from its position in the segment's range.
     #[inline]
     pub(super) fn home(self, hash: u32) -> usize {
         ((u64::from(hash << self.depth()) * self.bucket_count() as u64) >> 32) as usize
     }
 
-    /// The bucket after this one, round the end.
+    /// The next bucket, wrapping around.
     #[inline]
     pub(super) fn after(self, at: usize) -> usize {
         if at + 1 == self.bucket_count() { 0 } else { at + 1 }
@@ -116,7 +116,7 @@ impl Segment {
         u32::try_from(base + within + u64::from(!exact)).ok()
     }
 
-    /// Adds an entry. The caller has seen that there is room.
+    /// Adds an entry. The caller must have checked that there is space.
     #[inline]
     pub(super) fn insert(&mut self, entry: Entry) {
         let mut at = self.home(entry.hash);
@@ -126,12 +126,12 @@ impl Segment {
         self.bucket_mut(at).push(entry);
     }
 
-    /// Takes an entry out and pulls back what had overflowed past it.
+    /// Removes an entry and shifts back entries that had overflowed past it.
     pub(super) fn remove(&mut self, mut hole: usize, index: usize) {
         let mut was_full = self.bucket(hole).is_full();
         self.bucket_mut(hole).take(index);
         let mut at = hole;
-        // Only what overflowed over a full bucket can have its home at or before it.
+        // Only an entry that overflowed past a full bucket can have its home at or before that bucket.
         while was_full {
             at = self.after(at);
             let bucket = self.bucket(at);
@@ -148,7 +148,7 @@ impl Segment {
         }
     }
 
-    /// How many buckets after `from` the one at `to` comes.
+    /// The number of buckets from `from` to `to`, wrapping around.
     #[inline]
     fn distance(self, from: usize, to: usize) -> usize {
         if to >= from { to - from } else { to + self.bucket_count() - from }
@@ -165,12 +165,12 @@ impl Segment {
         (0..self.bucket_count()).flat_map(|at| self.bucket(at).entries())
     }
 
-    /// How many entries have a one as the bit that a split would look at.
+    /// The number of entries that a split would move to the upper half.
     pub(super) fn entries_upper(self) -> usize {
         self.entries().filter(|entry| entry.hash << self.depth() >> 31 == 1).count()
     }
 
-    /// Proves the invariant. Returns the number of entries.
+    /// Asserts the probing invariant. Returns the number of entries.
     pub(super) fn check(self) -> usize {
         let mut len = 0;
         for at in 0..self.bucket_count() {

@@ -11,84 +11,84 @@ use std::ops::Bound;
 
 /// Serialization progress of a group, with the original state of what has changed since the snapshot began.
 #[derive(Debug)]
-pub(in crate::collection::stream) struct Was {
+pub(in crate::collection::stream) struct SavedGroup {
     last: EntryId,
     read: Option<u64>,
     /// Highest pending ID when the snapshot began. Changes to later IDs need not be saved.
     top: EntryId,
-    left: Left,
+    remaining: Remaining,
     /// Cursor position as a consumer name and entry ID. Everything before it has been emitted.
     from: (Box<[u8]>, EntryId),
-    changed: BTreeMap<Box<[u8]>, ConsumerWas>,
-    kept_bytes: usize,
+    changed: BTreeMap<Box<[u8]>, SavedConsumer>,
+    saved_bytes: usize,
 }
 
 /// The numbers of consumers and pending entries not yet emitted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::collection::stream) struct Left {
+pub(in crate::collection::stream) struct Remaining {
     /// Excludes the current consumer.
     pub(in crate::collection::stream) consumers: usize,
     pub(in crate::collection::stream) pending: usize,
 }
 
-impl Left {
+impl Remaining {
     pub(in crate::collection::stream) fn is_over(self) -> bool {
-        self == Left::default()
+        self == Remaining::default()
     }
 }
 
 /// The original state of a modified consumer.
 #[derive(Debug)]
-struct ConsumerWas {
+struct SavedConsumer {
     /// Seen time and active time, or `None` if the consumer did not exist.
-    moments: Option<(u64, Option<u64>)>,
+    times: Option<(u64, Option<u64>)>,
     /// Delivery count and time of each changed entry, or `None` if it was not pending.
     pending: BTreeMap<EntryId, Option<(u32, u64)>>,
 }
 
-/// What an entry takes in [`ConsumerWas::pending`], about.
-const KEPT_BYTES: usize = 64;
+/// The approximate size of an entry in [`SavedConsumer::pending`].
+const SAVED_ENTRY_BYTES: usize = 64;
 
-impl Was {
-    /// A consumer is about to change, or to go, or it has just come and had no moments.
-    fn keep_consumer(&mut self, name: &[u8], moments: Option<(u64, Option<u64>)>) {
+impl SavedGroup {
+    /// Saves a consumer's times before it is changed or removed. `times` is `None` for a consumer that was just added.
+    fn preserve_consumer(&mut self, name: &[u8], times: Option<(u64, Option<u64>)>) {
         if name >= &*self.from.0 && !self.changed.contains_key(name) {
-            self.kept_bytes += KEPT_BYTES + name.len();
-            self.changed.insert(name.into(), ConsumerWas { moments, pending: BTreeMap::new() });
+            self.saved_bytes += SAVED_ENTRY_BYTES + name.len();
+            self.changed.insert(name.into(), SavedConsumer { times, pending: BTreeMap::new() });
         }
     }
 
-    /// An entry of a consumer that was kept is about to change, or was not pending until now.
-    fn keep_pending(&mut self, name: &[u8], entry: EntryId, pending: Option<(u32, u64)>) {
+    /// Saves a pending entry of an already saved consumer before it changes. `pending` is `None` if it was not pending.
+    fn preserve_pending(&mut self, name: &[u8], entry: EntryId, pending: Option<(u32, u64)>) {
         if entry > self.top || (name, entry) < (&*self.from.0, self.from.1) {
             return;
         }
-        // Nothing was pending of one that was not there.
-        let Some(consumer) = self.changed.get_mut(name).filter(|consumer| consumer.moments.is_some()) else { return };
+        // A consumer that did not exist had no pending entries.
+        let Some(consumer) = self.changed.get_mut(name).filter(|consumer| consumer.times.is_some()) else { return };
         consumer.pending.entry(entry).or_insert_with(|| {
-            self.kept_bytes += KEPT_BYTES;
+            self.saved_bytes += SAVED_ENTRY_BYTES;
             pending
         });
     }
 
-    /// The consumer whose turn it was has left.
-    fn pass(&mut self) {
+    /// Advances past the current consumer, which has been emitted.
+    fn next_consumer(&mut self) {
         if let Some(consumer) = self.changed.remove(&self.from.0) {
-            debug_assert!(consumer.pending.is_empty(), "they go one by one");
-            self.kept_bytes -= KEPT_BYTES + self.from.0.len();
+            debug_assert!(consumer.pending.is_empty(), "saved entries are removed as they are emitted");
+            self.saved_bytes -= SAVED_ENTRY_BYTES + self.from.0.len();
         }
-        // No name is between the two.
+        // Appending a zero byte gives the next possible name.
         let mut next = std::mem::take(&mut self.from.0).into_vec();
         next.push(0);
         self.from = (next.into(), EntryId::MIN);
     }
 
-    /// Bytes that are kept beside the group, about.
-    pub(in crate::collection::stream) fn kept_bytes(&self) -> usize {
-        self.kept_bytes
+    /// Approximate memory of the saved state.
+    pub(in crate::collection::stream) fn saved_bytes(&self) -> usize {
+        self.saved_bytes
     }
 
-    /// Forgets about so many changes, for good. How many; none when nothing is left.
+    /// Frees about `budget` saved changes. Returns the number freed, or zero when nothing is left.
     pub(super) fn free_some(&mut self, budget: usize) -> usize {
         let mut freed = 0;
         while freed < budget
@@ -104,118 +104,121 @@ impl Was {
 }
 
 impl Consumer {
-    fn moments(&self) -> Option<(u64, Option<u64>)> {
+    fn times(&self) -> Option<(u64, Option<u64>)> {
         Some((self.seen_ms, self.active_ms))
     }
 }
 
 impl Group {
-    /// Begins to leave as it is now. O(log n).
-    pub(in crate::collection::stream) fn begin_leaving(&mut self) {
-        self.was = Some(Box::new(Was {
+    /// Starts a snapshot of the current contents. O(log n).
+    pub(in crate::collection::stream) fn begin_snapshot(&mut self) {
+        self.saved = Some(Box::new(SavedGroup {
             last: self.last,
             read: self.read,
             top: self.pending_last().unwrap_or_default(),
-            left: Left { consumers: self.names.len(), pending: self.pending.len() },
+            remaining: Remaining { consumers: self.names.len(), pending: self.pending.len() },
             from: (Box::default(), EntryId::MIN),
             changed: BTreeMap::new(),
-            kept_bytes: 0,
+            saved_bytes: 0,
         }));
     }
 
-    /// A group of nothing but these changes, to be taken apart.
-    pub(in crate::collection::stream) fn of_was(was: Option<Box<Was>>) -> Group {
-        Group { was, ..Group::default() }
+    /// An empty group that owns only saved state, so that it can be freed incrementally.
+    pub(in crate::collection::stream) fn from_saved(saved: Option<Box<SavedGroup>>) -> Group {
+        Group { saved, ..Group::default() }
     }
 
-    /// What is still to leave.
-    pub(in crate::collection::stream) fn left(&self) -> Left {
-        self.was.as_ref().map_or(Left::default(), |was| was.left)
+    /// What remains to be emitted.
+    pub(in crate::collection::stream) fn remaining(&self) -> Remaining {
+        self.saved.as_ref().map_or(Remaining::default(), |saved| saved.remaining)
     }
 
-    /// Gives the next consumers that leave, and what is pending of them. That may be nothing though there is more.
-    pub(in crate::collection::stream) fn leave(&mut self, budget: Budget) -> Group {
-        let Some(mut was) = self.was.take() else { return Group::default() };
-        let mut out = Group::new(was.last, was.read);
-        let (mut looks, bytes_max) = (budget.len.max(1), out.bytes() + budget.bytes);
-        while looks > 0 && !was.left.is_over() && out.bytes() <= bytes_max {
-            looks = self.leave_consumer(&mut was, looks, &mut out);
+    /// Emits the next consumers and their pending entries. An empty result does not imply that the snapshot is complete.
+    pub(in crate::collection::stream) fn emit_next(&mut self, budget: Budget) -> Group {
+        let Some(mut saved) = self.saved.take() else { return Group::default() };
+        let mut out = Group::new(saved.last, saved.read);
+        let (mut steps, bytes_max) = (budget.len.max(1), out.bytes() + budget.bytes);
+        while steps > 0 && !saved.remaining.is_over() && out.bytes() <= bytes_max {
+            steps = self.emit_consumer(&mut saved, steps, &mut out);
         }
-        self.was = Some(was);
+        self.saved = Some(saved);
         out
     }
 
-    /// Goes on with the consumer whose turn it is. How much of the budget is left.
-    fn leave_consumer(&self, was: &mut Was, mut looks: usize, out: &mut Group) -> usize {
-        let here = self.names.range::<[u8], _>((Bound::Included(&*was.from.0), Bound::Unbounded)).next();
-        let name = here.map(|(name, _)| name).into_iter().chain(was.changed.keys().next()).min().expect("as much leaves as there was");
-        if *name != was.from.0 {
-            was.from = (name.clone(), EntryId::MIN);
+    /// Continues with the current consumer. Returns the remaining budget.
+    fn emit_consumer(&self, saved: &mut SavedGroup, mut steps: usize, out: &mut Group) -> usize {
+        let live = self.names.range::<[u8], _>((Bound::Included(&*saved.from.0), Bound::Unbounded)).next();
+        let name =
+            live.map(|(name, _)| name).into_iter().chain(saved.changed.keys().next()).min().expect("a consumer remains to be emitted");
+        if *name != saved.from.0 {
+            saved.from = (name.clone(), EntryId::MIN);
         }
-        let here = here.filter(|(name, _)| **name == was.from.0).map(|(_, id)| self.consumer(*id));
-        let mut kept = was.changed.get_mut(&was.from.0);
-        let moments = kept.as_ref().map_or_else(|| here.and_then(Consumer::moments), |kept| kept.moments);
-        let Some((seen_ms, active_ms)) = moments else {
-            was.pass();
-            return looks - 1;
+        let live = live.filter(|(name, _)| **name == saved.from.0).map(|(_, id)| self.consumer(*id));
+        let mut original = saved.changed.get_mut(&saved.from.0);
+        let times = original.as_ref().map_or_else(|| live.and_then(Consumer::times), |original| original.times);
+        let Some((seen_ms, active_ms)) = times else {
+            saved.next_consumer();
+            return steps - 1;
         };
-        if was.from.1 == EntryId::MIN {
-            // No entry has this identifier: the consumer has not begun to leave.
-            was.from.1 = EntryId { ms: 0, seq: 1 };
-            was.left.consumers -= 1;
-            looks -= 1;
+        if saved.from.1 == EntryId::MIN {
+            // No entry has this ID, so it means that the consumer has not been started.
+            saved.from.1 = EntryId { ms: 0, seq: 1 };
+            saved.remaining.consumers -= 1;
+            steps -= 1;
         }
-        let consumer = out.add(&was.from.0, seen_ms);
+        let consumer = out.add(&saved.from.0, seen_ms);
         out.consumer_mut(consumer).active_ms = active_ms;
-        let mut entries = here.into_iter().flat_map(|here| here.pending_from(was.from.1)).take_while(|entry| *entry <= was.top).peekable();
+        let mut entries =
+            live.into_iter().flat_map(|live| live.pending_from(saved.from.1)).take_while(|entry| *entry <= saved.top).peekable();
         loop {
-            let changed = kept.as_ref().and_then(|kept| kept.pending.first_key_value()).map(|(entry, pending)| (*entry, *pending));
+            let changed =
+                original.as_ref().and_then(|original| original.pending.first_key_value()).map(|(entry, pending)| (*entry, *pending));
             let Some(entry) = entries.peek().copied().into_iter().chain(changed.map(|(entry, _)| entry)).min() else { break };
-            if looks == 0 {
-                was.from.1 = entry;
+            if steps == 0 {
+                saved.from.1 = entry;
                 return 0;
             }
-            looks -= 1;
+            steps -= 1;
             entries.next_if_eq(&entry);
             let pending = match changed.filter(|(changed, _)| *changed == entry) {
                 Some((_, pending)) => {
-                    kept.as_mut().and_then(|kept| kept.pending.pop_first());
-                    was.kept_bytes -= KEPT_BYTES;
+                    original.as_mut().and_then(|original| original.pending.pop_first());
+                    saved.saved_bytes -= SAVED_ENTRY_BYTES;
                     pending
                 }
                 None => self.pending(entry).map(|pending| (pending.count, pending.at_ms)),
             };
             if let Some((count, at_ms)) = pending {
                 out.give(entry, Pending { consumer, count, at_ms });
-                was.left.pending -= 1;
+                saved.remaining.pending -= 1;
             }
         }
-        was.pass();
-        looks
+        saved.next_consumer();
+        steps
     }
 
-    /// A consumer is about to change or to go.
+    /// Call before a consumer is changed or removed.
     #[cold]
-    pub(super) fn keep_consumer(&mut self, id: ConsumerId) {
-        if let (Some(was), Some(Some(consumer))) = (&mut self.was, self.consumers.get(id.0 as usize)) {
-            was.keep_consumer(&consumer.name, consumer.moments());
+    pub(super) fn preserve_consumer(&mut self, id: ConsumerId) {
+        if let (Some(saved), Some(Some(consumer))) = (&mut self.saved, self.consumers.get(id.0 as usize)) {
+            saved.preserve_consumer(&consumer.name, consumer.times());
         }
     }
 
-    /// One has just come.
+    /// Call after adding a consumer.
     #[cold]
-    pub(super) fn keep_new_consumer(&mut self, name: &[u8]) {
-        if let Some(was) = &mut self.was {
-            was.keep_consumer(name, None);
+    pub(super) fn note_new_consumer(&mut self, name: &[u8]) {
+        if let Some(saved) = &mut self.saved {
+            saved.preserve_consumer(name, None);
         }
     }
 
-    /// What is pending of a consumer is about to change, or an entry that was not is.
+    /// Call when an entry of a consumer changes or becomes pending. `pending` is its old state.
     #[cold]
-    pub(super) fn keep_pending(&mut self, id: ConsumerId, entry: EntryId, pending: Option<Pending>) {
-        self.keep_consumer(id);
-        if let (Some(was), Some(Some(consumer))) = (&mut self.was, self.consumers.get(id.0 as usize)) {
-            was.keep_pending(&consumer.name, entry, pending.map(|pending| (pending.count, pending.at_ms)));
+    pub(super) fn preserve_pending(&mut self, id: ConsumerId, entry: EntryId, pending: Option<Pending>) {
+        self.preserve_consumer(id);
+        if let (Some(saved), Some(Some(consumer))) = (&mut self.saved, self.consumers.get(id.0 as usize)) {
+            saved.preserve_pending(&consumer.name, entry, pending.map(|pending| (pending.count, pending.at_ms)));
         }
     }
 }

@@ -40,7 +40,7 @@ impl Row {
                 self.nodes.insert(found.unwrap_or_else(|index| index), old);
             }
         }
-        if let (Some(cursor), Some(last)) = (&mut self.leaving, saved.snapshot_last) {
+        if let (Some(cursor), Some(last)) = (&mut self.snapshot, saved.snapshot_last) {
             cursor.last = last;
         }
     }
