@@ -1,66 +1,65 @@
-//! HyperLogLog: about how many different elements were added, in at most 12 KiB however many there are.
+//! HyperLogLog: estimates the number of distinct elements in at most 12 KiB.
 //!
-//! Each element chooses one of 16,384 registers by the low bits of its hash; a register keeps the longest row of zeros that the
-//! other bits began with, plus one. How many registers have which value tells how many elements there were, with a standard error
-//! of 0.81 %, by the estimator of Otmar Ertl ("New cardinality estimation algorithms for HyperLogLog sketches", 2017).
+//! The low bits of an element's hash select one of 16,384 registers. A register holds the longest run of trailing zeros seen in the
+//! remaining bits, plus one. The cardinality is estimated from the histogram of register values, with a standard error of 0.81%, using
+//! Otmar Ertl's estimator ("New cardinality estimation algorithms for HyperLogLog sketches", 2017).
 //!
-//! The value is a string, the same bytes that Redis would have after the same additions, so that it can be taken there and back:
-//! the word `HYLL`, the form, three zeros, the last count in eight bytes (the top bit says that it is stale), then the registers.
-//! In the dense form they are six bits each, lowest first. The sparse form has runs of equal ones: `00nnnnnn` for n+1 zeros,
-//! `01nnnnnn nnnnnnnn` for more of them, `1vvvvvnn` for n+1 registers of value v+1.
+//! The value is a string, byte-identical to what Redis produces for the same additions, so it can be moved between the two. It holds the
+//! magic `HYLL`, the encoding, three zero bytes, the cached cardinality in eight bytes (the top bit marks it as stale), and the registers.
+//! The dense encoding uses six bits per register, least significant first. The sparse encoding is run-length coded: `00nnnnnn` for n+1
+//! zeros, `01nnnnnn nnnnnnnn` for longer runs of zeros, and `1vvvvvnn` for n+1 registers of value v+1.
 //!
-//! Nothing here knows keys, or trusts what a client may have written with `SET`.
+//! This module knows nothing about keys. It treats values as untrusted, because a client can write them with `SET`.
 
 use std::ops::ControlFlow;
 
-/// Bits of the hash that choose a register.
+/// The number of hash bits that select a register.
 const INDEX_BITS: u32 = 14;
-/// How many registers there are.
+/// The number of registers.
 pub(crate) const REGISTERS: usize = 1 << INDEX_BITS;
-/// The highest value of a register: the other bits of the hash are all zero.
+/// The maximum register value, reached when the remaining hash bits are all zero.
 const RANK_MAX: usize = 64 - INDEX_BITS as usize + 1;
 
 const MAGIC: &[u8; 4] = b"HYLL";
-const FORM_AT: usize = 4;
+const ENCODING_AT: usize = 4;
 const COUNT_AT: usize = 8;
-/// Bytes in front of the registers.
 const HEADER_BYTES: usize = 16;
 const REGISTER_BITS: usize = 6;
 const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * REGISTER_BITS / 8;
 const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
-/// In the last byte of the count.
+/// The flag in the last byte of the cached cardinality that marks it as stale.
 const STALE: u8 = 0x80;
 
-/// The longest runs that the three kinds can say, and the highest value in the sparse form.
+/// Limits of the sparse encoding: the length of a one-byte zero run, the length of a value run, and the register value.
 const ZEROS_SHORT_MAX: usize = 64;
-const EQUALS_MAX: usize = 4;
+const VALUE_RUN_MAX: usize = 4;
 const SPARSE_RANK_MAX: u8 = 32;
 
-/// Bytes up to which a value stays sparse, header included. Redis' default of `hll-sparse-max-bytes`.
+/// The maximum size of a sparse value, including the header. Redis's default for `hll-sparse-max-bytes`.
 pub(crate) const SPARSE_BYTES_DEFAULT: usize = 3000;
 
-/// What one element does: it raises a register to a value, if it was lower.
+/// The effect of adding one element: a register is raised to at least `rank`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Mark {
-    /// Which register.
+pub(crate) struct Update {
+    /// The register's index.
     pub(crate) index: usize,
-    /// The value.
+    /// The register's new minimum value.
     pub(crate) rank: u8,
 }
 
-impl Mark {
-    /// That of an element's bytes.
-    pub(crate) fn of(element: &[u8]) -> Mark {
+impl Update {
+    /// Hashes an element.
+    pub(crate) fn of(element: &[u8]) -> Update {
         const SEED: u64 = 0xadc8_3b19;
         let hash = murmur64(element, SEED);
-        // The bit set behind the last one ends a row of zeros at the latest.
+        // A sentinel bit bounds the run of zeros.
         let rest = hash >> INDEX_BITS | 1 << (64 - INDEX_BITS);
-        Mark { index: hash as usize % REGISTERS, rank: rest.trailing_zeros() as u8 + 1 }
+        Update { index: hash as usize % REGISTERS, rank: rest.trailing_zeros() as u8 + 1 }
     }
 }
 
-/// MurmurHash64A by Austin Appleby, who gave it to the public domain.
+/// MurmurHash64A by Austin Appleby (public domain).
 fn murmur64(bytes: &[u8], seed: u64) -> u64 {
     const MIX: u64 = 0xc6a4_a793_5bd1_e995;
     const SHIFT: u32 = 47;
@@ -79,38 +78,38 @@ fn murmur64(bytes: &[u8], seed: u64) -> u64 {
     hash ^ hash >> SHIFT
 }
 
-/// Why a string is not one of these.
+/// Why a string is not a valid HyperLogLog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
-    /// It never was.
-    Foreign,
-    /// It was, and its registers do not add up.
-    Damaged,
+pub(crate) enum SketchError {
+    /// The header or the size is not that of a HyperLogLog.
+    WrongFormat,
+    /// The header is valid, but the sparse runs do not cover exactly all registers.
+    Corrupt,
 }
 
-/// A checked value, seen in place.
+/// A validated, borrowed HyperLogLog value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Sketch<'a> {
     Sparse(&'a [u8]),
     Dense(&'a [u8]),
 }
 
-/// Consecutive registers of one value, as the sparse form has them.
+/// A run of equal registers in the sparse encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Run {
-    /// Where it stands in the value.
+    /// The run's byte offset in the value.
     at: usize,
-    /// In how many bytes.
+    /// Its encoded size.
     pub(crate) bytes: usize,
-    /// Its first register.
+    /// The index of its first register.
     first: usize,
-    /// How many registers.
+    /// The number of registers.
     pub(crate) len: usize,
     /// Their value.
     pub(crate) rank: u8,
 }
 
-/// The runs of a sparse value. Ends at its last byte, whatever they add up to.
+/// The runs of a sparse value, up to its last byte. Does not check their total length.
 fn runs(value: &[u8]) -> impl Iterator<Item = Run> + '_ {
     let (mut at, mut first) = (HEADER_BYTES, 0);
     std::iter::from_fn(move || {
@@ -127,25 +126,25 @@ fn runs(value: &[u8]) -> impl Iterator<Item = Run> + '_ {
 }
 
 impl<'a> Sketch<'a> {
-    /// What a string is. Looks at every run of a sparse one.
+    /// Validates a string, including every run of a sparse value.
     ///
     /// # Errors
-    /// If it is none.
-    pub(crate) fn check(value: &'a [u8]) -> Result<Sketch<'a>, Refused> {
+    /// If the string is not a valid HyperLogLog.
+    pub(crate) fn check(value: &'a [u8]) -> Result<Sketch<'a>, SketchError> {
         if value.len() < HEADER_BYTES || !value.starts_with(MAGIC) {
-            return Err(Refused::Foreign);
+            return Err(SketchError::WrongFormat);
         }
-        match value[FORM_AT] {
+        match value[ENCODING_AT] {
             DENSE if value.len() == DENSE_BYTES => Ok(Sketch::Dense(value)),
             SPARSE => {
                 let (end, registers) = runs(value).fold((HEADER_BYTES, 0), |_, run| (run.at + run.bytes, run.first + run.len));
-                if end == value.len() && registers == REGISTERS { Ok(Sketch::Sparse(value)) } else { Err(Refused::Damaged) }
+                if end == value.len() && registers == REGISTERS { Ok(Sketch::Sparse(value)) } else { Err(SketchError::Corrupt) }
             }
-            _ => Err(Refused::Foreign),
+            _ => Err(SketchError::WrongFormat),
         }
     }
 
-    /// Whether it has the dense form.
+    /// Whether the encoding is dense.
     pub(crate) fn is_dense(&self) -> bool {
         matches!(self, Sketch::Dense(_))
     }
@@ -154,15 +153,15 @@ impl<'a> Sketch<'a> {
     pub(crate) fn rank(&self, index: usize) -> u8 {
         match self {
             Sketch::Dense(value) => dense_rank(&value[HEADER_BYTES..], index),
-            Sketch::Sparse(value) => runs(value).find(|run| index < run.first + run.len).expect("it has all registers").rank,
+            Sketch::Sparse(value) => runs(value).find(|run| index < run.first + run.len).expect("the runs cover every register").rank,
         }
     }
 
-    /// Shows the registers in order, equal ones of the sparse form at once.
+    /// Visits the registers in order, as run lengths and values. Dense registers are runs of one.
     fn visit(&self, visit: &mut dyn FnMut(usize, u8)) {
         match self {
             Sketch::Sparse(value) => runs(value).for_each(|run| visit(run.len, run.rank)),
-            // Four registers are three bytes.
+            // Three bytes hold four registers.
             Sketch::Dense(value) => value[HEADER_BYTES..].as_chunks::<3>().0.iter().for_each(|&[a, b, c]| {
                 let four = u32::from_le_bytes([a, b, c, 0]);
                 (0..4).for_each(|nth| visit(1, (four >> (nth * REGISTER_BITS) & 0x3f) as u8));
@@ -170,21 +169,21 @@ impl<'a> Sketch<'a> {
         }
     }
 
-    /// The runs of the sparse form; none of the dense one.
+    /// The runs of a sparse value. Empty for a dense one.
     pub(crate) fn runs(&self) -> impl Iterator<Item = Run> + '_ {
         let value: &[u8] = if let Sketch::Sparse(value) = self { value } else { &[] };
         runs(value)
     }
 
-    /// The count that was remembered, unless something was added since.
-    pub(crate) fn count_known(&self) -> Option<u64> {
+    /// The cached cardinality, unless it is stale.
+    pub(crate) fn cached_count(&self) -> Option<u64> {
         let (Sketch::Sparse(value) | Sketch::Dense(value)) = self;
         let count: [u8; 8] = value[COUNT_AT..HEADER_BYTES].try_into().expect("eight bytes");
         (count[7] & STALE == 0).then(|| u64::from_le_bytes(count))
     }
 }
 
-/// Registers out of their packing, to be merged or counted.
+/// Unpacked registers, for merging and counting.
 pub(crate) struct Registers(Box<[u8; REGISTERS]>);
 
 impl Default for Registers {
@@ -194,7 +193,7 @@ impl Default for Registers {
 }
 
 impl Registers {
-    /// Each register becomes the higher one of both.
+    /// Sets each register to the maximum of its own value and that in `sketch`.
     pub(crate) fn merge(&mut self, sketch: &Sketch<'_>) {
         let mut at = 0;
         sketch.visit(&mut |len, rank| {
@@ -205,17 +204,17 @@ impl Registers {
         });
     }
 
-    /// What would make an empty one this.
-    pub(crate) fn marks(&self) -> impl Iterator<Item = Mark> + '_ {
-        self.0.iter().enumerate().filter(|(_, rank)| **rank > 0).map(|(index, rank)| Mark { index, rank: *rank })
+    /// The updates that rebuild these registers in an empty sketch.
+    pub(crate) fn updates(&self) -> impl Iterator<Item = Update> + '_ {
+        self.0.iter().enumerate().filter(|(_, rank)| **rank > 0).map(|(index, rank)| Update { index, rank: *rank })
     }
 
-    /// Their values, in order.
+    /// The register values, in order.
     pub(crate) fn ranks(&self) -> &[u8; REGISTERS] {
         &self.0
     }
 
-    /// About how many different elements were added.
+    /// The estimated cardinality.
     pub(crate) fn count(&self) -> u64 {
         let mut histogram = [0; 64];
         self.0.iter().for_each(|rank| histogram[usize::from(*rank)] += 1);
@@ -223,14 +222,14 @@ impl Registers {
     }
 }
 
-/// About how many different elements were added to this one. Reads every register.
+/// The estimated cardinality of `sketch`. Reads every register.
 pub(crate) fn count(sketch: &Sketch<'_>) -> u64 {
     let mut histogram = [0; 64];
     sketch.visit(&mut |len, rank| histogram[usize::from(rank)] += len as u32);
     estimate(&histogram)
 }
 
-/// Algorithm 6 of the paper, from how many registers have which value.
+/// Algorithm 6 of Ertl's paper, applied to the histogram of register values.
 fn estimate(histogram: &[u32; 64]) -> u64 {
     /// 1 / (2 ln 2)
     const ALPHA: f64 = 0.721_347_520_444_481_7;
@@ -243,7 +242,7 @@ fn estimate(histogram: &[u32; 64]) -> u64 {
     (ALPHA * registers * registers / sum).round() as u64
 }
 
-/// Corrects for registers that nothing has touched.
+/// The correction term for registers that are zero.
 fn sigma(mut x: f64) -> f64 {
     if x == 1.0 {
         return f64::INFINITY;
@@ -260,7 +259,7 @@ fn sigma(mut x: f64) -> f64 {
     }
 }
 
-/// Corrects for registers that can rise no more.
+/// The correction term for saturated registers.
 fn tau(mut x: f64) -> f64 {
     if x == 0.0 || x == 1.0 {
         return 0.0;
@@ -277,50 +276,50 @@ fn tau(mut x: f64) -> f64 {
     }
 }
 
-/// One that nothing was added to.
+/// An empty sparse value.
 pub(crate) fn empty() -> Vec<u8> {
     let mut value = vec![0; HEADER_BYTES];
-    value[..FORM_AT].copy_from_slice(MAGIC);
-    value[FORM_AT] = SPARSE;
+    value[..ENCODING_AT].copy_from_slice(MAGIC);
+    value[ENCODING_AT] = SPARSE;
     push_run(&mut value, REGISTERS, 0);
     value
 }
 
-/// Adds to a checked value, which becomes dense when the sparse form cannot say it in `sparse_bytes_max`.
-pub(crate) fn raise(value: &mut Vec<u8>, mark: Mark, sparse_bytes_max: usize) {
-    if value[FORM_AT] == SPARSE {
-        if raise_sparse(value, mark, sparse_bytes_max).is_continue() {
+/// Applies an update to a validated value. Converts it to dense if the sparse encoding cannot hold the result in `sparse_bytes_max`.
+pub(crate) fn raise(value: &mut Vec<u8>, update: Update, sparse_bytes_max: usize) {
+    if value[ENCODING_AT] == SPARSE {
+        if raise_sparse(value, update, sparse_bytes_max).is_continue() {
             return;
         }
         make_dense(value);
     }
-    raise_dense(value, mark);
+    raise_dense(value, update);
 }
 
-/// Adds to a checked dense value, in place.
-pub(crate) fn raise_dense(value: &mut [u8], mark: Mark) {
+/// Applies an update to a validated dense value, in place.
+pub(crate) fn raise_dense(value: &mut [u8], update: Update) {
     let registers = &mut value[HEADER_BYTES..];
-    if dense_rank(registers, mark.index) < mark.rank {
-        set_dense(registers, mark.index, mark.rank);
+    if dense_rank(registers, update.index) < update.rank {
+        set_dense(registers, update.index, update.rank);
     }
 }
 
-/// Remembers a count, or with `None` that there is none for what is there now.
-pub(crate) fn remember_count(value: &mut [u8], count: Option<u64>) {
+/// Caches a cardinality, or marks the cache as stale for `None`.
+pub(crate) fn set_cached_count(value: &mut [u8], count: Option<u64>) {
     match count {
         Some(count) => value[COUNT_AT..HEADER_BYTES].copy_from_slice(&count.to_le_bytes()),
         None => value[HEADER_BYTES - 1] |= STALE,
     }
 }
 
-/// Gives a checked value the dense form, unless it has it.
+/// Converts a validated value to the dense encoding, if necessary.
 pub(crate) fn make_dense(value: &mut Vec<u8>) {
-    if value[FORM_AT] == DENSE {
+    if value[ENCODING_AT] == DENSE {
         return;
     }
     let mut dense = vec![0; DENSE_BYTES];
     dense[..HEADER_BYTES].copy_from_slice(&value[..HEADER_BYTES]);
-    dense[FORM_AT] = DENSE;
+    dense[ENCODING_AT] = DENSE;
     for run in runs(value).filter(|run| run.rank > 0) {
         (run.first..run.first + run.len).for_each(|index| set_dense(&mut dense[HEADER_BYTES..], index, run.rank));
     }
@@ -342,39 +341,39 @@ fn set_dense(registers: &mut [u8], index: usize, rank: u8) {
     }
 }
 
-/// Raises one register of a sparse value. Breaks, with nothing done, if the form cannot say it.
-fn raise_sparse(value: &mut Vec<u8>, mark: Mark, bytes_max: usize) -> ControlFlow<()> {
-    let mut joins_from = HEADER_BYTES;
+/// Raises one register of a sparse value. Returns `Break` without changes if the value must become dense.
+fn raise_sparse(value: &mut Vec<u8>, update: Update, bytes_max: usize) -> ControlFlow<()> {
+    let mut merge_from = HEADER_BYTES;
     let mut found = None;
     for run in runs(value) {
-        if mark.index < run.first + run.len {
+        if update.index < run.first + run.len {
             found = Some(run);
             break;
         }
-        joins_from = run.at;
+        merge_from = run.at;
     }
-    let run = found.expect("it has all registers");
-    if run.rank >= mark.rank {
+    let run = found.expect("the runs cover every register");
+    if run.rank >= update.rank {
         return ControlFlow::Continue(());
     }
-    if mark.rank > SPARSE_RANK_MAX {
+    if update.rank > SPARSE_RANK_MAX {
         return ControlFlow::Break(());
     }
-    // One run becomes up to three.
+    // The run is split into up to three.
     let mut pieces = Vec::with_capacity(5);
-    let before = mark.index - run.first;
+    let before = update.index - run.first;
     push_run(&mut pieces, before, run.rank);
-    push_run(&mut pieces, 1, mark.rank);
+    push_run(&mut pieces, 1, update.rank);
     push_run(&mut pieces, run.len - before - 1, run.rank);
     if pieces.len() > run.bytes && value.len() + pieces.len() - run.bytes > bytes_max {
         return ControlFlow::Break(());
     }
     value.splice(run.at..run.at + run.bytes, pieces);
-    join_runs(value, joins_from);
+    merge_runs(value, merge_from);
     ControlFlow::Continue(())
 }
 
-/// Appends a run of equal registers; nothing for none.
+/// Appends a run of equal registers, unless `len` is zero.
 fn push_run(out: &mut Vec<u8>, len: usize, rank: u8) {
     match (len, rank) {
         (0, _) => {}
@@ -384,15 +383,14 @@ fn push_run(out: &mut Vec<u8>, len: usize, rank: u8) {
     }
 }
 
-/// Makes neighbours one that have the same value, among the few runs around a change. Not more thoroughly than Redis, or the
-/// bytes would not be the same.
-fn join_runs(value: &mut Vec<u8>, mut at: usize) {
+/// Merges adjacent runs of equal value among the few around a change. It must merge no more than Redis does, or the bytes would differ.
+fn merge_runs(value: &mut Vec<u8>, mut at: usize) {
     const STEPS: usize = 5;
     for _ in 0..STEPS {
         let Some(head) = value.get(at).copied() else { return };
         match (head >> 6, value.get(at + 1)) {
             (1, _) => at += 2,
-            (2.., Some(next)) if head & !3 == next & !3 && usize::from((head & 3) + (next & 3)) + 2 <= EQUALS_MAX => {
+            (2.., Some(next)) if head & !3 == next & !3 && usize::from((head & 3) + (next & 3)) + 2 <= VALUE_RUN_MAX => {
                 value[at] = head + (next & 3) + 1;
                 value.remove(at + 1);
             }
@@ -401,10 +399,10 @@ fn join_runs(value: &mut Vec<u8>, mut at: usize) {
     }
 }
 
-/// Checks the estimator and both forms against each other, for `PFSELFTEST`. Some ten milliseconds.
+/// Cross-checks the estimator and both encodings, for `PFSELFTEST`. Takes on the order of ten milliseconds.
 ///
 /// # Errors
-/// What is wrong.
+/// A description of the failed check.
 pub fn self_test() -> Result<(), String> {
     let mut sparse = empty();
     let mut dense = empty();
@@ -412,10 +410,10 @@ pub fn self_test() -> Result<(), String> {
     let mut plain = vec![0; REGISTERS];
     let mut next_check = 1;
     for number in 1..=100_000_u64 {
-        let mark = Mark::of(&number.to_le_bytes());
-        plain[mark.index] = mark.rank.max(plain[mark.index]);
-        raise(&mut sparse, mark, SPARSE_BYTES_DEFAULT);
-        raise_dense(&mut dense, mark);
+        let update = Update::of(&number.to_le_bytes());
+        plain[update.index] = update.rank.max(plain[update.index]);
+        raise(&mut sparse, update, SPARSE_BYTES_DEFAULT);
+        raise_dense(&mut dense, update);
         if number != next_check {
             continue;
         }
@@ -430,7 +428,7 @@ pub fn self_test() -> Result<(), String> {
             }
             counts.push(count(&sketch));
         }
-        // Five standard errors, and one for small numbers.
+        // Allow five standard errors, plus one for small cardinalities.
         let error_max = number as f64 * 5.0 * 1.04 / (REGISTERS as f64).sqrt() + 1.0;
         if counts[0] != counts[1] || (counts[0] as f64 - number as f64).abs() > error_max {
             return Err(format!("{number} additions are counted as {} and {}", counts[0], counts[1]));
@@ -444,7 +442,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// The registers of a value, one by one.
+    /// The unpacked registers of a value.
     fn ranks(value: &[u8]) -> Vec<u8> {
         let mut registers = Registers::default();
         registers.merge(&Sketch::check(value).unwrap());
@@ -452,20 +450,20 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_as_everybody_has_it() {
-        // Of the reference implementation.
+    fn murmur64_matches_reference() {
+        // Values from the reference implementation.
         assert_eq!(murmur64(b"", 0), 0);
         assert_eq!(murmur64(b"hello", 0), 0x1e68_d17c_457b_f117);
-        assert_eq!(Mark::of(b"a").index, Mark::of(b"a").index);
+        assert_eq!(Update::of(b"a").index, Update::of(b"a").index);
     }
 
     #[test]
-    fn it_checks_itself() {
+    fn self_test_passes() {
         assert_eq!(self_test(), Ok(()));
     }
 
     #[test]
-    fn what_was_not_made_here_is_refused() {
+    fn invalid_values_are_rejected() {
         let mut dense = empty();
         make_dense(&mut dense);
         let cut = |value: &[u8]| value[..value.len() - 1].to_vec();
@@ -474,29 +472,29 @@ mod tests {
             value[at] = byte;
             value
         };
-        for foreign in [vec![], b"HYLL".to_vec(), with(0, b'x'), with(FORM_AT, 2), with(FORM_AT, DENSE), cut(&dense)] {
-            assert_eq!(Sketch::check(&foreign).unwrap_err(), Refused::Foreign);
+        for wrong_format in [vec![], b"HYLL".to_vec(), with(0, b'x'), with(ENCODING_AT, 2), with(ENCODING_AT, DENSE), cut(&dense)] {
+            assert_eq!(Sketch::check(&wrong_format).unwrap_err(), SketchError::WrongFormat);
         }
-        for damaged in [cut(&empty()), [empty(), vec![0]].concat(), with(HEADER_BYTES, 0x40), empty()[..HEADER_BYTES].to_vec()] {
-            assert_eq!(Sketch::check(&damaged).unwrap_err(), Refused::Damaged);
+        for corrupt in [cut(&empty()), [empty(), vec![0]].concat(), with(HEADER_BYTES, 0x40), empty()[..HEADER_BYTES].to_vec()] {
+            assert_eq!(Sketch::check(&corrupt).unwrap_err(), SketchError::Corrupt);
         }
     }
 
     proptest! {
         #[test]
-        fn both_forms_keep_the_highest_of_each_register(
-            marks in prop::collection::vec((0..REGISTERS, 1..=RANK_MAX as u8), 0..300),
+        fn both_encodings_keep_register_maximums(
+            updates in prop::collection::vec((0..REGISTERS, 1..=RANK_MAX as u8), 0..300),
             near in prop::collection::vec((0..40usize, 1..5u8), 0..300),
             bytes_max in 16..400usize,
         ) {
             let mut plain = vec![0; REGISTERS];
             let (mut sparse, mut dense) = (empty(), empty());
             make_dense(&mut dense);
-            for (index, rank) in near.into_iter().chain(marks) {
-                let mark = Mark { index, rank };
+            for (index, rank) in near.into_iter().chain(updates) {
+                let update = Update { index, rank };
                 plain[index] = rank.max(plain[index]);
-                raise(&mut sparse, mark, bytes_max);
-                raise_dense(&mut dense, mark);
+                raise(&mut sparse, update, bytes_max);
+                raise_dense(&mut dense, update);
                 let sketch = Sketch::check(&sparse).unwrap();
                 prop_assert_eq!(sketch.rank(index), plain[index]);
                 prop_assert!(sketch.is_dense() || sparse.len() <= bytes_max.max(empty().len()));
@@ -506,7 +504,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_looked_at_safely(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
+        fn arbitrary_input_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
             let value = [b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\0", &bytes[..]].concat();
             if let Ok(sketch) = Sketch::check(&value) {
                 count(&sketch);

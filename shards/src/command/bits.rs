@@ -1,6 +1,6 @@
-//! Commands on strings read as rows of bits. Bit 0 is the highest bit of the first byte.
+//! Bitmap commands. Bit 0 is the most significant bit of the first byte.
 //!
-//! Long strings are worked on in words and wider, never bit by bit.
+//! Long strings are processed in machine words or wider, never bit by bit.
 
 use super::strings::{clamped_range, string_len};
 use super::{Call, STRING_BYTES_MAX, errors};
@@ -22,7 +22,7 @@ pub fn setbit(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let (byte_index, mask) = (offset / 8, 0x80 >> (offset % 8));
     let is_on = |shard: &Shard| shard.peek(call.db, &call.key, call.now).is_some_and(|found| found.value[byte_index] & mask != 0);
     if byte_index < len && is_on(shard) == on {
-        // Nobody is told of a write that changes nothing.
+        // A no-op write must not signal a key change.
         return call.reply.integer(i64::from(on));
     }
     let byte = &mut shard.resize(call.db, &call.key, len.max(byte_index + 1), call.now)[byte_index];
@@ -40,7 +40,7 @@ pub fn getbit(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.integer(i64::from(byte >> (7 - offset % 8) & 1));
 }
 
-/// The position of a bit in the longest string there may be.
+/// Parses a bit offset, which must lie within the maximum string length.
 fn bit_offset(text: &[u8]) -> Option<usize> {
     let offset = usize::try_from(number::parse_i64(text)?).ok()?;
     (offset / 8 < STRING_BYTES_MAX).then_some(offset)
@@ -53,7 +53,7 @@ enum Unit {
     Bit,
 }
 
-/// The unit named at `index`, bytes if nothing is. Answers the error and gives `None` if it is neither.
+/// Parses the unit at `index`, which defaults to bytes. Replies with an error and returns `None` if it is invalid.
 fn unit_at(call: &mut Call<'_, '_>, index: usize) -> Option<Unit> {
     if index >= call.args.len() || call.arg_is(index, "BYTE") {
         return Some(Unit::Byte);
@@ -83,19 +83,19 @@ pub fn bitcount(shard: &mut Shard, call: &mut Call<'_, '_>) {
         return call.reply.integer(0);
     }
     let count = match unit {
-        Unit::Byte => clamped_range(start, end, value.len()).map_or(0, |bytes| ones(&value[bytes])),
+        Unit::Byte => clamped_range(start, end, value.len()).map_or(0, |bytes| popcount(&value[bytes])),
         Unit::Bit => clamped_range(start, end, value.len() * 8).map_or(0, |bits| {
             let bytes = &value[bits.start / 8..bits.end.div_ceil(8)];
             let before = bytes[0] & !(0xFF >> (bits.start % 8));
             let after = bytes[bytes.len() - 1] & (0xFF >> ((bits.end - 1) % 8)) >> 1;
-            ones(bytes) - u64::from(before.count_ones() + after.count_ones())
+            popcount(bytes) - u64::from(before.count_ones() + after.count_ones())
         }),
     };
     call.reply.integer(count as i64);
 }
 
-/// How many bits are set.
-fn ones(bytes: &[u8]) -> u64 {
+/// The number of set bits.
+fn popcount(bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<8>();
     let in_words: u64 = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum();
     in_words + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
@@ -118,7 +118,7 @@ pub fn bitpos(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let end_given = call.args.len() > 4;
     let end = if end_given { call.integer_at(4) } else { Some(-1) };
     let Some(end) = end else { return };
-    // A key that is not there is an endless row of zeros.
+    // A missing key reads as an infinite string of zeros.
     let Some(found) = shard.read(call.db, &call.key, call.now) else { return call.reply.integer(if wanted { -1 } else { 0 }) };
     let Some(value) = call.string(&found) else { return };
     let bits = match unit {
@@ -126,14 +126,14 @@ pub fn bitpos(shard: &mut Shard, call: &mut Call<'_, '_>) {
         Unit::Bit => clamped_range(start, end, value.len() * 8),
     };
     let position = bits.and_then(|bits| match first_bit(value, wanted, bits) {
-        // Without an end the string goes on with zeros.
+        // Without an explicit end, the string is treated as padded with zeros.
         None if !wanted && !end_given => Some(value.len() * 8),
         position => position,
     });
     call.reply.integer(position.map_or(-1, |position| position as i64));
 }
 
-/// The first bit that is as wanted. `bits` is not empty and lies inside.
+/// The position of the first bit equal to `wanted`. `bits` must be non-empty and in bounds.
 fn first_bit(value: &[u8], wanted: bool, bits: std::ops::Range<usize>) -> Option<usize> {
     let unwanted_byte = if wanted { 0x00 } else { 0xFF };
     let first = bits.start / 8;
@@ -152,7 +152,7 @@ fn first_bit(value: &[u8], wanted: bool, bits: std::ops::Range<usize>) -> Option
 fn first_other_byte(bytes: &[u8], byte: u8) -> Option<usize> {
     const BLOCK_BYTES: usize = 64;
     let (blocks, rest) = bytes.as_chunks::<BLOCK_BYTES>();
-    // A whole block is judged at once, so that the loop is made of wide instructions.
+    // Tests a whole block at a time so that the loop is vectorized.
     let same_blocks = blocks.iter().take_while(|block| block.iter().fold(0, |other, found| other | found ^ byte) == 0).count();
     let candidates = blocks.get(same_blocks).map_or(rest, |block| block.as_slice());
     candidates.iter().position(|found| *found != byte).map(|position| same_blocks * BLOCK_BYTES + position)
@@ -259,8 +259,8 @@ fn combine(target: &mut Vec<u8>, source: &[u8], operator: impl Fn(u8, u8) -> u8)
 pub fn bitfield(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(steps) = parse_steps(call) else { return };
     let Some(len) = string_len(shard, call) else { return };
-    // The string grows first to all that may be written, as in Redis even if a step then fails to fit.
-    let Some(end) = steps.iter().filter(|step| !matches!(step.verb, Verb::Get)).map(|step| step.field.byte_end()).max() else {
+    // As in Redis, the string first grows to cover every write, even one that then fails with an overflow.
+    let Some(end) = steps.iter().filter(|step| !matches!(step.opcode, Opcode::Get)).map(|step| step.field.byte_end()).max() else {
         return read_fields(shard, call, &steps);
     };
     call.reply.array(steps.len());
@@ -268,24 +268,24 @@ pub fn bitfield(shard: &mut Shard, call: &mut Call<'_, '_>) {
         && let Some(found) = shard.peek(call.db, &call.key, call.now)
         && !steps.iter().any(|step| step.changes(found.value))
     {
-        // Nobody is told of a write that changes nothing.
-        return steps.iter().for_each(|step| step.answer(step.field.read(found.value), &mut call.reply));
+        // A no-op write must not signal a key change.
+        return steps.iter().for_each(|step| step.write_reply(step.field.read(found.value), &mut call.reply));
     }
     let value = shard.resize(call.db, &call.key, len.max(end), call.now);
     for step in &steps {
         let old = step.field.read(value);
-        // One that is only read may lie behind the end.
-        if let Some(new) = step.outcome(old).filter(|new| *new != old) {
+        // A field that is only read may lie past the end of the string.
+        if let Some(new) = step.new_value(old).filter(|new| *new != old) {
             step.field.write(value, new);
         }
-        step.answer(old, &mut call.reply);
+        step.write_reply(old, &mut call.reply);
     }
 }
 
 /// `BITFIELD_RO key [GET type offset ...]`
 pub fn bitfield_ro(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(steps) = parse_steps(call) else { return };
-    if steps.iter().any(|step| !matches!(step.verb, Verb::Get)) {
+    if steps.iter().any(|step| !matches!(step.opcode, Opcode::Get)) {
         return call.reply.error("ERR BITFIELD_RO only supports the GET subcommand");
     }
     read_fields(shard, call, &steps);
@@ -303,47 +303,47 @@ fn read_fields(shard: &mut Shard, call: &mut Call<'_, '_>, steps: &[Step]) {
     steps.iter().for_each(|step| call.reply.integer(step.field.read(value)));
 }
 
-/// One thing to do to one field.
+/// One `BITFIELD` operation.
 struct Step {
-    verb: Verb,
+    opcode: Opcode,
     field: Field,
     overflow: Overflow,
 }
 
 impl Step {
-    /// What the field will hold, given what it holds; `None` if that does not fit and nothing is to be done.
-    fn outcome(&self, old: i64) -> Option<i64> {
-        let wanted = match self.verb {
-            Verb::Get => return Some(old),
-            Verb::Set(number) => self.field.kind.as_given(number),
-            Verb::IncrBy(increment) => i128::from(old) + i128::from(increment),
+    /// The field's new value, or `None` if it overflows under `OVERFLOW FAIL`.
+    fn new_value(&self, old: i64) -> Option<i64> {
+        let wanted = match self.opcode {
+            Opcode::Get => return Some(old),
+            Opcode::Set(number) => self.field.kind.widen(number),
+            Opcode::IncrBy(increment) => i128::from(old) + i128::from(increment),
         };
         self.field.kind.fit(wanted, self.overflow)
     }
 
-    /// Whether it would leave another value than this.
+    /// Whether the operation would modify `value`.
     fn changes(&self, value: &[u8]) -> bool {
         let old = self.field.read(value);
-        self.outcome(old).is_some_and(|new| new != old)
+        self.new_value(old).is_some_and(|new| new != old)
     }
 
-    /// Answers what the field held, or holds now.
-    fn answer(&self, old: i64, reply: &mut Reply<'_>) {
-        match self.outcome(old) {
-            Some(new) => reply.integer(if matches!(self.verb, Verb::IncrBy(_)) { new } else { old }),
+    /// Replies with the new value for `INCRBY`, otherwise with the old value.
+    fn write_reply(&self, old: i64, reply: &mut Reply<'_>) {
+        match self.new_value(old) {
+            Some(new) => reply.integer(if matches!(self.opcode, Opcode::IncrBy(_)) { new } else { old }),
             None => reply.null(),
         }
     }
 }
 
 #[derive(Clone, Copy)]
-enum Verb {
+enum Opcode {
     Get,
     Set(i64),
     IncrBy(i64),
 }
 
-/// What becomes of a number that does not fit its field.
+/// How to handle a value that does not fit its field.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Overflow {
     Wrap,
@@ -351,15 +351,15 @@ enum Overflow {
     Fail,
 }
 
-/// Answers the error and gives `None` if one step is wrong; nothing is done then.
+/// Parses all operations before any runs. Replies with an error and returns `None` if one is invalid.
 fn parse_steps(call: &mut Call<'_, '_>) -> Option<Vec<Step>> {
     let mut steps = Vec::new();
     let mut overflow = Overflow::Wrap;
     let mut index = 2;
     while index < call.args.len() {
         let following = call.args.len() - index - 1;
-        let word = call.args.get(index).to_ascii_lowercase();
-        match (word.as_slice(), following) {
+        let arg = call.args.get(index).to_ascii_lowercase();
+        match (arg.as_slice(), following) {
             (b"overflow", 1..) => {
                 overflow = match call.args.get(index + 1).to_ascii_lowercase().as_slice() {
                     b"wrap" => Overflow::Wrap,
@@ -374,14 +374,14 @@ fn parse_steps(call: &mut Call<'_, '_>) -> Option<Vec<Step>> {
             }
             (b"get", 2..) => {
                 let field = Field::parse(call, index + 1)?;
-                steps.push(Step { verb: Verb::Get, field, overflow });
+                steps.push(Step { opcode: Opcode::Get, field, overflow });
                 index += 3;
             }
             (b"set" | b"incrby", 3..) => {
                 let field = Field::parse(call, index + 1)?;
                 let number = call.integer_at(index + 3)?;
-                let verb = if word == b"set" { Verb::Set(number) } else { Verb::IncrBy(number) };
-                steps.push(Step { verb, field, overflow });
+                let opcode = if arg == b"set" { Opcode::Set(number) } else { Opcode::IncrBy(number) };
+                steps.push(Step { opcode, field, overflow });
                 index += 4;
             }
             _ => {
@@ -393,11 +393,11 @@ fn parse_steps(call: &mut Call<'_, '_>) -> Option<Vec<Step>> {
     Some(steps)
 }
 
-/// Some bits of a string, read as a number.
+/// A range of bits in a string, interpreted as an integer.
 #[derive(Clone, Copy)]
 struct Field {
     kind: FieldKind,
-    /// Of its first bit.
+    /// The offset of the first bit.
     offset: usize,
 }
 
@@ -408,8 +408,8 @@ struct FieldKind {
 }
 
 impl Field {
-    /// From a type at `index` and an offset behind it; `#n` counts in fields of this width. Answers the error and gives
-    /// `None` if one is wrong.
+    /// Parses the type at `index` and the offset after it; `#n` means `n` times the field width. Replies with an error and returns `None`
+    /// if either is invalid.
     fn parse(call: &mut Call<'_, '_>, index: usize) -> Option<Field> {
         let Some(kind) = FieldKind::parse(call.args.get(index)) else {
             call.reply.error("ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.");
@@ -431,14 +431,14 @@ impl Field {
         (self.offset + self.kind.bits as usize).div_ceil(8)
     }
 
-    /// What lies past the end of the string is zero.
+    /// Bits past the end of the string read as zero.
     fn read(self, value: &[u8]) -> i64 {
         let wide = self.window(value) << (self.offset % 8);
         let unused = u128::BITS - self.kind.bits;
         if self.kind.signed { (wide as i128 >> unused) as i64 } else { (wide >> unused) as i64 }
     }
 
-    /// `number` fits, and the string is long enough.
+    /// `number` must fit the field, and `value` must be long enough.
     fn write(self, value: &mut [u8], number: i64) {
         let shift = u128::BITS - self.kind.bits - (self.offset % 8) as u32;
         let mask = ((1u128 << self.kind.bits) - 1) << shift;
@@ -447,7 +447,7 @@ impl Field {
         bytes.copy_from_slice(&wide.to_be_bytes()[..bytes.len()]);
     }
 
-    /// The bytes that hold the field, at the high end. Sixty-four bits touch nine bytes at most.
+    /// The bytes that contain the field, left-aligned. A 64-bit field spans at most nine bytes.
     fn window(self, value: &[u8]) -> u128 {
         let bytes = value.get(self.offset / 8..self.byte_end().min(value.len())).unwrap_or_default();
         let mut window = [0; 16];
@@ -457,7 +457,7 @@ impl Field {
 }
 
 impl FieldKind {
-    /// `i1` to `i64`, `u1` to `u63`: a reply holds no larger number.
+    /// Parses `i1` to `i64` or `u1` to `u63`. An integer reply cannot represent every `u64`.
     fn parse(text: &[u8]) -> Option<FieldKind> {
         let (signed, width, bits_max) = match text {
             [b'i', width @ ..] => (true, width, 64),
@@ -468,8 +468,8 @@ impl FieldKind {
         Some(FieldKind { signed, bits: bits as u32 })
     }
 
-    /// A client's number before it is fitted. For an unsigned field a negative one is very large, as in Redis.
-    fn as_given(self, number: i64) -> i128 {
+    /// Widens a `SET` operand before overflow handling. As in Redis, a negative operand for an unsigned field is reinterpreted as `u64`.
+    fn widen(self, number: i64) -> i128 {
         if self.signed { i128::from(number) } else { i128::from(number as u64) }
     }
 

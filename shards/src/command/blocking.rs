@@ -29,8 +29,7 @@ pub enum Limit {
 }
 
 impl Patience {
-    /// For how many milliseconds a request may wait, zero for ever; `None` if it does not want to. Of a request that is refused
-    /// this means nothing.
+    /// The request's timeout in milliseconds: zero to block indefinitely, `None` if it does not block. Meaningless for an invalid request.
     pub fn ms(&self, args: Args<'_>) -> Option<u64> {
         match self.limit {
             Limit::Seconds(index) => {
@@ -40,7 +39,7 @@ impl Patience {
             Limit::Block => {
                 let mut at = 1;
                 while at < args.len() {
-                    // Groups and consumers may be called like options.
+                    // Skip option values, because a group or consumer may have the same name as an option.
                     at += match args.get(at).to_ascii_lowercase().as_slice() {
                         b"block" if at + 1 < args.len() => return milliseconds(args.get(at + 1)).ok(),
                         b"streams" => return None,
@@ -55,7 +54,7 @@ impl Patience {
     }
 }
 
-/// As many milliseconds as a text of seconds says, a part of one being a whole one.
+/// Parses a timeout in seconds and returns milliseconds, rounded up.
 fn seconds(text: &[u8]) -> Result<u64, &'static str> {
     let seconds = number::parse_f64(text).ok_or("ERR timeout is not a float or out of range")?;
     let ms = (seconds * 1000.0).ceil();
@@ -65,7 +64,7 @@ fn seconds(text: &[u8]) -> Result<u64, &'static str> {
     if ms < 0.0 { Err("ERR timeout is negative") } else { Ok(ms as u64) }
 }
 
-/// As many milliseconds as a text says.
+/// Parses a timeout in milliseconds.
 pub fn milliseconds(text: &[u8]) -> Result<u64, &'static str> {
     let ms = number::parse_i64(text).ok_or("ERR timeout is not an integer or out of range")?;
     match u64::try_from(ms) {
@@ -75,15 +74,15 @@ pub fn milliseconds(text: &[u8]) -> Result<u64, &'static str> {
     }
 }
 
-/// Longer than that nobody waits: the moment would not fit the clocks of clients. It is some two hundred million years.
+/// The timeout limit, over 200 million years. A longer timeout would overflow the client's deadline.
 const MS_MAX: u64 = i64::MAX as u64 - (1 << 42);
 
 impl Call<'_, '_> {
-    /// Whether the argument at `index` says in seconds how long to wait; answers the error if it does not.
-    pub(super) fn has_seconds_at(&mut self, index: usize) -> bool {
+    /// Whether the argument at `index` is a valid timeout in seconds. Replies with an error if not.
+    pub(super) fn check_timeout_at(&mut self, index: usize) -> bool {
         let seconds = seconds(self.args.get(index));
-        if let Err(why) = seconds {
-            self.reply.error(why);
+        if let Err(error) = seconds {
+            self.reply.error(error);
         }
         seconds.is_ok()
     }
@@ -95,7 +94,7 @@ mod tests {
     use crate::wire::Span;
 
     #[test]
-    fn times_are_read_as_redis_reads_them() {
+    fn timeout_parsing_matches_redis() {
         for (text, expected) in [
             ("0", Ok(0)),
             ("0.0001", Ok(1)),
@@ -118,15 +117,15 @@ mod tests {
     }
 
     #[test]
-    fn a_request_says_how_long_it_waits() {
+    fn timeout_is_extracted_from_request() {
         let check = |limit, line: &str, expected| {
             let (mut bytes, mut spans) = (Vec::new(), Vec::new());
             for word in line.split(' ') {
                 spans.push(Span { start: bytes.len() as u32, len: word.len() as u32 });
                 bytes.extend_from_slice(word.as_bytes());
             }
-            let patience = Patience { kind: Kind::List, limit, minds_removal: false };
-            assert_eq!(patience.ms(Args::new(&bytes, &spans)), expected, "{line}");
+            let blocking = Patience { kind: Kind::List, limit, minds_removal: false };
+            assert_eq!(blocking.ms(Args::new(&bytes, &spans)), expected, "{line}");
         };
         check(Limit::Seconds(-1), "blpop a b 0.2", Some(200));
         check(Limit::Seconds(1), "blmpop 3 1 a left", Some(3000));

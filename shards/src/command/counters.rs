@@ -1,4 +1,4 @@
-//! Commands that count: strings read as numbers.
+//! Counter commands, which treat strings as numbers.
 
 use super::{Call, errors};
 use crate::long_double::LongDouble;
@@ -30,7 +30,7 @@ pub fn decrby(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// An absent key counts from zero; a key keeps its deadline.
+/// A missing key starts at zero. An existing key keeps its TTL.
 fn add(shard: &mut Shard, call: &mut Call<'_, '_>, increment: i64) {
     let current = match shard.peek(call.db, &call.key, call.now) {
         None => 0,

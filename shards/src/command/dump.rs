@@ -1,4 +1,4 @@
-//! `DUMP` and `RESTORE`: a value as bytes that Redis and Valkey understand, and back.
+//! `DUMP` and `RESTORE`, using the serialization format of Redis and Valkey.
 
 use super::{Call, errors};
 use crate::collection::field_ttl;
@@ -58,10 +58,10 @@ pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
 }
 
 impl Shard {
-    /// Writes every value as `DUMP` does and puts what `RESTORE` makes of it in its place, for `DEBUG RELOAD`. Looks at every record.
+    /// Round-trips every value through the `DUMP` format, for `DEBUG RELOAD`. Visits every record.
     ///
     /// # Errors
-    /// If a value cannot be read back. It stays as it is.
+    /// If a value fails to decode. That value is left unchanged.
     pub fn reload(&mut self, now: u64) -> Result<(), rdb::RdbError> {
         let mut payload = Vec::new();
         for db in (0..self.db_count()).map(Db) {
@@ -86,14 +86,14 @@ impl Shard {
         self.put_packed_as(db, key, tag, &value, expiry, now);
     }
 
-    /// Appends the payload of a live key.
+    /// Appends the `DUMP` payload of a live key to `out`.
     pub(crate) fn encode_value(&self, db: Db, key: &Key<'_>, now: u64, out: &mut Vec<u8>) {
         let Some(record) = self.live_record(db, key, now) else { return };
         let flattened = self.flattened(record);
         let value = flattened.as_deref().unwrap_or(record.value());
         match FieldEnds::take(value).filter(|_| record.tag().is_timed()) {
             None => rdb::encode(Tag::of(record.kind()), value, out),
-            // Once there were deadlines.
+            // No field has a TTL any more, so encode a plain hash.
             Some((ends, packed)) if ends.first.is_none() => rdb::encode(Tag::of(Kind::Hash), &field_ttl::without_deadlines(packed), out),
             Some((_, packed)) => rdb::encode(Tag::TIMED_HASH, packed, out),
         }
@@ -103,23 +103,23 @@ impl Shard {
 #[derive(Default)]
 struct RestoreOptions {
     replace: bool,
-    /// The time to live is a point in time.
+    /// `ABSTTL`: the TTL argument is a Unix timestamp.
     absolute: bool,
     usage: Option<Usage>,
 }
 
 impl RestoreOptions {
-    /// Answers the error and gives `None` if an option is wrong. A value has been idle or was used so often, not both.
+    /// Replies with an error and returns `None` if an option is invalid. `IDLETIME` and `FREQ` are mutually exclusive.
     fn parse(call: &mut Call<'_, '_>) -> Option<RestoreOptions> {
         let mut options = RestoreOptions::default();
         let mut index = 4;
         while index < call.args.len() {
-            let valued = index + 1 < call.args.len();
+            let has_value = index + 1 < call.args.len();
             if call.arg_is(index, "REPLACE") {
                 options.replace = true;
             } else if call.arg_is(index, "ABSTTL") {
                 options.absolute = true;
-            } else if valued && call.arg_is(index, "IDLETIME") && !matches!(options.usage, Some(Usage::Frequency(_))) {
+            } else if has_value && call.arg_is(index, "IDLETIME") && !matches!(options.usage, Some(Usage::Frequency(_))) {
                 index += 1;
                 let seconds = call.integer_at(index)?;
                 let Ok(seconds) = u64::try_from(seconds) else {
@@ -127,7 +127,7 @@ impl RestoreOptions {
                     return None;
                 };
                 options.usage = Some(Usage::IdleMs(seconds.saturating_mul(1000)));
-            } else if valued && call.arg_is(index, "FREQ") && !matches!(options.usage, Some(Usage::IdleMs(_))) {
+            } else if has_value && call.arg_is(index, "FREQ") && !matches!(options.usage, Some(Usage::IdleMs(_))) {
                 index += 1;
                 let frequency = call.integer_at(index)?;
                 let Ok(frequency) = u8::try_from(frequency) else {

@@ -1,26 +1,26 @@
 //! Error messages shared by several commands. Clients match them byte for byte, so they must not change.
 
-/// The arguments do not fit the command's grammar.
+/// The arguments do not match the command's syntax.
 pub const SYNTAX: &str = "ERR syntax error";
-/// A number was expected, or it does not fit 64 bits.
+/// The value is not an integer, or does not fit in 64 bits.
 pub const NOT_INTEGER: &str = "ERR value is not an integer or out of range";
 /// The integer does not fit in 32 bits.
 pub const NOT_INT32: &str = "ERR value is out of range, value must between -2147483648 and 2147483647";
-/// A count was expected that is not negative.
+/// A non-negative count was expected.
 pub const NOT_POSITIVE: &str = "ERR value is out of range, must be positive";
-/// A fraction was expected.
+/// A floating-point number was expected.
 pub const NOT_FLOAT: &str = "ERR value is not a valid float";
-/// The key holds something this command does not work on.
+/// The key holds a value of the wrong type.
 pub const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
-/// The result would be longer than a bulk may be.
+/// The result would exceed the maximum bulk string length.
 pub const TOO_LONG: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
-/// The source of a rename.
+/// A required key, such as the source of a rename, does not exist.
 pub const NO_SUCH_KEY: &str = "ERR no such key";
-/// Source and destination are one key.
+/// The source and destination are the same key.
 pub const SAME_OBJECT: &str = "ERR source and destination objects are the same";
-/// There is no database of that number.
+/// The database index is out of range.
 pub const DB_OUT_OF_RANGE: &str = "ERR DB index is out of range";
-/// A bit's position is negative, no number, or past the longest string.
+/// A bit offset is negative, not an integer, or past the maximum string length.
 pub const BIT_OFFSET: &str = "ERR bit offset is not an integer or out of range";
-/// A collection would have to leave its shard in one piece, and is too long for that.
+/// A collection is too large to be exported from its shard as a single record.
 pub const TOO_LONG_TO_CARRY: &str = "ERR a collection of more than 768 MiB cannot be copied, renamed, moved or dumped";

@@ -1,4 +1,4 @@
-//! Places on the earth: a sorted set whose scores are cells of a fine grid (`grid`). Searches are in `search`.
+//! Geospatial commands. An index is a sorted set whose scores are geohash cells (see `grid`). Searches are in `search`.
 
 mod grid;
 pub mod search;
@@ -7,24 +7,24 @@ use super::sorted_sets::{AddOptions, put_scored};
 use super::{Call, errors};
 use crate::shard::Shard;
 use crate::wire::Proto;
-use grid::{Cell, LATITUDE_MAX, LONGITUDE_MAX, Place, STEP_MAX};
+use grid::{Cell, LATITUDE_MAX, LONGITUDE_MAX, Position, STEP_MAX};
 
-/// Metres in a unit's name, in any case.
+/// Metres per unit, by case-insensitive unit name.
 const UNITS: [(&str, f64); 4] = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
 
 impl Call<'_, '_> {
-    /// The place at arguments `index` and the next. Answers the error and gives `None` if it is none.
-    fn place_at(&mut self, index: usize) -> Option<Place> {
+    /// Parses the longitude at `index` and the latitude after it. Replies with an error and returns `None` if they are invalid.
+    fn position_at(&mut self, index: usize) -> Option<Position> {
         let longitude = self.fraction_at(index, errors::NOT_FLOAT)?;
         let latitude = self.fraction_at(index + 1, errors::NOT_FLOAT)?;
         if longitude.abs() > LONGITUDE_MAX || latitude.abs() > LATITUDE_MAX {
             self.reply.error(&format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}"));
             return None;
         }
-        Some(Place { longitude, latitude })
+        Some(Position { longitude, latitude })
     }
 
-    /// How many metres the unit at argument `index` has. Answers the error and gives `None` if it is none.
+    /// Parses the unit at `index` and returns its length in metres. Replies with an error and returns `None` if it is unknown.
     fn unit_at(&mut self, index: usize) -> Option<f64> {
         let unit = UNITS.into_iter().find(|(name, _)| self.arg_is(index, name)).map(|(_, metres)| metres);
         if unit.is_none() {
@@ -33,15 +33,15 @@ impl Call<'_, '_> {
         unit
     }
 
-    /// A distance, to a tenth of a millimetre in metres.
+    /// Replies with a distance to four decimal places.
     fn distance(&mut self, distance: f64) {
         self.reply.bulk(format!("{distance:.4}").as_bytes());
     }
 
-    /// A place as its two coordinates.
-    fn coordinates(&mut self, place: Place) {
+    /// Replies with a longitude and a latitude.
+    fn coordinates(&mut self, position: Position) {
         self.reply.array(2);
-        for degrees in [place.longitude, place.latitude] {
+        for degrees in [position.longitude, position.latitude] {
             let text = format!("{degrees:.17}");
             let text = text.trim_end_matches('0').trim_end_matches('.');
             match self.reply.proto() {
@@ -59,21 +59,21 @@ pub fn geoadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     while index < call.args.len() {
         let option = match () {
             () if call.arg_is(index, "NX") => &mut options.only_new,
-            () if call.arg_is(index, "XX") => &mut options.only_there,
+            () if call.arg_is(index, "XX") => &mut options.only_existing,
             () if call.arg_is(index, "CH") => &mut options.count_changed,
             () => break,
         };
         *option = true;
         index += 1;
     }
-    let words = call.args.len() - index;
-    if words == 0 || !words.is_multiple_of(3) || (options.only_new && options.only_there) {
+    let arg_count = call.args.len() - index;
+    if arg_count == 0 || !arg_count.is_multiple_of(3) || (options.only_new && options.only_existing) {
         return call.reply.error(errors::SYNTAX);
     }
-    let mut scored = Vec::with_capacity(words / 3);
+    let mut scored = Vec::with_capacity(arg_count / 3);
     for index in (index..call.args.len()).step_by(3) {
-        let Some(place) = call.place_at(index) else { return };
-        scored.push((Cell::of(place, STEP_MAX, LATITUDE_MAX).bits() as f64, call.args.get(index + 2)));
+        let Some(position) = call.position_at(index) else { return };
+        scored.push((Cell::of(position, STEP_MAX, LATITUDE_MAX).bits() as f64, call.args.get(index + 2)));
     }
     put_scored(shard, call, &options, &scored);
 }
@@ -87,8 +87,8 @@ pub fn geodist(shard: &mut Shard, call: &mut Call<'_, '_>) {
     };
     let Some(unit) = unit else { return };
     let Ok(set) = call.sorted_set(shard) else { return };
-    let places = [2, 3].map(|index| set.and_then(|set| set.score(call.args.get(index))).map(|score| Cell::of_score(score).place()));
-    match places {
+    let positions = [2, 3].map(|index| set.and_then(|set| set.score(call.args.get(index))).map(|score| Cell::of_score(score).position()));
+    match positions {
         [Some(from), Some(to)] => call.distance(grid::distance(from, to) / unit),
         _ => call.reply.null(),
     }
@@ -100,7 +100,7 @@ pub fn geopos(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.array(call.args.len() - 2);
     for member in call.args.iter_from(2) {
         match set.and_then(|set| set.score(member)) {
-            Some(score) => call.coordinates(Cell::of_score(score).place()),
+            Some(score) => call.coordinates(Cell::of_score(score).position()),
             None => call.reply.null_array(),
         }
     }
@@ -112,20 +112,20 @@ pub fn geohash(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.array(call.args.len() - 2);
     for member in call.args.iter_from(2) {
         match set.and_then(|set| set.score(member)) {
-            Some(score) => call.reply.bulk(&letters(Cell::of_score(score))),
+            Some(score) => call.reply.bulk(&geohash_text(Cell::of_score(score))),
             None => call.reply.null(),
         }
     }
 }
 
-/// The eleven letters by which the rest of the world knows a cell. Theirs is a grid up to the poles; the last letter has too few
-/// bits here and is always a zero.
-fn letters(cell: Cell) -> [u8; 11] {
+/// The standard 11-character geohash of a cell. Unlike scores, it covers latitudes up to the poles. There are too few bits for the last
+/// character, which is always `0`.
+fn geohash_text(cell: Cell) -> [u8; 11] {
     const ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
-    let bits = Cell::of(cell.place(), STEP_MAX, 90.0).bits();
-    let mut letters = [ALPHABET[0]; 11];
-    for (index, letter) in letters[..10].iter_mut().enumerate() {
-        *letter = ALPHABET[(bits >> (52 - 5 * (index + 1))) as usize % ALPHABET.len()];
+    let bits = Cell::of(cell.position(), STEP_MAX, 90.0).bits();
+    let mut geohash_text = [ALPHABET[0]; 11];
+    for (index, digit) in geohash_text[..10].iter_mut().enumerate() {
+        *digit = ALPHABET[(bits >> (52 - 5 * (index + 1))) as usize % ALPHABET.len()];
     }
-    letters
+    geohash_text
 }

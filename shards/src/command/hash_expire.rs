@@ -12,21 +12,21 @@ use crate::modified_keys::Fate;
 use crate::number::Digits;
 use crate::shard::{Deadline, Shard};
 
-// What is answered for each field.
+// Per-field reply codes.
 const NO_FIELD: i64 = -2;
-const NO_DEADLINE: i64 = -1;
+const NO_TTL: i64 = -1;
 const NOT_MET: i64 = 0;
 const DONE: i64 = 1;
 const REMOVED: i64 = 2;
 
-/// Deadlines of fields lie before this, in the year 4199: Redis has room for no more.
+/// The latest expiry time of a field, in the year 4199. Redis cannot represent a later one.
 const TIME_MS_MAX: i64 = (1 << 46) - 1;
 
-const NO_FIELDS_WORD: &str = "ERR Mandatory argument FIELDS is missing or not at the right position";
-const FIELDS_MISCOUNTED: &str = "ERR The `numfields` parameter must match the number of arguments";
-const FIELDS_NOT_COUNTED: &str = "ERR Number of fields must be a positive integer";
+const FIELDS_MISSING: &str = "ERR Mandatory argument FIELDS is missing or not at the right position";
+const FIELD_COUNT_MISMATCH: &str = "ERR The `numfields` parameter must match the number of arguments";
+const FIELD_COUNT_INVALID: &str = "ERR Number of fields must be a positive integer";
 
-/// The hash under the call's key, for changing deadlines. Answers the error and gives `None` if the key holds something else.
+/// Opens the hash at the call's key for changing TTLs. Replies with an error and returns `None` if the key has another type.
 fn edit<'s, 'k>(shard: &'s mut Shard, call: &mut Call<'k, '_>) -> Option<TimedEditor<'s, 'k>> {
     match shard.edit_fields(call.db, call.key, call.now) {
         Ok(hash) => Some(hash),
@@ -37,7 +37,7 @@ fn edit<'s, 'k>(shard: &'s mut Shard, call: &mut Call<'k, '_>) -> Option<TimedEd
     }
 }
 
-/// Whether the key holds a hash or nothing; answers the error if not. Redis says so before anything about the other arguments.
+/// Whether the key is a hash or missing. Replies with an error if not. Redis checks this before the other arguments.
 fn is_hash(shard: &Shard, call: &mut Call<'_, '_>) -> bool {
     let is_hash = shard.peek(call.db, &call.key, call.now).is_none_or(|found| found.kind == crate::shard::Kind::Hash);
     if !is_hash {
@@ -46,24 +46,24 @@ fn is_hash(shard: &Shard, call: &mut Call<'_, '_>) -> bool {
     is_hash
 }
 
-/// Where the fields begin that `FIELDS count` at argument `index` announces; they must be all that follows. Answers the error and
-/// gives `None` if something is wrong.
-fn fields_from(call: &mut Call<'_, '_>, index: usize, not_counted: &str) -> Option<usize> {
+/// Parses `FIELDS count` at `index` and returns the index of the first field. The fields must be the last arguments. Replies with an error
+/// and returns `None` if they are malformed.
+fn fields_from(call: &mut Call<'_, '_>, index: usize, count_error: &str) -> Option<usize> {
     if index + 1 >= call.args.len() || !call.arg_is(index, "FIELDS") {
-        call.reply.error(NO_FIELDS_WORD);
+        call.reply.error(FIELDS_MISSING);
         return None;
     }
-    let count = call.integer_from_at(index + 1, 1, not_counted)?;
+    let count = call.integer_from_at(index + 1, 1, count_error)?;
     let first = index + 2;
     if usize::try_from(count) != Ok(call.args.len() - first) {
-        call.reply.error(FIELDS_MISCOUNTED);
+        call.reply.error(FIELD_COUNT_MISMATCH);
         return None;
     }
     Some(first)
 }
 
-/// The point in time that the argument at `index` says, past or ahead. Answers the error, which names `command`, and gives `None` if
-/// there is none, or none that a field can have.
+/// Parses the argument at `index` into Unix milliseconds, which may be in the past. Replies with an error and returns `None` if it is
+/// invalid or exceeds [`TIME_MS_MAX`]; the latter error names `command`.
 fn time_at(call: &mut Call<'_, '_>, index: usize, form: TimeForm, command: &str) -> Option<i64> {
     let time = call.integer_at(index)?;
     if time < 0 {
@@ -106,88 +106,88 @@ fn set_expiry(shard: &mut Shard, call: &mut Call<'_, '_>, form: TimeForm, comman
     let index = if only_if.is_some() { 4 } else { 3 };
     let Some(first) = fields_from(call, index, "ERR Parameter `numFields` should be greater than 0") else { return };
     let only_if = only_if.unwrap_or_default();
-    let ends = shard.ends_at_once(Deadline(at as u64), call.now);
+    let expires_now = shard.ends_at_once(Deadline(at as u64), call.now);
     let Some(mut hash) = edit(shard, call) else { return };
     let mut changed = Vec::new();
     call.reply.array(call.args.len() - first);
     for name in call.args.iter_from(first) {
-        let answer = match hash.get(name) {
+        let code = match hash.get(name) {
             None => NO_FIELD,
             Some(field) if !only_if.allows(field.deadline, at) => NOT_MET,
             Some(_) => {
                 changed.push(name);
-                expire(&mut hash, name, at, ends);
-                if ends { REMOVED } else { DONE }
+                expire(&mut hash, name, at, expires_now);
+                if expires_now { REMOVED } else { DONE }
             }
         };
-        call.reply.integer(answer);
+        call.reply.integer(code);
     }
     hash.close();
-    retell_expiry(shard, call, &changed, at);
+    propagate_expiry(shard, call, &changed, at);
 }
 
-/// Gives a field that is there a deadline; removes it, if that ends it at once.
-fn expire(hash: &mut TimedEditor<'_, '_>, name: &[u8], at: i64, ends: bool) {
-    if ends {
+/// Sets the expiry time of an existing field, or removes the field if `expires_now`.
+fn expire(hash: &mut TimedEditor<'_, '_>, name: &[u8], at: i64, expires_now: bool) {
+    if expires_now {
         hash.remove(name);
     } else {
         hash.set_deadline(name, Some(Deadline(at as u64)));
     }
 }
 
-fn retell_expiry(shard: &mut Shard, call: &Call<'_, '_>, names: &[&[u8]], at: i64) {
+fn propagate_expiry(shard: &mut Shard, call: &Call<'_, '_>, names: &[&[u8]], at: i64) {
     if names.is_empty() {
         return;
     }
     if shard.ends_at_once(Deadline(at as u64), call.now) {
-        return retell_end(shard, call, names);
+        return propagate_expired(shard, call, names);
     }
-    shard.retell(&[&deadline_command(call.key.bytes, Digits::of_i64(at).as_bytes(), Digits::of_u64(names.len() as u64).as_bytes(), names)]);
+    shard.retell(&[&expire_command(call.key.bytes, Digits::of_i64(at).as_bytes(), Digits::of_u64(names.len() as u64).as_bytes(), names)]);
 }
 
-/// Fields were given a deadline that was past.
-fn retell_end(shard: &mut Shard, call: &Call<'_, '_>, names: &[&[u8]]) {
+/// Propagates fields that were given an expiry time in the past as an `HDEL`.
+fn propagate_expired(shard: &mut Shard, call: &Call<'_, '_>, names: &[&[u8]]) {
     shard.touch_key(call.db, call.key.bytes, Fate::FieldsEnded);
     shard.retell(&[&[&[b"HDEL", call.key.bytes], names].concat()]);
 }
 
-/// The words that give fields a deadline.
-fn deadline_command<'w>(key: &'w [u8], at: &'w [u8], count: &'w [u8], names: &[&'w [u8]]) -> Vec<&'w [u8]> {
+/// Builds an `HPEXPIREAT` command.
+fn expire_command<'w>(key: &'w [u8], at: &'w [u8], count: &'w [u8], names: &[&'w [u8]]) -> Vec<&'w [u8]> {
     [&[b"HPEXPIREAT", key, at, b"FIELDS", count], names].concat()
 }
 
 /// `HTTL key FIELDS count field...`
 pub fn httl(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let now = call.now;
-    tell_deadlines(shard, call, |at| (at - now).div_ceil(1000));
+    reply_expiry_times(shard, call, |at| (at - now).div_ceil(1000));
 }
 
 /// `HPTTL key FIELDS count field...`
 pub fn hpttl(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let now = call.now;
-    tell_deadlines(shard, call, |at| at - now);
+    reply_expiry_times(shard, call, |at| at - now);
 }
 
 /// `HEXPIRETIME key FIELDS count field...`
 pub fn hexpiretime(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    tell_deadlines(shard, call, |at| at.div_ceil(1000));
+    reply_expiry_times(shard, call, |at| at.div_ceil(1000));
 }
 
 /// `HPEXPIRETIME key FIELDS count field...`
 pub fn hpexpiretime(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    tell_deadlines(shard, call, |at| at);
+    reply_expiry_times(shard, call, |at| at);
 }
 
-fn tell_deadlines(shard: &mut Shard, call: &mut Call<'_, '_>, told: impl Fn(u64) -> u64) {
+fn reply_expiry_times(shard: &mut Shard, call: &mut Call<'_, '_>, convert: impl Fn(u64) -> u64) {
     if !is_hash(shard, call) {
         return;
     }
-    let Some(first) = fields_from(call, 2, FIELDS_NOT_COUNTED) else { return };
+    let Some(first) = fields_from(call, 2, FIELD_COUNT_INVALID) else { return };
     let hash = shard.view_hash(call.db, &call.key, call.now).ok().flatten();
     call.reply.array(call.args.len() - first);
     for name in call.args.iter_from(first) {
         let field = hash.and_then(|hash: Elements<'_>| hash.field(name));
-        call.reply.integer(field.map_or(NO_FIELD, |field| field.deadline.map_or(NO_DEADLINE, |deadline| told(deadline.0) as i64)));
+        call.reply.integer(field.map_or(NO_FIELD, |field| field.deadline.map_or(NO_TTL, |deadline| convert(deadline.0) as i64)));
     }
 }
 
@@ -196,28 +196,28 @@ pub fn hpersist(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if !is_hash(shard, call) {
         return;
     }
-    let Some(first) = fields_from(call, 2, FIELDS_NOT_COUNTED) else { return };
+    let Some(first) = fields_from(call, 2, FIELD_COUNT_INVALID) else { return };
     let Some(mut hash) = edit(shard, call) else { return };
     call.reply.array(call.args.len() - first);
     for name in call.args.iter_from(first) {
-        let answer = match hash.get(name).map(|field| field.deadline.is_some()) {
+        let code = match hash.get(name).map(|field| field.deadline.is_some()) {
             None => NO_FIELD,
-            Some(false) => NO_DEADLINE,
+            Some(false) => NO_TTL,
             Some(true) => {
                 hash.set_deadline(name, None);
                 DONE
             }
         };
-        call.reply.integer(answer);
+        call.reply.integer(code);
     }
     hash.close();
 }
 
 /// How a command changes the TTLs of the fields it reads or writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Then {
+enum TtlChange {
     /// Reads keep the TTL and writes clear it.
-    Usual,
+    Unspecified,
     Keep,
     Persist,
     /// Expire at this Unix time in milliseconds.
@@ -229,19 +229,19 @@ pub fn hgetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if !is_hash(shard, call) {
         return;
     }
-    let (then, index) = if let Some(form) = TimeForm::of_option(call.args.get(2)) {
+    let (ttl_change, index) = if let Some(form) = TimeForm::of_option(call.args.get(2)) {
         let Some(at) = time_at(call, 3, form, "hgetex") else { return };
-        (Then::At(at), 4)
+        (TtlChange::At(at), 4)
     } else if call.arg_is(2, "PERSIST") {
-        (Then::Persist, 3)
+        (TtlChange::Persist, 3)
     } else {
-        (Then::Usual, 2)
+        (TtlChange::Unspecified, 2)
     };
-    let Some(first) = fields_from(call, index, FIELDS_NOT_COUNTED) else { return };
-    if then == Then::Usual {
-        return super::hashes::answer_values(shard, call, first);
+    let Some(first) = fields_from(call, index, FIELD_COUNT_INVALID) else { return };
+    if ttl_change == TtlChange::Unspecified {
+        return super::hashes::reply_values(shard, call, first);
     }
-    let ends = matches!(then, Then::At(at) if shard.ends_at_once(Deadline(at as u64), call.now));
+    let expires_now = matches!(ttl_change, TtlChange::At(at) if shard.ends_at_once(Deadline(at as u64), call.now));
     let Some(mut hash) = edit(shard, call) else { return };
     let mut changed = Vec::new();
     call.reply.array(call.args.len() - first);
@@ -251,12 +251,12 @@ pub fn hgetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
             continue;
         };
         call.reply.bulk(field.value);
-        match then {
-            Then::At(at) => {
-                expire(&mut hash, name, at, ends);
+        match ttl_change {
+            TtlChange::At(at) => {
+                expire(&mut hash, name, at, expires_now);
                 changed.push(name);
             }
-            Then::Persist if field.deadline.is_some() => {
+            TtlChange::Persist if field.deadline.is_some() => {
                 hash.set_deadline(name, None);
                 changed.push(name);
             }
@@ -264,9 +264,9 @@ pub fn hgetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
         }
     }
     hash.close();
-    match then {
-        Then::At(at) => retell_expiry(shard, call, &changed, at),
-        Then::Persist if !changed.is_empty() => {
+    match ttl_change {
+        TtlChange::At(at) => propagate_expiry(shard, call, &changed, at),
+        TtlChange::Persist if !changed.is_empty() => {
             let count = Digits::of_u64(changed.len() as u64);
             shard.retell(&[&[&[b"HPERSIST", call.key.bytes, b"FIELDS", count.as_bytes()], &changed[..]].concat()]);
         }
@@ -279,7 +279,7 @@ pub fn hgetdel(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if !is_hash(shard, call) {
         return;
     }
-    let Some(first) = fields_from(call, 2, FIELDS_NOT_COUNTED) else { return };
+    let Some(first) = fields_from(call, 2, FIELD_COUNT_INVALID) else { return };
     let Ok(mut hash) = shard.edit_hash(call.db, call.key, call.now) else { return };
     let mut removed = Vec::new();
     call.reply.array(call.args.len() - first);
@@ -300,7 +300,7 @@ pub fn hgetdel(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// A precondition on the fields being written.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fields {
+enum Precondition {
     Any,
     /// None may exist.
     New,
@@ -314,53 +314,53 @@ pub fn hsetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if !is_hash(shard, call) {
         return;
     }
-    let Some((wanted, then, first)) = hsetex_options(call) else { return };
-    let ends = matches!(then, Then::At(at) if shard.ends_at_once(Deadline(at as u64), call.now));
+    let Some((precondition, ttl_change, first)) = hsetex_options(call) else { return };
+    let expires_now = matches!(ttl_change, TtlChange::At(at) if shard.ends_at_once(Deadline(at as u64), call.now));
     let Some(mut hash) = edit(shard, call) else { return };
     let pairs = || (first..call.args.len()).step_by(2).map(|index| (call.args.get(index), call.args.get(index + 1)));
-    let is_met = match wanted {
-        Fields::Any => true,
-        Fields::New => pairs().all(|(name, _)| hash.get(name).is_none()),
-        Fields::Old => pairs().all(|(name, _)| hash.get(name).is_some()),
+    let is_met = match precondition {
+        Precondition::Any => true,
+        Precondition::New => pairs().all(|(name, _)| hash.get(name).is_none()),
+        Precondition::Old => pairs().all(|(name, _)| hash.get(name).is_some()),
     };
     if !is_met {
         return call.reply.integer(0);
     }
-    let mut kept = Vec::new();
+    let mut expiring = Vec::new();
     for (name, value) in pairs() {
-        let deadline = match then {
-            Then::Keep => hash.get(name).and_then(|field| field.deadline),
-            Then::At(_) if ends => {
+        let deadline = match ttl_change {
+            TtlChange::Keep => hash.get(name).and_then(|field| field.deadline),
+            TtlChange::At(_) if expires_now => {
                 hash.remove(name);
                 continue;
             }
-            Then::At(at) => Some(Deadline(at as u64)),
-            Then::Usual | Then::Persist => None,
+            TtlChange::At(at) => Some(Deadline(at as u64)),
+            TtlChange::Unspecified | TtlChange::Persist => None,
         };
         hash.set(name, value, deadline);
-        kept.extend(deadline.map(|deadline| (name, Digits::of_u64(deadline.0))));
+        expiring.extend(deadline.map(|deadline| (name, Digits::of_u64(deadline.0))));
     }
     hash.close();
     let key = call.key.bytes;
     let names: Vec<&[u8]> = pairs().map(|(name, _)| name).collect();
     let set = [&[b"HSET", key], &pairs().flat_map(|(name, value)| [name, value]).collect::<Vec<_>>()[..]].concat();
     let count = Digits::of_u64(names.len() as u64);
-    match then {
-        Then::At(_) if ends => retell_end(shard, call, &names),
-        Then::At(at) => shard.retell(&[&set, &deadline_command(key, Digits::of_i64(at).as_bytes(), count.as_bytes(), &names)]),
+    match ttl_change {
+        TtlChange::At(_) if expires_now => propagate_expired(shard, call, &names),
+        TtlChange::At(at) => shard.retell(&[&set, &expire_command(key, Digits::of_i64(at).as_bytes(), count.as_bytes(), &names)]),
         _ => {
             let mut commands = vec![set];
-            commands.extend(kept.iter().map(|(name, at)| deadline_command(key, at.as_bytes(), b"1", &[name])));
-            shard.retell(&commands.iter().map(|words| &words[..]).collect::<Vec<_>>());
+            commands.extend(expiring.iter().map(|(name, at)| expire_command(key, at.as_bytes(), b"1", &[name])));
+            shard.retell(&commands.iter().map(|args| &args[..]).collect::<Vec<_>>());
         }
     }
     call.reply.integer(1);
 }
 
-/// What is asked of the fields, what becomes of their deadlines, and where the first one is. Answers the error and gives `None` if an
-/// option is wrong.
-fn hsetex_options(call: &mut Call<'_, '_>) -> Option<(Fields, Then, usize)> {
-    let (mut wanted, mut then, mut index) = (Fields::Any, Then::Usual, 2);
+/// Parses the precondition, the TTL change and the index of the first field. Replies with an error and returns `None` if an option is
+/// invalid.
+fn hsetex_options(call: &mut Call<'_, '_>) -> Option<(Precondition, TtlChange, usize)> {
+    let (mut precondition, mut ttl_change, mut index) = (Precondition::Any, TtlChange::Unspecified, 2);
     while index < call.args.len() {
         if call.arg_is(index, "FIELDS") {
             let pairs = call.args.len().saturating_sub(index + 2);
@@ -371,27 +371,27 @@ fn hsetex_options(call: &mut Call<'_, '_>) -> Option<(Fields, Then, usize)> {
             if usize::try_from(count).ok().and_then(|count| count.checked_mul(2)) != Some(pairs) {
                 break;
             }
-            return Some((wanted, then, index + 2));
+            return Some((precondition, ttl_change, index + 2));
         }
         let form = TimeForm::of_option(call.args.get(index));
         if call.arg_is(index, "FNX") || call.arg_is(index, "FXX") {
-            if wanted != Fields::Any {
+            if precondition != Precondition::Any {
                 call.reply.error("ERR Only one of FXX or FNX arguments can be specified");
                 return None;
             }
-            wanted = if call.arg_is(index, "FNX") { Fields::New } else { Fields::Old };
+            precondition = if call.arg_is(index, "FNX") { Precondition::New } else { Precondition::Old };
         } else if form.is_some() || call.arg_is(index, "KEEPTTL") {
-            if then != Then::Usual {
+            if ttl_change != TtlChange::Unspecified {
                 call.reply.error("ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified");
                 return None;
             }
-            then = Then::Keep;
+            ttl_change = TtlChange::Keep;
             if let Some(form) = form {
                 index += 1;
                 if index == call.args.len() {
                     break;
                 }
-                then = Then::At(time_at(call, index, form, "hsetex")?);
+                ttl_change = TtlChange::At(time_at(call, index, form, "hsetex")?);
             }
         } else {
             call.reply.error(&format!("ERR unknown argument: {}", String::from_utf8_lossy(call.args.get(index))));

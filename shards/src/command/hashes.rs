@@ -9,7 +9,7 @@ use crate::number::{self, Digits};
 use crate::shard::{Kind, Shard};
 use crate::wire::{Proto, Reply};
 
-/// The hash under the call's key, for reading. Answers the error and gives `None` if the key holds something else.
+/// Looks up the hash at the call's key. Replies with an error and returns `None` if the key has another type.
 fn read<'s>(shard: &'s mut Shard, call: &mut Call<'_, '_>) -> Option<Option<Elements<'s>>> {
     match shard.view_hash(call.db, &call.key, call.now) {
         Ok(hash) => Some(hash),
@@ -20,7 +20,7 @@ fn read<'s>(shard: &'s mut Shard, call: &mut Call<'_, '_>) -> Option<Option<Elem
     }
 }
 
-/// The same for changing.
+/// Like [`read`], but opens the hash for writing.
 fn edit<'s, 'k>(shard: &'s mut Shard, call: &mut Call<'k, '_>) -> Option<HashEditor<'s, 'k>> {
     match shard.edit_hash(call.db, call.key, call.now) {
         Ok(hash) => Some(hash),
@@ -45,7 +45,7 @@ pub fn hmset(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// How many fields are new. Answers the error and gives `None` if there is one.
+/// Sets the fields and returns how many are new. On failure, replies with an error and returns `None`.
 fn set_pairs(shard: &mut Shard, call: &mut Call<'_, '_>, arity_error: &str) -> Option<i64> {
     if !call.args.len().is_multiple_of(2) {
         call.reply.error(arity_error);
@@ -84,24 +84,24 @@ pub fn hsetnx(shard: &mut Shard, call: &mut Call<'_, '_>) {
 /// `HGET key field`
 pub fn hget(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(hash) = read(shard, call) else { return };
-    answer_value(hash.and_then(|hash| hash.get(call.args.get(2))), &mut call.reply);
+    reply_value(hash.and_then(|hash| hash.get(call.args.get(2))), &mut call.reply);
 }
 
 /// `HMGET key field [field ...]`
 pub fn hmget(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    answer_values(shard, call, 2);
+    reply_values(shard, call, 2);
 }
 
-/// The values of the fields from argument `first` on.
-pub(super) fn answer_values(shard: &mut Shard, call: &mut Call<'_, '_>, first: usize) {
+/// Replies with the values of the fields named from argument `first` onward.
+pub(super) fn reply_values(shard: &mut Shard, call: &mut Call<'_, '_>, first: usize) {
     let Some(hash) = read(shard, call) else { return };
     call.reply.array(call.args.len() - first);
     for field in call.args.iter_from(first) {
-        answer_value(hash.and_then(|hash| hash.get(field)), &mut call.reply);
+        reply_value(hash.and_then(|hash| hash.get(field)), &mut call.reply);
     }
 }
 
-fn answer_value(value: Option<&[u8]>, reply: &mut Reply<'_>) {
+fn reply_value(value: Option<&[u8]>, reply: &mut Reply<'_>) {
     match value {
         Some(value) => reply.bulk(value),
         None => reply.null(),
@@ -199,7 +199,7 @@ pub fn hincrbyfloat(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let text = sum.to_string();
     let deadline = hash.update(field, text.as_bytes());
     hash.close();
-    // Redis adds in the format of its own machine.
+    // Propagate the result, because Redis's floating-point arithmetic depends on the platform.
     let set: &[&[u8]] = &[b"HSET", call.key.bytes, field, text.as_bytes()];
     match deadline.map(|deadline| Digits::of_u64(deadline.0)) {
         None => shard.retell(&[set]),
@@ -211,55 +211,55 @@ pub fn hincrbyfloat(shard: &mut Shard, call: &mut Call<'_, '_>) {
 /// `HRANDFIELD key [count [WITHVALUES]]`
 pub fn hrandfield(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if call.args.len() == 2 {
-        return answer_any(shard, call);
+        return reply_random_field(shard, call);
     }
     let Some(draw) = call.draw_at(2) else { return };
     let with_values = call.args.len() == 4 && call.arg_is(3, "WITHVALUES");
     if call.args.len() > 3 && !with_values {
         return call.reply.error(errors::SYNTAX);
     }
-    // Twice the count must be a count as well.
+    // Twice the count must still fit in an `i64`.
     if with_values && matches!(draw, Draw::Different(count) if count > i64::MAX as usize / 2) {
         return call.reply.error("ERR value is out of range");
     }
     if read(shard, call).is_none() {
         return;
     }
-    let mut chance = shard.chance.clone();
+    let mut rng = shard.chance.clone();
     let hash = shard.peek_hash(call.db, &call.key, call.now);
     match (hash, draw) {
         (None, _) => call.reply.array(0),
         (Some(hash), Draw::Different(count)) => {
             pairs_header(count.min(hash.len()), with_values, &mut call.reply);
-            hash.sample(count, &mut chance, &mut |field, value| answer_pair(field, value, with_values, &mut call.reply));
+            hash.sample(count, &mut rng, &mut |field, value| reply_pair(field, value, with_values, &mut call.reply));
         }
         (Some(hash), Draw::Repeated(count)) => {
             pairs_header(count, with_values, &mut call.reply);
-            for (field, value) in (0..count).map_while(|_| hash.pick(&mut chance)) {
-                answer_pair(field, value, with_values, &mut call.reply);
+            for (field, value) in (0..count).map_while(|_| hash.pick(&mut rng)) {
+                reply_pair(field, value, with_values, &mut call.reply);
             }
         }
     }
-    shard.chance = chance;
+    shard.chance = rng;
 }
 
 /// `HRANDFIELD key`
-fn answer_any(shard: &mut Shard, call: &mut Call<'_, '_>) {
+fn reply_random_field(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if read(shard, call).is_none() {
         return;
     }
-    let mut chance = shard.chance.clone();
-    let picked = shard.peek_hash(call.db, &call.key, call.now).and_then(|hash| hash.pick(&mut chance));
-    answer_value(picked.map(|(field, _)| field), &mut call.reply);
-    shard.chance = chance;
+    let mut rng = shard.chance.clone();
+    let picked = shard.peek_hash(call.db, &call.key, call.now).and_then(|hash| hash.pick(&mut rng));
+    reply_value(picked.map(|(field, _)| field), &mut call.reply);
+    shard.chance = rng;
 }
 
-/// Fields with values are pairs of their own in RESP3, and in turns in RESP2.
+/// Writes the array header. Field-value pairs are nested arrays in RESP3 and flattened in RESP2.
 fn pairs_header(count: usize, with_values: bool, reply: &mut Reply<'_>) {
     reply.array(if with_values && reply.proto() == Proto::Resp2 { count * 2 } else { count });
 }
 
-fn answer_pair(field: &[u8], value: &[u8], with_values: bool, reply: &mut Reply<'_>) {
+fn reply_pair(field: &[u8], value: &[u8], with_values: bool, reply: &mut Reply<'_>) {
     if with_values && reply.proto() == Proto::Resp3 {
         reply.array(2);
     }

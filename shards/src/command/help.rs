@@ -1,13 +1,13 @@
-//! `HELP` of every container: its subcommands, their arguments and what they are for.
+//! The `HELP` subcommand of container commands, which lists each subcommand with its arguments and summary.
 //!
-//! Lines with arguments are written as Redis writes them, because clients' tests look for them; what a subcommand is for is said in the
-//! table's words. A subcommand that Redis does not have shows its arguments as the table has them.
+//! Argument lines match Redis, because client test suites look for them. Summaries come from the command table, as does the syntax of
+//! subcommands that Redis does not have.
 
 use super::spec::{Command, Handler};
 use super::table::COMMANDS_BY_NUMBER;
 use crate::wire::Reply;
 
-/// Arguments as Redis shows them, by full name. The word in front is the subcommand's; a line break begins another line.
+/// Argument syntax as Redis prints it after the subcommand's name, by full name. A newline starts another reply line.
 const ARGUMENTS: &[(&str, &str)] = &[
     ("acl|cat", "[<category>]"),
     ("acl|deluser", "<username> [<username> ...]"),
@@ -67,11 +67,11 @@ const ARGUMENTS: &[(&str, &str)] = &[
     ("xgroup|setid", "<key> <groupname> <id|$> [ENTRIESREAD entries_read]"),
     ("xinfo|consumers", "<key> <groupname>"),
     ("xinfo|groups", "<key>"),
-    // The bracket is missing there as well.
+    // Redis also omits the closing bracket.
     ("xinfo|stream", "<key> [FULL [COUNT <count>]"),
 ];
 
-/// `HELP` of the container of this number.
+/// Replies to `HELP` for the container command with this number.
 pub fn help(container: u16, reply: &mut Reply<'_>) {
     let container = COMMANDS_BY_NUMBER[usize::from(container)];
     let mut lines = vec![format!("{} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:", container.name.to_ascii_uppercase())];
@@ -104,8 +104,8 @@ mod tests {
         let (number, _) = find(name.as_bytes()).unwrap();
         let mut out = Vec::new();
         help(number, &mut Reply::new(&mut out, Proto::Resp2));
-        let told = String::from_utf8(out).unwrap();
-        let mut lines = told.split_terminator("\r\n");
+        let text = String::from_utf8(out).unwrap();
+        let mut lines = text.split_terminator("\r\n");
         let count: usize = lines.next().and_then(|head| head.strip_prefix('*')).unwrap().parse().unwrap();
         let lines: Vec<String> = lines.map(|line| line.strip_prefix('+').expect("a status").to_owned()).collect();
         assert_eq!(lines.len(), count);
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_are_shown_as_redis_shows_them() {
+    fn argument_syntax_matches_redis() {
         for (name, line) in [
             ("function", "LOAD [REPLACE] <FUNCTION CODE>"),
             ("function", "RESTORE <PAYLOAD> [FLUSH|APPEND|REPLACE]"),
@@ -124,13 +124,13 @@ mod tests {
             ("command", "LIST"),
             ("acl", "WHOAMI"),
         ] {
-            assert!(lines_of(name).iter().any(|told| told == line), "{name}: {line}");
+            assert!(lines_of(name).iter().any(|text| text == line), "{name}: {line}");
         }
     }
 
     #[test]
-    fn what_is_said_belongs_to_a_subcommand() {
-        assert!(ARGUMENTS.is_sorted(), "in alphabetical order");
+    fn argument_entries_name_existing_subcommands() {
+        assert!(ARGUMENTS.is_sorted(), "entries must be sorted");
         for (name, _) in ARGUMENTS {
             assert!(find_full(name.as_bytes()).is_some(), "{name}");
         }

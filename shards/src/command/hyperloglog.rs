@@ -1,17 +1,17 @@
-//! Commands that count different elements without keeping them; see [`crate::hyperloglog`].
+//! HyperLogLog commands; see [`crate::hyperloglog`].
 
 use super::Call;
-use crate::hyperloglog::{self as sketches, Mark, Refused, Registers, Sketch};
+use crate::hyperloglog::{self as sketches, Registers, Sketch, SketchError, Update};
 use crate::number::Digits;
 use crate::shard::{Expiry, Kind, Shard};
 
 impl Call<'_, '_> {
-    /// What a string is as a HyperLogLog; answers the error and gives `None` if it is none.
+    /// Validates a string as a HyperLogLog. Replies with an error and returns `None` if it is not one.
     fn sketch<'v>(&mut self, value: &'v [u8]) -> Option<Sketch<'v>> {
         match Sketch::check(value) {
             Ok(sketch) => return Some(sketch),
-            Err(Refused::Foreign) => self.reply.error("WRONGTYPE Key is not a valid HyperLogLog string value."),
-            Err(Refused::Damaged) => self.reply.error("INVALIDOBJ Corrupted HLL object detected"),
+            Err(SketchError::WrongFormat) => self.reply.error("WRONGTYPE Key is not a valid HyperLogLog string value."),
+            Err(SketchError::Corrupt) => self.reply.error("INVALIDOBJ Corrupted HLL object detected"),
         }
         None
     }
@@ -20,32 +20,32 @@ impl Call<'_, '_> {
 /// `PFADD key [element ...]`
 pub fn pfadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let (args, sparse_bytes_max) = (call.args, shard.pack_limits.hyperloglog);
-    let marks = || args.iter_from(2).map(Mark::of);
+    let updates = || args.iter_from(2).map(Update::of);
     let mut value = match shard.peek(call.db, &call.key, call.now) {
         None => sketches::empty(),
         Some(found) => {
             let Some(value) = call.string(&found) else { return };
             let Some(sketch) = call.sketch(value) else { return };
-            if !marks().any(|mark| sketch.rank(mark.index) < mark.rank) {
+            if !updates().any(|update| sketch.rank(update.index) < update.rank) {
                 return call.reply.integer(0);
             }
             if sketch.is_dense() {
                 let bytes = value.len();
                 let value = shard.resize(call.db, &call.key, bytes, call.now);
-                marks().for_each(|mark| sketches::raise_dense(value, mark));
-                sketches::remember_count(value, None);
+                updates().for_each(|update| sketches::raise_dense(value, update));
+                sketches::set_cached_count(value, None);
                 return call.reply.integer(1);
             }
             value.to_vec()
         }
     };
-    marks().for_each(|mark| sketches::raise(&mut value, mark, sparse_bytes_max));
-    sketches::remember_count(&mut value, None);
+    updates().for_each(|update| sketches::raise(&mut value, update, sparse_bytes_max));
+    sketches::set_cached_count(&mut value, None);
     shard.put(call.db, &call.key, Kind::String, &value, Expiry::Keep, call.now);
     call.reply.integer(1);
 }
 
-/// `PFCOUNT key [key ...]`: of several keys, how many are in any of them.
+/// `PFCOUNT key [key ...]`: with several keys, the cardinality of their union.
 pub fn pfcount(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if call.args.len() == 2 {
         return count_one(shard, call);
@@ -60,17 +60,17 @@ pub fn pfcount(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.integer(registers.count() as i64);
 }
 
-/// The count is remembered in the value. That is a change, so that everybody who has the value has the same bytes.
+/// Caches the cardinality in the value. This counts as a write, so that all copies of the value stay byte-identical.
 fn count_one(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(found) = shard.read(call.db, &call.key, call.now) else { return call.reply.integer(0) };
     let Some(value) = call.string(&found) else { return };
     let Some(sketch) = call.sketch(value) else { return };
-    if let Some(count) = sketch.count_known() {
+    if let Some(count) = sketch.cached_count() {
         return call.reply.integer(count as i64);
     }
     let (count, bytes) = (sketches::count(&sketch), value.len());
     if !shard.is_passive {
-        sketches::remember_count(shard.resize(call.db, &call.key, bytes, call.now), Some(count));
+        sketches::set_cached_count(shard.resize(call.db, &call.key, bytes, call.now), Some(count));
         shard.retell(&[&[b"PFCOUNT", call.key.bytes]]);
     }
     call.reply.integer(count as i64);
@@ -91,13 +91,13 @@ pub fn pfmerge(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if any_dense {
         sketches::make_dense(&mut value);
     }
-    registers.marks().for_each(|mark| sketches::raise(&mut value, mark, shard.pack_limits.hyperloglog));
-    sketches::remember_count(&mut value, None);
+    registers.updates().for_each(|update| sketches::raise(&mut value, update, shard.pack_limits.hyperloglog));
+    sketches::set_cached_count(&mut value, None);
     shard.put(call.db, &call.key, Kind::String, &value, Expiry::Keep, call.now);
     call.reply.ok();
 }
 
-/// `PFDEBUG (GETREG | DECODE | ENCODING | TODENSE) key`: for tests of the two forms.
+/// `PFDEBUG (GETREG | DECODE | ENCODING | TODENSE) key`: for testing the sparse and dense encodings.
 pub fn pfdebug(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(found) = shard.peek(call.db, &call.key, call.now) else {
         return call.reply.error("ERR The specified key does not exist");
@@ -128,7 +128,7 @@ pub fn pfdebug(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// The runs of a sparse value: `z:` zeros, `Z:` zeros that need two bytes, `v:` a value and how often.
+/// Formats the runs of a sparse value: `z:` for zeros, `Z:` for zeros with a two-byte opcode, and `v:` for a value and its run length.
 fn decoded(sketch: &Sketch<'_>) -> Vec<u8> {
     let mut text = Vec::new();
     for run in sketch.runs() {

@@ -1,6 +1,6 @@
-//! `COMMAND` and its subcommands: the table, told to clients in Redis' reply structure.
+//! `COMMAND` and its subcommands, which expose the command table in Redis's reply format.
 //!
-//! Pure functions of the table and the arguments. Cluster clients route by what is said here, terminals complete by it.
+//! These are pure functions of the table and the arguments. Cluster clients use the replies for routing, and CLIs for completion.
 
 use super::spec::{Command, Flags, KeyAccess, KeyAccesses, KeySpec, Keys};
 use super::syntax::{self, Argument, ArgumentKind};
@@ -89,16 +89,16 @@ pub fn getkeysandflags(args: Args<'_>, reply: &mut Reply<'_>) {
 }
 
 fn write_keys(args: Args<'_>, reply: &mut Reply<'_>, with_access: bool) {
-    let asked = args.skip(2);
-    let Some(command) = named_by(asked) else { return reply.error_static("ERR Invalid command specified") };
+    let request = args.skip(2);
+    let Some(command) = named_by(request) else { return reply.error_static("ERR Invalid command specified") };
     if command.keys == Keys::None {
         return reply.error_static("ERR The command has no key arguments");
     }
-    if !command.takes(asked.len()) {
+    if !command.takes(request.len()) {
         return reply.error_static("ERR Invalid number of arguments specified for command");
     }
-    // One that says more keys than follow has none.
-    let keys: Vec<usize> = if has_all_keys(command, asked) { keys_of(command, asked).collect() } else { Vec::new() };
+    // A request whose key count exceeds its arguments has no keys.
+    let keys: Vec<usize> = if has_all_keys(command, request) { keys_of(command, request).collect() } else { Vec::new() };
     if keys.is_empty() && !command.flags.has(Flags::NO_MANDATORY_KEYS) {
         return reply.error_static("ERR Invalid arguments specified for command");
     }
@@ -107,14 +107,14 @@ fn write_keys(args: Args<'_>, reply: &mut Reply<'_>, with_access: bool) {
         if with_access {
             reply.array(2);
         }
-        reply.bulk(asked.get(index));
+        reply.bulk(request.get(index));
         if with_access {
-            write_access(access_at(command, asked, index), reply);
+            write_access(access_at(command, request, index), reply);
         }
     }
 }
 
-/// The command or subcommand that a request names, whatever its arguments.
+/// The command or subcommand that a request names, without checking its arity.
 fn named_by(args: Args<'_>) -> Option<&'static Command> {
     let (number, command) = table::find(args.get(0))?;
     if command.subcommands.is_empty() || args.len() == 1 {
@@ -123,7 +123,7 @@ fn named_by(args: Args<'_>) -> Option<&'static Command> {
     table::find_subcommand(number, command, args.get(1)).map(|(_, subcommand)| subcommand)
 }
 
-/// Whether a request that says how many keys it has says so of some, and all of them follow.
+/// Whether the request's `numkeys` argument, if it has one, is positive and followed by that many keys.
 fn has_all_keys(command: &Command, args: Args<'_>) -> bool {
     let counted = match command.keys {
         Keys::Counted { count, step } => Some((count as usize, step as u64)),
@@ -131,18 +131,18 @@ fn has_all_keys(command: &Command, args: Args<'_>) -> bool {
         _ => None,
     };
     counted.is_none_or(|(count, step)| {
-        let said = args.len().gt(&count).then(|| number::parse_u64(args.get(count))).flatten();
-        said.is_some_and(|said| said > 0 && said.saturating_mul(step) < (args.len() - count) as u64)
+        let numkeys = args.len().gt(&count).then(|| number::parse_u64(args.get(count))).flatten();
+        numkeys.is_some_and(|numkeys| numkeys > 0 && numkeys.saturating_mul(step) < (args.len() - count) as u64)
     })
 }
 
-/// The keys of a request, each with what is done to it. None if the request says that it has more than follow: it will be refused.
+/// The argument index and access flags of each key. Empty if `numkeys` is invalid, because the request will be rejected.
 pub fn keys_with_access<'a>(command: &'static Command, args: Args<'a>) -> impl Iterator<Item = (usize, KeyAccesses)> + use<'a> {
     let keys = has_all_keys(command, args).then(|| keys_of(command, args)).into_iter().flatten();
     keys.map(move |index| (index, access_at(command, args, index))).filter(|(_, access)| !access.has(KeyAccess::NotKey))
 }
 
-/// What is done to the key at `index`. Two commands do different things depending on their arguments.
+/// The access flags of the key at `index`. For `SET` and `BITFIELD` they depend on the arguments.
 fn access_at(command: &Command, args: Args<'_>, index: usize) -> KeyAccesses {
     use KeyAccess::{Access, OW, RO, RW, Update};
     let any_is =
@@ -160,7 +160,7 @@ fn access_at(command: &Command, args: Args<'_>, index: usize) -> KeyAccesses {
     }
 }
 
-/// Whether a `BITFIELD` has nothing but whole `GET`s. What is not understood counts as a write.
+/// Whether every operation of a `BITFIELD` is a complete `GET`. Anything unrecognized counts as a write.
 fn bitfield_reads_only(args: Args<'_>) -> bool {
     let mut index = 2;
     while index < args.len() {
@@ -261,7 +261,7 @@ fn write_access(access: KeyAccesses, reply: &mut Reply<'_>) {
     }
 }
 
-/// A name and its map in `COMMAND DOCS`.
+/// Writes one command's name and map for `COMMAND DOCS`.
 fn write_docs(command: &Command, reply: &mut Reply<'_>) {
     let arguments = syntax::parse(command.syntax);
     reply.bulk(command.full_name.as_bytes());
@@ -286,7 +286,7 @@ fn write_docs(command: &Command, reply: &mut Reply<'_>) {
     }
 }
 
-/// `keys_named` counts the keys described so far: each takes the next key specification, the last one takes the rest.
+/// `keys_named` counts the key arguments written so far. Each uses the next key specification, and any extra ones share the last.
 fn write_arguments(arguments: &[Argument], specs: usize, keys_named: &mut usize, reply: &mut Reply<'_>) {
     reply.array(arguments.len());
     for argument in arguments {
@@ -339,8 +339,8 @@ mod tests {
     use crate::command::{COMMANDS_BY_NUMBER, Resolved, resolve};
     use crate::wire::{Limits, Parsed, Proto, parse, split_words};
 
-    /// What a command answers, line ends shown as `|`.
-    fn answer(line: &str, proto: Proto) -> String {
+    /// Runs a command and returns its reply, with `|` for CRLF.
+    fn run(line: &str, proto: Proto) -> String {
         let words = split_words(line.as_bytes()).unwrap();
         let mut request = format!("*{}\r\n", words.len()).into_bytes();
         for word in &words {
@@ -351,7 +351,7 @@ mod tests {
         let mut spans = Vec::new();
         assert_eq!(parse(&request, &Limits::OPEN, &mut spans), Parsed::Request { bytes: request.len() });
         let args = Args::new(&request, &spans);
-        let Resolved::Command(number) = resolve(args) else { panic!("{line} is no command") };
+        let Resolved::Command(number) = resolve(args) else { panic!("{line} is not a command") };
         let mut out = Vec::new();
         let reply = &mut Reply::new(&mut out, proto);
         match COMMANDS_BY_NUMBER[usize::from(number)].full_name {
@@ -364,11 +364,11 @@ mod tests {
             "command|getkeysandflags" => getkeysandflags(args, reply),
             _ => help(table::container_of(number).unwrap(), reply),
         }
-        assert_eq!(replies_in(&out), (1, out.len()), "{line} answers one whole reply");
+        assert_eq!(replies_in(&out), (1, out.len()), "{line} must write exactly one reply");
         String::from_utf8(out).unwrap().replace("\r\n", "|")
     }
 
-    /// How many whole replies `bytes` hold, and where the last one ends.
+    /// The number of complete replies in `bytes`, and the offset at which the last one ends.
     fn replies_in(bytes: &[u8]) -> (usize, usize) {
         let (mut at, mut count) = (0, 0);
         while at < bytes.len() {
@@ -392,7 +392,7 @@ mod tests {
 
     #[track_caller]
     fn check(line: &str, expected: &str) {
-        assert_eq!(answer(line, Proto::Resp2), expected, "{line}");
+        assert_eq!(run(line, Proto::Resp2), expected, "{line}");
     }
 
     #[test]
@@ -403,26 +403,26 @@ mod tests {
             "COMMAND INFO get nosuch",
             &format!("*2|*10|$3|get|:2|*2|+readonly|+fast|:1|:1|:1|*3|+@read|+@string|+@fast|*0|*1|{key_spec}*0|$-1|"),
         );
-        assert!(answer("COMMAND INFO get", Proto::Resp3).starts_with("*1|*10|$3|get|:2|~2|+readonly|+fast|:1|:1|:1|~3|+@read|"));
-        assert!(answer("COMMAND INFO client|list", Proto::Resp2).starts_with("*1|*10|$11|client|list|:-2|*4|+admin|+noscript|"));
-        assert!(answer("COMMAND INFO bitop", Proto::Resp2).contains("|:2|:-1|:1|"));
-        let counted = answer("COMMAND INFO sintercard", Proto::Resp2);
+        assert!(run("COMMAND INFO get", Proto::Resp3).starts_with("*1|*10|$3|get|:2|~2|+readonly|+fast|:1|:1|:1|~3|+@read|"));
+        assert!(run("COMMAND INFO client|list", Proto::Resp2).starts_with("*1|*10|$11|client|list|:-2|*4|+admin|+noscript|"));
+        assert!(run("COMMAND INFO bitop", Proto::Resp2).contains("|:2|:-1|:1|"));
+        let counted = run("COMMAND INFO sintercard", Proto::Resp2);
         assert!(counted.starts_with("*1|*10|$10|sintercard|:-3|*2|+readonly|+movablekeys|:0|:0|:0|"), "{counted}");
         assert!(counted.ends_with("|$4|type|$6|keynum|$4|spec|*6|$9|keynumidx|:0|$8|firstkey|:1|$7|keystep|:1|*0|"), "{counted}");
-        assert_eq!(answer("COMMAND", Proto::Resp2), answer("COMMAND INFO", Proto::Resp2));
-        assert!(answer("COMMAND", Proto::Resp3).starts_with(&format!("*{}|*10|", COMMANDS.len())));
+        assert_eq!(run("COMMAND", Proto::Resp2), run("COMMAND INFO", Proto::Resp2));
+        assert!(run("COMMAND", Proto::Resp3).starts_with(&format!("*{}|*10|", COMMANDS.len())));
         check("COMMAND COUNT", &format!(":{}|", COMMANDS.len()));
     }
 
     #[test]
     fn docs_have_redis_structure() {
-        let told = answer("COMMAND DOCS set nosuch", Proto::Resp3);
-        assert!(told.starts_with("%1|$3|set|%5|$7|summary|$"), "{told}");
-        assert!(told.contains("|$9|arguments|*5|%4|$4|name|$3|key|$4|type|$3|key|$12|display_text|$3|key|$14|key_spec_index|:0|%3|"));
-        assert!(told.contains("%5|$4|name|$3|get|$4|type|$10|pure-token|$12|display_text|$3|get|$5|token|$3|GET|$5|flags|~1|+optional|"));
+        let text = run("COMMAND DOCS set nosuch", Proto::Resp3);
+        assert!(text.starts_with("%1|$3|set|%5|$7|summary|$"), "{text}");
+        assert!(text.contains("|$9|arguments|*5|%4|$4|name|$3|key|$4|type|$3|key|$12|display_text|$3|key|$14|key_spec_index|:0|%3|"));
+        assert!(text.contains("%5|$4|name|$3|get|$4|type|$10|pure-token|$12|display_text|$3|get|$5|token|$3|GET|$5|flags|~1|+optional|"));
         check("COMMAND DOCS nosuch", "*0|");
         for proto in [Proto::Resp2, Proto::Resp3] {
-            let all = answer("COMMAND DOCS", proto);
+            let all = run("COMMAND DOCS", proto);
             assert!(COMMANDS_BY_NUMBER.iter().all(|command| all.contains(&format!("|{}|", command.full_name))));
         }
     }
@@ -433,8 +433,8 @@ mod tests {
         check("COMMAND LIST FILTERBY PATTERN *KEYSINSLOT", "*2|$23|cluster|countkeysinslot|$21|cluster|getkeysinslot|");
         check("COMMAND LIST FILTERBY ACLCAT nosuch", "*0|");
         check("COMMAND LIST FILTERBY MODULE nosuch", "*0|");
-        for wrong in ["COMMAND LIST x", "COMMAND LIST FILTERBY MODULE", "COMMAND LIST FILTERBY x y", "COMMAND LIST a b c d"] {
-            check(wrong, "-ERR syntax error|");
+        for invalid in ["COMMAND LIST x", "COMMAND LIST FILTERBY MODULE", "COMMAND LIST FILTERBY x y", "COMMAND LIST a b c d"] {
+            check(invalid, "-ERR syntax error|");
         }
     }
 
@@ -447,8 +447,8 @@ mod tests {
         check("COMMAND GETKEYS client nosuch", "-ERR Invalid command specified|");
         check("COMMAND GETKEYS client list", "-ERR The command has no key arguments|");
         check("COMMAND GETKEYS mset a", "-ERR Invalid number of arguments specified for command|");
-        for more in ["lmpop -1 a left", "lmpop 9 a left", "zunionstore d -1 a", "sintercard 3 a b", "zunion x a"] {
-            check(&format!("COMMAND GETKEYS {more}"), "-ERR Invalid arguments specified for command|");
+        for request in ["lmpop -1 a left", "lmpop 9 a left", "zunionstore d -1 a", "sintercard 3 a b", "zunion x a"] {
+            check(&format!("COMMAND GETKEYS {request}"), "-ERR Invalid arguments specified for command|");
         }
         check("COMMAND GETKEYS eval script 5 a", "*0|");
         check("COMMAND GETKEYSANDFLAGS set a b", "*1|*2|$1|a|*2|+OW|+update|");
@@ -459,13 +459,13 @@ mod tests {
     }
 
     #[test]
-    fn every_container_helps() {
+    fn every_container_has_help() {
         for container in COMMANDS.iter().filter(|command| !command.subcommands.is_empty()) {
-            let told = answer(&format!("{} HELP", container.name), Proto::Resp2);
+            let text = run(&format!("{} HELP", container.name), Proto::Resp2);
             let first = format!("+{} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:|", container.name.to_uppercase());
-            assert!(told.contains(&first) && told.ends_with("+HELP|+    Prints this help.|"), "{told}");
+            assert!(text.contains(&first) && text.ends_with("+HELP|+    Prints this help.|"), "{text}");
             for subcommand in container.subcommands {
-                assert!(told.contains(&format!("|+{}", subcommand.name.to_uppercase())));
+                assert!(text.contains(&format!("|+{}", subcommand.name.to_uppercase())));
             }
         }
     }

@@ -1,11 +1,11 @@
-//! Commands on keys, whatever they hold.
+//! Generic key commands, which work on every value type.
 
 use super::validate::CopyOptions;
 use super::{Call, errors};
 use crate::key::{Db, Key};
 use crate::shard::{Kind, Shard};
 
-/// `DEL key [key ...]`, and `UNLINK`, which is the same here: a shard never frees much at once.
+/// `DEL key [key ...]` and `UNLINK`. They are identical here, because a shard always frees large values incrementally.
 pub fn del(shard: &mut Shard, call: &mut Call<'_, '_>) {
     count_keys(shard, call, |shard, db, key, now| shard.delete(db, key, now));
 }
@@ -36,7 +36,7 @@ pub fn r#type(shard: &mut Shard, call: &mut Call<'_, '_>) {
 }
 
 impl Kind {
-    /// As `TYPE` says it.
+    /// The name that `TYPE` reports.
     pub fn name(self) -> &'static str {
         match self {
             Kind::String => "string",
@@ -58,20 +58,20 @@ pub fn rename(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `RENAMENX key newkey`
 pub fn renamenx(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    if let Some(renamed) = rename_key(shard, call, Existing::Respect) {
+    if let Some(renamed) = rename_key(shard, call, Existing::Keep) {
         call.reply.integer(i64::from(renamed));
     }
 }
 
-/// What to do with a key that is in the way.
+/// What to do if the destination key exists.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Existing {
     Replace,
-    Respect,
+    Keep,
 }
 
-/// Whether the key has its new name now; `None` if there was no such key, or one that is too long, which has been answered. A key
-/// renamed to itself stays, and counts as one that is in its own way.
+/// Returns whether the key was renamed. Replies with an error and returns `None` if it is missing or too large. Renaming a key to itself
+/// does nothing and returns `false`, as for an existing destination.
 fn rename_key(shard: &mut Shard, call: &mut Call<'_, '_>, existing: Existing) -> Option<bool> {
     let (db, now) = (call.db, call.now);
     let (source, target) = (call.key_at(shard, 1), call.key_at(shard, 2));
@@ -82,7 +82,7 @@ fn rename_key(shard: &mut Shard, call: &mut Call<'_, '_>, existing: Existing) ->
     if source.bytes == target.bytes {
         return Some(false);
     }
-    if existing == Existing::Respect && shard.peek(db, &target, now).is_some() {
+    if existing == Existing::Keep && shard.peek(db, &target, now).is_some() {
         return Some(false);
     }
     if !shard.is_portable(db, &source, now) {
@@ -93,18 +93,18 @@ fn rename_key(shard: &mut Shard, call: &mut Call<'_, '_>, existing: Existing) ->
     Some(true)
 }
 
-/// Puts a live record in another place.
+/// Moves a live record to another key or database.
 fn relocate(shard: &mut Shard, source: (Db, &Key<'_>), target: (Db, &Key<'_>), now: u64) {
     if !shard.carry_large(source, target, now) {
-        carry(shard, source, target, now);
+        copy_record(shard, source, target, now);
         shard.delete(source.0, source.1, now);
     }
 }
 
-/// Puts a copy of a live record, deadline and all, in another place.
-fn carry(shard: &mut Shard, source: (Db, &Key<'_>), target: (Db, &Key<'_>), now: u64) {
-    let record = shard.export(source.0, source.1, now).expect("the caller has just seen it");
-    shard.import(target.0, target.1, &record, now).expect("it comes from the same shard");
+/// Copies a live record, including its TTL, to another key or database.
+fn copy_record(shard: &mut Shard, source: (Db, &Key<'_>), target: (Db, &Key<'_>), now: u64) {
+    let record = shard.export(source.0, source.1, now).expect("the caller checked that the key exists");
+    shard.import(target.0, target.1, &record, now).expect("the record was exported by this shard");
 }
 
 /// `COPY source destination [DB destination-db] [REPLACE]`
@@ -124,7 +124,7 @@ pub fn copy(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if !shard.is_portable(call.db, &source, call.now) {
         return call.reply.error(errors::TOO_LONG_TO_CARRY);
     }
-    carry(shard, (call.db, &source), (target_db, &target), call.now);
+    copy_record(shard, (call.db, &source), (target_db, &target), call.now);
     call.reply.integer(1);
 }
 
@@ -153,12 +153,12 @@ pub fn randomkey(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// `DBSIZE`: this core's part.
+/// `DBSIZE`, for this shard only.
 pub fn dbsize(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.integer(shard.len(call.db) as i64);
 }
 
-/// `FLUSHDB [ASYNC | SYNC]`: this core's part.
+/// `FLUSHDB [ASYNC | SYNC]`, for this shard only.
 pub fn flushdb(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if flush_syntax_ok(call) {
         shard.clear(call.db);
@@ -166,7 +166,7 @@ pub fn flushdb(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// `FLUSHALL [ASYNC | SYNC]`: this core's part.
+/// `FLUSHALL [ASYNC | SYNC]`, for this shard only.
 pub fn flushall(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if flush_syntax_ok(call) {
         for db in 0..shard.db_count() {
@@ -176,7 +176,7 @@ pub fn flushall(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// Both ways of flushing are the same here. Answers the error if it is neither.
+/// Accepts `ASYNC` and `SYNC`, which behave the same here. Replies with an error for any other option.
 fn flush_syntax_ok(call: &mut Call<'_, '_>) -> bool {
     let ok = match call.args.len() {
         1 => true,
@@ -189,9 +189,9 @@ fn flush_syntax_ok(call: &mut Call<'_, '_>) -> bool {
     ok
 }
 
-/// `SWAPDB index1 index2`: this core's part.
+/// `SWAPDB index1 index2`, for this shard only.
 pub fn swapdb(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    // Both must be numbers before either may be out of range.
+    // Both indexes are parsed before either is range-checked.
     let Some(first) = call.small_integer_at(1, Some("ERR invalid first DB index")) else { return };
     let Some(second) = call.small_integer_at(2, Some("ERR invalid second DB index")) else { return };
     match (Call::db_of(shard, first), Call::db_of(shard, second)) {

@@ -1,10 +1,10 @@
-//! `LCS`: what two strings have in common, in order.
+//! `LCS`: the longest common subsequence of two strings.
 //!
-//! The textbook's table has four bytes for every pair of positions and fills them one by one. Here a row of the table is a row
-//! of bits, one for each place where the common length grows by one, and a whole word of them is found by one addition
-//! (Crochemore, Iliopoulos, Pinzon and Reid, 2001). Two strings of 11,580 bytes, the longest of equal length that are compared,
-//! take 4 ms and less than 1 MiB for the length, 32 ms and 16 MiB for the matches, where redis-server 7.0 takes seconds and 512 MiB.
-//! The answers are those of the table, ties included.
+//! The classic dynamic-programming table takes four bytes per pair of positions and is filled one cell at a time. This bit-parallel version
+//! (Crochemore, Iliopoulos, Pinzon and Reid, 2001) stores each row as a bit vector that marks where the common length grows, and computes a
+//! whole word with one addition. Two strings of 11,580 bytes, the longest equal-length inputs allowed, take 4 ms and under 1 MiB for the
+//! length, or 32 ms and 16 MiB for the matches; redis-server 7.0 takes seconds and 512 MiB. The results equal those of the classic
+//! algorithm, including ties.
 
 use super::{Call, STRING_BYTES_MAX, errors};
 use crate::shard::{Kind, Shard};
@@ -12,7 +12,7 @@ use crate::shard::{Kind, Shard};
 /// `LCS key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]`
 pub fn lcs(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let mut values: [&[u8]; 2] = [b"", b""];
-    // Both reads leave their trace before both values are looked at together.
+    // Record both accesses first, because `read` borrows the shard mutably and the two values are needed together.
     let keys = [1, 2].map(|index| call.key_at(shard, index));
     for key in &keys {
         shard.read(call.db, key, call.now);
@@ -24,29 +24,29 @@ pub fn lcs(shard: &mut Shard, call: &mut Call<'_, '_>) {
             Some(_) => return call.reply.error("ERR The specified keys must contain string values"),
         }
     }
-    let Some(question) = Question::parse(call) else { return };
+    let Some(options) = Options::parse(call) else { return };
     let [left, right] = values;
     if table_bytes(left, right) > STRING_BYTES_MAX as u128 {
         return call.reply.error("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len");
     }
-    if question.len {
-        // The length is the same both ways, and long rows are the quick ones.
+    if options.len {
+        // The length is symmetric, and fewer, longer rows are faster.
         let (short, long) = if left.len() < right.len() { (left, right) } else { (right, left) };
         return call.reply.integer(common_len(short, long, |_| {}) as i64);
     }
-    let ways = Ways::new(left, right);
-    if !question.index {
-        let mut common = vec![0; ways.common_len];
+    let traceback = Traceback::new(left, right);
+    if !options.index {
+        let mut common = vec![0; traceback.common_len];
         let mut end = common.len();
-        ways.for_each_match(left, right, |matched| {
+        traceback.for_each_match(left, right, |matched| {
             common[end - matched.len..end].copy_from_slice(&left[matched.left..][..matched.len]);
             end -= matched.len;
         });
         return call.reply.bulk(&common);
     }
     let mut matches = Vec::new();
-    ways.for_each_match(left, right, |matched| {
-        if matched.len as i64 >= question.match_len_min {
+    traceback.for_each_match(left, right, |matched| {
+        if matched.len as i64 >= options.match_len_min {
             matches.push(matched);
         }
     });
@@ -54,70 +54,70 @@ pub fn lcs(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.bulk(b"matches");
     call.reply.array(matches.len());
     for matched in matches {
-        call.reply.array(if question.with_match_len { 3 } else { 2 });
+        call.reply.array(if options.with_match_len { 3 } else { 2 });
         for start in [matched.left, matched.right] {
             call.reply.array(2);
             call.reply.integer(start as i64);
             call.reply.integer((start + matched.len - 1) as i64);
         }
-        if question.with_match_len {
+        if options.with_match_len {
             call.reply.integer(matched.len as i64);
         }
     }
     call.reply.bulk(b"len");
-    call.reply.integer(ways.common_len as i64);
+    call.reply.integer(traceback.common_len as i64);
 }
 
-/// What the textbook's table would take. Its bound is the one clients know, and it bounds the time as well.
+/// The size of the classic table. Limiting it matches the limit that clients know from Redis, and also bounds the running time.
 fn table_bytes(left: &[u8], right: &[u8]) -> u128 {
     (left.len() as u128 + 1) * (right.len() as u128 + 1) * size_of::<u32>() as u128
 }
 
 #[derive(Default)]
-struct Question {
+struct Options {
     len: bool,
     index: bool,
     with_match_len: bool,
     match_len_min: i64,
 }
 
-impl Question {
-    /// Answers the error and gives `None` if the options are wrong.
-    fn parse(call: &mut Call<'_, '_>) -> Option<Question> {
-        let mut question = Question::default();
+impl Options {
+    /// Replies with an error and returns `None` if the options are invalid.
+    fn parse(call: &mut Call<'_, '_>) -> Option<Options> {
+        let mut options = Options::default();
         let mut index = 3;
         while index < call.args.len() {
             if call.arg_is(index, "IDX") {
-                question.index = true;
+                options.index = true;
             } else if call.arg_is(index, "LEN") {
-                question.len = true;
+                options.len = true;
             } else if call.arg_is(index, "WITHMATCHLEN") {
-                question.with_match_len = true;
+                options.with_match_len = true;
             } else if call.arg_is(index, "MINMATCHLEN") && index + 1 < call.args.len() {
                 index += 1;
-                question.match_len_min = call.integer_at(index)?;
+                options.match_len_min = call.integer_at(index)?;
             } else {
                 call.reply.error(errors::SYNTAX);
                 return None;
             }
             index += 1;
         }
-        if question.index && question.len {
+        if options.index && options.len {
             call.reply.error("ERR If you want both the length and indexes, please just use IDX.");
             return None;
         }
-        Some(question)
+        Some(options)
     }
 }
 
-/// The length of the longest common subsequence. `visit` sees the row of each position of `left`: a bit for each position of
-/// `right`, clear where the common length up to there is one more than up to the position before.
+/// The length of the longest common subsequence. Calls `visit` with the row for each position of `left`. A row has one bit per position of
+/// `right`, which is clear where the common length grows by one.
 fn common_len(left: &[u8], right: &[u8], mut visit: impl FnMut(&[u64])) -> usize {
     let mut row = vec![u64::MAX; right.len().div_ceil(WORD_BITS)];
-    // Made for the bytes that occur, so that they are never more than the rows would be.
-    let mut places = [const { None }; 256];
+    // Masks are built only for bytes that occur in `left`, so they never take more memory than the rows would.
+    let mut masks = [const { None }; 256];
     for byte in left {
-        next_row(&mut row, places[usize::from(*byte)].get_or_insert_with(|| places_of(*byte, right)));
+        next_row(&mut row, masks[usize::from(*byte)].get_or_insert_with(|| match_mask(*byte, right)));
         visit(&row);
     }
     row.iter().map(|word| word.count_zeros() as usize).sum()
@@ -125,35 +125,35 @@ fn common_len(left: &[u8], right: &[u8], mut visit: impl FnMut(&[u64])) -> usize
 
 const WORD_BITS: usize = u64::BITS as usize;
 
-/// Where `byte` occurs in `text`.
-fn places_of(byte: u8, text: &[u8]) -> Vec<u64> {
+/// A bit mask of the positions of `byte` in `text`.
+fn match_mask(byte: u8, text: &[u8]) -> Vec<u64> {
     let word = |text: &[u8]| text.iter().rev().fold(0, |word, found| word << 1 | u64::from(*found == byte));
     text.chunks(WORD_BITS).map(word).collect()
 }
 
-/// In each run of set bits between two steps, the first place moves the step down to itself: adding it to the run carries
-/// past the run's end. Bits past the end of `right` have no place and stay set.
-fn next_row(row: &mut [u64], places: &[u64]) {
+/// In each run of set bits, the first match moves the clear bit that ends the run down to its own position: adding the match carries past
+/// the end of the run. Bits beyond the end of `right` never match and stay set.
+fn next_row(row: &mut [u64], masks: &[u64]) {
     let mut carry = false;
-    for (word, places) in row.iter_mut().zip(places) {
-        let (sum, over) = word.overflowing_add(*word & places);
+    for (word, masks) in row.iter_mut().zip(masks) {
+        let (sum, over) = word.overflowing_add(*word & masks);
         let (sum, over_again) = sum.overflowing_add(u64::from(carry));
         carry = over || over_again;
-        *word = sum | *word & !places;
+        *word = sum | *word & !masks;
     }
 }
 
-/// The way back from the ends of both strings: all rows.
-struct Ways {
+/// All rows of the table, for backtracking from the ends of both strings.
+struct Traceback {
     common_len: usize,
     words: Vec<u64>,
     row_words: usize,
-    /// More than one if rows are short, so that no more than half of all bits are unused.
+    /// Short rows share a word, so that at most half of the bits are unused.
     rows_per_word: usize,
     row_bits: usize,
 }
 
-/// Bytes that both strings have, without a gap.
+/// A contiguous run of bytes common to both strings.
 #[derive(Clone, Copy)]
 struct Match {
     left: usize,
@@ -161,33 +161,33 @@ struct Match {
     len: usize,
 }
 
-impl Ways {
-    fn new(left: &[u8], right: &[u8]) -> Ways {
+impl Traceback {
+    fn new(left: &[u8], right: &[u8]) -> Traceback {
         let (row_bits, row_words) = (right.len(), right.len().div_ceil(WORD_BITS));
         let rows_per_word = (WORD_BITS / row_bits.max(1)).max(1);
         let mut words = Vec::with_capacity(left.len().div_ceil(rows_per_word) * row_words);
         let mut rows = 0;
         let common_len = common_len(left, right, |row| {
             if let ([bits], nth @ 1..) = (row, rows % rows_per_word) {
-                let (word, shift) = (words.last_mut().expect("the first row of this word"), nth * row_bits);
+                let (word, shift) = (words.last_mut().expect("an earlier row started this word"), nth * row_bits);
                 *word = *word & !(u64::MAX << shift) | bits << shift;
             } else {
                 words.extend_from_slice(row);
             }
             rows += 1;
         });
-        Ways { common_len, words, row_words, rows_per_word, row_bits }
+        Traceback { common_len, words, row_words, rows_per_word, row_bits }
     }
 
-    /// Whether, from two bytes that differ, the way back leads towards the start of `left`. It does if the common length
-    /// would shrink in the other direction; in doubt it leads towards the start of `right`.
+    /// Whether backtracking from a mismatch moves toward the start of `left`. It does if the other direction would shorten the common
+    /// length. Ties move toward the start of `right`.
     fn up(&self, left: usize, right: usize) -> bool {
         let word = self.words[left / self.rows_per_word * self.row_words + right / WORD_BITS];
         let bit = left % self.rows_per_word * self.row_bits + right % WORD_BITS;
         word >> bit & 1 == 0
     }
 
-    /// From the last match to the first.
+    /// Visits the matches from last to first.
     fn for_each_match(&self, left: &[u8], right: &[u8], mut visit: impl FnMut(Match)) {
         let (mut left_end, mut right_end) = (left.len(), right.len());
         let mut open: Option<Match> = None;
@@ -215,7 +215,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// The textbook's table and its way back.
+    /// Reference implementation: the classic table with backtracking.
     fn by_table(left: &[u8], right: &[u8]) -> (usize, Vec<(usize, usize, usize)>) {
         let mut table = vec![vec![0; right.len() + 1]; left.len() + 1];
         for i in 1..=left.len() {
@@ -231,7 +231,7 @@ mod tests {
             let same = left[i - 1] == right[j - 1];
             if same {
                 (i, j) = (i - 1, j - 1);
-                let len = if contiguous { matches.pop().expect("one is open").2 + 1 } else { 1 };
+                let len = if contiguous { matches.pop().expect("a match is in progress").2 + 1 } else { 1 };
                 matches.push((i, j, len));
             } else if table[i - 1][j] > table[i][j - 1] {
                 i -= 1;
@@ -243,7 +243,7 @@ mod tests {
         (table[left.len()][right.len()], matches)
     }
 
-    /// Few different bytes, so that there are many ways; lengths around a word's.
+    /// Uses a small alphabet to produce many ties, and lengths around the word size.
     fn text() -> impl Strategy<Value = Vec<u8>> {
         prop_oneof![
             prop::collection::vec(b'a'..=b'c', 0..8),
@@ -254,18 +254,18 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bits_find_what_the_table_finds(left in text(), right in text()) {
-            let ways = Ways::new(&left, &right);
+        fn bit_parallel_matches_classic_algorithm(left in text(), right in text()) {
+            let traceback = Traceback::new(&left, &right);
             let mut matches = Vec::new();
-            ways.for_each_match(&left, &right, |matched| matches.push((matched.left, matched.right, matched.len)));
-            prop_assert_eq!((ways.common_len, matches), by_table(&left, &right));
-            prop_assert_eq!(common_len(&left, &right, |_| {}), ways.common_len);
+            traceback.for_each_match(&left, &right, |matched| matches.push((matched.left, matched.right, matched.len)));
+            prop_assert_eq!((traceback.common_len, matches), by_table(&left, &right));
+            prop_assert_eq!(common_len(&left, &right, |_| {}), traceback.common_len);
         }
 
         #[test]
-        fn memory_stays_below_two_bits_for_each_pair(left in 1usize..3000, right in 1usize..200) {
-            let ways = Ways::new(&vec![b'x'; left], &vec![b'y'; right]);
-            prop_assert!(ways.words.len() * WORD_BITS <= left * right * 2 + WORD_BITS);
+        fn uses_at_most_two_bits_per_pair(left in 1usize..3000, right in 1usize..200) {
+            let traceback = Traceback::new(&vec![b'x'; left], &vec![b'y'; right]);
+            prop_assert!(traceback.words.len() * WORD_BITS <= left * right * 2 + WORD_BITS);
         }
     }
 }

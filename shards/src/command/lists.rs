@@ -14,30 +14,30 @@ use std::ops::Range;
 /// `LPUSH key element [element ...]`
 #[inline]
 pub fn lpush(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    push(shard, call, End::Head, Absent::Start);
+    push(shard, call, End::Head, Absent::Create);
 }
 
 /// `RPUSH key element [element ...]`
 #[inline]
 pub fn rpush(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    push(shard, call, End::Tail, Absent::Start);
+    push(shard, call, End::Tail, Absent::Create);
 }
 
 /// `LPUSHX key element [element ...]`
 pub fn lpushx(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    push(shard, call, End::Head, Absent::Leave);
+    push(shard, call, End::Head, Absent::Skip);
 }
 
 /// `RPUSHX key element [element ...]`
 pub fn rpushx(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    push(shard, call, End::Tail, Absent::Leave);
+    push(shard, call, End::Tail, Absent::Skip);
 }
 
-/// What to do if there is no list yet.
+/// What to do if the list does not exist.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Absent {
-    Start,
-    Leave,
+    Create,
+    Skip,
 }
 
 fn push(shard: &mut Shard, call: &mut Call<'_, '_>, end: End, absent: Absent) {
@@ -52,7 +52,7 @@ fn push(shard: &mut Shard, call: &mut Call<'_, '_>, end: End, absent: Absent) {
         return call.reply.integer(len as i64);
     }
     let Some(mut list) = edit_found(shard, call, call.key, found) else { return };
-    if list.len() == 0 && absent == Absent::Leave {
+    if list.len() == 0 && absent == Absent::Skip {
         return call.reply.integer(0);
     }
     list.push(end, elements);
@@ -66,13 +66,13 @@ fn find(shard: &Shard, call: &Call<'_, '_>, key: &Key<'_>) -> Option<Handle> {
     shard.locate_live(call.db, key, call.now).map(|(_, handle)| handle)
 }
 
-/// Begins to change a list, which is empty if absent. Answers the error and gives `None` if the key holds something else.
+/// Opens a list for writing; a missing key is an empty list. Replies with an error and returns `None` if the key has another type.
 fn edit<'s, 'k>(shard: &'s mut Shard, call: &mut Call<'_, '_>, key: Key<'k>) -> Option<EditedList<'s, 'k>> {
     let found = find(shard, call, &key);
     edit_found(shard, call, key, found)
 }
 
-/// The same where the key's record was found.
+/// Like [`edit`], for a key that has already been looked up.
 fn edit_found<'s, 'k>(shard: &'s mut Shard, call: &mut Call<'_, '_>, key: Key<'k>, found: Option<Handle>) -> Option<EditedList<'s, 'k>> {
     match shard.edit_list(call.db, key, found, call.now) {
         Ok(list) => Some(list),
@@ -128,7 +128,7 @@ fn pop(shard: &mut Shard, call: &mut Call<'_, '_>, end: End, wrong_arity: &str) 
     list.close();
 }
 
-/// The argument at `index` as a number of elements; answers `error` and gives `None` if it is none, or too small.
+/// Parses a count of at least `least`. Replies with `error` and returns `None` if the argument is invalid or too small.
 fn number_at_least(call: &mut Call<'_, '_>, index: usize, least: i64, error: &str) -> Option<usize> {
     let number = call.integer_at_or(index, error)?;
     if number < least {
@@ -160,7 +160,7 @@ pub fn lindex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// Where in a list of `len` elements `index` is, negative ones counted from the tail.
+/// Resolves `index` in a list of `len` elements. A negative index counts from the tail.
 fn position(index: i64, len: usize) -> Option<usize> {
     let index = if index < 0 { index + len as i64 } else { index };
     usize::try_from(index).ok().filter(|index| *index < len)
@@ -172,7 +172,7 @@ pub fn lrange(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(stop) = call.integer_at(3) else { return };
     match shard.view(call.db, &call.key, Kind::List, call.now) {
         Ok(Some(view)) => {
-            let range = inside(start, stop, view.len());
+            let range = clamp_range(start, stop, view.len());
             call.reply.array(range.len());
             view.visit_range(range.start, range.len(), |element| call.reply.bulk(element));
         }
@@ -181,8 +181,8 @@ pub fn lrange(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// Both ends included, negative ones counted from the tail, as far as they lie inside. May be empty.
-fn inside(start: i64, stop: i64, len: usize) -> Range<usize> {
+/// Clamps an inclusive range to the list. Negative indexes count from the tail. The result may be empty.
+fn clamp_range(start: i64, stop: i64, len: usize) -> Range<usize> {
     let from_head = |index: i64| if index < 0 { index + len as i64 } else { index };
     let start = usize::try_from(from_head(start).max(0)).unwrap_or(usize::MAX).min(len);
     let end = usize::try_from(from_head(stop).saturating_add(1).max(0)).unwrap_or(usize::MAX).min(len);
@@ -204,7 +204,7 @@ pub fn lset(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `LINSERT key BEFORE | AFTER pivot element`
 pub fn linsert(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let behind = match () {
+    let offset = match () {
         () if call.arg_is(2, "AFTER") => 1,
         () if call.arg_is(2, "BEFORE") => 0,
         () => return call.reply.error(errors::SYNTAX),
@@ -214,7 +214,7 @@ pub fn linsert(shard: &mut Shard, call: &mut Call<'_, '_>) {
         return call.reply.integer(0);
     }
     let Some(pivot) = list.position(call.args.get(3)) else { return call.reply.integer(-1) };
-    list.insert(pivot + behind, call.args.get(4));
+    list.insert(pivot + offset, call.args.get(4));
     call.reply.integer(list.len() as i64);
     list.close();
 }
@@ -223,19 +223,19 @@ pub fn linsert(shard: &mut Shard, call: &mut Call<'_, '_>) {
 pub fn lrem(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(count) = signed_number(call, 2) else { return };
     let Some(mut list) = edit(shard, call, call.key) else { return };
-    let most = match usize::try_from(count.unsigned_abs()) {
+    let limit = match usize::try_from(count.unsigned_abs()) {
         Ok(0) | Err(_) => usize::MAX,
-        Ok(most) => most,
+        Ok(limit) => limit,
     };
     let from = if count < 0 { End::Tail } else { End::Head };
-    let removed = if list.len() == 0 { 0 } else { list.remove_equal(call.args.get(3), most, from) };
+    let removed = if list.len() == 0 { 0 } else { list.remove_equal(call.args.get(3), limit, from) };
     if removed > 0 {
         list.close();
     }
     call.reply.integer(removed as i64);
 }
 
-/// The argument at `index` as a number whose opposite is one as well; answers the error and gives `None` if it is none.
+/// Parses an integer and rejects `i64::MIN`, which cannot be negated. Replies with an error and returns `None` on failure.
 fn signed_number(call: &mut Call<'_, '_>, index: usize) -> Option<i64> {
     let number = call.integer_at(index)?;
     if number == i64::MIN {
@@ -250,12 +250,12 @@ pub fn ltrim(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(start) = call.integer_at(2) else { return };
     let Some(stop) = call.integer_at(3) else { return };
     let Some(mut list) = edit(shard, call, call.key) else { return };
-    let keep = inside(start, stop, list.len());
+    let keep = clamp_range(start, stop, list.len());
     if keep.len() < list.len() {
         list.trim(keep);
         list.close();
     } else if list.len() > 0 {
-        // As in Redis, whoever watches the list is told even then. There is nothing to log.
+        // As in Redis, even a no-op trim signals a key change. Nothing is propagated.
         shard.touch_key(call.db, call.key.bytes, Fate::Written);
     }
     call.reply.ok();
@@ -295,21 +295,21 @@ pub fn lpos(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 struct PosOptions {
     from: End,
-    /// Matches before the first that is wanted.
+    /// The number of matches to skip.
     skip: u64,
-    /// How many matches are wanted, zero for all; `None` for one that is not in an array.
+    /// The number of matches to return, or zero for all. `None` replies with a single match instead of an array.
     count: Option<usize>,
-    /// How many elements are looked at.
+    /// The maximum number of elements to examine.
     len_max: usize,
 }
 
 impl PosOptions {
-    /// Answers the error and gives `None` if one is wrong.
+    /// Replies with an error and returns `None` if an option is invalid.
     fn parse(call: &mut Call<'_, '_>) -> Option<PosOptions> {
         let mut options = PosOptions { from: End::Head, skip: 0, count: None, len_max: usize::MAX };
         for index in (3..call.args.len()).step_by(2) {
-            let is_valued = index + 1 < call.args.len();
-            if is_valued && call.arg_is(index, "RANK") {
+            let has_value = index + 1 < call.args.len();
+            if has_value && call.arg_is(index, "RANK") {
                 let rank = signed_number(call, index + 1)?;
                 if rank == 0 {
                     call.reply.error(
@@ -320,9 +320,9 @@ impl PosOptions {
                 }
                 options.from = if rank < 0 { End::Tail } else { End::Head };
                 options.skip = rank.unsigned_abs() - 1;
-            } else if is_valued && call.arg_is(index, "COUNT") {
+            } else if has_value && call.arg_is(index, "COUNT") {
                 options.count = Some(number_at_least(call, index + 1, 0, "ERR COUNT can't be negative")?);
-            } else if is_valued && call.arg_is(index, "MAXLEN") {
+            } else if has_value && call.arg_is(index, "MAXLEN") {
                 let len = number_at_least(call, index + 1, 0, "ERR MAXLEN can't be negative")?;
                 options.len_max = if len == 0 { usize::MAX } else { len };
             } else {
@@ -354,9 +354,9 @@ pub fn rpoplpush(shard: &mut Shard, call: &mut Call<'_, '_>) {
     move_element(shard, call, End::Tail, End::Head);
 }
 
-/// A move of one element in commands of one list each, for who has its two lists apart.
+/// An element move split into single-key commands, for lists on different shards.
 pub struct MoveApart<'a> {
-    /// Where the element is.
+    /// The source key.
     pub source: &'a [u8],
     destination: &'a [u8],
     from: End,
@@ -364,7 +364,7 @@ pub struct MoveApart<'a> {
 }
 
 impl<'a> MoveApart<'a> {
-    /// `LMOVE` and all that do the same; `None` if the request is to be refused.
+    /// Parses `LMOVE` or one of its variants. `None` if the request is invalid.
     pub fn of(args: Args<'a>) -> Option<MoveApart<'a>> {
         let end = |index: usize| match args.get(index).to_ascii_uppercase().as_slice() {
             b"LEFT" => Some(End::Head),
@@ -375,22 +375,22 @@ impl<'a> MoveApart<'a> {
         Some(MoveApart { source: args.get(1), destination: args.get(2), from, to })
     }
 
-    /// Reads the element.
+    /// The command that reads the element.
     pub fn look(&self) -> Vec<&'a [u8]> {
         vec![&b"LINDEX"[..], self.source, if self.from == End::Head { &b"0"[..] } else { &b"-1"[..] }]
     }
 
-    /// Refused if the destination cannot take it.
+    /// A command that fails if the destination has the wrong type.
     pub fn check(&self) -> Vec<&'a [u8]> {
         vec![&b"LLEN"[..], self.destination]
     }
 
-    /// Takes the element.
+    /// The command that pops the element from the source.
     pub fn take(&self) -> Vec<&'a [u8]> {
         vec![self.from.pop_name(), self.source]
     }
 
-    /// Puts it where it belongs.
+    /// The command that pushes `element` to the destination.
     pub fn put<'e>(&self, element: &'e [u8]) -> Vec<&'e [u8]>
     where
         'a: 'e,
@@ -399,7 +399,7 @@ impl<'a> MoveApart<'a> {
     }
 }
 
-/// The end that the argument at `index` names; answers the error and gives `None` if it names none.
+/// Parses `LEFT` or `RIGHT` at `index`. Replies with an error and returns `None` for anything else.
 fn end_at(call: &mut Call<'_, '_>, index: usize) -> Option<End> {
     if call.arg_is(index, "LEFT") {
         Some(End::Head)
@@ -445,14 +445,14 @@ fn move_element(shard: &mut Shard, call: &mut Call<'_, '_>, from: End, to: End) 
         list.close();
         match edit(shard, call, target) {
             Some(other) => list = other,
-            None => unreachable!("it was looked at, and the other one was changed"),
+            None => unreachable!("the target's type was checked, and only the source has changed since"),
         }
     }
     list.push(to, std::iter::once(&moved[..]));
     list.close();
-    // To whoever asks how much was changed, a move is one change.
+    // A move counts as one change.
     shard.changes = changes_before + 1;
-    // The two keys are mostly in different partitions, and a log has a stream for each of those.
+    // Propagate a pop and a push, because the keys are usually in different partitions, each with its own WAL stream.
     let (pop, push) = (&[from.pop_name(), source.bytes][..], &[to.push_name(), target.bytes, &moved][..]);
     // A rotation pushes first: popping the only element would delete the key and its TTL.
     shard.retell(&if source.bytes == target.bytes { [push, pop] } else { [pop, push] });
@@ -463,14 +463,14 @@ fn move_element(shard: &mut Shard, call: &mut Call<'_, '_>, from: End, to: End) 
 pub fn blmove(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(from) = end_at(call, 3) else { return };
     let Some(to) = end_at(call, 4) else { return };
-    if call.has_seconds_at(5) {
+    if call.check_timeout_at(5) {
         move_element(shard, call, from, to);
     }
 }
 
 /// `BRPOPLPUSH source destination timeout`
 pub fn brpoplpush(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    if call.has_seconds_at(3) {
+    if call.check_timeout_at(3) {
         move_element(shard, call, End::Tail, End::Head);
     }
 }
@@ -485,10 +485,10 @@ pub fn brpop(shard: &mut Shard, call: &mut Call<'_, '_>) {
     pop_any(shard, call, End::Tail);
 }
 
-/// One element of the first list that has any.
+/// Pops one element from the first non-empty list.
 fn pop_any(shard: &mut Shard, call: &mut Call<'_, '_>, end: End) {
     let keys = 1..call.args.len() - 1;
-    if !call.has_seconds_at(keys.end) {
+    if !call.check_timeout_at(keys.end) {
         return;
     }
     for index in keys {
@@ -515,7 +515,7 @@ pub fn lmpop(shard: &mut Shard, call: &mut Call<'_, '_>) {
     pop_some(shard, call, 1);
 }
 
-/// Some elements of the first list that has any. How many lists there are stands at `at`, and in front of that perhaps a time.
+/// Pops elements from the first non-empty list. `numkeys` is at index `at`, after the timeout if there is one.
 fn pop_some(shard: &mut Shard, call: &mut Call<'_, '_>, at: usize) {
     let Some(keys) = number_at_least(call, at, 1, "ERR numkeys should be greater than 0") else { return };
     let after = keys.saturating_add(at + 1);
@@ -535,7 +535,7 @@ fn pop_some(shard: &mut Shard, call: &mut Call<'_, '_>, at: usize) {
     } else if call.args.len() > after + 1 {
         return call.reply.error(errors::SYNTAX);
     }
-    if at > 1 && !call.has_seconds_at(1) {
+    if at > 1 && !call.check_timeout_at(1) {
         return;
     }
     for index in at + 1..after {

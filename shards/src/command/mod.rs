@@ -1,10 +1,10 @@
 //! The command table, and the commands that run on a shard.
 //!
-//! [`COMMANDS`] is the one place that declares a command: its name, arity, flags, key positions, categories and words of
-//! documentation. `COMMAND`, access categories, routing to cores and completion all read it.
+//! [`COMMANDS`] is the single declaration of each command: its name, arity, flags, key positions, ACL categories and documentation.
+//! `COMMAND`, ACL checks, routing and completion all read it.
 //!
-//! Every handler depends on nothing but the state, the arguments and the entry's `now`, writes exactly one reply, and
-//! checks everything it could refuse before it changes anything.
+//! Every handler depends only on the shard's state, the arguments and the call's `now`. It writes exactly one reply and finishes validation
+//! before it changes anything.
 
 pub mod bits;
 pub mod blocking;
@@ -44,55 +44,55 @@ use crate::number;
 use crate::shard::{Found, Kind, Shard};
 use crate::wire::{Args, Reply};
 
-/// Longest string a command may build, Redis' `proto-max-bulk-len`: what fits a reply and a request alike.
+/// The maximum length of a string that a command may build, Redis's `proto-max-bulk-len`. It fits in both a reply and a request.
 pub const STRING_BYTES_MAX: usize = crate::wire::Limits::OPEN.bulk_bytes_max;
 
-/// Most elements that are drawn with repetitions: a negative count asks for more than there is, and nothing else would end it.
+/// The maximum sample size with repetition (a negative count), which the collection's size does not bound.
 pub const REPEATED_DRAWS_MAX: usize = 1 << 24;
 
-/// How a command draws elements by chance.
+/// How a command samples random elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Draw {
-    /// So many different ones, or all.
+    /// Up to this many distinct elements.
     Different(usize),
-    /// So many, each one of all.
+    /// Exactly this many elements, possibly repeated.
     Repeated(usize),
 }
 
-/// One request on its way through a shard.
+/// The context of one command running on a shard.
 pub struct Call<'a, 'r> {
-    /// The arguments, the command's name first. Their number was checked against the arity.
+    /// The arguments, starting with the command name. The arity has been checked.
     pub args: Args<'a>,
     /// The first key, already hashed for routing. Meaningless for commands without keys.
     pub key: Key<'a>,
     /// The connection's database.
     pub db: Db,
-    /// The entry's clock: milliseconds since 1970.
+    /// The command's timestamp in Unix milliseconds.
     pub now: u64,
-    /// Where the answer goes. Exactly one reply must be written.
+    /// The reply writer. Exactly one reply must be written.
     pub reply: Reply<'r>,
 }
 
 impl<'a> Call<'a, '_> {
-    /// The key at argument `index`. Free for the first key, one hash for others.
+    /// The key at argument `index`. Reuses the first key's hash and hashes any other key.
     #[inline]
     pub fn key_at(&self, shard: &Shard, index: usize) -> Key<'a> {
         let bytes = self.args.get(index);
         if std::ptr::eq(bytes, self.key.bytes) { self.key } else { shard.key(bytes) }
     }
 
-    /// Whether the argument at `index` is this word, in any case.
+    /// Whether the argument at `index` equals `word`, ignoring case.
     #[inline]
     pub fn arg_is(&self, index: usize, word: &str) -> bool {
         self.args.get(index).eq_ignore_ascii_case(word.as_bytes())
     }
 
-    /// The argument at `index` as a whole number; answers the error and gives `None` if it is none.
+    /// Parses the argument at `index` as an integer. Replies with an error and returns `None` on failure.
     pub fn integer_at(&mut self, index: usize) -> Option<i64> {
         self.integer_at_or(index, errors::NOT_INTEGER)
     }
 
-    /// [`Call::integer_at`] for commands that word the error in their own way.
+    /// Like [`Call::integer_at`], with a custom error message.
     pub fn integer_at_or(&mut self, index: usize, error: &str) -> Option<i64> {
         let number = number::parse_i64(self.args.get(index));
         if number.is_none() {
@@ -101,8 +101,7 @@ impl<'a> Call<'a, '_> {
         number
     }
 
-    /// [`Call::integer_at`] for numbers that must fit 32 bits. Without words of its own for the error, a command has
-    /// others for a number that is only too large.
+    /// Like [`Call::integer_at`], for a 32-bit integer. `error` replaces both default messages: not an integer, and out of range.
     pub fn small_integer_at(&mut self, index: usize, error: Option<&str>) -> Option<i32> {
         let number = self.integer_at_or(index, error.unwrap_or(errors::NOT_INTEGER))?;
         let small = i32::try_from(number).ok();
@@ -112,7 +111,7 @@ impl<'a> Call<'a, '_> {
         small
     }
 
-    /// How many random elements the argument at `index` asks for; answers the error and gives `None` if it is no such count.
+    /// Parses the argument at `index` as a sample size. Replies with an error and returns `None` on failure.
     pub fn draw_at(&mut self, index: usize) -> Option<Draw> {
         let count = self.integer_at(index)?;
         match (usize::try_from(count), usize::try_from(count.unsigned_abs())) {
@@ -129,7 +128,7 @@ impl<'a> Call<'a, '_> {
         }
     }
 
-    /// [`Call::integer_at_or`] for numbers from `least` on.
+    /// Like [`Call::integer_at_or`], for an integer of at least `least`.
     pub fn integer_from_at(&mut self, index: usize, least: i64, error: &str) -> Option<i64> {
         let number = self.integer_at_or(index, error)?;
         if number < least {
@@ -139,7 +138,7 @@ impl<'a> Call<'a, '_> {
         Some(number)
     }
 
-    /// The argument at `index` as a fraction; answers the error and gives `None` if it is none.
+    /// Parses the argument at `index` as a float. Replies with `error` and returns `None` on failure.
     pub fn fraction_at(&mut self, index: usize, error: &str) -> Option<f64> {
         let number = number::parse_f64(self.args.get(index));
         if number.is_none() {
@@ -148,17 +147,17 @@ impl<'a> Call<'a, '_> {
         number
     }
 
-    /// The database whose number is the argument at `index`; answers the error and gives `None` if there is none.
+    /// Parses the argument at `index` as a database index. Replies with an error and returns `None` if it is invalid.
     pub fn db_at(&mut self, shard: &Shard, index: usize) -> Option<Db> {
         validate::db_index(self.args.get(index), shard.db_count()).inspect_err(|error| self.reply.error(error)).ok()
     }
 
-    /// The database of this number, if there is one.
+    /// The database with this index, if it exists.
     pub fn db_of(shard: &Shard, number: i32) -> Option<Db> {
         u16::try_from(number).ok().filter(|number| *number < shard.db_count()).map(Db)
     }
 
-    /// The value of a record that must be a string; answers the error and gives `None` if it is something else.
+    /// The value of a string record. Replies with an error and returns `None` for any other type.
     #[inline]
     pub fn string<'s>(&mut self, found: &Found<'s>) -> Option<&'s [u8]> {
         if found.kind == Kind::String {

@@ -1,6 +1,7 @@
-//! Commands that look at a key from outside: how its value is kept, what eviction remembers of it, what it weighs.
+//! Key introspection: encoding, eviction metadata and memory usage.
 //!
-//! Looking leaves no trace. `DEBUG` and `MEMORY` belong to the engine, which asks this file for the parts about one key.
+//! These commands do not count as an access to the key. The engine implements `DEBUG` and `MEMORY` and calls this module for the per-key
+//! subcommands.
 
 use super::{Call, errors};
 use crate::collection::pack::Pack;
@@ -10,7 +11,7 @@ use crate::number;
 use crate::rdb;
 use crate::shard::{Found, Inspected, Kind, Shard, Usage};
 
-/// Longest string that Redis keeps in one piece with its header.
+/// The maximum length of a string with Redis's `embstr` encoding.
 const EMBEDDED_BYTES_MAX: usize = 44;
 
 /// `OBJECT ENCODING key`
@@ -22,11 +23,11 @@ pub fn encoding(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// What Redis would call the way it keeps such a value. Tools group keys by it; nothing here depends on it.
+/// The encoding that Redis would report for this value. Tools group keys by it; the server does not depend on it.
 fn encoding_of(shard: &Shard, found: &Found<'_>) -> &'static str {
     match found.kind {
         Kind::String if number::parse_i64(found.value).is_some() => "int",
-        // Redis makes those in pieces, however short.
+        // Redis reports a HyperLogLog as `raw`, however short it is.
         Kind::String if found.value.len() <= EMBEDDED_BYTES_MAX && Sketch::check(found.value).is_err() => "embstr",
         Kind::String => "raw",
         Kind::List if found.is_large => "quicklist",
@@ -70,7 +71,7 @@ pub fn freq(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// The record under the key at argument 2; answers null and gives `None` if it is absent.
+/// Inspects the key at argument 2. Replies with null and returns `None` if it is missing.
 fn inspect(shard: &Shard, call: &mut Call<'_, '_>) -> Option<Inspected> {
     let inspected = shard.inspect(call.db, &call.key_at(shard, 2), call.now);
     if inspected.is_none() {
@@ -79,7 +80,7 @@ fn inspect(shard: &Shard, call: &mut Call<'_, '_>) -> Option<Inspected> {
     inspected
 }
 
-/// `MEMORY USAGE key [SAMPLES count]`: exact, whatever the number of samples.
+/// `MEMORY USAGE key [SAMPLES count]`: the result is exact, regardless of `SAMPLES`.
 pub fn memory_usage(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let mut index = 3;
     while index < call.args.len() {
@@ -97,7 +98,7 @@ pub fn memory_usage(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// `DEBUG OBJECT key`. There is no address to tell: records move.
+/// `DEBUG OBJECT key`. The reported address is always zero, because records move.
 pub fn debug_object(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let key = call.key_at(shard, 2);
     match debug_line(shard, call, &key) {
@@ -116,7 +117,7 @@ fn debug_line(shard: &Shard, call: &Call<'_, '_>, key: &Key<'_>) -> Option<Strin
         Usage::IdleMs(idle_ms) => (idle_ms / 1000, call.now.saturating_sub(idle_ms) / 1000),
         Usage::Frequency(_) => (0, call.now / 1000),
     };
-    // The clock of Redis' LRU has 24 bits.
+    // Redis's LRU clock has 24 bits.
     let lru = used_seconds & 0xFF_FFFF;
     Some(format!(
         "Value at:0x0 refcount:1 encoding:{encoding} serializedlength:{serialized_bytes} lru:{lru} lru_seconds_idle:{idle_seconds}"

@@ -1,9 +1,9 @@
-//! Walking through keys: `SCAN` in steps, `KEYS` at once.
+//! Key iteration: `SCAN` incrementally and `KEYS` in one call.
 //!
-//! A cursor is opaque to clients. Here it is the shard's own; an engine of several cores walks one core after the other and
-//! puts the core's number into the cursor that it shows.
+//! Cursors are opaque to clients. Those in this module are local to a shard. The engine scans the shards in order and encodes the shard
+//! number in the cursor it returns.
 
-use super::sets::Numbers;
+use super::sets::IntMembers;
 use super::{Call, errors};
 use crate::collection::WrongKind;
 use crate::collection::elements::Elements;
@@ -13,23 +13,23 @@ use crate::shard::{Cursor, Found, Kind, Shard};
 use crate::slot::Slot;
 use crate::wire::{Proto, Reply};
 
-/// Most keys that one step of `SCAN` visits, whatever `COUNT` asks for, so that nobody else waits long for it.
+/// The maximum number of keys that one `SCAN` call visits, regardless of `COUNT`. Bounds the delay for other clients.
 pub const STEP_KEYS_MAX: usize = 100_000;
 
-/// What a client wants to see of the keys that a step visits.
+/// The options of a scan.
 #[derive(Clone, Copy, Debug)]
 pub struct Filter<'a> {
     /// `MATCH`; `None` for every key.
     pub pattern: Option<&'a [u8]>,
     /// `TYPE`.
     pub kind: KindFilter,
-    /// `COUNT`: how many keys a step visits, seen or not.
+    /// `COUNT`: the number of keys that one call visits, whether or not they match.
     pub count: usize,
-    /// No `NOVALUES`: fields of a hash are shown with their values.
+    /// Whether hash fields are returned with their values. Cleared by `NOVALUES`.
     pub with_values: bool,
 }
 
-/// What is walked through: not everything can be asked of everything.
+/// The target of a scan, which determines the valid options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scanned {
     Keys,
@@ -37,27 +37,27 @@ pub(super) enum Scanned {
     Others,
 }
 
-/// Which kinds of value are wanted.
+/// The `TYPE` filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KindFilter {
-    /// Every kind.
+    /// All types.
     Any,
-    /// This one.
+    /// One type.
     Only(Kind),
-    /// One that does not exist: nothing is found.
+    /// An unknown type name, which matches nothing.
     Unknown,
 }
 
 impl<'a> Filter<'a> {
-    /// What `SCAN` does if nothing is said.
+    /// The default options of `SCAN`.
     pub const ALL: Filter<'static> = Filter { pattern: None, kind: KindFilter::Any, count: 10, with_values: true };
 
-    /// The options of `SCAN` from argument `index` on. Answers the error and gives `None` if one is wrong.
+    /// Parses the options of `SCAN`, starting at argument `index`. Replies with an error and returns `None` if one is invalid.
     pub fn parse(call: &mut Call<'a, '_>, index: usize) -> Option<Filter<'a>> {
         Filter::parse_of(call, index, Scanned::Keys)
     }
 
-    /// The same for a walk through the elements of one key, which have no type.
+    /// Like [`Filter::parse`], for the elements of a collection. Rejects `TYPE`.
     pub(crate) fn parse_for_elements(call: &mut Call<'a, '_>, index: usize) -> Option<Filter<'a>> {
         Filter::parse_of(call, index, Scanned::Others)
     }
@@ -65,12 +65,12 @@ impl<'a> Filter<'a> {
     pub(super) fn parse_of(call: &mut Call<'a, '_>, mut index: usize, scanned: Scanned) -> Option<Filter<'a>> {
         let mut filter = Filter::ALL;
         while index < call.args.len() {
-            let valued = index + 1 < call.args.len();
-            if valued && call.arg_is(index, "MATCH") {
+            let has_value = index + 1 < call.args.len();
+            if has_value && call.arg_is(index, "MATCH") {
                 filter.pattern = pattern(call.args.get(index + 1));
-            } else if valued && scanned == Scanned::Keys && call.arg_is(index, "TYPE") {
+            } else if has_value && scanned == Scanned::Keys && call.arg_is(index, "TYPE") {
                 filter.kind = KindFilter::named(call.args.get(index + 1));
-            } else if valued && call.arg_is(index, "COUNT") {
+            } else if has_value && call.arg_is(index, "COUNT") {
                 let count = call.integer_at(index + 1)?;
                 if count < 1 {
                     call.reply.error(errors::SYNTAX);
@@ -83,7 +83,7 @@ impl<'a> Filter<'a> {
                     return None;
                 }
                 filter.with_values = false;
-                index -= 1; // It stands alone.
+                index -= 1; // This option takes no value.
             } else {
                 call.reply.error(errors::SYNTAX);
                 return None;
@@ -93,22 +93,22 @@ impl<'a> Filter<'a> {
         Some(filter)
     }
 
-    /// Whether it shows an element of one key.
-    pub(crate) fn shows_element(&self, element: &[u8]) -> bool {
+    /// Whether `element` matches the pattern.
+    pub(crate) fn matches_pattern(&self, element: &[u8]) -> bool {
         self.pattern.is_none_or(|pattern| glob::matches(pattern, element))
     }
 
-    fn shows(&self, found: &Found<'_>) -> bool {
-        let kind_fits = match self.kind {
+    fn matches(&self, found: &Found<'_>) -> bool {
+        let kind_matches = match self.kind {
             KindFilter::Any => true,
             KindFilter::Only(kind) => found.kind == kind,
             KindFilter::Unknown => false,
         };
-        kind_fits && self.shows_element(found.key)
+        kind_matches && self.matches_pattern(found.key)
     }
 }
 
-/// `*` means every key, the empty one included, which the pattern itself does not match.
+/// Treats `*` as no pattern, so that it also selects the empty key, which the glob does not match.
 fn pattern(text: &[u8]) -> Option<&[u8]> {
     (text != b"*").then_some(text)
 }
@@ -122,17 +122,17 @@ impl KindFilter {
     }
 }
 
-/// What one step saw.
+/// The result of one scan call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// Where to go on; zero at the end.
+    /// The cursor for the next call, or zero at the end.
     pub next: Cursor,
-    /// How many keys were appended.
+    /// The number of keys appended.
     pub keys: usize,
 }
 
-/// Visits the next keys of this shard and appends those that the filter shows to `out`, each as one bulk reply. Names to `expired` those whose
-/// pattern fits and that are past their deadline.
+/// Visits the next keys of this shard and appends those that pass the filter to `out` as bulk strings. Calls `expired` for each expired key
+/// that matches the pattern.
 fn scan_step(
     shard: &Shard,
     db: Db,
@@ -142,15 +142,15 @@ fn scan_step(
     out: &mut Vec<u8>,
     expired: &mut dyn FnMut(&[u8]),
 ) -> Step {
-    // A bulk is the same in both dialects.
+    // Bulk strings are the same in RESP2 and RESP3.
     let mut bulks = Reply::new(out, Proto::Resp2);
     let mut keys = 0;
     let next = shard.scan_with_expired(db, cursor, filter.count, &mut |found| {
         if found.is_over(now) {
-            if filter.shows_element(found.key) {
+            if filter.matches_pattern(found.key) {
                 expired(found.key);
             }
-        } else if filter.shows(found) {
+        } else if filter.matches(found) {
             bulks.bulk(found.key);
             keys += 1;
         }
@@ -158,8 +158,8 @@ fn scan_step(
     Step { next, keys }
 }
 
-/// Visits every key of this shard in `slot`, and appends the first `keys_max` of them to `out`, each as one bulk reply.
-/// Returns how many there are: for `CLUSTER COUNTKEYSINSLOT` and `CLUSTER GETKEYSINSLOT`, which ask seldom. O(all keys).
+/// Counts this shard's keys in `slot` and appends the first `keys_max` of them to `out` as bulk strings. This is O(all keys), and serves
+/// the rarely used `CLUSTER COUNTKEYSINSLOT` and `CLUSTER GETKEYSINSLOT`.
 pub fn slot_keys(shard: &Shard, db: Db, slot: Slot, keys_max: usize, now: u64, out: &mut Vec<u8>) -> usize {
     let mut bulks = Reply::new(out, Proto::Resp2);
     let mut keys = 0;
@@ -179,7 +179,7 @@ pub fn slot_keys(shard: &Shard, db: Db, slot: Slot, keys_max: usize, now: u64, o
     }
 }
 
-/// The cursor at argument `index`. Answers the error and gives `None` if it is none.
+/// Parses the cursor at argument `index`. Replies with an error and returns `None` if it is invalid.
 pub fn cursor_at(call: &mut Call<'_, '_>, index: usize) -> Option<Cursor> {
     let cursor = std::str::from_utf8(call.args.get(index)).ok().and_then(|text| text.parse().ok()).map(Cursor);
     if cursor.is_none() {
@@ -188,7 +188,7 @@ pub fn cursor_at(call: &mut Call<'_, '_>, index: usize) -> Option<Cursor> {
     cursor
 }
 
-/// Answers a step of `SCAN`: the next cursor as text, then `step.keys` keys, whose bulks are `bulks`.
+/// Writes a scan reply: the next cursor, then an array of the `step.keys` bulk strings encoded in `bulks`.
 pub fn answer_step(reply: &mut Reply<'_>, step: Step, bulks: &[u8]) {
     reply.array(2);
     reply.bulk(step.next.0.to_string().as_bytes());
@@ -208,7 +208,7 @@ pub fn sscan(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 fn scan_elements(shard: &mut Shard, call: &mut Call<'_, '_>, kind: Kind) {
     let Some(cursor) = cursor_at(call, 2) else { return };
-    // As in Redis, what is wrong behind the cursor is only seen if there is something to scan.
+    // As in Redis, the options are validated only if the key exists.
     let view = match shard.view(call.db, &call.key, kind, call.now) {
         Ok(Some(view)) => view,
         Ok(None) => return answer_step(&mut call.reply, Step { next: Cursor::default(), keys: 0 }, b""),
@@ -216,38 +216,38 @@ fn scan_elements(shard: &mut Shard, call: &mut Call<'_, '_>, kind: Kind) {
     };
     let scanned = if kind == Kind::Hash { Scanned::Hash } else { Scanned::Others };
     let Some(filter) = Filter::parse_of(call, 3, scanned) else { return };
-    let shows_values = kind == Kind::Hash && filter.with_values;
-    let (mut bytes, mut shown) = (Vec::new(), 0);
-    // Few whole numbers are answered in order, and come in one step.
-    let mut numbers = (kind == Kind::Set && cursor == Cursor::default()).then(Numbers::default);
+    let with_values = kind == Kind::Hash && filter.with_values;
+    let (mut bytes, mut count) = (Vec::new(), 0);
+    // A small set of integers that is scanned in one call is returned in sorted order.
+    let mut numbers = (kind == Kind::Set && cursor == Cursor::default()).then(IntMembers::default);
     let mut bulks = Reply::new(&mut bytes, Proto::Resp2);
     let next = Elements::of(view, kind).scan(cursor.0, filter.count, &mut |member, value| {
-        let is_shown = filter.shows_element(member);
+        let is_match = filter.matches_pattern(member);
         if let Some(numbers) = &mut numbers {
-            if is_shown { numbers.take(member) } else { numbers.pass(member) }
+            if is_match { numbers.push(member) } else { numbers.skip(member) }
         }
-        if is_shown {
+        if is_match {
             bulks.bulk(member);
-            if shows_values {
+            if with_values {
                 bulks.bulk(value);
             }
-            shown += 1 + usize::from(shows_values);
+            count += 1 + usize::from(with_values);
         }
     });
     let mut sorted = Vec::new();
-    if next == 0 && numbers.is_some_and(|numbers| numbers.answer(&mut Reply::new(&mut sorted, Proto::Resp2))) {
+    if next == 0 && numbers.is_some_and(|numbers| numbers.reply_sorted(&mut Reply::new(&mut sorted, Proto::Resp2))) {
         bytes = sorted;
     }
-    answer_step(&mut call.reply, Step { next: Cursor(next), keys: shown }, &bytes);
+    answer_step(&mut call.reply, Step { next: Cursor(next), keys: count }, &bytes);
 }
 
-/// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`: this core's part.
+/// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`, for this shard only.
 pub fn scan(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(cursor) = cursor_at(call, 1) else { return };
     let Some(filter) = Filter::parse(call, 2) else { return };
     let (mut bulks, mut expired) = (Vec::new(), Vec::new());
     let step = scan_step(shard, call.db, cursor, &filter, call.now, &mut bulks, &mut |key| expired.push(key.to_vec()));
-    // As in Redis: where nothing else removes them, whoever walks through all keys does.
+    // As in Redis, a scan removes the expired keys that it visits.
     for key in expired {
         let key = shard.key(&key);
         shard.expire_if_over(call.db, &key, call.now);
@@ -255,10 +255,10 @@ pub fn scan(shard: &mut Shard, call: &mut Call<'_, '_>) {
     answer_step(&mut call.reply, step, &bulks);
 }
 
-/// `KEYS pattern`: this core's part.
+/// `KEYS pattern`, for this shard only.
 pub fn keys(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let pattern = call.args.get(1);
-    // A pattern without anything special is one name.
+    // A pattern without wildcards needs only one lookup.
     if let Some(name) = glob::literal(pattern) {
         let present = shard.peek(call.db, &shard.key(name), call.now).is_some();
         call.reply.array(usize::from(present));

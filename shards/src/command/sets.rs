@@ -9,7 +9,7 @@ use crate::number::{self, Digits};
 use crate::shard::{Kind, Shard};
 use crate::wire::Reply;
 
-/// The set under the call's key, for reading. Answers the error and gives `None` if the key holds something else.
+/// Looks up the set at the call's key. Replies with an error and returns `None` if the key has another type.
 fn read<'s>(shard: &'s mut Shard, call: &mut Call<'_, '_>) -> Option<Option<Elements<'s>>> {
     match shard.view_set(call.db, &call.key, call.now) {
         Ok(set) => Some(set),
@@ -20,7 +20,7 @@ fn read<'s>(shard: &'s mut Shard, call: &mut Call<'_, '_>) -> Option<Option<Elem
     }
 }
 
-/// The same for changing.
+/// Like [`read`], but opens the set for writing.
 fn edit<'s, 'k>(shard: &'s mut Shard, call: &mut Call<'k, '_>) -> Option<Editor<'s, 'k>> {
     match shard.edit_set(call.db, call.key, call.now) {
         Ok(set) => Some(set),
@@ -61,53 +61,53 @@ pub fn smembers(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(set) = read(shard, call) else { return };
     call.reply.set(set.map_or(0, |set| set.len()));
     if let Some(set) = set {
-        answer_all(set, &mut call.reply);
+        reply_members(set, &mut call.reply);
     }
 }
 
-fn answer_all(set: Elements<'_>, reply: &mut Reply<'_>) {
-    let mut numbers = Numbers::default();
-    if set.len() <= NUMBERS_MAX {
-        set.visit(&mut |member, _| numbers.take(member));
+fn reply_members(set: Elements<'_>, reply: &mut Reply<'_>) {
+    let mut numbers = IntMembers::default();
+    if set.len() <= INTSET_MEMBERS_MAX {
+        set.visit(&mut |member, _| numbers.push(member));
     }
-    if set.len() > NUMBERS_MAX || !numbers.answer(reply) {
+    if set.len() > INTSET_MEMBERS_MAX || !numbers.reply_sorted(reply) {
         set.visit(&mut |member, _| reply.bulk(member));
     }
 }
 
-/// Redis keeps a set of so few whole numbers in their order, and answers it so. Tests of its clients have come to count on that.
-const NUMBERS_MAX: usize = 512;
+/// Redis stores a set of up to this many integers sorted and returns it in that order. Client test suites rely on this.
+const INTSET_MEMBERS_MAX: usize = 512;
 
-/// The members of such a set.
+/// Collects the members of a small all-integer set, to return them in sorted order.
 #[derive(Default)]
-pub(super) struct Numbers {
+pub(super) struct IntMembers {
     found: Vec<i64>,
-    /// There was something else, or too much.
-    is_other: bool,
+    /// A member was not an integer, or there were too many.
+    is_ineligible: bool,
 }
 
-impl Numbers {
-    /// Remembers one that is to be answered.
-    pub(super) fn take(&mut self, member: &[u8]) {
+impl IntMembers {
+    /// Records a member that is part of the reply.
+    pub(super) fn push(&mut self, member: &[u8]) {
         match number::parse_i64(member) {
-            _ if self.is_other => {}
-            Some(value) if self.found.len() < NUMBERS_MAX => self.found.push(value),
-            _ => self.is_other = true,
+            _ if self.is_ineligible => {}
+            Some(value) if self.found.len() < INTSET_MEMBERS_MAX => self.found.push(value),
+            _ => self.is_ineligible = true,
         }
     }
 
-    /// Looks at one that is not.
-    pub(super) fn pass(&mut self, member: &[u8]) {
-        self.is_other |= number::parse_i64(member).is_none();
+    /// Checks a member that is excluded from the reply.
+    pub(super) fn skip(&mut self, member: &[u8]) {
+        self.is_ineligible |= number::parse_i64(member).is_none();
     }
 
-    /// Answers them in order, if that is what all members are.
-    pub(super) fn answer(mut self, reply: &mut Reply<'_>) -> bool {
-        if !self.is_other {
+    /// Writes the members in sorted order. Returns `false` and writes nothing unless this is a small all-integer set.
+    pub(super) fn reply_sorted(mut self, reply: &mut Reply<'_>) -> bool {
+        if !self.is_ineligible {
             self.found.sort_unstable();
             self.found.iter().for_each(|value| reply.bulk(Digits::of_i64(*value).as_bytes()));
         }
-        !self.is_other
+        !self.is_ineligible
     }
 }
 
@@ -137,7 +137,7 @@ pub fn scard(shard: &mut Shard, call: &mut Call<'_, '_>) {
 pub fn smove(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let (source, target, member) = (call.key_at(shard, 1), call.key_at(shard, 2), call.args.get(3));
     let is_member = match shard.peek_set(call.db, &source, call.now) {
-        // What the destination holds is not looked at then.
+        // If the source is missing, the destination's type is not checked.
         Ok(None) => return call.reply.integer(0),
         Ok(Some(set)) => set.contains(member),
         Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
@@ -184,7 +184,7 @@ pub fn spop(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// Answers and removes `count` members of a set that has `len`.
+/// Removes `count` of the set's `len` members and replies with them.
 fn pop(shard: &mut Shard, call: &mut Call<'_, '_>, count: usize, len: usize) {
     if count < len {
         let mut taken: Vec<Vec<u8>> = Vec::new();
@@ -193,9 +193,9 @@ fn pop(shard: &mut Shard, call: &mut Call<'_, '_>, count: usize, len: usize) {
             set.close();
         }
         taken.iter().for_each(|member| call.reply.bulk(member));
-        // Chance falls otherwise where this is repeated.
-        let words: Vec<&[u8]> = [b"SREM", call.key.bytes].into_iter().chain(taken.iter().map(Vec::as_slice)).collect();
-        return shard.retell(&[&words]);
+        // Propagate as `SREM`, because a replay would pick different random members.
+        let args: Vec<&[u8]> = [b"SREM", call.key.bytes].into_iter().chain(taken.iter().map(Vec::as_slice)).collect();
+        return shard.retell(&[&args]);
     }
     if let Ok(Some(set)) = shard.peek_set(call.db, &call.key, call.now) {
         set.visit(&mut |member, _| call.reply.bulk(member));
@@ -217,41 +217,41 @@ pub fn srandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if read(shard, call).is_none() {
         return;
     }
-    let mut chance = shard.chance.clone();
+    let mut rng = shard.chance.clone();
     let set = shard.peek_set(call.db, &call.key, call.now).ok().flatten();
     match (set, draw) {
         (None, None) => call.reply.null(),
         (None, Some(_)) => call.reply.array(0),
-        (Some(set), None) => set.pick(&mut chance).into_iter().for_each(|(member, _)| call.reply.bulk(member)),
+        (Some(set), None) => set.pick(&mut rng).into_iter().for_each(|(member, _)| call.reply.bulk(member)),
         (Some(set), Some(Draw::Different(count))) if count >= set.len() => {
             call.reply.array(set.len());
-            answer_all(set, &mut call.reply);
+            reply_members(set, &mut call.reply);
         }
         (Some(set), Some(Draw::Different(count))) => {
             call.reply.array(count);
-            set.sample(count, &mut chance, &mut |member, _| call.reply.bulk(member));
+            set.sample(count, &mut rng, &mut |member, _| call.reply.bulk(member));
         }
         (Some(set), Some(Draw::Repeated(count))) => {
             call.reply.array(count);
-            (0..count).map_while(|_| set.pick(&mut chance)).for_each(|(member, _)| call.reply.bulk(member));
+            (0..count).map_while(|_| set.pick(&mut rng)).for_each(|(member, _)| call.reply.bulk(member));
         }
     }
-    shard.chance = chance;
+    shard.chance = rng;
 }
 
 /// `SINTER key [key ...]`
 pub fn sinter(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    answer_combined(shard, call, Algebra::Intersection);
+    reply_combined(shard, call, Algebra::Intersection);
 }
 
 /// `SUNION key [key ...]`
 pub fn sunion(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    answer_combined(shard, call, Algebra::Union);
+    reply_combined(shard, call, Algebra::Union);
 }
 
 /// `SDIFF key [key ...]`
 pub fn sdiff(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    answer_combined(shard, call, Algebra::Difference);
+    reply_combined(shard, call, Algebra::Difference);
 }
 
 /// `SINTERSTORE destination key [key ...]`
@@ -269,18 +269,18 @@ pub fn sdiffstore(shard: &mut Shard, call: &mut Call<'_, '_>) {
     store_combined(shard, call, Algebra::Difference);
 }
 
-fn answer_combined(shard: &mut Shard, call: &mut Call<'_, '_>, algebra: Algebra) {
-    let (mut bytes, mut members, mut numbers) = (Vec::new(), 0, Numbers::default());
+fn reply_combined(shard: &mut Shard, call: &mut Call<'_, '_>, algebra: Algebra) {
+    let (mut bytes, mut members, mut numbers) = (Vec::new(), 0, IntMembers::default());
     let mut bulks = Reply::new(&mut bytes, call.reply.proto());
     let combined = combine(shard, call, 1..call.args.len(), algebra, &mut |member| {
         bulks.bulk(member);
-        numbers.take(member);
+        numbers.push(member);
         members += 1;
         true
     });
     if combined.is_some() {
         call.reply.set(members);
-        if !numbers.answer(&mut call.reply) {
+        if !numbers.reply_sorted(&mut call.reply) {
             call.reply.raw(&bytes);
         }
     }
@@ -314,9 +314,9 @@ pub fn sintercard(shard: &mut Shard, call: &mut Call<'_, '_>) {
             return call.reply.error(errors::SYNTAX);
         }
         const NEGATIVE: &str = "ERR LIMIT can't be negative";
-        let Some(asked) = call.integer_at_or(index + 1, NEGATIVE) else { return };
-        let Ok(asked) = usize::try_from(asked) else { return call.reply.error(NEGATIVE) };
-        limit = if asked == 0 { usize::MAX } else { asked };
+        let Some(requested) = call.integer_at_or(index + 1, NEGATIVE) else { return };
+        let Ok(requested) = usize::try_from(requested) else { return call.reply.error(NEGATIVE) };
+        limit = if requested == 0 { usize::MAX } else { requested };
     }
     let mut members = 0;
     let combined = combine(shard, call, 2..2 + number, Algebra::Intersection, &mut |_| {
@@ -328,7 +328,7 @@ pub fn sintercard(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// Shows the members of what the sets at these arguments become. Answers the error and gives `None` if one holds something else.
+/// Visits each member of the result of combining the sets at `keys`. Replies with an error and returns `None` if a key has another type.
 fn combine(
     shard: &mut Shard,
     call: &mut Call<'_, '_>,
@@ -343,7 +343,7 @@ fn combine(
             return None;
         }
     }
-    // All have been read, and are looked at side by side now.
+    // Every access has been recorded, so the sets can now be borrowed together.
     let shard = &*shard;
     let sets: Vec<_> = keys.map(|index| shard.peek_set(call.db, &call.key_at(shard, index), call.now).ok().flatten()).collect();
     algebra.apply(shard, &sets, visit);

@@ -1,7 +1,7 @@
-//! `SORT`: the elements of a list, a set or a sorted set in another order, by themselves or by values that other keys hold.
+//! `SORT`: sorts the elements of a list, set or sorted set by their own values or by values in other keys.
 //!
-//! A pattern such as `weight_*` names a key for each element. Where such keys live is not known before the elements are read: the
-//! caller sees to it that they are on this shard; see [`names_by_pattern`] and [`keys_by_pattern`].
+//! A pattern such as `weight_*` names one key per element, so these keys are unknown until the elements have been read. The caller must
+//! make them available on this shard; see [`names_by_pattern`] and [`keys_by_pattern`].
 
 use super::{Call, errors};
 use crate::collection::pack::Packer;
@@ -24,25 +24,25 @@ pub fn sort_ro(shard: &mut Shard, call: &mut Call<'_, '_>) {
     run(shard, call, Grammar::ReadOnly);
 }
 
-/// Whether a request for one of these looks at keys that it does not name.
+/// Whether a `SORT` or `SORT_RO` request reads additional keys through a `BY` or `GET` pattern.
 pub fn names_by_pattern(args: Args<'_>) -> bool {
-    let words: Vec<&[u8]> = args.iter_from(2).collect();
+    let options: Vec<&[u8]> = args.iter_from(2).collect();
     let names = |pattern: &[u8]| pattern != b"#" && pattern.contains(&b'*');
-    words.windows(2).any(|pair| (pair[0].eq_ignore_ascii_case(b"by") || pair[0].eq_ignore_ascii_case(b"get")) && names(pair[1]))
+    options.windows(2).any(|pair| (pair[0].eq_ignore_ascii_case(b"by") || pair[0].eq_ignore_ascii_case(b"get")) && names(pair[1]))
 }
 
-/// The keys that the patterns of such a request name, where `shard` has what is to be sorted. In order, each once.
+/// The keys that the request's patterns expand to, sorted and deduplicated. `shard` must hold the source key.
 pub fn keys_by_pattern(shard: &Shard, args: Args<'_>, db: Db, now: u64) -> Vec<Vec<u8>> {
     let source = shard.key(args.get(1));
     let kind = shard.peek(db, &source, now).map(|found| found.kind).filter(|kind| matches!(kind, Kind::List | Kind::Set | Kind::SortedSet));
     let Some(kind) = kind else { return Vec::new() };
-    let mut elements = Texts::default();
+    let mut elements = ElementBuffer::default();
     if let Ok(Some(view)) = shard.peek_view(db, &source, kind, now) {
         read_elements(view, kind, &mut elements);
     }
-    let words: Vec<&[u8]> = args.iter_from(2).collect();
+    let options: Vec<&[u8]> = args.iter_from(2).collect();
     let mut keys = Vec::new();
-    for pair in words.windows(2).filter(|pair| pair[0].eq_ignore_ascii_case(b"by") || pair[0].eq_ignore_ascii_case(b"get")) {
+    for pair in options.windows(2).filter(|pair| pair[0].eq_ignore_ascii_case(b"by") || pair[0].eq_ignore_ascii_case(b"get")) {
         if let Pattern::Key { before, after, .. } = Pattern::of(pair[1]) {
             keys.extend((0..elements.ranges.len()).map(|index| [before, elements.get(index), after].concat()));
         }
@@ -61,19 +61,19 @@ enum Grammar {
 #[derive(Default)]
 struct Options<'a> {
     by: Option<Pattern<'a>>,
-    /// The elements stay in the order that they have.
+    /// Keep the elements in their existing order.
     unsorted: bool,
     get: Vec<Pattern<'a>>,
-    /// Elements to leave out, and how many to answer; all if negative.
+    /// The offset and count of `LIMIT`. A negative count means no limit.
     limit: Option<(i64, i64)>,
     alpha: bool,
     descending: bool,
-    /// The argument with the destination.
+    /// The argument index of the destination key.
     store: Option<usize>,
 }
 
 impl<'a> Options<'a> {
-    /// Answers the error and gives `None` if something is not in the grammar.
+    /// Replies with an error and returns `None` if an option is invalid.
     fn parse(call: &mut Call<'a, '_>, grammar: Grammar) -> Option<Options<'a>> {
         let mut options = Options::default();
         let mut index = 2;
@@ -94,7 +94,7 @@ impl<'a> Options<'a> {
                 taken = 1;
             } else if call.arg_is(index, "BY") && left >= 1 {
                 let pattern = call.args.get(index + 1);
-                // A pattern that is the same for every element asks for no order.
+                // A pattern without `*` disables sorting.
                 options.unsorted |= !pattern.contains(&b'*');
                 options.by = Some(Pattern::of(pattern));
                 taken = 1;
@@ -110,7 +110,7 @@ impl<'a> Options<'a> {
         Some(options)
     }
 
-    /// The places that are asked for, of so many.
+    /// The range that `LIMIT` selects from `len` elements.
     fn window(&self, len: usize) -> Range<usize> {
         let (skip, count) = self.limit.unwrap_or((0, -1));
         let start = usize::try_from(skip.max(0)).map_or(len, |skip| skip.min(len));
@@ -119,18 +119,18 @@ impl<'a> Options<'a> {
     }
 }
 
-/// What a client writes to name a value for each element.
+/// A `BY` or `GET` pattern.
 #[derive(Clone, Copy)]
 enum Pattern<'a> {
     /// `#`: the element.
     Element,
-    /// No key: there is nothing to put the element in.
+    /// A pattern without `*`, which names no key.
     Nothing,
-    /// The key is what stands around the first star, with the element in its place.
+    /// A key name in which the element replaces the first `*`.
     Key {
         before: &'a [u8],
         after: &'a [u8],
-        /// Behind `->`: the key is a hash, and this one of its fields.
+        /// The hash field named after `->`.
         field: Option<&'a [u8]>,
     },
 }
@@ -148,28 +148,28 @@ impl<'a> Pattern<'a> {
         }
     }
 
-    /// Lends the value for an element; `None` if there is none, or none of the right kind.
-    fn look_up<T>(&self, shard: &mut Shard, db: Db, now: u64, element: &[u8], show: impl FnOnce(Option<&[u8]>) -> T) -> T {
+    /// Calls `visit` with the value for `element`, or with `None` if it is missing or has the wrong type.
+    fn look_up<T>(&self, shard: &mut Shard, db: Db, now: u64, element: &[u8], visit: impl FnOnce(Option<&[u8]>) -> T) -> T {
         let Pattern::Key { before, after, field } = self else {
-            return show(matches!(self, Pattern::Element).then_some(element));
+            return visit(matches!(self, Pattern::Element).then_some(element));
         };
         let name = [before, element, after].concat();
         let key = shard.key(&name);
         match field {
-            Some(field) => show(shard.view_hash(db, &key, now).ok().flatten().and_then(|hash| hash.get(field))),
-            None => show(shard.read(db, &key, now).filter(|found| found.kind == Kind::String).map(|found| found.value)),
+            Some(field) => visit(shard.view_hash(db, &key, now).ok().flatten().and_then(|hash| hash.get(field))),
+            None => visit(shard.read(db, &key, now).filter(|found| found.kind == Kind::String).map(|found| found.value)),
         }
     }
 }
 
-/// The elements, one behind the other: looking up values for them may change the shard that they came from.
+/// A contiguous copy of the elements, needed because pattern lookups may modify the shard.
 #[derive(Default)]
-struct Texts {
+struct ElementBuffer {
     bytes: Vec<u8>,
     ranges: Vec<Range<usize>>,
 }
 
-impl Texts {
+impl ElementBuffer {
     fn push(&mut self, text: &[u8]) {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(text);
@@ -181,12 +181,12 @@ impl Texts {
     }
 }
 
-/// By what an element is compared.
+/// An element's sort key.
 enum Weight {
-    /// Itself, as bytes.
+    /// The element's own bytes.
     Element,
     Number(f64),
-    /// Another key's value, which may not be there.
+    /// The value of another key, which may be missing.
     Text(Option<Box<[u8]>>),
 }
 
@@ -198,20 +198,20 @@ fn run(shard: &mut Shard, call: &mut Call<'_, '_>, grammar: Grammar) {
         return call.reply.error(errors::WRONG_TYPE);
     }
     if options.unsorted && kind == Some(Kind::Set) {
-        // A set has no order of its own, and what is stored or told to a script must be the same on every copy.
-        // Where nothing is stored, Redis does not look at DESC either.
+        // Sets are unordered, but results that are stored or returned to a script must be the same on every replica. Without `STORE`, Redis
+        // also ignores `DESC`.
         options = Options { by: None, unsorted: false, alpha: true, descending: options.descending && options.store.is_some(), ..options };
     }
-    let mut elements = Texts::default();
+    let mut elements = ElementBuffer::default();
     if let Some(kind) = kind {
         match shard.peek_view(db, &call.key, kind, now) {
             Ok(Some(view)) => read_elements(view, kind, &mut elements),
-            Ok(None) | Err(WrongKind) => unreachable!("it was seen a moment ago"),
+            Ok(None) | Err(WrongKind) => unreachable!("the key and its type were just checked"),
         }
     }
     let mut order: Vec<usize> = (0..elements.ranges.len()).collect();
     if !options.unsorted {
-        let Some(weights) = weigh(shard, db, now, &options, &elements) else {
+        let Some(weights) = weights_of(shard, db, now, &options, &elements) else {
             return call.reply.error("ERR One or more scores can't be converted into double");
         };
         order.sort_by(|left, right| {
@@ -241,36 +241,36 @@ fn run(shard: &mut Shard, call: &mut Call<'_, '_>, grammar: Grammar) {
     }
 }
 
-fn read_elements(view: View<'_>, kind: Kind, elements: &mut Texts) {
+fn read_elements(view: View<'_>, kind: Kind, elements: &mut ElementBuffer) {
     match kind {
         Kind::SortedSet => SortedSet::of(view).visit_all(&mut |member, _| elements.push(member)),
         _ => view.visit(&mut |element| elements.push(element)),
     }
 }
 
-/// What each element is compared by; `None` if one of them should be a number and is none.
-fn weigh(shard: &mut Shard, db: Db, now: u64, options: &Options<'_>, elements: &Texts) -> Option<Vec<Weight>> {
-    let weigh_one = |index: usize| {
+/// Computes each element's sort key. `None` if a numeric sort encounters a non-numeric value.
+fn weights_of(shard: &mut Shard, db: Db, now: u64, options: &Options<'_>, elements: &ElementBuffer) -> Option<Vec<Weight>> {
+    let weight_of = |index: usize| {
         let element = elements.get(index);
         match (&options.by, options.alpha) {
             (None, true) => Some(Weight::Element),
             (None, false) => number_of(element).map(Weight::Number),
             (Some(by), true) => Some(Weight::Text(by.look_up(shard, db, now, element, |value| value.map(Box::from)))),
-            // Who has no weight is as light as nothing.
+            // A missing weight counts as zero.
             (Some(by), false) => by.look_up(shard, db, now, element, |value| value.map_or(Some(0.0), number_of)).map(Weight::Number),
         }
     };
-    (0..elements.ranges.len()).map(weigh_one).collect()
+    (0..elements.ranges.len()).map(weight_of).collect()
 }
 
-/// A weight as C reads it: blanks in front do not matter, and nothing at all is zero.
+/// Parses a weight like C's `strtod`: leading whitespace is ignored and an empty string is zero.
 fn number_of(text: &[u8]) -> Option<f64> {
     let text = number::until_nul(text);
     if text.is_empty() { Some(0.0) } else { number::parse_f64(text.trim_ascii_start()) }
 }
 
-/// Equal numbers are told apart by the elements, so that the order does not depend on the one they came in.
-fn compare(weights: &[Weight], elements: &Texts, left: usize, right: usize) -> Ordering {
+/// Ties between numbers are broken by comparing the elements, so the result does not depend on the input order.
+fn compare(weights: &[Weight], elements: &ElementBuffer, left: usize, right: usize) -> Ordering {
     let by_element = || elements.get(left).cmp(elements.get(right));
     match (&weights[left], &weights[right]) {
         (Weight::Number(one), Weight::Number(other)) => one.partial_cmp(other).expect("no weight is NaN").then_with(by_element),
@@ -279,8 +279,8 @@ fn compare(weights: &[Weight], elements: &Texts, left: usize, right: usize) -> O
     }
 }
 
-/// Keeps the result as a list, in place of whatever was there. What is missing is an empty element.
-fn store(shard: &mut Shard, call: &mut Call<'_, '_>, destination: usize, get: &[Pattern<'_>], elements: &Texts, chosen: &[usize]) {
+/// Stores the result as a list, replacing the destination. Missing values become empty strings.
+fn store(shard: &mut Shard, call: &mut Call<'_, '_>, destination: usize, get: &[Pattern<'_>], elements: &ElementBuffer, chosen: &[usize]) {
     let (db, now) = (call.db, call.now);
     let mut packer = Packer::default();
     for index in chosen {

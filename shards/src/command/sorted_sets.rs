@@ -1,6 +1,6 @@
-//! Commands on sorted sets: single members, and what becomes of them.
+//! Sorted set commands that work on individual members.
 //!
-//! Ranges of one are in `range`, taking from the ends in `pop`, several together in `algebra`, walks in `walk`.
+//! Range commands are in `range`, pops in `pop`, multi-key operations in `algebra`, and sampling and scans in `walk`.
 
 pub mod algebra;
 pub mod pop;
@@ -13,12 +13,12 @@ use crate::number;
 use crate::shard::{Kind, Shard};
 use crate::wire::Proto;
 
-/// The sum of two infinities.
+/// The result of adding infinities of opposite signs.
 const NOT_A_NUMBER: &str = "ERR resulting score is not a number (NaN)";
 
 impl<'a> Call<'a, '_> {
-    /// The sorted set under the call's key. `Err` if the key holds something else, which has been answered; `None` inside if there
-    /// is no such key.
+    /// Looks up the sorted set at the call's key; `Ok(None)` if it is missing. Replies with an error and returns `Err` if the key has
+    /// another type.
     pub(super) fn sorted_set<'s>(&mut self, shard: &'s mut Shard) -> Result<Option<SortedSet<'s>>, ()> {
         match shard.view(self.db, &self.key, Kind::SortedSet, self.now) {
             Ok(view) => Ok(view.map(SortedSet::of)),
@@ -29,7 +29,7 @@ impl<'a> Call<'a, '_> {
         }
     }
 
-    /// The same for changing it. `None` if the key holds something else, which has been answered.
+    /// Opens the sorted set for writing. Replies with an error and returns `None` if the key has another type.
     fn open_sorted_set<'s>(&mut self, shard: &'s mut Shard) -> Option<SortedSetEdit<'s, 'a>> {
         let opened = SortedSetEdit::open(shard, self.db, &self.key, self.now).ok();
         if opened.is_none() {
@@ -38,13 +38,13 @@ impl<'a> Call<'a, '_> {
         opened
     }
 
-    /// The header of so many members, with their scores or without: pairs are arrays of their own only in RESP3.
+    /// Writes the array header for `count` members. Member-score pairs are nested arrays only in RESP3.
     fn begin_members(&mut self, count: usize, with_scores: bool) {
         let flat = with_scores && self.reply.proto() == Proto::Resp2;
         self.reply.array(if flat { count * 2 } else { count });
     }
 
-    /// One of them.
+    /// Writes one member, optionally with its score.
     fn member(&mut self, member: &[u8], score: f64, with_scores: bool) {
         if !with_scores {
             return self.reply.bulk(member);
@@ -62,16 +62,16 @@ pub fn zadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     add(shard, call, false);
 }
 
-/// `ZINCRBY key increment member`: as in Redis it takes the options of `ZADD`, for which it has no room.
+/// `ZINCRBY key increment member`: as in Redis, it shares the option parser of `ZADD`, although its arity permits no options.
 pub fn zincrby(shard: &mut Shard, call: &mut Call<'_, '_>) {
     add(shard, call, true);
 }
 
-/// What a client said before the first score.
+/// The options of `ZADD`.
 #[derive(Default)]
 pub(super) struct AddOptions {
     pub(super) only_new: bool,
-    pub(super) only_there: bool,
+    pub(super) only_existing: bool,
     only_greater: bool,
     only_less: bool,
     pub(super) count_changed: bool,
@@ -79,17 +79,17 @@ pub(super) struct AddOptions {
 }
 
 impl AddOptions {
-    /// The options, and where the first score is. Answers the error and gives `None` if they contradict each other or the number of
-    /// arguments behind them.
+    /// Returns the options and the index of the first score. Replies with an error and returns `None` if the options conflict with each
+    /// other or with the number of remaining arguments.
     fn parse(call: &mut Call<'_, '_>, increment: bool) -> Option<(AddOptions, usize)> {
         let mut options = AddOptions { increment, ..AddOptions::default() };
         let mut index = 2;
         while index < call.args.len() {
-            let word = call.args.get(index);
-            let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+            let arg = call.args.get(index);
+            let is = |name: &str| arg.eq_ignore_ascii_case(name.as_bytes());
             let option = match () {
                 () if is("NX") => &mut options.only_new,
-                () if is("XX") => &mut options.only_there,
+                () if is("XX") => &mut options.only_existing,
                 () if is("GT") => &mut options.only_greater,
                 () if is("LT") => &mut options.only_less,
                 () if is("CH") => &mut options.count_changed,
@@ -99,26 +99,26 @@ impl AddOptions {
             *option = true;
             index += 1;
         }
-        let words = call.args.len() - index;
+        let arg_count = call.args.len() - index;
         let contradictory = [options.only_new, options.only_greater, options.only_less].into_iter().filter(|set| *set).count() > 1;
-        let wrong = if words == 0 || words % 2 == 1 {
+        let error = if arg_count == 0 || arg_count % 2 == 1 {
             errors::SYNTAX
-        } else if options.only_new && options.only_there {
+        } else if options.only_new && options.only_existing {
             "ERR XX and NX options at the same time are not compatible"
         } else if contradictory {
             "ERR GT, LT, and/or NX options at the same time are not compatible"
-        } else if options.increment && words > 2 {
+        } else if options.increment && arg_count > 2 {
             "ERR INCR option supports a single increment-element pair"
         } else {
             return Some((options, index));
         };
-        call.reply.error(wrong);
+        call.reply.error(error);
         None
     }
 
-    /// The score that a member is to have; `None` if it stays as it is. `Err` if that is no number.
+    /// The member's new score, or `None` to leave it unchanged. `Err` if the result is NaN.
     fn score(&self, before: Option<f64>, given: f64) -> Result<Option<f64>, ()> {
-        let Some(before) = before else { return Ok((!self.only_there).then_some(given)) };
+        let Some(before) = before else { return Ok((!self.only_existing).then_some(given)) };
         if self.only_new {
             return Ok(None);
         }
@@ -126,15 +126,15 @@ impl AddOptions {
         if score.is_nan() {
             return Err(());
         }
-        let refused = (self.only_less && score >= before) || (self.only_greater && score <= before);
-        Ok((!refused).then_some(score))
+        let skipped = (self.only_less && score >= before) || (self.only_greater && score <= before);
+        Ok((!skipped).then_some(score))
     }
 }
 
 fn add(shard: &mut Shard, call: &mut Call<'_, '_>, increment: bool) {
     let Some((options, first)) = AddOptions::parse(call, increment) else { return };
     if call.args.len() - first == 2 {
-        // Most commands have one member, for which no memory is asked.
+        // Avoids an allocation in the common case of a single member.
         let Some(score) = call.fraction_at(first, errors::NOT_FLOAT) else { return };
         let member = call.args.get(first + 1);
         return put_scored(shard, call, &options, &[(score, member)]);
@@ -147,12 +147,12 @@ fn add(shard: &mut Shard, call: &mut Call<'_, '_>, increment: bool) {
     put_scored(shard, call, &options, &scored);
 }
 
-/// Puts members into the sorted set under the call's key, and answers as `ZADD` does. An increment has one member.
+/// Adds members to the sorted set at the call's key and replies like `ZADD`. An increment takes exactly one member.
 pub(super) fn put_scored(shard: &mut Shard, call: &mut Call<'_, '_>, options: &AddOptions, scored: &[(f64, &[u8])]) {
     let Some(mut set) = call.open_sorted_set(shard) else { return };
     let (mut added, mut changed, mut last) = (0, 0, None);
     for (score, member) in scored {
-        // Only an increment can fail, and that is alone: nothing has changed yet.
+        // Only an increment can fail. It has a single member, so nothing has changed yet.
         let updated = set.update(member, |before| options.score(before, *score));
         let Ok((before, after)) = updated else { return call.reply.error(NOT_A_NUMBER) };
         if after.is_some() && after != before {
@@ -224,19 +224,19 @@ fn rank(shard: &mut Shard, call: &mut Call<'_, '_>, command: &str) {
     }
     let Ok(set) = call.sorted_set(shard) else { return };
     let found = set.and_then(|set| set.find(call.args.get(2)).map(|found| (set.len(), found)));
-    let Some((len, (place, score))) = found else {
+    let Some((len, (position, score))) = found else {
         return if with_score { call.reply.null_array() } else { call.reply.null() };
     };
     if with_score {
         call.reply.array(2);
     }
-    call.reply.integer(if command == "zrank" { place } else { len - 1 - place } as i64);
+    call.reply.integer(if command == "zrank" { position } else { len - 1 - position } as i64);
     if with_score {
         call.reply.double(score);
     }
 }
 
-/// The text of a score, as a member's neighbour in `ZSCAN`.
+/// Formats a score for a `ZSCAN` reply.
 fn score_text(score: f64) -> Vec<u8> {
     let mut text = Vec::new();
     number::write_f64(&mut text, score);

@@ -1,7 +1,7 @@
-//! What the table says of a command.
+//! The types that describe a command in the command table.
 //!
-//! Everything here is a constant: a command is declared once, checked by the compiler and by the tests of the table, and
-//! read by everybody who must know it: routing, limits, access categories, `COMMAND`, completion.
+//! Everything here is `const`. A command is declared once, checked by the compiler and the table's tests, and read by routing, limits, ACL
+//! categories, `COMMAND` and completion.
 
 use super::Call;
 use super::blocking::{Limit, Patience};
@@ -11,50 +11,50 @@ use std::ops::BitOr;
 /// One command, or one subcommand.
 #[derive(Clone, Copy)]
 pub struct Command {
-    /// In lower case; for a subcommand without its container's name.
+    /// The lowercase name. For a subcommand, excludes the container's name.
     pub name: &'static str,
-    /// In lower case, with the container's name for a subcommand: `client|list`.
+    /// The lowercase name. For a subcommand, includes the container's name: `client|list`.
     pub full_name: &'static str,
-    /// Exact number of arguments, the name (and the subcommand's) included; negative for "at least".
+    /// The number of arguments, including the command and subcommand names. A negative arity is a minimum.
     pub arity: i16,
-    /// Properties.
+    /// Command flags.
     pub flags: Flags,
-    /// Where its keys are.
+    /// The positions of its keys.
     pub keys: Keys,
-    /// The same in the words of `COMMAND INFO`: one for each kind of access, in order.
+    /// The key specifications that `COMMAND INFO` reports: one per kind of access, in order.
     pub key_specs: [Option<KeySpec>; KEY_SPECS_MAX],
-    /// Which argument is the first element that it looks for in the collection under its key, if no option stands before it; 0 if
-    /// it looks for none. What a batch asks the processor for ahead goes by it, so a wrong guess costs time and nothing else.
+    /// The argument index of the first collection element that the command looks up, assuming that no option precedes it, or 0 if there is
+    /// none. It is only a prefetch hint for batches, so a wrong guess affects only speed.
     pub element: u8,
-    /// What happens when its keys live on several cores.
+    /// How it runs when its keys are on several shards.
     pub spread: Spread,
-    /// Who runs it.
+    /// Where it runs.
     pub handler: Handler,
-    /// How it waits for what it did not find, if it may.
+    /// Its blocking behavior, if it can block.
     pub patience: Option<Patience>,
-    /// Access categories beyond those that follow from the flags; see [`Command::categories`].
+    /// ACL categories in addition to those derived from the flags; see [`Command::categories`].
     pub categories_own: Categories,
-    /// Advice for routing clients, as Redis documents it: `request_policy:all_shards`, `nondeterministic_output`.
+    /// Command tips for clients, as Redis documents them: `request_policy:all_shards`, `nondeterministic_output`.
     pub tips: &'static [&'static str],
-    /// One sentence for people, in our own words.
+    /// A one-sentence description, not copied from Redis.
     pub summary: &'static str,
-    /// How its cost grows.
+    /// Its time complexity.
     pub complexity: &'static str,
-    /// The version of Redis whose behaviour it has.
+    /// The Redis version whose behavior it implements.
     pub since: &'static str,
     /// The group in `COMMAND DOCS`: `string`, `list`, `generic`, `connection`, `server`, `bitmap`, `cluster`, `pubsub`.
     pub group: &'static str,
-    /// Its arguments as a person would write them, in the grammar of [`super::syntax`]: `key value [NX | XX] [GET]`.
+    /// Its human-readable argument syntax, in the grammar of [`super::syntax`]: `key value [NX | XX] [GET]`.
     pub syntax: &'static str,
     /// Subcommands, empty for most.
     pub subcommands: &'static [Command],
 }
 
-/// `SORT` has most: what it sorts, what it looks up, where it stores.
+/// The maximum number of key specifications. `SORT` has the most: its source, its pattern lookups and its destination.
 pub const KEY_SPECS_MAX: usize = 3;
 
 impl Command {
-    /// A command without properties, keys or words; the methods below add them. A subcommand is named `container|name`.
+    /// A command without flags, keys or documentation; the builder methods add them. A subcommand is named `container|name`.
     pub const fn new(full_name: &'static str, arity: i16, handler: Handler) -> Command {
         Command {
             name: after_bar(full_name),
@@ -78,12 +78,12 @@ impl Command {
         }
     }
 
-    /// Its group, the version it appeared in, and its cost.
+    /// Sets the group, the version that introduced the command, and its complexity.
     pub const fn about(self, group: &'static str, since: &'static str, complexity: &'static str) -> Command {
         Command { group, since, complexity, ..self }
     }
 
-    /// Its properties.
+    /// Sets the flags.
     pub const fn flags(self, flags: &[Flags]) -> Command {
         let mut all = Flags(0);
         let mut index = 0;
@@ -94,17 +94,17 @@ impl Command {
         Command { flags: all, ..self }
     }
 
-    /// Its access categories, except those that follow from the flags.
+    /// Sets the ACL categories that are not derived from the flags.
     pub const fn categories(self, categories: &[Category]) -> Command {
         Command { categories_own: Categories::of(categories), ..self }
     }
 
-    /// One key, at argument `first`.
+    /// Adds one key, at argument `first`.
     pub const fn key(self, first: i8, access: &[KeyAccess]) -> Command {
         self.keys(first, 0, 1, access)
     }
 
-    /// Keys from argument `first` on, every `step`-th. `last` is counted from `first`, or from the end if negative.
+    /// Adds a key at every `step`-th argument, starting at `first`. `last` is relative to `first`, or to the end if negative.
     pub const fn keys(self, first: i8, last: i8, step: i8, access: &[KeyAccess]) -> Command {
         let mut command = self;
         let mut count = 0;
@@ -114,7 +114,7 @@ impl Command {
         command.key_specs[count] =
             Some(KeySpec { first, last, step, is_counted: false, is_half: false, keyword: None, access: KeyAccesses::of(access) });
         let last = if last < 0 { last } else { first + last };
-        // Several specifications in a row make one range: `COPY source destination`.
+        // Consecutive specifications merge into one range: `COPY source destination`.
         command.keys = match command.keys {
             Keys::Range { first, .. } => Keys::Range { first, last, step },
             _ => Keys::Range { first, last, step },
@@ -122,19 +122,19 @@ impl Command {
         command
     }
 
-    /// It looks for elements of a collection by their bytes, the first of them at argument `index`.
+    /// Declares that the command looks up collection elements by value, starting at argument `index`.
     pub const fn element(self, index: u8) -> Command {
-        assert!((index as u16) < self.arity.unsigned_abs(), "every request has it");
+        assert!((index as u16) < self.arity.unsigned_abs(), "the element must be a required argument");
         Command { element: index, ..self }
     }
 
-    /// As many keys as argument `count` says, from the next one on. After [`Command::flags`]: one more
-    /// follows from it. After a key of its own, which is what `ZUNIONSTORE` stores to.
+    /// Adds the keys that follow a `numkeys` argument at index `count`. Call this after [`Command::flags`], because it adds a flag, and
+    /// after declaring any fixed key, such as the destination of `ZUNIONSTORE`.
     pub const fn counted(self, count: i8, access: &[KeyAccess]) -> Command {
         self.counted_each(count, 1, access)
     }
 
-    /// The same where every key is followed by its value.
+    /// Like [`Command::counted`], where each key is followed by a value.
     pub const fn counted_pairs(self, count: i8, access: &[KeyAccess]) -> Command {
         self.counted_each(count, 2, access)
     }
@@ -157,7 +157,7 @@ impl Command {
         command
     }
 
-    /// As many keys behind the word `STREAMS` as there are arguments after them. After [`Command::flags`]: one more follows from it.
+    /// Adds the keys in the first half of the arguments after `STREAMS`. Call this after [`Command::flags`], because it adds a flag.
     pub const fn streams(self, from: i8, access: &[KeyAccess]) -> Command {
         let mut command = self.keys(from, -1, 1, access);
         if let Some(spec) = &mut command.key_specs[0] {
@@ -169,8 +169,8 @@ impl Command {
         command
     }
 
-    /// One more key behind one of a few words, which may stand from argument `from` on. For a command with one other key. `passed`
-    /// are words with the number of arguments that belong to them, whatever those look like.
+    /// Adds an optional key that follows one of the keywords in `words`, searched from argument `from`. The command must have exactly one
+    /// other key. `passed` lists the options to skip and how many values each takes, because a value may look like a keyword.
     pub const fn announced(
         self,
         words: &'static [&'static str],
@@ -190,15 +190,15 @@ impl Command {
         }
         command.keys = match stored {
             Keys::Range { first, .. } => Keys::Announced { first, words, passed, from },
-            _ => panic!("announced keys follow one at a place of its own"),
+            _ => panic!("declare a fixed key before a keyword key"),
         };
         command
     }
 
-    /// In place of its one key, if that is empty, all that follow a word, which may stand from argument `from` on. `passed` are words with
-    /// the number of arguments that belong to them, whatever those look like.
+    /// If the command's single key is the empty string, its keys are instead all arguments after the keyword `word`, searched from argument
+    /// `from`. `passed` lists the options to skip and how many values each takes, because a value may look like the keyword.
     pub const fn listed(self, word: &'static str, passed: &'static [(&'static str, u8)], from: i8, access: &[KeyAccess]) -> Command {
-        let Keys::Range { first, .. } = self.keys else { panic!("there is a key that they stand for") };
+        let Keys::Range { first, .. } = self.keys else { panic!("declare a fixed key before a key list") };
         // Searched from the end, as Redis does.
         let mut command = self.keys(-2, -1, 1, access);
         if let Some(spec) = &mut command.key_specs[1] {
@@ -209,52 +209,52 @@ impl Command {
         command
     }
 
-    /// How it waits, if there is nothing: for a key to hold this kind of value, and as long as a request says at `limit`.
+    /// Makes the command block until a key holds a value of type `kind`. `limit` locates the timeout argument.
     pub const fn waits(self, kind: Kind, limit: Limit) -> Command {
         Command { patience: Some(Patience { kind, limit, minds_removal: false }), flags: self.flags.and(Flags::BLOCKING), ..self }
     }
 
-    /// A client that waits is told when the key it waits for is gone.
+    /// Makes deletion of the key unblock a blocked client.
     pub const fn minds_removal(self) -> Command {
         match self.patience {
             Some(patience) => Command { patience: Some(Patience { minds_removal: true, ..patience }), ..self },
-            None => panic!("only those who wait can mind"),
+            None => panic!("the command must be blocking"),
         }
     }
 
-    /// What to do when its keys live on several cores.
+    /// Sets how the command runs when its keys are on several shards.
     pub const fn spread(self, spread: Spread) -> Command {
         Command { spread, ..self }
     }
 
-    /// Advice for routing clients.
+    /// Sets the command tips.
     pub const fn tips(self, tips: &'static [&'static str]) -> Command {
         Command { tips, ..self }
     }
 
-    /// The commands it contains.
+    /// Sets the subcommands.
     pub const fn subcommands(self, subcommands: &'static [Command]) -> Command {
         Command { subcommands, ..self }
     }
 
-    /// Its arguments and its meaning, for people.
+    /// Sets the argument syntax and the summary.
     pub const fn says(self, syntax: &'static str, summary: &'static str) -> Command {
         Command { syntax, summary, ..self }
     }
 
-    /// Whether a request of so many arguments can be one.
+    /// Whether `args_len` arguments satisfy the arity.
     #[inline]
     pub const fn takes(&self, args_len: usize) -> bool {
         if self.arity >= 0 { args_len == self.arity as usize } else { args_len >= self.arity.unsigned_abs() as usize }
     }
 
-    /// Every access category it is in: its own, and those that Redis derives from the flags.
+    /// All ACL categories of the command: the declared ones and those that Redis derives from the flags.
     pub const fn categories_all(&self) -> Categories {
         let mut all = self.categories_own;
         if self.flags.has(Flags::WRITE) {
             all = all.with(Category::Write);
         }
-        // A script that only reads is no more a read than one that writes is a write.
+        // Read-only scripts are not in `@read`, just as other scripts are not in `@write`.
         if self.flags.has(Flags::READONLY) && !all.has(Category::Scripting) {
             all = all.with(Category::Read);
         }
@@ -283,23 +283,23 @@ const fn after_bar(full_name: &'static str) -> &'static str {
     full_name
 }
 
-/// Who runs a command.
+/// Where a command runs.
 #[derive(Clone, Copy)]
 pub enum Handler {
-    /// The shard that owns its keys.
+    /// On the shard that owns its keys.
     Shard(fn(&mut Shard, &mut Call<'_, '_>)),
-    /// The core where it arrived, which knows connections, configuration and the other cores.
+    /// On the worker that received it, which has access to connections, configuration and the other workers.
     Engine,
-    /// Nobody: a container of subcommands.
+    /// Nowhere: the command only contains subcommands.
     Container,
 }
 
-/// Where a command's keys are among its arguments.
+/// The positions of a command's keys among its arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keys {
-    /// It has none.
+    /// No keys.
     None,
-    /// From `first` to `last` (negative: counted from the end), every `step`-th.
+    /// Every `step`-th argument from `first` to `last`. A negative `last` counts from the end.
     Range {
         /// Index of the first key; the name is 0.
         first: i8,
@@ -308,40 +308,40 @@ pub enum Keys {
         /// Distance between two keys.
         step: i8,
     },
-    /// The argument at `count` says how many follow it, every `step`-th.
+    /// The argument at `count` gives the number of keys that follow it, `step` arguments apart.
     Counted {
         /// Index of the count.
         count: i8,
         /// Distance between two keys.
         step: i8,
     },
-    /// One, and the one that follows the last of some words, if any of them stands there.
+    /// One fixed key, and optionally the key after the last occurrence of one of several keywords.
     Announced {
-        /// Index of the one.
+        /// Index of the fixed key.
         first: i8,
-        /// The words, in any case.
+        /// The keywords, which are case-insensitive.
         words: &'static [&'static str],
-        /// Words that other arguments belong to, and how many.
+        /// The options to skip, each with the number of values it takes.
         passed: &'static [(&'static str, u8)],
-        /// Where they may begin.
+        /// Index at which the keyword search starts.
         from: i8,
     },
-    /// One; if that is empty, all that follow a word.
+    /// One fixed key or, if that is the empty string, all arguments after a keyword.
     Listed {
-        /// Index of the one.
+        /// Index of the fixed key.
         first: i8,
-        /// The word, in any case.
+        /// The keyword, which is case-insensitive.
         word: &'static str,
-        /// Words that other arguments belong to, and how many.
+        /// The options to skip, each with the number of values it takes.
         passed: &'static [(&'static str, u8)],
-        /// Where it may stand first.
+        /// Index at which the keyword search starts.
         from: i8,
     },
-    /// Those of `XREAD` and `XREADGROUP`: the first half of what follows the word `STREAMS`.
+    /// The first half of the arguments after `STREAMS`, for `XREAD` and `XREADGROUP`.
     Streams,
-    /// One, and as many as the argument at `count` says follow that.
+    /// One fixed key, and the keys that follow a `numkeys` argument at `count`.
     StoredCounted {
-        /// Index of the one.
+        /// Index of the fixed key.
         stored: i8,
         /// Index of the count.
         count: i8,
@@ -357,17 +357,17 @@ pub struct KeySpec {
     pub last: i8,
     /// Distance between two keys.
     pub step: i8,
-    /// Whether `first` is not the first key but says how many follow it.
+    /// Whether `first` is the index of a `numkeys` argument instead of a key.
     pub is_counted: bool,
-    /// Whether only the first half of those that it could be are keys.
+    /// Whether only the first half of the range consists of keys.
     pub is_half: bool,
-    /// The word that stands in front of it, from argument `first` on: then `first` is not the key's place.
+    /// The keyword that precedes the keys. If set, `first` is where the search for it starts.
     pub keyword: Option<&'static str>,
-    /// What is done to them.
+    /// How the keys are accessed.
     pub access: KeyAccesses,
 }
 
-/// What is done to a key.
+/// A key specification flag, which describes how a key is accessed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyAccess {
     /// The value is read and neither changed nor removed.
@@ -378,30 +378,30 @@ pub enum KeyAccess {
     OW,
     /// The key is removed without being read.
     RM,
-    /// What the client's user stored is returned, copied or acted on.
+    /// User data is returned, copied or acted on.
     Access,
-    /// What the user stored may be changed.
+    /// User data may be modified.
     Update,
-    /// Something may be added, nothing changed or removed.
+    /// Data may be added, but not modified or removed.
     Insert,
-    /// Something may be removed.
+    /// Data may be removed.
     Delete,
-    /// Looks like a key and is none, but must be routed like one.
+    /// The argument is not a key, but is routed like one.
     NotKey,
-    /// Not all keys can be found by these rules.
+    /// The specification may not cover all keys.
     Incomplete,
-    /// Depends on the arguments.
+    /// The flags depend on the arguments.
     VariableFlags,
 }
 
 impl KeyAccess {
-    /// All of them, in the order in which Redis lists them.
+    /// All flags, in Redis's order.
     pub const ALL: [KeyAccess; 11] = {
         use KeyAccess::*;
         [RO, RW, OW, RM, Access, Update, Insert, Delete, NotKey, Incomplete, VariableFlags]
     };
 
-    /// As Redis spells it.
+    /// The name that Redis uses.
     pub const fn name(self) -> &'static str {
         match self {
             KeyAccess::RO => "RO",
@@ -424,7 +424,7 @@ impl KeyAccess {
 pub struct KeyAccesses(u16);
 
 impl KeyAccesses {
-    /// These.
+    /// The set of the given flags.
     pub const fn of(accesses: &[KeyAccess]) -> KeyAccesses {
         let (mut bits, mut index) = (0, 0);
         while index < accesses.len() {
@@ -434,45 +434,44 @@ impl KeyAccesses {
         KeyAccesses(bits)
     }
 
-    /// Whether `access` is in it.
+    /// Whether the set contains `access`.
     pub const fn has(self, access: KeyAccess) -> bool {
         self.0 & (1 << access as u16) != 0
     }
 
-    /// Those in it, in the order in which Redis lists them.
+    /// Iterates over the set in Redis's order.
     pub fn iter(self) -> impl Iterator<Item = KeyAccess> + Clone {
         KeyAccess::ALL.into_iter().filter(move |access| self.has(*access))
     }
 }
 
-/// What to do when a command's keys live on several cores. The keys are always held together while it runs, so that
-/// nobody sees it half done.
+/// How a command runs when its keys are on several shards. All its keys stay locked while it runs, so it is atomic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spread {
-    /// It has one key, or none.
+    /// The command has at most one key.
     Single,
-    /// Each core does its keys, the integer replies are added up (`DEL`, `EXISTS`).
+    /// Each shard runs its own keys, and the integer replies are summed (`DEL`, `EXISTS`).
     Sum,
-    /// Each core does its keys, the elements are put back in order (`MGET`).
+    /// Each shard runs its own keys, and the reply elements are merged in request order (`MGET`).
     Gather,
-    /// Each core reads its keys, what there is is put back in order, with the keys in front (`XREAD`).
+    /// Each shard reads its own keys, and the non-empty results are merged in request order, each with its key (`XREAD`).
     Read,
-    /// Each core does its keys, all answer `OK` (`MSET`).
+    /// Each shard runs its own keys and replies `OK` (`MSET`).
     Each,
-    /// The records are brought to one core, the command runs there, changed records are sent back (`RENAME`, `BITOP`).
+    /// The records are sent to one shard, which runs the command and sends the changed records back (`RENAME`, `BITOP`).
     Borrow,
-    /// The first key that is there decides: its core runs the command, to which the keys of other cores are not there (`LMPOP`).
+    /// The shard of the first existing key runs the command and treats other shards' keys as missing (`LMPOP`).
     First,
-    /// One core gives an element, the other takes it (`LMOVE`).
+    /// One shard pops an element and the other pushes it (`LMOVE`).
     Move,
-    /// Every core is asked, whatever the arguments (`DBSIZE`, `KEYS`, `FLUSHALL`); the engine knows how to join the answers. Those
-    /// that write hold every core meanwhile.
+    /// Every shard runs the command, regardless of its arguments, and the engine merges the replies (`DBSIZE`, `KEYS`, `FLUSHALL`). Writes
+    /// lock every shard while they run.
     Everywhere,
 }
 
-/// A named set of commands, the unit in which access is given.
+/// An ACL category: a named set of commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names are the documentation: they are Redis' own")]
+#[expect(missing_docs, reason = "the variants are Redis's category names")]
 pub enum Category {
     Keyspace,
     Read,
@@ -498,7 +497,7 @@ pub enum Category {
 }
 
 impl Category {
-    /// All of them, in the order in which Redis lists them.
+    /// All categories, in Redis's order.
     pub const ALL: [Category; 21] = {
         use Category::*;
         [
@@ -526,7 +525,7 @@ impl Category {
         ]
     };
 
-    /// As it is written after the `@`.
+    /// The name without the leading `@`.
     pub const fn name(self) -> &'static str {
         match self {
             Category::Keyspace => "keyspace",
@@ -553,7 +552,7 @@ impl Category {
         }
     }
 
-    /// The category of this name, in any case.
+    /// Looks up a category by name, ignoring case.
     pub fn named(name: &[u8]) -> Option<Category> {
         Category::ALL.into_iter().find(|category| category.name().as_bytes().eq_ignore_ascii_case(name))
     }
@@ -564,7 +563,7 @@ impl Category {
 pub struct Categories(u32);
 
 impl Categories {
-    /// These.
+    /// The set of the given categories.
     pub const fn of(categories: &[Category]) -> Categories {
         let mut all = Categories(0);
         let mut index = 0;
@@ -575,64 +574,64 @@ impl Categories {
         all
     }
 
-    /// And this one.
+    /// This set with `category` added.
     pub const fn with(self, category: Category) -> Categories {
         Categories(self.0 | 1 << category as u32)
     }
 
-    /// Whether `category` is in it.
+    /// Whether the set contains `category`.
     pub const fn has(self, category: Category) -> bool {
         self.0 & (1 << category as u32) != 0
     }
 
-    /// Those in it, in the order in which Redis lists them.
+    /// Iterates over the set in Redis's order.
     pub fn iter(self) -> impl Iterator<Item = Category> + Clone {
         Category::ALL.into_iter().filter(move |category| self.has(*category))
     }
 }
 
-/// Properties of a command, a set of bits.
+/// A bit set of command flags.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flags(pub u32);
 
 impl Flags {
-    /// Changes data: refused where writing is not allowed.
+    /// Modifies data. Rejected where writes are not allowed.
     pub const WRITE: Flags = Flags(1 << 0);
     /// Only reads.
     pub const READONLY: Flags = Flags(1 << 1);
-    /// May need memory: refused when there is none.
+    /// May allocate. Rejected when memory is exhausted.
     pub const DENYOOM: Flags = Flags(1 << 2);
-    /// For administrators.
+    /// An administrative command.
     pub const ADMIN: Flags = Flags(1 << 3);
     /// Part of publish/subscribe.
     pub const PUBSUB: Flags = Flags(1 << 4);
     /// Not allowed inside scripts.
     pub const NOSCRIPT: Flags = Flags(1 << 5);
-    /// May wait for other clients.
+    /// May block the client.
     pub const BLOCKING: Flags = Flags(1 << 6);
-    /// Answered while data is still being loaded.
+    /// Allowed while data is being loaded.
     pub const LOADING: Flags = Flags(1 << 7);
-    /// Answered by a replica that lost its leader.
+    /// Allowed on a replica that is disconnected from its primary.
     pub const STALE: Flags = Flags(1 << 8);
-    /// Not shown to `MONITOR`, because it may hold secrets.
+    /// Hidden from `MONITOR`, because it may contain secrets.
     pub const SKIP_MONITOR: Flags = Flags(1 << 9);
-    /// Not kept in the slow log.
+    /// Not recorded in the slow log.
     pub const SKIP_SLOWLOG: Flags = Flags(1 << 10);
-    /// Let in to a slot that is still on its way here.
+    /// Allowed on a slot that is being imported.
     pub const ASKING: Flags = Flags(1 << 11);
     /// Constant or logarithmic cost.
     pub const FAST: Flags = Flags(1 << 12);
-    /// Answered before authentication.
+    /// Allowed before authentication.
     pub const NO_AUTH: Flags = Flags(1 << 13);
-    /// Changes nothing itself but may cause something that does.
+    /// Not a write itself, but may cause one.
     pub const MAY_REPLICATE: Flags = Flags(1 << 14);
-    /// Takes keys but does not insist on any.
+    /// Accepts keys but requires none.
     pub const NO_MANDATORY_KEYS: Flags = Flags(1 << 15);
-    /// Has keys that its key specifications alone do not find.
+    /// Has keys whose positions depend on the arguments.
     pub const MOVABLE_KEYS: Flags = Flags(1 << 16);
-    /// Answered while a script runs too long.
+    /// Allowed while a script is over its time limit.
     pub const ALLOW_BUSY: Flags = Flags(1 << 17);
-    /// Refused while a replica loads its leader's data aside.
+    /// Rejected while a replica loads its primary's data asynchronously.
     pub const NO_ASYNC_LOADING: Flags = Flags(1 << 18);
     /// Not allowed inside a transaction.
     pub const NO_MULTI: Flags = Flags(1 << 19);
@@ -647,7 +646,7 @@ impl Flags {
     /// Belongs to a service and runs on a versioned store; see [`crate::stores`].
     pub const SERVICE: Flags = Flags(1 << 30);
 
-    /// What Redis calls them in `COMMAND INFO`, in its order there. Internal ones are not shown.
+    /// The flags' names in `COMMAND INFO`, in Redis's order. Internal flags are omitted.
     pub const NAMES: &'static [(Flags, &'static str)] = &[
         (Flags::WRITE, "write"),
         (Flags::READONLY, "readonly"),
@@ -683,12 +682,12 @@ impl Flags {
         self.0 & other.0 != 0
     }
 
-    /// Both sets together; `|` for constants.
+    /// The union of both sets: a `const` version of `|`.
     pub const fn and(self, other: Flags) -> Flags {
         Flags(self.0 | other.0)
     }
 
-    /// The names of those that are set.
+    /// The names of the flags that are set.
     pub fn names(self) -> impl Iterator<Item = &'static str> + Clone {
         Flags::NAMES.iter().filter(move |(flag, _)| self.has(*flag)).map(|(_, name)| *name)
     }

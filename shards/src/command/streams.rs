@@ -1,4 +1,4 @@
-//! Commands on streams: entries come, are read by range, and go. Readers and groups of consumers are in files of their own.
+//! Stream commands that add, delete and read ranges of entries. `XREAD` and consumer groups are in submodules.
 
 mod claim;
 mod delete;
@@ -22,13 +22,13 @@ use crate::modified_keys::Fate;
 use crate::number::Digits;
 use crate::shard::Shard;
 use crate::wire::{Args, Reply};
-use options::{AddOptions, IdWanted};
+use options::{AddOptions, IdSpec};
 use std::ops::ControlFlow;
 
-/// An identifier was expected.
+/// The error for a malformed entry ID.
 const INVALID_ID: &str = "ERR Invalid stream ID specified as stream command argument";
 
-/// Bytes of all names and values that one entry may have, as in Redis.
+/// The maximum total size of one entry's fields and values, as in Redis.
 const ENTRY_BYTES_MAX: usize = 1 << 30;
 
 /// `XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field value [field value ...]`
@@ -36,11 +36,11 @@ const ENTRY_BYTES_MAX: usize = 1 << 30;
 pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(options) = AddOptions::parse(call, true, shard.pack_limits.stream) else { return };
     let fields_at = options.end + 1;
-    let words = call.args.len().saturating_sub(fields_at);
-    if words < 2 || words % 2 == 1 {
+    let arg_count = call.args.len().saturating_sub(fields_at);
+    if arg_count < 2 || arg_count % 2 == 1 {
         return call.reply.error("ERR wrong number of arguments for 'xadd' command");
     }
-    if options.id == IdWanted::Given(EntryId::MIN) {
+    if options.id == IdSpec::Given(EntryId::MIN) {
         return call.reply.error("ERR The ID specified in XADD must be greater than 0-0");
     }
     let found = match shard.find_stream(call.db, &call.key, call.now) {
@@ -61,7 +61,7 @@ pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let (found, args) = (found.unwrap_or_else(|| shard.start_stream(call.db, &call.key, call.now)), call.args);
     let limits = shard.pack_limits.stream;
     shard.edit_stream(call.db, &call.key, found, |stream| {
-        let fields = (0..words / 2).map(|pair| (args.get(fields_at + 2 * pair), args.get(fields_at + 2 * pair + 1)));
+        let fields = (0..arg_count / 2).map(|pair| (args.get(fields_at + 2 * pair), args.get(fields_at + 2 * pair + 1)));
         stream.push(limits, id, fields);
     });
     let deletion = options.trim.map(|trim| delete::trim(shard, call, found, trim, options.policy));
@@ -76,14 +76,14 @@ pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
             let add: Vec<&[u8]> = [b"XADD", call.key.bytes, text.as_bytes()].into_iter().chain(args.iter_from(fields_at)).collect();
             deletion.unwrap_or_default().propagate(shard, call.key.bytes, Some(&add));
         }
-        // How much a rough one removes depends on how the entries are kept.
+        // An approximate trim depends on the node layout, so propagate the exact resulting length.
         Some(Trim { is_rough: true, .. }) => {
             let left = Digits::of_u64(shard.stream(found).entries().len() as u64);
             let head = [b"XADD", call.key.bytes, b"MAXLEN", b"=", left.as_bytes(), text.as_bytes()];
-            let words: Vec<&[u8]> = head.into_iter().chain(args.iter_from(fields_at)).collect();
-            shard.retell(&[&words]);
+            let command: Vec<&[u8]> = head.into_iter().chain(args.iter_from(fields_at)).collect();
+            shard.retell(&[&command]);
         }
-        _ if !matches!(options.id, IdWanted::Given(_)) => shard.retell_with(args, options.end, text.as_bytes()),
+        _ if !matches!(options.id, IdSpec::Given(_)) => shard.retell_with(args, options.end, text.as_bytes()),
         _ => {}
     }
 }
@@ -102,7 +102,7 @@ pub fn xtrim(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.integer(deletion.removed() as i64);
 }
 
-/// The stream at the first key, for changing; answers zero if there is none, or the error, and gives `None`.
+/// Finds the stream at the first key for writing. Returns `None` after replying 0 for a missing key, or an error for another type.
 fn find(shard: &Shard, call: &mut Call<'_, '_>) -> Option<FoundStream> {
     match shard.find_stream(call.db, &call.key, call.now) {
         Ok(Some(found)) => return Some(found),
@@ -123,7 +123,7 @@ pub fn xdel(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.integer(removed as i64);
 }
 
-/// The identifiers from argument `index` on; answers the error and gives `None` if one is none.
+/// Parses the IDs from argument `index` onward. Replies with an error and returns `None` if one is invalid.
 fn ids_from(call: &mut Call<'_, '_>, index: usize) -> Option<Vec<EntryId>> {
     let ids: Option<Vec<EntryId>> = call.args.iter_from(index).map(|arg| EntryId::parse(arg, 0)).collect();
     if ids.is_none() {
@@ -132,7 +132,7 @@ fn ids_from(call: &mut Call<'_, '_>, index: usize) -> Option<Vec<EntryId>> {
     ids
 }
 
-/// The identifier at argument `index`; answers the error and gives `None` if it is none.
+/// Parses the ID at argument `index`. Replies with an error and returns `None` if it is invalid.
 fn id_at(call: &mut Call<'_, '_>, index: usize) -> Option<EntryId> {
     let id = EntryId::parse(call.args.get(index), 0);
     if id.is_none() {
@@ -146,12 +146,12 @@ pub fn xsetid(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(last) = id_at(call, 2) else { return };
     let (mut added, mut last_removed) = (None, EntryId::MIN);
     for index in (3..call.args.len()).step_by(2) {
-        let is_valued = index + 1 < call.args.len();
-        if is_valued && call.arg_is(index, "ENTRIESADDED") {
+        let has_value = index + 1 < call.args.len();
+        if has_value && call.arg_is(index, "ENTRIESADDED") {
             let Some(number) = call.integer_at(index + 1) else { return };
             let Ok(number) = u64::try_from(number) else { return call.reply.error("ERR entries_added must be positive") };
             added = Some(number);
-        } else if is_valued && call.arg_is(index, "MAXDELETEDID") {
+        } else if has_value && call.arg_is(index, "MAXDELETEDID") {
             let Some(id) = id_at(call, index + 1) else { return };
             if last < id {
                 return call.reply.error("ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id");
@@ -200,7 +200,7 @@ pub fn xrevrange(shard: &mut Shard, call: &mut Call<'_, '_>) {
     range(shard, call, 3, 2, Toward::Older);
 }
 
-fn range(shard: &mut Shard, call: &mut Call<'_, '_>, start: usize, end: usize, toward: Toward) {
+fn range(shard: &mut Shard, call: &mut Call<'_, '_>, start: usize, end: usize, direction: Toward) {
     let Some(from) = start_at(call, start) else { return };
     let Some(to) = end_at(call, end) else { return };
     let mut count = None;
@@ -214,12 +214,12 @@ fn range(shard: &mut Shard, call: &mut Call<'_, '_>, start: usize, end: usize, t
     match shard.read_stream(call.db, &call.key, call.now) {
         Ok(None) => call.reply.array(0),
         Ok(Some(_)) if count == Some(0) => call.reply.null_array(),
-        Ok(Some(stream)) => write_range(&mut call.reply, stream.entries(), (from, to), toward, count.unwrap_or(usize::MAX)),
+        Ok(Some(stream)) => write_range(&mut call.reply, stream.entries(), (from, to), direction, count.unwrap_or(usize::MAX)),
         Err(WrongKind) => call.reply.error(errors::WRONG_TYPE),
     }
 }
 
-/// The first identifier of an interval; answers the error and gives `None` if it is none.
+/// Parses a range's start into an inclusive ID. Replies with an error and returns `None` if it is invalid.
 fn start_at(call: &mut Call<'_, '_>, index: usize) -> Option<EntryId> {
     let (id, is_open) = bound_at(call, index, 0)?;
     let start = if is_open { id.next() } else { Some(id) };
@@ -229,7 +229,7 @@ fn start_at(call: &mut Call<'_, '_>, index: usize) -> Option<EntryId> {
     start
 }
 
-/// The last identifier of an interval; answers the error and gives `None` if it is none.
+/// Parses a range's end into an inclusive ID. Replies with an error and returns `None` if it is invalid.
 fn end_at(call: &mut Call<'_, '_>, index: usize) -> Option<EntryId> {
     let (id, is_open) = bound_at(call, index, u64::MAX)?;
     let end = if is_open { id.previous() } else { Some(id) };
@@ -239,7 +239,7 @@ fn end_at(call: &mut Call<'_, '_>, index: usize) -> Option<EntryId> {
     end
 }
 
-/// An identifier, and whether it is itself outside: `(` in front says so.
+/// Parses a range bound and whether it is exclusive, which a leading `(` indicates.
 fn bound_at(call: &mut Call<'_, '_>, index: usize, seq_missing: u64) -> Option<(EntryId, bool)> {
     let bound = match call.args.get(index) {
         b"-" => Some((EntryId::MIN, false)),
@@ -253,11 +253,11 @@ fn bound_at(call: &mut Call<'_, '_>, index: usize, seq_missing: u64) -> Option<(
     bound
 }
 
-/// Answers the entries between two identifiers, no more than `count`.
-fn write_range(reply: &mut Reply<'_>, entries: &Row, (from, to): (EntryId, EntryId), toward: Toward, count: usize) {
+/// Replies with up to `count` entries in an inclusive range of IDs.
+fn write_range(reply: &mut Reply<'_>, entries: &Row, (from, to): (EntryId, EntryId), direction: Toward, count: usize) {
     reply.counted(Reply::array, |reply| {
         let mut written = 0;
-        entries.visit(from, to, toward, &mut |entry| {
+        entries.visit(from, to, direction, &mut |entry| {
             write_entry(reply, &entry);
             written += 1;
             if written < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -269,12 +269,12 @@ fn write_range(reply: &mut Reply<'_>, entries: &Row, (from, to): (EntryId, Entry
 #[inline]
 fn write_entry(reply: &mut Reply<'_>, entry: &Entry<'_>) {
     reply.array(2);
-    write_parts(reply, entry);
+    write_id_and_fields(reply, entry);
 }
 
-/// What an entry is made of: its identifier, and its fields.
+/// Writes an entry without the enclosing array header.
 #[inline]
-fn write_parts(reply: &mut Reply<'_>, entry: &Entry<'_>) {
+fn write_id_and_fields(reply: &mut Reply<'_>, entry: &Entry<'_>) {
     reply.bulk(entry.id.text().as_bytes());
     reply.array(2 * entry.fields.len());
     for (name, value) in entry.fields {
@@ -283,14 +283,14 @@ fn write_parts(reply: &mut Reply<'_>, entry: &Entry<'_>) {
     }
 }
 
-/// Answers that a group is not there. Of names that is said what C would print: up to the first NUL.
-fn refuse_group(reply: &mut Reply<'_>, parts: &[&[u8]]) {
-    let shown = |part: &&[u8]| part[..memchr::memchr(0, part).unwrap_or(part.len())].to_vec();
-    reply.error_bytes(&[&b"NOGROUP No such "[..], &parts.iter().map(shown).collect::<Vec<_>>().concat()].concat());
+/// Replies with a `NOGROUP` error. Names are truncated at the first NUL, as C would print them.
+fn reply_no_group(reply: &mut Reply<'_>, parts: &[&[u8]]) {
+    let until_nul = |part: &&[u8]| part[..memchr::memchr(0, part).unwrap_or(part.len())].to_vec();
+    reply.error_bytes(&[&b"NOGROUP No such "[..], &parts.iter().map(until_nul).collect::<Vec<_>>().concat()].concat());
 }
 
-/// The words of a subcommand that cannot be understood.
-fn refuse_subcommand(args: Args<'_>, reply: &mut Reply<'_>) {
+/// Replies with the error for an unknown or malformed subcommand.
+fn reply_subcommand_error(args: Args<'_>, reply: &mut Reply<'_>) {
     let (name, container) = (args.get(1), args.get(0).to_ascii_uppercase());
     let parts = [
         &b"ERR unknown subcommand or wrong number of arguments for '"[..],
@@ -303,7 +303,7 @@ fn refuse_subcommand(args: Args<'_>, reply: &mut Reply<'_>) {
 }
 
 impl Keep {
-    /// What is said of it: a number of entries, or the first.
+    /// Parses a trim threshold: a length for `MAXLEN` or an ID for `MINID`.
     fn parse(call: &mut Call<'_, '_>, index: usize, is_len: bool) -> Option<Keep> {
         if !is_len {
             return id_at(call, index).map(Keep::From);

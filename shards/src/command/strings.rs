@@ -32,12 +32,12 @@ fn set_with_options(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(lifetime) = options.lifetime.resolve(call, "set") else { return };
     if let Condition::Holds(comparison) = options.condition
         && shard.peek(call.db, &call.key, call.now).is_some_and(|found| found.kind == Kind::String)
-        && !comparison.is_whole(call)
+        && !comparison.is_valid(call)
     {
         return;
     }
     if options.get {
-        // The old value is the answer, whether or not the new one is put.
+        // With `GET`, the reply is the old value, whether or not the new one is stored.
         match shard.read(call.db, &call.key, call.now) {
             None => call.reply.null(),
             Some(found) => match call.string(&found) {
@@ -69,7 +69,7 @@ fn set_with_options(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// Puts a string under the call's key. A value whose time is already past is as good as deleted.
+/// Stores a string at the call's key. An expiry time in the past deletes the key instead.
 fn put(shard: &mut Shard, call: &Call<'_, '_>, value: &[u8], expiry: Expiry) {
     put_at(shard, call, &call.key, value, expiry);
 }
@@ -83,17 +83,17 @@ fn put_at(shard: &mut Shard, call: &Call<'_, '_>, key: &Key<'_>, value: &[u8], e
     }
 }
 
-/// What must hold of the value that is there, for a new one to replace it.
+/// The precondition of a write.
 #[derive(Clone, Copy)]
 enum Condition<'a> {
     Always,
     Absent,
     Present,
-    /// That one is also met by a value that is absent, if it must be another.
+    /// A comparison with the current value. A missing key satisfies `IFNE` and `IFDNE`.
     Holds(Comparison<'a>),
 }
 
-/// A value compared with another, or with another's digest.
+/// A comparison of the stored value, or its digest, with an argument.
 #[derive(Clone, Copy)]
 struct Comparison<'a> {
     other: &'a [u8],
@@ -102,9 +102,9 @@ struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    /// What a word asks for that stands in front of `other`; `None` if it is no such word.
-    fn of(word: &[u8], other: &'a [u8]) -> Option<Comparison<'a>> {
-        let (by_digest, wants_equal) = match word.to_ascii_lowercase().as_slice() {
+    /// Parses `IFEQ`, `IFNE`, `IFDEQ` or `IFDNE` with the operand `other`. `None` for any other keyword.
+    fn of(keyword: &[u8], other: &'a [u8]) -> Option<Comparison<'a>> {
+        let (by_digest, wants_equal) = match keyword.to_ascii_lowercase().as_slice() {
             b"ifeq" => (false, true),
             b"ifne" => (false, false),
             b"ifdeq" => (true, true),
@@ -114,13 +114,13 @@ impl<'a> Comparison<'a> {
         Some(Comparison { other, by_digest, wants_equal })
     }
 
-    /// Whether a digest is as long as one is; answers the error if not.
-    fn is_whole(self, call: &mut Call<'_, '_>) -> bool {
-        let is_whole = !self.by_digest || self.other.len() == DIGEST_DIGITS;
-        if !is_whole {
+    /// Checks the length of a digest operand. Replies with an error if it is wrong.
+    fn is_valid(self, call: &mut Call<'_, '_>) -> bool {
+        let is_valid = !self.by_digest || self.other.len() == DIGEST_DIGITS;
+        if !is_valid {
             call.reply.error("ERR must be exactly 16 hexadecimal characters");
         }
-        is_whole
+        is_valid
     }
 
     fn holds(self, value: &[u8]) -> bool {
@@ -132,25 +132,25 @@ impl<'a> Comparison<'a> {
 /// Hexadecimal digits of a digest.
 const DIGEST_DIGITS: usize = 16;
 
-/// The digest that Redis gives a string: its XXH3 in 64 bits, as text.
+/// The digest that Redis uses: the 64-bit XXH3 hash in hexadecimal.
 fn digest_of(value: &[u8]) -> Vec<u8> {
     format!("{:0DIGEST_DIGITS$x}", twox_hash::XxHash3_64::oneshot(value)).into_bytes()
 }
 
-/// What a client said of a value's time, before its number was read.
+/// The expiry option of a request, before its time argument is parsed.
 #[derive(Clone, Copy)]
 enum Lifetime {
-    Unsaid,
+    Unspecified,
     Keep,
     Persist,
     Until { form: TimeForm, index: usize },
 }
 
 impl Lifetime {
-    /// Reads the number. Answers the error and gives `None` if it is none.
+    /// Parses the time argument. Replies with an error and returns `None` if it is invalid.
     fn resolve(self, call: &mut Call<'_, '_>, command: &str) -> Option<Expiry> {
         match self {
-            Lifetime::Unsaid | Lifetime::Persist => Some(Expiry::Never),
+            Lifetime::Unspecified | Lifetime::Persist => Some(Expiry::Never),
             Lifetime::Keep => Some(Expiry::Keep),
             Lifetime::Until { form, index } => deadline_at(call, index, form, command).map(Expiry::At),
         }
@@ -171,10 +171,10 @@ struct SetOptions<'a> {
 }
 
 impl<'a> SetOptions<'a> {
-    /// `None` for anything that is not in the grammar. As in Redis an option may be repeated, and the last one counts, but
-    /// two that contradict each other are refused.
+    /// Returns `None` on a syntax error. As in Redis, an option may be repeated and the last one applies, but conflicting options are
+    /// rejected.
     fn parse(call: &Call<'a, '_>, from: usize, grammar: Grammar) -> Option<SetOptions<'a>> {
-        let mut options = SetOptions { condition: Condition::Always, get: false, lifetime: Lifetime::Unsaid };
+        let mut options = SetOptions { condition: Condition::Always, get: false, lifetime: Lifetime::Unspecified };
         let setting = grammar != Grammar::Getex;
         let mut index = from;
         while index < call.args.len() {
@@ -182,15 +182,15 @@ impl<'a> SetOptions<'a> {
             if let Some(form) = TimeForm::of_option(call.args.get(index)) {
                 next?;
                 match options.lifetime {
-                    Lifetime::Unsaid => {}
+                    Lifetime::Unspecified => {}
                     Lifetime::Until { form: earlier, .. } if earlier == form => {}
                     _ => return None,
                 }
                 index += 1;
                 options.lifetime = Lifetime::Until { form, index };
-            } else if setting && call.arg_is(index, "KEEPTTL") && matches!(options.lifetime, Lifetime::Unsaid | Lifetime::Keep) {
+            } else if setting && call.arg_is(index, "KEEPTTL") && matches!(options.lifetime, Lifetime::Unspecified | Lifetime::Keep) {
                 options.lifetime = Lifetime::Keep;
-            } else if !setting && call.arg_is(index, "PERSIST") && matches!(options.lifetime, Lifetime::Unsaid | Lifetime::Persist) {
+            } else if !setting && call.arg_is(index, "PERSIST") && matches!(options.lifetime, Lifetime::Unspecified | Lifetime::Persist) {
                 options.lifetime = Lifetime::Persist;
             } else if grammar == Grammar::Set && call.arg_is(index, "GET") {
                 options.get = true;
@@ -241,20 +241,20 @@ fn set_timed(shard: &mut Shard, call: &mut Call<'_, '_>, form: TimeForm, command
 
 /// `GETSET key value`
 pub fn getset(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    if answer_value(shard, call) {
+    if reply_value(shard, call) {
         put(shard, call, call.args.get(2), Expiry::Never);
     }
 }
 
 /// `GETDEL key`
 pub fn getdel(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    if answer_value(shard, call) {
+    if reply_value(shard, call) {
         shard.delete(call.db, &call.key, call.now);
     }
 }
 
-/// Answers as `GET` does. `false` if the answer was an error, so that nothing may change.
-fn answer_value(shard: &mut Shard, call: &mut Call<'_, '_>) -> bool {
+/// Replies like `GET`. Returns `false` after an error reply, in which case the caller must not change anything.
+fn reply_value(shard: &mut Shard, call: &mut Call<'_, '_>) -> bool {
     match shard.read(call.db, &call.key, call.now) {
         None => call.reply.null(),
         Some(found) => match call.string(&found) {
@@ -273,7 +273,7 @@ pub fn getex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(expiry) = options.lifetime.resolve(call, "getex") else { return };
     call.reply.bulk(value);
     match (options.lifetime, expiry) {
-        (Lifetime::Unsaid, _) => {}
+        (Lifetime::Unspecified, _) => {}
         (_, Expiry::At(deadline)) if shard.ends_at_once(deadline, call.now) => {
             shard.delete(call.db, &call.key, call.now);
         }
@@ -287,7 +287,7 @@ pub fn getex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// `DELIFEQ key value`: Valkey's compare and delete, the safe way to give back a lock.
+/// `DELIFEQ key value`: Valkey's compare-and-delete, used to release a lock safely.
 pub fn delifeq(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(found) = shard.peek(call.db, &call.key, call.now) else { return call.reply.integer(0) };
     let Some(value) = call.string(&found) else { return };
@@ -305,7 +305,7 @@ pub fn digest(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.bulk(&digest_of(value));
 }
 
-/// `DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]`: the same in Redis 8's spelling.
+/// `DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]`: Redis 8's conditional delete.
 pub fn delex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let comparison = match call.args.len() {
         2 => {
@@ -322,7 +322,7 @@ pub fn delex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if found.kind != Kind::String {
         return call.reply.error("ERR Key should be of string type if conditions are specified");
     }
-    if !comparison.is_whole(call) {
+    if !comparison.is_valid(call) {
         return;
     }
     let met = comparison.holds(found.value);
@@ -345,14 +345,14 @@ pub fn getrange(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(end) = call.integer_at(3) else { return };
     let Some(found) = shard.read(call.db, &call.key, call.now) else { return call.reply.bulk(b"") };
     let Some(value) = call.string(&found) else { return };
-    // Two positions counted from the end in the wrong order are empty even where clamping would make them meet.
+    // A reversed range of two negative indexes is empty, even if clamping would make them equal.
     if start < 0 && end < 0 && start > end {
         return call.reply.bulk(b"");
     }
     call.reply.bulk(clamped_range(start, end, value.len()).map_or(b"", |range| &value[range]));
 }
 
-/// Both ends included, negative ones counted from the end, as far as they lie inside. `None` if that is nothing.
+/// Clamps an inclusive range to `len`. Negative indexes count from the end. `None` if the result is empty.
 pub(super) fn clamped_range(start: i64, end: i64, len: usize) -> Option<std::ops::Range<usize>> {
     let len = len as i64;
     let from_left = |position: i64| if position < 0 { (len + position).max(0) } else { position };
@@ -366,27 +366,27 @@ pub fn setrange(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if offset < 0 {
         return call.reply.error("ERR offset is out of range");
     }
-    let piece = call.args.get(3);
+    let data = call.args.get(3);
     let Some(len) = string_len(shard, call) else { return };
-    if piece.is_empty() {
+    if data.is_empty() {
         return call.reply.integer(len as i64);
     }
-    let Some(end) = sum_within_max(offset as u64, piece.len()) else { return call.reply.error(errors::TOO_LONG) };
+    let Some(end) = sum_within_max(offset as u64, data.len()) else { return call.reply.error(errors::TOO_LONG) };
     let value = shard.resize(call.db, &call.key, len.max(end), call.now);
-    value[end - piece.len()..end].copy_from_slice(piece);
+    value[end - data.len()..end].copy_from_slice(data);
     call.reply.integer(len.max(end) as i64);
 }
 
 /// `APPEND key value`
 pub fn append(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let piece = call.args.get(2);
+    let data = call.args.get(2);
     let Some(len) = string_len(shard, call) else { return };
-    let Some(end) = sum_within_max(len as u64, piece.len()) else { return call.reply.error(errors::TOO_LONG) };
-    shard.resize(call.db, &call.key, end, call.now)[len..].copy_from_slice(piece);
+    let Some(end) = sum_within_max(len as u64, data.len()) else { return call.reply.error(errors::TOO_LONG) };
+    shard.resize(call.db, &call.key, end, call.now)[len..].copy_from_slice(data);
     call.reply.integer(end as i64);
 }
 
-/// The length of a string, zero if absent. Answers the error and gives `None` if it is something else.
+/// The length of the string at the call's key, or zero if it is missing. Replies with an error and returns `None` for another type.
 pub(super) fn string_len(shard: &Shard, call: &mut Call<'_, '_>) -> Option<usize> {
     match shard.peek(call.db, &call.key, call.now) {
         None => Some(0),
@@ -448,10 +448,10 @@ pub fn msetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(expiry) = options.lifetime.resolve(call, "msetex") else { return };
     let keys = (2..end).step_by(2);
     for index in keys.clone() {
-        let is_there = shard.peek(call.db, &call.key_at(shard, index), call.now).is_some();
+        let exists = shard.peek(call.db, &call.key_at(shard, index), call.now).is_some();
         let met = match options.condition {
-            Condition::Absent => !is_there,
-            Condition::Present => is_there,
+            Condition::Absent => !exists,
+            Condition::Present => exists,
             Condition::Always | Condition::Holds(_) => true,
         };
         if !met {

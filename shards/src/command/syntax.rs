@@ -1,29 +1,29 @@
-//! The grammar in which the table writes a command's arguments, and what `COMMAND DOCS` makes of it.
+//! The argument syntax used in the command table, and its parser for `COMMAND DOCS`.
 //!
-//! `key value [NX | XX] [EX seconds | KEEPTTL] (field value)... name:type`: words in capitals are tokens, others are values;
-//! `[ ]` may be left out, `( )` holds together, `|` separates choices, `...` after something lets it repeat. A value's kind
-//! follows from its name, or from what is written after the colon.
+//! In `key value [NX | XX] [EX seconds | KEEPTTL] (field value)... name:type`, uppercase words are tokens and other words are values. `[ ]`
+//! marks an optional part, `( )` groups, `|` separates alternatives, and a trailing `...` allows repetition. A value's type is inferred
+//! from its name, or given after a colon.
 
-/// One argument, or several that belong together.
+/// An argument or a group of arguments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Argument {
-    /// What a person would call it, in lower case.
+    /// The lowercase display name.
     pub name: String,
-    /// What it is.
+    /// The argument's type.
     pub kind: ArgumentKind,
-    /// The word that announces it.
+    /// The keyword that precedes it.
     pub token: Option<&'static str>,
-    /// Whether it may be left out.
+    /// Whether it may be omitted.
     pub optional: bool,
-    /// Whether it may come several times.
+    /// Whether it may be repeated.
     pub multiple: bool,
-    /// Whether its token comes again each time.
+    /// Whether its token is repeated with each occurrence.
     pub multiple_token: bool,
-    /// What it is made of, for [`ArgumentKind::OneOf`] and [`ArgumentKind::Block`].
+    /// The nested arguments of [`ArgumentKind::OneOf`] and [`ArgumentKind::Block`].
     pub arguments: Vec<Argument>,
 }
 
-/// What an argument is.
+/// The type of an argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names are the documentation")]
 pub enum ArgumentKind {
@@ -39,7 +39,7 @@ pub enum ArgumentKind {
 }
 
 impl ArgumentKind {
-    /// As Redis spells it.
+    /// The name that Redis uses.
     pub const fn name(self) -> &'static str {
         match self {
             ArgumentKind::String => "string",
@@ -54,7 +54,7 @@ impl ArgumentKind {
         }
     }
 
-    /// What a value is by its name.
+    /// Infers a value's type from its name.
     fn of_value(name: &str) -> ArgumentKind {
         const INTEGERS: &[&str] = &[
             "bit",
@@ -98,18 +98,18 @@ impl ArgumentKind {
     }
 }
 
-/// The arguments that `syntax` describes.
+/// Parses a syntax description.
 ///
 /// # Panics
-/// If `syntax` does not follow the grammar: it comes from the table, and a test reads all of it.
+/// If `syntax` is malformed. It comes from the command table, and a test parses every entry.
 pub fn parse(syntax: &'static str) -> Vec<Argument> {
     let mut rest = syntax;
     let arguments = sequence(&mut rest);
-    assert!(rest.is_empty(), "{syntax:?} goes on after {rest:?}");
+    assert!(rest.is_empty(), "{syntax:?} has trailing input {rest:?}");
     arguments
 }
 
-/// Arguments up to the end of the choice or group they stand in.
+/// Parses arguments up to the end of the enclosing alternative or group.
 fn sequence(rest: &mut &'static str) -> Vec<Argument> {
     let mut arguments = Vec::new();
     loop {
@@ -128,7 +128,7 @@ fn sequence(rest: &mut &'static str) -> Vec<Argument> {
     }
 }
 
-/// `...` after an argument.
+/// Parses an optional `...` after an argument.
 fn repeated(argument: Argument, rest: &mut &'static str) -> Argument {
     match rest.strip_prefix("...") {
         Some(after) => {
@@ -139,7 +139,7 @@ fn repeated(argument: Argument, rest: &mut &'static str) -> Argument {
     }
 }
 
-/// What stands in brackets: one choice of several, or what belongs together.
+/// Parses a bracketed group or list of alternatives.
 fn group(rest: &mut &'static str, close: char) -> Argument {
     let mut choices = Vec::new();
     loop {
@@ -150,12 +150,12 @@ fn group(rest: &mut &'static str, close: char) -> Argument {
             *rest = &rest[1..];
             break;
         }
-        assert!(rest.starts_with('|'), "the wrong bracket closes");
+        assert!(rest.starts_with('|'), "mismatched closing bracket");
     }
     if choices.len() == 1 { choices.remove(0) } else { composite("choice", ArgumentKind::OneOf, choices) }
 }
 
-/// Several arguments as one. A token takes what follows it with it.
+/// Combines a sequence into one argument. A leading token becomes the token of what follows it.
 fn joined(mut arguments: Vec<Argument>) -> Argument {
     assert!(!arguments.is_empty(), "a group or choice is empty");
     if arguments.len() == 1 {
@@ -179,7 +179,7 @@ fn composite(name: &str, kind: ArgumentKind, arguments: Vec<Argument>) -> Argume
     Argument { name: name.into(), kind, token: None, optional: false, multiple: false, multiple_token: false, arguments }
 }
 
-/// A token or a value.
+/// Parses a token or a value.
 fn word(rest: &mut &'static str) -> Argument {
     let mut end = rest.find([' ', '[', ']', '(', ')', '|']).unwrap_or(rest.len());
     if let Some(dots) = rest[..end].find("...") {
@@ -205,10 +205,10 @@ mod tests {
     use super::*;
     use crate::command::COMMANDS_BY_NUMBER;
 
-    /// `name:kind`, a token in front, `?` for optional, `+` for multiple, parts in braces.
-    fn shown(argument: &Argument) -> String {
+    /// Formats an argument as `name:kind`, with its token in front, nested arguments in braces, `?` for optional and `+` for multiple.
+    fn describe(argument: &Argument) -> String {
         let token = argument.token.map(|token| format!("{token} ")).unwrap_or_default();
-        let parts: Vec<String> = argument.arguments.iter().map(shown).collect();
+        let parts: Vec<String> = argument.arguments.iter().map(describe).collect();
         let parts = if parts.is_empty() { String::new() } else { format!("{{{}}}", parts.join(", ")) };
         let marks = ["?", "+", "t"].iter().zip([argument.optional, argument.multiple, argument.multiple_token]);
         let marks: String = marks.filter(|(_, set)| *set).map(|(mark, _)| *mark).collect();
@@ -217,11 +217,11 @@ mod tests {
 
     #[track_caller]
     fn check(syntax: &'static str, expected: &str) {
-        assert_eq!(parse(syntax).iter().map(shown).collect::<Vec<_>>().join("; "), expected);
+        assert_eq!(parse(syntax).iter().map(describe).collect::<Vec<_>>().join("; "), expected);
     }
 
     #[test]
-    fn arguments_are_read_from_their_description() {
+    fn parses_syntax_descriptions() {
         check("", "");
         check("key", "key:key");
         check("key value [NX | XX] [GET]", "key:key; value:string; choice:oneof{NX nx:pure-token, XX xx:pure-token}?; GET get:pure-token?");
@@ -241,24 +241,28 @@ mod tests {
     }
 
     #[test]
-    fn the_whole_table_follows_the_grammar() {
+    fn table_syntax_parses_and_matches_arity() {
         for command in COMMANDS_BY_NUMBER {
             let arguments = parse(command.syntax);
-            // As many as must be given are as many as must be described.
+            // The syntax must agree with the arity.
             let given = command.arity.unsigned_abs() as usize - command.full_name.split('|').count();
-            let required = arguments.iter().filter(|argument| !argument.optional).map(fewest).sum::<usize>();
-            let open = arguments.iter().any(|argument| argument.optional || argument.multiple || most_is_open(argument));
+            let required = arguments.iter().filter(|argument| !argument.optional).map(min_args).sum::<usize>();
+            let is_variable = arguments.iter().any(|argument| argument.optional || argument.multiple || has_variable_length(argument));
             if command.subcommands.is_empty() && command.arity >= 0 {
-                assert_eq!((required, open), (given, false), "{}", command.full_name);
+                assert_eq!((required, is_variable), (given, false), "{}", command.full_name);
             } else if command.subcommands.is_empty() {
                 assert!(required <= given || command.full_name == "client|kill", "{}: {required} of {given}", command.full_name);
-                assert!(open || matches!(command.full_name, "psync" | "quit"), "{}: Redis takes more than it says", command.full_name);
+                assert!(
+                    is_variable || matches!(command.full_name, "psync" | "quit"),
+                    "{}: the arity allows more arguments than the syntax",
+                    command.full_name
+                );
             }
         }
     }
 
-    fn fewest(argument: &Argument) -> usize {
-        let parts = argument.arguments.iter().filter(|part| !part.optional).map(fewest);
+    fn min_args(argument: &Argument) -> usize {
+        let parts = argument.arguments.iter().filter(|part| !part.optional).map(min_args);
         let inside = match argument.kind {
             ArgumentKind::OneOf => parts.min().unwrap_or(0),
             ArgumentKind::Block => parts.sum(),
@@ -268,8 +272,9 @@ mod tests {
         inside + usize::from(argument.token.is_some())
     }
 
-    fn most_is_open(argument: &Argument) -> bool {
-        argument.arguments.iter().any(|part| part.optional || part.multiple || most_is_open(part))
-            || argument.kind == ArgumentKind::OneOf && argument.arguments.iter().any(|part| fewest(part) != fewest(&argument.arguments[0]))
+    fn has_variable_length(argument: &Argument) -> bool {
+        argument.arguments.iter().any(|part| part.optional || part.multiple || has_variable_length(part))
+            || argument.kind == ArgumentKind::OneOf
+                && argument.arguments.iter().any(|part| min_args(part) != min_args(&argument.arguments[0]))
     }
 }

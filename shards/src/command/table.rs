@@ -1,7 +1,7 @@
-//! Every command there is, and how it is found by its name.
+//! The command table and lookup by name.
 //!
-//! Built by the compiler: nothing is computed or locked at start. A command's number is its place in [`COMMANDS_BY_NUMBER`],
-//! the same for the life of the process, so that counts per command are a plain array.
+//! The table is built at compile time, so startup needs no computation or locks. A command's number is its index in [`COMMANDS_BY_NUMBER`].
+//! It is stable for the life of the process, so per-command statistics can use a plain array.
 
 mod bits;
 mod cluster;
@@ -54,7 +54,7 @@ const GROUPS: &[&[Command]] = &[
     transactions::COMMANDS,
 ];
 
-/// How many commands there are, subcommands not counted.
+/// The number of top-level commands.
 const TOP_COUNT: usize = {
     let (mut count, mut group) = (0, 0);
     while group < GROUPS.len() {
@@ -64,7 +64,7 @@ const TOP_COUNT: usize = {
     count
 };
 
-/// How many commands there are, subcommands included.
+/// The number of commands, including subcommands.
 pub const COMMAND_COUNT: usize = {
     let (mut count, mut index) = (0, 0);
     while index < TOP_COUNT {
@@ -81,14 +81,14 @@ static COMMANDS_ORDERED: [Command; TOP_COUNT] = {
     while group < GROUPS.len() {
         let mut index = 0;
         while index < GROUPS[group].len() {
-            // Insertion, in alphabetical order.
+            // Insertion sort by name.
             let command = GROUPS[group][index];
-            let mut place = count;
-            while place > 0 && is_before(command.name, all[place - 1].name) {
-                all[place] = all[place - 1];
-                place -= 1;
+            let mut position = count;
+            while position > 0 && is_before(command.name, all[position - 1].name) {
+                all[position] = all[position - 1];
+                position -= 1;
             }
-            all[place] = command;
+            all[position] = command;
             count += 1;
             index += 1;
         }
@@ -130,26 +130,26 @@ static FIRST_SUBCOMMAND: [u16; TOP_COUNT] = {
     all
 };
 
-/// What a request is.
+/// The result of resolving a request's command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resolved {
-    /// The command of this number, with as many arguments as it takes.
+    /// The command's number. The arity is valid.
     Command(u16),
     /// No command has this name.
     UnknownCommand,
-    /// The command of this number has no such subcommand.
+    /// The container command has no such subcommand.
     UnknownSubcommand {
-        /// Its number.
+        /// The container's number.
         container: u16,
     },
-    /// The command of this number does not take so many arguments.
+    /// The number of arguments is wrong.
     WrongArity {
-        /// Its number.
+        /// The command's number.
         command: u16,
     },
 }
 
-/// What `args` ask for. For a container that is given something, the subcommand.
+/// Resolves a request to a command and checks its arity. A container followed by an argument resolves to its subcommand.
 #[inline]
 pub fn resolve(args: Args<'_>) -> Resolved {
     let Some((number, command)) = find(args.get(0)) else { return Resolved::UnknownCommand };
@@ -167,10 +167,10 @@ fn resolve_subcommand(container: u16, command: &Command, args: Args<'_>) -> Reso
 }
 
 impl Resolved {
-    /// Answers why this cannot run, in the words that clients look for. Writes nothing for [`Resolved::Command`].
+    /// Writes the Redis-compatible error reply. Writes nothing for [`Resolved::Command`].
     #[cold]
     pub fn refuse(self, args: Args<'_>, reply: &mut Reply<'_>) {
-        /// More of a name, or of all arguments together, is not repeated.
+        /// The maximum number of bytes echoed of the name, and of all arguments together.
         const ECHO_BYTES_MAX: usize = 128;
         let mut text = b"ERR ".to_vec();
         match self {
@@ -181,12 +181,12 @@ impl Resolved {
                 text.extend_from_slice(b"', with args beginning with: ");
                 let from = text.len();
                 for arg in args.iter_from(1) {
-                    let said = text.len() - from;
-                    if said >= ECHO_BYTES_MAX {
+                    let echoed = text.len() - from;
+                    if echoed >= ECHO_BYTES_MAX {
                         break;
                     }
                     text.push(b'\'');
-                    text.extend_from_slice(head(arg, ECHO_BYTES_MAX - said));
+                    text.extend_from_slice(head(arg, ECHO_BYTES_MAX - echoed));
                     text.extend_from_slice(b"' ");
                 }
             }
@@ -207,26 +207,26 @@ impl Resolved {
     }
 }
 
-/// What C would print of an argument: up to its first NUL, and no more than `bytes_max`.
+/// Truncates an argument as C would print it: at its first NUL, and to at most `bytes_max` bytes.
 fn head(arg: &[u8], bytes_max: usize) -> &[u8] {
     let end = memchr::memchr(0, arg).unwrap_or(arg.len());
     &arg[..end.min(bytes_max)]
 }
 
-/// The command of this name, in any case, with its number.
+/// Looks up a command and its number by name, ignoring case.
 #[inline]
 pub fn find(name: &[u8]) -> Option<(u16, &'static Command)> {
     let Some(folded) = Folded::new(name) else { return find_long(name) };
-    let mut place = folded.place();
+    let mut slot = folded.slot();
     loop {
-        let number = PLACES[place % PLACES.len()];
+        let number = SLOTS[slot % SLOTS.len()];
         if number == EMPTY {
             return None;
         }
         if FOLDED[usize::from(number)] == folded {
             return Some((number, &COMMANDS_ORDERED[usize::from(number)]));
         }
-        place += 1;
+        slot += 1;
     }
 }
 
@@ -239,31 +239,31 @@ fn find_long(name: &[u8]) -> Option<(u16, &'static Command)> {
     Some((index as u16, &COMMANDS[index]))
 }
 
-/// The subcommand of this name, in any case, with its number.
+/// Looks up a subcommand and its number by name, ignoring case.
 pub fn find_subcommand(container: u16, command: &Command, name: &[u8]) -> Option<(u16, &'static Command)> {
     let index = command.subcommands.iter().position(|subcommand| subcommand.name.as_bytes().eq_ignore_ascii_case(name))?;
     let number = FIRST_SUBCOMMAND[usize::from(container)] + index as u16;
     Some((number, COMMANDS_BY_NUMBER[usize::from(number)]))
 }
 
-/// The command that `client`, `client|list` or `CLIENT|LIST` names, with its number.
+/// Looks up a command and its number by full name, such as `client`, `client|list` or `CLIENT|LIST`.
 pub fn find_full(name: &[u8]) -> Option<(u16, &'static Command)> {
     let Some(bar) = memchr::memchr(b'|', name) else { return find(name) };
     let (container, command) = find(&name[..bar])?;
     find_subcommand(container, command, &name[bar + 1..])
 }
 
-/// The container of a subcommand's number; `None` for a command.
+/// The number of a subcommand's container, or `None` for a top-level command.
 pub fn container_of(number: u16) -> Option<u16> {
     if usize::from(number) < TOP_COUNT {
         return None;
     }
-    // The last command whose subcommands begin at or before it; those without subcommands share the next one's beginning.
+    // Finds the last command whose subcommands start at or before `number`. A command without subcommands shares the next one's start.
     let after = FIRST_SUBCOMMAND.partition_point(|first| *first <= number);
     FIRST_SUBCOMMAND[..after].iter().rposition(|first| *first <= number).map(|index| index as u16)
 }
 
-/// The indices of a request's keys among its arguments, in order. None past the end of the request.
+/// The argument indices of a request's keys, in order. Every index is in bounds.
 #[inline]
 pub fn keys_of(command: &Command, args: Args<'_>) -> KeyIndices {
     let len = args.len();
@@ -298,7 +298,7 @@ pub fn keys_of(command: &Command, args: Args<'_>) -> KeyIndices {
                 at += 1 + passed.iter().find(|(word, _)| is(at, word)).map_or(0, |(_, count)| usize::from(*count));
             }
             if at >= len && first < len {
-                // No list: then it is the key of the empty name.
+                // Without a key list, the key is the empty string.
                 return KeyIndices { ahead: None, next: first, end: first + 1, step: 1 };
             }
             KeyIndices { ahead: None, next: at + 1, end: len, step: 1 }
@@ -313,7 +313,7 @@ pub fn keys_of(command: &Command, args: Args<'_>) -> KeyIndices {
     }
 }
 
-/// As many as the argument at `at` says, every `step`-th.
+/// The keys that follow the `numkeys` argument at `at`, `step` arguments apart.
 fn counted_keys(args: Args<'_>, at: usize, step: usize) -> KeyIndices {
     let counted = if at < args.len() { number::parse_u64(args.get(at)).unwrap_or(0) } else { 0 };
     let end = usize::try_from(counted).unwrap_or(usize::MAX).saturating_mul(step).saturating_add(at + 1).min(args.len());
@@ -323,7 +323,7 @@ fn counted_keys(args: Args<'_>, at: usize, step: usize) -> KeyIndices {
 /// Positions of keys; see [`keys_of`].
 #[derive(Clone, Debug)]
 pub struct KeyIndices {
-    /// One that does not stand with the others.
+    /// A key that precedes the range.
     ahead: Option<usize>,
     next: usize,
     end: usize,
@@ -355,13 +355,13 @@ impl Iterator for KeyIndices {
 
 impl ExactSizeIterator for KeyIndices {}
 
-/// A name of up to 16 bytes in two words, in lower case. Equal for equal names and for no others: words that overlap
-/// determine a name of known length.
+/// A lowercased name of up to 16 bytes, packed into two words. Values are equal only for equal names, because the possibly overlapping
+/// words and the length determine the name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Folded {
-    /// The first eight bytes; the first four and the last four of shorter names; first, middle and last of the shortest.
+    /// The first eight bytes. Names of 4 to 7 bytes use the first and last four; shorter ones use the first, middle and last byte.
     head: u64,
-    /// The last eight bytes of names that have eight.
+    /// The last eight bytes, or zero if the name is shorter than that.
     tail: u64,
     len: usize,
 }
@@ -385,18 +385,18 @@ impl Folded {
     }
 
     #[inline]
-    const fn place(&self) -> usize {
+    const fn slot(&self) -> usize {
         const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
         ((self.head ^ self.tail.rotate_left(29)).wrapping_mul(MIX) >> 50) as usize
     }
 }
 
-/// Eight bytes to lower case at once.
+/// Lowercases eight ASCII bytes in parallel.
 #[inline]
 const fn fold(word: u64) -> u64 {
     const EACH: u64 = 0x0101_0101_0101_0101;
     let low = word & (0x7f * EACH);
-    // The top bit of each byte tells whether it reached `A`, and whether it passed `Z`.
+    // The top bit of each byte is set if the byte is at least `A`, or greater than `Z`, respectively.
     let from_a = low + (0x80 - b'A' as u64) * EACH;
     let past_z = low + (0x80 - b'Z' as u64 - 1) * EACH;
     let upper = from_a & !past_z & !word & (0x80 * EACH);
@@ -417,23 +417,23 @@ static FOLDED: [Folded; TOP_COUNT] = {
 
 const EMPTY: u16 = u16::MAX;
 
-/// Numbers by the hash of their names, open addressing; sparse, so that most are found at the first look.
-static PLACES: [u16; 2048] = {
-    let mut places = [EMPTY; 2048];
+/// An open-addressing hash table of command numbers. It is sparse, so most lookups take one probe.
+static SLOTS: [u16; 2048] = {
+    let mut slots = [EMPTY; 2048];
     let mut index = 0;
     while index < TOP_COUNT {
         if let Some(folded) = Folded::new(COMMANDS_ORDERED[index].name.as_bytes()) {
-            let mut place = folded.place() % places.len();
-            while places[place] != EMPTY {
-                place = (place + 1) % places.len();
+            let mut slot = folded.slot() % slots.len();
+            while slots[slot] != EMPTY {
+                slot = (slot + 1) % slots.len();
             }
-            places[place] = index as u16;
+            slots[slot] = index as u16;
         }
         index += 1;
     }
-    places
+    slots
 };
-const _: () = assert!(TOP_COUNT * 4 <= PLACES.len(), "a sparse table keeps looks short");
+const _: () = assert!(TOP_COUNT * 4 <= SLOTS.len(), "a sparse table keeps probe sequences short");
 
 const fn is_before(left: &str, right: &str) -> bool {
     let (left, right) = (left.as_bytes(), right.as_bytes());
@@ -453,7 +453,7 @@ mod tests {
     use crate::command::spec::{Category, Flags, Handler, Spread};
     use crate::wire::{Limits, Parsed, Proto, parse, split_words};
 
-    fn with_args<T>(line: &str, look: impl FnOnce(Args<'_>) -> T) -> T {
+    fn with_args<T>(line: &str, inspect: impl FnOnce(Args<'_>) -> T) -> T {
         let words = split_words(line.as_bytes()).unwrap();
         let mut request = format!("*{}\r\n", words.len()).into_bytes();
         for word in &words {
@@ -463,28 +463,28 @@ mod tests {
         }
         let mut spans = Vec::new();
         assert_eq!(parse(&request, &Limits::OPEN, &mut spans), Parsed::Request { bytes: request.len() });
-        look(Args::new(&request, &spans))
+        inspect(Args::new(&request, &spans))
     }
 
     #[track_caller]
     fn check(line: &str, expected: &str) {
-        let shown = with_args(line, |args| match resolve(args) {
+        let actual = with_args(line, |args| match resolve(args) {
             Resolved::Command(number) => {
                 let command = COMMANDS_BY_NUMBER[usize::from(number)];
                 let keys: Vec<String> = keys_of(command, args).map(|index| String::from_utf8_lossy(args.get(index)).into()).collect();
                 format!("{} {}", command.full_name, keys.join(","))
             }
-            refused => {
+            error => {
                 let mut out = Vec::new();
-                refused.refuse(args, &mut Reply::new(&mut out, Proto::Resp2));
+                error.refuse(args, &mut Reply::new(&mut out, Proto::Resp2));
                 String::from_utf8_lossy(&out).trim_end_matches("\r\n").to_string()
             }
         });
-        assert_eq!(shown.trim_end_matches(' '), expected.trim_end_matches(' '), "{line}");
+        assert_eq!(actual.trim_end_matches(' '), expected.trim_end_matches(' '), "{line}");
     }
 
     #[test]
-    fn requests_become_commands_and_keys() {
+    fn resolves_commands_and_keys() {
         check("GET a", "get a");
         check("gEt a", "get a");
         check("MGET a b c", "mget a,b,c");
@@ -536,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_in_the_words_clients_look_for() {
+    fn error_messages_match_redis() {
         check("foo", "-ERR unknown command 'foo', with args beginning with: ");
         check("Foo a b", "-ERR unknown command 'Foo', with args beginning with: 'a' 'b' ");
         check("\"a\\r\\nb\" c", "-ERR unknown command 'a  b', with args beginning with: 'c' ");
@@ -557,7 +557,7 @@ mod tests {
     }
 
     #[test]
-    fn every_command_is_found_by_its_name_and_number() {
+    fn finds_every_command_by_name_and_number() {
         for (index, command) in COMMANDS.iter().enumerate() {
             for name in [command.name.to_string(), command.name.to_uppercase()] {
                 let (number, found) = find(name.as_bytes()).unwrap();
@@ -573,11 +573,11 @@ mod tests {
             }
         }
         assert_eq!(COMMANDS_BY_NUMBER.len(), COMMAND_COUNT);
-        assert!(COMMANDS.windows(2).all(|pair| pair[0].name < pair[1].name), "in order, none twice");
+        assert!(COMMANDS.windows(2).all(|pair| pair[0].name < pair[1].name), "names must be sorted and unique");
     }
 
     #[test]
-    fn names_that_are_almost_right_are_not_found() {
+    fn near_miss_names_are_not_found() {
         for command in COMMANDS {
             let name = command.name.as_bytes();
             for index in 0..name.len() {
@@ -594,14 +594,14 @@ mod tests {
                 assert!(find(&longer).is_none_or(|(_, found)| found.name.as_bytes() == longer));
             }
         }
-        // Of periodic names several lengths have the same words.
+        // Periodic names of different lengths pack into the same words.
         for name in ["", "infoinfo", "a", "\0", "get\0", "setset", "00000000000000000000"] {
             assert!(find(name.as_bytes()).is_none(), "{name:?}");
         }
     }
 
     #[test]
-    fn the_table_does_not_contradict_itself() {
+    fn table_is_consistent() {
         for command in COMMANDS_BY_NUMBER {
             let name = command.full_name;
             assert!(command.arity != 0, "{name}");
@@ -622,7 +622,7 @@ mod tests {
                     Keys::Counted { .. } | Keys::StoredCounted { .. } | Keys::Announced { .. } => {
                         assert_eq!(command.spread, Spread::Borrow, "{name}")
                     }
-                    Keys::None | Keys::Listed { .. } => panic!("{name} spreads nothing"),
+                    Keys::None | Keys::Listed { .. } => panic!("{name} has no keys to split across shards"),
                 }
             }
             let categories = command.categories_all();

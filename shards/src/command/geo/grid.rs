@@ -1,29 +1,29 @@
-//! The grid on the earth: places as numbers that are near when the places are, and the distance between two places.
+//! Geohash encoding, which maps nearby positions to nearby numbers, and distance calculation.
 //!
-//! A cell of step `n` is one of `2^n` strips of longitude and one of `2^n` strips of latitude, their numbers interleaved. A
-//! place is a cell of the last step, a number of 52 bits, which a score holds exactly. The arithmetic is Redis' own, to the last
-//! bit: its scores, distances and orders are seen by clients.
+//! A cell at step `n` is the intersection of one of `2^n` longitude strips and one of `2^n` latitude strips, with the bits of the two
+//! indexes interleaved. A position is stored as a cell at the finest step: 52 bits, which a score represents exactly. The arithmetic
+//! matches Redis bit for bit, because clients see the scores, distances and ordering.
 
-/// Of the earth, in metres, as Redis has it.
+/// The value that Redis uses.
 const EARTH_RADIUS_M: f64 = 6_372_797.560856;
 
 /// Half of the equator in the Mercator projection, in metres.
 const MERCATOR_MAX_M: f64 = 20_037_726.37;
 
-/// The finest grid.
+/// The step of the finest grid.
 pub(super) const STEP_MAX: u32 = 26;
 
-/// Where the Mercator projection ends.
+/// The latitude limit of the Mercator projection.
 pub(super) const LATITUDE_MAX: f64 = 85.05112878;
 pub(super) const LONGITUDE_MAX: f64 = 180.0;
 
-/// Even bits: latitude. Odd ones: longitude.
+/// Even bits hold the latitude and odd bits the longitude.
 const LATITUDE_BITS: u64 = 0x5555_5555_5555_5555;
 const LONGITUDE_BITS: u64 = !LATITUDE_BITS;
 
-/// Degrees.
+/// A position in degrees.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Place {
+pub(super) struct Position {
     pub(super) longitude: f64,
     pub(super) latitude: f64,
 }
@@ -35,7 +35,7 @@ pub(super) struct Cell {
     step: u32,
 }
 
-/// What a cell covers, in degrees: west, south, east, north.
+/// A bounding box in degrees.
 #[derive(Clone, Copy, Debug)]
 struct Area {
     west: f64,
@@ -44,7 +44,7 @@ struct Area {
     north: f64,
 }
 
-/// Every second bit of a word for each bit of a number.
+/// Moves bit `i` of `number` to bit `2 * i`.
 fn spread(number: u32) -> u64 {
     let mut word = u64::from(number);
     for (shift, mask) in [
@@ -59,7 +59,7 @@ fn spread(number: u32) -> u64 {
     word
 }
 
-/// The inverse.
+/// The inverse of [`spread`].
 fn gather(word: u64) -> u32 {
     let mut word = word & LATITUDE_BITS;
     for (shift, mask) in
@@ -72,26 +72,26 @@ fn gather(word: u64) -> u32 {
 }
 
 impl Cell {
-    /// The cell of a place, on a grid whose latitudes end at `latitude_max`.
-    pub(super) fn of(place: Place, step: u32, latitude_max: f64) -> Cell {
+    /// The cell that contains `position`, on a grid that covers latitudes up to `latitude_max`.
+    pub(super) fn of(position: Position, step: u32, latitude_max: f64) -> Cell {
         let strips = (1u64 << step) as f64;
-        let latitude = (place.latitude + latitude_max) / (latitude_max * 2.0) * strips;
-        let longitude = (place.longitude + LONGITUDE_MAX) / (LONGITUDE_MAX * 2.0) * strips;
-        // Whole strips; the northern and the eastern end are a strip of their own.
+        let latitude = (position.latitude + latitude_max) / (latitude_max * 2.0) * strips;
+        let longitude = (position.longitude + LONGITUDE_MAX) / (LONGITUDE_MAX * 2.0) * strips;
+        // Truncation gives the northern and eastern limits a strip of their own.
         Cell { bits: spread(latitude as u32) | spread(longitude as u32) << 1, step }
     }
 
-    /// The cell that a score means. What is no cell comes out as some place.
+    /// Decodes a score. A score that is not a valid cell yields an arbitrary position.
     pub(super) fn of_score(score: f64) -> Cell {
         Cell { bits: score as u64, step: STEP_MAX }
     }
 
-    /// Its number.
+    /// The interleaved bits.
     pub(super) fn bits(self) -> u64 {
         self.bits
     }
 
-    /// The scores of the places in it: from the one on, up to the other, that one not included.
+    /// The half-open range of the scores of the positions in this cell.
     pub(super) fn scores(self) -> (f64, f64) {
         let shift = 2 * (STEP_MAX - self.step);
         // 52 bits fit a score exactly.
@@ -110,17 +110,17 @@ impl Cell {
         }
     }
 
-    /// Its middle.
-    pub(super) fn place(self) -> Place {
+    /// The center of the cell.
+    pub(super) fn position(self) -> Position {
         let area = self.area();
-        Place {
+        Position {
             longitude: ((area.west + area.east) / 2.0).clamp(-LONGITUDE_MAX, LONGITUDE_MAX),
             latitude: ((area.south + area.north) / 2.0).clamp(-LATITUDE_MAX, LATITUDE_MAX),
         }
     }
 
-    /// The cell so many strips to the east and to the north, round the grid's end.
-    fn moved(self, east: i64, north: i64) -> Cell {
+    /// The neighbouring cell at an offset of -1, 0 or 1 on each axis, wrapping at the grid's edges.
+    fn neighbour(self, east: i64, north: i64) -> Cell {
         let all = u64::MAX >> (64 - self.step * 2);
         let along = |bits: u64, own: u64, by: i64| {
             let (own, others) = (own & all, !own & all);
@@ -135,7 +135,7 @@ impl Cell {
     }
 }
 
-/// What is searched around a place, in metres.
+/// The search area around a center, in metres.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Shape {
     Circle { radius: f64 },
@@ -143,20 +143,21 @@ pub(super) enum Shape {
 }
 
 impl Shape {
-    /// How far away a place is, if it is inside.
-    pub(super) fn distance(self, center: Place, place: Place) -> Option<f64> {
+    /// The distance from `center` to `position`, or `None` if `position` is outside the shape.
+    pub(super) fn distance(self, center: Position, position: Position) -> Option<f64> {
         match self {
-            Shape::Circle { radius } => Some(distance(center, place)).filter(|distance| *distance <= radius),
+            Shape::Circle { radius } => Some(distance(center, position)).filter(|distance| *distance <= radius),
             Shape::Box { width, height } => {
-                let beside = Place { longitude: center.longitude, ..place };
-                let inside = latitude_distance(place.latitude, center.latitude) <= height / 2.0 && distance(place, beside) <= width / 2.0;
-                inside.then(|| distance(center, place))
+                let beside = Position { longitude: center.longitude, ..position };
+                let inside =
+                    latitude_distance(position.latitude, center.latitude) <= height / 2.0 && distance(position, beside) <= width / 2.0;
+                inside.then(|| distance(center, position))
             }
         }
     }
 
-    /// The bounds of what it covers around a place.
-    fn bounds(self, center: Place) -> Area {
+    /// The bounding box of the shape around `center`.
+    fn bounds(self, center: Position) -> Area {
         let (width, height) = match self {
             Shape::Circle { radius } => (radius, radius),
             Shape::Box { width, height } => (width / 2.0, height / 2.0),
@@ -172,8 +173,8 @@ impl Shape {
         }
     }
 
-    /// The cells that cover it, in the order in which they are searched. Neighbours may be the same on a coarse grid.
-    pub(super) fn cells(self, center: Place) -> Vec<Cell> {
+    /// The cells that cover the shape, in search order. A coarse grid may yield duplicates.
+    pub(super) fn cells(self, center: Position) -> Vec<Cell> {
         let bounds = self.bounds(center);
         let reach = match self {
             Shape::Circle { radius } => radius,
@@ -181,11 +182,11 @@ impl Shape {
         };
         let mut step = step_for(reach, center.latitude);
         let mut cell = Cell::of(center, step, LATITUDE_MAX);
-        // Near an edge of the cell, one of its neighbours may end too early.
-        let too_fine = cell.moved(0, 1).area().north < bounds.north
-            || cell.moved(0, -1).area().south > bounds.south
-            || cell.moved(1, 0).area().east < bounds.east
-            || cell.moved(-1, 0).area().west > bounds.west;
+        // If the center is near an edge of its cell, the neighbours may not cover the bounding box.
+        let too_fine = cell.neighbour(0, 1).area().north < bounds.north
+            || cell.neighbour(0, -1).area().south > bounds.south
+            || cell.neighbour(1, 0).area().east < bounds.east
+            || cell.neighbour(-1, 0).area().west > bounds.west;
         if step > 1 && too_fine {
             step -= 1;
             cell = Cell::of(center, step, LATITUDE_MAX);
@@ -199,12 +200,12 @@ impl Shape {
                     || (area.east > bounds.east && east > 0))
         };
         const AROUND: [(i64, i64); 8] = [(0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
-        let neighbours = AROUND.into_iter().filter(|(east, north)| needed(*east, *north)).map(|(east, north)| cell.moved(east, north));
+        let neighbours = AROUND.into_iter().filter(|(east, north)| needed(*east, *north)).map(|(east, north)| cell.neighbour(east, north));
         std::iter::once(cell).chain(neighbours).collect()
     }
 }
 
-/// The finest grid of which a cell and its neighbours cover what is so far away.
+/// The finest step at which a cell and its neighbours cover a radius of `reach` metres.
 fn step_for(mut reach: f64, latitude: f64) -> u32 {
     if reach == 0.0 {
         return STEP_MAX;
@@ -231,8 +232,8 @@ fn latitude_distance(from: f64, to: f64) -> f64 {
     EARTH_RADIUS_M * (radians(to) - radians(from)).abs()
 }
 
-/// Metres between two places on a sphere (haversine).
-pub(super) fn distance(from: Place, to: Place) -> f64 {
+/// The haversine distance between two positions, in metres.
+pub(super) fn distance(from: Position, to: Position) -> f64 {
     let across = ((radians(to.longitude) - radians(from.longitude)) / 2.0).sin();
     if across == 0.0 {
         return latitude_distance(from.latitude, to.latitude);
@@ -249,33 +250,33 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_place_is_in_its_cell(longitude in -180.0..180.0f64, latitude in -85.05..85.05f64, step in 1..=STEP_MAX) {
-            let place = Place { longitude, latitude };
-            let cell = Cell::of(place, step, LATITUDE_MAX);
+        fn position_lies_in_its_cell(longitude in -180.0..180.0f64, latitude in -85.05..85.05f64, step in 1..=STEP_MAX) {
+            let position = Position { longitude, latitude };
+            let cell = Cell::of(position, step, LATITUDE_MAX);
             let area = cell.area();
             prop_assert!(area.west <= longitude && longitude <= area.east && area.south <= latitude && latitude <= area.north);
-            let finest = Cell::of(place, STEP_MAX, LATITUDE_MAX);
+            let finest = Cell::of(position, STEP_MAX, LATITUDE_MAX);
             let (low, high) = cell.scores();
             prop_assert!((low..high).contains(&(finest.bits() as f64)));
-            prop_assert_eq!(Cell::of(finest.place(), STEP_MAX, LATITUDE_MAX), finest);
+            prop_assert_eq!(Cell::of(finest.position(), STEP_MAX, LATITUDE_MAX), finest);
             for (east, north) in [(1, 0), (0, 1), (1, 1), (1, -1)] {
-                prop_assert_eq!(cell.moved(east, north).moved(-east, -north), cell);
+                prop_assert_eq!(cell.neighbour(east, north).neighbour(-east, -north), cell);
             }
         }
 
         #[test]
-        fn what_is_inside_is_in_the_cells(
+        fn search_cells_cover_the_shape(
             longitude in -150.0..150.0f64, latitude in -70.0..70.0f64, reach in 1.0..200_000.0f64, east in -1.0..1.0f64, north in -1.0..1.0f64
         ) {
-            let center = Place { longitude, latitude };
+            let center = Position { longitude, latitude };
             for shape in [Shape::Circle { radius: reach }, Shape::Box { width: reach, height: reach / 2.0 }] {
                 let bounds = shape.bounds(center);
-                let place = Place {
+                let position = Position {
                     longitude: longitude + (bounds.east - longitude) * east,
                     latitude: latitude + (bounds.north - latitude) * north,
                 };
-                if shape.distance(center, place).is_some() {
-                    let score = Cell::of(place, STEP_MAX, LATITUDE_MAX).bits() as f64;
+                if shape.distance(center, position).is_some() {
+                    let score = Cell::of(position, STEP_MAX, LATITUDE_MAX).bits() as f64;
                     prop_assert!(shape.cells(center).iter().any(|cell| (cell.scores().0..cell.scores().1).contains(&score)));
                 }
             }

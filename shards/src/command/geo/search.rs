@@ -1,24 +1,24 @@
-//! Searches around a place, answered or kept under another key.
+//! Geospatial searches, which return their results or store them in another key.
 
 use super::super::Call;
-use super::grid::{Cell, Place, Shape};
+use super::grid::{Cell, Position, Shape};
 use crate::collection::order::Direction;
 use crate::collection::sorted_set::{Point, SortedSet};
 use crate::command::errors;
 use crate::shard::{Kind, Shard};
 use std::cmp::Ordering;
 
-/// Members of a cell that are looked at before asking whether there are enough.
-const PIECE_PLACES: usize = 512;
+/// The number of members visited between checks of the `COUNT ... ANY` limit.
+const BATCH_MEMBERS: usize = 512;
 
-/// Which of the commands it is.
+/// The command variant.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
     /// `GEOSEARCH`
     Search,
     /// `GEOSEARCHSTORE`
     SearchStore,
-    /// `GEORADIUS`, which may store, or not.
+    /// `GEORADIUS` or `GEORADIUS_RO`
     Radius { may_store: bool },
     /// `GEORADIUSBYMEMBER`
     RadiusByMember { may_store: bool },
@@ -34,42 +34,42 @@ impl Form {
     }
 }
 
-/// All that a client said.
+/// A parsed search request.
 #[derive(Default)]
 struct Query {
-    /// Around what; also absent if the key is.
-    center: Option<Place>,
+    /// The center of the search. May be `None` if the key is missing.
+    center: Option<Position>,
     from_member: bool,
-    from_place: bool,
+    from_lonlat: bool,
     shape: Option<Shape>,
-    /// Metres of the unit that distances are given in.
+    /// Metres per unit of distance.
     unit: f64,
     with_distance: bool,
-    with_cell: bool,
-    with_place: bool,
+    with_hash: bool,
+    with_coord: bool,
     nearest_first: Option<bool>,
-    /// Zero for all.
+    /// The maximum number of results, or zero for no limit.
     count: usize,
     any: bool,
-    /// The argument that names the key to store to.
-    stored: Option<usize>,
+    /// The argument index of the destination key.
+    destination: Option<usize>,
     store_distances: bool,
 }
 
 impl Query {
-    /// Answers the error and gives `None` if something is wrong.
+    /// Replies with an error and returns `None` if the request is invalid.
     fn parse(call: &mut Call<'_, '_>, form: Form, set: Option<SortedSet<'_>>) -> Option<Query> {
         let mut query = Query { unit: 1.0, ..Query::default() };
-        let mut index = query.parse_front(call, form, set)?;
+        let mut index = query.parse_positional(call, form, set)?;
         while index < call.args.len() {
             let left = call.args.len() - index - 1;
             let is = |word: &str| call.arg_is(index, word);
             if is("WITHDIST") {
                 query.with_distance = true;
             } else if is("WITHHASH") {
-                query.with_cell = true;
+                query.with_hash = true;
             } else if is("WITHCOORD") {
-                query.with_place = true;
+                query.with_coord = true;
             } else if is("ANY") {
                 query.any = true;
             } else if is("ASC") || is("DESC") {
@@ -80,7 +80,7 @@ impl Query {
             } else if form.may_store() && left >= 1 && (is("STORE") || is("STOREDIST")) {
                 query.store_distances = is("STOREDIST");
                 index += 1;
-                query.stored = Some(index);
+                query.destination = Some(index);
             } else if form == Form::SearchStore && is("STOREDIST") {
                 query.store_distances = true;
             } else if form.is_search() {
@@ -95,21 +95,21 @@ impl Query {
         Some(query)
     }
 
-    /// What stands before the options, and where those begin.
-    fn parse_front(&mut self, call: &mut Call<'_, '_>, form: Form, set: Option<SortedSet<'_>>) -> Option<usize> {
+    /// Parses the positional arguments and returns the index of the first option.
+    fn parse_positional(&mut self, call: &mut Call<'_, '_>, form: Form, set: Option<SortedSet<'_>>) -> Option<usize> {
         match form {
             Form::Search => Some(2),
             Form::SearchStore => {
-                self.stored = Some(1);
+                self.destination = Some(1);
                 Some(3)
             }
             Form::Radius { .. } => {
-                self.center = Some(call.place_at(2)?);
+                self.center = Some(call.position_at(2)?);
                 self.parse_radius(call, 4)?;
                 Some(6)
             }
             Form::RadiusByMember { .. } => {
-                // Of a key that is not there nothing more is read.
+                // If the key is missing, the member and radius are not parsed.
                 if set.is_some() {
                     self.center = Some(member_at(call, 2, set)?);
                     self.parse_radius(call, 3)?;
@@ -119,19 +119,19 @@ impl Query {
         }
     }
 
-    /// Around what, or how far: how many arguments behind the one at `index` belong to it.
+    /// Parses the `FROM...` or `BY...` option at `index` and returns the number of values it takes.
     fn parse_shape(&mut self, call: &mut Call<'_, '_>, index: usize, left: usize, set: Option<SortedSet<'_>>) -> Option<usize> {
         let is_circle = matches!(self.shape, Some(Shape::Circle { .. }));
         let is_box = matches!(self.shape, Some(Shape::Box { .. }));
-        if call.arg_is(index, "FROMMEMBER") && left >= 1 && !self.from_place {
+        if call.arg_is(index, "FROMMEMBER") && left >= 1 && !self.from_lonlat {
             if set.is_some() {
                 self.center = Some(member_at(call, index + 1, set)?);
             }
             self.from_member = true;
             Some(1)
         } else if call.arg_is(index, "FROMLONLAT") && left >= 2 && !self.from_member {
-            self.center = Some(call.place_at(index + 1)?);
-            self.from_place = true;
+            self.center = Some(call.position_at(index + 1)?);
+            self.from_lonlat = true;
             Some(2)
         } else if call.arg_is(index, "BYRADIUS") && left >= 2 && !is_box {
             self.parse_radius(call, index + 1)?;
@@ -163,13 +163,13 @@ impl Query {
         Some(())
     }
 
-    /// What does not go together.
+    /// Rejects invalid combinations of options.
     fn check(&self, call: &mut Call<'_, '_>, form: Form) -> Option<()> {
         let name = || String::from_utf8_lossy(call.args.get(0)).into_owned();
-        let wrong = if self.stored.is_some() && (self.with_distance || self.with_cell || self.with_place) {
+        let error = if self.destination.is_some() && (self.with_distance || self.with_hash || self.with_coord) {
             let what = if form == Form::SearchStore { "GEOSEARCHSTORE" } else { "STORE option in GEORADIUS" };
             format!("ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options")
-        } else if form.is_search() && !self.from_member && !self.from_place {
+        } else if form.is_search() && !self.from_member && !self.from_lonlat {
             format!("ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {}", name())
         } else if form.is_search() && self.shape.is_none() {
             format!("ERR exactly one of BYRADIUS and BYBOX can be specified for {}", name())
@@ -178,41 +178,41 @@ impl Query {
         } else {
             return Some(());
         };
-        call.reply.error_bytes(wrong.as_bytes());
+        call.reply.error_bytes(error.as_bytes());
         None
     }
 
-    /// What is inside, in the order that was asked for.
+    /// The members inside the shape, in the requested order.
     fn find<'s>(&self, set: &SortedSet<'s>) -> Vec<Hit<'s>> {
         let (Some(center), Some(shape)) = (self.center, self.shape) else { return Vec::new() };
-        let enough = if self.any { self.count } else { usize::MAX };
+        let limit = if self.any { self.count } else { usize::MAX };
         let mut hits: Vec<Hit<'s>> = Vec::new();
         let mut last = None;
         for (index, cell) in shape.cells(center).into_iter().enumerate() {
-            // On a coarse grid neighbours that follow each other can be one. The first cell is compared with none, as in Redis.
-            if last == Some(cell) || hits.len() >= enough {
+            // On a coarse grid, consecutive neighbours can be the same cell. As in Redis, the first cell is not compared.
+            if last == Some(cell) || hits.len() >= limit {
                 continue;
             }
             last = (index > 0).then_some(cell);
             let (low, high) = cell.scores();
-            let mut places = set.places(&[Point::BeforeScore(low), Point::BeforeScore(high)]);
-            while !places.is_empty() && hits.len() < enough {
-                let piece = places.start..places.end.min(places.start + PIECE_PLACES);
-                places.start = piece.end;
-                set.visit(piece, Direction::Up, &mut |member, score| {
-                    let place = Cell::of_score(score).place();
-                    if hits.len() < enough
-                        && let Some(distance) = shape.distance(center, place)
+            let mut ranks = set.places(&[Point::BeforeScore(low), Point::BeforeScore(high)]);
+            while !ranks.is_empty() && hits.len() < limit {
+                let batch = ranks.start..ranks.end.min(ranks.start + BATCH_MEMBERS);
+                ranks.start = batch.end;
+                set.visit(batch, Direction::Up, &mut |member, score| {
+                    let position = Cell::of_score(score).position();
+                    if hits.len() < limit
+                        && let Some(distance) = shape.distance(center, position)
                     {
-                        hits.push(Hit { member, score, place, distance });
+                        hits.push(Hit { member, score, position, distance });
                     }
                 });
             }
         }
-        // The nearest so many are meant, unless any are good enough.
+        // `COUNT` without `ANY` implies nearest first.
         match self.nearest_first.or((self.count > 0 && !self.any).then_some(true)) {
-            Some(true) => hits.sort_by(Hit::nearer),
-            Some(false) => hits.sort_by(|left, right| right.nearer(left)),
+            Some(true) => hits.sort_by(Hit::cmp_distance),
+            Some(false) => hits.sort_by(|left, right| right.cmp_distance(left)),
             None => {}
         }
         if self.count > 0 {
@@ -222,27 +222,27 @@ impl Query {
     }
 }
 
-/// A member that is inside.
+/// A member inside the search area.
 struct Hit<'s> {
     member: &'s [u8],
     score: f64,
-    place: Place,
+    position: Position,
     distance: f64,
 }
 
 impl Hit<'_> {
-    fn nearer(&self, other: &Hit<'_>) -> Ordering {
+    fn cmp_distance(&self, other: &Hit<'_>) -> Ordering {
         self.distance.partial_cmp(&other.distance).unwrap_or(Ordering::Equal)
     }
 }
 
-/// Where a member is.
-fn member_at(call: &mut Call<'_, '_>, index: usize, set: Option<SortedSet<'_>>) -> Option<Place> {
+/// The position of the member named at `index`.
+fn member_at(call: &mut Call<'_, '_>, index: usize, set: Option<SortedSet<'_>>) -> Option<Position> {
     let score = set.and_then(|set| set.score(call.args.get(index)));
     if score.is_none() {
         call.reply.error("ERR could not decode requested zset member");
     }
-    score.map(|score| Cell::of_score(score).place())
+    score.map(|score| Cell::of_score(score).position())
 }
 
 fn count_at(call: &mut Call<'_, '_>, index: usize) -> Option<usize> {
@@ -260,7 +260,7 @@ pub fn geosearch(shard: &mut Shard, call: &mut Call<'_, '_>) {
     search(shard, call, Form::Search);
 }
 
-/// `GEOSEARCHSTORE destination source`, the rest as in `GEOSEARCH`, `[STOREDIST]`
+/// `GEOSEARCHSTORE destination source`, followed by the options of `GEOSEARCH` and `[STOREDIST]`
 pub fn geosearchstore(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.key = call.key_at(shard, 2);
     search(shard, call, Form::SearchStore);
@@ -272,17 +272,17 @@ pub fn georadius(shard: &mut Shard, call: &mut Call<'_, '_>) {
     search(shard, call, Form::Radius { may_store: true });
 }
 
-/// `GEORADIUS_RO`: the same without storing.
+/// `GEORADIUS_RO`: `GEORADIUS` without `STORE` and `STOREDIST`.
 pub fn georadius_ro(shard: &mut Shard, call: &mut Call<'_, '_>) {
     search(shard, call, Form::Radius { may_store: false });
 }
 
-/// `GEORADIUSBYMEMBER key member radius unit`, the rest as in `GEORADIUS`
+/// `GEORADIUSBYMEMBER key member radius unit`, followed by the options of `GEORADIUS`
 pub fn georadiusbymember(shard: &mut Shard, call: &mut Call<'_, '_>) {
     search(shard, call, Form::RadiusByMember { may_store: true });
 }
 
-/// `GEORADIUSBYMEMBER_RO`: the same without storing.
+/// `GEORADIUSBYMEMBER_RO`: `GEORADIUSBYMEMBER` without `STORE` and `STOREDIST`.
 pub fn georadiusbymember_ro(shard: &mut Shard, call: &mut Call<'_, '_>) {
     search(shard, call, Form::RadiusByMember { may_store: false });
 }
@@ -294,15 +294,15 @@ fn search(shard: &mut Shard, call: &mut Call<'_, '_>, form: Form) {
     let set = shard.peek_view(call.db, &call.key, Kind::SortedSet, call.now).ok().flatten().map(SortedSet::of);
     let Some(query) = Query::parse(call, form, set) else { return };
     let hits = set.map(|set| query.find(&set)).unwrap_or_default();
-    match query.stored {
-        None => answer(call, &query, &hits),
+    match query.destination {
+        None => reply_hits(call, &query, &hits),
         Some(index) => {
-            let kept = |hit: &Hit<'_>| if query.store_distances { hit.distance / query.unit } else { hit.score };
-            let mut kept: Vec<(f64, Vec<u8>)> = hits.iter().map(|hit| (kept(hit), hit.member.to_vec())).collect();
-            kept.sort_by(|left, right| left.partial_cmp(right).unwrap_or(Ordering::Equal));
-            // A cell that was searched twice shows its members twice.
-            kept.dedup_by(|later, kept| later.1 == kept.1);
-            let scored: Vec<(&[u8], f64)> = kept.iter().map(|(score, member)| (&member[..], *score)).collect();
+            let score_of = |hit: &Hit<'_>| if query.store_distances { hit.distance / query.unit } else { hit.score };
+            let mut results: Vec<(f64, Vec<u8>)> = hits.iter().map(|hit| (score_of(hit), hit.member.to_vec())).collect();
+            results.sort_by(|left, right| left.partial_cmp(right).unwrap_or(Ordering::Equal));
+            // A cell that was searched twice yields duplicates.
+            results.dedup_by(|later, earlier| later.1 == earlier.1);
+            let scored: Vec<(&[u8], f64)> = results.iter().map(|(score, member)| (&member[..], *score)).collect();
             let target = call.key_at(shard, index);
             shard.store_sorted_set(call.db, &target, &scored, call.now);
             call.reply.integer(scored.len() as i64);
@@ -310,22 +310,22 @@ fn search(shard: &mut Shard, call: &mut Call<'_, '_>, form: Form) {
     }
 }
 
-fn answer(call: &mut Call<'_, '_>, query: &Query, hits: &[Hit<'_>]) {
-    let notes = [query.with_distance, query.with_cell, query.with_place].into_iter().filter(|with| *with).count();
+fn reply_hits(call: &mut Call<'_, '_>, query: &Query, hits: &[Hit<'_>]) {
+    let extras = [query.with_distance, query.with_hash, query.with_coord].into_iter().filter(|with| *with).count();
     call.reply.array(hits.len());
     for hit in hits {
-        if notes > 0 {
-            call.reply.array(notes + 1);
+        if extras > 0 {
+            call.reply.array(extras + 1);
         }
         call.reply.bulk(hit.member);
         if query.with_distance {
             call.distance(hit.distance / query.unit);
         }
-        if query.with_cell {
+        if query.with_hash {
             call.reply.integer(hit.score as i64);
         }
-        if query.with_place {
-            call.coordinates(hit.place);
+        if query.with_coord {
+            call.coordinates(hit.position);
         }
     }
 }

@@ -1,5 +1,4 @@
-//! Several sorted sets together: what is in any of them, in all of them, in the first alone. Sets take part with a score of 1
-//! for every member.
+//! Union, intersection and difference of sorted sets. Members of plain sets have a score of 1.
 
 use super::super::Call;
 use crate::collection::sorted_set::SortedSet;
@@ -8,7 +7,7 @@ use crate::command::errors;
 use crate::shard::{Kind, Shard};
 use std::cmp::Ordering;
 
-/// What to make of several inputs.
+/// The set operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operation {
     Union,
@@ -16,7 +15,7 @@ enum Operation {
     Difference,
 }
 
-/// What to make of several scores of one member.
+/// How a member's scores are combined.
 #[derive(Clone, Copy)]
 enum Aggregate {
     Sum,
@@ -25,7 +24,7 @@ enum Aggregate {
 }
 
 impl Aggregate {
-    /// Infinities of both signs come to nothing.
+    /// The sum of opposite infinities is zero.
     fn of(self, left: f64, right: f64) -> f64 {
         match self {
             Aggregate::Sum => number_or_zero(left + right),
@@ -39,7 +38,7 @@ fn number_or_zero(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
 
-/// One input. What is not there has no members.
+/// One input. A missing key is empty.
 #[derive(Clone, Copy)]
 enum Source<'a> {
     Nothing,
@@ -62,7 +61,7 @@ impl Source<'_> {
             Source::Scored(set) => return set.score(member),
             Source::Plain(View::Packed(pack)) => pack.iter().any(|other| other == member),
             Source::Plain(View::Large(Large::Set(members), heap)) => members.get(heap, member).is_some(),
-            Source::Plain(_) => unreachable!("the record says that it is a set"),
+            Source::Plain(_) => unreachable!("the record's type is set"),
         };
         has.then_some(1.0)
     }
@@ -76,36 +75,36 @@ impl Source<'_> {
     }
 }
 
-/// Members with their scores, copied out of where they were.
+/// A copy of members and their scores.
 #[derive(Default)]
-struct Gathered {
+struct ScoredMembers {
     bytes: Vec<u8>,
-    /// Where a member begins and ends, and its score.
+    /// Each member's start and end in `bytes`, and its score.
     scored: Vec<(usize, usize, f64)>,
 }
 
-impl Gathered {
+impl ScoredMembers {
     fn push(&mut self, member: &[u8], score: f64) {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(member);
         self.scored.push((start, self.bytes.len(), score));
     }
 
-    /// Lets each member be there once: its scores are put together in the order in which they came.
-    fn unite(&mut self, aggregate: Aggregate) {
+    /// Merges duplicate members, aggregating their scores in insertion order.
+    fn merge_duplicates(&mut self, aggregate: Aggregate) {
         let bytes = &self.bytes;
         self.scored.sort_by(|left, right| bytes[left.0..left.1].cmp(&bytes[right.0..right.1]));
-        self.scored.dedup_by(|later, kept| {
-            let same = bytes[later.0..later.1] == bytes[kept.0..kept.1];
+        self.scored.dedup_by(|later, earlier| {
+            let same = bytes[later.0..later.1] == bytes[earlier.0..earlier.1];
             if same {
-                kept.2 = aggregate.of(kept.2, later.2);
+                earlier.2 = aggregate.of(earlier.2, later.2);
             }
             same
         });
     }
 
-    /// By score, then by bytes.
-    fn in_order(&self) -> Vec<(&[u8], f64)> {
+    /// The members sorted by score, then lexicographically.
+    fn sorted(&self) -> Vec<(&[u8], f64)> {
         let mut scored: Vec<(&[u8], f64)> = self.scored.iter().map(|(start, end, score)| (&self.bytes[*start..*end], *score)).collect();
         scored.sort_unstable_by(|(member, score), (other, bound)| {
             score.partial_cmp(bound).unwrap_or(Ordering::Equal).then_with(|| member.cmp(other))
@@ -114,30 +113,30 @@ impl Gathered {
     }
 }
 
-/// What a command takes beside its keys.
+/// The command's output, which determines the options it accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
-    /// `WITHSCORES`.
-    Answer,
+enum Output {
+    /// Accepts `WITHSCORES`.
+    Reply,
     Store,
-    /// `LIMIT`.
+    /// Accepts `LIMIT`.
     Count,
 }
 
-/// Everything behind the keys.
+/// The options after the keys.
 struct Options {
     weights: Vec<f64>,
     aggregate: Aggregate,
     with_scores: bool,
-    /// Zero for none.
+    /// Zero means no limit.
     limit: usize,
 }
 
 impl Options {
-    /// Answers the error and gives `None` if something is wrong.
-    fn parse(call: &mut Call<'_, '_>, operation: Operation, purpose: Purpose, keys: usize, mut index: usize) -> Option<Options> {
+    /// Replies with an error and returns `None` if an option is invalid.
+    fn parse(call: &mut Call<'_, '_>, operation: Operation, output: Output, keys: usize, mut index: usize) -> Option<Options> {
         let mut options = Options { weights: vec![1.0; keys], aggregate: Aggregate::Sum, with_scores: false, limit: 0 };
-        let combines = operation != Operation::Difference && purpose != Purpose::Count;
+        let combines = operation != Operation::Difference && output != Output::Count;
         while index < call.args.len() {
             let left = call.args.len() - index;
             if combines && left > keys && call.arg_is(index, "WEIGHTS") {
@@ -153,9 +152,9 @@ impl Options {
                     return None;
                 };
                 options.aggregate = aggregate;
-            } else if purpose == Purpose::Answer && call.arg_is(index, "WITHSCORES") {
+            } else if output == Output::Reply && call.arg_is(index, "WITHSCORES") {
                 options.with_scores = true;
-            } else if purpose == Purpose::Count && left >= 2 && call.arg_is(index, "LIMIT") {
+            } else if output == Output::Count && left >= 2 && call.arg_is(index, "LIMIT") {
                 index += 1;
                 let limit = call.integer_from_at(index, 0, "ERR LIMIT can't be negative")?;
                 options.limit = usize::try_from(limit).unwrap_or(usize::MAX);
@@ -169,7 +168,7 @@ impl Options {
     }
 }
 
-/// What an input's key must hold, if it is there.
+/// The type of an input key, if it exists. Replies with an error unless it is a set or a sorted set.
 fn input_kind(shard: &mut Shard, call: &mut Call<'_, '_>, index: usize) -> Result<Option<Kind>, ()> {
     let key = call.key_at(shard, index);
     match shard.read(call.db, &key, call.now).map(|found| found.kind) {
@@ -192,15 +191,14 @@ fn source<'s>(shard: &'s Shard, call: &Call<'_, '_>, index: usize, kind: Option<
     }
 }
 
-/// All inputs combined, and what was said about them. `None` if something was wrong, which has been answered. The number of keys is
-/// argument `count`.
+/// Parses the request, with `numkeys` at index `count`, and combines its inputs. Replies with an error and returns `None` on failure.
 fn combine(
     shard: &mut Shard,
     call: &mut Call<'_, '_>,
     count: usize,
     operation: Operation,
-    purpose: Purpose,
-) -> Option<(Gathered, Options)> {
+    output: Output,
+) -> Option<(ScoredMembers, Options)> {
     let keys = call.integer_at(count)?;
     let Some(keys) = usize::try_from(keys).ok().filter(|keys| *keys > 0) else {
         let name = String::from_utf8_lossy(call.args.get(0)).to_ascii_lowercase();
@@ -216,60 +214,60 @@ fn combine(
     for index in first..first + keys {
         kinds.push(input_kind(shard, call, index).ok()?);
     }
-    let options = Options::parse(call, operation, purpose, keys, first + keys)?;
+    let options = Options::parse(call, operation, output, keys, first + keys)?;
     let sources = kinds.into_iter().enumerate().map(|(at, kind)| (source(shard, call, first + at, kind), options.weights[at]));
     let mut sources: Vec<(Source<'_>, f64)> = sources.collect();
     if operation != Operation::Difference {
-        // The smallest first: it decides how much is to do.
+        // Smallest first, because the first input determines the amount of work.
         sources.sort_by_key(|(source, _)| source.len());
     }
-    let gathered = match operation {
+    let members = match operation {
         Operation::Union => union(&sources, options.aggregate),
         Operation::Intersection => intersection(&sources, options.aggregate, options.limit),
         Operation::Difference => difference(&sources),
     };
-    Some((gathered, options))
+    Some((members, options))
 }
 
-fn union(sources: &[(Source<'_>, f64)], aggregate: Aggregate) -> Gathered {
-    let mut gathered = Gathered::default();
+fn union(sources: &[(Source<'_>, f64)], aggregate: Aggregate) -> ScoredMembers {
+    let mut members = ScoredMembers::default();
     for (source, weight) in sources {
-        source.visit(&mut |member, score| gathered.push(member, number_or_zero(score * weight)));
+        source.visit(&mut |member, score| members.push(member, number_or_zero(score * weight)));
     }
-    gathered.unite(aggregate);
-    gathered
+    members.merge_duplicates(aggregate);
+    members
 }
 
-fn intersection(sources: &[(Source<'_>, f64)], aggregate: Aggregate, limit: usize) -> Gathered {
-    let mut gathered = Gathered::default();
-    let Some(((smallest, weight), others)) = sources.split_first() else { return gathered };
+fn intersection(sources: &[(Source<'_>, f64)], aggregate: Aggregate, limit: usize) -> ScoredMembers {
+    let mut members = ScoredMembers::default();
+    let Some(((smallest, weight), others)) = sources.split_first() else { return members };
     smallest.visit(&mut |member, score| {
-        if limit > 0 && gathered.scored.len() >= limit {
+        if limit > 0 && members.scored.len() >= limit {
             return;
         }
         let start = number_or_zero(score * weight);
         let score = others.iter().try_fold(start, |sum, (other, weight)| Some(aggregate.of(sum, other.score(member)? * weight)));
         if let Some(score) = score {
-            gathered.push(member, score);
+            members.push(member, score);
         }
     });
-    gathered
+    members
 }
 
-fn difference(sources: &[(Source<'_>, f64)]) -> Gathered {
-    let mut gathered = Gathered::default();
-    let Some(((first, _), others)) = sources.split_first() else { return gathered };
+fn difference(sources: &[(Source<'_>, f64)]) -> ScoredMembers {
+    let mut members = ScoredMembers::default();
+    let Some(((first, _), others)) = sources.split_first() else { return members };
     first.visit(&mut |member, score| {
         if others.iter().all(|(other, _)| other.score(member).is_none()) {
-            gathered.push(member, score);
+            members.push(member, score);
         }
     });
-    gathered
+    members
 }
 
-fn answer(shard: &mut Shard, call: &mut Call<'_, '_>, operation: Operation) {
-    let Some((gathered, options)) = combine(shard, call, 1, operation, Purpose::Answer) else { return };
-    let scored = gathered.in_order();
+fn reply_combined(shard: &mut Shard, call: &mut Call<'_, '_>, operation: Operation) {
+    let Some((members, options)) = combine(shard, call, 1, operation, Output::Reply) else { return };
+    let scored = members.sorted();
     call.begin_members(scored.len(), options.with_scores);
     for (member, score) in scored {
         call.member(member, score, options.with_scores);
@@ -277,8 +275,8 @@ fn answer(shard: &mut Shard, call: &mut Call<'_, '_>, operation: Operation) {
 }
 
 fn store(shard: &mut Shard, call: &mut Call<'_, '_>, operation: Operation) {
-    let Some((gathered, _)) = combine(shard, call, 2, operation, Purpose::Store) else { return };
-    let scored = gathered.in_order();
+    let Some((members, _)) = combine(shard, call, 2, operation, Output::Store) else { return };
+    let scored = members.sorted();
     let target = call.key_at(shard, 1);
     shard.store_sorted_set(call.db, &target, &scored, call.now);
     call.reply.integer(scored.len() as i64);
@@ -286,17 +284,17 @@ fn store(shard: &mut Shard, call: &mut Call<'_, '_>, operation: Operation) {
 
 /// `ZUNION numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`
 pub fn zunion(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    answer(shard, call, Operation::Union);
+    reply_combined(shard, call, Operation::Union);
 }
 
 /// `ZINTER numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`
 pub fn zinter(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    answer(shard, call, Operation::Intersection);
+    reply_combined(shard, call, Operation::Intersection);
 }
 
 /// `ZDIFF numkeys key [key ...] [WITHSCORES]`
 pub fn zdiff(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    answer(shard, call, Operation::Difference);
+    reply_combined(shard, call, Operation::Difference);
 }
 
 /// `ZUNIONSTORE destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX]`
@@ -316,6 +314,6 @@ pub fn zdiffstore(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `ZINTERCARD numkeys key [key ...] [LIMIT limit]`
 pub fn zintercard(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some((gathered, _)) = combine(shard, call, 1, Operation::Intersection, Purpose::Count) else { return };
-    call.reply.integer(gathered.scored.len() as i64);
+    let Some((members, _)) = combine(shard, call, 1, Operation::Intersection, Output::Count) else { return };
+    call.reply.integer(members.scored.len() as i64);
 }

@@ -1,4 +1,4 @@
-//! Taking members from the ends of a sorted set.
+//! Commands that pop members from either end of a sorted set.
 
 use super::super::Call;
 use crate::collection::order::Direction;
@@ -10,7 +10,7 @@ use crate::shard::{Kind, Shard};
 use crate::wire::Proto;
 use std::ops::Range;
 
-/// The places of so many members at one end: the lowest going up, the highest going down.
+/// The ranks of the `count` lowest members for `Up`, or the `count` highest for `Down`.
 fn end(len: usize, direction: Direction, count: i64) -> Range<usize> {
     let count = usize::try_from(count).unwrap_or(usize::MAX).min(len);
     match direction {
@@ -36,23 +36,23 @@ fn pop(shard: &mut Shard, call: &mut Call<'_, '_>, direction: Direction) {
     let counted = call.args.len() == 3;
     let Some(count) = (if counted { call.integer_from_at(2, 0, errors::NOT_POSITIVE) } else { Some(1) }) else { return };
     let Some(set) = call.open_sorted_set(shard) else { return };
-    let places = end(set.view().len(), direction, count);
-    // One pair that nobody counted is never an array of its own.
+    let ranks = end(set.view().len(), direction, count);
+    // Without a count, the single pair is never nested.
     let nested = counted && call.reply.proto() == Proto::Resp3;
-    call.reply.array(if nested { places.len() } else { places.len() * 2 });
-    take(call, set, places, direction, nested);
+    call.reply.array(if nested { ranks.len() } else { ranks.len() * 2 });
+    take(call, set, ranks, direction, nested);
 }
 
-/// Answers the members at some places and removes them.
-fn take(call: &mut Call<'_, '_>, mut set: SortedSetEdit<'_, '_>, places: Range<usize>, direction: Direction, nested: bool) {
-    set.view().visit(places.clone(), direction, &mut |member, score| {
+/// Replies with the members at `ranks` and removes them.
+fn take(call: &mut Call<'_, '_>, mut set: SortedSetEdit<'_, '_>, ranks: Range<usize>, direction: Direction, nested: bool) {
+    set.view().visit(ranks.clone(), direction, &mut |member, score| {
         if nested {
             call.reply.array(2);
         }
         call.reply.bulk(member);
         call.reply.double(score);
     });
-    set.remove_places(places);
+    set.remove_places(ranks);
     set.close();
 }
 
@@ -66,21 +66,21 @@ pub fn bzpopmax(shard: &mut Shard, call: &mut Call<'_, '_>) {
     pop_any(shard, call, Direction::Down);
 }
 
-/// One member of the first sorted set that there is.
+/// Pops one member from the first non-empty sorted set.
 fn pop_any(shard: &mut Shard, call: &mut Call<'_, '_>, direction: Direction) {
     let keys = 1..call.args.len() - 1;
-    if !call.has_seconds_at(keys.end) {
+    if !call.check_timeout_at(keys.end) {
         return;
     }
     let Some((key, set)) = first_set(shard, call, keys) else { return };
-    let places = end(set.view().len(), direction, 1);
+    let ranks = end(set.view().len(), direction, 1);
     call.reply.array(3);
     call.reply.bulk(key.bytes);
-    take(call, set, places, direction, false);
+    take(call, set, ranks, direction, false);
     shard.retell(&[&[pop_name(direction), key.bytes]]);
 }
 
-/// The name of the command that takes from this end of one sorted set.
+/// The name of the single-key command that pops from this end.
 fn pop_name(direction: Direction) -> &'static [u8] {
     if direction == Direction::Up { b"ZPOPMIN" } else { b"ZPOPMAX" }
 }
@@ -95,7 +95,7 @@ pub fn zmpop(shard: &mut Shard, call: &mut Call<'_, '_>) {
     pop_some(shard, call, 1);
 }
 
-/// Some members of the first sorted set that there is. How many keys there are stands at `at`, and in front of that perhaps a time.
+/// Pops members from the first non-empty sorted set. `numkeys` is at index `at`, after the timeout if there is one.
 fn pop_some(shard: &mut Shard, call: &mut Call<'_, '_>, at: usize) {
     let Some(keys) = call.integer_from_at(at, 1, "ERR numkeys should be greater than 0") else { return };
     let keys = usize::try_from(keys).unwrap_or(usize::MAX);
@@ -116,21 +116,20 @@ fn pop_some(shard: &mut Shard, call: &mut Call<'_, '_>, at: usize) {
         }
         index += 2;
     }
-    if at > 1 && !call.has_seconds_at(1) {
+    if at > 1 && !call.check_timeout_at(1) {
         return;
     }
     let Some((key, set)) = first_set(shard, call, at + 1..at + 1 + keys) else { return };
-    let places = end(set.view().len(), direction, count.unwrap_or(1));
+    let ranks = end(set.view().len(), direction, count.unwrap_or(1));
     call.reply.array(2);
     call.reply.bulk(key.bytes);
-    call.reply.array(places.len());
-    let count = Digits::of_u64(places.len() as u64);
-    take(call, set, places, direction, true);
+    call.reply.array(ranks.len());
+    let count = Digits::of_u64(ranks.len() as u64);
+    take(call, set, ranks, direction, true);
     shard.retell(&[&[pop_name(direction), key.bytes, count.as_bytes()]]);
 }
 
-/// The first of the keys at some arguments that holds a sorted set. `None` if there is none, or something else comes first; both have
-/// been answered.
+/// Opens the first existing key among the arguments at `keys`. Replies and returns `None` if all are missing or that key has another type.
 fn first_set<'s, 'a>(shard: &'s mut Shard, call: &mut Call<'a, '_>, keys: Range<usize>) -> Option<(Key<'a>, SortedSetEdit<'s, 'a>)> {
     for index in keys {
         let key = call.key_at(shard, index);

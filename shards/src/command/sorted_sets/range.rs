@@ -1,4 +1,4 @@
-//! Ranges of one sorted set: by place, by score, by the members' bytes.
+//! Sorted set range commands: by rank, by score and lexicographic.
 
 use super::super::Call;
 use crate::collection::order::Direction;
@@ -10,33 +10,33 @@ use std::ops::Range;
 const SCORE_BOUND: &str = "ERR min or max is not a float";
 const LEX_BOUND: &str = "ERR min or max not valid string range item";
 
-/// What a range is given in.
+/// The kind of range.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum By {
-    Place,
+    Rank,
     Score,
     Lex,
 }
 
-/// A range that a client asked for.
+/// The bounds of a requested range.
 #[derive(Clone, Copy)]
-enum Asked<'a> {
-    /// From a place to another, that one included; negative ones are counted from the end.
-    Places(i64, i64),
+enum Bounds<'a> {
+    /// Inclusive ranks. Negative ranks count from the end.
+    Ranks(i64, i64),
     Points([Point<'a>; 2]),
 }
 
-impl<'a> Asked<'a> {
-    /// The lower bound at argument `low` and the upper one at `high`. Answers the error and gives `None` if they are none.
-    fn parse(call: &mut Call<'a, '_>, by: By, low: usize, high: usize) -> Option<Asked<'a>> {
+impl<'a> Bounds<'a> {
+    /// Parses the bounds at arguments `low` and `high`. Replies with an error and returns `None` if they are invalid.
+    fn parse(call: &mut Call<'a, '_>, by: By, low: usize, high: usize) -> Option<Bounds<'a>> {
         let (min, max) = (call.args.get(low), call.args.get(high));
         match by {
-            By::Place => Some(Asked::Places(call.integer_at(low)?, call.integer_at(high)?)),
+            By::Rank => Some(Bounds::Ranks(call.integer_at(low)?, call.integer_at(high)?)),
             By::Score => {
                 let points = score_bound(min).zip(score_bound(max)).map(|((min, above), (max, below))| {
                     let low = if above { Point::AfterScore(min) } else { Point::BeforeScore(min) };
                     let high = if below { Point::BeforeScore(max) } else { Point::AfterScore(max) };
-                    Asked::Points([low, high])
+                    Bounds::Points([low, high])
                 });
                 if points.is_none() {
                     call.reply.error(SCORE_BOUND);
@@ -48,20 +48,20 @@ impl<'a> Asked<'a> {
                 if points.is_none() {
                     call.reply.error(LEX_BOUND);
                 }
-                points.map(|(low, high)| Asked::Points([low, high]))
+                points.map(|(low, high)| Bounds::Points([low, high]))
             }
         }
     }
 
-    /// The places of those that are in it. Counted from the end if the walk goes down.
-    fn places(&self, set: &SortedSet<'_>, direction: Direction) -> Range<usize> {
+    /// The ranks of the members in range. For `Down`, the requested ranks count from the highest member.
+    fn ranks(&self, set: &SortedSet<'_>, direction: Direction) -> Range<usize> {
         let (start, end) = match self {
-            Asked::Points(points) => return set.places(points),
-            Asked::Places(start, end) => (*start, *end),
+            Bounds::Points(points) => return set.places(points),
+            Bounds::Ranks(start, end) => (*start, *end),
         };
-        // A set has fewer members than there is memory.
+        // The length is bounded by memory, so it fits in an `i64`.
         let len = set.len() as i64;
-        let from_end = |place: i64| if place < 0 { place + len } else { place };
+        let from_end = |rank: i64| if rank < 0 { rank + len } else { rank };
         let (start, end) = (from_end(start).max(0), from_end(end).min(len - 1));
         if start > end {
             return 0..0;
@@ -80,7 +80,7 @@ enum End {
     High,
 }
 
-/// A score, and whether it is itself left out. As Redis reads it, with `strtod`: blanks in front, or nothing at all, are fine.
+/// Parses a score and whether it is exclusive. Like Redis's `strtod`, accepts leading whitespace and the empty string.
 fn score_bound(text: &[u8]) -> Option<(f64, bool)> {
     let (text, open) = match text {
         [b'(', rest @ ..] => (rest, true),
@@ -93,7 +93,7 @@ fn score_bound(text: &[u8]) -> Option<(f64, bool)> {
     number.parse().ok().filter(|score: &f64| !score.is_nan()).map(|score| (score, open))
 }
 
-/// The point that `-`, `+`, `[member` or `(member` means.
+/// Parses `-`, `+`, `[member` or `(member`.
 fn lex_bound(text: &[u8], end: End) -> Option<Point<'_>> {
     match (text, end) {
         ([b'-'], _) => Some(Point::Start),
@@ -104,28 +104,28 @@ fn lex_bound(text: &[u8], end: End) -> Option<Point<'_>> {
     }
 }
 
-/// What a command has settled before its options.
+/// The settings that the command name implies.
 #[derive(Clone, Copy)]
 struct Form {
     by: Option<By>,
     direction: Option<Direction>,
-    /// Where the bounds are.
+    /// The argument index of the first bound.
     first: usize,
     stores: bool,
 }
 
-/// All that a client said.
+/// A parsed range request.
 struct Selection<'a> {
-    asked: Asked<'a>,
+    bounds: Bounds<'a>,
     direction: Direction,
     offset: i64,
-    /// How many at most; all if negative.
+    /// The maximum number of members. Negative means no limit.
     limit: i64,
     with_scores: bool,
 }
 
 impl<'a> Selection<'a> {
-    /// Answers the error and gives `None` if something is wrong.
+    /// Replies with an error and returns `None` if the request is invalid.
     fn parse(call: &mut Call<'a, '_>, form: Form) -> Option<Selection<'a>> {
         let Form { mut by, mut direction, first, stores } = form;
         let (mut offset, mut limit, mut with_scores) = (0, -1, false);
@@ -148,8 +148,8 @@ impl<'a> Selection<'a> {
             }
             index += 1;
         }
-        let (by, direction) = (by.unwrap_or(By::Place), direction.unwrap_or(Direction::Up));
-        if limit != -1 && by == By::Place {
+        let (by, direction) = (by.unwrap_or(By::Rank), direction.unwrap_or(Direction::Up));
+        if limit != -1 && by == By::Rank {
             call.reply.error("ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX");
             return None;
         }
@@ -157,73 +157,73 @@ impl<'a> Selection<'a> {
             call.reply.error("ERR syntax error, WITHSCORES not supported in combination with BYLEX");
             return None;
         }
-        // Downwards the higher bound comes first, except that places are counted from the other end.
-        let swapped = direction == Direction::Down && by != By::Place;
+        // In reverse order the upper bound comes first, except for ranks, which count from the other end instead.
+        let swapped = direction == Direction::Down && by != By::Rank;
         let (low, high) = if swapped { (first + 1, first) } else { (first, first + 1) };
-        let asked = Asked::parse(call, by, low, high)?;
-        Some(Selection { asked, direction, offset, limit, with_scores })
+        let bounds = Bounds::parse(call, by, low, high)?;
+        Some(Selection { bounds, direction, offset, limit, with_scores })
     }
 
-    /// The places of what is selected.
-    fn places(&self, set: &SortedSet<'_>) -> Range<usize> {
-        let mut places = self.asked.places(set, self.direction);
-        if let Asked::Places(..) = self.asked {
-            return places;
+    /// The ranks of the selected members.
+    fn ranks(&self, set: &SortedSet<'_>) -> Range<usize> {
+        let mut ranks = self.bounds.ranks(set, self.direction);
+        if let Bounds::Ranks(..) = self.bounds {
+            return ranks;
         }
         // A negative offset skips everything.
-        let skipped = usize::try_from(self.offset).unwrap_or(usize::MAX).min(places.len());
-        let taken = usize::try_from(self.limit).unwrap_or(usize::MAX).min(places.len() - skipped);
+        let skipped = usize::try_from(self.offset).unwrap_or(usize::MAX).min(ranks.len());
+        let taken = usize::try_from(self.limit).unwrap_or(usize::MAX).min(ranks.len() - skipped);
         match self.direction {
             Direction::Up => {
-                places.start += skipped;
-                places.end = places.start + taken;
+                ranks.start += skipped;
+                ranks.end = ranks.start + taken;
             }
             Direction::Down => {
-                places.end -= skipped;
-                places.start = places.end - taken;
+                ranks.end -= skipped;
+                ranks.start = ranks.end - taken;
             }
         }
-        places
+        ranks
     }
 }
 
 /// `ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`
 pub fn zrange(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    answer(shard, call, None, None);
+    reply_range(shard, call, None, None);
 }
 
 /// `ZREVRANGE key start stop [WITHSCORES]`
 pub fn zrevrange(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    answer(shard, call, Some(By::Place), Some(Direction::Down));
+    reply_range(shard, call, Some(By::Rank), Some(Direction::Down));
 }
 
 /// `ZRANGEBYSCORE key min max [WITHSCORES] [LIMIT offset count]`
 pub fn zrangebyscore(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    answer(shard, call, Some(By::Score), Some(Direction::Up));
+    reply_range(shard, call, Some(By::Score), Some(Direction::Up));
 }
 
 /// `ZREVRANGEBYSCORE key max min [WITHSCORES] [LIMIT offset count]`
 pub fn zrevrangebyscore(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    answer(shard, call, Some(By::Score), Some(Direction::Down));
+    reply_range(shard, call, Some(By::Score), Some(Direction::Down));
 }
 
 /// `ZRANGEBYLEX key min max [LIMIT offset count]`
 pub fn zrangebylex(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    answer(shard, call, Some(By::Lex), Some(Direction::Up));
+    reply_range(shard, call, Some(By::Lex), Some(Direction::Up));
 }
 
 /// `ZREVRANGEBYLEX key max min [LIMIT offset count]`
 pub fn zrevrangebylex(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    answer(shard, call, Some(By::Lex), Some(Direction::Down));
+    reply_range(shard, call, Some(By::Lex), Some(Direction::Down));
 }
 
-fn answer(shard: &mut Shard, call: &mut Call<'_, '_>, by: Option<By>, direction: Option<Direction>) {
+fn reply_range(shard: &mut Shard, call: &mut Call<'_, '_>, by: Option<By>, direction: Option<Direction>) {
     let Some(selection) = Selection::parse(call, Form { by, direction, first: 2, stores: false }) else { return };
     let Ok(set) = call.sorted_set(shard) else { return };
     let Some(set) = set else { return call.reply.array(0) };
-    let places = selection.places(&set);
-    call.begin_members(places.len(), selection.with_scores);
-    set.visit(places, selection.direction, &mut |member, score| call.member(member, score, selection.with_scores));
+    let ranks = selection.ranks(&set);
+    call.begin_members(ranks.len(), selection.with_scores);
+    set.visit(ranks, selection.direction, &mut |member, score| call.member(member, score, selection.with_scores));
 }
 
 /// `ZRANGESTORE dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]`
@@ -232,12 +232,12 @@ pub fn zrangestore(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let (target, source) = (call.key_at(shard, 1), call.key_at(shard, 2));
     call.key = source;
     let Ok(set) = call.sorted_set(shard) else { return };
-    // Copied, because the source may be what is replaced.
-    let mut kept: Vec<(Vec<u8>, f64)> = Vec::new();
+    // Copy the members, because the destination may be the source.
+    let mut members: Vec<(Vec<u8>, f64)> = Vec::new();
     if let Some(set) = set {
-        set.visit(selection.places(&set), Direction::Up, &mut |member, score| kept.push((member.to_vec(), score)));
+        set.visit(selection.ranks(&set), Direction::Up, &mut |member, score| members.push((member.to_vec(), score)));
     }
-    let scored: Vec<(&[u8], f64)> = kept.iter().map(|(member, score)| (&member[..], *score)).collect();
+    let scored: Vec<(&[u8], f64)> = members.iter().map(|(member, score)| (&member[..], *score)).collect();
     shard.store_sorted_set(call.db, &target, &scored, call.now);
     call.reply.integer(scored.len() as i64);
 }
@@ -253,14 +253,14 @@ pub fn zlexcount(shard: &mut Shard, call: &mut Call<'_, '_>) {
 }
 
 fn count(shard: &mut Shard, call: &mut Call<'_, '_>, by: By) {
-    let Some(asked) = Asked::parse(call, by, 2, 3) else { return };
+    let Some(bounds) = Bounds::parse(call, by, 2, 3) else { return };
     let Ok(set) = call.sorted_set(shard) else { return };
-    call.reply.integer(set.map_or(0, |set| asked.places(&set, Direction::Up).len() as i64));
+    call.reply.integer(set.map_or(0, |set| bounds.ranks(&set, Direction::Up).len() as i64));
 }
 
 /// `ZREMRANGEBYRANK key start stop`
 pub fn zremrangebyrank(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    remove(shard, call, By::Place);
+    remove(shard, call, By::Rank);
 }
 
 /// `ZREMRANGEBYSCORE key min max`
@@ -274,11 +274,11 @@ pub fn zremrangebylex(shard: &mut Shard, call: &mut Call<'_, '_>) {
 }
 
 fn remove(shard: &mut Shard, call: &mut Call<'_, '_>, by: By) {
-    let Some(asked) = Asked::parse(call, by, 2, 3) else { return };
+    let Some(bounds) = Bounds::parse(call, by, 2, 3) else { return };
     let Some(mut set) = call.open_sorted_set(shard) else { return };
-    let places = asked.places(&set.view(), Direction::Up);
-    let removed = places.len();
-    set.remove_places(places);
+    let ranks = bounds.ranks(&set.view(), Direction::Up);
+    let removed = ranks.len();
+    set.remove_places(ranks);
     set.close();
     call.reply.integer(removed as i64);
 }

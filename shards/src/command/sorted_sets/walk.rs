@@ -1,4 +1,4 @@
-//! Members in no order: some by chance, or all of them step by step.
+//! Random sampling and incremental scans of a sorted set.
 
 use super::super::{Call, scan};
 use super::score_text;
@@ -8,13 +8,13 @@ use crate::shard::{Kind, Shard};
 use crate::wire::{Proto, Reply};
 use std::collections::BTreeSet;
 
-/// Most repetitions that `ZRANDMEMBER` gives: a reply beyond it could never be sent.
+/// The maximum sample size of `ZRANDMEMBER` with repetition. A larger reply could never be sent.
 const REPEATED_MAX: u64 = i32::MAX as u64;
 
 /// `ZRANDMEMBER key [count [WITHSCORES]]`
 pub fn zrandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if call.args.len() == 2 {
-        return one(shard, call);
+        return reply_random_member(shard, call);
     }
     let Some(count) = call.integer_at(2) else { return };
     if count == i64::MIN {
@@ -37,32 +37,32 @@ pub fn zrandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
         call.begin_members(len, with_scores);
         return set.into_iter().for_each(|set| set.visit_all(&mut |member, score| call.member(member, score, with_scores)));
     }
-    let places = if count < 0 { (0..wanted).map(|_| shard.chance.below(len)).collect() } else { different(shard, len, wanted) };
+    let ranks = if count < 0 { (0..wanted).map(|_| shard.chance.below(len)).collect() } else { sample_distinct(shard, len, wanted) };
     let Ok(Some(view)) = shard.peek_view(call.db, &call.key, Kind::SortedSet, call.now) else { return call.reply.array(0) };
     let set = SortedSet::of(view);
-    call.begin_members(places.len(), with_scores);
-    for place in places {
-        let (member, score) = set.at(place);
+    call.begin_members(ranks.len(), with_scores);
+    for rank in ranks {
+        let (member, score) = set.at(rank);
         call.member(member, score, with_scores);
     }
 }
 
-fn one(shard: &mut Shard, call: &mut Call<'_, '_>) {
+fn reply_random_member(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Ok(set) = call.sorted_set(shard) else { return };
     let Some(len) = set.map(|set| set.len()) else { return call.reply.null() };
-    let place = shard.chance.below(len);
+    let rank = shard.chance.below(len);
     match shard.peek_view(call.db, &call.key, Kind::SortedSet, call.now) {
-        Ok(Some(view)) => call.reply.bulk(SortedSet::of(view).at(place).0),
+        Ok(Some(view)) => call.reply.bulk(SortedSet::of(view).at(rank).0),
         _ => call.reply.null(),
     }
 }
 
-/// So many different places of `len`, each choice as likely as any other (Floyd's algorithm).
-fn different(shard: &mut Shard, len: usize, wanted: usize) -> Vec<usize> {
+/// Uniformly samples `wanted` distinct ranks below `len`, using Floyd's algorithm.
+fn sample_distinct(shard: &mut Shard, len: usize, wanted: usize) -> Vec<usize> {
     let mut chosen = BTreeSet::new();
     for last in len - wanted..len {
-        let place = shard.chance.below(last + 1);
-        chosen.insert(if chosen.contains(&place) { last } else { place });
+        let rank = shard.chance.below(last + 1);
+        chosen.insert(if chosen.contains(&rank) { last } else { rank });
     }
     chosen.into_iter().collect()
 }
@@ -75,34 +75,34 @@ pub fn zscan(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let mut step = scan::Step { next: Default::default(), keys: 0 };
     let Some(set) = set else { return scan::answer_step(&mut call.reply, step, &bulks) };
     let Some(filter) = scan::Filter::parse_for_elements(call, 3) else { return };
-    // A bulk is the same in both dialects.
+    // Bulk strings are the same in RESP2 and RESP3.
     let mut reply = Reply::new(&mut bulks, Proto::Resp2);
-    let (mut seen, mut shown) = (0, 0);
-    let mut show = |member: &[u8], score: f64| {
+    let (mut seen, mut written) = (0, 0);
+    let mut visit = |member: &[u8], score: f64| {
         seen += 1;
-        if filter.shows_element(member) {
+        if filter.matches_pattern(member) {
             reply.bulk(member);
             reply.bulk(&score_text(score));
-            shown += 2;
+            written += 2;
         }
         seen
     };
     match set {
         SortedSet::Packed(_) => set.visit_all(&mut |member, score| {
-            show(member, score);
+            visit(member, score);
         }),
         SortedSet::Large(ranked, heap) => {
-            // One that no step has given is past the end.
+            // A cursor above `u32::MAX` was never issued and counts as past the end.
             let mut next = u32::try_from(cursor.0).ok();
             let mut seen = 0;
             while let Some(from) = next
                 && seen < filter.count
             {
-                next = ranked.scan(heap, from, &mut |member, score| seen = show(member, score));
+                next = ranked.scan(heap, from, &mut |member, score| seen = visit(member, score));
             }
             step.next.0 = next.map_or(0, u64::from);
         }
     }
-    step.keys = shown;
+    step.keys = written;
     scan::answer_step(&mut call.reply, step, &bulks);
 }

@@ -1,8 +1,8 @@
-//! `XCLAIM` and `XAUTOCLAIM`: a consumer takes over what another was given and did not acknowledge.
+//! `XCLAIM` and `XAUTOCLAIM`, which transfer pending entries to another consumer.
 //!
-//! What they do depends on how long ago that was. So they are retold as an `XCLAIM` of just what was taken over, at that moment.
+//! The result depends on idle times, so both are propagated as an `XCLAIM` of exactly the claimed entries, with an explicit time.
 
-use super::{id_at, refuse_group, start_at, write_entry};
+use super::{id_at, reply_no_group, start_at, write_entry};
 use crate::collection::WrongKind;
 use crate::collection::stream::{ConsumerId, EntryId, FoundStream, Group, Pending, Row};
 use crate::command::{Call, errors};
@@ -11,45 +11,45 @@ use crate::number::Digits;
 use crate::shard::Shard;
 use crate::wire::Reply;
 
-/// How pending entries change hands.
+/// The options of a claim.
 struct Claim {
     idle_ms_min: i64,
-    /// When they count as given.
+    /// The delivery time to record.
     at_ms: u64,
-    /// How often they were given; one time more if it is not said.
+    /// The delivery count to record. `None` increments the current count.
     count: Option<u32>,
-    /// What is not pending becomes so.
-    forces: bool,
-    /// Only identifiers are wanted. That does not count as giving.
+    /// `FORCE`: also claim entries that are not pending.
+    force: bool,
+    /// `JUSTID`: reply with IDs only, and do not increment the delivery count.
     ids_only: bool,
-    /// The group has been given everything up to here.
+    /// `LASTID`: advance the group's last delivered ID to at least this one.
     last: EntryId,
 }
 
 impl Claim {
-    /// Reads the options from argument `index` on; answers the error and gives `None` if one is wrong.
+    /// Parses the options from argument `index` onward. Replies with an error and returns `None` if one is invalid.
     fn parse(call: &mut Call<'_, '_>, idle_ms_min: i64, mut index: usize) -> Option<Claim> {
         let now = call.now as i64;
-        let mut claim = Claim { idle_ms_min, at_ms: call.now, count: None, forces: false, ids_only: false, last: EntryId::MIN };
+        let mut claim = Claim { idle_ms_min, at_ms: call.now, count: None, force: false, ids_only: false, last: EntryId::MIN };
         while index < call.args.len() {
-            let is_valued = index + 1 < call.args.len();
+            let has_value = index + 1 < call.args.len();
             let is = |word| call.arg_is(index, word);
             if is("FORCE") {
-                claim.forces = true;
+                claim.force = true;
             } else if is("JUSTID") {
                 claim.ids_only = true;
-            } else if is_valued && (is("IDLE") || is("TIME")) {
+            } else if has_value && (is("IDLE") || is("TIME")) {
                 let is_idle = is("IDLE");
                 let name = if is_idle { "IDLE" } else { "TIME" };
                 let number = call.integer_at_or(index + 1, &format!("ERR Invalid {name} option argument for XCLAIM"))?;
                 let at_ms = if is_idle { now.wrapping_sub(number) } else { number };
                 claim.at_ms = if (0..=now).contains(&at_ms) { at_ms } else { now } as u64;
                 index += 1;
-            } else if is_valued && is("RETRYCOUNT") {
+            } else if has_value && is("RETRYCOUNT") {
                 let count = call.integer_at_or(index + 1, "ERR Invalid RETRYCOUNT option argument for XCLAIM")?;
                 claim.count = u64::try_from(count).ok().map(|count| u32::try_from(count).unwrap_or(u32::MAX));
                 index += 1;
-            } else if is_valued && is("LASTID") {
+            } else if has_value && is("LASTID") {
                 claim.last = id_at(call, index + 1)?;
                 index += 1;
             } else {
@@ -61,12 +61,12 @@ impl Claim {
         Some(claim)
     }
 
-    /// Lets a consumer take over an entry that there is. Whether it did.
+    /// Tries to claim an existing entry for `consumer`. Returns whether it succeeded.
     fn take(&self, group: &mut Group, consumer: ConsumerId, id: EntryId, now: u64) -> bool {
         let before = match group.pending(id) {
-            None if !self.forces => return false,
+            None if !self.force => return false,
             Some(pending) if self.idle_ms_min > 0 && (now as i64) - (pending.at_ms as i64) < self.idle_ms_min => return false,
-            before => before.map_or(if self.forces { 1 } else { 0 }, |pending| pending.count),
+            before => before.map_or(if self.force { 1 } else { 0 }, |pending| pending.count),
         };
         let count = self.count.unwrap_or_else(|| before.saturating_add(u32::from(!self.ids_only)));
         group.give(id, Pending { consumer, count, at_ms: self.at_ms });
@@ -75,26 +75,26 @@ impl Claim {
     }
 }
 
-/// What became of the entries that were claimed.
+/// The effects of a claim.
 #[derive(Default)]
 struct Claimed {
-    is_new: bool,
-    /// Those that were taken over, and those that are not there any more and so not pending either.
+    is_new_consumer: bool,
+    /// The claimed entries, and the deleted entries that were dropped from the pending list.
     ids: Vec<EntryId>,
 }
 
-/// The stream at the first key, whose group is argument 2; answers the error and gives `None` if one is missing.
+/// Finds the stream at the first key, which must have the group at argument 2. Replies with an error and returns `None` otherwise.
 fn find_group(shard: &mut Shard, call: &mut Call<'_, '_>) -> Option<FoundStream> {
     let name = call.args.get(2);
     match shard.look_up_stream(call.db, &call.key, call.now) {
         Ok(Some(found)) if shard.stream(found).group(name).is_some() => return Some(found),
-        Ok(_) => refuse_group(&mut call.reply, &[b"key '", call.key.bytes, b"' or consumer group '", name, b"'"]),
+        Ok(_) => reply_no_group(&mut call.reply, &[b"key '", call.key.bytes, b"' or consumer group '", name, b"'"]),
         Err(WrongKind) => call.reply.error(errors::WRONG_TYPE),
     }
     None
 }
 
-/// The consumer of this name, which has just asked for something, and whether it is new.
+/// Finds or creates a consumer and updates its seen time. Also returns whether it was created.
 fn consumer_of(group: &mut Group, name: &[u8], now: u64) -> (ConsumerId, bool) {
     let found = group.find(name);
     let consumer = found.unwrap_or_else(|| group.add(name, now));
@@ -110,12 +110,12 @@ pub fn xclaim(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(claim) = Claim::parse(call, idle_ms_min, 5 + ids.len()) else { return };
     let (group, consumer, now) = (call.args.get(2), call.args.get(3), call.now);
     let mut claimed = Claimed::default();
-    let has_moved = shard.edit_stream(call.db, &call.key, found, |stream| {
+    let last_id_changed = shard.edit_stream(call.db, &call.key, found, |stream| {
         stream.edit_group(group, |group, reading| {
-            let has_moved = claim.last > group.last;
+            let last_id_changed = claim.last > group.last;
             group.last = group.last.max(claim.last);
-            let (consumer, is_new) = consumer_of(group, consumer, now);
-            claimed.is_new = is_new;
+            let (consumer, is_new_consumer) = consumer_of(group, consumer, now);
+            claimed.is_new_consumer = is_new_consumer;
             call.reply.counted(Reply::array, |reply| {
                 let mut taken = 0;
                 for id in ids {
@@ -131,10 +131,10 @@ pub fn xclaim(shard: &mut Shard, call: &mut Call<'_, '_>) {
                 }
                 taken
             });
-            has_moved
+            last_id_changed
         })
     });
-    tell(shard, call, found, &claim, &claimed, has_moved);
+    propagate(shard, call, found, &claim, &claimed, last_id_changed);
 }
 
 fn write_claimed(reply: &mut Reply<'_>, entries: &Row, id: EntryId, ids_only: bool) {
@@ -144,8 +144,8 @@ fn write_claimed(reply: &mut Reply<'_>, entries: &Row, id: EntryId, ids_only: bo
     }
 }
 
-/// Entries that are looked at for each one that may be taken over.
-const LOOKS_PER_COUNT: usize = 10;
+/// `XAUTOCLAIM` examines at most `COUNT` times this many pending entries.
+const ATTEMPTS_PER_COUNT: usize = 10;
 
 /// `XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]`
 pub fn xautoclaim(shard: &mut Shard, call: &mut Call<'_, '_>) {
@@ -169,20 +169,20 @@ pub fn xautoclaim(shard: &mut Shard, call: &mut Call<'_, '_>) {
         index += 1;
     }
     let Some(found) = find_group(shard, call) else { return };
-    let claim = Claim { idle_ms_min, at_ms: call.now, count: None, forces: false, ids_only, last: EntryId::MIN };
+    let claim = Claim { idle_ms_min, at_ms: call.now, count: None, force: false, ids_only, last: EntryId::MIN };
     let (group, consumer, now) = (call.args.get(2), call.args.get(3), call.now);
     let mut claimed = Claimed::default();
     shard.edit_stream(call.db, &call.key, found, |stream| {
         stream.edit_group(group, |group, reading| {
-            let (consumer, is_new) = consumer_of(group, consumer, now);
-            claimed.is_new = is_new;
+            let (consumer, is_new_consumer) = consumer_of(group, consumer, now);
+            claimed.is_new_consumer = is_new_consumer;
             let next_from = |group: &Group, from: Option<EntryId>| Some(group.pending_from(from?).next()?.0);
-            let (mut next, mut taken, mut gone) = (next_from(group, Some(start)), Vec::new(), Vec::new());
-            for _ in 0..count.saturating_mul(LOOKS_PER_COUNT) {
-                let Some(id) = next.filter(|_| taken.len() + gone.len() < count) else { break };
+            let (mut next, mut taken, mut deleted) = (next_from(group, Some(start)), Vec::new(), Vec::new());
+            for _ in 0..count.saturating_mul(ATTEMPTS_PER_COUNT) {
+                let Some(id) = next.filter(|_| taken.len() + deleted.len() < count) else { break };
                 if reading.entries.get(id).is_none() {
                     group.acknowledge(id);
-                    gone.push(id);
+                    deleted.push(id);
                     claimed.ids.push(id);
                 } else if claim.take(group, consumer, id, now) {
                     taken.push(id);
@@ -195,40 +195,40 @@ pub fn xautoclaim(shard: &mut Shard, call: &mut Call<'_, '_>) {
             reply.bulk(next.unwrap_or_default().text().as_bytes());
             reply.array(taken.len());
             taken.into_iter().for_each(|id| write_claimed(reply, reading.entries, id, ids_only));
-            reply.array(gone.len());
-            gone.into_iter().for_each(|id| reply.bulk(id.text().as_bytes()));
+            reply.array(deleted.len());
+            deleted.into_iter().for_each(|id| reply.bulk(id.text().as_bytes()));
         });
     });
-    tell(shard, call, found, &claim, &claimed, false);
+    propagate(shard, call, found, &claim, &claimed, false);
 }
 
-/// Says what was done, if it was anything.
-fn tell(shard: &mut Shard, call: &Call<'_, '_>, found: FoundStream, claim: &Claim, claimed: &Claimed, has_moved: bool) {
-    if !(has_moved || claimed.is_new || !claimed.ids.is_empty()) {
+/// Records and propagates the changes, if there are any.
+fn propagate(shard: &mut Shard, call: &Call<'_, '_>, found: FoundStream, claim: &Claim, claimed: &Claimed, last_id_changed: bool) {
+    if !(last_id_changed || claimed.is_new_consumer || !claimed.ids.is_empty()) {
         return;
     }
     let (key, name, consumer) = (call.key.bytes, call.args.get(2), call.args.get(3));
-    if claimed.is_new {
+    if claimed.is_new_consumer {
         shard.touch_key(call.db, key, Fate::Joined);
     }
     let (last, read) = shard.stream(found).group(name).map(|group| (group.last, group.read)).unwrap_or_default();
     let (last, read) = (last.text(), read.map_or(Digits::of_i64(-1), Digits::of_u64));
     let ids: Vec<_> = claimed.ids.iter().map(|id| id.text()).collect();
     let (at_ms, count) = (Digits::of_u64(claim.at_ms), claim.count.map(|count| Digits::of_u64(count.into())));
-    let mut words: Vec<&[u8]> = vec![b"XCLAIM", key, name, consumer, b"0"];
-    words.extend(ids.iter().map(|id| id.as_bytes()));
-    words.extend([b"TIME", at_ms.as_bytes()]);
+    let mut xclaim: Vec<&[u8]> = vec![b"XCLAIM", key, name, consumer, b"0"];
+    xclaim.extend(ids.iter().map(|id| id.as_bytes()));
+    xclaim.extend([b"TIME", at_ms.as_bytes()]);
     if let Some(count) = &count {
-        words.extend([b"RETRYCOUNT", count.as_bytes()]);
+        xclaim.extend([b"RETRYCOUNT", count.as_bytes()]);
     }
-    words.extend(claim.forces.then_some(&b"FORCE"[..]));
-    words.extend(claim.ids_only.then_some(&b"JUSTID"[..]));
+    xclaim.extend(claim.force.then_some(&b"FORCE"[..]));
+    xclaim.extend(claim.ids_only.then_some(&b"JUSTID"[..]));
     let mut commands: Vec<&[&[u8]]> = Vec::new();
     let new: [&[u8]; 5] = [b"XGROUP", b"CREATECONSUMER", key, name, consumer];
-    let moved: [&[u8]; 7] = [b"XGROUP", b"SETID", key, name, last.as_bytes(), b"ENTRIESREAD", read.as_bytes()];
-    commands.extend(claimed.is_new.then_some(&new[..]));
-    commands.extend(has_moved.then_some(&moved[..]));
-    commands.extend((!claimed.ids.is_empty()).then_some(&words[..]));
+    let setid: [&[u8]; 7] = [b"XGROUP", b"SETID", key, name, last.as_bytes(), b"ENTRIESREAD", read.as_bytes()];
+    commands.extend(claimed.is_new_consumer.then_some(&new[..]));
+    commands.extend(last_id_changed.then_some(&setid[..]));
+    commands.extend((!claimed.ids.is_empty()).then_some(&xclaim[..]));
     shard.note_stream_kept(call.db, &call.key, found, call.now);
     shard.retell(&commands);
 }

@@ -1,6 +1,6 @@
-//! Commands on groups of consumers: they come and go, and entries are acknowledged.
+//! Consumer group commands: `XGROUP`, `XACK` and `XPENDING`.
 
-use super::{end_at, id_at, ids_from, refuse_group, refuse_subcommand, start_at};
+use super::{end_at, id_at, ids_from, reply_no_group, reply_subcommand_error, start_at};
 use crate::collection::WrongKind;
 use crate::collection::stream::{EntryId, FoundStream, Group, Stream};
 use crate::command::{Call, errors};
@@ -9,10 +9,10 @@ use crate::wire::Reply;
 
 /// `XGROUP CREATE key group id | $ [MKSTREAM] [ENTRIESREAD entries-read]`
 pub fn xgroup_create(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some((makes, read)) = group_options(call, true) else { return };
+    let Some((mkstream, read)) = group_options(call, true) else { return };
     let key = call.key_at(shard, 2);
     let found = match shard.find_stream(call.db, &key, call.now) {
-        Ok(None) if !makes => return refuse_key(call),
+        Ok(None) if !mkstream => return reply_key_required(call),
         Ok(found) => found,
         Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
     };
@@ -34,13 +34,13 @@ pub fn xgroup_create(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.ok();
 }
 
-/// Whether a stream is to be made, and how many entries the group has read; answers the error and gives `None` if one is wrong.
+/// Parses `MKSTREAM` and `ENTRIESREAD`. Replies with an error and returns `None` if an option is invalid.
 fn group_options(call: &mut Call<'_, '_>, creates: bool) -> Option<(bool, Option<u64>)> {
-    let (mut makes, mut read) = (false, None);
+    let (mut mkstream, mut read) = (false, None);
     let mut index = 5;
     while index < call.args.len() {
         if creates && call.arg_is(index, "MKSTREAM") {
-            makes = true;
+            mkstream = true;
             index += 1;
         } else if index + 1 < call.args.len() && call.arg_is(index, "ENTRIESREAD") {
             let number = call.integer_at(index + 1)?;
@@ -51,31 +51,32 @@ fn group_options(call: &mut Call<'_, '_>, creates: bool) -> Option<(bool, Option
             read = u64::try_from(number).ok();
             index += 2;
         } else {
-            refuse_subcommand(call.args, &mut call.reply);
+            reply_subcommand_error(call.args, &mut call.reply);
             return None;
         }
     }
     if call.args.len() > if creates { 8 } else { 7 } {
-        refuse_subcommand(call.args, &mut call.reply);
+        reply_subcommand_error(call.args, &mut call.reply);
         return None;
     }
-    Some((makes, read))
+    Some((mkstream, read))
 }
 
-fn refuse_key(call: &mut Call<'_, '_>) {
+fn reply_key_required(call: &mut Call<'_, '_>) {
     call.reply.error(
         "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option to create an \
          empty stream automatically.",
     );
 }
 
-/// The stream at argument 2, with the group at argument 3 if it must be there; answers the error and gives `None` if it is not.
+/// Finds the stream at argument 2. If `must_exist`, it must have the group at argument 3. Replies with an error and returns `None` on
+/// failure.
 fn find_group(shard: &Shard, call: &mut Call<'_, '_>, must_exist: bool) -> Option<FoundStream> {
     let (key, name) = (call.key_at(shard, 2), call.args.get(3));
     match shard.find_stream(call.db, &key, call.now) {
         Ok(Some(found)) if !must_exist || shard.stream(found).group(name).is_some() => return Some(found),
-        Ok(Some(_)) => refuse_group(&mut call.reply, &[b"consumer group '", name, b"' for key name '", key.bytes, b"'"]),
-        Ok(None) => refuse_key(call),
+        Ok(Some(_)) => reply_no_group(&mut call.reply, &[b"consumer group '", name, b"' for key name '", key.bytes, b"'"]),
+        Ok(None) => reply_key_required(call),
         Err(WrongKind) => call.reply.error(errors::WRONG_TYPE),
     }
     None
@@ -104,10 +105,10 @@ pub fn xgroup_setid(shard: &mut Shard, call: &mut Call<'_, '_>) {
 pub fn xgroup_destroy(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(found) = find_group(shard, call, false) else { return };
     let (key, name) = (call.key_at(shard, 2), call.args.get(3));
-    let gone = shard.edit_stream(call.db, &key, found, |stream| stream.remove_group(name));
-    call.reply.integer(i64::from(gone.is_some()));
-    if let Some(gone) = gone {
-        shard.doom_stream_part(gone);
+    let removed = shard.edit_stream(call.db, &key, found, |stream| stream.remove_group(name));
+    call.reply.integer(i64::from(removed.is_some()));
+    if let Some(removed) = removed {
+        shard.doom_stream_part(removed);
         shard.note_stream_kept(call.db, &key, found, call.now);
     }
 }
@@ -167,11 +168,11 @@ pub fn xpending(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if len != 3 && !(6..=9).contains(&len) {
         return call.reply.error(errors::SYNTAX);
     }
-    let wanted = if len == 3 {
+    let filter = if len == 3 {
         None
     } else {
-        match Wanted::parse(call) {
-            Some(wanted) => Some(wanted),
+        match PendingFilter::parse(call) {
+            Some(filter) => Some(filter),
             None => return,
         }
     };
@@ -181,26 +182,26 @@ pub fn xpending(shard: &mut Shard, call: &mut Call<'_, '_>) {
         Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
     };
     let Some(group) = group else {
-        return refuse_group(&mut call.reply, &[b"key '", key.bytes, b"' or consumer group '", name, b"'"]);
+        return reply_no_group(&mut call.reply, &[b"key '", key.bytes, b"' or consumer group '", name, b"'"]);
     };
-    match wanted {
+    match filter {
         None => write_summary(call, group),
-        Some(wanted) => write_pending(call, group, &wanted),
+        Some(filter) => write_pending(call, group, &filter),
     }
 }
 
-/// Which pending entries are asked for.
-struct Wanted {
+/// The filter of the extended form of `XPENDING`.
+struct PendingFilter {
     idle_ms_min: i64,
     from: EntryId,
     to: EntryId,
     count: usize,
-    /// The argument that names the consumer, if one is meant.
+    /// The argument index of the consumer name, if there is one.
     consumer: Option<usize>,
 }
 
-impl Wanted {
-    fn parse(call: &mut Call<'_, '_>) -> Option<Wanted> {
+impl PendingFilter {
+    fn parse(call: &mut Call<'_, '_>) -> Option<PendingFilter> {
         let (mut start, mut idle_ms_min) = (3, 0);
         if call.arg_is(3, "IDLE") {
             idle_ms_min = call.integer_at(4)?;
@@ -212,11 +213,11 @@ impl Wanted {
         }
         let count = usize::try_from(call.integer_at(start + 2)?).unwrap_or(0);
         let (from, to) = (start_at(call, start)?, end_at(call, start + 1)?);
-        Some(Wanted { idle_ms_min, from, to, count, consumer: Some(start + 3).filter(|index| *index < call.args.len()) })
+        Some(PendingFilter { idle_ms_min, from, to, count, consumer: Some(start + 3).filter(|index| *index < call.args.len()) })
     }
 }
 
-/// How much is pending, between which identifiers, and how much of each consumer.
+/// Replies with the number of pending entries, their lowest and highest IDs, and the count per consumer.
 fn write_summary(call: &mut Call<'_, '_>, group: &Group) {
     let reply = &mut call.reply;
     reply.array(4);
@@ -238,27 +239,27 @@ fn write_summary(call: &mut Call<'_, '_>, group: &Group) {
     }
 }
 
-fn write_pending(call: &mut Call<'_, '_>, group: &Group, wanted: &Wanted) {
-    let mut own = None;
-    if let Some(index) = wanted.consumer {
+fn write_pending(call: &mut Call<'_, '_>, group: &Group, filter: &PendingFilter) {
+    let mut only_consumer = None;
+    if let Some(index) = filter.consumer {
         match group.find(call.args.get(index)) {
-            Some(consumer) => own = Some(group.consumer(consumer)),
+            Some(consumer) => only_consumer = Some(group.consumer(consumer)),
             None => return call.reply.array(0),
         }
     }
     let now = call.now;
-    let all: Box<dyn Iterator<Item = EntryId>> = match own {
-        Some(consumer) => Box::new(consumer.pending_from(wanted.from)),
-        None => Box::new(group.pending_from(wanted.from).map(|(entry, _)| entry)),
+    let all: Box<dyn Iterator<Item = EntryId>> = match only_consumer {
+        Some(consumer) => Box::new(consumer.pending_from(filter.from)),
+        None => Box::new(group.pending_from(filter.from).map(|(entry, _)| entry)),
     };
-    let due = all
-        .take_while(|entry| *entry <= wanted.to)
+    let matching = all
+        .take_while(|entry| *entry <= filter.to)
         .filter_map(|entry| Some((entry, group.pending(entry)?)))
         .map(|(entry, pending)| (entry, pending, now as i64 - pending.at_ms as i64))
-        .filter(|(_, _, idle_ms)| wanted.idle_ms_min == 0 || *idle_ms >= wanted.idle_ms_min);
+        .filter(|(_, _, idle_ms)| filter.idle_ms_min == 0 || *idle_ms >= filter.idle_ms_min);
     call.reply.counted(Reply::array, |reply| {
         let mut written = 0;
-        for (entry, pending, idle_ms) in due.take(wanted.count) {
+        for (entry, pending, idle_ms) in matching.take(filter.count) {
             reply.array(4);
             reply.bulk(entry.text().as_bytes());
             reply.bulk(group.consumer(pending.consumer).name());

@@ -1,13 +1,13 @@
-//! `XINFO`: what a stream, its groups and their consumers look like from outside.
+//! `XINFO`: introspection of streams, consumer groups and consumers.
 
-use super::{refuse_group, refuse_subcommand, write_entry, write_range};
+use super::{reply_no_group, reply_subcommand_error, write_entry, write_range};
 use crate::collection::WrongKind;
 use crate::collection::stream::{EntryId, Group, Stream, Toward};
 use crate::command::{Call, errors};
 use crate::shard::Shard;
 use crate::wire::Reply;
 
-/// The stream at argument 2; answers the error and gives `None` if there is none.
+/// Looks up the stream at argument 2. Replies with an error and returns `None` if it is missing or has another type.
 fn read<'s>(shard: &'s mut Shard, call: &mut Call<'_, '_>) -> Option<&'s Stream> {
     let key = call.key_at(shard, 2);
     match shard.read_stream(call.db, &key, call.now) {
@@ -18,29 +18,29 @@ fn read<'s>(shard: &'s mut Shard, call: &mut Call<'_, '_>) -> Option<&'s Stream>
     None
 }
 
-/// Entries and pending ones that `FULL` shows of each, if it is not said.
-const SHOWN_USUALLY: usize = 10;
+/// The default `COUNT` of `FULL`, which limits the entries and each pending list.
+const DEFAULT_COUNT: usize = 10;
 
 /// `XINFO STREAM key [FULL [COUNT count]]`
 pub fn xinfo_stream(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(stream) = read(shard, call) else { return };
-    let mut shown = None;
+    let mut full_count = None;
     if call.args.len() > 3 {
-        let is_counted = call.args.len() == 6 && call.arg_is(4, "COUNT");
-        if !call.arg_is(3, "FULL") || !(is_counted || call.args.len() == 4) {
-            return refuse_subcommand(call.args, &mut call.reply);
+        let has_count = call.args.len() == 6 && call.arg_is(4, "COUNT");
+        if !call.arg_is(3, "FULL") || !(has_count || call.args.len() == 4) {
+            return reply_subcommand_error(call.args, &mut call.reply);
         }
-        shown = Some(SHOWN_USUALLY);
-        if is_counted {
+        full_count = Some(DEFAULT_COUNT);
+        if has_count {
             let Some(count) = call.integer_at(5) else { return };
-            shown = usize::try_from(count).map(|count| if count == 0 { usize::MAX } else { count }).ok().or(shown);
+            full_count = usize::try_from(count).map(|count| if count == 0 { usize::MAX } else { count }).ok().or(full_count);
         }
     }
     let (reply, entries) = (&mut call.reply, stream.entries());
-    reply.map(if shown.is_some() { 9 } else { 10 });
+    reply.map(if full_count.is_some() { 9 } else { 10 });
     reply.bulk(b"length");
     reply.integer(entries.len() as i64);
-    // There is no tree: a row of nodes, and what it hangs on.
+    // There is no radix tree. Report the number of nodes, plus one for the root.
     reply.bulk(b"radix-tree-keys");
     reply.integer(entries.nodes() as i64);
     reply.bulk(b"radix-tree-nodes");
@@ -50,17 +50,17 @@ pub fn xinfo_stream(shard: &mut Shard, call: &mut Call<'_, '_>) {
     reply.bulk(b"entries-added");
     reply.integer(stream.added() as i64);
     write_id(reply, "recorded-first-entry-id", entries.first().map_or(EntryId::MIN, |entry| entry.id));
-    if let Some(count) = shown {
+    if let Some(count) = full_count {
         reply.bulk(b"entries");
         write_range(reply, entries, (EntryId::MIN, EntryId::MAX), Toward::Newer, count);
         reply.bulk(b"groups");
         reply.array(stream.groups().len());
-        return stream.groups().for_each(|(name, group)| write_whole_group(reply, stream, name, group, count));
+        return stream.groups().for_each(|(name, group)| write_full_group(reply, stream, name, group, count));
     }
     reply.bulk(b"groups");
     reply.integer(stream.groups().len() as i64);
-    for (what, entry) in [("first-entry", entries.first()), ("last-entry", entries.last_id().and_then(|id| entries.get(id)))] {
-        reply.bulk(what.as_bytes());
+    for (label, entry) in [("first-entry", entries.first()), ("last-entry", entries.last_id().and_then(|id| entries.get(id)))] {
+        reply.bulk(label.as_bytes());
         match entry {
             Some(entry) => write_entry(reply, &entry),
             None => reply.null(),
@@ -68,31 +68,31 @@ pub fn xinfo_stream(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-fn write_id(reply: &mut Reply<'_>, what: &str, id: EntryId) {
-    reply.bulk(what.as_bytes());
+fn write_id(reply: &mut Reply<'_>, label: &str, id: EntryId) {
+    reply.bulk(label.as_bytes());
     reply.bulk(id.text().as_bytes());
 }
 
-/// A number, or null where it is not known.
-fn write_known(reply: &mut Reply<'_>, what: &str, number: Option<i64>) {
-    reply.bulk(what.as_bytes());
+/// Writes a named integer, or null if it is unknown.
+fn write_optional(reply: &mut Reply<'_>, label: &str, number: Option<i64>) {
+    reply.bulk(label.as_bytes());
     match number {
         Some(number) => reply.integer(number),
         None => reply.null(),
     }
 }
 
-fn write_number(reply: &mut Reply<'_>, what: &str, number: i64) {
-    write_known(reply, what, Some(number));
+fn write_number(reply: &mut Reply<'_>, label: &str, number: i64) {
+    write_optional(reply, label, Some(number));
 }
 
-fn write_whole_group(reply: &mut Reply<'_>, stream: &Stream, name: &[u8], group: &Group, count: usize) {
+fn write_full_group(reply: &mut Reply<'_>, stream: &Stream, name: &[u8], group: &Group, count: usize) {
     reply.map(7);
     reply.bulk(b"name");
     reply.bulk(name);
     write_id(reply, "last-delivered-id", group.last);
-    write_known(reply, "entries-read", group.read.map(|read| read as i64));
-    write_known(reply, "lag", stream.reading().lag(group));
+    write_optional(reply, "entries-read", group.read.map(|read| read as i64));
+    write_optional(reply, "lag", stream.reading().lag(group));
     write_number(reply, "pel-count", group.pending_len() as i64);
     reply.bulk(b"pending");
     reply.array(group.pending_len().min(count));
@@ -135,8 +135,8 @@ pub fn xinfo_groups(shard: &mut Shard, call: &mut Call<'_, '_>) {
         write_number(reply, "consumers", group.consumers().len() as i64);
         write_number(reply, "pending", group.pending_len() as i64);
         write_id(reply, "last-delivered-id", group.last);
-        write_known(reply, "entries-read", group.read.map(|read| read as i64));
-        write_known(reply, "lag", stream.reading().lag(group));
+        write_optional(reply, "entries-read", group.read.map(|read| read as i64));
+        write_optional(reply, "lag", stream.reading().lag(group));
     }
 }
 
@@ -145,7 +145,7 @@ pub fn xinfo_consumers(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let (key, name, now) = (call.args.get(2), call.args.get(3), call.now as i64);
     let Some(stream) = read(shard, call) else { return };
     let Some(group) = stream.group(name) else {
-        return refuse_group(&mut call.reply, &[b"consumer group '", name, b"' for key name '", key, b"'"]);
+        return reply_no_group(&mut call.reply, &[b"consumer group '", name, b"' for key name '", key, b"'"]);
     };
     let reply = &mut call.reply;
     reply.array(group.consumers().len());

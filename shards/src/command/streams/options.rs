@@ -1,64 +1,64 @@
-//! What stands between the key and the identifier of an `XADD`, and behind the key of an `XTRIM`.
+//! Option parsing for `XADD` and `XTRIM`.
 
 use super::delete::RefPolicy;
 use super::{INVALID_ID, Keep, Trim};
 use crate::collection::stream::{EntryId, NodeLimits};
 use crate::command::{Call, errors};
 
-/// See the head of this file.
+/// The parsed options of `XADD` or `XTRIM`.
 pub(super) struct AddOptions {
-    /// Nothing is to happen if there is no stream.
+    /// `NOMKSTREAM`: do nothing if the stream is missing.
     pub(super) must_exist: bool,
     pub(super) trim: Option<Trim>,
     pub(super) policy: Option<RefPolicy>,
-    pub(super) id: IdWanted,
-    /// Where the identifier is.
+    pub(super) id: IdSpec,
+    /// The argument index of the ID.
     pub(super) end: usize,
 }
 
-/// Which identifier an entry is to have.
+/// The ID argument of `XADD`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum IdWanted {
-    /// The next there is now.
+pub(super) enum IdSpec {
+    /// `*`: generate the whole ID.
     Any,
-    /// The next of this millisecond.
+    /// `<ms>-*`: generate the sequence number.
     Of(u64),
     Given(EntryId),
 }
 
-impl IdWanted {
-    /// The identifier behind `last`; `None` if what is wanted is not behind it.
+impl IdSpec {
+    /// The ID for the new entry, or `None` if it would not be greater than `last`.
     #[inline]
     pub(super) fn choose(self, last: EntryId, now: u64) -> Option<EntryId> {
         let id = match self {
-            IdWanted::Any if now > last.ms => EntryId { ms: now, seq: 0 },
-            IdWanted::Any => last.next()?,
-            IdWanted::Of(ms) if ms == last.ms => EntryId { ms, seq: last.seq.checked_add(1)? },
-            IdWanted::Of(ms) => EntryId { ms, seq: 0 },
-            IdWanted::Given(id) => id,
+            IdSpec::Any if now > last.ms => EntryId { ms: now, seq: 0 },
+            IdSpec::Any => last.next()?,
+            IdSpec::Of(ms) if ms == last.ms => EntryId { ms, seq: last.seq.checked_add(1)? },
+            IdSpec::Of(ms) => EntryId { ms, seq: 0 },
+            IdSpec::Given(id) => id,
         };
         (id > last).then_some(id)
     }
 }
 
-/// A rough trim removes no more full nodes at once, unless it is told to.
+/// Without `LIMIT`, an approximate trim removes at most this many full nodes.
 const NODES_MAX: usize = 100;
-/// Nor more entries than that, or than that where nodes have no limit. As in Redis.
+/// The cap on that default, in entries. The next constant is the default if nodes have no entry limit. Both match Redis.
 const REMOVED_MAX: usize = 1_000_000;
-const REMOVED_MAX_USUAL: usize = 10_000;
+const REMOVED_MAX_DEFAULT: usize = 10_000;
 
 impl AddOptions {
-    /// Answers the error and gives `None` if something is wrong. `adds` for an `XADD`; else there is a trim.
+    /// Replies with an error and returns `None` if an option is invalid. `adds` is set for `XADD`; otherwise a trim option is required.
     #[inline]
     pub(super) fn parse(call: &mut Call<'_, '_>, adds: bool, nodes: NodeLimits) -> Option<AddOptions> {
         if adds && call.args.get(2) == b"*" {
-            return Some(AddOptions { must_exist: false, trim: None, policy: None, id: IdWanted::Any, end: 2 });
+            return Some(AddOptions { must_exist: false, trim: None, policy: None, id: IdSpec::Any, end: 2 });
         }
         AddOptions::parse_all(call, adds, nodes)
     }
 
     fn parse_all(call: &mut Call<'_, '_>, adds: bool, nodes: NodeLimits) -> Option<AddOptions> {
-        let mut options = AddOptions { must_exist: false, trim: None, policy: None, id: IdWanted::Any, end: call.args.len() };
+        let mut options = AddOptions { must_exist: false, trim: None, policy: None, id: IdSpec::Any, end: call.args.len() };
         let mut limit = None;
         let mut index = 2;
         while index < call.args.len() {
@@ -91,7 +91,7 @@ impl AddOptions {
             {
                 options.policy = Some(policy);
             } else if adds {
-                options.id = wanted_at(call, index)?;
+                options.id = id_spec_at(call, index)?;
                 options.end = index;
                 break;
             } else {
@@ -103,9 +103,9 @@ impl AddOptions {
         options.limit(call, adds, limit, nodes)
     }
 
-    /// How much a trim may do.
+    /// Validates `LIMIT` and sets the maximum number of entries that the trim may remove.
     fn limit(mut self, call: &mut Call<'_, '_>, adds: bool, limit: Option<usize>, nodes: NodeLimits) -> Option<AddOptions> {
-        let refusal = match (&mut self.trim, limit) {
+        let error = match (&mut self.trim, limit) {
             (None, Some(1..)) => "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
             (None, _) if !adds => "ERR syntax error, XTRIM must be called with a trimming strategy",
             (None, Some(0)) => "ERR syntax error, LIMIT cannot be used without the special ~ option",
@@ -114,24 +114,24 @@ impl AddOptions {
                 trim.most = match limit {
                     Some(0) => usize::MAX,
                     Some(limit) => limit,
-                    None if nodes.entries == 0 => REMOVED_MAX_USUAL,
+                    None if nodes.entries == 0 => REMOVED_MAX_DEFAULT,
                     None => nodes.entries.saturating_mul(NODES_MAX).min(REMOVED_MAX),
                 };
                 return Some(self);
             }
             _ => return Some(self),
         };
-        call.reply.error(refusal);
+        call.reply.error(error);
         None
     }
 }
 
-/// An identifier, or the beginning of one.
-fn wanted_at(call: &mut Call<'_, '_>, index: usize) -> Option<IdWanted> {
+/// Parses an explicit ID or `<ms>-*`.
+fn id_spec_at(call: &mut Call<'_, '_>, index: usize) -> Option<IdSpec> {
     let arg = call.args.get(index);
-    let wanted = EntryId::parse(arg, 0).map(IdWanted::Given).or_else(|| EntryId::parse_open(arg).map(IdWanted::Of));
-    if wanted.is_none() {
+    let spec = EntryId::parse(arg, 0).map(IdSpec::Given).or_else(|| EntryId::parse_open(arg).map(IdSpec::Of));
+    if spec.is_none() {
         call.reply.error(INVALID_ID);
     }
-    wanted
+    spec
 }

@@ -1,9 +1,9 @@
-//! `XREAD` and `XREADGROUP`: what is behind the entries that a reader knows, or a group was given.
+//! `XREAD` and `XREADGROUP`, which read the entries after a given ID or after a group's last delivered ID.
 //!
-//! Both answer at once. Where they could wait, they answer null: who lets clients wait runs them again when something has come,
-//! with the arguments that [`pinned`] gives.
+//! Both return immediately, with null where they would block. The caller blocks the client and reruns the command when entries arrive, with
+//! the arguments from [`pinned`].
 
-use super::{INVALID_ID, refuse_group, write_entry, write_parts, write_range};
+use super::{INVALID_ID, reply_no_group, write_entry, write_id_and_fields, write_range};
 use crate::collection::WrongKind;
 use crate::collection::stream::{ConsumerId, Entry, EntryId, Group, Pending, Reading, Toward};
 use crate::command::{Call, errors};
@@ -15,16 +15,16 @@ use crate::wire::{Args, Proto, Reply};
 use std::borrow::Cow;
 use std::ops::{ControlFlow, Range};
 
-/// Where the keys of an `XREAD` or `XREADGROUP` are among its arguments; as many identifiers follow them. None if not as many do.
+/// The argument range of the keys of an `XREAD` or `XREADGROUP`. Empty unless the keys are followed by the same number of IDs.
 pub(crate) fn keys_at(args: Args<'_>) -> Range<usize> {
     let mut index = 1;
     while index < args.len() {
-        let is = |word: &str| args.get(index).eq_ignore_ascii_case(word.as_bytes());
+        let is = |keyword: &str| args.get(index).eq_ignore_ascii_case(keyword.as_bytes());
         index += match () {
             () if is("STREAMS") => {
                 let from = index + 1;
-                let words = args.len() - from;
-                return if words.is_multiple_of(2) { from..from + words / 2 } else { 0..0 };
+                let arg_count = args.len() - from;
+                return if arg_count.is_multiple_of(2) { from..from + arg_count / 2 } else { 0..0 };
             }
             () if is("GROUP") => 3,
             () if is("COUNT") || is("BLOCK") || is("CLAIM") => 2,
@@ -34,11 +34,11 @@ pub(crate) fn keys_at(args: Args<'_>) -> Range<usize> {
     0..0
 }
 
-/// Whether time alone may bring something for a request that waits: it wants what others leave unacknowledged for long.
+/// Whether the request is an `XREADGROUP` with `CLAIM`, which can unblock without any write as pending entries become idle.
 pub fn claims(args: Args<'_>) -> bool {
     let mut index = 1;
     while index < args.len() {
-        let is = |word: &str| args.get(index).eq_ignore_ascii_case(word.as_bytes());
+        let is = |keyword: &str| args.get(index).eq_ignore_ascii_case(keyword.as_bytes());
         index += match () {
             () if is("CLAIM") => return args.get(0).eq_ignore_ascii_case(b"XREADGROUP"),
             () if is("STREAMS") => return false,
@@ -50,41 +50,40 @@ pub fn claims(args: Args<'_>) -> bool {
     false
 }
 
-/// Whether a request asks for what comes from now on: then it is not to be run again before it is [`pinned`].
+/// Whether the request is an `XREAD` with the ID `$`. It must be [`pinned`] before it is rerun.
 pub fn floats(args: Args<'_>) -> bool {
     let keys = keys_at(args);
     args.get(0).eq_ignore_ascii_case(b"XREAD") && (keys.end..keys.end + keys.len()).any(|index| args.get(index) == b"$")
 }
 
-/// The words of an `XREAD` up to the first stream whose identifier will be refused; `None` if all are sound. What stands behind it is not
-/// looked at, not even by cores that have nothing in front of it.
+/// Truncates an `XREAD` after the first stream with an invalid ID, so that no shard looks up a later stream. `None` if all IDs are valid.
 pub fn cut_at_refused(args: Args<'_>) -> Option<Vec<&[u8]>> {
     if !args.get(0).eq_ignore_ascii_case(b"XREAD") {
         return None;
     }
     let keys = keys_at(args);
-    let is_refused = |index: &usize| {
+    let is_invalid = |index: &usize| {
         let id = args.get(index + keys.len());
         !matches!(id, b"$" | b"+") && EntryId::parse(id, 0).is_none()
     };
-    let last = keys.clone().find(is_refused)?;
+    let last = keys.clone().find(is_invalid)?;
     Some((0..=last).chain(keys.end..=last + keys.len()).map(|index| args.get(index)).collect())
 }
 
-/// The arguments of an `XREAD`, with `$` replaced by the identifiers that it means now: so that it can wait, and be run again, for what
-/// comes from now on. The keys must be this shard's.
+/// The arguments of an `XREAD` with each `$` replaced by the stream's current last ID, so that a rerun after blocking sees the new entries.
+/// The keys must belong to this shard.
 pub fn pinned<'a>(shard: &Shard, db: Db, args: Args<'a>, now: u64) -> Vec<Cow<'a, [u8]>> {
     let keys = keys_at(args);
-    let mut words: Vec<Cow<'_, [u8]>> = args.iter_from(0).map(Cow::Borrowed).collect();
+    let mut pinned_args: Vec<Cow<'_, [u8]>> = args.iter_from(0).map(Cow::Borrowed).collect();
     for index in keys.clone() {
         let id = index + keys.len();
         if args.get(id) == b"$" {
             let found = shard.find_stream(db, &shard.key(args.get(index)), now).ok().flatten();
             let last = found.map_or(EntryId::MIN, |found| shard.stream(found).last());
-            words[id] = Cow::Owned(last.text().as_bytes().to_vec());
+            pinned_args[id] = Cow::Owned(last.text().as_bytes().to_vec());
         }
     }
-    words
+    pinned_args
 }
 
 /// The consumer group that an `XREADGROUP` names.
@@ -109,43 +108,43 @@ pub fn first_rejected(args: Args<'_>, has_group: impl Fn(&[u8]) -> bool) -> Opti
     Some((key, args.iter_from(0).take(keys.start).chain([key, id]).collect()))
 }
 
-/// What a reader asks for.
-struct Asked {
-    /// No more entries of each stream.
+/// The parsed options of `XREAD` or `XREADGROUP`.
+struct ReadOptions {
+    /// The maximum number of entries per stream.
     count: usize,
-    /// Where the names of the group and of the consumer are.
+    /// The argument index of the group name, which the consumer name follows.
     group: Option<usize>,
-    /// What is given needs no acknowledgement.
-    needs_no_ack: bool,
-    /// What others were given so many milliseconds ago, and have not acknowledged, is wanted too.
+    /// `NOACK`: delivered entries do not become pending.
+    no_ack: bool,
+    /// `CLAIM`: also deliver pending entries that have been idle for this many milliseconds.
     claims_after_ms: Option<u64>,
     keys: Range<usize>,
 }
 
-/// From where on a stream is read.
+/// The position at which a read starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum After {
-    /// Behind this entry. For a consumer: of those it was given before.
+    /// After this ID. `XREADGROUP` then reads the consumer's pending entries.
     Entry(EntryId),
-    /// The last one only.
+    /// `+`: only the last entry.
     AllButLast,
-    /// Behind what the group was given.
-    Given,
+    /// `>`: after the group's last delivered ID.
+    LastDelivered,
 }
 
-impl Asked {
-    /// Answers the error and gives `None` if something is wrong.
-    fn parse(call: &mut Call<'_, '_>, by_group: bool) -> Option<Asked> {
-        let mut asked = Asked { count: usize::MAX, group: None, needs_no_ack: false, claims_after_ms: None, keys: 0..0 };
+impl ReadOptions {
+    /// Replies with an error and returns `None` if the request is invalid.
+    fn parse(call: &mut Call<'_, '_>, by_group: bool) -> Option<ReadOptions> {
+        let mut options = ReadOptions { count: usize::MAX, group: None, no_ack: false, claims_after_ms: None, keys: 0..0 };
         let mut index = 1;
-        while index < call.args.len() && asked.keys.start == 0 {
+        while index < call.args.len() && options.keys.start == 0 {
             let more = call.args.len() - 1 - index;
             if more > 0 && call.arg_is(index, "BLOCK") {
                 check_timeout(call, index + 1)?;
                 index += 1;
             } else if more > 0 && call.arg_is(index, "COUNT") {
                 let count = call.integer_at(index + 1)?;
-                asked.count = usize::try_from(count).ok().filter(|count| *count > 0).unwrap_or(usize::MAX);
+                options.count = usize::try_from(count).ok().filter(|count| *count > 0).unwrap_or(usize::MAX);
                 index += 1;
             } else if more > 0 && call.arg_is(index, "CLAIM") {
                 if !by_group {
@@ -157,51 +156,51 @@ impl Asked {
                     call.reply.error("ERR min-idle-time must be a positive integer");
                     return None;
                 };
-                asked.claims_after_ms = Some(ms);
+                options.claims_after_ms = Some(ms);
                 index += 1;
             } else if more > 0 && call.arg_is(index, "STREAMS") {
                 if more % 2 == 1 {
-                    refuse_unbalanced(call, by_group);
+                    reply_unbalanced(call, by_group);
                     return None;
                 }
-                asked.keys = index + 1..index + 1 + more / 2;
+                options.keys = index + 1..index + 1 + more / 2;
             } else if more > 1 && call.arg_is(index, "GROUP") {
                 if !by_group {
                     call.reply.error("ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead.");
                     return None;
                 }
-                asked.group = Some(index + 1);
+                options.group = Some(index + 1);
                 index += 2;
             } else if call.arg_is(index, "NOACK") {
                 if !by_group {
                     call.reply.error("ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead.");
                     return None;
                 }
-                asked.needs_no_ack = true;
+                options.no_ack = true;
             } else {
                 call.reply.error(errors::SYNTAX);
                 return None;
             }
             index += 1;
         }
-        if asked.keys.is_empty() {
+        if options.keys.is_empty() {
             call.reply.error(errors::SYNTAX);
             return None;
         }
-        if by_group && asked.group.is_none() {
+        if by_group && options.group.is_none() {
             call.reply.error("ERR Missing GROUP option for XREADGROUP");
             return None;
         }
-        Some(asked)
+        Some(options)
     }
 
-    /// From where on the stream whose key is argument `index` is read; answers the error and gives `None` if that is not said.
+    /// Parses the ID of the stream whose key is at argument `index`. Replies with an error and returns `None` if it is invalid.
     fn after(&self, call: &mut Call<'_, '_>, index: usize) -> Option<After> {
         let id = call.args.get(index + self.keys.len());
-        let refusal = match (id, self.group) {
+        let error = match (id, self.group) {
             (b"$", None) => return Some(After::Entry(EntryId::MAX)),
             (b"+", None) => return Some(After::AllButLast),
-            (b">", Some(_)) => return Some(After::Given),
+            (b">", Some(_)) => return Some(After::LastDelivered),
             (b"$", Some(_)) => {
                 "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a \
                  proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set."
@@ -212,18 +211,18 @@ impl Asked {
             }
             (b">", None) => "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
             _ => match EntryId::parse(id, 0) {
-                // As in Redis, where this number stands for the sign.
-                Some(EntryId::MAX) if self.group.is_some() => return Some(After::Given),
+                // Redis represents `>` as the maximum ID, so the two are equivalent.
+                Some(EntryId::MAX) if self.group.is_some() => return Some(After::LastDelivered),
                 Some(id) => return Some(After::Entry(id)),
                 None => INVALID_ID,
             },
         };
-        call.reply.error(refusal);
+        call.reply.error(error);
         None
     }
 }
 
-/// How long to wait, in milliseconds; answers the error and gives `None` if that is not said.
+/// Validates a timeout in milliseconds. Replies with an error and returns `None` if it is invalid.
 fn check_timeout(call: &mut Call<'_, '_>, index: usize) -> Option<()> {
     let timeout = call.integer_at_or(index, "ERR timeout is not an integer or out of range")?;
     if timeout < 0 {
@@ -237,43 +236,43 @@ fn check_timeout(call: &mut Call<'_, '_>, index: usize) -> Option<()> {
     Some(())
 }
 
-fn refuse_unbalanced(call: &mut Call<'_, '_>, by_group: bool) {
+fn reply_unbalanced(call: &mut Call<'_, '_>, by_group: bool) {
     let (name, sign) = if by_group { ("xreadgroup", '>') } else { ("xread", '$') };
     call.reply.error(&format!("ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{sign}' must be specified."));
 }
 
 /// `XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]`
 pub fn xread(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(asked) = Asked::parse(call, false) else { return };
-    let mut starts = Vec::with_capacity(asked.keys.len());
-    for index in asked.keys.clone() {
+    let Some(options) = ReadOptions::parse(call, false) else { return };
+    let mut starts = Vec::with_capacity(options.keys.len());
+    for index in options.keys.clone() {
         let found = match shard.look_up_stream(call.db, &call.key_at(shard, index), call.now) {
             Ok(found) => found,
             Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
         };
-        let Some(after) = asked.after(call, index) else { return };
+        let Some(after) = options.after(call, index) else { return };
         let top = found.and_then(|found| shard.stream(found).entries().last_id());
         starts.push(match after {
             After::Entry(id) => id.next().filter(|from| top.is_some_and(|top| *from <= top)),
-            After::AllButLast | After::Given => top,
+            After::AllButLast | After::LastDelivered => top,
         });
     }
     match starts.iter().flatten().count() {
         0 => call.reply.null_array(),
         served => write_head(&mut call.reply, served),
     }
-    for (index, from) in asked.keys.zip(starts) {
+    for (index, from) in options.keys.zip(starts) {
         let key = call.key_at(shard, index);
-        // Every stream counts as looked up once more, as in Redis, which tells twice of one that is missing.
+        // As in Redis, every stream is looked up again, so a missing key is reported twice.
         let stream = shard.read_stream(call.db, &key, call.now).ok().flatten();
         if let (Some(stream), Some(from)) = (stream, from) {
             write_key(&mut call.reply, key.bytes);
-            write_range(&mut call.reply, stream.entries(), (from, EntryId::MAX), Toward::Newer, asked.count);
+            write_range(&mut call.reply, stream.entries(), (from, EntryId::MAX), Toward::Newer, options.count);
         }
     }
 }
 
-/// What is in front of so many streams.
+/// Writes the header of a reply with `streams` streams.
 fn write_head(reply: &mut Reply<'_>, streams: usize) {
     match reply.proto() {
         Proto::Resp2 => reply.array(streams),
@@ -281,7 +280,7 @@ fn write_head(reply: &mut Reply<'_>, streams: usize) {
     }
 }
 
-/// What is in front of the entries of one.
+/// Writes the header that precedes one stream's entries.
 fn write_key(reply: &mut Reply<'_>, key: &[u8]) {
     if reply.proto() == Proto::Resp2 {
         reply.array(2);
@@ -291,25 +290,25 @@ fn write_key(reply: &mut Reply<'_>, key: &[u8]) {
 
 /// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] STREAMS key [key ...] id [id ...]`
 pub fn xreadgroup(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(asked) = Asked::parse(call, true) else { return };
-    let Some(names_at) = asked.group else { return };
+    let Some(options) = ReadOptions::parse(call, true) else { return };
+    let Some(names_at) = options.group else { return };
     let name = call.args.get(names_at);
     let mut found = Vec::new();
-    for index in asked.keys.clone() {
+    for index in options.keys.clone() {
         let key = call.key_at(shard, index);
         match shard.look_up_stream(call.db, &key, call.now) {
             Ok(Some(stream)) if shard.stream(stream).group(name).is_some() => {
-                let Some(after) = asked.after(call, index) else { return };
+                let Some(after) = options.after(call, index) else { return };
                 found.push((index, stream, after));
             }
             Ok(_) => {
                 let parts = [&b"key '"[..], key.bytes, b"' or consumer group '", name, b"' in XREADGROUP with GROUP option"];
-                return refuse_group(&mut call.reply, &parts);
+                return reply_no_group(&mut call.reply, &parts);
             }
             Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
         }
     }
-    let mut told = Told { call: (call.args, names_at), now: call.now, commands: Vec::new() };
+    let mut rewrite = Rewrite { call: (call.args, names_at), now: call.now, commands: Vec::new() };
     let (args, db, now) = (call.args, call.db, call.now);
     let keys: Vec<_> = found.iter().map(|(index, ..)| call.key_at(shard, *index)).collect();
     call.reply.counted(write_head_or_null, |reply| {
@@ -317,8 +316,8 @@ pub fn xreadgroup(shard: &mut Shard, call: &mut Call<'_, '_>) {
         for ((_, stream, after), key) in found.into_iter().zip(keys) {
             let outcome = shard.edit_stream(db, &key, stream, |stream| {
                 stream.edit_group(name, |group, entries| {
-                    let consumer = Turn::begin(group, args.get(names_at + 1), now);
-                    consumer.take(group, entries, after, &asked, reply, key.bytes)
+                    let consumer = ConsumerRead::begin(group, args.get(names_at + 1), now);
+                    consumer.serve(group, entries, after, &options, reply, key.bytes)
                 })
             });
             served += usize::from(outcome.is_served);
@@ -326,73 +325,81 @@ pub fn xreadgroup(shard: &mut Shard, call: &mut Call<'_, '_>) {
                 shard.touch_key(db, key.bytes, Fate::Joined);
             }
             if outcome.is_new || outcome.changed > 0 || !outcome.claimed.is_empty() {
-                told.tell(&asked, key.bytes, after, &outcome);
+                rewrite.record(&options, key.bytes, after, &outcome);
                 shard.note_stream_kept(db, &key, stream, now);
             }
         }
         served
     });
-    told.end(shard);
+    rewrite.propagate(shard);
 }
 
 fn write_head_or_null(reply: &mut Reply<'_>, streams: usize) {
     if streams == 0 { reply.null_array() } else { write_head(reply, streams) }
 }
 
-/// A consumer that is being served.
-struct Turn {
+/// One consumer's read of one stream.
+struct ConsumerRead {
     consumer: ConsumerId,
     is_new: bool,
     now: u64,
 }
 
-/// What came of that.
+/// The result of a [`ConsumerRead`].
 struct Outcome {
     is_new: bool,
     is_served: bool,
-    /// How many pending entries, or entries that the group was given, are others now.
+    /// The number of entries delivered or redelivered, excluding claimed ones.
     changed: usize,
-    /// Those that were taken over before, and those that are not there any more and so not pending either.
+    /// The claimed entries, and the deleted entries that were dropped from the pending list.
     claimed: Vec<EntryId>,
 }
 
-impl Turn {
-    fn begin(group: &mut Group, name: &[u8], now: u64) -> Turn {
+impl ConsumerRead {
+    fn begin(group: &mut Group, name: &[u8], now: u64) -> ConsumerRead {
         let found = group.find(name);
         let consumer = found.unwrap_or_else(|| group.add(name, now));
         group.consumer_mut(consumer).seen_ms = now;
-        Turn { consumer, is_new: found.is_none(), now }
+        ConsumerRead { consumer, is_new: found.is_none(), now }
     }
 
-    fn take(self, group: &mut Group, entries: Reading<'_>, after: After, asked: &Asked, reply: &mut Reply<'_>, key: &[u8]) -> Outcome {
+    fn serve(
+        self,
+        group: &mut Group,
+        entries: Reading<'_>,
+        after: After,
+        options: &ReadOptions,
+        reply: &mut Reply<'_>,
+        key: &[u8],
+    ) -> Outcome {
         if let After::Entry(id) = after {
             write_key(reply, key);
-            let changed = self.repeat(group, entries, id.next().unwrap_or_default(), asked.count, reply);
+            let changed = self.redeliver(group, entries, id.next().unwrap_or_default(), options.count, reply);
             return Outcome { is_new: self.is_new, is_served: true, changed, claimed: Vec::new() };
         }
-        let idle = asked.claims_after_ms.map_or_else(Vec::new, |ms| self.idle_since(group, ms, asked.count));
-        let (there, gone): (Vec<_>, Vec<_>) = idle.into_iter().partition(|(id, _)| entries.entries.get(*id).is_some());
-        for (id, _) in &gone {
+        let idle = options.claims_after_ms.map_or_else(Vec::new, |ms| self.idle_since(group, ms, options.count));
+        let (existing, deleted): (Vec<_>, Vec<_>) = idle.into_iter().partition(|(id, _)| entries.entries.get(*id).is_some());
+        for (id, _) in &deleted {
             group.acknowledge(*id);
         }
-        let claimed = gone.iter().chain(&there).map(|(id, _)| *id).collect();
-        let has_news = there.len() < asked.count && entries.entries.last_id().is_some_and(|top| top > group.last);
-        let is_served = has_news || !there.is_empty();
+        let claimed = deleted.iter().chain(&existing).map(|(id, _)| *id).collect();
+        let has_new_entries = existing.len() < options.count && entries.entries.last_id().is_some_and(|top| top > group.last);
+        let is_served = has_new_entries || !existing.is_empty();
         let mut changed = 0;
         if is_served {
             write_key(reply, key);
             reply.counted(Reply::array, |reply| {
-                there.iter().for_each(|(id, pending)| self.take_over(group, entries, *id, *pending, reply));
-                if has_news {
-                    changed = self.give(group, entries, asked, asked.count - there.len(), reply);
+                existing.iter().for_each(|(id, pending)| self.claim(group, entries, *id, *pending, reply));
+                if has_new_entries {
+                    changed = self.deliver_new(group, entries, options, options.count - existing.len(), reply);
                 }
-                there.len() + changed
+                existing.len() + changed
             });
         }
         Outcome { is_new: self.is_new, is_served, changed, claimed }
     }
 
-    /// Entries that were given to somebody so many milliseconds ago or more, the longest ago first. Looks at all that are pending.
+    /// Up to `count` pending entries that have been idle for at least `ms`, longest idle first. Scans the whole pending list.
     fn idle_since(&self, group: &Group, ms: u64, count: usize) -> Vec<(EntryId, Pending)> {
         let mut idle: Vec<_> = group.pending_from(EntryId::MIN).filter(|(_, pending)| self.idle_ms(pending) >= ms).collect();
         idle.sort_by_key(|(id, pending)| (pending.at_ms, *id));
@@ -404,39 +411,39 @@ impl Turn {
         self.now.saturating_sub(pending.at_ms)
     }
 
-    /// Gives the consumer what somebody has not acknowledged.
-    fn take_over(&self, group: &mut Group, reading: Reading<'_>, id: EntryId, before: Pending, reply: &mut Reply<'_>) {
-        let entry = reading.entries.get(id).expect("it was there a moment ago");
-        write_told(reply, &entry, self.idle_ms(&before), before.count);
+    /// Claims a pending entry for this consumer and writes it to the reply.
+    fn claim(&self, group: &mut Group, reading: Reading<'_>, id: EntryId, before: Pending, reply: &mut Reply<'_>) {
+        let entry = reading.entries.get(id).expect("the caller checked that the entry exists");
+        write_entry_with_delivery_info(reply, &entry, self.idle_ms(&before), before.count);
         group.give(id, Pending { consumer: self.consumer, count: before.count.saturating_add(1), at_ms: self.now });
         group.consumer_mut(self.consumer).active_ms = Some(self.now);
     }
 
-    /// Gives the consumer what nobody of its group was given, no more than `count`. How many entries that were.
-    fn give(&self, group: &mut Group, reading: Reading<'_>, asked: &Asked, count: usize, reply: &mut Reply<'_>) -> usize {
-        let mut given = 0;
+    /// Delivers up to `count` entries that are new to the group. Returns the number delivered.
+    fn deliver_new(&self, group: &mut Group, reading: Reading<'_>, options: &ReadOptions, count: usize, reply: &mut Reply<'_>) -> usize {
+        let mut delivered = 0;
         let from = group.last.next().unwrap_or(EntryId::MAX);
         reading.entries.visit(from, EntryId::MAX, Toward::Newer, &mut |entry| {
             reading.advance(group, entry.id);
-            match asked.claims_after_ms {
+            match options.claims_after_ms {
                 None => write_entry(reply, &entry),
-                Some(_) => write_told(reply, &entry, 0, 0),
+                Some(_) => write_entry_with_delivery_info(reply, &entry, 0, 0),
             }
-            if !asked.needs_no_ack {
+            if !options.no_ack {
                 group.give(entry.id, Pending { consumer: self.consumer, count: 1, at_ms: self.now });
                 group.consumer_mut(self.consumer).active_ms = Some(self.now);
             }
-            given += 1;
-            if given < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            delivered += 1;
+            if delivered < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
-        given
+        delivered
     }
 
-    /// Gives the consumer once more what it has not acknowledged. How many of those there are still.
-    fn repeat(&self, group: &mut Group, reading: Reading<'_>, from: EntryId, count: usize, reply: &mut Reply<'_>) -> usize {
+    /// Redelivers the consumer's pending entries. Returns how many of them still exist.
+    fn redeliver(&self, group: &mut Group, reading: Reading<'_>, from: EntryId, count: usize, reply: &mut Reply<'_>) -> usize {
         let pending: Vec<EntryId> = group.consumer(self.consumer).pending_from(from).take(count).collect();
         reply.array(pending.len());
-        let mut repeated = 0;
+        let mut redelivered = 0;
         for id in pending {
             let Some(entry) = reading.entries.get(id) else {
                 reply.array(2);
@@ -447,61 +454,62 @@ impl Turn {
             write_entry(reply, &entry);
             let before = group.pending(id).map_or(0, |pending| pending.count);
             group.give(id, Pending { consumer: self.consumer, count: before.saturating_add(1), at_ms: self.now });
-            repeated += 1;
+            redelivered += 1;
         }
-        repeated
+        redelivered
     }
 }
 
-/// An entry as who claims is told of it: with how many milliseconds ago it was given before, and how often.
-fn write_told(reply: &mut Reply<'_>, entry: &Entry<'_>, idle_ms: u64, count: u32) {
+/// Writes an entry in the `CLAIM` reply format, with its idle time and previous delivery count.
+fn write_entry_with_delivery_info(reply: &mut Reply<'_>, entry: &Entry<'_>, idle_ms: u64, count: u32) {
     reply.array(4);
-    write_parts(reply, entry);
+    write_id_and_fields(reply, entry);
     reply.integer(idle_ms as i64);
     reply.integer(i64::from(count));
 }
 
-/// What an `XREADGROUP` came to: for each stream the same with what it was given, which never waits.
-struct Told<'a> {
-    /// The arguments, and where the names of the group and of the consumer are.
+/// The commands that propagate an `XREADGROUP`: for each stream, non-blocking commands with the same effect.
+struct Rewrite<'a> {
+    /// The arguments, and the index of the group name, which the consumer name follows.
     call: (Args<'a>, usize),
     now: u64,
     commands: Vec<Vec<Vec<u8>>>,
 }
 
-impl Told<'_> {
-    fn tell(&mut self, asked: &Asked, key: &[u8], after: After, outcome: &Outcome) {
+impl Rewrite<'_> {
+    fn record(&mut self, options: &ReadOptions, key: &[u8], after: After, outcome: &Outcome) {
         let (args, names_at) = self.call;
         let (group, consumer) = (args.get(names_at), args.get(names_at + 1));
-        let count = Digits::of_u64(if after == After::Given { outcome.changed } else { asked.count.min(i64::MAX as usize) } as u64);
+        let count =
+            Digits::of_u64(if after == After::LastDelivered { outcome.changed } else { options.count.min(i64::MAX as usize) } as u64);
         let id = match after {
             After::Entry(id) => id.text().as_bytes().to_vec(),
-            After::Given | After::AllButLast => b">".to_vec(),
+            After::LastDelivered | After::AllButLast => b">".to_vec(),
         };
         if !outcome.claimed.is_empty() {
             let ids: Vec<_> = outcome.claimed.iter().map(|id| id.text()).collect();
             let head = [&b"XCLAIM"[..], key, group, consumer, b"0"];
-            let words = head.into_iter().chain(ids.iter().map(|id| id.as_bytes()));
-            self.commands.push(words.chain([&b"TIME"[..], Digits::of_u64(self.now).as_bytes()]).map(<[u8]>::to_vec).collect());
+            let command = head.into_iter().chain(ids.iter().map(|id| id.as_bytes()));
+            self.commands.push(command.chain([&b"TIME"[..], Digits::of_u64(self.now).as_bytes()]).map(<[u8]>::to_vec).collect());
             if outcome.changed == 0 {
                 return;
             }
         }
-        let words: Vec<&[u8]> = if outcome.changed == 0 {
+        let command: Vec<&[u8]> = if outcome.changed == 0 {
             vec![b"XGROUP", b"CREATECONSUMER", key, group, consumer]
         } else {
             let head = [&b"XREADGROUP"[..], b"GROUP", group, consumer, b"COUNT", count.as_bytes()];
-            let ack: &[&[u8]] = if asked.needs_no_ack { &[b"NOACK"] } else { &[] };
+            let ack: &[&[u8]] = if options.no_ack { &[b"NOACK"] } else { &[] };
             head.iter().chain(ack).chain(&[&b"STREAMS"[..], key, &id]).copied().collect()
         };
-        self.commands.push(words.into_iter().map(<[u8]>::to_vec).collect());
+        self.commands.push(command.into_iter().map(<[u8]>::to_vec).collect());
     }
 
-    fn end(self, shard: &mut Shard) {
+    fn propagate(self, shard: &mut Shard) {
         if self.commands.is_empty() {
             return;
         }
-        let commands: Vec<Vec<&[u8]>> = self.commands.iter().map(|words| words.iter().map(|word| &**word).collect()).collect();
-        shard.retell(&commands.iter().map(|words| &**words).collect::<Vec<_>>());
+        let commands: Vec<Vec<&[u8]>> = self.commands.iter().map(|command| command.iter().map(|arg| &**arg).collect()).collect();
+        shard.retell(&commands.iter().map(|command| &**command).collect::<Vec<_>>());
     }
 }

@@ -1,4 +1,4 @@
-//! The table: commands on the bits of a string.
+//! Command table: bitmaps.
 
 use crate::command::bits;
 use crate::command::spec::Handler::Shard;

@@ -1,4 +1,4 @@
-//! The table: commands that cluster clients send.
+//! Command table: cluster commands.
 
 use crate::command::spec::Handler::{Container, Engine};
 use crate::command::spec::{Category, Command, Flags};

@@ -1,4 +1,4 @@
-//! The table: commands on the connection they come through.
+//! Command table: connection management.
 
 use crate::command::spec::Handler::{Container, Engine};
 use crate::command::spec::{Category, Command, Flags};
@@ -54,7 +54,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("index", "Switches to another database or namespace."),
 ];
 
-/// Each works before anybody has logged in, because it is the gateway that asks; secrets are in some.
+/// Gateway subcommands are allowed before authentication, because the gateway sends them. Some contain secrets.
 const FOR_GATEWAY: &[Flags] = &[
     Flags::NOSCRIPT,
     Flags::LOADING,

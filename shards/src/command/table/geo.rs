@@ -1,4 +1,4 @@
-//! The table: commands on places on the earth.
+//! Command table: geospatial indexes.
 
 use crate::command::geo;
 use crate::command::spec::Handler::Shard;

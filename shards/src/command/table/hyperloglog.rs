@@ -1,4 +1,4 @@
-//! The table: commands that count different elements without keeping them.
+//! Command table: HyperLogLog.
 
 use crate::command::hyperloglog;
 use crate::command::spec::Handler::{Engine, Shard};

@@ -1,4 +1,4 @@
-//! The table: commands on keys, whatever they hold.
+//! Command table: generic key commands.
 
 use crate::command::spec::Handler::{Container, Engine, Shard};
 use crate::command::spec::{Category, Command, Flags, KeyAccess, Spread};
@@ -156,7 +156,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::TOUCHES_ARBITRARY_KEYS, Flags::AMPLIFIES])
         .categories(&[Category::Set, Category::Sortedset, Category::List, Category::Dangerous])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .announced(&["STORE"], SORT_PASSED, 2, &[KeyAccess::OW, KeyAccess::Update])
+        .announced(&["STORE"], SORT_SKIPPED_OPTIONS, 2, &[KeyAccess::OW, KeyAccess::Update])
         .spread(Spread::Borrow)
         .says(
             "key [BY by-pattern:pattern] [LIMIT offset count] [GET get-pattern:pattern]... [ASC | DESC] [ALPHA] [STORE \
@@ -215,8 +215,8 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("numlocal numreplicas timeout", "Waits until this client's writes are synced to disk."),
 ];
 
-/// Options of `SORT` whose arguments may look like others.
-const SORT_PASSED: &[(&str, u8)] = &[("LIMIT", 2), ("BY", 1), ("GET", 1)];
+/// The `SORT` options whose values may look like keywords, with the number of values each takes.
+const SORT_SKIPPED_OPTIONS: &[(&str, u8)] = &[("LIMIT", 2), ("BY", 1), ("GET", 1)];
 
 const OBJECT: &[Command] = &[
     Command::new("object|encoding", 3, Shard(object::encoding))

@@ -1,4 +1,4 @@
-//! The table: commands on lists.
+//! Command table: lists.
 
 use crate::command::blocking::Limit;
 use crate::command::lists;

@@ -1,4 +1,4 @@
-//! The table: commands on namespaces as a whole.
+//! Command table: namespace administration.
 
 use crate::command::spec::Handler::{Container, Engine};
 use crate::command::spec::{Command, Flags};

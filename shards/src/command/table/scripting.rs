@@ -1,12 +1,12 @@
-//! The table: scripts.
+//! Command table: scripts and functions.
 
 use crate::command::spec::Handler::{Container, Engine};
 use crate::command::spec::{Category, Command, Flags, KeyAccess};
 
-/// What running a script may be; nothing is known of it before.
-const RUNS: &[Flags] = &[Flags::NOSCRIPT, Flags::SKIP_MONITOR, Flags::MAY_REPLICATE, Flags::NO_MANDATORY_KEYS, Flags::STALE];
-const RUNS_RO: &[Flags] = &[Flags::NOSCRIPT, Flags::SKIP_MONITOR, Flags::NO_MANDATORY_KEYS, Flags::STALE, Flags::READONLY];
-const SAYS: &[Flags] = &[Flags::NOSCRIPT];
+/// The flags of commands that run a script, whose effects are not known in advance.
+const RUN_FLAGS: &[Flags] = &[Flags::NOSCRIPT, Flags::SKIP_MONITOR, Flags::MAY_REPLICATE, Flags::NO_MANDATORY_KEYS, Flags::STALE];
+const RUN_RO_FLAGS: &[Flags] = &[Flags::NOSCRIPT, Flags::SKIP_MONITOR, Flags::NO_MANDATORY_KEYS, Flags::STALE, Flags::READONLY];
+const MANAGE_FLAGS: &[Flags] = &[Flags::NOSCRIPT];
 const RW: &[KeyAccess] = &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update];
 const RO: &[KeyAccess] = &[KeyAccess::RO, KeyAccess::Access];
 
@@ -14,37 +14,37 @@ const RO: &[KeyAccess] = &[KeyAccess::RO, KeyAccess::Access];
 pub(super) const COMMANDS: &[Command] = &[
     Command::new("eval", -3, Engine)
         .about("scripting", "2.6.0", "Depends on the script")
-        .flags(RUNS)
+        .flags(RUN_FLAGS)
         .categories(&[Category::Scripting])
         .counted(2, RW)
         .says("script numkeys:integer [key...] [arg...]", "Runs a Lua script atomically."),
     Command::new("eval_ro", -3, Engine)
         .about("scripting", "7.0.0", "Depends on the script")
-        .flags(RUNS_RO)
+        .flags(RUN_RO_FLAGS)
         .categories(&[Category::Scripting])
         .counted(2, RO)
         .says("script numkeys:integer [key...] [arg...]", "Runs a read-only Lua script."),
     Command::new("evalsha", -3, Engine)
         .about("scripting", "2.6.0", "Depends on the script")
-        .flags(RUNS)
+        .flags(RUN_FLAGS)
         .categories(&[Category::Scripting])
         .counted(2, RW)
         .says("sha1 numkeys:integer [key...] [arg...]", "Runs a cached Lua script, identified by its SHA-1."),
     Command::new("evalsha_ro", -3, Engine)
         .about("scripting", "7.0.0", "Depends on the script")
-        .flags(RUNS_RO)
+        .flags(RUN_RO_FLAGS)
         .categories(&[Category::Scripting])
         .counted(2, RO)
         .says("sha1 numkeys:integer [key...] [arg...]", "Runs a cached read-only Lua script, identified by its SHA-1."),
     Command::new("fcall", -3, Engine)
         .about("scripting", "7.0.0", "Depends on the function")
-        .flags(RUNS)
+        .flags(RUN_FLAGS)
         .categories(&[Category::Scripting])
         .counted(2, RW)
         .says("function numkeys:integer [key...] [arg...]", "Calls a library function atomically."),
     Command::new("fcall_ro", -3, Engine)
         .about("scripting", "7.0.0", "Depends on the function")
-        .flags(RUNS_RO)
+        .flags(RUN_RO_FLAGS)
         .categories(&[Category::Scripting])
         .counted(2, RO)
         .says("function numkeys:integer [key...] [arg...]", "Calls a read-only library function."),
@@ -67,7 +67,7 @@ const FUNCTION: &[Command] = &[
         .says("library-name", "Removes a library and its functions."),
     Command::new("function|dump", 2, Engine)
         .about("scripting", "7.0.0", "O(n) in the bytes of all libraries")
-        .flags(SAYS)
+        .flags(MANAGE_FLAGS)
         .categories(&[Category::Scripting])
         .says("", "Serializes all libraries for FUNCTION RESTORE."),
     Command::new("function|flush", -2, Engine)
@@ -89,7 +89,7 @@ const FUNCTION: &[Command] = &[
         .says("", "Aborts a long-running function that has not written anything."),
     Command::new("function|list", -2, Engine)
         .about("scripting", "7.0.0", "O(n) in the functions")
-        .flags(SAYS)
+        .flags(MANAGE_FLAGS)
         .categories(&[Category::Scripting])
         .tips(&["nondeterministic_output_order"])
         .says("[LIBRARYNAME library-name-pattern] [WITHCODE]", "Shows libraries and their functions."),
@@ -116,18 +116,18 @@ const FUNCTION: &[Command] = &[
 const SCRIPT: &[Command] = &[
     Command::new("script|debug", 3, Engine)
         .about("scripting", "3.2.0", "O(1)")
-        .flags(SAYS)
+        .flags(MANAGE_FLAGS)
         .categories(&[Category::Scripting])
         .says("(YES | SYNC | NO)", "Accepts only NO: the script debugger is not supported."),
     Command::new("script|exists", -3, Engine)
         .about("scripting", "2.6.0", "O(n) in the scripts requested")
-        .flags(SAYS)
+        .flags(MANAGE_FLAGS)
         .categories(&[Category::Scripting])
         .tips(&["request_policy:all_shards", "response_policy:agg_logical_and"])
         .says("sha1...", "Checks which of the given SHA-1 digests are in the script cache."),
     Command::new("script|flush", -2, Engine)
         .about("scripting", "2.6.0", "O(n) in the cached scripts")
-        .flags(SAYS)
+        .flags(MANAGE_FLAGS)
         .categories(&[Category::Scripting])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .says("[ASYNC | SYNC]", "Empties the script cache."),

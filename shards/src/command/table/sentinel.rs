@@ -1,7 +1,7 @@
-//! The table: what clients ask a Sentinel.
+//! Command table: Sentinel commands.
 //!
-//! Redis has these commands only in a Sentinel, which clients seldom log in to. What tells a client where it is already may therefore be
-//! asked without logging in; who else follows may not.
+//! In Redis only a Sentinel has these commands, and clients rarely authenticate to one. Subcommands that tell a client where to connect
+//! therefore need no authentication. Those that list the replicas do.
 
 use crate::command::spec::Handler::{Container, Engine};
 use crate::command::spec::{Category, Command, Flags};
@@ -12,26 +12,26 @@ pub(super) const COMMANDS: &[Command] = &[Command::new("sentinel", -2, Container
     .subcommands(SENTINEL)
     .says("", "Emulates Sentinel for clients that use it to discover the primary.")];
 
-const OPEN: &[Flags] = &[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::NO_AUTH];
-const CLOSED: &[Flags] = &[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE];
+const UNAUTHENTICATED: &[Flags] = &[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::NO_AUTH];
+const AUTHENTICATED: &[Flags] = &[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE];
 
 const SENTINEL: &[Command] = &[
-    subcommand("sentinel|ckquorum", 3, OPEN, "master-name", "Checks whether a failover quorum is reachable."),
-    subcommand("sentinel|get-master-addr-by-name", 3, OPEN, "master-name", "Returns the address of the primary."),
-    subcommand("sentinel|help", 2, OPEN, "", "Lists the subcommands."),
+    subcommand("sentinel|ckquorum", 3, UNAUTHENTICATED, "master-name", "Checks whether a failover quorum is reachable."),
+    subcommand("sentinel|get-master-addr-by-name", 3, UNAUTHENTICATED, "master-name", "Returns the address of the primary."),
+    subcommand("sentinel|help", 2, UNAUTHENTICATED, "", "Lists the subcommands."),
     subcommand(
         "sentinel|is-master-down-by-addr",
         6,
-        OPEN,
+        UNAUTHENTICATED,
         "ip port current-epoch runid",
         "Reports whether a replica set lacks a leader. Casts no vote.",
     ),
-    subcommand("sentinel|master", 3, OPEN, "master-name", "Describes the primary."),
-    subcommand("sentinel|masters", 2, OPEN, "", "Lists the primaries; there is exactly one."),
-    subcommand("sentinel|myid", 2, OPEN, "", "Returns this server's run ID."),
-    subcommand("sentinel|replicas", 3, CLOSED, "master-name", "Describes the replicas that are connected."),
-    subcommand("sentinel|sentinels", 3, OPEN, "master-name", "Lists the other nodes of the replica set."),
-    subcommand("sentinel|slaves", 3, CLOSED, "master-name", "Legacy alias of SENTINEL REPLICAS."),
+    subcommand("sentinel|master", 3, UNAUTHENTICATED, "master-name", "Describes the primary."),
+    subcommand("sentinel|masters", 2, UNAUTHENTICATED, "", "Lists the primaries; there is exactly one."),
+    subcommand("sentinel|myid", 2, UNAUTHENTICATED, "", "Returns this server's run ID."),
+    subcommand("sentinel|replicas", 3, AUTHENTICATED, "master-name", "Describes the replicas that are connected."),
+    subcommand("sentinel|sentinels", 3, UNAUTHENTICATED, "master-name", "Lists the other nodes of the replica set."),
+    subcommand("sentinel|slaves", 3, AUTHENTICATED, "master-name", "Legacy alias of SENTINEL REPLICAS."),
 ];
 
 const fn subcommand(name: &'static str, arity: i16, flags: &[Flags], syntax: &'static str, summary: &'static str) -> Command {

@@ -1,4 +1,4 @@
-//! The table: commands on the server.
+//! Command table: server administration.
 
 use crate::command::spec::Handler::{Container, Engine, Shard};
 use crate::command::spec::{Category, Command, Flags, KeyAccess, Spread};

@@ -1,4 +1,4 @@
-//! The table: commands on sets.
+//! Command table: sets.
 
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Command, Flags, KeyAccess, Spread};

@@ -1,4 +1,4 @@
-//! The table: commands on sorted sets.
+//! Command table: sorted sets.
 
 use crate::command::blocking::Limit;
 use crate::command::sorted_sets::{self, algebra, pop, range, walk};

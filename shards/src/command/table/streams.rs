@@ -1,4 +1,4 @@
-//! The table: commands on streams.
+//! Command table: streams.
 
 use crate::command::blocking::Limit;
 use crate::command::spec::Handler::{Container, Engine, Shard};

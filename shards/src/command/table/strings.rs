@@ -1,4 +1,4 @@
-//! The table: commands on strings.
+//! Command table: strings.
 
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Command, Flags, KeyAccess, Spread};

@@ -1,4 +1,4 @@
-//! The table: transactions.
+//! Command table: transactions.
 
 use crate::command::spec::Handler::Engine;
 use crate::command::spec::{Category, Command, Flags, KeyAccess};
