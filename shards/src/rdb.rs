@@ -41,21 +41,21 @@ pub use writer::Writer;
 /// A decoded `DUMP` payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decoded<'a> {
-    /// A string. Borrowed from the payload where it lies there as it is.
+    /// A string, borrowed from the payload if it is stored there unencoded.
     String(Cow<'a, [u8]>),
     /// A list, a set, a sorted set, a hash or a stream.
     Collection {
-        /// Which of them.
+        /// The collection's type.
         kind: Kind,
-        /// Its elements in the form in which a record holds them.
+        /// The elements, in the packed form that records use.
         packed: Vec<u8>,
     },
-    /// A hash some of whose fields have deadlines, packed with them.
+    /// A packed hash that includes field expiry times.
     TimedHash(Vec<u8>),
 }
 
 impl Decoded<'_> {
-    /// The same as a file's reader gives it.
+    /// This value in the form that [`Reader`] returns.
     pub fn value(&self) -> Value<'_> {
         match self {
             Decoded::String(text) => Value::String(text),
@@ -76,14 +76,14 @@ impl Decoded<'_> {
 /// Why a payload was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RdbError {
-    /// Too short for a footer, a version from the future, or damaged on the way.
+    /// The payload is too short for a footer, has an unsupported version, or fails its checksum.
     Footer,
-    /// A kind of value there is none of here, or an encoding that contradicts itself.
+    /// An unsupported value type or a malformed encoding.
     Format,
 }
 
 impl RdbError {
-    /// What `RESTORE` answers.
+    /// The error reply of `RESTORE`.
     pub fn text(self) -> &'static str {
         match self {
             RdbError::Footer => "ERR DUMP payload version or checksum are wrong",
@@ -92,32 +92,31 @@ impl RdbError {
     }
 }
 
-/// The version in the footer of what is written here. Strings have been encoded alike since then, so that even old
-/// servers restore them.
+/// The RDB version in the footers that we write. The string encoding has not changed since, so old servers can restore them.
 const VERSION_WRITTEN: u16 = 9;
 /// Redis 7.4, which introduced hash field expiry.
 const VERSION_TIMED_HASH: u16 = 12;
 /// Redis 8.8.
 const VERSION_REDIS_MAX: u16 = 14;
-/// The version of Valkey 9, which chose a number of its own when the two parted.
+/// Valkey 9, whose RDB version numbers diverge from those of Redis.
 const VERSION_VALKEY: u16 = 80;
 /// A version and a checksum.
 const FOOTER_BYTES: usize = 2 + 8;
 
-/// What surrounds every encoded value in a payload: the type before it, the footer behind it.
+/// The overhead of a payload: the type byte and the footer.
 pub const FRAME_BYTES: usize = 1 + FOOTER_BYTES;
 
 const TYPE_STRING: u8 = 0;
-// The plain forms: every version reads them.
+// The plain encodings, which every version reads.
 const TYPE_LIST: u8 = 1;
 const TYPE_SET: u8 = 2;
 const TYPE_HASH: u8 = 4;
 const TYPE_SORTED_SET: u8 = 5;
-/// A hash whose fields have deadlines, since Redis 7.4.
+/// A hash with field expiry, since Redis 7.4.
 const TYPE_TIMED_HASH: u8 = 24;
 const TYPE_TIMED_HASH_VALKEY: u8 = 22;
 
-// The first two bits of a length, and what the other six mean.
+// Length encodings, selected by the top two bits of the first byte.
 const LEN_6_BIT: u8 = 0;
 const LEN_14_BIT: u8 = 1;
 const LEN_32_OR_64_BIT: u8 = 2;
@@ -129,12 +128,12 @@ const ENCODED_I16: u8 = 0xC1;
 const ENCODED_I32: u8 = 0xC2;
 const ENCODED_LZF: u8 = 0xC3;
 
-/// Longest string that is unpacked, as long as the longest that a client may send.
+/// The maximum length of a decoded string, which equals the longest that a client may send.
 pub const STRING_BYTES_MAX: usize = crate::wire::Limits::OPEN.bulk_bytes_max;
-/// Shorter strings are not worth packing. As in Redis.
-const PACKED_BYTES_MIN: usize = 21;
+/// Shorter strings are not compressed, as in Redis.
+const COMPRESS_BYTES_MIN: usize = 21;
 
-/// The number of a kind of value in the form that is written.
+/// The RDB type byte that is written for a value.
 fn type_of(dialect: Dialect, tag: Tag) -> u8 {
     match tag.kind() {
         Kind::Hash if tag.is_timed() && dialect.is_valkey() => TYPE_TIMED_HASH_VALKEY,
@@ -165,7 +164,7 @@ fn encode_value(dialect: Dialect, tag: Tag, value: &[u8], text: fn(&[u8], &mut V
             out.extend_from_slice(&field.deadline.map_or(-1, |deadline| deadline.0 as i64).to_le_bytes());
         });
     }
-    // Deadlines are counted from the first one, so that they are short; zero is none.
+    // Expiry times are stored relative to the earliest one to keep them short. Zero means no expiry.
     let first = if tag.is_timed() { field_ttl::ends_of(&pack).first.map_or(0, |first| first.0) } else { 0 };
     if tag.is_timed() {
         out.extend_from_slice(&first.to_le_bytes());
@@ -174,7 +173,7 @@ fn encode_value(dialect: Dialect, tag: Tag, value: &[u8], text: fn(&[u8], &mut V
     encode_elements(tag, &pack, first, text, out);
 }
 
-/// Appends the elements of a collection, whose number stands before the first. Deadlines of fields are counted from `first`.
+/// Appends a collection's elements, without the count that precedes them. Field expiry times are relative to `first`.
 fn encode_elements(tag: Tag, pack: &Pack<'_>, first: u64, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
     match tag.kind() {
         Kind::Hash if tag.is_timed() => field_ttl::fields(pack).for_each(|field| {
@@ -190,12 +189,12 @@ fn encode_elements(tag: Tag, pack: &Pack<'_>, first: u64, text: fn(&[u8], &mut V
     }
 }
 
-/// Appends the payload of a string.
+/// Appends the `DUMP` payload of a string.
 pub fn encode_string(value: &[u8], out: &mut Vec<u8>) {
     encode(Tag::of(Kind::String), value, out);
 }
 
-/// Appends the payload of a value, a string's bytes or a collection's packed elements: its encoding, the version, the checksum.
+/// Appends the `DUMP` payload of a string or packed collection: the encoded value, the version and the checksum.
 pub(crate) fn encode(tag: Tag, value: &[u8], out: &mut Vec<u8>) {
     encode_for(Dialect::default(), tag, value, out);
 }
@@ -216,10 +215,10 @@ fn append_footer(version: u16, from: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(&checksum.to_le_bytes());
 }
 
-/// What a payload holds between its ends, and its version.
+/// Validates a payload's footer and returns its body and version.
 fn open(payload: &[u8]) -> Result<(&[u8], u16), RdbError> {
     let (body, footer) = payload.split_last_chunk::<FOOTER_BYTES>().ok_or(RdbError::Footer)?;
-    let (version, checksum) = footer.split_first_chunk::<2>().expect("a footer is longer");
+    let (version, checksum) = footer.split_first_chunk::<2>().expect("the footer starts with a two-byte version");
     let version = u16::from_le_bytes(*version);
     if version > VERSION_REDIS_MAX && version != VERSION_VALKEY {
         return Err(RdbError::Footer);
@@ -230,7 +229,7 @@ fn open(payload: &[u8]) -> Result<(&[u8], u16), RdbError> {
     Ok((body, version))
 }
 
-/// Reads a payload.
+/// Decodes a `DUMP` payload.
 pub fn decode(payload: &[u8]) -> Result<Decoded<'_>, RdbError> {
     let (mut body, version) = open(payload)?;
     if let [structure::OPCODE_KEY_METADATA, rest @ ..] = body {
@@ -245,7 +244,7 @@ pub fn decode(payload: &[u8]) -> Result<Decoded<'_>, RdbError> {
     }
 }
 
-/// A collection that takes up all of `encoded`.
+/// Decodes a collection, which must consume all of `encoded`.
 fn decode_collection(number: u8, family: Family, encoded: &[u8]) -> Result<Decoded<'static>, RdbError> {
     let (kind, form) = collection::form_of(number, family).ok_or(RdbError::Format)?;
     let mut source = source::Source::new(encoded, 0, 0);
@@ -257,31 +256,31 @@ fn decode_collection(number: u8, family: Family, encoded: &[u8]) -> Result<Decod
 }
 
 fn encode_text(value: &[u8], out: &mut Vec<u8>) {
-    if encode_whole_number(value, out) {
+    if encode_integer(value, out) {
         return;
     }
-    if value.len() >= PACKED_BYTES_MIN
-        && let Some(packed) = lzf::pack(value)
+    if value.len() >= COMPRESS_BYTES_MIN
+        && let Some(compressed) = lzf::compress(value)
     {
         out.push(ENCODED_LZF);
-        encode_length(packed.len(), out);
+        encode_length(compressed.len(), out);
         encode_length(value.len(), out);
-        return out.extend_from_slice(&packed);
+        return out.extend_from_slice(&compressed);
     }
     encode_length(value.len(), out);
     out.extend_from_slice(value);
 }
 
-/// The same without packing, which costs more than a network does.
+/// Like [`encode_text`], without compression, which costs more than sending the extra bytes.
 fn encode_text_plain(value: &[u8], out: &mut Vec<u8>) {
-    if !encode_whole_number(value, out) {
+    if !encode_integer(value, out) {
         encode_length(value.len(), out);
         out.extend_from_slice(value);
     }
 }
 
-/// Whether the text was a number that has a short form.
-fn encode_whole_number(value: &[u8], out: &mut Vec<u8>) -> bool {
+/// Appends the compact integer encoding of `value`, if it has one. Returns whether it did.
+fn encode_integer(value: &[u8], out: &mut Vec<u8>) -> bool {
     let Some(number) = number::parse_i64(value) else { return false };
     if let Ok(small) = i8::try_from(number) {
         out.extend_from_slice(&[ENCODED_I8, small as u8]);
@@ -312,22 +311,22 @@ fn encode_length(length: usize, out: &mut Vec<u8>) {
     }
 }
 
-/// A string that takes up all of `encoded`.
+/// Decodes a string, which must consume all of `encoded`.
 fn decode_text(encoded: &[u8]) -> Result<Cow<'_, [u8]>, RdbError> {
     let mut rest = encoded;
-    let whole = |number: i64| Cow::Owned(Digits::of_i64(number).as_bytes().to_vec());
+    let integer_text = |number: i64| Cow::Owned(Digits::of_i64(number).as_bytes().to_vec());
     let text = match *rest.first().ok_or(RdbError::Format)? {
-        ENCODED_I8 => whole(i64::from(i8::from_le_bytes(take(&mut rest, 1)?))),
-        ENCODED_I16 => whole(i64::from(i16::from_le_bytes(take(&mut rest, 1)?))),
-        ENCODED_I32 => whole(i64::from(i32::from_le_bytes(take(&mut rest, 1)?))),
+        ENCODED_I8 => integer_text(i64::from(i8::from_le_bytes(take(&mut rest, 1)?))),
+        ENCODED_I16 => integer_text(i64::from(i16::from_le_bytes(take(&mut rest, 1)?))),
+        ENCODED_I32 => integer_text(i64::from(i32::from_le_bytes(take(&mut rest, 1)?))),
         ENCODED_LZF => {
             rest = &rest[1..];
-            let packed_bytes = decode_length(&mut rest)?;
+            let compressed_bytes = decode_length(&mut rest)?;
             let value_bytes = decode_length(&mut rest)?;
-            if packed_bytes != rest.len() || value_bytes > STRING_BYTES_MAX {
+            if compressed_bytes != rest.len() || value_bytes > STRING_BYTES_MAX {
                 return Err(RdbError::Format);
             }
-            let value = lzf::unpack(rest, value_bytes).ok_or(RdbError::Format)?;
+            let value = lzf::decompress(rest, value_bytes).ok_or(RdbError::Format)?;
             rest = &[];
             Cow::Owned(value)
         }
@@ -353,7 +352,7 @@ fn decode_length(rest: &mut &[u8]) -> Result<usize, RdbError> {
     }
 }
 
-/// Skips some bytes and takes the next `N`.
+/// Skips `skipped` bytes and takes the next `N`.
 fn take<const N: usize>(rest: &mut &[u8], skipped: usize) -> Result<[u8; N], RdbError> {
     let (taken, after) = rest.get(skipped..).and_then(<[u8]>::split_first_chunk::<N>).ok_or(RdbError::Format)?;
     *rest = after;
@@ -376,7 +375,7 @@ mod tests {
         (0..text.len() / 2).map(|index| u8::from_str_radix(&text[2 * index..2 * index + 2], 16).unwrap()).collect()
     }
 
-    /// DUMPs of redis-server 7.0.15 in hexadecimal, and what was dumped.
+    /// Hexadecimal `DUMP` payloads from redis-server 7.0.15, with their values.
     const REDIS_DUMPS: &[(&str, &[u8])] = &[
         ("00000a005d9b5c400f7fa2da", b""),
         ("0001610a00bffeef9b8f367db4", b"a"),
@@ -424,14 +423,14 @@ mod tests {
     }
 
     #[test]
-    fn what_redis_dumped_is_read() {
+    fn decodes_redis_dumps() {
         for (dumped, value) in REDIS_DUMPS {
             assert_eq!(decode(&hex(dumped)), Ok(Decoded::String(value.to_vec().into())), "{}", value.escape_ascii());
         }
     }
 
     #[test]
-    fn what_is_no_payload_is_refused() {
+    fn malformed_payloads_are_rejected() {
         let good = payload(b"\x00\x03abc", 11);
         assert_eq!(decode(&good), Ok(Decoded::String(b"abc".into())));
         for version in [0, 6, 12, 13, 14, 80] {
@@ -477,9 +476,9 @@ mod tests {
     }
 
     #[test]
-    fn lengths_at_their_borders() {
+    fn boundary_lengths_round_trip() {
         for length in [0, 1, 20, 21, 63, 64, 16_383, 16_384, 100_000] {
-            // Half of it packs, half does not.
+            // Half of the bytes are compressible.
             let value: Vec<u8> =
                 (0..length as u32).map(|index| if index % 2 == 0 { b'x' } else { (index.wrapping_mul(index) / 7) as u8 }).collect();
             let mut payload = Vec::new();
@@ -489,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_take_few_bytes() {
+    fn integers_use_compact_encodings() {
         for (value, bytes) in [
             ("0", 2),
             ("-1", 2),
@@ -512,7 +511,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_string_comes_back(value: Vec<u8>, repeated in "[ab]{0,400}", number: i64) {
+        fn strings_round_trip(value: Vec<u8>, repeated in "[ab]{0,400}", number: i64) {
             for value in [value, repeated.into_bytes(), number.to_string().into_bytes()] {
                 let mut payload = b"kept".to_vec();
                 encode_string(&value, &mut payload);
@@ -522,7 +521,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_panic(bytes: Vec<u8>, kind in 0u8..2, encoding in 0xC0u8..0xC5) {
+        fn arbitrary_input_never_panics(bytes: Vec<u8>, kind in 0u8..2, encoding in 0xC0u8..0xC5) {
             let _ = decode(&bytes);
             let _ = decode(&payload(&bytes, 11));
             let _ = decode(&payload(&[&[kind, encoding], &bytes[..]].concat(), 11));

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-/// Bytes after which a chunk is full. What is written at once may be longer.
+/// The size at which a chunk is full. A single write may make it longer.
 const CHUNK_BYTES: usize = 64 * 1024;
 
 /// A queue of output chunks.
@@ -10,12 +10,12 @@ const CHUNK_BYTES: usize = 64 * 1024;
 pub(super) struct Chunks {
     full: VecDeque<Vec<u8>>,
     full_bytes: usize,
-    /// Where the next bytes go.
+    /// The chunk being written.
     last: Vec<u8>,
 }
 
 impl Chunks {
-    /// Where more is written. To be asked for again for each thing that is written.
+    /// The buffer to append to. Call this again for each item, so that chunks stay bounded.
     pub(super) fn end(&mut self) -> &mut Vec<u8> {
         if self.last.len() >= CHUNK_BYTES {
             self.close();
@@ -28,7 +28,7 @@ impl Chunks {
         self.full.push_back(std::mem::take(&mut self.last));
     }
 
-    /// Puts others behind these. Copies no more than a chunk.
+    /// Appends `others`, copying at most one chunk.
     pub(super) fn append(&mut self, mut others: Chunks) {
         if !others.full.is_empty() {
             self.close();
@@ -42,7 +42,7 @@ impl Chunks {
         self.full_bytes + self.last.len()
     }
 
-    /// Takes the first chunk; all that there is if it is less than one.
+    /// Removes and returns the first chunk, or everything if there is less than a full chunk.
     pub(super) fn take(&mut self) -> Vec<u8> {
         let mut taken = Vec::new();
         while taken.len() < CHUNK_BYTES
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_taken_is_what_was_written() {
+    fn chunks_preserve_written_bytes() {
         for lengths in [&[][..], &[10], &[CHUNK_BYTES], &[100_000, 5, 70_000, 3, 3], &[1; 200_000]] {
             let (mut chunks, mut expected) = (Chunks::default(), Vec::new());
             for round in 0..3u8 {

@@ -28,49 +28,52 @@ use std::ops::ControlFlow;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Collection<'a> {
     kind: Kind,
-    /// Of a hash whose fields have deadlines, each value with its deadline in front.
+    /// The packed elements. In a hash with field expiry, each value is prefixed with its expiry time.
     packed: &'a [u8],
     is_timed: bool,
 }
 
 impl<'a> Collection<'a> {
-    /// Of bytes that [`read`] gave.
+    /// Wraps bytes returned by [`read`], without validation.
     pub(super) fn trusted(kind: Kind, packed: &'a [u8]) -> Collection<'a> {
         Collection { kind, packed, is_timed: false }
     }
 
-    /// The same of a hash whose fields have deadlines.
+    /// Like [`Collection::trusted`], for a hash with field expiry.
     pub(super) fn timed(packed: &'a [u8]) -> Collection<'a> {
         Collection { kind: Kind::Hash, packed, is_timed: true }
     }
 
-    /// Its kind, never a string.
+    /// The value type, which is never a string.
     pub fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// How many elements, at least one; pairs of a hash; entries of a stream, which may have none.
-    #[expect(clippy::len_without_is_empty, reason = "an empty collection is none")]
+    /// The number of elements, hash fields or stream entries. Only a stream can be empty.
+    #[expect(clippy::len_without_is_empty, reason = "empty collections are not stored")]
     pub fn len(&self) -> usize {
         Pack::trusted(self.packed).len()
     }
 
-    /// Bytes of all elements, about.
+    /// The approximate total size of the elements in bytes.
     pub fn bytes(&self) -> usize {
         self.packed.len()
     }
 
-    /// The elements of a list in order, the members of a set; fields and values of a hash in turns. Not of a sorted set or a stream.
+    /// A list's elements in order, a set's members, or a hash's alternating fields and values. Not for sorted sets or streams.
     pub fn elements(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         debug_assert!(!matches!(self.kind, Kind::SortedSet | Kind::Stream));
-        let before_value = self.before_value();
-        Pack::trusted(self.packed).iter().enumerate().map(move |(index, element)| &element[if index % 2 == 1 { before_value } else { 0 }..])
+        let value_prefix_len = self.value_prefix_len();
+        Pack::trusted(self.packed)
+            .iter()
+            .enumerate()
+            .map(move |(index, element)| &element[if index % 2 == 1 { value_prefix_len } else { 0 }..])
     }
 
     /// The fields of a hash and their values.
     pub fn pairs(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
-        let before_value = self.before_value();
-        Pack::trusted(self.packed).pairs().map(move |(field, value)| (field, &value[before_value..]))
+        let value_prefix_len = self.value_prefix_len();
+        Pack::trusted(self.packed).pairs().map(move |(field, value)| (field, &value[value_prefix_len..]))
     }
 
     /// The expiry time (Unix milliseconds) of each hash field, in the order of [`Collection::pairs`]. Empty if no field expires.
@@ -98,13 +101,13 @@ impl<'a> Collection<'a> {
         if self.kind != Kind::Stream {
             return self.is_timed;
         }
-        let stream = Stream::unpack(self.packed, NodeLimits::default()).expect("packed by us");
+        let stream = Stream::unpack(self.packed, NodeLimits::default()).expect("a stream that we packed is valid");
         let implied = (stream.entries().last_id().unwrap_or(EntryId::MIN), stream.entries().len() as u64, EntryId::MIN);
         stream.groups().len() > 0 || (stream.last(), stream.added(), stream.last_removed()) != implied
     }
 
-    /// Bytes that stand before the value of a field.
-    fn before_value(&self) -> usize {
+    /// The length of the expiry prefix of each hash value.
+    fn value_prefix_len(&self) -> usize {
         if self.is_timed { DEADLINE_BYTES } else { 0 }
     }
 
@@ -113,21 +116,21 @@ impl<'a> Collection<'a> {
         Pack::trusted(self.packed).scored()
     }
 
-    /// Shows the entries of a stream: each one's identifier, its fields and their values. Takes as much memory as the stream.
+    /// Visits each entry of a stream with its ID and field-value pairs. Allocates a copy of the stream.
     pub fn visit_entries(&self, visit: &mut VisitEntry<'_>) {
         debug_assert_eq!(self.kind, Kind::Stream);
-        let stream = Stream::unpack(self.packed, NodeLimits::default()).expect("packed by us");
+        let stream = Stream::unpack(self.packed, NodeLimits::default()).expect("a stream that we packed is valid");
         stream.entries().visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |mut entry| {
             visit(entry.id, &mut entry.fields);
             ControlFlow::Continue(())
         });
     }
 
-    /// Shows the groups of a stream: each one's name, the last entry it was given, and its consumers with what is pending of them and how
-    /// often that was given. Takes as much memory as the stream.
+    /// Visits each consumer group of a stream with its name, its last delivered ID, and its consumers with their pending IDs and delivery
+    /// counts. Allocates a copy of the stream.
     pub fn visit_groups(&self, visit: &mut VisitGroup<'_>) {
         debug_assert_eq!(self.kind, Kind::Stream);
-        let stream = Stream::unpack(self.packed, NodeLimits::default()).expect("packed by us");
+        let stream = Stream::unpack(self.packed, NodeLimits::default()).expect("a stream that we packed is valid");
         for (name, group) in stream.groups() {
             let pending = |entry| (entry, group.pending(entry).map_or(0, |pending| pending.count));
             let consumers = group.consumers().map(|(_, consumer)| consumer);
@@ -140,7 +143,7 @@ impl<'a> Collection<'a> {
         encode(self.tag(), self.packed, out);
     }
 
-    /// What its packed elements are.
+    /// The record tag that describes the packed elements.
     pub(super) fn tag(&self) -> Tag {
         if self.is_timed { Tag::TIMED_HASH } else { Tag::of(self.kind) }
     }
@@ -160,9 +163,9 @@ impl Decoded<'static> {
         if matches!(kind, Kind::String | Kind::Stream) {
             return Err("not a list, set, sorted set or hash");
         }
-        let mut gathered = Gathered::new(kind);
-        elements.iter().try_for_each(|element| gathered.add(element)).ok_or("a score is not a number")?;
-        match gathered.finish()? {
+        let mut builder = Builder::new(kind);
+        elements.iter().try_for_each(|element| builder.add(element)).ok_or("a score is not a number")?;
+        match builder.finish()? {
             Read::Packed(packed) => Ok(Decoded::Collection { kind, packed }),
             Read::Timed(packed) => Ok(Decoded::TimedHash(packed)),
             Read::Empty => Err("a collection needs at least one element"),
@@ -171,10 +174,10 @@ impl Decoded<'static> {
     }
 }
 
-/// Sees an entry of a stream: its identifier, its fields and their values.
+/// A visitor for a stream entry's ID and field-value pairs.
 type VisitEntry<'v> = dyn FnMut(EntryId, &mut dyn Iterator<Item = (&[u8], &[u8])>) + 'v;
 
-/// Sees a group: its name, its last entry, its consumers.
+/// A visitor for a consumer group's name, last delivered ID and consumers.
 type VisitGroup<'v> = dyn FnMut(&[u8], EntryId, &mut dyn Iterator<Item = (&[u8], Vec<(EntryId, u32)>)>) + 'v;
 
 /// The result of decoding a collection.
@@ -182,50 +185,50 @@ type VisitGroup<'v> = dyn FnMut(&[u8], EntryId, &mut dyn Iterator<Item = (&[u8],
 pub(super) enum Read {
     /// Its packed elements.
     Packed(Vec<u8>),
-    /// The same of a hash some of whose fields have deadlines, which stand before the values.
+    /// A packed hash with field expiry. Each value is prefixed with its expiry time.
     Timed(Vec<u8>),
-    /// It has none: no server keeps such a one.
+    /// An empty collection, which no server stores.
     Empty,
-    /// It is longer than may be held, and was passed over.
+    /// The collection exceeds the size limit and was skipped.
     TooLong,
 }
 
 /// An RDB encoding of a collection.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Form {
-    /// A count, and as many elements; twice as many for a hash.
+    /// A count followed by that many elements, or field-value pairs for a hash.
     Plain,
     ScoresInText,
     ScoresInDoubles,
-    /// A string of a form of its own.
-    One(Visit),
-    /// A count, and as many ziplists.
+    /// One string that contains a listpack, ziplist, zipmap or intset.
+    Blob(Visit),
+    /// A count followed by that many ziplists.
     Nodes,
-    /// The same, but each node says what it is: an element, or a listpack.
+    /// A count followed by that many nodes, each tagged as a plain element or a listpack.
     MarkedNodes,
-    /// A form of its own, of this number; see [`super::stream`].
+    /// A stream of this RDB type; see [`super::stream`].
     Stream(u8),
-    /// A count, and as many deadlines, each with a field and a value.
+    /// A count followed by (expiry time, field, value) triples.
     Timed(Since),
-    /// One listpack of fields, each with a value and a deadline.
-    TimedOne(Since),
-    /// A count, and as many fields, each with a value and a deadline.
+    /// One listpack of (field, value, expiry time) triples.
+    TimedBlob(Since),
+    /// A count followed by (field, value, expiry time) triples.
     TimedValkey,
 }
 
 /// The base of encoded field expiry times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Since {
-    /// 1970.
+    /// The Unix epoch.
     Epoch,
-    /// The first of them, which stands in front.
+    /// The earliest expiry time, which precedes the fields.
     First,
 }
 
-/// Reads a packed form.
+/// Visits the elements of a listpack, ziplist, zipmap or intset.
 type Visit = fn(&[u8], &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()>;
 
-/// The kind and the form that a type's number stands for. `None` if it is that of no collection that is read.
+/// The value type and encoding of an RDB type byte. `None` unless it is a supported collection.
 pub(super) fn form_of(number: u8, family: Family) -> Option<(Kind, Form)> {
     Some(match number {
         1 => (Kind::List, Form::Plain),
@@ -233,117 +236,117 @@ pub(super) fn form_of(number: u8, family: Family) -> Option<(Kind, Form)> {
         3 => (Kind::SortedSet, Form::ScoresInText),
         4 => (Kind::Hash, Form::Plain),
         5 => (Kind::SortedSet, Form::ScoresInDoubles),
-        9 => (Kind::Hash, Form::One(zipmap::visit)),
-        10 => (Kind::List, Form::One(ziplist::visit)),
-        11 => (Kind::Set, Form::One(intset::visit)),
-        12 => (Kind::SortedSet, Form::One(ziplist::visit)),
-        13 => (Kind::Hash, Form::One(ziplist::visit)),
+        9 => (Kind::Hash, Form::Blob(zipmap::visit)),
+        10 => (Kind::List, Form::Blob(ziplist::visit)),
+        11 => (Kind::Set, Form::Blob(intset::visit)),
+        12 => (Kind::SortedSet, Form::Blob(ziplist::visit)),
+        13 => (Kind::Hash, Form::Blob(ziplist::visit)),
         14 => (Kind::List, Form::Nodes),
-        16 => (Kind::Hash, Form::One(listpack::visit)),
-        17 => (Kind::SortedSet, Form::One(listpack::visit)),
+        16 => (Kind::Hash, Form::Blob(listpack::visit)),
+        17 => (Kind::SortedSet, Form::Blob(listpack::visit)),
         18 => (Kind::List, Form::MarkedNodes),
-        20 => (Kind::Set, Form::One(listpack::visit)),
+        20 => (Kind::Set, Form::Blob(listpack::visit)),
         15 | 19 | 21 => (Kind::Stream, Form::Stream(number)),
         26 | 27 if family == Family::Redis => (Kind::Stream, Form::Stream(number)),
         22 if family == Family::Valkey => (Kind::Hash, Form::TimedValkey),
         22 if family == Family::Redis => (Kind::Hash, Form::Timed(Since::Epoch)),
-        23 if family == Family::Redis => (Kind::Hash, Form::TimedOne(Since::Epoch)),
+        23 if family == Family::Redis => (Kind::Hash, Form::TimedBlob(Since::Epoch)),
         24 if family == Family::Redis => (Kind::Hash, Form::Timed(Since::First)),
-        25 if family == Family::Redis => (Kind::Hash, Form::TimedOne(Since::First)),
+        25 if family == Family::Redis => (Kind::Hash, Form::TimedBlob(Since::First)),
         _ => return None,
     })
 }
 
-/// What an element is taken to need besides its bytes while it is read: short ones without number stay bounded too, and what
-/// is written of a collection that was read is never longer than a string may be.
+/// The overhead charged per element while reading. It bounds the number of tiny elements, and keeps a re-encoded collection within the
+/// maximum string length.
 const ELEMENT_BYTES: usize = 16;
 
-pub(super) const CONTRADICTION: &str = "invalid collection encoding";
-/// What a node of [`Form::MarkedNodes`] is.
+pub(super) const INVALID_ENCODING: &str = "invalid collection encoding";
+/// Node types of [`Form::MarkedNodes`].
 const NODE_PLAIN: u64 = 1;
 const NODE_PACKED: u64 = 2;
-// Scores that are no text.
+// Length bytes that denote special scores.
 const SCORE_NAN: u8 = 253;
 const SCORE_INFINITE: u8 = 254;
 const SCORE_MINUS_INFINITE: u8 = 255;
 
-/// Reads a collection to its last byte. `text` is lent for its strings.
+/// Reads a whole collection. `text` is a scratch buffer for strings.
 pub(super) fn read<R: BufRead>(source: &mut Source<R>, kind: Kind, form: Form, text: &mut Vec<u8>) -> Result<Read, ReadError> {
-    let mut gathered = Gathered::new(kind);
+    let mut builder = Builder::new(kind);
     match form {
         Form::Stream(number) => return stream::read(source, number, text),
-        Form::One(visit) => one(source, visit, text, &mut gathered)?,
+        Form::Blob(visit) => read_blob(source, visit, text, &mut builder)?,
         Form::Plain => {
             let count = source.length()?;
             for _ in 0..count.saturating_mul(if kind == Kind::Hash { 2 } else { 1 }) {
                 if !source.string(text)? {
-                    gathered.give_up();
-                } else if gathered.add(text).is_none() {
-                    return source.damaged(CONTRADICTION);
+                    builder.discard();
+                } else if builder.add(text).is_none() {
+                    return source.damaged(INVALID_ENCODING);
                 }
             }
         }
-        Form::ScoresInText => scored(source, score_in_text, text, &mut gathered)?,
-        Form::ScoresInDoubles => scored(source, |source| source.array().map(f64::from_le_bytes), text, &mut gathered)?,
+        Form::ScoresInText => scored(source, score_in_text, text, &mut builder)?,
+        Form::ScoresInDoubles => scored(source, |source| source.array().map(f64::from_le_bytes), text, &mut builder)?,
         Form::Nodes => {
             for _ in 0..source.length()? {
-                one(source, ziplist::visit, text, &mut gathered)?;
+                read_blob(source, ziplist::visit, text, &mut builder)?;
             }
         }
         Form::MarkedNodes => {
             for _ in 0..source.length()? {
                 match source.length()? {
-                    NODE_PLAIN => one(source, |text, take| take(text), text, &mut gathered)?,
-                    NODE_PACKED => one(source, listpack::visit, text, &mut gathered)?,
+                    NODE_PLAIN => read_blob(source, |text, take| take(text), text, &mut builder)?,
+                    NODE_PACKED => read_blob(source, listpack::visit, text, &mut builder)?,
                     _ => return source.damaged("unknown quicklist node type"),
                 }
             }
         }
-        Form::Timed(_) | Form::TimedOne(_) | Form::TimedValkey => {
-            timed_fields(source, form, text, &mut gathered)?;
-            return gathered.finish_timed().map_or_else(|what| source.damaged(what), Ok);
+        Form::Timed(_) | Form::TimedBlob(_) | Form::TimedValkey => {
+            timed_fields(source, form, text, &mut builder)?;
+            return builder.finish_timed().map_or_else(|error| source.damaged(error), Ok);
         }
     }
-    gathered.finish().map_or_else(|what| source.damaged(what), Ok)
+    builder.finish().map_or_else(|error| source.damaged(error), Ok)
 }
 
-/// One string that holds elements.
-fn one<R: BufRead>(source: &mut Source<R>, visit: Visit, text: &mut Vec<u8>, gathered: &mut Gathered) -> Result<(), ReadError> {
-    one_of(source, visit, text, gathered, &mut Gathered::add)
+/// Reads one string and adds the elements encoded in it.
+fn read_blob<R: BufRead>(source: &mut Source<R>, visit: Visit, text: &mut Vec<u8>, builder: &mut Builder) -> Result<(), ReadError> {
+    read_blob_with(source, visit, text, builder, &mut Builder::add)
 }
 
-/// The same where something else than [`Gathered::add`] takes them.
-fn one_of<R: BufRead>(
+/// Like [`read_blob`], but passes the elements to `take` instead of [`Builder::add`].
+fn read_blob_with<R: BufRead>(
     source: &mut Source<R>,
     visit: Visit,
     text: &mut Vec<u8>,
-    gathered: &mut Gathered,
-    take: &mut dyn FnMut(&mut Gathered, &[u8]) -> Option<()>,
+    builder: &mut Builder,
+    take: &mut dyn FnMut(&mut Builder, &[u8]) -> Option<()>,
 ) -> Result<(), ReadError> {
     if !source.string(text)? {
-        gathered.give_up();
+        builder.discard();
         return Ok(());
     }
-    visit(text, &mut |element| take(gathered, element)).map_or_else(|| source.damaged(CONTRADICTION), Ok)
+    visit(text, &mut |element| take(builder, element)).map_or_else(|| source.damaged(INVALID_ENCODING), Ok)
 }
 
-/// Fields with their values and deadlines.
-fn timed_fields<R: BufRead>(source: &mut Source<R>, form: Form, text: &mut Vec<u8>, gathered: &mut Gathered) -> Result<(), ReadError> {
+/// Reads hash fields with their values and expiry times.
+fn timed_fields<R: BufRead>(source: &mut Source<R>, form: Form, text: &mut Vec<u8>, builder: &mut Builder) -> Result<(), ReadError> {
     let first = match form {
-        Form::Timed(Since::First) | Form::TimedOne(Since::First) => u64::from_le_bytes(source.array()?),
+        Form::Timed(Since::First) | Form::TimedBlob(Since::First) => u64::from_le_bytes(source.array()?),
         _ => 0,
     };
-    if let Form::TimedOne(_) = form {
-        // Here the first deadline only says when to come back.
+    if let Form::TimedBlob(_) = form {
+        // In this encoding the leading expiry time is only a scheduling hint, not a base.
         let mut parts = (Vec::new(), Vec::new(), 0);
-        one_of(source, listpack::visit, text, gathered, &mut |gathered, part| {
+        read_blob_with(source, listpack::visit, text, builder, &mut |builder, part| {
             match parts.2 {
                 0 => parts.0 = part.to_vec(),
                 1 => parts.1 = part.to_vec(),
-                _ => gathered.add_field(&parts.0, &parts.1, u64::try_from(number::parse_i64(part)?).ok()?),
+                _ => builder.add_field(&parts.0, &parts.1, u64::try_from(number::parse_i64(part)?).ok()?),
             }
             parts.2 = (parts.2 + 1) % 3;
-            gathered.is_half = parts.2 != 0;
+            builder.is_half = parts.2 != 0;
             Some(())
         })?;
         return Ok(());
@@ -357,36 +360,36 @@ fn timed_fields<R: BufRead>(source: &mut Source<R>, form: Form, text: &mut Vec<u
                 at = first.saturating_add(at - 1);
             }
         }
-        let is_short = source.string(&mut field)? & source.string(text)?;
+        let fits = source.string(&mut field)? & source.string(text)?;
         if let Form::TimedValkey = form {
-            // Minus one is none.
+            // -1 means no expiry.
             at = u64::try_from(i64::from_le_bytes(source.array()?)).unwrap_or(0);
         }
-        if is_short {
-            gathered.add_field(&field, text, at);
+        if fits {
+            builder.add_field(&field, text, at);
         } else {
-            gathered.give_up();
+            builder.discard();
         }
     }
     Ok(())
 }
 
-/// Members and their scores.
+/// Reads sorted set members and their scores.
 fn scored<R: BufRead>(
     source: &mut Source<R>,
     score: impl Fn(&mut Source<R>) -> Result<f64, ReadError>,
     text: &mut Vec<u8>,
-    gathered: &mut Gathered,
+    builder: &mut Builder,
 ) -> Result<(), ReadError> {
     for _ in 0..source.length()? {
         if !source.string(text)? {
-            gathered.give_up();
+            builder.discard();
         }
         let score = score(source)?;
         if score.is_nan() {
             return source.damaged("a score is not a number");
         }
-        gathered.add_scored(text, score);
+        builder.add_scored(text, score);
     }
     Ok(())
 }
@@ -408,7 +411,7 @@ fn score_in_text<R: BufRead>(source: &mut Source<R>) -> Result<f64, ReadError> {
 }
 
 /// Accumulates and validates elements.
-struct Gathered {
+struct Builder {
     kind: Kind,
     packer: Packer,
     bytes: usize,
@@ -418,21 +421,21 @@ struct Gathered {
     is_half: bool,
 }
 
-impl Gathered {
-    fn new(kind: Kind) -> Gathered {
-        Gathered { kind, packer: Packer::default(), bytes: 0, is_too_long: false, first: Vec::new(), is_half: false }
+impl Builder {
+    fn new(kind: Kind) -> Builder {
+        Builder { kind, packer: Packer::default(), bytes: 0, is_too_long: false, first: Vec::new(), is_half: false }
     }
 
-    /// It is longer than may be held. What comes is still looked at.
-    fn give_up(&mut self) {
+    /// Marks the collection as too large and drops its elements. The remaining input is still parsed.
+    fn discard(&mut self) {
         self.is_too_long = true;
         self.packer = Packer::default();
     }
 
-    /// Takes an element; of hashes fields and values in turns, of sorted sets members and scores in text. `None` if it is no score.
+    /// Adds an element. Hashes alternate fields and values, and sorted sets members and textual scores. `None` for an invalid score.
     fn add(&mut self, element: &[u8]) -> Option<()> {
         if matches!(self.kind, Kind::List | Kind::Set) {
-            if self.has_room(element.len()) {
+            if self.charge(element.len()) {
                 self.packer.push(element);
             }
             return Some(());
@@ -445,35 +448,35 @@ impl Gathered {
             let first = std::mem::take(&mut self.first);
             self.add_scored(&first, number::parse_f64(element)?);
             self.first = first;
-        } else if self.has_room(self.first.len() + element.len()) {
+        } else if self.charge(self.first.len() + element.len()) {
             self.packer.push_pair(&self.first, element);
         }
         Some(())
     }
 
     fn add_scored(&mut self, member: &[u8], score: f64) {
-        if self.has_room(member.len()) {
+        if self.charge(member.len()) {
             self.packer.push_scored(member, score);
         }
     }
 
-    /// Takes a field that ends at this moment, if it is not zero.
+    /// Adds a field that expires at `at`, or never if `at` is zero.
     fn add_field(&mut self, field: &[u8], value: &[u8], at: u64) {
-        if self.has_room(field.len() + value.len()) {
+        if self.charge(field.len() + value.len()) {
             let deadline = (at > 0).then(|| Deadline(at).min(Deadline::MAX));
             self.packer.push_pair(field, &field_ttl::stored(value, deadline));
         }
     }
 
-    fn has_room(&mut self, bytes: usize) -> bool {
+    fn charge(&mut self, bytes: usize) -> bool {
         self.bytes = self.bytes.saturating_add(bytes + ELEMENT_BYTES);
         if self.bytes > STRING_BYTES_MAX && !self.is_too_long {
-            self.give_up();
+            self.discard();
         }
         !self.is_too_long
     }
 
-    /// What a hash has become whose fields have deadlines, or what is wrong with it.
+    /// Like [`Builder::finish`], for a hash with field expiry.
     fn finish_timed(self) -> Result<Read, &'static str> {
         Ok(match self.finish()? {
             Read::Packed(packed) if field_ttl::ends_of(&Pack::trusted(&packed)).first.is_none() => {
@@ -484,7 +487,7 @@ impl Gathered {
         })
     }
 
-    /// What it has become, or what is wrong with it.
+    /// Validates and returns the collection.
     fn finish(self) -> Result<Read, &'static str> {
         if self.is_half {
             return Err("a field without a value, or a member without a score");
@@ -505,14 +508,14 @@ impl Gathered {
     }
 }
 
-/// The members by score, then by bytes. `None` if one comes twice.
+/// Sorts the members by score, then lexicographically. `None` if there is a duplicate.
 fn sorted(packed: &[u8]) -> Option<Vec<u8>> {
     let mut members: Vec<(&[u8], f64)> = Pack::trusted(packed).scored().collect();
     members.sort_unstable_by_key(|(member, _)| *member);
     if members.windows(2).any(|pair| pair[0].0 == pair[1].0) {
         return None;
     }
-    // Stable, so that the order of bytes stays within a score. None of them is "not a number", and the two zeros are equal.
+    // The sort is stable, so equal scores stay in lexicographic order. No score is NaN, and -0 equals 0.
     members.sort_by(|(_, score), (_, other)| score.partial_cmp(other).unwrap_or(std::cmp::Ordering::Equal));
     let mut packer = Packer::default();
     members.iter().for_each(|(member, score)| packer.push_scored(member, *score));

@@ -1,11 +1,11 @@
-//! The checksum of a payload: CRC-64 with the Jones polynomial, reflected, starting at zero.
+//! The RDB checksum: CRC-64 with the Jones polynomial, reflected, with an initial value of zero.
 
-/// The checksum of `bytes`, eight bytes a step.
+/// The checksum of `bytes`, computed eight bytes at a time.
 pub fn crc64(bytes: &[u8]) -> u64 {
     crc64_append(0, bytes)
 }
 
-/// The checksum of what `crc` is the checksum of, and `bytes` behind it.
+/// Extends the checksum `crc` with `bytes`.
 pub fn crc64_append(mut crc: u64, bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<8>();
     for word in words {
@@ -56,13 +56,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_check_value() {
+    fn matches_standard_check_value() {
         assert_eq!(crc64(b"123456789"), 0xe9c6_d914_c4b8_d9ca);
         assert_eq!(crc64(b""), 0);
     }
 
     #[test]
-    fn eight_at_a_time_is_one_at_a_time() {
+    fn slicing_by_eight_matches_bytewise() {
         let bytes: Vec<u8> = (0..100u32).map(|index| (index * 37) as u8).collect();
         for end in 0..bytes.len() {
             let slow = bytes[..end].iter().fold(0u64, |crc, byte| TABLES[0][usize::from(crc as u8 ^ byte)] ^ crc >> 8);

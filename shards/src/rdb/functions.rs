@@ -3,10 +3,10 @@
 use super::source::Source;
 use super::{RdbError, VERSION_WRITTEN, crc64, encode_text, open};
 
-/// What stands in front of a library's source, here and in files.
+/// The opcode that precedes a library's source code, in payloads and in RDB files.
 pub(super) const OPCODE_FUNCTION: u8 = 245;
 
-/// Appends the payload of these sources.
+/// Appends a payload that contains these libraries' source code.
 pub fn encode_functions<'a>(codes: impl Iterator<Item = &'a [u8]>, out: &mut Vec<u8>) {
     let from = out.len();
     for code in codes {
@@ -18,10 +18,10 @@ pub fn encode_functions<'a>(codes: impl Iterator<Item = &'a [u8]>, out: &mut Vec
     out.extend_from_slice(&checksum.to_le_bytes());
 }
 
-/// The sources of a payload.
+/// Decodes the source code of each library in a payload.
 ///
 /// # Errors
-/// If it is none, or damaged.
+/// If the payload is malformed or corrupt.
 pub fn decode_functions(payload: &[u8]) -> Result<Vec<Vec<u8>>, RdbError> {
     let (body, _) = open(payload)?;
     let mut source = Source::new(body, 0, 0);
@@ -42,11 +42,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sources_come_back_and_damage_is_seen() {
+    fn round_trips_and_detects_corruption() {
         let codes: [&[u8]; 3] = [b"#!lua name=a\nredis.register_function('f', function() return 1 end)", b"12", b""];
         let mut payload = Vec::new();
         encode_functions(codes.into_iter(), &mut payload);
-        assert_eq!(decode_functions(&payload).expect("as it was written"), codes);
+        assert_eq!(decode_functions(&payload).expect("the payload is valid"), codes);
         for index in 0..payload.len() {
             let mut damaged = payload.clone();
             damaged[index] ^= 4;
@@ -54,6 +54,6 @@ mod tests {
         }
         let mut none = Vec::new();
         encode_functions(std::iter::empty(), &mut none);
-        assert_eq!(decode_functions(&none).expect("no library is a payload, too"), Vec::<Vec<u8>>::new());
+        assert_eq!(decode_functions(&none).expect("a payload without libraries is valid"), Vec::<Vec<u8>>::new());
     }
 }

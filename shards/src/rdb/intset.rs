@@ -2,7 +2,7 @@
 
 use crate::number::Digits;
 
-/// Hands each member to `take` as text. `None` if the bytes contradict themselves or `take` finds something wrong.
+/// Passes each member to `take` as text. `None` if the encoding is malformed or `take` fails.
 pub(super) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
     let (width, rest) = bytes.split_first_chunk::<4>()?;
     let (count, rest) = rest.split_first_chunk::<4>()?;
@@ -25,16 +25,16 @@ pub(super) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> 
     Some(())
 }
 
-/// A number of up to eight bytes, lowest first; its last bit is its sign.
+/// Decodes a signed little-endian integer of up to eight bytes.
 pub(super) fn signed(bytes: &[u8]) -> i64 {
     let magnitude = bytes.iter().rev().fold(0u64, |number, byte| number << 8 | u64::from(*byte));
     let unused = 64 - 8 * bytes.len() as u32;
-    // The shift to the left drops what is above, the one to the right spreads the sign.
+    // Sign-extend.
     ((magnitude << unused) as i64) >> unused
 }
 
 /// Takes the next `length` bytes.
-pub(super) fn cut<'a>(rest: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
+pub(super) fn take_bytes<'a>(rest: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
     let (taken, after) = rest.split_at_checked(length)?;
     *rest = after;
     Some(taken)

@@ -2,17 +2,17 @@
 //!
 //! Each entry is an encoding byte, the data, and a back-length for reverse traversal. Integers are little-endian.
 
-use super::intset::{cut, signed};
+use super::intset::{signed, take_bytes};
 use crate::number::{self, Digits};
 
-const HEAD_BYTES: usize = 6;
-/// More entries than the head can say.
+const HEADER_BYTES: usize = 6;
+/// The count stored when the real one does not fit in the header.
 const COUNT_UNKNOWN: u16 = u16::MAX;
 const END: u8 = 0xFF;
 
-/// Hands each entry to `take`, numbers as text. `None` if the bytes contradict themselves or `take` finds something wrong.
+/// Passes each entry to `take`, with integers as text. `None` if the encoding is malformed or `take` fails.
 pub(super) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
-    let (head, mut rest) = bytes.split_first_chunk::<HEAD_BYTES>()?;
+    let (head, mut rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
     let [total @ .., count_low, count_high] = head;
     if u32::from_le_bytes(*total) as usize != bytes.len() {
         return None;
@@ -37,29 +37,30 @@ fn entry(rest: &mut &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<
         0x00..=0x7F => return take(Digits::of_u64(u64::from(*first)).as_bytes()),
         0x80..=0xBF => low(6),
         0xC0..=0xDF => {
-            let number = low(5) << 8 | usize::from(cut(rest, 1)?[0]);
-            // Thirteen bits with a sign.
+            let number = low(5) << 8 | usize::from(take_bytes(rest, 1)?[0]);
+            // A signed 13-bit integer.
             let number = number as i64 - if number >= 1 << 12 { 1 << 13 } else { 0 };
             return take(Digits::of_i64(number).as_bytes());
         }
-        0xE0..=0xEF => low(4) << 8 | usize::from(cut(rest, 1)?[0]),
-        0xF0 => u32::from_le_bytes(cut(rest, 4)?.try_into().ok()?) as usize,
+        0xE0..=0xEF => low(4) << 8 | usize::from(take_bytes(rest, 1)?[0]),
+        0xF0 => u32::from_le_bytes(take_bytes(rest, 4)?.try_into().ok()?) as usize,
         0xF1..=0xF4 => {
             let width = [2, 3, 4, 8][usize::from(first - 0xF1)];
-            return take(Digits::of_i64(signed(cut(rest, width)?)).as_bytes());
+            return take(Digits::of_i64(signed(take_bytes(rest, width)?)).as_bytes());
         }
         _ => return None,
     };
-    take(cut(rest, length)?)
+    take(take_bytes(rest, length)?)
 }
 
-/// What stands behind an entry of so many bytes: its length, seven bits a byte, highest first; all but the first are marked.
+/// Validates and skips the back-length of an entry of `length` bytes. It is big-endian with seven bits per byte, and every byte but the
+/// first has its top bit set.
 fn skip_back_length(rest: &mut &[u8], length: usize) -> Option<()> {
     // The padded form starts with a zero byte; the minimal form never does.
     let is_minimal = is_boundary(length) && *rest.first()? != 0;
-    let said = cut(rest, back_width(length) - usize::from(is_minimal))?;
-    let is_marked = said.iter().enumerate().all(|(index, byte)| (byte & 0x80 != 0) == (index > 0));
-    let number = said.iter().fold(0u64, |number, byte| number << 7 | u64::from(byte & 0x7F));
+    let encoded = take_bytes(rest, back_width(length) - usize::from(is_minimal))?;
+    let is_marked = encoded.iter().enumerate().all(|(index, byte)| (byte & 0x80 != 0) == (index > 0));
+    let number = encoded.iter().fold(0u64, |number, byte| number << 7 | u64::from(byte & 0x7F));
     (is_marked && number == length as u64).then_some(())
 }
 
@@ -95,13 +96,13 @@ fn back_width(length: usize) -> usize {
     }
 }
 
-/// Bytes of a listpack with nothing in it.
-pub(crate) const EMPTY_BYTES: usize = HEAD_BYTES + 1;
+/// The size of an empty listpack.
+pub(crate) const EMPTY_BYTES: usize = HEADER_BYTES + 1;
 
-/// Bytes that an entry takes, a number as few as [`Listpack::put`] gives it.
+/// The encoded size of an entry, using the integer encodings as [`Listpack::put`] does.
 #[inline]
 pub(crate) fn text_bytes(text: &[u8]) -> usize {
-    // Most texts are told from numbers by their first byte.
+    // The first byte rules out most non-integers.
     if matches!(text.first(), Some(b'-' | b'0'..=b'9'))
         && let Some(number) = number::parse_i64(text)
     {
@@ -116,7 +117,7 @@ pub(crate) fn text_bytes(text: &[u8]) -> usize {
     length + back_width(length)
 }
 
-/// Bytes that a number takes.
+/// The encoded size of an integer entry.
 #[inline]
 pub(crate) fn number_bytes(number: i64) -> usize {
     1 + match number {
@@ -142,7 +143,7 @@ impl Listpack {
         Listpack { back, ..Listpack::default() }
     }
 
-    /// Appends an entry; a number in few bytes.
+    /// Appends an entry, using an integer encoding if possible.
     pub(super) fn put(&mut self, text: &[u8]) {
         let text = if self.back == BackLength::Placeholder && is_ambiguous(text) { &[] } else { text };
         if let Some(number) = number::parse_i64(text) {
@@ -161,7 +162,7 @@ impl Listpack {
         self.end_entry(from);
     }
 
-    /// Appends a number.
+    /// Appends an integer entry.
     pub(super) fn put_number(&mut self, number: i64) {
         let from = self.entries.len();
         let wide = |mark: u8, width: usize| [&[mark], &number.to_le_bytes()[..width]].concat();
@@ -186,10 +187,10 @@ impl Listpack {
         self.count += 1;
     }
 
-    /// All of it.
+    /// Returns the encoded listpack.
     pub(super) fn finish(self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(HEAD_BYTES + self.entries.len() + 1);
-        bytes.extend(((HEAD_BYTES + self.entries.len() + 1) as u32).to_le_bytes());
+        let mut bytes = Vec::with_capacity(HEADER_BYTES + self.entries.len() + 1);
+        bytes.extend(((HEADER_BYTES + self.entries.len() + 1) as u32).to_le_bytes());
         bytes.extend(u16::try_from(self.count).unwrap_or(COUNT_UNKNOWN).to_le_bytes());
         bytes.extend(self.entries);
         bytes.push(END);
@@ -204,7 +205,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(numbers: Vec<i64>, bits in 0..64u32, texts in prop::collection::vec((any::<u8>(), 0..20_000usize), 0..8)) {
+        fn entries_round_trip(numbers: Vec<i64>, bits in 0..64u32, texts in prop::collection::vec((any::<u8>(), 0..20_000usize), 0..8)) {
             let mut listpack = Listpack::default();
             let numbers = numbers.iter().map(|number| (number >> bits).to_string().into_bytes());
             let elements: Vec<Vec<u8>> = numbers.chain(texts.iter().map(|(byte, length)| vec![*byte; *length])).collect();
@@ -214,7 +215,7 @@ mod tests {
             visit(&bytes, &mut |element| {
                 read.push(element.to_vec());
                 Some(())
-            }).expect("a whole listpack");
+            }).expect("the listpack is valid");
             prop_assert_eq!(read, elements);
         }
     }

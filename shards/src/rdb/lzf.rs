@@ -1,60 +1,60 @@
 //! LZF string compression: literal runs and back-references.
 //!
-//! A control byte below 32 announces so many literals plus one. Any other announces a reference: its upper three bits are
-//! the length minus two (seven: the next byte is added), its lower five and the byte after them the distance minus one.
+//! A control byte `n` below 32 is followed by `n + 1` literals. Any other starts a back-reference. Its top three bits are the length minus
+//! two; if they are 7, the next byte is added. Its low five bits and the following byte are the distance minus one.
 
 /// The longest run of literals.
 const LITERALS_MAX: usize = 32;
-/// The shortest reference that saves anything.
+/// The shortest back-reference that saves space.
 const LENGTH_MIN: usize = 3;
 /// The longest reference.
 const LENGTH_MAX: usize = 2 + 7 + 255;
-/// How far back a reference reaches.
+/// The maximum distance of a back-reference.
 const DISTANCE_MAX: usize = 1 << 13;
-/// Packing that saves less than this is not used. As in Redis.
+/// Compression must save at least this much, as in Redis.
 const SAVED_BYTES_MIN: usize = 4;
-/// Places that are remembered by the hash of the three bytes there.
-const PLACES_BITS: u32 = 13;
+/// The index width of the hash table, which maps three-byte sequences to their last position.
+const TABLE_BITS: u32 = 13;
 
-/// `value` packed, or `None` if that would save less than four bytes.
-pub(super) fn pack(value: &[u8]) -> Option<Vec<u8>> {
-    let packed_bytes_max = value.len().checked_sub(SAVED_BYTES_MIN)?;
-    // Positions plus one; zero is none. Boxed: a core's stack has better uses for 32 KiB.
-    let mut places = vec![0u32; 1 << PLACES_BITS];
-    let mut packed = Vec::new();
+/// Compresses `value`. `None` if that would save fewer than four bytes.
+pub(super) fn compress(value: &[u8]) -> Option<Vec<u8>> {
+    let compressed_bytes_max = value.len().checked_sub(SAVED_BYTES_MIN)?;
+    // Positions plus one; zero is an empty slot. The table is 32 KiB, so it is kept off the worker's stack.
+    let mut table = vec![0u32; 1 << TABLE_BITS];
+    let mut compressed = Vec::new();
     let (mut at, mut literals_from) = (0, 0);
     while let Some(next) = value.get(at..at + LENGTH_MIN) {
-        let place = &mut places[hash([next[0], next[1], next[2]])];
-        let seen = (*place as usize).checked_sub(1);
-        *place = at as u32 + 1;
+        let slot = &mut table[hash([next[0], next[1], next[2]])];
+        let seen = (*slot as usize).checked_sub(1);
+        *slot = at as u32 + 1;
         let Some(seen) = seen.filter(|seen| at - seen <= DISTANCE_MAX && value[*seen..][..LENGTH_MIN] == *next) else {
             at += 1;
             continue;
         };
         let longest = LENGTH_MAX.min(value.len() - at);
         let length = (LENGTH_MIN..longest).find(|index| value[seen + index] != value[at + index]).unwrap_or(longest);
-        write_literals(&value[literals_from..at], &mut packed);
-        write_reference(at - seen, length, &mut packed);
-        if packed.len() > packed_bytes_max {
+        write_literals(&value[literals_from..at], &mut compressed);
+        write_reference(at - seen, length, &mut compressed);
+        if compressed.len() > compressed_bytes_max {
             return None;
         }
-        // The places inside are skipped, except the last two: cheap, and enough to find what follows a repetition.
+        // Index only the last two positions of the match. That is cheap, and enough to find what follows a repetition.
         at += length;
         literals_from = at;
         for inside in at - 2..at {
             if let Some(bytes) = value.get(inside..inside + LENGTH_MIN) {
-                places[hash([bytes[0], bytes[1], bytes[2]])] = inside as u32 + 1;
+                table[hash([bytes[0], bytes[1], bytes[2]])] = inside as u32 + 1;
             }
         }
     }
-    write_literals(&value[literals_from..], &mut packed);
-    (packed.len() <= packed_bytes_max).then_some(packed)
+    write_literals(&value[literals_from..], &mut compressed);
+    (compressed.len() <= compressed_bytes_max).then_some(compressed)
 }
 
-/// What `packed` unpacks to if that is exactly `value_bytes` long. Reserves nothing on the word of either.
-pub(super) fn unpack(packed: &[u8], value_bytes: usize) -> Option<Vec<u8>> {
+/// Decompresses data whose result must be exactly `value_bytes` long. Never preallocates based on a declared length.
+pub(super) fn decompress(compressed: &[u8], value_bytes: usize) -> Option<Vec<u8>> {
     let mut value = Vec::new();
-    let mut rest = packed;
+    let mut rest = compressed;
     while let [control, after @ ..] = rest {
         let control = usize::from(*control);
         if control < LITERALS_MAX {
@@ -73,7 +73,7 @@ pub(super) fn unpack(packed: &[u8], value_bytes: usize) -> Option<Vec<u8>> {
             if distance >= length {
                 value.extend_from_within(from..from + length);
             } else {
-                // The reference reads what it writes: a pattern repeated.
+                // The reference overlaps its own output, so copy byte by byte.
                 for index in from..from + length {
                     value.push(value[index]);
                 }
@@ -87,27 +87,27 @@ pub(super) fn unpack(packed: &[u8], value_bytes: usize) -> Option<Vec<u8>> {
     (value.len() == value_bytes).then_some(value)
 }
 
-fn write_literals(literals: &[u8], packed: &mut Vec<u8>) {
+fn write_literals(literals: &[u8], compressed: &mut Vec<u8>) {
     for run in literals.chunks(LITERALS_MAX) {
-        packed.push(run.len() as u8 - 1);
-        packed.extend_from_slice(run);
+        compressed.push(run.len() as u8 - 1);
+        compressed.extend_from_slice(run);
     }
 }
 
-fn write_reference(distance: usize, length: usize, packed: &mut Vec<u8>) {
+fn write_reference(distance: usize, length: usize, compressed: &mut Vec<u8>) {
     let (high, low) = (((distance - 1) >> 8) as u8, (distance - 1) as u8);
     let length = length - 2;
     if length < 7 {
-        packed.extend_from_slice(&[(length as u8) << 5 | high, low]);
+        compressed.extend_from_slice(&[(length as u8) << 5 | high, low]);
     } else {
-        packed.extend_from_slice(&[7 << 5 | high, (length - 7) as u8, low]);
+        compressed.extend_from_slice(&[7 << 5 | high, (length - 7) as u8, low]);
     }
 }
 
 #[inline]
 fn hash(bytes: [u8; LENGTH_MIN]) -> usize {
     let word = u32::from_le_bytes([bytes[0], bytes[1], bytes[2], 0]);
-    (word.wrapping_mul(0x9e37_79b1) >> (32 - PLACES_BITS)) as usize
+    (word.wrapping_mul(0x9e37_79b1) >> (32 - TABLE_BITS)) as usize
 }
 
 #[cfg(test)]
@@ -116,40 +116,40 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn repetition_packs_well() {
+    fn repetition_compresses_well() {
         for unit in ["a", "ab", "abc", "0123456789"] {
             let value = unit.repeat(10_000 / unit.len());
-            let packed = pack(value.as_bytes()).unwrap();
-            assert!(packed.len() < 150, "{unit}: {}", packed.len());
-            assert_eq!(unpack(&packed, value.len()).unwrap(), value.as_bytes());
+            let compressed = compress(value.as_bytes()).unwrap();
+            assert!(compressed.len() < 150, "{unit}: {}", compressed.len());
+            assert_eq!(decompress(&compressed, value.len()).unwrap(), value.as_bytes());
         }
-        assert_eq!(pack(b""), None);
-        assert_eq!(pack(&(0..=255).collect::<Vec<u8>>()), None);
+        assert_eq!(compress(b""), None);
+        assert_eq!(compress(&(0..=255).collect::<Vec<u8>>()), None);
     }
 
     #[test]
-    fn far_repetitions_are_out_of_reach() {
+    fn round_trips_at_the_distance_limit() {
         for gap in [DISTANCE_MAX - 8, DISTANCE_MAX - 7, DISTANCE_MAX + 1] {
             let noise = (0..gap as u32).map(|index| (index.wrapping_mul(2_654_435_761) >> 13) as u8);
             let value: Vec<u8> = b"SIGNAL!!".iter().copied().chain(noise).chain(*b"SIGNAL!!").chain([0; 64]).collect();
-            let packed = pack(&value).unwrap();
-            assert_eq!(unpack(&packed, value.len()).unwrap(), value);
+            let compressed = compress(&value).unwrap();
+            assert_eq!(decompress(&compressed, value.len()).unwrap(), value);
         }
     }
 
     proptest! {
         #[test]
-        fn what_is_packed_unpacks(units in prop::collection::vec(("[abc]{1,6}", 1usize..200), 0..20)) {
+        fn compression_round_trips(units in prop::collection::vec(("[abc]{1,6}", 1usize..200), 0..20)) {
             let value: Vec<u8> = units.iter().flat_map(|(unit, times)| unit.repeat(*times).into_bytes()).collect();
-            if let Some(packed) = pack(&value) {
-                prop_assert!(packed.len() + SAVED_BYTES_MIN <= value.len());
-                prop_assert_eq!(unpack(&packed, value.len()), Some(value));
+            if let Some(compressed) = compress(&value) {
+                prop_assert!(compressed.len() + SAVED_BYTES_MIN <= value.len());
+                prop_assert_eq!(decompress(&compressed, value.len()), Some(value));
             }
         }
 
         #[test]
-        fn no_bytes_panic(packed: Vec<u8>, value_bytes in 0usize..2000) {
-            if let Some(value) = unpack(&packed, value_bytes) {
+        fn arbitrary_input_never_panics(compressed: Vec<u8>, value_bytes in 0usize..2000) {
+            if let Some(value) = decompress(&compressed, value_bytes) {
                 prop_assert_eq!(value.len(), value_bytes);
             }
         }

@@ -22,10 +22,10 @@ pub struct Leaf {
     out: Chunks,
     db: Option<Db>,
     assembly: Assembly,
-    /// What has been written of the stream whose parts are coming.
+    /// The encoder state of the stream whose parts are arriving.
     stream: stream::Parts,
-    /// Records that came between the parts of a collection, for when that is whole.
-    aside: Vec<u8>,
+    /// Records that arrived between the parts of a collection, held until it is complete.
+    held_back: Vec<u8>,
     timed: Vec<(Db, Box<[u8]>)>,
     back: BackLength,
     deferred: Vec<(Db, Box<[u8]>)>,
@@ -43,15 +43,15 @@ impl Leaf {
         if self.is_open() { Vec::new() } else { std::mem::take(&mut self.deferred) }
     }
 
-    /// Takes what a walk gave, see [`crate::shard::Shard::snapshot_step`]. O(n) in its bytes.
+    /// Encodes the output of a snapshot scan; see [`crate::shard::Shard::snapshot_step`]. O(n) in the size of `items`.
     ///
     /// # Errors
-    /// If it is not what a walk gives.
+    /// If `items` is malformed.
     pub fn add(&mut self, mut items: &[u8]) -> Result<(), LogError> {
         while let Some(item) = SnapshotItem::take(&mut items)? {
             match item {
-                SnapshotItem::Record { .. } if self.is_open() => item.encode(&mut self.aside),
-                // A record that is whole must not disturb the pieces of another.
+                SnapshotItem::Record { .. } if self.is_open() => item.encode(&mut self.held_back),
+                // A complete record must not disturb a partly assembled one.
                 SnapshotItem::Record { .. } => self.add_item(&mut Assembly::default(), &item)?,
                 _ => {
                     let mut assembly = std::mem::take(&mut self.assembly);
@@ -59,9 +59,9 @@ impl Leaf {
                     self.assembly = if assembly.is_open() { assembly } else { Assembly::default() };
                 }
             }
-            if !self.aside.is_empty() && !self.is_open() {
-                let aside = std::mem::take(&mut self.aside);
-                self.add(&aside)?;
+            if !self.held_back.is_empty() && !self.is_open() {
+                let held_back = std::mem::take(&mut self.held_back);
+                self.add(&held_back)?;
             }
         }
         Ok(())
@@ -69,7 +69,7 @@ impl Leaf {
 
     fn add_item(&mut self, assembly: &mut Assembly, item: &SnapshotItem<'_>) -> Result<(), LogError> {
         let Some((db, record, extent)) = assembly.add(item)? else { return Ok(()) };
-        // Deadlines of fields are left out: a server of before Redis 7.4 would refuse the whole file.
+        // Field expiry times are omitted, because servers before Redis 7.4 would reject the whole file.
         let without_deadlines =
             FieldEnds::take(record.value()).filter(|_| record.tag().is_timed()).map(|(_, packed)| field_ttl::without_deadlines(packed));
         let (tag, value) = (Tag::of(record.kind()), without_deadlines.as_deref().unwrap_or(record.value()));
@@ -115,39 +115,39 @@ impl Leaf {
         Ok(())
     }
 
-    /// Adds the source of a library of functions, between two keys: only Redis since 7.0 reads a file with one.
+    /// Adds a function library's source code between two keys. Reading such a file needs Redis 7.0 or later.
     ///
     /// # Panics
     /// If the last key is not complete.
     pub fn add_library(&mut self, code: &[u8]) {
-        assert!(!self.is_open(), "nothing may stand in the middle of a key");
+        assert!(!self.is_open(), "cannot add a library in the middle of a key");
         let out = self.out.end();
         out.push(OPCODE_FUNCTION);
         encode_text_plain(code, out);
     }
 
-    /// Whether the last key goes on in what is added next.
+    /// Whether the last key is incomplete and continues in the next input.
     pub fn is_open(&self) -> bool {
         self.assembly.has_parts()
     }
 
-    /// Takes the keys of hashes whose fields had deadlines, which are not in the leaf: whoever reads it must be told of them.
+    /// Takes the keys of hashes whose field expiry times were omitted. The caller must send those to the receiver separately.
     pub fn take_timed(&mut self) -> Vec<(Db, Box<[u8]>)> {
         std::mem::take(&mut self.timed)
     }
 
-    /// Bytes that have not been taken.
+    /// The number of buffered bytes.
     pub fn len(&self) -> usize {
         self.out.len()
     }
 
-    /// Whether there are none.
+    /// Whether no bytes are buffered.
     pub fn is_empty(&self) -> bool {
         self.out.len() == 0
     }
 
-    /// Takes the first 64 KiB of them or somewhat more; all if there are fewer. As long as some are left, or the last key
-    /// [is open](Leaf::is_open), what is taken next must follow before anything else.
+    /// Takes the next 64 KiB or slightly more, or everything if less is buffered. While bytes remain or the last key [is
+    /// open](Leaf::is_open), the next fragment in the file must come from this leaf.
     pub fn take(&mut self) -> Vec<u8> {
         let taken = self.out.take();
         if self.is_empty() {
@@ -164,7 +164,7 @@ pub struct Binding {
 }
 
 impl Binding {
-    /// Appends the head, which says these things about the file, to `out`.
+    /// Appends the file header to `out`, with `about` as its auxiliary fields.
     pub fn begin(about: &[(&str, &str)], out: &mut Vec<u8>) -> Binding {
         let from = out.len();
         out.extend_from_slice(format!("REDIS{VERSION_WRITTEN:04}").as_bytes());
@@ -176,13 +176,13 @@ impl Binding {
         Binding { crc: crc64_append(0, &out[from..]) }
     }
 
-    /// Appends what a [`Leaf`] gave.
+    /// Appends a fragment from a [`Leaf`].
     pub fn add(&mut self, leaf: &[u8], out: &mut Vec<u8>) {
         self.crc = crc64_append(self.crc, leaf);
         out.extend_from_slice(leaf);
     }
 
-    /// Appends the end.
+    /// Appends the end marker and the checksum.
     pub fn end(self, out: &mut Vec<u8>) {
         out.push(OPCODE_END);
         out.extend_from_slice(&crc64_append(self.crc, &[OPCODE_END]).to_le_bytes());
@@ -199,7 +199,7 @@ mod tests {
     use crate::snapshot::Step;
     use std::collections::BTreeMap;
 
-    /// Every key of a shard as one leaf, in small steps.
+    /// Encodes all keys of a shard through one leaf, in small scan steps.
     fn leaf_of(shard: &mut Shard) -> Vec<u8> {
         let mut leaf = Leaf::default();
         for partition in 0..crate::key::PARTITION_COUNT {
@@ -208,7 +208,7 @@ mod tests {
             while step == Step::More {
                 let mut items = Vec::new();
                 step = shard.snapshot_step(3, 1 << 16, &mut items);
-                leaf.add(&items).expect("a walk gives items");
+                leaf.add(&items).expect("the scan yields valid items");
             }
             assert!(matches!(step, Step::Done { .. }));
         }
@@ -219,7 +219,7 @@ mod tests {
         bytes
     }
 
-    /// A stream of many entries, and a group in which much is pending of some and nothing of others.
+    /// A long stream with a group in which some consumers have many pending entries and one has none.
     fn long_stream() -> Stream {
         let mut stream = Stream::default();
         for number in 1..5_000 {
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_in_parts_is_one_key_of_a_file() {
+    fn multipart_stream_becomes_one_key() {
         let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(7), chance_seed: 1, db_count: 1 });
         let (packed, mut file) = (long_stream().pack(Moments::Told), Vec::new());
         for key in [&b"stream"[..], b"{stream}"] {
@@ -257,16 +257,18 @@ mod tests {
         let mut binding = Binding::begin(&[], &mut file);
         binding.add(&leaf_of(&mut shard), &mut file);
         binding.end(&mut file);
-        let mut reader = Reader::begin(&file[..]).expect("a head");
+        let mut reader = Reader::begin(&file[..]).expect("the header is valid");
         for _ in 0..2 {
-            let Item::Key(Entry { value: Value::Collection(found), .. }) = reader.next().expect("whole") else { panic!("no collection") };
+            let Item::Key(Entry { value: Value::Collection(found), .. }) = reader.next().expect("the file is valid") else {
+                panic!("expected a collection")
+            };
             assert!(found.packed() == packed);
         }
         assert!(matches!(reader.next(), Ok(Item::End)));
     }
 
     #[test]
-    fn leaves_of_several_shards_are_read_back_as_one_file() {
+    fn fragments_of_several_shards_form_one_file() {
         let mut expected = BTreeMap::new();
         let mut shards: Vec<Shard> =
             (0..2).map(|chance_seed| Shard::new(ShardConfig { key_seed: KeySeed::new(7), chance_seed, db_count: 3 })).collect();
@@ -285,13 +287,13 @@ mod tests {
         let mut binding = Binding::begin(&[("redis-bits", "64")], &mut file);
         shards.iter_mut().for_each(|shard| binding.add(&leaf_of(shard), &mut file));
         binding.end(&mut file);
-        let mut reader = Reader::begin(&file[..]).expect("a head");
+        let mut reader = Reader::begin(&file[..]).expect("the header is valid");
         let mut found = BTreeMap::new();
         loop {
-            match reader.next().expect("a file that is whole, checksum and all") {
+            match reader.next().expect("the file and its checksum are valid") {
                 Item::Key(Entry { db, key, value: Value::String(value), expires_at_ms }) => {
                     let before = found.insert((db, key.to_vec()), (value.to_vec(), expires_at_ms));
-                    assert!(before.is_none(), "a key that came twice");
+                    assert!(before.is_none(), "duplicate key");
                 }
                 Item::About { name, value } => assert_eq!((name, value), (&b"redis-bits"[..], &b"64"[..])),
                 Item::End => break,

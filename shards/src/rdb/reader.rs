@@ -5,47 +5,47 @@
 use super::TYPE_STRING;
 use super::collection::{self, Collection, Read};
 use super::functions::OPCODE_FUNCTION;
-use super::source::{KEPT_BYTES_MAX, ReadError, Source};
+use super::source::{RETAINED_BYTES_MAX, ReadError, Source};
 use super::structure::{Family, OPCODE_KEY_METADATA, OtherKind, TYPE_ARRAY, skip_key_metadata, skip_module_data, skip_value};
 use std::io::BufRead;
 
 /// An item of the file, valid until the next one is read.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Item<'a> {
-    /// Something that the writer says of the file: its version, when it was written.
+    /// An auxiliary field, such as the writer's version or the creation time.
     About {
-        /// What is said.
+        /// The field's name.
         name: &'a [u8],
-        /// What it is.
+        /// The field's value.
         value: &'a [u8],
     },
-    /// How many keys database `db` has, and how many of them have a deadline. A hint: nothing proves it.
+    /// An unverified hint of the size of database `db`.
     Sizes {
         /// The database.
         db: u32,
-        /// Its keys.
+        /// The number of keys.
         keys: u64,
-        /// Those that expire.
+        /// The number of keys with a TTL.
         expires: u64,
     },
-    /// A key and what it holds.
+    /// A key and its value.
     Key(Entry<'a>),
-    /// The source of a library of functions.
+    /// The source code of a function library.
     Library(&'a [u8]),
-    /// A module's data that belongs to no key, passed over.
+    /// Auxiliary module data, which was skipped.
     ModuleData,
-    /// The file is whole, and its checksum is right or was left out by its writer.
+    /// The end of the file. The checksum is correct or was omitted by the writer.
     End,
 }
 
-/// A key of a file.
+/// A key in an RDB file.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Entry<'a> {
     /// Its database.
     pub db: u32,
-    /// Its bytes; empty where they are more than 512 MiB, and then the value is [`Value::Other`].
+    /// The key. If it exceeds 512 MiB, this is empty and the value is [`Value::Other`].
     pub key: &'a [u8],
-    /// What it holds.
+    /// Its value.
     pub value: Value<'a>,
     /// When it expires, as Unix time in milliseconds.
     pub expires_at_ms: Option<u64>,
@@ -56,9 +56,9 @@ pub struct Entry<'a> {
 pub enum Value<'a> {
     /// A string.
     String(&'a [u8]),
-    /// A list, a set, a sorted set or a hash.
+    /// A list, set, sorted set, hash or stream.
     Collection(Collection<'a>),
-    /// Something else, passed over.
+    /// A value that was skipped.
     Other(OtherKind),
 }
 
@@ -67,7 +67,7 @@ pub enum Value<'a> {
 pub struct Position {
     /// Bytes from the file's start.
     pub at: u64,
-    /// The checksum of all bytes before.
+    /// The checksum of all preceding bytes.
     pub crc: u64,
     /// The database of the keys that follow.
     pub db: u32,
@@ -98,7 +98,7 @@ pub struct Reader<R> {
     family: Family,
     version: u16,
     db: u32,
-    /// Of the key that follows.
+    /// The expiry time of the next key.
     expires_at_ms: Option<u64>,
     /// The type byte of the key in `name`, if the current item is a key.
     key_type: Option<u8>,
@@ -109,7 +109,7 @@ pub struct Reader<R> {
 }
 
 impl<R: BufRead> Reader<R> {
-    /// Begins with the first byte of a file.
+    /// Reads the header at the start of a file.
     pub fn begin(input: R) -> Result<Reader<R>, ReadError> {
         let mut source = Source::new(input, 0, 0);
         let magic = source.array::<MAGIC_BYTES>().map_err(|error| match error {
@@ -135,7 +135,7 @@ impl<R: BufRead> Reader<R> {
         Ok(Reader::at(source, family, version, 0))
     }
 
-    /// Goes on from `position`, to which `input` has been moved.
+    /// Resumes reading at `position`, where `input` must be positioned.
     pub fn resume(input: R, position: Position) -> Reader<R> {
         let family = if position.version == super::VERSION_VALKEY { Family::Valkey } else { Family::Redis };
         Reader::at(Source::new(input, position.at, position.crc), family, position.version, position.db)
@@ -176,24 +176,24 @@ impl<R: BufRead> Reader<R> {
         self.key_type.map_or_else(|| error.to_string(), |number| format!("{error} ({}, RDB type {number})", self.key_label()))
     }
 
-    /// Whether [`Item::End`] was given.
+    /// Whether [`Item::End`] has been returned.
     pub fn has_ended(&self) -> bool {
         self.ended
     }
 
-    /// What stands behind the file.
+    /// Returns the input, with any bytes that follow the file.
     pub fn into_input(self) -> R {
         self.source.input
     }
 
-    /// The next item. After [`Item::End`] it is given again. After an error there is nothing to be had.
+    /// Reads the next item. Keeps returning [`Item::End`] at the end. The reader is unusable after an error.
     #[expect(clippy::should_implement_trait, reason = "an item borrows from the reader")]
     pub fn next(&mut self) -> Result<Item<'_>, ReadError> {
         if self.ended {
             return Ok(Item::End);
         }
-        self.name.shrink_to(KEPT_BYTES_MAX);
-        self.text.shrink_to(KEPT_BYTES_MAX);
+        self.name.shrink_to(RETAINED_BYTES_MAX);
+        self.text.shrink_to(RETAINED_BYTES_MAX);
         self.packed = Vec::new();
         self.key_type = None;
         loop {
@@ -207,14 +207,14 @@ impl<R: BufRead> Reader<R> {
                     let at = i32::from_le_bytes(self.source.array()?);
                     self.expires_at_ms = Some(u64::try_from(at).unwrap_or(0) * 1000);
                 }
-                // How often and how long ago it was used starts anew.
+                // LFU and LRU metadata are discarded.
                 OPCODE_FREQUENCY => self.source.skip(1)?,
                 OPCODE_IDLE => self.source.length().map(drop)?,
-                OPCODE_SLOT_INFO => self.lengths(3)?,
+                OPCODE_SLOT_INFO => self.skip_lengths(3)?,
                 OPCODE_SLOT_IMPORT if self.family == Family::Valkey => {
                     self.source.skip_string()?;
                     for _ in 0..self.source.length()? {
-                        self.lengths(2)?;
+                        self.skip_lengths(2)?;
                     }
                 }
                 OPCODE_KEY_METADATA if self.version >= 13 => skip_key_metadata(&mut self.source)?,
@@ -222,12 +222,12 @@ impl<R: BufRead> Reader<R> {
                     let (keys, expires) = (self.source.length()?, self.source.length()?);
                     return Ok(Item::Sizes { db: self.db, keys, expires });
                 }
-                OPCODE_AUX => return self.about(),
+                OPCODE_AUX => return self.aux_field(),
                 OPCODE_FUNCTION => return self.library(),
                 OPCODE_FUNCTION_EARLY => return self.source.damaged("the function format of Redis 7.0 RC is not supported"),
                 OPCODE_MODULE_AUX => {
-                    // The module, and when in the file its data stands.
-                    self.lengths(3)?;
+                    // The module ID, and whether its data precedes or follows the keys.
+                    self.skip_lengths(3)?;
                     return skip_module_data(&mut self.source).map(|()| Item::ModuleData);
                 }
                 OPCODE_END => return self.end(),
@@ -243,7 +243,7 @@ impl<R: BufRead> Reader<R> {
         self.source.damaged("function library exceeds 512 MiB")
     }
 
-    fn lengths(&mut self, count: usize) -> Result<(), ReadError> {
+    fn skip_lengths(&mut self, count: usize) -> Result<(), ReadError> {
         for _ in 0..count {
             self.source.length()?;
         }
@@ -255,7 +255,7 @@ impl<R: BufRead> Reader<R> {
         u32::try_from(number).or_else(|_| self.source.damaged("database number out of range"))
     }
 
-    fn about(&mut self) -> Result<Item<'_>, ReadError> {
+    fn aux_field(&mut self) -> Result<Item<'_>, ReadError> {
         if self.source.string(&mut self.name)? && self.source.string(&mut self.text)? {
             Ok(Item::About { name: &self.name, value: &self.text })
         } else {
@@ -264,14 +264,14 @@ impl<R: BufRead> Reader<R> {
     }
 
     fn key(&mut self, kind: u8) -> Result<Item<'_>, ReadError> {
-        let short = self.source.string(&mut self.name)?;
+        let key_fits = self.source.string(&mut self.name)?;
         self.key_type = Some(kind);
         let expires_at_ms = self.expires_at_ms.take();
         let value = match (kind, collection::form_of(kind, self.family)) {
-            (TYPE_STRING, _) if self.source.string(&mut self.text)? && short => Value::String(&self.text),
+            (TYPE_STRING, _) if self.source.string(&mut self.text)? && key_fits => Value::String(&self.text),
             (TYPE_STRING, _) => Value::Other(OtherKind::LongString),
             (_, Some((kind, form))) => match collection::read(&mut self.source, kind, form, &mut self.text)? {
-                _ if !short => Value::Other(OtherKind::LongString),
+                _ if !key_fits => Value::Other(OtherKind::LongString),
                 Read::Empty => Value::Other(OtherKind::EmptyCollection),
                 Read::TooLong => Value::Other(OtherKind::LongCollection),
                 Read::Packed(packed) => {
@@ -289,10 +289,10 @@ impl<R: BufRead> Reader<R> {
     }
 
     fn end(&mut self) -> Result<Item<'_>, ReadError> {
-        let counted = self.source.crc;
+        let computed = self.source.crc;
         let written = if self.version < VERSION_CHECKSUM { 0 } else { u64::from_le_bytes(self.source.array()?) };
-        // Zero: the writer was told to leave it out.
-        if written != 0 && written != counted {
+        // Zero means that the writer had checksums disabled.
+        if written != 0 && written != computed {
             return self.source.damaged("checksum mismatch");
         }
         self.ended = true;

@@ -11,25 +11,25 @@ use std::io::{self, BufRead};
 /// An error while reading an RDB file.
 #[derive(Debug)]
 pub enum ReadError {
-    /// The device or the peer failed.
+    /// An I/O error.
     Input(io::Error),
-    /// The bytes end inside of something.
+    /// The input ended unexpectedly.
     Ended {
         /// Bytes read so far.
         at: u64,
     },
-    /// The bytes are not what they have to be.
+    /// The input is corrupt.
     Damaged {
-        /// Where, in bytes from the start.
+        /// The byte offset of the error.
         at: u64,
         /// What is wrong.
         what: &'static str,
     },
-    /// Neither Redis nor Valkey begins a file like this.
+    /// The input does not start with the Redis or Valkey magic string.
     NotRdb,
-    /// A version that is not read here.
+    /// An unsupported RDB version.
     Version {
-        /// `REDIS` or `VALKEY`.
+        /// `Redis` or `Valkey`.
         family: &'static str,
         /// The number in the file's first nine bytes.
         version: u16,
@@ -62,12 +62,12 @@ impl std::error::Error for ReadError {
 /// An input with its offset and running checksum.
 pub(super) struct Source<R> {
     pub(super) input: R,
-    /// Bytes taken, from the file's start.
+    /// Bytes consumed since the start of the file.
     pub(super) at: u64,
     /// The checksum of those bytes.
     pub(super) crc: u64,
-    /// What was packed, before it is unpacked.
-    packed: Vec<u8>,
+    /// A scratch buffer for compressed data.
+    compressed: Vec<u8>,
 }
 
 /// A string's length prefix.
@@ -78,26 +78,26 @@ enum Head {
 
 impl<R: BufRead> Source<R> {
     pub(super) fn new(input: R, at: u64, crc: u64) -> Source<R> {
-        Source { input, at, crc, packed: Vec::new() }
+        Source { input, at, crc, compressed: Vec::new() }
     }
 
     pub(super) fn damaged<T>(&self, what: &'static str) -> Result<T, ReadError> {
         Err(ReadError::Damaged { at: self.at, what })
     }
 
-    /// Hands the next `count` bytes to `take`, in as many pieces as they come.
-    fn pass(&mut self, mut count: u64, mut take: impl FnMut(&[u8])) -> Result<(), ReadError> {
+    /// Consumes `count` bytes and passes them to `take` in as many chunks as the input delivers.
+    fn read_chunks(&mut self, mut count: u64, mut take: impl FnMut(&[u8])) -> Result<(), ReadError> {
         while count > 0 {
-            let arrived = match self.input.fill_buf() {
+            let buffered = match self.input.fill_buf() {
                 Ok([]) => return Err(ReadError::Ended { at: self.at }),
-                Ok(arrived) => arrived,
+                Ok(buffered) => buffered,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(ReadError::Input(error)),
             };
-            let piece = &arrived[..usize::try_from(count).map_or(arrived.len(), |count| count.min(arrived.len()))];
-            self.crc = crc64_append(self.crc, piece);
-            take(piece);
-            let taken = piece.len();
+            let chunk = &buffered[..usize::try_from(count).map_or(buffered.len(), |count| count.min(buffered.len()))];
+            self.crc = crc64_append(self.crc, chunk);
+            take(chunk);
+            let taken = chunk.len();
             self.input.consume(taken);
             self.at += taken as u64;
             count -= taken as u64;
@@ -106,14 +106,14 @@ impl<R: BufRead> Source<R> {
     }
 
     pub(super) fn skip(&mut self, count: u64) -> Result<(), ReadError> {
-        self.pass(count, |_| {})
+        self.read_chunks(count, |_| {})
     }
 
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], ReadError> {
         let (mut bytes, mut filled) = ([0; N], 0);
-        self.pass(N as u64, |piece| {
-            bytes[filled..filled + piece.len()].copy_from_slice(piece);
-            filled += piece.len();
+        self.read_chunks(N as u64, |chunk| {
+            bytes[filled..filled + chunk.len()].copy_from_slice(chunk);
+            filled += chunk.len();
         })?;
         Ok(bytes)
     }
@@ -135,7 +135,7 @@ impl<R: BufRead> Source<R> {
         })
     }
 
-    /// A length, which is also how counts and numbers are written.
+    /// Reads a length. Counts and other integers use the same encoding.
     pub(super) fn length(&mut self) -> Result<u64, ReadError> {
         match self.head()? {
             Head::Plain(length) => Ok(length),
@@ -143,38 +143,38 @@ impl<R: BufRead> Source<R> {
         }
     }
 
-    /// Puts the next string into `text`. False if it is longer than a string may be; then it was passed over.
+    /// Reads the next string into `text`. Returns `false` if it exceeds the maximum length and was skipped.
     pub(super) fn string(&mut self, text: &mut Vec<u8>) -> Result<bool, ReadError> {
         const LONGEST: u64 = STRING_BYTES_MAX as u64;
         text.clear();
-        let mut whole = |number: i64| text.extend_from_slice(Digits::of_i64(number).as_bytes());
+        let mut push_integer = |number: i64| text.extend_from_slice(Digits::of_i64(number).as_bytes());
         match self.head()? {
-            Head::Encoded(ENCODED_I8) => whole(i64::from(i8::from_le_bytes(self.array()?))),
-            Head::Encoded(ENCODED_I16) => whole(i64::from(i16::from_le_bytes(self.array()?))),
-            Head::Encoded(ENCODED_I32) => whole(i64::from(i32::from_le_bytes(self.array()?))),
+            Head::Encoded(ENCODED_I8) => push_integer(i64::from(i8::from_le_bytes(self.array()?))),
+            Head::Encoded(ENCODED_I16) => push_integer(i64::from(i16::from_le_bytes(self.array()?))),
+            Head::Encoded(ENCODED_I32) => push_integer(i64::from(i32::from_le_bytes(self.array()?))),
             Head::Encoded(ENCODED_LZF) => {
-                let (packed_bytes, value_bytes) = (self.length()?, self.length()?);
-                // Packing never makes longer: what claims so is damaged, or too long in any case.
-                if value_bytes > LONGEST || packed_bytes > LONGEST {
-                    return self.skip(packed_bytes).map(|()| false);
+                let (compressed_bytes, value_bytes) = (self.length()?, self.length()?);
+                // Compression never expands data, so a compressed length over the limit means that the string is corrupt or too long.
+                if value_bytes > LONGEST || compressed_bytes > LONGEST {
+                    return self.skip(compressed_bytes).map(|()| false);
                 }
-                let mut packed = std::mem::take(&mut self.packed);
-                packed.clear();
-                self.pass(packed_bytes, |piece| packed.extend_from_slice(piece))?;
-                let unpacked = lzf::unpack(&packed, value_bytes as usize);
-                packed.shrink_to(KEPT_BYTES_MAX);
-                self.packed = packed;
-                let Some(unpacked) = unpacked else { return self.damaged("invalid LZF data") };
-                *text = unpacked;
+                let mut compressed = std::mem::take(&mut self.compressed);
+                compressed.clear();
+                self.read_chunks(compressed_bytes, |chunk| compressed.extend_from_slice(chunk))?;
+                let decompressed = lzf::decompress(&compressed, value_bytes as usize);
+                compressed.shrink_to(RETAINED_BYTES_MAX);
+                self.compressed = compressed;
+                let Some(decompressed) = decompressed else { return self.damaged("invalid LZF data") };
+                *text = decompressed;
             }
             Head::Encoded(_) => return self.damaged("unknown string encoding"),
             Head::Plain(length) if length > LONGEST => return self.skip(length).map(|()| false),
-            Head::Plain(length) => self.pass(length, |piece| text.extend_from_slice(piece))?,
+            Head::Plain(length) => self.read_chunks(length, |chunk| text.extend_from_slice(chunk))?,
         }
         Ok(true)
     }
 
-    /// Passes over a string.
+    /// Skips a string.
     pub(super) fn skip_string(&mut self) -> Result<(), ReadError> {
         let bytes = match self.head()? {
             Head::Plain(length) => length,
@@ -182,9 +182,9 @@ impl<R: BufRead> Source<R> {
             Head::Encoded(ENCODED_I16) => 2,
             Head::Encoded(ENCODED_I32) => 4,
             Head::Encoded(ENCODED_LZF) => {
-                let packed_bytes = self.length()?;
+                let compressed_bytes = self.length()?;
                 self.length()?;
-                packed_bytes
+                compressed_bytes
             }
             Head::Encoded(_) => return self.damaged("unknown string encoding"),
         };
@@ -192,5 +192,5 @@ impl<R: BufRead> Source<R> {
     }
 }
 
-/// A buffer that one long string made larger than this is given back.
-pub(super) const KEPT_BYTES_MAX: usize = 1024 * 1024;
+/// The capacity that a scratch buffer may retain after a long string.
+pub(super) const RETAINED_BYTES_MAX: usize = 1024 * 1024;

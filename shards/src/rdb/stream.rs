@@ -13,7 +13,7 @@
 
 mod parts;
 
-use super::collection::{CONTRADICTION, Read};
+use super::collection::{INVALID_ENCODING, Read};
 use super::listpack::{self, BackLength, Listpack};
 use super::source::{ReadError, Source};
 use super::{Decoded, STRING_BYTES_MAX, VERSION_WRITTEN, append_footer, encode_length, encode_text};
@@ -26,7 +26,7 @@ use std::ops::ControlFlow;
 
 pub(super) use parts::Parts;
 
-/// The form that is written: every server that knows all that there is here reads it.
+/// The type that we write, which every server with the same stream features can read.
 pub(super) const TYPE_WRITTEN: u8 = 19;
 
 /// The type and RDB version of Redis 7.2. Only `DUMP` writes them.
@@ -39,13 +39,13 @@ const AMBIGUOUS_BYTES_MIN: usize = 16_378;
 const FLAG_REMOVED: i64 = 1;
 const FLAG_SAME_FIELDS: i64 = 2;
 
-/// A node of a written stream has no more entries, and no more bytes unless one entry has.
+/// The limits of a written node. The last entry may take it over the byte limit.
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
 
-/// Appends a stream that was packed. `text` writes strings.
+/// Appends the encoding of a packed stream. `text` encodes strings.
 pub(super) fn encode(packed: &[u8], back: BackLength, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
-    let stream = Stream::unpack(packed, NodeLimits::default()).expect("packed by us");
+    let stream = Stream::unpack(packed, NodeLimits::default()).expect("a stream that we packed is valid");
     encode_stream(&stream, false, back, text, out);
 }
 
@@ -91,10 +91,11 @@ fn encode_stream(stream: &Stream, active_times: bool, back: BackLength, text: fn
 
 /// Whether a packed stream has a field or value for which servers disagree on the encoding.
 pub(super) fn is_ambiguous(packed: &[u8]) -> bool {
-    packed.len() >= AMBIGUOUS_BYTES_MIN && has_ambiguous_entry(&Stream::unpack(packed, NodeLimits::default()).expect("packed by us"))
+    packed.len() >= AMBIGUOUS_BYTES_MIN
+        && has_ambiguous_entry(&Stream::unpack(packed, NodeLimits::default()).expect("a stream that we packed is valid"))
 }
 
-/// The same for an unpacked stream.
+/// Like [`is_ambiguous`], for an unpacked stream.
 pub(crate) fn has_ambiguous_entry(stream: &Stream) -> bool {
     let mut found = false;
     stream.entries().visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |mut entry| {
@@ -157,7 +158,7 @@ fn encode_tail(stream: &Stream, active_times: bool, text: fn(&[u8], &mut Vec<u8>
 fn encode_group_head(name: &[u8], group: &Group, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
     text(name, out);
     encode_id(group.last, out);
-    // Not known is -1, as a length.
+    // An unknown count is encoded as -1.
     encode_length(group.read.map_or(usize::MAX, |read| read as usize), out);
 }
 
@@ -181,7 +182,7 @@ fn encode_pending(id: EntryId, pending: Pending, out: &mut Vec<u8>) {
     encode_length(pending.count as usize, out);
 }
 
-/// What stands before the identifiers of what is pending of a consumer.
+/// Appends the part of a consumer that precedes its pending IDs.
 fn encode_consumer_head(name: &[u8], times_ms: &[u64], pending: usize, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
     text(name, out);
     times_ms.iter().for_each(|time| out.extend_from_slice(&time.to_le_bytes()));
@@ -193,7 +194,7 @@ fn encode_id(id: EntryId, out: &mut Vec<u8>) {
     encode_length(id.seq as usize, out);
 }
 
-/// An identifier whose bytes are in its order.
+/// The big-endian encoding of an ID, which sorts bytewise.
 fn raw(id: EntryId) -> [u8; 16] {
     (u128::from(id.ms) << 64 | u128::from(id.seq)).to_be_bytes()
 }
@@ -235,7 +236,7 @@ impl Nodes {
         self.add_to_open(entry);
     }
 
-    /// The same however much there is in the node.
+    /// Adds an entry to the current node, ignoring the node limits.
     fn add_to_open(&mut self, entry: &Entry<'_>) {
         let open = self.open.get_or_insert_with(|| Open {
             base: entry.id,
@@ -244,16 +245,16 @@ impl Nodes {
             len: 0,
             bytes: 0,
         });
-        let is_alike = entry.fields.len() == open.names.len() && entry.fields.zip(&open.names).all(|((name, _), other)| name == other);
+        let same_fields = entry.fields.len() == open.names.len() && entry.fields.zip(&open.names).all(|((name, _), other)| name == other);
         let from = open.entries.len();
-        let flags = if is_alike { FLAG_SAME_FIELDS } else { 0 };
+        let flags = if same_fields { FLAG_SAME_FIELDS } else { 0 };
         let (ms, seq) = (entry.id.ms.wrapping_sub(open.base.ms), entry.id.seq.wrapping_sub(open.base.seq));
         open.entries.extend([flags, ms as i64, seq as i64].map(Item::Number));
-        if !is_alike {
+        if !same_fields {
             open.entries.push(Item::Number(entry.fields.len() as i64));
         }
         for (name, value) in entry.fields {
-            if !is_alike {
+            if !same_fields {
                 open.entries.push(Item::Text(name.to_vec()));
             }
             open.entries.push(Item::Text(value.to_vec()));
@@ -282,24 +283,24 @@ impl Nodes {
     }
 }
 
-/// Reads a stream of type `number` to its last byte. `text` is lent for its strings.
+/// Reads a whole stream of RDB type `number`. `text` is a scratch buffer for strings.
 pub(super) fn read<R: BufRead>(source: &mut Source<R>, number: u8, text: &mut Vec<u8>) -> Result<Read, ReadError> {
     let since_7_0 = number >= 19;
     let mut stream = Stream::default();
     let (mut bytes, mut is_too_long) = (0usize, false);
     for _ in 0..source.length()? {
         if !source.string(text)? {
-            return source.damaged(CONTRADICTION);
+            return source.damaged(INVALID_ENCODING);
         }
-        let Ok(base) = <[u8; 16]>::try_from(&text[..]) else { return source.damaged(CONTRADICTION) };
+        let Ok(base) = <[u8; 16]>::try_from(&text[..]) else { return source.damaged(INVALID_ENCODING) };
         is_too_long |= !source.string(text)?;
         bytes = bytes.saturating_add(text.len());
         is_too_long |= bytes > STRING_BYTES_MAX;
         if is_too_long {
-            // What comes is passed over.
+            // Skip the remaining entries.
             stream = Stream::default();
         } else if read_node(&mut stream, of_raw(base), text).is_none() {
-            return source.damaged(CONTRADICTION);
+            return source.damaged(INVALID_ENCODING);
         }
     }
     source.length()?;
@@ -363,7 +364,7 @@ fn read_group<R: BufRead>(source: &mut Source<R>, mut group: Group, number: u8, 
         }
         let seen_ms = u64::from_le_bytes(source.array()?);
         let consumer = group.add(text, seen_ms);
-        // Who did not say so was taken to be active whenever it was seen.
+        // Older types have no active time, so it defaults to the seen time.
         let active_ms = if number >= 21 { i64::from_le_bytes(source.array()?) } else { seen_ms as i64 };
         group.consumer_mut(consumer).active_ms = u64::try_from(active_ms).ok();
         for _ in 0..source.length()? {
@@ -384,7 +385,7 @@ fn read_group<R: BufRead>(source: &mut Source<R>, mut group: Group, number: u8, 
     if pending.is_empty() { Ok(group) } else { source.damaged("a pending entry has no consumer") }
 }
 
-/// Adds the entries of a node. `None` if it contradicts itself.
+/// Adds the entries of a node to `stream`. `None` if the node is malformed.
 fn read_node(stream: &mut Stream, base: EntryId, node: &[u8]) -> Option<()> {
     let (mut bytes, mut ends) = (Vec::with_capacity(node.len()), Vec::new());
     listpack::visit(node, &mut |element| {
@@ -400,13 +401,13 @@ fn read_node(stream: &mut Stream, base: EntryId, node: &[u8]) -> Option<()> {
         Some(&bytes[start..end])
     };
     let number = |element: Option<&[u8]>| number::parse_i64(element?);
-    let (there, removed, names_count) = (number(next())?, number(next())?, number(next())?);
+    let (live, removed, names_count) = (number(next())?, number(next())?, number(next())?);
     let names = (0..names_count).map(|_| next()).collect::<Option<Vec<&[u8]>>>()?;
     if number(next())? != 0 {
         return None;
     }
     let mut found = 0;
-    for _ in 0..there.checked_add(removed)? {
+    for _ in 0..live.checked_add(removed)? {
         let (flags, ms, seq) = (number(next())?, number(next())?, number(next())?);
         let id = EntryId { ms: base.ms.wrapping_add(ms as u64), seq: base.seq.wrapping_add(seq as u64) };
         let mut fields: Vec<(&[u8], &[u8])> = Vec::new();
@@ -429,5 +430,5 @@ fn read_node(stream: &mut Stream, base: EntryId, node: &[u8]) -> Option<()> {
         stream.push(NodeLimits::default(), id, fields.into_iter());
         found += 1;
     }
-    (found == there && next().is_none()).then_some(())
+    (found == live && next().is_none()).then_some(())
 }

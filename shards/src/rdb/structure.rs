@@ -12,12 +12,12 @@ pub enum OtherKind {
     LongString,
     /// A list, set, sorted set, hash or stream longer than 512 MiB.
     LongCollection,
-    /// A list, set, sorted set or hash without elements, which no server keeps.
+    /// An empty list, set, sorted set or hash, which no server stores.
     EmptyCollection,
 }
 
 impl OtherKind {
-    /// For people.
+    /// A human-readable name.
     pub fn name(self) -> &'static str {
         match self {
             OtherKind::Module => "module value",
@@ -27,7 +27,7 @@ impl OtherKind {
         }
     }
 
-    /// Why it is passed over, for people.
+    /// A human-readable reason for skipping the value.
     pub fn reason(self) -> &'static str {
         match self {
             OtherKind::Module => "unsupported value type",
@@ -58,10 +58,9 @@ pub(super) const TYPE_ARRAY: u8 = 28;
 /// Module metadata that precedes a key, since Redis 8.6.
 pub(super) const OPCODE_KEY_METADATA: u8 = 243;
 
-/// A floating-point number.
 const DOUBLE_BYTES: u64 = 8;
 
-/// Passes over a value of type `kind`, whose number has been read. Those of [`super::collection::form_of`] do not come here.
+/// Skips a value whose type byte `kind` has been read. Not for the types that [`super::collection::form_of`] knows.
 pub(super) fn skip_value<R: BufRead>(source: &mut Source<R>, kind: u8, family: Family) -> Result<OtherKind, ReadError> {
     match kind {
         7 => {
@@ -74,12 +73,12 @@ pub(super) fn skip_value<R: BufRead>(source: &mut Source<R>, kind: u8, family: F
     }
 }
 
-/// What a module wrote says of each piece what it is, so that those without the module can pass over it.
+/// Skips module data. Each item is tagged with its type, so this works without the module.
 pub(super) fn skip_module_data<R: BufRead>(source: &mut Source<R>) -> Result<(), ReadError> {
     loop {
         match source.length()? {
             0 => return Ok(()),
-            // Signed and unsigned numbers.
+            // Signed and unsigned integers.
             1 | 2 => {
                 source.length()?;
             }

@@ -14,8 +14,8 @@ pub(super) const OPCODE_EXPIRE_MS: u8 = 252;
 pub(super) const OPCODE_SELECT_DB: u8 = 254;
 pub(super) const OPCODE_END: u8 = 255;
 
-/// What is gathered before it is written.
-const GATHERED_BYTES: usize = 256 * 1024;
+/// The number of bytes buffered before a write.
+const BUFFER_BYTES: usize = 256 * 1024;
 
 /// Writes one file, which is invalid until [`Writer::end`].
 #[derive(Debug)]
@@ -23,11 +23,11 @@ pub struct Writer<W> {
     output: W,
     dialect: Dialect,
     crc: u64,
-    gathered: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
 impl<W: Write> Writer<W> {
-    /// Begins a file. `output` needs no buffer.
+    /// Starts a file. `output` need not be buffered.
     pub fn begin(output: W) -> Writer<W> {
         Writer::begin_for(Dialect::default(), output)
     }
@@ -35,74 +35,74 @@ impl<W: Write> Writer<W> {
     /// Begins a file for a particular server.
     pub fn begin_for(dialect: Dialect, output: W) -> Writer<W> {
         let magic = if dialect.is_valkey() { format!("VALKEY{VERSION_VALKEY:03}") } else { format!("REDIS{VERSION_WRITTEN:04}") };
-        let mut gathered = Vec::with_capacity(GATHERED_BYTES);
-        gathered.extend_from_slice(magic.as_bytes());
-        Writer { output, dialect, crc: 0, gathered }
+        let mut buffer = Vec::with_capacity(BUFFER_BYTES);
+        buffer.extend_from_slice(magic.as_bytes());
+        Writer { output, dialect, crc: 0, buffer }
     }
 
-    /// Says something about the file; readers pass over names that they do not know.
+    /// Writes an auxiliary field. Readers ignore names that they do not know.
     pub fn about(&mut self, name: &str, value: &str) -> io::Result<()> {
-        self.gathered.push(OPCODE_AUX);
-        encode_text(name.as_bytes(), &mut self.gathered);
-        encode_text(value.as_bytes(), &mut self.gathered);
-        self.pass_on()
+        self.buffer.push(OPCODE_AUX);
+        encode_text(name.as_bytes(), &mut self.buffer);
+        encode_text(value.as_bytes(), &mut self.buffer);
+        self.flush_if_full()
     }
 
-    /// A library of functions, in front of all keys. Only Redis since 7.0 and Valkey read a file with one.
+    /// Writes a function library, which must precede all keys. Reading such a file needs Valkey, or Redis 7.0 or later.
     pub fn library(&mut self, code: &[u8]) -> io::Result<()> {
-        self.gathered.push(OPCODE_FUNCTION);
-        encode_text(code, &mut self.gathered);
-        self.pass_on()
+        self.buffer.push(OPCODE_FUNCTION);
+        encode_text(code, &mut self.buffer);
+        self.flush_if_full()
     }
 
-    /// What follows belongs to database `db`, which has about so many `keys`, so many of them with a deadline.
+    /// Selects database `db` for the following keys. `keys` and `expires` are hints of its number of keys, and of keys with a TTL.
     pub fn database(&mut self, db: u32, keys: u64, expires: u64) -> io::Result<()> {
-        self.gathered.push(OPCODE_SELECT_DB);
-        encode_length(db as usize, &mut self.gathered);
-        self.gathered.push(OPCODE_RESIZE_DB);
-        encode_length(keys as usize, &mut self.gathered);
-        encode_length(expires as usize, &mut self.gathered);
-        self.pass_on()
+        self.buffer.push(OPCODE_SELECT_DB);
+        encode_length(db as usize, &mut self.buffer);
+        self.buffer.push(OPCODE_RESIZE_DB);
+        encode_length(keys as usize, &mut self.buffer);
+        encode_length(expires as usize, &mut self.buffer);
+        self.flush_if_full()
     }
 
-    /// A key that holds a string, until `expires_at_ms` (Unix time in milliseconds) if it has a deadline.
+    /// Writes a string key, with an optional expiry time in Unix milliseconds.
     pub fn string(&mut self, key: &[u8], value: &[u8], expires_at_ms: Option<u64>) -> io::Result<()> {
         self.key(Tag::of(Kind::String), key, value, expires_at_ms)
     }
 
-    /// A key that holds a collection.
+    /// Writes a collection key.
     pub fn collection(&mut self, key: &[u8], value: &Collection<'_>, expires_at_ms: Option<u64>) -> io::Result<()> {
         self.key(value.tag(), key, value.packed(), expires_at_ms)
     }
 
     fn key(&mut self, tag: Tag, key: &[u8], value: &[u8], expires_at_ms: Option<u64>) -> io::Result<()> {
         if let Some(at_ms) = expires_at_ms {
-            self.gathered.push(OPCODE_EXPIRE_MS);
-            self.gathered.extend_from_slice(&at_ms.to_le_bytes());
+            self.buffer.push(OPCODE_EXPIRE_MS);
+            self.buffer.extend_from_slice(&at_ms.to_le_bytes());
         }
-        self.gathered.push(type_of(self.dialect, tag));
-        encode_text(key, &mut self.gathered);
-        encode_value(self.dialect, tag, value, encode_text, &mut self.gathered);
-        self.pass_on()
+        self.buffer.push(type_of(self.dialect, tag));
+        encode_text(key, &mut self.buffer);
+        encode_value(self.dialect, tag, value, encode_text, &mut self.buffer);
+        self.flush_if_full()
     }
 
-    /// Ends the file with its checksum and gives the output back. What the output holds back is the caller's to flush and sync.
+    /// Writes the end marker and checksum, and returns the output. The caller must flush and sync it.
     pub fn end(mut self) -> io::Result<W> {
-        self.gathered.push(OPCODE_END);
-        self.crc = crc64_append(self.crc, &self.gathered);
-        self.gathered.extend_from_slice(&self.crc.to_le_bytes());
-        self.output.write_all(&self.gathered)?;
+        self.buffer.push(OPCODE_END);
+        self.crc = crc64_append(self.crc, &self.buffer);
+        self.buffer.extend_from_slice(&self.crc.to_le_bytes());
+        self.output.write_all(&self.buffer)?;
         Ok(self.output)
     }
 
-    fn pass_on(&mut self) -> io::Result<()> {
-        if self.gathered.len() < GATHERED_BYTES {
+    fn flush_if_full(&mut self) -> io::Result<()> {
+        if self.buffer.len() < BUFFER_BYTES {
             return Ok(());
         }
-        self.crc = crc64_append(self.crc, &self.gathered);
-        self.output.write_all(&self.gathered)?;
-        self.gathered.clear();
-        self.gathered.shrink_to(2 * GATHERED_BYTES);
+        self.crc = crc64_append(self.crc, &self.buffer);
+        self.output.write_all(&self.buffer)?;
+        self.buffer.clear();
+        self.buffer.shrink_to(2 * BUFFER_BYTES);
         Ok(())
     }
 }

@@ -1,11 +1,11 @@
-//! Collections in every encoding there has been, whole and damaged.
+//! Decoding tests for every collection encoding, with valid and corrupt input.
 
 use super::*;
 use crate::rdb::{Decoded, RdbError, crc64, decode, encode_length, encode_text};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-/// DUMPs of redis-server 7.0.15 in hexadecimal, and what was dumped.
+/// Hexadecimal `DUMP` payloads from redis-server 7.0.15, with their values.
 const REDIS_DUMPS: &[(&str, &str)] = &[
     (
         "120102c3405d40a01fa000000013008161020101dfff027f01c08002cfff02d00002f1001003f100801003f1ff7f03f2ffff7f04f200008004f3ff200a0105f32034028005f4200b4000027f09f4200f40000b800980018330303704e04678e03c000148ff0a00c503cb1d6f88f9fa",
@@ -45,7 +45,8 @@ const REDIS_DUMPS: &[(&str, &str)] = &[
     ),
 ];
 
-/// Forms of before Redis 7, made by hand; redis-server 7.0.15 restores them, and with `sanitize-dump-payload`, to the same.
+/// Constructed payloads in encodings from before Redis 7. redis-server 7.0.15 restores them to the same values, also with
+/// `sanitize-dump-payload`.
 const OLD_FORMS: &[(&str, &str)] = &[
     (
         "0a41d7d7010000cb010000130000016103f102fd02fe0d03feff03fe8003c0800004c0008004f000800005f000008005d00000800006d00000008006e000000080000000000ae000000000000000800a0002033030370540467979797979797979797979797979797979797979797979797979797979797979797979797979797979797979797979797979797979797979797979797979797979797979797949412c7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7afe2f010000056166746572ff090082b9975887c1c6e8",
@@ -72,9 +73,9 @@ fn payload(body: &[u8]) -> Vec<u8> {
     payload
 }
 
-/// Everything in a collection, for people.
-fn shown(decoded: &Decoded<'_>) -> String {
-    let collection = decoded.collection().expect("no string");
+/// Formats a collection's type and elements.
+fn describe(decoded: &Decoded<'_>) -> String {
+    let collection = decoded.collection().expect("expected a collection");
     let name = ["string", "list", "set", "zset", "hash"][collection.kind() as usize];
     let elements: Vec<String> = match collection.kind() {
         Kind::SortedSet => collection
@@ -92,18 +93,18 @@ fn shown(decoded: &Decoded<'_>) -> String {
 }
 
 #[test]
-fn every_form_is_read() {
+fn decodes_every_encoding() {
     for (dumped, expected) in REDIS_DUMPS.iter().chain(OLD_FORMS) {
         let dumped = hex(dumped);
         let decoded = decode(&dumped).unwrap_or_else(|error| panic!("{expected}: {error:?}"));
-        assert_eq!(shown(&decoded), *expected);
-        let Decoded::Collection { kind, packed } = decoded else { unreachable!("it was shown") };
+        assert_eq!(describe(&decoded), *expected);
+        let Decoded::Collection { kind, packed } = decoded else { unreachable!("describe accepted it as a collection") };
         assert!(Pack::check(kind, &packed), "{expected}");
     }
 }
 
 #[test]
-fn what_was_cut_or_is_longer_is_refused() {
+fn truncated_or_padded_payloads_are_rejected() {
     for (dumped, expected) in REDIS_DUMPS.iter().chain(OLD_FORMS) {
         let dumped = hex(dumped);
         let body = &dumped[..dumped.len() - 10];
@@ -111,12 +112,12 @@ fn what_was_cut_or_is_longer_is_refused() {
         for length in 0..body.len() {
             assert_eq!(decode(&payload(&body[..length])), Err(RdbError::Format), "{length} bytes of {expected}");
         }
-        assert_eq!(decode(&payload(&[body, b"\0"].concat())), Err(RdbError::Format), "{expected} and more");
+        assert_eq!(decode(&payload(&[body, b"\0"].concat())), Err(RdbError::Format), "{expected} with a trailing byte");
     }
 }
 
 #[test]
-fn what_contradicts_itself_is_refused() {
+fn inconsistent_encodings_are_rejected() {
     let cases: &[(&[u8], &str)] = &[
         (b"\x01\x00", "an empty list"),
         (b"\x12\x00", "an empty list of nodes"),
@@ -128,30 +129,30 @@ fn what_contradicts_itself_is_refused() {
         (b"\x04\x02\x01a\x01x\x01a\x01y", "a field twice"),
         (b"\x05\x02\x01a\0\0\0\0\0\0\xf0\x3f\x01a\0\0\0\0\0\0\0\0", "a member with two scores"),
         (b"\x05\x01\x01a\0\0\0\0\0\0\xf8\x7f", "a score that is not a number"),
-        (b"\x03\x01\x01a\xfd", "the same in text"),
-        (b"\x03\x01\x01a\x03nan", "the same spelt out"),
+        (b"\x03\x01\x01a\xfd", "a NaN score in the text encoding"),
+        (b"\x03\x01\x01a\x03nan", "the score text nan"),
         (b"\x03\x01\x01a\x00", "a score without digits"),
         (b"\x11\x0d\x0d\0\0\0\x02\0\x81a\x02\x81x\x02\xff", "a score that is a letter"),
         (b"\x10\x0a\x0a\0\0\0\x01\0\x81a\x02\xff", "a field without a value"),
-        (b"\x14\x0a\x0a\0\0\0\x02\0\x81a\x02\xff", "a listpack of fewer entries than it says"),
-        (b"\x14\x0a\x0b\0\0\0\x01\0\x81a\x02\xff", "a listpack shorter than it says"),
-        (b"\x14\x0a\x0a\0\0\0\x01\0\x81a\x03\xff", "a listpack whose entry was longer backwards"),
-        (b"\x14\x0a\x0a\0\0\0\x01\0\xf5a\x02\xff", "a listpack with an entry of no kind"),
-        (b"\x0a\x0d\x0d\0\0\0\x0a\0\0\0\x02\0\0\xf2\xff", "a ziplist of fewer entries than it says"),
-        (b"\x0a\x0d\x0d\0\0\0\x0b\0\0\0\x01\0\0\xf2\xff", "a ziplist whose last entry is elsewhere"),
-        (b"\x0a\x0d\x0d\0\0\0\x0a\0\0\0\x01\0\x01\xf2\xff", "a ziplist with something before its first entry"),
+        (b"\x14\x0a\x0a\0\0\0\x02\0\x81a\x02\xff", "a listpack with fewer entries than declared"),
+        (b"\x14\x0a\x0b\0\0\0\x01\0\x81a\x02\xff", "a listpack shorter than declared"),
+        (b"\x14\x0a\x0a\0\0\0\x01\0\x81a\x03\xff", "a listpack with a wrong back-length"),
+        (b"\x14\x0a\x0a\0\0\0\x01\0\xf5a\x02\xff", "a listpack with an unknown entry encoding"),
+        (b"\x0a\x0d\x0d\0\0\0\x0a\0\0\0\x02\0\0\xf2\xff", "a ziplist with fewer entries than declared"),
+        (b"\x0a\x0d\x0d\0\0\0\x0b\0\0\0\x01\0\0\xf2\xff", "a ziplist with a wrong tail offset"),
+        (b"\x0a\x0d\x0d\0\0\0\x0a\0\0\0\x01\0\x01\xf2\xff", "a ziplist whose first entry has a previous length"),
         (b"\x0b\x0c\x02\0\0\0\x02\0\0\0\x02\0\x01\0", "an intset out of order"),
         (b"\x0b\x0c\x02\0\0\0\x02\0\0\0\x01\0\x01\0", "an intset with a number twice"),
-        (b"\x0b\x0b\x03\0\0\0\x01\0\0\0\x01\0\0", "an intset of numbers of three bytes"),
-        (b"\x09\x07\x02\x01f\x01\0v\xff", "a zipmap of fewer fields than it says"),
-        (b"\x09\x07\x01\x01f\x01\x01v\xff", "a zipmap whose unused byte is its end"),
-        (b"\x12\x01\x03\x01a", "a node of no kind"),
-        (b"\x17\x0c\x0c\0\0\0\x02\0\x81f\x02\x07\x01\xff", "a field without its deadline"),
+        (b"\x0b\x0b\x03\0\0\0\x01\0\0\0\x01\0\0", "an intset with three-byte integers"),
+        (b"\x09\x07\x02\x01f\x01\0v\xff", "a zipmap with fewer fields than declared"),
+        (b"\x09\x07\x01\x01f\x01\x01v\xff", "a zipmap whose padding swallows the terminator"),
+        (b"\x12\x01\x03\x01a", "an unknown node type"),
+        (b"\x17\x0c\x0c\0\0\0\x02\0\x81f\x02\x07\x01\xff", "a field without its expiry time"),
     ];
-    for (body, why) in cases {
-        assert_eq!(decode(&payload(body)), Err(RdbError::Format), "{why}");
+    for (body, case) in cases {
+        assert_eq!(decode(&payload(body)), Err(RdbError::Format), "{case}");
     }
-    // What the cases differ from is well.
+    // The uncorrupted counterparts are accepted.
     let good: &[&[u8]] = &[
         b"\x14\x0a\x0a\0\0\0\x01\0\x81a\x02\xff",
         b"\x0a\x0d\x0d\0\0\0\x0a\0\0\0\x01\0\0\xf2\xff",
@@ -167,18 +168,18 @@ fn what_contradicts_itself_is_refused() {
 }
 
 #[test]
-fn what_is_too_long_is_passed_over() {
-    let mut gathered = Gathered::new(Kind::List);
-    gathered.bytes = STRING_BYTES_MAX - 2 * ELEMENT_BYTES;
-    gathered.add(b"").unwrap();
-    assert!(!gathered.is_too_long);
-    gathered.add(b"a").unwrap();
-    assert!(gathered.is_too_long && gathered.packer.len() == 0);
-    gathered.add(b"b").unwrap();
-    assert_eq!(gathered.finish(), Ok(Read::TooLong));
+fn oversized_collection_is_skipped() {
+    let mut builder = Builder::new(Kind::List);
+    builder.bytes = STRING_BYTES_MAX - 2 * ELEMENT_BYTES;
+    builder.add(b"").unwrap();
+    assert!(!builder.is_too_long);
+    builder.add(b"a").unwrap();
+    assert!(builder.is_too_long && builder.packer.len() == 0);
+    builder.add(b"b").unwrap();
+    assert_eq!(builder.finish(), Ok(Read::TooLong));
 }
 
-/// One element of a packed form and the digits that stand for it.
+/// Appends a listpack entry and its back-length.
 fn put_listpack_entry(element: &[u8], out: &mut Vec<u8>) {
     let from = out.len();
     match number::parse_i64(element) {
@@ -265,15 +266,15 @@ fn ziplist_of(elements: &[Vec<u8>]) -> Vec<u8> {
     [bytes, entries, vec![0xFF]].concat()
 }
 
-/// Elements in one string of a form of its own.
-fn one_of(number: u8, form: &[u8]) -> Vec<u8> {
+/// A payload of RDB type `number` whose value is a single string.
+fn blob_payload(number: u8, form: &[u8]) -> Vec<u8> {
     let mut body = vec![number];
     encode_text(form, &mut body);
     payload(&body)
 }
 
-/// Elements in nodes of three.
-fn nodes_of(number: u8, elements: &[Vec<u8>]) -> Vec<u8> {
+/// A quicklist payload with three elements per node.
+fn quicklist_payload(number: u8, elements: &[Vec<u8>]) -> Vec<u8> {
     let mut body = vec![number];
     encode_length(elements.len().div_ceil(3), &mut body);
     for node in elements.chunks(3) {
@@ -292,7 +293,7 @@ fn nodes_of(number: u8, elements: &[Vec<u8>]) -> Vec<u8> {
     payload(&body)
 }
 
-/// A payload of Valkey.
+/// A payload with Valkey's RDB version.
 fn valkey_payload(body: &[u8]) -> Vec<u8> {
     let mut payload = [body, &80u16.to_le_bytes()].concat();
     let checksum = crc64(&payload);
@@ -317,18 +318,21 @@ fn packed_of(kind: Kind, push: impl FnOnce(&mut Packer)) -> Result<Decoded<'stat
 
 proptest! {
     #[test]
-    fn lists_come_back(elements in prop::collection::vec(element(), 1..40)) {
+    fn lists_round_trip(elements in prop::collection::vec(element(), 1..40)) {
         let expected = packed_of(Kind::List, |packer| elements.iter().for_each(|element| packer.push(element)));
-        for payload in [one_of(10, &ziplist_of(&elements)), nodes_of(14, &elements), nodes_of(18, &elements)] {
+        for payload in [blob_payload(10, &ziplist_of(&elements)), quicklist_payload(14, &elements), quicklist_payload(18, &elements)] {
             prop_assert_eq!(decode(&payload), expected.clone());
         }
     }
 
     #[test]
-    fn sets_come_back(members in prop::collection::btree_set(element(), 1..40), numbers in prop::collection::btree_set(any::<i64>(), 1..40)) {
+    fn sets_round_trip(
+        members in prop::collection::btree_set(element(), 1..40),
+        numbers in prop::collection::btree_set(any::<i64>(), 1..40),
+    ) {
         let members: Vec<Vec<u8>> = members.into_iter().collect();
         let expected = packed_of(Kind::Set, |packer| members.iter().for_each(|member| packer.push(member)));
-        let payload = one_of(20, &listpack_of(&members));
+        let payload = blob_payload(20, &listpack_of(&members));
         prop_assert_eq!(decode(&payload), expected);
         for width in [2, 4, 8] {
             let fitting: Vec<i64> = numbers.iter().map(|number| number >> (64 - 8 * width)).collect::<std::collections::BTreeSet<i64>>().into_iter().collect();
@@ -336,13 +340,13 @@ proptest! {
             intset.extend_from_slice(&(fitting.len() as u32).to_le_bytes());
             fitting.iter().for_each(|number| intset.extend_from_slice(&number.to_le_bytes()[..width]));
             let expected = packed_of(Kind::Set, |packer| fitting.iter().for_each(|number| packer.push(number.to_string().as_bytes())));
-            let payload = one_of(11, &intset);
+            let payload = blob_payload(11, &intset);
             prop_assert_eq!(decode(&payload), expected);
         }
     }
 
     #[test]
-    fn hashes_come_back(pairs in prop::collection::btree_map(element(), element(), 1..30)) {
+    fn hashes_round_trip(pairs in prop::collection::btree_map(element(), element(), 1..30)) {
         let expected = packed_of(Kind::Hash, |packer| pairs.iter().for_each(|(field, value)| packer.push_pair(field, value)));
         let elements: Vec<Vec<u8>> = pairs.iter().flat_map(|(field, value)| [field.clone(), value.clone()]).collect();
         let mut zipmap = vec![pairs.len() as u8];
@@ -364,13 +368,13 @@ proptest! {
             }
         }
         zipmap.push(0xFF);
-        for payload in [one_of(9, &zipmap), one_of(13, &ziplist_of(&elements)), one_of(16, &listpack_of(&elements))] {
+        for payload in [blob_payload(9, &zipmap), blob_payload(13, &ziplist_of(&elements)), blob_payload(16, &listpack_of(&elements))] {
             prop_assert_eq!(decode(&payload), expected.clone());
         }
     }
 
     #[test]
-    fn fields_come_back_with_their_deadlines(pairs in prop::collection::btree_map(element(), (element(), prop::option::of(1u64..1 << 46)), 1..30)) {
+    fn field_expiry_times_round_trip(pairs in prop::collection::btree_map(element(), (element(), prop::option::of(1u64..1 << 46)), 1..30)) {
         let expected = packed_of(Kind::Hash, |packer| {
             pairs.iter().for_each(|(field, (value, at))| packer.push_pair(field, &field_ttl::stored(value, at.map(Deadline))));
         });
@@ -392,16 +396,18 @@ proptest! {
             valkey.extend_from_slice(&at.map_or(-1, |at| at as i64).to_le_bytes());
             elements.extend([field.clone(), value.clone(), at.unwrap_or(0).to_string().into_bytes()]);
         }
-        let in_one = |number: u8, head: &[u8]| {
+        let in_blob = |number: u8, head: &[u8]| {
             let mut body = [&[number], head].concat();
             encode_text(&listpack_of(&elements), &mut body);
             payload(&body)
         };
-        let forms = [payload(&since_first), payload(&since_epoch), in_one(25, &first.to_le_bytes()), in_one(23, b""), valkey_payload(&valkey)];
+        let forms = [
+            payload(&since_first), payload(&since_epoch), in_blob(25, &first.to_le_bytes()), in_blob(23, b""), valkey_payload(&valkey),
+        ];
         for form in &forms {
             prop_assert_eq!(decode(form), Ok(expected.clone()));
         }
-        // And what is written is the first of these forms.
+        // The encoder writes the first of these forms.
         if let Decoded::TimedHash(packed) = &expected {
             let mut written = Vec::new();
             encode(Tag::TIMED_HASH, packed, &mut written);
@@ -410,7 +416,10 @@ proptest! {
     }
 
     #[test]
-    fn sorted_sets_come_back_in_order(members in prop::collection::btree_map(element(), -3i8..4, 1..30), scale in prop_oneof![Just(1.0), Just(0.1), Just(1e300)]) {
+    fn sorted_sets_decode_in_order(
+        members in prop::collection::btree_map(element(), -3i8..4, 1..30),
+        scale in prop_oneof![Just(1.0), Just(0.1), Just(1e300)],
+    ) {
         let members: BTreeMap<Vec<u8>, f64> = members.into_iter().map(|(member, score)| (member, f64::from(score) * scale)).collect();
         let mut ordered: Vec<(&Vec<u8>, f64)> = members.iter().map(|(member, score)| (member, *score)).collect();
         ordered.sort_by(|a, b| a.1.total_cmp(&b.1).then(a.0.cmp(b.0)));
@@ -433,13 +442,15 @@ proptest! {
             in_text.extend_from_slice(&text);
             in_doubles.extend_from_slice(&score.to_le_bytes());
         }
-        for payload in [one_of(12, &ziplist_of(&elements)), one_of(17, &listpack_of(&elements)), payload(&in_text), payload(&in_doubles)] {
+        for payload in [
+            blob_payload(12, &ziplist_of(&elements)), blob_payload(17, &listpack_of(&elements)), payload(&in_text), payload(&in_doubles),
+        ] {
             prop_assert_eq!(decode(&payload), expected.clone());
         }
     }
 
     #[test]
-    fn what_is_written_is_read(elements in prop::collection::btree_map(element(), (element(), -5i8..5), 1..30)) {
+    fn encoded_collections_round_trip(elements in prop::collection::btree_map(element(), (element(), -5i8..5), 1..30)) {
         for kind in [Kind::List, Kind::Set, Kind::SortedSet, Kind::Hash] {
             let mut packer = Packer::default();
             let mut ordered: Vec<_> = elements.iter().collect();
@@ -461,16 +472,19 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_panic(number in 0u8..26, bytes: Vec<u8>, in_one: bool) {
-        let payload = if in_one { one_of(number, &bytes) } else { payload(&[&[number], &bytes[..]].concat()) };
+    fn arbitrary_input_never_panics(number in 0u8..26, bytes: Vec<u8>, in_blob: bool) {
+        let payload = if in_blob { blob_payload(number, &bytes) } else { payload(&[&[number], &bytes[..]].concat()) };
         if let Ok(Decoded::Collection { kind, packed }) = decode(&payload) {
             prop_assert!(Pack::check(kind, &packed));
         }
     }
 
     #[test]
-    fn no_bytes_in_a_right_frame_panic(middle in prop::collection::vec(prop_oneof![any::<u8>(), 0u8..4, 0xF0u8..=0xFF], 0..60), tail in 0u8..40) {
-        // Only what the head says is right, so that the entries themselves are looked at.
+    fn arbitrary_entries_never_panic(
+        middle in prop::collection::vec(prop_oneof![any::<u8>(), 0u8..4, 0xF0u8..=0xFF], 0..60),
+        tail in 0u8..40,
+    ) {
+        // The headers are valid, so that decoding reaches the entries.
         let frame = |head_bytes: usize, rest: &[&[u8]]| {
             let total = (head_bytes + middle.len() + 1) as u32;
             [&total.to_le_bytes()[..], &rest.concat(), &middle, &[0xFF]].concat()
@@ -483,24 +497,24 @@ proptest! {
         ];
         for (visit, form) in forms {
             let mut bytes = 0;
-            let whole = visit(&form, &mut |element| {
+            let completed = visit(&form, &mut |element| {
                 bytes += element.len();
                 Some(())
             });
             prop_assert!(bytes <= 20 * form.len());
-            // Whoever takes them may stop at any element.
+            // The visitor may stop at any element.
             let stopped = visit(&form, &mut |_| None);
-            prop_assert!(stopped.is_none() || (bytes == 0 && whole.is_some()));
+            prop_assert!(stopped.is_none() || (bytes == 0 && completed.is_some()));
         }
     }
 
     #[test]
-    fn damaged_forms_are_refused_or_well(which in 0..REDIS_DUMPS.len() + OLD_FORMS.len(), place: prop::sample::Index, new: u8) {
+    fn corrupt_payloads_fail_or_decode_validly(which in 0..REDIS_DUMPS.len() + OLD_FORMS.len(), index: prop::sample::Index, new: u8) {
         let (dumped, _) = REDIS_DUMPS.iter().chain(OLD_FORMS).nth(which).unwrap();
         let mut body = hex(dumped);
         body.truncate(body.len() - 10);
-        let place = place.index(body.len());
-        body[place] = new;
+        let index = index.index(body.len());
+        body[index] = new;
         if let Ok(Decoded::Collection { kind, packed }) = decode(&payload(&body)) {
             prop_assert!(Pack::check(kind, &packed));
         }

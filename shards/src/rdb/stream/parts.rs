@@ -11,9 +11,9 @@ use std::ops::ControlFlow;
 /// The encoder's state between parts.
 #[derive(Debug, Default)]
 pub(in crate::rdb) struct Parts {
-    /// Whether the number of nodes is there.
+    /// Whether the node count has been written.
     has_begun: bool,
-    /// Whether what stands behind the entries is there.
+    /// Whether all entries and the metadata after them have been written.
     has_entries: bool,
     len: usize,
     first: EntryId,
@@ -39,7 +39,7 @@ struct Consumer {
 }
 
 impl Parts {
-    /// Appends a part, packed, behind which so much comes. `text` writes strings.
+    /// Appends one packed part. `rest` describes the parts still to come, and `text` encodes strings.
     pub(in crate::rdb) fn add(
         &mut self,
         packed: &[u8],
@@ -48,7 +48,7 @@ impl Parts {
         text: fn(&[u8], &mut Vec<u8>),
         out: &mut Chunks,
     ) {
-        let part = Stream::unpack(packed, NodeLimits::default()).expect("checked before");
+        let part = Stream::unpack(packed, NodeLimits::default()).expect("the part was validated earlier");
         let has_entries = part.entries().len() > 0;
         if !std::mem::replace(&mut self.has_begun, true) {
             encode_length(rest.nodes as usize + usize::from(has_entries), out.end());
@@ -90,9 +90,12 @@ impl Parts {
                 let last = Consumer { name: consumer.name().into(), seen_ms: consumer.seen_ms, len: 0, pending: Chunks::default() };
                 open.last = Some(last);
             }
-            let last = open.last.as_mut().expect("just put");
+            let last = open.last.as_mut().expect("the consumer was just set");
             for entry in consumer.pending_from(EntryId::MIN) {
-                let pending = group.pending(entry).filter(|pending| pending.consumer == id).expect("a consumer has what is pending");
+                let pending = group
+                    .pending(entry)
+                    .filter(|pending| pending.consumer == id)
+                    .expect("a consumer's entries are in the group's pending list");
                 super::encode_pending(entry, pending, out.end());
                 last.pending.end().extend_from_slice(&raw(entry));
                 last.len += 1;
