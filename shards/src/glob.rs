@@ -1,29 +1,29 @@
-//! Patterns of keys and names: `*`, `?`, `[a-z]`, `[^a-z]`, `\x`, with the meaning Redis gives them, odd cases included.
+//! Glob patterns for keys and names: `*`, `?`, `[a-z]`, `[^a-z]` and `\x`, with Redis's semantics, including its edge cases.
 //!
-//! Time is at most the pattern's length times the text's, and the stack is not used: a pattern comes from outside, and
-//! `a*a*a*a*b` must not be able to stop a core. Only the last `*` is ever tried again: if what follows it is nowhere in the
-//! rest of the text, a longer match of an earlier one cannot help.
+//! Patterns are untrusted, and `a*a*a*a*b` must not stall a worker. Matching therefore takes O(pattern length × text length) time and does
+//! not recurse. It backtracks only to the last `*`: if what follows it matches nowhere in the remaining text, a longer match for an earlier
+//! `*` cannot help.
 //!
-//! An empty text is matched by the empty pattern only, not by `*`, as in Redis; `KEYS *` and `SCAN` do not ask.
+//! As in Redis, the empty text matches only the empty pattern, not `*`. `KEYS *` and `SCAN` bypass the matcher for `*`.
 
 /// Whether the whole of `text` matches `pattern`.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     match_pattern::<false>(pattern, text)
 }
 
-/// [`matches()`] that takes ASCII letters of both cases for the same.
+/// Like [`matches()`], ignoring ASCII case.
 pub fn matches_in_any_case(pattern: &[u8], text: &[u8]) -> bool {
     match_pattern::<true>(pattern, text)
 }
 
-/// The text that a pattern matches if it matches one text only; `None` if it holds anything special.
+/// The pattern itself if it is a literal, or `None` if it contains a special character.
 pub fn literal(pattern: &[u8]) -> Option<&[u8]> {
     pattern.iter().all(|byte| !matches!(byte, b'*' | b'?' | b'[' | b'\\')).then_some(pattern)
 }
 
-/// Whether `pattern` matches every text that begins with `prefix`. It says so only where that is plain: the pattern matches `prefix` itself and
-/// ends with a `*`, which takes whatever follows. With a `[` or `\` in it that `*` may stand for itself, so such a pattern never counts; nor do
-/// several together of which none would do alone.
+/// Whether `pattern` matches every text that starts with `prefix`. The check is conservative: the pattern must match `prefix` itself and
+/// end with `*`. A pattern with `[` or `\` never qualifies, because its final `*` may be literal. Neither do several patterns that cover
+/// the prefix only in combination.
 pub fn covers(pattern: &[u8], prefix: &[u8]) -> bool {
     pattern.ends_with(b"*") && !pattern.iter().any(|byte| matches!(byte, b'[' | b'\\')) && matches(pattern, prefix)
 }
@@ -31,7 +31,7 @@ pub fn covers(pattern: &[u8], prefix: &[u8]) -> bool {
 fn match_pattern<const ANY_CASE: bool>(pattern: &[u8], text: &[u8]) -> bool {
     let mut rest = pattern;
     let mut at = 0;
-    // What follows the last `*`, and where in the text it was tried last.
+    // The pattern after the last `*`, and the text position at which it was last tried.
     let mut retry: Option<(&[u8], usize)> = None;
     while at < text.len() {
         if let Some(after) = rest.strip_prefix(b"*") {
@@ -52,11 +52,11 @@ fn match_pattern<const ANY_CASE: bool>(pattern: &[u8], text: &[u8]) -> bool {
             return false;
         }
     }
-    // Text that ran out early runs out earlier at every later start, so nothing is tried again.
+    // If the text ran out early, it would run out at every later start too, so there is no backtracking.
     !text.is_empty() && rest.iter().all(|byte| *byte == b'*') || pattern.is_empty()
 }
 
-/// Takes one element that is not `*` off `pattern`, which is not empty. Whether `byte` matches it.
+/// Consumes one element other than `*` from the non-empty `pattern`. Returns whether `byte` matches it.
 #[inline]
 fn step<const ANY_CASE: bool>(pattern: &mut &[u8], byte: u8) -> bool {
     match **pattern {
@@ -65,7 +65,7 @@ fn step<const ANY_CASE: bool>(pattern: &mut &[u8], byte: u8) -> bool {
             true
         }
         [b'[', ref rest @ ..] => class::<ANY_CASE>(pattern, rest, byte),
-        // A backslash at the very end stands for itself.
+        // A trailing backslash is literal.
         [b'\\', literal, ref rest @ ..] | [literal, ref rest @ ..] => {
             *pattern = rest;
             same::<ANY_CASE>(literal, byte)
@@ -74,7 +74,7 @@ fn step<const ANY_CASE: bool>(pattern: &mut &[u8], byte: u8) -> bool {
     }
 }
 
-/// What stands between `[` and `]`. One that is never closed ends with the pattern.
+/// Matches a character class. An unclosed class extends to the end of the pattern.
 fn class<'a, const ANY_CASE: bool>(pattern: &mut &'a [u8], members: &'a [u8], byte: u8) -> bool {
     let (negated, mut members) = match members {
         [b'^', rest @ ..] => (true, rest),
@@ -83,7 +83,7 @@ fn class<'a, const ANY_CASE: bool>(pattern: &mut &'a [u8], members: &'a [u8], by
     let mut found = false;
     loop {
         members = match *members {
-            // An escaped member is compared as it is, in any case mode too.
+            // An escaped member is always compared case-sensitively.
             [b'\\', member, ref rest @ ..] => {
                 found |= member == byte;
                 rest
@@ -93,7 +93,7 @@ fn class<'a, const ANY_CASE: bool>(pattern: &mut &'a [u8], members: &'a [u8], by
                 break;
             }
             [from, b'-', to, ref rest @ ..] => {
-                // Bytes are signed here, as C's `char` is on the machines Redis runs on.
+                // Ranges compare signed bytes, like C's `char` on the platforms that Redis runs on.
                 let (from, to, mut byte) = (from as i8, to as i8, byte as i8);
                 let (mut low, mut high) = (from.min(to), from.max(to));
                 if ANY_CASE {
@@ -130,8 +130,8 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn patterns_mean_what_they_mean_in_redis() {
-        // The answers were taken from redis-server 7.0.15 by KEYS.
+    fn matching_agrees_with_redis() {
+        // The expected results come from `KEYS` on redis-server 7.0.15.
         for (pattern, text, matched) in [
             ("*", "a", true),
             ("*", "", false),
@@ -182,13 +182,13 @@ mod tests {
             assert_eq!(matches(pattern.as_bytes(), text.as_bytes()), matched, "{pattern:?} {text:?}");
         }
         assert!(matches_in_any_case(b"MAX[M-p]em*", b"maxMEMory"));
-        assert!(!matches_in_any_case(b"[\\A]", b"a"), "an escaped member is compared as it is");
+        assert!(!matches_in_any_case(b"[\\A]", b"a"), "an escaped member is case-sensitive");
         assert!(matches(b"[\x80-\x05]", b"\x00"), "signed: -128 to 5");
         assert!(!matches(b"[\x01-\xff]", b"\x80"), "signed: -1 to 1");
     }
 
     #[test]
-    fn a_prefix_is_covered_if_whatever_follows_is_matched() {
+    fn prefix_coverage() {
         for (pattern, prefix, covered) in [
             ("*", "a", true),
             ("a:*", "a:", true),
@@ -219,7 +219,7 @@ mod tests {
         assert!(matches(&[b"*[".to_vec(), b"a-z".repeat(1 << 13)].concat(), &b"q".repeat(100)));
     }
 
-    /// Redis' own recursion, without its guards: slow and plain.
+    /// Reference model: Redis's recursive matcher, without its guards.
     fn model(pattern: &[u8], text: &[u8]) -> bool {
         match pattern {
             [] => text.is_empty(),
@@ -233,12 +233,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn trying_again_only_at_the_last_star_loses_nothing(pattern in "[ab*?\\[\\]^-]{0,9}", text in "[ab]{1,9}") {
+        fn last_star_backtracking_matches_full_recursion(pattern in "[ab*?\\[\\]^-]{0,9}", text in "[ab]{1,9}") {
             prop_assert_eq!(matches(pattern.as_bytes(), text.as_bytes()), model(pattern.as_bytes(), text.as_bytes()));
         }
 
         #[test]
-        fn what_begins_with_a_covered_prefix_is_matched(pattern in "[ab*?\\[\\]^\\\\-]{0,5}\\*?", prefix in "[ab*]{0,3}", rest in "[ab*]{0,4}") {
+        fn covered_prefix_matches_any_suffix(pattern in "[ab*?\\[\\]^\\\\-]{0,5}\\*?", prefix in "[ab*]{0,3}", rest in "[ab*]{0,4}") {
             if covers(pattern.as_bytes(), prefix.as_bytes()) {
                 prop_assert!(matches(pattern.as_bytes(), (prefix + &rest).as_bytes()));
             }

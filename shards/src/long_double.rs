@@ -1,8 +1,8 @@
-//! Fractions with 64 bits of precision: what C calls `long double` on x86.
+//! Floating-point numbers with a 64-bit mantissa, like C's `long double` on x86.
 //!
-//! `INCRBYFLOAT` is defined by this arithmetic: with 53 bits 10.5 + 0.1 would not print as 10.6. Done in whole numbers, so
-//! that every machine, replay and follower gets the same bytes. Every operation rounds to nearest, ties to even.
-//! There is no NaN here: nothing that is parsed or returned is one.
+//! `INCRBYFLOAT` is defined by this arithmetic: with 53 bits, 10.5 + 0.1 would not print as 10.6. The implementation uses integers only, so
+//! every machine, replay and replica produces the same bytes. Every operation rounds to nearest, ties to even. NaN is never parsed or
+//! returned.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -19,19 +19,19 @@ pub struct LongDouble {
 const EXPONENT_INFINITE: i32 = i32::MAX;
 /// Finite values lie below `2^TOP_BIT_MAX`.
 const TOP_BIT_MAX: i32 = 16_384;
-/// Smaller values than `2^TOP_BIT_MIN` are zero.
+/// Values below `2^TOP_BIT_MIN` underflow to zero.
 const TOP_BIT_MIN: i32 = -16_445;
-/// Longest text that is read as a number; C's side has a buffer of this size.
+/// The maximum length of the input, which is the size of Redis's parse buffer.
 const TEXT_BYTES_MAX: usize = 5 * 1024 - 1;
-/// Decimal exponents beyond this are infinite or zero whatever the digits say.
+/// Decimal exponents beyond this overflow or underflow regardless of the digits.
 const DECIMAL_EXPONENT_MAX: i64 = 5_000;
 
 impl LongDouble {
-    /// Nothing.
+    /// Zero.
     pub const ZERO: LongDouble = LongDouble { negative: false, mantissa: 0, exponent: 0 };
 
-    /// Reads what `strtold` reads, if that is the whole of `text`: decimal or hexadecimal, with or without exponent,
-    /// `inf`. `None` for anything else, for NaN, and for what is too large or too small to be told from infinity or zero.
+    /// Parses all of `text` like `strtold`: decimal or hexadecimal with an optional exponent, or `inf`. Returns `None` for other input, for
+    /// NaN, and on overflow or underflow.
     pub fn parse(text: &[u8]) -> Option<LongDouble> {
         if text.len() > TEXT_BYTES_MAX {
             return None;
@@ -60,39 +60,39 @@ impl LongDouble {
             return Some(if self.mantissa == 0 { other } else { self });
         }
         let (large, small) = if (self.exponent, self.mantissa) < (other.exponent, other.mantissa) { (other, self) } else { (self, other) };
-        // The large one gets 62 bits of room below it. What the small one has below that can only decide a tie.
-        const ROOM_BITS: u32 = 62;
+        // Use 62 guard bits. Any bits of the smaller operand below those can only break a tie.
+        const GUARD_BITS: u32 = 62;
         let distance = (large.exponent - small.exponent) as u32;
-        let wide_large = u128::from(large.mantissa) << ROOM_BITS;
-        let wide_small = u128::from(small.mantissa) << ROOM_BITS;
+        let wide_large = u128::from(large.mantissa) << GUARD_BITS;
+        let wide_small = u128::from(small.mantissa) << GUARD_BITS;
         let shifted = wide_small.checked_shr(distance).unwrap_or(0);
-        let rest = distance > 0 && (distance >= u128::BITS || shifted << distance != wide_small);
-        let exponent = large.exponent - ROOM_BITS as i32;
+        let sticky = distance > 0 && (distance >= u128::BITS || shifted << distance != wide_small);
+        let exponent = large.exponent - GUARD_BITS as i32;
         let sum = if large.negative == small.negative {
-            rounded(wide_large + shifted, rest, exponent)
+            rounded(wide_large + shifted, sticky, exponent)
         } else {
-            // A rest taken away leaves one less, and the complement of the rest.
-            rounded(wide_large - shifted - u128::from(rest), rest, exponent)
+            // Subtracting the dropped bits borrows one and leaves a nonzero remainder.
+            rounded(wide_large - shifted - u128::from(sticky), sticky, exponent)
         };
         sum.is_finite().then_some(LongDouble { negative: large.negative && sum.mantissa != 0, ..sum })
     }
 
-    /// The nearest fraction of 53 bits; `None` if that is infinite, or zero where this is not.
+    /// The nearest `f64`. `None` if that is infinite, or if a nonzero value underflows to zero.
     pub fn to_f64(self) -> Option<f64> {
-        // In two steps, because a power of two alone may be too small where the product is not.
+        // Scale in two steps, because the power of two alone may underflow where the product does not.
         let (half, rest) = (self.exponent / 2, self.exponent - self.exponent / 2);
         let value = self.mantissa as f64 * 2f64.powi(half) * 2f64.powi(rest);
-        let is_there = self.is_finite() && value.is_finite() && (value != 0.0 || self.mantissa == 0);
-        is_there.then_some(if self.negative { -value } else { value })
+        let is_representable = self.is_finite() && value.is_finite() && (value != 0.0 || self.mantissa == 0);
+        is_representable.then_some(if self.negative { -value } else { value })
     }
 
-    /// Whether it is no infinity.
+    /// Whether the value is finite.
     pub(crate) fn is_finite(self) -> bool {
         self.exponent != EXPONENT_INFINITE
     }
 }
 
-/// Digits with an optional point and an optional power of ten.
+/// Parses decimal digits with an optional point and an optional decimal exponent.
 fn parse_decimal(text: &[u8]) -> Option<LongDouble> {
     let (digits, exponent) = split_number(text, u8::is_ascii_digit, b'e')?;
     let magnitude = digits.significant.len() as i64 + exponent - digits.after_point;
@@ -105,12 +105,12 @@ fn parse_decimal(text: &[u8]) -> Option<LongDouble> {
     let mut numerator = Natural::of_decimal(&digits.significant);
     let mut denominator = Natural::one();
     let power = exponent - digits.after_point;
-    if power >= 0 { &mut numerator } else { &mut denominator }.times_ten_to(power.unsigned_abs());
-    let value = numerator.over(denominator);
+    if power >= 0 { &mut numerator } else { &mut denominator }.mul_pow10(power.unsigned_abs());
+    let value = numerator.divide(denominator);
     (value.mantissa != 0).then_some(value)
 }
 
-/// Hexadecimal digits with an optional point and an optional power of two.
+/// Parses hexadecimal digits with an optional point and an optional binary exponent.
 fn parse_hexadecimal(text: &[u8]) -> Option<LongDouble> {
     const DIGITS_MAX: usize = 31;
     let (digits, exponent) = split_number(text, u8::is_ascii_hexdigit, b'p')?;
@@ -119,16 +119,16 @@ fn parse_hexadecimal(text: &[u8]) -> Option<LongDouble> {
     }
     let (kept, dropped) = digits.significant.split_at(digits.significant.len().min(DIGITS_MAX));
     let value = kept.iter().fold(0u128, |value, digit| value << 4 | u128::from(char::from(*digit).to_digit(16).unwrap_or(0)));
-    let rest = dropped.iter().any(|digit| *digit != b'0');
+    let sticky = dropped.iter().any(|digit| *digit != b'0');
     let power = (exponent + 4 * (dropped.len() as i64 - digits.after_point)).clamp(-1_000_000, 1_000_000);
-    let value = rounded(value, rest, power as i32);
+    let value = rounded(value, sticky, power as i32);
     (value.mantissa != 0 || !value.is_finite()).then_some(value)
 }
 
 struct Digits {
-    /// Without the point and without leading zeros.
+    /// The digits, without the point and leading zeros.
     significant: Vec<u8>,
-    /// How many digits of the text stood after the point.
+    /// The number of digits after the point in the input.
     after_point: i64,
 }
 
@@ -159,7 +159,7 @@ fn split_number(text: &[u8], is_digit: fn(&u8) -> bool, mark: u8) -> Option<(Dig
             if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
                 return None;
             }
-            // Far beyond every finite number, and far from overflow when the digits' places are added.
+            // The cap is far outside the finite range, yet cannot overflow when the digit count is added.
             let value = digits.iter().fold(0i64, |value, digit| (value * 10 + i64::from(digit - b'0')).min(1_000_000_000));
             if negative { -value } else { value }
         }
@@ -167,8 +167,8 @@ fn split_number(text: &[u8], is_digit: fn(&u8) -> bool, mark: u8) -> Option<(Dig
     Some((Digits { significant, after_point: after.len() as i64 }, exponent))
 }
 
-/// `value * 2^exponent`, plus something less than one unit of `value` if there is a `rest`. Not negative.
-fn rounded(value: u128, rest: bool, exponent: i32) -> LongDouble {
+/// Rounds the non-negative `value * 2^exponent`. `sticky` means that nonzero bits were dropped below `value`.
+fn rounded(value: u128, sticky: bool, exponent: i32) -> LongDouble {
     if value == 0 {
         return LongDouble::ZERO;
     }
@@ -181,7 +181,7 @@ fn rounded(value: u128, rest: bool, exponent: i32) -> LongDouble {
         let (low, half) = (value & ((1 << dropped) - 1), 1u128 << (dropped - 1));
         let up = match low.cmp(&half) {
             Ordering::Less => false,
-            Ordering::Equal => rest || kept % 2 == 1,
+            Ordering::Equal => sticky || kept % 2 == 1,
             Ordering::Greater => true,
         };
         let exponent = exponent + dropped as i32;
@@ -199,7 +199,7 @@ fn rounded(value: u128, rest: bool, exponent: i32) -> LongDouble {
     LongDouble { negative: false, mantissa, exponent }
 }
 
-/// As C prints `%.17Lf`, without the zeros at the end of the fraction.
+/// Formats like C's `%.17Lf`, without trailing zeros in the fraction.
 impl fmt::Display for LongDouble {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         const FRACTION_DIGITS: usize = 17;
@@ -208,7 +208,7 @@ impl fmt::Display for LongDouble {
             return out.write_str(if self.negative { "-inf" } else { "inf" });
         }
         if self.mantissa == 0 {
-            // Not even a negative zero has a sign.
+            // Negative zero also prints without a sign.
             return out.write_str("0");
         }
         let sign = if self.negative { "-" } else { "" };
@@ -236,8 +236,8 @@ impl fmt::Display for LongDouble {
     }
 }
 
-/// A whole number of any size, its low limb first. Just enough arithmetic to read and print; never larger than the longest
-/// text makes it.
+/// An arbitrary-precision unsigned integer, least significant limb first, with just enough arithmetic for parsing and printing. The input
+/// length limit bounds its size.
 #[derive(Clone)]
 struct Natural(Vec<u64>);
 
@@ -250,20 +250,20 @@ impl Natural {
         let mut value = Natural(Vec::new());
         for chunk in digits.chunks(18) {
             let number = chunk.iter().fold(0u64, |number, digit| number * 10 + u64::from(digit - b'0'));
-            value.times_plus(10u64.pow(chunk.len() as u32), number);
+            value.mul_add(10u64.pow(chunk.len() as u32), number);
         }
         value
     }
 
-    fn times_ten_to(&mut self, mut power: u64) {
+    fn mul_pow10(&mut self, mut power: u64) {
         while power > 0 {
             let step = power.min(18);
-            self.times_plus(10u64.pow(step as u32), 0);
+            self.mul_add(10u64.pow(step as u32), 0);
             power -= step;
         }
     }
 
-    fn times_plus(&mut self, factor: u64, addend: u64) {
+    fn mul_add(&mut self, factor: u64, addend: u64) {
         let mut carry = addend;
         for limb in &mut self.0 {
             let wide = u128::from(*limb) * u128::from(factor) + u128::from(carry);
@@ -285,13 +285,13 @@ impl Natural {
     fn shift_left(&mut self, bits: u32) {
         let (limbs, bits) = ((bits / 64) as usize, bits % 64);
         if bits > 0 {
-            self.times_plus(1 << bits, 0);
+            self.mul_add(1 << bits, 0);
         }
         self.0.splice(0..0, std::iter::repeat_n(0, limbs));
     }
 
-    /// The rounded quotient. Sixty-seven steps of long division give more bits than are kept; the remainder is the rest.
-    fn over(mut self, mut divisor: Natural) -> LongDouble {
+    /// The rounded quotient. 67 steps of long division yield more bits than the mantissa holds, and the remainder gives the sticky bit.
+    fn divide(mut self, mut divisor: Natural) -> LongDouble {
         const QUOTIENT_BITS: u32 = 67;
         let scale = QUOTIENT_BITS as i32 - 1 - (self.bits() as i32 - divisor.bits() as i32);
         if scale >= 0 { &mut self } else { &mut divisor }.shift_left(scale.unsigned_abs());
@@ -324,7 +324,7 @@ impl Natural {
             let (difference, under_again) = difference.overflowing_sub(u64::from(borrow));
             (*limb, borrow) = (difference, under || under_again);
         }
-        assert!(!borrow, "only a smaller number is subtracted");
+        assert!(!borrow, "subtraction must not underflow");
     }
 
     fn into_decimal(mut self) -> String {
@@ -350,20 +350,20 @@ impl Natural {
 mod tests {
     use super::*;
 
-    /// Every expected text was printed by C's `long double` on x86.
+    /// The expected values were printed by C's `long double` on x86.
     #[test]
-    fn sums_print_as_c_prints_them() {
+    fn sums_match_c_long_double() {
         for (left, right, sum) in CASES {
             let text = match (LongDouble::parse(left.as_bytes()), LongDouble::parse(right.as_bytes())) {
                 (Some(left), Some(right)) => left.sum(right).map_or("infinite".to_string(), |sum| sum.to_string()),
-                _ => "no number".to_string(),
+                _ => "invalid".to_string(),
             };
             assert_eq!(&text, sum, "{left} + {right}");
         }
     }
 
     #[test]
-    fn what_is_no_number_is_refused() {
+    fn invalid_numbers_are_rejected() {
         let long = "1".repeat(TEXT_BYTES_MAX + 1);
         for text in [
             "",
@@ -409,7 +409,7 @@ mod tests {
         ("9223372036854775807", "1", "9223372036854775808"),
         ("18446744073709551615", "1", "18446744073709551616"),
         ("18446744073709551616", "-0.5", "18446744073709551616"),
-        ("1e4932", "1.2e4932", "no number"),
+        ("1e4932", "1.2e4932", "invalid"),
         ("5.0e3", "2.0e2", "5200"),
         ("0x1.8p1", ".5", "3.5"),
         ("3.6e-4951", "0", "0"),
@@ -426,8 +426,8 @@ mod tests {
         ("-9167949531585.940498e-14", "0x19d96de3dda.60d87p-26", "26469.6253533303076324"),
         ("6891596485540985.80467e0", "+inf", "infinite"),
         ("6392.46", "+inf", "infinite"),
-        ("+e", "3265.23960779", "no number"),
-        ("424372.3", "0x", "no number"),
+        ("+e", "3265.23960779", "invalid"),
+        ("424372.3", "0x", "invalid"),
         ("73.613984e-5", "-8.296", "-8.29526386016"),
         ("+1350317716114554168.536800e-4", "+62.657788", "135031771611518.07464599609375"),
         ("+9301452452530798.24217e-17", "3.617524590090106e+16", "36175245900901060.09375"),

@@ -1,14 +1,14 @@
-//! Numbers as text: what counts as one, and how it is written, exactly as Redis has it.
+//! Number parsing and formatting that match Redis exactly.
 //!
-//! Whole numbers are read strictly (no sign `+`, no blanks, no zero in front), so that a string that reads as a number is
-//! the one text that number is written as. Fractions for `INCRBYFLOAT` are not here: they need more than 64 bits.
+//! Integers are parsed strictly (no `+`, whitespace or leading zeros), so every accepted string is the canonical text of its value.
+//! `INCRBYFLOAT` needs more than a 64-bit float and uses [`crate::long_double`].
 
 use crate::long_double::LongDouble;
 
-/// The longest text of an `i64`: a sign and 19 digits.
+/// The maximum length of an `i64` as text: a sign and 19 digits.
 pub const I64_BYTES_MAX: usize = 20;
 
-/// A whole number, by the rules of Redis' `string2ll`: optional `-`, no `+`, no blanks, no zeros in front, within `i64`.
+/// Parses an `i64` like Redis's `string2ll`: an optional `-`, and no `+`, whitespace or leading zeros.
 #[inline]
 pub fn parse_i64(text: &[u8]) -> Option<i64> {
     match text {
@@ -21,15 +21,15 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// A whole number that is not negative, such as a cursor.
+/// Parses a non-negative integer, such as a cursor.
 pub fn parse_u64(text: &[u8]) -> Option<u64> {
     if text == b"0" { Some(0) } else { parse_magnitude(text) }
 }
 
-/// Digits, the first of them not zero.
+/// Parses digits without a leading zero.
 #[inline]
 fn parse_magnitude(digits: &[u8]) -> Option<u64> {
-    /// Any so many digits fit.
+    /// Any number with this many digits fits in a `u64`.
     const DIGITS_SAFE: usize = 19;
     if digits.is_empty() || digits[0] == b'0' || digits.len() > DIGITS_SAFE + 1 {
         return None;
@@ -50,7 +50,7 @@ fn parse_magnitude(digits: &[u8]) -> Option<u64> {
     }
 }
 
-/// Digits alone, so few that an `f64` holds every such number: what most scores are.
+/// Fast path for digit strings short enough to be exact in an `f64`, which covers most scores.
 #[inline]
 fn parse_exact(text: &[u8]) -> Option<f64> {
     const DIGITS_MAX: usize = 15;
@@ -68,8 +68,8 @@ fn parse_exact(text: &[u8]) -> Option<f64> {
     Some(value as f64)
 }
 
-/// A fraction, by the rules of Redis' `getDoubleFromObject`: what `strtod` reads to its end, no blank in front, not NaN.
-/// Infinity has a name (`inf`, `+infinity`); what is too large or too small for an `f64` has none.
+/// Parses a float like Redis's `getDoubleFromObject`: `strtod` must consume all input, and leading whitespace and NaN are rejected.
+/// Infinity is accepted only by name (`inf`, `+infinity`); overflow and underflow are rejected.
 pub fn parse_f64(text: &[u8]) -> Option<f64> {
     if let Some(whole) = parse_exact(text) {
         return Some(whole);
@@ -79,16 +79,16 @@ pub fn parse_f64(text: &[u8]) -> Option<f64> {
     }
     let value: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     let named = text.iter().any(|byte| matches!(byte, b'i' | b'I'));
-    let vanished = || text.iter().take_while(|byte| !matches!(byte, b'e' | b'E')).any(|byte| matches!(byte, b'1'..=b'9'));
-    if value.is_nan() || (value.is_infinite() && !named) || (value == 0.0 && vanished()) { None } else { Some(value) }
+    let has_nonzero_digit = || text.iter().take_while(|byte| !matches!(byte, b'e' | b'E')).any(|byte| matches!(byte, b'1'..=b'9'));
+    if value.is_nan() || (value.is_infinite() && !named) || (value == 0.0 && has_nonzero_digit()) { None } else { Some(value) }
 }
 
-/// What C reads of a text: up to its first NUL.
+/// Truncates `text` at its first NUL, like a C string.
 pub fn until_nul(text: &[u8]) -> &[u8] {
     &text[..memchr::memchr(0, text).unwrap_or(text.len())]
 }
 
-/// A whole number's text, on the stack.
+/// The decimal text of an integer, stored on the stack.
 pub struct Digits {
     bytes: [u8; I64_BYTES_MAX],
     start: u8,
@@ -148,8 +148,8 @@ pub fn write_i64(out: &mut Vec<u8>, value: i64) {
 
 /// Appends `before`, the text of `value`, and `after`.
 ///
-/// The digits are written where they stay: copied from a buffer they would be read back while still on their way to the
-/// cache, which costs more than dividing.
+/// The digits are written in place. Copying them from a temporary buffer would cause a store-forwarding stall, which costs more than the
+/// divisions.
 #[inline]
 pub fn write_between<const BEFORE: usize, const AFTER: usize>(
     out: &mut Vec<u8>,
@@ -157,7 +157,7 @@ pub fn write_between<const BEFORE: usize, const AFTER: usize>(
     mut value: u64,
     after: &[u8; AFTER],
 ) {
-    /// Bytes of a word in which most numbers and what stands around them are put together.
+    /// The size of the word in which short numbers are assembled with their prefix and suffix.
     const WORD_BYTES: usize = size_of::<u128>();
     const { assert!(BEFORE + 8 + AFTER <= WORD_BYTES) };
     if let Some((text, digits)) = short_text(value) {
@@ -167,12 +167,12 @@ pub fn write_between<const BEFORE: usize, const AFTER: usize>(
         out.extend_from_slice(&whole.to_le_bytes());
         return out.truncate(from + BEFORE + digits + AFTER);
     }
-    /// Room for the longest, taken in one step of a constant length.
-    const ROOM_BYTES: usize = 32;
-    const { assert!(BEFORE + I64_BYTES_MAX + AFTER <= ROOM_BYTES) };
+    /// Space for the longest output, appended with one fixed-size copy.
+    const RESERVED_BYTES: usize = 32;
+    const { assert!(BEFORE + I64_BYTES_MAX + AFTER <= RESERVED_BYTES) };
     let digits = value.checked_ilog10().unwrap_or(0) as usize + 1;
     let from = out.len();
-    out.extend_from_slice(&[b'0'; ROOM_BYTES]);
+    out.extend_from_slice(&[b'0'; RESERVED_BYTES]);
     out.truncate(from + BEFORE + digits + AFTER);
     let (head, rest) = out[from..].split_at_mut(BEFORE);
     head.copy_from_slice(before);
@@ -188,13 +188,13 @@ pub fn write_between<const BEFORE: usize, const AFTER: usize>(
     }
 }
 
-/// The text of a number of up to eight digits, its first digit in the lowest byte, and how many they are. `None` if it is longer.
+/// The text of a number of up to eight digits, with the first digit in the lowest byte, and the digit count. `None` for larger numbers.
 #[inline]
 fn short_text(value: u64) -> Option<(u64, usize)> {
     if value >= 100_000_000 {
         return None;
     }
-    // Halves, quarters and eighths: in each step all parts are divided at once, by multiplying with what is a little more than the inverse.
+    // Splits into groups of four, two and one digits. Each step divides all groups at once, multiplying by a rounded-up reciprocal.
     let halves = (value / 10_000) | ((value % 10_000) << 32);
     let high = ((halves * 10_486) >> 20) & 0x0000_007F_0000_007F;
     let quarters = high | ((halves - 100 * high) << 16);
@@ -204,11 +204,11 @@ fn short_text(value: u64) -> Option<(u64, usize)> {
     Some(((digits | 0x3030_3030_3030_3030) >> (8 * zeros), 8 - zeros as usize))
 }
 
-/// Appends the shortest text that reads back as `value`, in the form of Redis 7.4: whole numbers without a point,
-/// `1e+20`, `1.5e-7`, `inf`, `-inf`, `nan`, `-0`.
+/// Appends the shortest text that round-trips to `value`, formatted like Redis 7.4: integers without a point, `1e+20`, `1.5e-7`, `inf`,
+/// `-inf`, `nan`, `-0`.
 pub fn write_f64(out: &mut Vec<u8>, value: f64) {
-    /// Beyond this, whole numbers are written like any other fraction.
-    const WHOLE_MAX: f64 = (i64::MAX / 2) as f64;
+    /// Larger integers are formatted like any other float.
+    const INTEGER_MAX: f64 = (i64::MAX / 2) as f64;
     if value.is_nan() {
         return out.extend_from_slice(b"nan");
     }
@@ -218,17 +218,17 @@ pub fn write_f64(out: &mut Vec<u8>, value: f64) {
     if value == 0.0 {
         return out.extend_from_slice(if value.is_sign_negative() { b"-0" } else { b"0" });
     }
-    if value.abs() <= WHOLE_MAX && value as i64 as f64 == value {
+    if value.abs() <= INTEGER_MAX && value as i64 as f64 == value {
         return write_i64(out, value as i64);
     }
     let mut shortest = Shortest::default();
-    // A fraction's shortest digits and their exponent, without an allocation: `-d.ddde-ddd` at the longest.
+    // Gets the shortest digits and the exponent without allocating. The longest form is `-d.ddde-ddd`.
     std::fmt::Write::write_fmt(&mut shortest, format_args!("{:e}", value.abs())).expect("17 digits and an exponent fit");
     let (digits, exponent) = shortest.parts();
     if value < 0.0 {
         out.push(b'-');
     }
-    // Digits times ten to the power of `scale`.
+    // The value is `digits * 10^scale`.
     let scale = exponent - (digits.len() as i32 - 1);
     let magnitude = exponent.abs();
     if scale >= 0 && magnitude < digits.len() as i32 + 7 {
@@ -259,7 +259,7 @@ pub fn write_f64(out: &mut Vec<u8>, value: f64) {
     }
 }
 
-/// The text that `{:e}` gives: digits with a point after the first, `e`, an exponent.
+/// Collects the digits and the exponent from `{:e}` output.
 #[derive(Default)]
 struct Shortest {
     digits: [u8; 24],
@@ -309,7 +309,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn whole_numbers_are_read_strictly() {
+    fn integers_are_parsed_strictly() {
         for (text, value) in [
             ("0", Some(0)),
             ("-0", None),
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_numbers_are_written_with_what_stands_around_them() {
+    fn integers_are_written_with_prefix_and_suffix() {
         let check = |value: u64| {
             let mut out = b"before".to_vec();
             write_between(&mut out, b":", value, b"\r\n");
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn fractions_are_written_as_redis_writes_them() {
+    fn float_formatting_matches_redis() {
         for (value, text) in [
             (3.0, "3"),
             (-2.0, "-2"),
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn fractions_are_read_to_their_end() {
+    fn float_parsing_consumes_all_input() {
         for (text, value) in [
             ("1.5", Some(1.5)),
             ("+1.5", Some(1.5)),
@@ -426,7 +426,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_reads_back(value: i64, magnitude: u64, fraction: f64) {
+        fn numbers_round_trip(value: i64, magnitude: u64, fraction: f64) {
             prop_assert_eq!(parse_i64(Digits::of_i64(value).as_bytes()), Some(value));
             prop_assert_eq!(parse_u64(Digits::of_u64(magnitude).as_bytes()), Some(magnitude));
             let text = value.to_string();

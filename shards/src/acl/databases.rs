@@ -19,13 +19,13 @@ pub enum DbGrant {
 }
 
 impl DbGrant {
-    fn parse(word: &[u8]) -> Result<DbGrant, BadRule> {
-        if let Some(db) = number::parse_i64(word) {
+    fn parse(item: &[u8]) -> Result<DbGrant, BadRule> {
+        if let Some(db) = number::parse_i64(item) {
             return u16::try_from(db).map(|db| DbGrant::Number(Db(db))).map_err(|_| NO_SUCH_DATABASE);
         }
-        let is_name = word.first().is_some_and(u8::is_ascii_alphabetic)
-            && word.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(byte));
-        str::from_utf8(word).ok().filter(|_| is_name).map(|name| DbGrant::Name(name.into())).ok_or(SYNTAX)
+        let is_name = item.first().is_some_and(u8::is_ascii_alphabetic)
+            && item.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(byte));
+        str::from_utf8(item).ok().filter(|_| is_name).map(|name| DbGrant::Name(name.into())).ok_or(SYNTAX)
     }
 }
 
@@ -56,7 +56,7 @@ impl Databases {
         &self.0
     }
 
-    /// The rule, or nothing if it allows no database.
+    /// The rule's text, which is empty if it allows no database.
     pub(super) fn rule(&self) -> String {
         if self.0.is_empty() {
             String::new()

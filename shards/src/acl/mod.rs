@@ -54,42 +54,42 @@ pub type BadRule = &'static str;
 
 /// A command or a category that does not exist.
 pub const UNKNOWN_COMMAND: BadRule = "Unknown command or category name in ACL";
-/// What the names of settings begin with that say who may use the server.
-const SETTINGS_OF_USERS: &[&str] = &["acl", "jwt-", "login-", "protected-mode", "requirepass", "tls-auth-", "tls-ca-"];
-/// Not a rule.
+/// Name prefixes of the settings that control who may access the server.
+const ACCESS_SETTING_PREFIXES: &[&str] = &["acl", "jwt-", "login-", "protected-mode", "requirepass", "tls-auth-", "tls-ca-"];
+/// A malformed rule.
 pub const SYNTAX: BadRule = "Syntax error";
 
 impl Permissions {
-    /// Those of a new user: none; or only, if that is the default, to listen and to publish everywhere.
+    /// The permissions of a new user: none, except for access to all channels if `all_channels` is set.
     pub fn none(all_channels: bool) -> Permissions {
         Permissions { root: Selector::none(all_channels), others: Vec::new(), roles: Vec::new() }
     }
 
-    /// Everything.
+    /// Unrestricted permissions.
     pub fn all() -> Permissions {
         Permissions { root: Selector::all(), others: Vec::new(), roles: Vec::new() }
     }
 
-    /// The names of roles whose rights come on top of its own.
+    /// The names of the assigned roles, which add to the user's own permissions.
     pub fn roles(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.roles.iter().map(|(name, _)| &**name)
     }
 
-    /// Has these roles from now on, and no others.
+    /// Replaces the assigned roles.
     pub fn set_roles(&mut self, roles: Vec<(Box<[u8]>, Arc<Permissions>)>) {
         self.roles = roles;
     }
 
-    /// Whether nothing would ever be refused, so that nobody need ask.
+    /// Whether every request is allowed, so that checks can be skipped.
     pub fn is_all(&self) -> bool {
         self.selectors(self.root.db_grants().is_none()).any(Selector::is_all)
     }
 
-    /// Changes them by one rule: `+get`, `-@write`, `~user:*`, `%R~*`, `&news`, `db=0,1`, `(+@read ~cache:*)`, `clearselectors`, `reset`.
-    /// New selectors, and `reset`, begin with all channels if `all_channels` says so.
+    /// Applies one rule: `+get`, `-@write`, `~user:*`, `%R~*`, `&news`, `db=0,1`, `(+@read ~cache:*)`, `clearselectors`, `reset`. If
+    /// `all_channels` is set, new selectors and `reset` start with access to all channels.
     ///
     /// # Errors
-    /// If it is no such rule; then nothing has changed.
+    /// If the rule is invalid. The permissions are then unchanged.
     pub fn apply(&mut self, rule: &[u8], all_channels: bool) -> Result<(), BadRule> {
         if let [b'(', within @ .., b')'] = rule {
             let mut selector = Selector::none(all_channels);
@@ -107,25 +107,25 @@ impl Permissions {
         Ok(())
     }
 
-    /// Whether a request may run: the command of this number with these arguments, as many as it takes, on this database. `find` says which
-    /// others it means.
+    /// Checks whether command number `command` may run on `db` with `args`, whose arity must be valid. `find` resolves any other databases
+    /// that the arguments name.
     ///
     /// # Errors
-    /// Why not. Of several reasons the one that came closest to a yes.
+    /// The reason for the denial. If several selectors deny the request, the one that came closest to allowing it.
     pub fn check(&self, command: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Result<(), Denial> {
         let mut closest: Option<Denial> = None;
         for selector in self.selectors_for(command, args, db, find) {
             match selector.check(command, args, db, find) {
-                Ok(()) => return self.check_further(command, args, db, find),
+                Ok(()) => return self.check_special_cases(command, args, db, find),
                 Err(denial) if closest.is_none_or(|closest| denial.closeness() > closest.closeness()) => closest = Some(denial),
                 Err(_) => {}
             }
         }
-        Err(closest.expect("there is a selector"))
+        Err(closest.expect("the root selector always exists"))
     }
 
-    /// What some commands do beyond what selectors look at.
-    fn check_further(&self, command: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Result<(), Denial> {
+    /// Command-specific checks that selectors do not cover.
+    fn check_special_cases(&self, command: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Result<(), Denial> {
         match COMMANDS_BY_NUMBER[usize::from(command)].full_name {
             "sort" | "sort_ro" => self.check_lookups(command, args, db, find),
             "config|set" => self.check_settings(args, db, find),
@@ -133,7 +133,7 @@ impl Permissions {
         }
     }
 
-    /// `SORT … BY pattern` and `GET pattern` read keys that no argument names, so whoever uses them must be allowed to read any.
+    /// `SORT … BY pattern` and `GET pattern` read keys that no argument names, so they require read access to all keys.
     fn check_lookups(&self, command: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Result<(), Denial> {
         match lookup_of(args) {
             Some(option)
@@ -147,14 +147,14 @@ impl Permissions {
         }
     }
 
-    /// Whoever sets a password, or whose word counts for one, could be anybody: that takes the right to change users.
+    /// Changing a password or a trusted credential source allows impersonating any user, so it requires access to `ACL SETUSER`.
     fn check_settings(&self, args: Args<'_>, db: Db, find: Find<'_>) -> Result<(), Denial> {
-        let about_users = |index: &usize| {
+        let controls_access = |index: &usize| {
             let name = args.get(*index).to_ascii_lowercase();
-            SETTINGS_OF_USERS.iter().any(|beginning| name.starts_with(beginning.as_bytes()))
+            ACCESS_SETTING_PREFIXES.iter().any(|prefix| name.starts_with(prefix.as_bytes()))
         };
-        let Some(index) = (2..args.len()).step_by(2).find(about_users) else { return Ok(()) };
-        let (setuser, _) = find_full(b"acl|setuser").expect("it is in the table");
+        let Some(index) = (2..args.len()).step_by(2).find(controls_access) else { return Ok(()) };
+        let (setuser, _) = find_full(b"acl|setuser").expect("the command is in the table");
         if self.selectors(true).any(|selector| selector.check(setuser, args, db, find).is_ok()) {
             Ok(())
         } else {
@@ -178,7 +178,7 @@ impl Permissions {
         self.selectors(self.root.allows_database(db)).any(|selector| selector.allows_db(db))
     }
 
-    /// Whether a client may go on listening to this channel; a pattern only if it is allowed by its very words.
+    /// Whether a client may stay subscribed to this channel. A pattern subscription must equal an allowed pattern exactly.
     pub fn may_listen(&self, channel: &[u8], is_pattern: bool) -> bool {
         self.selectors(true).any(|selector| selector.allows_channel(channel, is_pattern))
     }
@@ -187,7 +187,7 @@ impl Permissions {
     #[doc(hidden)]
     pub fn may_observe(&self, db: Db) -> bool {
         static SUBSCRIBING: LazyLock<[u16; 2]> =
-            LazyLock::new(|| [&b"subscribe"[..], b"psubscribe"].map(|name| find_full(name).expect("it is in the table").0));
+            LazyLock::new(|| [&b"subscribe"[..], b"psubscribe"].map(|name| find_full(name).expect("the command is in the table").0));
         let subscribes = |selector: &Selector| SUBSCRIBING.iter().any(|command| selector.has_command(*command));
         self.selectors(true).all(|selector| selector.allows_database(db))
             || self.selectors(self.root.allows_database(db)).any(|selector| selector.allows_database(db) && subscribes(selector))
@@ -210,20 +210,20 @@ impl Permissions {
     pub fn limit_on_roles(&self) -> Option<&[DbGrant]> {
         let limit = self.root.db_grants()?;
         let is_within = |selector: &Selector| selector.db_grants().is_some_and(|grants| grants.iter().all(|grant| limit.contains(grant)));
-        (!self.roles.iter().flat_map(|(_, rights)| rights.own_selectors()).all(is_within)).then_some(limit)
+        (!self.roles.iter().flat_map(|(_, role)| role.own_selectors()).all(is_within)).then_some(limit)
     }
 
-    /// Commands, keys, channels and databases outside of parentheses, each as rules.
+    /// The root selector's rules for commands, keys, channels and databases, in that order.
     pub fn root_rules(&self) -> [Vec<u8>; 4] {
         self.root.rules()
     }
 
-    /// The same for each pair of parentheses.
+    /// Like [`Permissions::root_rules`], for each parenthesized selector.
     pub fn selector_rules(&self) -> impl ExactSizeIterator<Item = [Vec<u8>; 4]> {
         self.others.iter().map(Selector::rules)
     }
 
-    /// All rules in one line, which would make the same rights of none; without those that come of roles.
+    /// All rules on one line, excluding roles. Applying them to a new user recreates these permissions.
     pub fn describe(&self) -> Vec<u8> {
         let mut line = self.root.describe();
         for selector in &self.others {
@@ -241,7 +241,7 @@ impl Permissions {
 
     fn selectors(&self, with_roles: bool) -> impl Iterator<Item = &Selector> {
         let roles = if with_roles { &self.roles[..] } else { &[] };
-        self.own_selectors().chain(roles.iter().flat_map(|(_, rights)| rights.own_selectors()))
+        self.own_selectors().chain(roles.iter().flat_map(|(_, role)| role.own_selectors()))
     }
 
     fn own_selectors(&self) -> impl Iterator<Item = &Selector> {
@@ -250,7 +250,7 @@ impl Permissions {
 }
 
 impl Denial {
-    /// A refused channel tells more than a refused key, that more than a refused command, and a later argument more than one before.
+    /// Ranks denials by how informative they are: a channel over a key over a command, and a later argument over an earlier one.
     fn closeness(self) -> (u8, usize) {
         match self {
             Denial::Database(_) => (0, 0),
@@ -261,7 +261,7 @@ impl Denial {
         }
     }
 
-    /// What `ACL LOG` calls the reason.
+    /// The reason as `ACL LOG` reports it.
     pub fn reason(self) -> &'static str {
         match self {
             Denial::Database(_) => "database",
@@ -271,7 +271,7 @@ impl Denial {
         }
     }
 
-    /// What was refused: the command's name, the key, the channel or the database. The command too where it is about all databases.
+    /// The denied command name, key, channel or database. For a request that accesses all databases, the command name.
     pub fn object<'a>(self, command: &'static Command, args: Args<'a>) -> Cow<'a, [u8]> {
         Cow::Borrowed(match self {
             Denial::Database(Reach::Current(db)) => return Cow::Owned(db.0.to_string().into_bytes()),
@@ -281,23 +281,23 @@ impl Denial {
         })
     }
 
-    /// The whole error that a client is answered. It names no key: the client may not know more than what it sent.
+    /// The full error reply. It omits key names, so the client learns nothing beyond what it sent.
     pub fn error(self, user: &[u8], command: &'static Command) -> Vec<u8> {
         match self {
             Denial::Lookup(option) => format!("ERR {option} option of SORT denied due to insufficient ACL permissions.").into_bytes(),
-            _ => [b"NOPERM ", self.sentence(user, command, None).as_slice()].concat(),
+            _ => [b"NOPERM ", self.message(user, command, None).as_slice()].concat(),
         }
     }
 
-    /// The same for who asks on behalf of another, as `ACL DRYRUN` does: with the name of what was refused.
+    /// Like [`Denial::error`], but names the denied object. For checks on behalf of another user, as in `ACL DRYRUN`.
     pub fn explained(self, user: &[u8], command: &'static Command, args: Args<'_>) -> Vec<u8> {
         match self {
             Denial::Lookup(_) => self.error(user, command).split_off(4),
-            _ => self.sentence(user, command, Some(&self.object(command, args))),
+            _ => self.message(user, command, Some(&self.object(command, args))),
         }
     }
 
-    fn sentence(self, user: &[u8], command: &'static Command, object: Option<&[u8]>) -> Vec<u8> {
+    fn message(self, user: &[u8], command: &'static Command, object: Option<&[u8]>) -> Vec<u8> {
         let kind = self.reason();
         match (self, object) {
             (Denial::Command, _) => {
@@ -313,7 +313,7 @@ impl Denial {
     }
 }
 
-/// The first option of a `SORT` that looks into other keys. `BY` a pattern without a star only says not to sort.
+/// The first `SORT` option that reads other keys. `BY` without a `*` only disables sorting.
 fn lookup_of(args: Args<'_>) -> Option<&'static str> {
     let mut index = 2;
     while index < args.len() {
@@ -337,7 +337,8 @@ fn lookup_of(args: Args<'_>) -> Option<&'static str> {
     None
 }
 
-/// The channels among a command's arguments: from where, whether only one, and whether they are patterns. Leaving one is free.
+/// Locates a command's channel arguments: the first index, whether there is only one, and whether they are patterns. Unsubscribing needs no
+/// permission.
 fn channels_of(command: &Command) -> Option<(usize, bool, bool)> {
     match command.name {
         "publish" | "spublish" => Some((1, true, false)),
@@ -347,7 +348,7 @@ fn channels_of(command: &Command) -> Option<(usize, bool, bool)> {
     }
 }
 
-/// Where a command says how the keys begin that it removes.
+/// The argument index of the key prefix, for a command that deletes keys by prefix.
 fn prefix_of(command: &Command) -> Option<usize> {
     (command.full_name == "namespace|erase").then_some(3)
 }

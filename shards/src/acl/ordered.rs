@@ -21,17 +21,17 @@ impl<K, V> Default for OrderedMap<K, V> {
 }
 
 impl<K: Ord + Clone, V> OrderedMap<K, V> {
-    /// How many there are.
+    /// The number of entries.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there is none.
+    /// Whether the map is empty.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Whether there is an entry of this key.
+    /// Whether the map contains `key`.
     pub fn contains<Q: Ord + ?Sized>(&self, key: &Q) -> bool
     where
         K: Borrow<Q>,
@@ -39,7 +39,7 @@ impl<K: Ord + Clone, V> OrderedMap<K, V> {
         self.numbers.contains_key(key)
     }
 
-    /// The value of this key, to be changed where it stands.
+    /// The value for `key`. Modifying it does not change the order.
     pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
@@ -47,7 +47,7 @@ impl<K: Ord + Clone, V> OrderedMap<K, V> {
         self.entries.get_mut(self.numbers.get(key)?).map(|(_, value)| value)
     }
 
-    /// Adds an entry behind all others. One of the same key is gone then, wherever it stood.
+    /// Appends an entry, removing any existing entry with the same key.
     pub fn push(&mut self, key: K, value: V) {
         let number = self.entries.last_key_value().map_or(0, |(last, _)| last + 1);
         if let Some(before) = self.numbers.insert(key.clone(), number) {
@@ -56,7 +56,7 @@ impl<K: Ord + Clone, V> OrderedMap<K, V> {
         self.entries.insert(number, (key, value));
     }
 
-    /// Removes an entry. Whether there was one.
+    /// Removes an entry and returns whether it existed.
     pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> bool
     where
         K: Borrow<Q>,
@@ -64,17 +64,17 @@ impl<K: Ord + Clone, V> OrderedMap<K, V> {
         self.numbers.remove(key).and_then(|number| self.entries.remove(&number)).is_some()
     }
 
-    /// All of them, in the order in which they came.
+    /// The entries in insertion order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&K, &V)> + Clone {
         self.entries.values().map(|(key, value)| (key, value))
     }
 
-    /// Their keys, in the order in which they came.
+    /// The keys in insertion order.
     pub fn keys(&self) -> impl ExactSizeIterator<Item = &K> + Clone {
         self.iter().map(|(key, _)| key)
     }
 
-    /// The keys in a range, in their own order.
+    /// The keys in `range`, in key order.
     pub fn range<Q: Ord + ?Sized>(&self, range: impl RangeBounds<Q>) -> impl Iterator<Item = &K>
     where
         K: Borrow<Q>,
@@ -83,7 +83,7 @@ impl<K: Ord + Clone, V> OrderedMap<K, V> {
     }
 }
 
-/// The same entries in the same order.
+/// Maps are equal if they have the same entries in the same order.
 impl<K: Ord + Clone, V: PartialEq> PartialEq for OrderedMap<K, V> {
     fn eq(&self, other: &OrderedMap<K, V>) -> bool {
         self.iter().eq(other.iter())
@@ -107,16 +107,16 @@ mod tests {
     use std::cmp::Ordering;
 
     #[test]
-    fn entries_stand_in_the_order_in_which_they_came() {
+    fn preserves_insertion_order() {
         let mut map: OrderedMap<&str, u8> = [("b", 1), ("a", 2), ("c", 3)].into_iter().collect();
-        *map.get_mut("a").expect("it is there") = 4;
+        *map.get_mut("a").expect("the key was inserted") = 4;
         assert_eq!(map.iter().collect::<Vec<_>>(), [(&"b", &1), (&"a", &4), (&"c", &3)]);
         map.push("b", 5);
         assert!(map.remove("a") && !map.remove("a") && !map.contains("a") && map.get_mut("a").is_none());
         assert_eq!(map.iter().collect::<Vec<_>>(), [(&"c", &3), (&"b", &5)]);
         assert_eq!(map.range("b"..).collect::<Vec<_>>(), [&"b", &"c"]);
         assert_eq!((map.len(), map.is_empty()), (2, false));
-        assert_eq!(map, [("c", 3), ("b", 5)].into_iter().collect(), "whatever was there before");
+        assert_eq!(map, [("c", 3), ("b", 5)].into_iter().collect(), "equality ignores removed entries");
         assert_ne!(map, [("b", 5), ("c", 3)].into_iter().collect());
     }
 
@@ -140,11 +140,11 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_not_compared_with_all_others() {
+    fn operations_take_logarithmic_comparisons() {
         const COUNT: u64 = 20_000;
         let mut map = OrderedMap::default();
         for number in (0..COUNT).chain(0..COUNT) {
-            // In no order, and each twice.
+            // Inserts each key twice, in scrambled order.
             map.push(Counting(number * 7919 % COUNT), ());
         }
         assert!((0..COUNT).all(|number| map.remove(&Counting(number))));

@@ -20,19 +20,19 @@ pub enum Reach {
 /// Resolves a database name or number. It must agree with how the command resolves it.
 pub type Find<'a> = &'a dyn Fn(&[u8]) -> Option<Db>;
 
-/// The database of this number: what a word means where databases have no names.
+/// Resolves a database by number only, for contexts without namespace names.
 pub fn by_number(word: &[u8]) -> Option<Db> {
     number::parse_u64(word).and_then(|db| u16::try_from(db).ok()).map(Db)
 }
 
-/// Commands that show or change keys of every database.
-const ABOUT_ALL: &[&str] = &[
+/// Commands that expose or modify keys of every database.
+const ALL_DATABASE_COMMANDS: &[&str] = &[
     "bigkeys",
     "cluster|countkeysinslot",
     "cluster|getkeysinslot",
     "debug",
     "flushall",
-    // The words of the one that runs.
+    // Exposes the arguments of the running function.
     "function|stats",
     "hotkeys",
     "monitor",
@@ -46,8 +46,8 @@ const ABOUT_ALL: &[&str] = &[
 ];
 
 impl Reach {
-    /// The first database that a request reaches and that is not among `allowed`. A word that means no database is none of them.
-    pub(super) fn beyond(allowed: &Databases, command: &Command, args: Args<'_>, db: Db, find: Find<'_>) -> Option<Reach> {
+    /// The first database that a request accesses outside `allowed`. An argument that resolves to no database is not allowed.
+    pub(super) fn first_forbidden(allowed: &Databases, command: &Command, args: Args<'_>, db: Db, find: Find<'_>) -> Option<Reach> {
         let current = || Some(Reach::Current(db)).filter(|_| !allowed.contains(db));
         let is_allowed = |index: usize| find(args.get(index)).is_some_and(|db| allowed.contains(db));
         let named = |index: usize| Some(Reach::Named(index)).filter(|_| !is_allowed(index));
@@ -56,17 +56,17 @@ impl Reach {
             "swapdb" => named(1).or_else(|| named(2)),
             "move" => current().or_else(|| named(2)),
             "copy" => {
-                let behind_word = |index: &usize| args.get(index - 1).eq_ignore_ascii_case(b"db");
-                current().or_else(|| (4..args.len()).filter(behind_word).find_map(named))
+                let follows_db = |index: &usize| args.get(index - 1).eq_ignore_ascii_case(b"db");
+                current().or_else(|| (4..args.len()).filter(follows_db).find_map(named))
             }
             "namespace|config" | "namespace|drop" | "namespace|erase" | "namespace|info" => named(2),
             "namespace|create" if args.len() > 4 && args.get(3).eq_ignore_ascii_case(b"db") => named(4),
-            // It takes the first that is free, whichever that is.
+            // Uses the first free database, which could be any.
             "namespace|create" => Some(Reach::All),
-            // The same as `NAMESPACE CONFIG` for any of them.
+            // Equivalent to `NAMESPACE CONFIG` on any database.
             "config|set" if (2..args.len()).step_by(2).any(|index| args.get(index).eq_ignore_ascii_case(b"namespaces")) => Some(Reach::All),
-            name if ABOUT_ALL.contains(&name) => Some(Reach::All),
-            // Names of keys that change, in whichever database.
+            name if ALL_DATABASE_COMMANDS.contains(&name) => Some(Reach::All),
+            // Exposes the names of modified keys in every database.
             "client|tracking" if (3..args.len()).any(|index| args.get(index).eq_ignore_ascii_case(b"bcast")) => Some(Reach::All),
             _ if command.group == "search" => current(),
             _ if matches!(command.handler, Handler::Shard(_)) || keys_of(command, args).next().is_some() => current(),
@@ -81,8 +81,8 @@ mod tests {
     use crate::command::COMMANDS_BY_NUMBER;
 
     #[test]
-    fn commands_about_all_databases_exist() {
-        for name in ABOUT_ALL {
+    fn all_database_commands_exist() {
+        for name in ALL_DATABASE_COMMANDS {
             assert!(COMMANDS_BY_NUMBER.iter().any(|command| command.full_name == *name), "{name}");
         }
     }

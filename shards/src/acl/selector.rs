@@ -62,10 +62,10 @@ impl CommandSet {
         self.0[usize::from(number) / 64] & (1 << (number % 64)) != 0
     }
 
-    fn put(&mut self, number: u16, is_in: bool) {
+    fn put(&mut self, number: u16, is_member: bool) {
         let word = &mut self.0[usize::from(number) / 64];
         let bit = 1 << (number % 64);
-        *word = if is_in { *word | bit } else { *word & !bit };
+        *word = if is_member { *word | bit } else { *word & !bit };
     }
 }
 
@@ -90,7 +90,7 @@ impl Selector {
         self.keys.is_none() && self.channels.is_none() && self.dbs.is_none() && self.commands == CommandSet::new(true)
     }
 
-    /// Changes it by one rule, or not at all.
+    /// Applies one rule. On error, the selector is unchanged.
     pub(super) fn apply(&mut self, rule: &[u8]) -> Result<(), BadRule> {
         match rule.to_ascii_lowercase().as_slice() {
             b"allkeys" | b"~*" => self.keys = None,
@@ -99,8 +99,8 @@ impl Selector {
             b"resetchannels" => self.channels = Some(OrderedMap::default()),
             b"alldbs" => self.dbs = None,
             b"resetdbs" => self.dbs = Some(Databases::default()),
-            b"allcommands" | b"+@all" => self.begin_commands(true),
-            b"nocommands" | b"-@all" => self.begin_commands(false),
+            b"allcommands" | b"+@all" => self.reset_commands(true),
+            b"nocommands" | b"-@all" => self.reset_commands(false),
             lower => match lower {
                 [b'~' | b'%', ..] => return self.add_keys(rule),
                 [b'&', ..] => return self.add_channels(&rule[1..]),
@@ -118,7 +118,7 @@ impl Selector {
         Ok(())
     }
 
-    fn begin_commands(&mut self, all: bool) {
+    fn reset_commands(&mut self, all: bool) {
         self.commands = CommandSet::new(all);
         self.from_all = all;
         self.rules = OrderedMap::default();
@@ -139,7 +139,7 @@ impl Selector {
             return Err(SYNTAX);
         }
         match keys.get_mut(pattern) {
-            Some(known) => (known.reads, known.writes) = (known.reads || reads, known.writes || writes),
+            Some(granted) => (granted.reads, granted.writes) = (granted.reads || reads, granted.writes || writes),
             None => keys.push(pattern.into(), Access { reads, writes }),
         }
         Ok(())
@@ -158,7 +158,7 @@ impl Selector {
 
     fn put_category(&mut self, name: &[u8], allow: bool) -> Result<(), BadRule> {
         let category = Category::named(name).ok_or(UNKNOWN_COMMAND)?;
-        self.note(&format!("@{}", category.name()), allow);
+        self.record_rule(&format!("@{}", category.name()), allow);
         for (number, command) in COMMANDS_BY_NUMBER.iter().enumerate() {
             if command.categories_all().has(category) {
                 self.put(number as u16, allow);
@@ -192,17 +192,17 @@ impl Selector {
             return Err(SYNTAX);
         }
         self.first_args.entry(number).or_default().insert(argument.to_vec());
-        self.note(&String::from_utf8_lossy(name), true);
+        self.record_rule(&String::from_utf8_lossy(name), true);
         Ok(())
     }
 
-    /// Allows or takes a command, and the subcommands of a container with it.
+    /// Grants or revokes a command, including all its subcommands.
     fn put_command(&mut self, number: u16, allow: bool) {
         let command = COMMANDS_BY_NUMBER[usize::from(number)];
-        self.note(command.full_name, allow);
+        self.record_rule(command.full_name, allow);
         self.put(number, allow);
         for subcommand in command.subcommands {
-            let (number, _) = find_full(subcommand.full_name.as_bytes()).expect("it is in the table");
+            let (number, _) = find_full(subcommand.full_name.as_bytes()).expect("the command is in the table");
             self.put(number, allow);
         }
     }
@@ -212,12 +212,12 @@ impl Selector {
         self.first_args.remove(&number);
     }
 
-    /// Remembers a rule, and forgets what it makes void: the same said before, and rules for its subcommands.
-    fn note(&mut self, rule: &str, allow: bool) {
-        // The character behind the bar ends what begins with the rule and a bar.
+    /// Records a rule and drops those it supersedes: an earlier rule for the same name, and rules for its subcommands.
+    fn record_rule(&mut self, rule: &str, allow: bool) {
+        // `}` follows `|` in ASCII, so this range covers every name that starts with `rule|`.
         let (from, to) = (format!("{rule}|"), format!("{rule}}}"));
-        let void: Vec<Arc<str>> = self.rules.range::<str>((Bound::Included(&*from), Bound::Excluded(&*to))).cloned().collect();
-        void.iter().for_each(|known| _ = self.rules.remove(known));
+        let superseded: Vec<Arc<str>> = self.rules.range::<str>((Bound::Included(&*from), Bound::Excluded(&*to))).cloned().collect();
+        superseded.iter().for_each(|name| _ = self.rules.remove(name));
         self.rules.push(rule.into(), allow);
     }
 
@@ -264,7 +264,7 @@ impl Selector {
 
     /// The first database of a request that the `db=` rule does not allow.
     pub(super) fn forbidden_database(&self, number: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Option<Reach> {
-        Reach::beyond(self.dbs.as_ref()?, COMMANDS_BY_NUMBER[usize::from(number)], args, db, find)
+        Reach::first_forbidden(self.dbs.as_ref()?, COMMANDS_BY_NUMBER[usize::from(number)], args, db, find)
     }
 
     pub(super) fn allows_database(&self, db: Db) -> bool {
@@ -292,17 +292,20 @@ impl Selector {
         let reads = access.has(KeyAccess::Access);
         let writes = [KeyAccess::Insert, KeyAccess::Delete, KeyAccess::Update].into_iter().any(|kind| access.has(kind));
         self.keys.as_ref().is_none_or(|keys| {
-            keys.iter().any(|(pattern, known)| (known.reads || !reads) && (known.writes || !writes) && glob::matches(pattern, key))
+            keys.iter().any(|(pattern, granted)| (granted.reads || !reads) && (granted.writes || !writes) && glob::matches(pattern, key))
         })
     }
 
     /// Whether one pattern grants `access` to every versioned key that can be in the range.
     fn allows_range(&self, range: &KeyRange, access: stores::Access) -> bool {
-        let grants = |known: &Access| (known.reads || access == stores::Access::Write) && (known.writes || access == stores::Access::Read);
+        let grants =
+            |granted: &Access| (granted.reads || access == stores::Access::Write) && (granted.writes || access == stores::Access::Read);
         let covers =
             |pattern: &[u8]| range.as_key().map_or_else(|| glob::covers(pattern, range.common_prefix()), |key| glob::matches(pattern, key));
         // `*` does not match an empty prefix, but no versioned key is empty.
-        self.keys.as_ref().is_none_or(|keys| keys.iter().any(|(pattern, known)| grants(known) && (**pattern == *b"*" || covers(pattern))))
+        self.keys
+            .as_ref()
+            .is_none_or(|keys| keys.iter().any(|(pattern, granted)| grants(granted) && (**pattern == *b"*" || covers(pattern))))
     }
 
     pub(super) fn allows_key_range(&self, command: u16, db: Db, range: &KeyRange, access: stores::Access) -> bool {
@@ -310,22 +313,22 @@ impl Selector {
     }
 
     pub(super) fn reads_all_keys(&self) -> bool {
-        self.keys.as_ref().is_none_or(|keys| keys.iter().any(|(pattern, known)| known.reads && **pattern == *b"*"))
+        self.keys.as_ref().is_none_or(|keys| keys.iter().any(|(pattern, granted)| granted.reads && **pattern == *b"*"))
     }
 
-    /// Whether every key may be written that begins like this. One pattern must allow all of them, see [`glob::covers`].
+    /// Whether every key that starts with `prefix` is writable. A single pattern must cover them all; see [`glob::covers`].
     fn writes_all_keys_with(&self, prefix: &[u8]) -> bool {
-        self.keys.as_ref().is_none_or(|keys| keys.iter().any(|(pattern, known)| known.writes && glob::covers(pattern, prefix)))
+        self.keys.as_ref().is_none_or(|keys| keys.iter().any(|(pattern, granted)| granted.writes && glob::covers(pattern, prefix)))
     }
 
     pub(super) fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
         self.channels.as_ref().is_none_or(|channels| match is_pattern {
             true => channels.contains(channel),
-            false => channels.keys().any(|known| glob::matches(known, channel)),
+            false => channels.keys().any(|pattern| glob::matches(pattern, channel)),
         })
     }
 
-    /// Commands, keys, channels and databases, each as the rules that would make them of nothing.
+    /// The rules that recreate this selector's commands, keys, channels and databases, in that order.
     pub(super) fn rules(&self) -> [Vec<u8>; 4] {
         let mut commands = (if self.from_all { "+@all" } else { "-@all" }).to_owned();
         for (rule, allow) in self.rules.iter() {
@@ -333,7 +336,7 @@ impl Selector {
             commands += rule;
         }
         let has_several = self.keys.as_ref().is_some_and(|keys| keys.len() > 1);
-        let key = |(pattern, access): (&Arc<[u8]>, &Access)| match [access.sign(), pattern].concat() {
+        let key = |(pattern, access): (&Arc<[u8]>, &Access)| match [access.prefix(), pattern].concat() {
             // `~*` would not parse back, because no pattern may follow it.
             rule if has_several && rule == b"~*" => b"%RW~*".to_vec(),
             rule => rule,
@@ -345,24 +348,24 @@ impl Selector {
         [commands.into_bytes(), keys, channels, dbs.into_bytes()]
     }
 
-    /// All of it in one line.
+    /// All rules on one line.
     pub(super) fn describe(&self) -> Vec<u8> {
         let [commands, keys, channels, dbs] = self.rules();
         let reset: &[u8] = if self.channels.is_some() { b"resetchannels" } else { b"" };
         let dbs = match &self.dbs {
-            // What everybody has is not said, as Redis does not know the word.
+            // Omit the default, because Redis does not know `alldbs`.
             None => &b""[..],
             Some(_) if dbs.is_empty() => b"resetdbs",
             Some(_) => &dbs,
         };
-        let words = [keys.as_slice(), reset, &channels, dbs, &commands];
-        words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>().join(&b' ')
+        let parts = [keys.as_slice(), reset, &channels, dbs, &commands];
+        parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(&b' ')
     }
 }
 
 impl Access {
-    /// What stands before a pattern.
-    fn sign(self) -> &'static [u8] {
+    /// The rule's prefix, which precedes the pattern.
+    fn prefix(self) -> &'static [u8] {
         match (self.reads, self.writes) {
             (true, false) => b"%R~",
             (false, true) => b"%W~",
@@ -371,7 +374,7 @@ impl Access {
     }
 }
 
-/// What would not survive a line of rules.
+/// Whether `text` contains whitespace or NUL, which a space-separated rule list cannot represent.
 fn has_spaces(text: &[u8]) -> bool {
     text.iter().any(|byte| byte.is_ascii_whitespace() || matches!(byte, 0 | 0x0b))
 }

@@ -4,15 +4,15 @@ use super::*;
 use crate::command::{Category, Resolved, resolve};
 use crate::wire::{Limits, Parsed, Span, parse, split_words};
 
-fn rights(rules: &str) -> Permissions {
-    let mut rights = Permissions::none(false);
+fn permissions(rules: &str) -> Permissions {
+    let mut permissions = Permissions::none(false);
     for rule in split_rules(rules) {
-        rights.apply(rule.as_bytes(), false).unwrap_or_else(|why| panic!("{rule}: {why}"));
+        permissions.apply(rule.as_bytes(), false).unwrap_or_else(|error| panic!("{rule}: {error}"));
     }
-    rights
+    permissions
 }
 
-/// Rules in parentheses are one.
+/// Splits on spaces, keeping a parenthesized selector together.
 fn split_rules(rules: &str) -> Vec<String> {
     let mut all: Vec<String> = Vec::new();
     for word in rules.split(' ') {
@@ -24,7 +24,7 @@ fn split_rules(rules: &str) -> Vec<String> {
     all
 }
 
-fn with_request<T>(line: &str, look: impl FnOnce(u16, Args<'_>) -> T) -> T {
+fn with_request<T>(line: &str, inspect: impl FnOnce(u16, Args<'_>) -> T) -> T {
     let words = split_words(line.as_bytes()).unwrap();
     let mut request = format!("*{}\r\n", words.len()).into_bytes();
     for word in &words {
@@ -35,31 +35,31 @@ fn with_request<T>(line: &str, look: impl FnOnce(u16, Args<'_>) -> T) -> T {
     let mut spans = Vec::new();
     assert_eq!(parse(&request, &Limits::OPEN, &mut spans), Parsed::Request { bytes: request.len() });
     let args = Args::new(&request, &spans);
-    let Resolved::Command(number) = resolve(args) else { panic!("{line} is no command") };
-    look(number, args)
+    let Resolved::Command(number) = resolve(args) else { panic!("{line} is not a command") };
+    inspect(number, args)
 }
 
-/// What a word means where database 2 is called `shop`.
+/// Resolves a database, with database 2 named `shop`.
 fn find(word: &[u8]) -> Option<Db> {
     if word == b"shop" { Some(Db(2)) } else { by_number(word) }
 }
 
-/// `rules` allow a request on database 0, or refuse it for `expected`.
+/// Checks a request on database 0 against `rules`. `expected` is `ok`, or the denial's reason and object.
 #[track_caller]
 fn check(rules: &str, line: &str, expected: &str) {
-    let rights = rights(rules);
-    let told = with_request(line, |number, args| match rights.check(number, args, Db(0), &find) {
+    let permissions = permissions(rules);
+    let actual = with_request(line, |number, args| match permissions.check(number, args, Db(0), &find) {
         Ok(()) => "ok".to_owned(),
         Err(denial) => {
             let command = COMMANDS_BY_NUMBER[usize::from(number)];
             format!("{} {}", denial.reason(), String::from_utf8_lossy(&denial.object(command, args)))
         }
     });
-    assert_eq!(told, expected, "{rules}: {line}");
+    assert_eq!(actual, expected, "{rules}: {line}");
 }
 
 #[test]
-fn commands_are_allowed_one_by_one_and_by_category() {
+fn command_and_category_rules() {
     check("allkeys", "get a", "command get");
     check("allkeys +get", "get a", "ok");
     check("allkeys +get", "set a 1", "command set");
@@ -74,13 +74,13 @@ fn commands_are_allowed_one_by_one_and_by_category() {
     check("+select|0", "select 1", "command select");
     check("+select|0 -select", "select 0", "command select");
     check("+select|0 -@all", "select 0", "command select");
-    // Who may do nothing may still say who it is, and go.
+    // A user without permissions can still authenticate and disconnect.
     check("-@all", "auth x", "ok");
     check("-@all", "quit", "ok");
 }
 
 #[test]
-fn keys_are_allowed_by_what_is_done_to_them() {
+fn key_rules_distinguish_reads_and_writes() {
     let rules = "+@all %R~read* %W~write* %RW~both*";
     check(rules, "get read", "ok");
     check(rules, "get write", "key write");
@@ -91,14 +91,14 @@ fn keys_are_allowed_by_what_is_done_to_them() {
     check(rules, "copy read write", "ok");
     check(rules, "copy read read2", "key read2");
     check(rules, "mset write 1 read 2", "key read");
-    // How much there is may be known to whoever may do anything with it.
+    // Any access to a key allows reading its metadata.
     check(rules, "exists read", "ok");
     check(rules, "exists write", "ok");
     check(rules, "exists other", "key other");
     check(rules, "sinterstore write both read", "ok");
     check(rules, "sinterstore write both write", "key write");
     check(rules, "sintercard 2 read write", "key write");
-    // It will be refused for its count, not for what stands where keys would be.
+    // The command itself rejects the key count, so the ACL check does not treat the arguments as keys.
     check(rules, "sintercard 3 other other", "ok");
     check(rules, "zunionstore write 2 read both", "ok");
     check(rules, "zunionstore read 2 read both", "key read");
@@ -110,7 +110,7 @@ fn keys_are_allowed_by_what_is_done_to_them() {
 }
 
 #[test]
-fn one_selector_must_allow_all_of_a_request() {
+fn one_selector_must_allow_the_whole_request() {
     let rules = "(+@write ~write:*) (+@read ~read:*)";
     check(rules, "set write:1 a", "ok");
     check(rules, "get read:1", "ok");
@@ -122,7 +122,7 @@ fn one_selector_must_allow_all_of_a_request() {
 }
 
 #[test]
-fn who_may_not_change_users_may_not_do_so_by_settings() {
+fn access_settings_require_acl_setuser() {
     check("+config", "config set timeout 5 hz 10", "ok");
     check("+config", "config set timeout 5 RequirePass x", "command RequirePass");
     check("+config", "config set jwt-keys-file x", "command jwt-keys-file");
@@ -189,7 +189,7 @@ fn databases_are_allowed_by_number() {
     ] {
         check(rules, line, &format!("database {object}"));
     }
-    // From a database that is not allowed nothing gets anywhere else.
+    // A forbidden current database denies data commands, even those that target an allowed one.
     let elsewhere = "+@all ~* db=1";
     for line in ["get a", "set a 1", "move a 1", "copy a b db 1", "scan 0", "dbsize", "keys *", "flushdb", "eval x 1 a", "watch a"] {
         check(elsewhere, line, "database 0");
@@ -204,7 +204,7 @@ fn databases_are_allowed_by_number() {
 }
 
 #[test]
-fn who_erases_must_be_allowed_to_write_every_such_key() {
+fn erase_requires_write_access_to_whole_prefix() {
     let rules = "+@all ~mine:* %R~read:* %W~write:* ~one";
     for (line, expected) in [
         ("namespace erase 0 mine:", "ok"),
@@ -223,39 +223,39 @@ fn who_erases_must_be_allowed_to_write_every_such_key() {
 }
 
 #[test]
-fn databases_are_told_where_not_all_are_allowed() {
-    let told = |rules: &str| rights(rules).root_rules()[3].clone();
-    assert_eq!(told("+get"), b"alldbs");
-    assert_eq!(told("db=2,0,2"), b"db=0,2");
-    assert_eq!(told("db=1 db=2"), b"db=2");
-    assert_eq!(told("resetdbs"), b"");
-    assert_eq!(rights("~* db=0,1 +get").describe(), b"~* resetchannels db=0,1 -@all +get");
-    assert_eq!(rights("resetdbs (db=3)").describe(), b"resetchannels resetdbs -@all (resetchannels db=3 -@all)");
-    assert!(!rights("~* &* +@all db=0").is_all() && rights("~* &* +@all db=0 alldbs").is_all());
+fn database_rules_are_listed_only_when_restricted() {
+    let format_dbs = |rules: &str| permissions(rules).root_rules()[3].clone();
+    assert_eq!(format_dbs("+get"), b"alldbs");
+    assert_eq!(format_dbs("db=2,0,2"), b"db=0,2");
+    assert_eq!(format_dbs("db=1 db=2"), b"db=2");
+    assert_eq!(format_dbs("resetdbs"), b"");
+    assert_eq!(permissions("~* db=0,1 +get").describe(), b"~* resetchannels db=0,1 -@all +get");
+    assert_eq!(permissions("resetdbs (db=3)").describe(), b"resetchannels resetdbs -@all (resetchannels db=3 -@all)");
+    assert!(!permissions("~* &* +@all db=0").is_all() && permissions("~* &* +@all db=0 alldbs").is_all());
 }
 
 #[test]
-fn rights_of_a_role_come_on_top() {
-    let mut some = rights("+get ~a");
-    some.set_roles(vec![(b"writer"[..].into(), Arc::new(rights("+set ~b (+del ~c)")))]);
-    let check = |line: &str| with_request(line, |number, args| some.check(number, args, Db(0), &by_number).is_ok());
+fn roles_add_permissions() {
+    let mut user = permissions("+get ~a");
+    user.set_roles(vec![(b"writer"[..].into(), Arc::new(permissions("+set ~b (+del ~c)")))]);
+    let check = |line: &str| with_request(line, |number, args| user.check(number, args, Db(0), &by_number).is_ok());
     assert!(check("get a") && check("set b 1") && check("del c") && !check("set a 1") && !check("get b"));
-    assert_eq!(some.describe(), b"~a resetchannels -@all +get");
-    some.set_roles(vec![(b"admin"[..].into(), Arc::new(Permissions::all()))]);
-    assert!(some.is_all());
+    assert_eq!(user.describe(), b"~a resetchannels -@all +get");
+    user.set_roles(vec![(b"admin"[..].into(), Arc::new(Permissions::all()))]);
+    assert!(user.is_all());
 }
 
 #[test]
-fn who_may_listen_where() {
-    let some = rights("&news &bar:*");
-    assert!(some.may_listen(b"news", false) && some.may_listen(b"bar:1", false) && !some.may_listen(b"bar", false));
-    assert!(some.may_listen(b"bar:*", true) && !some.may_listen(b"bar:1", true), "a pattern is allowed by its own words only");
-    assert!(rights("allchannels").may_listen(b"*", true));
-    assert!(rights("(&news)").may_listen(b"news", false));
+fn channel_rules_limit_subscriptions() {
+    let user = permissions("&news &bar:*");
+    assert!(user.may_listen(b"news", false) && user.may_listen(b"bar:1", false) && !user.may_listen(b"bar", false));
+    assert!(user.may_listen(b"bar:*", true) && !user.may_listen(b"bar:1", true), "a pattern subscription must equal an allowed pattern");
+    assert!(permissions("allchannels").may_listen(b"*", true));
+    assert!(permissions("(&news)").may_listen(b"news", false));
 }
 
 #[test]
-fn a_sort_may_look_into_other_keys_if_any_may_be_read() {
+fn sort_lookups_require_reading_all_keys() {
     let line = |words: &str| {
         let words: Vec<&[u8]> = words.split(' ').map(str::as_bytes).collect();
         let bytes = words.concat();
@@ -272,60 +272,60 @@ fn a_sort_may_look_into_other_keys_if_any_may_be_read() {
     assert_eq!(line("sort list by w_* get #"), Some("BY"));
     assert_eq!(line("sort list by nosort limit 0 1 get #"), Some("GET"));
     assert_eq!(line("sort list limit get 1 asc store by"), None);
-    assert!(rights("+get %R~*").root.reads_all_keys() && !rights("+get %W~* ~v*").root.reads_all_keys());
+    assert!(permissions("+get %R~*").root.reads_all_keys() && !permissions("+get %W~* ~v*").root.reads_all_keys());
 }
 
-/// Rules, and how they are told: commands, keys, channels.
+/// Checks how `rules` are formatted: commands, keys and channels.
 #[track_caller]
-fn tell(rules: &str, expected: [&str; 3]) {
-    let told = rights(rules).root_rules().map(|part| String::from_utf8(part).unwrap());
-    assert_eq!(told[..3], expected, "{rules}");
+fn check_format(rules: &str, expected: [&str; 3]) {
+    let actual = permissions(rules).root_rules().map(|part| String::from_utf8(part).unwrap());
+    assert_eq!(actual[..3], expected, "{rules}");
 }
 
 #[test]
-fn rules_are_told_in_the_words_they_were_given_in() {
-    tell("+@all -@hash -@slow +hget", ["+@all -@hash -@slow +hget", "", ""]);
-    tell("+@all -@hash -@slow +hget -@hash", ["+@all -@slow +hget -@hash", "", ""]);
-    tell("+@all -@hash +@hash", ["+@all +@hash", "", ""]);
-    tell("-@string +@all", ["+@all", "", ""]);
-    tell("+@HASH +@hash", ["-@all +@hash", "", ""]);
-    tell("+HGET +hget -hget", ["-@all -hget", "", ""]);
-    tell("+client|list +config|get +config +acl|list -acl", ["-@all +client|list +config -acl", "", ""]);
-    tell("+config +config|get -config|set +config", ["-@all +config", "", ""]);
-    tell("+select|0 +select|0 +debug|segfault +debug", ["-@all +select|0 +debug", "", ""]);
-    tell("%R~foo %W~foo %RW~bar ~baz %w~qux", ["-@all", "~foo ~bar ~baz %W~qux", ""]);
-    tell("allkeys &a &b &a", ["-@all", "~*", "&a &b"]);
-    tell("allkeys resetkeys ~a allchannels", ["-@all", "~a", "&*"]);
-    tell("~a +get &x reset", ["-@all", "", ""]);
+fn formatting_preserves_rules_as_given() {
+    check_format("+@all -@hash -@slow +hget", ["+@all -@hash -@slow +hget", "", ""]);
+    check_format("+@all -@hash -@slow +hget -@hash", ["+@all -@slow +hget -@hash", "", ""]);
+    check_format("+@all -@hash +@hash", ["+@all +@hash", "", ""]);
+    check_format("-@string +@all", ["+@all", "", ""]);
+    check_format("+@HASH +@hash", ["-@all +@hash", "", ""]);
+    check_format("+HGET +hget -hget", ["-@all -hget", "", ""]);
+    check_format("+client|list +config|get +config +acl|list -acl", ["-@all +client|list +config -acl", "", ""]);
+    check_format("+config +config|get -config|set +config", ["-@all +config", "", ""]);
+    check_format("+select|0 +select|0 +debug|segfault +debug", ["-@all +select|0 +debug", "", ""]);
+    check_format("%R~foo %W~foo %RW~bar ~baz %w~qux", ["-@all", "~foo ~bar ~baz %W~qux", ""]);
+    check_format("allkeys &a &b &a", ["-@all", "~*", "&a &b"]);
+    check_format("allkeys resetkeys ~a allchannels", ["-@all", "~a", "&*"]);
+    check_format("~a +get &x reset", ["-@all", "", ""]);
 }
 
 #[test]
-fn rules_that_are_told_make_the_same_rights() {
+fn formatted_rules_round_trip() {
     for rules in ["+@all ~* &*", "~a* %R~b db=1,3 +get -@write &news (+@read ~x resetdbs) (allchannels allkeys +@all -get)", "reset"] {
-        let first = rights(rules);
-        let again = rights(&String::from_utf8(first.describe()).unwrap());
+        let first = permissions(rules);
+        let again = permissions(&String::from_utf8(first.describe()).unwrap());
         assert_eq!(first, again, "{rules}");
     }
-    assert_eq!(rights("~a &b +get (%W~c +set)").describe(), b"~a resetchannels &b -@all +get (%W~c resetchannels -@all +set)");
+    assert_eq!(permissions("~a &b +get (%W~c +set)").describe(), b"~a resetchannels &b -@all +get (%W~c resetchannels -@all +set)");
     assert_eq!(Permissions::all().describe(), b"~* &* +@all");
-    assert!(Permissions::all().is_all() && rights("+@all ~* &* -get +get").is_all() && !rights("+@all ~* &* -get").is_all());
+    assert!(Permissions::all().is_all() && permissions("+@all ~* &* -get +get").is_all() && !permissions("+@all ~* &* -get").is_all());
 }
 
 #[test]
-fn every_category_allows_what_it_names_and_nothing_else() {
+fn category_allows_exactly_its_commands() {
     for category in Category::ALL {
-        let some = rights(&format!("+@{}", category.name()));
+        let user = permissions(&format!("+@{}", category.name()));
         for (number, command) in COMMANDS_BY_NUMBER.iter().enumerate() {
             let request = Args::new(b"", &[Span { start: 0, len: 0 }; 8]);
-            let free = command.flags.has(crate::command::Flags::NO_AUTH);
-            let allowed = some.root.check(number as u16, request, Db(0), &find) != Err(Denial::Command);
-            assert_eq!(allowed, free || command.categories_all().has(category), "{} {}", category.name(), command.full_name);
+            let no_auth = command.flags.has(crate::command::Flags::NO_AUTH);
+            let allowed = user.root.check(number as u16, request, Db(0), &find) != Err(Denial::Command);
+            assert_eq!(allowed, no_auth || command.categories_all().has(category), "{} {}", category.name(), command.full_name);
         }
     }
 }
 
 #[test]
-fn wrong_rules_are_refused_and_change_nothing() {
+fn invalid_rules_fail_without_side_effects() {
     const ALL_KEYS: &str = "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid";
     for (rule, expected) in [
         ("+nosuch", UNKNOWN_COMMAND),
@@ -354,17 +354,17 @@ fn wrong_rules_are_refused_and_change_nothing() {
         ("(~* ~a)", ALL_KEYS),
         ("(&* &a)", "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid"),
     ] {
-        let mut some = rights("+get ~x");
-        let told = some.apply(rule.as_bytes(), false).expect_err(rule);
-        assert!(told.starts_with(expected), "{rule}: {told}");
-        assert_eq!(some, rights("+get ~x"), "{rule}");
+        let mut user = permissions("+get ~x");
+        let actual = user.apply(rule.as_bytes(), false).expect_err(rule);
+        assert!(actual.starts_with(expected), "{rule}: {actual}");
+        assert_eq!(user, permissions("+get ~x"), "{rule}");
     }
-    assert!(rights("~*").apply(b"~a", false).expect_err("all are allowed").starts_with(ALL_KEYS));
+    assert!(permissions("~*").apply(b"~a", false).expect_err("all keys are already allowed").starts_with(ALL_KEYS));
 }
 
 #[test]
-fn namespace_names_grant_nothing_until_they_are_resolved() {
-    let mut named = rights("+get ~* DB=Shop,2,Shop (db=log)");
+fn unresolved_namespace_names_grant_nothing() {
+    let mut named = permissions("+get ~* DB=Shop,2,Shop (db=log)");
     assert_eq!(named.describe(), b"~* resetchannels db=2,Shop -@all +get (resetchannels db=log -@all)");
     check("+get ~* db=shop", "get a", "database 0");
     named.map_db_grants(|grant| (*grant == DbGrant::Name("Shop".into())).then_some(DbGrant::Number(Db(1))));
@@ -382,8 +382,8 @@ fn roles_apply_only_within_the_users_databases() {
         ("alldbs", "+@all ~* &* db=2", [false, false, true]),
         ("db=1 (db=0 +@all ~*)", "+@all ~* &*", [true, true, false]),
     ] {
-        let mut user = rights(own);
-        user.set_roles(vec![(b"role"[..].into(), Arc::new(rights(role)))]);
+        let mut user = permissions(own);
+        user.set_roles(vec![(b"role"[..].into(), Arc::new(permissions(role)))]);
         let dbs = [0, 1, 2].map(Db);
         assert_eq!(dbs.map(|db| user.check(get, Args::new(b"geta", &spans), db, &by_number).is_ok()), expected, "{own}");
         assert_eq!(dbs.map(|db| user.allows_store_key(get, db, b"a", crate::stores::Access::Read)), expected, "{own}");

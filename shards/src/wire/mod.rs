@@ -1,4 +1,4 @@
-//! Bytes to requests, replies to bytes, and for clients the other way: RESP2 and RESP3.
+//! RESP2 and RESP3: request parsing and reply encoding for servers, and the reverse for clients.
 
 #![forbid(unsafe_code)]
 

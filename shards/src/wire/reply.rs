@@ -1,15 +1,15 @@
-//! Replies to bytes, appended to the connection's output.
+//! Reply encoding into a connection's output buffer.
 //!
-//! Every method appends one whole reply, or the header of one whose parts follow. Nothing is allocated but the output's own
-//! growth. What a dialect lacks is written as its documented substitute, so that commands need not ask which one it is.
+//! Every method appends one complete reply, or the header of an aggregate whose elements follow. Only the output buffer allocates. RESP3
+//! types are written as their documented RESP2 substitutes where needed, so commands need not check the protocol version.
 
 use crate::number::{self, Digits};
 use memchr::memchr2;
 
-/// Which dialect a client speaks.
+/// A client's protocol version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Proto {
-    /// What every client starts with.
+    /// The default for new connections.
     #[default]
     Resp2,
     /// After `HELLO 3`.
@@ -29,7 +29,7 @@ impl<'a> Reply<'a> {
         Reply { out, proto }
     }
 
-    /// The dialect.
+    /// The protocol version.
     #[inline]
     pub fn proto(&self) -> Proto {
         self.proto
@@ -41,20 +41,20 @@ impl<'a> Reply<'a> {
         self.out.extend_from_slice(b"+OK\r\n");
     }
 
-    /// A status such as `PONG`. Must not hold a line end.
+    /// A simple string such as `PONG`. Must not contain CR or LF.
     #[inline]
     pub fn status(&mut self, text: &str) {
         debug_assert!(memchr2(b'\r', b'\n', text.as_bytes()).is_none());
         self.line(b'+', text.as_bytes());
     }
 
-    /// An error, its code first: `ERR syntax error`. Line ends in `text` become spaces.
+    /// An error that starts with its code: `ERR syntax error`. CR and LF in `text` become spaces.
     #[inline]
     pub fn error(&mut self, text: &str) {
         self.error_bytes(text.as_bytes());
     }
 
-    /// An error that repeats what a client sent, which need not be text. Line ends become spaces, and tokens are redacted.
+    /// An error that echoes client input, which may be binary. CR and LF become spaces, and authentication tokens are redacted.
     #[cold]
     pub fn error_bytes(&mut self, text: &[u8]) {
         self.out.reserve(text.len() + 3);
@@ -69,17 +69,17 @@ impl<'a> Reply<'a> {
         self.out.extend_from_slice(b"\r\n");
     }
 
-    /// An error whose text is known to hold no line end.
+    /// An error whose text is known not to contain CR or LF.
     #[inline]
     pub fn error_static(&mut self, text: &'static str) {
         debug_assert!(memchr2(b'\r', b'\n', text.as_bytes()).is_none());
         self.line(b'-', text.as_bytes());
     }
 
-    /// A whole number.
+    /// An integer.
     #[inline]
     pub fn integer(&mut self, value: i64) {
-        // Most are a count or a yes or no.
+        // Fast path: most integer replies are small counts or booleans.
         if (0..10).contains(&value) {
             self.out.extend_from_slice(&[b':', b'0' + value as u8, b'\r', b'\n']);
         } else {
@@ -87,7 +87,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Bytes.
+    /// A bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
         const FRAME_BYTES_MAX: usize = 32;
@@ -97,13 +97,13 @@ impl<'a> Reply<'a> {
         self.out.extend_from_slice(b"\r\n");
     }
 
-    /// A whole number as bytes, which is how `GET` answers a counter.
+    /// An integer as a bulk string, as `GET` returns a counter.
     #[inline]
     pub fn bulk_integer(&mut self, value: i64) {
         self.bulk(Digits::of_i64(value).as_bytes());
     }
 
-    /// Nothing there: `$-1` or `_`.
+    /// A null: `$-1` or `_`.
     #[inline]
     pub fn null(&mut self) {
         match self.proto {
@@ -112,7 +112,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// No array there: `*-1` or `_`.
+    /// A null array: `*-1` or `_`.
     #[inline]
     pub fn null_array(&mut self) {
         match self.proto {
@@ -127,8 +127,8 @@ impl<'a> Reply<'a> {
         self.length(b'*', count);
     }
 
-    /// As many replies as `write` says it wrote, and in front of them the header that `head` writes for so many. What was written is moved
-    /// once.
+    /// An aggregate whose length is not known in advance. `write` writes the elements and returns their count, and `head` writes the
+    /// header, which is then moved in front. This moves the elements once.
     #[inline]
     pub fn counted(&mut self, head: fn(&mut Reply<'a>, usize), write: impl FnOnce(&mut Reply<'a>) -> usize) {
         let from = self.out.len();
@@ -155,7 +155,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// The header of a message that answers no request; `count` replies follow.
+    /// The header of an out-of-band push message; `count` replies follow.
     pub fn push(&mut self, count: usize) {
         match self.proto {
             Proto::Resp2 => self.length(b'*', count),
@@ -163,8 +163,8 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// The header of notes on the reply that follows them; `pairs` times two replies, then the reply. RESP2 has no such
-    /// thing: `false`, and nothing must be written.
+    /// The header of an attribute map: `pairs` times two replies follow, then the reply that they annotate. RESP2 has no attributes, so
+    /// this returns `false` and the caller must not write the pairs.
     pub fn attribute(&mut self, pairs: usize) -> bool {
         match self.proto {
             Proto::Resp2 => false,
@@ -175,11 +175,11 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// A fraction, in the shortest form that reads back the same.
+    /// A double, in the shortest form that round-trips.
     pub fn double(&mut self, value: f64) {
         match self.proto {
             Proto::Resp2 => {
-                // The length stands in front of a text that is only known once it is written.
+                // The length prefix is known only after formatting, so it is rotated into place.
                 let from = self.out.len();
                 number::write_f64(self.out, value);
                 let text_bytes = self.out.len() - from;
@@ -195,7 +195,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// A whole number of any size, in decimal.
+    /// An arbitrary-precision decimal integer.
     pub fn big_number(&mut self, digits: &str) {
         match self.proto {
             Proto::Resp2 => self.bulk(digits.as_bytes()),
@@ -203,7 +203,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Yes or no: `1`/`0` or `#t`/`#f`.
+    /// A boolean: `1`/`0` or `#t`/`#f`.
     #[inline]
     pub fn boolean(&mut self, value: bool) {
         match self.proto {
@@ -212,12 +212,12 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Text for people, such as `INFO`: a bulk, or a verbatim string of format `txt`.
+    /// Human-readable text such as `INFO` output: a bulk string, or a verbatim string of format `txt`.
     pub fn verbatim(&mut self, text: &[u8]) {
         self.verbatim_as(*b"txt", text);
     }
 
-    /// Text for people in a format of three letters: `txt`, `mkd`.
+    /// Human-readable text with a three-letter format, such as `txt` or `mkd`.
     pub fn verbatim_as(&mut self, format: [u8; 3], text: &[u8]) {
         match self.proto {
             Proto::Resp2 => self.bulk(text),
@@ -231,7 +231,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// A reply that is already in this dialect's bytes.
+    /// Bytes that are already encoded in this protocol version.
     #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
         self.out.extend_from_slice(bytes);
@@ -246,7 +246,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// A header: a mark and a count. Arrays of fixed size compile to single stores, where a slice would be a call.
+    /// Writes a type byte and a count. Fixed-size arrays compile to single stores, whereas a slice would need a call.
     #[inline]
     fn length(&mut self, kind: u8, count: usize) {
         let digit = |value: usize| b'0' + (value % 10) as u8;
@@ -275,7 +275,7 @@ impl<'a> Reply<'a> {
 mod tests {
     use super::*;
 
-    /// What `write` writes in both dialects, line ends shown as `|`.
+    /// Checks the output of `write` in both protocol versions, with `|` for CRLF.
     #[track_caller]
     fn check(write: impl Fn(&mut Reply<'_>), resp2: &str, resp3: &str) {
         for (proto, expected) in [(Proto::Resp2, resp2), (Proto::Resp3, resp3)] {
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reply_in_both_dialects() {
+    fn encodes_every_type_in_both_protocols() {
         check(|reply| reply.ok(), "+OK|", "+OK|");
         check(|reply| reply.status("PONG"), "+PONG|", "+PONG|");
         check(|reply| reply.error("ERR a\r\nb"), "-ERR a  b|", "-ERR a  b|");

@@ -1,15 +1,14 @@
-//! A client's bytes to a request, in place: arguments are positions in the receive buffer, never copies.
+//! Zero-copy request parsing: arguments are offsets into the receive buffer.
 //!
-//! Promises: the same requests however the stream was cut into pieces; every byte of a request is read once, whatever its
-//! size; nothing is allocated on a length that was only declared; no bytes whatever make it panic. Answers and texts are
-//! Redis' own, so that a client cannot tell the difference even when it is wrong.
+//! The parser yields the same requests however the input is fragmented, reads each byte once regardless of the request's size, never
+//! allocates based on a declared length, and never panics. Its behavior and error messages match Redis, even for malformed input.
 
 use crate::number;
 use memchr::{memchr, memchr2};
 use std::borrow::Cow;
 use std::io::Write;
 
-/// Where one argument lies, relative to the first byte of its request.
+/// The location of one argument, relative to the start of its request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Span {
     /// Offset of its first byte.
@@ -18,7 +17,7 @@ pub struct Span {
     pub len: u32,
 }
 
-/// A request's arguments, the command's name first. Cheap to copy; lives no longer than the buffer it lies in.
+/// A request's arguments, starting with the command name. Cheap to copy; borrows the receive buffer.
 #[derive(Clone, Copy)]
 pub struct Args<'a> {
     bytes: &'a [u8],
@@ -32,14 +31,14 @@ impl<'a> Args<'a> {
         Args { bytes, spans }
     }
 
-    /// How many, the name included.
+    /// The number of arguments, including the command name.
     #[inline]
     #[expect(clippy::len_without_is_empty, reason = "a request is never empty")]
     pub fn len(&self) -> usize {
         self.spans.len()
     }
 
-    /// Bytes of the whole request, with what stands around its arguments.
+    /// The size of the whole request in bytes, including RESP framing.
     #[inline]
     pub fn size_bytes(&self) -> usize {
         self.bytes.len()
@@ -52,7 +51,7 @@ impl<'a> Args<'a> {
         &self.bytes[span.start as usize..][..span.len as usize]
     }
 
-    /// The same without the first `count`. At least one must remain.
+    /// The arguments after the first `count`. At least one must remain.
     pub fn skip(&self, count: usize) -> Args<'a> {
         assert!(count < self.spans.len());
         Args { bytes: self.bytes, spans: &self.spans[count..] }
@@ -65,91 +64,90 @@ impl<'a> Args<'a> {
     }
 }
 
-/// Longest request, all arguments together. Redis closes a client whose unparsed input passes as much
-/// (`client-query-buffer-limit`).
+/// The maximum size of a request. Redis disconnects a client whose unparsed input exceeds the same limit (`client-query-buffer-limit`).
 pub const REQUEST_BYTES_MAX: usize = 1024 * 1024 * 1024;
-/// Positions fit a [`Span`].
+/// Offsets must fit in a [`Span`].
 const _: () = assert!(REQUEST_BYTES_MAX <= u32::MAX as usize / 2);
 
-/// What one request may weigh. Smaller before authentication.
+/// Size limits for one request. They are lower before authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Arguments, the name included.
+    /// The maximum number of arguments, including the command name.
     pub args_max: usize,
-    /// Bytes of one argument. Never more than [`REQUEST_BYTES_MAX`], whatever is set here.
+    /// The maximum size of one argument. [`REQUEST_BYTES_MAX`] applies regardless of this value.
     pub bulk_bytes_max: usize,
-    /// Bytes of an inline command, and of any header line.
+    /// The maximum length of an inline command or a header line.
     pub line_bytes_max: usize,
-    /// Whether the client has authenticated, or need not. Only the words of an error depend on it.
+    /// Whether the client is authenticated or needs no authentication. Affects only the error messages.
     pub authenticated: bool,
 }
 
 impl Limits {
-    /// For clients that are known.
+    /// The limits for authenticated clients.
     pub const OPEN: Limits =
         Limits { args_max: 16 * 1024 * 1024, bulk_bytes_max: 512 * 1024 * 1024, line_bytes_max: 64 * 1024, authenticated: true };
-    /// For clients that have not authenticated yet, as Redis has them.
+    /// The limits before authentication, as in Redis.
     pub const UNAUTHENTICATED: Limits = Limits { args_max: 10, bulk_bytes_max: 16 * 1024, line_bytes_max: 64 * 1024, authenticated: false };
 }
 
-/// What the first bytes of a buffer are.
+/// The result of parsing the start of a buffer.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Parsed {
-    /// A whole request of `bytes` bytes; its arguments were appended to `spans`, relative to the buffer's first byte.
+    /// A complete request. Its arguments were appended to `spans`, relative to the start of the buffer.
     Request {
         /// Length of the request.
         bytes: usize,
     },
-    /// Bytes that are no request and need no answer (an empty line, `*0`, `*-1`).
+    /// Input that is ignored without a reply: an empty line, `*0` or `*-1`.
     Nothing {
-        /// How many to skip.
+        /// The number of bytes to skip.
         bytes: usize,
     },
     /// An inline command. `request` is the same command in the array form, with quotes and escapes resolved.
     Inline {
-        /// Length of the line with its end.
+        /// Length of the line, including its terminator.
         bytes: usize,
-        /// To be parsed in its place.
+        /// The request to parse instead of the line.
         request: Vec<u8>,
     },
-    /// More bytes are needed. Nothing was appended to `spans`. Go on with a [`Partial`].
+    /// More bytes are needed. Nothing was appended to `spans`. Continue with a [`Partial`].
     Incomplete,
-    /// Not a request, and what follows cannot be trusted: answer the error and close.
+    /// A protocol error. Later input cannot be trusted, so send the error and close the connection.
     Malformed(Malformed),
 }
 
-/// Why bytes are not a request. Always the peer's doing, so it is answered, never asserted. The texts are Redis' own.
+/// A protocol error. The peer causes it, so it is reported and never asserted. The messages match Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Malformed {
-    /// The array header is no number or out of bounds.
+    /// The array length is not a number or is out of range.
     ArgCount,
     /// Too many arguments before authentication.
     ArgCountUnauthenticated,
-    /// A bulk's length is no number or out of bounds.
+    /// A bulk length is not a number or is out of range.
     BulkLength,
-    /// Too long a bulk before authentication.
+    /// A bulk string is too long for an unauthenticated client.
     BulkLengthUnauthenticated,
     /// A `$` was expected.
     NotBulk {
-        /// What came instead.
+        /// The byte found instead.
         found: u8,
     },
-    /// An array header without an end.
+    /// An array header exceeds the line limit.
     ArgCountLine,
-    /// A bulk header without an end.
+    /// A bulk header exceeds the line limit.
     BulkLengthLine,
-    /// An inline command without an end.
+    /// An inline command exceeds the line limit.
     InlineLine,
-    /// All arguments together are longer than [`REQUEST_BYTES_MAX`].
+    /// The request exceeds [`REQUEST_BYTES_MAX`].
     RequestLength,
-    /// Quotes of an inline command that do not match.
+    /// An inline command has unbalanced quotes.
     Quotes,
-    /// A line of HTTP: somebody is using a browser to reach us. Close without an answer.
+    /// An HTTP line, which suggests a cross-protocol attack through a browser. Close without replying.
     CrossProtocol,
 }
 
 impl Malformed {
-    /// The error to answer before closing, its code first; `None` where Redis closes without a word.
+    /// The error to send before closing, starting with its code. `None` where Redis closes silently.
     pub fn text(&self) -> Option<Cow<'static, str>> {
         Some(Cow::Borrowed(match *self {
             Malformed::ArgCount => "ERR Protocol error: invalid multibulk length",
@@ -194,8 +192,8 @@ pub fn parse(bytes: &[u8], limits: &Limits, spans: &mut Vec<Span>) -> Parsed {
     parsed
 }
 
-/// [`parse`] for a request whose first arguments are known, because its first `begun_bytes` are those of another: only the `missing` others
-/// are read and appended to `spans`.
+/// Like [`parse`], for a request whose first `begun_bytes` are identical to those of an already parsed one. Only the remaining `missing`
+/// arguments are parsed and appended to `spans`.
 #[inline]
 pub fn parse_rest(bytes: &[u8], begun_bytes: usize, mut missing: usize, limits: &Limits, spans: &mut Vec<Span>) -> Parsed {
     let (mut at, appended_from) = (begun_bytes, spans.len());
@@ -206,25 +204,25 @@ pub fn parse_rest(bytes: &[u8], begun_bytes: usize, mut missing: usize, limits: 
     parsed
 }
 
-/// A request of which only the beginning has arrived. Remembers how far it was understood, so that a request that comes in
-/// many pieces is read once, and nothing is allocated on a length that was only declared.
+/// The parser state of an incomplete request. It lets a fragmented request be read only once, without allocating based on a declared
+/// length.
 #[derive(Debug, Default)]
 pub struct Partial {
     /// The arguments found so far, relative to the request's first byte; all of them once [`Parsed::Request`] is returned.
     pub spans: Vec<Span>,
-    /// Bytes understood so far.
+    /// Bytes parsed so far.
     at: usize,
     /// Arguments still to come; 0 before the array header was read.
     missing: usize,
-    /// Bytes of a line already searched for its end.
+    /// Bytes of the current line already searched for a terminator.
     searched: usize,
-    /// Bytes that had arrived at the last call.
+    /// The input length at the previous call.
     arrived: usize,
 }
 
 impl Partial {
-    /// Goes on with all bytes of the request that have arrived, from its first one. After anything but
-    /// [`Parsed::Incomplete`] it must be [`Partial::clear`]ed before the next request.
+    /// Continues parsing. `bytes` is everything received so far, from the start of the request. After any result other than
+    /// [`Parsed::Incomplete`], call [`Partial::clear`] before the next request.
     pub fn advance(&mut self, bytes: &[u8], limits: &Limits) -> Parsed {
         self.arrived = bytes.len();
         match bytes.first() {
@@ -241,7 +239,7 @@ impl Partial {
         arguments(bytes, limits, &mut self.at, &mut self.missing, &mut self.spans)
     }
 
-    /// Starts over for another request. Keeps the memory of `spans`, unless an unusual request made it large.
+    /// Resets the state for the next request. Keeps the allocation of `spans` unless it is unusually large.
     pub fn clear(&mut self) {
         const SPANS_KEPT_MAX: usize = 1024;
         self.spans.clear();
@@ -249,21 +247,21 @@ impl Partial {
         (self.at, self.missing, self.searched, self.arrived) = (0, 0, 0, 0);
     }
 
-    /// How many more bytes the request needs at the least, if the argument now arriving is as long as was declared; at least 1.
+    /// A lower bound on the bytes still needed, based on the declared length of the current argument. Always at least 1.
     ///
-    /// A hint for sizing a buffer, and only the peer's word: grow by what has arrived (doubling, say) and let this be
-    /// the ceiling of the growth, never its reason.
+    /// This is an untrusted hint for sizing a buffer. Grow in proportion to the bytes received, for example by doubling, and use this value
+    /// only to cap the growth.
     pub fn missing_bytes_min(&self, bytes: &[u8]) -> usize {
-        self.arriving(bytes).map_or(1, |(start, length)| (start + length + 2).saturating_sub(bytes.len()).max(1))
+        self.current_argument(bytes).map_or(1, |(start, length)| (start + length + 2).saturating_sub(bytes.len()).max(1))
     }
 
-    /// How many of the bytes are understood: all up to the argument now arriving.
+    /// The number of bytes parsed: everything before the data of the current argument.
     pub fn understood_bytes(&self, bytes: &[u8]) -> usize {
-        self.arriving(bytes).map_or(self.at, |(start, _)| start)
+        self.current_argument(bytes).map_or(self.at, |(start, _)| start)
     }
 
-    /// Where the argument now arriving begins, and how long it is declared to be; none while that is not known.
-    fn arriving(&self, bytes: &[u8]) -> Option<(usize, usize)> {
+    /// The start and declared length of the argument being received, or `None` if its header is incomplete.
+    fn current_argument(&self, bytes: &[u8]) -> Option<(usize, usize)> {
         let pending = bytes.get(self.at..).filter(|pending| self.missing > 0 && pending.first() == Some(&b'$'))?;
         match header(pending, 0) {
             Header::Length { value, end } => Some((self.at + end, value as usize)),
@@ -272,26 +270,26 @@ impl Partial {
     }
 }
 
-/// The array's header: how many arguments, and where the first one's header starts.
+/// Parses the array header. Returns the argument count and the offset of the first argument's header.
 #[inline(always)]
 fn arg_count(bytes: &[u8], limits: &Limits) -> Result<(usize, usize), Parsed> {
     match header(bytes, 0) {
         Header::Length { value, end } if value as usize <= limits.args_max && value > 0 => Ok((value as usize, end)),
-        header => Err(arg_count_refused(header, bytes, limits)),
+        header => Err(unusual_arg_count(header, bytes, limits)),
     }
 }
 
 #[cold]
-fn arg_count_refused(header: Header, bytes: &[u8], limits: &Limits) -> Parsed {
+fn unusual_arg_count(header: Header, bytes: &[u8], limits: &Limits) -> Parsed {
     match header {
         Header::Length { value: 0, end } | Header::Negative { end } => Parsed::Nothing { bytes: end },
         Header::Length { .. } if !limits.authenticated => Parsed::Malformed(Malformed::ArgCountUnauthenticated),
         Header::Length { .. } | Header::NotANumber => Parsed::Malformed(Malformed::ArgCount),
-        Header::Endless => endless(bytes, limits, Malformed::ArgCount, Malformed::ArgCountLine),
+        Header::Unterminated => bad_header(bytes, limits, Malformed::ArgCount, Malformed::ArgCountLine),
     }
 }
 
-/// The arguments from `at` on. Whatever was understood stays in `at`, `missing` and `spans` when more bytes are needed.
+/// Parses the arguments starting at `at`. If more bytes are needed, the progress is saved in `at`, `missing` and `spans`.
 #[inline(always)]
 fn arguments(bytes: &[u8], limits: &Limits, at: &mut usize, missing: &mut usize, spans: &mut Vec<Span>) -> Parsed {
     // Kept in registers; written back once.
@@ -308,13 +306,13 @@ fn arguments(bytes: &[u8], limits: &Limits, at: &mut usize, missing: &mut usize,
         }
         let (value, start) = match header(bytes, here) {
             Header::Length { value, end } if value as usize <= limits.bulk_bytes_max => (value as usize, end),
-            header => break bulk_refused(header, &bytes[here..], limits),
+            header => break bulk_header_error(header, &bytes[here..], limits),
         };
         let end = start + value;
         if end + 2 > bound {
             break if end + 2 > REQUEST_BYTES_MAX { Parsed::Malformed(Malformed::RequestLength) } else { Parsed::Incomplete };
         }
-        // What ends a bulk is skipped, not read, as Redis does.
+        // As in Redis, the CRLF after a bulk string is skipped without being checked.
         spans.push(Span { start: start as u32, len: value as u32 });
         here = end + 2;
         left -= 1;
@@ -324,25 +322,25 @@ fn arguments(bytes: &[u8], limits: &Limits, at: &mut usize, missing: &mut usize,
 }
 
 #[cold]
-fn bulk_refused(header: Header, line: &[u8], limits: &Limits) -> Parsed {
+fn bulk_header_error(header: Header, line: &[u8], limits: &Limits) -> Parsed {
     match header {
-        // What nobody may send is said to be so, to whomever.
+        // A length above the general limit gets the general error, even before authentication.
         Header::Length { value, .. } if !limits.authenticated && value as usize <= Limits::OPEN.bulk_bytes_max => {
             Parsed::Malformed(Malformed::BulkLengthUnauthenticated)
         }
         Header::Length { .. } | Header::Negative { .. } | Header::NotANumber => Parsed::Malformed(Malformed::BulkLength),
-        Header::Endless => endless(line, limits, Malformed::BulkLength, Malformed::BulkLengthLine),
+        Header::Unterminated => bad_header(line, limits, Malformed::BulkLength, Malformed::BulkLengthLine),
     }
 }
 
-/// Told once its line has ended, as Redis does.
+/// Reports a missing `$`, but only once the line is complete, as Redis does.
 #[cold]
 fn not_bulk(found: u8, line: &[u8], limits: &Limits) -> Parsed {
-    endless(line, limits, Malformed::NotBulk { found }, Malformed::BulkLengthLine)
+    bad_header(line, limits, Malformed::NotBulk { found }, Malformed::BulkLengthLine)
 }
 
-/// A header that cannot be read: for that reason once it ends, too long if it does not.
-fn endless(line: &[u8], limits: &Limits, unreadable: Malformed, too_long: Malformed) -> Parsed {
+/// The result for an invalid header: `unreadable` once the line is complete, or `too_long` if it exceeds the line limit.
+fn bad_header(line: &[u8], limits: &Limits, unreadable: Malformed, too_long: Malformed) -> Parsed {
     let window = &line[..line.len().min(limits.line_bytes_max)];
     match memchr(b'\r', window) {
         Some(len) if len + 1 < line.len() => Parsed::Malformed(unreadable),
@@ -351,22 +349,22 @@ fn endless(line: &[u8], limits: &Limits, unreadable: Malformed, too_long: Malfor
     }
 }
 
-/// A header line: a mark, a number, an end.
+/// A header line: a type byte, a number and a terminator.
 enum Header {
-    /// A number within `i32`, which nothing that is declared may pass; the next line starts at `end`.
+    /// A length, which never exceeds `i32::MAX`. The next line starts at `end`.
     Length { value: u32, end: usize },
-    /// A number below zero.
+    /// A negative number.
     Negative { end: usize },
-    /// Something else.
+    /// Not a valid number.
     NotANumber,
-    /// The line's end is not there, or farther away than any number is long.
-    Endless,
+    /// No terminator was found within the maximum length of a number.
+    Unterminated,
 }
 
-/// Reads the header at `at`; its mark was looked at by the caller.
+/// Parses the header at `at`. The caller has checked its type byte.
 #[inline(always)]
 fn header(bytes: &[u8], at: usize) -> Header {
-    // The common lengths: up to three digits, no zero in front. Anything else is read at leisure.
+    // Fast path for lengths of up to three digits without a leading zero.
     if let Some(&[_, first, second, third, fourth, _]) = bytes.get(at..at + 6) {
         let digit = |byte: u8| u32::from(byte.wrapping_sub(b'0'));
         let mut value = digit(first);
@@ -392,10 +390,10 @@ fn header(bytes: &[u8], at: usize) -> Header {
 fn header_of_any_length(bytes: &[u8], at: usize) -> Header {
     const NUMBER_BYTES_MAX: usize = 32;
     let line = &bytes[at + 1..];
-    // Redis looks for `\r` and takes whatever byte follows it as the rest of the line's end.
+    // Redis searches for `\r` and assumes that the next byte is `\n`.
     let len = match memchr(b'\r', &line[..line.len().min(NUMBER_BYTES_MAX)]) {
         Some(len) if len + 1 < line.len() => len,
-        _ => return Header::Endless,
+        _ => return Header::Unterminated,
     };
     let end = at + 1 + len + 2;
     match number::parse_i64(&line[..len]) {
@@ -409,7 +407,7 @@ fn header_of_any_length(bytes: &[u8], at: usize) -> Header {
 fn inline(bytes: &[u8], limits: &Limits, searched: &mut usize) -> Parsed {
     let window = &bytes[..bytes.len().min(limits.line_bytes_max)];
     let from = (*searched).min(window.len());
-    // Redis looks for the end as C looks through text: what follows a NUL is never seen.
+    // Redis searches for the newline in a C string, so it never finds one after a NUL.
     let end = memchr2(b'\n', 0, &window[from..]).map(|offset| from + offset);
     let Some(end) = end.filter(|end| bytes[*end] == b'\n') else {
         *searched = end.unwrap_or(window.len());
@@ -419,7 +417,7 @@ fn inline(bytes: &[u8], limits: &Limits, searched: &mut usize) -> Parsed {
     let Some(words) = split_words(line) else { return Parsed::Malformed(Malformed::Quotes) };
     match words.first() {
         None => Parsed::Nothing { bytes: end + 1 },
-        // What a browser sends, tricked into talking to a cache in somebody's network.
+        // Sent by a browser that was tricked into contacting a server on a private network.
         Some(name) if name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:") => {
             Parsed::Malformed(Malformed::CrossProtocol)
         }
@@ -445,11 +443,11 @@ fn array_form(words: &[Vec<u8>]) -> Vec<u8> {
     request
 }
 
-/// Splits a line as a shell would: words between blanks, `"..."` with escapes, `'...'` with `\'` only. `None` when a quote
-/// is left open or something sticks to its end. The rules of `sdssplitargs`.
+/// Splits a line like a shell, following the rules of `sdssplitargs`: whitespace separates words, `"..."` supports escapes, and `'...'`
+/// supports only `\'`. `None` if a quote is unclosed or a closing quote is directly followed by another character.
 pub fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     let ends_word = |byte: u8| matches!(byte, b' ' | b'\t' | b'\n' | b'\r');
-    // Vertical tabs and form feeds count as blanks in front of words and behind quotes only.
+    // Vertical tabs and form feeds count as whitespace only before a word and after a closing quote.
     let blank = |byte: u8| ends_word(byte) || matches!(byte, 0x0b | 0x0c);
     let mut line = line;
     let mut words = Vec::new();
@@ -491,7 +489,7 @@ pub fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     }
 }
 
-/// What follows the closing quote.
+/// Unescapes a double-quoted string into `word`. Returns the input after the closing quote.
 fn double_quoted<'a>(mut line: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
     let digit = |byte: &u8| char::from(*byte).to_digit(16).map(|digit| digit as u8);
     loop {
@@ -521,7 +519,7 @@ fn double_quoted<'a>(mut line: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]>
     }
 }
 
-/// What follows the closing quote.
+/// Unescapes a single-quoted string into `word`. Returns the input after the closing quote.
 fn single_quoted<'a>(mut line: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         line = match line {
@@ -539,7 +537,7 @@ fn single_quoted<'a>(mut line: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]>
     }
 }
 
-/// Appends a request of these words.
+/// Encodes `words` as a RESP request and appends it to `out`.
 pub fn put_request(out: &mut Vec<u8>, words: &[&[u8]]) {
     let _ = write!(out, "*{}\r\n", words.len());
     for word in words {
@@ -554,19 +552,19 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// A connection as the engine has it: everything that arrives is parsed, and only an unfinished request is kept.
+    /// Models an engine connection: all input is parsed on arrival, and only an incomplete request stays buffered.
     #[derive(Default)]
     struct Connection {
         buffer: Vec<u8>,
         partial: Option<Partial>,
         requests: Vec<Vec<Vec<u8>>>,
-        refused: Option<Malformed>,
+        failure: Option<Malformed>,
     }
 
     impl Connection {
-        fn arrive(&mut self, bytes: &[u8], limits: &Limits) {
+        fn receive(&mut self, bytes: &[u8], limits: &Limits) {
             self.buffer.extend_from_slice(bytes);
-            while self.refused.is_none() && !self.buffer.is_empty() {
+            while self.failure.is_none() && !self.buffer.is_empty() {
                 let mut spans = Vec::new();
                 let parsed = match &mut self.partial {
                     Some(partial) => partial.advance(&self.buffer, limits),
@@ -584,7 +582,7 @@ mod tests {
                         let mut spans = Vec::new();
                         match parse(&request, limits, &mut spans) {
                             Parsed::Request { bytes } => assert_eq!(bytes, request.len()),
-                            Parsed::Malformed(malformed) => return self.refused = Some(malformed),
+                            Parsed::Malformed(malformed) => return self.failure = Some(malformed),
                             other => panic!("an inline command became {other:?}"),
                         }
                         self.requests.push(Args::new(&request, &spans).iter_from(0).map(<[u8]>::to_vec).collect());
@@ -596,7 +594,7 @@ mod tests {
                         self.partial.get_or_insert_default();
                         return;
                     }
-                    Parsed::Malformed(malformed) => self.refused = Some(malformed),
+                    Parsed::Malformed(malformed) => self.failure = Some(malformed),
                 }
             }
         }
@@ -607,29 +605,30 @@ mod tests {
         }
     }
 
-    fn arrive_in_pieces(stream: &[u8], pieces: &[usize], limits: &Limits) -> (Vec<Vec<Vec<u8>>>, Option<Malformed>) {
+    fn parse_fragmented(stream: &[u8], pieces: &[usize], limits: &Limits) -> (Vec<Vec<Vec<u8>>>, Option<Malformed>) {
         let mut connection = Connection::default();
         let mut rest = stream;
         let mut lens = pieces.iter().copied().cycle();
         while !rest.is_empty() {
             let (piece, after) = rest.split_at(lens.next().unwrap_or(usize::MAX).clamp(1, rest.len()));
-            connection.arrive(piece, limits);
+            connection.receive(piece, limits);
             rest = after;
         }
-        (connection.requests, connection.refused)
+        (connection.requests, connection.failure)
     }
 
-    /// `stream` becomes `expected`: requests joined by `;`, their words by `,`, and the error if there is one. However it is cut.
+    /// Checks that `stream` parses to `expected` for several fragment sizes. Requests are joined by `;` and arguments by `,`, followed by
+    /// any error.
     #[track_caller]
     fn check_within(limits: &Limits, stream: &[u8], expected: &str) {
         for piece in [usize::MAX, 1, 2, 3, 7] {
-            let (requests, refused) = arrive_in_pieces(stream, &[piece], limits);
-            let mut shown: Vec<String> = requests
+            let (requests, failure) = parse_fragmented(stream, &[piece], limits);
+            let mut actual: Vec<String> = requests
                 .iter()
                 .map(|words| words.iter().map(|word| word.escape_ascii().to_string()).collect::<Vec<_>>().join(","))
                 .collect();
-            shown.extend(refused.map(|malformed| format!("! {}", malformed.text().unwrap_or("(no answer)".into()))));
-            assert_eq!(shown.join(";"), expected, "{:?} in pieces of {piece}", stream.escape_ascii().to_string());
+            actual.extend(failure.map(|malformed| format!("! {}", malformed.text().unwrap_or("(no reply)".into()))));
+            assert_eq!(actual.join(";"), expected, "{:?} in pieces of {piece}", stream.escape_ascii().to_string());
         }
     }
 
@@ -646,7 +645,7 @@ mod tests {
         let long = "x".repeat(1234);
         check(&format!("*2\r\n$4\r\nECHO\r\n$1234\r\n{long}\r\n"), &format!("ECHO,{long}"));
         check("*0\r\n*-1\r\n*-100\r\n*1\r\n$4\r\nPING\r\n", "PING");
-        // What stands where a line should end is skipped unread, as Redis does.
+        // As in Redis, the bytes in place of a line terminator are not checked.
         check("*1\rx$4\ryPINGab", "PING");
     }
 
@@ -664,12 +663,12 @@ mod tests {
         check("get \"a\r\n", "! ERR Protocol error: unbalanced quotes in request");
         check("get 'a\r\n", "! ERR Protocol error: unbalanced quotes in request");
         check("get \"a\"b\r\n", "! ERR Protocol error: unbalanced quotes in request");
-        check("PING\r\nPOST / HTTP/1.1\r\n", "PING;! (no answer)");
-        check("GET / HTTP/1.1\r\nHost: localhost\r\n", "GET,/,HTTP/1.1;! (no answer)");
+        check("PING\r\nPOST / HTTP/1.1\r\n", "PING;! (no reply)");
+        check("GET / HTTP/1.1\r\nHost: localhost\r\n", "GET,/,HTTP/1.1;! (no reply)");
     }
 
     #[test]
-    fn what_is_no_request() {
+    fn malformed_requests() {
         for count in ["", "a", "+1", "01", "-0", "1 ", "2147483648", "20000000", "9999999999999999999999999", &"1".repeat(100)] {
             check(&format!("*{count}\r\n"), "! ERR Protocol error: invalid multibulk length");
             if count != "20000000" {
@@ -692,14 +691,14 @@ mod tests {
         ] {
             let expected = format!("! ERR Protocol error: {error}");
             for pieces in [usize::MAX, 1000] {
-                let (_, refused) = arrive_in_pieces(stream.as_bytes(), &[pieces], &Limits::OPEN);
-                assert_eq!(format!("! {}", refused.unwrap().text().unwrap()), expected);
+                let (_, failure) = parse_fragmented(stream.as_bytes(), &[pieces], &Limits::OPEN);
+                assert_eq!(format!("! {}", failure.unwrap().text().unwrap()), expected);
             }
         }
     }
 
     #[test]
-    fn less_before_authentication() {
+    fn limits_are_lower_before_authentication() {
         let limits = &Limits::UNAUTHENTICATED;
         check_within(limits, b"*11\r\n", "! ERR Protocol error: unauthenticated multibulk length");
         check_within(limits, b"*2147483648\r\n", "! ERR Protocol error: invalid multibulk length");
@@ -723,7 +722,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_beyond_one_gibibyte_are_refused_by_their_sum() {
+    fn total_size_is_limited_to_one_gibibyte() {
         let limits = Limits { bulk_bytes_max: REQUEST_BYTES_MAX, ..Limits::OPEN };
         let stream = format!("*2\r\n${REQUEST_BYTES_MAX}\r\n");
         assert_eq!(parse(stream.as_bytes(), &limits, &mut Vec::new()), Parsed::Malformed(Malformed::RequestLength));
@@ -746,19 +745,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn however_a_stream_is_cut_it_is_the_same_requests(
+        fn fragmentation_does_not_change_requests(
             requests in prop::collection::vec(any_request(), 0..8),
             pieces in prop::collection::vec(1usize..40, 1..20),
         ) {
             let stream = requests.concat();
-            let whole = arrive_in_pieces(&stream, &[usize::MAX], &Limits::OPEN);
+            let whole = parse_fragmented(&stream, &[usize::MAX], &Limits::OPEN);
             prop_assert_eq!(whole.1, None);
-            prop_assert_eq!(&arrive_in_pieces(&stream, &pieces, &Limits::OPEN), &whole);
-            prop_assert_eq!(&arrive_in_pieces(&stream, &[1], &Limits::OPEN), &whole);
+            prop_assert_eq!(&parse_fragmented(&stream, &pieces, &Limits::OPEN), &whole);
+            prop_assert_eq!(&parse_fragmented(&stream, &[1], &Limits::OPEN), &whole);
         }
 
         #[test]
-        fn however_nonsense_is_cut_it_is_the_same_nonsense(
+        fn fragmentation_does_not_change_errors(
             requests in prop::collection::vec(any_request(), 1..5),
             damage in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
             pieces in prop::collection::vec(1usize..40, 1..20),
@@ -769,13 +768,13 @@ mod tests {
                 stream[index] = byte;
             }
             for limits in [Limits::OPEN, Limits::UNAUTHENTICATED] {
-                let whole = arrive_in_pieces(&stream, &[usize::MAX], &limits);
-                prop_assert_eq!(&arrive_in_pieces(&stream, &pieces, &limits), &whole);
+                let whole = parse_fragmented(&stream, &[usize::MAX], &limits);
+                prop_assert_eq!(&parse_fragmented(&stream, &pieces, &limits), &whole);
             }
         }
 
         #[test]
-        fn words_that_went_in_come_out(words in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 1..20)) {
+        fn arguments_round_trip(words in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 1..20)) {
             let request = array_form(&words);
             let mut spans = Vec::new();
             prop_assert_eq!(parse(&request, &Limits::OPEN, &mut spans), Parsed::Request { bytes: request.len() });

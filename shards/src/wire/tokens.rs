@@ -4,25 +4,25 @@
 
 use std::borrow::Cow;
 
-/// What is shown in place of a secret.
+/// The replacement text for a secret.
 pub const REDACTED: &[u8] = b"(redacted)";
 
 /// The prefixes of API tokens and of the etcd API's tokens.
 const PREFIXES: [&[u8]; 2] = [b"cwt_", b"cwe_"];
-/// The shortest text that counts as such a token. A whole one has at least 47 bytes.
+/// The minimum length of text that counts as such a token. A complete one has at least 47 bytes.
 const TOKEN_BYTES_MIN: usize = 36;
 /// A JSON Web Token starts with `{"` in Base64.
 const JWT_PREFIX: &[u8] = b"eyJ";
 /// The length of the shortest header, `{"alg":"HS256"}`.
 const JWT_HEADER_BYTES_MIN: usize = 20;
 
-/// `text` without the tokens in it. O(n).
+/// `text` with its tokens redacted. O(n).
 pub fn redact_tokens(text: &[u8]) -> Cow<'_, [u8]> {
-    let (mut shown, mut copied, mut offset) = (Vec::new(), 0, 0);
+    let (mut output, mut copied, mut offset) = (Vec::new(), 0, 0);
     for word in text.split(|byte| !(byte.is_ascii_alphanumeric() || b"-_.".contains(byte))) {
         if let Some(start) = token_start(word) {
-            shown.extend_from_slice(&text[copied..offset + start]);
-            shown.extend_from_slice(REDACTED);
+            output.extend_from_slice(&text[copied..offset + start]);
+            output.extend_from_slice(REDACTED);
             copied = offset + word.len();
         }
         offset += word.len() + 1;
@@ -30,22 +30,22 @@ pub fn redact_tokens(text: &[u8]) -> Cow<'_, [u8]> {
     if copied == 0 {
         return Cow::Borrowed(text);
     }
-    shown.extend_from_slice(&text[copied..]);
-    Cow::Owned(shown)
+    output.extend_from_slice(&text[copied..]);
+    Cow::Owned(output)
 }
 
-/// The first `bytes_max` bytes of `text` without tokens, even one that the limit cuts short. O(`bytes_max`).
+/// The first `bytes_max` bytes of `text` with tokens redacted, including one that the limit truncates. O(`bytes_max`).
 pub fn redact_prefix(text: &[u8], bytes_max: usize) -> Cow<'_, [u8]> {
     match redact_tokens(&text[..text.len().min(bytes_max + TOKEN_BYTES_MIN)]) {
         Cow::Borrowed(_) => Cow::Borrowed(&text[..text.len().min(bytes_max)]),
-        Cow::Owned(mut shown) => {
+        Cow::Owned(mut output) => {
             // The extra bytes may end with a fragment of a token that is too short to recognize.
             let extra = text.len().saturating_sub(bytes_max).min(TOKEN_BYTES_MIN);
-            if !shown.ends_with(REDACTED) {
-                shown.truncate(shown.len().saturating_sub(extra));
+            if !output.ends_with(REDACTED) {
+                output.truncate(output.len().saturating_sub(extra));
             }
-            shown.truncate(bytes_max);
-            Cow::Owned(shown)
+            output.truncate(bytes_max);
+            Cow::Owned(output)
         }
     }
 }
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_are_hidden_wherever_they_stand() {
+    fn tokens_are_redacted_at_any_position() {
         for token in [API, JWT, &API.replace("cwt", "cwe"), &API[..API.len() - 1]] {
             assert_eq!(redacted(token), "(redacted)");
             assert_eq!(redacted(&format!("Bearer {token}, 'x{token}' é")), "Bearer (redacted), 'x(redacted)' é");
@@ -90,8 +90,8 @@ mod tests {
     fn no_limit_exposes_part_of_a_secret() {
         for text in [format!("key {API} {API} end"), format!("{JWT} {API} {JWT}"), format!("{API} x {JWT}")] {
             for bytes_max in 0..text.len() + 2 {
-                let shown = redact_prefix(text.as_bytes(), bytes_max);
-                assert!(shown.len() <= bytes_max && !shown.contains(&b'Q'), "{bytes_max}: {}", shown.escape_ascii());
+                let output = redact_prefix(text.as_bytes(), bytes_max);
+                assert!(output.len() <= bytes_max && !output.contains(&b'Q'), "{bytes_max}: {}", output.escape_ascii());
             }
         }
         assert_eq!(&*redact_prefix(b"plain text", 5), b"plain");

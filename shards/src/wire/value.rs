@@ -1,50 +1,50 @@
-//! What a server answers, as clients see it: one reply out of the bytes that came, and replies as one line of text.
+//! Client-side reply parsing, and formatting of replies as one line of text.
 
 use std::fmt;
 
-/// Nesting of aggregates. A `KV.TXN` reply needs two levels for each of its 16, and `EXEC` and its entries add a few.
+/// The maximum nesting depth of aggregates. A `KV.TXN` reply needs two levels for each of its 16, and `EXEC` and its entries add a few.
 const DEPTH_MAX: usize = 128;
-/// Bytes of a line: a number, an error, or a status, which is also what `MONITOR` shows of a whole request.
+/// The maximum length of a number, error or status line. `MONITOR` sends a whole request as one status.
 const LINE_BYTES_MAX: usize = 64 << 20;
-/// Room for parts that is made before they have come.
-const PARTS_AHEAD_MAX: usize = 1024;
+/// The maximum number of elements to preallocate for an aggregate.
+const PREALLOCATED_PARTS_MAX: usize = 1024;
 
 /// One reply.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// `+OK` and the like.
+    /// A simple string such as `+OK`.
     Status(String),
-    /// An error, its code first.
+    /// An error, starting with its code.
     Error(String),
-    /// A whole number.
+    /// An integer.
     Integer(i64),
-    /// Bytes.
+    /// A bulk string.
     Bulk(Vec<u8>),
-    /// Text for people, format first.
+    /// A verbatim string, including its format prefix.
     Verbatim(Vec<u8>),
-    /// No bulk, in RESP2.
+    /// The RESP2 null bulk string.
     NullBulk,
-    /// No array, in RESP2.
+    /// The RESP2 null array.
     NullArray,
-    /// Nothing, in RESP3.
+    /// The RESP3 null.
     Null,
-    /// A fraction, as written.
+    /// A double, as sent.
     Double(String),
-    /// Yes or no.
+    /// A boolean.
     Boolean(bool),
-    /// A number of any size, as written.
+    /// An arbitrary-precision integer, as sent.
     BigNumber(String),
-    /// Values in order.
+    /// An array.
     Array(Vec<Value>),
-    /// Values in no order.
+    /// An unordered set.
     Set(Vec<Value>),
-    /// What nobody asked for.
+    /// An out-of-band push message.
     Push(Vec<Value>),
-    /// Keys and values in turn.
+    /// A map, as alternating keys and values.
     Map(Vec<Value>),
 }
 
-/// Bytes that are no reply. Whoever gets such has lost its place in what the server says, and must hang up.
+/// A malformed reply. The receiver has lost its position in the stream and must close the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Garbled(String);
 
@@ -56,28 +56,28 @@ impl fmt::Display for Garbled {
 
 impl std::error::Error for Garbled {}
 
-/// Where the reply at the start of some bytes ends, found out as they come: each is looked at once, however the reply is cut.
+/// Incrementally finds the end of the reply at the start of a buffer. Each byte is examined once, however the reply is fragmented.
 #[derive(Clone, Debug)]
 pub struct Extent {
-    /// Everything before it is understood.
+    /// The offset parsed so far.
     at: usize,
-    /// Values that are still to begin.
-    owed: u64,
+    /// The number of values still expected.
+    remaining: u64,
 }
 
 impl Default for Extent {
     fn default() -> Extent {
-        Extent { at: 0, owed: 1 }
+        Extent { at: 0, remaining: 1 }
     }
 }
 
 impl Extent {
-    /// How long the reply at the start of `bytes` is, which begin as they did when this was asked before; `None` while it is not all there.
+    /// The length of the reply at the start of `bytes`, or `None` if it is incomplete. `bytes` must extend the previous call's input.
     ///
     /// # Errors
-    /// If it is none.
+    /// If the reply is malformed.
     pub fn find(&mut self, bytes: &[u8]) -> Result<Option<usize>, Garbled> {
-        while self.owed > 0 {
+        while self.remaining > 0 {
             let Some((kind, line, next)) = line_at(bytes, self.at)? else { return Ok(None) };
             let mut end = next;
             let mut parts = 0;
@@ -89,7 +89,7 @@ impl Extent {
                 }
                 b'*' | b'~' | b'>' => parts = length_of(line)?.unwrap_or(0) as u64,
                 b'%' => parts = 2 * length_of(line)?.unwrap_or(0) as u64,
-                // The value that it is an attribute of comes behind it.
+                // The attribute map is followed by the value that it annotates.
                 b'|' => parts = 2 * length_of(line)?.unwrap_or(0) as u64 + 1,
                 _ => {}
             }
@@ -97,13 +97,13 @@ impl Extent {
                 return Ok(None);
             }
             self.at = end;
-            self.owed = (self.owed - 1).checked_add(parts).ok_or_else(|| garbled(line))?;
+            self.remaining = (self.remaining - 1).checked_add(parts).ok_or_else(|| garbled(line))?;
         }
         Ok(Some(self.at))
     }
 }
 
-/// A line of the protocol: its kind, what follows that, and where the next begins.
+/// A protocol line: its type byte, its content, and the offset of the next line.
 type Line<'a> = (u8, &'a [u8], usize);
 
 /// The line that begins at `at`.
@@ -117,7 +117,7 @@ fn line_at(bytes: &[u8], at: usize) -> Result<Option<Line<'_>>, Garbled> {
     }
 }
 
-/// `None` for minus one, which says that there is nothing.
+/// Parses a length. `None` for -1, which denotes null.
 fn length_of(line: &[u8]) -> Result<Option<usize>, Garbled> {
     let number = std::str::from_utf8(line).ok().and_then(|text| text.parse::<i64>().ok());
     match number {
@@ -132,11 +132,11 @@ fn garbled(bytes: &[u8]) -> Garbled {
 }
 
 impl Value {
-    /// The reply at the start of `bytes` and its length; `None` while it is not all there. Who reads from a socket finds out with
-    /// [`Extent`] when it is: this begins anew each time. Attributes are left out.
+    /// Parses the reply at the start of `bytes` and returns it with its length, or `None` if it is incomplete. Attributes are dropped. Each
+    /// call starts over, so socket readers should use [`Extent`] to detect a complete reply first.
     ///
     /// # Errors
-    /// If it is none.
+    /// If the reply is malformed.
     pub fn take(bytes: &[u8]) -> Result<Option<(Value, usize)>, Garbled> {
         Value::take_within(bytes, 0, DEPTH_MAX)
     }
@@ -171,8 +171,8 @@ impl Value {
             b'*' | b'~' | b'>' | b'%' | b'|' if depth > 0 => {
                 let Some(count) = length_of(line)? else { return Ok(Some((Value::NullArray, at))) };
                 let count = if matches!(kind, b'%' | b'|') { count.checked_mul(2).ok_or_else(|| garbled(line))? } else { count };
-                // Room follows the bytes that came, not what was announced.
-                let mut parts = Vec::with_capacity(count.min(PARTS_AHEAD_MAX));
+                // The declared count is untrusted, so the vector grows as elements are parsed.
+                let mut parts = Vec::with_capacity(count.min(PREALLOCATED_PARTS_MAX));
                 for _ in 0..count {
                     let Some((part, end)) = Value::take_within(bytes, at, depth - 1)? else { return Ok(None) };
                     parts.push(part);
@@ -191,10 +191,10 @@ impl Value {
         Ok(Some((value, at)))
     }
 
-    /// The text of a bulk, a status, an error or a verbatim string.
+    /// The text of a bulk string, status, error or verbatim string.
     ///
     /// # Panics
-    /// If it is something else.
+    /// If the value has another type.
     pub fn text(&self) -> String {
         match self {
             Value::Bulk(bytes) => String::from_utf8_lossy(bytes).into_owned(),
@@ -204,10 +204,10 @@ impl Value {
         }
     }
 
-    /// The bytes of a bulk.
+    /// The bytes of a bulk string.
     ///
     /// # Panics
-    /// If it is something else.
+    /// If the value has another type.
     pub fn bytes(&self) -> &[u8] {
         match self {
             Value::Bulk(bytes) => bytes,
@@ -215,10 +215,10 @@ impl Value {
         }
     }
 
-    /// The parts of an array, a set, a push or a map.
+    /// The elements of an array, set, push or map.
     ///
     /// # Panics
-    /// If it is something else.
+    /// If the value has another type.
     pub fn parts(&self) -> &[Value] {
         match self {
             Value::Array(parts) | Value::Set(parts) | Value::Push(parts) | Value::Map(parts) => parts,
@@ -226,10 +226,10 @@ impl Value {
         }
     }
 
-    /// A whole number.
+    /// The value of an integer.
     ///
     /// # Panics
-    /// If it is something else.
+    /// If the value has another type.
     pub fn integer(&self) -> i64 {
         match self {
             Value::Integer(number) => *number,
@@ -285,27 +285,27 @@ mod tests {
     ];
 
     #[test]
-    fn a_reply_is_whole_once_its_last_byte_is_there() {
-        for (bytes, shown) in CASES {
+    fn reply_completes_with_its_last_byte() {
+        for (bytes, expected) in CASES {
             let mut extent = Extent::default();
             for end in 0..bytes.len() {
-                assert_eq!(Value::take(&bytes[..end]), Ok(None), "{shown} cut at {end}");
-                assert_eq!(extent.find(&bytes[..end]), Ok(None), "{shown} cut at {end}");
+                assert_eq!(Value::take(&bytes[..end]), Ok(None), "{expected} cut at {end}");
+                assert_eq!(extent.find(&bytes[..end]), Ok(None), "{expected} cut at {end}");
             }
             let more = [*bytes, b"+next"].concat();
-            assert_eq!(extent.find(&more), Ok(Some(bytes.len())), "{shown}");
+            assert_eq!(extent.find(&more), Ok(Some(bytes.len())), "{expected}");
             let (value, length) = Value::take(&more).unwrap().unwrap();
-            assert_eq!((value.to_string().as_str(), length), (*shown, bytes.len()));
+            assert_eq!((value.to_string().as_str(), length), (*expected, bytes.len()));
         }
     }
 
     #[test]
-    fn what_is_no_reply_is_refused() {
+    fn malformed_replies_are_rejected() {
         let deep = b"*1\r\n".repeat(DEPTH_MAX + 1);
         for bytes in [&b"hello\r\n"[..], b"$x\r\n", b"$-2\r\n", b"+OK\n", b"$1\r\nabc\r\n", b"*99999999999999999999\r\n", &deep] {
             assert!(Value::take(bytes).is_err(), "{}", bytes.escape_ascii());
         }
         assert!(Extent::default().find(b"$-2\r\n").is_err() && Extent::default().find(b"+OK\n").is_err());
-        assert!(Extent::default().find(&vec![b'+'; LINE_BYTES_MAX]).is_err(), "a line without an end");
+        assert!(Extent::default().find(&vec![b'+'; LINE_BYTES_MAX]).is_err(), "an unterminated line must be rejected");
     }
 }
