@@ -1,7 +1,7 @@
-//! Commands on one large collection, for counting their instructions: `ci/perf/collection_instructions` does.
+//! Runs commands on one large collection so that `ci/perf/collection_instructions` can count their instructions.
 //!
-//! `cargo run --release -p shards --example collections -- zadd` runs that command 100,000 times on one key, the way `redis-benchmark` has
-//! it, and prints how often. What comes before (the elements that are popped) lies outside of `measured`.
+//! `cargo run --release -p shards --example collections -- zadd` runs that command 100,000 times on one key, as `redis-benchmark` does, and
+//! prints the count. Setup, such as pushing the elements to pop, happens outside `measured`.
 
 use shards::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, resolve};
 use shards::wire::{Args, Proto, Reply, Span};
@@ -9,9 +9,9 @@ use shards::{Db, KeySeed, Shard, ShardConfig};
 
 const NOW: u64 = 1_700_000_000_000;
 const ROUNDS: u64 = 100_000;
-/// Of other commands, that the collection is made with.
+/// The number of setup commands that build the collection.
 const ROUNDS_BEFORE: u64 = 200_000;
-/// From how many members some are drawn, so that about half of those that are measured are new.
+/// The size of the member pool, chosen so that about half of the measured members are new.
 const MEMBERS: u64 = 300_000;
 
 fn main() {
@@ -40,13 +40,13 @@ fn main() {
     println!("{ROUNDS}");
 }
 
-/// What is counted.
+/// The function whose instructions are counted.
 #[inline(never)]
 fn measured(shard: &mut Shard, prepared: &[Prepared], reply: &mut Vec<u8>) {
     prepared.iter().for_each(|request| request.run(shard, reply));
 }
 
-/// A request as the engine has it when the shard's turn comes.
+/// A parsed and resolved request, as the engine passes it to a shard.
 struct Prepared {
     bytes: Vec<u8>,
     spans: Vec<Span>,
@@ -60,8 +60,8 @@ impl Prepared {
             spans.push(Span { start: bytes.len() as u32, len: word.len() as u32 });
             bytes.extend_from_slice(word);
         }
-        let Resolved::Command(number) = resolve(Args::new(&bytes, &spans)) else { panic!("a command") };
-        let Handler::Shard(handler) = COMMANDS_BY_NUMBER[usize::from(number)].handler else { panic!("a command of a shard") };
+        let Resolved::Command(number) = resolve(Args::new(&bytes, &spans)) else { panic!("unknown command") };
+        let Handler::Shard(handler) = COMMANDS_BY_NUMBER[usize::from(number)].handler else { panic!("not a shard command") };
         Prepared { bytes, spans, handler }
     }
 

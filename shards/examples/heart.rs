@@ -1,8 +1,10 @@
-//! What a shard costs on this machine: bytes a pair, time a read and a write, longest pause, timing of expiry.
+//! Measures a shard on this machine: bytes per key-value pair, read and write latency, longest pause, and expiry timing.
 //!
-//! `cargo run --release -p shards --example heart -- 10000000 [--deadlines | --fields]`, pinned with `taskset -c 1`. Keys and values
-//! are 16 bytes each; with `--fields` so many fields of hashes end at one moment, all of one hash, then two of each. Prints one line a figure; resident memory is the process', less what it had before the first key.
-//! A pause during which the thread was taken off its core by others is counted apart, so that a busy machine still tells.
+//! Run `cargo run --release -p shards --example heart -- 10000000 [--deadlines | --fields]`, pinned with `taskset -c 1`. Keys and values
+//! are 16 bytes each. With `--fields`, that many hash fields expire at once: first in one hash, then two per hash.
+//!
+//! It prints one line per figure. Resident memory is the process's growth since before the first key. Pauses that include a context switch
+//! are counted separately, so that results are meaningful on a busy machine.
 
 use shards::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, resolve};
 use shards::shard::Expiry;
@@ -68,17 +70,17 @@ fn hash_keys(shard: &Shard) {
             sum += u64::from(key.hash) + u64::from(key.slot.0);
         }
         std::hint::black_box(sum);
-        rounds.note(start.elapsed(), 1024);
+        rounds.record(start.elapsed(), 1024);
     }
     rounds.print("hash and slot of a key");
 }
 
-/// Time per operation over short rounds. On a busy machine the best tenth is what the work itself takes.
+/// Time per operation over short rounds. On a busy machine, the 10th percentile reflects the real cost.
 #[derive(Default)]
 struct Rounds(Vec<f64>);
 
 impl Rounds {
-    fn note(&mut self, took: Duration, operations: u64) {
+    fn record(&mut self, took: Duration, operations: u64) {
         self.0.push(took.as_nanos() as f64 / operations as f64);
     }
 
@@ -99,18 +101,18 @@ fn insert(shard: &mut Shard, keys: u64, deadlines: bool) {
         let bytes = key_bytes(index);
         let begun = Instant::now();
         let key = shard.key(&bytes);
-        // Ten minutes and more ahead, spread over an hour.
+        // Expiry times start ten minutes ahead and are spread over an hour.
         let expiry = if deadlines { Expiry::At(Deadline(START_MS + 600_000 + mix(index) % 3_600_000)) } else { Expiry::Never };
         shard.put(Db(0), &key, Kind::String, &bytes, expiry, START_MS);
-        pauses.note(begun.elapsed());
+        pauses.record(begun.elapsed());
     }
     println!("insert                {:8.1} ns", start.elapsed().as_nanos() as f64 / keys as f64);
     pauses.print("insert");
 }
 
-/// How long single steps took.
+/// The latency distribution of individual steps.
 struct Pauses {
-    /// Steps by tenths of a microsecond.
+    /// A histogram with buckets of 0.1 microseconds.
     counts: Vec<u64>,
     longest: Duration,
     interrupted: u64,
@@ -122,7 +124,7 @@ impl Pauses {
         Pauses { counts: vec![0; 1 << 17], longest: Duration::ZERO, interrupted: 0, switches: switches() }
     }
 
-    fn note(&mut self, took: Duration) {
+    fn record(&mut self, took: Duration) {
         if took > Duration::from_micros(20) {
             let now = switches();
             if now != self.switches {
@@ -150,7 +152,7 @@ impl Pauses {
     }
 }
 
-/// How often this thread was taken off its core.
+/// The number of context switches of this thread.
 fn switches() -> u64 {
     let text = std::fs::read_to_string("/proc/thread-self/status").expect("a Linux machine");
     text.lines().filter(|line| line.contains("ctxt_switches")).filter_map(|line| line.split_whitespace().last()?.parse::<u64>().ok()).sum()
@@ -173,7 +175,7 @@ fn read(shard: &mut Shard, keys: u64, prefetch: bool) {
                 hits += u64::from(shard.read(Db(0), key, START_MS).is_some_and(|found| found.value == key.bytes));
             }
         }
-        rounds.note(start.elapsed(), 64 * BATCH as u64);
+        rounds.record(start.elapsed(), 64 * BATCH as u64);
         assert_eq!(hits, 64 * BATCH as u64);
     }
     rounds.print(if prefetch { "get, batch prefetched" } else { "get, one by one" });
@@ -188,7 +190,7 @@ fn overwrite(shard: &mut Shard, keys: u64) {
             let key = shard.key(bytes);
             shard.put(Db(0), &key, Kind::String, bytes, Expiry::Keep, START_MS);
         }
-        rounds.note(start.elapsed(), 1024);
+        rounds.record(start.elapsed(), 1024);
     }
     rounds.print("set over, one by one");
 }
@@ -201,13 +203,13 @@ fn delete(shard: &mut Shard, keys: u64) {
         let begun = Instant::now();
         let key = shard.key(&bytes);
         assert!(shard.delete(Db(0), &key, START_MS));
-        pauses.note(begun.elapsed());
+        pauses.record(begun.elapsed());
     }
     println!("delete                {:8.1} ns", start.elapsed().as_nanos() as f64 / keys as f64);
     pauses.print("delete");
 }
 
-/// Lets an hour and ten minutes pass in ticks, as fast as they can be served.
+/// Advances the clock by 70 minutes in ticks, as fast as they can be processed.
 fn expire(shard: &mut Shard, keys: u64) {
     let (mut pauses, mut late_max, mut now) = (Pauses::new(), 0, START_MS);
     let start = Instant::now();
@@ -215,7 +217,7 @@ fn expire(shard: &mut Shard, keys: u64) {
         now = shard.next_deadline().map_or(now, |next| next.0.max(now));
         let begun = Instant::now();
         late_max = late_max.max(shard.tick(now, 1000));
-        pauses.note(begun.elapsed());
+        pauses.record(begun.elapsed());
     }
     assert_eq!(shard.counts().expired, keys);
     println!("expire                {:8.1} ns", start.elapsed().as_nanos() as f64 / keys as f64);
@@ -223,14 +225,14 @@ fn expire(shard: &mut Shard, keys: u64) {
     println!("at most {late_max} overdue after one");
 }
 
-/// Gives hashes so many fields that end at one moment, and one that stays, and lets that moment pass.
-fn expire_fields(shard: &mut Shard, name: &str, fields: u64, of_each: u64) {
-    const AT_ONCE: u64 = 500;
+/// Creates hashes with `fields` fields that expire together and one persistent field each, then expires them.
+fn expire_fields(shard: &mut Shard, name: &str, fields: u64, per_hash: u64) {
+    const FIELDS_PER_COMMAND: u64 = 500;
     let at = (START_MS + 1000).to_string();
     let mut reply = Vec::new();
-    for first in (0..fields).step_by(AT_ONCE.min(of_each) as usize) {
-        let last = (first + AT_ONCE.min(of_each)).min(fields);
-        let key = key_bytes(first / of_each);
+    for first in (0..fields).step_by(FIELDS_PER_COMMAND.min(per_hash) as usize) {
+        let last = (first + FIELDS_PER_COMMAND.min(per_hash)).min(fields);
+        let key = key_bytes(first / per_hash);
         let count = (last - first).to_string();
         let timed: Vec<[u8; 16]> = (first..last).map(key_bytes).collect();
         let mut words: Vec<&[u8]> = vec![b"HSETEX", &key, b"PXAT", at.as_bytes(), b"FIELDS", count.as_bytes()];
@@ -242,7 +244,7 @@ fn expire_fields(shard: &mut Shard, name: &str, fields: u64, of_each: u64) {
     while shard.counts().expired_fields < fields {
         let begun = Instant::now();
         shard.tick(START_MS + 1000, 1024);
-        pauses.note(begun.elapsed());
+        pauses.record(begun.elapsed());
     }
     println!("{name}: {:8.1} ns a field", start.elapsed().as_nanos() as f64 / fields as f64);
     pauses.print("tick of 1024");
@@ -251,7 +253,7 @@ fn expire_fields(shard: &mut Shard, name: &str, fields: u64, of_each: u64) {
     shard.reset_counts();
 }
 
-/// One command, as the engine runs it.
+/// Runs one command as the engine does.
 fn run(shard: &mut Shard, words: &[&[u8]], reply: &mut Vec<u8>) {
     let (mut bytes, mut spans) = (Vec::new(), Vec::new());
     for word in words {
@@ -259,8 +261,8 @@ fn run(shard: &mut Shard, words: &[&[u8]], reply: &mut Vec<u8>) {
         bytes.extend_from_slice(word);
     }
     let args = Args::new(&bytes, &spans);
-    let Resolved::Command(number) = resolve(args) else { panic!("a command") };
-    let Handler::Shard(handler) = COMMANDS_BY_NUMBER[usize::from(number)].handler else { panic!("a command of a shard") };
+    let Resolved::Command(number) = resolve(args) else { panic!("unknown command") };
+    let Handler::Shard(handler) = COMMANDS_BY_NUMBER[usize::from(number)].handler else { panic!("not a shard command") };
     reply.clear();
     let key = shard.key(args.get(1));
     handler(shard, &mut Call { args, key, db: Db(0), now: START_MS, reply: Reply::new(reply, Proto::Resp2) });

@@ -1,9 +1,8 @@
-//! Bytes nobody in their right mind would send, to everything that reads bytes from outside.
+//! Fuzzes every parser of untrusted input.
 //!
-//! Each target starts from well-formed inputs and damages, joins and repeats them; inputs that make it do something new
-//! are kept and damaged further. A fixed number of inputs by default, always the same ones; for so many seconds each if
-//! `COREWHEEL_FUZZ_SECONDS` says so, from another seed if `COREWHEEL_FUZZ_SEED` does. An input that breaks a promise is
-//! printed with its seed: make it a case of the unit tests.
+//! Each target starts from well-formed inputs and mutates, splices and repeats them. Inputs that produce a new outcome join the corpus. By
+//! default a target runs a fixed, deterministic set of inputs. `COREWHEEL_FUZZ_SECONDS` sets a duration per target instead, and
+//! `COREWHEEL_FUZZ_SEED` sets the seed. A failing input is printed with its seed; add it to the unit tests.
 
 use shards::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, help, introspect, keys_of, resolve, table};
 use shards::rdb::{self, Decoded, Entry, Item, ReadError, Reader, Value};
@@ -13,7 +12,7 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 #[test]
-fn requests_are_the_same_however_they_are_cut() {
+fn fragmentation_does_not_change_requests() {
     let corpus: &[&[u8]] = &[
         b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$5\r\nhello\r\n*2\r\n$3\r\nGET\r\n$1\r\na\r\n",
         b"*1\r\n$4\r\nPING\r\n\r\n*0\r\n*-1\r\nPING\r\n",
@@ -26,17 +25,17 @@ fn requests_are_the_same_however_they_are_cut() {
     ];
     let tokens: &[&[u8]] =
         &[b"\r\n", b"\n", b"*", b"$", b"*3\r\n", b"$-1\r\n", b"$0\r\n\r\n", b"2147483648", b"-", b"\"", b"'", b"\\x", b"\0"];
-    fuzz("requests", 20_000, corpus, tokens, |input, chance| {
-        let limits = if chance.one_in(3) { Limits::UNAUTHENTICATED } else { Limits { line_bytes_max: 512, ..Limits::OPEN } };
+    fuzz("requests", 20_000, corpus, tokens, |input, rng| {
+        let limits = if rng.one_in(3) { Limits::UNAUTHENTICATED } else { Limits { line_bytes_max: 512, ..Limits::OPEN } };
         let whole = Connection::receive(input, &limits, &mut || usize::MAX);
-        let pieces = Connection::receive(input, &limits, &mut || 1 + chance.below(40));
-        assert_eq!(whole, pieces, "cut into pieces it is something else");
-        feature(&(whole.requests.len().min(8), whole.refused.map(|refused| std::mem::discriminant(&refused)), whole.unfinished.min(3)))
+        let pieces = Connection::receive(input, &limits, &mut || 1 + rng.below(40));
+        assert_eq!(whole, pieces, "fragmentation changed the result");
+        feature(&(whole.requests.len().min(8), whole.error.map(|error| std::mem::discriminant(&error)), whole.unfinished.min(3)))
     });
 }
 
 #[test]
-fn inline_words_survive_the_array_form() {
+fn inline_commands_convert_to_arrays() {
     let corpus: &[&[u8]] = &[
         b"set a b\r\n",
         b"set \"a b\" 'c d'\r\n",
@@ -56,9 +55,9 @@ fn inline_words_survive_the_array_form() {
                 assert_eq!(bytes, line.len() + 1);
                 let len = request.len();
                 assert_eq!(parse(&request, &Limits::OPEN, &mut spans), Parsed::Request { bytes: len });
-                let said: Vec<Vec<u8>> = Args::new(&request, &spans).iter_from(0).map(<[u8]>::to_vec).collect();
-                assert_eq!(Some(&said), words.as_ref());
-                feature(&(said.len().min(20), said.iter().map(Vec::len).max().unwrap_or(0).min(9)))
+                let args: Vec<Vec<u8>> = Args::new(&request, &spans).iter_from(0).map(<[u8]>::to_vec).collect();
+                assert_eq!(Some(&args), words.as_ref());
+                feature(&(args.len().min(20), args.iter().map(Vec::len).max().unwrap_or(0).min(9)))
             }
             Parsed::Malformed(Malformed::Quotes) => {
                 assert_eq!(words, None);
@@ -70,7 +69,7 @@ fn inline_words_survive_the_array_form() {
 }
 
 #[test]
-fn patterns_end_in_bounded_time() {
+fn glob_matching_takes_bounded_time() {
     let corpus: &[&[u8]] =
         &[b"a*b*c\naXbYc", b"[a-c]?[^x]\nbzz", b"\\*\\[\n*[", b"[\na", b"a*a*a*a*a*b\naaaaaaaaaaaaaaaa", b"[]-a]\n]", b"*\nabc"];
     let tokens: &[&[u8]] = &[b"*", b"?", b"[", b"]", b"[^", b"-", b"\\", b"\n", b"a", b"aaaaaaaa", b"\xff", b"\x80"];
@@ -83,7 +82,7 @@ fn patterns_end_in_bounded_time() {
             assert_eq!(matched, literal == text);
             assert_eq!(matched_in_any_case, literal.eq_ignore_ascii_case(text));
         }
-        // A star more on either side takes nothing away.
+        // Adding a star at each end cannot break a match.
         if matched && !text.is_empty() && !pattern.contains(&b'\\') && !pattern.contains(&b'[') {
             assert!(glob::matches(&[b"*", pattern, b"*"].concat(), text));
         }
@@ -92,7 +91,7 @@ fn patterns_end_in_bounded_time() {
 }
 
 #[test]
-fn payloads_are_read_or_refused() {
+fn dump_payloads_decode_or_fail() {
     let mut strings: Vec<Vec<u8>> = Vec::new();
     for value in [&b""[..], b"a", b"12", b"-30000", b"2000000000", b"hello world", &b"abc".repeat(100), &b"x".repeat(20_000)] {
         let mut payload = Vec::new();
@@ -126,10 +125,10 @@ fn payloads_are_read_or_refused() {
         b"\x7f\xff",
         b"\xe0\xff\x00",
     ];
-    fuzz("rdb", 20_000, &corpus, tokens, |body, chance| {
-        // As it is, which all but always fails for its checksum; then with a good one.
+    fuzz("rdb", 20_000, &corpus, tokens, |body, rng| {
+        // First decode the raw input, which almost always fails the checksum, and then with a valid footer.
         let _ = rdb::decode(body);
-        let version: u16 = *chance.pick(&[6, 9, 10, 11, 12, 80, 13]);
+        let version: u16 = *rng.pick(&[6, 9, 10, 11, 12, 80, 13]);
         let mut payload = [body, &version.to_le_bytes()].concat();
         let checksum = rdb::crc64(&payload);
         payload.extend_from_slice(&checksum.to_le_bytes());
@@ -142,19 +141,19 @@ fn payloads_are_read_or_refused() {
                 feature(&(body.get(1).map(|byte| byte >> 4), value.len().ilog2_or_zero()))
             }
             Ok(decoded) => {
-                let collection = decoded.collection().expect("no string");
+                let collection = decoded.collection().expect("expected a collection");
                 let mut again = Vec::new();
                 collection.encode(&mut again);
                 assert_eq!(rdb::decode(&again).as_ref(), Ok(&decoded));
                 feature(&(body.first(), collection.kind(), collection.len().ilog2_or_zero()))
             }
-            Err(refused) => feature(&(refused.text(), body.first(), body.get(1).map(|byte| byte >> 4))),
+            Err(error) => feature(&(error.text(), body.first(), body.get(1).map(|byte| byte >> 4))),
         }
     });
 }
 
 #[test]
-fn rdb_files_are_read_or_refused() {
+fn rdb_files_decode_or_fail() {
     let every_kind = include_bytes!("dumps/redis-7.0.15.rdb");
     let corpus: &[&[u8]] = &[
         every_kind,
@@ -185,15 +184,15 @@ fn rdb_files_are_read_or_refused() {
                 Err(ReadError::Damaged { what, .. }) => return feature(&(2, what)),
                 Err(other) => return feature(&(3, std::mem::discriminant(&other), items.ilog2_or_zero())),
             }
-            assert!(reader.position().at > at, "an item takes bytes, so that reading ends");
+            assert!(reader.position().at > at, "every item must consume input");
             items += 1;
         }
     });
 }
 
 #[test]
-fn commands_answer_once_whatever_they_are_told() {
-    // Numbers large enough to be refused, or small enough to cost little.
+fn commands_always_reply_exactly_once() {
+    // Numbers are either large enough to be rejected or small enough to be cheap.
     const WORDS: &[&[u8]] = &[
         b"",
         b"0",
@@ -282,8 +281,8 @@ fn commands_answer_once_whatever_they_are_told() {
     let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(7), chance_seed: 7, db_count: 3 });
     let mut now = 2_000_000_000_000;
     let (mut request, mut spans) = (Vec::new(), Vec::new());
-    fuzz("commands", 30_000, &[b"123", b"abcdefgh"], &[], |input, chance| {
-        let command = *chance.pick(&COMMANDS_BY_NUMBER);
+    fuzz("commands", 30_000, &[b"123", b"abcdefgh"], &[], |input, rng| {
+        let command = *rng.pick(&COMMANDS_BY_NUMBER);
         request.clear();
         spans.clear();
         let mut word = |bytes: &[u8]| {
@@ -293,20 +292,20 @@ fn commands_answer_once_whatever_they_are_told() {
         command.full_name.split('|').for_each(|part| word(part.as_bytes()));
         let least = usize::from(command.arity.unsigned_abs());
         let given = command.full_name.split('|').count();
-        let more = if command.arity < 0 { chance.below(8) } else { 0 };
+        let more = if command.arity < 0 { rng.below(8) } else { 0 };
         for _ in given..least + more {
-            if chance.one_in(12) { word(input) } else { word(chance.pick::<&[u8]>(WORDS)) }
+            if rng.one_in(12) { word(input) } else { word(rng.pick::<&[u8]>(WORDS)) }
         }
         let args = Args::new(&request, &spans);
-        now += chance.below(3) as u64;
+        now += rng.below(3) as u64;
         let mut out = Vec::new();
-        let proto = if chance.one_in(2) { Proto::Resp2 } else { Proto::Resp3 };
+        let proto = if rng.one_in(2) { Proto::Resp2 } else { Proto::Resp3 };
         let mut reply = Reply::new(&mut out, proto);
         let number = match resolve(args) {
             Resolved::Command(number) => number,
-            refused => {
-                assert!(!command.subcommands.is_empty(), "{} is not itself", command.full_name);
-                refused.refuse(args, &mut reply);
+            error => {
+                assert!(!command.subcommands.is_empty(), "{} did not resolve", command.full_name);
+                error.refuse(args, &mut reply);
                 assert_eq!(reply_end(&out, 0), Some(out.len()));
                 return feature(&"refused");
             }
@@ -317,7 +316,7 @@ fn commands_answer_once_whatever_they_are_told() {
             (Handler::Shard(handler), _) => {
                 let first = keys_of(command, args).next().map_or(&b""[..], |index| args.get(index));
                 let key = shard.key(first);
-                handler(&mut shard, &mut Call { args, key, db: Db(chance.below(3) as u16), now, reply });
+                handler(&mut shard, &mut Call { args, key, db: Db(rng.below(3) as u16), now, reply });
             }
             (_, "command|list") => introspect::list(args, &mut reply),
             (_, "command|docs") => introspect::docs(args, &mut reply),
@@ -327,15 +326,21 @@ fn commands_answer_once_whatever_they_are_told() {
             (_, name) if name.ends_with("|help") => help::help(table::container_of(number).expect("a subcommand"), &mut reply),
             _ => return feature(&number),
         }
-        assert_eq!(reply_end(&out, 0), Some(out.len()), "{}: one whole reply, not {:?}", command.full_name, out.escape_ascii().to_string());
-        if chance.one_in(50) {
+        assert_eq!(
+            reply_end(&out, 0),
+            Some(out.len()),
+            "{}: expected exactly one reply, got {:?}",
+            command.full_name,
+            out.escape_ascii().to_string()
+        );
+        if rng.one_in(50) {
             shard.tick(now, 100);
         }
         feature(&(number, out.first(), args.len()))
     });
 }
 
-/// Where the reply at `at` ends.
+/// The end offset of the reply at `at`.
 fn reply_end(bytes: &[u8], at: usize) -> Option<usize> {
     let line_end = at + bytes.get(at..)?.iter().position(|byte| *byte == b'\n')? + 1;
     let text = std::str::from_utf8(bytes.get(at + 1..line_end - 2)?);
@@ -353,20 +358,20 @@ fn reply_end(bytes: &[u8], at: usize) -> Option<usize> {
     }
 }
 
-/// What a stream of bytes was understood as.
+/// The result of parsing a byte stream.
 #[derive(Debug, PartialEq, Eq)]
-struct Understood {
+struct ParseResult {
     requests: Vec<Vec<Vec<u8>>>,
-    refused: Option<Malformed>,
+    error: Option<Malformed>,
     unfinished: usize,
 }
 
-/// A connection as the engine has it: all that arrives is parsed, and only an unfinished request is kept.
+/// Models an engine connection: all input is parsed on arrival, and only an incomplete request stays buffered.
 struct Connection;
 
 impl Connection {
-    fn receive(stream: &[u8], limits: &Limits, piece_bytes: &mut dyn FnMut() -> usize) -> Understood {
-        let mut understood = Understood { requests: Vec::new(), refused: None, unfinished: 0 };
+    fn receive(stream: &[u8], limits: &Limits, piece_bytes: &mut dyn FnMut() -> usize) -> ParseResult {
+        let mut result = ParseResult { requests: Vec::new(), error: None, unfinished: 0 };
         let mut partial: Option<Partial> = None;
         let (mut begin, mut arrived) = (0, 0);
         while arrived < stream.len() {
@@ -383,17 +388,17 @@ impl Connection {
                     }
                     None => parse(buffer, limits, &mut spans),
                 };
-                assert!(spans.capacity() <= buffer.len() + 8, "more was reserved than arrived");
+                assert!(spans.capacity() <= buffer.len() + 8, "allocated for more than the received input");
                 match parsed {
                     Parsed::Request { bytes } => {
                         assert!(bytes <= buffer.len() && !spans.is_empty());
-                        understood.requests.push(Args::new(&buffer[..bytes], &spans).iter_from(0).map(<[u8]>::to_vec).collect());
+                        result.requests.push(Args::new(&buffer[..bytes], &spans).iter_from(0).map(<[u8]>::to_vec).collect());
                         begin += bytes;
                         partial = None;
                     }
                     Parsed::Inline { bytes, request } => {
                         assert!(bytes <= buffer.len());
-                        understood.requests.push(vec![request]);
+                        result.requests.push(vec![request]);
                         begin += bytes;
                         partial = None;
                     }
@@ -406,45 +411,46 @@ impl Connection {
                         partial.get_or_insert_default();
                         break;
                     }
-                    Parsed::Malformed(refused) => {
-                        understood.refused = Some(refused);
-                        return understood;
+                    Parsed::Malformed(error) => {
+                        result.error = Some(error);
+                        return result;
                     }
                 }
             }
         }
-        understood.unfinished = stream.len() - begin;
-        understood
+        result.unfinished = stream.len() - begin;
+        result
     }
 }
 
-/// Runs `target` on damaged inputs. It answers what kind of thing happened; inputs that made something new happen are kept.
-fn fuzz(name: &str, inputs: u64, corpus: &[&[u8]], tokens: &[&[u8]], mut target: impl FnMut(&[u8], &mut Chance) -> u64) {
-    const KEPT_MAX: usize = 2_000;
+/// Runs `target` on mutated inputs. It returns a hash of the outcome, and inputs with a new outcome join the corpus.
+fn fuzz(name: &str, inputs: u64, corpus: &[&[u8]], tokens: &[&[u8]], mut target: impl FnMut(&[u8], &mut Rng) -> u64) {
+    const POOL_MAX: usize = 2_000;
     const INPUT_BYTES_MAX: usize = 64 * 1024;
-    let setting = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap_or_else(|_| panic!("{name} is no number")));
+    let setting =
+        |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap_or_else(|_| panic!("{name} is not a number")));
     let seed = setting("COREWHEEL_FUZZ_SEED").unwrap_or(1);
     let until = setting("COREWHEEL_FUZZ_SECONDS").map(|seconds| Instant::now() + Duration::from_secs(seconds));
-    let mut chance = Chance(seed);
-    let mut kept: Vec<Vec<u8>> = corpus.iter().map(|input| input.to_vec()).collect();
+    let mut rng = Rng(seed);
+    let mut pool: Vec<Vec<u8>> = corpus.iter().map(|input| input.to_vec()).collect();
     let mut seen = HashSet::new();
     let mut count = 0;
     loop {
-        let mut input = chance.pick(&kept).clone();
-        // The well-formed inputs first, as they are.
-        if count < kept.len() as u64 {
-            input.clone_from(&kept[count as usize]);
+        let mut input = rng.pick(&pool).clone();
+        // Run the unmodified corpus first.
+        if count < pool.len() as u64 {
+            input.clone_from(&pool[count as usize]);
         } else {
-            for _ in 0..1 + chance.below(6) {
-                damage(&mut input, &kept, tokens, &mut chance);
+            for _ in 0..1 + rng.below(6) {
+                mutate(&mut input, &pool, tokens, &mut rng);
             }
         }
         input.truncate(INPUT_BYTES_MAX);
-        let teller = Teller { name, seed, count, input: &input };
-        let feature = target(&input, &mut chance);
-        std::mem::forget(teller);
-        if seen.insert(feature) && kept.len() < KEPT_MAX {
-            kept.push(input);
+        let reporter = PanicReporter { name, seed, count, input: &input };
+        let feature = target(&input, &mut rng);
+        std::mem::forget(reporter);
+        if seen.insert(feature) && pool.len() < POOL_MAX {
+            pool.push(input);
         }
         count += 1;
         if until.map_or(count >= inputs, |until| count % 64 == 0 && Instant::now() >= until) {
@@ -454,51 +460,51 @@ fn fuzz(name: &str, inputs: u64, corpus: &[&[u8]], tokens: &[&[u8]], mut target:
     println!("fuzz {name}: {count} inputs from seed {seed}, {} kinds of outcome", seen.len());
 }
 
-/// Tells the input if the target panics: dropped only then.
-struct Teller<'a> {
+/// Prints the input if the target panics, which is the only time that it is dropped.
+struct PanicReporter<'a> {
     name: &'a str,
     seed: u64,
     count: u64,
     input: &'a [u8],
 }
 
-impl Drop for Teller<'_> {
+impl Drop for PanicReporter<'_> {
     fn drop(&mut self) {
         eprintln!("fuzz {}: seed {}, input {}: b\"{}\"", self.name, self.seed, self.count, self.input.escape_ascii());
     }
 }
 
-fn damage(input: &mut Vec<u8>, kept: &[Vec<u8>], tokens: &[&[u8]], chance: &mut Chance) {
-    let at = chance.below(input.len() + 1);
-    let to = at + chance.below((input.len() - at + 1).min(64));
-    match chance.below(9) {
-        0 if at < input.len() => input[at] ^= 1 << chance.below(8),
-        1 if at < input.len() => input[at] = *chance.pick(&[0, b'\r', b'\n', b'0', b'9', b'-', b'$', b'*', 0x7f, 0x80, 0xff]),
+fn mutate(input: &mut Vec<u8>, pool: &[Vec<u8>], tokens: &[&[u8]], rng: &mut Rng) {
+    let at = rng.below(input.len() + 1);
+    let to = at + rng.below((input.len() - at + 1).min(64));
+    match rng.below(9) {
+        0 if at < input.len() => input[at] ^= 1 << rng.below(8),
+        1 if at < input.len() => input[at] = *rng.pick(&[0, b'\r', b'\n', b'0', b'9', b'-', b'$', b'*', 0x7f, 0x80, 0xff]),
         2 => drop(input.drain(at..to)),
         3 => {
             let copy = input[at..to].to_vec();
-            let place = chance.below(input.len() + 1);
-            input.splice(place..place, copy);
+            let position = rng.below(input.len() + 1);
+            input.splice(position..position, copy);
         }
         4 => input.truncate(at),
-        5 if !tokens.is_empty() => drop(input.splice(at..at, chance.pick(tokens).iter().copied())),
+        5 if !tokens.is_empty() => drop(input.splice(at..at, rng.pick(tokens).iter().copied())),
         6 => {
-            let other = chance.pick(kept);
-            let from = chance.below(other.len() + 1);
+            let other = rng.pick(pool);
+            let from = rng.below(other.len() + 1);
             input.truncate(at);
             input.extend_from_slice(&other[from..]);
         }
         7 => {
-            // Another number in place of one.
+            // Replace a number with another.
             if let Some(digit) = input[at..].iter().position(u8::is_ascii_digit).map(|offset| at + offset) {
                 let end = input[digit..].iter().position(|byte| !byte.is_ascii_digit()).map_or(input.len(), |len| digit + len);
                 let numbers: &[&[u8]] =
                     &[b"0", b"1", b"-1", b"2", b"10", b"11", b"16", b"16384", b"99999", b"1048577", b"2147483647", b"99999999999999999999"];
-                input.splice(digit..end, chance.pick(numbers).iter().copied());
+                input.splice(digit..end, rng.pick(numbers).iter().copied());
             }
         }
         _ => {
-            let byte = chance.next() as u8;
+            let byte = rng.next() as u8;
             input.insert(at, byte);
         }
     }
@@ -519,10 +525,10 @@ impl Log2 for usize {
     }
 }
 
-/// SplitMix64: the same for ever from one seed.
-struct Chance(u64);
+/// A deterministic SplitMix64 generator.
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);

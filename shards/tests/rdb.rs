@@ -1,4 +1,4 @@
-//! RDB files: those of Redis, those that no server here writes, those that were cut or damaged, and our own.
+//! RDB file tests: files from Redis and Valkey, constructed encodings, truncated and corrupt files, and our own output.
 
 use proptest::prelude::*;
 use shards::Kind;
@@ -6,18 +6,18 @@ use shards::rdb::{Collection, Entry, Item, OtherKind, Position, ReadError, Reade
 use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
 
-/// Every kind of value that Redis 7.0.15 writes, in three databases, with an eviction policy that notes how often keys are used.
+/// Every value type that Redis 7.0.15 writes, in three databases, saved under an LFU eviction policy.
 const REDIS_7_0: &[u8] = include_bytes!("dumps/redis-7.0.15.rdb");
 
-/// Version 11, with streams and sets as they have been written since Redis 7.2: a build of Valkey between 8.0 and 8.1.
+/// RDB version 11, with the stream and set encodings of Redis 7.2, from a Valkey build between 8.0 and 8.1.
 const VALKEY_8: &[u8] = include_bytes!("dumps/valkey-8.rdb");
 
-/// A key as it was read: database, key, value or kind, deadline.
-type Read1 = (u32, Vec<u8>, Result<Vec<u8>, OtherKind>, Option<u64>);
+/// A decoded key: database, key, value or reason for skipping it, and expiry time.
+type DecodedKey = (u32, Vec<u8>, Result<Vec<u8>, OtherKind>, Option<u64>);
 
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Contents {
-    keys: Vec<Read1>,
+    keys: Vec<DecodedKey>,
     about: Vec<(Vec<u8>, Vec<u8>)>,
     libraries: Vec<Vec<u8>>,
     module_data: usize,
@@ -31,7 +31,7 @@ impl Contents {
             Item::Key(Entry { db, key, value, expires_at_ms }) => {
                 let value = match value {
                     Value::String(text) => Ok(text.to_vec()),
-                    Value::Collection(collection) => Ok(shown(collection)),
+                    Value::Collection(collection) => Ok(describe(collection)),
                     Value::Other(kind) => Err(kind),
                 };
                 self.keys.push((db, key.to_vec(), value, expires_at_ms));
@@ -44,8 +44,8 @@ impl Contents {
     }
 }
 
-/// A collection in one line: kind, count, elements; those without an order of their own are sorted.
-fn shown(collection: Collection<'_>) -> Vec<u8> {
+/// Formats a collection's type, length and elements. Sets and hashes are sorted.
+fn describe(collection: Collection<'_>) -> Vec<u8> {
     let mut elements: Vec<Vec<u8>> = match collection.kind() {
         Kind::Stream => {
             let mut entries = Vec::new();
@@ -72,7 +72,7 @@ fn read(bytes: &[u8]) -> Result<Contents, ReadError> {
     while contents.take(reader.next()?) {}
     assert!(reader.has_ended());
     assert_eq!(reader.next()?, Item::End);
-    assert!(reader.into_input().is_empty(), "the reader stops behind the last byte of what was given");
+    assert!(reader.into_input().is_empty(), "the reader must consume the whole file");
     Ok(contents)
 }
 
@@ -84,9 +84,9 @@ fn file(magic: &str, body: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn every_kind_of_redis_7_is_read() {
+fn reads_every_redis_7_type() {
     let contents = read(REDIS_7_0).unwrap();
-    let by_name: BTreeMap<&[u8], &Read1> = contents.keys.iter().map(|found| (found.1.as_slice(), found)).collect();
+    let by_name: BTreeMap<&[u8], &DecodedKey> = contents.keys.iter().map(|found| (found.1.as_slice(), found)).collect();
     assert_eq!(by_name.len(), 21);
     let is = |name: &[u8], db: u32, value: Result<&[u8], OtherKind>, expires_at_ms: Option<u64>| {
         let found = by_name[name];
@@ -122,7 +122,7 @@ fn every_kind_of_redis_7_is_read() {
 }
 
 #[test]
-fn version_11_of_valkey_is_read() {
+fn reads_valkey_version_11() {
     let contents = read(VALKEY_8).unwrap();
     let others = contents.keys.iter().filter(|found| found.2.is_err()).count();
     assert_eq!((contents.keys.len(), others, contents.libraries.len()), (11, 0, 1));
@@ -136,7 +136,7 @@ fn version_11_of_valkey_is_read() {
 }
 
 #[test]
-fn kinds_of_other_versions_are_passed_over() {
+fn skips_empty_and_module_values() {
     let cases: Vec<(&str, u8, Vec<u8>, OtherKind)> = vec![
         ("REDIS0009", 1, b"\x00".to_vec(), OtherKind::EmptyCollection),
         ("REDIS0009", 16, b"\x07\x07\0\0\0\0\0\xff".to_vec(), OtherKind::EmptyCollection),
@@ -148,7 +148,7 @@ fn kinds_of_other_versions_are_passed_over() {
         ),
     ];
     for (magic, number, value, kind) in cases {
-        // A key behind it is found, so it was passed over to its last byte and no further.
+        // Finding the next key shows that the value was skipped exactly.
         let body = [&[number, 1, b'k'][..], &value, b"\x00\x05after\x01!"].concat();
         let contents = read(&file(magic, &body)).unwrap_or_else(|error| panic!("{magic} {number}: {error}"));
         assert_eq!(
@@ -160,7 +160,7 @@ fn kinds_of_other_versions_are_passed_over() {
 }
 
 #[test]
-fn collections_of_other_versions_are_read() {
+fn reads_collections_of_other_versions() {
     let cases: [(&str, u8, &[u8], &str); 16] = [
         ("REDIS0005", 1, b"\x02\x01a\xc0\x05", "List 2: a 5"),
         ("REDIS0009", 10, b"\x0d\x0d\0\0\0\x0a\0\0\0\x01\0\0\xf2\xff", "List 1: 1"),
@@ -187,14 +187,14 @@ fn collections_of_other_versions_are_read() {
             [(0, b"k".to_vec(), Ok(expected.as_bytes().to_vec()), None), (0, b"after".to_vec(), Ok(b"!".to_vec()), None)],
             "{magic} {number}"
         );
-        // Not without its last byte: what follows is not a part of it.
+        // Removing the value's last byte must cause an error.
         let short = [&[number, 1, b'k'][..], &value[..value.len() - 1]].concat();
         assert!(matches!(read(&file(magic, &short)), Err(ReadError::Ended { .. } | ReadError::Damaged { .. })), "{magic} {number}");
     }
 }
 
 #[test]
-fn what_stands_beside_keys_is_passed_over() {
+fn handles_metadata_opcodes() {
     let body = [
         &b"\xfa\x04name\x05value"[..],
         b"\xf7\x81\x00\x01\x02\x03\x04\x05\x06\x07\x02\x02\x05\x01x\x00",
@@ -209,23 +209,23 @@ fn what_stands_beside_keys_is_passed_over() {
     .concat();
     let contents = read(&file("VALKEY080", &body)).unwrap();
     let key = |key: &[u8], value: &[u8], expires_at_ms| (3, key.to_vec(), Ok(value.to_vec()), expires_at_ms);
-    // A deadline is one key's alone; one before 1970 is long past.
+    // An expiry time applies only to the next key. A negative one becomes zero.
     assert_eq!(contents.keys, [key(b"a", b"b", Some(1000)), key(b"c", b"d", Some(1000)), key(b"e", b"f", Some(0)), key(b"g", b"h", None)]);
     assert_eq!((contents.about.len(), contents.libraries, contents.module_data), (1, vec![b"lua".to_vec()], 1));
-    // Slots on their way are Valkey's alone.
+    // Only Valkey has the slot import opcode.
     assert!(matches!(read(&file("REDIS0012", &body)), Err(ReadError::Damaged { .. })));
 }
 
 #[test]
-fn what_is_not_a_file_is_refused_with_its_place() {
+fn invalid_files_fail_with_an_offset() {
     for bytes in [&b""[..], b"REDIS", b"*1\r\n$4\r\nPING\r\n", b"REDIS00x1 ", b"MEMCACHED"] {
         assert!(matches!(read(bytes), Err(ReadError::NotRdb)));
     }
     for magic in ["REDIS0000", "REDIS0015", "REDIS0080", "VALKEY011", "VALKEY081"] {
         assert!(matches!(read(&file(magic, b"")), Err(ReadError::Version { .. })), "{magic}");
     }
-    let damaged_at = |body: &[u8], place: u64| match read(&file("REDIS0011", body)) {
-        Err(ReadError::Damaged { at, .. }) => assert_eq!(at, place, "{}", body.escape_ascii()),
+    let damaged_at = |body: &[u8], offset: u64| match read(&file("REDIS0011", body)) {
+        Err(ReadError::Damaged { at, .. }) => assert_eq!(at, offset, "{}", body.escape_ascii()),
         other => panic!("{}: {other:?}", body.escape_ascii()),
     };
     damaged_at(b"\x06\x01k", 12);
@@ -239,7 +239,7 @@ fn what_is_not_a_file_is_refused_with_its_place() {
     damaged_at(b"\x07\x01k\x00\x06", 14);
     damaged_at(b"\x0a\x01k\x03zip", 16);
     damaged_at(b"\x02\x01k\x02\x01a\x01a", 17);
-    // Lengths that nothing stands behind.
+    // Declared lengths without the data.
     for body in
         [&b"\x00\x81\xff\xff\xff\xff\xff\xff\xff\xff"[..], b"\x01\x81\x7f\xff\xff\xff\xff\xff\xff\xff", b"\x00\x01k\x80\x1f\xff\xff\xff"]
     {
@@ -248,7 +248,7 @@ fn what_is_not_a_file_is_refused_with_its_place() {
 }
 
 #[test]
-fn a_checksum_may_be_left_out_and_may_not_be_wrong() {
+fn checksum_is_optional_but_verified() {
     let good = file("REDIS0011", b"\x00\x01k\x01v");
     let (body, _) = good.split_last_chunk::<8>().unwrap();
     assert_eq!(read(&[body, &[0; 8]].concat()).unwrap(), read(&good).unwrap());
@@ -256,14 +256,14 @@ fn a_checksum_may_be_left_out_and_may_not_be_wrong() {
 }
 
 #[test]
-fn a_cut_file_is_never_whole() {
+fn truncation_is_detected() {
     for length in 0..REDIS_7_0.len() {
         assert!(read(&REDIS_7_0[..length]).is_err(), "{length}");
     }
 }
 
 #[test]
-fn a_flipped_bit_is_noticed() {
+fn bit_flips_are_detected() {
     for bit in (0..REDIS_7_0.len() * 8).step_by(3) {
         let mut damaged = REDIS_7_0.to_vec();
         damaged[bit / 8] ^= 1 << (bit % 8);
@@ -272,7 +272,7 @@ fn a_flipped_bit_is_noticed() {
 }
 
 #[test]
-fn reading_goes_on_where_it_was_left() {
+fn resumes_from_any_position() {
     let whole = read(REDIS_7_0).unwrap();
     let mut positions = Vec::new();
     let mut reader = Reader::begin(REDIS_7_0).unwrap();
@@ -294,10 +294,10 @@ fn reading_goes_on_where_it_was_left() {
     }
 }
 
-/// Gives at most so many bytes at a time.
-struct Drip<'a>(&'a [u8], usize);
+/// A reader that returns a limited number of bytes per call.
+struct ShortReader<'a>(&'a [u8], usize);
 
-impl Read for Drip<'_> {
+impl Read for ShortReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
         let count = self.1.min(buffer.len()).min(self.0.len());
         buffer[..count].copy_from_slice(&self.0[..count]);
@@ -307,10 +307,10 @@ impl Read for Drip<'_> {
 }
 
 #[test]
-fn it_does_not_matter_in_which_pieces_a_file_comes() {
+fn short_reads_do_not_change_results() {
     let whole = read(REDIS_7_0).unwrap();
     for piece in [1, 2, 7, 100] {
-        let mut reader = Reader::begin(BufReader::with_capacity(piece, Drip(REDIS_7_0, piece))).unwrap();
+        let mut reader = Reader::begin(BufReader::with_capacity(piece, ShortReader(REDIS_7_0, piece))).unwrap();
         let mut contents = Contents::default();
         while contents.take(reader.next().unwrap()) {}
         assert_eq!(contents, whole);
@@ -318,7 +318,7 @@ fn it_does_not_matter_in_which_pieces_a_file_comes() {
 }
 
 #[test]
-fn what_stands_behind_the_file_stays_there() {
+fn trailing_bytes_are_not_consumed() {
     let bytes = [REDIS_7_0, b"*1\r\n$4\r\nPING\r\n"].concat();
     let mut reader = Reader::begin(&bytes[..]).unwrap();
     while reader.next().unwrap() != Item::End {}
@@ -327,7 +327,7 @@ fn what_stands_behind_the_file_stays_there() {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read(
+    fn written_files_round_trip(
         databases in prop::collection::vec(
             (0u32..20, prop::collection::vec((any::<Vec<u8>>(), value(), prop::option::of(0u64..=i64::MAX as u64)), 0..20)), 0..5),
     ) {
@@ -354,7 +354,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_panic(body: Vec<u8>, kind in 0u8..30, valkey: bool) {
+    fn arbitrary_input_never_panics(body: Vec<u8>, kind in 0u8..30, valkey: bool) {
         let magic = if valkey { "VALKEY080" } else { "REDIS0014" };
         let _ = read(&body);
         let _ = read(&[magic.as_bytes(), &body].concat());
@@ -362,7 +362,7 @@ proptest! {
     }
 
     #[test]
-    fn damage_is_an_error(position in 0..REDIS_7_0.len(), new: u8, count in 1usize..9) {
+    fn corruption_is_detected(position in 0..REDIS_7_0.len(), new: u8, count in 1usize..9) {
         let mut bytes = REDIS_7_0.to_vec();
         let end = (position + count).min(bytes.len());
         bytes[position..end].fill(new);
@@ -379,7 +379,7 @@ fn value() -> impl Strategy<Value = Vec<u8>> {
 }
 
 #[test]
-fn versions_without_a_checksum_and_key_metadata_are_read() {
+fn reads_checksumless_versions_and_key_metadata() {
     let with_metadata = file("REDIS0013", b"\xf3\x01meta\x02\x05\x00\x00\x01k\x01v");
     for bytes in [&b"REDIS0001\x00\x01k\x01v\xff"[..], b"REDIS0004\x00\x01k\x01v\xff", &with_metadata] {
         assert_eq!(read(bytes).unwrap().keys, [(0, b"k".to_vec(), Ok(b"v".to_vec()), None)]);

@@ -1,4 +1,4 @@
-//! Every command with words that it does not expect: one whole reply, always the same, and nothing changed by an error.
+//! Fuzzes every command with arbitrary arguments. Each must write exactly one deterministic reply, and change nothing on error.
 
 use super::script::Session;
 use proptest::prelude::*;
@@ -6,8 +6,7 @@ use shards::command::{COMMANDS_BY_NUMBER, Command, Handler};
 
 const KEYS: [&str; 4] = ["a", "b", "{a}c", ""];
 
-/// Numbers at the edges of what is parsed, and none between what is quick and what is refused: half a gigabyte of zeros
-/// proves nothing here.
+/// Numbers at the parsers' limits. Each is either cheap to execute or rejected, to avoid allocating half a gigabyte of zeros.
 const EDGES: [&str; 24] = [
     "0",
     "1",
@@ -44,7 +43,7 @@ pub(super) fn shard_commands() -> Vec<&'static Command> {
         .collect()
 }
 
-/// Words in capitals, as the command's own syntax has them, types of fields, and bytes of all kinds.
+/// An argument: a keyword from the command's syntax, a bit field type, a key, a number or arbitrary bytes.
 pub(super) fn word(command: &'static Command) -> BoxedStrategy<Vec<u8>> {
     let options: Vec<Vec<u8>> = command
         .syntax
@@ -68,29 +67,29 @@ fn request() -> impl Strategy<Value = Vec<Vec<u8>>> {
     (0..shard_commands().len()).prop_flat_map(|index| {
         let command = shard_commands()[index];
         let name: Vec<Vec<u8>> = command.full_name.split('|').map(Vec::from).collect();
-        let least = usize::from(command.arity.unsigned_abs()) - name.len();
-        let most = if command.arity < 0 { least + 6 } else { least };
-        prop::collection::vec(word(command), least..=most).prop_map(move |words| name.iter().cloned().chain(words).collect())
+        let min_args = usize::from(command.arity.unsigned_abs()) - name.len();
+        let max_args = if command.arity < 0 { min_args + 6 } else { min_args };
+        prop::collection::vec(word(command), min_args..=max_args).prop_map(move |args| name.iter().cloned().chain(args).collect())
     })
 }
 
-/// Everything a client could tell apart about the keys used here.
+/// The client-visible state of the test keys.
 fn state(session: &mut Session) -> Vec<Vec<u8>> {
-    let mut state = vec![session.ask(&["DBSIZE"])];
+    let mut state = vec![session.send(&["DBSIZE"])];
     for key in KEYS {
-        state.push(session.ask(&["DUMP", key]));
-        state.push(session.ask(&["PEXPIRETIME", key]));
-        state.push(session.ask(&["ZRANGE", key, "0", "-1", "WITHSCORES"]));
+        state.push(session.send(&["DUMP", key]));
+        state.push(session.send(&["PEXPIRETIME", key]));
+        state.push(session.send(&["ZRANGE", key, "0", "-1", "WITHSCORES"]));
     }
     state
 }
 
 /// A request's reply, and the state before and after it.
-fn watched(session: &mut Session, request: &[Vec<u8>]) -> (Vec<Vec<u8>>, Vec<u8>, Vec<Vec<u8>>) {
-    (state(session), session.ask(request), state(session))
+fn send_with_state(session: &mut Session, request: &[Vec<u8>]) -> (Vec<Vec<u8>>, Vec<u8>, Vec<Vec<u8>>) {
+    (state(session), session.send(request), state(session))
 }
 
-/// The bytes after the reply at the start of `bytes`; `None` if there is no whole one.
+/// The bytes after the reply at the start of `bytes`, or `None` if that reply is incomplete.
 fn after_reply(bytes: &[u8]) -> Option<&[u8]> {
     let end = bytes.windows(2).position(|pair| pair == b"\r\n")?;
     let (line, rest) = (&bytes[..end], &bytes[end + 2..]);
@@ -112,7 +111,7 @@ fn after_reply(bytes: &[u8]) -> Option<&[u8]> {
 }
 
 #[test]
-fn there_are_commands() {
+fn command_list_is_populated() {
     assert!(shard_commands().len() > 60);
 }
 
@@ -120,20 +119,20 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn any_words_get_one_reply(requests in prop::collection::vec(request(), 1..40), resp3 in any::<bool>()) {
-        let (mut session, mut again) = (Session::new(), Session::new());
+    fn arbitrary_arguments_get_one_reply(requests in prop::collection::vec(request(), 1..40), resp3 in any::<bool>()) {
+        let (mut session, mut twin) = (Session::new(), Session::new());
         if resp3 {
-            session.order("resp3");
-            again.order("resp3");
+            session.directive("resp3");
+            twin.directive("resp3");
         }
         for request in &requests {
-            let (before, reply, after) = watched(&mut session, request);
-            let shown: Vec<_> = request.iter().map(|word| String::from_utf8_lossy(word)).collect();
-            prop_assert_eq!(after_reply(&reply), Some(b"".as_slice()), "{:?} got {:?}", shown, String::from_utf8_lossy(&reply));
+            let (before, reply, after) = send_with_state(&mut session, request);
+            let printable: Vec<_> = request.iter().map(|word| String::from_utf8_lossy(word)).collect();
+            prop_assert_eq!(after_reply(&reply), Some(b"".as_slice()), "{:?} got {:?}", printable, String::from_utf8_lossy(&reply));
             if reply[0] == b'-' {
-                prop_assert_eq!(&before, &after, "{:?} failed half-way", shown);
+                prop_assert_eq!(&before, &after, "{:?} failed after changing data", printable);
             }
-            prop_assert_eq!((before, reply, after), watched(&mut again, request), "{:?} is not deterministic", shown);
+            prop_assert_eq!((before, reply, after), send_with_state(&mut twin, request), "{:?} is not deterministic", printable);
         }
     }
 }

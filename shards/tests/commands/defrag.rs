@@ -14,7 +14,7 @@ fn run(session: &mut Session, commands: &str, number: usize) {
             "$" => number.to_string() + &"x".repeat(1000),
             _ => word.to_owned(),
         };
-        let reply = session.ask(&command.split(' ').map(expand).collect::<Vec<_>>());
+        let reply = session.send(&command.split(' ').map(expand).collect::<Vec<_>>());
         assert_ne!(reply[0], b'-', "{command}");
     }
 }
@@ -46,7 +46,7 @@ fn survivors_of_every_type_are_compacted() {
             assert_eq!((shard.digest(Db(0), now), shard.changes()), (digest, changes), "{add}");
             assert!(shard.memory().resident < resident / 8, "{add}: from {resident} to {:?}", shard.memory());
         });
-        session.order("+1000000");
+        session.directive("+1000000");
         session.tick_until_idle();
         assert_eq!(session.with_shard(|shard, _| shard.len(Db(0)) == 0), expires, "{add}");
     }

@@ -1,20 +1,20 @@
-//! Every command of a shard, by what it answers.
+//! Tests of every shard command through its replies.
 //!
-//! The cases are data: `scripts/*.script`, requests with the replies they must get, and models for what is best said of all
-//! inputs at once.
+//! Most cases are data: `scripts/*.script` lists requests with their expected replies. Model-based tests cover properties that hold for all
+//! inputs.
 
-mod any_words; // every command with words it does not expect
-mod bits; // bit commands and ranges against one bit at a time
+mod any_words; // every command with arbitrary arguments
+mod bits; // bit and range commands against naive models
 mod defrag; // defragmentation frees pages and changes no data
-mod fields; // hashes whose fields end, against a map
-mod lists; // list commands against a deque, whatever form a list has
+mod fields; // hash field expiry against a map model
+mod lists; // list commands against a deque model, in every encoding
 mod moves; // big collections change shards without being copied
-mod ranking; // sorted sets against a map, from few members to many
-mod replay; // a log of what commands did gives the same data again
-mod scan; // what SCAN promises while keys come and go
-mod script; // the scripts, and the one function that plays them
-mod streams; // what replies of streams do not show
-mod walks; // what a snapshot gives of long collections while they change
+mod ranking; // sorted sets of all sizes against a map model
+mod replay; // replaying the WAL reproduces the data
+mod scan; // SCAN guarantees under concurrent changes
+mod script; // the script runner and the test session
+mod streams; // stream trimming, propagation and blocking reads
+mod walks; // snapshots of large collections under concurrent writes
 
 #[test]
 fn strings() {
@@ -52,7 +52,7 @@ fn bit_fields() {
 }
 
 #[test]
-fn what_others_added() {
+fn conditional_commands() {
     script::check(include_str!("scripts/compare.script"));
 }
 
@@ -62,7 +62,7 @@ fn scanning() {
 }
 
 #[test]
-fn looking_from_outside() {
+fn object_introspection() {
     script::check(include_str!("scripts/object.script"));
 }
 
@@ -77,7 +77,7 @@ fn lists() {
 }
 
 #[test]
-fn what_waits_elsewhere() {
+fn blocking_commands() {
     script::check(include_str!("scripts/blocking.script"));
 }
 
@@ -87,7 +87,7 @@ fn lcs() {
 }
 
 #[test]
-fn deadlines_of_fields() {
+fn hash_field_expiry() {
     script::check(include_str!("scripts/fields.script"));
 }
 
@@ -122,6 +122,6 @@ fn streams() {
 }
 
 #[test]
-fn places_on_the_earth() {
+fn geospatial() {
     script::check(include_str!("scripts/geo.script"));
 }

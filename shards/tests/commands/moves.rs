@@ -18,14 +18,14 @@ fn run(session: &mut Session, commands: &str, numbers: impl Iterator<Item = usiz
     for number in numbers {
         let element = number.to_string() + &"x".repeat(if number % 500 == 0 { 9000 } else { number % 5 });
         for command in commands.replace('$', &element).split("; ") {
-            assert!(session.ask(&command.split(' ').collect::<Vec<_>>()).ends_with(b":1\r\n"), "{command}");
+            assert!(session.send(&command.split(' ').collect::<Vec<_>>()).ends_with(b":1\r\n"), "{command}");
         }
     }
 }
 
 /// Moves `key` as a cross-shard `RENAME` does, and returns the bytes copied.
 fn move_key(source: &mut Session, target: &mut Session) -> usize {
-    target.ask(&["SET", "key", ""]);
+    target.send(&["SET", "key", ""]);
     source.with_shard_mut(|source, now| {
         let (key, digest) = (source.key(b"key"), source.digest(Db(0), now));
         target.with_shard_mut(|target, _| {
@@ -65,14 +65,14 @@ fn a_moved_collection_outlives_its_first_shard() {
             });
         }
         let mut last = Session::new();
-        assert!(move_key(&mut target, &mut last) > 0, "{add}: it is small again");
+        assert!(move_key(&mut target, &mut last) > 0, "{add}: a shrunken collection must be copied");
         run(&mut last, remove, (0..50).step_by(5));
         assert_eq!((data_bytes(&mut target), data_bytes(&mut last)), (0, 0), "{add}");
     }
 }
 
 #[test]
-fn a_collection_is_copied_only_if_a_snapshot_still_needs_it() {
+fn move_copies_only_during_a_snapshot() {
     for ((add, _), scanned) in KINDS.into_iter().flat_map(|kind| [(kind, "key"), (kind, "other")]) {
         let (mut source, mut out) = (Session::new(), Vec::new());
         run(&mut source, add, 0..800);

@@ -1,8 +1,8 @@
-//! Plays a script against an empty shard.
+//! Runs a test script against an empty shard.
 //!
-//! One case a line: `REQUEST => REPLY`. Words of a request may be quoted, with the escapes of an inline command. A reply is
-//! its bytes, line ends written as `|` except for the last. `@ +MS` moves the clock, `@ resp3` changes the dialect,
-//! `# ` begins a comment.
+//! Each line is one case: `REQUEST => REPLY`. Arguments may be quoted, with the escapes of an inline command. A reply is written as its
+//! bytes, with `|` for each CRLF but the last, which is omitted. `@ +MS` advances the clock, `@ resp3` switches the protocol, and `# `
+//! starts a comment.
 
 use shards::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, keys_of, resolve};
 use shards::savepoint::Savepoint;
@@ -10,10 +10,10 @@ use shards::shard::Deadline;
 use shards::wire::{Args, Proto, Reply, Span};
 use shards::{Db, KeySeed, Shard, ShardConfig};
 
-/// When scripts begin: 2033-05-18T03:33:20Z.
+/// The start time of scripts: 2033-05-18T03:33:20Z.
 const NOW_MS: u64 = 2_000_000_000_000;
 
-/// A shard, and what a connection would remember.
+/// A shard and the state of one connection.
 pub(super) struct Session {
     shard: Shard,
     db: Db,
@@ -22,69 +22,69 @@ pub(super) struct Session {
     savepoint: Option<Savepoint>,
 }
 
-/// Every reply must be as the script has it. All lines that are not are told at once.
+/// Runs a script and reports all mismatched replies together.
 pub(super) fn check(script: &str) {
     let mut session = Session::new();
-    let mut wrong = String::new();
+    let mut failures = String::new();
     let mut cases = 0;
     for (index, line) in script.lines().enumerate() {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        if let Some(order) = line.strip_prefix("@ ") {
-            session.order(order);
+        if let Some(directive) = line.strip_prefix("@ ") {
+            session.directive(directive);
             continue;
         }
         let (request, wanted) = line.split_once(" => ").unwrap_or_else(|| panic!("line {}: no ` => `", index + 1));
-        let reply = shown(&session.ask(&words(request)));
+        let reply = format_reply(&session.send(&words(request)));
         cases += 1;
         if reply != wanted {
-            wrong += &format!("line {}: {request}\n  wanted {wanted}\n  got    {reply}\n", index + 1);
+            failures += &format!("line {}: {request}\n  wanted {wanted}\n  got    {reply}\n", index + 1);
         }
     }
-    assert!(cases > 0, "a script without cases");
-    assert!(wrong.is_empty(), "\n{wrong}");
+    assert!(cases > 0, "the script has no cases");
+    assert!(failures.is_empty(), "\n{failures}");
 }
 
 impl Session {
-    /// With an empty shard.
+    /// A session with an empty shard.
     pub(super) fn new() -> Session {
         let shard = Shard::new(ShardConfig { key_seed: KeySeed::new(7), chance_seed: 7, db_count: 16 });
         Session { shard, db: Db(0), now: NOW_MS, proto: Proto::Resp2, savepoint: None }
     }
 
-    pub(super) fn order(&mut self, order: &str) {
-        match order {
+    pub(super) fn directive(&mut self, directive: &str) {
+        match directive {
             "resp3" => self.proto = Proto::Resp3,
             "resp2" => self.proto = Proto::Resp2,
-            _ => self.now += order.strip_prefix('+').and_then(|ms| ms.parse::<u64>().ok()).expect("an order"),
+            _ => self.now += directive.strip_prefix('+').and_then(|ms| ms.parse::<u64>().ok()).expect("a known directive"),
         }
     }
 
-    /// What commands do not show.
-    pub(super) fn with_shard<T>(&self, look: impl FnOnce(&Shard, u64) -> T) -> T {
-        look(&self.shard, self.now)
+    /// Inspects state that commands do not expose.
+    pub(super) fn with_shard<T>(&self, inspect: impl FnOnce(&Shard, u64) -> T) -> T {
+        inspect(&self.shard, self.now)
     }
 
-    /// The same to do what happens between commands.
+    /// Modifies the shard directly, as the engine does between commands.
     pub(super) fn with_shard_mut<T>(&mut self, work: impl FnOnce(&mut Shard, u64) -> T) -> T {
         work(&mut self.shard, self.now)
     }
 
     /// Runs requests after a savepoint, and returns it.
-    pub(super) fn ask_after_savepoint(&mut self, requests: &[Vec<Vec<u8>>]) -> Savepoint {
+    pub(super) fn send_after_savepoint(&mut self, requests: &[Vec<Vec<u8>>]) -> Savepoint {
         self.savepoint = Some(Savepoint::new(&self.shard));
-        requests.iter().for_each(|request| drop(self.ask(request)));
+        requests.iter().for_each(|request| drop(self.send(request)));
         self.savepoint.take().expect("just set")
     }
 
-    /// Lets the shard do what it has put off.
+    /// Runs the shard's background work to completion.
     pub(super) fn tick_until_idle(&mut self) {
         while self.shard.tick(self.now, 1000) > 0 || self.shard.backlog() > 0 || self.shard.next_deadline() == Some(Deadline(0)) {}
     }
 
-    /// One request to its reply's bytes, by the table, as the engine does it for one core.
-    pub(super) fn ask<W: AsRef<[u8]>>(&mut self, words: &[W]) -> Vec<u8> {
+    /// Dispatches a request through the command table, as the engine does on one shard, and returns the reply bytes.
+    pub(super) fn send<W: AsRef<[u8]>>(&mut self, words: &[W]) -> Vec<u8> {
         let mut bytes = Vec::new();
         let spans: Vec<Span> = words
             .iter()
@@ -104,8 +104,8 @@ impl Session {
         }
         let command = match resolve(args) {
             Resolved::Command(number) => COMMANDS_BY_NUMBER[usize::from(number)],
-            refused => {
-                refused.refuse(args, &mut reply);
+            error => {
+                error.refuse(args, &mut reply);
                 return out;
             }
         };
@@ -120,7 +120,7 @@ impl Session {
     }
 }
 
-/// The words of a line; `"..."` may hold blanks and escapes.
+/// Splits a line into arguments. `"..."` may contain spaces and escapes.
 fn words(line: &str) -> Vec<Vec<u8>> {
     let mut words = Vec::new();
     let mut rest = line.bytes().peekable();
@@ -157,10 +157,10 @@ fn words(line: &str) -> Vec<Vec<u8>> {
     }
 }
 
-/// Line ends as `|`, what cannot be printed as escapes.
-fn shown(reply: &[u8]) -> String {
+/// Formats a reply with `|` for CRLF and escapes for unprintable bytes.
+fn format_reply(reply: &[u8]) -> String {
     let mut text = String::new();
-    let reply = reply.strip_suffix(b"\r\n").expect("a reply ends its last line");
+    let reply = reply.strip_suffix(b"\r\n").expect("a reply ends with CRLF");
     let mut rest = reply.iter().peekable();
     while let Some(byte) = rest.next() {
         match byte {

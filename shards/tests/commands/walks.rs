@@ -1,4 +1,4 @@
-//! What a snapshot's walk gives of long collections while commands change them: what they were when it began, in small steps.
+//! A snapshot scan of large collections under concurrent writes yields their state at its start, in small steps.
 
 use super::script::Session;
 use proptest::prelude::*;
@@ -7,7 +7,7 @@ use shards::{Db, KeySeed, PartitionId, Shard, ShardConfig, Slot};
 
 const DBS: u16 = 16;
 
-/// What one turn of a server asks for.
+/// The scan budget of one event-loop iteration.
 const STEP_RECORDS: usize = 256;
 const STEP_BYTES: usize = 64 * 1024;
 
@@ -15,7 +15,7 @@ fn partition() -> PartitionId {
     PartitionId::of(Slot::of(b"w"))
 }
 
-/// Elements of every length: a few are longer than a node of a list, or than a record of a page.
+/// Elements of varied length. A few are larger than a list node or an in-page record.
 fn element(number: usize) -> Vec<u8> {
     let length = match number % 97 {
         0 => 5000,
@@ -25,8 +25,7 @@ fn element(number: usize) -> Vec<u8> {
     [format!("e{number}").into_bytes(), vec![b'.'; length]].concat()
 }
 
-/// A request: its words, `%` for a key of the kind that the command is for, `$` for an element, `@` for an entry of a stream, `&` for a
-/// group and `^` for a consumer.
+/// Expands a request template: `%` is a key of the command's type, `$` an element, `@` a stream entry ID, `&` a group and `^` a consumer.
 fn request(line: &str, keys: usize, elements: &[usize]) -> Vec<Vec<u8>> {
     let mut elements = elements.iter();
     let kind = match line.as_bytes()[0] {
@@ -44,17 +43,17 @@ fn request(line: &str, keys: usize, elements: &[usize]) -> Vec<Vec<u8>> {
                 key += 1;
                 format!("{{w}}{kind}{}", key % 2).into_bytes()
             }
-            "$" => element(*elements.next().expect("enough of them")),
-            "@" => entry_id(*elements.next().expect("enough of them")),
-            "&" => format!("g{}", elements.next().expect("enough of them") % 3).into_bytes(),
-            "^" => format!("c{}", elements.next().expect("enough of them") % 5).into_bytes(),
-            "#" => (*elements.next().expect("enough of them") as i64 - 600).to_string().into_bytes(),
+            "$" => element(*elements.next().expect("one element per placeholder")),
+            "@" => entry_id(*elements.next().expect("one element per placeholder")),
+            "&" => format!("g{}", elements.next().expect("one element per placeholder") % 3).into_bytes(),
+            "^" => format!("c{}", elements.next().expect("one element per placeholder") % 5).into_bytes(),
+            "#" => (*elements.next().expect("one element per placeholder") as i64 - 600).to_string().into_bytes(),
             _ => word.as_bytes().to_vec(),
         })
         .collect()
 }
 
-/// What changes elements.
+/// Commands that modify elements.
 const CHANGES: &[&str] = &[
     "LPUSH % $ $ $",
     "RPUSH % $ $ $",
@@ -116,7 +115,7 @@ const CHANGES: &[&str] = &[
     "ZRANGESTORE % % 0 500",
 ];
 
-/// What changes keys.
+/// Commands that modify whole keys.
 const KEY_CHANGES: &[&str] =
     &["DEL %", "RENAME % %", "COPY % % REPLACE", "COPY % % DB 1 REPLACE", "PEXPIRE % 40", "PERSIST %", "EXPIRE % 1000"];
 
@@ -138,23 +137,23 @@ const SAVEPOINT_CHANGES: &[&str] = &[
     "XADD % @ f $",
 ];
 
-/// What changes databases.
+/// Commands that modify whole databases.
 const DB_CHANGES: &[&str] = &["FLUSHDB", "SWAPDB 0 1"];
 
 #[derive(Clone, Debug)]
 enum Event {
-    Ask { request: Vec<Vec<u8>> },
-    Pass { ms: u64 },
+    Send { request: Vec<Vec<u8>> },
+    AdvanceClock { ms: u64 },
     Evict,
     Savepoint { requests: Vec<Vec<Vec<u8>>>, rolls_back: bool },
     Step { records: usize, bytes: usize },
 }
 
 fn event() -> impl Strategy<Value = Event> {
-    let ask = |lines: &'static [&'static str]| {
+    let send = |lines: &'static [&'static str]| {
         (prop::sample::select(lines), 0..10usize, prop::collection::vec(0..1200usize, 6)).prop_map(|(line, keys, elements)| {
             let request = request(line, keys, &elements);
-            Event::Ask { request }
+            Event::Send { request }
         })
     };
     let line = prop::sample::select([CHANGES, KEY_CHANGES, SAVEPOINT_CHANGES].concat());
@@ -162,60 +161,59 @@ fn event() -> impl Strategy<Value = Event> {
     let savepoint = (prop::collection::vec(any, 1..60), prop::bool::weighted(0.8));
     prop_oneof![
         8 => savepoint.prop_map(|(requests, rolls_back)| Event::Savepoint { requests, rolls_back }),
-        300 => ask(CHANGES),
-        30 => ask(KEY_CHANGES),
-        2 => ask(DB_CHANGES),
-        8 => (0..30u64).prop_map(|ms| Event::Pass { ms }),
+        300 => send(CHANGES),
+        30 => send(KEY_CHANGES),
+        2 => send(DB_CHANGES),
+        8 => (0..30u64).prop_map(|ms| Event::AdvanceClock { ms }),
         2 => Just(Event::Evict),
         200 => (1..300usize, prop_oneof![1..2000usize, Just(STEP_BYTES)]).prop_map(|(records, bytes)| Event::Step { records, bytes }),
     ]
 }
 
-/// The identifier of an entry.
 fn entry_id(number: usize) -> Vec<u8> {
     format!("1-{}", number + 1).into_bytes()
 }
 
-/// Both streams, of so many entries. Two groups were given most of them.
+/// Fills both streams with `len` entries, most of which are delivered to two groups.
 fn fill_streams(session: &mut Session, len: usize) {
     for key in 0..2 {
         for number in 0..len {
-            let mut words = request("XADD % @ f $", key, &[number, number]);
+            let mut args = request("XADD % @ f $", key, &[number, number]);
             if number % 3 == 0 {
-                words.extend([b"more".to_vec(), b"x".to_vec()]);
+                args.extend([b"more".to_vec(), b"x".to_vec()]);
             }
-            assert_eq!(session.ask(&words)[0], b'$');
+            assert_eq!(session.send(&args)[0], b'$');
         }
         for group in 0..2 {
-            session.ask(&request("XGROUP CREATE % & 0", key, &[group]));
+            session.send(&request("XGROUP CREATE % & 0", key, &[group]));
             for from in (0..len * 3 / 4).step_by(50) {
-                session.ask(&request("XREADGROUP GROUP & ^ COUNT 50 STREAMS % >", key, &[group, from / 50]));
+                session.send(&request("XREADGROUP GROUP & ^ COUNT 50 STREAMS % >", key, &[group, from / 50]));
             }
         }
     }
 }
 
-/// Both keys of every other kind, of about so many elements.
+/// Fills both keys of every other type with about `len` elements.
 fn fill(session: &mut Session, len: usize) {
     for (name, step) in [("RPUSH", 1), ("SADD", 1), ("HSET", 2), ("ZADD", 2)] {
         for key in 0..2 {
             for from in (0..len).step_by(100) {
-                let mut words = request(&format!("{name} %"), key, &[]);
+                let mut args = request(&format!("{name} %"), key, &[]);
                 for number in from..len.min(from + 100) {
                     match (name, step) {
-                        ("ZADD", _) => words.extend([(number * 7919 % 1000).to_string().into_bytes(), element(number)]),
-                        ("HSET", _) => words.extend([element(number), number.to_string().into_bytes()]),
-                        _ => words.push(element(number)),
+                        ("ZADD", _) => args.extend([(number * 7919 % 1000).to_string().into_bytes(), element(number)]),
+                        ("HSET", _) => args.extend([element(number), number.to_string().into_bytes()]),
+                        _ => args.push(element(number)),
                     }
                 }
-                assert_eq!(session.ask(&words)[0], b':');
+                assert_eq!(session.send(&args)[0], b':');
             }
         }
     }
 }
 
-/// A walk, and what it must give.
-struct Watched {
+/// A running snapshot scan and its expected result.
+struct Scan {
     digests: Vec<u64>,
     count: u64,
     clock_ms: u64,
@@ -223,32 +221,32 @@ struct Watched {
     out: Vec<u8>,
 }
 
-/// Of each database, as far as it is in the partition that is walked: all keys are.
+/// The digest of each database. All test keys are in the scanned partition.
 fn digests(shard: &Shard, now: u64) -> Vec<u64> {
     (0..DBS).map(|db| shard.digest(Db(db), now)).collect()
 }
 
-/// The streams to the last byte: a digest leaves out when consumers were seen.
+/// The exact bytes of the streams, because digests omit consumers' seen times.
 fn streams(shard: &Shard, now: u64) -> Vec<Option<Vec<u8>>> {
     let keys = (0..2).flat_map(|db| [(db, &b"{w}stream0"[..]), (db, b"{w}stream1")]);
     keys.map(|(db, key)| {
         let mut record = shard.export(Db(db), &shard.key(key), now)?;
-        // When it was used is not part of it.
+        // Ignore the access metadata.
         record[1..4].fill(0);
         Some(record)
     })
     .collect()
 }
 
-impl Watched {
-    fn begin(session: &mut Session) -> Watched {
+impl Scan {
+    fn begin(session: &mut Session) -> Scan {
         session.with_shard_mut(|shard, now| {
             shard.snapshot_begin(partition(), now);
             let mut count = 0;
             for db in 0..DBS {
                 shard.scan(Db(db), shards::shard::Cursor::default(), 1000, now, &mut |_| count += 1);
             }
-            Watched { digests: digests(shard, now), count, clock_ms: now, streams: streams(shard, now), out: Vec::new() }
+            Scan { digests: digests(shard, now), count, clock_ms: now, streams: streams(shard, now), out: Vec::new() }
         })
     }
 
@@ -263,7 +261,7 @@ impl Watched {
         }
         tally.add(&SnapshotItem::SectionEnd { partition: partition().0, count, digest }).unwrap();
         assert_eq!(digests(&loaded, self.clock_ms), self.digests);
-        assert!(streams(&loaded, self.clock_ms) == self.streams, "other streams");
+        assert!(streams(&loaded, self.clock_ms) == self.streams, "the loaded streams differ");
         loaded.check();
     }
 }
@@ -272,12 +270,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
     #[test]
-    fn collections_leave_as_they_were(len in 200..1200usize, events in prop::collection::vec(event(), 50..400)) {
+    fn snapshot_captures_initial_state(len in 200..1200usize, events in prop::collection::vec(event(), 50..400)) {
         let mut session = Session::new();
         fill(&mut session, len);
         fill_streams(&mut session, len);
         session.with_shard_mut(|shard, _| shard.set_eviction(shards::Eviction::AllKeysRandom, shards::Lfu::default()));
-        let mut watched = Watched::begin(&mut session);
+        let mut scan = Scan::begin(&mut session);
         let end = Event::Step { records: 100, bytes: STEP_BYTES };
         let mut completed = 0;
         for event in events.iter().chain(std::iter::repeat_n(&end, 2000)) {
@@ -287,14 +285,14 @@ proptest! {
                 }
             });
             match event {
-                Event::Ask { request } => {
-                    session.ask(request);
+                Event::Send { request } => {
+                    session.send(request);
                 }
                 Event::Savepoint { requests, rolls_back } => {
                     let state = |shard: &Shard, now| (digests(shard, now), streams(shard, now));
-                    session.ask(&["SETRANGE", "{w}text", "5000", "x"]);
+                    session.send(&["SETRANGE", "{w}text", "5000", "x"]);
                     let before = session.with_shard(state);
-                    let savepoint = session.ask_after_savepoint(requests);
+                    let savepoint = session.send_after_savepoint(requests);
                     if *rolls_back {
                         session.with_shard_mut(|shard, now| savepoint.roll_back(shard, now));
                         prop_assert!(session.with_shard(state) == before, "the rollback changed the data");
@@ -302,8 +300,8 @@ proptest! {
                         session.with_shard_mut(|shard, _| savepoint.release(shard));
                     }
                 }
-                Event::Pass { ms } => {
-                    session.order(&format!("+{ms}"));
+                Event::AdvanceClock { ms } => {
+                    session.directive(&format!("+{ms}"));
                     session.with_shard_mut(|shard, now| shard.tick(now, 50));
                 }
                 Event::Evict => session.with_shard_mut(|shard, now| {
@@ -312,32 +310,32 @@ proptest! {
                     shard.set_memory_budget(None);
                 }),
                 Event::Step { records, bytes } => {
-                    match session.with_shard_mut(|shard, _| shard.snapshot_step(*records, *bytes, &mut watched.out)) {
+                    match session.with_shard_mut(|shard, _| shard.snapshot_step(*records, *bytes, &mut scan.out)) {
                         Step::More => continue,
                         Step::Restart => {}
                         Step::Done { count, digest } => {
-                            watched.check(count, digest);
+                            scan.check(count, digest);
                             completed += 1;
                             prop_assert_eq!(session.with_shard(|shard, _| shard.snapshot_bytes()), 0);
                         }
                     }
-                    watched = Watched::begin(&mut session);
+                    scan = Scan::begin(&mut session);
                     if completed > 2 {
                         break;
                     }
                 }
             }
         }
-        prop_assert!(completed > 0, "no walk came to its end");
+        prop_assert!(completed > 0, "no scan completed");
         session.with_shard_mut(|shard, _| shard.snapshot_abort());
         session.tick_until_idle();
         session.with_shard(|shard, _| shard.check());
     }
 }
 
-/// However long a collection is: a step gives no more than it is asked for, and no command makes more leave than what it changes.
+/// However large a collection is, a step stays within its budget and a write forces only the changed part to be serialized.
 #[test]
-fn no_step_and_no_command_pays_for_the_length() {
+fn work_is_independent_of_collection_size() {
     const LEN: usize = 6_000;
     for (kind, change) in [
         ("list", "LSET % # x"),
@@ -349,7 +347,7 @@ fn no_step_and_no_command_pays_for_the_length() {
         ("stream", "XACK % g0 @"),
         ("stream", "XADD % * f $"),
     ] {
-        for (ends, is_walked) in [("DEL %", false), ("DEL %", true), ("RENAME % %", true), ("SET % x", true), ("PEXPIRE % 1", true)] {
+        for (removal, is_scanning) in [("DEL %", false), ("DEL %", true), ("RENAME % %", true), ("SET % x", true), ("PEXPIRE % 1", true)] {
             let mut session = Session::new();
             if kind == "stream" {
                 fill_streams(&mut session, LEN)
@@ -357,36 +355,36 @@ fn no_step_and_no_command_pays_for_the_length() {
                 fill(&mut session, LEN)
             }
             let numbered = |line: &str, number| {
-                let mut words = request(line, 0, &[number]);
-                words.iter_mut().filter(|word| word.starts_with(b"{w}")).for_each(|word| {
+                let mut args = request(line, 0, &[number]);
+                args.iter_mut().filter(|word| word.starts_with(b"{w}")).for_each(|word| {
                     *word = [b"{w}", kind.as_bytes(), &word[word.len() - 1..]].concat();
                 });
-                words
+                args
             };
-            let mut watched = Watched::begin(&mut session);
+            let mut scan = Scan::begin(&mut session);
             let mut step = |session: &mut Session| {
-                let before = watched.out.len();
-                let step = session.with_shard_mut(|shard, _| shard.snapshot_step(STEP_RECORDS, STEP_BYTES, &mut watched.out));
-                // A node of a list leaves at once: 4 KiB of elements, each with a byte more in a record.
-                let most = STEP_BYTES + 3 * 5100;
-                assert!(watched.out.len() - before < most, "{} bytes in one step", watched.out.len() - before);
+                let before = scan.out.len();
+                let step = session.with_shard_mut(|shard, _| shard.snapshot_step(STEP_RECORDS, STEP_BYTES, &mut scan.out));
+                // A list node is serialized whole: 4 KiB of elements, each with one more byte in the record.
+                let limit = STEP_BYTES + 3 * 5100;
+                assert!(scan.out.len() - before < limit, "{} bytes in one step", scan.out.len() - before);
                 step
             };
-            if is_walked {
+            if is_scanning {
                 (0..12).for_each(|_| assert_eq!(step(&mut session), Step::More));
             }
-            let kept = |session: &Session| session.with_shard(|shard, _| shard.snapshot_bytes());
+            let buffered = |session: &Session| session.with_shard(|shard, _| shard.snapshot_bytes());
             for number in 0..100 {
-                let before = kept(&session);
-                session.ask(&numbered(change, 1000 + 45 * number));
-                let more = kept(&session) - before;
-                assert!(more < 2 * 5100, "{kind}: {change} made {more} bytes leave");
+                let before = buffered(&session);
+                session.send(&numbered(change, 1000 + 45 * number));
+                let growth = buffered(&session) - before;
+                assert!(growth < 2 * 5100, "{kind}: {change} serialized {growth} bytes");
             }
-            let before = kept(&session);
-            session.ask(&numbered(ends, 0));
-            session.order("+10");
+            let before = buffered(&session);
+            session.send(&numbered(removal, 0));
+            session.directive("+10");
             session.with_shard_mut(|shard, now| shard.tick(now, 100));
-            assert!(kept(&session) < before + 1000, "{kind}: {ends} made {} bytes leave", kept(&session) - before);
+            assert!(buffered(&session) < before + 1000, "{kind}: {removal} serialized {} bytes", buffered(&session) - before);
             let mut steps = 0;
             let (count, digest) = loop {
                 steps += 1;
@@ -395,49 +393,49 @@ fn no_step_and_no_command_pays_for_the_length() {
                 }
             };
             assert!(steps > LEN / STEP_RECORDS, "{steps} steps");
-            watched.check(count, digest);
+            scan.check(count, digest);
         }
     }
 }
 
-/// Whoever gives up leaves nothing behind.
+/// An aborted scan releases its memory.
 #[test]
-fn a_walk_that_ends_early_holds_nothing() {
+fn aborted_scan_releases_memory() {
     let mut session = Session::new();
     let empty = session.with_shard(|shard, _| shard.used_bytes());
     fill(&mut session, 2000);
     fill_streams(&mut session, 2000);
     for _ in 0..3 {
-        let mut watched = Watched::begin(&mut session);
+        let mut scan = Scan::begin(&mut session);
         for _ in 0..20 {
-            let step = session.with_shard_mut(|shard, _| shard.snapshot_step(STEP_RECORDS, STEP_BYTES, &mut watched.out));
+            let step = session.with_shard_mut(|shard, _| shard.snapshot_step(STEP_RECORDS, STEP_BYTES, &mut scan.out));
             assert_eq!(step, Step::More);
         }
         for number in 0..400 {
             for line in ["LSET % # x", "SADD % $", "HSET % $ y", "HEXPIRE % 1000 FIELDS 1 $", "ZADD % 5 $", "XDEL % @", "XACK % g1 @"] {
-                session.ask(&request(line, number, &[600 + number]));
+                session.send(&request(line, number, &[600 + number]));
             }
         }
-        session.ask(&request("XGROUP DESTROY % g0", 0, &[]));
-        session.ask(&request("XTRIM % MAXLEN 900", 0, &[]));
+        session.send(&request("XGROUP DESTROY % g0", 0, &[]));
+        session.send(&request("XTRIM % MAXLEN 900", 0, &[]));
         session.with_shard_mut(|shard, _| shard.snapshot_abort());
         session.with_shard(|shard, _| shard.check());
     }
-    let mut watched = Watched::begin(&mut session);
+    let mut scan = Scan::begin(&mut session);
     for key in 0..2 {
         for keys in 0..5 {
-            assert_eq!(session.ask(&request("DEL %", 2 * keys + key, &[])), b":1\r\n");
+            assert_eq!(session.send(&request("DEL %", 2 * keys + key, &[])), b":1\r\n");
         }
     }
     session.tick_until_idle();
-    assert!(session.with_shard(|shard, _| shard.used_bytes()) > 100_000, "what is still to leave is there");
+    assert!(session.with_shard(|shard, _| shard.used_bytes()) > 100_000, "deleted data must be retained until it is serialized");
     let (count, digest) = loop {
-        let step = session.with_shard_mut(|shard, _| shard.snapshot_step(STEP_RECORDS, STEP_BYTES, &mut watched.out));
+        let step = session.with_shard_mut(|shard, _| shard.snapshot_step(STEP_RECORDS, STEP_BYTES, &mut scan.out));
         if let Step::Done { count, digest } = step {
             break (count, digest);
         }
     };
-    watched.check(count, digest);
+    scan.check(count, digest);
     session.tick_until_idle();
     let left = session.with_shard(|shard, _| shard.used_bytes());
     assert!(left <= empty + 100_000, "{left} bytes instead of {empty}");
