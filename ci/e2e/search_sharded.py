@@ -54,7 +54,8 @@ def check_shared_calls(first: Node, second: Node) -> None:
 
 
 def main() -> None:
-    with ShardedCluster(COREWHEEL, groups=2, nodes=1, flags=["--peer-election-ms", "10000", "--peer-suspect-ms", "30000", "--peer-dead-ms", "60000"]) as cluster:
+    flags = ["--peer-election-ms", "10000", "--peer-suspect-ms", "30000", "--peer-dead-ms", "60000"]
+    with ShardedCluster(COREWHEEL, groups=2, nodes=1, flags=flags) as cluster:
         first, second = (group.leader() for group in cluster.groups.values())
         second.call(*model.CREATE)
         assert first.call("FT._LIST") == second.call("FT._LIST") == [b"docs"]
