@@ -31,10 +31,10 @@ pub struct ArchiveOptions {
     pub kept_bytes: Option<String>,
 }
 
-/// Where a server's log is archived, and how often.
+/// The archive's source, destination and interval.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchiveConfig {
-    /// The server's directory.
+    /// The data directory.
     pub dir: PathBuf,
     /// The store's address.
     pub store: String,
@@ -45,10 +45,10 @@ pub struct ArchiveConfig {
 }
 
 impl ArchiveOptions {
-    /// What is wanted of a server with this directory; `None` if no store is named.
+    /// Builds the configuration for the data directory `dir`; `None` without `--archive`.
     ///
     /// # Errors
-    /// If there is nothing to archive, or a flag stands alone.
+    /// If there is no data directory, or another archive flag is given without `--archive`.
     pub fn into_config(self, dir: Option<PathBuf>) -> Result<Option<ArchiveConfig>, ConfigError> {
         let ArchiveOptions { store, every_s, kept_bytes } = self;
         let Some(store) = store else {
@@ -96,37 +96,37 @@ pub struct ArchiveStats {
 }
 
 impl Archive {
-    /// From now on compaction leaves files for the archive.
+    /// Enables archiving: compaction now retains WAL files for the archive.
     pub fn begin(&self) {
         self.on.store(true, Ordering::Release);
     }
 
-    /// Whether it does.
+    /// Whether archiving is enabled.
     pub fn is_on(&self) -> bool {
         self.on.load(Ordering::Acquire)
     }
 
-    /// A round came to its end: how far the archive reaches, or why it did not get further.
+    /// Records the result of a run: the timestamp up to which the archive is complete, or the error.
     pub fn note_round(&self, round: Result<u64, String>) {
         let count = if round.is_ok() { &self.rounds } else { &self.failures };
         count.fetch_add(1, Ordering::Relaxed);
         if let Ok(until_ms) = round {
             self.until_ms.fetch_max(until_ms, Ordering::Relaxed);
         }
-        *self.failure.lock().expect("nobody panics with it") = round.err();
+        *self.failure.lock().expect("the lock is not poisoned") = round.err();
     }
 
-    /// So many bytes wait.
+    /// Records the size of the files waiting to be archived.
     pub fn note_kept(&self, bytes: u64) {
         self.kept_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// What waited was given up.
+    /// Records that unarchived files were deleted.
     pub fn note_gap(&self) {
         self.gaps.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// All of it; `None` where nothing is archived.
+    /// The current status; `None` if archiving is disabled.
     pub fn stats(&self) -> Option<ArchiveStats> {
         let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
         self.is_on().then(|| ArchiveStats {
@@ -135,7 +135,7 @@ impl Archive {
             rounds: read(&self.rounds),
             failures: read(&self.failures),
             gaps: read(&self.gaps),
-            failure: self.failure.lock().expect("nobody panics with it").clone(),
+            failure: self.failure.lock().expect("the lock is not poisoned").clone(),
         })
     }
 }
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn an_archive_needs_a_log_and_its_flags_need_an_archive() {
+    fn archive_flags_are_validated() {
         assert_eq!(config(None, None, None), Ok(None));
         assert!(config(None, Some("1gb"), Some("/d")).unwrap_err().contains("need --archive"));
         assert!(config(Some("/a"), None, None).unwrap_err().contains("--dir"));
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_that_fails_takes_nothing_back() {
+    fn failed_run_keeps_earlier_progress() {
         let archive = Archive::default();
         archive.note_round(Ok(5));
         assert_eq!(archive.stats(), None);

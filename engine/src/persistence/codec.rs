@@ -15,12 +15,12 @@ use std::fmt;
 use std::str::FromStr;
 
 /// Bytes that encryption adds to a payload: its tag.
-const SEAL_BYTES_MAX: usize = 16;
+const TAG_BYTES: usize = 16;
 
 /// Shorter payloads are not compressed, since the frame occupies one or two blocks either way.
 const COMPRESS_BYTES_MIN: usize = 512;
 
-/// Zstandard's own default is 3; 1 takes half its time for some percent more bytes.
+/// Level 1 takes half the time of Zstandard's default, 3, and its output is a few percent larger.
 const ZSTD_LEVEL: i32 = 1;
 
 /// The largest buffer kept for reuse.
@@ -94,7 +94,7 @@ impl Compressor {
             Compression::None => Compressor::None,
             Compression::Lz4 => Compressor::Lz4(CompressTable::default()),
             Compression::Zstd => {
-                let compressor = zstd::bulk::Compressor::new(ZSTD_LEVEL).expect("a level that Zstandard has; else memory is at its end");
+                let compressor = zstd::bulk::Compressor::new(ZSTD_LEVEL).expect("the level is valid, so only allocation can fail");
                 Compressor::Zstd(Box::new(compressor))
             }
         }
@@ -107,7 +107,7 @@ impl Compressor {
         )
     }
 
-    /// Compresses into the front of `out`; how many bytes, and what to call them. `None` if it did not come to anything.
+    /// Compresses into the start of `out`. Returns the length and the frame flag, or `None` if compression was skipped or failed.
     fn compress(&mut self, raw: &[u8], out: &mut Vec<u8>) -> Option<(usize, FrameFlags)> {
         if raw.len() < COMPRESS_BYTES_MIN {
             return None;
@@ -115,19 +115,19 @@ impl Compressor {
         match self {
             Compressor::None => None,
             Compressor::Lz4(table) => {
-                hold(out, get_maximum_output_size(raw.len()));
+                grow_to(out, get_maximum_output_size(raw.len()));
                 Some((compress_into_with_table(raw, out, table).ok()?, FrameFlags::LZ4))
             }
             Compressor::Zstd(compressor) => {
-                hold(out, zstd::zstd_safe::compress_bound(raw.len()));
+                grow_to(out, zstd::zstd_safe::compress_bound(raw.len()));
                 Some((compressor.compress_to_buffer(raw, &mut out[..]).ok()?, FrameFlags::ZSTD))
             }
         }
     }
 }
 
-/// Makes `buffer` at least so long. What is in it is of no interest.
-fn hold(buffer: &mut Vec<u8>, bytes: usize) {
+/// Grows `buffer` to at least `bytes`. Its contents are unspecified.
+fn grow_to(buffer: &mut Vec<u8>, bytes: usize) {
     if buffer.len() < bytes {
         buffer.resize(bytes, 0);
     }
@@ -135,7 +135,7 @@ fn hold(buffer: &mut Vec<u8>, bytes: usize) {
 
 /// Compresses and encrypts one file's frames.
 pub(crate) struct Encoder {
-    lock: Option<Cipher>,
+    cipher: Option<Cipher>,
     compressor: Compressor,
     align_bytes: u32,
     /// The lowest offset that may still be encrypted. Prevents nonce reuse.
@@ -144,20 +144,20 @@ pub(crate) struct Encoder {
 }
 
 impl Encoder {
-    /// For a new file with this header. `None` if the key it names is not there.
+    /// An encoder for a new file with this header. `None` if the header's key is not in `keys`.
     pub(crate) fn of(header: &SegmentHeader, keys: &Keyring) -> Option<Encoder> {
-        let lock = match header.key_number {
+        let cipher = match header.key_number {
             0 => None,
             _ => Some(Cipher::of(header, keys.of_file(header)?)),
         };
-        Some(Encoder { lock, compressor: Compressor::None, align_bytes: header.align_bytes, at_min: 0, stored: Vec::new() })
+        Some(Encoder { cipher, compressor: Compressor::None, align_bytes: header.align_bytes, at_min: 0, stored: Vec::new() })
     }
 
-    /// What is stored for `raw`, and says so in `spec`, which says everything else already. No longer than `raw` by more than
-    /// a tag's length. With no compression and no key this is `raw` itself.
+    /// Returns the bytes to store for `raw`, and sets the flags and key number in the otherwise complete `spec`. The result exceeds `raw`
+    /// by at most the tag length. Without compression and encryption it is `raw` itself.
     ///
     /// # Panics
-    /// If the file has a key and a frame there, or behind it, was sealed before: two payloads under one nonce would give both away.
+    /// If the file has a key and a frame at or after this offset was already encrypted: nonce reuse would expose both payloads.
     pub(crate) fn seal<'a>(&'a mut self, compression: Compression, spec: &mut FrameSpec, raw: &'a [u8]) -> &'a [u8] {
         if raw.is_empty() {
             return raw;
@@ -171,34 +171,34 @@ impl Encoder {
         let whole = frame_bytes(self.bytes_max(raw.len()), self.align_bytes);
         let compressed = self.compressor.compress(raw, &mut self.stored);
         let compressed = compressed.filter(|(bytes, _)| frame_bytes(self.bytes_max(*bytes), self.align_bytes) < whole);
-        let Encoder { lock, align_bytes, at_min, stored, .. } = self;
+        let Encoder { cipher, align_bytes, at_min, stored, .. } = self;
         if let Some((_, how)) = compressed {
             spec.flags = spec.flags.with(how);
         }
-        let Some(lock) = lock else {
+        let Some(cipher) = cipher else {
             return compressed.map_or(raw, |(bytes, _)| &stored[..bytes]);
         };
-        assert!(spec.at >= *at_min, "a place in a file was to be sealed twice");
+        assert!(spec.at >= *at_min, "a file offset must not be encrypted twice");
         let bytes = compressed.map_or(raw.len(), |(bytes, _)| bytes);
-        hold(stored, bytes + SEAL_BYTES_MAX);
+        grow_to(stored, bytes + TAG_BYTES);
         if compressed.is_none() {
             stored[..bytes].copy_from_slice(raw);
         }
-        (spec.flags, spec.key_number) = (spec.flags.with(FrameFlags::ENCRYPTED), lock.number);
-        *at_min = spec.at + frame_bytes(bytes + SEAL_BYTES_MAX, *align_bytes) as u64;
-        let vouched = spec.vouched((bytes + SEAL_BYTES_MAX) as u32);
-        let tag = lock.key.seal_in_place_separate_tag(lock.nonce(spec.at), Aad::from(vouched), &mut stored[..bytes]);
-        let tag = tag.expect("frames are shorter than 4 GiB, the cipher takes 64");
-        stored[bytes..bytes + SEAL_BYTES_MAX].copy_from_slice(tag.as_ref());
-        &stored[..bytes + SEAL_BYTES_MAX]
+        (spec.flags, spec.key_number) = (spec.flags.with(FrameFlags::ENCRYPTED), cipher.number);
+        *at_min = spec.at + frame_bytes(bytes + TAG_BYTES, *align_bytes) as u64;
+        let vouched = spec.vouched((bytes + TAG_BYTES) as u32);
+        let tag = cipher.key.seal_in_place_separate_tag(cipher.nonce(spec.at), Aad::from(vouched), &mut stored[..bytes]);
+        let tag = tag.expect("frames are under 4 GiB, and the cipher's limit is 64 GiB");
+        stored[bytes..bytes + TAG_BYTES].copy_from_slice(tag.as_ref());
+        &stored[..bytes + TAG_BYTES]
     }
 
-    /// The most that is stored for so many bytes.
+    /// The maximum stored size of a payload of `raw_bytes`.
     pub(crate) fn bytes_max(&self, raw_bytes: usize) -> usize {
-        if self.lock.is_some() { raw_bytes + SEAL_BYTES_MAX } else { raw_bytes }
+        if self.cipher.is_some() { raw_bytes + TAG_BYTES } else { raw_bytes }
     }
 
-    /// Bytes it holds.
+    /// The memory held by the buffer.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.stored.capacity()
     }
@@ -214,7 +214,7 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
-    /// The same where it makes no difference which.
+    /// Converts to a [`LogError`], for callers that treat a wrong key like corruption.
     pub(crate) fn into_error(self) -> LogError {
         match self {
             DecodeError::Damaged(error) => error,
@@ -225,49 +225,49 @@ impl DecodeError {
 
 /// Decrypts and decompresses one file's frames.
 pub struct Decoder {
-    lock: Option<Cipher>,
+    cipher: Option<Cipher>,
     zstd: Option<Box<zstd::bulk::Decompressor<'static>>>,
     opened: Vec<u8>,
     raw: Vec<u8>,
 }
 
 impl Decoder {
-    /// For a file with this header. `None` if the key it names is not there.
+    /// A decoder for a file with this header. `None` if the header's key is not in `keys`.
     pub fn of(header: &SegmentHeader, keys: &Keyring) -> Option<Decoder> {
-        let lock = match header.key_number {
+        let cipher = match header.key_number {
             0 => None,
             _ => Some(Cipher::of(header, keys.of_file(header)?)),
         };
-        Some(Decoder { lock, zstd: None, opened: Vec::new(), raw: Vec::new() })
+        Some(Decoder { cipher, zstd: None, opened: Vec::new(), raw: Vec::new() })
     }
 
-    /// The payload as it was before it was sealed.
+    /// Returns the original payload.
     ///
     /// # Errors
-    /// If this is not the key, or not the frame.
+    /// If the key is wrong or the frame is corrupt.
     pub fn open<'a>(&'a mut self, header: &FrameHeader, stored: &'a [u8]) -> Result<&'a [u8], DecodeError> {
         let damaged = |why: &'static str| Err(DecodeError::Damaged(LogError { place: header.at, why: why.into() }));
         if stored.is_empty() && header.flags.is_plain() {
             return Ok(stored);
         }
-        let Decoder { lock, zstd, opened, raw } = self;
+        let Decoder { cipher, zstd, opened, raw } = self;
         for buffer in [&mut *opened, &mut *raw] {
             if buffer.capacity() > BUFFER_BYTES_KEPT {
                 *buffer = Vec::new();
             }
         }
-        let compressed = match lock {
+        let compressed = match cipher {
             None if header.flags.have(FrameFlags::ENCRYPTED) => return damaged("encrypted frame in an unencrypted file"),
             None => stored,
             Some(_) if !header.flags.have(FrameFlags::ENCRYPTED) => return damaged("unencrypted frame in an encrypted file"),
-            Some(lock) if lock.number != header.key_number => return damaged("the frame and its file use different encryption keys"),
-            Some(lock) => {
-                hold(opened, stored.len());
+            Some(cipher) if cipher.number != header.key_number => return damaged("the frame and its file use different encryption keys"),
+            Some(cipher) => {
+                grow_to(opened, stored.len());
                 let opened = &mut opened[..stored.len()];
                 opened.copy_from_slice(stored);
-                match lock.key.open_in_place(lock.nonce(header.at), Aad::from(header.vouched()), opened) {
+                match cipher.key.open_in_place(cipher.nonce(header.at), Aad::from(header.vouched()), opened) {
                     Ok(opened) => &*opened,
-                    Err(_) => return Err(DecodeError::WrongKey(lock.number)),
+                    Err(_) => return Err(DecodeError::WrongKey(cipher.number)),
                 }
             }
         };
@@ -276,13 +276,13 @@ impl Decoder {
             if u64::from(header.raw_bytes) > LZ4_RATIO_MAX * compressed.len() as u64 {
                 return damaged("invalid uncompressed frame length");
             }
-            hold(raw, raw_bytes);
+            grow_to(raw, raw_bytes);
             let written = decompress_into(compressed, &mut raw[..raw_bytes]);
             written.ok().map(|bytes| &raw[..bytes])
         } else if header.flags.have(FrameFlags::ZSTD) {
-            let zstd = zstd.get_or_insert_with(|| Box::new(zstd::bulk::Decompressor::new().expect("memory is not at its end")));
+            let zstd = zstd.get_or_insert_with(|| Box::new(zstd::bulk::Decompressor::new().expect("allocating a decompressor succeeds")));
             raw.clear();
-            // Not touched before something is written there, however long a frame says it was.
+            // Reserved but not initialized, so a bogus length in the header touches no memory.
             if raw.try_reserve_exact(raw_bytes).is_err() {
                 return damaged("not enough memory to decompress the frame");
             }
@@ -301,4 +301,4 @@ impl Decoder {
 mod tests;
 
 /// The reserved space must match the tag length.
-const _: () = assert!(SEAL_BYTES_MAX == ring::aead::MAX_TAG_LEN);
+const _: () = assert!(TAG_BYTES == ring::aead::MAX_TAG_LEN);

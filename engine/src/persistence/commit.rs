@@ -2,7 +2,7 @@
 //!
 //! A command executes first and replies later. Whatever reveals its effect (a reply, a notification, a lock grant) is held back until
 //! [`CommitLog::committed`] reaches the command's LSN. Callers do not know what a commit takes: for the local WAL it is an fsync
-//! and, after a cross-shard write, a durability barrier; a replicated log would wait for a quorum.
+//! and, after a cross-shard write, a durability barrier; a replicated log waits for a quorum.
 
 use shards::wal::Lsn;
 

@@ -13,7 +13,7 @@ pub fn encode(floor: u64) -> Vec<u8> {
     [&[FORMAT_VERSION], floor.to_string().as_bytes()].concat()
 }
 
-/// Puts the floor in this shard's system records in force on all cores.
+/// Applies the floor in this shard's system records to all cores.
 pub(crate) fn adopt(shard: &Shard) {
     shard.stores().counter_floor().store(read(shard.system_records()), SeqCst);
 }

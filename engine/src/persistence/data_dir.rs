@@ -1,8 +1,8 @@
-//! The directory a server keeps: which file is where.
+//! The layout of the data directory.
 //!
 //! `lock` · `node` · `following` · `unlogged` · `namespaces` · `log/g{generation}-c{core}-{seq}.log` · `log/g{generation}.open` · `snap/{id}/c{core}.snap` ·
-//! `snap/{id}/manifest`. What ends in `.tmp` is not finished and means nothing; what ends in `.kept` is log that is not needed any more and
-//! waits for the archive.
+//! `snap/{id}/manifest`. Files ending in `.tmp` are incomplete and ignored. Files ending in `.kept` are obsolete WAL files waiting to be
+//! archived.
 
 use shards::wal::{Generation, MANIFEST_NAME, StreamId, opening_name, segment_name, snapshot_file_name, snapshot_name};
 use std::fs::{self, File};
@@ -23,37 +23,37 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// The directory `--dir` names.
+    /// The directory given by `--dir`.
     pub fn new(root: impl Into<PathBuf>) -> DataDir {
         DataDir { root: root.into() }
     }
 
-    /// Itself.
+    /// The data directory itself.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// Where its own name is kept.
+    /// The parent directory.
     pub fn parent(&self) -> &Path {
         self.root.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
     }
 
-    /// Locked by the process that serves it.
+    /// The lock file, held by the running server.
     pub fn lock(&self) -> PathBuf {
         self.root.join("lock")
     }
 
-    /// Which node this is.
+    /// The file with the node ID.
     pub fn node(&self) -> PathBuf {
         self.root.join("node")
     }
 
-    /// Which server this one follows, if it does.
+    /// The file that names this server's primary, if it is a replica.
     pub fn following(&self) -> PathBuf {
         self.root.join("following")
     }
 
-    /// What was said of its namespaces.
+    /// The namespace definitions, as stored by earlier releases.
     pub fn namespaces(&self) -> PathBuf {
         self.root.join("namespaces")
     }
@@ -63,27 +63,27 @@ impl DataDir {
         self.root.join("unlogged")
     }
 
-    /// Every core's log, and the openings.
+    /// The directory of all WAL segments and generation manifests.
     pub fn log(&self) -> PathBuf {
         self.root.join("log")
     }
 
-    /// One file of a stream.
+    /// One WAL segment.
     pub fn segment(&self, stream: StreamId, seq: u64) -> PathBuf {
         self.log().join(segment_name(stream, seq))
     }
 
-    /// How a generation began.
+    /// A generation manifest.
     pub fn opening(&self, generation: Generation) -> PathBuf {
         self.log().join(opening_name(generation))
     }
 
-    /// The snapshots.
+    /// The directory of all snapshots.
     pub fn snapshots(&self) -> PathBuf {
         self.root.join("snap")
     }
 
-    /// One snapshot.
+    /// One snapshot's directory.
     pub fn snapshot(&self, id: u64) -> PathBuf {
         self.snapshots().join(snapshot_name(id))
     }
@@ -93,7 +93,7 @@ impl DataDir {
         self.snapshot(id).join(snapshot_file_name(core))
     }
 
-    /// What makes a snapshot one.
+    /// The manifest that commits a snapshot.
     pub fn manifest(&self, id: u64) -> PathBuf {
         self.snapshot(id).join(MANIFEST_NAME)
     }
@@ -115,10 +115,10 @@ pub fn create_private_dir(path: impl AsRef<Path>) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-/// Writes a small file, durably. A crash leaves all of it, or what was there before.
+/// Atomically and durably replaces a small file.
 ///
 /// # Errors
-/// Those of the disk.
+/// Any I/O error.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let aside = unfinished(path);
     let mut file = create_private(&aside)?;
@@ -129,12 +129,12 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// The same path with the ending of an unfinished file.
+/// `path` with the suffix of an incomplete file.
 pub fn unfinished(path: &Path) -> PathBuf {
     with_ending(path, UNFINISHED)
 }
 
-/// The same path with the ending of a file that waits for the archive.
+/// `path` with the suffix of a file retained for the archive.
 pub fn kept(path: &Path) -> PathBuf {
     with_ending(path, KEPT)
 }
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_knows_where_its_own_name_is() {
+    fn builds_parent_and_temporary_paths() {
         assert_eq!(DataDir::new("data").parent(), Path::new("."));
         assert_eq!(DataDir::new("/var/lib/data").parent(), Path::new("/var/lib"));
         assert_eq!(unfinished(&DataDir::new("/d").manifest(3)), Path::new("/d/snap/00000003/manifest.tmp"));

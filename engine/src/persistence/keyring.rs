@@ -20,10 +20,10 @@ const KEY_BYTES: usize = 32;
 pub struct Keyring(Arc<BTreeMap<u32, Zeroizing<[u8; KEY_BYTES]>>>);
 
 impl Keyring {
-    /// Reads lines of a number from 1 on and 64 hexadecimal digits. Ignores a byte-order mark, empty lines and `#` comments.
+    /// Parses lines of a positive key number and 64 hexadecimal digits. Ignores a byte-order mark, empty lines and `#` comments.
     ///
     /// # Errors
-    /// Says which line is wrong and how, never what stands in it.
+    /// Names the invalid line and the problem, but never the line's contents.
     pub fn parse(text: &str) -> Result<Keyring, String> {
         let mut keys = BTreeMap::new();
         for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
@@ -52,11 +52,10 @@ impl Keyring {
         Ok(Keyring(Arc::new(keys)))
     }
 
-    /// These instead of `before`, while the server runs.
+    /// Validates these keys as a replacement for `before` on a running server.
     ///
     /// # Errors
-    /// If a number now names another key, which would make what was written since unreadable, or if new files would go back to
-    /// an older one.
+    /// If a number now refers to a different key, which would make existing files unreadable, or if new files would revert to an older key.
     pub fn follow(self, before: &Keyring) -> Result<Keyring, String> {
         for (number, key) in self.0.iter() {
             if before.0.get(number).is_some_and(|known| known != key) {
@@ -69,25 +68,24 @@ impl Keyring {
         }
     }
 
-    /// The number of the key that new files are encrypted with; `None` if they are not.
+    /// The number of the key for new files; `None` if encryption is off.
     pub fn newest(&self) -> Option<u32> {
         self.0.last_key_value().map(|(number, _)| *number)
     }
 
-    /// The key of one file, derived with HKDF-SHA256 (RFC 5869) from the key that its header names, the node's id as salt and
-    /// everything the header says as context: what its name is made of, when it was made, and its nonce prefix. So no two files
-    /// have the same, not even those of two copies of one directory, and it opens nothing behind another header. `None` if the
-    /// key is not there.
+    /// Derives a file's key with HKDF-SHA256 (RFC 5869) from the master key named in its header. The salt is the node ID, and the context
+    /// is the header's identity: the parts of the file name, the creation time and the nonce prefix. No two files share a key, even in
+    /// copies of one directory, and a key is useless with another header. `None` if the master key is missing.
     pub(crate) fn of_file(&self, header: &SegmentHeader) -> Option<LessSafeKey> {
         let key = self.0.get(&header.key_number)?;
         let identity = header.identity();
         let context = [&identity[..]];
         let extracted = Salt::new(HKDF_SHA256, &header.node.0).extract(&key[..]);
-        let expanded = extracted.expand(&context, &AES_256_GCM).expect("a key is far shorter than what HKDF can give");
+        let expanded = extracted.expand(&context, &AES_256_GCM).expect("the key length is within HKDF's output limit");
         Some(LessSafeKey::new(UnboundKey::from(expanded)))
     }
 
-    /// The numbers there are, for people: `no key was given`, `the keys given are 1 and 2`.
+    /// Lists the key numbers for messages: `no key was given`, `the keys given are 1 and 2`.
     pub fn said(&self) -> String {
         let numbers: Vec<String> = self.0.keys().map(u32::to_string).collect();
         match &numbers[..] {
@@ -125,7 +123,7 @@ mod tests {
     const B: &str = "F00102030405060708090A0B0C0D0E0F101112131415161718191A1B1C1D1E1F";
 
     #[test]
-    fn lines_are_read_and_the_highest_number_writes() {
+    fn parses_keys_and_uses_the_highest_number() {
         let keys = Keyring::parse(&format!("\u{feff}# made in spring\n\n7 {A} # current\r\n  3   {B}  \n")).unwrap();
         assert_eq!((keys.newest(), keys.said().as_str()), (Some(7), "the keys given are 3 and 7"));
         assert_eq!(keys.0[&7][..4], [0, 1, 2, 3]);
@@ -134,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_without_saying_what_stands_there() {
+    fn parse_errors_do_not_reveal_keys() {
         for (text, why) in [
             (String::new(), "no key found"),
             (format!("{A}\n"), "line 1: expected a key number"),
@@ -153,12 +151,12 @@ mod tests {
     }
 
     #[test]
-    fn a_number_names_one_key_for_ever() {
+    fn a_key_number_cannot_be_reassigned() {
         let before = Keyring::parse(&format!("1 {A}")).unwrap();
         let more = Keyring::parse(&format!("1 {A}\n2 {B}")).unwrap();
         let later = Keyring::parse(&format!("2 {B}")).unwrap();
         assert_eq!(more.clone().follow(&before).unwrap().newest(), Some(2));
-        assert_eq!(later.follow(&more).unwrap().newest(), Some(2), "the old one may go");
+        assert_eq!(later.follow(&more).unwrap().newest(), Some(2), "the old key may be removed");
         assert_eq!(before.clone().follow(&Keyring::default()).unwrap().newest(), Some(1));
         let other = Keyring::parse(&format!("1 {B}\n2 {B}")).unwrap();
         assert!(other.follow(&before).unwrap_err().starts_with("key 1 has changed"));

@@ -14,25 +14,25 @@ pub enum Scanner {
 /// Allows one scan of a shard at a time.
 #[derive(Debug, Default)]
 pub struct ScanLock {
-    inside: Option<Scanner>,
+    holder: Option<Scanner>,
     waiting: Option<Scanner>,
 }
 
 impl ScanLock {
-    /// Whether `who` may walk the next partition now; if not, it is the next to be let in, and asks again.
+    /// Tries to lock for the next partition. On failure, `who` is next in line and must retry.
     pub fn enter(&mut self, who: Scanner) -> bool {
-        let is_free = self.inside.is_none() && self.waiting.is_none_or(|waiting| waiting == who);
+        let is_free = self.holder.is_none() && self.waiting.is_none_or(|waiting| waiting == who);
         if is_free {
-            (self.inside, self.waiting) = (Some(who), None);
-        } else if self.inside != Some(who) {
+            (self.holder, self.waiting) = (Some(who), None);
+        } else if self.holder != Some(who) {
             self.waiting.get_or_insert(who);
         }
         is_free
     }
 
-    /// `who` has walked its partition, or does not want to any more.
+    /// Releases the lock, or stops waiting for it.
     pub fn leave(&mut self, who: Scanner) {
-        self.inside = self.inside.filter(|inside| *inside != who);
+        self.holder = self.holder.filter(|holder| *holder != who);
         self.waiting = self.waiting.filter(|waiting| *waiting != who);
     }
 }
@@ -42,18 +42,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_walkers_take_turns_and_one_that_gives_up_is_in_nobodys_way() {
-        let mut turnstile = ScanLock::default();
-        assert!(turnstile.enter(Scanner::Snapshot));
-        assert!(!turnstile.enter(Scanner::Replica));
-        turnstile.leave(Scanner::Snapshot);
-        assert!(!turnstile.enter(Scanner::Snapshot), "the other one is next");
-        assert!(turnstile.enter(Scanner::Replica));
-        turnstile.leave(Scanner::Replica);
-        assert!(turnstile.enter(Scanner::Snapshot));
-        assert!(!turnstile.enter(Scanner::Replica));
-        turnstile.leave(Scanner::Replica);
-        turnstile.leave(Scanner::Snapshot);
-        assert!(turnstile.enter(Scanner::Snapshot), "nobody waits any more");
+    fn scanners_alternate_and_a_cancelled_waiter_does_not_block() {
+        let mut lock = ScanLock::default();
+        assert!(lock.enter(Scanner::Snapshot));
+        assert!(!lock.enter(Scanner::Replica));
+        lock.leave(Scanner::Snapshot);
+        assert!(!lock.enter(Scanner::Snapshot), "the waiting scanner is next");
+        assert!(lock.enter(Scanner::Replica));
+        lock.leave(Scanner::Replica);
+        assert!(lock.enter(Scanner::Snapshot));
+        assert!(!lock.enter(Scanner::Replica));
+        lock.leave(Scanner::Replica);
+        lock.leave(Scanner::Snapshot);
+        assert!(lock.enter(Scanner::Snapshot), "no scanner is waiting");
     }
 }

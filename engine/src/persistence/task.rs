@@ -56,14 +56,14 @@ struct State {
 
 /// A running task.
 pub(crate) struct Task<T> {
-    desk: TaskContext,
+    ctx: TaskContext,
     future: Pin<Box<dyn Future<Output = T>>>,
     /// Routes file completions to this task.
     owner: FileOwner,
 }
 
 impl<T> Task<T> {
-    /// A task that has not begun, and whose file requests it makes.
+    /// Creates a task that has not started. `owner` tags its file requests.
     pub(crate) fn new<F: Future<Output = T> + 'static>(owner: FileOwner, steps: impl FnOnce(TaskContext) -> F) -> Task<T> {
         let state = State {
             requests: Vec::new(),
@@ -74,39 +74,39 @@ impl<T> Task<T> {
             now_ms: 0,
             read_only: false,
         };
-        let desk = TaskContext(Rc::new(RefCell::new(state)));
-        Task { future: Box::pin(steps(desk.clone())), desk, owner }
+        let ctx = TaskContext(Rc::new(RefCell::new(state)));
+        Task { future: Box::pin(steps(ctx.clone())), ctx, owner }
     }
 
-    /// The same with other numbers for its file requests, from this one on.
+    /// Numbers the task's file requests from `number` on.
     pub(crate) fn numbered_from(self, number: u64) -> Task<T> {
-        self.desk.0.borrow_mut().number_next = number;
+        self.ctx.0.borrow_mut().number_next = number;
         self
     }
 
-    /// What it waits for.
+    /// What the task is waiting for.
     pub(crate) fn rest(&self) -> Rest {
-        self.desk.0.borrow().rest
+        self.ctx.0.borrow().rest
     }
 
-    /// Its file request `number` ended.
+    /// Delivers the completion of file request `number`.
     pub(crate) fn take(&mut self, number: u64, outcome: Outcome) {
-        let mut state = self.desk.0.borrow_mut();
+        let mut state = self.ctx.0.borrow_mut();
         if let Some(slot) = state.answers.get_mut(&number) {
             *slot = Some(outcome);
         }
     }
 
-    /// Goes on until it has to wait, or for about two milliseconds. Its result when it has come to its end; it is not to be stepped
-    /// again then.
+    /// Runs the task until it has to wait, or for about two milliseconds. Returns its result once it has finished; it must not be stepped
+    /// again after that.
     pub(crate) fn step<K: Kernel>(&mut self, kernel: &mut K, executor: &mut Executor, now_ms: u64) -> Option<T> {
-        self.desk.0.borrow_mut().now_ms = now_ms;
+        self.ctx.0.borrow_mut().now_ms = now_ms;
         let started_ns = kernel.stamp_ns();
         loop {
-            self.desk.0.borrow_mut().rest = Rest::Files;
+            self.ctx.0.borrow_mut().rest = Rest::Files;
             let polled = self.future.as_mut().poll(&mut Context::from_waker(Waker::noop()));
             let (requests, act) = {
-                let mut state = self.desk.0.borrow_mut();
+                let mut state = self.ctx.0.borrow_mut();
                 (std::mem::take(&mut state.requests), state.act.take())
             };
             for (number, request) in requests {
@@ -118,7 +118,7 @@ impl<T> Task<T> {
             let act = act?;
             act(executor);
             if kernel.stamp_ns().saturating_sub(started_ns) >= BUDGET_NS {
-                self.desk.0.borrow_mut().rest = Rest::Turn;
+                self.ctx.0.borrow_mut().rest = Rest::Turn;
                 return None;
             }
         }
@@ -126,22 +126,22 @@ impl<T> Task<T> {
 }
 
 impl TaskContext {
-    /// The entry clock of this turn: milliseconds since 1970.
+    /// The entry clock of this iteration, in Unix milliseconds.
     pub(crate) fn now_ms(&self) -> u64 {
         self.0.borrow().now_ms
     }
 
-    /// Asks for something without waiting for it yet. Whoever drops the answer does not want to know.
+    /// Submits a request without waiting. Dropping the future discards the result.
     pub(crate) fn begin(&self, request: FileRequest) -> Answer {
         let mut state = self.0.borrow_mut();
         let number = state.number_next;
         state.number_next = number + 1;
         state.answers.insert(number, None);
         state.requests.push((number, request));
-        Answer { desk: self.clone(), number }
+        Answer { ctx: self.clone(), number }
     }
 
-    /// Asks for something and waits.
+    /// Submits a request and waits for its result.
     pub(crate) async fn ask(&self, request: FileRequest) -> Outcome {
         self.begin(request).await
     }
@@ -160,25 +160,24 @@ impl TaskContext {
         if self.is_read_only() { Ok(()) } else { self.ask(request).await.map(drop) }
     }
 
-    /// Opens a file to read from.
+    /// Opens a file for reading.
     pub(crate) async fn open(&self, path: &Path, direct: bool) -> Result<Open, FileFailure> {
         self.opened(FileRequest::OpenRead { path: path.to_owned(), direct }).await
     }
 
-    /// Makes a file to write to.
+    /// Creates a file for writing.
     pub(crate) async fn create(&self, path: &Path, bytes: u64) -> Result<Open, FileFailure> {
         self.opened(FileRequest::Create { path: path.to_owned(), bytes }).await
     }
 
     async fn opened(&self, request: FileRequest) -> Result<Open, FileFailure> {
         match self.ask(request).await? {
-            FileDone::Opened { file, traits } => Ok(Open { desk: self.clone(), file, traits }),
-            other => unreachable!("opening was answered with {other:?}"),
+            FileDone::Opened { file, traits } => Ok(Open { ctx: self.clone(), file, traits }),
+            other => unreachable!("unexpected open completion: {other:?}"),
         }
     }
 
-    /// Makes a small file durable under its name, whole or not at all, replacing what had that name. Zeros are added up to a multiple
-    /// of 4096 bytes.
+    /// Atomically and durably creates or replaces a small file. It is padded with zeros to a multiple of 4096 bytes.
     pub(crate) async fn write_file(&self, path: &Path, bytes: &[u8]) -> Result<(), FileFailure> {
         if self.is_read_only() {
             return Ok(());
@@ -194,12 +193,12 @@ impl TaskContext {
         self.sync_directory(path.parent().expect("a file is in a directory")).await
     }
 
-    /// Makes a directory, unless there is one.
+    /// Creates a directory unless it exists.
     pub(crate) async fn make_directory(&self, path: &Path) -> Result<(), FileFailure> {
         self.change(FileRequest::MakeDirectory { path: path.to_owned() }).await
     }
 
-    /// Makes the names in a directory durable.
+    /// Makes a directory's entries durable.
     pub(crate) async fn sync_directory(&self, path: &Path) -> Result<(), FileFailure> {
         self.change(FileRequest::SyncDirectory { path: path.to_owned() }).await
     }
@@ -209,43 +208,43 @@ impl TaskContext {
         self.change(FileRequest::Unlink { path: path.to_owned() }).await
     }
 
-    /// Lets go of a file of the log: deletes it, or leaves it for the archive under another name.
-    pub(crate) async fn let_go(&self, path: &Path, is_archived: bool) -> Result<(), FileFailure> {
+    /// Deletes an obsolete WAL file, or renames it for the archive.
+    pub(crate) async fn retire_wal_file(&self, path: &Path, is_archived: bool) -> Result<(), FileFailure> {
         if !is_archived {
             return self.unlink(path).await;
         }
         self.change(FileRequest::Rename { from: path.to_owned(), to: kept(path) }).await
     }
 
-    /// What is in a directory, by name.
+    /// Lists a directory, sorted by name.
     pub(crate) async fn list(&self, path: &Path) -> Result<Vec<Listed>, FileFailure> {
         match self.ask(FileRequest::List { path: path.to_owned() }).await {
             Ok(FileDone::Listed(listed)) => Ok(listed),
             // The task only pretended to create it.
             Err(failure) if self.is_read_only() && failure.cause.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
             Err(failure) => Err(failure),
-            Ok(other) => unreachable!("listing was answered with {other:?}"),
+            Ok(other) => unreachable!("unexpected list completion: {other:?}"),
         }
     }
 
-    /// Does something with this core's shard, within this task's part of a turn.
+    /// Runs a closure on this core's shard, within the task's time budget.
     pub(crate) async fn act<R: 'static>(&self, act: impl FnOnce(&mut Executor) -> R + 'static) -> R {
         let result = Rc::new(Cell::new(None));
-        let told = result.clone();
-        self.0.borrow_mut().act = Some(Box::new(move |executor| told.set(Some(act(executor)))));
+        let slot = result.clone();
+        self.0.borrow_mut().act = Some(Box::new(move |executor| slot.set(Some(act(executor)))));
         std::future::poll_fn(move |_| result.take().map_or(Poll::Pending, Poll::Ready)).await
     }
 
-    /// Lets the core do other things first.
+    /// Yields to the event loop.
     pub(crate) async fn turn(&self) {
         self.pause(Rest::Turn).await;
     }
 
-    /// Waits until other cores have said something.
-    pub(crate) async fn until<R>(&self, mut said: impl FnMut() -> Option<R>) -> R {
+    /// Polls shared state until `check` returns a value.
+    pub(crate) async fn until<R>(&self, mut check: impl FnMut() -> Option<R>) -> R {
         loop {
-            if let Some(said) = said() {
-                return said;
+            if let Some(check) = check() {
+                return check;
             }
             self.pause(Rest::Others).await;
         }
@@ -266,7 +265,7 @@ impl TaskContext {
 
 /// The future of a file request.
 pub(crate) struct Answer {
-    desk: TaskContext,
+    ctx: TaskContext,
     number: u64,
 }
 
@@ -274,28 +273,28 @@ impl Future for Answer {
     type Output = Outcome;
 
     fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Outcome> {
-        let mut state = self.desk.0.borrow_mut();
-        let slot = state.answers.get_mut(&self.number).expect("polled until it is ready, and dropped then");
+        let mut state = self.ctx.0.borrow_mut();
+        let slot = state.answers.get_mut(&self.number).expect("the slot exists until the future is dropped");
         slot.take().map_or(Poll::Pending, Poll::Ready)
     }
 }
 
 impl Drop for Answer {
     fn drop(&mut self) {
-        self.desk.0.borrow_mut().answers.remove(&self.number);
+        self.ctx.0.borrow_mut().answers.remove(&self.number);
     }
 }
 
 /// An open file of a task. Closed when it is dropped.
 pub(crate) struct Open {
-    desk: TaskContext,
+    ctx: TaskContext,
     pub(crate) file: FileId,
     pub(crate) traits: FileTraits,
 }
 
 impl Drop for Open {
     fn drop(&mut self) {
-        drop(self.desk.begin(FileRequest::Close { file: self.file }));
+        drop(self.ctx.begin(FileRequest::Close { file: self.file }));
     }
 }
 
@@ -307,14 +306,14 @@ mod tests {
     use netio::{Event, Options, SimNet, SimOptions, Wait};
     use std::sync::Arc;
 
-    /// Runs a task on a simulated disk until it has come to its end.
+    /// Runs a task to completion on a simulated disk.
     fn run<T, F: Future<Output = T> + 'static>(steps: impl FnOnce(TaskContext) -> F) -> (T, usize) {
         let net = SimNet::new(1, SimOptions::default());
         let now = net.now();
         let placement = SlotMap::new(1);
-        let board = Arc::new(SharedState::new(placement, now.wall, now.monotonic, || 1));
+        let shared = Arc::new(SharedState::new(placement, now.wall, now.monotonic, || 1));
         let mut kernel = net.kernel(Options::default());
-        let mut executor = Executor::new(CoreId(0), placement, &Arc::default(), &board, 1);
+        let mut executor = Executor::new(CoreId(0), placement, &Arc::default(), &shared, 1);
         let mut task = Task::new(FileOwner::Load, steps);
         let mut events = Vec::new();
         for turns in 1.. {
@@ -324,32 +323,32 @@ mod tests {
             if task.rest() == Rest::Files {
                 net.advance_to_next_event();
             }
-            kernel.turn(Wait::Poll, &mut events).expect("a simulated turn does not fail");
+            kernel.turn(Wait::Poll, &mut events).expect("simulated polling does not fail");
             for event in events.drain(..) {
-                let Event::File { token, outcome } = event else { panic!("only files are asked for") };
+                let Event::File { token, outcome } = event else { panic!("only file I/O is requested") };
                 let (owner, number) = FileOwner::of(token);
                 assert_eq!(owner, FileOwner::Load);
                 task.take(number, outcome);
             }
         }
-        unreachable!("it ends")
+        unreachable!("the loop is unbounded")
     }
 
     #[test]
-    fn steps_follow_each_other_and_what_is_asked_at_once_is_under_way_at_once() {
-        let (read, _) = run(|desk| async move {
-            let file = desk.create(Path::new("a"), 0).await.expect("a new file");
+    fn awaits_are_sequential_and_submitted_requests_are_concurrent() {
+        let (read, _) = run(|ctx| async move {
+            let file = ctx.create(Path::new("a"), 0).await.expect("a new file");
             let mut buffer = Aligned::with_capacity(1024);
             buffer.extend_from_slice(&[1; 512]);
             buffer.extend_from_slice(&[2; 512]);
-            desk.ask(FileRequest::Write { file: file.file, at: 0, buffer, sync: true }).await.expect("written");
+            ctx.ask(FileRequest::Write { file: file.file, at: 0, buffer, sync: true }).await.expect("written");
             let read = |at| {
                 let mut buffer = Aligned::with_capacity(512);
                 buffer.resize(512);
-                desk.begin(FileRequest::Read { file: file.file, at, buffer })
+                ctx.begin(FileRequest::Read { file: file.file, at, buffer })
             };
             let (first, second) = (read(0), read(512));
-            // The answers may come in any order, and are looked at in this one.
+            // The completions may arrive in any order.
             let mut bytes = Vec::new();
             for answer in [second, first] {
                 let Ok(FileDone::Read { buffer }) = answer.await else { panic!("read") };
@@ -361,36 +360,36 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_an_answer_and_files_close_by_themselves() {
-        let (failed, _) = run(|desk| async move {
+    fn failures_are_returned_and_files_close_on_drop() {
+        let (failed, _) = run(|ctx| async move {
             for _ in 0..500 {
-                drop(desk.create(Path::new("a"), 0).await.expect("a new file"));
-                desk.ask(FileRequest::Unlink { path: "a".into() }).await.expect("removed");
+                drop(ctx.create(Path::new("a"), 0).await.expect("a new file"));
+                ctx.ask(FileRequest::Unlink { path: "a".into() }).await.expect("removed");
             }
-            desk.open(Path::new("a"), false).await.map(|_| ()).map_err(|failure| failure.step)
+            ctx.open(Path::new("a"), false).await.map(|_| ()).map_err(|failure| failure.step)
         });
         assert_eq!(failed, Err("open"));
     }
 
     #[test]
-    fn the_shard_is_changed_between_steps_and_turns_can_be_let_pass() {
-        let ((keys, looks), turns) = run(|desk| async move {
+    fn task_can_access_the_shard_and_yield() {
+        let ((keys, polls), turns) = run(|ctx| async move {
             let put = |executor: &mut Executor| {
                 let shard = &mut executor.shard;
                 let key = shard.key(b"k");
                 shard.put(shards::Db(0), &key, shards::Kind::String, b"v", shards::shard::Expiry::Never, 1);
             };
-            desk.act(put).await;
-            desk.turn().await;
-            let mut looks = 0;
-            desk.until(|| {
-                looks += 1;
-                (looks == 5).then_some(())
+            ctx.act(put).await;
+            ctx.turn().await;
+            let mut polls = 0;
+            ctx.until(|| {
+                polls += 1;
+                (polls == 5).then_some(())
             })
             .await;
-            (desk.act(|executor| executor.shard.len(shards::Db(0))).await, looks)
+            (ctx.act(|executor| executor.shard.len(shards::Db(0))).await, polls)
         });
-        assert_eq!((keys, looks), (1, 5));
-        assert_eq!(turns, 6, "one to let pass, four looks in vain");
+        assert_eq!((keys, polls), (1, 5));
+        assert_eq!(turns, 6, "one yield and four unsuccessful polls");
     }
 }

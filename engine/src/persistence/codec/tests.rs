@@ -41,16 +41,16 @@ fn spec(at: u64, raw: &[u8]) -> FrameSpec {
     }
 }
 
-/// A whole frame at the beginning of a file's frames, sealed.
+/// A complete encoded frame, positioned as the first in its file.
 fn framed(header: &SegmentHeader, compression: Compression, raw: &[u8]) -> Vec<u8> {
-    let mut seal = Encoder::of(header, &keys()).expect("the key is there");
+    let mut seal = Encoder::of(header, &keys()).expect("the key exists");
     let mut spec = spec(SEGMENT_HEADER_BYTES as u64, raw);
     let stored = seal.seal(compression, &mut spec, raw);
-    assert!(stored.len() <= raw.len() + SEAL_BYTES_MAX);
+    assert!(stored.len() <= raw.len() + TAG_BYTES);
     [&frame_header(&spec, stored, header.seed())[..], stored].concat()
 }
 
-/// What a scan finds in these bytes, if it is a frame whose checksum holds.
+/// The frame that a scan finds in these bytes, if its checksum is valid.
 fn found(header: &SegmentHeader, bytes: &[u8]) -> Option<(FrameHeader, Vec<u8>)> {
     let mut frames = Vec::new();
     let mut scan = Scan::begin(header, header.seed(), Lsn(1));
@@ -59,13 +59,13 @@ fn found(header: &SegmentHeader, bytes: &[u8]) -> Option<(FrameHeader, Vec<u8>)>
     frames.pop()
 }
 
-/// Sets a frame's checksum to what it would be if its other bytes were meant.
-fn make_checksum_hold(header: &SegmentHeader, frame: &mut [u8]) {
+/// Recomputes a frame's checksum after tampering.
+fn fix_checksum(header: &SegmentHeader, frame: &mut [u8]) {
     let crc = crc32c::crc32c_append(header.seed(), &frame[8..]);
     frame[4..8].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// Something between noise and one byte over and over.
+/// Payloads that range from random to highly repetitive.
 fn payload() -> impl Strategy<Value = Vec<u8>> {
     (prop::collection::vec(any::<u8>(), 1..200), 1usize..400).prop_map(|(piece, times)| piece.repeat(times))
 }
@@ -76,10 +76,10 @@ fn compression() -> impl Strategy<Value = Compression> {
 
 proptest! {
     #[test]
-    fn what_was_sealed_is_opened_again(raws in prop::collection::vec((payload(), compression()), 1..5), key_number in 0u32..3) {
+    fn payloads_round_trip(raws in prop::collection::vec((payload(), compression()), 1..5), key_number in 0u32..3) {
         let header = file(key_number);
-        let mut seal = Encoder::of(&header, &keys()).expect("the key is there");
-        let mut unseal = Decoder::of(&header, &keys()).expect("the key is there");
+        let mut seal = Encoder::of(&header, &keys()).expect("the key exists");
+        let mut decoder = Decoder::of(&header, &keys()).expect("the key exists");
         let mut at = SEGMENT_HEADER_BYTES as u64;
         let mut bytes = Vec::new();
         for (lsn, (raw, compression)) in (1..).zip(&raws) {
@@ -92,13 +92,13 @@ proptest! {
         }
         let mut opened = Vec::new();
         Scan::begin(&header, header.seed(), Lsn(1))
-            .feed(&bytes, &mut |header, stored| opened.push(unseal.open(header, stored).expect("just sealed").to_vec()))
+            .feed(&bytes, &mut |header, stored| opened.push(decoder.open(header, stored).expect("just encoded").to_vec()))
             .expect("frames of this version");
         prop_assert_eq!(opened, raws.into_iter().map(|(raw, _)| raw).collect::<Vec<_>>());
     }
 
     #[test]
-    fn one_flip_is_refused_even_where_the_checksum_was_made_to_hold(
+    fn bit_flip_is_rejected_despite_a_valid_checksum(
         raw in payload(), compression in compression(), at in 8usize..1 << 20, bit in 0u32..8
     ) {
         let header = file(2);
@@ -106,17 +106,17 @@ proptest! {
         let at = at % frame.len();
         prop_assume!(at >= 8);
         frame[at] ^= 1 << bit;
-        prop_assert!(found(&header, &frame).is_none(), "the checksum sees it");
-        make_checksum_hold(&header, &mut frame);
-        // What is not even taken for a frame, or is one that says it lies elsewhere, comes to nothing; the rest does not open.
+        prop_assert!(found(&header, &frame).is_none(), "the checksum detects the flip");
+        fix_checksum(&header, &mut frame);
+        // The scan rejects a frame with a bad magic number or offset. Any other must fail to decode.
         if let Some((found, stored)) = found(&header, &frame) {
-            let mut unseal = Decoder::of(&header, &keys()).expect("the key is there");
-            prop_assert!(unseal.open(&found, &stored).is_err());
+            let mut decoder = Decoder::of(&header, &keys()).expect("the key exists");
+            prop_assert!(decoder.open(&found, &stored).is_err());
         }
     }
 
     #[test]
-    fn a_compressed_frame_that_lies_is_refused_and_breaks_nothing(
+    fn corrupt_compressed_frame_is_rejected_without_panic(
         raw in payload(), lz4: bool, at in FRAME_HEADER_BYTES..1 << 20, byte: u8, raw_bytes: u32
     ) {
         let header = file(0);
@@ -124,29 +124,29 @@ proptest! {
         let mut frame = framed(&header, compression, &[&raw[..], &[7; 4096]].concat());
         let at = FRAME_HEADER_BYTES + at % (frame.len() - FRAME_HEADER_BYTES);
         frame[at] = byte;
-        make_checksum_hold(&header, &mut frame);
-        let (mut found, stored) = found(&header, &frame).expect("the checksum holds");
-        let mut unseal = Decoder::of(&header, &keys()).expect("no key is needed");
-        if let Ok(opened) = unseal.open(&found, &stored) {
+        fix_checksum(&header, &mut frame);
+        let (mut found, stored) = found(&header, &frame).expect("the checksum is valid");
+        let mut decoder = Decoder::of(&header, &keys()).expect("no key is needed");
+        if let Ok(opened) = decoder.open(&found, &stored) {
             prop_assert_eq!(opened.len(), found.raw_bytes as usize);
         }
         prop_assume!(raw_bytes != found.raw_bytes);
         found.raw_bytes = raw_bytes;
-        prop_assert!(unseal.open(&found, &stored).is_err());
+        prop_assert!(decoder.open(&found, &stored).is_err());
     }
 }
 
 #[test]
-fn every_flip_of_one_frame_is_refused() {
+fn every_bit_flip_is_rejected() {
     let header = file(1);
     let whole = framed(&header, Compression::Zstd, &b"what nobody else may read ".repeat(60));
     for at in 8..whole.len() {
         for bit in 0..8 {
             let mut frame = whole.clone();
             frame[at] ^= 1 << bit;
-            make_checksum_hold(&header, &mut frame);
+            fix_checksum(&header, &mut frame);
             if let Some((found, stored)) = found(&header, &frame) {
-                let opened = Decoder::of(&header, &keys()).expect("the key is there").open(&found, &stored).map(<[u8]>::to_vec);
+                let opened = Decoder::of(&header, &keys()).expect("the key exists").open(&found, &stored).map(<[u8]>::to_vec);
                 assert!(opened.is_err(), "byte {at} bit {bit}");
             }
         }
@@ -154,7 +154,7 @@ fn every_flip_of_one_frame_is_refused() {
 }
 
 #[test]
-fn compression_happens_where_it_saves_room() {
+fn compresses_only_when_it_saves_space() {
     let long = b"SET key:000000000001 value ".repeat(200);
     let noise: Vec<u8> = (0u64..5000)
         .map(|n| {
@@ -166,7 +166,7 @@ fn compression_happens_where_it_saves_room() {
         (Compression::None, &long[..], FrameFlags::ENTRIES),
         (Compression::Lz4, &long, FrameFlags::ENTRIES.with(FrameFlags::LZ4)),
         (Compression::Zstd, &long, FrameFlags::ENTRIES.with(FrameFlags::ZSTD)),
-        // Two blocks would not become one, or one none.
+        // Too short for compression to save a block.
         (Compression::Zstd, &long[..511], FrameFlags::ENTRIES),
         (Compression::Lz4, &noise, FrameFlags::ENTRIES),
         (Compression::Zstd, &noise, FrameFlags::ENTRIES),
@@ -181,22 +181,22 @@ fn compression_happens_where_it_saves_room() {
 #[test]
 fn frames_of_one_file_under_one_key_have_different_nonces() {
     let header = file(1);
-    let lock = Cipher::of(&header, keys().of_file(&header).expect("the key is there"));
-    let nonces = [4096, 4608, 1 << 40].map(|at| *lock.nonce(at).as_ref());
+    let cipher = Cipher::of(&header, keys().of_file(&header).expect("the key exists"));
+    let nonces = [4096, 4608, 1 << 40].map(|at| *cipher.nonce(at).as_ref());
     assert_eq!(nonces[0], [4, 3, 2, 1, 0, 16, 0, 0, 0, 0, 0, 0]);
     assert!(nonces[0] != nonces[1] && nonces[1] != nonces[2]);
 }
 
 #[test]
-#[should_panic(expected = "sealed twice")]
-fn one_place_is_never_sealed_twice() {
-    let mut seal = Encoder::of(&file(1), &keys()).expect("the key is there");
+#[should_panic(expected = "encrypted twice")]
+fn an_offset_is_never_encrypted_twice() {
+    let mut seal = Encoder::of(&file(1), &keys()).expect("the key exists");
     seal.seal(Compression::None, &mut spec(8192, b"one"), b"one");
     seal.seal(Compression::None, &mut spec(8192, b"two"), b"two");
 }
 
 #[test]
-fn files_have_keys_of_their_own() {
+fn each_file_has_its_own_key() {
     let raw = b"the same in every file";
     let one = framed(&file(1), Compression::None, raw);
     for other in [
@@ -209,28 +209,28 @@ fn files_have_keys_of_their_own() {
     ] {
         assert_ne!(framed(&other, Compression::None, raw)[FRAME_HEADER_BYTES..], one[FRAME_HEADER_BYTES..]);
         let (found, stored) = found(&file(1), &one).expect("a frame");
-        assert!(Decoder::of(&other, &keys()).expect("the key is there").open(&found, &stored).is_err());
+        assert!(Decoder::of(&other, &keys()).expect("the key exists").open(&found, &stored).is_err());
     }
-    assert!(!one.windows(8).any(|bytes| raw.windows(8).any(|plain| plain == bytes)), "nothing of it is to be seen");
+    assert!(!one.windows(8).any(|bytes| raw.windows(8).any(|plain| plain == bytes)), "no plaintext is visible");
 }
 
 #[test]
-fn a_wrong_key_a_missing_key_and_damage_are_told_apart() {
+fn distinguishes_wrong_key_missing_key_and_corruption() {
     let header = file(1);
     let (found, stored) = found(&header, &framed(&header, Compression::Lz4, &[b'x'; 2000])).expect("a frame");
     let other = Keyring::parse(&format!("1 {}", "11".repeat(32))).expect("a key");
     assert_eq!(Decoder::of(&header, &other).expect("a key 1").open(&found, &stored), Err(DecodeError::WrongKey(1)));
     assert!(Decoder::of(&header, &Keyring::default()).is_none() && Encoder::of(&header, &Keyring::default()).is_none());
-    // A frame that is not encrypted in a file that is: somebody put it there.
+    // An unencrypted frame in an encrypted file indicates tampering.
     let plain = FrameHeader { flags: FrameFlags::ENTRIES, key_number: 0, ..found };
     for (file, frame) in [(file(1), plain), (file(0), found), (file(2), found)] {
-        let opened = Decoder::of(&file, &keys()).expect("the key is there").open(&frame, &stored).map(<[u8]>::to_vec);
+        let opened = Decoder::of(&file, &keys()).expect("the key exists").open(&frame, &stored).map(<[u8]>::to_vec);
         assert!(matches!(opened, Err(DecodeError::Damaged(_))), "{opened:?}");
     }
 }
 
 #[test]
-fn ways_to_compress_have_names() {
+fn compression_names_round_trip() {
     for (compression, name) in Compression::ALL {
         assert_eq!((name.parse(), compression.to_string().as_str()), (Ok(compression), name));
     }

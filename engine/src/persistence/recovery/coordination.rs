@@ -24,16 +24,16 @@ pub struct RecoveryState {
     entries_done: AtomicU64,
     keys: AtomicU64,
     log_bytes: AtomicU64,
-    meeting: Mutex<Coordination>,
+    coordination: Mutex<Coordination>,
 }
 
 /// The results that the cores exchange.
 #[derive(Default)]
 struct Coordination {
-    home: Option<Arc<Inventory>>,
+    inventory: Option<Arc<Inventory>>,
     /// By attempt: one for each snapshot that is tried.
-    rounds: Vec<Round>,
-    birth: Option<NodeIdentity>,
+    attempts: Vec<Attempt>,
+    identity: Option<NodeIdentity>,
     ready: HashSet<CoreId>,
     refusal: Option<RecoveryError>,
     report: ReplayReport,
@@ -41,14 +41,14 @@ struct Coordination {
 
 /// One attempt, with one snapshot or with none.
 #[derive(Default)]
-struct Round {
-    surveyed: Vec<ScanResult>,
+struct Attempt {
+    scans: Vec<ScanResult>,
     /// Cores that have scanned their WALs.
-    surveys_done: u16,
+    scans_done: u16,
     decision: Option<Arc<Decision>>,
     /// Cores that have finished loading the snapshot, successfully or not.
     placed: u16,
-    spoiled: Option<RecoveryError>,
+    snapshot_error: Option<RecoveryError>,
     /// Cores that have finished replay, and the newest timestamp they saw.
     applied: u16,
     clock_ms: u64,
@@ -79,9 +79,9 @@ impl Decision {
         self.dropped.iter().any(|marker| marker.0.generation > stream.generation && *marker == repair_marker(marker.0.generation))
     }
 
-    /// Whether an entry does not count: its command is not whole, or its namespace goes on from what is gone. What empties a
-    /// namespace counts all the same.
-    pub(crate) fn leaves_out(&self, stream: StreamId, lsn: Lsn, entry: &Entry<'_>) -> bool {
+    /// Whether replay skips an entry: its cross-shard write is incomplete, or its namespace lacks a base snapshot. Entries that flush a
+    /// namespace still apply.
+    pub(crate) fn skips(&self, stream: StreamId, lsn: Lsn, entry: &Entry<'_>) -> bool {
         entry.part.is_some_and(|part| self.dropped.contains(&(stream, part.origin, part.number)))
             || (entry.partition != PARTITION_ALL && self.gaps.iter().any(|(of, db, from)| (*of, *db) == (stream, entry.db) && lsn >= *from))
     }
@@ -97,21 +97,21 @@ impl RecoveryState {
             entries_done: AtomicU64::new(0),
             keys: AtomicU64::new(0),
             log_bytes: AtomicU64::new(0),
-            meeting: Mutex::default(),
+            coordination: Mutex::default(),
         }
     }
 
-    /// There is something to load. Every core says so before it begins.
+    /// Marks recovery as in progress. Every core calls this before it starts.
     pub(crate) fn begin(&self) {
         self.served.store(false, Ordering::Release);
     }
 
-    /// Whether clients are served: every core has its data, and its log.
+    /// Whether clients are served: every core has loaded its data and opened its WAL.
     pub fn is_over(&self) -> bool {
         self.served.load(Ordering::Acquire)
     }
 
-    /// Bytes of snapshot and log applied, and those there are. The second is zero until they are known.
+    /// The applied and total bytes of snapshot and WAL. The total is zero until it is known.
     pub fn progress(&self) -> (u64, u64) {
         (self.bytes_done.load(Ordering::Relaxed), self.bytes_total.load(Ordering::Relaxed))
     }
@@ -121,37 +121,37 @@ impl RecoveryState {
         self.entries_done.load(Ordering::Relaxed)
     }
 
-    /// Bytes of log that were applied.
+    /// The WAL bytes replayed.
     pub(crate) fn log_bytes(&self) -> u64 {
         self.log_bytes.load(Ordering::Relaxed)
     }
 
-    /// Keys that were there when recovery ended.
+    /// The number of keys at the end of recovery.
     pub fn keys(&self) -> u64 {
         self.keys.load(Ordering::Relaxed)
     }
 
-    /// Why the directory cannot be served, if it cannot.
+    /// The error that stopped recovery, if any.
     pub fn refusal(&self) -> Option<RecoveryError> {
-        self.meeting().refusal.clone()
+        self.coordination().refusal.clone()
     }
 
     /// The entries that did not replay as they were executed.
     pub fn report(&self) -> ReplayReport {
-        self.meeting().report.clone()
+        self.coordination().report.clone()
     }
 
     pub(crate) fn note_divergence(&self, stream: StreamId, lsn: Lsn, divergence: Divergence) {
-        self.meeting().report.add(stream, lsn, divergence);
+        self.coordination().report.add(stream, lsn, divergence);
     }
 
-    fn meeting(&self) -> MutexGuard<'_, Coordination> {
-        self.meeting.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+    fn coordination(&self) -> MutexGuard<'_, Coordination> {
+        self.coordination.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// Ends recovery on all cores. The first reason counts.
+    /// Aborts recovery on all cores. The first error is kept.
     pub(crate) fn refuse(&self, why: RecoveryError) {
-        self.meeting().refusal.get_or_insert(why);
+        self.coordination().refusal.get_or_insert(why);
     }
 
     pub(crate) fn note_progress(&self, bytes: u64, entries: u64) {
@@ -166,96 +166,96 @@ impl RecoveryState {
         self.bytes_total.store(base_bytes + log_bytes, Ordering::Relaxed);
     }
 
-    /// Whether it takes but a moment, as far as anybody knows: nothing was found that has to be read.
+    /// Whether recovery is expected to be brief: nothing to load has been found so far.
     pub(crate) fn is_short(&self) -> bool {
-        let meeting = self.meeting();
-        meeting.refusal.is_none() && meeting.home.as_ref().is_none_or(|home| home.is_new())
+        let coordination = self.coordination();
+        coordination.refusal.is_none() && coordination.inventory.as_ref().is_none_or(|inventory| inventory.is_new())
     }
 
-    pub(crate) fn tell_home(&self, home: Inventory) {
-        self.meeting().home = Some(Arc::new(home));
+    pub(crate) fn publish_inventory(&self, inventory: Inventory) {
+        self.coordination().inventory = Some(Arc::new(inventory));
     }
 
     /// What core 0 found in the directory.
-    pub(crate) fn home(&self) -> Option<Result<Arc<Inventory>, Refused>> {
-        let meeting = self.meeting();
-        said(&meeting, meeting.home.clone())
+    pub(crate) fn inventory(&self) -> Option<Result<Arc<Inventory>, Refused>> {
+        let coordination = self.coordination();
+        unless_aborted(&coordination, coordination.inventory.clone())
     }
 
-    /// One core has looked at its streams.
-    pub(crate) fn tell_surveyed(&self, attempt: usize, surveyed: Vec<ScanResult>) {
-        let mut meeting = self.meeting();
-        let round = meeting.round(attempt);
-        round.surveyed.extend(surveyed);
-        round.surveys_done += 1;
+    /// Publishes one core's WAL scan results.
+    pub(crate) fn publish_scans(&self, attempt: usize, scans: Vec<ScanResult>) {
+        let mut coordination = self.coordination();
+        let attempt_state = coordination.attempt_state(attempt);
+        attempt_state.scans.extend(scans);
+        attempt_state.scans_done += 1;
     }
 
-    /// All cores' streams, once all have looked; for the one core that decides.
-    pub(crate) fn take_surveyed(&self, attempt: usize, placement: SlotMap) -> Option<Result<Vec<ScanResult>, Refused>> {
-        let mut meeting = self.meeting();
-        let round = meeting.round(attempt);
-        let all = (round.surveys_done == placement.core_count()).then(|| std::mem::take(&mut round.surveyed));
-        said(&meeting, all)
+    /// Takes all scan results once every core has published its own. Only core 0 calls this.
+    pub(crate) fn take_scans(&self, attempt: usize, placement: SlotMap) -> Option<Result<Vec<ScanResult>, Refused>> {
+        let mut coordination = self.coordination();
+        let attempt_state = coordination.attempt_state(attempt);
+        let all = (attempt_state.scans_done == placement.core_count()).then(|| std::mem::take(&mut attempt_state.scans));
+        unless_aborted(&coordination, all)
     }
 
-    pub(crate) fn tell_decision(&self, attempt: usize, decision: Decision) {
-        self.meeting().round(attempt).decision = Some(Arc::new(decision));
+    pub(crate) fn publish_decision(&self, attempt: usize, decision: Decision) {
+        self.coordination().attempt_state(attempt).decision = Some(Arc::new(decision));
     }
 
     pub(crate) fn decision(&self, attempt: usize) -> Option<Result<Arc<Decision>, Refused>> {
-        let mut meeting = self.meeting();
-        let decision = meeting.round(attempt).decision.clone();
-        said(&meeting, decision)
+        let mut coordination = self.coordination();
+        let decision = coordination.attempt_state(attempt).decision.clone();
+        unless_aborted(&coordination, decision)
     }
 
-    /// One core has put its share of the snapshot in place, or found why it cannot be.
-    pub(crate) fn tell_placed(&self, attempt: usize, spoiled: Option<RecoveryError>) {
-        let mut meeting = self.meeting();
-        let round = meeting.round(attempt);
-        round.placed += 1;
-        round.spoiled = round.spoiled.take().or(spoiled);
+    /// Reports that one core has loaded its part of the snapshot, or why it could not.
+    pub(crate) fn report_loaded(&self, attempt: usize, snapshot_error: Option<RecoveryError>) {
+        let mut coordination = self.coordination();
+        let attempt_state = coordination.attempt_state(attempt);
+        attempt_state.placed += 1;
+        attempt_state.snapshot_error = attempt_state.snapshot_error.take().or(snapshot_error);
     }
 
-    /// Why the snapshot cannot be used, if it cannot, once all cores have tried.
+    /// Once all cores have tried to load the snapshot, the error that makes it unusable, if any.
     pub(crate) fn placed(&self, attempt: usize, placement: SlotMap) -> Option<Result<Option<RecoveryError>, Refused>> {
-        let mut meeting = self.meeting();
-        let round = meeting.round(attempt);
-        let spoiled = (round.placed == placement.core_count()).then(|| round.spoiled.clone());
-        said(&meeting, spoiled)
+        let mut coordination = self.coordination();
+        let attempt_state = coordination.attempt_state(attempt);
+        let snapshot_error = (attempt_state.placed == placement.core_count()).then(|| attempt_state.snapshot_error.clone());
+        unless_aborted(&coordination, snapshot_error)
     }
 
-    /// One core has applied its share of the log; `clock_ms` is the latest clock it met.
-    pub(crate) fn tell_applied(&self, attempt: usize, clock_ms: u64) {
-        let mut meeting = self.meeting();
-        let round = meeting.round(attempt);
-        round.applied += 1;
-        round.clock_ms = round.clock_ms.max(clock_ms);
+    /// Reports that one core has finished replay. `clock_ms` is the newest timestamp it saw.
+    pub(crate) fn report_replayed(&self, attempt: usize, clock_ms: u64) {
+        let mut coordination = self.coordination();
+        let attempt_state = coordination.attempt_state(attempt);
+        attempt_state.applied += 1;
+        attempt_state.clock_ms = attempt_state.clock_ms.max(clock_ms);
     }
 
-    /// The latest clock that any core met, once all have applied.
+    /// The newest timestamp that any core saw, once all have finished replay.
     pub(crate) fn applied(&self, attempt: usize, placement: SlotMap) -> Option<Result<u64, Refused>> {
-        let mut meeting = self.meeting();
-        let round = meeting.round(attempt);
-        let clock_ms = (round.applied == placement.core_count()).then_some(round.clock_ms);
-        said(&meeting, clock_ms)
+        let mut coordination = self.coordination();
+        let attempt_state = coordination.attempt_state(attempt);
+        let clock_ms = (attempt_state.applied == placement.core_count()).then_some(attempt_state.clock_ms);
+        unless_aborted(&coordination, clock_ms)
     }
 
-    /// The new generation has begun: it is durable that it has.
-    pub(crate) fn tell_birth(&self, birth: NodeIdentity) {
-        self.meeting().birth = Some(birth);
+    /// Publishes the new generation, whose manifest is durable.
+    pub(crate) fn publish_identity(&self, identity: NodeIdentity) {
+        self.coordination().identity = Some(identity);
     }
 
-    pub(crate) fn birth(&self) -> Option<Result<NodeIdentity, Refused>> {
-        let meeting = self.meeting();
-        said(&meeting, meeting.birth.clone())
+    pub(crate) fn identity(&self) -> Option<Result<NodeIdentity, Refused>> {
+        let coordination = self.coordination();
+        unless_aborted(&coordination, coordination.identity.clone())
     }
 
-    /// One core has its data, so many keys, and its log. With the last one, all serve.
-    pub(crate) fn tell_ready(&self, core: CoreId, keys: u64, placement: SlotMap) {
+    /// Reports that one core has loaded `keys` keys and opened its WAL. Serving starts when the last core reports.
+    pub(crate) fn report_ready(&self, core: CoreId, keys: u64, placement: SlotMap) {
         self.keys.fetch_add(keys, Ordering::Relaxed);
-        let mut meeting = self.meeting();
-        meeting.ready.insert(core);
-        if meeting.ready.len() == usize::from(placement.core_count()) {
+        let mut coordination = self.coordination();
+        coordination.ready.insert(core);
+        if coordination.ready.len() == usize::from(placement.core_count()) {
             self.served.store(true, Ordering::Release);
         }
     }
@@ -265,15 +265,15 @@ impl RecoveryState {
 #[derive(Debug)]
 pub(crate) struct Refused;
 
-fn said<T>(meeting: &Coordination, what: Option<T>) -> Option<Result<T, Refused>> {
-    if meeting.refusal.is_some() { Some(Err(Refused)) } else { what.map(Ok) }
+fn unless_aborted<T>(coordination: &Coordination, what: Option<T>) -> Option<Result<T, Refused>> {
+    if coordination.refusal.is_some() { Some(Err(Refused)) } else { what.map(Ok) }
 }
 
 impl Coordination {
-    fn round(&mut self, attempt: usize) -> &mut Round {
-        if self.rounds.len() <= attempt {
-            self.rounds.resize_with(attempt + 1, Round::default);
+    fn attempt_state(&mut self, attempt: usize) -> &mut Attempt {
+        if self.attempts.len() <= attempt {
+            self.attempts.resize_with(attempt + 1, Attempt::default);
         }
-        &mut self.rounds[attempt]
+        &mut self.attempts[attempt]
     }
 }

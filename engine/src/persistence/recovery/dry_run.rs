@@ -26,10 +26,10 @@ const SLICES_PER_SHARD_MAX: u64 = 8;
 pub(crate) const DB_COUNT: u16 = 1024;
 
 /// A task that recovers `directory` on one core, without locking it. It replaces the shard that it is stepped with.
-pub(crate) fn dry_run_task(board: Arc<SharedState>, directory: DataDir, keys: Keyring) -> Task<Result<ReplayReport, RecoveryError>> {
-    Task::new(FileOwner::Load, |desk| async move {
-        desk.set_read_only();
-        let start = Start { desk, me: CoreId(0), placement: SlotMap::new(1), board, directory, keys, chance: [0; 16], now_ms: 0 };
+pub(crate) fn dry_run_task(shared: Arc<SharedState>, directory: DataDir, keys: Keyring) -> Task<Result<ReplayReport, RecoveryError>> {
+    Task::new(FileOwner::Load, |ctx| async move {
+        ctx.set_read_only();
+        let start = Start { ctx, me: CoreId(0), placement: SlotMap::new(1), shared, directory, keys, random_id: [0; 16], now_ms: 0 };
         match start.dry_run().await {
             Ok(report) => Ok(report),
             Err(Failed::Here(error)) => Err(error),
@@ -40,25 +40,25 @@ pub(crate) fn dry_run_task(board: Arc<SharedState>, directory: DataDir, keys: Ke
 
 impl Start {
     async fn dry_run(&self) -> Result<ReplayReport, Failed> {
-        let home = Inventory::find(&self.desk, &self.directory, self.chance, self.now_ms, FeatureLevel::LATEST).await?;
-        let reader = Reader { desk: self.desk.clone(), directory: self.directory.clone(), node: home.node, keys: self.keys.clone() };
-        let shards = home.history.openings.values().map(|opening| opening.core_count).fold(1, u16::max);
-        let (mut attempt, mut spoiled) = (0, None);
+        let inventory = Inventory::find(&self.ctx, &self.directory, self.random_id, self.now_ms, FeatureLevel::LATEST).await?;
+        let reader = Reader { ctx: self.ctx.clone(), directory: self.directory.clone(), node: inventory.node, keys: self.keys.clone() };
+        let shards = inventory.history.openings.values().map(|opening| opening.core_count).fold(1, u16::max);
+        let (mut attempt, mut snapshot_error) = (0, None);
         'snapshots: loop {
-            let base = home.snapshots.get(attempt);
-            let decision = self.decide(attempt, &home, base, spoiled.take(), &reader).await?;
-            let (_, bytes) = self.board.loading.progress();
+            let base = inventory.snapshots.get(attempt);
+            let decision = self.decide(attempt, &inventory, base, snapshot_error.take(), &reader).await?;
+            let (_, bytes) = self.shared.loading.progress();
             let slices = bytes.div_ceil(SLICE_BYTES).clamp(1, u64::from(shards) * SLICES_PER_SHARD_MAX);
             let slices = SlotMap::new(slices.min(PARTITION_COUNT.into()) as u16);
             let state = super::RecoveryState::none();
             for slice in slices.cores() {
-                let config = ShardConfig { key_seed: KeySeed::new(self.board.key_seed), chance_seed: 0, db_count: DB_COUNT };
-                self.desk.act(|executor| executor.shard = Shard::new(config)).await;
+                let config = ShardConfig { key_seed: KeySeed::new(self.shared.key_seed), chance_seed: 0, db_count: DB_COUNT };
+                self.ctx.act(|executor| executor.shard = Shard::new(config)).await;
                 let scope = ReplayScope::new(slices.partitions_of(slice), base);
                 if let Some(manifest) = base {
                     match scope.place(&reader, manifest, &state).await {
                         Err(damage @ RecoveryError::Damaged(_)) => {
-                            (attempt, spoiled) = (attempt + 1, Some(damage));
+                            (attempt, snapshot_error) = (attempt + 1, Some(damage));
                             continue 'snapshots;
                         }
                         placed => placed?,
@@ -67,7 +67,7 @@ impl Start {
                 scope.apply(&reader, &decision, &state).await?;
                 // The records are the combined result of several files, so the error names the directory.
                 let root = self.directory.root();
-                let validated = self.desk.act(|executor| system::validate(executor.shard.system_records())).await;
+                let validated = self.ctx.act(|executor| system::validate(executor.shard.system_records())).await;
                 validated.map_err(|error| RecoveryError::damaged(root, root.to_owned(), 0, error.to_string()))?;
             }
             return Ok(state.report());

@@ -51,17 +51,17 @@ pub struct Loss {
 }
 
 impl RecoveryError {
-    /// A file of a directory that cannot be understood.
+    /// A corrupt or missing file.
     pub(crate) fn damaged(directory: &Path, file: PathBuf, at: u64, why: impl Into<String>) -> RecoveryError {
         RecoveryError::Damaged(Damage { file, at, why: why.into(), directory: directory.to_owned(), loss: None })
     }
 
-    /// Entries that were safe are not there.
+    /// Committed entries are missing.
     pub(crate) fn lost(directory: &Path, file: PathBuf, at: u64, why: impl Into<String>, loss: Loss) -> RecoveryError {
         RecoveryError::Damaged(Damage { file, at, why: why.into(), directory: directory.to_owned(), loss: Some(loss) })
     }
 
-    /// A lock that could not be had.
+    /// A failure to lock the directory.
     pub(crate) fn locking(directory: &Path, failure: FileFailure) -> RecoveryError {
         if failure.cause.kind() == io::ErrorKind::WouldBlock { RecoveryError::InUse(directory.to_owned()) } else { failure.into() }
     }
@@ -108,7 +108,7 @@ mod tests {
     use shards::wal::Generation;
 
     #[test]
-    fn what_would_be_lost_is_said_with_its_place() {
+    fn error_reports_offset_and_lost_entries() {
         let loss = Loss { stream: StreamId { generation: Generation(2), core: 1 }, from: Lsn(17), known: Lsn(41) };
         let refusal = RecoveryError::lost(Path::new("/data"), PathBuf::from("/data/log/x.log"), 8192, "the checksum does not hold", loss);
         let text = refusal.to_string();

@@ -36,32 +36,32 @@ pub(crate) struct Inventory {
 }
 
 impl Inventory {
-    /// Locks and reads the directory, makes what is missing, deletes what was never finished. `chance` becomes its name if it has none.
+    /// Locks and lists the directory, creates missing parts and deletes incomplete files. `random_id` is the node ID of a new directory.
     /// `level` is the lowest feature level at which the server may run.
     pub(crate) async fn find(
-        desk: &TaskContext,
+        ctx: &TaskContext,
         directory: &DataDir,
-        chance: [u8; 16],
+        random_id: [u8; 16],
         now_ms: u64,
         level: FeatureLevel,
     ) -> Result<Inventory, RecoveryError> {
-        desk.make_directory(directory.root()).await?;
-        sync_parent(desk, directory).await?;
-        desk.change(FileRequest::Lock { path: directory.lock() })
+        ctx.make_directory(directory.root()).await?;
+        sync_parent(ctx, directory).await?;
+        ctx.change(FileRequest::Lock { path: directory.lock() })
             .await
             .map_err(|failure| RecoveryError::locking(directory.root(), failure))?;
         for path in [directory.log(), directory.snapshots()] {
-            desk.make_directory(&path).await?;
+            ctx.make_directory(&path).await?;
         }
-        let log = list_finished(desk, &directory.log()).await?;
-        let snapshots = list_finished(desk, &directory.snapshots()).await?;
-        // What a process that was killed left in the page cache must not go once something was built on it.
+        let log = list_finished(ctx, &directory.log()).await?;
+        let snapshots = list_finished(ctx, &directory.snapshots()).await?;
+        // A killed process may have left directory entries unsynced. Make them durable before anything depends on them.
         for path in [directory.root().to_owned(), directory.log(), directory.snapshots()] {
-            desk.sync_directory(&path).await?;
+            ctx.sync_directory(&path).await?;
         }
         let is_new = log.is_empty() && snapshots.is_empty();
-        let (node, outdated_node) = find_node(desk, directory, chance, now_ms, is_new, level).await?;
-        let mut home = Inventory {
+        let (node, outdated_node) = find_node(ctx, directory, random_id, now_ms, is_new, level).await?;
+        let mut inventory = Inventory {
             node,
             outdated_node,
             generation: Generation(1),
@@ -73,45 +73,45 @@ impl Inventory {
         };
         for Listed { name, .. } in log {
             if let Some((stream, seq)) = segment_of(&name) {
-                home.history.streams.entry(stream).or_default().push(seq);
+                inventory.history.streams.entry(stream).or_default().push(seq);
             } else if let Some(generation) = opening_generation(&name) {
-                let opening = read_opening(desk, directory, node, generation).await?;
-                home.history.openings.insert(generation, opening);
+                let opening = read_opening(ctx, directory, node, generation).await?;
+                inventory.history.openings.insert(generation, opening);
             }
         }
-        home.history.streams.values_mut().for_each(|segments| segments.sort_unstable());
-        home.find_snapshots(desk, directory, snapshots).await?;
-        home.generation = home.history.generation_next(&home.snapshots);
-        Ok(home)
+        inventory.history.streams.values_mut().for_each(|segments| segments.sort_unstable());
+        inventory.find_snapshots(ctx, directory, snapshots).await?;
+        inventory.generation = inventory.history.generation_next(&inventory.snapshots);
+        Ok(inventory)
     }
 
     /// Rewrites the `node` file in the current format version. This must precede any other file of that version: an older release
     /// then refuses the whole directory, instead of falling back to an older snapshot or "repairing" the files that it cannot read.
-    pub(crate) async fn upgrade_format(&self, desk: &TaskContext, directory: &DataDir) -> Result<(), RecoveryError> {
+    pub(crate) async fn upgrade_format(&self, ctx: &TaskContext, directory: &DataDir) -> Result<(), RecoveryError> {
         if let Some(bytes) = &self.outdated_node {
-            desk.write_file(&directory.node(), bytes).await?;
+            ctx.write_file(&directory.node(), bytes).await?;
             tracing::info!("{} now has the current format version; older releases cannot open it", directory.root().display());
         }
         Ok(())
     }
 
-    /// Whether nobody has written anything there yet.
+    /// Whether the directory has no data yet.
     pub(crate) fn is_new(&self) -> bool {
         let History { streams, openings, .. } = &self.history;
         streams.is_empty() && openings.is_empty() && self.snapshots.is_empty() && self.unfinished.is_empty() && self.unusable.is_none()
     }
 
-    async fn find_snapshots(&mut self, desk: &TaskContext, directory: &DataDir, listed: Vec<Listed>) -> Result<(), RecoveryError> {
+    async fn find_snapshots(&mut self, ctx: &TaskContext, directory: &DataDir, listed: Vec<Listed>) -> Result<(), RecoveryError> {
         let mut ids: Vec<u64> = listed.iter().filter(|entry| entry.is_directory).filter_map(|entry| snapshot_id(&entry.name)).collect();
         ids.sort_unstable();
         for id in ids.into_iter().rev() {
             self.snapshot_next = self.snapshot_next.max(id + 1);
-            let files = desk.list(&directory.snapshot(id)).await?;
+            let files = ctx.list(&directory.snapshot(id)).await?;
             if !files.iter().any(|file| file.name == MANIFEST_NAME) {
                 self.unfinished.push(id);
                 continue;
             }
-            match read_manifest(desk, directory, self.node, id, &files).await {
+            match read_manifest(ctx, directory, self.node, id, &files).await {
                 Ok(manifest) => self.snapshots.push(manifest),
                 Err(refusal @ RecoveryError::Damaged(_)) => {
                     tracing::warn!("snapshot {id} cannot be used: {refusal}");
@@ -123,20 +123,20 @@ impl Inventory {
         Ok(())
     }
 
-    /// The streams that have to be read with the snapshot `base`, in the order in which they are applied. `spoiled` says why a
-    /// newer snapshot is not used, if one is not.
+    /// The WALs to read on top of the snapshot `base`, in replay order. `snapshot_error` is the reason why a newer snapshot was rejected,
+    /// if one was.
     pub(crate) fn needed(
         &self,
         directory: &DataDir,
         base: Option<&Manifest>,
-        spoiled: Option<RecoveryError>,
+        snapshot_error: Option<RecoveryError>,
     ) -> Result<Vec<RequiredStream>, RecoveryError> {
-        // Where a snapshot cannot be used, what it stood for is missed; whoever is told of a missing file would look in vain.
-        let robbed = |id: &u64| {
+        // If a snapshot is unusable, the WAL segments it replaced are missing too. Report the snapshot, which is the root cause.
+        let manifest_missing = |id: &u64| {
             let why = "the file is missing, and so are the WAL segments that the snapshot replaced";
             RecoveryError::damaged(directory.root(), directory.manifest(*id), 0, why)
         };
-        let cause = spoiled.or_else(|| self.unusable.clone()).or_else(|| self.unfinished.first().map(robbed));
+        let cause = snapshot_error.or_else(|| self.unusable.clone()).or_else(|| self.unfinished.first().map(manifest_missing));
         let missing = |needed: Result<RequiredStream, Missing>| match needed {
             Ok(RequiredStream { id, missing: Some(seq), from, decided, .. }) => {
                 Err(refuse_missing(directory, Missing::Segment { id, seq, all: false, from, decided }))
@@ -148,23 +148,23 @@ impl Inventory {
         needed.collect::<Result<_, _>>().map_err(|found| cause.unwrap_or(found))
     }
 
-    /// Shares of commands that earlier generations have decided to leave out.
+    /// The parts of cross-shard writes that earlier generations dropped.
     pub(crate) fn dropped(&self) -> impl Iterator<Item = (StreamId, u16, u64)> {
         self.history.openings.values().flat_map(|opening| &opening.plan.dropped).copied()
     }
 
-    /// Ends that earlier generations have decided, of streams that still have files.
+    /// The end LSNs that earlier generations fixed, for WALs that still have files.
     pub(crate) fn ends(&self) -> impl Iterator<Item = (StreamId, Lsn)> {
         self.history.streams.keys().filter_map(|id| Some((*id, self.history.decided(*id)?)))
     }
 
-    /// The latest clock that any opening tells of.
+    /// The newest timestamp in any generation manifest.
     pub(crate) fn clock_ms(&self) -> u64 {
         self.history.openings.values().map(|opening| opening.clock_ms).max().unwrap_or(0)
     }
 }
 
-/// Why a directory without a file that it had is not served.
+/// The recovery error for a missing file.
 pub(super) fn refuse_missing(directory: &DataDir, missing: Missing) -> RecoveryError {
     let (id, seq, from, decided) = match missing {
         Missing::Opening(generation) => {
@@ -182,61 +182,61 @@ pub(super) fn refuse_missing(directory: &DataDir, missing: Missing) -> RecoveryE
     }
 }
 
-/// Makes the directory's own name durable.
-async fn sync_parent(desk: &TaskContext, directory: &DataDir) -> Result<(), RecoveryError> {
-    match desk.sync_directory(directory.parent()).await {
-        // Whoever may not read the parent has not made the directory either.
+/// Makes the data directory's entry in its parent durable.
+async fn sync_parent(ctx: &TaskContext, directory: &DataDir) -> Result<(), RecoveryError> {
+    match ctx.sync_directory(directory.parent()).await {
+        // A process that cannot read the parent did not create the directory either.
         Err(failure) if failure.cause.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         other => Ok(other?),
     }
 }
 
-/// What a directory holds, after deleting what was never finished.
-async fn list_finished(desk: &TaskContext, path: &Path) -> Result<Vec<Listed>, RecoveryError> {
+/// Deletes a directory's incomplete files and lists the rest.
+async fn list_finished(ctx: &TaskContext, path: &Path) -> Result<Vec<Listed>, RecoveryError> {
     let (unfinished, finished): (Vec<Listed>, Vec<Listed>) =
-        desk.list(path).await?.into_iter().partition(|entry| !entry.is_directory && entry.name.ends_with(UNFINISHED));
+        ctx.list(path).await?.into_iter().partition(|entry| !entry.is_directory && entry.name.ends_with(UNFINISHED));
     for entry in unfinished {
-        desk.unlink(&path.join(entry.name)).await?;
+        ctx.unlink(&path.join(entry.name)).await?;
     }
     Ok(finished)
 }
 
-/// Deletes a snapshot that is none, or is to be none: its manifest is gone. What is not ours stays, and its directory with it.
-pub(crate) async fn delete_snapshot(desk: &TaskContext, directory: &DataDir, id: u64) -> Result<(), FileFailure> {
+/// Deletes a snapshot that has no manifest. Unknown files are left in place, along with their directory.
+pub(crate) async fn delete_snapshot(ctx: &TaskContext, directory: &DataDir, id: u64) -> Result<(), FileFailure> {
     let folder = directory.snapshot(id);
-    let files = desk.list(&folder).await?;
+    let files = ctx.list(&folder).await?;
     let is_ours = |name: &str| name.ends_with(UNFINISHED) || snapshot_file_core(name).is_some();
     for file in files.iter().filter(|file| is_ours(&file.name)) {
-        desk.unlink(&folder.join(&file.name)).await?;
+        ctx.unlink(&folder.join(&file.name)).await?;
     }
     if files.iter().all(|file| is_ours(&file.name)) {
-        desk.unlink(&folder).await?;
+        ctx.unlink(&folder).await?;
     }
     Ok(())
 }
 
 /// Reads or creates the `node` file. Also returns its new contents if it is outdated.
 async fn find_node(
-    desk: &TaskContext,
+    ctx: &TaskContext,
     directory: &DataDir,
-    chance: [u8; 16],
+    random_id: [u8; 16],
     now_ms: u64,
     is_new: bool,
     level: FeatureLevel,
 ) -> Result<(NodeId, Option<Vec<u8>>), RecoveryError> {
-    let there = list_finished(desk, directory.root()).await?;
-    if there.iter().any(|entry| directory.root().join(&entry.name) == directory.unlogged()) {
-        desk.unlink(&directory.unlogged()).await?;
+    let listed = list_finished(ctx, directory.root()).await?;
+    if listed.iter().any(|entry| directory.root().join(&entry.name) == directory.unlogged()) {
+        ctx.unlink(&directory.unlogged()).await?;
     }
-    if there.iter().any(|entry| entry.name == "node") {
-        return read_node(desk, directory, level).await;
+    if listed.iter().any(|entry| entry.name == "node") {
+        return read_node(ctx, directory, level).await;
     }
     if !is_new {
         return Err(RecoveryError::damaged(directory.root(), directory.node(), 0, "the file is missing, but the directory contains data"));
     }
     let header = SegmentHeader {
         kind: SegmentKind::Node,
-        node: NodeId(chance),
+        node: NodeId(random_id),
         stream: StreamId { generation: Generation(0), core: 0 },
         core_count: 0,
         partitions: 0..0,
@@ -247,13 +247,13 @@ async fn find_node(
         nonce_prefix: 0,
         room_bytes: 0,
     };
-    desk.write_file(&directory.node(), &header.to_bytes_at(level)).await?;
-    Ok((NodeId(chance), None))
+    ctx.write_file(&directory.node(), &header.to_bytes_at(level)).await?;
+    Ok((NodeId(random_id), None))
 }
 
-async fn read_node(desk: &TaskContext, directory: &DataDir, level: FeatureLevel) -> Result<(NodeId, Option<Vec<u8>>), RecoveryError> {
+async fn read_node(ctx: &TaskContext, directory: &DataDir, level: FeatureLevel) -> Result<(NodeId, Option<Vec<u8>>), RecoveryError> {
     let path = directory.node();
-    let bytes = read_front(desk, &path, SEGMENT_HEADER_BYTES).await?;
+    let bytes = read_front(ctx, &path, SEGMENT_HEADER_BYTES).await?;
     match SegmentHeader::read(&bytes) {
         Ok((header, _)) if header.kind == SegmentKind::Node => {
             let is_current = [level, FeatureLevel::LATEST].iter().any(|level| bytes[..] == header.to_bytes_at(*level));
@@ -265,13 +265,13 @@ async fn read_node(desk: &TaskContext, directory: &DataDir, level: FeatureLevel)
 }
 
 async fn read_opening(
-    desk: &TaskContext,
+    ctx: &TaskContext,
     directory: &DataDir,
     node: NodeId,
     generation: Generation,
 ) -> Result<GenerationManifest, RecoveryError> {
     let path = directory.opening(generation);
-    let bytes = read_whole(desk, &path).await?;
+    let bytes = read_whole(ctx, &path).await?;
     match GenerationManifest::read(&bytes) {
         Ok(opening) if opening.node != node => {
             Err(RecoveryError::damaged(directory.root(), path, 24, "it belongs to a different data directory"))
@@ -284,16 +284,10 @@ async fn read_opening(
     }
 }
 
-/// A manifest that holds, of a snapshot whose files are as long as it says.
-async fn read_manifest(
-    desk: &TaskContext,
-    directory: &DataDir,
-    node: NodeId,
-    id: u64,
-    files: &[Listed],
-) -> Result<Manifest, RecoveryError> {
+/// Reads and validates a snapshot manifest, and checks the sizes of the files that it lists.
+async fn read_manifest(ctx: &TaskContext, directory: &DataDir, node: NodeId, id: u64, files: &[Listed]) -> Result<Manifest, RecoveryError> {
     let path = directory.manifest(id);
-    let bytes = read_whole(desk, &path).await?;
+    let bytes = read_whole(ctx, &path).await?;
     let manifest = match Manifest::read(&bytes) {
         Ok(manifest) if manifest.node != node => {
             return Err(RecoveryError::damaged(directory.root(), path, 24, "it belongs to a different data directory"));

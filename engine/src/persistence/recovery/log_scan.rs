@@ -40,8 +40,8 @@ pub(crate) struct ScanResult {
 }
 
 impl ScanResult {
-    /// Whether any of these partitions is in it.
-    pub(crate) fn meets(&self, partitions: &Range<u16>) -> bool {
+    /// Whether the WAL covers any of these partitions.
+    pub(crate) fn overlaps(&self, partitions: &Range<u16>) -> bool {
         self.partitions.start < partitions.end && partitions.start < self.partitions.end
     }
 }
@@ -58,7 +58,7 @@ pub(crate) struct Torn {
 /// The context for reading WAL files.
 #[derive(Clone)]
 pub(crate) struct Reader {
-    pub(crate) desk: TaskContext,
+    pub(crate) ctx: TaskContext,
     pub(crate) directory: DataDir,
     pub(crate) node: NodeId,
     pub(crate) keys: Keyring,
@@ -74,14 +74,14 @@ pub(crate) struct Reading {
     /// The segment is in format 1, whose timestamps may be inaccurate.
     pub(crate) is_version_1: bool,
     /// The segment's decoder, until it is taken.
-    pub(crate) unseal: Option<Decoder>,
+    pub(crate) decoder: Option<Decoder>,
 }
 
 impl Reader {
     /// Opens a segment and reads its header.
     pub(crate) async fn open(&self, id: StreamId, seq: u64) -> Result<Reading, RecoveryError> {
         let path = self.directory.segment(id, seq);
-        let mut chunks = Chunks::open(&self.desk, &path, 0, false).await?;
+        let mut chunks = Chunks::open(&self.ctx, &path, 0, false).await?;
         let first = chunks.next().await?;
         let bytes = first.as_deref().unwrap_or_default();
         let refused = |at: u64, why: &str| Err(RecoveryError::damaged(self.directory.root(), path.clone(), at, why));
@@ -93,18 +93,18 @@ impl Reader {
             Ok((header, seed)) => {
                 let is_version_1 = SegmentHeader::is_version_1(bytes);
                 let rest = first.filter(|bytes| bytes.len() > SEGMENT_HEADER_BYTES).map(|bytes| (bytes, SEGMENT_HEADER_BYTES));
-                let Some(unseal) = Decoder::of(&header, &self.keys) else {
+                let Some(decoder) = Decoder::of(&header, &self.keys) else {
                     let why = format!("it is encrypted with key {}, and {}", header.key_number, self.keys.said());
                     return Err(RecoveryError::Key { file: path, why });
                 };
-                Ok(Reading { chunks, rest, header, seed, is_version_1, unseal: Some(unseal) })
+                Ok(Reading { chunks, rest, header, seed, is_version_1, decoder: Some(decoder) })
             }
             Err(error) => refused(error.place, &error.why),
         }
     }
 
-    /// Reads all of a stream that is needed.
-    pub(crate) async fn survey(&self, needed: &RequiredStream) -> Result<ScanResult, RecoveryError> {
+    /// Scans the required part of a WAL.
+    pub(crate) async fn scan_wal(&self, needed: &RequiredStream) -> Result<ScanResult, RecoveryError> {
         let segments = self.segments_from(needed).await?;
         let mut found = Found::of(needed);
         let mut scan: Option<Scan> = None;
@@ -124,13 +124,13 @@ impl Reader {
                     scan
                 }
             };
-            // Only now: until the next segment begins, frames of the one before may come.
-            found.unseal = reading.unseal.take();
+            // Switch decoders only now: starting a segment may still deliver frames of the previous one.
+            found.decoder = reading.decoder.take();
             while let Some((bytes, from)) = reading.next().await? {
-                // Reading is another core's data, so it happens in slices like everything else.
-                self.desk.turn().await;
+                // Yield after each chunk, so that the scan does not block the event loop.
+                self.ctx.turn().await;
                 scanned.feed(&bytes[from..], &mut |header, payload| found.take(header, payload)).map_err(refused)?;
-                reading.chunks.give_back(bytes);
+                reading.chunks.recycle(bytes);
                 if needed.decided.is_some_and(|end| scanned.end() >= end) {
                     break;
                 }
@@ -138,7 +138,7 @@ impl Reader {
             if let Some(error) = found.error.take() {
                 return Err(self.unopened(needed.id, *segment, &error));
             }
-            // What lies behind an end that was decided once means nothing any more.
+            // Anything after a fixed end is ignored.
             let is_over = needed.decided.is_some_and(|end| scanned.end() >= end);
             scan = Some(scanned);
             files.push(reading);
@@ -146,9 +146,9 @@ impl Reader {
                 break;
             }
         }
-        let mut scan = scan.expect("a stream that is needed has a segment");
+        let mut scan = scan.expect("a required WAL has a segment");
         scan.note_durable(needed.durable);
-        let last = *segments.last().expect("as many as there are scans");
+        let last = *segments.last().expect("a segment was scanned");
         let refused = |at: LogError| self.refused(needed.id, last, &at);
         let tail = scan.finish(&mut |header, payload| found.take(header, payload)).map_err(refused)?;
         if let Some(error) = found.error.take() {
@@ -183,22 +183,22 @@ impl Reader {
         })
     }
 
-    /// What a killed process left in the page cache is made durable before anything is built on it.
+    /// Syncs what a killed process left in the page cache, before anything depends on it.
     async fn sync(&self, files: &[Reading]) -> Result<(), RecoveryError> {
         for reading in files {
             let Open { file, .. } = *reading.chunks.file();
-            self.desk.ask(FileRequest::Sync { file }).await?;
+            self.ctx.ask(FileRequest::Sync { file }).await?;
         }
         Ok(())
     }
 
-    /// The segments from the one on that holds the first entry needed. Those before it are left alone: nobody needs them any more,
-    /// and an older snapshot may.
+    /// The segments from the one with the first required entry onward. Earlier ones are not read, but stay in place because an older
+    /// snapshot may need them.
     async fn segments_from(&self, needed: &RequiredStream) -> Result<Vec<u64>, RecoveryError> {
         let mut first = needed.segments.len() - 1;
         while first > 0 {
             let path = self.directory.segment(needed.id, needed.segments[first]);
-            let front = read_front(&self.desk, &path, 2 * SEGMENT_HEADER_BYTES).await?;
+            let front = read_front(&self.ctx, &path, 2 * SEGMENT_HEADER_BYTES).await?;
             if first_lsn_of(&front).is_some_and(|lsn| lsn <= needed.from) {
                 break;
             }
@@ -211,7 +211,7 @@ impl Reader {
         RecoveryError::damaged(self.directory.root(), self.directory.segment(id, seq), error.place, error.why.clone())
     }
 
-    /// A frame could not be opened or understood.
+    /// The recovery error for a frame that could not be decoded.
     pub(crate) fn unopened(&self, id: StreamId, seq: u64, error: &DecodeError) -> RecoveryError {
         match error {
             DecodeError::WrongKey(number) => {
@@ -229,7 +229,7 @@ impl Reader {
 }
 
 impl Reading {
-    /// The next bytes, and from where on they count.
+    /// The next chunk, and the offset of its first frame byte.
     pub(crate) async fn next(&mut self) -> Result<Option<(Aligned, usize)>, netio::FileFailure> {
         if let Some(rest) = self.rest.take() {
             return Ok(Some(rest));
@@ -238,12 +238,12 @@ impl Reading {
     }
 }
 
-/// What is wrong with the newest file of a stream that is shorter than it was made with.
+/// The error text for a WAL whose last segment is shorter than its preallocated size.
 pub fn cut_text(room_bytes: u64) -> String {
     format!("the last segment is shorter than its preallocated {room_bytes} bytes: it was truncated, or a later segment is missing")
 }
 
-/// What the first frame of a segment says of itself: a hint, because nothing is verified here. The scan that begins there is.
+/// The first LSN in a segment's first frame header. It is only a hint: the scan that starts there verifies it.
 fn first_lsn_of(front: &[u8]) -> Option<Lsn> {
     let header = front.get(SEGMENT_HEADER_BYTES..SEGMENT_HEADER_BYTES + FRAME_HEADER_BYTES)?;
     let lsn = u64::from_le_bytes(header[24..32].try_into().expect("eight bytes"));
@@ -259,20 +259,20 @@ struct Found {
     clock_ms: u64,
     bytes: u64,
     /// The current segment's decoder.
-    unseal: Option<Decoder>,
+    decoder: Option<Decoder>,
     error: Option<DecodeError>,
 }
 
 impl Found {
     fn of(needed: &RequiredStream) -> Found {
         let RequiredStream { id, decided, .. } = *needed;
-        Found { id, end: decided, parts: Vec::new(), clock_ms: 0, bytes: 0, unseal: None, error: None }
+        Found { id, end: decided, parts: Vec::new(), clock_ms: 0, bytes: 0, decoder: None, error: None }
     }
 
     fn take(&mut self, header: &FrameHeader, stored: &[u8]) {
         self.clock_ms = self.clock_ms.max(header.clock_ms);
         self.bytes += (FRAME_HEADER_BYTES + stored.len()) as u64;
-        let payload = match self.unseal.as_mut().expect("a segment is being read").open(header, stored) {
+        let payload = match self.decoder.as_mut().expect("a segment is being read").open(header, stored) {
             Ok(payload) => payload,
             Err(error) => {
                 self.error.get_or_insert(error);
@@ -290,7 +290,7 @@ impl Found {
                         && self.parts.last().is_none_or(|last| !last.is_of(&part))
                     {
                         let part = FoundPart::of(self.id, lsn, &part);
-                        // Where a stream ends that is decided, nothing is decided again.
+                        // If the WAL's end is already fixed, its cross-shard writes are not evaluated again.
                         if self.end.is_none() || part.is_gap() {
                             self.parts.push(part);
                         }

@@ -21,34 +21,34 @@ const FREE_BUDGET: usize = 8192;
 impl Start {
     pub(super) async fn prepare_member(&self, inventory: &Inventory) -> Result<Recovered, Failed> {
         if self.is_first() {
-            inventory.upgrade_format(&self.desk, &self.directory).await?;
-            self.board.snapshots.open(&[], inventory.snapshot_next);
+            inventory.upgrade_format(&self.ctx, &self.directory).await?;
+            self.shared.snapshots.open(&[], inventory.snapshot_next);
             self.restore_waiting_users().await;
-            self.board.replica_set.start();
+            self.shared.replica_set.start();
         }
-        Ok(Recovered { birth: NodeIdentity { node: inventory.node, generation: Generation(0), clock_ms: 0 }, changes_placed: 0 })
+        Ok(Recovered { identity: NodeIdentity { node: inventory.node, generation: Generation(0), clock_ms: 0 }, changes_placed: 0 })
     }
 
     /// Restored data may wait for its place in a cluster indefinitely, and is loaded only then. This reads its users, so that an
     /// operator can log in meanwhile. The full load meets any error again, and reports it.
     async fn restore_waiting_users(&self) {
-        let Some(folder) = self.board.replica_set.initial_snapshot().map(|dir| self.directory.root().join(dir)) else { return };
-        if !self.desk.act(|executor| executor.settings.joins_cluster()).await {
+        let Some(folder) = self.shared.replica_set.initial_snapshot().map(|dir| self.directory.root().join(dir)) else { return };
+        if !self.ctx.act(|executor| executor.settings.joins_cluster()).await {
             return;
         }
         let (partitions, progress) = (SYSTEM_PARTITION.0..SYSTEM_PARTITION.0 + 1, RecoveryState::none());
-        if load_snapshot(&self.desk, &self.directory, Some(&folder), partitions, &progress).await.is_ok() {
-            let shared = self.board.clone();
-            let _ = self.desk.act(move |executor| shared.follow_system_records(executor.shard.system_records(), &executor.settings)).await;
+        if load_snapshot(&self.ctx, &self.directory, Some(&folder), partitions, &progress).await.is_ok() {
+            let shared = self.shared.clone();
+            let _ = self.ctx.act(move |executor| shared.follow_system_records(executor.shard.system_records(), &executor.settings)).await;
         }
-        self.desk.act(clear_shard).await;
+        self.ctx.act(clear_shard).await;
     }
 
     /// Fails if the directory has a Raft log. A standalone server would ignore the writes in it.
     pub(super) async fn refuse_member_directory(&self) -> Result<(), RecoveryError> {
         let root = self.directory.root();
-        let has_folder = self.desk.list(root).await?.iter().any(|entry| entry.name == replication::LOG_DIR);
-        if !has_folder || !self.desk.list(&root.join(replication::LOG_DIR)).await?.iter().any(|file| file.name.ends_with(".log")) {
+        let has_folder = self.ctx.list(root).await?.iter().any(|entry| entry.name == replication::LOG_DIR);
+        if !has_folder || !self.ctx.list(&root.join(replication::LOG_DIR)).await?.iter().any(|file| file.name.ends_with(".log")) {
             return Ok(());
         }
         let advice = "for a standalone copy of its data, back it up and restore the backup";
@@ -78,7 +78,7 @@ pub(crate) async fn load_snapshot(
         progress.begin_progress(manifest.files.iter().map(|(_, bytes)| bytes).sum(), 0);
     }
     let keys = task.act(|executor| executor.settings.keys.clone()).await;
-    let reader = Reader { desk: task.clone(), directory: directory.clone(), node: manifest.node, keys };
+    let reader = Reader { ctx: task.clone(), directory: directory.clone(), node: manifest.node, keys };
     ReplayScope::new(partitions, None).place_from(&reader, folder, &manifest, progress).await?;
     Ok(Some(manifest))
 }

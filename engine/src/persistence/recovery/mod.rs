@@ -57,7 +57,7 @@ use std::sync::Arc;
 /// The identity under which a core writes after recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeIdentity {
-    /// Whose directory it is.
+    /// The data directory's node ID.
     pub node: NodeId,
     /// The new generation.
     pub generation: Generation,
@@ -67,64 +67,64 @@ pub struct NodeIdentity {
 
 /// The result of one core's recovery.
 struct Recovered {
-    birth: NodeIdentity,
+    identity: NodeIdentity,
     /// The shard's change counter after loading the snapshot.
     changes_placed: u64,
 }
 
-/// One core's recovery under way.
+/// One core's recovery in progress.
 pub(crate) struct Recovery {
     task: Task<Result<Recovered, Refused>>,
     /// Set once the task has finished and the WAL is being opened.
-    birth: Option<NodeIdentity>,
+    identity: Option<NodeIdentity>,
     /// This core's WAL is writable. Other cores may not be ready yet.
     is_ready: bool,
     /// When core 0 next logs progress.
-    line_next: MonotonicNs,
+    progress_log_at: MonotonicNs,
     started: MonotonicNs,
     /// Requests are delayed instead of getting `LOADING`.
-    makes_wait: bool,
+    delays_requests: bool,
     /// Whether this worker has adopted the stored users and namespaces.
     knows_users: bool,
 }
 
 /// The interval between progress log lines.
-const LINE_NS: u64 = 1_000_000_000;
+const PROGRESS_LOG_NS: u64 = 1_000_000_000;
 
-/// How long requests wait at most for a recovery that seemed to be short.
+/// The longest that requests are delayed for a recovery that is expected to be brief.
 const WAIT_NS_MAX: u64 = 1_000_000_000;
 
 /// The polling interval while waiting for other cores.
-const OTHERS_NS: u64 = 500_000;
+const POLL_NS: u64 = 500_000;
 
 /// The inputs of the recovery task.
 struct Start {
-    desk: TaskContext,
+    ctx: TaskContext,
     me: CoreId,
     placement: SlotMap,
-    board: Arc<SharedState>,
+    shared: Arc<SharedState>,
     directory: DataDir,
     keys: Keyring,
     /// Random bytes for the node ID of a new directory.
-    chance: [u8; 16],
+    random_id: [u8; 16],
     now_ms: u64,
 }
 
 impl Recovery {
-    /// Begins to recover `directory` on one core of those in `placement`. `chance` names the directory if it is new.
+    /// Starts recovering `directory` on core `me`. `random_id` is the node ID of a new directory.
     pub(crate) fn new(
         me: CoreId,
         placement: SlotMap,
-        board: Arc<SharedState>,
+        shared: Arc<SharedState>,
         directory: DataDir,
         keys: Keyring,
-        chance: [u8; 16],
+        random_id: [u8; 16],
         now: netio::Now,
     ) -> Recovery {
-        let task = Task::new(FileOwner::Load, |desk| {
-            let start = Start { desk, me, placement, board, directory, keys, chance, now_ms: now.wall.0 };
+        let task = Task::new(FileOwner::Load, |ctx| {
+            let start = Start { ctx, me, placement, shared, directory, keys, random_id, now_ms: now.wall.0 };
             async move {
-                let loading = start.board.clone();
+                let loading = start.shared.clone();
                 start.recover().await.map_err(|failed| match failed {
                     Failed::Here(refusal) => {
                         loading.loading.refuse(refusal);
@@ -136,11 +136,11 @@ impl Recovery {
         });
         Recovery {
             task,
-            birth: None,
+            identity: None,
             is_ready: false,
-            line_next: MonotonicNs(now.monotonic.0 + LINE_NS),
+            progress_log_at: MonotonicNs(now.monotonic.0 + PROGRESS_LOG_NS),
             started: now.monotonic,
-            makes_wait: true,
+            delays_requests: true,
             knows_users: false,
         }
     }
@@ -168,131 +168,131 @@ impl From<Refused> for Failed {
 
 impl Start {
     async fn recover(self) -> Result<Recovered, Failed> {
-        let loading = &self.board.loading;
+        let loading = &self.shared.loading;
         if self.is_first() {
-            let level = if self.board.replica_set.is_member() { FeatureLevel::OLDEST } else { FeatureLevel::LATEST };
-            let home = Inventory::find(&self.desk, &self.directory, self.chance, self.now_ms, level).await?;
-            if !self.board.replica_set.is_member() {
+            let level = if self.shared.replica_set.is_member() { FeatureLevel::OLDEST } else { FeatureLevel::LATEST };
+            let inventory = Inventory::find(&self.ctx, &self.directory, self.random_id, self.now_ms, level).await?;
+            if !self.shared.replica_set.is_member() {
                 self.refuse_member_directory().await?;
             }
-            loading.tell_home(home);
+            loading.publish_inventory(inventory);
         }
-        let home = self.desk.until(|| loading.home()).await?;
-        if self.board.replica_set.is_member() {
-            return self.prepare_member(&home).await;
+        let inventory = self.ctx.until(|| loading.inventory()).await?;
+        if self.shared.replica_set.is_member() {
+            return self.prepare_member(&inventory).await;
         }
-        let reader = Reader { desk: self.desk.clone(), directory: self.directory.clone(), node: home.node, keys: self.keys.clone() };
+        let reader = Reader { ctx: self.ctx.clone(), directory: self.directory.clone(), node: inventory.node, keys: self.keys.clone() };
         let mut attempt = 0;
-        let mut spoiled = None;
-        let (base, decision, share) = loop {
-            let base = home.snapshots.get(attempt);
-            let decision = self.decide(attempt, &home, base, spoiled.clone(), &reader).await?;
+        let mut snapshot_error = None;
+        let (base, decision, scope) = loop {
+            let base = inventory.snapshots.get(attempt);
+            let decision = self.decide(attempt, &inventory, base, snapshot_error.clone(), &reader).await?;
             self.restore_system_records_early(&reader, base, &decision).await?;
-            let share = ReplayScope::new(self.placement.partitions_of(self.me), base);
-            let Some(manifest) = base else { break (base, decision, share) };
-            let placed = share.place(&reader, manifest, loading).await;
+            let scope = ReplayScope::new(self.placement.partitions_of(self.me), base);
+            let Some(manifest) = base else { break (base, decision, scope) };
+            let placed = scope.place(&reader, manifest, loading).await;
             if let Err(other @ (RecoveryError::Machine(_) | RecoveryError::InUse(_) | RecoveryError::Key { .. })) = placed {
                 return Err(other.into());
             }
-            loading.tell_placed(attempt, placed.err());
-            spoiled = self.desk.until(|| loading.placed(attempt, self.placement)).await?;
-            let Some(why) = &spoiled else { break (base, decision, share) };
+            loading.report_loaded(attempt, placed.err());
+            snapshot_error = self.ctx.until(|| loading.placed(attempt, self.placement)).await?;
+            let Some(why) = &snapshot_error else { break (base, decision, scope) };
             if self.is_first() {
                 tracing::warn!("snapshot {} is unusable, falling back to the previous one: {why}", manifest.id);
             }
-            self.desk.act(clear_shard).await;
+            self.ctx.act(clear_shard).await;
             attempt += 1;
         };
-        let changes_placed = self.desk.act(|executor| executor.shard.changes()).await;
-        let clock_ms = share.apply(&reader, &decision, loading).await?;
+        let changes_placed = self.ctx.act(|executor| executor.shard.changes()).await;
+        let clock_ms = scope.apply(&reader, &decision, loading).await?;
         self.restore_system_records().await?;
-        loading.tell_applied(attempt, clock_ms);
-        let applied_ms = self.desk.until(|| loading.applied(attempt, self.placement)).await?;
+        loading.report_replayed(attempt, clock_ms);
+        let applied_ms = self.ctx.until(|| loading.applied(attempt, self.placement)).await?;
         if self.is_first() {
-            let surveyed_ms = decision.streams.iter().map(|stream| stream.clock_ms).max().unwrap_or(0);
+            let scanned_ms = decision.streams.iter().map(|stream| stream.clock_ms).max().unwrap_or(0);
             let base_ms = base.map_or(0, |base| base.clock_ms);
-            let clock_ms = applied_ms.max(surveyed_ms).max(base_ms).max(home.clock_ms());
-            // A killed process may have left a snapshot whose name no crash of the machine would leave: it counts among the kept now.
-            for kept in &home.snapshots[attempt..] {
-                self.desk.sync_directory(&self.directory.snapshot(kept.id)).await.map_err(RecoveryError::from)?;
+            let clock_ms = applied_ms.max(scanned_ms).max(base_ms).max(inventory.clock_ms());
+            // A killed process may have left a snapshot with unsynced directory entries. Sync them, because it now counts as retained.
+            for kept in &inventory.snapshots[attempt..] {
+                self.ctx.sync_directory(&self.directory.snapshot(kept.id)).await.map_err(RecoveryError::from)?;
             }
-            home.upgrade_format(&self.desk, &self.directory).await?;
-            self.open_generation(&home, &decision, clock_ms).await?;
+            inventory.upgrade_format(&self.ctx, &self.directory).await?;
+            self.open_generation(&inventory, &decision, clock_ms).await?;
             self.delete_namespace_file().await?;
-            for id in &home.unfinished {
-                delete_snapshot(&self.desk, &self.directory, *id).await.map_err(RecoveryError::from)?;
+            for id in &inventory.unfinished {
+                delete_snapshot(&self.ctx, &self.directory, *id).await.map_err(RecoveryError::from)?;
             }
-            // A newer one that could not be used is none.
-            self.board.snapshots.open(&home.snapshots[attempt..], home.snapshot_next);
-            loading.tell_birth(NodeIdentity { node: home.node, generation: home.generation, clock_ms });
+            // Newer snapshots that failed to load are not retained.
+            self.shared.snapshots.open(&inventory.snapshots[attempt..], inventory.snapshot_next);
+            loading.publish_identity(NodeIdentity { node: inventory.node, generation: inventory.generation, clock_ms });
         }
-        let birth = self.desk.until(|| loading.birth()).await?;
-        Ok(Recovered { birth, changes_placed })
+        let identity = self.ctx.until(|| loading.identity()).await?;
+        Ok(Recovered { identity, changes_placed })
     }
 
-    /// Whether this is the core that decides for all.
+    /// Whether this is core 0, which coordinates recovery.
     fn is_first(&self) -> bool {
         self.me == CoreId(0)
     }
 
-    /// Reads all that is needed, divided over the cores, and decides where it ends.
+    /// Scans the required WALs, divided among the cores, and decides where each ends.
     async fn decide(
         &self,
         attempt: usize,
-        home: &Inventory,
+        inventory: &Inventory,
         base: Option<&Manifest>,
-        spoiled: Option<RecoveryError>,
+        snapshot_error: Option<RecoveryError>,
         reader: &Reader,
     ) -> Result<Arc<Decision>, Failed> {
-        let loading = &self.board.loading;
-        let needed = home.needed(&self.directory, base, spoiled.clone())?;
+        let loading = &self.shared.loading;
+        let needed = inventory.needed(&self.directory, base, snapshot_error.clone())?;
         let mut mine = Vec::new();
         for stream in needed.iter().skip(usize::from(self.me.0)).step_by(usize::from(self.placement.core_count())) {
-            mine.push(reader.survey(stream).await?);
+            mine.push(reader.scan_wal(stream).await?);
         }
-        loading.tell_surveyed(attempt, mine);
+        loading.publish_scans(attempt, mine);
         if self.is_first() {
-            let surveyed = self.desk.until(|| loading.take_surveyed(attempt, self.placement)).await?;
-            if let Some(missing) = home.history.robbed(surveyed.iter().map(|stream| (stream.id, stream.end))) {
+            let scans = self.ctx.until(|| loading.take_scans(attempt, self.placement)).await?;
+            if let Some(missing) = inventory.history.robbed(scans.iter().map(|stream| (stream.id, stream.end))) {
                 return Err(refuse_missing(&self.directory, missing).into());
             }
-            if let Some(loss) = without_base(home, &needed, &surveyed) {
+            if let Some(loss) = without_base(inventory, &needed, &scans) {
                 let why = "the WAL depends on a snapshot that is missing or unreadable";
                 let lost = || RecoveryError::lost(self.directory.root(), self.directory.snapshots(), 0, why, loss);
-                return Err(spoiled.unwrap_or_else(lost).into());
+                return Err(snapshot_error.unwrap_or_else(lost).into());
             }
-            let decision = Decision::of(home, &needed, surveyed);
-            decision.tell(&self.directory);
+            let decision = Decision::of(inventory, &needed, scans);
+            decision.log_discarded(&self.directory);
             let readers =
-                |stream: &ScanResult| self.placement.cores().filter(|core| stream.meets(&self.placement.partitions_of(*core))).count();
+                |stream: &ScanResult| self.placement.cores().filter(|core| stream.overlaps(&self.placement.partitions_of(*core))).count();
             let log_bytes: u64 = decision.streams.iter().map(|stream| stream.bytes * readers(stream) as u64).sum();
             let base_bytes: u64 = base.iter().flat_map(|base| &base.files).map(|(_, bytes)| bytes).sum();
             loading.begin_progress(base_bytes, log_bytes);
-            loading.tell_decision(attempt, decision);
+            loading.publish_decision(attempt, decision);
         }
-        Ok(self.desk.until(|| loading.decision(attempt)).await?)
+        Ok(self.ctx.until(|| loading.decision(attempt)).await?)
     }
 
-    /// Writes down what was decided. From here on no later start decides it differently.
-    async fn open_generation(&self, home: &Inventory, decision: &Decision, clock_ms: u64) -> Result<(), RecoveryError> {
-        let mut ends: Vec<(StreamId, Lsn)> = home.ends().collect();
+    /// Persists the decision in a generation manifest, which binds all later starts.
+    async fn open_generation(&self, inventory: &Inventory, decision: &Decision, clock_ms: u64) -> Result<(), RecoveryError> {
+        let mut ends: Vec<(StreamId, Lsn)> = inventory.ends().collect();
         ends.extend(decision.streams.iter().filter(|stream| !stream.is_decided).map(|stream| (stream.id, decision.ends[&stream.id])));
         ends.sort_unstable();
         let mut dropped: Vec<(StreamId, u16, u64)> = decision.dropped.iter().copied().collect();
-        let report = self.board.loading.report();
+        let report = self.shared.loading.report();
         report.lines().for_each(|line| tracing::warn!("{line}"));
         dropped.extend(report.markers());
         dropped.sort_unstable();
         dropped.dedup();
         let opening = GenerationManifest {
-            node: home.node,
-            generation: home.generation,
+            node: inventory.node,
+            generation: inventory.generation,
             core_count: self.placement.core_count(),
             plan: Plan { ends, dropped },
             clock_ms,
             created_ms: self.now_ms,
         };
-        Ok(self.desk.write_file(&self.directory.opening(home.generation), &opening.to_bytes()).await?)
+        Ok(self.ctx.write_file(&self.directory.opening(inventory.generation), &opening.to_bytes()).await?)
     }
 }
 
@@ -305,32 +305,32 @@ fn clear_shard(Executor { shard, .. }: &mut Executor) {
     shard.clear_stores();
 }
 
-/// What would be lost because a stream goes on from a snapshot, was relied on, and the snapshot is not the one at hand.
-fn without_base(home: &Inventory, needed: &[RequiredStream], surveyed: &[ScanResult]) -> Option<Loss> {
-    surveyed.iter().find_map(|stream| {
+/// The entries that would be lost because a WAL that was relied on builds on a base snapshot other than the loaded one.
+fn without_base(inventory: &Inventory, needed: &[RequiredStream], scans: &[ScanResult]) -> Option<Loss> {
+    scans.iter().find_map(|stream| {
         let needed = needed.iter().find(|needed| needed.id == stream.id)?;
-        let gap = home.history.without_base(needed, stream.end, &stream.parts)?;
+        let gap = inventory.history.without_base(needed, stream.end, &stream.parts)?;
         Some(Loss { stream: stream.id, from: gap.lsn, known: Lsn(stream.end.0 - 1) })
     })
 }
 
 impl Decision {
-    fn of(home: &Inventory, needed: &[RequiredStream], mut surveyed: Vec<ScanResult>) -> Decision {
-        surveyed.sort_by_key(|stream| stream.id);
-        let open = || surveyed.iter().filter(|stream| !stream.is_decided);
+    fn of(inventory: &Inventory, needed: &[RequiredStream], mut scans: Vec<ScanResult>) -> Decision {
+        scans.sort_by_key(|stream| stream.id);
+        let open = || scans.iter().filter(|stream| !stream.is_decided);
         let starts: Vec<(StreamId, Lsn)> = needed.iter().map(|stream| (stream.id, stream.replay_from)).collect();
         let parts: Vec<_> = open().filter(|_| !planted(Bug::HalfTransactionKept)).flat_map(|stream| stream.parts.iter().cloned()).collect();
         let plan = Plan::since(&starts, open().map(|stream| (stream.id, stream.end)).collect(), &parts);
-        let mut ends: HashMap<StreamId, Lsn> = surveyed.iter().map(|stream| (stream.id, stream.end)).collect();
+        let mut ends: HashMap<StreamId, Lsn> = scans.iter().map(|stream| (stream.id, stream.end)).collect();
         ends.extend(plan.ends);
-        let dropped: HashSet<_> = home.dropped().chain(plan.dropped).collect();
-        let gaps = surveyed.iter().flat_map(|stream| &stream.parts).filter(|part| dropped.contains(&part.name()));
+        let dropped: HashSet<_> = inventory.dropped().chain(plan.dropped).collect();
+        let gaps = scans.iter().flat_map(|stream| &stream.parts).filter(|part| dropped.contains(&part.name()));
         let gaps = gaps.filter_map(|part| Some((part.stream, part.gap_db()?, part.lsn))).collect();
-        Decision { streams: surveyed, ends, dropped, gaps }
+        Decision { streams: scans, ends, dropped, gaps }
     }
 
-    /// Says what a crash took.
-    fn tell(&self, directory: &DataDir) {
+    /// Logs the entries that recovery discards.
+    fn log_discarded(&self, directory: &DataDir) {
         for stream in &self.streams {
             if let Some(Torn { seq, at, bytes }) = stream.torn {
                 let file = directory.segment(stream.id, seq);
@@ -376,16 +376,16 @@ pub(crate) enum RecoveryStep {
 impl Recovery {
     /// Loads the next slice of this core's data.
     pub(crate) fn step<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) -> RecoveryStep {
-        if self.birth.is_some() {
+        if self.identity.is_some() {
             return RecoveryStep::Pending;
         }
         match self.task.step(cx.kernel, cx.executor, cx.now.wall.0) {
-            Some(Ok(Recovered { birth, changes_placed })) => {
+            Some(Ok(Recovered { identity, changes_placed })) => {
                 let directory = DataDir::new(cx.executor.settings.dir.clone().expect("recovery needs a directory"));
                 let snapshotter =
-                    Snapshotter::new(directory, birth.clone(), cx.shared.loading.log_bytes(), changes_placed, cx.now.monotonic);
-                self.birth = Some(birth.clone());
-                RecoveryStep::Loaded(birth, Box::new(snapshotter))
+                    Snapshotter::new(directory, identity.clone(), cx.shared.loading.log_bytes(), changes_placed, cx.now.monotonic);
+                self.identity = Some(identity.clone());
+                RecoveryStep::Loaded(identity, Box::new(snapshotter))
             }
             Some(Err(Refused)) => RecoveryStep::Failed,
             None => RecoveryStep::Pending,
@@ -394,18 +394,18 @@ impl Recovery {
 
     /// Reports this core as ready once its WAL is open. Returns whether all cores are ready.
     pub(crate) fn poll_ready<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>, wal_is_open: bool) -> bool {
-        if self.birth.is_some() && !self.is_ready && wal_is_open {
+        if self.identity.is_some() && !self.is_ready && wal_is_open {
             self.is_ready = true;
             let shard = &cx.executor.shard;
             let keys = (0..shard.db_count()).map(|db| shard.len(Db(db)) as u64).sum();
-            cx.shared.loading.tell_ready(cx.id, keys, cx.placement);
+            cx.shared.loading.report_ready(cx.id, keys, cx.placement);
         }
         let is_over = cx.shared.loading.is_over();
-        if cx.id == CoreId(0) && (is_over || cx.now.monotonic >= self.line_next) {
-            self.line_next = MonotonicNs(cx.now.monotonic.0 + LINE_NS);
+        if cx.id == CoreId(0) && (is_over || cx.now.monotonic >= self.progress_log_at) {
+            self.progress_log_at = MonotonicNs(cx.now.monotonic.0 + PROGRESS_LOG_NS);
             self.log_progress(cx, is_over);
         }
-        self.makes_wait &= !is_over && cx.now.monotonic.since(self.started) < WAIT_NS_MAX && cx.shared.loading.is_short();
+        self.delays_requests &= !is_over && cx.now.monotonic.since(self.started) < WAIT_NS_MAX && cx.shared.loading.is_short();
         is_over
     }
 
@@ -421,10 +421,10 @@ impl Recovery {
 
     /// Whether recovery is expected to be so short that requests wait for it instead of getting `LOADING`.
     pub(crate) fn delays_requests(&self) -> bool {
-        self.makes_wait
+        self.delays_requests
     }
 
-    /// One line that says how far all cores are.
+    /// Logs the combined progress of all cores.
     fn log_progress<K: Kernel>(&self, cx: &mut WorkerContext<'_, K>, is_over: bool) {
         let loading = &cx.shared.loading;
         let (done, total) = loading.progress();
@@ -433,19 +433,19 @@ impl Recovery {
         if is_over {
             tracing::info!("serving: loaded {entries} entries ({}) in {seconds:.1} s", human_bytes(done));
         } else {
-            // While the log is surveyed, the total is not known.
+            // The total is unknown during the WAL scan.
             let percent = (done.min(total) * 100).checked_div(total).unwrap_or(0);
             tracing::info!("loading: {percent} % of {}, {entries} entries, {seconds:.0} s", human_bytes(total));
         }
     }
 
-    /// How long a turn may wait while recovery is under way, in nanoseconds.
+    /// How long the event loop may sleep during recovery, in nanoseconds.
     pub(crate) fn wait_ns(&self) -> u64 {
-        match (self.birth.is_some(), self.task.rest()) {
+        match (self.identity.is_some(), self.task.rest()) {
             (false, Rest::Turn) => 0,
-            (false, Rest::Files) if self.makes_wait => WAIT_NS_MAX,
+            (false, Rest::Files) if self.delays_requests => WAIT_NS_MAX,
             (false, Rest::Files) => u64::MAX,
-            (true, _) | (_, Rest::Others) => OTHERS_NS,
+            (true, _) | (_, Rest::Others) => POLL_NS,
         }
     }
 

@@ -53,15 +53,15 @@ pub enum Missing {
 }
 
 impl History {
-    /// The generation that comes next, if the newest snapshot is from no later one than `snapshots` say.
+    /// The next generation: one more than the highest in any WAL, generation manifest or snapshot.
     pub fn generation_next<'a>(&self, snapshots: impl IntoIterator<Item = &'a Manifest>) -> Generation {
         let all = self.openings.keys().copied().chain(self.streams.keys().map(|stream| stream.generation));
         let all = all.chain(snapshots.into_iter().map(generation_of));
         Generation(all.map(|generation| generation.0).max().unwrap_or(0) + 1)
     }
 
-    /// What has to be read with the snapshot `base` by a start that becomes generation `next`, in the order in which it is applied:
-    /// openings that are missing first, then each stream, or what is missing of it.
+    /// What a start as generation `next` must read on top of the snapshot `base`. Missing generation manifests come first, then each WAL,
+    /// or its missing segment, in replay order.
     pub fn needed(&self, base: Option<&Manifest>, next: Generation) -> Vec<Result<RequiredStream, Missing>> {
         let first = base.map_or(Generation(0), generation_of);
         let unopened = (first.0 + 1..next.0).map(Generation).filter(|generation| !self.openings.contains_key(generation));
@@ -73,7 +73,7 @@ impl History {
         unopened.map(|generation| Err(Missing::Opening(generation))).chain(streams).collect()
     }
 
-    /// `None` if there never was anything in the stream.
+    /// `None` if the WAL never had entries.
     fn needed_of(&self, base: Option<&Manifest>, id: StreamId, from: Lsn) -> Result<Option<RequiredStream>, Missing> {
         let decided = self.decided(id);
         let mut segments = self.streams.get(&id).cloned().unwrap_or_default();
@@ -95,8 +95,8 @@ impl History {
         Ok(Some(RequiredStream { id, segments, missing, from, replay_from, durable, decided }))
     }
 
-    /// The first entry of a stream that is not there, if a later generation has decided it. A repair may have moved an end to
-    /// before some damage, so the earliest counts.
+    /// A WAL's exclusive end LSN, if a later generation has fixed it. A repair may have moved the end back to before a corruption, so the
+    /// lowest one applies.
     pub fn decided(&self, id: StreamId) -> Option<Lsn> {
         let later = self.openings.range(Generation(id.generation.0 + 1)..);
         later.flat_map(|(_, opening)| &opening.plan.ends).filter(|(stream, _)| *stream == id).map(|(_, end)| *end).min()
@@ -107,18 +107,18 @@ impl History {
         self.openings.values().any(|opening| opening.plan.dropped.contains(&part.name()))
     }
 
-    /// Where a stream goes on from a snapshot that is not the one at hand, though somebody has built on what it had. `end` is the first
-    /// entry that is not there, `parts` are those that were found in the stream.
+    /// Finds the gap marker at which a WAL builds on a base snapshot other than the loaded one, if later state depends on it. `end` is the
+    /// WAL's exclusive end LSN, and `parts` are the parts found in it.
     pub fn without_base<'p>(&self, stream: &RequiredStream, end: Lsn, parts: &'p [FoundPart]) -> Option<&'p FoundPart> {
-        // What one namespace did and an earlier start has left out, nobody has built upon.
+        // Nothing depends on a namespace's writes that an earlier start has dropped.
         let counts = |part: &&FoundPart| part.is_gap() && !(part.gap_db().is_some() && self.has_dropped(part));
         let was_filled = |gap: &FoundPart| parts.iter().any(|part| part.fills_gap() && (gap.lsn..end).contains(&part.lsn));
         let mut gaps = parts.iter().filter(|part| (stream.replay_from..end).contains(&part.lsn)).filter(counts);
         gaps.find(|gap| stream.decided.is_some() || was_filled(gap))
     }
 
-    /// A stream of which every file is gone, though there was one: no core of a generation writes an entry before each has its first
-    /// file. `ends` are the streams that were read, each with the first entry that is not there.
+    /// Finds a WAL that has lost all its files. It must have had one, because no core writes an entry until every core of the generation
+    /// has its first segment. `ends` has the exclusive end LSN of each scanned WAL.
     pub fn robbed(&self, ends: impl IntoIterator<Item = (StreamId, Lsn)>) -> Option<Missing> {
         let written = ends.into_iter().filter(|(_, end)| *end > Lsn(1)).map(|(id, _)| id.generation).max()?;
         let cores = 0..self.openings.get(&written)?.core_count;
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_behind_a_gap_is_not_read_and_the_gap_is_named() {
+    fn missing_segment_is_reported_and_later_ones_are_skipped() {
         let history = history(1, &[], &[(stream(1, 0), &[0, 1, 3, 4])]);
         let needed = history.needed(None, Generation(2)).remove(0).unwrap();
         assert_eq!((needed.segments, needed.missing), (vec![0, 1], Some(2)));
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_generation_that_nobody_opened_and_a_stream_that_was_decided_are_missed() {
+    fn reports_missing_generation_manifest_and_missing_wal() {
         let mut history = history(1, &[(stream(1, 0), 7)], &[(stream(2, 0), &[0])]);
         history.openings.remove(&Generation(1));
         let needed = history.needed(None, Generation(3));
@@ -182,9 +182,9 @@ mod tests {
     }
 
     #[test]
-    fn a_core_without_files_beside_one_with_entries_was_robbed_of_them() {
+    fn detects_a_core_whose_segments_are_all_missing() {
         let history = history(2, &[(stream(1, 0), 5), (stream(1, 1), 1)], &[(stream(1, 0), &[0]), (stream(2, 0), &[0])]);
-        assert_eq!(history.robbed([(stream(1, 0), Lsn(5)), (stream(2, 0), Lsn(1))]), None, "what was decided long ago was empty");
+        assert_eq!(history.robbed([(stream(1, 0), Lsn(5)), (stream(2, 0), Lsn(1))]), None, "an earlier generation fixed that WAL as empty");
         assert!(matches!(history.robbed([(stream(2, 0), Lsn(2))]), Some(Missing::Segment { id, .. }) if id == stream(2, 1)));
     }
 }

@@ -44,7 +44,7 @@ struct Replayer {
     applied: u64,
     bytes: u64,
     /// The current segment's decoder.
-    unseal: Decoder,
+    decoder: Decoder,
     error: Option<DecodeError>,
     /// Present if entries may legitimately fail on replay. Otherwise a failure stops recovery.
     replay: Option<StreamReplay>,
@@ -52,7 +52,7 @@ struct Replayer {
 }
 
 impl ReplayScope {
-    /// What falls to these partitions, of which the snapshot `base` has a part.
+    /// The scope for `partitions`, on top of the snapshot `base`.
     pub(crate) fn new(partitions: Range<u16>, base: Option<&Manifest>) -> ReplayScope {
         let mut as_of = vec![(Generation(0), Lsn(0)); usize::from(PARTITION_COUNT)];
         for section in base.iter().flat_map(|base| &base.sections) {
@@ -61,10 +61,10 @@ impl ReplayScope {
         ReplayScope { partitions, as_of: as_of.into() }
     }
 
-    /// Applies every stream that has to do with this core, in order. Returns the latest clock met.
+    /// Replays, in order, every WAL that covers this core's partitions. Returns the newest timestamp seen.
     pub(crate) async fn apply(&self, reader: &Reader, decision: &Arc<Decision>, loading: &RecoveryState) -> Result<u64, RecoveryError> {
         let mut clock_ms = 0;
-        for stream in decision.streams.iter().filter(|stream| stream.meets(&self.partitions)) {
+        for stream in decision.streams.iter().filter(|stream| stream.overlaps(&self.partitions)) {
             clock_ms = clock_ms.max(self.apply_stream(reader, decision, stream, loading).await?);
         }
         Ok(clock_ms)
@@ -80,41 +80,41 @@ impl ReplayScope {
         let mut applying: Option<Replayer> = None;
         for segment in &stream.segments {
             let mut reading = reader.open(stream.id, *segment).await?;
-            let unseal = reading.unseal.take().expect("nobody took it before");
+            let decoder = reading.decoder.take().expect("a newly opened segment has its decoder");
             let begun = match applying.take() {
-                None => self.begin(decision, stream, &reading, unseal),
+                None => self.begin(decision, stream, &reading, decoder),
                 Some(applying) => {
                     let (header, seed) = (reading.header.clone(), reading.seed);
-                    reader.desk.act(move |executor| applying.go_on(&header, seed, unseal, executor)).await
+                    reader.ctx.act(move |executor| applying.next_segment(&header, seed, decoder, executor)).await
                 }
             };
-            let mut under_way = begun;
+            let mut current = begun;
             while let Some((bytes, mut from)) = reading.next().await? {
                 let mut bytes = bytes;
-                while from < bytes.len() && under_way.is_going_on() {
+                while from < bytes.len() && current.wants_input() {
                     let to = (from + SLICE_BYTES).min(bytes.len());
-                    (under_way, bytes) = reader.desk.act(move |executor| under_way.feed(bytes, from..to, executor)).await;
-                    under_way.publish(loading);
+                    (current, bytes) = reader.ctx.act(move |executor| current.feed(bytes, from..to, executor)).await;
+                    current.publish(loading);
                     from = to;
                 }
-                reading.chunks.give_back(bytes);
-                if !under_way.is_going_on() {
+                reading.chunks.recycle(bytes);
+                if !current.wants_input() {
                     break;
                 }
             }
-            if let Some(error) = under_way.error.take() {
+            if let Some(error) = current.error.take() {
                 return Err(reader.unopened(stream.id, *segment, &error));
             }
-            let is_over = under_way.next >= under_way.end;
-            applying = Some(under_way);
+            let is_over = current.next >= current.end;
+            applying = Some(current);
             if is_over {
                 break;
             }
         }
         let Some(applying) = applying else { return Ok(0) };
-        let mut applying = reader.desk.act(move |executor| applying.finish(executor)).await;
+        let mut applying = reader.ctx.act(move |executor| applying.finish(executor)).await;
         applying.publish(loading);
-        let last = stream.segments.last().expect("a stream that is needed has a segment");
+        let last = stream.segments.last().expect("a required WAL has a segment");
         if let Some(error) = applying.error.take() {
             return Err(reader.unopened(stream.id, *last, &error));
         }
@@ -126,7 +126,7 @@ impl ReplayScope {
         Ok(applying.clock_ms)
     }
 
-    fn begin(&self, decision: &Arc<Decision>, stream: &ScanResult, first: &Reading, unseal: Decoder) -> Replayer {
+    fn begin(&self, decision: &Arc<Decision>, stream: &ScanResult, first: &Reading, decoder: Decoder) -> Replayer {
         // The injected bug writes WALs as format 1 did.
         let is_lenient = first.is_version_1 || decision.is_repaired(stream.id) || planted(Bug::ClocksNotMerged);
         Replayer {
@@ -140,7 +140,7 @@ impl ReplayScope {
             clock_ms: 0,
             applied: 0,
             bytes: 0,
-            unseal,
+            decoder,
             error: None,
             replay: is_lenient.then(|| StreamReplay::new(decision.corrects(stream.id))),
             diverged: Vec::new(),
@@ -155,25 +155,24 @@ impl Replayer {
         self.diverged.drain(..).for_each(|(lsn, divergence)| loading.note_divergence(self.id, lsn, divergence));
     }
 
-    fn is_going_on(&self) -> bool {
+    fn wants_input(&self) -> bool {
         self.error.is_none() && self.next < self.end
     }
 
-    /// The next segment begins.
-    fn go_on(mut self, header: &SegmentHeader, seed: u32, unseal: Decoder, executor: &mut Executor) -> Replayer {
+    /// Starts the next segment.
+    fn next_segment(mut self, header: &SegmentHeader, seed: u32, decoder: Decoder, executor: &mut Executor) -> Replayer {
         self.scanned(|scan, take| scan.as_mut().map_or(Ok(()), |scan| scan.next_segment(header, seed, take)), executor);
-        // Only now: until the next segment begins, frames of the one before may come.
-        self.unseal = unseal;
+        // Switch decoders only now: starting a segment may still deliver frames of the previous one.
+        self.decoder = decoder;
         self
     }
 
-    /// More of the segment.
+    /// Replays more bytes of the current segment.
     fn feed(mut self, bytes: Aligned, at: Range<usize>, executor: &mut Executor) -> (Replayer, Aligned) {
         self.scanned(|scan, take| scan.as_mut().map_or(Ok(()), |scan| scan.feed(&bytes[at], take)), executor);
         (self, bytes)
     }
 
-    /// Nothing more comes.
     fn finish(mut self, executor: &mut Executor) -> Replayer {
         self.scanned(|scan, take| scan.take().map_or(Ok(()), |scan| scan.finish(take).map(|_| ())), executor);
         self
@@ -184,7 +183,8 @@ impl Replayer {
         read: impl FnOnce(&mut Option<Scan>, &mut dyn FnMut(&FrameHeader, &[u8])) -> Result<(), LogError>,
         executor: &mut Executor,
     ) {
-        let Replayer { id, end, next, partitions, as_of, decision, scan, clock_ms, applied, bytes, unseal, error, replay, diverged } = self;
+        let Replayer { id, end, next, partitions, as_of, decision, scan, clock_ms, applied, bytes, decoder, error, replay, diverged } =
+            self;
         let mut frame = Frame {
             id: *id,
             end: *end,
@@ -196,7 +196,7 @@ impl Replayer {
             clock_ms,
             applied,
             bytes,
-            unseal,
+            decoder,
             error,
             replay,
             diverged,
@@ -208,7 +208,7 @@ impl Replayer {
     }
 }
 
-/// What applying one frame needs.
+/// The state needed to replay one frame.
 struct Frame<'a> {
     id: StreamId,
     end: Lsn,
@@ -220,7 +220,7 @@ struct Frame<'a> {
     clock_ms: &'a mut u64,
     applied: &'a mut u64,
     bytes: &'a mut u64,
-    unseal: &'a mut Decoder,
+    decoder: &'a mut Decoder,
     error: &'a mut Option<DecodeError>,
     replay: &'a mut Option<StreamReplay>,
     diverged: &'a mut Vec<(Lsn, Divergence)>,
@@ -234,7 +234,7 @@ impl Frame<'_> {
         *self.next = Lsn(header.first_lsn.0 + u64::from(header.entry_count)).min(self.end);
         *self.bytes += (FRAME_HEADER_BYTES + stored.len()) as u64;
         *self.clock_ms = (*self.clock_ms).max(header.clock_ms);
-        let payload = match self.unseal.open(header, stored) {
+        let payload = match self.decoder.open(header, stored) {
             Ok(payload) => payload,
             Err(error) => {
                 *self.error = Some(error);
@@ -251,7 +251,7 @@ impl Frame<'_> {
                 }
                 *self.clock_ms = (*self.clock_ms).max(entry.clock_ms);
                 let is_mine = entry.partition == PARTITION_ALL || self.partitions.contains(&entry.partition);
-                if !is_mine || self.decision.leaves_out(self.id, lsn, &entry) {
+                if !is_mine || self.decision.skips(self.id, lsn, &entry) {
                     if let Some(replay) = self.replay {
                         replay.skip(&entry);
                     }

@@ -52,7 +52,7 @@ impl ReplayReport {
         listed.iter().cloned().chain((!listed.is_empty()).then_some(totals))
     }
 
-    /// Whether the recovered data may differ from what clients were told.
+    /// Whether the recovered data may differ from what was acknowledged to clients.
     pub fn is_lossy(&self) -> bool {
         self.ambiguous + self.skipped > 0
     }

@@ -23,7 +23,7 @@ const AHEAD: usize = 32;
 /// The loading state of one snapshot file. It moves between the reading task and the executor.
 struct SnapshotLoader {
     blocks: Option<Blocks>,
-    unseal: Option<Decoder>,
+    decoder: Option<Decoder>,
     wrong_key: Option<u32>,
     /// This core's sections in the file, in the order of partitions.
     sections: Vec<Section>,
@@ -42,7 +42,7 @@ struct SnapshotLoader {
 }
 
 impl ReplayScope {
-    /// Puts this core's partitions of a snapshot into its shard, which is empty.
+    /// Loads this core's partitions of a snapshot into its empty shard.
     pub(crate) async fn place(&self, reader: &Reader, base: &Manifest, loading: &RecoveryState) -> Result<(), RecoveryError> {
         self.place_from(reader, &reader.directory.snapshot(base.id), base, loading).await
     }
@@ -80,21 +80,21 @@ impl ReplayScope {
     ) -> Result<(), RecoveryError> {
         let path = folder.join(snapshot_file_name(core));
         let refused = |error: &LogError| RecoveryError::damaged(reader.directory.root(), path.clone(), error.place, error.why.clone());
-        // Read once, so the page cache would only cost a copy: a fifth of a restart.
-        let mut chunks = Chunks::open(&reader.desk, &path, 0, true).await?;
+        // The file is read once, so the page cache would only add a copy, which costs a fifth of the restart time.
+        let mut chunks = Chunks::open(&reader.ctx, &path, 0, true).await?;
         let mut header = chunks.next().await?;
         let (read, seed) = SegmentHeader::read(header.as_deref().unwrap_or_default()).map_err(|error| refused(&error))?;
         if (read.kind, read.node, read.seq, read.stream.core) != (SegmentKind::Snapshot, reader.node, id, core) {
             return Err(refused(&LogError { place: 10, why: "the header does not match the file name".into() }));
         }
-        let Some(unseal) = Decoder::of(&read, &reader.keys) else {
+        let Some(decoder) = Decoder::of(&read, &reader.keys) else {
             let why = format!("it is encrypted with key {}, and {}", read.key_number, reader.keys.said());
             return Err(RecoveryError::Key { file: path, why });
         };
         let left = sections.len();
-        let mut placing = SnapshotLoader {
+        let mut loader = SnapshotLoader {
             blocks: Some(Blocks::begin(&read, seed)),
-            unseal: Some(unseal),
+            decoder: Some(decoder),
             wrong_key: None,
             sections,
             active: None,
@@ -113,47 +113,47 @@ impl ReplayScope {
                 None => chunks.next().await?,
             };
             let Some(mut bytes) = next else { break };
-            while from < bytes.len() && placing.is_going_on() {
+            while from < bytes.len() && loader.wants_input() {
                 let to = (from + SLICE_BYTES).min(bytes.len());
-                (placing, bytes) = reader.desk.act(move |executor| placing.feed(bytes, from..to, executor)).await;
-                loading.note_progress(std::mem::take(&mut placing.bytes), std::mem::take(&mut placing.records));
+                (loader, bytes) = reader.ctx.act(move |executor| loader.feed(bytes, from..to, executor)).await;
+                loading.note_progress(std::mem::take(&mut loader.bytes), std::mem::take(&mut loader.records));
                 from = to;
             }
             from = 0;
-            chunks.give_back(bytes);
-            if !placing.is_going_on() {
+            chunks.recycle(bytes);
+            if !loader.wants_input() {
                 break;
             }
         }
-        if let Some(number) = placing.wrong_key {
+        if let Some(number) = loader.wrong_key {
             return Err(RecoveryError::Key { file: path, why: format!("key {number} is not the one it was written with") });
         }
-        match placing.error {
+        match loader.error {
             Some(error) => Err(refused(&error)),
-            None if placing.left > 0 => Err(refused(&LogError { place: chunks.bytes(), why: "it ends before its last section".into() })),
+            None if loader.left > 0 => Err(refused(&LogError { place: chunks.bytes(), why: "it ends before its last section".into() })),
             None => Ok(()),
         }
     }
 }
 
 impl SnapshotLoader {
-    fn is_going_on(&self) -> bool {
+    fn wants_input(&self) -> bool {
         self.error.is_none() && self.left > 0
     }
 
     fn feed(mut self, bytes: Aligned, at: Range<usize>, executor: &mut Executor) -> (SnapshotLoader, Aligned) {
         let mut blocks = self.blocks.take().expect("put back below");
-        let mut unseal = self.unseal.take().expect("put back below");
-        let fed = blocks.feed(&bytes[at], &mut |header, stored| self.take(header, stored, &mut unseal, executor));
-        (self.blocks, self.unseal) = (Some(blocks), Some(unseal));
+        let mut decoder = self.decoder.take().expect("put back below");
+        let fed = blocks.feed(&bytes[at], &mut |header, stored| self.take(header, stored, &mut decoder, executor));
+        (self.blocks, self.decoder) = (Some(blocks), Some(decoder));
         self.error = fed.err();
         (self, bytes)
     }
 
-    fn take(&mut self, header: &FrameHeader, stored: &[u8], unseal: &mut Decoder, executor: &mut Executor) -> Result<(), LogError> {
+    fn take(&mut self, header: &FrameHeader, stored: &[u8], decoder: &mut Decoder, executor: &mut Executor) -> Result<(), LogError> {
         self.bytes += stored.len() as u64;
         let mut items = Vec::new();
-        let mut left = unseal.open(header, stored).map_err(|error| {
+        let mut left = decoder.open(header, stored).map_err(|error| {
             if let DecodeError::WrongKey(number) = error {
                 self.wrong_key = Some(number);
             }
@@ -162,7 +162,7 @@ impl SnapshotLoader {
         while let Some(item) = SnapshotItem::take(&mut left)? {
             items.push(item);
         }
-        // The keys of the items that come next, hashed when their buckets were asked for.
+        // The keys of upcoming items, hashed when their buckets were prefetched.
         let mut ahead = [None; AHEAD];
         for (index, item) in items.iter().enumerate() {
             let key = ahead[index % AHEAD].take();
@@ -182,7 +182,7 @@ impl SnapshotLoader {
     fn take_item(&mut self, at: u64, item: &SnapshotItem<'_>, key: Option<Key<'_>>, executor: &mut Executor) -> Result<(), LogError> {
         let wrong = |why: &'static str| Err(LogError { place: 0, why: why.into() });
         if let SnapshotItem::SectionStart { partition, as_of, clock_ms } = *item {
-            // A section that was begun again counts only where the manifest says that it begins.
+            // A section may have been restarted. Only the copy at the manifest's offset is valid.
             self.active = self.sections.iter().find(|section| section.partition == partition && section.at == at).cloned();
             (self.tally, self.placed, self.db) = (Tally::default(), 0, None);
             return match &self.active {
@@ -196,7 +196,7 @@ impl SnapshotLoader {
         if let Some(loaded) = self.tally.add(item)? {
             let db = loaded.db;
             if self.db.replace(db) != Some(db) {
-                // All that are left may be this database's; what it does not need is given back at the section's end.
+                // All remaining records may belong to this database. Unused capacity is released at the end of the section.
                 let left = section.count.saturating_sub(self.placed);
                 executor.shard.load_ahead(db, PartitionId(section.partition), left as usize);
             }

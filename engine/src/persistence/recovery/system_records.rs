@@ -22,8 +22,8 @@ impl Start {
         base: Option<&Manifest>,
         decision: &Arc<Decision>,
     ) -> Result<(), RecoveryError> {
-        let (_, total_bytes) = self.board.loading.progress();
-        if !self.is_first() || self.board.system.is_restored() || total_bytes < EARLY_PASS_BYTES_MIN {
+        let (_, total_bytes) = self.shared.loading.progress();
+        if !self.is_first() || self.shared.system.is_restored() || total_bytes < EARLY_PASS_BYTES_MIN {
             return Ok(());
         }
         let (scope, progress) = (ReplayScope::new(SYSTEM_PARTITION.0..SYSTEM_PARTITION.0 + 1, base), RecoveryState::none());
@@ -37,17 +37,17 @@ impl Start {
         if recover.await.is_ok() {
             self.restore_system_records().await?;
         }
-        self.desk.act(clear_shard).await;
+        self.ctx.act(clear_shard).await;
         Ok(())
     }
 
-    /// Puts the recovered system records in force, unless the early pass already has.
+    /// Applies the recovered system records, unless the early pass already has.
     pub(super) async fn restore_system_records(&self) -> Result<(), RecoveryError> {
-        if !self.is_first() || self.board.system.is_restored() {
+        if !self.is_first() || self.shared.system.is_restored() {
             return Ok(());
         }
-        let shared = self.board.clone();
-        let restored = self.desk.act(move |executor| {
+        let shared = self.shared.clone();
+        let restored = self.ctx.act(move |executor| {
             crate::persistence::counter_floor::adopt(&executor.shard);
             shared.restore_system_records(executor.shard.system_records(), &executor.settings)
         });
@@ -56,9 +56,9 @@ impl Start {
 
     /// Deletes an earlier release's `namespaces` file once durable records supersede it.
     pub(super) async fn delete_namespace_file(&self) -> Result<(), RecoveryError> {
-        let is_superseded = self.desk.act(|executor| has_namespaces(executor.shard.system_records())).await;
-        if is_superseded && self.desk.unlink(&self.directory.namespaces()).await.is_ok() {
-            self.desk.sync_directory(self.directory.root()).await?;
+        let is_superseded = self.ctx.act(|executor| has_namespaces(executor.shard.system_records())).await;
+        if is_superseded && self.ctx.unlink(&self.directory.namespaces()).await.is_ok() {
+            self.ctx.sync_directory(self.directory.root()).await?;
         }
         Ok(())
     }

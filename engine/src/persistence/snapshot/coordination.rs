@@ -26,7 +26,7 @@ pub struct Snapshots {
     base: AtomicU64,
     /// The replication shard has asked for a snapshot.
     compaction: AtomicBool,
-    meeting: Mutex<Coordination>,
+    coordination: Mutex<Coordination>,
 }
 
 /// The results that the cores exchange.
@@ -34,7 +34,7 @@ pub struct Snapshots {
 struct Coordination {
     /// The data directory has been recovered.
     open: bool,
-    making: Option<InProgress>,
+    current: Option<InProgress>,
     /// Retained snapshots, oldest first.
     kept: Vec<Arc<RetainedSnapshot>>,
     id_next: u64,
@@ -61,7 +61,7 @@ struct InProgress {
 }
 
 /// The output of all cores.
-pub(crate) struct Together {
+pub(crate) struct CoreOutputs {
     pub(crate) files: Vec<Written>,
     /// The LSN at which each WAL continues the snapshot.
     pub(crate) log_start: Vec<(StreamId, Lsn)>,
@@ -91,7 +91,7 @@ pub struct Progress {
 }
 
 impl RetainedSnapshot {
-    /// What a manifest says of itself.
+    /// Extracts the metadata from a manifest.
     pub(crate) fn of(manifest: &Manifest) -> RetainedSnapshot {
         RetainedSnapshot {
             id: manifest.id,
@@ -102,24 +102,24 @@ impl RetainedSnapshot {
 }
 
 impl Snapshots {
-    fn meeting(&self) -> MutexGuard<'_, Coordination> {
-        self.meeting.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+    fn coordination(&self) -> MutexGuard<'_, Coordination> {
+        self.coordination.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// Recovery is over: these are kept, newest first, and the next has this number.
+    /// Enables snapshots after recovery. `found` lists the retained ones, newest first, and `id_next` is the next ID.
     pub(crate) fn open(&self, found: &[Manifest], id_next: u64) {
-        let mut meeting = self.meeting();
-        meeting.open = true;
-        meeting.kept = found.iter().rev().map(|manifest| Arc::new(RetainedSnapshot::of(manifest))).collect();
-        meeting.id_next = id_next;
-        meeting.progress.saved_ms = found.first().map_or(0, |newest| newest.created_ms);
+        let mut coordination = self.coordination();
+        coordination.open = true;
+        coordination.kept = found.iter().rev().map(|manifest| Arc::new(RetainedSnapshot::of(manifest))).collect();
+        coordination.id_next = id_next;
+        coordination.progress.saved_ms = found.first().map_or(0, |newest| newest.created_ms);
     }
 
-    /// Asks for a snapshot. Its number, counted from 1 since the start; `None` if one is asked for or being made, or there is no
-    /// directory.
+    /// Requests a snapshot and returns its number, counted from 1 since startup. `None` if one is already requested or in progress, or
+    /// there is no data directory.
     pub(crate) fn want(&self, rewrites: bool) -> Option<u64> {
-        let meeting = self.meeting();
-        if !meeting.open || meeting.making.is_some() || self.wanted.load(Ordering::Acquire) {
+        let coordination = self.coordination();
+        if !coordination.open || coordination.current.is_some() || self.wanted.load(Ordering::Acquire) {
             return None;
         }
         self.rewrites.store(rewrites, Ordering::Release);
@@ -127,63 +127,63 @@ impl Snapshots {
         Some(self.begun() + 1)
     }
 
-    /// Asks for one more after the one under way, if that is for the other purpose. Whether it is. One that has not begun yet is enough
-    /// for both.
+    /// Schedules another snapshot if the current one is of the other kind (save or WAL rewrite), and returns whether it is. One that has
+    /// not started yet serves as both.
     pub(crate) fn want_next(&self, rewrites: bool) -> bool {
-        let meeting = self.meeting();
-        let purpose = match &meeting.making {
-            Some(making) => making.rewrites,
+        let coordination = self.coordination();
+        let purpose = match &coordination.current {
+            Some(current) => current.rewrites,
             None if self.wanted.load(Ordering::Acquire) => self.rewrites.load(Ordering::Acquire),
             None => return false,
         };
         if purpose == rewrites {
             return false;
         }
-        if meeting.making.is_some() {
+        if coordination.current.is_some() {
             self.rewrites.store(rewrites, Ordering::Release);
             self.wanted.store(true, Ordering::Release);
         }
         true
     }
 
-    /// From now on something is logged, and what was there before is in no log: what is durable counts once a snapshot has that.
+    /// Notes that logging was enabled on unlogged data. The WAL is usable only once a base snapshot contains that data.
     pub(crate) fn need_base(&self) {
         self.base.store(u64::MAX, Ordering::Release);
     }
 
-    /// Whether that is so, and there is no such snapshot yet.
+    /// Whether a base snapshot is still needed.
     pub(crate) fn needs_base(&self) -> bool {
         self.base.load(Ordering::Acquire) != 0
     }
 
-    /// Whether nobody has asked for it yet.
+    /// Whether a base snapshot is needed but not yet requested.
     pub(crate) fn has_no_base(&self) -> bool {
         self.base.load(Ordering::Acquire) == u64::MAX
     }
 
-    /// Asks for it: every core logs by now. One that is being made was begun before.
+    /// Requests the base snapshot, once every core logs. A snapshot in progress started too early to serve as one.
     pub(crate) fn want_base(&self) {
-        let meeting = self.meeting();
-        let is_unannounced = meeting.making.is_some() && self.begun() == self.ended();
+        let coordination = self.coordination();
+        let is_unannounced = coordination.current.is_some() && self.begun() == self.ended();
         self.base.store(self.begun() + 1 + u64::from(is_unannounced), Ordering::Release);
         self.rewrites.store(true, Ordering::Release);
         self.wanted.store(true, Ordering::Release);
     }
 
-    /// How many were begun.
+    /// The number of snapshots started.
     pub(crate) fn begun(&self) -> u64 {
         self.begun.load(Ordering::Acquire)
     }
 
-    /// How many have ended.
+    /// The number of snapshots finished or failed.
     pub(crate) fn ended(&self) -> u64 {
         self.ended.load(Ordering::Acquire)
     }
 
     /// Fails the snapshot in progress, unless all its files are complete.
     pub(crate) fn cancel(&self, why: &str) {
-        if let Some(making) = &mut self.meeting().making {
-            making.failure.get_or_insert_with(|| why.to_owned());
+        if let Some(current) = &mut self.coordination().current {
+            current.failure.get_or_insert_with(|| why.to_owned());
             self.cancelled.store(true, Ordering::Release);
         }
     }
@@ -199,24 +199,24 @@ impl Snapshots {
 
     /// Notes that the Raft log refers to the snapshot in progress.
     pub(crate) fn set_recorded(&self) {
-        if let Some(making) = &mut self.meeting().making {
-            making.is_recorded = true;
+        if let Some(current) = &mut self.coordination().current {
+            current.is_recorded = true;
         }
     }
 
     pub(super) fn is_recorded(&self) -> bool {
-        self.meeting().making.as_ref().is_some_and(|making| making.is_recorded)
+        self.coordination().current.as_ref().is_some_and(|current| current.is_recorded)
     }
 
     /// Notes that a member has loaded the snapshot at a log index. IDs continue after the index, so that backups do not see one
     /// reused after an installed snapshot has replaced all local ones.
     pub(crate) fn note_loaded(&self, index: u64, created_ms: u64) {
-        let mut meeting = self.meeting();
-        meeting.id_next = meeting.id_next.max(index + 1);
-        meeting.progress.saved_ms = created_ms;
+        let mut coordination = self.coordination();
+        coordination.id_next = coordination.id_next.max(index + 1);
+        coordination.progress.saved_ms = created_ms;
     }
 
-    /// Whether the one under way is to come to nothing.
+    /// Whether the snapshot in progress is cancelled.
     pub(crate) fn is_cancelled(&self) -> bool {
         self.cancelled.load(Ordering::Acquire)
     }
@@ -227,126 +227,126 @@ impl Snapshots {
         settings.stops_writes_on_save_error && self.failed.load(Ordering::Acquire) && FinalSave::is_needed(settings, self)
     }
 
-    /// Whether one is under way.
+    /// Whether a snapshot is in progress.
     pub(crate) fn is_making(&self) -> bool {
-        self.meeting().making.is_some()
+        self.coordination().current.is_some()
     }
 
-    /// What is told of them.
+    /// The status for `INFO`.
     pub fn progress(&self) -> Progress {
-        self.meeting().progress.clone()
+        self.coordination().progress.clone()
     }
 
-    /// Begins the one that is wanted, if one is: its number in the directory. It is announced once its folder is there.
+    /// Starts the requested snapshot, if any, and returns its ID. It is announced once its directory exists.
     pub(crate) fn begin(&self, now_ms: u64) -> Option<u64> {
         if !self.wanted.load(Ordering::Acquire) {
             return None;
         }
-        let mut meeting = self.meeting();
+        let mut coordination = self.coordination();
         self.wanted.store(false, Ordering::Release);
-        let id = meeting.id_next;
-        meeting.id_next += 1;
-        meeting.making = Some(InProgress { id, rewrites: self.rewrites.load(Ordering::Acquire), ..InProgress::default() });
-        meeting.progress.begun_ms = Some(now_ms);
+        let id = coordination.id_next;
+        coordination.id_next += 1;
+        coordination.current = Some(InProgress { id, rewrites: self.rewrites.load(Ordering::Acquire), ..InProgress::default() });
+        coordination.progress.begun_ms = Some(now_ms);
         self.cancelled.store(false, Ordering::Release);
         Some(id)
     }
 
-    /// Its folder is there: every core takes part from now on.
+    /// Makes every core join the snapshot. Its directory must exist.
     pub(crate) fn announce(&self) {
         self.begun.fetch_add(1, Ordering::Release);
     }
 
-    /// The number in the directory of the one under way.
+    /// The ID of the snapshot in progress.
     pub(crate) fn id(&self) -> Option<u64> {
-        Some(self.meeting().making.as_ref()?.id)
+        Some(self.coordination().current.as_ref()?.id)
     }
 
-    /// One core's stream is complete before `from`: no command over several cores is under way there.
-    pub(crate) fn tell_prepared(&self, stream: StreamId, from: Lsn) {
-        if let Some(making) = &mut self.meeting().making {
-            making.prepared.push((stream, from));
+    /// Reports that one core's WAL has no incomplete cross-shard write before `from`.
+    pub(crate) fn report_prepared(&self, stream: StreamId, from: Lsn) {
+        if let Some(current) = &mut self.coordination().current {
+            current.prepared.push((stream, from));
         }
     }
 
-    /// Whether that is so on every core.
+    /// Whether every core is prepared.
     pub(crate) fn all_prepared(&self, placement: SlotMap) -> bool {
-        self.meeting().making.as_ref().is_some_and(|making| making.prepared.len() == usize::from(placement.core_count()))
+        self.coordination().current.as_ref().is_some_and(|current| current.prepared.len() == usize::from(placement.core_count()))
     }
 
-    /// One core's file is there, and all it shows is durable in the log.
-    pub(crate) fn tell_written(&self, written: Written) {
-        if let Some(making) = &mut self.meeting().making {
-            making.written.push(written);
+    /// Reports that one core's file is complete, and that all writes in it are durable in the WAL.
+    pub(crate) fn report_written(&self, written: Written) {
+        if let Some(current) = &mut self.coordination().current {
+            current.written.push(written);
         }
     }
 
-    /// One core's file has come to nothing, for this reason if it is the first.
+    /// Reports that one core's file failed or was cancelled. The first reason is kept.
     pub(crate) fn give_up(&self, why: Option<String>) {
-        if let Some(making) = &mut self.meeting().making {
-            making.given_up += 1;
-            making.failure = making.failure.take().or(why);
+        if let Some(current) = &mut self.coordination().current {
+            current.given_up += 1;
+            current.failure = current.failure.take().or(why);
         }
         self.cancelled.store(true, Ordering::Release);
     }
 
-    /// All cores' files and where their logs go on, once all are there; or why not, once nobody works on it any more.
-    pub(crate) fn take_written(&self, placement: SlotMap) -> Option<Result<Together, String>> {
-        let mut meeting = self.meeting();
-        let making = meeting.making.as_mut()?;
+    /// Once every core has finished or given up, takes the files and WAL start positions, or returns the failure.
+    pub(crate) fn take_written(&self, placement: SlotMap) -> Option<Result<CoreOutputs, String>> {
+        let mut coordination = self.coordination();
+        let current = coordination.current.as_mut()?;
         let cores = usize::from(placement.core_count());
-        if making.written.len() + usize::from(making.given_up) < cores {
+        if current.written.len() + usize::from(current.given_up) < cores {
             return None;
         }
-        match &making.failure {
+        match &current.failure {
             Some(why) => Some(Err(why.clone())),
-            None => Some(Ok(Together { files: std::mem::take(&mut making.written), log_start: std::mem::take(&mut making.prepared) })),
+            None => Some(Ok(CoreOutputs { files: std::mem::take(&mut current.written), log_start: std::mem::take(&mut current.prepared) })),
         }
     }
 
-    /// The snapshot is durable. Keeps so many, and tells all cores which is the oldest.
+    /// Records a durable snapshot, retains the newest `keep`, and publishes the oldest of those to all cores.
     pub(crate) fn commit(&self, manifest: &Manifest, keep: usize) -> Arc<RetainedSnapshot> {
-        let mut meeting = self.meeting();
-        meeting.kept.push(Arc::new(RetainedSnapshot::of(manifest)));
-        let over = meeting.kept.len().saturating_sub(keep.max(1));
-        meeting.kept.drain(..over);
-        let floor = meeting.kept.first().expect("one was just pushed").clone();
-        if let Some(making) = &mut meeting.making {
-            making.floor = Some(floor.clone());
+        let mut coordination = self.coordination();
+        coordination.kept.push(Arc::new(RetainedSnapshot::of(manifest)));
+        let over = coordination.kept.len().saturating_sub(keep.max(1));
+        coordination.kept.drain(..over);
+        let floor = coordination.kept.first().expect("one was just pushed").clone();
+        if let Some(current) = &mut coordination.current {
+            current.floor = Some(floor.clone());
         }
-        meeting.progress.saved_ms = manifest.created_ms;
-        meeting.progress.count += 1;
+        coordination.progress.saved_ms = manifest.created_ms;
+        coordination.progress.count += 1;
         if self.begun() >= self.base.load(Ordering::Acquire) {
             self.base.store(0, Ordering::Release);
         }
         floor
     }
 
-    /// The oldest snapshot that is kept, once the one under way is durable.
+    /// The oldest retained snapshot, once the one in progress is durable.
     pub(crate) fn floor(&self) -> Option<Arc<RetainedSnapshot>> {
-        self.meeting().making.as_ref()?.floor.clone()
+        self.coordination().current.as_ref()?.floor.clone()
     }
 
-    /// One core has deleted what nobody needs any more.
-    pub(crate) fn tell_compacted(&self) {
-        if let Some(making) = &mut self.meeting().making {
-            making.compacted += 1;
+    /// Reports that one core has deleted its obsolete WAL segments.
+    pub(crate) fn report_compacted(&self) {
+        if let Some(current) = &mut self.coordination().current {
+            current.compacted += 1;
         }
     }
 
-    /// Whether every core has.
+    /// Whether every core has deleted its obsolete WAL segments.
     pub(crate) fn all_compacted(&self, placement: SlotMap) -> bool {
-        self.meeting().making.as_ref().is_some_and(|making| making.compacted == placement.core_count())
+        self.coordination().current.as_ref().is_some_and(|current| current.compacted == placement.core_count())
     }
 
-    /// The one under way has ended. `announced` says whether the cores knew of it.
+    /// Ends the snapshot in progress. `announced` is whether the other cores knew of it.
     pub(crate) fn end(&self, failure: Option<String>, announced: bool, now_ms: u64) {
-        let mut meeting = self.meeting();
-        meeting.making = None;
-        let begun_ms = meeting.progress.begun_ms.take().unwrap_or(now_ms);
-        meeting.progress.took_ms = Some(now_ms.saturating_sub(begun_ms));
+        let mut coordination = self.coordination();
+        coordination.current = None;
+        let begun_ms = coordination.progress.begun_ms.take().unwrap_or(now_ms);
+        coordination.progress.took_ms = Some(now_ms.saturating_sub(begun_ms));
         self.failed.store(failure.is_some(), Ordering::Release);
-        meeting.progress.failure = failure;
+        coordination.progress.failure = failure;
         if !announced {
             self.begun.fetch_add(1, Ordering::Release);
         }
@@ -359,20 +359,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_more_is_made_only_for_another_purpose() {
+    fn second_snapshot_is_scheduled_only_for_the_other_kind() {
         let (save, rewrite) = (false, true);
         let snapshots = Snapshots::default();
         assert!(snapshots.want(save).is_none() && !snapshots.want_next(rewrite), "there is no directory");
         snapshots.open(&[], 1);
         assert_eq!(snapshots.want(save), Some(1));
-        assert!(snapshots.want_next(rewrite), "the one that will begin does for both");
+        assert!(snapshots.want_next(rewrite), "the pending snapshot serves as both");
         assert_eq!(snapshots.begin(0), Some(1));
         assert!(snapshots.begin(0).is_none());
         assert!(!snapshots.want_next(save) && snapshots.want(save).is_none());
-        assert!(snapshots.want_next(rewrite) && snapshots.want_next(rewrite), "after the one that is being made");
+        assert!(snapshots.want_next(rewrite) && snapshots.want_next(rewrite), "scheduled after the snapshot in progress");
         snapshots.end(None, true, 0);
         assert_eq!(snapshots.begin(0), Some(2));
-        assert!(!snapshots.want_next(rewrite) && snapshots.want(rewrite).is_none(), "that is what is being done");
+        assert!(!snapshots.want_next(rewrite) && snapshots.want(rewrite).is_none(), "a rewrite is already in progress");
         assert!(snapshots.want_next(save));
     }
 }

@@ -1,6 +1,6 @@
 //! The snapshot coordinator on core 0: commits the cores' files with a manifest, applies retention and deletes obsolete files.
 
-use super::coordination::{RetainedSnapshot, Together};
+use super::coordination::{CoreOutputs, RetainedSnapshot};
 use crate::mesh::slot_map::SlotMap;
 use crate::persistence::data_dir::DataDir;
 use crate::persistence::recovery::delete_snapshot;
@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 /// The inputs of one snapshot's coordinator task.
 pub(super) struct Coordinator {
-    pub(super) desk: TaskContext,
-    pub(super) board: Arc<SharedState>,
+    pub(super) ctx: TaskContext,
+    pub(super) shared: Arc<SharedState>,
     pub(super) directory: DataDir,
     pub(super) placement: SlotMap,
     pub(super) node: NodeId,
@@ -24,11 +24,11 @@ pub(super) struct Coordinator {
 }
 
 impl Coordinator {
-    /// Makes the snapshot and deletes what it replaces; says on the board what has become of it.
+    /// Takes the snapshot, deletes the files it replaces and publishes the result.
     pub(super) async fn make(self) {
         let announced = match self.begin().await {
             Ok(()) => {
-                self.board.snapshots.announce();
+                self.shared.snapshots.announce();
                 true
             }
             Err(failure) => {
@@ -36,19 +36,19 @@ impl Coordinator {
                 return;
             }
         };
-        let written = self.desk.until(|| self.board.snapshots.take_written(self.placement)).await;
+        let written = self.ctx.until(|| self.shared.snapshots.take_written(self.placement)).await;
         let committed = match written {
-            Ok(together) => self.commit(together).await.map_err(|failure| failure.to_string()),
+            Ok(outputs) => self.commit(outputs).await.map_err(|failure| failure.to_string()),
             Err(why) => Err(why),
         };
         let failure = match committed {
             Ok(manifest) => {
-                let floor = self.board.snapshots.commit(&manifest, self.keep);
+                let floor = self.shared.snapshots.commit(&manifest, self.keep);
                 if let Err(failure) = self.compact(&floor).await {
-                    // What is left keeps room that it does not need. The next snapshot tries again.
+                    // The leftover files only waste space. The next snapshot tries again.
                     tracing::warn!("cannot delete the files replaced by snapshot {}: {failure}", self.id);
                 }
-                self.desk.until(|| self.board.snapshots.all_compacted(self.placement).then_some(())).await;
+                self.ctx.until(|| self.shared.snapshots.all_compacted(self.placement).then_some(())).await;
                 self.sync_log().await;
                 None
             }
@@ -64,20 +64,20 @@ impl Coordinator {
         if let Some(why) = &failure {
             tracing::warn!("snapshot {} failed: {why}", self.id);
         }
-        self.board.snapshots.end(failure, announced, self.desk.now_ms());
+        self.shared.snapshots.end(failure, announced, self.ctx.now_ms());
     }
 
     async fn begin(&self) -> Result<(), FileFailure> {
-        self.desk.make_directory(&self.directory.snapshot(self.id)).await?;
-        self.desk.sync_directory(&self.directory.snapshots()).await
+        self.ctx.make_directory(&self.directory.snapshot(self.id)).await?;
+        self.ctx.sync_directory(&self.directory.snapshots()).await
     }
 
-    /// What makes a snapshot one: every core's file is durable and was read back, and all it shows is durable in every log.
-    async fn commit(&self, together: Together) -> Result<Manifest, FileFailure> {
-        let Together { mut files, mut log_start } = together;
+    /// Writes the manifest. Every core's file must be durable and verified, and all writes in it durable in every WAL.
+    async fn commit(&self, outputs: CoreOutputs) -> Result<Manifest, FileFailure> {
+        let CoreOutputs { mut files, mut log_start } = outputs;
         files.sort_by_key(|file| file.core);
         log_start.sort_unstable();
-        let raft = self.board.replica_set.handle();
+        let raft = self.shared.replica_set.handle();
         if raft.is_some() {
             log_start.clear();
         }
@@ -92,8 +92,8 @@ impl Coordinator {
             sections,
             log_start,
         };
-        self.desk.write_file(&self.directory.manifest(self.id), &manifest.to_bytes()).await?;
-        self.desk.sync_directory(&self.directory.snapshots()).await?;
+        self.ctx.write_file(&self.directory.manifest(self.id), &manifest.to_bytes()).await?;
+        self.ctx.sync_directory(&self.directory.snapshots()).await?;
         if let Some(raft) = raft {
             let snapshot = replication::Snapshot {
                 dir: format!("snap/{}", snapshot_name(self.id)),
@@ -101,51 +101,51 @@ impl Coordinator {
                 end_index: files.iter().map(|file| file.indexes.1).max().unwrap_or(0),
             };
             raft.send(0, replication::Request::SnapshotFinished(snapshot));
-            self.desk.until(|| self.board.snapshots.is_recorded().then_some(())).await;
+            self.ctx.until(|| self.shared.snapshots.is_recorded().then_some(())).await;
         }
         Ok(manifest)
     }
 
-    /// Deletes snapshots older than the oldest kept one, and what generations before that one's have left.
+    /// Deletes the snapshots older than `floor`, and the files of generations before it.
     async fn compact(&self, floor: &RetainedSnapshot) -> Result<(), FileFailure> {
-        if self.board.replica_set.is_member() {
+        if self.shared.replica_set.is_member() {
             // The replication shard does this, because it may still be sending an older snapshot.
             return Ok(());
         }
-        let listed = self.desk.list(&self.directory.snapshots()).await?;
+        let listed = self.ctx.list(&self.directory.snapshots()).await?;
         for old in listed.iter().filter_map(|entry| snapshot_id(&entry.name)).filter(|id| *id < floor.id) {
             let folder = self.directory.snapshot(old);
-            if self.desk.list(&folder).await?.iter().any(|file| file.name == MANIFEST_NAME) {
-                self.desk.unlink(&self.directory.manifest(old)).await?;
-                // Without its manifest it is none: so no crash leaves one that lacks a file.
-                self.desk.sync_directory(&folder).await?;
+            if self.ctx.list(&folder).await?.iter().any(|file| file.name == MANIFEST_NAME) {
+                self.ctx.unlink(&self.directory.manifest(old)).await?;
+                // Remove the manifest durably first, so that a crash cannot leave a valid snapshot with a missing file.
+                self.ctx.sync_directory(&folder).await?;
             }
-            delete_snapshot(&self.desk, &self.directory, old).await?;
+            delete_snapshot(&self.ctx, &self.directory, old).await?;
         }
         let oldest = floor.generation;
-        for file in self.desk.list(&self.directory.log()).await? {
+        for file in self.ctx.list(&self.directory.log()).await? {
             let is_over = match (segment_of(&file.name), opening_generation(&file.name)) {
                 (Some((stream, _)), _) => stream.generation < oldest,
-                // The newest says how the running generation began; others only what was decided of those before them.
+                // The current generation's manifest is needed. The others only record decisions about the generations before them.
                 (_, Some(generation)) => generation <= oldest && generation != self.generation,
                 _ => false,
             };
             if is_over {
-                self.desk.let_go(&self.directory.log().join(&file.name), self.board.archive.is_on()).await?;
+                self.ctx.retire_wal_file(&self.directory.log().join(&file.name), self.shared.archive.is_on()).await?;
             }
         }
         Ok(())
     }
 
     async fn sync_log(&self) {
-        if let Err(failure) = self.desk.sync_directory(&self.directory.log()).await {
+        if let Err(failure) = self.ctx.sync_directory(&self.directory.log()).await {
             tracing::warn!("cannot sync the deletion of old WAL segments: {failure}");
         }
     }
 
-    /// Deletes what has come of a snapshot that was not made. What cannot be deleted now is at the next start.
+    /// Deletes the files of a failed snapshot. Any that remain are deleted at the next start.
     async fn undo(&self) {
-        if let Err(failure) = delete_snapshot(&self.desk, &self.directory, self.id).await {
+        if let Err(failure) = delete_snapshot(&self.ctx, &self.directory, self.id).await {
             tracing::warn!("cannot delete incomplete snapshot {}: {failure}", self.id);
         }
     }

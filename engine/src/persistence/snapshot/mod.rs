@@ -34,27 +34,27 @@ use std::sync::Arc;
 use writer::{Ended, ShardSnapshot, Written};
 
 /// The polling interval while waiting for other cores.
-const LOOK_NS: u64 = 1_000_000;
+const POLL_NS: u64 = 1_000_000;
 
 /// The delay before an automatic snapshot after a failure.
 const RETRY_NS: u64 = 5_000_000_000;
 
 /// A generous timeout for the command that enabled logging to request its base snapshot.
-const BASE_PATIENCE_NS: u64 = 2_000_000_000;
+const BASE_TIMEOUT_NS: u64 = 2_000_000_000;
 
 /// One core's snapshot state.
 pub(crate) struct Snapshotter {
     directory: DataDir,
-    birth: NodeIdentity,
+    identity: NodeIdentity,
     /// This core's part of the snapshot in progress.
     part: Option<Part>,
     /// The coordinator task. Core 0 only.
-    keeper: Option<Task<()>>,
+    coordinator: Option<Task<()>>,
     /// Snapshots that this core has joined or skipped.
     seen: u64,
     tasks: u64,
-    look_next: MonotonicNs,
-    /// Clients that wait for the end of the snapshot of this number.
+    poll_next: MonotonicNs,
+    /// Clients waiting in `SAVE`, each with its snapshot's number.
     waiting: Vec<(ReplyHandle, u64)>,
     /// The shard's change counter when the last successful snapshot began.
     changes_saved: u64,
@@ -94,20 +94,20 @@ enum Stage {
     /// Waiting for the writes in the file to be durable in the WAL.
     Settling(Written),
     /// Waiting for the snapshot to commit or fail.
-    Told,
+    Reported,
     Compacting(Task<()>),
 }
 
 impl Snapshotter {
-    pub(crate) fn new(directory: DataDir, birth: NodeIdentity, log_bytes_found: u64, changes: u64, now: MonotonicNs) -> Snapshotter {
+    pub(crate) fn new(directory: DataDir, identity: NodeIdentity, log_bytes_found: u64, changes: u64, now: MonotonicNs) -> Snapshotter {
         Snapshotter {
             directory,
-            birth,
+            identity,
             part: None,
-            keeper: None,
+            coordinator: None,
             seen: 0,
             tasks: 0,
-            look_next: now,
+            poll_next: now,
             waiting: Vec::new(),
             changes_saved: changes,
             data_changes_saved: None,
@@ -140,11 +140,11 @@ impl Snapshotter {
         }
         self.unlogged = unlogged.cloned();
         let directory = self.directory.clone();
-        self.keeper = Some(self.task(FileOwner::Keeper, |desk| unlogged::record(desk, directory, unlogged.cloned())));
+        self.coordinator = Some(self.task(FileOwner::Keeper, |ctx| unlogged::record(ctx, directory, unlogged.cloned())));
         true
     }
 
-    /// No two tasks' file requests have the same numbers: an answer that nobody waits for any more may come late.
+    /// Creates a task with its own range of request numbers, because a completion for an earlier task may arrive late.
     fn task<T, F: Future<Output = T> + 'static>(
         &mut self,
         owner: FileOwner,
@@ -154,10 +154,10 @@ impl Snapshotter {
         Task::new(owner, steps).numbered_from(self.tasks << 32)
     }
 
-    /// A file request of this core's share ended.
+    /// Delivers a file completion to the task that made the request.
     pub(crate) fn take_file(&mut self, owner: FileOwner, number: u64, outcome: Outcome) {
-        match (owner, &mut self.keeper, self.part.as_mut().map(|part| &mut part.stage)) {
-            (FileOwner::Keeper, Some(keeper), _) => keeper.take(number, outcome),
+        match (owner, &mut self.coordinator, self.part.as_mut().map(|part| &mut part.stage)) {
+            (FileOwner::Keeper, Some(coordinator), _) => coordinator.take(number, outcome),
             (FileOwner::Snapshot, _, Some(Stage::Writing(task))) => task.take(number, outcome),
             (FileOwner::Snapshot, _, Some(Stage::Compacting(task))) => task.take(number, outcome),
             _ => {}
@@ -225,9 +225,9 @@ impl Snapshotter {
     }
 
     fn coordinate<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) {
-        if let Some(keeper) = &mut self.keeper {
-            if keeper.step(cx.kernel, cx.executor, cx.now.wall.0).is_some() {
-                self.keeper = None;
+        if let Some(coordinator) = &mut self.coordinator {
+            if coordinator.step(cx.kernel, cx.executor, cx.now.wall.0).is_some() {
+                self.coordinator = None;
                 if cx.shared.snapshots.progress().failure.is_some() {
                     self.retry_next = MonotonicNs(cx.now.monotonic.0 + RETRY_NS);
                 }
@@ -241,40 +241,40 @@ impl Snapshotter {
         self.begun = cx.now.monotonic;
         self.log_bytes_begun = cx.shared.log_bytes();
         self.log_bytes_found = 0;
-        let (board, directory, placement) = (cx.shared.clone(), self.directory.clone(), cx.placement);
-        let NodeIdentity { node, generation, .. } = self.birth;
+        let (shared, directory, placement) = (cx.shared.clone(), self.directory.clone(), cx.placement);
+        let NodeIdentity { node, generation, .. } = self.identity;
         let (created_ms, keep) = (cx.now.wall.0, cx.executor.settings.snapshot_keep as usize);
-        self.keeper = Some(self.task(FileOwner::Keeper, |desk| {
-            Coordinator { desk, board, directory, placement, node, generation, id, created_ms, keep }.make()
+        self.coordinator = Some(self.task(FileOwner::Keeper, |ctx| {
+            Coordinator { ctx, shared, directory, placement, node, generation, id, created_ms, keep }.make()
         }));
     }
 
-    /// One step of this core's part; `None` once it has ended.
+    /// Advances this core's part. Returns `None` once it has ended.
     fn step_part<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>, wal: &mut Wal, mut part: Part) -> Option<Part> {
-        let is_looking = !matches!(part.stage, Stage::Writing(_) | Stage::Compacting(_));
-        if is_looking && cx.now.monotonic < self.look_next {
+        let is_polling = !matches!(part.stage, Stage::Writing(_) | Stage::Compacting(_));
+        if is_polling && cx.now.monotonic < self.poll_next {
             return Some(part);
         }
-        self.look_next = MonotonicNs(cx.now.monotonic.0 + LOOK_NS);
-        let board = cx.shared.clone();
-        let snapshots = &board.snapshots;
-        let generation = self.birth.generation;
+        self.poll_next = MonotonicNs(cx.now.monotonic.0 + POLL_NS);
+        let shared = cx.shared.clone();
+        let snapshots = &shared.snapshots;
+        let generation = self.identity.generation;
         let stream = StreamId { generation, core: cx.id.0 };
         part.stage = match part.stage {
             Stage::Preparing(from) if cx.executor.journal.commit_parts_before(from) => {
-                snapshots.tell_prepared(stream, from);
+                snapshots.report_prepared(stream, from);
                 Stage::Waiting
             }
             Stage::Waiting if snapshots.all_prepared(cx.placement) => {
-                let (directory, node) = (self.directory.clone(), self.birth.node);
+                let (directory, node) = (self.directory.clone(), self.identity.node);
                 let (core_count, partitions) = (cx.placement.core_count(), cx.placement.partitions_of(cx.id));
-                let (id, created_ms, board) = (snapshots.id()?, cx.now.wall.0, board.clone());
+                let (id, created_ms, shared) = (snapshots.id()?, cx.now.wall.0, shared.clone());
                 let (keys, compression) = (cx.executor.settings.keys.clone(), cx.executor.settings.log_compression);
                 let nonce_prefix = if keys.newest().is_some() { cx.kernel.entropy() as u32 } else { 0 };
-                Stage::Writing(self.task(FileOwner::Snapshot, |desk| {
-                    let share = ShardSnapshot {
-                        desk,
-                        board,
+                Stage::Writing(self.task(FileOwner::Snapshot, |ctx| {
+                    let snapshot = ShardSnapshot {
+                        ctx,
+                        shared,
                         directory,
                         node,
                         stream,
@@ -287,7 +287,7 @@ impl Snapshotter {
                         nonce_prefix,
                         positions: wal.replicated().map(|log| log.positions.clone()),
                     };
-                    share.write()
+                    snapshot.write()
                 }))
             }
             Stage::Writing(mut task) => match task.step(cx.kernel, cx.executor, cx.now.wall.0) {
@@ -303,33 +303,33 @@ impl Snapshotter {
                 return None;
             }
             Stage::Settling(mut written) => {
-                // What it shows must not be gone after a crash: else the log could not go on from it.
+                // The writes in the file must survive a crash, or the WAL could not continue from the snapshot.
                 let last = Lsn(written.end.0 - 1);
                 cx.executor.journal.request_commit(last);
                 let is_safe = cx.executor.journal.committed() >= last;
                 if is_safe {
-                    // Other cores may have finished what it shows in turns that began after this one.
+                    // Other cores may have completed its writes in iterations that started after this one, so read the clock again.
                     written.clock_ms = written.clock_ms.max(cx.kernel.precise_now().wall.0);
                     written.indexes = (part.start_index, wal.replicated().map_or(0, |log| log.index));
-                    snapshots.tell_written(written);
-                    Stage::Told
+                    snapshots.report_written(written);
+                    Stage::Reported
                 } else {
                     Stage::Settling(written)
                 }
             }
-            Stage::Told if snapshots.ended() >= self.seen => return None,
-            Stage::Told => match snapshots.floor() {
+            Stage::Reported if snapshots.ended() >= self.seen => return None,
+            Stage::Reported => match snapshots.floor() {
                 Some(floor) => {
                     self.changes_saved = part.changes;
                     self.data_changes_saved = Some(part.data_changes);
                     self.begin_compaction(cx, wal, &floor)
                 }
-                None => Stage::Told,
+                None => Stage::Reported,
             },
             Stage::Compacting(mut task) => match task.step(cx.kernel, cx.executor, cx.now.wall.0) {
                 None => Stage::Compacting(task),
                 Some(()) => {
-                    snapshots.tell_compacted();
+                    snapshots.report_compacted();
                     return None;
                 }
             },
@@ -338,25 +338,25 @@ impl Snapshotter {
         Some(part)
     }
 
-    /// Deletes what this core's stream no longer needs.
+    /// Starts deleting this core's obsolete WAL segments.
     fn begin_compaction<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>, wal: &mut Wal, floor: &Arc<RetainedSnapshot>) -> Stage {
-        let stream = StreamId { generation: self.birth.generation, core: cx.id.0 };
+        let stream = StreamId { generation: self.identity.generation, core: cx.id.0 };
         let start = floor.log_start.iter().find(|(of, _)| *of == stream).map_or(Lsn(0), |(_, lsn)| *lsn);
         let seqs = wal.take_segments_before(start);
         let (directory, is_archived) = (self.directory.clone(), cx.shared.archive.is_on());
-        Stage::Compacting(self.task(FileOwner::Snapshot, |desk| async move {
+        Stage::Compacting(self.task(FileOwner::Snapshot, |ctx| async move {
             for seq in seqs {
-                if let Err(failure) = desk.let_go(&directory.segment(stream, seq), is_archived).await {
+                if let Err(failure) = ctx.retire_wal_file(&directory.segment(stream, seq), is_archived).await {
                     tracing::warn!("cannot delete an obsolete WAL segment: {failure}");
                 }
             }
         }))
     }
 
-    /// Ten times a second, on core 0: begins a snapshot if it is time.
+    /// Requests an automatic snapshot if one is due. Runs ten times a second, on core 0.
     pub(crate) fn tick<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) {
         let (now, settings) = (cx.now.monotonic, cx.executor.settings.clone());
-        if cx.id != CoreId(0) || self.keeper.is_some() {
+        if cx.id != CoreId(0) || self.coordinator.is_some() {
             return;
         }
         let logged = cx.shared.log_bytes().saturating_sub(self.log_bytes_begun) + self.log_bytes_found;
@@ -368,28 +368,28 @@ impl Snapshotter {
         if now >= self.retry_next && (((by_size || by_time) && cx.shared.changes_unsaved() > 0) || is_urgent) {
             snapshots.want(false);
         }
-        // Whoever began to log is gone before it had asked for the snapshot that belongs to it.
+        // The client that enabled logging may have disconnected before requesting the base snapshot.
         let missed_since = snapshots.has_no_base().then(|| self.base_missed.unwrap_or(now));
         self.base_missed = missed_since;
-        if missed_since.is_some_and(|since| now.since(since) >= BASE_PATIENCE_NS) {
+        if missed_since.is_some_and(|since| now.since(since) >= BASE_TIMEOUT_NS) {
             snapshots.want_base();
         }
     }
 
-    /// How long a turn may wait because of a snapshot, in nanoseconds.
+    /// How long the event loop may sleep during a snapshot, in nanoseconds.
     pub(crate) fn wait_ns(&self) -> Option<u64> {
         let of_task = |rest| match rest {
             Rest::Turn => Some(0),
             Rest::Files => None,
-            Rest::Others => Some(LOOK_NS),
+            Rest::Others => Some(POLL_NS),
         };
         let part = self.part.as_ref().and_then(|part| match &part.stage {
             Stage::Writing(task) => of_task(task.rest()),
             Stage::Compacting(task) => of_task(task.rest()),
-            _ => Some(LOOK_NS),
+            _ => Some(POLL_NS),
         });
-        let keeper = self.keeper.as_ref().and_then(|keeper| of_task(keeper.rest()));
-        let waiting = (!self.waiting.is_empty()).then_some(LOOK_NS);
-        part.into_iter().chain(keeper).chain(waiting).min()
+        let coordinator = self.coordinator.as_ref().and_then(|coordinator| of_task(coordinator.rest()));
+        let waiting = (!self.waiting.is_empty()).then_some(POLL_NS);
+        part.into_iter().chain(coordinator).chain(waiting).min()
     }
 }

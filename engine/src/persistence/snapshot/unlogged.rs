@@ -22,15 +22,15 @@ impl Unlogged {
 }
 
 /// Writes the file, or removes it if there is no such policy.
-pub(super) async fn record(desk: TaskContext, directory: DataDir, policy: Option<DurabilityPolicy>) {
+pub(super) async fn record(ctx: TaskContext, directory: DataDir, policy: Option<DurabilityPolicy>) {
     let path = directory.unlogged();
     let recorded = match policy {
-        Some(policy) => desk.write_file(&path, format!("{} {policy}\n", desk.now_ms()).as_bytes()).await,
-        None => desk.unlink(&path).await,
+        Some(policy) => ctx.write_file(&path, format!("{} {policy}\n", ctx.now_ms()).as_bytes()).await,
+        None => ctx.unlink(&path).await,
     };
     if let Err(error) = recorded {
         tracing::warn!("backups may misreport how recent they are: {error}");
         // A leftover would make the next attempt fail too.
-        let _ = desk.unlink(&unfinished(&path)).await;
+        let _ = ctx.unlink(&unfinished(&path)).await;
     }
 }

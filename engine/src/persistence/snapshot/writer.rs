@@ -42,8 +42,8 @@ const VERIFY_BYTES: usize = 8 * 1024;
 
 /// The inputs for writing one snapshot file.
 pub(super) struct ShardSnapshot {
-    pub(super) desk: TaskContext,
-    pub(super) board: Arc<SharedState>,
+    pub(super) ctx: TaskContext,
+    pub(super) shared: Arc<SharedState>,
     pub(super) directory: DataDir,
     pub(super) node: NodeId,
     /// The WAL that continues this snapshot.
@@ -89,21 +89,21 @@ impl From<FileFailure> for Ended {
 
 /// A buffered writer of snapshot blocks.
 struct Output {
-    desk: TaskContext,
+    ctx: TaskContext,
     open: Open,
     seed: u32,
     seal: Encoder,
     compression: Compression,
-    /// Where the next block goes, and its number.
+    /// The next block's offset and number.
     at: u64,
     number: u64,
     items: Vec<u8>,
-    under_way: VecDeque<Answer>,
+    in_flight: VecDeque<Answer>,
     spare: Vec<Aligned>,
 }
 
 impl ShardSnapshot {
-    /// Writes the file and proves that it can be read.
+    /// Writes and verifies the file.
     pub(super) async fn write(self) -> Result<Written, Ended> {
         let path = self.directory.snapshot_file(self.id, self.stream.core);
         let mut output = self.create(&path).await?;
@@ -113,18 +113,18 @@ impl ShardSnapshot {
         }
         SnapshotItem::End { sections: sections.len() as u16 }.encode(&mut output.items);
         let bytes = output.finish().await?;
-        let end = self.desk.act(|executor| Lsn(executor.journal.last().0 + 1)).await;
+        let end = self.ctx.act(|executor| Lsn(executor.journal.last().0 + 1)).await;
         self.verify(&path, bytes).await?;
         let clock_ms = sections.iter().map(|section| section.clock_ms).max().unwrap_or(0);
         Ok(Written { core: self.stream.core, bytes, sections, end, clock_ms, indexes: (0, 0) })
     }
 
     fn snapshots(&self) -> &Snapshots {
-        &self.board.snapshots
+        &self.shared.snapshots
     }
 
     async fn create(&self, path: &Path) -> Result<Output, FileFailure> {
-        let open = self.desk.create(path, 0).await?;
+        let open = self.ctx.create(path, 0).await?;
         let header = SegmentHeader {
             kind: SegmentKind::Snapshot,
             node: self.node,
@@ -140,28 +140,28 @@ impl ShardSnapshot {
         };
         let mut buffer = Aligned::with_capacity(SEGMENT_HEADER_BYTES);
         buffer.extend_from_slice(&header.to_bytes());
-        self.desk.ask(FileRequest::Write { file: open.file, at: 0, buffer, sync: false }).await?;
+        self.ctx.ask(FileRequest::Write { file: open.file, at: 0, buffer, sync: false }).await?;
         Ok(Output {
-            desk: self.desk.clone(),
+            ctx: self.ctx.clone(),
             open,
             seed: header.seed(),
-            seal: Encoder::of(&header, &self.keys).expect("the newest key is among them"),
+            seal: Encoder::of(&header, &self.keys).expect("the keyring has its newest key"),
             compression: self.compression,
             at: SEGMENT_HEADER_BYTES as u64,
             number: 0,
             items: Vec::new(),
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             spare: Vec::new(),
         })
     }
 
-    /// Writes one partition as of one moment, between two turns; begins again when all of it was emptied or exchanged meanwhile.
+    /// Writes a point-in-time copy of one partition, taken between two iterations. Restarts if it is flushed or swapped meanwhile.
     async fn write_section(&self, partition: u16, output: &mut Output) -> Result<Section, Ended> {
         loop {
-            let clock_ms = self.desk.now_ms();
+            let clock_ms = self.ctx.now_ms();
             let (generation, positions) = (self.stream.generation, self.positions.clone());
             let begun = self
-                .desk
+                .ctx
                 .act(move |executor| {
                     if positions.is_none() {
                         // Restored from a backup that was taken during a move.
@@ -188,13 +188,13 @@ impl ShardSnapshot {
             let Some((Position { next: as_of, clock_ms }, libraries, system, stores, ownership)) = begun else {
                 // Another scan is in progress, or the partition is arriving from another group.
                 if self.snapshots().is_cancelled() {
-                    self.desk.act(|executor| executor.turnstile.leave(Scanner::Snapshot)).await;
+                    self.ctx.act(|executor| executor.turnstile.leave(Scanner::Snapshot)).await;
                     return Err(Ended::Cancelled);
                 }
                 // A rate-limited move can take minutes, so a member sleeps between attempts.
                 let mut has_slept = self.positions.is_none();
-                self.desk.until(|| std::mem::replace(&mut has_slept, true).then_some(())).await;
-                self.desk.turn().await;
+                self.ctx.until(|| std::mem::replace(&mut has_slept, true).then_some(())).await;
+                self.ctx.turn().await;
                 continue;
             };
             let at = output.at;
@@ -218,12 +218,12 @@ impl ShardSnapshot {
                 return Ok(Section { partition, as_of, clock_ms, file: self.stream.core, at, count, digest });
             }
             SnapshotItem::Void { partition }.encode(&mut output.items);
-            // Where a section begins is told by its block: two beginnings are in two.
+            // A section is identified by its block's offset, so the restarted one must begin in a new block.
             output.seal().await?;
         }
     }
 
-    /// The records of the walk that was begun: how many, and their digest; `None` if it is void.
+    /// Writes the records of the current scan. Returns their count and digest, or `None` if the scan must restart.
     async fn write_records(&self, output: &mut Output) -> Result<Option<(u64, u64)>, Ended> {
         loop {
             if self.snapshots().is_cancelled() {
@@ -232,7 +232,7 @@ impl ShardSnapshot {
             }
             let mut items = std::mem::take(&mut output.items);
             let (items, step) = self
-                .desk
+                .ctx
                 .act(move |executor| {
                     let step = executor.shard.snapshot_step(STEP_RECORDS, STEP_BYTES, &mut items);
                     (items, step)
@@ -245,13 +245,13 @@ impl ShardSnapshot {
                 return Err(failure.into());
             }
             match step {
-                Step::More => self.desk.turn().await,
+                Step::More => self.ctx.turn().await,
                 Step::Done { count, digest } => {
-                    self.desk.act(|executor| executor.turnstile.leave(Scanner::Snapshot)).await;
+                    self.ctx.act(|executor| executor.turnstile.leave(Scanner::Snapshot)).await;
                     return Ok(Some((count, digest)));
                 }
                 Step::Restart => {
-                    self.desk.act(|executor| executor.turnstile.leave(Scanner::Snapshot)).await;
+                    self.ctx.act(|executor| executor.turnstile.leave(Scanner::Snapshot)).await;
                     return Ok(None);
                 }
             }
@@ -268,7 +268,7 @@ impl ShardSnapshot {
             if output.items.len() >= BLOCK_BYTES_TARGET {
                 output.seal().await?;
             }
-            self.desk.turn().await;
+            self.ctx.turn().await;
         }
         Ok(())
     }
@@ -278,13 +278,13 @@ impl ShardSnapshot {
             executor.shard.snapshot_abort();
             executor.turnstile.leave(Scanner::Snapshot);
         };
-        self.desk.act(abort).await;
+        self.ctx.act(abort).await;
     }
 
-    /// Reads the file back, past the page cache where that is possible: every checksum, every section's count and digest.
+    /// Reads the file back, bypassing the page cache if possible. Checks every checksum and each section's count and digest.
     async fn verify(&self, path: &Path, bytes: u64) -> Result<(), Ended> {
         let failed = |error: &LogError| Ended::Failed(format!("{} failed verification: {error}", path.display()));
-        let mut chunks = Chunks::open(&self.desk, path, 0, true).await?;
+        let mut chunks = Chunks::open(&self.ctx, path, 0, true).await?;
         if chunks.bytes() != bytes {
             return Err(failed(&LogError { place: chunks.bytes(), why: "unexpected file size".into() }));
         }
@@ -294,22 +294,22 @@ impl ShardSnapshot {
         let mut is_whole = false;
         while let Some(chunk) = chunks.next().await? {
             let mut from = 0;
-            let (mut reading, mut unseal) = match blocks.take() {
+            let (mut reading, mut decoder) = match blocks.take() {
                 Some(reading) => reading,
                 None => {
                     from = SEGMENT_HEADER_BYTES;
                     let (header, seed) = SegmentHeader::read(&chunk).map_err(|error| failed(&error))?;
-                    (Blocks::begin(&header, seed), Decoder::of(&header, &self.keys).expect("it was written with it"))
+                    (Blocks::begin(&header, seed), Decoder::of(&header, &self.keys).expect("the file was written with this keyring"))
                 }
             };
             for slice in chunk[from..].chunks(VERIFY_BYTES) {
                 let fed = reading.feed(slice, &mut |header, stored| {
-                    let mut items = unseal.open(header, stored).map_err(DecodeError::into_error)?;
+                    let mut items = decoder.open(header, stored).map_err(DecodeError::into_error)?;
                     while let Some(item) = SnapshotItem::take(&mut items)? {
                         tally.add(&item)?;
                         match item {
                             SnapshotItem::SectionEnd { .. } => sections += 1,
-                            SnapshotItem::End { sections: said } => is_whole = said == sections,
+                            SnapshotItem::End { sections: expected } => is_whole = expected == sections,
                             _ => {}
                         }
                     }
@@ -319,10 +319,10 @@ impl ShardSnapshot {
                 if self.snapshots().is_cancelled() {
                     return Err(Ended::Cancelled);
                 }
-                self.desk.turn().await;
+                self.ctx.turn().await;
             }
-            blocks = Some((reading, unseal));
-            chunks.give_back(chunk);
+            blocks = Some((reading, decoder));
+            chunks.recycle(chunk);
         }
         blocks.map_or(Ok(()), |(blocks, _)| blocks.finish()).map_err(|error| failed(&error))?;
         if is_whole { Ok(()) } else { Err(failed(&LogError { place: bytes, why: "sections are missing".into() })) }
@@ -330,12 +330,12 @@ impl ShardSnapshot {
 }
 
 impl Output {
-    /// Sends what was gathered on its way, as one block; waits while too much is on its way already.
+    /// Submits the buffered items as one block. Waits while too many writes are in flight.
     async fn seal(&mut self) -> Result<(), FileFailure> {
         if self.items.is_empty() {
             return Ok(());
         }
-        while self.under_way.len() >= BLOCKS_AHEAD {
+        while self.in_flight.len() >= BLOCKS_AHEAD {
             self.settle().await?;
         }
         let mut spec = FrameSpec {
@@ -357,28 +357,28 @@ impl Output {
         buffer.extend_from_slice(stored);
         buffer.pad_to(align_bytes as usize);
         self.items.clear();
-        self.under_way.push_back(self.desk.begin(FileRequest::Write { file: self.open.file, at: self.at, buffer, sync: false }));
+        self.in_flight.push_back(self.ctx.begin(FileRequest::Write { file: self.open.file, at: self.at, buffer, sync: false }));
         self.at += bytes as u64;
         self.number += 1;
         Ok(())
     }
 
     async fn settle(&mut self) -> Result<(), FileFailure> {
-        let Some(answer) = self.under_way.pop_front() else { return Ok(()) };
+        let Some(answer) = self.in_flight.pop_front() else { return Ok(()) };
         match answer.await? {
             FileDone::Wrote { buffer } => self.spare.push(buffer),
-            other => unreachable!("writing was answered with {other:?}"),
+            other => unreachable!("unexpected write completion: {other:?}"),
         }
         Ok(())
     }
 
-    /// Makes everything durable. How long the file is.
+    /// Flushes and syncs the file, and returns its length.
     async fn finish(mut self) -> Result<u64, FileFailure> {
         self.seal().await?;
-        while !self.under_way.is_empty() {
+        while !self.in_flight.is_empty() {
             self.settle().await?;
         }
-        self.desk.ask(FileRequest::Sync { file: self.open.file }).await?;
+        self.ctx.ask(FileRequest::Sync { file: self.open.file }).await?;
         Ok(self.at)
     }
 }

@@ -16,7 +16,7 @@ pub(crate) enum DiskSpace {
 const RESERVE_BYTES: u64 = 8 * 1024 * 1024;
 
 impl DiskSpace {
-    /// What to think when the next file could not be made and so much is left of this one, of `segment_bytes` in all.
+    /// The state after the next segment could not be created, with `rest_bytes` of the current one's `segment_bytes` left.
     pub(crate) fn without_next(rest_bytes: u64, segment_bytes: u64) -> DiskSpace {
         if rest_bytes < RESERVE_BYTES.min(segment_bytes / 2) { DiskSpace::Full } else { DiskSpace::Low }
     }

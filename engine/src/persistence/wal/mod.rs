@@ -16,7 +16,7 @@ pub use writer::LogCounts;
 pub enum FileOwner {
     /// The WAL writer.
     Log,
-    /// One core's share of a snapshot.
+    /// One core's part of a snapshot.
     Snapshot,
     /// Recovery.
     Load,
@@ -37,10 +37,10 @@ impl FileOwner {
         (self as u64) << FileOwner::SHIFT | number
     }
 
-    /// Whose request this is, and its number.
+    /// Splits a token into its owner and request number.
     ///
     /// # Panics
-    /// If nobody can have made it.
+    /// If the top byte is not a valid owner.
     pub fn of(token: u64) -> (FileOwner, u64) {
         (FileOwner::ALL[(token >> FileOwner::SHIFT) as usize], token & ((1 << FileOwner::SHIFT) - 1))
     }

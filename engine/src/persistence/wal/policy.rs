@@ -40,8 +40,8 @@ impl Level {
         }
     }
 
-    /// Whether a command over several cores may not be cut in the middle by a crash: a cut takes what came after it along,
-    /// which only a period allows.
+    /// Whether a crash must not truncate the WAL at a cross-shard write. Truncation also loses the later entries, which only a periodic
+    /// level allows.
     pub fn holds_parts(self) -> bool {
         matches!(self, Level::Batch | Level::Every { .. })
     }
@@ -87,7 +87,7 @@ pub struct DurabilityPolicy {
 }
 
 impl DurabilityPolicy {
-    /// The same level everywhere.
+    /// A policy without overrides.
     pub fn of(default: Level) -> DurabilityPolicy {
         DurabilityPolicy { default, own: Vec::new() }
     }
@@ -101,19 +101,19 @@ impl DurabilityPolicy {
         self.own.iter().find(|(own, _)| *own == db).map_or(self.default, |(_, level)| *level)
     }
 
-    /// Whether a namespace has a level of its own.
+    /// Whether a namespace has an override.
     pub fn names(&self, db: Db) -> bool {
         self.own.iter().any(|(own, _)| *own == db)
     }
 
-    /// Gives a namespace a level of its own.
+    /// Sets a namespace's override.
     pub fn set(&mut self, db: Db, level: Level) {
         self.own.retain(|(own, _)| *own != db);
         let at = self.own.partition_point(|(own, _)| *own < db);
         self.own.insert(at, (db, level));
     }
 
-    /// The level of the namespaces that have none of their own.
+    /// The level of namespaces without an override.
     pub fn default_level(&self) -> Level {
         self.default
     }
@@ -125,12 +125,12 @@ impl DurabilityPolicy {
         self
     }
 
-    /// Every level that occurs.
+    /// The default level and those of all overrides.
     pub fn levels(&self) -> impl Iterator<Item = Level> + '_ {
         std::iter::once(self.default).chain(self.own.iter().map(|(_, level)| *level))
     }
 
-    /// The strongest level that occurs.
+    /// The strongest level in use.
     pub fn strongest(&self) -> Level {
         self.levels().max_by_key(|level| level.strength()).unwrap_or_default()
     }
@@ -150,17 +150,17 @@ impl DurabilityPolicy {
         self.logs() && self.levels().any(|level| level == Level::None)
     }
 
-    /// Whether what a read shows must be safe first, somewhere.
+    /// Whether reads in any namespace must wait for the data they return to commit.
     pub fn parks_reads(&self) -> bool {
         self.levels().any(Level::holds_parts)
     }
 
-    /// The namespaces, of so many, that are not logged now and would be `next`.
+    /// The namespaces below `db_count` that are unlogged now and logged under `next`.
     pub fn newly_logged(&self, next: &DurabilityPolicy, db_count: u16) -> impl Iterator<Item = Db> {
         (0..db_count).map(Db).filter(|db| self.level(*db) == Level::None && next.level(*db) != Level::None)
     }
 
-    /// The highest namespace with a level of its own.
+    /// The highest namespace with an override.
     pub fn db_max(&self) -> Option<Db> {
         self.own.last().map(|(db, _)| *db)
     }
@@ -176,9 +176,9 @@ impl fmt::Display for DurabilityPolicy {
 impl FromStr for DurabilityPolicy {
     type Err = String;
 
-    /// Words between spaces or commas: one level, and `NUMBER=LEVEL` for namespaces that differ.
+    /// Parses a default level and `NUMBER=LEVEL` overrides, separated by spaces or commas.
     fn from_str(text: &str) -> Result<DurabilityPolicy, String> {
-        let mut ladder = DurabilityPolicy::default();
+        let mut policy = DurabilityPolicy::default();
         let mut default = None;
         for word in text.split([' ', ',']).filter(|word| !word.is_empty()) {
             let Some((db, level)) = word.split_once('=') else {
@@ -188,16 +188,16 @@ impl FromStr for DurabilityPolicy {
                 continue;
             };
             let db = Db(db.parse().map_err(|_| format!("'{word}': expected NUMBER=LEVEL"))?);
-            match ladder.own.binary_search_by_key(&db.0, |(own, _)| own.0) {
+            match policy.own.binary_search_by_key(&db.0, |(own, _)| own.0) {
                 Ok(_) => return Err(format!("'{word}': namespace {} is named twice", db.0)),
-                Err(at) => ladder.own.insert(at, (db, level.parse()?)),
+                Err(at) => policy.own.insert(at, (db, level.parse()?)),
             }
         }
-        ladder.default =
+        policy.default =
             default.ok_or_else(|| "missing default policy: expected none, periodic:MILLISECONDS, every:WRITES or batch".to_owned())?;
-        let default = ladder.default;
-        ladder.own.retain(|(_, level)| *level != default);
-        Ok(ladder)
+        let default = policy.default;
+        policy.own.retain(|(_, level)| *level != default);
+        Ok(policy)
     }
 }
 
@@ -205,21 +205,21 @@ impl FromStr for DurabilityPolicy {
 mod tests {
     use super::*;
 
-    fn ladder(text: &str) -> DurabilityPolicy {
+    fn policy(text: &str) -> DurabilityPolicy {
         text.parse().expect(text)
     }
 
     #[test]
-    fn what_is_shown_is_taken_back() {
+    fn policy_text_round_trips() {
         for text in ["none", "batch", "periodic:1000", "every:100", "batch 1=none 2=periodic:1000", "none 3=batch"] {
-            assert_eq!(ladder(text).to_string(), text);
+            assert_eq!(policy(text).to_string(), text);
         }
-        assert_eq!(ladder(" BATCH,2=periodic:5, 1=none").to_string(), "batch 1=none 2=periodic:5");
-        assert_eq!(ladder("batch 1=batch"), DurabilityPolicy::of(Level::Batch), "the same is no exception");
+        assert_eq!(policy(" BATCH,2=periodic:5, 1=none").to_string(), "batch 1=none 2=periodic:5");
+        assert_eq!(policy("batch 1=batch"), DurabilityPolicy::of(Level::Batch), "an override equal to the default is dropped");
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused_with_a_reason() {
+    fn invalid_policies_are_rejected_with_a_reason() {
         for (text, expected) in [
             ("", "missing default"),
             ("1=none", "missing default"),
@@ -240,11 +240,11 @@ mod tests {
 
     #[test]
     fn each_namespace_has_its_level() {
-        let mixed = ladder("periodic:10 1=none 2=batch");
+        let mixed = policy("periodic:10 1=none 2=batch");
         assert_eq!([0, 1, 2].map(|db| mixed.level(Db(db))), [Level::Periodic { ms: 10 }, Level::None, Level::Batch]);
         assert!(mixed.strongest() == Level::Batch && mixed.is_mixed() && mixed.parks_reads() && mixed.logs());
-        let weak = ladder("none 4=periodic:10");
+        let weak = policy("none 4=periodic:10");
         assert!(weak.logs() && !weak.parks_reads() && weak.is_mixed());
-        assert!(!ladder("none").logs() && !ladder("none").is_mixed());
+        assert!(!policy("none").logs() && !policy("none").is_mixed());
     }
 }

@@ -169,7 +169,7 @@ impl Wal {
         self.failure.take()
     }
 
-    /// Gives up the segments that end before `start`. The caller deletes or archives them.
+    /// Removes and returns the segments that end before `start`. The caller deletes or archives them.
     pub(crate) fn take_segments_before(&mut self, start: Lsn) -> Vec<u64> {
         self.writer.as_mut().map_or_else(Vec::new, |writer| writer.take_segments_before(start))
     }

@@ -59,7 +59,7 @@ pub struct LogCounts {
     pub syncs_under_way: u64,
     /// Frames.
     pub frames: u64,
-    /// Segments begun.
+    /// Segments started.
     pub segments: u64,
 }
 
@@ -72,7 +72,7 @@ pub(crate) struct Writer {
     current: Option<Segment>,
     spare: Spare,
     next_seq: u64,
-    under_way: Option<InFlight>,
+    in_flight: Option<InFlight>,
     /// A frame that failed for lack of space. It is retried before any other.
     stuck: Option<(Aligned, Frame)>,
     /// The previous segment. It is not truncated until the next one has a durable frame, which tells recovery that it may be
@@ -100,7 +100,7 @@ pub(crate) struct Writer {
 struct Segment {
     file: FileId,
     path: PathBuf,
-    /// Where the next frame goes.
+    /// The offset of the next frame.
     at: u64,
     bytes: u64,
     align_bytes: u32,
@@ -155,7 +155,7 @@ const SYNC: u64 = 1;
 const SPARE: u64 = 2;
 const RETIRE: u64 = 3;
 /// A request whose result is ignored.
-const ASIDE: u64 = 4;
+const IGNORED: u64 = 4;
 
 /// A fatal WAL error: the step, the file and the OS error.
 pub(crate) type WriteError = String;
@@ -170,7 +170,7 @@ impl Writer {
             current: None,
             spare: Spare::None,
             next_seq: 0,
-            under_way: None,
+            in_flight: None,
             stuck: None,
             full: None,
             retiring: VecDeque::new(),
@@ -192,47 +192,47 @@ impl Writer {
         self.current.is_some()
     }
 
-    /// Whether the stream has ended in order, and nothing is under way any more.
+    /// Whether the WAL has ended cleanly and no I/O is in flight.
     pub(crate) fn is_closed(&self) -> bool {
         self.ending == Ending::Closed && self.retiring.is_empty()
     }
 
-    /// Ends the stream when everything is written. One that has not begun has nothing to end.
+    /// Ends the WAL once everything is written. A WAL that was never opened closes immediately.
     pub(crate) fn end(&mut self) {
         if self.ending == Ending::No {
             self.ending = if self.is_open() { Ending::Wanted } else { Ending::Closed };
         }
     }
 
-    /// Whether it is to end, or has: what changes from here on is in no log.
+    /// Whether [`Writer::end`] was called. Later changes are not logged.
     pub(crate) fn is_ending(&self) -> bool {
         self.ending != Ending::No
     }
 
-    /// What is known of the disk.
+    /// The state of the disk.
     pub(crate) fn room(&self) -> DiskSpace {
         self.room
     }
 
-    /// Bytes it holds itself; what is under way the kernel counts.
+    /// The memory held by the writer. Buffers in flight are counted by the kernel.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.buffer.as_ref().map_or(0, Aligned::capacity)
             + self.current.as_ref().map_or(0, |current| current.seal.memory_bytes())
             + self.stuck.as_ref().map_or(0, |(buffer, _)| buffer.capacity())
     }
 
-    /// Frames are compressed like this from now on, and new segments encrypted with the newest of these keys.
+    /// Sets the compression for new frames, and the keys whose newest encrypts new segments.
     pub(crate) fn set_sealing(&mut self, compression: Compression, keys: &Keyring) {
         self.compression = compression;
         self.keys = keys.clone();
     }
 
-    /// New segments are this large from now on.
+    /// Sets the size of new segments.
     pub(crate) fn set_segment_bytes(&mut self, bytes: u64) {
         self.segment_bytes = bytes;
     }
 
-    /// Numbers of the segments that hold no entry from `start` on. They are not named again.
+    /// Removes and returns the numbers of the segments that end before `start`.
     pub(crate) fn take_segments_before(&mut self, start: Lsn) -> Vec<u64> {
         let mut over = Vec::new();
         while self.segments.get(1).is_some_and(|(_, first)| *first <= start) {
@@ -241,64 +241,61 @@ impl Writer {
         over
     }
 
-    /// Begins what is due, at most one write. `wanted` is the furthest that somebody waits for.
-    pub(crate) fn pump<K: Kernel>(&mut self, kernel: &mut K, journal: &mut WalBuffer, wanted: Lsn, now: Now) {
+    /// Starts any I/O that is due, with at most one frame write. `wanted` is the highest LSN that a reply waits for.
+    pub(crate) fn pump<K: Kernel>(&mut self, kernel: &mut K, wal: &mut WalBuffer, wanted: Lsn, now: Now) {
         self.adopt_spare_first();
-        self.prepare_spare(kernel, journal);
-        self.look_at_room(journal);
-        if self.under_way.is_some() || self.stuck.is_some() || self.current.is_none() || self.ending >= Ending::Written {
+        self.prepare_spare(kernel, wal);
+        self.update_disk_space(wal);
+        if self.in_flight.is_some() || self.stuck.is_some() || self.current.is_none() || self.ending >= Ending::Written {
             return;
         }
-        let grows = journal.last() > std::mem::replace(&mut self.seen, journal.last());
-        let due = wanted > journal.synced() || journal.sync_due().is_some_and(|at| at <= now.monotonic) || self.ending == Ending::Wanted;
-        if journal.next_bytes().is_some() {
-            let age_ns = journal.waiting_since().map_or(0, |since| now.monotonic.since(since));
-            // What is due by its period has waited long enough.
+        let grows = wal.last() > std::mem::replace(&mut self.seen, wal.last());
+        let due = wanted > wal.synced() || wal.sync_due().is_some_and(|at| at <= now.monotonic) || self.ending == Ending::Wanted;
+        if wal.next_bytes().is_some() {
+            let age_ns = wal.waiting_since().map_or(0, |since| now.monotonic.since(since));
+            // Entries that are due under a periodic level have already waited long enough.
             let gathers =
-                grows && self.ending == Ending::No && journal.unsynced_since().is_none_or(|since| now.monotonic.since(since) < GATHER_NS);
-            if (due && !gathers) || age_ns >= WRITE_AGE_NS || journal.waiting_bytes() >= WRITE_BYTES {
-                self.write_entries(kernel, journal, due, now);
+                grows && self.ending == Ending::No && wal.unsynced_since().is_none_or(|since| now.monotonic.since(since) < GATHER_NS);
+            if (due && !gathers) || age_ns >= WRITE_AGE_NS || wal.waiting_bytes() >= WRITE_BYTES {
+                self.write_entries(kernel, wal, due, now);
             }
-        } else if due && self.written > journal.synced() {
+        } else if due && self.written > wal.synced() {
             self.sync(kernel);
         } else if self.ending == Ending::Wanted {
-            self.write_bare(kernel, journal, FrameFlags::END, now);
+            self.write_bare(kernel, wal, FrameFlags::END, now);
         }
     }
 
-    /// When [`Writer::pump`] will have something to do by itself. `None` while something else must happen first.
-    pub(crate) fn due(&self, journal: &WalBuffer, wanted: Lsn) -> Option<MonotonicNs> {
-        if self.under_way.is_some() || self.stuck.is_some() || self.current.is_none() || self.waits_for_spare(journal) {
+    /// When [`Writer::pump`] next has work. `None` if it is idle or waits for I/O.
+    pub(crate) fn due(&self, wal: &WalBuffer, wanted: Lsn) -> Option<MonotonicNs> {
+        if self.in_flight.is_some() || self.stuck.is_some() || self.current.is_none() || self.waits_for_spare(wal) {
             return None;
         }
-        if wanted > journal.synced() {
+        if wanted > wal.synced() {
             return Some(MonotonicNs(0));
         }
-        let write = journal.waiting_since().map(|since| MonotonicNs(since.0 + WRITE_AGE_NS));
-        journal.sync_due().into_iter().chain(write).min()
+        let write = wal.waiting_since().map(|since| MonotonicNs(since.0 + WRITE_AGE_NS));
+        wal.sync_due().into_iter().chain(write).min()
     }
 
-    fn waits_for_spare(&self, journal: &WalBuffer) -> bool {
-        let (Some(current), Some(bytes)) = (&self.current, journal.next_bytes()) else { return false };
-        let is_synced = self.written <= journal.synced() && !self.mark_unsynced && self.full.is_none();
-        !current.takes(bytes) && !matches!(self.spare, Spare::Ready(_)) && is_synced
+    fn waits_for_spare(&self, wal: &WalBuffer) -> bool {
+        let (Some(current), Some(bytes)) = (&self.current, wal.next_bytes()) else { return false };
+        let is_synced = self.written <= wal.synced() && !self.mark_unsynced && self.full.is_none();
+        !current.fits(bytes) && !matches!(self.spare, Spare::Ready(_)) && is_synced
     }
 
-    /// Ten times a second: tries again what the disk had no room for, and says what has become durable since the last frame.
-    pub(crate) fn round<K: Kernel>(&mut self, kernel: &mut K, journal: &WalBuffer, now: Now) {
+    /// Retries what failed for lack of space, and writes a marker if more is durable than the last frame says. Runs ten times a second.
+    pub(crate) fn round<K: Kernel>(&mut self, kernel: &mut K, wal: &WalBuffer, now: Now) {
         if matches!(self.spare, Spare::Refused) {
             self.spare = Spare::None;
         }
-        if self.under_way.is_some() || self.current.is_none() || self.ending != Ending::No {
+        if self.in_flight.is_some() || self.current.is_none() || self.ending != Ending::No {
             return;
         }
         if let Some((buffer, frame)) = self.stuck.take() {
             self.submit(kernel, buffer, frame);
-        } else if journal.synced() > self.announced
-            && journal.next_bytes().is_none()
-            && now.monotonic.since(self.framed_at) >= MARK_AFTER_NS
-        {
-            self.write_bare(kernel, journal, FrameFlags::MARK, now);
+        } else if wal.synced() > self.announced && wal.next_bytes().is_none() && now.monotonic.since(self.framed_at) >= MARK_AFTER_NS {
+            self.write_bare(kernel, wal, FrameFlags::MARK, now);
         }
     }
 
@@ -309,19 +306,19 @@ impl Writer {
     }
 
     fn adopt_spare(&mut self) {
-        let Spare::Ready(segment) = std::mem::replace(&mut self.spare, Spare::None) else { unreachable!("the caller has seen it") };
+        let Spare::Ready(segment) = std::mem::replace(&mut self.spare, Spare::None) else { unreachable!("checked by the caller") };
         self.current = Some(segment);
         self.segments.push_back((self.counts.segments, Lsn(self.written.0 + 1)));
         self.counts.segments += 1;
     }
 
-    fn prepare_spare<K: Kernel>(&mut self, kernel: &mut K, journal: &WalBuffer) {
-        let takes_next = |current: &Segment| current.takes(journal.next_bytes().unwrap_or(0));
+    fn prepare_spare<K: Kernel>(&mut self, kernel: &mut K, wal: &WalBuffer) {
+        let fits_next = |current: &Segment| current.fits(wal.next_bytes().unwrap_or(0));
         let is_wanted = |current: &Segment| match self.ending {
-            // A frame may be larger than half a segment, and find no place in one that has hardly begun.
-            Ending::No => current.at > current.bytes / 2 || !takes_next(current),
-            // What is still to be written, be it the end alone, must go somewhere.
-            Ending::Wanted => !takes_next(current),
+            // A frame may be larger than half a segment, and so not fit in one that is nearly empty.
+            Ending::No => current.at > current.bytes / 2 || !fits_next(current),
+            // The remaining frames need space, even if only the end frame is left.
+            Ending::Wanted => !fits_next(current),
             Ending::Written | Ending::Closed => false,
         };
         let wanted = self.current.as_ref().map_or(self.ending == Ending::No, is_wanted);
@@ -332,15 +329,15 @@ impl Writer {
         }
     }
 
-    /// Says once that there is no room: it is tried again ten times a second.
-    fn tell_full(&self, failure: &FileFailure) {
+    /// Logs a full disk only once, although the operation is retried ten times a second.
+    fn log_disk_full(&self, failure: &FileFailure) {
         if self.room == DiskSpace::Enough {
             let core = self.identity.stream.core;
             tracing::warn!(core, %failure, "the WAL disk is full: once the current segment fills up, writes are rejected until space is freed");
         }
     }
 
-    fn look_at_room(&mut self, journal: &mut WalBuffer) {
+    fn update_disk_space(&mut self, wal: &mut WalBuffer) {
         let before = self.room;
         self.room = match (&self.spare, &self.current) {
             _ if self.stuck.is_some() => DiskSpace::Full,
@@ -348,59 +345,59 @@ impl Writer {
                 DiskSpace::without_next(current.bytes.saturating_sub(current.at), current.bytes)
             }
             (Spare::Refused | Spare::Removing, None) => DiskSpace::Full,
-            // Being tried again: what was thought before holds until it is known better.
+            // Keep the previous state until the retry has a result.
             (Spare::None | Spare::Creating | Spare::Heading(_), _) if self.room != DiskSpace::Enough => self.room,
             _ => DiskSpace::Enough,
         };
         if before != DiskSpace::Enough && self.room == DiskSpace::Enough {
             tracing::info!(core = self.identity.stream.core, "the WAL disk has free space again");
         }
-        journal.set_refuses(self.room == DiskSpace::Full);
+        wal.set_refuses(self.room == DiskSpace::Full);
     }
 
-    fn write_entries<K: Kernel>(&mut self, kernel: &mut K, journal: &mut WalBuffer, sync: bool, now: Now) {
-        let bytes = journal.next_bytes().expect("the caller has seen some");
-        if !self.make_place(kernel, journal, bytes) {
+    fn write_entries<K: Kernel>(&mut self, kernel: &mut K, wal: &mut WalBuffer, sync: bool, now: Now) {
+        let bytes = wal.next_bytes().expect("the caller checked for entries");
+        if !self.ensure_space(kernel, wal, bytes) {
             return;
         }
-        let payload = journal.take_payload().expect("just seen");
+        let payload = wal.take_payload().expect("checked above");
         let frame = Frame {
             last: payload.last(),
             bytes: 0,
             sync: sync && !planted(Bug::SyncSkipped),
-            announces: journal.synced(),
+            announces: wal.synced(),
             is_mark: false,
             is_end: false,
         };
         self.counts.payload_bytes += payload.bytes.len() as u64;
         if planted(Bug::AckedBeforeSync) {
-            journal.note_synced(frame.last);
+            wal.note_synced(frame.last);
         }
         self.framed_at = now.monotonic;
         self.write_frame(kernel, &payload, FrameFlags::ENTRIES, frame);
-        journal.recycle(payload.bytes);
+        wal.recycle(payload.bytes);
     }
 
     /// Writes a frame without entries.
-    fn write_bare<K: Kernel>(&mut self, kernel: &mut K, journal: &WalBuffer, flags: FrameFlags, now: Now) {
-        if !self.make_place(kernel, journal, 0) {
+    fn write_bare<K: Kernel>(&mut self, kernel: &mut K, wal: &WalBuffer, flags: FrameFlags, now: Now) {
+        if !self.ensure_space(kernel, wal, 0) {
             return;
         }
         let is_end = flags == FrameFlags::END;
-        let frame = Frame { last: self.written, bytes: 0, sync: is_end, announces: journal.synced(), is_mark: !is_end, is_end };
-        let payload = Payload { first: Lsn(self.written.0 + 1), clock_ms: journal.clock_ms().max(now.wall.0), ..Payload::default() };
+        let frame = Frame { last: self.written, bytes: 0, sync: is_end, announces: wal.synced(), is_mark: !is_end, is_end };
+        let payload = Payload { first: Lsn(self.written.0 + 1), clock_ms: wal.clock_ms().max(now.wall.0), ..Payload::default() };
         self.framed_at = now.monotonic;
         self.write_frame(kernel, &payload, flags, frame);
     }
 
-    /// Whether the current segment takes a frame with so many bytes of entries. If not, begins what must happen before it does.
-    fn make_place<K: Kernel>(&mut self, kernel: &mut K, journal: &WalBuffer, bytes: usize) -> bool {
-        let current = self.current.as_ref().expect("the caller has seen it");
-        if current.takes(bytes) {
+    /// Whether the current segment has space for a frame with `bytes` of entries. If not, advances the switch to the next segment.
+    fn ensure_space<K: Kernel>(&mut self, kernel: &mut K, wal: &WalBuffer, bytes: usize) -> bool {
+        let current = self.current.as_ref().expect("checked by the caller");
+        if current.fits(bytes) {
             return true;
         }
-        // What the next segment says is durable must be so: this one's frames first. And the one before is let go of only then.
-        if self.written > journal.synced() || self.mark_unsynced || self.full.is_some() {
+        // The next segment will report this one's frames as durable, so sync first. The sync also retires the previous segment.
+        if self.written > wal.synced() || self.mark_unsynced || self.full.is_some() {
             self.sync(kernel);
             return false;
         }
@@ -413,7 +410,7 @@ impl Writer {
     }
 
     fn write_frame<K: Kernel>(&mut self, kernel: &mut K, payload: &Payload, flags: FrameFlags, mut frame: Frame) {
-        let current = self.current.as_mut().expect("the caller has seen it");
+        let current = self.current.as_mut().expect("checked by the caller");
         let mut spec = FrameSpec {
             at: current.at,
             first_lsn: payload.first,
@@ -437,17 +434,17 @@ impl Writer {
     }
 
     fn submit<K: Kernel>(&mut self, kernel: &mut K, buffer: Aligned, frame: Frame) {
-        let current = self.current.as_ref().expect("the caller has seen it");
+        let current = self.current.as_ref().expect("checked by the caller");
         self.counts.syncs_under_way = frame.sync.into();
         kernel.file(token(FRAME), FileRequest::Write { file: current.file, at: current.at, buffer, sync: frame.sync });
-        self.under_way = Some(InFlight::Frame(frame));
+        self.in_flight = Some(InFlight::Frame(frame));
     }
 
     fn sync<K: Kernel>(&mut self, kernel: &mut K) {
-        let current = self.current.as_ref().expect("the caller has seen it");
+        let current = self.current.as_ref().expect("checked by the caller");
         self.counts.syncs_under_way = 1;
         kernel.file(token(SYNC), FileRequest::Sync { file: current.file });
-        self.under_way = Some(InFlight::Sync(self.written));
+        self.in_flight = Some(InFlight::Sync(self.written));
     }
 
     fn retire<K: Kernel>(&mut self, kernel: &mut K, segment: Segment) {
@@ -458,20 +455,20 @@ impl Writer {
         }
     }
 
-    /// Something is done.
+    /// Handles the completion of file request `number`.
     ///
     /// # Errors
-    /// What makes it impossible to go on. It is not tried again: what a failed sync has left on the disk nobody knows.
+    /// A fatal error. It is not retried, because the file's contents are unknown after a failed sync.
     pub(crate) fn take<K: Kernel>(
         &mut self,
         number: u64,
         outcome: Result<FileDone, FileFailure>,
         kernel: &mut K,
-        journal: &mut WalBuffer,
+        wal: &mut WalBuffer,
         now_ms: u64,
     ) -> Result<(), WriteError> {
         match number {
-            FRAME | SYNC => self.take_write(outcome, kernel, journal),
+            FRAME | SYNC => self.take_write(outcome, kernel, wal),
             SPARE => self.take_spare(outcome, kernel, now_ms),
             RETIRE => {
                 self.take_retired(outcome, kernel);
@@ -485,24 +482,24 @@ impl Writer {
         &mut self,
         outcome: Result<FileDone, FileFailure>,
         kernel: &mut K,
-        journal: &mut WalBuffer,
+        wal: &mut WalBuffer,
     ) -> Result<(), WriteError> {
-        let under_way = self.under_way.take().expect("only what is under way is done");
+        let in_flight = self.in_flight.take().expect("a completion has a request in flight");
         let ignored = planted(Bug::SyncErrorIgnored) && outcome.as_ref().is_err_and(|failure| failure.step == "sync");
-        match (outcome, under_way) {
+        match (outcome, in_flight) {
             (Ok(FileDone::Wrote { buffer }), InFlight::Frame(frame)) => {
                 if buffer.capacity() <= BUFFER_BYTES_KEPT {
                     self.buffer = Some(buffer);
                 }
-                self.note_written(frame, kernel, journal);
+                self.note_written(frame, kernel, wal);
             }
-            (Ok(_), InFlight::Sync(last)) => self.note_synced(last, kernel, journal),
-            (Ok(done), InFlight::Frame(_)) => unreachable!("a write was answered {done:?}"),
-            (Err(_), InFlight::Frame(frame)) if ignored => self.note_written(frame, kernel, journal),
-            (Err(_), InFlight::Sync(last)) if ignored => self.note_synced(last, kernel, journal),
+            (Ok(_), InFlight::Sync(last)) => self.note_synced(last, kernel, wal),
+            (Ok(done), InFlight::Frame(_)) => unreachable!("unexpected write completion: {done:?}"),
+            (Err(_), InFlight::Frame(frame)) if ignored => self.note_written(frame, kernel, wal),
+            (Err(_), InFlight::Sync(last)) if ignored => self.note_synced(last, kernel, wal),
             (Err(mut failure), InFlight::Frame(frame)) if is_full(&failure) && failure.step != "sync" => match failure.buffer.take() {
                 Some(buffer) => {
-                    self.tell_full(&failure);
+                    self.log_disk_full(&failure);
                     self.stuck = Some((buffer, frame));
                 }
                 None => return Err(failure.to_string()),
@@ -513,34 +510,34 @@ impl Writer {
         Ok(())
     }
 
-    fn note_written<K: Kernel>(&mut self, frame: Frame, kernel: &mut K, journal: &mut WalBuffer) {
-        self.current.as_mut().expect("it was written to").at += frame.bytes;
+    fn note_written<K: Kernel>(&mut self, frame: Frame, kernel: &mut K, wal: &mut WalBuffer) {
+        self.current.as_mut().expect("a write needs a current segment").at += frame.bytes;
         self.written = frame.last;
         self.announced = frame.announces;
         self.counts.bytes += frame.bytes;
         self.counts.frames += 1;
         self.mark_unsynced |= frame.is_mark;
         if frame.sync || planted(Bug::SyncSkipped) {
-            self.note_synced(frame.last, kernel, journal);
+            self.note_synced(frame.last, kernel, wal);
         }
         if frame.is_end {
             self.ending = Ending::Written;
-            let last = self.current.take().expect("it was written to");
+            let last = self.current.take().expect("a write needs a current segment");
             self.retire(kernel, last);
-            // One that is still being made is answered yet; it stays as what it is, a segment without frames.
+            // A spare that is still being prepared is left to finish, and remains as a segment without frames.
             if let Spare::Ready(spare) = &self.spare {
-                kernel.file(token(ASIDE), FileRequest::Close { file: spare.file });
-                kernel.file(token(ASIDE), FileRequest::Unlink { path: spare.path.clone() });
+                kernel.file(token(IGNORED), FileRequest::Close { file: spare.file });
+                kernel.file(token(IGNORED), FileRequest::Unlink { path: spare.path.clone() });
                 self.spare = Spare::None;
             }
         }
     }
 
-    fn note_synced<K: Kernel>(&mut self, last: Lsn, kernel: &mut K, journal: &mut WalBuffer) {
+    fn note_synced<K: Kernel>(&mut self, last: Lsn, kernel: &mut K, wal: &mut WalBuffer) {
         self.counts.syncs += 1;
         self.mark_unsynced = false;
-        journal.note_synced(last);
-        // What is synced is the segment at hand, and nothing is synced before it has a frame.
+        wal.note_synced(last);
+        // The sync was of the current segment, which is never synced before it has a frame.
         if let Some(full) = self.full.take() {
             self.retire(kernel, full);
         }
@@ -567,17 +564,17 @@ impl Writer {
             (Spare::Publishing(segment), Ok(_)) => Spare::Ready(segment),
             (Spare::Removing, _) => Spare::Refused,
             (Spare::Creating, Err(failure)) if is_full(&failure) => {
-                self.tell_full(&failure);
+                self.log_disk_full(&failure);
                 Spare::Refused
             }
             (Spare::Heading(segment) | Spare::Naming(segment), Err(failure)) if is_full(&failure) => {
-                self.tell_full(&failure);
-                kernel.file(token(ASIDE), FileRequest::Close { file: segment.file });
+                self.log_disk_full(&failure);
+                kernel.file(token(IGNORED), FileRequest::Close { file: segment.file });
                 kernel.file(token(SPARE), FileRequest::Unlink { path: self.spare_path() });
                 Spare::Removing
             }
             (_, Err(failure)) => return Err(failure.to_string()),
-            (_, Ok(done)) => unreachable!("a step of the next segment was answered {done:?}"),
+            (_, Ok(done)) => unreachable!("unexpected completion for the next segment: {done:?}"),
         };
         Ok(())
     }
@@ -599,7 +596,7 @@ impl Writer {
             room_bytes: traits.bytes,
         };
         let block = header.to_bytes();
-        let (_, seed) = SegmentHeader::read(&block).expect("just made");
+        let (_, seed) = SegmentHeader::read(&block).expect("the header was just encoded");
         let mut buffer = Aligned::with_capacity(SEGMENT_HEADER_BYTES);
         buffer.extend_from_slice(&block);
         kernel.file(token(SPARE), FileRequest::Write { file, at: 0, buffer, sync: true });
@@ -611,7 +608,7 @@ impl Writer {
             bytes: traits.bytes.max(self.segment_bytes),
             align_bytes: traits.align_bytes,
             seed,
-            seal: Encoder::of(&header, &self.keys).expect("the newest key is among them"),
+            seal: Encoder::of(&header, &self.keys).expect("the keyring has its newest key"),
         })
     }
 
@@ -627,7 +624,7 @@ impl Writer {
             return;
         }
         if let Err(failure) = outcome {
-            // It keeps room that it does not need; what it says is as good as before.
+            // The segment only wastes space. Its contents are still valid.
             tracing::warn!(%failure, "cannot truncate a finished WAL segment");
         }
         kernel.file(token(RETIRE), FileRequest::Close { file });
@@ -639,8 +636,8 @@ impl Writer {
 }
 
 impl Segment {
-    /// Whether it takes a frame with so many bytes of entries. An empty one takes any, and grows for it.
-    fn takes(&self, bytes: usize) -> bool {
+    /// Whether a frame with `bytes` of entries fits. An empty segment accepts any frame, and grows if necessary.
+    fn fits(&self, bytes: usize) -> bool {
         self.at == SEGMENT_HEADER_BYTES as u64 || self.at + frame_bytes(self.seal.bytes_max(bytes), self.align_bytes) as u64 <= self.bytes
     }
 }
@@ -649,7 +646,7 @@ fn token(number: u64) -> u64 {
     FileOwner::Log.token(number)
 }
 
-/// Whether there was no room. Which of the two words is said depends on whether the disk or a quota is used up.
+/// Whether the failure was a full disk or an exceeded quota.
 fn is_full(failure: &FileFailure) -> bool {
     matches!(failure.cause.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -5,7 +5,7 @@
 //! late enough timestamp. Any write provides one. A `Tick` entry is appended only when such a reply finds none, so reads of other keys
 //! never wait for expiry.
 
-use super::{FRESH_PLACES, WalBuffer};
+use super::{LAST_WRITE_SLOTS, WalBuffer};
 use crate::exec::executor::Job;
 use shards::command::{Command, Flags, Keys, keys_of};
 use shards::wal::{Body, Lsn, PARTITION_ALL};
@@ -24,7 +24,7 @@ impl WalBuffer {
     /// Records that a key, or a field of it, is expired at `now`.
     pub(crate) fn note_expired(&mut self, key: &Key<'_>, now: u64) {
         let lsn = self.note_expiry_at(now);
-        if let Some(fresh) = self.fresh.get_mut(key.hash as usize % FRESH_PLACES) {
+        if let Some(fresh) = self.fresh.get_mut(key.hash as usize % LAST_WRITE_SLOTS) {
             *fresh = lsn;
         }
     }
@@ -63,7 +63,7 @@ impl WalBuffer {
         if shard.first_expiry(db, key).is_some_and(|at| at <= now) && !shard.keeps_expired() {
             self.note_expired(key, now);
         }
-        if self.fresh[key.hash as usize % FRESH_PLACES].max(self.fresh_all) > self.last {
+        if self.fresh[key.hash as usize % LAST_WRITE_SLOTS].max(self.fresh_all) > self.last {
             self.log_observed_expiry();
         }
     }

@@ -22,16 +22,16 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// Another entry of it begins here.
+    /// Records the offset of the group's newest entry.
     pub(super) fn note(&mut self, at: usize) {
         self.last_at = Some(at);
     }
 }
 
 impl WalBuffer {
-    /// What is appended until [`WalBuffer::end_group`] belongs together.
+    /// Starts an atomic group, which lasts until [`WalBuffer::end_group`].
     pub fn begin_group(&mut self) {
-        assert!(self.group.is_none(), "one after the other");
+        assert!(self.group.is_none(), "groups do not nest");
         let Payload { bytes, count, .. } = &self.filling;
         self.group = Some(Group { last_at: None, from: (bytes.len(), *count), clock_ms: self.clock_ms });
     }
@@ -41,31 +41,31 @@ impl WalBuffer {
         self.append(SYSTEM_PARTITION.0, SYSTEM_DB, now, Body::Store { key: name, record: value }, false);
     }
 
-    /// The group is complete.
+    /// Ends the open group.
     pub fn end_group(&mut self) {
-        let group = self.group.take().expect("it was begun");
+        let group = self.group.take().expect("a group is open");
         if let Some(at) = group.last_at {
             end_group(at, &mut self.filling.bytes);
             self.close_if_large();
         }
     }
 
-    /// A journal for what is done elsewhere to this core's keys: the same levels, one group, nothing that waits for a disk.
+    /// A buffer for changes to this core's keys made on another core. It has the same policy and one group, and never waits for I/O.
     pub(crate) fn transcript(&self) -> WalBuffer {
         let mut transcript = WalBuffer { refuses: self.refuses, group: Some(Group::default()), ..WalBuffer::default() };
         transcript.ladder = self.ladder.clone();
         transcript.mixed = self.mixed;
         transcript.is_replicated = self.is_replicated;
         transcript.open = self.open;
-        // Nothing that is done elsewhere is earlier than what is logged already, or it would not be the same when it is repeated.
+        // The other core must not use a timestamp earlier than the last one logged, or replay could give a different result.
         transcript.clock_ms = self.clock_ms;
         transcript.decide();
         transcript
     }
 
-    /// Takes the group that is being appended out of this journal, as a transcript that goes on with it.
+    /// Moves the open group out of this buffer into a transcript, which continues it.
     pub(crate) fn set_group_apart(&mut self) -> WalBuffer {
-        let group = self.group.take().expect("it was begun");
+        let group = self.group.take().expect("a group is open");
         let mut transcript = self.transcript();
         let (bytes_before, count_before) = group.from;
         let filling = &mut self.filling;
@@ -90,28 +90,28 @@ impl WalBuffer {
         transcript
     }
 
-    /// The keys that had to make room, as this transcript says.
+    /// The keys that this transcript records as evicted.
     pub(crate) fn evicted(&self) -> Vec<DbKey> {
         let Payload { bytes, count, clock_ms, .. } = &self.filling;
-        let entries = appended(bytes, *count, *clock_ms).map(|entry| entry.expect("this process wrote it a moment ago"));
+        let entries = appended(bytes, *count, *clock_ms).map(|entry| entry.expect("this process encoded the entry"));
         entries
             .filter_map(|entry| if let (_, Entry { db, body: Body::Evict { key }, .. }) = entry { Some((db, key.into())) } else { None })
             .collect()
     }
 
-    /// Whether there is anything to take in.
+    /// Whether the transcript is empty.
     pub(crate) fn is_blank(&self) -> bool {
         self.filling.count == 0
     }
 
-    /// Appends what a transcript says, as this core's own.
+    /// Appends a transcript's entries to this core's WAL.
     pub(crate) fn take_in(&mut self, shard: &Shard, transcript: WalBuffer) {
         self.adopt_expiry(&transcript);
         let Payload { bytes, count, clock_ms, .. } = transcript.filling;
         let (mut keys, mut is_everything) = (Vec::<DbKey>::new(), false);
         let mut spans = Vec::new();
         for (nth, entry) in (1..).zip(appended(&bytes, count, clock_ms)) {
-            let (_, entry) = entry.expect("this process wrote it a moment ago");
+            let (_, entry) = entry.expect("this process encoded the entry");
             self.append(entry.partition, entry.db, entry.clock_ms, entry.body, nth < count);
             match entry.body {
                 Body::Command(words) => {

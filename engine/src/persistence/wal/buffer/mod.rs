@@ -37,7 +37,7 @@ const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub(crate) const COMMAND_BYTES_MAX: usize = if cfg!(test) { 3 << 20 } else { netio::file::FILE_TRANSFER_BYTES_MAX / 4 * 3 };
 
 /// Slots in the table of last-write LSNs by key hash.
-const FRESH_PLACES: usize = 4096;
+const LAST_WRITE_SLOTS: usize = 4096;
 
 /// The minimum interval between clock-only entries.
 const TICK_NS: u64 = 100_000_000;
@@ -61,7 +61,7 @@ pub struct Payload {
 }
 
 impl Payload {
-    /// Number of the last entry.
+    /// The last entry's LSN.
     pub fn last(&self) -> Lsn {
         Lsn(self.first.0 + u64::from(self.count) - 1)
     }
@@ -186,25 +186,25 @@ impl CommitLog for WalBuffer {
 }
 
 impl WalBuffer {
-    /// Whether commands are logged; the one question of the fast path.
+    /// Whether commands are logged. This is the only check on the fast path.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.on
     }
 
-    /// Takes a new ladder.
+    /// Sets the durability policy.
     pub fn set_ladder(&mut self, ladder: DurabilityPolicy) {
         self.parks_reads = ladder.parks_reads();
         self.ladder = ladder;
         if self.parks_reads && self.fresh.is_empty() {
-            self.fresh = vec![self.last; FRESH_PLACES].into();
+            self.fresh = vec![self.last; LAST_WRITE_SLOTS].into();
         } else if !self.parks_reads {
             self.fresh = Box::default();
         }
         self.decide();
     }
 
-    /// The log takes entries from now on. Its clock is nowhere behind `clock_ms`.
+    /// Starts accepting entries, with a clock of at least `clock_ms`.
     pub fn open(&mut self, clock_ms: u64) {
         self.open = true;
         self.clock_ms = self.clock_ms.max(clock_ms);
@@ -222,12 +222,12 @@ impl WalBuffer {
         self.mixed = self.ladder.is_mixed() || !self.gaps.of.is_empty();
     }
 
-    /// The ladder.
+    /// The durability policy.
     pub fn ladder(&self) -> &DurabilityPolicy {
         &self.ladder
     }
 
-    /// A turn begins: what is appended in it was made now.
+    /// Sets the append time for the entries of this event-loop iteration.
     #[inline]
     pub fn begin_turn(&mut self, now: MonotonicNs) {
         self.now = now;
@@ -248,18 +248,18 @@ impl WalBuffer {
         self.clock_ms
     }
 
-    /// Everything up to here was taken to be written.
+    /// The last LSN handed to the writer.
     pub fn taken(&self) -> Lsn {
         let next = self.closed.front().or(Some(&self.filling)).filter(|next| next.count > 0);
         next.map_or(self.last, |next| Lsn(next.first.0 - 1))
     }
 
-    /// Whether the disk has no room for more.
+    /// Sets whether logged writes are rejected because the disk is full.
     pub fn set_refuses(&mut self, refuses: bool) {
         self.refuses = refuses;
     }
 
-    /// Whether the disk has no room for more.
+    /// Whether logged writes are rejected.
     pub fn refuses_all(&self) -> bool {
         self.refuses
     }
@@ -279,8 +279,7 @@ impl WalBuffer {
         if self.is_replicated { b"-READONLY You can't write against a read only replica.\r\n" } else { DISK_FULL }
     }
 
-    /// Bytes that a command makes the log say of values that are there already: those it puts elsewhere as they are, into another
-    /// partition or namespace. O(keys).
+    /// The size of the existing values that a command adds to the WAL by copying them unchanged to another partition or namespace. O(keys).
     pub(crate) fn carried_bytes(&self, shard: &Shard, job: &Job<'_>, command: &Command) -> usize {
         let carries = matches!(command.full_name, "copy" | "move" | "rename" | "renamenx" | "sunionstore" | "zunionstore");
         if !carries || self.is_admitted() {
@@ -298,7 +297,7 @@ impl WalBuffer {
         self.part.is_some() && self.group.is_none()
     }
 
-    /// Why a command that would write is not to be run; `carried_bytes` as [`WalBuffer::carried_bytes`] says.
+    /// The error reply if a write command must be rejected. `carried_bytes` is the result of [`WalBuffer::carried_bytes`].
     pub fn refusal(&self, command: &Command, args: Args<'_>, db: Db, carried_bytes: usize) -> Option<&'static [u8]> {
         if self.is_admitted() {
             return None;
@@ -321,22 +320,22 @@ impl WalBuffer {
         None
     }
 
-    /// Whether so much waits for the disk that nothing more should be run.
+    /// Backpressure: whether so much is buffered that no more commands should run.
     #[inline]
     pub fn is_full(&self) -> bool {
         self.closed_bytes > WAITING_BYTES_MAX
     }
 
-    /// Bytes this journal holds.
+    /// The memory held by this buffer.
     pub fn memory_bytes(&self) -> usize {
         self.closed_bytes + self.filling.bytes.capacity() + self.spare.capacity() + size_of_val(&*self.fresh)
     }
 
-    /// Appends what a command did that has just changed something.
+    /// Logs a command that has just changed data.
     #[inline(never)]
     pub fn record(&mut self, shard: &Shard, job: &Job<'_>, command: &Command) {
         if let Some(retold) = shard.retold() {
-            return self.record_retold(shard, job, retold);
+            return self.record_rewritten(shard, job, retold);
         }
         let plain = !self.mixed && self.part.is_none() && self.group.is_none();
         if plain && command.spread == Spread::Single && command.keys != Keys::None {
@@ -357,7 +356,7 @@ impl WalBuffer {
         match command.spread {
             _ if other.is_some() => self.record_effects(shard, job, command, other),
             _ if self.ladder.level(job.db) == Level::None => {}
-            // It may have read keys of other partitions, which are replayed apart.
+            // It may have read keys of other partitions, which are replayed independently.
             _ if command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS) => self.record_effects(shard, job, command, other),
             _ if together => self.append_whole(shard, job, command, first),
             Spread::Sum | Spread::Each | Spread::Gather => self.record_split(shard, job, command),
@@ -366,7 +365,7 @@ impl WalBuffer {
         self.close_if_large();
     }
 
-    /// The shortest way: one key, no part.
+    /// The fast path: one key, and no cross-shard write.
     fn append_command(&mut self, job: &Job<'_>, partition: PartitionId) {
         let clock_ms = self.next_entry(job.now);
         encode_command(partition.0, job.db, clock_ms, self.filling.clock_ms, job.args, &mut self.filling.bytes);
@@ -381,8 +380,8 @@ impl WalBuffer {
         self.note_keys(shard, job.args, command);
     }
 
-    /// What a command came to, as one group.
-    fn record_retold(&mut self, shard: &Shard, job: &Job<'_>, retold: &Propagation) {
+    /// Logs the commands that a command was rewritten to for propagation, as one group.
+    fn record_rewritten(&mut self, shard: &Shard, job: &Job<'_>, retold: &Propagation) {
         if self.ladder.level(job.db) == Level::None {
             return;
         }
@@ -398,12 +397,12 @@ impl WalBuffer {
         self.close_if_large();
     }
 
-    /// One command for each partition, with that partition's keys, as one group.
+    /// Logs one command per partition, with that partition's keys, as one group.
     fn record_split(&mut self, shard: &Shard, job: &Job<'_>, command: &Command) {
         let mut keys: Vec<(PartitionId, usize)> =
             keys_of(command, job.args).map(|index| (PartitionId::of(shards::Slot::of(job.args.get(index))), index)).collect();
         let step = keys[1].1 - keys[0].1;
-        // What is of one partition stays in the order of the command.
+        // The sort is stable, so each partition's keys keep their order.
         keys.sort_by_key(|(partition, _)| *partition);
         let mut words = std::mem::take(&mut self.words);
         let mut groups = keys.chunk_by(|(one, _), (other, _)| one == other).peekable();
@@ -421,8 +420,8 @@ impl WalBuffer {
         self.note_keys(shard, job.args, command);
     }
 
-    /// What the keys that a command may have written hold now, as one group: for commands that no single partition, or no
-    /// single namespace, can repeat.
+    /// Logs the current values of the keys that a command may have written, as one group. Used for commands that cannot be replayed within
+    /// one partition or namespace.
     fn record_effects(&mut self, shard: &Shard, job: &Job<'_>, command: &Command, other: Option<Db>) {
         let mut effects: Vec<(Db, Key<'_>)> =
             written(command, job.args, job.db, other).into_iter().map(|(db, key)| (db, shard.key(key))).collect();
@@ -436,8 +435,7 @@ impl WalBuffer {
         }
     }
 
-    /// Appends a record that a command of another core put here, or the removal of one. `more` if the next one belongs to the
-    /// same command.
+    /// Logs a record stored, or deleted, by another core's command. `more` is set if the next entry belongs to the same command.
     pub fn store(&mut self, db: Db, key: &Key<'_>, record: Option<&[u8]>, now: u64, more: bool) {
         self.append(key.partition().0, db, now, Body::Store { key: key.bytes, record }, more);
         self.note_key(key);
@@ -446,13 +444,13 @@ impl WalBuffer {
         }
     }
 
-    /// Appends a library of functions, or, without a source, the removal of one. Up to where the log must be durable before
-    /// anybody may be told is what [`WalBuffer::park_until`] says of the newest entry.
+    /// Logs a function library, or its deletion if `code` is `None`. The reply must wait for the LSN that [`WalBuffer::park_until`] returns
+    /// for the newest entry.
     pub fn store_library(&mut self, name: &[u8], code: Option<&[u8]>, now: u64) {
         self.append(LIBRARIES_AT.0, LIBRARIES, now, Body::Store { key: name, record: code }, false);
     }
 
-    /// Appends that a key had to make room.
+    /// Logs an eviction.
     pub fn evict(&mut self, db: Db, key: &Key<'_>, now: u64) {
         if self.ladder.level(db) != Level::None {
             // Recovery truncates at the first entry of a part, which must not be inside a group.
@@ -463,8 +461,8 @@ impl WalBuffer {
         }
     }
 
-    /// Something has expired: appends the time, unless some entry says already that it is so late. Whether one does now; not more
-    /// often than ten times a second one is made for it.
+    /// Logs the clock after an expiry, at most ten times a second, unless an entry has already reached `now`. Returns whether the WAL's
+    /// clock covers `now`.
     pub fn tick(&mut self, now: u64) -> bool {
         if now > self.clock_ms && self.now.since(self.ticked) >= TICK_NS {
             self.append(PARTITION_ALL, Db(0), now, Body::Tick, false);
@@ -472,7 +470,7 @@ impl WalBuffer {
         now <= self.clock_ms
     }
 
-    /// Says that what came before is in no log: of one namespace, or of all.
+    /// Logs a gap marker: the earlier data of `db` (`None`: all namespaces) is in no WAL.
     pub fn open_gap(&mut self, core: CoreId, db: Option<Db>, now: u64) {
         match db {
             Some(db) if !self.gaps.of.contains(&db) => self.gaps.of.push(db),
@@ -486,19 +484,19 @@ impl WalBuffer {
         });
     }
 
-    /// Says that a snapshot has what was missing.
+    /// Logs that a base snapshot now covers all gaps.
     pub fn fill_gaps(&mut self, core: CoreId, now: u64) {
         self.gaps = Gaps::default();
         self.decide();
         self.append_mark(now, |lsn, cores| gap_filled(core.0, lsn, cores));
     }
 
-    /// Whether what is logged of a namespace counts only once a snapshot has what was there before.
+    /// Whether a namespace's entries still depend on a pending base snapshot.
     pub fn has_gap(&self, db: Db) -> bool {
         self.gaps.all || self.gaps.of.contains(&db)
     }
 
-    /// Appends an entry that does nothing, and is the part that `part_at` makes of its number.
+    /// Appends a no-op entry, tagged with the part that `part_at` builds from its LSN.
     fn append_mark(&mut self, now: u64, part_at: impl FnOnce(Lsn, &mut Vec<u8>) -> Part<'_>) {
         if !self.on {
             return;
@@ -560,7 +558,7 @@ impl WalBuffer {
 
     fn note_key(&mut self, key: &Key<'_>) {
         if self.parks_reads {
-            self.fresh[key.hash as usize % FRESH_PLACES] = self.last;
+            self.fresh[key.hash as usize % LAST_WRITE_SLOTS] = self.last;
         }
     }
 
@@ -570,12 +568,12 @@ impl WalBuffer {
         }
     }
 
-    /// Up to where the log must be durable before the reply of a command that has just run may leave; zero if it already is.
+    /// The LSN that must commit before the command that has just run may reply; zero if it need not wait.
     #[inline(never)]
     pub fn depends(&mut self, shard: &Shard, job: &Job<'_>, command: &Command) -> Lsn {
         let wrote = std::mem::take(&mut self.appended);
         if wrote && self.is_full() {
-            // Whoever waits for this finds out that the disk is behind.
+            // Backpressure: the reply waits until the disk has caught up.
             return self.last;
         }
         let level = if wrote && self.mixed { self.ladder.strongest() } else { self.ladder.level(job.db) };
@@ -585,47 +583,46 @@ impl WalBuffer {
         if job.now > self.expiry.settled_ms {
             self.observe_command(shard, job, command);
         }
-        let told = match command.keys {
+        let observed = match command.keys {
             _ if !self.parks_reads => self.last,
             Keys::None if command.flags.has(Flags::SERVICE) && shard.stores().skips_wal_wait() => Lsn(0),
             Keys::None => self.last,
             _ if command.spread == Spread::Single => self.fresh_of(&job.key),
             _ => keys_of(command, job.args).map(|index| self.fresh_of(&shard.key(job.args.get(index)))).max().unwrap_or_default(),
         };
-        self.park_until(level, told)
+        self.park_until(level, observed)
     }
 
     /// The newest entry that may have touched this key.
     pub fn fresh_of(&self, key: &Key<'_>) -> Lsn {
-        let place = self.fresh.get(key.hash as usize % FRESH_PLACES);
-        // Entries that were taken back may have left their numbers there.
+        let place = self.fresh.get(key.hash as usize % LAST_WRITE_SLOTS);
+        // A slot may still hold the LSN of an entry that was moved to a transcript.
         place.map_or(Lsn(0), |fresh| *fresh).max(self.fresh_all).min(self.last)
     }
 
-    /// Up to where the log must be safe before something may leave that tells of entry `told`; zero if it already is.
-    pub fn park_until(&self, level: Level, told: Lsn) -> Lsn {
+    /// The LSN that must commit before a reply may reveal the entry `observed`; zero if it need not wait.
+    pub fn park_until(&self, level: Level, observed: Lsn) -> Lsn {
         let until = match level {
-            Level::Batch => told,
-            Level::Every { n } => Lsn(told.0.saturating_sub(u64::from(n) - 1)),
-            Level::Periodic { ms } if self.is_late(ms) => told,
+            Level::Batch => observed,
+            Level::Every { n } => Lsn(observed.0.saturating_sub(u64::from(n) - 1)),
+            Level::Periodic { ms } if self.is_late(ms) => observed,
             Level::Periodic { .. } | Level::None => Lsn(0),
         };
         if until > self.safe() { until } else { Lsn(0) }
     }
 
-    /// Whether something older than so many milliseconds is still not durable, or not complete.
+    /// Whether an entry older than `ms` is unsynced, or belongs to an uncommitted cross-shard write.
     fn is_late(&self, ms: u32) -> bool {
         let mut oldest = self.ages.front().into_iter().chain(self.cuts.first());
         oldest.any(|(_, since)| self.now.since(*since) >= u64::from(ms) * 1_000_000)
     }
 
-    /// When the oldest entry that is not durable was made.
+    /// When the oldest unsynced entry was appended.
     pub fn unsynced_since(&self) -> Option<MonotonicNs> {
         self.ages.front().map(|(_, since)| *since)
     }
 
-    /// When the oldest entry that is not durable should be synced by itself, because of the time or of the number of those
-    /// behind it. `None` if there is none.
+    /// When the policy requires the next sync, given the age and number of unsynced entries. `None` if there are none.
     pub fn sync_due(&self) -> Option<MonotonicNs> {
         let (_, oldest) = self.ages.front()?;
         let unsynced = self.last.0 - self.synced.0;
@@ -636,7 +633,7 @@ impl WalBuffer {
             Level::Every { .. } => Some(EVERY_SYNC_NS),
             Level::Periodic { ms } => Some(u64::from(ms) * 500_000),
         });
-        // What was appended before the level was taken to none is still brought home.
+        // Entries appended before the level was changed to `none` are still synced.
         Some(MonotonicNs(oldest.0 + within.min().unwrap_or(EVERY_SYNC_NS)))
     }
 
@@ -645,12 +642,12 @@ impl WalBuffer {
         self.closed.front().or(Some(&self.filling)).filter(|next| next.count > 0).map(|next| next.bytes.len())
     }
 
-    /// Bytes of all entries that were not taken.
+    /// The size of all entries not yet handed to the writer.
     pub fn waiting_bytes(&self) -> usize {
         self.closed_bytes + self.filling.bytes.len()
     }
 
-    /// When the oldest entry was made that was not taken.
+    /// When the oldest entry not yet handed to the writer was appended.
     pub fn waiting_since(&self) -> Option<MonotonicNs> {
         self.closed.front().or(Some(&self.filling)).filter(|next| next.count > 0).map(|next| next.since)
     }
@@ -665,7 +662,7 @@ impl WalBuffer {
         Some(payload)
     }
 
-    /// Takes a payload's memory back.
+    /// Keeps a payload's buffer for reuse.
     pub fn recycle(&mut self, mut bytes: Vec<u8>) {
         if bytes.capacity() > self.spare.capacity() && bytes.capacity() <= 2 * FRAME_BYTES_TARGET {
             bytes.clear();
@@ -673,10 +670,10 @@ impl WalBuffer {
         }
     }
 
-    /// Everything up to `lsn` is durable.
+    /// Records that everything up to `lsn` is durable.
     pub fn note_synced(&mut self, lsn: Lsn) {
         self.synced = self.synced.max(lsn);
-        // A frame's entries become durable together, so the front is a frame of which nothing is.
+        // A frame's entries become durable together, so the frame left at the front is entirely unsynced.
         while self.ages.front().is_some_and(|(first, _)| *first <= self.synced) {
             self.ages.pop_front();
         }
@@ -690,15 +687,15 @@ const SWAP_BETWEEN_LEVELS: &[u8] =
 const TRANSACTION_TOO_LARGE: &[u8] = b"-ERR a transaction that writes more than 768 MiB cannot be logged\r\n";
 pub(crate) const TOO_LARGE: &[u8] = b"-ERR a command that writes more than 768 MiB cannot be logged\r\n";
 
-/// The namespace that a command reaches into beside its own.
+/// The second namespace that a command accesses, if any.
 pub(crate) fn other_db(command: &Command, args: Args<'_>) -> Option<Db> {
     shards::command::validate::target_db(command, args, u16::MAX).ok().flatten()
 }
 
-/// The keys that a command may have written, each with its namespace; `other` is the one it reaches into beside its own.
+/// The keys that a command may have written, each with its namespace. `other` is the result of [`other_db`].
 pub(crate) fn written<'a>(command: &Command, args: Args<'a>, db: Db, other: Option<Db>) -> Vec<(Db, &'a [u8])> {
     let specs = command.key_specs.iter().flatten().filter(|spec| !spec.access.has(KeyAccess::RO));
-    // Where a word stands in front of the key, or a count, only the request tells which it is.
+    // Keys that follow a keyword or a count can only be located by parsing the arguments.
     let is_fixed = |spec: &&KeySpec| spec.keyword.is_none() && !spec.is_counted;
     let found = if specs.clone().all(|spec| is_fixed(&spec)) { 0 } else { usize::MAX };
     let found = keys_of(command, args).skip(usize::from(matches!(command.keys, Keys::Announced { .. }))).take(found);

@@ -23,10 +23,10 @@ fn shard(seed: u64) -> Shard {
     Shard::new(ShardConfig { key_seed: KeySeed::new(seed), chance_seed: seed, db_count: 4 })
 }
 
-/// An executor whose journal is open at this level.
-fn executor(ladder: &str) -> Executor {
+/// An executor whose WAL buffer is open with this policy.
+fn executor(policy: &str) -> Executor {
     let mut journal = WalBuffer::default();
-    journal.set_ladder(ladder.parse().expect("a ladder"));
+    journal.set_ladder(policy.parse().expect("a valid policy"));
     journal.open(0);
     Executor {
         shard: shard(1),
@@ -53,7 +53,7 @@ fn executor(ladder: &str) -> Executor {
     }
 }
 
-/// Runs a line, and says up to where its reply depends on the log.
+/// Runs a command and returns the LSN that its reply waits for.
 fn run(executor: &mut Executor, db: u16, line: &str, now: u64) -> Lsn {
     let (mut bytes, mut spans, mut out) = (Vec::new(), Vec::new(), Vec::new());
     for word in split_words(line.as_bytes()).expect("balanced quotes") {
@@ -83,12 +83,12 @@ fn header(payload: &Payload) -> FrameHeader {
     }
 }
 
-/// Every entry of the journal as text, its number first.
-fn told(journal: &mut WalBuffer) -> Vec<String> {
+/// Takes all buffered entries as text, each prefixed with its LSN.
+fn take_logged(journal: &mut WalBuffer) -> Vec<String> {
     let mut all = Vec::new();
     while let Some(payload) = journal.take_payload() {
         for entry in entries(&payload.bytes, &header(&payload)) {
-            let (lsn, entry) = entry.expect("our own");
+            let (lsn, entry) = entry.expect("a valid entry");
             let body = match entry.body {
                 Body::Command(words) => words.iter().map(String::from_utf8_lossy).collect::<Vec<_>>().join(" "),
                 Body::Store { key, record } => {
@@ -106,16 +106,16 @@ fn told(journal: &mut WalBuffer) -> Vec<String> {
 }
 
 #[test]
-fn what_changes_nothing_is_not_told() {
+fn no_op_commands_are_not_logged() {
     let mut executor = executor("batch");
     for line in ["GET a", "SET a 1", "SETNX a 2", "DEL b", "EXPIRE b 10", "PERSIST a", "DBSIZE", "APPEND a 2"] {
         run(&mut executor, 0, line, CLOCK);
     }
-    assert_eq!(told(&mut executor.journal), ["1 SET a 1", "2 APPEND a 2"]);
+    assert_eq!(take_logged(&mut executor.journal), ["1 SET a 1", "2 APPEND a 2"]);
 }
 
 #[test]
-fn what_is_done_to_a_lent_shard_is_not_earlier_than_what_is_logged() {
+fn transcript_starts_at_the_wal_clock() {
     let mut executor = executor("batch");
     run(&mut executor, 0, "SET a 1", 1_000_000);
     assert_eq!(executor.journal.transcript().clock_ms(), executor.journal.clock_ms());
@@ -132,7 +132,7 @@ fn a_command_on_several_partitions_is_one_group() {
     let partition = |tag: &[u8]| PartitionId::of(Slot::of(tag));
     assert!(partition(b"b") < partition(b"a"));
     assert_eq!(
-        told(&mut executor.journal),
+        take_logged(&mut executor.journal),
         [
             "1 MSET {b}1 y &",
             "2 MSET {a}1 x {a}2 z",
@@ -146,28 +146,28 @@ fn a_command_on_several_partitions_is_one_group() {
     );
 }
 
-/// The journal's limit is 3 MiB in these tests.
+/// The command size limit is 3 MiB in tests.
 #[test]
-fn what_the_log_cannot_say_at_once_is_refused_before_it_happens() {
+fn oversized_writes_are_rejected_before_execution() {
     let mut executor = executor("batch");
     run(&mut executor, 0, &format!("SET {{a}}1 {}", "x".repeat(2 << 20)), CLOCK);
     run(&mut executor, 0, &format!("SADD {{a}}s {}", "x".repeat(2 << 20)), CLOCK);
     run(&mut executor, 0, &format!("SADD {{c}}s {}", "y".repeat(2 << 20)), CLOCK);
-    told(&mut executor.journal);
+    take_logged(&mut executor.journal);
     run(&mut executor, 0, "SUNIONSTORE u {a}s {c}s", CLOCK);
-    assert!(told(&mut executor.journal).is_empty());
+    assert!(take_logged(&mut executor.journal).is_empty());
     run(&mut executor, 0, "RENAME {a}1 {a}2", CLOCK);
     executor.begin_group();
     run(&mut executor, 0, "COPY {a}2 b", CLOCK);
     run(&mut executor, 0, "COPY {a}2 c", CLOCK);
     run(&mut executor, 0, "COPY {a}2 {a}3", CLOCK);
     executor.end_group(CLOCK);
-    assert_eq!(told(&mut executor.journal), ["4 RENAME {a}1 {a}2", "5 store b &", "6 COPY {a}2 {a}3"]);
+    assert_eq!(take_logged(&mut executor.journal), ["4 RENAME {a}1 {a}2", "5 store b &", "6 COPY {a}2 {a}3"]);
     assert_eq!(executor.metrics.commands.iter().map(|counts| counts.rejected).sum::<u64>(), 2);
 }
 
 #[test]
-fn what_a_command_on_collections_came_to_is_told_where_its_keys_are() {
+fn collection_effects_are_logged_per_partition() {
     let mut executor = executor("batch");
     for line in [
         "RPUSH {a}l 1 2",
@@ -186,7 +186,7 @@ fn what_a_command_on_collections_came_to_is_told_where_its_keys_are() {
         run(&mut executor, 0, line, CLOCK);
     }
     assert_eq!(
-        told(&mut executor.journal),
+        take_logged(&mut executor.journal),
         [
             "1 RPUSH {a}l 1 2",
             "2 RPOP {a}l &",
@@ -205,7 +205,7 @@ fn what_a_command_on_collections_came_to_is_told_where_its_keys_are() {
 }
 
 #[test]
-fn a_part_is_named_on_every_entry_and_there_even_if_it_did_nothing() {
+fn part_tags_every_entry_and_is_logged_even_if_empty() {
     let mut executor = executor("batch");
     let tag = |number| PartTag {
         joint: TxnId { core: CoreId(1), number },
@@ -220,11 +220,11 @@ fn a_part_is_named_on_every_entry_and_there_even_if_it_did_nothing() {
     run(&mut executor, 0, "DEL none", CLOCK);
     assert_eq!(executor.journal.end_part(CLOCK), Lsn(3));
     run(&mut executor, 0, "SET c z", CLOCK);
-    assert_eq!(told(&mut executor.journal), ["1 MSET {b}1 y & part 7", "2 MSET {a}1 x part 7", "3 tick part 8", "4 SET c z"]);
+    assert_eq!(take_logged(&mut executor.journal), ["1 MSET {b}1 y & part 7", "2 MSET {a}1 x part 7", "3 tick part 8", "4 SET c z"]);
 }
 
 #[test]
-fn what_is_durable_is_not_safe_while_a_crash_could_cut_it() {
+fn synced_part_is_uncommitted_until_a_barrier() {
     let mut executor = executor("periodic:40");
     let cut = |executor: &mut Executor, number| {
         let (joint, participants) = (TxnId { core: CoreId(1), number }, [CoreId(0), CoreId(1)].as_slice().into());
@@ -240,11 +240,11 @@ fn what_is_durable_is_not_safe_while_a_crash_could_cut_it() {
     executor.journal.note_synced(Lsn(3));
     assert_eq!((executor.journal.synced(), executor.journal.safe()), (Lsn(3), Lsn(1)));
 
-    // All of it is durable here, and late all the same: another core's part may be missing.
+    // Everything is synced locally but still overdue, because another core's part may be missing.
     executor.journal.begin_turn(MonotonicNs(41_000_000));
     assert_eq!(run(&mut executor, 0, "SET b 2", CLOCK), Lsn(4));
 
-    // A part behind the line is not what the line makes safe.
+    // A barrier does not commit the parts after it.
     assert_eq!(executor.journal.draw_line(), Some(Lsn(4)));
     assert_eq!(cut(&mut executor, 8), Lsn(5));
     executor.journal.note_synced(Lsn(5));
@@ -257,28 +257,28 @@ fn what_is_durable_is_not_safe_while_a_crash_could_cut_it() {
 }
 
 #[test]
-fn a_stronger_level_waits_for_what_a_crash_could_still_cut() {
+fn stronger_level_waits_for_uncommitted_parts() {
     let mut executor = executor("periodic:40");
     let (joint, participants) = (TxnId { core: CoreId(1), number: 1 }, [CoreId(0), CoreId(1)].as_slice().into());
     executor.journal.begin_part(PartTag { joint, mode: PartMode::Cut, participants, line: 0 });
     run(&mut executor, 0, "SET a 1", CLOCK);
     executor.journal.end_part(CLOCK);
-    executor.journal.set_ladder("batch".parse().expect("a ladder"));
+    executor.journal.set_ladder("batch".parse().expect("a valid policy"));
     assert_eq!(run(&mut executor, 0, "SET b 1", CLOCK), Lsn(2));
     executor.journal.take_payload().expect("two entries");
     executor.journal.note_synced(Lsn(2));
-    assert_eq!(run(&mut executor, 0, "GET b", CLOCK), Lsn(2), "durable here, and cut if another core's part is missing");
-    assert_eq!(executor.journal.line_due(), Some(MonotonicNs(0)), "somebody waits");
+    assert_eq!(run(&mut executor, 0, "GET b", CLOCK), Lsn(2), "synced, but truncated if another part is missing");
+    assert_eq!(executor.journal.line_due(), Some(MonotonicNs(0)), "a reply is waiting");
 }
 
 #[test]
-fn a_reply_depends_on_what_it_tells_of() {
+fn reply_waits_for_the_writes_it_reveals() {
     let mut executor = executor("batch");
     assert_eq!(run(&mut executor, 0, "GET a", CLOCK), Lsn(0));
     assert_eq!(run(&mut executor, 0, "SET a 1", CLOCK), Lsn(1));
     assert_eq!(run(&mut executor, 0, "SET b 1", CLOCK), Lsn(2));
     assert_eq!(run(&mut executor, 0, "GET a", CLOCK), Lsn(1));
-    assert_eq!(run(&mut executor, 0, "SETNX a 2", CLOCK), Lsn(1), "it tells of the value that was in its way");
+    assert_eq!(run(&mut executor, 0, "SETNX a 2", CLOCK), Lsn(1), "the reply reveals the existing value");
     assert_eq!(run(&mut executor, 0, "MGET none a b", CLOCK), Lsn(2));
     assert_eq!(run(&mut executor, 0, "DBSIZE", CLOCK), Lsn(2));
     assert_eq!(executor.journal.taken(), Lsn(0));
@@ -288,13 +288,13 @@ fn a_reply_depends_on_what_it_tells_of() {
     assert_eq!(run(&mut executor, 0, "GET a", CLOCK), Lsn(0));
     assert_eq!(run(&mut executor, 0, "GET b", CLOCK), Lsn(2));
     assert_eq!(run(&mut executor, 0, "FLUSHALL", CLOCK), Lsn(3));
-    assert_eq!(run(&mut executor, 0, "GET other", CLOCK), Lsn(3), "it may have been there");
+    assert_eq!(run(&mut executor, 0, "GET other", CLOCK), Lsn(3), "the flush may have deleted it");
 }
 
 #[test]
-fn the_level_says_how_far_a_reply_may_run_ahead() {
-    let depends = |ladder: &str, count: u64| {
-        let mut executor = executor(ladder);
+fn level_limits_how_far_replies_run_ahead_of_sync() {
+    let depends = |policy: &str, count: u64| {
+        let mut executor = executor(policy);
         (0..count).map(|_| run(&mut executor, 0, "SET a 1", CLOCK)).last().expect("at least one")
     };
     assert_eq!(depends("every:3", 2), Lsn(0));
@@ -308,11 +308,11 @@ fn the_level_says_how_far_a_reply_may_run_ahead() {
     assert_eq!(run(&mut late, 0, "SET a 2", CLOCK), Lsn(0));
     late.journal.begin_turn(MonotonicNs(10_000_000));
     assert_eq!(run(&mut late, 0, "SET a 3", CLOCK), Lsn(3));
-    assert_eq!(run(&mut late, 0, "GET a", CLOCK), Lsn(0), "reads go on");
+    assert_eq!(run(&mut late, 0, "GET a", CLOCK), Lsn(0), "reads do not wait");
 }
 
 #[test]
-fn only_what_a_namespace_that_is_logged_holds_is_told() {
+fn only_logged_namespaces_produce_entries() {
     let mut executor = executor("none 1=batch");
     for (db, line) in [
         (0, "SET a 1"),
@@ -326,7 +326,7 @@ fn only_what_a_namespace_that_is_logged_holds_is_told() {
     ] {
         run(&mut executor, db, line, CLOCK);
     }
-    assert_eq!(told(&mut executor.journal), ["1 SET b 1", "2 remove b", "3 store a", "4 store d", "5 DEL a"]);
+    assert_eq!(take_logged(&mut executor.journal), ["1 SET b 1", "2 remove b", "3 store a", "4 store d", "5 DEL a"]);
 }
 
 fn line() -> impl Strategy<Value = String> {
@@ -352,7 +352,7 @@ fn line() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn what_is_told_makes_the_same_again(lines in prop::collection::vec((0..4u16, line(), 0..50u64), 1..80)) {
+    fn replay_reproduces_the_data(lines in prop::collection::vec((0..4u16, line(), 0..50u64), 1..80)) {
         let mut executor = executor("batch");
         let mut now = CLOCK;
         for (db, line, ms) in &lines {
@@ -363,11 +363,11 @@ proptest! {
         let (mut last, mut clock) = (Lsn(0), 0);
         while let Some(payload) = executor.journal.take_payload() {
             for entry in entries(&payload.bytes, &header(&payload)) {
-                let (lsn, entry) = entry.expect("our own");
+                let (lsn, entry) = entry.expect("a valid entry");
                 prop_assert_eq!(lsn, Lsn(last.0 + 1));
                 prop_assert!(entry.clock_ms >= clock && entry.part.is_none());
                 (last, clock) = (lsn, entry.clock_ms);
-                again.replay(&entry, &|_| true).expect("our own");
+                again.replay(&entry, &|_| true).expect("a valid entry");
             }
         }
         prop_assert_eq!(last, executor.journal.last());
