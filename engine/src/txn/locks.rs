@@ -66,7 +66,7 @@ pub enum LockScope {
 }
 
 impl LockScope {
-    /// The keys; none if everything is meant.
+    /// The locked keys; empty for a whole-shard lock.
     pub fn keys(&self) -> &[DbKey] {
         match self {
             LockScope::Keys(keys) => keys,
@@ -103,7 +103,7 @@ pub struct Request {
     pub db: Db,
     /// The protocol version.
     pub proto: Proto,
-    /// It asked for `CLIENT NO-TOUCH`.
+    /// The connection has set `CLIENT NO-TOUCH`.
     pub no_touch: bool,
     /// The request in its array form.
     pub bytes: Vec<u8>,
@@ -112,7 +112,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// A request made of these arguments, by a connection that did not ask for `CLIENT NO-TOUCH`.
+    /// Builds a request from these arguments, without `CLIENT NO-TOUCH`.
     pub fn of<'a>(command: u16, db: Db, proto: Proto, args: impl Iterator<Item = &'a [u8]>) -> Request {
         let mut request = Request { command, db, proto, no_touch: false, bytes: Vec::new(), spans: Vec::new() };
         for arg in args {
@@ -204,7 +204,7 @@ pub struct Replacement {
     pub db: Db,
     /// The key.
     pub key: Box<[u8]>,
-    /// `None` if it is not there, or is to be removed.
+    /// `None` if the key is missing or must be deleted.
     pub record: Option<Vec<u8>>,
     /// Always `false`.
     pub is_kept: bool,
@@ -225,7 +225,7 @@ pub enum Work {
     Split {
         /// The subcommands of all shards.
         plan: Arc<SplitPlan>,
-        /// They are those of a `MULTI`.
+        /// The subcommands belong to a `MULTI`.
         as_group: bool,
         /// A blocked client is trying again, which does not count as a keyspace hit or miss.
         is_retry: bool,

@@ -34,7 +34,7 @@ pub struct TransferredShard {
     /// Writes to propagate to replicas.
     effects: Effects,
     /// An aborted group left changes in the shard that are not logged.
-    is_spoiled: bool,
+    is_poisoned: bool,
     /// Keys were moved to or from other shards.
     has_moved: bool,
     /// The owner's clock at the transfer.
@@ -52,7 +52,7 @@ impl TransferredShard {
         self.shard.as_mut().expect("the scratch shard has returned it")
     }
 
-    /// Whether the owner's log has something to say.
+    /// Whether it has entries for the owner's WAL.
     pub(crate) fn was_changed(&self) -> bool {
         !self.transcript.is_blank()
     }
@@ -62,33 +62,33 @@ impl TransferredShard {
         self.clock_ms
     }
 
-    /// What happens to it until [`TransferredShard::end_group`] is one for replicas. Its log has no other way.
+    /// Makes the changes until [`TransferredShard::end_group`] atomic for replicas. The WAL transcript is always one group.
     pub(crate) fn begin_group(&mut self) {
         self.effects.begin_group();
     }
 
-    /// The group is complete.
+    /// Ends the atomic group.
     pub(crate) fn end_group(&mut self, now: u64) {
         self.effects.end_group(self.shard.as_ref().expect("no command is running"), now);
     }
 
-    /// The group has not happened, as far as log and replicas are concerned. The shard is not served from any more.
+    /// Discards the group's WAL entries and replication effects. The shard must not serve requests afterwards.
     pub(crate) fn forget_group(&mut self) {
-        self.is_spoiled = true;
+        self.is_poisoned = true;
         self.transcript = self.transcript.transcript();
         self.effects.forget_group();
         self.effects.begin_group();
     }
 
-    /// Lets somebody look at it as at the executor's own.
-    pub(crate) fn with<R>(&mut self, executor: &mut Executor, look: impl FnOnce(&mut Executor) -> R) -> R {
+    /// Runs `access` with this shard swapped into the executor.
+    pub(crate) fn with<R>(&mut self, executor: &mut Executor, access: impl FnOnce(&mut Executor) -> R) -> R {
         self.swap(executor);
-        let seen = look(executor);
+        let result = access(executor);
         self.swap(executor);
-        seen
+        result
     }
 
-    /// Puts the shard in the place of the executor's, or back.
+    /// Swaps this shard, its transcript and its effects with the executor's.
     fn swap(&mut self, executor: &mut Executor) {
         std::mem::swap(self.shard(), &mut executor.shard);
         std::mem::swap(&mut self.transcript, &mut executor.journal);
@@ -106,11 +106,11 @@ pub(crate) struct ShardTransfer {
     /// The transfer has lasted so long that requests get `BUSY`.
     is_busy: bool,
     /// The shard has partial writes of a script aborted by shutdown. It must not be read or used again.
-    is_spoiled: bool,
+    is_poisoned: bool,
     /// An empty placeholder shard, used only for hashing keys.
-    stand_in: Option<Shard>,
+    placeholder_shard: Option<Shard>,
     /// Queries deferred until the shard returns.
-    questions: Vec<(CoreId, ReplyHandle, ShardQuery)>,
+    queries: Vec<(CoreId, ReplyHandle, ShardQuery)>,
     /// Deferred replication messages.
     notes: Vec<(CoreId, PsyncMessage)>,
     /// An iteration skipped its shard work during the transfer.
@@ -118,45 +118,45 @@ pub(crate) struct ShardTransfer {
 }
 
 impl ShardTransfer {
-    /// Whether the shard is away.
+    /// Whether the shard is transferred.
     #[inline]
     pub(crate) fn is_out(&self) -> bool {
         self.is_out
     }
 
-    /// Whether nobody is to wait for the shard: a script takes long, or was ended in the middle.
+    /// Whether requests get `BUSY` instead of waiting: a script has run for too long, or was aborted.
     #[inline]
     pub(crate) fn is_busy(&self) -> bool {
-        self.is_busy || self.is_spoiled
+        self.is_busy || self.is_poisoned
     }
 
-    /// Whether the shard has been away for `limit_ns`, or will never be usable again.
+    /// Whether the shard has been transferred for `limit_ns`, or will never be usable again.
     pub(crate) fn is_stuck(&self, now: MonotonicNs, limit_ns: u64) -> bool {
-        self.is_spoiled || (self.is_out && now.since(self.since) >= limit_ns)
+        self.is_poisoned || (self.is_out && now.since(self.since) >= limit_ns)
     }
 
-    /// Whether there is a shard to be looked at, and changed.
+    /// Whether the shard is on this core and usable.
     #[inline]
     pub(crate) fn is_at_hand(&self) -> bool {
-        !self.is_out && !self.is_spoiled
+        !self.is_out && !self.is_poisoned
     }
 
-    /// A question waits until the shard is back.
-    pub(crate) fn ask_later(&mut self, from: CoreId, ticket: ReplyHandle, question: ShardQuery) {
-        self.questions.push((from, ticket, question));
+    /// Defers a query until the shard returns.
+    pub(crate) fn ask_later(&mut self, from: CoreId, handle: ReplyHandle, query: ShardQuery) {
+        self.queries.push((from, handle, query));
     }
 
-    /// A turn ends without the shard.
+    /// Records that an iteration skipped its shard work.
     pub(crate) fn fall_behind(&mut self) {
         self.is_behind = true;
     }
 
-    /// A note about replicas waits until then.
+    /// Defers a replication message until the shard returns.
     pub(crate) fn note_later(&mut self, from: CoreId, note: PsyncMessage) {
         self.notes.push((from, note));
     }
 }
 
-fn lent_by(loans: &mut [(CoreId, Box<TransferredShard>)], owner: CoreId) -> &mut TransferredShard {
-    &mut loans.iter_mut().find(|(core, _)| *core == owner).expect("every core of the transaction has lent its shard").1
+fn shard_of(loans: &mut [(CoreId, Box<TransferredShard>)], owner: CoreId) -> &mut TransferredShard {
+    &mut loans.iter_mut().find(|(core, _)| *core == owner).expect("every participant has transferred its shard").1
 }

@@ -42,12 +42,12 @@ impl Watches {
         self.keys.len()
     }
 
-    /// Whether nobody watches anything.
+    /// Whether no key is watched.
     pub(crate) fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
-    /// A client watches a key from now on, until [`Watches::leave`].
+    /// Adds a watcher to a key, until [`Watches::leave`].
     pub(crate) fn watch(&mut self, shard: &Shard, key: DbKey, now: u64) -> Watched {
         let exists = exists(shard, &key, now);
         let watch = self.keys.entry(key.clone()).or_insert(Watch { watchers: 0, touched: self.touches, exists });
@@ -56,23 +56,23 @@ impl Watches {
         Watched { key, touched: watch.touched, existed: exists, hold: None }
     }
 
-    /// A client watches it no longer.
+    /// Removes a watcher.
     pub(crate) fn leave(&mut self, watched: &Watched) {
-        let watch = self.keys.get_mut(&watched.key).expect("it is forgotten with its last watcher");
+        let watch = self.keys.get_mut(&watched.key).expect("an entry exists while the key has watchers");
         watch.watchers -= 1;
         if watch.watchers == 0 {
             self.keys.remove(&watched.key);
         }
     }
 
-    /// Something happened to keys of this core.
+    /// Records a change to this core's keys.
     pub(crate) fn note(&mut self, shard: &Shard, touch: Touch<'_>, now: u64) {
         match touch {
             Touch::Key(_, _, Fate::Joined | Fate::Kept | Fate::Trimmed | Fate::FieldsEnded) => {}
             Touch::Key(db, key, fate) => {
                 let Some(watch) = self.keys.get_mut(&(db, Box::from(key))) else { return };
                 let exists = matches!(fate, Fate::Written | Fate::FieldsExpired);
-                // One that had expired before it was watched goes without changing anything.
+                // Removing a key that had expired before it was watched is not a change.
                 if exists || watch.exists {
                     self.touches += 1;
                     watch.touched = self.touches;
@@ -98,11 +98,11 @@ impl Watches {
         self.keys.iter_mut().filter(|(key, _)| select(&key.1)).for_each(|(_, watch)| watch.touched = self.touches);
     }
 
-    /// Whether a watched key is not as it was any more.
+    /// Whether a key has changed since it was watched.
     pub(crate) fn is_changed(&self, shard: &Shard, watched: &Watched, now: u64) -> bool {
-        // Its client is gone.
+        // The client has disconnected.
         let Some(watch) = self.keys.get(&watched.key) else { return true };
-        // Its time may have come without anybody having looked.
+        // The key may have expired without being removed yet.
         watch.touched != watched.touched || (watched.existed && !exists(shard, &watched.key, now))
     }
 }
@@ -117,25 +117,25 @@ mod tests {
     use shards::shard::Expiry;
     use shards::{Db, Deadline, KeySeed, Kind, ShardConfig};
 
-    struct Bench {
+    struct Fixture {
         shard: Shard,
         watches: Watches,
     }
 
-    impl Bench {
-        fn new() -> Bench {
+    impl Fixture {
+        fn new() -> Fixture {
             let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 2 });
             shard.note_touched(true);
-            Bench { shard, watches: Watches::default() }
+            Fixture { shard, watches: Watches::default() }
         }
 
         fn put(&mut self, key: &str, expiry: Expiry, now: u64) {
             let key = self.shard.key(key.as_bytes());
             self.shard.put(Db(0), &key, Kind::String, b"v", expiry, now);
-            self.tell(now);
+            self.deliver_changes(now);
         }
 
-        fn tell(&mut self, now: u64) {
+        fn deliver_changes(&mut self, now: u64) {
             let touched = self.shard.take_touched();
             touched.iter().for_each(|touch| self.watches.note(&self.shard, touch, now));
         }
@@ -150,37 +150,37 @@ mod tests {
     }
 
     #[test]
-    fn a_touched_key_is_changed_for_those_who_watched_it_before() {
-        let mut bench = Bench::new();
-        let first = bench.watch("a", 1);
-        let other = bench.watch("b", 1);
-        bench.put("a", Expiry::Never, 1);
-        let second = bench.watch("a", 1);
-        assert!(bench.is_changed(&first, 1) && !bench.is_changed(&second, 1) && !bench.is_changed(&other, 1));
-        [&first, &second, &other].into_iter().for_each(|watched| bench.watches.leave(watched));
-        assert!(bench.watches.is_empty());
+    fn write_affects_only_earlier_watchers() {
+        let mut fixture = Fixture::new();
+        let first = fixture.watch("a", 1);
+        let other = fixture.watch("b", 1);
+        fixture.put("a", Expiry::Never, 1);
+        let second = fixture.watch("a", 1);
+        assert!(fixture.is_changed(&first, 1) && !fixture.is_changed(&second, 1) && !fixture.is_changed(&other, 1));
+        [&first, &second, &other].into_iter().for_each(|watched| fixture.watches.leave(watched));
+        assert!(fixture.watches.is_empty());
     }
 
     #[test]
-    fn a_key_that_expires_meanwhile_is_changed_and_one_that_had_expired_is_not() {
-        let mut bench = Bench::new();
-        bench.put("early", Expiry::At(Deadline(5)), 1);
-        bench.put("late", Expiry::At(Deadline(50)), 1);
-        let (early, late) = (bench.watch("early", 10), bench.watch("late", 10));
-        assert!(!bench.is_changed(&early, 10) && !bench.is_changed(&late, 10));
-        assert!(bench.is_changed(&late, 60), "nobody has looked at it yet");
-        bench.shard.tick(60, usize::MAX);
-        bench.tell(60);
-        assert!(!bench.is_changed(&early, 60) && bench.is_changed(&late, 60));
+    fn only_expiry_after_watch_counts_as_a_change() {
+        let mut fixture = Fixture::new();
+        fixture.put("early", Expiry::At(Deadline(5)), 1);
+        fixture.put("late", Expiry::At(Deadline(50)), 1);
+        let (early, late) = (fixture.watch("early", 10), fixture.watch("late", 10));
+        assert!(!fixture.is_changed(&early, 10) && !fixture.is_changed(&late, 10));
+        assert!(fixture.is_changed(&late, 60), "expired, but not yet removed");
+        fixture.shard.tick(60, usize::MAX);
+        fixture.deliver_changes(60);
+        assert!(!fixture.is_changed(&early, 60) && fixture.is_changed(&late, 60));
     }
 
     #[test]
-    fn emptying_a_database_changes_only_what_was_there() {
-        let mut bench = Bench::new();
-        bench.put("there", Expiry::Never, 1);
-        let (there, absent) = (bench.watch("there", 1), bench.watch("absent", 1));
-        bench.shard.clear(Db(0));
-        bench.tell(1);
-        assert!(bench.is_changed(&there, 1) && !bench.is_changed(&absent, 1));
+    fn flush_changes_only_existing_keys() {
+        let mut fixture = Fixture::new();
+        fixture.put("there", Expiry::Never, 1);
+        let (there, absent) = (fixture.watch("there", 1), fixture.watch("absent", 1));
+        fixture.shard.clear(Db(0));
+        fixture.deliver_changes(1);
+        assert!(fixture.is_changed(&there, 1) && !fixture.is_changed(&absent, 1));
     }
 }

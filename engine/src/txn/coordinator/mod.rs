@@ -211,18 +211,18 @@ impl<K: Kernel> Core<K> {
     }
 
     fn execute_transferred(&mut self, number: u64, mut op: CrossShardOp) {
-        let shards: Vec<_> = op.locked.iter_mut().map(|(core, shard)| (*core, shard.take().expect("it was requested"))).collect();
+        let shards: Vec<_> = op.locked.iter_mut().map(|(core, shard)| (*core, shard.take().expect("granted with the lock"))).collect();
         op.now = shards.iter().map(|(_, shard)| shard.clock_ms()).fold(op.now.max(self.now_ms()), u64::max);
         let (conn, transaction, now) = (op.handle.conn, op.transaction.clone(), op.now);
         self.txn.operations.insert(number, op);
         if shards.iter().any(|(core, _)| *core == self.id) {
             self.merge_clock(now);
         }
-        self.begin_on_loans(number, conn, transaction, shards, now);
+        self.begin_on_transferred(number, conn, transaction, shards, now);
     }
 
     /// Returns the shards after a transaction has run on them. `replies` is `None` if a shutdown aborted it.
-    pub(crate) fn settle_loans(&mut self, number: u64, shards: Vec<(CoreId, Box<TransferredShard>)>, replies: Option<Replies>) {
+    pub(crate) fn return_shards(&mut self, number: u64, shards: Vec<(CoreId, Box<TransferredShard>)>, replies: Option<Replies>) {
         let mut op = self.txn.operations.remove(&number).expect("the operation is in progress");
         let is_logged = self.executor.journal.is_on() && shards.iter().any(|(_, shard)| shard.was_changed());
         op.outcome = Some(replies.map_or(Outcome::Refused(CUT_OFF), Outcome::Done));
@@ -325,8 +325,8 @@ impl<K: Kernel> Core<K> {
             }
             self.log_slow_commands(handle.conn, &outcome);
             self.unstall(handle.conn, Stalls::JOINT);
-            if !self.goes_on_waiting(handle, outcome.words_alone()) {
-                self.complete_reply(handle, outcome.words_alone());
+            if !self.goes_on_waiting(handle, outcome.standalone_reply()) {
+                self.complete_reply(handle, outcome.standalone_reply());
             }
         } else {
             self.on_outcome(handle, outcome);

@@ -54,7 +54,7 @@ impl<K: Kernel> Core<K> {
         let error = error.or_else(|| lock.adds.then(|| self.executor.refusal_of_requests(&transaction.requests, is_mine, now))?);
         // Eviction may have removed a watched key.
         self.run_key_hooks();
-        let is_changed = || transaction.is_disturbed(&self.executor, &self.watches, is_mine, now).then_some(LockOutcome::Changed);
+        let is_changed = || transaction.has_changed_watch(&self.executor, &self.watches, is_mine, now).then_some(LockOutcome::Changed);
         error.map(LockOutcome::NoRoom).or_else(is_changed)
     }
 

@@ -41,37 +41,37 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Starts a transaction that may use several shards.
-    pub(crate) fn send_cross_shard_multi(&mut self, ticket: ReplyHandle, transaction: Transaction) {
+    pub(crate) fn send_cross_shard_multi(&mut self, handle: ReplyHandle, transaction: Transaction) {
         let cores = if transaction.has_script() { self.placement.cores().collect() } else { transaction.cores(self) };
-        self.begin_cross_shard_multi(ticket, cores, transaction);
+        self.begin_cross_shard_multi(handle, cores, transaction);
     }
 
-    /// Runs a transaction of another core's connection, all of whose keys are here.
-    pub(crate) fn on_transaction(&mut self, from: CoreId, ticket: ReplyHandle, transaction: &Transaction) {
-        let tracker = self.tracking.take_mark(from, ticket).then_some(TrackingClient { core: from, conn: ticket.conn });
-        if self.txn.interrupted.must_return(from, ticket.conn, transaction.start) {
-            return self.tell_home(from, ticket, Outcome::RerunOn(self.id), Lsn(0));
+    /// Runs a transaction forwarded by `from`. This core owns all its keys.
+    pub(crate) fn on_transaction(&mut self, from: CoreId, handle: ReplyHandle, transaction: &Transaction) {
+        let tracker = self.tracking.take_mark(from, handle).then_some(TrackingClient { core: from, conn: handle.conn });
+        if self.txn.interrupted.must_return(from, handle.conn, transaction.start) {
+            return self.send_outcome(from, handle, Outcome::RerunOn(self.id), Lsn(0));
         }
         let late = tracker.map(|tracker| self.remember_early(tracker, &transaction.requests));
         let ran = self.run_transaction(transaction, tracker);
         self.tracking.defer_reads(late.filter(|_| !matches!(&ran, Ran::Through(outcome, _) if outcome.needs_rerun())));
         match ran {
-            Ran::Through(outcome, until) => self.tell_home(from, ticket, outcome, until),
-            Ran::Partly(suspended) => self.keep_suspended(*suspended, ReplyTarget::Home(from, ticket)),
+            Ran::Through(outcome, until) => self.send_outcome(from, handle, outcome, until),
+            Ran::Partly(suspended) => self.keep_suspended(*suspended, ReplyTarget::Home(from, handle)),
         }
 
-        self.run_key_hooks_for(from, ticket.conn);
+        self.run_key_hooks_for(from, handle.conn);
 
         self.remember_late();
     }
 
-    /// Tells a connection's core what came of its transaction, when the log is durable up to `until`.
-    pub(crate) fn tell_home(&mut self, home: CoreId, ticket: ReplyHandle, outcome: Outcome, until: Lsn) {
-        self.txn.interrupted.note(home, ticket.conn, &outcome);
+    /// Sends a transaction's outcome to its connection's core once `until` is committed.
+    pub(crate) fn send_outcome(&mut self, home: CoreId, handle: ReplyHandle, outcome: Outcome, until: Lsn) {
+        self.txn.interrupted.note(home, handle.conn, &outcome);
         if until > Lsn(0) {
-            return self.after_commit(until, CommitWaiter::Outcome(home, ticket, Box::new(outcome)));
+            return self.after_commit(until, CommitWaiter::Outcome(home, handle, Box::new(outcome)));
         }
-        self.send_message(home, Channel::Answer, MeshMessage::Outcome(ticket, Box::new(outcome)));
+        self.send_message(home, Channel::Answer, MeshMessage::Outcome(handle, Box::new(outcome)));
     }
 
     /// Runs a transaction on this core's shard. It must not conflict with a lock.
@@ -81,10 +81,10 @@ impl<K: Kernel> Core<K> {
         if transfer.is_busy() {
             return Ran::Through(Outcome::Refused(BUSY), Lsn(0));
         }
-        if transaction.is_disturbed(executor, watches, |_| true, now) {
+        if transaction.has_changed_watch(executor, watches, |_| true, now) {
             return Ran::Through(Outcome::Changed, Lsn(0));
         }
-        if let Some(why) = executor.refusal_of_all(transaction, now) {
+        if let Some(why) = executor.admission_error(transaction, now) {
             return Ran::Through(Outcome::Refused(why), Lsn(0));
         }
         executor.begin_group();
@@ -93,11 +93,11 @@ impl<K: Kernel> Core<K> {
 }
 
 impl Transaction {
-    /// The cores that have something to do with it, in their order; none if no command has a key.
+    /// The participating cores, ascending; empty if no command has a key.
     fn cores<K: Kernel>(&self, core: &Core<K>) -> Vec<CoreId> {
         let placement = core.placement;
         let cores = self.cores_declared(placement);
-        // A script on several cores' keys could reach for any.
+        // A script whose keys span several cores may access any key.
         let is_open = self.has_script() && cores.len() > 1;
         if is_open { placement.cores().collect() } else { cores }
     }

@@ -59,7 +59,7 @@ pub enum Start {
 /// The result of a transaction.
 #[derive(Clone, Debug)]
 pub enum Outcome {
-    /// All ran.
+    /// All commands ran.
     Done(Replies),
     /// A watched key changed. Nothing ran.
     Changed,
@@ -78,17 +78,17 @@ impl Outcome {
         matches!(self, Outcome::Busy | Outcome::Roams | Outcome::RerunOn(_))
     }
 
-    /// Bytes of its replies.
+    /// The total size of the replies.
     pub(crate) fn bytes(&self) -> usize {
         if let Outcome::Done(replies) = self { replies.bytes.len() } else { 0 }
     }
 
-    /// What a command is answered that is a transaction by itself.
-    pub(crate) fn words_alone(&self) -> &[u8] {
+    /// The reply to a standalone command that ran as its own transaction.
+    pub(crate) fn standalone_reply(&self) -> &[u8] {
         match self {
             Outcome::Done(replies) => replies.bytes(),
             Outcome::Refused(why) => why,
-            _ => unreachable!("it watches nothing, and was tried until it ran"),
+            _ => unreachable!("a standalone command watches no keys, and is rerun until it completes"),
         }
     }
 }
@@ -109,38 +109,38 @@ pub struct Replies {
 }
 
 impl Replies {
-    /// How many.
+    /// The number of replies.
     pub fn count(&self) -> usize {
         self.ends.len()
     }
 
-    /// All of them.
+    /// All replies, concatenated.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// The one of this command.
+    /// The reply to the command at `index`.
     ///
     /// # Panics
-    /// If there are not so many.
+    /// If `index` is out of range.
     pub(crate) fn get(&self, index: usize) -> &[u8] {
         let start = index.checked_sub(1).map_or(0, |before| self.ends[before]);
         &self.bytes[start..self.ends[index]]
     }
 
-    /// Appends what `write` writes.
+    /// Appends the reply that `write` produces.
     pub(crate) fn push<R>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> R) -> R {
         let written = write(self.begin());
         self.end();
         written
     }
 
-    /// Where the next reply is written, until [`Replies::end`].
+    /// The buffer for the next reply, until [`Replies::end`].
     pub(crate) fn begin(&mut self) -> &mut Vec<u8> {
         &mut self.bytes
     }
 
-    /// What was written is one reply.
+    /// Ends the current reply.
     pub(crate) fn end(&mut self) {
         self.ends.push(self.bytes.len());
     }
@@ -161,7 +161,7 @@ impl Transaction {
         self.has(Flags::DENYOOM)
     }
 
-    /// Whether it empties this core and no other, which others must be told.
+    /// Whether it flushes only this core's shard. The other cores must then be notified.
     fn empties_node(&self) -> bool {
         self.node.is_some() && self.requests.iter().any(Request::empties)
     }
@@ -171,7 +171,7 @@ impl Transaction {
         self.requests.len() == 1 && self.node.is_none() && self.cores_declared(placement).is_empty()
     }
 
-    /// Whether there is a script in it.
+    /// Whether it contains a script.
     pub(crate) fn has_script(&self) -> bool {
         self.requests.iter().any(is_script)
     }
@@ -196,20 +196,20 @@ impl Transaction {
         cores
     }
 
-    /// Whether a watched key of this shard is not as it was.
-    pub(crate) fn is_disturbed(&self, executor: &Executor, watches: &Watches, mine: impl Fn(&[u8]) -> bool, now: u64) -> bool {
+    /// Whether a watched key on this shard has changed.
+    pub(crate) fn has_changed_watch(&self, executor: &Executor, watches: &Watches, mine: impl Fn(&[u8]) -> bool, now: u64) -> bool {
         self.watched.iter().any(|watched| mine(&watched.key.1) && watches.is_changed(&executor.shard, watched, now))
     }
 }
 
-/// Whether a request may read keys that it does not name, of any core.
+/// Whether a request may read undeclared keys on any core.
 pub(crate) fn reaches_far(request: &Request) -> bool {
     let flags = COMMANDS_BY_NUMBER[usize::from(request.command)].flags;
     flags.has(Flags::TOUCHES_ARBITRARY_KEYS) && sort::names_by_pattern(request.args())
 }
 
-/// Of these shards, those that a request is about whose client sees this node only, if it does.
-pub(crate) fn seen_of<'l>(
+/// The shards that a request applies to. A whole-keyspace command from a per-core port sees only the shard of `node`.
+pub(crate) fn visible_shards<'l>(
     node: Option<CoreId>,
     request: &Request,
     loans: &'l mut [(CoreId, Box<TransferredShard>)],
@@ -241,8 +241,8 @@ pub(crate) enum Ran {
 }
 
 impl Executor {
-    /// Why a transaction cannot run, because there is no room for what it writes.
-    pub(crate) fn refusal_of_all(&mut self, transaction: &Transaction, now: u64) -> Option<&'static [u8]> {
+    /// The error reply if there is no disk space, memory or quota for the transaction's writes.
+    pub(crate) fn admission_error(&mut self, transaction: &Transaction, now: u64) -> Option<&'static [u8]> {
         if self.journal.is_on() && self.journal.refuses_all() && transaction.writes() {
             return Some(self.journal.write_error());
         }
@@ -257,13 +257,13 @@ impl Executor {
         if has_room { self.refusal_of_requests(&transaction.requests, |_| true, now) } else { Some(OUT_OF_MEMORY) }
     }
 
-    /// What runs until [`Executor::end_group`] is one for log and replicas.
+    /// Makes the commands until [`Executor::end_group`] atomic in the WAL and on replicas.
     pub(crate) fn begin_group(&mut self) {
         self.journal.begin_group();
         self.effects.begin_group();
     }
 
-    /// The group is complete.
+    /// Ends the atomic group.
     pub(crate) fn end_group(&mut self, now: u64) {
         self.effects.end_group(&self.shard, now);
         self.journal.end_group();

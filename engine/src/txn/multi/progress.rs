@@ -31,7 +31,7 @@ pub(crate) struct Progress {
     /// The transferred shards; empty when running directly on the local shard.
     pub(crate) loans: Vec<(CoreId, Box<TransferredShard>)>,
     /// The current script's state.
-    pub(crate) footing: ScriptScope,
+    pub(crate) scope: ScriptScope,
     /// The suspended script.
     pub(crate) run: Option<Run>,
 }
@@ -53,7 +53,7 @@ pub(crate) struct Suspended {
     pub(crate) progress: Progress,
     /// The lock on the local shard; `None` if a cross-shard operation holds the locks.
     hold: Option<TxnId>,
-    teller: ReplyTarget,
+    target: ReplyTarget,
     /// Makes `PING` wait on all cores, once the script has yielded.
     yielded: Option<Condition>,
     /// Makes all cores reply `BUSY`, once the script has exceeded the threshold.
@@ -71,8 +71,8 @@ pub(crate) enum ReplyTarget {
 
 impl Progress {
     pub(crate) fn new(transaction: Transaction, now: u64, loans: Vec<(CoreId, Box<TransferredShard>)>, is_tracked: bool) -> Progress {
-        let mut footing = ScriptScope::default();
-        footing.reads = is_tracked.then(ScriptReads::default);
-        Progress { transaction, replies: Replies::default(), now, until: Lsn(0), loans, footing, run: None }
+        let mut scope = ScriptScope::default();
+        scope.reads = is_tracked.then(ScriptReads::default);
+        Progress { transaction, replies: Replies::default(), now, until: Lsn(0), loans, scope, run: None }
     }
 }

@@ -23,14 +23,14 @@ pub struct Multi {
     /// Inside `MULTI`.
     is_open: bool,
     /// A command was rejected, so `EXEC` will abort.
-    is_spoiled: bool,
+    is_aborted: bool,
     queued: Vec<Request>,
     queued_bytes: usize,
-    /// The database that the next command works on.
+    /// The database of the next queued command.
     db: Db,
     watched: Vec<Watched>,
     /// The transaction being executed.
-    under_way: Option<RunningExec>,
+    running: Option<RunningExec>,
     scripts: pipeline::ScriptPipeline,
     /// The rest of an `EXEC` that is waiting for an engine command.
     rest: Option<Rest>,
@@ -46,7 +46,7 @@ pub(crate) struct RunningExec {
 
 #[derive(Debug)]
 enum Step {
-    /// Runs on a shard: it is in the transaction.
+    /// Runs on a shard, as part of the transaction.
     Shard,
     /// The engine answers it.
     Engine(Request),
@@ -54,13 +54,13 @@ enum Step {
     Denied(String),
 }
 
-/// Commands of an `EXEC` that are not answered yet; those that run on a shard have run.
+/// The commands of an `EXEC` that still need replies. Its shard commands have already run.
 #[derive(Debug)]
 struct Rest {
     steps: std::vec::IntoIter<Step>,
     replies: Replies,
     /// The number of replies already emitted.
-    told: usize,
+    emitted: usize,
     /// The LSN that the replies must wait for.
     until: Lsn,
     /// Keeps keys from being removed between an earlier step and a `CLIENT PAUSE`.
@@ -68,7 +68,7 @@ struct Rest {
 }
 
 impl RunningExec {
-    /// One command that is a transaction by itself.
+    /// A standalone command that runs as its own transaction.
     pub(crate) fn alone(transaction: Transaction) -> RunningExec {
         RunningExec { transaction, steps: None }
     }
@@ -94,17 +94,17 @@ impl Multi {
         std::mem::take(&mut self.watched)
     }
 
-    /// The database that the next command will work on, if one is to be queued.
+    /// The database of the next queued command; `None` outside `MULTI`.
     pub(crate) fn db_next(&self) -> Option<Db> {
         self.is_open.then_some(self.db)
     }
 
     /// Whether commands are being queued, and none has been rejected.
     pub(crate) fn may_execute(&self) -> bool {
-        self.is_open && !self.is_spoiled
+        self.is_open && !self.is_aborted
     }
 
-    /// What will run with `EXEC`.
+    /// The queued commands.
     pub(crate) fn queued(&self) -> &[Request] {
         &self.queued
     }
@@ -114,17 +114,17 @@ impl Multi {
         self.watched.len()
     }
 
-    /// Whether its connection has begun nothing here that is not answered by itself.
+    /// Whether there is no open transaction and no watched key.
     pub(crate) fn is_closed(&self) -> bool {
         !self.is_open && self.watched.is_empty()
     }
 
     /// Whether part of a reply is still to come.
-    fn is_under_way(&self) -> bool {
-        self.under_way.is_some() || self.rest.is_some()
+    fn is_running(&self) -> bool {
+        self.running.is_some() || self.rest.is_some()
     }
 
-    /// Bytes it holds.
+    /// The memory held by this state.
     pub(crate) fn memory_bytes(&self) -> usize {
         size_of::<Multi>()
             + self.queued_bytes
@@ -137,8 +137,8 @@ impl Multi {
 /// Commands that run immediately inside `MULTI`.
 const NEVER_QUEUED: [&str; 6] = ["discard", "exec", "multi", "quit", "reset", "watch"];
 
-/// The same command in the middle of a transaction, where nobody waits for long: `WAIT` and `WAITAOF` say how it stands.
-fn impatient(request: Request) -> Request {
+/// Inside a transaction, `WAIT` and `WAITAOF` must not block. Sets their timeout to 1 ms, so that they report the current state.
+fn without_blocking(request: Request) -> Request {
     let (args, last) = (request.args(), request.args().len() - 1);
     let waits = matches!(COMMANDS_BY_NUMBER[usize::from(request.command)].full_name, "wait" | "waitaof");
     if !waits || number::parse_i64(args.get(last)).is_none_or(|ms| ms < 0) {
@@ -147,12 +147,12 @@ fn impatient(request: Request) -> Request {
     Request::of(request.command, request.db, request.proto, args.iter_from(0).take(last).chain([&b"1"[..]]))
 }
 
-/// What cores know of keys that they were asked to watch.
-pub(crate) fn watched_of(findings: Vec<ShardResponse>) -> Vec<Watched> {
-    let watched_in = |finding: ShardResponse| match finding {
+/// Collects the watched keys from the cores' responses.
+pub(crate) fn watched_of(responses: Vec<ShardResponse>) -> Vec<Watched> {
+    let watched_in = |response: ShardResponse| match response {
         ShardResponse::Watched(watched) => watched,
         ShardResponse::Packed(packed, _) => packed.into_iter().map(|packed| packed.watched).collect(),
         _ => Vec::new(),
     };
-    findings.into_iter().flat_map(watched_in).collect()
+    responses.into_iter().flat_map(watched_in).collect()
 }

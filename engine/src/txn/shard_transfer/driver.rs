@@ -1,6 +1,6 @@
 //! Transfers shards between cores, and runs commands on the transferred shards.
 
-use super::{TransferredShard, lent_by};
+use super::{TransferredShard, shard_of};
 use crate::commands::keyspace::{core_of_cursor, join_everywhere, pass_cursor_on};
 use crate::exec::executor::{Executor, OUT_OF_MEMORY};
 use crate::mesh::scatter_gather::ShardResponse;
@@ -21,13 +21,13 @@ use std::slice;
 const TOO_LONG: &[u8] = b"-ERR a collection larger than 768 MiB cannot be copied between shards\r\n";
 
 impl<K: Kernel> Core<K> {
-    /// Gives this core's shard away. It is held whole.
+    /// Transfers this core's shard. The caller holds the whole-shard lock.
     pub(crate) fn lend(&mut self) -> Box<TransferredShard> {
         let transcript = self.executor.journal.transcript();
         self.lend_with(transcript)
     }
 
-    /// The same in the middle of a group, which goes with it.
+    /// Like [`Core::lend`], inside an atomic group, which moves with the shard.
     pub(crate) fn lend_in_group(&mut self) -> Box<TransferredShard> {
         let transcript = self.executor.journal.set_group_apart();
         self.lend_with(transcript)
@@ -36,41 +36,41 @@ impl<K: Kernel> Core<K> {
     fn lend_with(&mut self, transcript: WalBuffer) -> Box<TransferredShard> {
         let config =
             ShardConfig { key_seed: KeySeed::new(self.shared.key_seed), chance_seed: 0, db_count: self.executor.settings.db_count };
-        let stand_in = self.transfer.stand_in.take().unwrap_or_else(|| Shard::new(config));
-        assert!(!std::mem::replace(&mut self.transfer.is_out, true), "who holds a core whole is alone");
+        let placeholder_shard = self.transfer.placeholder_shard.take().unwrap_or_else(|| Shard::new(config));
+        assert!(!std::mem::replace(&mut self.transfer.is_out, true), "the whole-shard lock is exclusive");
         self.executor.metrics.shard_transfers += 1;
         self.transfer.since = self.now.monotonic;
         Box::new(TransferredShard {
-            shard: Some(std::mem::replace(&mut self.executor.shard, stand_in)),
+            shard: Some(std::mem::replace(&mut self.executor.shard, placeholder_shard)),
             transcript,
             effects: std::mem::take(&mut self.executor.effects),
-            is_spoiled: false,
+            is_poisoned: false,
             has_moved: false,
             clock_ms: self.now_ms(),
         })
     }
 
-    /// Takes it back, with what was done to it.
+    /// Reinstalls the returned shard and logs its changes.
     pub(crate) fn take_back(&mut self, lent: TransferredShard) {
         let transcript = self.take_shard_back(lent);
         self.executor.journal.take_in(&self.executor.shard, transcript);
     }
 
-    /// Takes it back from a group that will not have happened: what would have been said of it is only returned, and the keys that had to
-    /// go in it.
-    pub(crate) fn take_back_unsaid(&mut self, mut lent: TransferredShard) -> (WalBuffer, Vec<DbKey>) {
+    /// Reinstalls the shard for a rollback. Returns its WAL entries and the keys evicted or expired in the group, without logging or
+    /// propagating them.
+    pub(crate) fn take_back_for_rollback(&mut self, mut lent: TransferredShard) -> (WalBuffer, Vec<DbKey>) {
         let gone = lent.effects.forget_group();
         (self.take_shard_back(lent), gone)
     }
 
     fn take_shard_back(&mut self, lent: TransferredShard) -> WalBuffer {
-        let TransferredShard { shard, transcript, effects, is_spoiled, has_moved, .. } = lent;
-        assert!(std::mem::take(&mut self.transfer.is_out), "it was lent once");
+        let TransferredShard { shard, transcript, effects, is_poisoned, has_moved, .. } = lent;
+        assert!(std::mem::take(&mut self.transfer.is_out), "only a transferred shard can be returned");
         self.transfer.is_busy = false;
-        self.transfer.stand_in = Some(std::mem::replace(&mut self.executor.shard, shard.expect("no command is running")));
+        self.transfer.placeholder_shard = Some(std::mem::replace(&mut self.executor.shard, shard.expect("no command is running")));
         self.executor.effects = effects;
-        if is_spoiled {
-            self.transfer.is_spoiled = true;
+        if is_poisoned {
+            self.transfer.is_poisoned = true;
             self.refuse_waiters();
         }
         if has_moved {
@@ -80,7 +80,7 @@ impl<K: Kernel> Core<K> {
         transcript
     }
 
-    /// If a script has this core's shard for too long: whoever waits for it is told so, and so is everybody from now on.
+    /// Once a script has had this core's shard for too long, fails the waiting requests and all later ones with `BUSY`.
     pub(crate) fn look_at_loan(&mut self) {
         let limit_ns = u64::from(self.executor.settings.busy_ms) * 1_000_000;
         if !self.transfer.is_out || self.transfer.is_busy || self.now.monotonic.since(self.transfer.since) < limit_ns {
@@ -92,16 +92,15 @@ impl<K: Kernel> Core<K> {
 
     fn refuse_waiters(&mut self) {
         let (refused, waiting): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.transfer.questions).into_iter().partition(|(_, _, question)| question.only_looks());
-        self.transfer.questions = waiting;
-        for (from, ticket, _) in refused {
-            self.send_response(from, ticket, Box::new(ShardResponse::Busy), Lsn(0));
+            std::mem::take(&mut self.transfer.queries).into_iter().partition(|(_, _, query)| query.only_looks());
+        self.transfer.queries = waiting;
+        for (from, handle, _) in refused {
+            self.send_response(from, handle, Box::new(ShardResponse::Busy), Lsn(0));
         }
         self.executor.holds.request_retry();
     }
 
-    /// Goes on with what came while the shard was away. Before the next one may borrow it: else, where somebody always waits for it, this
-    /// would for ever.
+    /// Runs the work deferred during a transfer. Call before the next transfer, or back-to-back transfers would starve it.
     pub(crate) fn take_late(&mut self) {
         if std::mem::take(&mut self.transfer.is_behind) {
             self.use_shard();
@@ -109,13 +108,13 @@ impl<K: Kernel> Core<K> {
         for (from, note) in std::mem::take(&mut self.transfer.notes) {
             self.on_psync(from, note);
         }
-        for (from, ticket, question) in std::mem::take(&mut self.transfer.questions) {
-            self.on_query(from, ticket, &question);
+        for (from, handle, query) in std::mem::take(&mut self.transfer.queries) {
+            self.on_query(from, handle, &query);
         }
     }
 
-    /// Runs one request on the shards that have its keys. `granted` if it was seen before that there is room for what it writes.
-    pub(crate) fn run_on_lent(
+    /// Runs one request on the transferred shards that own its keys. `granted` means that its writes have already been admitted.
+    pub(crate) fn run_on_transferred(
         &mut self,
         request: &Request,
         loans: &mut [(CoreId, Box<TransferredShard>)],
@@ -125,7 +124,7 @@ impl<K: Kernel> Core<K> {
     ) {
         let (started_ns, rank) = (self.kernel.stamp_ns(), self.txn.next_number());
         self.executor.granted = granted;
-        self.run_on_loans(request, rank, loans, now, out);
+        self.run_on_shards(request, rank, loans, now, out);
         self.executor.granted = false;
         let ns = self.kernel.stamp_ns().saturating_sub(started_ns);
         if self.executor.is_slow(ns) {
@@ -133,7 +132,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    fn run_on_loans(&mut self, request: &Request, rank: u64, loans: &mut [(CoreId, Box<TransferredShard>)], now: u64, out: &mut Vec<u8>) {
+    fn run_on_shards(&mut self, request: &Request, rank: u64, loans: &mut [(CoreId, Box<TransferredShard>)], now: u64, out: &mut Vec<u8>) {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         if command.spread == Spread::Everywhere {
             return self.run_on_all(request, loans, now, out);
@@ -142,29 +141,29 @@ impl<K: Kernel> Core<K> {
         let mut owners = named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key)));
         let first = owners.next().unwrap_or(loans[0].0);
         if owners.all(|owner| owner == first) && (slots.core_count() == 1 || !reaches_far(request)) {
-            let lent = lent_by(loans, first);
+            let lent = shard_of(loans, first);
             self.run_on_one(request, true, lent, now, out);
             return lent.shard().rank_touched(|_| (rank, 0));
         }
         let mut keys = request.db_keys(self.executor.settings.db_count);
         if !self.executor.granted
-            && let Some(error) = self.admit_on_loans(request, &keys, loans, now)
+            && let Some(error) = self.admit_on_shards(request, &keys, loans, now)
         {
             self.executor.metrics.count_error(error);
             return out.extend_from_slice(error);
         }
         if reaches_far(request) {
-            let named = sort::keys_by_pattern(lent_by(loans, first).shard(), request.args(), request.db, now);
+            let named = sort::keys_by_pattern(shard_of(loans, first).shard(), request.args(), request.db, now);
             keys.extend(named.into_iter().map(|key| (request.db, key.into())));
         }
         self.executor.granted = true;
         let mut decision = match self.split_plan(slice::from_ref(request), rank) {
             Some(plan) => Decision::split(plan, false, false),
-            None => self.decide_on_loans(request, rank, keys, loans, now),
+            None => self.decide_on_shards(request, rank, keys, loans, now),
         };
         let events_from = self.executor.notices.pending();
         for (core, work) in std::mem::take(&mut decision.work) {
-            let lent = lent_by(loans, core);
+            let lent = shard_of(loans, core);
             lent.has_moved |= matches!(work, Work::Store(_));
             lent.swap(&mut self.executor);
             decision.add_output(core, &self.apply_work(core, &work, now).0);
@@ -195,7 +194,7 @@ impl<K: Kernel> Core<K> {
             let mut owners: Vec<_> = named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key))).collect();
             owners.sort_unstable();
             owners.dedup();
-            owners.into_iter().find_map(|core| lent_by(loans, core).with(&mut self.executor, |executor| check(executor, Some(core))))
+            owners.into_iter().find_map(|core| shard_of(loans, core).with(&mut self.executor, |executor| check(executor, Some(core))))
         }?;
         self.executor.metrics.commands[usize::from(request.command)].rejected += 1;
         self.executor.metrics.count_error(error);
@@ -203,7 +202,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Why one of the keys' shards rejects a script's command.
-    fn admit_on_loans(
+    fn admit_on_shards(
         &mut self,
         request: &Request,
         keys: &[DbKey],
@@ -212,7 +211,7 @@ impl<K: Kernel> Core<K> {
     ) -> Option<&'static [u8]> {
         let (slots, flags) = (self.placement, COMMANDS_BY_NUMBER[usize::from(request.command)].flags);
         keys_by_core(keys.to_vec(), slots).into_keys().find_map(|core| {
-            lent_by(loans, core).with(&mut self.executor, |executor| {
+            shard_of(loans, core).with(&mut self.executor, |executor| {
                 if flags.has(Flags::WRITE) && executor.logs(request.db) && executor.journal.refuses_all() {
                     Some(executor.journal.write_error())
                 } else if flags.has(Flags::DENYOOM) && !executor.has_room(now) {
@@ -225,7 +224,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// [`Core::decide`], with access to the large values that excerpts leave out.
-    fn decide_on_loans(
+    fn decide_on_shards(
         &mut self,
         request: &Request,
         rank: u64,
@@ -235,18 +234,18 @@ impl<K: Kernel> Core<K> {
     ) -> Decision {
         let (mut excerpts, mut guests) = (Vec::new(), Vec::new());
         for (core, keys) in keys_by_core(keys, self.placement) {
-            let found = lent_by(loans, core).with(&mut self.executor, |executor| executor.excerpts(request, &keys, now));
+            let found = shard_of(loans, core).with(&mut self.executor, |executor| executor.excerpts(request, &keys, now));
             guests.extend(found.iter().flat_map(|(_, excerpt)| excerpt).any(Excerpt::needs_shard).then_some(core));
             excerpts.extend(found);
         }
         if excerpts.iter().flat_map(|(_, excerpt)| excerpt).any(Excerpt::is_deferred) {
             return self.carry_large_value(request, &excerpts, loans, now);
         }
-        let shards = guests.iter().filter_map(|core| lent_by(loans, *core).shard.take());
+        let shards = guests.iter().filter_map(|core| shard_of(loans, *core).shard.take());
         self.txn.scratch.get(&self.executor, self.shared.key_seed).guests_mut().extend(shards);
         let decision = self.decide(request, &excerpts, rank, now);
         for (core, shard) in guests.into_iter().zip(self.txn.scratch.get(&self.executor, self.shared.key_seed).guests_mut().drain(..)) {
-            lent_by(loans, core).shard = Some(shard);
+            shard_of(loans, core).shard = Some(shard);
         }
         self.txn.scratch.flush_counts(Some(loans[0].1.shard()));
         decision
@@ -262,7 +261,7 @@ impl<K: Kernel> Core<K> {
     ) -> Decision {
         let [from, to] = [1, 2].map(|index| self.executor.shard.key(request.args().get(index)));
         let [source_core, target_core] = [from, to].map(|key| self.placement.core_of(key.slot));
-        if !lent_by(loans, source_core).shard().is_portable(request.db, &from, now) {
+        if !shard_of(loans, source_core).shard().is_portable(request.db, &from, now) {
             self.executor.metrics.count_error(TOO_LONG);
             return Decision::reply(TOO_LONG.to_vec());
         }
@@ -272,15 +271,15 @@ impl<K: Kernel> Core<K> {
         if let Some(Work::Store(records)) = decision.work.get_mut(&target_core)
             && let Some(mut target) = records.pop()
         {
-            let mut source = lent_by(loans, source_core).shard.take().expect("no command is running");
-            lent_by(loans, target_core).with(&mut self.executor, |executor| {
+            let mut source = shard_of(loans, source_core).shard.take().expect("no command is running");
+            shard_of(loans, target_core).with(&mut self.executor, |executor| {
                 let placeholder = target.record.take().expect("the target was written");
                 let copied = executor.shard.carry_from(&mut source, [(request.db, from), (target.db, to)], &placeholder, is_move, now);
                 executor.metrics.cross_shard_bytes += copied as u64;
                 target.record = executor.logs(target.db).then(|| executor.shard.export(target.db, &to, now)).flatten();
                 executor.propagate_records(&[target], now);
             });
-            lent_by(loans, source_core).shard = Some(source);
+            shard_of(loans, source_core).shard = Some(source);
         }
         decision
     }
@@ -293,7 +292,7 @@ impl<K: Kernel> Core<K> {
         lent.swap(&mut self.executor);
     }
 
-    /// Runs a command on everything, which is lent.
+    /// Runs a whole-keyspace command on the transferred shards.
     fn run_on_all(&mut self, request: &Request, loans: &mut [(CoreId, Box<TransferredShard>)], now: u64, out: &mut Vec<u8>) {
         let name = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name;
         let (joint, count) = (TxnId { core: self.id, number: self.txn.next_number() }, loans.len());
@@ -301,7 +300,7 @@ impl<K: Kernel> Core<K> {
         if let [(_, lent)] = loans
             && core_count > 1
         {
-            // To the client, this core's keys are all that there are.
+            // A per-core port's client sees only this core's keys.
             lent.effects.set_joint(Some((joint, 1)));
             self.run_on_one(request, true, lent, now, out);
             lent.effects.set_joint(None);
@@ -311,10 +310,10 @@ impl<K: Kernel> Core<K> {
             let cursor = number::parse_u64(request.args().get(1)).unwrap_or(0);
             let owner = core_of_cursor(self.placement, cursor);
             let mut part = Vec::new();
-            self.run_on_one(request, true, lent_by(loans, owner), now, &mut part);
+            self.run_on_one(request, true, shard_of(loans, owner), now, &mut part);
             return pass_cursor_on(self.placement, owner, &part, &mut Reply::new(out, request.proto));
         }
-        // For replicas it is one command: each core has a part of it, if there are several.
+        // Replicas see one command, of which each core has a part if there are several.
         let part = (count > 1).then_some((joint, count));
         let mut parts = Vec::with_capacity(count);
         for (_, lent) in loans {

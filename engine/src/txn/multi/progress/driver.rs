@@ -7,7 +7,7 @@ use crate::pubsub::tracking::TrackingClient;
 use crate::runtime::core::Core;
 use crate::scripting::host::{ScriptScope, log_restart};
 use crate::txn::locks::{DbKey, LockScope, Request, TxnId};
-use crate::txn::multi::{Outcome, Ran, Transaction, Undo, counters, is_script, seen_of};
+use crate::txn::multi::{Outcome, Ran, Transaction, Undo, counters, is_script, visible_shards};
 use crate::txn::shard_transfer::TransferredShard;
 use netio::{ConnId, Kernel};
 use shards::Shard;
@@ -15,11 +15,11 @@ use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wal::Lsn;
 
 impl<K: Kernel> Core<K> {
-    /// Runs a transaction on this core's shard, whose group has begun.
+    /// Runs a transaction on this core's shard. The caller has begun the atomic group.
     pub(crate) fn begin_progress(&mut self, transaction: Transaction, now: u64, tracker: Option<TrackingClient>) -> Ran {
         let mut progress = Progress::new(transaction, now, Vec::new(), tracker.is_some());
         if self.placement.core_count() > 1 && progress.transaction.has_script() {
-            progress.footing.undo = Some(Undo::new(&self.executor.shard));
+            progress.scope.undo = Some(Undo::new(&self.executor.shard));
         }
         match self.advance(&mut progress) {
             Pause::Done => {
@@ -32,19 +32,19 @@ impl<K: Kernel> Core<K> {
             Pause::Roams => {
                 let transcript = self.executor.journal.set_group_apart();
                 let gone = self.executor.effects.forget_group();
-                Ran::Through(self.roll_back(&progress.transaction, progress.footing, &transcript, &gone, now), Lsn(0))
+                Ran::Through(self.roll_back(&progress.transaction, progress.scope, &transcript, &gone, now), Lsn(0))
             }
             Pause::Suspended => {
                 let hold = TxnId { core: self.id, number: self.txn.next_number() };
-                self.executor.holds.hold(hold, &LockScope::Whole).expect("it was asked before whether anything is held");
+                self.executor.holds.hold(hold, &LockScope::Whole).expect("the caller checked for conflicting locks");
                 progress.loans.push((self.id, self.lend_in_group()));
-                Ran::Partly(Box::new(Suspended { progress, hold: Some(hold), teller: ReplyTarget::Joint(0), yielded: None, busy: None }))
+                Ran::Partly(Box::new(Suspended { progress, hold: Some(hold), target: ReplyTarget::Joint(0), yielded: None, busy: None }))
             }
         }
     }
 
-    /// Runs a transaction on lent shards, and tells its coordinator.
-    pub(crate) fn begin_on_loans(
+    /// Runs a transaction on transferred shards, and passes the result to the cross-shard operation `number`.
+    pub(crate) fn begin_on_transferred(
         &mut self,
         number: u64,
         conn: ConnId,
@@ -54,31 +54,31 @@ impl<K: Kernel> Core<K> {
     ) {
         let mut progress = Progress::new(transaction, now, loans, self.read_tracker(conn).is_some());
         progress.loans.iter_mut().for_each(|(_, lent)| lent.begin_group());
-        self.go_on(Suspended { progress, hold: None, teller: ReplyTarget::Joint(number), yielded: None, busy: None });
+        self.resume(Suspended { progress, hold: None, target: ReplyTarget::Joint(number), yielded: None, busy: None });
     }
 
-    /// A script that takes long goes on with the next turn.
-    pub(crate) fn keep_suspended(&mut self, mut suspended: Suspended, teller: ReplyTarget) {
-        suspended.teller = teller;
+    /// Queues a suspended script to resume in the next iteration.
+    pub(crate) fn keep_suspended(&mut self, mut suspended: Suspended, target: ReplyTarget) {
+        suspended.target = target;
         suspended.yielded.get_or_insert_with(|| self.shared.suspended_scripts.clone());
         self.txn.suspended.push(suspended);
     }
 
-    /// Goes on with every script that takes long, for a slice each.
+    /// Resumes every suspended script for one time slice.
     pub(crate) fn resume_scripts(&mut self) {
         for suspended in std::mem::take(&mut self.txn.suspended) {
-            self.go_on(suspended);
+            self.resume(suspended);
         }
     }
 
-    fn go_on(&mut self, mut suspended: Suspended) {
-        // What has not come to its end when the server stops has not happened.
-        let is_too_late = self.is_draining() && suspended.progress.run.is_some();
-        if is_too_late {
-            suspended.progress.footing.is_killed = true;
-            // The entries that this names are taken back: nothing may wait for them.
+    fn resume(&mut self, mut suspended: Suspended) {
+        // A script that is unfinished at shutdown is aborted, and its writes are discarded.
+        let is_aborted = self.is_draining() && suspended.progress.run.is_some();
+        if is_aborted {
+            suspended.progress.scope.is_killed = true;
+            // The entries up to this LSN are discarded, so nothing may wait for them.
             suspended.progress.until = Lsn(0);
-            // What stands behind the script does not begin.
+            // The commands after the script do not run.
             let Progress { transaction, replies, .. } = &mut suspended.progress;
             transaction.requests = transaction.requests[..=replies.count()].into();
         }
@@ -87,22 +87,22 @@ impl<K: Kernel> Core<K> {
             if self.transfer.is_busy() {
                 suspended.busy.get_or_insert_with(|| self.shared.busy_scripts.clone());
             }
-            let teller = suspended.teller;
-            return self.keep_suspended(suspended, teller);
+            let target = suspended.target;
+            return self.keep_suspended(suspended, target);
         }
-        let Suspended { progress, hold, teller, .. } = suspended;
-        let Progress { transaction, replies, now, until, mut loans, footing, .. } = progress;
-        if is_too_late {
+        let Suspended { progress, hold, target, .. } = suspended;
+        let Progress { transaction, replies, now, until, mut loans, scope, .. } = progress;
+        if is_aborted {
             loans.iter_mut().for_each(|(_, lent)| lent.forget_group());
         }
         let Some(hold) = hold else {
-            let ReplyTarget::Joint(number) = teller else { unreachable!("loans are a coordinator's") };
+            let ReplyTarget::Joint(number) = target else { unreachable!("a cross-shard operation holds the locks") };
             loans.iter_mut().for_each(|(_, lent)| lent.end_group(now));
-            return self.settle_loans(number, loans, (!is_too_late).then_some(replies));
+            return self.return_shards(number, loans, (!is_aborted).then_some(replies));
         };
-        let ReplyTarget::Home(home, ticket) = teller else { unreachable!("it was said who is to be told") };
-        let (_, mut lent) = loans.pop().expect("its own shard");
-        let (outcome, until) = if is_too_late {
+        let ReplyTarget::Home(home, handle) = target else { unreachable!("the reply target is set when the script is suspended") };
+        let (_, mut lent) = loans.pop().expect("a suspended transaction holds the local shard");
+        let (outcome, until) = if is_aborted {
             lent.end_group(now);
             self.take_back(*lent);
             (Outcome::Refused(CUT_OFF), Lsn(0))
@@ -111,22 +111,22 @@ impl<K: Kernel> Core<K> {
             self.take_back(*lent);
             (Outcome::Done(replies), until.max(self.seen_until()))
         } else {
-            let (transcript, gone) = self.take_back_unsaid(*lent);
-            (self.roll_back(&transaction, footing, &transcript, &gone, now), Lsn(0))
+            let (transcript, gone) = self.take_back_for_rollback(*lent);
+            (self.roll_back(&transaction, scope, &transcript, &gone, now), Lsn(0))
         };
         if let Outcome::Done(replies) = &outcome {
-            self.remember_script_reads(TrackingClient { core: home, conn: ticket.conn }, replies);
-            self.run_key_hooks_for(home, ticket.conn);
+            self.remember_script_reads(TrackingClient { core: home, conn: handle.conn }, replies);
+            self.run_key_hooks_for(home, handle.conn);
             self.remember_late();
         }
-        // Before the scripts that wait for this shard run.
-        self.txn.interrupted.note(home, ticket.conn, &outcome);
+        // Record the outcome before the scripts that wait for this shard run.
+        self.txn.interrupted.note(home, handle.conn, &outcome);
         self.take_late();
         self.wake_waiters(hold);
-        self.tell_home(home, ticket, outcome, until);
+        self.send_outcome(home, handle, outcome, until);
     }
 
-    /// Runs what is left of a transaction, as far as it comes.
+    /// Runs the rest of a transaction until it finishes, is suspended or needs other shards.
     fn advance(&mut self, progress: &mut Progress) -> Pause {
         self.executor.slowlog.begin_deferring(&mut progress.replies.slow);
         let pause = self.run_remaining(progress);
@@ -138,7 +138,7 @@ impl<K: Kernel> Core<K> {
         let requests = progress.transaction.requests.clone();
         let mut stamp_ns = self.kernel.stamp_ns();
         while let Some(request) = requests.get(progress.replies.count()) {
-            if let Some(reads) = &mut progress.footing.reads {
+            if let Some(reads) = &mut progress.scope.reads {
                 reads.record_write(request);
             }
             if is_script(request) {
@@ -148,7 +148,7 @@ impl<K: Kernel> Core<K> {
                 }
                 continue;
             }
-            if !self.prepare_undo(&mut progress.footing, &mut progress.loans, request, progress.now) {
+            if !self.prepare_undo(&mut progress.scope, &mut progress.loans, request, progress.now) {
                 return Pause::Roams;
             }
             let (before, index) = (counters(&self.executor.metrics, request.command), progress.replies.count());
@@ -163,21 +163,21 @@ impl<K: Kernel> Core<K> {
             {
                 progress.replies.push(|out| out.extend_from_slice(why));
             } else {
-                let loans = seen_of(progress.transaction.node, request, &mut progress.loans);
-                progress.replies.push(|out| self.run_on_lent(request, loans, progress.now, true, out));
+                let loans = visible_shards(progress.transaction.node, request, &mut progress.loans);
+                progress.replies.push(|out| self.run_on_transferred(request, loans, progress.now, true, out));
             }
-            if let Some(undo) = &mut progress.footing.undo {
+            if let Some(undo) = &mut progress.scope.undo {
                 undo.note_counted(&self.executor.metrics, request.command, before, progress.replies.get(index));
             }
         }
-        if let Some(undo) = progress.footing.undo.take() {
+        if let Some(undo) = progress.scope.undo.take() {
             let monitored = self.with_own_shard(&mut progress.loans, |shard| undo.commit(shard));
             monitored.iter().for_each(|request| self.monitors.record(self.now, "lua", request));
         }
-        for publication in std::mem::take(&mut progress.footing.said) {
+        for publication in std::mem::take(&mut progress.scope.said) {
             self.publish_after(progress.until, publication);
         }
-        progress.replies.script_reads = progress.footing.reads.take().unwrap_or_default();
+        progress.replies.script_reads = progress.scope.reads.take().unwrap_or_default();
         Pause::Done
     }
 

@@ -1,6 +1,6 @@
 //! Queues a connection's commands, starts `EXEC` and assembles its reply.
 
-use super::{Multi, NEVER_QUEUED, Rest, RunningExec, Step, impatient};
+use super::{Multi, NEVER_QUEUED, Rest, RunningExec, Step, without_blocking};
 use crate::exec::executor::OUT_OF_MEMORY;
 use crate::memory::reserve::reserve_bytes;
 use crate::mesh::channels::Channel;
@@ -22,7 +22,7 @@ impl<K: Kernel> Core<K> {
         let mut reply = Reply::new(out, request.proto);
         let Some(conn) = self.connection(id) else { return };
         let Some(multi) = conn.multi.as_mut().filter(|multi| multi.is_open) else { return reply.error("ERR EXEC without MULTI") };
-        if multi.is_spoiled {
+        if multi.is_aborted {
             self.forget_multi(id);
             return reply.error("EXECABORT Transaction discarded because of previous errors.");
         }
@@ -38,7 +38,7 @@ impl<K: Kernel> Core<K> {
             if let Some(why) = self.denial_late(id, &request) {
                 steps.push(Step::Denied(why));
             } else if COMMANDS_BY_NUMBER[usize::from(request.command)].full_name == "script|load" {
-                // It is answered with the engine's commands, after all scripts have run: those behind it may name what it loads.
+                // Its reply is built with the engine commands, after all scripts have run. Load it now, because later commands may call it.
                 let _ = self.load_script(id, request.args().get(2));
                 steps.push(Step::Engine(request));
             } else if is_of_shard(&request) {
@@ -51,20 +51,19 @@ impl<K: Kernel> Core<K> {
         let node = self.connection(id).is_some_and(|conn| conn.modes.has(Modes::CLUSTER_PORT)).then_some(self.id);
         let transaction =
             Transaction { caller: self.caller(id), requests: requests.into(), watched: watched.into(), node, ..Transaction::default() };
-        let under_way = RunningExec { transaction, steps: Some(steps) };
-        self.begin_transaction(id, under_way, out);
+        let running = RunningExec { transaction, steps: Some(steps) };
+        self.begin_transaction(id, running, out);
     }
 
-    /// Runs a transaction of a connection and answers into `out`, or sends it where it can run.
-    pub(crate) fn begin_transaction(&mut self, id: ConnId, under_way: RunningExec, out: &mut Vec<u8>) {
+    /// Runs a connection's transaction and replies into `out`, or forwards it to its shards.
+    pub(crate) fn begin_transaction(&mut self, id: ConnId, running: RunningExec, out: &mut Vec<u8>) {
         if self.connection(id).and_then(|conn| conn.multi.as_ref()).is_some_and(|multi| multi.scripts.owner.is_some()) {
-            return self.send_follower(id, under_way.transaction);
+            return self.send_follower(id, running.transaction);
         }
         let tracker = self.read_tracker(id);
-        let ran = self.run_if_own(id, &under_way.transaction, tracker);
-        let requests = &under_way.transaction.requests;
-        let is_plain =
-            under_way.steps.as_ref().is_some_and(|steps| steps.len() == requests.len()) && under_way.transaction.watched.is_empty();
+        let ran = self.run_if_own(id, &running.transaction, tracker);
+        let requests = &running.transaction.requests;
+        let is_plain = running.steps.as_ref().is_some_and(|steps| steps.len() == requests.len()) && running.transaction.watched.is_empty();
         if ran.is_none() && is_plain && self.try_one_hop(id, requests, true) {
             return;
         }
@@ -78,28 +77,28 @@ impl<K: Kernel> Core<K> {
         if has_run && let Some(Ran::Through(outcome, until)) = ran {
             self.invalidate_script_reads(id, &outcome);
             self.log_slow_commands(id, &outcome);
-            return self.tell_outcome(id, under_way, outcome, until, Some(out));
+            return self.reply_to_exec(id, running, outcome, until, Some(out));
         }
-        let owner = if ran.is_none() && under_way.steps.is_none() { self.script_owner(&requests[0]) } else { None };
+        let owner = if ran.is_none() && running.steps.is_none() { self.script_owner(&requests[0]) } else { None };
         let Some(conn) = self.connection(id) else { return };
-        let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
-        let transaction = under_way.transaction.clone();
+        let handle = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
+        let transaction = running.transaction.clone();
         let multi = conn.multi.get_or_insert_default();
-        (multi.under_way, multi.scripts.owner) = (Some(under_way), owner);
+        (multi.running, multi.scripts.owner) = (Some(running), owner);
         self.clients.stall(id, Stalls::JOINT);
         match ran {
-            Some(Ran::Partly(suspended)) => self.keep_suspended(*suspended, ReplyTarget::Home(self.id, ticket)),
-            Some(Ran::Through(outcome, _)) => self.on_outcome(ticket, outcome),
-            None => self.send_transaction(ticket, transaction),
+            Some(Ran::Partly(suspended)) => self.keep_suspended(*suspended, ReplyTarget::Home(self.id, handle)),
+            Some(Ran::Through(outcome, _)) => self.on_outcome(handle, outcome),
+            None => self.send_transaction(handle, transaction),
         }
     }
 
-    /// Runs a command that finds out only while it runs which keys it needs: a transaction by itself, on all shards.
+    /// Runs a command whose keys are known only during execution, as its own transaction on all shards.
     pub(crate) fn begin_far_reaching(&mut self, id: ConnId, request: Request, out: &mut Vec<u8>) {
         self.begin_transaction(id, RunningExec::alone(Transaction { requests: [request].into(), ..Transaction::default() }), out);
     }
 
-    /// Queues a command if its connection is in a transaction, and says so. Whether it was queued, or refused to be.
+    /// Queues a command and replies, if the connection is inside `MULTI`. Returns whether the command was queued or rejected.
     pub(crate) fn queue_in_multi(&mut self, id: ConnId, request: &Request, reply: &mut Reply<'_>) -> bool {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         if NEVER_QUEUED.contains(&command.full_name) || self.connection(id).is_none_or(|conn| !conn.modes.has(Modes::MULTI)) {
@@ -109,26 +108,26 @@ impl<K: Kernel> Core<K> {
         let now = self.now_ms();
         let has_room = self.executor.has_room(now);
         let Some(conn) = self.connection(id) else { return false };
-        let multi = conn.multi.as_mut().expect("it was opened");
+        let multi = conn.multi.as_mut().expect("MULTI mode implies MULTI state");
         if command.flags.has(Flags::NO_MULTI) {
-            multi.is_spoiled = true;
+            multi.is_aborted = true;
             reply.error("ERR Command not allowed inside a transaction");
             return true;
         }
         multi.queued_bytes += request.bytes.len() + request.spans.len() * size_of::<shards::wire::Span>();
-        // A full server still queues what reads or deletes, but the queue itself takes memory.
+        // Reads and deletions are still queued when memory is full, but the queue itself takes memory.
         if !has_room && (command.flags.has(Flags::DENYOOM) || multi.queued_bytes > reserve_bytes(None, settings.memory_bytes_max as usize))
         {
-            (multi.is_spoiled, multi.queued, multi.queued_bytes) = (true, Vec::new(), 0);
+            (multi.is_aborted, multi.queued, multi.queued_bytes) = (true, Vec::new(), 0);
             reply.raw(OUT_OF_MEMORY);
             return true;
         }
         if multi.queued_bytes > settings.query_bytes_max {
-            (multi.is_spoiled, multi.queued, multi.queued_bytes) = (true, Vec::new(), 0);
+            (multi.is_aborted, multi.queued, multi.queued_bytes) = (true, Vec::new(), 0);
             reply.error("ERR the transaction is larger than client-query-buffer-limit");
             return true;
         }
-        if !multi.is_spoiled {
+        if !multi.is_aborted {
             multi.queued.push(Request { db: multi.db, ..request.clone() });
         }
         if command.name == "select"
@@ -140,38 +139,38 @@ impl<K: Kernel> Core<K> {
         true
     }
 
-    /// What a request is about to run of what its connection has queued: all of it if it is `EXEC`.
+    /// The queued commands that `request` is about to run: all of them for `EXEC`, otherwise none.
     pub(crate) fn queued_by(&mut self, id: ConnId, request: &Request) -> Vec<Request> {
         let is_exec = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name == "exec";
-        let multi = self.connection(id).and_then(|conn| conn.multi.as_ref()).filter(|multi| is_exec && !multi.is_spoiled);
+        let multi = self.connection(id).and_then(|conn| conn.multi.as_ref()).filter(|multi| is_exec && !multi.is_aborted);
         multi.map(|multi| multi.queued.clone()).unwrap_or_default()
     }
 
-    /// A command was refused: if its connection is in a transaction, that comes to nothing.
+    /// Makes the connection's open transaction, if any, abort at `EXEC`. Call when a command is rejected.
     pub(crate) fn spoil_multi(&mut self, id: ConnId) {
         if let Some(multi) = self.connection(id).and_then(|conn| conn.multi.as_mut()) {
-            multi.is_spoiled |= multi.is_open;
+            multi.is_aborted |= multi.is_open;
         }
     }
 
-    /// `MULTI` was refused, and what follows up to `EXEC` comes to nothing too.
+    /// Call when `MULTI` itself is rejected. The commands up to `EXEC` are then discarded too.
     pub(crate) fn begin_spoiled_multi(&mut self, id: ConnId) {
         let Some(conn) = self.connection(id) else { return };
         let multi = conn.multi.get_or_insert_default();
-        (multi.is_open, multi.is_spoiled) = (true, true);
+        (multi.is_open, multi.is_aborted) = (true, true);
         conn.modes.set(Modes::MULTI, true);
     }
 
-    /// `EXEC` itself was refused, for what `reply` says: that is the end of the transaction, and the reply says that too.
+    /// Call when `EXEC` itself is rejected. Discards the transaction, and wraps the error in `reply` in an `EXECABORT`.
     pub(crate) fn abort_multi(&mut self, id: ConnId, reply: &mut Vec<u8>) {
         self.forget_multi(id);
         let why = std::mem::take(reply);
         reply.extend_from_slice(b"-EXECABORT Transaction discarded because of: ");
-        // As in Redis, where the general code is put in front of a reply later than this.
+        // Omit the `ERR` prefix, as Redis does: it adds that only at a later stage.
         reply.extend_from_slice(why.strip_prefix(b"-ERR ").unwrap_or(&why[1..]));
     }
 
-    /// The connection has queued nothing and watches nothing any more.
+    /// Discards the connection's queued commands and unwatches its keys.
     pub(crate) fn forget_multi(&mut self, id: ConnId) {
         let Some(conn) = self.connection(id) else { return };
         conn.modes.set(Modes::MULTI, false);
@@ -180,43 +179,43 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// What a connection that is gone had gathered.
+    /// Unwatches the keys of a discarded `MULTI` state.
     pub(crate) fn drop_multi(&mut self, multi: Multi) {
         self.send_unwatch(multi.watched);
-        if let Some(under_way) = multi.under_way {
-            self.send_unwatch(under_way.transaction.watched.to_vec());
+        if let Some(running) = multi.running {
+            self.send_unwatch(running.transaction.watched.to_vec());
         }
     }
 
     /// Answers or reruns the connection's running transaction. Returns the next result to apply, if there is one.
-    pub(super) fn apply_outcome(&mut self, ticket: ReplyHandle, outcome: Outcome) -> Option<(ReplyHandle, Outcome)> {
-        let id = ticket.conn;
+    pub(super) fn apply_outcome(&mut self, handle: ReplyHandle, outcome: Outcome) -> Option<(ReplyHandle, Outcome)> {
+        let id = handle.conn;
         self.invalidate_script_reads(id, &outcome);
         let multi = self.connection(id)?.multi.as_mut()?;
         if outcome.needs_rerun() {
-            let transaction = multi.under_way.as_ref().expect("it was sent").transaction.clone();
+            let transaction = multi.running.as_ref().expect("an outcome belongs to a running transaction").transaction.clone();
             match outcome {
-                Outcome::RerunOn(core) => self.send_transaction(ticket, Transaction { start: Start::On(core), ..transaction }),
-                _ => self.send_cross_shard_multi(ticket, transaction),
+                Outcome::RerunOn(core) => self.send_transaction(handle, Transaction { start: Start::On(core), ..transaction }),
+                _ => self.send_cross_shard_multi(handle, transaction),
             }
             return None;
         }
-        let under_way = multi.under_way.take().expect("it was sent");
-        if under_way.steps.is_none() {
-            if let (Outcome::Done(replies), [request]) = (&outcome, &*under_way.transaction.requests)
+        let running = multi.running.take().expect("an outcome belongs to a running transaction");
+        if running.steps.is_none() {
+            if let (Outcome::Done(replies), [request]) = (&outcome, &*running.transaction.requests)
                 && is_script(request)
             {
                 self.count_deferred_script(id, request, replies);
             }
-            // What it watches stays. Its place among the replies knows whether its client wants to be told.
-            self.complete_reply(ticket, outcome.words_alone());
+            // Watched keys stay watched. The reply slot records whether `CLIENT REPLY` suppresses the reply.
+            self.complete_reply(handle, outcome.standalone_reply());
             return self.advance_script_pipeline(id);
         }
-        self.connection(id).expect("just seen").multi = None;
+        self.connection(id).expect("checked above").multi = None;
         self.audit.exec_ended(&context!(self), id, &outcome);
-        // What it owes is settled by its first words; the others stand behind them.
-        self.complete_reply(ticket, b"");
-        self.tell_outcome(id, under_way, outcome, Lsn(0), None);
+        // Complete the reserved slot with no bytes. The reply is queued behind it.
+        self.complete_reply(handle, b"");
+        self.reply_to_exec(id, running, outcome, Lsn(0), None);
         self.end_answer(id);
         self.clients.mark_dirty(id);
         if self.connection(id).is_some_and(|conn| conn.multi.is_none()) {
@@ -225,14 +224,14 @@ impl<K: Kernel> Core<K> {
         None
     }
 
-    /// Answers `EXEC`: into `out`, where nothing stands between, else behind what the connection is owed.
-    fn tell_outcome(&mut self, id: ConnId, under_way: RunningExec, outcome: Outcome, until: Lsn, out: Option<&mut Vec<u8>>) {
-        let RunningExec { transaction, steps } = under_way;
+    /// Replies to `EXEC`: into `out` if given, otherwise behind the connection's pending replies.
+    fn reply_to_exec(&mut self, id: ConnId, running: RunningExec, outcome: Outcome, until: Lsn, out: Option<&mut Vec<u8>>) {
+        let RunningExec { transaction, steps } = running;
         self.send_unwatch(transaction.watched.to_vec());
         let Some(proto) = self.connection(id).map(|conn| conn.proto) else { return };
-        let Some(steps) = steps else { return self.tell(id, outcome.words_alone(), until, out) };
-        let mut words = Vec::new();
-        let mut reply = Reply::new(&mut words, proto);
+        let Some(steps) = steps else { return self.emit_reply(id, outcome.standalone_reply(), until, out) };
+        let mut bytes = Vec::new();
+        let mut reply = Reply::new(&mut bytes, proto);
         let mut replies = Replies::default();
         let has_run = matches!(outcome, Outcome::Done(_));
         let is_whole = !has_run || steps.iter().all(|step| matches!(step, Step::Shard));
@@ -246,98 +245,98 @@ impl<K: Kernel> Core<K> {
                 reply.array(steps.len());
                 replies = done;
             }
-            Outcome::Busy | Outcome::Roams | Outcome::RerunOn(_) => unreachable!("then it is tried again"),
+            Outcome::Busy | Outcome::Roams | Outcome::RerunOn(_) => unreachable!("the caller reruns these outcomes"),
         }
         if is_whole {
-            words.extend_from_slice(replies.bytes());
-            return self.tell(id, &words, until, out);
+            bytes.extend_from_slice(replies.bytes());
+            return self.emit_reply(id, &bytes, until, out);
         }
-        self.tell(id, &words, until, None);
+        self.emit_reply(id, &bytes, until, None);
         let pauses = |step: &Step| matches!(step, Step::Engine(request) if COMMANDS_BY_NUMBER[usize::from(request.command)].full_name == "client|pause");
         let pending_pause = steps.iter().any(pauses).then(|| self.shared.pending_pauses.clone());
-        self.tell_steps(id, Rest { steps: steps.into_iter(), replies, told: 0, until, _pending_pause: pending_pause });
+        self.reply_to_steps(id, Rest { steps: steps.into_iter(), replies, emitted: 0, until, _pending_pause: pending_pause });
     }
 
-    /// Answers commands of `EXEC`, one after the other. Who has to wait for other cores' words keeps the others waiting: they find done what it does.
-    fn tell_steps(&mut self, id: ConnId, mut rest: Rest) {
+    /// Replies to the commands of an `EXEC` in order. One that waits for other cores delays the rest, so that they see its effects.
+    fn reply_to_steps(&mut self, id: ConnId, mut rest: Rest) {
         let Some(proto) = self.connection(id).map(|conn| conn.proto) else { return };
-        let mut words = Vec::new();
+        let mut bytes = Vec::new();
         while let Some(step) = rest.steps.next() {
             match step {
-                Step::Denied(why) => Reply::new(&mut words, proto).error(&why),
+                Step::Denied(why) => Reply::new(&mut bytes, proto).error(&why),
                 Step::Shard => {
-                    words.extend_from_slice(rest.replies.get(rest.told));
-                    rest.told += 1;
+                    bytes.extend_from_slice(rest.replies.get(rest.emitted));
+                    rest.emitted += 1;
                 }
                 Step::Engine(request) => {
-                    // Its user may be another one by now, or gone.
+                    // The user may have been changed or deleted by now.
                     if let Some(why) = self.denial_late(id, &request) {
-                        Reply::new(&mut words, proto).error(&why);
+                        Reply::new(&mut bytes, proto).error(&why);
                         continue;
                     }
-                    self.tell(id, &std::mem::take(&mut words), rest.until, None);
-                    let (db, place) = self.connection(id).map_or((request.db, 0), |conn| (conn.db, conn.sequence_next()));
+                    self.emit_reply(id, &std::mem::take(&mut bytes), rest.until, None);
+                    let (db, sequence) = self.connection(id).map_or((request.db, 0), |conn| (conn.db, conn.sequence_next()));
                     let mut own = Vec::new();
-                    self.serve(id, Request { db, ..impatient(request) }, &mut own);
+                    self.serve(id, Request { db, ..without_blocking(request) }, &mut own);
                     let until = self.executor.take_depends();
-                    self.tell(id, &own, until, None);
-                    if let Some(conn) = self.connection(id).filter(|conn| conn.is_owed_since(place)) {
+                    self.emit_reply(id, &own, until, None);
+                    if let Some(conn) = self.connection(id).filter(|conn| conn.is_owed_since(sequence)) {
                         conn.multi.get_or_insert_default().rest = Some(rest);
                         return;
                     }
                 }
             }
         }
-        self.tell(id, &words, rest.until, None);
+        self.emit_reply(id, &bytes, rest.until, None);
     }
 
-    /// Goes on with an `EXEC`, one of whose commands has been answered. Whether its connection has to wait again.
+    /// Resumes an `EXEC` after one of its commands has been answered. Returns whether the connection must wait again.
     pub(crate) fn resume_exec(&mut self, id: ConnId) -> bool {
         let Some(conn) = self.connection(id) else { return false };
         let Some(rest) = conn.multi.as_mut().and_then(|multi| multi.rest.take()) else { return false };
         conn.multi = None;
-        self.tell_steps(id, rest);
+        self.reply_to_steps(id, rest);
         self.end_answer(id);
         self.clients.mark_dirty(id);
         self.connection(id).is_some_and(|conn| conn.multi.is_some())
     }
 
-    /// Lets a connection hear what it was told while it was answered, unless part of the reply is still to come.
+    /// Releases the push messages held back during a reply, unless part of the reply is still to come.
     pub(crate) fn end_answer(&mut self, id: ConnId) {
         let Some(conn) = self.connection(id) else { return };
-        if conn.multi.as_ref().is_none_or(|multi| !multi.is_under_way()) {
+        if conn.multi.as_ref().is_none_or(|multi| !multi.is_running()) {
             conn.end_answer();
         }
     }
 
-    /// Does what is left of the `EXEC` of a connection that is about to be closed: all of it happens, whoever is there to hear of it.
+    /// Runs the rest of a closing connection's `EXEC`. All its commands take effect, although their replies are discarded.
     pub(crate) fn end_exec(&mut self, id: ConnId) {
         let Some(rest) = self.connection(id).and_then(|conn| conn.multi.as_mut()).and_then(|multi| multi.rest.take()) else { return };
         for step in rest.steps {
             if let Step::Engine(request) = step
                 && self.denial_late(id, &request).is_none()
             {
-                self.serve(id, impatient(request), &mut Vec::new());
+                self.serve(id, without_blocking(request), &mut Vec::new());
                 self.executor.take_depends();
             }
         }
     }
 
-    /// Puts a reply behind all others, or into `out`.
-    fn tell(&mut self, id: ConnId, words: &[u8], until: Lsn, out: Option<&mut Vec<u8>>) {
+    /// Writes a reply into `out` if given, otherwise queues it behind the pending ones.
+    fn emit_reply(&mut self, id: ConnId, bytes: &[u8], until: Lsn, out: Option<&mut Vec<u8>>) {
         if let Some(out) = out {
             self.executor.depends = until;
-            return out.extend_from_slice(words);
+            return out.extend_from_slice(bytes);
         }
         let taken = self.executor.journal.taken();
         let Some(conn) = self.connection(id) else { return };
-        if words.is_empty() || conn.modes.has(Modes::REPLY_OFF) || conn.modes.has(Modes::REPLY_SKIP) {
+        if bytes.is_empty() || conn.modes.has(Modes::REPLY_OFF) || conn.modes.has(Modes::REPLY_SKIP) {
             return;
         }
         if conn.pending.is_empty() && until == Lsn(0) {
-            return conn.output.extend_from_slice(words);
+            return conn.output.extend_from_slice(bytes);
         }
-        conn.queue_reply(until, words, taken);
+        conn.queue_reply(until, bytes, taken);
         self.park_connection(id);
     }
 
@@ -358,14 +357,14 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// These keys of this core are watched by one client less. Holds that kept them as they were end.
+    /// Removes one watcher from each of these local keys, and releases the locks held for those watches.
     pub(crate) fn leave_watched(&mut self, watched: &[Watched]) {
         watched.iter().for_each(|watched| self.watches.leave(watched));
         self.update_key_hooks();
         watched.iter().filter_map(|watched| watched.hold).for_each(|hold| self.wake_waiters(hold));
     }
 
-    /// Tells the owners of these keys that they are watched by one client less.
+    /// Asks the owners of these keys to remove one watcher from each.
     pub(crate) fn send_unwatch(&mut self, mut watched: Vec<Watched>) {
         let placement = self.placement;
         let owner = |watched: &Watched| placement.core_of(Slot::of(&watched.key.1));
@@ -373,8 +372,8 @@ impl<K: Kernel> Core<K> {
         while let Some(last) = watched.last() {
             let core = owner(last);
             let from = watched.partition_point(|watched| owner(watched) < core);
-            let its = watched.split_off(from);
-            self.send_message(core, Channel::Ask, MeshMessage::Unwatch(its));
+            let owned = watched.split_off(from);
+            self.send_message(core, Channel::Ask, MeshMessage::Unwatch(owned));
         }
     }
 }

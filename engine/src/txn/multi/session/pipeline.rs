@@ -25,7 +25,7 @@ pub(super) struct ScriptPipeline {
 
 #[derive(Debug)]
 struct Follower {
-    ticket: ReplyHandle,
+    handle: ReplyHandle,
     transaction: Transaction,
     /// Set if it arrived before the earlier scripts had finished.
     outcome: Option<Outcome>,
@@ -71,38 +71,38 @@ impl<K: Kernel> Core<K> {
     /// Sends a script behind the connection's running one.
     pub(super) fn send_follower(&mut self, id: ConnId, transaction: Transaction) {
         let Some(conn) = self.connection(id) else { return };
-        let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
+        let handle = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
         let sent = Transaction { start: Start::Pipelined, ..transaction.clone() };
-        conn.multi.get_or_insert_default().scripts.followers.push_back(Follower { ticket, transaction, outcome: None });
-        self.send_transaction(ticket, sent);
+        conn.multi.get_or_insert_default().scripts.followers.push_back(Follower { handle, transaction, outcome: None });
+        self.send_transaction(handle, sent);
     }
 
     /// Handles the result of a transaction that did not finish immediately. Results take effect in request order.
-    pub(crate) fn on_outcome(&mut self, ticket: ReplyHandle, outcome: Outcome) {
-        self.log_slow_commands(ticket.conn, &outcome);
-        let Some(multi) = self.connection(ticket.conn).and_then(|conn| conn.multi.as_mut()) else { return };
+    pub(crate) fn on_outcome(&mut self, handle: ReplyHandle, outcome: Outcome) {
+        self.log_slow_commands(handle.conn, &outcome);
+        let Some(multi) = self.connection(handle.conn).and_then(|conn| conn.multi.as_mut()) else { return };
         multi.scripts.owner = None;
         let followers = &mut multi.scripts.followers;
-        if let Ok(index) = followers.binary_search_by_key(&0, |follower| follower.ticket.sequence.wrapping_sub(ticket.sequence) as i32) {
+        if let Ok(index) = followers.binary_search_by_key(&0, |follower| follower.handle.sequence.wrapping_sub(handle.sequence) as i32) {
             followers[index].outcome = Some(outcome);
             return;
         }
-        let mut next = Some((ticket, outcome));
-        while let Some((ticket, outcome)) = next {
-            next = self.apply_outcome(ticket, outcome);
+        let mut next = Some((handle, outcome));
+        while let Some((handle, outcome)) = next {
+            next = self.apply_outcome(handle, outcome);
         }
     }
 
     /// Call when a standalone transaction has been answered. Returns the next script's result, if it has already arrived.
     pub(super) fn advance_script_pipeline(&mut self, id: ConnId) -> Option<(ReplyHandle, Outcome)> {
         let multi = self.connection(id)?.multi.as_mut()?;
-        let Some(Follower { ticket, transaction, outcome }) = multi.scripts.followers.pop_front() else {
+        let Some(Follower { handle, transaction, outcome }) = multi.scripts.followers.pop_front() else {
             multi.scripts = ScriptPipeline::default();
             self.end_answer(id);
             self.unstall(id, Stalls::JOINT);
             return None;
         };
-        multi.under_way = Some(RunningExec::alone(transaction));
-        Some((ticket, outcome?))
+        multi.running = Some(RunningExec::alone(transaction));
+        Some((handle, outcome?))
     }
 }
