@@ -33,7 +33,7 @@ pub(crate) struct FunctionRegistry {
     /// The LSN of the last change.
     newest: Lsn,
     /// Libraries that this version cannot load. They are preserved for one that can.
-    left_out: BTreeSet<Box<[u8]>>,
+    unloadable: BTreeSet<Box<[u8]>>,
 }
 
 impl FunctionRegistry {
@@ -65,10 +65,10 @@ pub(crate) enum Change<'a> {
 }
 
 impl Change<'_> {
-    /// What a request means. The error is a reply's line without its `-`.
+    /// Parses a request. The error is a reply line without its `-`.
     pub(crate) fn of(request: &Request) -> Result<Change<'_>, Vec<u8>> {
         let args = request.args();
-        let odd = |word: &[u8]| [b"ERR unknown subcommand or wrong number of arguments for '", word, b"'. Try FUNCTION HELP."].concat();
+        let usage = |word: &[u8]| [b"ERR unknown subcommand or wrong number of arguments for '", word, b"'. Try FUNCTION HELP."].concat();
         match COMMANDS_BY_NUMBER[usize::from(request.command)].full_name {
             "function|load" => {
                 let (options, last) = (2..args.len() - 1, args.len() - 1);
@@ -81,7 +81,7 @@ impl Change<'_> {
             "function|flush" => {
                 let is_known = |word: &[u8]| word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync");
                 if args.len() > 3 {
-                    return Err(odd(args.get(1)));
+                    return Err(usage(args.get(1)));
                 }
                 if args.iter_from(2).any(|word| !is_known(word)) {
                     return Err(b"ERR FUNCTION FLUSH only supports SYNC|ASYNC option".to_vec());
@@ -95,7 +95,7 @@ impl Change<'_> {
                     [word] if word == b"replace" => Restore::Replace,
                     [word] if word == b"flush" => Restore::Flush,
                     [_] => return Err(b"ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.".to_vec()),
-                    _ => return Err(odd(args.get(1))),
+                    _ => return Err(usage(args.get(1))),
                 };
                 let codes = decode_functions(args.get(2)).map_err(|_| b"ERR DUMP payload version or checksum are wrong".to_vec())?;
                 if codes.iter().map(Vec::len).sum::<usize>() > COMMAND_BYTES_MAX {
@@ -107,7 +107,7 @@ impl Change<'_> {
         }
     }
 
-    /// Bytes of the sources that it brings.
+    /// The size of the sources that it adds.
     fn new_bytes(&self) -> usize {
         match self {
             Change::Load { code, .. } => code.len(),
@@ -116,7 +116,7 @@ impl Change<'_> {
         }
     }
 
-    /// Carries it out, whole or not at all. The name of what was loaded, if it was one library.
+    /// Applies the change atomically. Returns the library's name for `FUNCTION LOAD`.
     fn apply(&self, runtime: &mut Runtime) -> Result<Option<Vec<u8>>, String> {
         match self {
             Change::Load { code, replaces } => runtime.library_load(code, *replaces, &mut Listener).map(Some),

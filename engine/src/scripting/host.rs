@@ -29,7 +29,7 @@ const SLICE_NS: u64 = 5_000_000;
 const SLICE_PULSES: u32 = 100;
 
 /// Maximum cached `EVAL` scripts. Scripts from `SCRIPT LOAD` stay until `SCRIPT FLUSH`.
-const PASSING_TEXTS_MAX: usize = 500;
+const EVICTABLE_SCRIPTS_MAX: usize = 500;
 
 /// The largest request buffer kept between a script's commands.
 const REQUEST_BYTES_KEPT: usize = 64 * 1024;
@@ -50,78 +50,78 @@ pub struct ScriptCache {
 struct Texts {
     by_digest: HashMap<Digest, (Arc<[u8]>, bool)>,
     /// Evictable scripts, oldest first.
-    passing: std::collections::VecDeque<Digest>,
+    evictable: std::collections::VecDeque<Digest>,
     /// What the scripts from `SCRIPT LOAD` cost the tenants that loaded them first.
     charges: HashMap<Digest, Permit>,
 }
 
 impl ScriptCache {
-    /// Puts a script there; `stays` if nothing but `SCRIPT FLUSH` is to remove it.
+    /// Caches a script. If `stays` is set, only `SCRIPT FLUSH` removes it.
     pub(crate) fn put(&self, digest: Digest, text: &[u8], stays: bool) {
-        let mut texts = self.texts.lock().expect("nobody panics with it");
-        let Texts { by_digest, passing, .. } = &mut *texts;
+        let mut texts = self.texts.lock().expect("the lock is not poisoned");
+        let Texts { by_digest, evictable, .. } = &mut *texts;
         let entry = by_digest.entry(digest).or_insert_with(|| {
-            passing.push_back(digest);
+            evictable.push_back(digest);
             (text.into(), false)
         });
         if stays && !entry.1 {
             entry.1 = true;
-            passing.retain(|other| *other != digest);
+            evictable.retain(|other| *other != digest);
         }
-        if passing.len() > PASSING_TEXTS_MAX
-            && let Some(oldest) = passing.pop_front()
+        if evictable.len() > EVICTABLE_SCRIPTS_MAX
+            && let Some(oldest) = evictable.pop_front()
         {
             by_digest.remove(&oldest);
         }
     }
 
-    /// The same for a script that another process had.
+    /// Caches a script transferred from another process.
     pub fn keep(&self, text: &[u8], stays: bool) {
         self.put(scripts::digest_of(text), text, stays);
     }
 
     /// Whether `SCRIPT LOAD` has loaded this script.
     fn is_pinned(&self, digest: &Digest) -> bool {
-        self.texts.lock().expect("nobody panics with it").by_digest.get(digest).is_some_and(|(_, stays)| *stays)
+        self.texts.lock().expect("the lock is not poisoned").by_digest.get(digest).is_some_and(|(_, stays)| *stays)
     }
 
     /// Keeps `permit` until the cache is flushed.
     fn charge(&self, digest: Digest, permit: Permit) {
-        self.texts.lock().expect("nobody panics with it").charges.insert(digest, permit);
+        self.texts.lock().expect("the lock is not poisoned").charges.insert(digest, permit);
     }
 
-    /// All texts, and which of them stay.
+    /// All sources, each with whether it is pinned.
     pub fn all(&self) -> Vec<(Arc<[u8]>, bool)> {
-        self.texts.lock().expect("nobody panics with it").by_digest.values().cloned().collect()
+        self.texts.lock().expect("the lock is not poisoned").by_digest.values().cloned().collect()
     }
 
-    /// The text of this digest, in letters of either case.
+    /// The source with this digest, ignoring case.
     pub(crate) fn get(&self, digest: &[u8]) -> Option<Arc<[u8]>> {
         let digest = Digest::try_from(digest).ok()?.map(|digit| digit.to_ascii_lowercase());
-        self.texts.lock().expect("nobody panics with it").by_digest.get(&digest).map(|(text, _)| text.clone())
+        self.texts.lock().expect("the lock is not poisoned").by_digest.get(&digest).map(|(text, _)| text.clone())
     }
 
     /// Publishes the changes of one edition to all cores.
     pub(crate) fn put_libraries(&self, edition: u64, sources: Sources) {
-        let mut libraries = self.libraries.lock().expect("nobody panics with it");
+        let mut libraries = self.libraries.lock().expect("the lock is not poisoned");
         self.edition.store(libraries.publish(edition, sources), Ordering::Release);
     }
 
-    /// How many texts there are, and their bytes.
+    /// The number and total size of the cached sources.
     pub(crate) fn texts(&self) -> (usize, usize) {
-        let texts = self.texts.lock().expect("nobody panics with it");
+        let texts = self.texts.lock().expect("the lock is not poisoned");
         (texts.by_digest.len(), texts.by_digest.values().map(|(text, _)| text.len()).sum())
     }
 
-    /// How many libraries of functions there are, and their bytes.
+    /// The number and total size of the function libraries.
     pub(crate) fn libraries(&self) -> (usize, usize) {
-        let libraries = self.libraries.lock().expect("nobody panics with it");
+        let libraries = self.libraries.lock().expect("the lock is not poisoned");
         libraries.usage()
     }
 
-    /// Forgets all scripts.
+    /// Removes all scripts.
     pub(crate) fn flush(&self) {
-        *self.texts.lock().expect("nobody panics with it") = Texts::default();
+        *self.texts.lock().expect("the lock is not poisoned") = Texts::default();
         self.flushes.fetch_add(1, Ordering::Release);
     }
 }
@@ -135,7 +135,7 @@ pub(crate) struct LocalScripts {
     flushes: u64,
     /// Which edition of the libraries this core has.
     edition: u64,
-    /// Used again for each command of a script.
+    /// A buffer reused for each command of a script.
     request: Option<Request>,
     /// The last script's error was already counted for the command that raised it.
     error_is_counted: bool,
@@ -173,9 +173,9 @@ impl LocalScripts {
         std::mem::take(&mut self.error_is_counted)
     }
 
-    /// Forgets all scripts, if the common shelf was emptied since this core last looked.
-    fn heed_flushes(&mut self, runtime: &mut Runtime, shelf: &ScriptCache) {
-        let flushes = shelf.flushes.load(Ordering::Acquire);
+    /// Drops this core's compiled scripts if the shared cache was flushed since the last check.
+    fn apply_flushes(&mut self, runtime: &mut Runtime, cache: &ScriptCache) {
+        let flushes = cache.flushes.load(Ordering::Acquire);
         if self.flushes != flushes {
             self.flushes = flushes;
             runtime.flush();
@@ -208,13 +208,13 @@ fn digest_of_request(request: &Request) -> Digest {
 /// The state of a running script.
 #[derive(Debug, Default)]
 pub(crate) struct ScriptScope {
-    /// The database that its commands work on, if a script is under way.
+    /// The running script's selected database.
     db: Option<Db>,
     /// The script's declared flags.
     flags: scripts::Flags,
     /// The last command error, which has already been counted.
     error: Vec<u8>,
-    /// It has changed something, and cannot be killed any more.
+    /// The script has written, and can no longer be killed.
     pub(crate) has_written: bool,
     /// A kill was requested.
     pub(crate) is_killed: bool,
@@ -233,7 +233,7 @@ pub(crate) struct ScriptScope {
 }
 
 impl Progress {
-    /// The request whose script was left in the middle.
+    /// The request whose script is suspended.
     pub(crate) fn running(&self) -> Option<&Request> {
         self.run.as_ref().and_then(|_| self.transaction.requests.get(self.replies.count()))
     }
@@ -270,15 +270,15 @@ impl Host for Listener {
     }
 }
 
-/// Whether a command only tells something of the server, and nothing of its client.
-fn tells_of_server(name: &str) -> bool {
+/// Whether a command only reports on the server, and does not depend on its client.
+fn is_server_report(name: &str) -> bool {
     let (container, subcommand) = name.split_once('|').unwrap_or((name, ""));
     subcommand == "help"
         || matches!(container, "command" | "info" | "lastsave" | "lolwut" | "pubsub")
         || matches!(name, "memory|doctor" | "memory|malloc-stats" | "memory|stats" | "slowlog|get" | "slowlog|len")
 }
 
-/// A line that a script wrote.
+/// Logs a line from a script.
 fn log(level: Level, text: &[u8]) {
     let text = String::from_utf8_lossy(text);
     match level {
@@ -289,7 +289,7 @@ fn log(level: Level, text: &[u8]) {
 }
 
 impl Request {
-    /// Makes it say these words.
+    /// Replaces the arguments.
     fn fill(&mut self, words: &[&[u8]]) {
         self.bytes.clear();
         self.spans.clear();

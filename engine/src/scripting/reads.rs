@@ -7,7 +7,7 @@ use crate::txn::locks::Request;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, keys_of};
 use std::collections::BTreeMap;
 
-/// Memory for the keys of one transaction. Beyond it the client is told to drop its whole cache.
+/// The memory limit for one transaction's keys. Beyond it, the client's whole cache is invalidated.
 const BYTES_MAX: usize = 16 << 20;
 
 /// Approximate memory per key, besides its name.

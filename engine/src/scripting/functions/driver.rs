@@ -17,19 +17,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
-    /// Changes the libraries as a client of any core has asked. Its answer waits for the log.
+    /// Changes the libraries on behalf of a client of any core. The reply waits for the commit.
     pub(crate) fn change_libraries(&mut self, request: &Request) -> ShardResponse {
-        assert_eq!(self.id, LIBRARIAN, "one core keeps them");
+        assert_eq!(self.id, LIBRARIAN, "only the owner changes libraries");
         let mut bytes = Vec::new();
         let mut reply = Reply::new(&mut bytes, request.proto);
         let now = self.now_ms();
         let alone = Transaction { requests: [request.clone()].into(), ..Transaction::default() };
-        if let Some(why) = self.executor.refusal_of_all(&alone, now) {
+        if let Some(why) = self.executor.admission_error(&alone, now) {
             reply.raw(why);
             return ShardResponse::Reply { bytes, keys: 0 };
         }
-        let change = Change::of(request).expect("whoever asks has looked");
-        // Every core has them, the one that keeps them twice more.
+        let change = Change::of(request).expect("the sender validated the request");
+        // Every core has a copy, and the owner has two more.
         let copies = u64::from(self.placement.core_count()) + 2;
         let sources_bytes = self.functions.runtime.as_ref().map_or(0, Runtime::libraries_bytes) + change.new_bytes();
         let bytes_max = self.executor.settings.memory_bytes_max / MEMORY_PART;
@@ -50,10 +50,10 @@ impl<K: Kernel> Core<K> {
                 (Change::Delete { name }, _) => vec![((*name).into(), None)],
                 _ => self.diff_libraries(&runtime, matches!(change, Change::Flush)),
             };
-            self.keep_libraries(steps, request, now);
+            self.commit_libraries(steps, request, now);
         }
         self.functions.runtime = Some(runtime);
-        // Also an error tells of what is there.
+        // An error also reveals the current libraries, so it waits too.
         let journal = &self.executor.journal;
         self.executor.depends = journal.park_until(journal.ladder().strongest(), self.functions.newest);
         ShardResponse::Reply { bytes, keys: 0 }
@@ -63,12 +63,12 @@ impl<K: Kernel> Core<K> {
     fn diff_libraries(&self, runtime: &Runtime, is_flush: bool) -> Sources {
         let wanted: BTreeMap<&[u8], &[u8]> = runtime.libraries().map(|(name, library)| (name, library.code())).collect();
         let mut steps = self.executor.shard.libraries().steps_to(&wanted);
-        steps.retain(|(name, code)| code.is_some() || is_flush || !self.functions.left_out.contains(name));
+        steps.retain(|(name, code)| code.is_some() || is_flush || !self.functions.unloadable.contains(name));
         steps.into_iter().map(|(name, code)| (name, code.map(Arc::from))).collect()
     }
 
     /// Applies changes to the shard, the WAL and the replicas, and publishes them to all cores once they are durable.
-    fn keep_libraries(&mut self, steps: Sources, request: &Request, now: u64) {
+    fn commit_libraries(&mut self, steps: Sources, request: &Request, now: u64) {
         let crate::exec::executor::Executor { shard, journal, effects, .. } = &mut self.executor;
         if steps.is_empty() {
             return;
@@ -78,7 +78,7 @@ impl<K: Kernel> Core<K> {
             journal.begin_group();
         }
         for (name, code) in &steps {
-            self.functions.left_out.remove(name);
+            self.functions.unloadable.remove(name);
             shard.store_library(name, code.as_deref());
             if logs {
                 journal.store_library(name, code.as_deref(), now);
@@ -106,11 +106,11 @@ impl<K: Kernel> Core<K> {
         if self.executor.shard.libraries().iter().next().is_none() && self.functions.runtime.is_none() {
             return;
         }
-        self.functions.left_out.clear();
+        self.functions.unloadable.clear();
         let mut runtime = self.new_runtime();
         for (name, code) in self.executor.shard.libraries().iter() {
             if let Err(why) = runtime.library_load(code, false, &mut Listener) {
-                self.functions.left_out.insert(name.into());
+                self.functions.unloadable.insert(name.into());
                 tracing::error!("skipping function library {}, which this version cannot load: {why}", String::from_utf8_lossy(name));
             }
         }

@@ -2,7 +2,7 @@
 
 mod queries;
 
-use super::{Named, REQUEST_BYTES_KEPT, SLICE_NS, SLICE_PULSES, ScriptScope, log, tells_of_server};
+use super::{Named, REQUEST_BYTES_KEPT, SLICE_NS, SLICE_PULSES, ScriptScope, is_server_report, log};
 use crate::auth::Caller;
 use crate::auth::audit::events::record_script_call;
 use crate::auth::audit::is_told;
@@ -13,7 +13,7 @@ use crate::psync::replica::state::READ_ONLY;
 use crate::pubsub::Publication;
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
-use crate::txn::multi::{Pause, Progress, counters, reaches_far, seen_of};
+use crate::txn::multi::{Pause, Progress, counters, reaches_far, visible_shards};
 use crate::txn::shard_transfer::TransferredShard;
 use netio::{ConnId, Kernel, Now, WallMs};
 use scripts::{Answer, Call, Digest, Host, Level, Library, Pulse, Runtime, Script, Step};
@@ -45,7 +45,7 @@ impl<K: Kernel> Core<K> {
         let take = |tenant| self.shared.shares.script_bytes.try_take(SCRIPT_BYTES, &tenant, text.len() + SCRIPT_OVERHEAD_BYTES);
         let permit = tenant.map(take).transpose().map_err(|refusal| refusal.to_string())?;
         let mut runtime = self.take_runtime();
-        let loaded = self.learn_script_with(&mut runtime, text, true);
+        let loaded = self.compile_and_cache(&mut runtime, text, true);
         self.scripts.runtime = Some(runtime);
         let digest = *loaded?.digest();
         if let Some(permit) = permit {
@@ -54,8 +54,8 @@ impl<K: Kernel> Core<K> {
         Ok(digest)
     }
 
-    fn learn_script_with(&mut self, runtime: &mut Runtime, text: &[u8], stays: bool) -> Result<Script, String> {
-        self.scripts.heed_flushes(runtime, &self.shared.scripts);
+    fn compile_and_cache(&mut self, runtime: &mut Runtime, text: &[u8], stays: bool) -> Result<Script, String> {
+        self.scripts.apply_flushes(runtime, &self.shared.scripts);
         let known = runtime.scripts_count();
         let script = if stays { runtime.load(text) } else { runtime.script(text) }?;
         if runtime.scripts_count() != known || stays {
@@ -64,30 +64,30 @@ impl<K: Kernel> Core<K> {
         Ok(script)
     }
 
-    /// Shows every library with its name, in the order of names.
+    /// Calls `show` with every library and its name, sorted by name.
     pub(crate) fn with_libraries(&mut self, show: impl FnOnce(&[(&[u8], &Library)])) {
         let mut runtime = self.take_runtime();
-        self.look_at_libraries(&mut runtime);
+        self.refresh_libraries(&mut runtime);
         show(&runtime.libraries().collect::<Vec<_>>());
         self.scripts.runtime = Some(runtime);
     }
 
-    /// What a function says of itself; `None` if there is no such function.
+    /// A function's declared flags; `None` if it does not exist.
     fn function_flags(&mut self, name: &[u8]) -> Option<scripts::Flags> {
         let mut runtime = self.take_runtime();
-        self.look_at_libraries(&mut runtime);
+        self.refresh_libraries(&mut runtime);
         let flags = runtime.function(name).map(|function| scripts::Flags { declared: true, ..function.flags() });
         self.scripts.runtime = Some(runtime);
         flags
     }
 
-    /// What the script of a request says of itself; nothing, if there is no such script.
+    /// The declared flags of a request's script; the defaults if it does not exist.
     pub(crate) fn script_flags(&mut self, request: &Request) -> scripts::Flags {
         let (command, named) = (COMMANDS_BY_NUMBER[usize::from(request.command)].name, request.args().get(1));
         let flags = if command.starts_with("fcall") {
             self.function_flags(named).unwrap_or_default()
         } else if command.starts_with("evalsha") {
-            // Most are known here: the shelf of all cores has a lock.
+            // Try this core's scripts first, because the shared cache takes a lock.
             let known = self.scripts.runtime.as_mut().and_then(|runtime| runtime.find(named)).map(|script| script.flags());
             known.or_else(|| self.shared.scripts.get(named).map(|text| scripts::Flags::of(&text))).unwrap_or_default()
         } else {
@@ -96,7 +96,7 @@ impl<K: Kernel> Core<K> {
         scripts::Flags { no_writes: flags.no_writes || command.ends_with("_ro"), ..flags }
     }
 
-    /// Why a script that says what it needs cannot begin.
+    /// The error reply if a script with these declared flags cannot start.
     pub(crate) fn script_error(&mut self, flags: scripts::Flags) -> Option<&'static [u8]> {
         if !flags.declared || flags.no_writes {
             return None;
@@ -114,11 +114,11 @@ impl<K: Kernel> Core<K> {
         (!self.executor.has_room(now)).then_some(OUT_OF_MEMORY)
     }
 
-    /// Takes over the libraries if they were changed elsewhere.
-    fn look_at_libraries(&mut self, runtime: &mut Runtime) {
-        let shelf = &self.shared.scripts;
-        if shelf.edition.load(Ordering::Acquire) != self.scripts.edition {
-            let libraries = shelf.libraries.lock().expect("nobody panics with it");
+    /// Loads the libraries that have changed since this core's edition.
+    fn refresh_libraries(&mut self, runtime: &mut Runtime) {
+        let cache = &self.shared.scripts;
+        if cache.edition.load(Ordering::Acquire) != self.scripts.edition {
+            let libraries = cache.libraries.lock().expect("the lock is not poisoned");
             match libraries.update(runtime, self.scripts.edition) {
                 Ok(edition) => self.scripts.edition = edition,
                 // A running script may hold the memory. The next call retries.
@@ -137,7 +137,7 @@ impl<K: Kernel> Core<K> {
         Runtime::new(&settings, self.shared.key_seed ^ u64::from(self.id.0))
     }
 
-    /// Starts the script of a request, or goes on with it.
+    /// Starts or resumes a request's script.
     pub(crate) fn run_script(&mut self, progress: &mut Progress, request: &Request) -> Pause {
         let mut runtime = self.take_runtime();
         let pause = self.run_script_with(&mut runtime, progress, request);
@@ -148,24 +148,24 @@ impl<K: Kernel> Core<K> {
     fn run_script_with(&mut self, runtime: &mut Runtime, progress: &mut Progress, request: &Request) -> Pause {
         let args = request.args();
         let name = COMMANDS_BY_NUMBER[usize::from(request.command)].name;
-        let Progress { transaction, replies, now, until, loans, footing, run, .. } = progress;
-        footing.db.get_or_insert(request.db);
-        let (run, footing_flags) = (run.take(), footing.flags);
+        let Progress { transaction, replies, now, until, loans, scope, run, .. } = progress;
+        scope.db.get_or_insert(request.db);
+        let (run, scope_flags) = (run.take(), scope.flags);
         let mut host = ScriptHost {
             core: self,
             caller: transaction.caller.as_deref(),
             loans,
             node: transaction.node,
-            footing,
+            scope,
             now: *now,
             until,
             proto_is_3: request.proto == Proto::Resp3,
-            is_read_only: name.ends_with("_ro") || footing_flags.no_writes,
+            is_read_only: name.ends_with("_ro") || scope_flags.no_writes,
             begun_ns: 0,
             pulses: 0,
         };
         host.begun_ns = host.core.kernel.stamp_ns();
-        // Nothing is written there before the script has ended.
+        // The script writes its reply only when it ends.
         let reply = replies.begin();
         let reply_from = reply.len();
         let step = match run {
@@ -194,15 +194,15 @@ impl<K: Kernel> Core<K> {
         };
         let ns = host.core.kernel.stamp_ns().saturating_sub(host.begun_ns);
         replies.script_ns += ns;
-        if footing.roams {
+        if scope.roams {
             return Pause::Roams;
         }
         if let Step::Suspended(run) = step {
             progress.run = Some(run);
             return Pause::Suspended;
         }
-        // The next script of the same transaction is another one.
-        let ScriptScope { db, is_killed, has_written, flags, error, .. } = &mut progress.footing;
+        // Reset the per-script state for the transaction's next script.
+        let ScriptScope { db, is_killed, has_written, flags, error, .. } = &mut progress.scope;
         (*db, *is_killed, *has_written, *flags) = (None, false, false, scripts::Flags::default());
         let error = std::mem::take(error);
         self.scripts.error_is_counted = !error.is_empty() && replies.bytes()[reply_from..].starts_with(error.trim_ascii_end());
@@ -216,7 +216,7 @@ impl<K: Kernel> Core<K> {
         let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
         let (name, key_count) = (args.get(1), validate::script_key_count(command, args));
         if command.name.starts_with("fcall") {
-            self.look_at_libraries(runtime);
+            self.refresh_libraries(runtime);
             let function = runtime.function(name).ok_or("ERR Function not found")?;
             let key_count = key_count?;
             if command.name.ends_with("_ro") && !function.flags().no_writes {
@@ -226,13 +226,13 @@ impl<K: Kernel> Core<K> {
         }
         let key_count = key_count?;
         let script = if command.name.starts_with("evalsha") {
-            self.scripts.heed_flushes(runtime, &self.shared.scripts);
+            self.scripts.apply_flushes(runtime, &self.shared.scripts);
             match runtime.find(name) {
                 Some(script) => script,
                 None => runtime.script(&self.shared.scripts.get(name).ok_or("NOSCRIPT No matching script. Please use EVAL.")?)?,
             }
         } else {
-            self.learn_script_with(runtime, name, false)?
+            self.compile_and_cache(runtime, name, false)?
         };
         Ok((Named::Script(script), key_count))
     }
@@ -247,7 +247,7 @@ struct ScriptHost<'a, K: Kernel> {
     loans: &'a mut Vec<(CoreId, Box<TransferredShard>)>,
     /// See [`crate::txn::multi::Transaction::node`].
     node: Option<CoreId>,
-    footing: &'a mut ScriptScope,
+    scope: &'a mut ScriptScope,
     now: u64,
     until: &'a mut Lsn,
     proto_is_3: bool,
@@ -259,7 +259,7 @@ struct ScriptHost<'a, K: Kernel> {
 impl<K: Kernel> Host for ScriptHost<'_, K> {
     fn call(&mut self, words: &[&[u8]], resp3: bool, reply: &mut Vec<u8>) -> Answer {
         let proto = if resp3 { Proto::Resp3 } else { Proto::Resp2 };
-        let db = self.footing.db.expect("a script is under way");
+        let db = self.scope.db.expect("a script is running");
         let mut request = self.core.scripts.request.take().unwrap_or_else(|| Request::of(0, db, proto, std::iter::empty()));
         request.fill(words);
         (request.db, request.proto) = (db, proto);
@@ -282,14 +282,14 @@ impl<K: Kernel> Host for ScriptHost<'_, K> {
                 if let Resolved::Command(command) | Resolved::WrongArity { command } = resolve(request.args()) {
                     metrics.commands[usize::from(command)].rejected += 1;
                 }
-                self.footing.error = reply[from..].to_vec();
+                self.scope.error = reply[from..].to_vec();
                 Answer::Done
             }
         };
-        if let Some(undo) = &mut self.footing.undo {
+        if let Some(undo) = &mut self.scope.undo {
             undo.note_counted(&self.core.executor.metrics, command, before, &reply[from..]);
         }
-        // What has to run again elsewhere is told there.
+        // A script that must be rerun is audited during the rerun.
         if self.core.shared.audit.is_on() && matches!(answer, Answer::Done) && is_told(request.command) {
             record_script_call(&self.core.shared, self.core.now_ms(), self.caller, &request, &reply[from..]);
         }
@@ -298,7 +298,7 @@ impl<K: Kernel> Host for ScriptHost<'_, K> {
     }
 
     fn permits(&mut self, words: &[&[u8]]) -> Option<bool> {
-        let db = self.footing.db.expect("a script is under way");
+        let db = self.scope.db.expect("a script is running");
         let request = Request::of(0, db, Proto::Resp2, words.iter().copied());
         let Resolved::Command(command) = resolve(request.args()) else { return None };
         Some(self.caller.is_none_or(|caller| self.core.judge(&caller.user, command, request.args(), db).is_ok()))
@@ -317,23 +317,23 @@ impl<K: Kernel> Host for ScriptHost<'_, K> {
     }
 
     fn pulse(&mut self) -> Pulse {
-        if self.footing.is_killed {
+        if self.scope.is_killed {
             return Pulse::Kill;
         }
         self.pulses += 1;
-        let has_had_its_time = self.core.kernel.stamp_ns().saturating_sub(self.begun_ns) > SLICE_NS || self.pulses > SLICE_PULSES;
-        if has_had_its_time { Pulse::Suspend } else { Pulse::Go }
+        let is_slice_over = self.core.kernel.stamp_ns().saturating_sub(self.begun_ns) > SLICE_NS || self.pulses > SLICE_PULSES;
+        if is_slice_over { Pulse::Suspend } else { Pulse::Go }
     }
 }
 
 impl<K: Kernel> ScriptHost<'_, K> {
-    /// The script has begun, and says this of itself.
+    /// Applies the flags of the script that is starting.
     fn declare(&mut self, flags: scripts::Flags) {
-        self.footing.flags = flags;
+        self.scope.flags = flags;
         self.is_read_only |= flags.no_writes;
     }
 
-    /// Finds the command; why a script may not run it, if it may not.
+    /// Resolves the command, and returns an error if the script may not run it.
     fn refusal(&mut self, request: &mut Request) -> Result<(), Cow<'static, str>> {
         match resolve(request.args()) {
             Resolved::Command(number) => request.command = number,
@@ -351,12 +351,12 @@ impl<K: Kernel> ScriptHost<'_, K> {
         if flags.has(Flags::WRITE) && self.core.is_read_only() {
             return Err(READ_ONLY.into());
         }
-        if let Some(veil) = self.core.read_restriction().filter(|veil| veil.hides(command)) {
-            return Err(veil.text().into());
+        if let Some(restriction) = self.core.read_restriction().filter(|restriction| restriction.hides(command)) {
+            return Err(restriction.text().into());
         }
-        // What has begun to write comes to its end.
+        // A script that has already written is allowed to finish.
         if flags.has(Flags::WRITE)
-            && !self.footing.has_written
+            && !self.scope.has_written
             && let Some(error) = self.core.write_error()
         {
             return Err(String::from_utf8_lossy(&error[1..]).trim_end().to_owned().into());
@@ -373,7 +373,7 @@ impl<K: Kernel> ScriptHost<'_, K> {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         let from = reply.len();
         if !matches!(command.handler, Handler::Shard(_)) {
-            let answer = self.answer_itself(command.full_name, request, reply);
+            let answer = self.run_engine_command(command.full_name, request, reply);
             if answer != Answer::Done {
                 return answer;
             }
@@ -381,28 +381,28 @@ impl<K: Kernel> ScriptHost<'_, K> {
             metrics.count_run(request.command, 0, false);
             metrics.count_failure(request.command, &reply[from..]);
             if reply.get(from) == Some(&b'-') {
-                self.footing.error = reply[from..].to_vec();
+                self.scope.error = reply[from..].to_vec();
             }
             return Answer::Done;
         }
-        if self.footing.undo.is_some() && !(self.is_local(request) && self.core.prepare_undo(self.footing, self.loans, request, self.now)) {
+        if self.scope.undo.is_some() && !(self.is_local(request) && self.core.prepare_undo(self.scope, self.loans, request, self.now)) {
             return self.restart();
         }
         if let Some(why) = self.core.executor.refusal_of_size(command, request.args(), request.db, self.now) {
             reply.extend_from_slice(why);
-            self.footing.error = why.to_vec();
+            self.scope.error = why.to_vec();
             return Answer::Done;
         }
         // A script that has written is not left half done for lack of memory, unless it exhausts the reserve too.
-        let granted = self.footing.flags.allow_oom || self.footing.has_written;
+        let granted = self.scope.flags.allow_oom || self.scope.has_written;
         if command.flags.has_any(if granted { MAY_ALLOCATE } else { Flags::MAY_GROW })
             && let Some(why) = self.core.reserve_error(request, self.loans, self.now)
         {
             reply.extend_from_slice(why);
-            self.footing.error = why.to_vec();
+            self.scope.error = why.to_vec();
             return Answer::Done;
         }
-        if let Some(reads) = &mut self.footing.reads {
+        if let Some(reads) = &mut self.scope.reads {
             reads.record_read(request);
             reads.record_write(request);
         }
@@ -413,13 +413,13 @@ impl<K: Kernel> ScriptHost<'_, K> {
             executor.granted = false;
             *self.until = (*self.until).max(executor.take_depends());
         } else {
-            self.core.run_on_lent(request, seen_of(self.node, request, self.loans), self.now, granted, reply);
+            self.core.run_on_transferred(request, visible_shards(self.node, request, self.loans), self.now, granted, reply);
         }
         let has_failed = reply.get(from) == Some(&b'-');
         if has_failed {
-            self.footing.error = reply[from..].to_vec();
+            self.scope.error = reply[from..].to_vec();
         }
-        self.footing.has_written |= command.flags.has(Flags::WRITE) && !has_failed;
+        self.scope.has_written |= command.flags.has(Flags::WRITE) && !has_failed;
         Answer::Done
     }
 
@@ -429,18 +429,18 @@ impl<K: Kernel> ScriptHost<'_, K> {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         let args: Args<'_> = request.args();
         let mut owners = keys_of(command, args).map(|index| placement.core_of(Slot::of(args.get(index)))).peekable();
-        self.footing.first_owner = self.footing.first_owner.or(owners.peek().copied());
+        self.scope.first_owner = self.scope.first_owner.or(owners.peek().copied());
         (command.spread != Spread::Everywhere || self.node.is_some()) && !reaches_far(request) && owners.all(|owner| owner == self.core.id)
     }
 
     /// Aborts the script, so that it is rolled back and rerun with the shards that it needs.
     fn restart(&mut self) -> Answer {
-        self.footing.roams = true;
+        self.scope.roams = true;
         Answer::Kill
     }
 
     fn monitor(&mut self, request: &Request) -> Answer {
-        let Some(undo) = &mut self.footing.undo else {
+        let Some(undo) = &mut self.scope.undo else {
             self.core.monitors.record(self.core.now, "lua", request);
             return Answer::Done;
         };
@@ -450,7 +450,7 @@ impl<K: Kernel> ScriptHost<'_, K> {
     /// A time in the millisecond at which the script runs. Successive scripts get different microseconds, which some use as IDs.
     fn frozen_time(&mut self) -> Now {
         let (now, first_us, last_us) = (self.core.now, self.now * 1000, &mut self.core.scripts.last_time_us);
-        let time_us = *self.footing.time_us.get_or_insert_with(|| {
+        let time_us = *self.scope.time_us.get_or_insert_with(|| {
             let iteration_us = if now.wall.0 == self.now { first_us + u64::from(now.wall_us_part) } else { first_us };
             *last_us = iteration_us.max(*last_us + 1).min(first_us + 999);
             *last_us
@@ -458,8 +458,8 @@ impl<K: Kernel> ScriptHost<'_, K> {
         Now { wall: WallMs(time_us / 1000), wall_us_part: (time_us % 1000) as u16, ..now }
     }
 
-    /// Commands without a shard that scripts may use.
-    fn answer_itself(&mut self, name: &str, request: &Request, out: &mut Vec<u8>) -> Answer {
+    /// Runs the engine commands that scripts may use.
+    fn run_engine_command(&mut self, name: &str, request: &Request, out: &mut Vec<u8>) -> Answer {
         let args = request.args();
         let mut reply = Reply::new(out, request.proto);
         match name {
@@ -473,7 +473,7 @@ impl<K: Kernel> ScriptHost<'_, K> {
                     // The regular handler reports the error.
                     None => self.core.serve_script(request, out),
                     found => {
-                        self.footing.db = found;
+                        self.scope.db = found;
                         reply.ok();
                     }
                 }
@@ -482,9 +482,9 @@ impl<K: Kernel> ScriptHost<'_, K> {
             "publish" | "spublish" => {
                 let publication = Publication::new(name == "spublish", args.get(1), args.get(2));
                 reply.integer(self.core.count_subscribers(&publication) as i64);
-                self.footing.said.push(publication);
+                self.scope.said.push(publication);
             }
-            _ if tells_of_server(name) => return self.report(request, out),
+            _ if is_server_report(name) => return self.report(request, out),
             _ => reply.error("ERR This Redis command is not allowed from script"),
         }
         Answer::Done

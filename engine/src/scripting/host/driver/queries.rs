@@ -30,7 +30,7 @@ impl<K: Kernel> ScriptHost<'_, K> {
         }
         self.core.serve_script(request, out);
         let ScriptQuery::Wanted(query) = std::mem::take(&mut self.core.scripts.query) else { return Answer::Done };
-        if self.footing.undo.is_some() {
+        if self.scope.undo.is_some() {
             return self.restart();
         }
         self.core.scripts.query = ScriptQuery::Sent(Vec::new());
