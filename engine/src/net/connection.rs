@@ -80,7 +80,7 @@ pub struct Connection {
     pub pending: VecDeque<Pending>,
     /// Number of the reply at the front of `pending`.
     pub sequence_front: u32,
-    /// The limit on outstanding replies from other cores. See [`Connection::note_answer`].
+    /// The limit on outstanding replies from other cores. See [`Connection::adapt_window`].
     pub window: u16,
     /// Reserved reply slots whose requests may not have executed yet.
     pub(crate) in_flight: u32,
@@ -140,7 +140,7 @@ macro_rules! modes {
             let (mut taken, bits) = (0u32, [$($bit),*]);
             let mut next = 0;
             while next < bits.len() {
-                assert!(taken & (1 << bits[next]) == 0, "two modes have one bit");
+                assert!(taken & (1 << bits[next]) == 0, "two modes share a bit");
                 taken |= 1 << bits[next];
                 next += 1;
             }
@@ -155,7 +155,7 @@ modes! {
     REPLY_OFF = 1;
     /// `CLIENT REPLY SKIP`: the next reply is not sent.
     REPLY_SKIP_NEXT = 2;
-    /// The reply of the command under way is not sent.
+    /// The current command's reply is not sent.
     REPLY_SKIP = 3;
     /// `MONITOR`.
     MONITOR = 4;
@@ -248,7 +248,7 @@ impl Modes {
 pub struct Stalls(u8);
 
 impl Stalls {
-    /// Its reader is slow: output waits for the socket.
+    /// The client reads slowly, so output is waiting for the socket.
     pub const OUTPUT: Stalls = Stalls(1 << 0);
     /// A cross-shard operation or scatter-gather query is in progress, and later requests must see its effects.
     pub const JOINT: Stalls = Stalls(1 << 1);
@@ -263,12 +263,12 @@ impl Stalls {
     /// The next request needs the client's earlier requests to have taken effect.
     pub const ORDER: Stalls = Stalls(1 << 6);
 
-    /// Whether any reason holds.
+    /// Whether any reason is set.
     pub fn any(self) -> bool {
         self.0 != 0
     }
 
-    /// Whether this reason holds.
+    /// Whether this reason is set.
     pub fn has(self, reason: Stalls) -> bool {
         self.0 & reason.0 != 0
     }
@@ -300,10 +300,10 @@ pub enum Pending {
 const TLS_BYTES: usize = 4 * 1024;
 
 /// Input that may pile up before receiving is paused, unless it is one large request.
-const INPUT_BYTES_PILED: usize = 256 * 1024;
+const INPUT_BACKLOG_BYTES: usize = 256 * 1024;
 /// The input limit for unauthenticated clients. It fits one request, and is small because there may be thousands of them.
-const INPUT_BYTES_PILED_STRANGER: usize = 32 * 1024;
-const _: () = assert!(INPUT_BYTES_PILED_STRANGER >= shards::wire::Limits::UNAUTHENTICATED.bulk_bytes_max);
+const UNAUTHENTICATED_BACKLOG_BYTES: usize = 32 * 1024;
+const _: () = assert!(UNAUTHENTICATED_BACKLOG_BYTES >= shards::wire::Limits::UNAUTHENTICATED.bulk_bytes_max);
 
 /// The largest single reply: a string of the largest size with its header.
 const REPLY_BYTES_MAX: usize = 512 * 1024 * 1024 + 64;
@@ -318,7 +318,7 @@ pub const OUTPUT_BURST_BYTES: usize = 256 * 1024;
 const WINDOW_START: u16 = 32;
 const WINDOW_MAX: u16 = 1024;
 /// A reply larger than this shrinks the window.
-const ANSWER_BYTES_LARGE: usize = 16 * 1024;
+const LARGE_REPLY_BYTES: usize = 16 * 1024;
 
 impl Connection {
     /// Whether the input is TLS. On a port that also accepts plaintext, the first byte decides.
@@ -382,8 +382,8 @@ impl Connection {
     pub fn input_bytes_piled_max(&self) -> usize {
         let piled = match self.is_known() {
             true if self.modes.has(Modes::AHEAD) => AHEAD_BYTES_MAX,
-            true => INPUT_BYTES_PILED,
-            false => INPUT_BYTES_PILED_STRANGER,
+            true => INPUT_BACKLOG_BYTES,
+            false => UNAUTHENTICATED_BACKLOG_BYTES,
         };
         // Only the next argument's size is known. An extra eighth avoids pausing, and so copying the buffer, for each argument.
         piled.max(self.input_bytes_wanted + self.input_bytes_wanted / 8)
@@ -427,7 +427,7 @@ impl Connection {
 
     /// Queues a push message after earlier replies. Returns the unsent bytes and whether the caller must schedule a flush.
     pub(crate) fn hear(&mut self, message: &Arc<Message>) -> (usize, bool) {
-        let (is_answering, is_free) = (self.modes.has(Modes::ANSWERING), self.is_free_to_hear());
+        let (is_answering, is_free) = (self.modes.has(Modes::ANSWERING), self.can_push_directly());
         let ear = self.ear.get_or_insert_default();
         if is_answering {
             ear.hear(message);
@@ -443,14 +443,14 @@ impl Connection {
     }
 
     /// Whether no reply must precede a new push message. A blocked command does not count, since it may never complete.
-    fn is_free_to_hear(&self) -> bool {
+    fn can_push_directly(&self) -> bool {
         self.pending.is_empty() || (self.stalls.has(Stalls::WAIT) && self.pending.len() == 1)
     }
 
     /// Moves queued push messages to the output, so that later replies follow them. Does nothing while a reply is being built.
     pub fn catch_up(&mut self) {
         if self.may_be_told() {
-            self.ear.as_deref_mut().expect("it has heard something").move_to(&mut self.output);
+            self.ear.as_deref_mut().expect("a push message is queued").move_to(&mut self.output);
         }
     }
 
@@ -462,10 +462,10 @@ impl Connection {
     /// Ends a reply. Push messages received meanwhile follow it directly.
     pub(crate) fn end_answer(&mut self) {
         self.modes.set(Modes::ANSWERING, false);
-        if self.told_bytes() > 0 && !self.is_free_to_hear() {
-            let mut told = Vec::new();
-            self.ear.as_deref_mut().expect("it has heard something").move_to(&mut told);
-            self.queue_ready(&told);
+        if self.told_bytes() > 0 && !self.can_push_directly() {
+            let mut pushes = Vec::new();
+            self.ear.as_deref_mut().expect("a push message is queued").move_to(&mut pushes);
+            self.queue_ready(&pushes);
         }
     }
 
@@ -511,7 +511,7 @@ impl Connection {
     pub fn reserve_count(&mut self) -> u32 {
         let sequence = self.reserve_reply();
         self.in_flight -= 1;
-        let last = self.pending.back_mut().expect("just put there");
+        let last = self.pending.back_mut().expect("just pushed");
         *last = Pending::OwedCount { silent: matches!(last, Pending::OwedSilently) };
         sequence
     }
@@ -539,8 +539,8 @@ impl Connection {
 
     /// Adapts the reply window. Small replies grow it, like TCP slow start. A large one halves it, which limits the memory that
     /// one client can occupy on other cores.
-    fn note_answer(&mut self, bytes: usize) {
-        self.window = if bytes > ANSWER_BYTES_LARGE { (self.window / 2).max(2) } else { (self.window + 1).min(WINDOW_MAX) };
+    fn adapt_window(&mut self, bytes: usize) {
+        self.window = if bytes > LARGE_REPLY_BYTES { (self.window / 2).max(2) } else { (self.window + 1).min(WINDOW_MAX) };
     }
 
     /// Fills a reserved slot and moves the replies that are now sendable to `output`. `synced` is the durable LSN.
@@ -548,9 +548,9 @@ impl Connection {
     /// # Panics
     /// If the slot does not exist. Each handle must be completed exactly once.
     pub fn settle_reply(&mut self, sequence: u32, reply: &[u8], synced: Lsn) {
-        self.note_answer(reply.len());
+        self.adapt_window(reply.len());
         let position = sequence.wrapping_sub(self.sequence_front) as usize;
-        assert!(position < self.pending.len(), "a reply nobody is owed");
+        assert!(position < self.pending.len(), "the reply slot is not reserved");
         self.in_flight -= u32::from(!matches!(self.pending[position], Pending::OwedCount { .. }));
         self.has_queued_locally &= self.in_flight > 0;
         let silent = matches!(self.pending[position], Pending::OwedSilently | Pending::OwedCount { silent: true });
@@ -670,7 +670,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_leave_in_the_order_of_their_requests() {
+    fn replies_are_sent_in_request_order() {
         let mut conn = connection();
         let first = conn.reserve_reply();
         let second = conn.reserve_reply();
@@ -695,7 +695,7 @@ mod tests {
         conn.queue_reply(Lsn(0), b"b", taken);
         conn.queue_reply(Lsn(12), b"c", taken);
         conn.queue_reply(Lsn(14), b"d", taken);
-        assert_eq!(conn.pending.len(), 2, "what will be durable together waits together, and what came meanwhile waits along");
+        assert_eq!(conn.pending.len(), 2, "replies that become durable together are merged");
         let owed = conn.reserve_reply();
         conn.queue_reply(Lsn(20), b"f", Lsn(15));
         assert_eq!(conn.waits_until(), Some(Lsn(9)));
@@ -711,7 +711,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_reply_keeps_its_place_and_says_nothing() {
+    fn suppressed_reply_keeps_its_slot_and_sends_nothing() {
         let mut conn = connection();
         conn.modes.set(Modes::REPLY_OFF, true);
         let silent = conn.reserve_reply();
@@ -726,13 +726,13 @@ mod tests {
     fn large_replies_close_the_window_and_small_ones_open_it() {
         let mut conn = connection();
         for _ in 0..10 {
-            let ticket = conn.reserve_reply();
-            conn.settle_reply(ticket, &vec![0; ANSWER_BYTES_LARGE + 1], Lsn(0));
+            let sequence = conn.reserve_reply();
+            conn.settle_reply(sequence, &vec![0; LARGE_REPLY_BYTES + 1], Lsn(0));
         }
         assert_eq!(conn.window, 2);
         for _ in 0..2000 {
-            let ticket = conn.reserve_reply();
-            conn.settle_reply(ticket, b":1\r\n", Lsn(0));
+            let sequence = conn.reserve_reply();
+            conn.settle_reply(sequence, b":1\r\n", Lsn(0));
         }
         assert_eq!(conn.window, WINDOW_MAX);
     }

@@ -73,7 +73,7 @@ impl GatewaySocket {
     /// If the system RNG fails.
     pub fn new() -> GatewaySocket {
         let mut bytes = Zeroizing::new([0; SECRET_BYTES + 8]);
-        SystemRandom::new().fill(&mut *bytes).expect("the system gives random numbers");
+        SystemRandom::new().fill(&mut *bytes).expect("the system RNG works");
         let text = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let (name, secret) = bytes.split_at(8);
         GatewaySocket { socket: format!("@corewheel-{}", text(name)).into(), secret: Arc::new(Zeroizing::new(text(secret))) }
@@ -90,9 +90,9 @@ impl GatewaySocket {
     }
 
     /// Checks the secret. Compares digests, so that timing does not reveal a partial match.
-    pub fn opens_to(&self, word: &[u8]) -> bool {
-        let digest = |word: &[u8]| digest(&SHA256, word);
-        digest(word).as_ref() == digest(self.secret.as_bytes()).as_ref()
+    pub fn opens_to(&self, candidate: &[u8]) -> bool {
+        let digest = |candidate: &[u8]| digest(&SHA256, candidate);
+        digest(candidate).as_ref() == digest(self.secret.as_bytes()).as_ref()
     }
 }
 
@@ -136,10 +136,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_door_opens_to_its_own_secret() {
+    fn gateway_socket_accepts_only_its_own_secret() {
         let (one, other) = (GatewaySocket::new(), GatewaySocket::new());
         assert!(one.opens_to(one.secret().as_bytes()) && !one.opens_to(other.secret().as_bytes()));
         assert!(!one.opens_to(b"") && one.socket != other.socket);
-        assert!(!format!("{one:?}").contains(one.secret()), "it may be shown");
+        assert!(!format!("{one:?}").contains(one.secret()), "Debug output omits the secret");
     }
 }

@@ -30,19 +30,19 @@ use std::thread;
 use std::time::Duration;
 
 /// The polling interval of the restart thread.
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Hot restart state shared between the restart thread and the workers.
 #[derive(Debug, Default)]
 pub struct HotRestart {
     /// Clients are not accepted yet.
-    is_aside: AtomicBool,
+    is_on_standby: AtomicBool,
     /// The number of cores that have completed the takeover.
     settled: AtomicUsize,
     /// In-process connections for core 0 to adopt.
     callers: Mutex<Vec<UnixStream>>,
     /// Clients transferred from the old server.
-    guests: Mutex<Vec<(TransferredClient, OwnedFd)>>,
+    transferred: Mutex<Vec<(TransferredClient, OwnedFd)>>,
     /// The channel to the new server.
     heir: OnceLock<FdChannel>,
     /// The final replication offset.
@@ -95,16 +95,16 @@ impl RestartMessage {
     ///
     /// # Errors
     /// See [`FdChannel::say`].
-    pub fn say(&self, passage: &FdChannel, socket: Option<BorrowedFd<'_>>) -> io::Result<()> {
-        passage.say(&serde_json::to_vec(self)?, socket)
+    pub fn say(&self, channel: &FdChannel, socket: Option<BorrowedFd<'_>>) -> io::Result<()> {
+        channel.say(&serde_json::to_vec(self)?, socket)
     }
 
     /// Waits for the next message. Returns `None` if the other process has closed the channel.
     ///
     /// # Errors
     /// If reading or decoding fails.
-    pub fn hear(passage: &FdChannel) -> io::Result<Option<(RestartMessage, Option<OwnedFd>)>> {
-        let Some((words, socket)) = passage.hear()? else { return Ok(None) };
+    pub fn hear(channel: &FdChannel) -> io::Result<Option<(RestartMessage, Option<OwnedFd>)>> {
+        let Some((words, socket)) = channel.hear()? else { return Ok(None) };
         Ok(Some((serde_json::from_slice(&words)?, socket)))
     }
 }
@@ -131,12 +131,12 @@ pub struct TransferredClient {
 impl HotRestart {
     /// Accepts no clients until [`HotRestart::let_in`].
     pub(crate) fn stand_aside(&self) {
-        self.is_aside.store(true, Ordering::Release);
+        self.is_on_standby.store(true, Ordering::Release);
     }
 
     /// Makes every core listen and adopt its transferred clients on its next periodic tick.
     pub fn let_in(&self) {
-        self.is_aside.store(false, Ordering::Release);
+        self.is_on_standby.store(false, Ordering::Release);
     }
 
     /// Whether all `cores` have opened their listeners, which takes two periodic ticks.
@@ -145,14 +145,14 @@ impl HotRestart {
     }
 
     /// Queues a transferred client for adoption.
-    pub fn welcome(&self, guest: TransferredClient, socket: OwnedFd) {
-        lock(&self.guests).push((guest, socket));
+    pub fn welcome(&self, client: TransferredClient, socket: OwnedFd) {
+        lock(&self.transferred).push((client, socket));
     }
 
     /// Sets the channel to which clients are transferred at shutdown. Call only once.
     pub fn pass_on_to(&self, heir: FdChannel) {
         let known = self.heir.set(heir);
-        assert!(known.is_ok(), "a server has one heir");
+        assert!(known.is_ok(), "the channel to the new process is set only once");
     }
 
     /// The channel to the new server, during a hot restart.
@@ -167,7 +167,7 @@ impl HotRestart {
         Ok(ours)
     }
 
-    /// How long the stream to replicas was when it ended.
+    /// The final replication offset.
     pub fn said(&self) -> u64 {
         self.said.load(Ordering::Acquire)
     }
@@ -188,7 +188,7 @@ impl SharedState {
             if self.following.is_heard_out() {
                 return Err("the connection closed before the full sync completed".into());
             }
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
@@ -199,7 +199,7 @@ impl SharedState {
     /// If data is missing or the cores do not respond. Clients must not be accepted in that case.
     pub fn lead_after(&self, said: u64) -> Result<(), String> {
         while !self.following.is_heard_out() {
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
         let report = self.following.report();
         if self.following.is_half() || report.stage != Stage::Waiting || report.offset < said {
@@ -207,7 +207,7 @@ impl SharedState {
         }
         let caller = self.succession.call().map_err(|error| error.to_string())?;
         let led = Peer::over(caller, "server itself").demand(&[b"REPLICAOF", b"NO", b"ONE"]);
-        led.map(drop).map_err(|trouble| trouble.to_string())
+        led.map(drop).map_err(|error| error.to_string())
     }
 }
 

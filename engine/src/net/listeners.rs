@@ -99,11 +99,11 @@ impl Listeners {
         };
         let shared = settings.listens.iter().map(|at| (at.clone(), mode(Modes::UNIX, matches!(at, Listen::Unix { .. }))));
         let plain = settings.listens.iter().filter_map(|at| if let Listen::Tcp(addr) = at { Some(*addr) } else { None });
-        let faces: Vec<_> = if settings.has_plain_port() { plain.collect() } else { settings.tls_addresses().collect() };
+        let addrs: Vec<_> = if settings.has_plain_port() { plain.collect() } else { settings.tls_addresses().collect() };
         let own = settings.cluster_port_first.into_iter().flat_map(|first| {
             let port = first + core.0;
-            faces.iter().map(move |face| {
-                let mut addr = *face;
+            addrs.iter().map(move |base| {
+                let mut addr = *base;
                 addr.set_port(port);
                 (Listen::Tcp(addr), mode(Modes::CLUSTER_PORT, true))
             })

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_consumed_is_gone_and_the_rest_is_whole() {
+    fn consuming_preserves_the_remaining_bytes() {
         let mut input = ReadBuffer::default();
         let (mut given, mut taken) = (0_u32, 0_u32);
         for round in 0..1000_u32 {
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn an_allocation_is_at_most_twice_what_was_left_in_it() {
+    fn capacity_is_at_most_twice_the_peak_length() {
         let mut input = ReadBuffer::default();
         let mut most = 0;
         for round in 0..10_000_usize {
@@ -134,11 +134,11 @@ mod tests {
             // A client that sends a little faster than it is served, until it is paused for a while.
             input.consume(if round % 100 < 95 { 90 } else { 250.min(input.len()) });
         }
-        assert!(most > 1000, "it never piled up");
+        assert!(most > 1000, "the test must build up a backlog");
     }
 
     #[test]
-    fn a_long_request_takes_its_own_length() {
+    fn large_request_gets_an_exact_allocation() {
         const WANTED: usize = 1_100_000;
         let mut input = ReadBuffer::default();
         while input.len() < WANTED {

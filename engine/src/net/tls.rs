@@ -51,7 +51,7 @@ pub struct TlsSettings {
 }
 
 /// The number of loads so far.
-static READINGS: AtomicU64 = AtomicU64::new(0);
+static LOAD_COUNT: AtomicU64 = AtomicU64::new(0);
 
 /// The first byte of a TLS handshake.
 const HANDSHAKE: u8 = 0x16;
@@ -80,7 +80,7 @@ impl TlsSettings {
     /// Names the file and the cause, without the file's contents.
     pub fn load(&mut self) -> Result<(), String> {
         (self.config, self.outgoing) = (self.read()?, self.read_outgoing()?);
-        self.reading = READINGS.fetch_add(1, Relaxed) + 1;
+        self.reading = LOAD_COUNT.fetch_add(1, Relaxed) + 1;
         Ok(())
     }
 
@@ -188,10 +188,10 @@ impl Session {
     }
 
     /// Decrypts input and appends it to `plain`.
-    pub(crate) fn open(&mut self, mut sealed: &[u8], plain: &mut Vec<u8>) -> Opened {
-        while !sealed.is_empty() {
+    pub(crate) fn open(&mut self, mut encrypted: &[u8], plain: &mut Vec<u8>) -> Opened {
+        while !encrypted.is_empty() {
             // This only fails if rustls's buffers are full, and they are drained below.
-            if self.tls.read_tls(&mut sealed).is_err() {
+            if self.tls.read_tls(&mut encrypted).is_err() {
                 return Opened::Broken;
             }
             let Ok(state) = self.tls.process_new_packets() else { return Opened::Broken };
@@ -231,28 +231,28 @@ impl Session {
     }
 
     /// Whether handshake messages or alerts are waiting to be sent.
-    pub(crate) fn has_word(&self) -> bool {
+    pub(crate) fn wants_write(&self) -> bool {
         self.tls.wants_write()
     }
 
-    /// Appends pending records and the encryption of `plain` to `sealed`.
-    pub(crate) fn seal(&mut self, plain: &[u8], sealed: &mut Vec<u8>) {
+    /// Appends pending records and the encryption of `plain` to `encrypted`.
+    pub(crate) fn seal(&mut self, plain: &[u8], encrypted: &mut Vec<u8>) {
         self.tls.writer().write_all(plain).expect("the buffer is unlimited");
-        self.write_records(sealed);
+        self.write_records(encrypted);
     }
 
     /// Appends close_notify, unless the peer may not be using TLS.
-    pub(crate) fn close(&mut self, sealed: &mut Vec<u8>) {
+    pub(crate) fn close(&mut self, encrypted: &mut Vec<u8>) {
         if self.may_be_plain {
             return;
         }
         self.tls.send_close_notify();
-        self.write_records(sealed);
+        self.write_records(encrypted);
     }
 
-    fn write_records(&mut self, sealed: &mut Vec<u8>) {
+    fn write_records(&mut self, encrypted: &mut Vec<u8>) {
         while self.tls.wants_write() {
-            let written: io::Result<usize> = self.tls.write_tls(sealed);
+            let written: io::Result<usize> = self.tls.write_tls(encrypted);
             written.expect("writing to a Vec cannot fail");
         }
     }

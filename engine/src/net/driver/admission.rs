@@ -1,4 +1,4 @@
-//! Who a connection is charged to: a tenant's share of `maxclients`, and a namespace's connection and rate quotas.
+//! Connection accounting: a tenant's share of `maxclients`, and a namespace's connection and rate quotas.
 //!
 //! A connection counts as its address until it logs in, and then as its user. It counts toward a namespace only while it is
 //! authenticated as a user who may use that namespace.
@@ -10,7 +10,7 @@ use netio::{ConnId, Kernel};
 use shards::Db;
 use shards::share::{Limit, Refusal, Tenant};
 
-/// Why a connection is turned away. Clients match the start of the text.
+/// Why a connection is rejected. Clients match the start of the text.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AdmissionError {
     #[error("ERR max number of clients reached for this user or address; the rest of maxclients is reserved for others")]
@@ -71,7 +71,7 @@ impl<K: Kernel> Core<K> {
         Ok(())
     }
 
-    /// `None` for the only user of a server, who has nobody to leave room for.
+    /// The connection's tenant. `None` if it is authenticated as the server's only user, who needs no fair-share limit.
     pub(crate) fn tenant_of(&self, id: ConnId) -> Option<Tenant> {
         let (conn, users) = (self.clients.get(id)?, self.auth.users());
         if conn.authenticated && users.iter().len() == 1 {

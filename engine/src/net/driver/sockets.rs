@@ -16,10 +16,10 @@ use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 
 /// Connections allowed on the gateway socket beyond `maxclients`. Each active user of the gateway needs at least one.
-const DOOR_CLIENTS_MAX: u64 = 256;
+const GATEWAY_CLIENTS_MAX: u64 = 256;
 
 /// Capacity reserved for TLS record overhead.
-const SEAL_BYTES: usize = 64;
+const TLS_OVERHEAD_BYTES: usize = 64;
 
 /// How long a send must be stalled before the client enters [`Modes::AHEAD`].
 const AHEAD_AFTER_NS: u64 = 50_000_000;
@@ -51,7 +51,7 @@ impl<K: Kernel> Core<K> {
         let Some(modes) = self.listeners.modes_from(listener) else { return self.kernel.close(id) };
         self.executor.metrics.connections_total += 1;
         // Operators must be able to connect when the server is full.
-        let more = if modes.has(Modes::DOOR) { DOOR_CLIENTS_MAX } else { 0 };
+        let more = if modes.has(Modes::DOOR) { GATEWAY_CLIENTS_MAX } else { 0 };
         let is_full = self.shared.client_count() >= u64::from(self.executor.settings.clients_max) + more;
         // During a hot restart, late clients are accepted and transferred.
         let is_over = self.stop != Stop::Running && self.shared.succession.heir().is_none();
@@ -171,23 +171,23 @@ impl<K: Kernel> Core<K> {
     fn receive_tls(&mut self, id: ConnId, buffer: BufferId) {
         let mut plain = std::mem::take(&mut self.tls_buffer);
         let Core { clients, kernel, .. } = self;
-        let conn = clients.get_mut(id).expect("whoever receives is there");
-        let tls = conn.tls.as_deref_mut().expect("it speaks TLS");
+        let conn = clients.get_mut(id).expect("the caller found the connection");
+        let tls = conn.tls.as_deref_mut().expect("the connection uses TLS");
         let opened = tls.open(kernel.bytes(buffer), &mut plain);
         if opened == Opened::Broken {
             tls.log_failure(kernel.peer_addr(id), kernel.stamp_ns());
         }
         kernel.release(buffer);
-        let has_output = tls.has_word();
-        let is_heard = !conn.modes.has(Modes::CLOSE_AFTER_REPLY);
-        if is_heard && !plain.is_empty() {
+        let has_output = tls.wants_write();
+        let accepts_input = !conn.modes.has(Modes::CLOSE_AFTER_REPLY);
+        if accepts_input && !plain.is_empty() {
             conn.input.came(self.turn_ns);
             conn.input.extend(&plain);
         }
         if has_output {
             clients.mark_dirty(id);
         }
-        let came = is_heard && !plain.is_empty();
+        let came = accepts_input && !plain.is_empty();
         plain.clear();
         plain.shrink_to(OUTPUT_BYTES_KEPT);
         self.tls_buffer = plain;
@@ -222,21 +222,21 @@ impl<K: Kernel> Core<K> {
         conn.output.append(more);
         conn.catch_up();
         let plain = std::mem::take(&mut conn.output);
-        let Some(tls) = conn.tls.as_deref_mut().filter(|tls| !plain.is_empty() || tls.has_word()) else {
+        let Some(tls) = conn.tls.as_deref_mut().filter(|tls| !plain.is_empty() || tls.wants_write()) else {
             if conn.stalls.has(Stalls::OUTPUT) {
                 self.unstall(id, Stalls::OUTPUT);
             }
             return;
         };
-        let mut sealed = Vec::with_capacity(plain.len() + SEAL_BYTES);
-        tls.seal(&plain, &mut sealed);
+        let mut encrypted = Vec::with_capacity(plain.len() + TLS_OVERHEAD_BYTES);
+        tls.seal(&plain, &mut encrypted);
         conn.totals.bytes_out += plain.len() as u64;
         executor.metrics.bytes_out += plain.len() as u64;
         executor.metrics.sends_total += 1;
-        match kernel.send(id, &sealed) {
+        match kernel.send(id, &encrypted) {
             netio::Sent::All if conn.stalls.has(Stalls::OUTPUT) => self.unstall(id, Stalls::OUTPUT),
             netio::Sent::All => {}
-            netio::Sent::Part { taken_bytes } => self.send_rest(id, sealed, taken_bytes),
+            netio::Sent::Part { taken_bytes } => self.send_rest(id, encrypted, taken_bytes),
             netio::Sent::Gone => self.close(id),
         }
     }
@@ -433,8 +433,8 @@ impl<K: Kernel> Core<K> {
         conn.sending = true;
         conn.sending_bytes = rest.capacity();
         conn.progress = now;
-        let may_go_on = conn.modes.has(Modes::AHEAD) && conn.output_bytes() < AHEAD_BYTES_MAX;
-        if !may_go_on && !conn.stalls.has(Stalls::OUTPUT) {
+        let may_continue = conn.modes.has(Modes::AHEAD) && conn.output_bytes() < AHEAD_BYTES_MAX;
+        if !may_continue && !conn.stalls.has(Stalls::OUTPUT) {
             conn.stalls.set(Stalls::OUTPUT, true);
             self.executor.metrics.pauses += 1;
         }
@@ -470,9 +470,9 @@ impl<K: Kernel> Core<K> {
             && let Some(tls) = &mut conn.tls
         {
             // Best-effort close_notify, so that the client can distinguish a close from truncation.
-            let mut word = Vec::new();
-            tls.close(&mut word);
-            let _ = self.kernel.send(id, &word);
+            let mut close_notify = Vec::new();
+            tls.close(&mut close_notify);
+            let _ = self.kernel.send(id, &close_notify);
         }
         self.give_back(closed.as_ref().map_or(0, |conn| conn.memory_bytes()));
         if let Some(conn) = closed.as_ref().filter(|conn| conn.is_tenant()) {
@@ -518,10 +518,10 @@ impl<K: Kernel> Core<K> {
             }
             (*held, used) = (*held + 1, used + 1);
             conn.modes.set(Modes::AHEAD, true);
-            let (has_room, hears_more) =
+            let (has_room, resumes_input) =
                 (conn.output_bytes() < AHEAD_BYTES_MAX, conn.paused && conn.input.len() <= conn.input_bytes_piled_max());
-            conn.paused &= !hears_more;
-            if hears_more {
+            conn.paused &= !resumes_input;
+            if resumes_input {
                 self.kernel.resume_receive(id);
             }
             if has_room {

@@ -18,7 +18,7 @@ impl<K: Kernel> Core<K> {
         }
         match self.listeners.state() {
             AcceptState::Open => {}
-            AcceptState::Aside if self.shared.succession.is_aside.load(Ordering::Acquire) || !self.knows_users() => {}
+            AcceptState::Aside if self.shared.succession.is_on_standby.load(Ordering::Acquire) || !self.knows_users() => {}
             AcceptState::Aside => {
                 self.listeners.set_state(AcceptState::Opened);
                 self.listeners.sync(&mut context!(self));
@@ -45,12 +45,12 @@ impl<K: Kernel> Core<K> {
 
     fn adopt_clients(&mut self) {
         let shared = self.shared.clone();
-        let is_mine = |(guest, _): &mut (TransferredClient, OwnedFd)| guest.core % self.placement.core_count() == self.id.0;
-        let guests: Vec<_> = lock(&shared.succession.guests).extract_if(.., is_mine).collect();
-        for (guest, socket) in guests {
+        let is_mine = |(client, _): &mut (TransferredClient, OwnedFd)| client.core % self.placement.core_count() == self.id.0;
+        let transferred: Vec<_> = lock(&shared.succession.transferred).extract_if(.., is_mine).collect();
+        for (client, socket) in transferred {
             // A client whose user no longer exists is closed and must reconnect.
-            let user = guest.user.as_ref().map(|name| self.auth.users().get(name.as_bytes()).filter(|user| user.is_on).cloned());
-            if matches!(user, Some(None)) || guest.db >= self.executor.settings.db_count {
+            let user = client.user.as_ref().map(|name| self.auth.users().get(name.as_bytes()).filter(|user| user.is_on).cloned());
+            if matches!(user, Some(None)) || client.db >= self.executor.settings.db_count {
                 continue;
             }
             let Some(mut conn) = self.adopt_socket(socket) else { continue };
@@ -59,8 +59,8 @@ impl<K: Kernel> Core<K> {
                 conn.authenticated = true;
                 conn.belong_to(user);
             }
-            conn.token.clone_from(&guest.token);
-            guest.describe(&mut conn);
+            conn.token.clone_from(&client.token);
+            client.describe(&mut conn);
             conn.modes.set(Modes::UNCOUNTED, true);
             let id = conn.id;
             self.keep_connection(conn);
@@ -74,10 +74,10 @@ impl<K: Kernel> Core<K> {
         let shared = self.shared.clone();
         let Some(heir) = shared.succession.heir() else { return false };
         let mut is_any_left = false;
-        let mut guests: Vec<(ConnId, TransferredClient)> = Vec::new();
+        let mut transferred: Vec<(ConnId, TransferredClient)> = Vec::new();
         for conn in self.clients.iter().filter(|conn| conn.is_plain()) {
             match self.transferable_client(conn) {
-                Some(guest) => guests.push((conn.id, guest)),
+                Some(client) => transferred.push((conn.id, client)),
                 // More input arrived while the client was being detached.
                 None if !conn.paused => {
                     self.kernel.resume_receive(conn.id);
@@ -86,12 +86,12 @@ impl<K: Kernel> Core<K> {
                 None => {}
             }
         }
-        for (id, guest) in guests {
+        for (id, client) in transferred {
             let Some(socket) = self.kernel.detach(id) else {
                 is_any_left = true;
                 continue;
             };
-            if let Err(error) = RestartMessage::Guest(guest).say(heir, Some(socket.as_fd())) {
+            if let Err(error) = RestartMessage::Guest(client).say(heir, Some(socket.as_fd())) {
                 tracing::warn!(%error, "cannot transfer a client to the new process; connection closed");
             }
             // The socket is already detached, so this only frees the connection's state.
@@ -107,13 +107,13 @@ impl<K: Kernel> Core<K> {
             return None;
         }
         let user = conn.user.as_ref()?;
-        let has_said_so = conn.authenticated && !(Arc::ptr_eq(user, self.auth.users().default_user()) && user.is_open());
+        let has_logged_in = conn.authenticated && !(Arc::ptr_eq(user, self.auth.users().default_user()) && user.is_open());
         let names = conn.names.as_deref().cloned().unwrap_or_default();
         Some(TransferredClient {
             core: self.id.0,
             db: conn.db.0,
             resp3: conn.proto == Proto::Resp3,
-            user: has_said_so.then(|| String::from_utf8_lossy(&user.name).into_owned()),
+            user: has_logged_in.then(|| String::from_utf8_lossy(&user.name).into_owned()),
             token: conn.token.clone(),
             name: names.name,
             lib_name: names.lib_name,

@@ -2,7 +2,7 @@
 //!
 //! They follow the system records in the same pipe, as snapshot items. A release without stores ignores them.
 
-use super::{LOOK, lock};
+use super::{POLL_INTERVAL, lock};
 use crate::exec::context::WorkerContext;
 use crate::shared_state::SharedState;
 use shards::snapshot::SnapshotItem;
@@ -71,7 +71,7 @@ impl SharedState {
         let incoming = &self.succession.stores.incoming;
         *lock(incoming) = chunks;
         while !lock(incoming).is_empty() && !self.is_stopping() {
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
