@@ -38,7 +38,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// State shared by all cores.
 pub struct SharedState {
-    lines: Box<[CoreCounters]>,
+    cores: Box<[CoreCounters]>,
     draining: AtomicBool,
     stopping: AtomicBool,
     /// Recovery progress.
@@ -173,14 +173,14 @@ impl Total {
 }
 
 impl SharedState {
-    /// For the cores of `placement`; `entropy` gives 64 bits of chance at a time.
+    /// Creates the state for the cores of `placement`. `entropy` returns 64 random bits per call.
     pub fn new(placement: SlotMap, started_wall: WallMs, started: MonotonicNs, mut entropy: impl FnMut() -> u64) -> SharedState {
         let mut name = || format!("{:016x}{:016x}{:08x}", entropy(), entropy(), entropy() as u32);
         let run_id = name();
         let node_ids = placement.cores().map(|_| name()).collect();
-        let lines = placement.cores().map(|_| CoreCounters::default()).collect();
+        let cores = placement.cores().map(|_| CoreCounters::default()).collect();
         SharedState {
-            lines,
+            cores,
             draining: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             loading: RecoveryState::none(),
@@ -230,7 +230,7 @@ impl SharedState {
         }
     }
 
-    /// Says that the server is to stop soon. Clients are served as before.
+    /// Announces an upcoming shutdown. Clients are still served.
     pub fn drain(&self) {
         self.draining.store(true, Ordering::Release);
     }
@@ -245,7 +245,7 @@ impl SharedState {
         (self.loading.is_over() && FinalSave::is_needed(settings, &self.snapshots)).then(|| self.final_save.request(after))
     }
 
-    /// Whether the server is to stop: soon, or now.
+    /// Whether the server is draining or stopping.
     pub fn is_leaving(&self) -> bool {
         self.draining.load(Ordering::Acquire) || self.is_stopping()
     }
@@ -260,152 +260,152 @@ impl SharedState {
         self.stopping.load(Ordering::Acquire)
     }
 
-    /// A core has stopped by itself: the others stop too, and wait for nothing of it.
+    /// Records that a core has failed. The others stop too, without waiting for it.
     pub fn fail(&self) {
         self.failed.store(true, Ordering::Release);
         self.stop();
     }
 
-    /// Whether a core has stopped by itself.
+    /// Whether a core has failed.
     pub fn has_failed(&self) -> bool {
         self.failed.load(Ordering::Acquire)
     }
 
-    /// A core that is to stop has no clients any more, and no command of its own under way on others. Whether that is so of all.
+    /// Reports that a stopping core has no clients and no cross-shard operations left. Returns whether all cores have reported.
     pub fn publish_quiet(&self, core: CoreId) -> bool {
-        self.line(core).quiet.store(true, Ordering::Release);
-        self.lines.iter().all(|line| line.quiet.load(Ordering::Acquire))
+        self.counters(core).quiet.store(true, Ordering::Release);
+        self.cores.iter().all(|counters| counters.quiet.load(Ordering::Acquire))
     }
 
-    /// A core that is to stop has told the keeper of replicas all that its commands came to. Whether that is so of all.
+    /// Reports that a stopping core has sent all its writes to the replication coordinator. Returns whether all cores have.
     pub fn publish_said(&self, core: CoreId) -> bool {
-        self.line(core).said.store(true, Ordering::Release);
-        self.lines.iter().all(|line| line.said.load(Ordering::Acquire))
+        self.counters(core).said.store(true, Ordering::Release);
+        self.cores.iter().all(|counters| counters.said.load(Ordering::Acquire))
     }
 
-    /// The keeper of replicas has passed it on, up to there in its stream.
-    pub fn pass_on(&self, said: u64) {
-        self.succession.note_said(said);
+    /// Records that the replication coordinator has passed the final writes on to replicas, up to stream offset `offset`.
+    pub fn pass_on(&self, offset: u64) {
+        self.succession.note_said(offset);
         self.passed_on.store(true, Ordering::Release);
     }
 
-    /// Whether it has.
+    /// Whether [`SharedState::pass_on`] was called.
     pub fn is_passed_on(&self) -> bool {
         self.passed_on.load(Ordering::Acquire)
     }
 
-    /// A core takes data from the server that this one follows, and writes of nobody else unless that is allowed; or not any more.
+    /// Sets whether a core acts as a replica: it applies the primary's stream, and rejects other writes unless they are allowed.
     pub fn publish_follows(&self, core: CoreId, follows: bool) {
-        self.line(core).follows.store(follows, Ordering::Release);
+        self.counters(core).follows.store(follows, Ordering::Release);
     }
 
-    /// Whether that is so of all.
+    /// Whether all cores act as replicas.
     pub fn all_follow(&self) -> bool {
-        self.lines.iter().all(|line| line.follows.load(Ordering::Acquire))
+        self.cores.iter().all(|counters| counters.follows.load(Ordering::Acquire))
     }
 
     /// Connections of all cores.
     pub fn client_count(&self) -> u64 {
-        self.sum(|line| &line.clients)
+        self.sum(|counters| &counters.clients)
     }
 
-    /// Clients of all cores that watch commands.
+    /// `MONITOR` clients of all cores.
     pub fn monitor_count(&self) -> u64 {
-        self.sum(|line| &line.monitors)
+        self.sum(|counters| &counters.monitors)
     }
 
-    /// Clients of one core that watch commands.
+    /// `MONITOR` clients of one core.
     pub fn monitor_count_of(&self, core: CoreId) -> u64 {
-        self.line(core).monitors.load(Ordering::Relaxed)
+        self.counters(core).monitors.load(Ordering::Relaxed)
     }
 
-    /// Bytes all cores hold, as of their last rounds.
+    /// The memory of all cores, as of their last periodic ticks.
     pub fn memory_bytes(&self) -> u64 {
-        self.sum(|line| &line.memory_bytes)
+        self.sum(|counters| &counters.memory_bytes)
     }
 
-    /// The most that the cores held, each at its own time.
+    /// The sum of the cores' individual memory peaks.
     pub fn memory_bytes_peak(&self) -> u64 {
-        self.sum(|line| &line.memory_bytes_peak)
+        self.sum(|counters| &counters.memory_bytes_peak)
     }
 
-    /// A core's connections changed.
+    /// Publishes a core's connection count.
     pub fn publish_clients(&self, core: CoreId, count: usize) {
-        self.line(core).clients.store(count as u64, Ordering::Relaxed);
+        self.counters(core).clients.store(count as u64, Ordering::Relaxed);
     }
 
-    /// How many replicas have said lately how far they are, as the core knows that looks after them.
+    /// Publishes how many of a core's replicas have recently acknowledged an offset.
     pub fn publish_replicas(&self, core: CoreId, count: usize) {
-        self.replicas_following.update(&self.line(core).replicas_following, count);
+        self.replicas_following.update(&self.counters(core).replicas_following, count);
     }
 
-    /// The same for all cores, as of a tenth of a second ago.
+    /// The total of [`SharedState::publish_replicas`], up to 100 ms old.
     pub fn replicas_following(&self) -> u64 {
         self.replicas_following.0.load(Ordering::Relaxed)
     }
 
-    /// A core's watching clients changed.
+    /// Publishes a core's number of `MONITOR` clients.
     pub fn publish_monitors(&self, core: CoreId, count: usize) {
-        self.line(core).monitors.store(count as u64, Ordering::Relaxed);
+        self.counters(core).monitors.store(count as u64, Ordering::Relaxed);
     }
 
-    /// A core's memory changed. Returns what all cores hold.
+    /// Publishes a core's memory use. Returns the total of all cores.
     pub fn publish_memory(&self, core: CoreId, bytes: u64) -> u64 {
-        let line = self.line(core);
-        line.memory_bytes.store(bytes, Ordering::Relaxed);
-        line.memory_bytes_peak.fetch_max(bytes, Ordering::Relaxed);
+        let counters = self.counters(core);
+        counters.memory_bytes.store(bytes, Ordering::Relaxed);
+        counters.memory_bytes_peak.fetch_max(bytes, Ordering::Relaxed);
         self.memory_bytes()
     }
 
-    /// What a core's clients hold. Only where there is a limit for it.
+    /// Publishes the memory of a core's clients. Called only if client memory is limited.
     pub fn publish_client_bytes(&self, core: CoreId, bytes: usize) {
-        self.client_bytes.update(&self.line(core).client_bytes, bytes);
+        self.client_bytes.update(&self.counters(core).client_bytes, bytes);
     }
 
-    /// What all clients hold.
+    /// The memory of all clients.
     pub fn client_bytes(&self) -> u64 {
         self.client_bytes.0.load(Ordering::Relaxed)
     }
 
-    /// A core has found out what its largest client holds, of those that may be closed for it.
+    /// Publishes the memory of a core's largest evictable client.
     pub fn publish_largest_client(&self, core: CoreId, bytes: usize) {
-        self.line(core).client_bytes_largest.store(bytes as u64, Ordering::Relaxed);
+        self.counters(core).client_bytes_largest.store(bytes as u64, Ordering::Relaxed);
     }
 
-    /// One of a core's clients holds so much: its largest does not hold less.
+    /// Raises the published size of a core's largest client to at least `bytes`.
     pub fn raise_largest_client(&self, core: CoreId, bytes: usize) {
-        self.line(core).client_bytes_largest.fetch_max(bytes as u64, Ordering::Relaxed);
+        self.counters(core).client_bytes_largest.fetch_max(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Which core has the largest client, as far as they say; none if nobody may be closed.
+    /// The core that reports the largest evictable client; `None` if there is no such client.
     pub fn core_of_largest_client(&self) -> Option<CoreId> {
-        let largest = |line: &CoreCounters| line.client_bytes_largest.load(Ordering::Relaxed);
-        let found = (0..).zip(self.lines.iter().map(largest)).filter(|(_, bytes)| *bytes > 0);
+        let largest = |counters: &CoreCounters| counters.client_bytes_largest.load(Ordering::Relaxed);
+        let found = (0..).zip(self.cores.iter().map(largest)).filter(|(_, bytes)| *bytes > 0);
         found.max_by_key(|(core, bytes)| (*bytes, std::cmp::Reverse(*core))).map(|(core, _)| CoreId(core))
     }
 
-    /// Bytes that all cores' logs have taken since the start, as of their last rounds.
+    /// WAL bytes written by all cores since startup, as of their last periodic ticks.
     pub fn log_bytes(&self) -> u64 {
-        self.sum(|line| &line.log_bytes)
+        self.sum(|counters| &counters.log_bytes)
     }
 
-    /// Changes of all cores' shards that no snapshot shows, as of their last rounds.
+    /// Changes on all shards since the last snapshot, as of the cores' last periodic ticks.
     pub fn changes_unsaved(&self) -> u64 {
-        self.sum(|line| &line.changes_unsaved)
+        self.sum(|counters| &counters.changes_unsaved)
     }
 
-    /// A core's log has grown, and its shard has changed.
+    /// Publishes a core's WAL bytes written and its unsaved changes.
     pub fn publish_log(&self, core: CoreId, bytes: u64, changes_unsaved: u64) {
-        let line = self.line(core);
-        line.log_bytes.store(bytes, Ordering::Relaxed);
-        line.changes_unsaved.store(changes_unsaved, Ordering::Relaxed);
+        let counters = self.counters(core);
+        counters.log_bytes.store(bytes, Ordering::Relaxed);
+        counters.changes_unsaved.store(changes_unsaved, Ordering::Relaxed);
     }
 
-    fn line(&self, core: CoreId) -> &CoreCounters {
-        &self.lines[usize::from(core.0)]
+    fn counters(&self, core: CoreId) -> &CoreCounters {
+        &self.cores[usize::from(core.0)]
     }
 
     fn sum(&self, field: impl Fn(&CoreCounters) -> &AtomicU64) -> u64 {
-        self.lines.iter().map(|line| field(line).load(Ordering::Relaxed)).sum()
+        self.cores.iter().map(|counters| field(counters).load(Ordering::Relaxed)).sum()
     }
 }
