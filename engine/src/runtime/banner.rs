@@ -40,7 +40,7 @@ fn durability(settings: &Settings) -> String {
     format!("{ladder} in {}: {means}", dir.display())
 }
 
-/// The banner of a running server whose gateway speaks HTTP and gRPC at these addresses.
+/// The banner of a running server whose gateway serves HTTP and gRPC at these addresses.
 pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> String {
     let Server { facts, settings, .. } = machine;
     let protection = protection(machine);

@@ -54,18 +54,18 @@ impl<K: Kernel> Core<K> {
         for parked in self.commit_queue.release(&self.executor.journal) {
             match parked {
                 CommitWaiter::Conn(id) => self.release_connection(id, safe),
-                CommitWaiter::Reply(ticket, reply) => self.complete_reply(ticket, &reply),
-                CommitWaiter::Outcome(from, ticket, outcome) => {
-                    self.send_message(from, Channel::Answer, MeshMessage::Outcome(ticket, outcome))
+                CommitWaiter::Reply(handle, reply) => self.complete_reply(handle, &reply),
+                CommitWaiter::Outcome(from, handle, outcome) => {
+                    self.send_message(from, Channel::Answer, MeshMessage::Outcome(handle, outcome))
                 }
-                CommitWaiter::Answer(from, ticket, reply) => {
-                    self.mesh.outbox(from, Channel::Answer).put_answer(ticket, |out| out.extend_from_slice(&reply));
+                CommitWaiter::Answer(from, handle, reply) => {
+                    self.mesh.outbox(from, Channel::Answer).put_answer(handle, |out| out.extend_from_slice(&reply));
                 }
-                CommitWaiter::Finding(from, ticket, finding) => {
-                    self.send_message(from, Channel::Answer, MeshMessage::Finding(ticket, finding))
+                CommitWaiter::Finding(from, handle, response) => {
+                    self.send_message(from, Channel::Answer, MeshMessage::Finding(handle, response))
                 }
-                CommitWaiter::Publication(ticket, publication) => {
-                    self.publish(publication, ticket);
+                CommitWaiter::Publication(handle, publication) => {
+                    self.publish(publication, handle);
                 }
                 CommitWaiter::Notifications(None, pushes) => self.send_notifications(pushes),
                 CommitWaiter::Notifications(Some(group), pushes) => self.deposit_pushes(&group, Stage::Committed, pushes),

@@ -20,9 +20,9 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn begin_recovery(&mut self, settings: &Settings) {
         let Some(dir) = &settings.dir else { return self.shared.system.start_in_memory(&self.executor.settings, self.auth.users()) };
         self.shared.loading.begin();
-        let chance = (u128::from(self.kernel.entropy()) << 64 | u128::from(self.kernel.entropy())).to_le_bytes();
+        let random = (u128::from(self.kernel.entropy()) << 64 | u128::from(self.kernel.entropy())).to_le_bytes();
         self.recovery =
-            Some(Recovery::new(self.id, self.placement, self.shared.clone(), DataDir::new(dir), settings.keys.clone(), chance, self.now));
+            Some(Recovery::new(self.id, self.placement, self.shared.clone(), DataDir::new(dir), settings.keys.clone(), random, self.now));
     }
 
     /// Whether recovery is in progress.

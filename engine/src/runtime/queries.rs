@@ -16,8 +16,8 @@ use std::time::Duration;
 
 impl<K: Kernel> Core<K> {
     /// Computes this core's response to a query.
-    pub(crate) fn answer_query(&mut self, question: &ShardQuery) -> ShardResponse {
-        match question {
+    pub(crate) fn answer_query(&mut self, query: &ShardQuery) -> ShardResponse {
+        match query {
             ShardQuery::Run(request, now) => match StoreErasure::of(request) {
                 Some(step) => return self.erase_stores(&step),
                 None => return self.run_everywhere(request, *now),
@@ -55,9 +55,9 @@ impl<K: Kernel> Core<K> {
                 }
             }
             ShardQuery::CloseListeners => self.listeners.close_unwanted(&mut context!(self)),
-            ShardQuery::Settings(told) => {
+            ShardQuery::Settings(sent) => {
                 // The settings may have changed again since the query was sent.
-                let settings = self.shared.settings.get(told);
+                let settings = self.shared.settings.get(sent);
                 // Acknowledge a durability change only once earlier writes are durable too.
                 if settings.ladder() != *self.executor.journal.ladder() {
                     self.depend_on_all();
@@ -120,7 +120,7 @@ impl<K: Kernel> Core<K> {
             ShardQuery::Standing => return ShardResponse::Standing(self.replication.standing().map(Box::new)),
             ShardQuery::DropStores(db) => self.drop_stores(*db),
             ShardQuery::Erase { db, prefix, places } => {
-                let (_, from) = places.iter().find(|(core, _)| *core == self.id).expect("who is asked has a place");
+                let (_, from) = places.iter().find(|(core, _)| *core == self.id).expect("every queried core has a cursor");
                 return ShardResponse::Erased(Box::new(self.erase_some(*db, prefix, *from)));
             }
             ShardQuery::KeysInSlot { slot, count_max } => return ShardResponse::Keys(self.keys_in_slot(*slot, *count_max)),
@@ -132,7 +132,7 @@ impl<K: Kernel> Core<K> {
                 let found = self.clients.iter().find(|conn| conn.client_id == *client_id);
                 return ShardResponse::Client(found.map(|conn| conn.id));
             }
-            ShardQuery::Listen(cacher, prefixes) => self.on_broadcast_prefixes(*cacher, prefixes),
+            ShardQuery::Listen(client, prefixes) => self.on_broadcast_prefixes(*client, prefixes),
             ShardQuery::Listened { space, pattern } => {
                 return ShardResponse::Keys(self.shared.interest.names(self.id, *space, pattern.as_deref()));
             }
@@ -149,7 +149,7 @@ impl<K: Kernel> Core<K> {
         let mut clients = vec![0; usize::from(shard.db_count())];
         conns().filter(|conn| conn.is_tenant()).for_each(|conn| clients[usize::from(conn.db.0)] += 1);
         let dbs = (0..shard.db_count()).map(Db).zip(shard.bytes_by_db()).zip(clients).map(|((db, bytes), clients)| {
-            let felt = self.executor.quotas.counts(db);
+            let quota_counts = self.executor.quotas.counts(db);
             DbStats {
                 keys: shard.len(db) as u64,
                 timed: shard.len_with_deadline(db) as u64,
@@ -158,8 +158,8 @@ impl<K: Kernel> Core<K> {
                 bytes: bytes as u64,
                 clients,
                 commands: self.executor.metrics.commands_by_db.get(usize::from(db.0)).copied().unwrap_or(0),
-                waits: felt.waits,
-                refusals: felt.refusals,
+                waits: quota_counts.waits,
+                refusals: quota_counts.refusals,
             }
         });
         let dbs = dbs.collect();
@@ -240,7 +240,7 @@ impl<K: Kernel> Core<K> {
 
     /// Creates this shard's keys for `DEBUG POPULATE` by running `SET NX`.
     fn populate(&mut self, population: &Population) {
-        let (set, _) = find(b"set").expect("there is a SET");
+        let (set, _) = find(b"set").expect("SET is a known command");
         let mut reply = Vec::new();
         for number in 0..population.count {
             let key = [&population.prefix[..], b":", number.to_string().as_bytes()].concat();

@@ -32,7 +32,7 @@ pub struct Server {
     replication_shard: Option<ShardThread>,
 }
 
-/// What a server is started as.
+/// The role in which a server starts.
 enum Mode {
     Standalone,
     Member(Box<MemberSetup>),
@@ -78,7 +78,7 @@ impl fmt::Display for ServerError {
             }
             ServerError::Thread(error) => write!(f, "cannot start a thread: {error}"),
             ServerError::Note(error) => write!(f, "cannot read the file `following` in the directory: {error}"),
-            ServerError::Turn(core, halt) => write!(f, "core {}: {halt}", core.0),
+            ServerError::Turn(core, fatal) => write!(f, "core {}: {fatal}", core.0),
             ServerError::Lost(core) => write!(f, "core {}: its thread ended unexpectedly", core.0),
             ServerError::Refused(refusal) => write!(f, "{refusal}"),
         }
@@ -142,29 +142,29 @@ impl Server {
         shared.following.remember(is_half);
         let listens = !matches!(mode, Mode::Offline);
         let idle_shard = if let Mode::Member(setup) = mode { Some(setup.attach(&shared)?) } else { None };
-        let (words, heard) = mpsc::channel();
-        let mut gates = Vec::new();
+        let (events, event_receiver) = mpsc::channel();
+        let mut command_senders = Vec::new();
         let mut threads = Vec::new();
         for (core, peers) in placement.cores().zip(Mesh::<K::Waker>::all(placement)) {
-            let (gate, orders) = mpsc::channel();
-            gates.push(gate);
-            let words = words.clone();
+            let (sender, commands) = mpsc::channel();
+            command_senders.push(sender);
+            let events = events.clone();
             let (settings, shared, open) = (settings.clone(), shared.clone(), open.clone());
             let thread = thread::Builder::new()
                 .name(format!("core-{}", core.0))
-                .spawn(move || run_core(core, placement, settings, shared, peers, open, &words, &orders))
+                .spawn(move || run_core(core, placement, settings, shared, peers, open, &events, &commands))
                 .map_err(ServerError::Thread)?;
             threads.push(thread);
         }
-        drop(words);
+        drop(events);
         let mut wakers: Vec<Option<K::Waker>> = placement.cores().map(|_| None).collect();
         let mut facts = None;
         for _ in placement.cores() {
-            match heard.recv() {
-                Ok(WorkerEvent::Open(core, waker, told)) => {
+            match event_receiver.recv() {
+                Ok(WorkerEvent::Open(core, waker, reported)) => {
                     wakers[usize::from(core.0)] = Some(waker);
                     if core.0 == 0 {
-                        facts = Some(told);
+                        facts = Some(reported);
                     }
                 }
                 Ok(WorkerEvent::Failed(failure)) => return Err(failure),
@@ -173,13 +173,13 @@ impl Server {
         }
         let wakers: Vec<K::Waker> = wakers.into_iter().flatten().collect();
         let mut port = settings.port;
-        let mut grounds = Vec::new();
+        let mut prefaulters = Vec::new();
         // Bind sequentially, so that the first core detects another process on the port.
-        for gate in &gates {
-            let _ = gate.send(WorkerCommand::Start { wakers: wakers.clone(), listens });
-            match heard.recv() {
+        for sender in &command_senders {
+            let _ = sender.send(WorkerCommand::Start { wakers: wakers.clone(), listens });
+            match event_receiver.recv() {
                 Ok(WorkerEvent::Listening(core, bound, ground)) => {
-                    grounds.push(ground);
+                    prefaulters.push(ground);
                     if core.0 == 0 {
                         port = bound.unwrap_or(port);
                     }
@@ -190,12 +190,12 @@ impl Server {
         }
         if listens {
             let pinned_cpus = if settings.pins_workers { settings.cpus.clone() } else { Vec::new() };
-            prefault::start(grounds, pinned_cpus).map_err(ServerError::Thread)?;
+            prefault::start(prefaulters, pinned_cpus).map_err(ServerError::Thread)?;
             memory::allocator::start(&shared).map_err(ServerError::Thread)?;
         }
         // Serve only after every core is listening.
-        for gate in &gates {
-            let _ = gate.send(WorkerCommand::Serve);
+        for sender in &command_senders {
+            let _ = sender.send(WorkerCommand::Serve);
         }
         let settings = Arc::new(Settings { port, ..Settings::clone(settings) });
         let mut server = Server { shared, facts: facts.expect("core 0 opened"), settings, threads, replication_shard: None };
@@ -223,8 +223,8 @@ impl Server {
             let core = CoreId(index as u16);
             match thread.join() {
                 Ok(Ok(())) => {}
-                Ok(Err(halt)) => {
-                    failure.get_or_insert(ServerError::Turn(core, halt));
+                Ok(Err(fatal)) => {
+                    failure.get_or_insert(ServerError::Turn(core, fatal));
                 }
                 Err(_) => {
                     self.shared.fail();
@@ -245,7 +245,7 @@ impl Server {
     }
 }
 
-#[expect(clippy::too_many_arguments, reason = "everything a thread is born with")]
+#[expect(clippy::too_many_arguments, reason = "the worker thread's startup inputs")]
 fn run_core<K: Kernel>(
     id: CoreId,
     placement: SlotMap,
@@ -253,41 +253,41 @@ fn run_core<K: Kernel>(
     shared: Arc<SharedState>,
     mut peers: Mesh<K::Waker>,
     open: impl Fn(CoreId) -> Result<K, String>,
-    words: &mpsc::Sender<WorkerEvent<K::Waker>>,
-    orders: &mpsc::Receiver<WorkerCommand<K::Waker>>,
+    events: &mpsc::Sender<WorkerEvent<K::Waker>>,
+    commands: &mpsc::Receiver<WorkerCommand<K::Waker>>,
 ) -> Result<(), FatalError> {
     if settings.pins_workers {
         pin(settings.cpus[usize::from(id.0)]);
     }
-    // The ring is opened on the thread that will use it: only that thread may.
+    // A ring may only be used by the thread that created it, so open it here.
     let kernel = match open(id) {
         Ok(kernel) => kernel,
         Err(why) => {
-            let _ = words.send(WorkerEvent::Failed(ServerError::Open(id, why)));
+            let _ = events.send(WorkerEvent::Failed(ServerError::Open(id, why)));
             return Ok(());
         }
     };
-    let _ = words.send(WorkerEvent::Open(id, kernel.waker(), kernel.facts().clone()));
-    let Ok(WorkerCommand::Start { wakers, listens }) = orders.recv() else { return Ok(()) };
+    let _ = events.send(WorkerEvent::Open(id, kernel.waker(), kernel.facts().clone()));
+    let Ok(WorkerCommand::Start { wakers, listens }) = commands.recv() else { return Ok(()) };
     peers.set_wakers(&wakers);
     let own_port = settings.cluster_port_first.map(|first| first + id.0);
     let mut core = Core::new(id, placement, kernel, settings, shared, peers);
     match if listens { core.listen() } else { Ok(()) } {
         Ok(()) => {
-            let _ = words.send(WorkerEvent::Listening(id, core.listeners.main_port(&core.kernel), core.ground()));
+            let _ = events.send(WorkerEvent::Listening(id, core.listeners.main_port(&core.kernel), core.ground()));
         }
         Err(error) => {
             let is_own = matches!(&error.at, Listen::Tcp(addr) if Some(addr.port()) == own_port);
             let failure = if is_own { ServerError::ListenAsNode(id, error) } else { ServerError::Listen(error) };
-            let _ = words.send(WorkerEvent::Failed(failure));
+            let _ = events.send(WorkerEvent::Failed(failure));
             return Ok(());
         }
     }
-    let Ok(WorkerCommand::Serve) = orders.recv() else { return Ok(()) };
+    let Ok(WorkerCommand::Serve) = commands.recv() else { return Ok(()) };
     let ended = core.run();
-    if let Err(halt) = &ended {
+    if let Err(fatal) = &ended {
         // One shard is unavailable, so the other cores must stop too.
-        tracing::error!(core = id.0, "{halt}");
+        tracing::error!(core = id.0, "{fatal}");
         core.shared.fail();
     }
     ended

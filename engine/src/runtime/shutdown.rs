@@ -14,9 +14,9 @@ const SCRIPT_NS_MAX: u64 = 30_000_000_000;
 
 impl<K: Kernel> Core<K> {
     /// Saves and stops for a client, which gets a reply only if the shutdown fails.
-    pub(crate) fn save_and_stop(&mut self, ticket: ReplyHandle, after: AfterSave) {
+    pub(crate) fn save_and_stop(&mut self, handle: ReplyHandle, after: AfterSave) {
         let outcome = self.shared.final_save.request(after);
-        self.snapshotter.as_mut().expect("recovery has finished").await_final_save(ticket, outcome);
+        self.snapshotter.as_mut().expect("recovery has finished").await_final_save(handle, outcome);
     }
 
     /// Ends a `CLIENT PAUSE`. Writes stay paused during a final save, which would otherwise miss them.
@@ -51,15 +51,15 @@ impl<K: Kernel> Core<K> {
             SaveStep::Resume => self.shared.cancel_drain(),
             SaveStep::Serve | SaveStep::PauseWrites => {}
         }
-        for ticket in clients {
-            if self.connection(ticket.conn).is_none() {
+        for handle in clients {
+            if self.connection(handle.conn).is_none() {
                 continue;
             }
             if self.shared.is_stopping() {
-                self.close(ticket.conn);
+                self.close(handle.conn);
             } else {
-                self.complete_reply(ticket, b"-ERR Errors trying to SHUTDOWN. Check logs.\r\n");
-                self.unstall(ticket.conn, Stalls::JOINT);
+                self.complete_reply(handle, b"-ERR Errors trying to SHUTDOWN. Check logs.\r\n");
+                self.unstall(handle.conn, Stalls::JOINT);
             }
         }
     }
