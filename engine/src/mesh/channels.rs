@@ -180,14 +180,14 @@ impl<W: Wake> Mesh<W> {
 
     /// The batch to send to `core` at the end of this iteration.
     #[inline]
-    pub fn outbox(&mut self, core: CoreId, way: Channel) -> &mut MessageBatch {
+    pub fn outbox(&mut self, core: CoreId, channel: Channel) -> &mut MessageBatch {
         self.dirty.insert(core);
-        &mut self.queues(core, way).outbox
+        &mut self.queues(core, channel).outbox
     }
 
     /// Queues a message for `core`.
-    pub fn put(&mut self, core: CoreId, way: Channel, item: MeshMessage) {
-        self.outbox(core, way).put(item);
+    pub fn put(&mut self, core: CoreId, channel: Channel, item: MeshMessage) {
+        self.outbox(core, channel).put(item);
     }
 
     /// Sends a [`Push`] that references `bytes` of data. The caller must bound [`Mesh::push_bytes`].
@@ -340,9 +340,9 @@ impl<W: Wake> Mesh<W> {
 
     /// Keeps a batch for reuse.
     #[inline]
-    pub fn recycle(&mut self, parcel: MessageBatch, items: Vec<MeshMessage>) {
+    pub fn recycle(&mut self, batch: MessageBatch, items: Vec<MeshMessage>) {
         if self.spare.len() < SPARE_MAX {
-            self.spare.push(parcel);
+            self.spare.push(batch);
             self.spare.last_mut().expect("just pushed").reset(items);
         }
     }
@@ -401,17 +401,17 @@ impl<W: Wake> Mesh<W> {
     }
 
     /// Sends the current batch, if there is one. Returns `false` if it must wait because the queue is full.
-    fn send(&mut self, core: CoreId, way: Channel) -> bool {
-        let queues = self.queues(core, way);
+    fn send(&mut self, core: CoreId, channel: Channel) -> bool {
+        let queues = self.queues(core, channel);
         if queues.outbox.is_empty() || queues.sender.is_full() {
             return queues.outbox.is_empty();
         }
         let count = queues.outbox.len() as u64;
         self.messages_sent += if core == self.me { 0 } else { count };
         let spare = self.spare.pop().unwrap_or_default();
-        let Queues { sender, outbox, .. } = self.queues(core, way);
+        let Queues { sender, outbox, .. } = self.queues(core, channel);
         assert!(sender.send(std::mem::replace(outbox, spare)).is_ok(), "the queue is not full");
-        self.inbox(core).ready[way as usize].insert(self.me);
+        self.inbox(core).ready[channel as usize].insert(self.me);
         self.link(core).wake = core != self.me;
         true
     }
@@ -462,8 +462,8 @@ impl<W: Wake> Mesh<W> {
         &self.inboxes[usize::from(core.0)]
     }
 
-    fn queues(&mut self, core: CoreId, way: Channel) -> &mut Queues {
-        &mut self.link(core).queues[way as usize]
+    fn queues(&mut self, core: CoreId, channel: Channel) -> &mut Queues {
+        &mut self.link(core).queues[channel as usize]
     }
 
     fn link(&mut self, core: CoreId) -> &mut Link<W> {

@@ -128,7 +128,7 @@ pub enum ShardQuery {
     DebugObject(crate::txn::locks::Request, u64),
     /// `DEBUG SLEEP`.
     Sleep {
-        /// The end of the pause, in monotonic nanoseconds.
+        /// The duration, in nanoseconds.
         ns: u64,
     },
     /// Enables or disables active expiry.

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_slot_has_the_one_core_whose_range_holds_it() {
+    fn slot_ranges_are_contiguous_and_match_core_of() {
         for core_count in 1..=CORE_COUNT_MAX {
             let placement = SlotMap::new(core_count);
             let mut next = 0;

@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_lane_gives_the_element_back() {
+    fn full_queue_returns_the_element() {
         let (mut sender, mut receiver) = lane(2);
         assert_eq!(sender.send(1), Ok(()));
         assert_eq!(sender.send(2), Ok(()));
@@ -156,11 +156,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_in_a_lane_is_dropped_with_it() {
+    fn unread_elements_are_dropped_with_the_queue() {
         let witness = Arc::new(());
         let (mut sender, receiver) = lane(4);
         for _ in 0..3 {
-            sender.send(witness.clone()).expect("room for three");
+            sender.send(witness.clone()).expect("the queue has capacity");
         }
         drop(receiver);
         drop(sender);
