@@ -34,7 +34,7 @@ pub(super) fn users<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
     ctx.users().iter().for_each(|user| reply.bulk(&user.name));
 }
 
-/// `ACL LIST`: roles too, as far as they are not as at the start.
+/// `ACL LIST`: also lists the roles that differ from their initial definitions.
 pub(super) fn list<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
     reply.array(ctx.users().lines().count());
@@ -54,7 +54,7 @@ pub(super) fn getuser<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     reply.bulk(b"passwords");
     reply.array(user.passwords.len());
     user.passwords.keys().for_each(|password| reply.bulk(password.text().as_bytes()));
-    write_rights(&user.rights, &mut reply);
+    write_permissions(&user.rights, &mut reply);
     if roles.len() > 0 {
         reply.bulk(b"roles");
         reply.array(roles.len());
@@ -67,7 +67,7 @@ pub(super) fn getuser<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     }
 }
 
-/// `ACL ADDTOKEN username name [EX seconds]`: the token, which is told this once and kept nowhere.
+/// `ACL ADDTOKEN username name [EX seconds]`: returns the token. It is shown only once and never stored.
 pub(super) fn addtoken<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
@@ -81,25 +81,25 @@ pub(super) fn addtoken<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
         }
         _ => return reply.error(errors::SYNTAX),
     };
-    let (token, word) = match Token::new(args.get(3), seconds.map(|seconds| ctx.now_ms() / 1000 + seconds)) {
-        Ok(made) => made,
+    let (token, secret) = match Token::new(args.get(3), seconds.map(|seconds| ctx.now_ms() / 1000 + seconds)) {
+        Ok(result) => result,
         Err(_) => return reply.error("ERR Token names must be printable ASCII without spaces, quotes, backslashes, commas or colons"),
     };
-    let add = |users: &mut Users| if users.add_token(args.get(2), token) { Ok(word) } else { Err(NO_SUCH_USER.to_vec()) };
-    ctx.change_users(request, out, add, |word, reply| reply.bulk(word.as_bytes()));
+    let add = |users: &mut Users| if users.add_token(args.get(2), token) { Ok(secret) } else { Err(NO_SUCH_USER.to_vec()) };
+    ctx.change_users(request, out, add, |secret, reply| reply.bulk(secret.as_bytes()));
 }
 
-/// `ACL DELTOKEN username name`: whoever comes with it is turned away from now on.
+/// `ACL DELTOKEN username name`: later logins with the token are rejected.
 pub(super) fn deltoken<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let remove = |users: &mut Users| Ok(users.remove_token(args.get(2), args.get(3)));
     ctx.change_users(request, out, remove, |removed, reply| reply.integer(removed.into()));
 }
 
-fn write_rights(rights: &Permissions, reply: &mut Reply<'_>) {
-    write_rules(&rights.root_rules(), reply);
+fn write_permissions(permissions: &Permissions, reply: &mut Reply<'_>) {
+    write_rules(&permissions.root_rules(), reply);
     reply.bulk(b"selectors");
-    let selectors = rights.selector_rules();
+    let selectors = permissions.selector_rules();
     reply.array(selectors.len());
     for rules in selectors {
         reply.map(rules_len(&rules));
@@ -107,7 +107,7 @@ fn write_rights(rights: &Permissions, reply: &mut Reply<'_>) {
     }
 }
 
-/// How many fields there are: databases are told of where not all are allowed, for Redis has no such field.
+/// The number of rule fields. `databases` is included only if access is restricted, because Redis has no such field.
 fn rules_len([_, _, _, dbs]: &[Vec<u8>; 4]) -> usize {
     3 + usize::from(dbs != b"alldbs")
 }
@@ -131,15 +131,15 @@ pub(super) fn roles<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
 pub(super) fn getrole<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
     let name = request.args().get(2);
-    let Some(rights) = ctx.users().roles().get(name) else { return reply.null() };
-    reply.map(2 + rules_len(&rights.root_rules()));
-    write_rights(rights, &mut reply);
+    let Some(permissions) = ctx.users().roles().get(name) else { return reply.null() };
+    reply.map(2 + rules_len(&permissions.root_rules()));
+    write_permissions(permissions, &mut reply);
     reply.bulk(b"users");
     reply.array(ctx.users().with_role(name).count());
     ctx.users().with_role(name).for_each(|user| reply.bulk(&user.name));
 }
 
-/// `ACL SETROLE role [rule ...]`: on every core, and for all who have it, before the answer.
+/// `ACL SETROLE role [rule ...]`: applied on every core, and to every user with the role, before the reply.
 pub(super) fn setrole<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let rules: Vec<&[u8]> = args.iter_from(3).collect();
@@ -154,18 +154,18 @@ pub(super) fn delrole<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
 }
 
 impl<K: Kernel> CommandContext<'_, K> {
-    /// Changes the users, or says why not; answers when every core knows.
+    /// Validates and applies a change to the users. Replies once every core has applied it, or with the error.
     fn change_users<T: Send + 'static>(
         &mut self,
         request: &Request,
         out: &mut Vec<u8>,
         change: impl FnOnce(&mut Users) -> Result<T, Vec<u8>>,
-        answer: fn(T, &mut Reply<'_>),
+        respond: fn(T, &mut Reply<'_>),
     ) {
         let (level, is_stored) = (self.shared().feature_level(), self.settings().dir.is_some());
         let checked = |users: &mut Users, settings: &Settings| {
             let before = users.clone();
-            let made = change(users)?;
+            let result = change(users)?;
             users.resolve_namespaces(&settings.namespaces);
             if let Some(name) = users.unknown_namespaces().difference(&before.unknown_namespaces()).next() {
                 return Err(format!("Syntax error in a db= rule: there is no namespace '{name:.64}'").into_bytes());
@@ -173,9 +173,9 @@ impl<K: Kernel> CommandContext<'_, K> {
             if is_stored {
                 users.check_sizes(&before)?;
             }
-            check_level(users, &before, level).map(|()| made)
+            check_level(users, &before, level).map(|()| result)
         };
-        self.replace_users(request, out, checked, answer);
+        self.replace_users(request, out, checked, respond);
     }
 
     /// Like `change_users`, without its checks. `change` gets the latest settings, which stay the same meanwhile.
@@ -184,11 +184,11 @@ impl<K: Kernel> CommandContext<'_, K> {
         request: &Request,
         out: &mut Vec<u8>,
         change: impl FnOnce(&mut Users, &Settings) -> Result<T, Vec<u8>>,
-        answer: fn(T, &mut Reply<'_>),
+        respond: fn(T, &mut Reply<'_>),
     ) {
         let shared = self.shared();
         match shared.settings.hold(self.settings(), |settings| shared.access.change(settings, |users| change(users, settings))) {
-            Ok(made) => self.scatter(ShardQuery::Users, self.after_users_apply(Box::new(move |_, _, reply| answer(made, reply)))),
+            Ok(result) => self.scatter(ShardQuery::Users, self.after_users_apply(Box::new(move |_, _, reply| respond(result, reply)))),
             Err(why) => Reply::new(out, request.proto).error_bytes(&[b"ERR ", why.as_slice()].concat()),
         }
     }
@@ -209,7 +209,7 @@ fn check_level(users: &Users, before: &Users, level: FeatureLevel) -> Result<(),
     }
 }
 
-/// `ACL SETUSER username [rule ...]`: on every core before the answer.
+/// `ACL SETUSER username [rule ...]`: applied on every core before the reply.
 pub(super) fn setuser<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let rules: Vec<&[u8]> = args.iter_from(3).collect();
@@ -217,7 +217,7 @@ pub(super) fn setuser<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     ctx.change_users(request, out, |users| users.set(args.get(2), &rules, defaults), |(), reply| reply.ok());
 }
 
-/// `ACL DELUSER username [username ...]`: their connections are closed before the answer.
+/// `ACL DELUSER username [username ...]`: the users' connections are closed before the reply.
 pub(super) fn deluser<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     if args.iter_from(2).any(|name| name == DEFAULT_USER) {
@@ -227,7 +227,7 @@ pub(super) fn deluser<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     ctx.change_users(request, out, remove, |removed, reply| reply.integer(removed as i64));
 }
 
-/// `ACL LOAD`: what the file says, or nothing of it. Connections of users that are gone or changed are closed.
+/// `ACL LOAD`: applies the whole file or nothing. Connections of removed or changed users are closed.
 pub(super) fn load<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let settings = ctx.settings().clone();
     let Some(path) = &settings.acl_file else { return Reply::new(out, request.proto).error(NO_FILE) };
@@ -278,11 +278,11 @@ pub(super) fn cat<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request
             reply.array(listed().count());
             listed().for_each(|command| reply.bulk(command.full_name.as_bytes()));
         }
-        _ => reply.error_bytes(&wrong_use(args)),
+        _ => reply.error_bytes(&unknown_subcommand(args)),
     }
 }
 
-fn wrong_use(args: Args<'_>) -> Vec<u8> {
+fn unknown_subcommand(args: Args<'_>) -> Vec<u8> {
     [b"ERR unknown subcommand or wrong number of arguments for '", args.get(1), b"'. Try ACL HELP."].concat()
 }
 
@@ -296,7 +296,7 @@ pub(super) fn genpass<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
             Some(bits) => bits,
             None => return reply.error(errors::NOT_INTEGER),
         },
-        _ => return reply.error_bytes(&wrong_use(args)),
+        _ => return reply.error_bytes(&unknown_subcommand(args)),
     };
     if !(1..=4096).contains(&bits) {
         return reply.error("ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096");
@@ -316,15 +316,15 @@ pub(super) fn dryrun<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
     let Some(user) = ctx.users().get(args.get(2)) else {
         return reply.error_bytes(&[b"ERR User '", args.get(2), b"' not found"].concat());
     };
-    let asked = args.skip(3);
-    let command = match resolve(asked) {
+    let command_args = args.skip(3);
+    let command = match resolve(command_args) {
         Resolved::Command(command) => command,
-        wrong @ Resolved::WrongArity { .. } => return wrong.refuse(asked, &mut reply),
-        _ => return reply.error_bytes(&[b"ERR Command '", asked.get(0), b"' not found"].concat()),
+        wrong @ Resolved::WrongArity { .. } => return wrong.refuse(command_args, &mut reply),
+        _ => return reply.error_bytes(&[b"ERR Command '", command_args.get(0), b"' not found"].concat()),
     };
-    match ctx.judge(user, command, asked, request.db) {
+    match ctx.judge(user, command, command_args, request.db) {
         Ok(()) => reply.ok(),
-        Err(denial) => reply.bulk(&denial.explained(&user.name, COMMANDS_BY_NUMBER[usize::from(command)], asked)),
+        Err(denial) => reply.bulk(&denial.explained(&user.name, COMMANDS_BY_NUMBER[usize::from(command)], command_args)),
     }
 }
 
@@ -344,17 +344,17 @@ pub(super) fn log<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request,
             Some(count) => count,
             None => return reply.error(errors::NOT_INTEGER),
         },
-        _ => return reply.error_bytes(&wrong_use(args)),
+        _ => return reply.error_bytes(&unknown_subcommand(args)),
     };
     let now = ctx.now_ms();
-    let refusals = ctx.shared().access.refusals();
-    let newest = refusals.newest(usize::try_from(count).unwrap_or(0));
+    let denials = ctx.shared().access.refusals();
+    let newest = denials.newest(usize::try_from(count).unwrap_or(0));
     reply.array(newest.len());
-    for kept in newest {
-        let refusal = &kept.refusal;
+    for entry in newest {
+        let refusal = &entry.refusal;
         reply.map(10);
         reply.bulk(b"count");
-        reply.integer(kept.count as i64);
+        reply.integer(entry.count as i64);
         let context = Context::name(refusal.context);
         for (field, value) in [
             ("reason", refusal.reason.as_bytes()),
@@ -369,7 +369,7 @@ pub(super) fn log<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request,
         reply.double(now.saturating_sub(refusal.last_ms) as f64 / 1000.0);
         reply.bulk(b"client-info");
         reply.bulk(refusal.client.as_bytes());
-        for (field, value) in [("entry-id", kept.id), ("timestamp-created", kept.first_ms), ("timestamp-last-updated", refusal.last_ms)] {
+        for (field, value) in [("entry-id", entry.id), ("timestamp-created", entry.first_ms), ("timestamp-last-updated", refusal.last_ms)] {
             reply.bulk(field.as_bytes());
             reply.integer(value as i64);
         }

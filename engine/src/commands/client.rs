@@ -45,7 +45,7 @@ pub(super) fn setname<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     reply.ok();
 }
 
-/// A name that does not break the lines of `CLIENT LIST`.
+/// Validates a client name, which must not break the line format of `CLIENT LIST`.
 pub(super) fn checked_name(name: &[u8]) -> Result<String, &'static str> {
     if !is_plain(name) {
         return Err("ERR Client names cannot contain spaces, newlines or special characters.");
@@ -101,14 +101,14 @@ pub(super) fn list<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
     let mut index = 2;
     while index < args.len() {
         let word = args.get(index);
-        let valued = index + 1 < args.len();
-        if word.eq_ignore_ascii_case(b"TYPE") && valued {
+        let has_value = index + 1 < args.len();
+        if word.eq_ignore_ascii_case(b"TYPE") && has_value {
             match kind_at(args, index + 1, &mut reply) {
                 Some(kind) => filter.kind = Some(kind),
                 None => return,
             }
             index += 2;
-        } else if word.eq_ignore_ascii_case(b"ID") && valued {
+        } else if word.eq_ignore_ascii_case(b"ID") && has_value {
             for text in args.iter_from(index + 1) {
                 match number::parse_u64(text).filter(|id| *id > 0) {
                     Some(id) => filter.ids.push(id),
@@ -122,10 +122,10 @@ pub(super) fn list<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
     }
     ctx.scatter(
         ShardQuery::Clients(filter),
-        Box::new(|_, findings, reply| {
+        Box::new(|_, responses, reply| {
             let mut lines: Vec<(u64, String)> = Vec::new();
-            for finding in findings {
-                if let ShardResponse::Clients(some) = finding {
+            for response in responses {
+                if let ShardResponse::Clients(some) = response {
                     lines.extend(some);
                 }
             }
@@ -256,8 +256,8 @@ fn on_off(word: &[u8]) -> Option<bool> {
     }
 }
 
-/// `CLIENT PAUSE timeout [WRITE | ALL]`: clients' commands wait, on all cores. Those for operators go on, so that whoever paused can
-/// also look around and end it; in Redis a pause of all ends by time alone.
+/// `CLIENT PAUSE timeout [WRITE | ALL]`: pauses client commands on all cores. Administrative commands still run, so that an operator can
+/// inspect the server and unpause it. In Redis, a pause of all commands ends only by timeout.
 pub(super) fn pause<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
@@ -294,24 +294,24 @@ pub(super) fn unblock<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     };
     let Some(client_id) = number::parse_i64(args.get(2)) else { return reply.error(errors::NOT_INTEGER) };
     let Ok(client_id @ 1..) = u64::try_from(client_id) else { return reply.integer(0) };
-    // Every core gives its connections numbers of its own, see `Core::accept`.
+    // The client ID determines the connection's core; see `Core::accept`.
     let home = CoreId(((client_id - 1) % u64::from(ctx.slot_map().core_count())) as u16);
-    let tell = |findings: &[ShardResponse], reply: &mut Reply<'_>| reply.integer(sum_of(findings) as i64);
+    let respond = |responses: &[ShardResponse], reply: &mut Reply<'_>| reply.integer(sum_of(responses) as i64);
     ctx.scatter_to(
         &[home],
         ShardQuery::Unblock(client_id, ending),
-        Box::new(move |ctx, findings, reply| match findings[..] {
-            // Its keys are on another core, which alone knows whether it still waits.
+        Box::new(move |ctx, responses, reply| match responses[..] {
+            // The keys are on another core, and only that core knows whether the client is still blocked.
             [ShardResponse::Waits(at, ticket)] => {
-                let question = ShardQuery::EndWait { home, ticket, ending };
-                ctx.scatter_to(&[at], question, Box::new(move |_, findings, reply| tell(&findings, reply)));
+                let query = ShardQuery::EndWait { home, ticket, ending };
+                ctx.scatter_to(&[at], query, Box::new(move |_, responses, reply| respond(&responses, reply)));
             }
-            _ => tell(&findings, reply),
+            _ => respond(&responses, reply),
         }),
     );
 }
 
-/// `CLIENT MAINT_NOTIFICATIONS (ON | OFF) [...]`: accepted; there is never anything to notify of.
+/// `CLIENT MAINT_NOTIFICATIONS (ON | OFF) [...]`: accepted, but no notification is ever sent.
 pub(super) fn maint_notifications<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
     match on_off(request.args().get(2)) {
@@ -324,8 +324,8 @@ impl<K: Kernel> CommandContext<'_, K> {
     fn kill_clients(&mut self, filter: ClientFilter, then: fn(u64, &mut Reply<'_>)) {
         self.scatter(
             ShardQuery::Kill(filter, self.now().monotonic),
-            Box::new(move |_, findings, reply| {
-                let killed = findings.iter().map(|finding| if let ShardResponse::Killed(count) = finding { *count } else { 0 }).sum();
+            Box::new(move |_, responses, reply| {
+                let killed = responses.iter().map(|response| if let ShardResponse::Killed(count) = response { *count } else { 0 }).sum();
                 then(killed, reply);
             }),
         );

@@ -46,7 +46,7 @@ pub(super) fn cluster<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
                 ctx.scatter_to(
                     &[owner],
                     ShardQuery::CountInSlot(slot),
-                    Box::new(|_, findings, reply| reply.integer(super::sum_of(&findings) as i64)),
+                    Box::new(|_, responses, reply| reply.integer(super::sum_of(&responses) as i64)),
                 );
             }
             Err(text) => reply.error(text),
@@ -54,7 +54,7 @@ pub(super) fn cluster<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
         b"getkeysinslot" => match (slot_at(args.get(2)), number::parse_u64(args.get(3))) {
             (Err(text), _) => reply.error(text),
             (_, None) => reply.error("ERR Invalid number of keys"),
-            (Ok(slot), Some(count)) => ctx.ask_slot(slot, usize::try_from(count).unwrap_or(usize::MAX), |keys, reply| {
+            (Ok(slot), Some(count)) => ctx.query_slot_keys(slot, usize::try_from(count).unwrap_or(usize::MAX), |keys, reply| {
                 reply.array(keys.len());
                 keys.iter().for_each(|key| reply.bulk(key));
             }),
@@ -83,24 +83,24 @@ fn slot_at(text: &[u8]) -> Result<Slot, &'static str> {
 }
 
 impl<K: Kernel> CommandContext<'_, K> {
-    fn ask_slot(&mut self, slot: Slot, count_max: usize, then: fn(Vec<Vec<u8>>, &mut Reply<'_>)) {
+    fn query_slot_keys(&mut self, slot: Slot, count_max: usize, then: fn(Vec<Vec<u8>>, &mut Reply<'_>)) {
         let owner = self.slot_map().core_of(slot);
         self.scatter_to(
             &[owner],
             ShardQuery::KeysInSlot { slot, count_max },
-            Box::new(move |_, findings, reply| match findings.into_iter().next() {
+            Box::new(move |_, responses, reply| match responses.into_iter().next() {
                 Some(ShardResponse::Keys(keys)) => then(keys, reply),
-                _ => unreachable!("the question is for keys"),
+                _ => unreachable!("the query returns keys"),
             }),
         );
     }
 
-    /// Whether a connection came through a core's own port, and so sees a cluster.
+    /// Whether the client connected to a per-core port, and therefore sees a cluster.
     pub(super) fn sees_cluster(&mut self) -> bool {
         self.connection().is_some_and(|conn| conn.modes.has(Modes::CLUSTER_PORT))
     }
 
-    /// This core's number, for people.
+    /// The CPU number of `core`, for display.
     pub(super) fn cpu_of(&self, core: CoreId) -> usize {
         self.settings().cpus.get(usize::from(core.0)).copied().unwrap_or(0)
     }

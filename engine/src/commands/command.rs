@@ -6,17 +6,17 @@ use netio::Kernel;
 use shards::command::{help, introspect, table};
 use shards::wire::{Args, Reply};
 
-macro_rules! told_by_the_table {
+macro_rules! introspection_handlers {
     ($($(#[$doc:meta])* $name:ident;)*) => {
         $($(#[$doc])*
         pub(super) fn $name<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
-            let tell: fn(Args<'_>, &mut Reply<'_>) = introspect::$name;
-            tell(request.args(), &mut Reply::new(out, request.proto));
+            let handler: fn(Args<'_>, &mut Reply<'_>) = introspect::$name;
+            handler(request.args(), &mut Reply::new(out, request.proto));
         })*
     };
 }
 
-told_by_the_table! {
+introspection_handlers! {
     /// `COMMAND`
     command;
     /// `COMMAND COUNT`

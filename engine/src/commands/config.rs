@@ -24,14 +24,14 @@ pub(super) fn get<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request,
     let mut reply = Reply::new(out, request.proto);
     reply.map(found.len());
     for (name, value) in found {
-        // As in Redis, one that was asked for by its name is called as it was asked for.
-        let asked = patterns.iter().find(|pattern| pattern.eq_ignore_ascii_case(name.as_bytes()));
-        reply.bulk(asked.map_or(name.as_bytes(), |asked| asked));
+        // As in Redis, a parameter requested by its exact name keeps the client's spelling.
+        let requested = patterns.iter().find(|pattern| pattern.eq_ignore_ascii_case(name.as_bytes()));
+        reply.bulk(requested.map_or(name.as_bytes(), |requested| requested));
         reply.bulk(value.as_bytes());
     }
 }
 
-/// `CONFIG SET parameter value [parameter value ...]`: all or none, and on every core before the answer.
+/// `CONFIG SET parameter value [parameter value ...]`: atomic, and applied on every core before the reply.
 pub(super) fn set<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
@@ -41,7 +41,7 @@ pub(super) fn set<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request,
     let mut changes: Vec<(String, String)> = Vec::new();
     for index in (2..args.len()).step_by(2) {
         let name = String::from_utf8_lossy(args.get(index)).into_owned();
-        // A password that is not what was sent would lock everybody out.
+        // A lossy conversion could alter a password and lock everyone out.
         let Ok(value) = std::str::from_utf8(args.get(index + 1)) else {
             return reply.error(&format!("ERR CONFIG SET failed (possibly related to argument '{name}') - argument must be UTF-8 text"));
         };
@@ -53,14 +53,14 @@ pub(super) fn set<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request,
     let now = ctx.shared().settings.get(ctx.settings());
     match now.changed_now(&changes) {
         Err(why) => reply.error(&why),
-        Ok(next) if next.listens == now.listens && next.tls_addresses().eq(now.tls_addresses()) => ctx.adopt(&changes, &mut reply),
-        Ok(next) => ctx.listen_first(changes, next),
+        Ok(next) if next.listens == now.listens && next.tls_addresses().eq(now.tls_addresses()) => ctx.apply_config(&changes, &mut reply),
+        Ok(next) => ctx.listen_and_apply(changes, next),
     }
 }
 
 impl<K: Kernel> CommandContext<'_, K> {
-    /// Lets these settings hold on every core, and answers then.
-    fn adopt(&mut self, changes: &[(String, String)], reply: &mut Reply<'_>) {
+    /// Applies the changes on every core, then replies.
+    fn apply_config(&mut self, changes: &[(String, String)], reply: &mut Reply<'_>) {
         let change = |now: &Arc<Settings>| {
             let next = now.changed_now(changes)?;
             if next.namespaces != now.namespaces {
@@ -77,9 +77,9 @@ impl<K: Kernel> CommandContext<'_, K> {
             self.set_default_password(&next);
         }
         if sets_password || changes.iter().any(|(name, _)| name.eq_ignore_ascii_case("namespaces")) {
-            return self.spread(next, self.after_users_apply(Box::new(|_, _, reply| reply.ok())));
+            return self.broadcast(next, self.after_users_apply(Box::new(|_, _, reply| reply.ok())));
         }
-        self.spread(next, Box::new(|_, _, reply| reply.ok()));
+        self.broadcast(next, Box::new(|_, _, reply| reply.ok()));
     }
 
     /// The callback for a query that commits changed users. It makes every core adopt them before `then` replies.
@@ -93,29 +93,29 @@ impl<K: Kernel> CommandContext<'_, K> {
         })
     }
 
-    /// Lets settings hold on every core; `then` answers.
-    pub(crate) fn spread(&mut self, next: Arc<Settings>, then: GatherCallback<K>) {
-        if self.logs_newly(&next) {
-            return self.begin_to_log(next, then);
+    /// Broadcasts the settings to every core; `then` builds the reply.
+    pub(crate) fn broadcast(&mut self, next: Arc<Settings>, then: GatherCallback<K>) {
+        if self.enables_wal(&next) {
+            return self.enable_wal(next, then);
         }
         self.scatter(ShardQuery::Settings(next), then);
     }
 
-    /// Lets these settings hold if every core can listen where they say; nothing changes if one cannot.
-    fn listen_first(&mut self, changes: Vec<(String, String)>, next: Settings) {
+    /// Applies the changes only if every core can open the new listeners.
+    fn listen_and_apply(&mut self, changes: Vec<(String, String)>, next: Settings) {
         let has_port = changes.iter().any(|(name, _)| name.eq_ignore_ascii_case("port"));
         let (name, failed) =
             if has_port { ("port", "Unable to listen on this port") } else { ("bind", "Failed to bind to specified addresses") };
-        let question = ShardQuery::OpenListeners(Arc::new(next));
-        let opened: GatherCallback<K> = Box::new(move |ctx, findings, reply| {
-            let Some(why) = findings.iter().find_map(|finding| if let ShardResponse::Failed(why) = finding { Some(why) } else { None })
+        let query = ShardQuery::OpenListeners(Arc::new(next));
+        let opened: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
+            let Some(why) = responses.iter().find_map(|response| if let ShardResponse::Failed(why) = response { Some(why) } else { None })
             else {
-                return ctx.adopt(&changes, reply);
+                return ctx.apply_config(&changes, reply);
             };
-            let refusal = format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {failed}: {why}");
-            ctx.scatter(ShardQuery::CloseListeners, Box::new(move |_, _, reply| reply.error(&refusal)));
+            let error = format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {failed}: {why}");
+            ctx.scatter(ShardQuery::CloseListeners, Box::new(move |_, _, reply| reply.error(&error)));
         });
-        self.scatter(question, opened);
+        self.scatter(query, opened);
     }
 
     /// `requirepass` is the default user's only password. Cores see it with the settings.
@@ -128,25 +128,25 @@ impl<K: Kernel> CommandContext<'_, K> {
         let Ok(()) = self.shared().access.change(next, set);
     }
 
-    /// Whether these settings log a namespace of which nothing was logged so far.
-    fn logs_newly(&self, next: &Settings) -> bool {
+    /// Whether `next` enables the WAL for a namespace that was not logged before.
+    fn enables_wal(&self, next: &Settings) -> bool {
         self.wal().ladder().newly_logged(&next.ladder(), next.db_count).next().is_some()
     }
 
-    /// Logs from now on what was in memory only. That counts once a snapshot has what was there before, which is begun when every
-    /// core logs, and nothing is on its way that was begun before. A crash until then leaves what it would have left before.
-    fn begin_to_log(&mut self, next: Arc<Settings>, then: GatherCallback<K>) {
+    /// Enables the WAL for data that was only in memory. The WAL is valid once a base snapshot holds the earlier data. That snapshot starts
+    /// after every core logs and earlier in-flight operations finish. Until then, crash recovery is as before the change.
+    fn enable_wal(&mut self, next: Arc<Settings>, then: GatherCallback<K>) {
         self.shared().snapshots.need_base();
-        let all_log: GatherCallback<K> = Box::new(move |ctx, _, _| {
+        let on_wal_enabled: GatherCallback<K> = Box::new(move |ctx, _, _| {
             ctx.scatter(
                 ShardQuery::Stats,
-                Box::new(move |ctx, findings, reply| {
+                Box::new(move |ctx, responses, reply| {
                     ctx.shared().snapshots.want_base();
-                    then(ctx, findings, reply);
+                    then(ctx, responses, reply);
                 }),
             );
         });
-        self.scatter(ShardQuery::Settings(next), all_log);
+        self.scatter(ShardQuery::Settings(next), on_wal_enabled);
     }
 }
 
@@ -155,7 +155,7 @@ pub(super) fn resetstat<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &R
     ctx.scatter(ShardQuery::ResetStats, Box::new(|_, _, reply| reply.ok()));
 }
 
-/// `CONFIG REWRITE`: puts what differs from the defaults into the configuration file; what else the file says stays.
+/// `CONFIG REWRITE`: writes the non-default settings to the configuration file and preserves its other contents.
 pub(super) fn rewrite<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
     let settings = ctx.settings();

@@ -17,7 +17,7 @@ pub(super) fn ping<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
     let mut reply = Reply::new(out, request.proto);
     let is_confined = ctx.connection().is_some_and(|conn| conn.modes.has(Modes::CONFINED));
     match args.len() {
-        // In the form of a message, because that is what the client's library reads.
+        // A subscribed client's library expects the reply in the format of a pub/sub message.
         1 | 2 if is_confined => {
             reply.array(2);
             reply.bulk(b"pong");
@@ -34,7 +34,7 @@ pub(super) fn echo<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Reques
     Reply::new(out, request.proto).bulk(request.args().get(1));
 }
 
-/// `AUTH [username] password`; or a token, which says whose it is
+/// `AUTH [username] password`, or `AUTH token`, where the token identifies the user.
 pub(super) fn auth<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
@@ -169,7 +169,7 @@ pub(super) fn quit<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
     Reply::new(out, request.proto).ok();
 }
 
-/// `RESET`: the connection is as it was when it came, except for what it said of its library.
+/// `RESET`: restores the connection's initial state, except for the library name and version.
 pub(super) fn reset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     ctx.stop_monitoring();
     if let Some(conn) = ctx.connection() {
@@ -203,7 +203,7 @@ pub(super) fn reset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
 }
 
 /// `ASKING`, `READONLY`, `READWRITE`
-pub(super) fn cluster_word<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn set_cluster_mode<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
     if !ctx.sees_cluster() && !ctx.shared().replica_set.is_member() {
         return reply.error(NO_CLUSTER);

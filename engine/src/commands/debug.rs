@@ -17,7 +17,7 @@ const SLEEP_S_MAX: f64 = 60.0;
 const SLEEP_BOUNDS: &str = "ERR the time to sleep must be between 0 and 60 seconds";
 
 fn seconds_of(text: &[u8]) -> Option<Duration> {
-    // hiredis' own tests leave an end of line in the number.
+    // The hiredis tests send the number with a trailing newline.
     number::parse_f64(text.trim_ascii()).filter(|seconds| (0.0..=SLEEP_S_MAX).contains(seconds)).map(Duration::from_secs_f64)
 }
 
@@ -57,19 +57,19 @@ pub(super) fn debug<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
         },
         (b"digest", 2) => ctx.scatter(
             ShardQuery::Digest,
-            Box::new(|_, findings, reply| {
-                let digest = findings.iter().fold(0, |all, finding| all ^ if let ShardResponse::Count(part) = finding { *part } else { 0 });
+            Box::new(|_, responses, reply| {
+                let digest = responses.iter().fold(0, |all, each| all ^ if let ShardResponse::Count(part) = each { *part } else { 0 });
                 reply.status(&format!("{digest:040x}"));
             }),
         ),
         (b"digest-value", _) => {
             let keys = args.iter_from(2).map(<[u8]>::to_vec).collect();
-            ctx.scatter(ShardQuery::DigestValues(request.db, keys), Box::new(|_, findings, reply| answer_digests(&findings, reply)));
+            ctx.scatter(ShardQuery::DigestValues(request.db, keys), Box::new(|_, responses, reply| write_digests(&responses, reply)));
         }
         (b"reload" | b"loadaof", _) => ctx.scatter(
             ShardQuery::Reload,
-            Box::new(|_, findings, reply| {
-                match findings.iter().find_map(|finding| if let ShardResponse::Failed(why) = finding { Some(why) } else { None }) {
+            Box::new(|_, responses, reply| {
+                match responses.iter().find_map(|each| if let ShardResponse::Failed(why) = each { Some(why) } else { None }) {
                     Some(why) => reply.error(why),
                     None => reply.ok(),
                 }
@@ -85,7 +85,7 @@ pub(super) fn debug<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
             tracing::info!("DEBUG LOG: {}", String::from_utf8_lossy(args.get(2)));
             reply.ok();
         }
-        // They change how Redis keeps things, which is not seen from outside.
+        // These tune Redis internals and have no visible effect.
         (b"quicklist-packed-threshold" | b"change-repl-id" | b"pause-cron" | b"replybuffer", _) => reply.ok(),
         (b"help", 2) => help(&mut reply),
         _ => {
@@ -94,7 +94,7 @@ pub(super) fn debug<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
     }
 }
 
-/// What of `DEBUG` a script can use, once `SET-DISABLE-DENY-SCRIPTS` was said.
+/// The `DEBUG` subcommands that scripts may call after `DEBUG SET-DISABLE-DENY-SCRIPTS`.
 pub(crate) fn debug_in_script(args: Args<'_>, reply: &mut Reply<'_>) {
     match (args.get(1).to_ascii_lowercase().as_slice(), args.len()) {
         (b"protocol", 3) => protocol(&args.get(2).to_ascii_lowercase(), reply),
@@ -118,9 +118,9 @@ pub(super) fn pfselftest<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &
     }
 }
 
-/// Each value's digest; every core has said those of its own keys, and zero for others.
-fn answer_digests(findings: &[ShardResponse], reply: &mut Reply<'_>) {
-    let counts = || findings.iter().filter_map(|finding| if let ShardResponse::Counts(counts) = finding { Some(counts) } else { None });
+/// Replies with each value's digest. Every core returns the digests of its own keys, and zero for the others.
+fn write_digests(responses: &[ShardResponse], reply: &mut Reply<'_>) {
+    let counts = || responses.iter().filter_map(|response| if let ShardResponse::Counts(counts) = response { Some(counts) } else { None });
     let len = counts().next().map_or(0, Vec::len);
     reply.array(len);
     for index in 0..len {
@@ -129,7 +129,7 @@ fn answer_digests(findings: &[ShardResponse], reply: &mut Reply<'_>) {
     }
 }
 
-/// An example of each type, for clients' tests. The values are those that they expect.
+/// Writes a sample reply of the given type, with the values that client test suites expect.
 #[expect(clippy::approx_constant, reason = "it is not meant to be pi")]
 fn protocol(kind: &[u8], reply: &mut Reply<'_>) {
     let numbers = |reply: &mut Reply<'_>| (0..3).for_each(|number| reply.integer(number));
@@ -168,7 +168,7 @@ fn protocol(kind: &[u8], reply: &mut Reply<'_>) {
             reply.push(2);
             reply.bulk(b"server-cpu-usage");
             reply.integer(42);
-            // What is pushed answers nothing.
+            // A push message is not a reply, so one must follow.
             reply.bulk(b"Some real reply following the push reply");
         }
         b"true" => reply.boolean(true),
@@ -245,9 +245,9 @@ impl<K: Kernel> CommandContext<'_, K> {
         self.scatter_to(
             &[owner],
             ShardQuery::DebugObject(request.clone(), now),
-            Box::new(|_, findings, reply| match findings.into_iter().next() {
+            Box::new(|_, responses, reply| match responses.into_iter().next() {
                 Some(ShardResponse::Reply { bytes, .. }) => reply.raw(&bytes),
-                _ => unreachable!("the question is for a reply"),
+                _ => unreachable!("the query returns a reply"),
             }),
         );
     }

@@ -19,8 +19,8 @@ pub(super) fn change<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
     ctx.scatter_to(
         &[LIBRARIAN],
         ShardQuery::ChangeLibraries(request.clone()),
-        Box::new(|_, findings, reply| {
-            let Some(ShardResponse::Reply { bytes, .. }) = findings.first() else { unreachable!("the question is for a reply") };
+        Box::new(|_, responses, reply| {
+            let Some(ShardResponse::Reply { bytes, .. }) = responses.first() else { unreachable!("the query returns a reply") };
             reply.raw(bytes);
         }),
     );
@@ -100,11 +100,11 @@ fn show(name: &[u8], library: &Library, with_code: bool, reply: &mut Reply<'_>) 
 
 /// `FUNCTION STATS`
 pub(super) fn stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
-    ctx.scatter(ShardQuery::RunningScript, Box::new(|ctx, findings, reply| tell_stats(ctx, &findings, reply)));
+    ctx.scatter(ShardQuery::RunningScript, Box::new(|ctx, responses, reply| write_stats(ctx, &responses, reply)));
 }
 
-fn tell_stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, findings: &[ShardResponse], reply: &mut Reply<'_>) {
-    let running = findings.iter().find_map(|finding| if let ShardResponse::Running(running) = finding { running.as_deref() } else { None });
+fn write_stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, responses: &[ShardResponse], reply: &mut Reply<'_>) {
+    let running = responses.iter().find_map(|each| if let ShardResponse::Running(running) = each { running.as_deref() } else { None });
     reply.map(2);
     reply.bulk(b"running_script");
     match running {
@@ -135,5 +135,5 @@ fn tell_stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, findings: &[ShardRespo
 
 /// `FUNCTION KILL`
 pub(super) fn kill<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
-    ctx.kill_running(true);
+    ctx.kill_running_script(true);
 }

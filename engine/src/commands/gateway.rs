@@ -119,10 +119,10 @@ pub(super) fn reserve<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     let mut reply = Reply::new(out, request.proto);
     let Some(conn) = ctx.connection().filter(|conn| conn.is_gateway()) else { return reply.error(NOT_THE_GATEWAY) };
     if conn.authenticated
-        && let Err(refusal) = ctx.charge_connection()
+        && let Err(error) = ctx.charge_connection()
     {
         ctx.forget_caller();
-        return reply.error(&refusal.to_string());
+        return reply.error(&error.to_string());
     }
     reply.ok();
 }
@@ -135,7 +135,7 @@ pub(super) fn token_key<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Re
     reply.bulk(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, socket.secret().as_bytes()), b"corewheel gateway tokens").as_ref());
 }
 
-/// `GATEWAY TRACE parent`: what follows is traced, as a part of the span that W3C's `traceparent` names, until the gateway asks for somebody else.
+/// `GATEWAY TRACE parent`: traces the following requests under the span in the W3C `traceparent`, until the next `GATEWAY AS`.
 pub(super) fn trace<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
     if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
@@ -155,17 +155,17 @@ fn set_trace<K: Kernel>(ctx: &mut CommandContext<'_, K>, parent: String) {
     }
 }
 
-/// `GATEWAY TRACES`: the requests that were traced since this was asked last. Of each: its `traceparent`, command, database, the first word of the
-/// error that it was answered with, the core whose client it was, when it came in nanoseconds since 1970, and the parts of
-/// [`Times`](crate::telemetry::request_trace::Times).
-pub(super) fn tell_traces<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+/// `GATEWAY TRACES`: returns the traces finished since the last call. Each has its `traceparent`, command, database, error prefix,
+/// connection's core, arrival time in Unix nanoseconds, and the stages of [`Times`](crate::telemetry::request_trace::Times).
+pub(super) fn traces<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
         return Reply::new(out, request.proto).error(NOT_THE_GATEWAY);
     }
     ctx.scatter(
         ShardQuery::Traces,
-        Box::new(|_, findings, reply| {
-            let found = findings.into_iter().flat_map(|finding| if let ShardResponse::Traces(some) = finding { some } else { Vec::new() });
+        Box::new(|_, responses, reply| {
+            let found =
+                responses.into_iter().flat_map(|response| if let ShardResponse::Traces(some) = response { some } else { Vec::new() });
             let all: Vec<Trace> = found.collect();
             reply.array(all.len());
             for trace in &all {
@@ -183,13 +183,13 @@ pub(super) fn tell_traces<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &
     );
 }
 
-/// `GATEWAY CONFIG GET pattern [pattern ...]` and `GATEWAY CONFIG SET name value [name value ...]`: as `CONFIG`, for the operator who started this
-/// process, whatever users may do.
+/// `GATEWAY CONFIG GET pattern [pattern ...]` and `GATEWAY CONFIG SET name value [name value ...]`: like `CONFIG`, but without ACL checks,
+/// for the operator who started this process.
 pub(super) fn configure<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
         return Reply::new(out, request.proto).error(NOT_THE_GATEWAY);
     }
-    // From the second word on it is the same request.
+    // Without its first argument, this is a `CONFIG` request.
     let args = request.args();
     let same = Request::of(request.command, request.db, request.proto, args.iter_from(1));
     match args.get(2).to_ascii_lowercase().as_slice() {
@@ -199,20 +199,20 @@ pub(super) fn configure<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Re
     }
 }
 
-/// `GATEWAY BACKUP what`: whether whoever the gateway asks for may have it do that with backups, which is so if they may make snapshots. No core has
-/// a part in it; that it was asked for is in the audit log, but for lists.
-pub(super) fn back_up<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+/// `GATEWAY BACKUP operation`: authorizes a backup operation for the gateway's caller, who needs permission to run `BGSAVE`. The cores take
+/// no part in the operation. Every operation except `list` is recorded in the audit log.
+pub(super) fn backup<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
     let Some(conn) = ctx.connection().filter(|conn| conn.is_gateway()) else { return reply.error(NOT_THE_GATEWAY) };
     if !conn.authenticated {
         return reply.error("NOAUTH Authentication required.");
     }
-    let (snapshot, _) = find(b"bgsave").expect("it is in the table");
+    let (snapshot, _) = find(b"bgsave").expect("BGSAVE is in the command table");
     let denial = ctx.denial(snapshot, request.args());
-    let what = request.args().get(2);
-    if ctx.shared().audit.is_on() && what != b"list" {
+    let operation = request.args().get(2);
+    if ctx.shared().audit.is_on() && operation != b"list" {
         let answer = denial.as_ref().map_or(b"+OK".to_vec(), |why| [b"-", &why[..]].concat());
-        ctx.audit_event(vec!["backup".to_owned(), String::from_utf8_lossy(what).into_owned()], &answer);
+        ctx.audit_event(vec!["backup".to_owned(), String::from_utf8_lossy(operation).into_owned()], &answer);
     }
     match denial {
         Some(why) => reply.error_bytes(&why),
@@ -262,8 +262,8 @@ pub(super) fn replica_set<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &
     }
 }
 
-/// `GATEWAY TLS reading`: by which settings certificates were last read, and the number of that reading; nothing if it is the one that is known.
-pub(super) fn tell_tls<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+/// `GATEWAY TLS reading`: returns the ID of the last certificate load and its TLS settings, or null if the ID equals `reading`.
+pub(super) fn tls_settings<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
     if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
         return reply.error(NOT_THE_GATEWAY);
@@ -273,10 +273,10 @@ pub(super) fn tell_tls<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
     if request.args().get(2) == reading.as_bytes() {
         return reply.null();
     }
-    let told: Vec<_> = SETTINGS.iter().filter(|setting| setting.name.starts_with("tls-") && setting.is_live()).collect();
-    reply.array(1 + 2 * told.len());
+    let tls_settings: Vec<_> = SETTINGS.iter().filter(|setting| setting.name.starts_with("tls-") && setting.is_live()).collect();
+    reply.array(1 + 2 * tls_settings.len());
     reply.bulk(reading.as_bytes());
-    for setting in told {
+    for setting in tls_settings {
         reply.bulk(setting.name.as_bytes());
         reply.bulk((setting.get)(settings).as_bytes());
     }
@@ -285,7 +285,7 @@ pub(super) fn tell_tls<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
 /// `GATEWAY METRICS [OPENMETRICS] [SHARE name used limited ...]`: all metrics, with those of the gateway's shared resources, in
 /// Prometheus text format by default.
 /// `GATEWAY METRICS HISTORY after-ms`: a page of the metrics history, in JSON.
-pub(super) fn tell_metrics<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn metrics_text<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
         return Reply::new(out, request.proto).error(NOT_THE_GATEWAY);
     }
@@ -306,8 +306,8 @@ pub(super) fn tell_metrics<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: 
     };
     ctx.scatter(
         ShardQuery::Stats,
-        Box::new(move |ctx, findings, reply| {
-            let text = metrics::exposition(ctx, &stats_of(findings), shares, format);
+        Box::new(move |ctx, responses, reply| {
+            let text = metrics::exposition(ctx, &stats_of(responses), shares, format);
             reply.bulk(text.as_bytes());
         }),
     );

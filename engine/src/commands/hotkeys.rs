@@ -18,15 +18,15 @@ pub(super) fn hotkeys<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     let Some(count_max) = count_of(request, out) else { return };
     ctx.scatter(
         ShardQuery::HotKeys { count_max },
-        Box::new(move |_, findings, reply| {
-            let found = findings.into_iter().flat_map(|finding| if let ShardResponse::HotKeys(some) = finding { some } else { Vec::new() });
+        Box::new(move |_, responses, reply| {
+            let found = responses.into_iter().flat_map(|each| if let ShardResponse::HotKeys(some) = each { some } else { Vec::new() });
             let mut all: Vec<HotKey> = found.collect();
             all.sort_by(|a, b| (b.reads + b.writes).total_cmp(&(a.reads + a.writes)));
             all.truncate(count_max);
             reply.array(all.len());
             for HotKey { db, key, reads, writes } in &all {
                 reply.map(4);
-                tell_key(key, db.0, reply);
+                write_key(key, db.0, reply);
                 reply.bulk(b"reads-per-second");
                 reply.integer(reads.round() as i64);
                 reply.bulk(b"writes-per-second");
@@ -41,15 +41,15 @@ pub(super) fn bigkeys<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     let Some(count_max) = count_of(request, out) else { return };
     ctx.scatter(
         ShardQuery::BigKeys { count_max },
-        Box::new(move |_, findings, reply| {
-            let found = findings.into_iter().flat_map(|finding| if let ShardResponse::BigKeys(some) = finding { some } else { Vec::new() });
+        Box::new(move |_, responses, reply| {
+            let found = responses.into_iter().flat_map(|each| if let ShardResponse::BigKeys(some) = each { some } else { Vec::new() });
             let mut all: Vec<BigKey> = found.collect();
             all.sort_by_key(|big| std::cmp::Reverse(big.bytes));
             all.truncate(count_max);
             reply.array(all.len());
             for BigKey { db, key, bytes, kind } in &all {
                 reply.map(4);
-                tell_key(key, db.0, reply);
+                write_key(key, db.0, reply);
                 reply.bulk(b"type");
                 reply.bulk(kind.as_bytes());
                 reply.bulk(b"bytes");
@@ -59,20 +59,20 @@ pub(super) fn bigkeys<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     );
 }
 
-fn tell_key(key: &[u8], db: u16, reply: &mut Reply<'_>) {
+fn write_key(key: &[u8], db: u16, reply: &mut Reply<'_>) {
     reply.bulk(b"key");
     reply.bulk(key);
     reply.bulk(b"db");
     reply.integer(i64::from(db));
 }
 
-/// How many are wanted. Answers why it cannot tell.
+/// Parses the `COUNT` option. On invalid input, writes the error reply and returns `None`.
 fn count_of(request: &Request, out: &mut Vec<u8>) -> Option<usize> {
     let args = request.args();
     let count = match args.len() {
         1 => return Some(COUNT_DEFAULT),
         3 if args.get(1).eq_ignore_ascii_case(b"count") => number::parse_u64(args.get(2)),
-        // Redis 8 begins and ends to look by subcommands.
+        // Includes the Redis 8 subcommands that start and stop tracking.
         _ => {
             Reply::new(out, request.proto).error(errors::SYNTAX);
             return None;

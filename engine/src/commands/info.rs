@@ -48,31 +48,31 @@ pub(super) fn info<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
     let wanted = wanted_sections(request.args().iter_from(1));
     ctx.scatter(
         ShardQuery::Stats,
-        Box::new(move |ctx, findings, reply| {
-            let view = View::new(ctx, stats_of(findings));
+        Box::new(move |ctx, responses, reply| {
+            let view = View::new(ctx, stats_of(responses));
             let mut text = Vec::new();
             for section in wanted {
                 if !text.is_empty() {
                     text.extend_from_slice(b"\r\n");
                 }
-                view.tell(ctx, section, &mut text);
+                view.write_section(ctx, section, &mut text);
             }
             reply.verbatim(&text);
         }),
     );
 }
 
-/// What is not to be expected is -1.
-fn foretold(seconds: Option<u64>) -> i64 {
+/// Formats a capacity forecast: -1 if the resource is not expected to run out.
+fn forecast(seconds: Option<u64>) -> i64 {
     seconds.map_or(-1, |seconds| seconds as i64)
 }
 
 fn wanted_sections<'a>(words: impl Iterator<Item = &'a [u8]>) -> Vec<&'static str> {
     let words: Vec<Vec<u8>> = words.map(<[u8]>::to_ascii_lowercase).collect();
-    let says = |word: &str| words.iter().any(|said| said == word.as_bytes());
-    let all = says("all") || says("everything");
-    let default = words.is_empty() || says("default");
-    SECTIONS.iter().filter(|section| all || (default && !NOT_BY_DEFAULT.contains(section)) || says(section)).copied().collect()
+    let has_arg = |word: &str| words.iter().any(|arg| arg == word.as_bytes());
+    let all = has_arg("all") || has_arg("everything");
+    let default = words.is_empty() || has_arg("default");
+    SECTIONS.iter().filter(|section| all || (default && !NOT_BY_DEFAULT.contains(section)) || has_arg(section)).copied().collect()
 }
 
 /// The statistics gathered for one `INFO` reply.
@@ -114,7 +114,7 @@ impl View {
         }
     }
 
-    fn tell<K: Kernel>(&self, ctx: &CommandContext<'_, K>, section: &str, text: &mut Vec<u8>) {
+    fn write_section<K: Kernel>(&self, ctx: &CommandContext<'_, K>, section: &str, text: &mut Vec<u8>) {
         let mut heading = section.to_owned();
         heading[..1].make_ascii_uppercase();
         if section == "cpu" {
@@ -122,29 +122,29 @@ impl View {
         }
         let _ = write!(text, "# {heading}\r\n");
         match section {
-            "server" => self.tell_server(ctx, text),
-            "clients" => self.tell_clients(ctx, text),
-            "memory" => self.tell_memory(ctx, text),
-            "persistence" => self.tell_persistence(ctx, text),
-            "stats" => self.tell_stats(ctx, text),
-            "replication" => self.tell_replication(ctx, text),
-            "cpu" => tell_cpu(text),
-            "commandstats" => self.tell_commandstats(text),
-            "errorstats" => self.tell_errorstats(text),
-            "latencystats" => self.tell_latencystats(&ctx.settings().latency_percentiles, text),
+            "server" => self.write_server(ctx, text),
+            "clients" => self.write_clients(ctx, text),
+            "memory" => self.write_memory(ctx, text),
+            "persistence" => self.write_persistence(ctx, text),
+            "stats" => self.write_stats(ctx, text),
+            "replication" => self.write_replication(ctx, text),
+            "cpu" => write_cpu(text),
+            "commandstats" => self.write_commandstats(text),
+            "errorstats" => self.write_errorstats(text),
+            "latencystats" => self.write_latencystats(&ctx.settings().latency_percentiles, text),
             "cluster" if ctx.shared().groups.view().is_some() => {
                 let fields = [("cluster_enabled", u64::from(self.sees_cluster))].into_iter().chain(ctx.shared().moves.info());
                 fields.for_each(|(name, value)| _ = write!(text, "{name}:{value}\r\n"));
             }
             "cluster" => fields!(text, "cluster_enabled": u8::from(self.sees_cluster)),
-            "engine" => self.tell_engine(ctx, text),
-            "cores" => self.tell_cores(ctx, text),
-            "keyspace" => self.tell_keyspace(text),
+            "engine" => self.write_engine(ctx, text),
+            "cores" => self.write_cores(ctx, text),
+            "keyspace" => self.write_keyspace(text),
             _ => {}
         }
     }
 
-    fn tell_server<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
+    fn write_server<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
         let settings = ctx.settings();
         let facts = ctx.kernel().facts();
         let port = ctx.main_port().unwrap_or(settings.port);
@@ -183,7 +183,7 @@ impl View {
         }
     }
 
-    fn tell_clients<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
+    fn write_clients<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
         fields!(text,
             "connected_clients": self.sum(|core| core.clients),
             "cluster_connections": 0,
@@ -201,7 +201,7 @@ impl View {
         );
     }
 
-    fn tell_memory<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
+    fn write_memory<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
         let Usage { shard_bytes, held, resident_bytes: resident, .. } = self.usage;
         let settings = ctx.settings();
         let (script_vm, function_vm) = (self.sum(|core| core.script_vm_bytes), self.sum(|core| core.function_vm_bytes));
@@ -209,7 +209,7 @@ impl View {
         let used = self.usage.used_bytes();
         let peak = ctx.shared().memory_bytes_peak().max(used);
         let percent = |part: u64, whole: u64| format!("{:.2}%", 100.0 * part as f64 / whole.max(1) as f64);
-        let (beyond, pressure) = (resident as i64 - used as i64, ctx.shared().memory_pressure.stats());
+        let (excess, pressure) = (resident as i64 - used as i64, ctx.shared().memory_pressure.stats());
         fields!(text,
             "used_memory": used,
             "used_memory_human": human(used),
@@ -246,21 +246,21 @@ impl View {
             "maxmemory_human": human(settings.memory_bytes_max),
             "maxmemory_policy": settings.policy.name(),
             "allocator_frag_ratio": format_args!("{:.2}", self.usage.fragmentation()),
-            "allocator_frag_bytes": beyond.max(0),
+            "allocator_frag_bytes": excess.max(0),
             "allocator_rss_ratio": "1.00",
             "allocator_rss_bytes": 0,
             "rss_overhead_ratio": "1.00",
             "rss_overhead_bytes": 0,
             "mem_fragmentation_ratio": format_args!("{:.2}", self.usage.fragmentation()),
-            "mem_fragmentation_bytes": beyond,
+            "mem_fragmentation_bytes": excess,
             "mem_not_counted_for_evict": held.replicas,
-            "mem_replication_backlog": self.standing().map_or(0, |standing| standing.kept_bytes),
+            "mem_replication_backlog": self.primary_status().map_or(0, |primary_status| primary_status.kept_bytes),
             "mem_total_replication_buffers": held.backlog + held.replicas,
             "mem_clients_slaves": held.replicas,
             "mem_clients_normal": held.connections,
             "mem_cluster_links": 0,
             "mem_aof_buffer": held.log,
-            "memory_full_in_s": foretold(ctx.shared().outlook.memory_full_in_s(settings.memory_bytes_max.saturating_sub(self.usage.limited_bytes()))),
+            "memory_full_in_s": forecast(ctx.shared().outlook.memory_full_in_s(settings.memory_bytes_max.saturating_sub(self.usage.limited_bytes()))),
             "memory_full": u8::from(ctx.is_memory_full(None)),
             "memory_full_namespaces": ctx.full_namespaces().count(),
             "mem_history": pressure.history_bytes,
@@ -274,14 +274,14 @@ impl View {
         );
     }
 
-    fn tell_persistence<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
+    fn write_persistence<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
         let settings = ctx.settings();
         let logs = || self.cores.iter().filter_map(|core| core.log.as_ref());
         let progress = ctx.shared().snapshots.progress();
         let seconds = |ms: Option<u64>| ms.map_or(-1, |ms| (ms / 1000) as i64);
         let current = seconds(progress.begun_ms.map(|begun| ctx.now().wall.0.saturating_sub(begun)));
         let (last, status) = (seconds(progress.took_ms), if progress.failure.is_some() { "err" } else { "ok" });
-        let making = u8::from(progress.begun_ms.is_some());
+        let in_progress = u8::from(progress.begun_ms.is_some());
         fields!(text,
             "loading": u8::from(ctx.is_loading() || ctx.shared().following.is_half()),
             "async_loading": 0,
@@ -292,7 +292,7 @@ impl View {
             "current_save_keys_processed": 0,
             "current_save_keys_total": 0,
             "rdb_changes_since_last_save": self.sum(|core| core.changes_unsaved),
-            "rdb_bgsave_in_progress": making,
+            "rdb_bgsave_in_progress": in_progress,
             "rdb_last_save_time": ctx.last_save_ms() / 1000,
             "rdb_last_bgsave_status": status,
             "rdb_last_bgsave_time_sec": last,
@@ -302,7 +302,7 @@ impl View {
             "rdb_last_load_keys_expired": 0,
             "rdb_last_load_keys_loaded": ctx.shared().loading.keys(),
             "aof_enabled": u8::from(settings.ladder().logs()),
-            "aof_rewrite_in_progress": making,
+            "aof_rewrite_in_progress": in_progress,
             "aof_rewrite_scheduled": 0,
             "aof_last_rewrite_time_sec": last,
             "aof_current_rewrite_time_sec": current,
@@ -316,9 +316,9 @@ impl View {
             "durability": settings.ladder(),
         );
         if ctx.is_loading() {
-            tell_loading(ctx, text);
+            write_loading(ctx, text);
         }
-        tell_archive(ctx, text);
+        write_archive(ctx, text);
         if logs().next().is_none() {
             return;
         }
@@ -337,7 +337,7 @@ impl View {
             "log_parked": sum(|log| log.parked),
             "log_disk_low": u8::from(logs().any(|log| log.is_low)),
             "disk_free_bytes": ctx.shared().outlook.disk_free_bytes(),
-            "disk_full_in_s": foretold(ctx.shared().outlook.disk_full_in_s()),
+            "disk_full_in_s": forecast(ctx.shared().outlook.disk_full_in_s()),
             "log_refuses_writes": u8::from(logs().any(|log| log.refuses)),
             "entry_clock_ahead_ms": self.cores.iter().map(|core| core.clock_ahead_ms).max().unwrap_or(0),
         );
@@ -346,10 +346,10 @@ impl View {
         }
     }
 
-    fn tell_stats<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
+    fn write_stats<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
         let Metrics { rate, rate_in, rate_out, .. } = &self.metrics;
         let metrics = &self.metrics;
-        let syncs = self.standing().map_or_else(SyncCounts::default, |standing| standing.counts);
+        let syncs = self.primary_status().map_or_else(SyncCounts::default, |primary_status| primary_status.counts);
         fields!(text,
             "total_connections_received": metrics.connections_total,
             "total_commands_processed": metrics.commands_total,
@@ -416,13 +416,13 @@ impl View {
         );
     }
 
-    fn standing(&self) -> Option<&PrimaryStatus> {
+    fn primary_status(&self) -> Option<&PrimaryStatus> {
         self.cores.iter().find_map(|core| core.replication.as_deref())
     }
 
-    fn tell_replication<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
-        let Some(standing) = self.standing() else { return };
-        let report = ctx.settings().origin.as_ref().map(|origin| tell_origin(ctx, origin, text));
+    fn write_replication<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
+        let Some(primary_status) = self.primary_status() else { return };
+        let report = ctx.settings().origin.as_ref().map(|origin| write_primary_link(ctx, origin, text));
         let status = ctx.shared().cluster_status();
         match &status {
             Some(status) => cluster_report::info(ctx.shared(), status, text),
@@ -430,9 +430,9 @@ impl View {
             None => {}
         }
         let members = status.as_deref().map_or(0, |status| connected_followers(status).count());
-        let offset = status.map_or(standing.offset, |status| status.commit_index);
-        fields!(text, "connected_slaves": members + standing.followers.len());
-        for (index, follower) in (members..).zip(&standing.followers) {
+        let offset = status.map_or(primary_status.offset, |status| status.commit_index);
+        fields!(text, "connected_slaves": members + primary_status.followers.len());
+        for (index, follower) in (members..).zip(&primary_status.followers) {
             let state = match follower.stage {
                 FollowerStage::Waiting => "wait_bgsave",
                 FollowerStage::Sending => "send_bulk",
@@ -442,21 +442,21 @@ impl View {
             let lag = ctx.now().monotonic.since(*acked_at) / 1_000_000_000;
             let _ = write!(text, "slave{index}:ip={address},port={port},state={state},offset={acked},lag={lag}\r\n");
         }
-        let first = if standing.is_kept { standing.offset - standing.kept_bytes + 1 } else { 0 };
+        let first = if primary_status.is_kept { primary_status.offset - primary_status.kept_bytes + 1 } else { 0 };
         fields!(text,
             "master_failover_state": "no-failover",
-            "master_replid": report.as_ref().map_or(&standing.id, |report| &report.id),
+            "master_replid": report.as_ref().map_or(&primary_status.id, |report| &report.id),
             "master_replid2": "0000000000000000000000000000000000000000",
             "master_repl_offset": report.as_ref().map_or(offset, |report| report.offset),
             "second_repl_offset": -1,
-            "repl_backlog_active": u8::from(standing.is_kept),
+            "repl_backlog_active": u8::from(primary_status.is_kept),
             "repl_backlog_size": ctx.settings().backlog_bytes,
             "repl_backlog_first_byte_offset": first,
-            "repl_backlog_histlen": standing.kept_bytes,
+            "repl_backlog_histlen": primary_status.kept_bytes,
         );
     }
 
-    fn tell_commandstats(&self, text: &mut Vec<u8>) {
+    fn write_commandstats(&self, text: &mut Vec<u8>) {
         for (command, count) in COMMANDS_BY_NUMBER.iter().zip(&self.metrics.commands) {
             if count.calls == 0 && count.rejected == 0 {
                 continue;
@@ -474,7 +474,7 @@ impl View {
         }
     }
 
-    fn tell_errorstats(&self, text: &mut Vec<u8>) {
+    fn write_errorstats(&self, text: &mut Vec<u8>) {
         let mut errors: Vec<&(Vec<u8>, u64)> = self.metrics.errors.iter().collect();
         errors.sort();
         for (name, count) in errors {
@@ -484,15 +484,15 @@ impl View {
         }
     }
 
-    fn tell_latencystats(&self, percentiles: &[f64], text: &mut Vec<u8>) {
+    fn write_latencystats(&self, percentiles: &[f64], text: &mut Vec<u8>) {
         for (command, count) in COMMANDS_BY_NUMBER.iter().zip(&self.metrics.commands) {
             let Some(latency) = &count.latency else { continue };
-            let told = percentiles.iter().map(|each| format!("p{each}={:.3}", latency.quantile(each / 100.0) as f64 / 1000.0));
-            let _ = write!(text, "latency_percentiles_usec_{}:{}\r\n", command.full_name, told.collect::<Vec<_>>().join(","));
+            let values = percentiles.iter().map(|each| format!("p{each}={:.3}", latency.quantile(each / 100.0) as f64 / 1000.0));
+            let _ = write!(text, "latency_percentiles_usec_{}:{}\r\n", command.full_name, values.collect::<Vec<_>>().join(","));
         }
     }
 
-    fn tell_engine<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
+    fn write_engine<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
         let facts = ctx.kernel().facts();
         let missing: Vec<&str> = facts.features.iter().filter(|feature| !feature.present).map(|feature| feature.name).collect();
         let none = |words: String| if words.is_empty() { "none".to_owned() } else { words };
@@ -535,7 +535,7 @@ impl View {
         );
     }
 
-    fn tell_cores<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
+    fn write_cores<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
         for stats in &self.cores {
             let keys: u64 = stats.dbs.iter().map(|db| db.keys).sum();
             let metrics = &stats.metrics;
@@ -557,7 +557,7 @@ impl View {
         }
     }
 
-    fn tell_keyspace(&self, text: &mut Vec<u8>) {
+    fn write_keyspace(&self, text: &mut Vec<u8>) {
         for (db, DbStats { keys, timed, hashes_timed, ttl_ms_mean, .. }) in merged_dbs(&self.cores).into_iter().enumerate() {
             if keys > 0 {
                 let _ = write!(text, "db{db}:keys={keys},expires={timed},avg_ttl={ttl_ms_mean},subexpiry={hashes_timed}\r\n");
@@ -565,11 +565,11 @@ impl View {
         }
     }
 
-    /// How many channels, patterns or shard channels are listened to on any core.
+    /// The number of channels, patterns or shard channels with a subscriber on any core.
     fn listened(&self, space: usize) -> usize {
         let listened = || self.cores.iter().map(|core| &core.listened[space]);
-        let is_whole = |(hashes, count): &(Vec<u32>, u64)| hashes.len() as u64 == *count;
-        if listened().all(is_whole) {
+        let is_complete = |(hashes, count): &(Vec<u32>, u64)| hashes.len() as u64 == *count;
+        if listened().all(is_complete) {
             return listened().flat_map(|(hashes, _)| hashes).collect::<HashSet<_>>().len();
         }
         listened().map(|(_, count)| *count as usize).sum()
@@ -580,13 +580,13 @@ impl View {
     }
 }
 
-/// The share of its time that a core worked, lately.
+/// The fraction of recent time that a core was busy.
 pub(super) fn utilisation(stats: &CoreStats) -> f64 {
     (stats.metrics.rate_busy.per_second() / 1e9).clamp(0.0, 1.0)
 }
 
-/// How far the archive is behind what was written; -1 before its first round.
-fn tell_archive<K: Kernel>(ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
+/// Writes the WAL archive fields. The lag is -1 before the first upload.
+fn write_archive<K: Kernel>(ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
     let archive = ctx.shared().archive.stats();
     fields!(text, "archive_enabled": u8::from(archive.is_some()));
     let Some(archive) = archive else { return };
@@ -602,8 +602,8 @@ fn tell_archive<K: Kernel>(ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
     );
 }
 
-/// How far recovery is. The time left assumes that the rest goes as fast as what is done.
-fn tell_loading<K: Kernel>(ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
+/// Writes the recovery progress. The ETA assumes a constant rate.
+fn write_loading<K: Kernel>(ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
     let (done, total) = ctx.shared().loading.progress();
     let done = done.min(total);
     let elapsed_s = ctx.now().monotonic.since(ctx.started()) / 1_000_000_000;
@@ -617,8 +617,8 @@ fn tell_loading<K: Kernel>(ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
     );
 }
 
-/// Processor time of the process and of the asking core's thread, as the system counts it: in hundredths of a second.
-fn tell_cpu(text: &mut Vec<u8>) {
+/// Writes the CPU time of the process and of the calling core's thread. The kernel's resolution is 10 ms.
+fn write_cpu(text: &mut Vec<u8>) {
     let times = |path: &str| fs::read_to_string(path).ok().and_then(|stat| cpu_times(&stat)).unwrap_or([0.0; 4]);
     let [user, system, user_children, system_children] = times("/proc/self/stat");
     let [user_main, system_main, ..] = times("/proc/thread-self/stat");
@@ -634,17 +634,17 @@ fn tell_cpu(text: &mut Vec<u8>) {
     }
 }
 
-/// User, system, and both of children that ended, in seconds, from a `stat` file of the process file system.
+/// Parses a procfs `stat` file: user and system time of the process, then of its terminated children, in seconds.
 pub(super) fn cpu_times(stat: &str) -> Option<[f64; 4]> {
     /// Linux's `USER_HZ`.
     const TICKS: f64 = 100.0;
-    // The name may hold anything, even a parenthesis: fields are counted from behind the last one.
+    // The process name may contain parentheses, so fields are counted from the last one.
     let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split_ascii_whitespace().collect();
     let seconds = |index: usize| Some(fields.get(index)?.parse::<f64>().ok()? / TICKS);
     Some([seconds(11)?, seconds(12)?, seconds(13)?, seconds(14)?])
 }
 
-/// Bytes as Redis shortens them: `1.50M`.
+/// Formats a size as Redis does: `1.50M`.
 fn human(bytes: u64) -> String {
     let units = [("T", 1u64 << 40), ("G", 1 << 30), ("M", 1 << 20), ("K", 1 << 10)];
     match units.iter().find(|(_, unit)| bytes >= *unit) {
@@ -653,8 +653,8 @@ fn human(bytes: u64) -> String {
     }
 }
 
-/// Whom this server follows, and how far that is.
-fn tell_origin<K: Kernel>(ctx: &CommandContext<'_, K>, origin: &Origin, text: &mut Vec<u8>) -> Report {
+/// Writes a replica's fields: its primary, link status and offset.
+fn write_primary_link<K: Kernel>(ctx: &CommandContext<'_, K>, origin: &Origin, text: &mut Vec<u8>) -> Report {
     let (report, settings, now) = (ctx.shared().following.report(), ctx.settings(), ctx.now().wall.0);
     let seconds_since = |ms: u64| if ms == 0 { -1 } else { (now.saturating_sub(ms) / 1000) as i64 };
     let is_up = report.stage == Stage::Connected;
@@ -712,7 +712,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_and_times_are_read_and_shortened() {
+    fn formats_sizes_and_parses_cpu_times() {
         assert_eq!([human(5), human(1536), human(3 << 30)], ["5B", "1.50K", "3.00G"]);
         let stat = "12 (a) b) S 1 2 3 4 5 6 7 8 9 10 250 150 7 8 20 0";
         assert_eq!(cpu_times(stat), Some([2.5, 1.5, 0.07, 0.08]));

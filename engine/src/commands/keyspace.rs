@@ -12,65 +12,65 @@ use shards::number;
 use shards::wire::{Args, Proto, Reply};
 
 impl<K: Kernel> CommandContext<'_, K> {
-    /// Asks every core to run a request, and joins their replies.
+    /// Runs a request on every core and merges the replies.
     pub(crate) fn ask_everywhere(&mut self, request: Request) {
         if COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::SERVICE) && self.spans_groups() {
             return self.list_stores_of_groups(request);
         }
         let name = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name;
         if name == "scan" {
-            return self.ask_scan(request);
+            return self.start_scan(request);
         }
         let proto = request.proto;
         self.scatter(
             ShardQuery::Run(request.clone(), self.now_ms()),
-            Box::new(move |ctx, findings, reply| {
-                let (parts, durations): (Vec<Part>, Vec<u64>) = findings
+            Box::new(move |ctx, responses, reply| {
+                let (parts, durations): (Vec<Part>, Vec<u64>) = responses
                     .into_iter()
-                    .map(|finding| match finding {
+                    .map(|response| match response {
                         ShardResponse::Part { bytes, keys, ns } => ((bytes, keys), ns),
-                        _ => unreachable!("the question is for a reply"),
+                        _ => unreachable!("the query returns a reply"),
                     })
                     .collect();
                 ctx.report_gathered(&request, durations.iter().sum(), parts.iter().any(|(bytes, _)| bytes.starts_with(b"-")));
-                let chance = ctx.entropy();
-                join_everywhere(name, parts, proto, chance, reply);
+                let random = ctx.entropy();
+                join_everywhere(name, parts, proto, random, reply);
             }),
         );
     }
 
-    /// Asks the core whose turn it is by the cursor. When that one has come to its end, the next is asked for what is left of `COUNT`: few keys
-    /// are told in one answer, as a client of one core expects.
-    fn ask_scan(&mut self, request: Request) {
-        self.scan_on(request.clone(), request, Found::default());
+    /// Runs `SCAN` on the core that owns the cursor. If that shard is exhausted before `COUNT` is reached, continues on the next core, so
+    /// that a small keyspace fits in one reply, as clients of a single-threaded server expect.
+    fn start_scan(&mut self, request: Request) {
+        self.continue_scan(request.clone(), request, ScanPage::default());
     }
 
     /// `step` is the client's `request` with the cursor reached so far.
-    fn scan_on(&mut self, request: Request, step: Request, mut found: Found) {
+    fn continue_scan(&mut self, request: Request, step: Request, mut found: ScanPage) {
         let placement = self.slot_map();
         let core = core_of_cursor(placement, number::parse_u64(step.args().get(1)).unwrap_or(0));
-        let question = ShardQuery::Run(step, self.now_ms());
-        let then = move |ctx: &mut CommandContext<'_, K>, findings: Vec<ShardResponse>, reply: &mut Reply<'_>| {
-            let Some(ShardResponse::Part { bytes, ns, .. }) = findings.into_iter().next() else {
-                unreachable!("the question is for a reply")
+        let query = ShardQuery::Run(step, self.now_ms());
+        let then = move |ctx: &mut CommandContext<'_, K>, responses: Vec<ShardResponse>, reply: &mut Reply<'_>| {
+            let Some(ShardResponse::Part { bytes, ns, .. }) = responses.into_iter().next() else {
+                unreachable!("the query returns a reply")
             };
             found.ns += ns;
             let Some(elements) = bytes.strip_prefix(SCAN_ENDED).filter(|_| core.0 + 1 < placement.core_count()) else {
                 ctx.report_gathered(&request, found.ns, bytes.starts_with(b"-"));
-                return found.tell_before(&bytes, reply);
+                return found.write_with_last(&bytes, reply);
             };
             found.add(elements);
             let cursor = cursor_of_core(placement, CoreId(core.0 + 1)).to_string();
             if found.count >= count_wanted(request.args()) {
                 ctx.report_gathered(&request, found.ns, false);
-                return found.tell(cursor.as_bytes(), reply);
+                return found.write_page(cursor.as_bytes(), reply);
             }
             let args = request.args();
             let words = args.iter_from(0).enumerate().map(|(index, word)| if index == 1 { cursor.as_bytes() } else { word });
             let next = Request { no_touch: request.no_touch, ..Request::of(request.command, request.db, request.proto, words) };
-            ctx.scan_on(request, next, found);
+            ctx.continue_scan(request, next, found);
         };
-        self.scatter_to(&[core], question, Box::new(then));
+        self.scatter_to(&[core], query, Box::new(then));
     }
 }
 
@@ -79,7 +79,7 @@ const SCAN_ENDED: &[u8] = b"*2\r\n$1\r\n0\r\n";
 
 /// Keys collected from exhausted shards.
 #[derive(Default)]
-struct Found {
+struct ScanPage {
     count: usize,
     /// Their execution time.
     ns: u64,
@@ -87,22 +87,22 @@ struct Found {
     bytes: Vec<u8>,
 }
 
-impl Found {
+impl ScanPage {
     /// Adds an array's elements.
     fn add(&mut self, array: &[u8]) {
         self.count += integer_of(array) as usize;
         self.bytes.extend_from_slice(&array[line_bytes(array)..]);
     }
 
-    fn tell(&self, cursor: &[u8], reply: &mut Reply<'_>) {
+    fn write_page(&self, cursor: &[u8], reply: &mut Reply<'_>) {
         reply.array(2);
         reply.bulk(cursor);
         reply.array(self.count);
         reply.raw(&self.bytes);
     }
 
-    /// Tells them together with what stands in the last core's reply.
-    fn tell_before(mut self, last: &[u8], reply: &mut Reply<'_>) {
+    /// Replies with the collected keys followed by those in the last core's reply.
+    fn write_with_last(mut self, last: &[u8], reply: &mut Reply<'_>) {
         // An array of the cursor and the keys, or an error.
         if self.count == 0 || last.first() != Some(&b'*') {
             return reply.raw(last);
@@ -111,22 +111,22 @@ impl Found {
         let cursor = length + line_bytes(&last[length..]);
         let elements = cursor + line_bytes(&last[cursor..]);
         self.add(&last[elements..]);
-        self.tell(last[cursor..elements].trim_ascii_end(), reply);
+        self.write_page(last[cursor..elements].trim_ascii_end(), reply);
     }
 }
 
-/// How many keys a `SCAN` is to look for in one go.
+/// The `COUNT` of a `SCAN`, or its default.
 fn count_wanted(args: Args<'_>) -> usize {
-    const COUNT_USUAL: usize = 10;
-    let said = (2..args.len() - 1).rev().find(|index| args.get(*index).eq_ignore_ascii_case(b"count"));
-    let count = said.and_then(|index| number::parse_u64(args.get(index + 1)));
-    count.map_or(COUNT_USUAL, |count| usize::try_from(count).unwrap_or(usize::MAX))
+    const COUNT_DEFAULT: usize = 10;
+    let position = (2..args.len() - 1).rev().find(|index| args.get(*index).eq_ignore_ascii_case(b"count"));
+    let count = position.and_then(|index| number::parse_u64(args.get(index + 1)));
+    count.map_or(COUNT_DEFAULT, |count| usize::try_from(count).unwrap_or(usize::MAX))
 }
 
 /// A cursor's high half is its partition. Cores own ascending partition ranges, so the cursor identifies its core.
 const PARTITION_SHIFT: u32 = 32;
 
-/// Whose turn it is in a `SCAN`.
+/// The core that owns a `SCAN` cursor.
 pub(crate) fn core_of_cursor(placement: SlotMap, cursor: u64) -> CoreId {
     let partition = (cursor >> PARTITION_SHIFT).min(u64::from(shards::key::PARTITION_COUNT - 1));
     placement.core_of_partition(PartitionId(partition as u16))
@@ -136,7 +136,7 @@ fn cursor_of_core(placement: SlotMap, core: CoreId) -> u64 {
     u64::from(placement.partitions_of(core).start) << PARTITION_SHIFT
 }
 
-/// A core's reply to `SCAN`; where it has come to its end, with the cursor of the next core, if there is one.
+/// Writes a core's `SCAN` reply. If its shard is exhausted, substitutes the first cursor of the next core, if any.
 pub(crate) fn pass_cursor_on(placement: SlotMap, core: CoreId, bytes: &[u8], reply: &mut Reply<'_>) {
     match bytes.strip_prefix(SCAN_ENDED) {
         Some(keys) if core.0 + 1 < placement.core_count() => {
@@ -148,11 +148,11 @@ pub(crate) fn pass_cursor_on(placement: SlotMap, core: CoreId, bytes: &[u8], rep
     }
 }
 
-/// One core's reply, and how many keys it has.
+/// One core's reply and key count.
 type Part = (Vec<u8>, u64);
 
-/// One reply out of all cores'.
-pub(crate) fn join_everywhere(name: &str, parts: Vec<Part>, proto: Proto, chance: u64, reply: &mut Reply<'_>) {
+/// Merges the replies of all cores.
+pub(crate) fn join_everywhere(name: &str, parts: Vec<Part>, proto: Proto, random: u64, reply: &mut Reply<'_>) {
     if let Some(error) = parts.iter().find(|(bytes, _)| bytes.first() == Some(&b'-')) {
         return reply.raw(&error.0);
     }
@@ -163,14 +163,14 @@ pub(crate) fn join_everywhere(name: &str, parts: Vec<Part>, proto: Proto, chance
             reply.array(parts.iter().map(|(bytes, _)| integer_of(bytes) as usize).sum());
             parts.iter().for_each(|(bytes, _)| reply.raw(&bytes[line_bytes(bytes)..]));
         }
-        "randomkey" => pick(parts, proto, chance, reply),
-        // Those that write do the same on every core.
+        "randomkey" => pick(parts, proto, random, reply),
+        // Write commands return the same reply on every core.
         _ => reply.raw(&parts[0].0),
     }
 }
 
-/// A core's key wins as often as the core has keys, so that every key is as likely as the next.
-fn pick(parts: Vec<Part>, proto: Proto, chance: u64, reply: &mut Reply<'_>) {
+/// Picks one core's random key, weighted by key count, so that all keys are equally likely.
+fn pick(parts: Vec<Part>, proto: Proto, random: u64, reply: &mut Reply<'_>) {
     let mut none = Vec::new();
     Reply::new(&mut none, proto).null();
     let found: Vec<Part> = parts.into_iter().filter(|(bytes, keys)| *bytes != none && *keys > 0).collect();
@@ -178,7 +178,7 @@ fn pick(parts: Vec<Part>, proto: Proto, chance: u64, reply: &mut Reply<'_>) {
     if total == 0 {
         return reply.null();
     }
-    let mut at = chance % total;
+    let mut at = random % total;
     for (bytes, keys) in found {
         if at < keys {
             return reply.raw(&bytes);
@@ -190,11 +190,11 @@ fn pick(parts: Vec<Part>, proto: Proto, chance: u64, reply: &mut Reply<'_>) {
 
 /// The number in a first line such as `:12` or `*12`.
 fn integer_of(reply: &[u8]) -> i64 {
-    std::str::from_utf8(&reply[1..line_bytes(reply) - 2]).expect("our own reply").parse().expect("an integer")
+    std::str::from_utf8(&reply[1..line_bytes(reply) - 2]).expect("a shard's reply is valid RESP").parse().expect("an integer")
 }
 
 fn line_bytes(reply: &[u8]) -> usize {
-    reply.windows(2).position(|pair| pair == b"\r\n").expect("our own reply") + 2
+    reply.windows(2).position(|pair| pair == b"\r\n").expect("a shard's reply is valid RESP") + 2
 }
 
 #[cfg(test)]
@@ -216,14 +216,14 @@ mod tests {
     }
 
     #[test]
-    fn a_random_key_comes_from_a_core_as_often_as_the_core_has_keys() {
+    fn randomkey_is_weighted_by_key_count() {
         let parts = || {
             let part = |bytes: &[u8], keys| (bytes.to_vec(), keys);
             vec![part(b"$1\r\na\r\n", 3), part(b"$-1\r\n", 0), part(b"$1\r\nb\r\n", 1)]
         };
-        let picked = |chance| {
+        let picked = |random| {
             let mut out = Vec::new();
-            pick(parts(), Proto::Resp2, chance, &mut Reply::new(&mut out, Proto::Resp2));
+            pick(parts(), Proto::Resp2, random, &mut Reply::new(&mut out, Proto::Resp2));
             out[4]
         };
         assert_eq!([0, 1, 2, 3, 4].map(picked), *b"aaaba");

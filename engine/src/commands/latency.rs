@@ -13,7 +13,7 @@ use shards::wire::Reply;
 
 /// `LATENCY LATEST`
 pub(super) fn latest<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
-    ask(ctx, |events, reply| {
+    gather_events(ctx, |events, reply| {
         reply.array(events.len());
         for event in events {
             let last = event.samples.back().expect("an event begins with a sample");
@@ -29,7 +29,7 @@ pub(super) fn latest<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Requ
 /// `LATENCY HISTORY event`
 pub(super) fn history<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, _out: &mut Vec<u8>) {
     let name = request.args().get(2).to_vec();
-    ask(ctx, move |events, reply| {
+    gather_events(ctx, move |events, reply| {
         let Some(event) = named(&events, &name) else { return reply.array(0) };
         reply.array(event.samples.len());
         for sample in &event.samples {
@@ -44,22 +44,22 @@ pub(super) fn history<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
 pub(super) fn graph<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, _out: &mut Vec<u8>) {
     let name = request.args().get(2).to_vec();
     let now_s = ctx.now_ms() / 1000;
-    ask(ctx, move |events, reply| match named(&events, &name) {
+    gather_events(ctx, move |events, reply| match named(&events, &name) {
         None => reply.error_bytes(&[b"ERR No samples available for event '", name.as_slice(), b"'"].concat()),
-        Some(event) => reply.verbatim(drawing(event, now_s).as_bytes()),
+        Some(event) => reply.verbatim(render_graph(event, now_s).as_bytes()),
     });
 }
 
-/// `LATENCY RESET [event ...]`: how many kinds of event were forgotten, over all cores.
+/// `LATENCY RESET [event ...]`: returns the number of event histories cleared, summed over all cores.
 pub(super) fn reset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, _out: &mut Vec<u8>) {
     let names = request.args().iter_from(2).map(|name| String::from_utf8_lossy(name).into_owned()).collect();
-    ctx.scatter(ShardQuery::LatencyReset(names), Box::new(|_, findings, reply| reply.integer(sum_of(&findings) as i64)));
+    ctx.scatter(ShardQuery::LatencyReset(names), Box::new(|_, responses, reply| reply.integer(sum_of(&responses) as i64)));
 }
 
 /// `LATENCY DOCTOR`
 pub(super) fn doctor<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
     let threshold_ms = ctx.settings().latency_threshold_ms;
-    ask(ctx, move |events, reply| reply.verbatim(advice(&events, threshold_ms).as_bytes()));
+    gather_events(ctx, move |events, reply| reply.verbatim(advice(&events, threshold_ms).as_bytes()));
 }
 
 fn advice(events: &[Event], threshold_ms: u64) -> String {
@@ -104,8 +104,8 @@ pub(super) fn histogram<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Re
     });
     ctx.scatter(
         ShardQuery::Stats,
-        Box::new(move |_, findings, reply| {
-            let metrics = merged_metrics(findings);
+        Box::new(move |_, responses, reply| {
+            let metrics = merged_metrics(responses);
             let numbers: Vec<u16> = match wanted {
                 Some(numbers) => numbers,
                 None => (0..COMMAND_COUNT as u16).collect(),
@@ -114,25 +114,25 @@ pub(super) fn histogram<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Re
             reply.map(shown.len());
             for number in shown {
                 reply.bulk(COMMANDS_BY_NUMBER[usize::from(number)].full_name.as_bytes());
-                tell_histogram(&metrics.commands[usize::from(number)], reply);
+                write_histogram(&metrics.commands[usize::from(number)], reply);
             }
         }),
     );
 }
 
-/// A command and, of a container, what it contains.
+/// A command and its subcommands, if any.
 fn with_subcommands(number: u16) -> Vec<u16> {
     let parts = (0..COMMAND_COUNT as u16).filter(move |other| container_of(*other) == Some(number));
     std::iter::once(number).chain(parts).collect()
 }
 
-fn tell_histogram(count: &CommandCount, reply: &mut Reply<'_>) {
-    let latency = count.latency.as_ref().expect("only those with a histogram are told");
+fn write_histogram(count: &CommandCount, reply: &mut Reply<'_>) {
+    let latency = count.latency.as_ref().expect("only commands with a histogram are reported");
     let mut buckets: Vec<(u64, u64)> = Vec::new();
     let mut total = 0;
     for (bound_ns, counted) in latency.counted() {
         total += counted;
-        // Bounds are powers of two of nanoseconds; what Redis shows are powers of two of microseconds.
+        // Bucket bounds are powers of two in nanoseconds, but Redis reports powers of two in microseconds.
         let bound_us = bound_ns.div_ceil(1000).next_power_of_two();
         match buckets.last_mut() {
             Some((last, cumulative)) if *last == bound_us => *cumulative = total,
@@ -150,13 +150,13 @@ fn tell_histogram(count: &CommandCount, reply: &mut Reply<'_>) {
     }
 }
 
-fn ask<K: Kernel>(ctx: &mut CommandContext<'_, K>, then: impl FnOnce(Vec<Event>, &mut Reply<'_>) + Send + 'static) {
+fn gather_events<K: Kernel>(ctx: &mut CommandContext<'_, K>, then: impl FnOnce(Vec<Event>, &mut Reply<'_>) + Send + 'static) {
     ctx.scatter(
         ShardQuery::Latency,
-        Box::new(move |_, findings, reply| {
+        Box::new(move |_, responses, reply| {
             let mut merged: Vec<Event> = Vec::new();
-            for finding in findings {
-                let ShardResponse::Latency(events) = finding else { unreachable!("the question is for slow moments") };
+            for response in responses {
+                let ShardResponse::Latency(events) = response else { unreachable!("the query returns latency events") };
                 for event in events {
                     match merged.iter_mut().find(|known| known.moment == event.moment) {
                         Some(known) => known.merge(&event),
@@ -174,8 +174,8 @@ fn named<'a>(events: &'a [Event], name: &[u8]) -> Option<&'a Event> {
     events.iter().find(|event| event.moment.name().as_bytes().eq_ignore_ascii_case(name))
 }
 
-/// A bar for each second, the newest to the right, with its age below.
-fn drawing(event: &Event, now_s: u64) -> String {
+/// Draws one bar per sample, the newest on the right, with its age below.
+fn render_graph(event: &Event, now_s: u64) -> String {
     const ROWS: u64 = 4;
     const COLUMNS_MAX: usize = 80;
     let samples: Vec<_> = event.samples.iter().skip(event.samples.len().saturating_sub(COLUMNS_MAX)).collect();
@@ -235,7 +235,7 @@ mod tests {
             latency.record(ns);
         }
         let mut out = Vec::new();
-        tell_histogram(&count, &mut Reply::new(&mut out, Proto::Resp3));
+        write_histogram(&count, &mut Reply::new(&mut out, Proto::Resp3));
         let shown = String::from_utf8(out).expect("text").replace("\r\n", " ");
         // 100 ns lies below 128 ns, 900 below 1024 (shown as 2 us), 1500 below 2048 (4 us), 3000 below 4096 (8 us).
         assert_eq!(shown, "%2 $5 calls :5 $14 histogram_usec %5 :1 :1 :2 :2 :4 :3 :8 :4 :2048 :5 ");
@@ -248,7 +248,7 @@ mod tests {
             samples: [(100, 10), (160, 50)].map(|(at_s, ms)| Sample { at_s, ms }).into(),
             ms_max: 90,
         };
-        let text = drawing(&event, 170);
+        let text = render_graph(&event, 170);
         assert!(text.starts_with("command - high 50 ms, low 10 ms (all time high 90 ms)\n"), "{text}");
         assert!(text.contains("\n_|\n"), "{text}");
         assert!(text.contains("\n11\nm0\n s\n"), "{text}");

@@ -16,9 +16,9 @@ pub(super) struct Usage {
     pub(super) shard_bytes: u64,
     /// Memory used outside the shards.
     pub(super) held: MemoryUsage,
-    /// The largest input a client has waiting.
+    /// The largest input buffer of any client.
     pub(super) client_input_max: u64,
-    /// The largest output a client has waiting.
+    /// The largest output buffer of any client.
     pub(super) client_output_max: u64,
     /// Keys of all databases.
     pub(super) keys: u64,
@@ -27,7 +27,7 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// Of all cores together.
+    /// Aggregates the statistics of all cores.
     pub(super) fn of(cores: &[CoreStats]) -> Usage {
         let sum = |field: fn(&CoreStats) -> u64| cores.iter().map(field).sum();
         let max = |field: fn(&CoreStats) -> u64| cores.iter().map(field).max().unwrap_or(0);
@@ -53,22 +53,22 @@ impl Usage {
         }
     }
 
-    /// Everything.
+    /// Total used memory.
     pub(super) fn used_bytes(&self) -> u64 {
         self.shard_bytes + self.overhead_bytes()
     }
 
-    /// What counts under `maxmemory`.
+    /// Memory that counts toward `maxmemory`.
     pub(super) fn limited_bytes(&self) -> u64 {
         self.shard_bytes + self.held.limited()
     }
 
-    /// What is not data.
+    /// Memory other than the dataset.
     pub(super) fn overhead_bytes(&self) -> u64 {
         self.held.limited() + self.held.replicas
     }
 
-    /// Resident bytes for each byte used.
+    /// The ratio of resident to used memory.
     pub(super) fn fragmentation(&self) -> f64 {
         self.resident_bytes as f64 / self.used_bytes().max(1) as f64
     }
@@ -76,7 +76,7 @@ impl Usage {
 
 /// `MEMORY STATS`
 pub(super) fn stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
-    ask(ctx, |ctx, cores, reply| {
+    gather_stats(ctx, |ctx, cores, reply| {
         let usage = Usage::of(&cores);
         let dbs = super::merged_dbs(&cores);
         let shown: Vec<(usize, &DbStats)> = dbs.iter().enumerate().filter(|(_, db)| db.keys > 0).collect();
@@ -134,7 +134,7 @@ pub(super) fn stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Reque
         for (name, value) in [
             ("dataset.percentage", share(usage.shard_bytes, used)),
             ("peak.percentage", share(used, peak)),
-            // The allocator does not tell what it holds beside what is resident: all that lies between is fragmentation, as in INFO.
+            // The allocator reports only resident memory, so all of the excess counts as fragmentation, as in INFO.
             ("allocator-fragmentation.ratio", usage.fragmentation()),
             ("allocator-rss.ratio", 1.0),
             ("rss-overhead.ratio", 1.0),
@@ -148,7 +148,7 @@ pub(super) fn stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Reque
 
 /// `MEMORY DOCTOR`
 pub(super) fn doctor<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
-    ask(ctx, |ctx, cores, reply| {
+    gather_stats(ctx, |ctx, cores, reply| {
         let settings = ctx.settings();
         let machine = crate::memory::available_bytes();
         let evicted = cores.iter().map(|core| core.counts.evicted).sum();
@@ -216,7 +216,7 @@ fn advice(usage: &Usage, max: u64, machine: u64, policy: &str, evicted: u64) -> 
 
 /// `MEMORY MALLOC-STATS`
 pub(super) fn malloc_stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
-    ask(ctx, |_, cores, reply| {
+    gather_stats(ctx, |_, cores, reply| {
         let usage = Usage::of(&cores);
         let mut text = format!("allocator: mimalloc for buffers, each core's own arenas for records\nresident: {}\n", usage.resident_bytes);
         for core in &cores {
@@ -235,11 +235,11 @@ pub(super) fn purge<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Reque
     ctx.scatter(ShardQuery::Settings(ctx.settings().clone()), Box::new(|_, _, reply| reply.ok()));
 }
 
-fn ask<K: Kernel>(
+fn gather_stats<K: Kernel>(
     ctx: &mut CommandContext<'_, K>,
     then: impl FnOnce(&mut CommandContext<'_, K>, Vec<CoreStats>, &mut Reply<'_>) + Send + 'static,
 ) {
-    ctx.scatter(ShardQuery::Stats, Box::new(move |ctx, findings, reply| then(ctx, super::stats_of(findings), reply)));
+    ctx.scatter(ShardQuery::Stats, Box::new(move |ctx, responses, reply| then(ctx, super::stats_of(responses), reply)));
 }
 
 #[cfg(test)]
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn advice_is_given_where_something_is_odd() {
+    fn doctor_reports_each_memory_problem() {
         assert!(advice(&usage(GIB / 2, 0), GIB, 4 * GIB, "noeviction", 0).starts_with("No memory problems"));
         assert!(advice(&usage(GIB, 0), GIB, 4 * GIB, "noeviction", 0).contains("OOM"));
         assert!(advice(&usage(GIB, 0), GIB, 4 * GIB, "allkeys-lru", 7).contains("7 keys were evicted"));

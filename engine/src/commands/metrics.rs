@@ -204,10 +204,10 @@ fn collect_durability<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreStats
 }
 
 fn collect_replication<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreStats], out: &mut Scrape) {
-    let Some(standing) = cores.iter().find_map(|stats| stats.replication.as_deref()) else { return };
-    out.add(catalog::REPLICAS, standing.followers.len() as u64);
-    out.add(catalog::REPLICATION_OFFSET_BYTES_TOTAL, standing.offset);
+    let Some(status) = cores.iter().find_map(|stats| stats.replication.as_deref()) else { return };
+    out.add(catalog::REPLICAS, status.followers.len() as u64);
+    out.add(catalog::REPLICATION_OFFSET_BYTES_TOTAL, status.offset);
     let lag = |follower: &ReplicaStatus| Sample::seconds(ctx.now().monotonic.since(follower.acked_at));
-    let lags = standing.followers.iter().map(|follower| (format!("{}:{}", follower.address, follower.port), lag(follower)));
+    let lags = status.followers.iter().map(|follower| (format!("{}:{}", follower.address, follower.port), lag(follower)));
     out.add_each(catalog::REPLICA_LAG_SECONDS, lags);
 }

@@ -63,7 +63,7 @@ fn plan_of(args: Args<'_>, tls: &TlsSettings) -> Result<Plan, &'static str> {
     let port = number::parse_u64(args.get(2)).and_then(|port| u16::try_from(port).ok());
     let target = Target {
         host: String::from_utf8_lossy(args.get(1)).into_owned(),
-        // Nobody listens there, which is what the client is told.
+        // An invalid port becomes 0, so the client gets a connection error.
         port: port.unwrap_or(0),
         db: u64::try_from(db).map_err(|_| "ERR Target instance replied with error: ERR DB index is out of range")?,
         timeout: Duration::from_millis(timeout_ms),

@@ -63,11 +63,11 @@ pub(crate) type GatherCallback<K> = Box<dyn FnOnce(&mut CommandContext<'_, K>, V
 
 /// The handlers by command number.
 pub(crate) fn table<K: Kernel>() -> Vec<Option<CommandHandler<K>>> {
-    COMMANDS_BY_NUMBER.iter().map(|command| serve_of(command.full_name)).collect()
+    COMMANDS_BY_NUMBER.iter().map(|command| handler_of(command.full_name)).collect()
 }
 
 /// The handler of a command the engine answers, by full name.
-fn serve_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
+fn handler_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
     Some(match name {
         "acl|addtoken" => acl::addtoken,
         "acl|cat" => acl::cat,
@@ -87,7 +87,7 @@ fn serve_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "acl|setuser" => acl::setuser,
         "acl|users" => acl::users,
         "acl|whoami" => acl::whoami,
-        "asking" | "readonly" | "readwrite" => connection::cluster_word,
+        "asking" | "readonly" | "readwrite" => connection::set_cluster_mode,
         "auth" => connection::auth,
         "bgrewriteaof" => persistence::bgrewriteaof,
         "bgsave" => persistence::bgsave,
@@ -130,19 +130,19 @@ fn serve_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "hotkeys" => hotkeys::hotkeys,
         "bigkeys" => hotkeys::bigkeys,
         "gateway|as" => gateway::act_as,
-        "gateway|backup" => gateway::back_up,
+        "gateway|backup" => gateway::backup,
         "gateway|config" => gateway::configure,
         "gateway|full" => gateway::is_full,
-        "gateway|metrics" => gateway::tell_metrics,
+        "gateway|metrics" => gateway::metrics_text,
         "gateway|open" => gateway::open,
         "gateway|replicaset" => gateway::replica_set,
         "gateway|reserve" => gateway::reserve,
         "gateway|sql" => sql::serve,
         "gateway|state" => gateway::state,
-        "gateway|tls" => gateway::tell_tls,
+        "gateway|tls" => gateway::tls_settings,
         "gateway|tokenkey" => gateway::token_key,
         "gateway|trace" => gateway::trace,
-        "gateway|traces" => gateway::tell_traces,
+        "gateway|traces" => gateway::traces,
         "function|delete" | "function|flush" | "function|load" | "function|restore" => functions::change,
         "function|dump" => functions::dump,
         "function|kill" => functions::kill,
@@ -213,27 +213,27 @@ fn serve_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
     })
 }
 
-/// The statistics of all cores, in their order.
-fn stats_of(findings: Vec<ShardResponse>) -> Vec<CoreStats> {
-    let mut cores: Vec<CoreStats> = findings
+/// The statistics of all cores, sorted by core.
+fn stats_of(responses: Vec<ShardResponse>) -> Vec<CoreStats> {
+    let mut cores: Vec<CoreStats> = responses
         .into_iter()
-        .map(|finding| match finding {
+        .map(|response| match response {
             ShardResponse::Stats(stats) => *stats,
-            _ => unreachable!("the question is for statistics"),
+            _ => unreachable!("the query returns statistics"),
         })
         .collect();
     cores.sort_by_key(|stats| stats.core);
     cores
 }
 
-/// What all cores have counted, together.
-fn merged_metrics(findings: Vec<ShardResponse>) -> Metrics {
+/// The metrics of all cores, merged.
+fn merged_metrics(responses: Vec<ShardResponse>) -> Metrics {
     let mut metrics = Metrics::default();
-    stats_of(findings).iter().for_each(|stats| metrics.merge(&stats.metrics));
+    stats_of(responses).iter().for_each(|stats| metrics.merge(&stats.metrics));
     metrics
 }
 
-/// By database: the keys of all cores together.
+/// Per-database statistics, merged across cores.
 fn merged_dbs(cores: &[CoreStats]) -> Vec<DbStats> {
     let mut dbs = vec![DbStats::default(); cores.first().map_or(0, |core| core.dbs.len())];
     for core in cores {
@@ -242,9 +242,9 @@ fn merged_dbs(cores: &[CoreStats]) -> Vec<DbStats> {
     dbs
 }
 
-/// The sum of the cores' numbers.
-fn sum_of(findings: &[ShardResponse]) -> u64 {
-    findings.iter().map(|finding| if let ShardResponse::Count(count) = finding { *count } else { 0 }).sum()
+/// The sum of the cores' counts.
+fn sum_of(responses: &[ShardResponse]) -> u64 {
+    responses.iter().map(|response| if let ShardResponse::Count(count) = response { *count } else { 0 }).sum()
 }
 
 #[cfg(test)]
@@ -253,11 +253,11 @@ mod tests {
     use shards::command::Handler;
 
     #[test]
-    fn every_command_of_the_engine_has_a_handler_and_no_other_has() {
+    fn exactly_the_engine_commands_have_handlers() {
         for command in COMMANDS_BY_NUMBER {
             let name = command.full_name;
             let own = matches!(command.handler, Handler::Engine);
-            assert_eq!(serve_of::<netio::Uring>(name).is_some(), own, "{name}");
+            assert_eq!(handler_of::<netio::Uring>(name).is_some(), own, "{name}");
         }
     }
 }

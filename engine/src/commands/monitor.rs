@@ -7,8 +7,8 @@ use crate::txn::locks::Request;
 use netio::Kernel;
 use shards::wire::Reply;
 
-/// `MONITOR`: answered once every core knows that somebody watches, so that nothing after the answer is missed. What ran before, perhaps
-/// sent by the same client in one piece with it, is for those who watched already.
+/// `MONITOR`: replies once every core has enabled its feed, so that no later command is missed. Earlier commands, including those pipelined
+/// by the same client, go only to the existing monitors.
 pub(super) fn monitor<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
     ctx.start_monitoring();
     let then = |ctx: &mut CommandContext<'_, K>, _, reply: &mut Reply<'_>| {

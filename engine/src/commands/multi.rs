@@ -72,8 +72,8 @@ pub(super) fn watch<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
     ctx.scatter_to(
         &cores,
         ShardQuery::Watch(keys),
-        Box::new(|ctx, findings, reply| {
-            ctx.note_watched(watched_of(findings));
+        Box::new(|ctx, responses, reply| {
+            ctx.note_watched(watched_of(responses));
             reply.ok();
         }),
     );

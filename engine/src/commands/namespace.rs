@@ -28,7 +28,7 @@ pub(super) fn create<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
     let mut reply = Reply::new(out, request.proto);
     let name = String::from_utf8_lossy(args.get(2)).into_owned();
     let wants_db = args.len() > 4 && args.get(3).eq_ignore_ascii_case(b"db");
-    let Some(said) = settings_from(args, if wants_db { 5 } else { 3 }) else { return reply.error(errors::SYNTAX) };
+    let Some(pairs) = settings_from(args, if wants_db { 5 } else { 3 }) else { return reply.error(errors::SYNTAX) };
     let db_count = ctx.settings().db_count;
     let number_at = |index: usize| number::parse_u64(args.get(index)).and_then(|db| u16::try_from(db).ok()).map(Db);
     let wanted = if wants_db { number_at(4) } else { None };
@@ -38,48 +38,48 @@ pub(super) fn create<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
     if name.is_empty() {
         return reply.error("ERR the namespace name cannot be empty");
     }
-    // Which are free is known when every core has said what it holds.
-    let then: GatherCallback<K> = Box::new(move |ctx, findings, reply| {
-        let held = merged_dbs(&stats_of(findings));
+    // Finding a free database needs the usage statistics of every core.
+    let then: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
+        let held = merged_dbs(&stats_of(responses));
         let mut chosen = Db(0);
         let change = |namespaces: &mut Namespaces| {
             let is_free = |db: &Db| namespaces.get(*db).is_none() && !has_data(&held[usize::from(db.0)]);
             let free =
                 || (1..db_count).map(Db).find(is_free).ok_or_else(|| "every database is in use; choose one with the DB option".to_owned());
             chosen = wanted.map_or_else(free, Ok)?;
-            if let Some(there) = namespaces.get(chosen).filter(|there| !there.name.is_empty()) {
-                return Err(format!("namespace {} is already named {}", there.db.0, there.name));
+            if let Some(existing) = namespaces.get(chosen).filter(|existing| !existing.name.is_empty()) {
+                return Err(format!("namespace {} is already named {}", existing.db.0, existing.name));
             }
             namespaces.change(chosen, |namespace| {
                 namespace.set("name", &name)?;
-                said.iter().try_for_each(|(setting, value)| namespace.set(setting, value))
+                pairs.iter().try_for_each(|(setting, value)| namespace.set(setting, value))
             })
         };
         match ctx.change_namespaces(None, change) {
-            Ok(next) => ctx.spread(next, ctx.after_users_apply(Box::new(move |_, _, reply| reply.integer(i64::from(chosen.0))))),
+            Ok(next) => ctx.broadcast(next, ctx.after_users_apply(Box::new(move |_, _, reply| reply.integer(i64::from(chosen.0))))),
             Err(why) => reply.error(&format!("ERR {why}")),
         }
     });
     ctx.scatter(ShardQuery::Stats, then);
 }
 
-/// `NAMESPACE CONFIG namespace setting value [setting value ...]`: all or none, and on every core before the answer.
+/// `NAMESPACE CONFIG namespace setting value [setting value ...]`: atomic, and applied on every core before the reply.
 pub(super) fn configure<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let Some(db) = meant(ctx, args, &mut reply) else { return };
-    let Some(said) = settings_from(args, 3) else { return reply.error(errors::SYNTAX) };
-    let change = |namespace: &mut Namespace| said.iter().try_for_each(|(setting, value)| namespace.set(setting, value));
+    let Some(db) = resolve_namespace(ctx, args, &mut reply) else { return };
+    let Some(pairs) = settings_from(args, 3) else { return reply.error(errors::SYNTAX) };
+    let change = |namespace: &mut Namespace| pairs.iter().try_for_each(|(setting, value)| namespace.set(setting, value));
     match ctx.change_namespaces(None, |namespaces| namespaces.change(db, change)) {
-        Ok(next) => ctx.spread(next, ctx.after_users_apply(Box::new(|_, _, reply| reply.ok()))),
+        Ok(next) => ctx.broadcast(next, ctx.after_users_apply(Box::new(|_, _, reply| reply.ok()))),
         Err(why) => reply.error(&format!("ERR {why}")),
     }
 }
 
-/// `NAMESPACE DROP namespace`: its number is a plain database again, with nothing in it and no ACL rule that names it.
+/// `NAMESPACE DROP namespace`: leaves an empty, plain database that no ACL rule names.
 pub(super) fn remove<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    let Some(db) = meant(ctx, request.args(), &mut reply) else { return };
+    let Some(db) = resolve_namespace(ctx, request.args(), &mut reply) else { return };
     let proto = request.proto;
     let change = |namespaces: &mut Namespaces| {
         namespaces.remove(db);
@@ -92,10 +92,10 @@ pub(super) fn remove<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
         Ok(next) => {
             ctx.shared().catalog.change(|catalog| catalog.clear(db));
             let emptied: GatherCallback<K> = Box::new(move |ctx, _, _| {
-                let (flush, _) = find(b"flushdb").expect("there is such a command");
+                let (flush, _) = find(b"flushdb").expect("FLUSHDB is in the command table");
                 ctx.begin_cross_shard(Request::of(flush, db, proto, std::iter::once(&b"FLUSHDB"[..])));
             });
-            ctx.spread(next, ctx.after_users_apply(Box::new(move |ctx, _, _| ctx.scatter(ShardQuery::DropStores(db), emptied))));
+            ctx.broadcast(next, ctx.after_users_apply(Box::new(move |ctx, _, _| ctx.scatter(ShardQuery::DropStores(db), emptied))));
         }
         Err(why) => reply.error(&format!("ERR {why}")),
     }
@@ -103,9 +103,9 @@ pub(super) fn remove<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
 
 /// `NAMESPACE INFO namespace`
 pub(super) fn info<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
-    let Some(db) = meant(ctx, request.args(), &mut Reply::new(out, request.proto)) else { return };
-    let then: GatherCallback<K> = Box::new(move |ctx, findings, reply| {
-        let held = merged_dbs(&stats_of(findings));
+    let Some(db) = resolve_namespace(ctx, request.args(), &mut Reply::new(out, request.proto)) else { return };
+    let then: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
+        let held = merged_dbs(&stats_of(responses));
         describe(&ctx.settings().namespaces, db, &held[usize::from(db.0)], reply);
     });
     ctx.scatter(ShardQuery::Stats, then);
@@ -113,13 +113,13 @@ pub(super) fn info<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
 
 /// `NAMESPACE LIST`
 pub(super) fn list<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
-    let then: GatherCallback<K> = Box::new(|ctx, findings, reply| {
-        let held = merged_dbs(&stats_of(findings));
+    let then: GatherCallback<K> = Box::new(|ctx, responses, reply| {
+        let held = merged_dbs(&stats_of(responses));
         let namespaces = &ctx.settings().namespaces;
-        let is_told = |(db, stats): &(Db, &DbStats)| has_data(stats) || namespaces.get(*db).is_some();
-        let told: Vec<(Db, &DbStats)> = (0..).map(Db).zip(&held).filter(is_told).collect();
-        reply.array(told.len());
-        told.into_iter().for_each(|(db, stats)| describe(namespaces, db, stats, reply));
+        let is_listed = |(db, stats): &(Db, &DbStats)| has_data(stats) || namespaces.get(*db).is_some();
+        let listed: Vec<(Db, &DbStats)> = (0..).map(Db).zip(&held).filter(is_listed).collect();
+        reply.array(listed.len());
+        listed.into_iter().for_each(|(db, stats)| describe(namespaces, db, stats, reply));
     });
     ctx.scatter(ShardQuery::Stats, then);
 }
@@ -129,7 +129,7 @@ fn has_data(stats: &DbStats) -> bool {
     stats.keys > 0 || stats.bytes > 0
 }
 
-/// What is said of a namespace, and what it uses.
+/// Writes a namespace's usage and settings.
 fn describe(namespaces: &Namespaces, db: Db, held: &DbStats, reply: &mut Reply<'_>) {
     let plain = Namespace { db, ..Namespace::default() };
     let namespace = namespaces.get(db).unwrap_or(&plain);
@@ -157,7 +157,7 @@ fn describe(namespaces: &Namespaces, db: Db, held: &DbStats, reply: &mut Reply<'
 
 /// The progress of a `NAMESPACE ERASE`.
 #[derive(Default)]
-struct Errand {
+struct Erasure {
     db: Db,
     prefix: Arc<[u8]>,
     keys: [u64; Kind::ALL.len()],
@@ -165,7 +165,7 @@ struct Errand {
     /// The number of passes over the namespace.
     passes: u64,
     /// Matching keys in this pass, including locked ones that were skipped.
-    met: u64,
+    matched: u64,
     /// The cursors of the cores that have not finished this pass.
     places: Vec<(CoreId, Cursor)>,
     /// The cores whose versioned stores this pass has yet to finish, and the position in the last one's.
@@ -180,53 +180,53 @@ struct Errand {
 pub(super) fn erase<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let Some(db) = meant(ctx, args, &mut reply) else { return };
+    let Some(db) = resolve_namespace(ctx, args, &mut reply) else { return };
     if args.get(3).is_empty() {
         return reply.error("ERR the prefix is empty; NAMESPACE DROP or FLUSHDB removes every key");
     }
     let user = ctx.connection().and_then(|conn| conn.user.as_ref());
     let may_write_all_keys = user.is_none_or(|user| user.rights.allows_key_range(request.command, db, &KeyRange::ALL, Access::Write));
     let store_counts = vec![0; Tally::NAMES.len()];
-    let mut errand = Errand { db, prefix: args.get(3).into(), store_counts, may_write_all_keys, ..Errand::default() };
-    errand.begin_pass(ctx);
-    go_on(ctx, errand);
+    let mut erasure = Erasure { db, prefix: args.get(3).into(), store_counts, may_write_all_keys, ..Erasure::default() };
+    erasure.begin_pass(ctx);
+    erase_keys(ctx, erasure);
 }
 
-fn go_on<K: Kernel>(ctx: &mut CommandContext<'_, K>, errand: Errand) {
-    let cores: Vec<CoreId> = errand.places.iter().map(|(core, _)| *core).collect();
-    let question = ShardQuery::Erase { db: errand.db, prefix: errand.prefix.clone(), places: errand.places.as_slice().into() };
-    let then: GatherCallback<K> = Box::new(move |ctx, findings, reply| {
-        let mut errand = errand;
-        errand.places.clear();
-        findings.iter().for_each(|finding| {
-            if let ShardResponse::Erased(erased) = finding {
-                errand.take(erased)
+fn erase_keys<K: Kernel>(ctx: &mut CommandContext<'_, K>, erasure: Erasure) {
+    let cores: Vec<CoreId> = erasure.places.iter().map(|(core, _)| *core).collect();
+    let query = ShardQuery::Erase { db: erasure.db, prefix: erasure.prefix.clone(), places: erasure.places.as_slice().into() };
+    let then: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
+        let mut erasure = erasure;
+        erasure.places.clear();
+        responses.iter().for_each(|response| {
+            if let ShardResponse::Erased(erased) = response {
+                erasure.take(erased)
             }
         });
-        if errand.places.is_empty() { erase_stores(ctx, errand, reply) } else { go_on(ctx, errand) }
+        if erasure.places.is_empty() { erase_stores(ctx, erasure, reply) } else { erase_keys(ctx, erasure) }
     });
-    ctx.scatter_to(&cores, question, then);
+    ctx.scatter_to(&cores, query, then);
 }
 
 /// Erases the next slice of the versioned stores. After the last one, it starts another pass or replies.
-fn erase_stores<K: Kernel>(ctx: &mut CommandContext<'_, K>, mut errand: Errand, reply: &mut Reply<'_>) {
-    let Some(&core) = errand.store_cores.last() else {
-        if errand.met == 0 || errand.passes == PASSES_MAX {
-            return errand.report(ctx.settings(), reply);
+fn erase_stores<K: Kernel>(ctx: &mut CommandContext<'_, K>, mut erasure: Erasure, reply: &mut Reply<'_>) {
+    let Some(&core) = erasure.store_cores.last() else {
+        if erasure.matched == 0 || erasure.passes == PASSES_MAX {
+            return erasure.report(ctx.settings(), reply);
         }
-        errand.begin_pass(ctx);
-        return go_on(ctx, errand);
+        erasure.begin_pass(ctx);
+        return erase_keys(ctx, erasure);
     };
-    let Errand { db, may_write_all_keys, .. } = errand;
-    let query = StoreErasure { db, prefix: &errand.prefix, may_write_all_keys, position: &errand.store_position }.to_query();
+    let Erasure { db, may_write_all_keys, .. } = erasure;
+    let query = StoreErasure { db, prefix: &erasure.prefix, may_write_all_keys, position: &erasure.store_position }.to_query();
     let then: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
-        errand.take_stores(StoresErased::of(&responses));
-        erase_stores(ctx, errand, reply);
+        erasure.take_stores(StoresErased::of(&responses));
+        erase_stores(ctx, erasure, reply);
     });
     ctx.scatter_to(&[core], query, then);
 }
 
-impl Errand {
+impl Erasure {
     fn begin_pass<K: Kernel>(&mut self, ctx: &CommandContext<'_, K>) {
         self.places = ctx.slot_map().cores().map(|core| (core, Cursor::default())).collect();
         self.store_cores = ctx.slot_map().cores().collect();
@@ -234,34 +234,34 @@ impl Errand {
         for tally in [Tally::Left, Tally::Skipped] {
             self.store_counts[tally as usize] = 0;
         }
-        self.met = 0;
+        self.matched = 0;
         self.passes += 1;
     }
 
     fn take(&mut self, erased: &Erased) {
         self.keys.iter_mut().zip(erased.keys).for_each(|(all, more)| *all += more);
         self.bytes += erased.bytes;
-        self.met += erased.held + erased.keys.iter().sum::<u64>();
+        self.matched += erased.held + erased.keys.iter().sum::<u64>();
         if erased.next != Cursor::default() {
             self.places.push((erased.core, erased.next));
         }
     }
 
     fn take_stores(&mut self, StoresErased { next, counts }: StoresErased) {
-        self.met += counts.iter().sum::<u64>() - counts[Tally::Left as usize] - counts[Tally::Skipped as usize];
+        self.matched += counts.iter().sum::<u64>() - counts[Tally::Left as usize] - counts[Tally::Skipped as usize];
         self.store_counts.iter_mut().zip(counts).for_each(|(all, more)| *all += more);
         self.store_cores.pop_if(|_| next.is_empty());
         self.store_position = next;
     }
 
-    /// What was erased, by kind; whether the last look found nothing more; and how many snapshots must be made until none shows any of it.
+    /// Replies with the counts by kind, whether the last pass found nothing, and how many snapshots it takes until none holds the data.
     fn report(&self, settings: &Settings, reply: &mut Reply<'_>) {
         let snapshots = if settings.dir.is_some() { u64::from(settings.snapshot_keep) } else { 0 };
         let sums = [
             ("keys", self.keys.iter().sum()),
             ("memory", self.bytes),
             ("passes", self.passes),
-            ("complete", u64::from(self.met == 0 && self.store_counts[Tally::Left as usize] == 0)),
+            ("complete", u64::from(self.matched == 0 && self.store_counts[Tally::Left as usize] == 0)),
             ("snapshots-until-gone", snapshots),
         ];
         reply.map(2 + sums.len() + Kind::ALL.len() + Tally::NAMES.len());
@@ -277,8 +277,8 @@ impl Errand {
     }
 }
 
-/// The namespace that the second argument means; answers the error if it means none.
-fn meant<K: Kernel>(ctx: &CommandContext<'_, K>, args: Args<'_>, reply: &mut Reply<'_>) -> Option<Db> {
+/// Resolves the namespace name or number in argument 2. If it is unknown, writes the error reply.
+fn resolve_namespace<K: Kernel>(ctx: &CommandContext<'_, K>, args: Args<'_>, reply: &mut Reply<'_>) -> Option<Db> {
     let settings = ctx.settings();
     let found = settings.db_meant(args.get(2));
     if found.is_none() {
@@ -287,7 +287,7 @@ fn meant<K: Kernel>(ctx: &CommandContext<'_, K>, args: Args<'_>, reply: &mut Rep
     found
 }
 
-/// Settings with their values, from an argument on.
+/// Parses the name-value pairs that start at argument `from`.
 fn settings_from(args: Args<'_>, from: usize) -> Option<Vec<(String, String)>> {
     let words: Vec<String> = args.iter_from(from).map(|word| String::from_utf8_lossy(word).into_owned()).collect();
     let pairs = words.chunks_exact(2);

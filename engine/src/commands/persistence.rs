@@ -11,23 +11,23 @@ use shards::wire::Reply;
 /// The error when there is no data directory.
 const NO_DIRECTORY: &str = "ERR cannot save without a data directory (start the server with --dir)";
 
-/// `SAVE`: the client waits until the snapshot counts. Nobody else does.
+/// `SAVE`: blocks only the calling client, until the snapshot is committed.
 pub(super) fn save<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let Some(number) = begin(ctx, request, false, out) else { return };
     let Some(conn) = ctx.connection() else { return };
-    let ticket = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
+    let handle = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
     ctx.stall(Stalls::JOINT);
-    ctx.wait_for_snapshot(ticket, number);
+    ctx.wait_for_snapshot(handle, number);
 }
 
-/// `BGSAVE [SCHEDULE]`: answered at once.
+/// `BGSAVE [SCHEDULE]`: replies immediately.
 pub(super) fn bgsave<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let scheduled = args.len() == 2 && args.get(1).eq_ignore_ascii_case(b"schedule");
     if args.len() > 2 || (args.len() == 2 && !scheduled) {
         return Reply::new(out, request.proto).error(errors::SYNTAX);
     }
-    // Only who says SCHEDULE waits for the end of a rewriting, as in Redis.
+    // As in Redis, only SCHEDULE queues the save behind a running AOF rewrite.
     if scheduled && ctx.shared().snapshots.want_next(false) {
         Reply::new(out, request.proto).status("Background saving scheduled");
     } else if begin(ctx, request, false, out).is_some() {
@@ -35,7 +35,7 @@ pub(super) fn bgsave<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
     }
 }
 
-/// `BGREWRITEAOF`: a snapshot is what makes the log short.
+/// `BGREWRITEAOF`: takes a snapshot, which is how the WAL is truncated.
 pub(super) fn bgrewriteaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     if ctx.shared().snapshots.want_next(true) {
         Reply::new(out, request.proto).status("Background append only file rewriting scheduled");
@@ -44,13 +44,13 @@ pub(super) fn bgrewriteaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: 
     }
 }
 
-/// `LASTSAVE`: when the last snapshot was made; when the server was started if there is none, as Redis says then.
+/// `LASTSAVE`: the time of the last snapshot or, as in Redis, the server's start time if there is none.
 pub(super) fn lastsave<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let saved_ms = ctx.last_save_ms();
     Reply::new(out, request.proto).integer((saved_ms / 1000) as i64);
 }
 
-/// Asks for a snapshot: its number; answers why not if one is being made, or none can be.
+/// Requests a snapshot and returns its number. Writes an error reply if one is in progress or there is no data directory.
 fn begin<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, rewrites: bool, out: &mut Vec<u8>) -> Option<u64> {
     let number = ctx.shared().snapshots.want(rewrites);
     if number.is_none() {
@@ -66,7 +66,7 @@ fn begin<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, rewrites
 }
 
 impl<K: Kernel> CommandContext<'_, K> {
-    /// When the last snapshot was made, or else when the server was started: milliseconds since 1970.
+    /// The time of the last snapshot, or else of the server's start, in Unix milliseconds.
     pub(super) fn last_save_ms(&self) -> u64 {
         let saved_ms = self.shared().snapshots.progress().saved_ms;
         if saved_ms > 0 { saved_ms } else { self.shared().started_wall.0 }

@@ -13,55 +13,55 @@ use shards::wal::Lsn;
 use shards::wire::Reply;
 use std::collections::BTreeSet;
 
-/// `SUBSCRIBE`, `PSUBSCRIBE`, `SSUBSCRIBE`: one answer for each name, in the form of a message.
+/// `SUBSCRIBE`, `PSUBSCRIBE`, `SSUBSCRIBE`: sends one push confirmation per name.
 pub(super) fn subscribe<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
-    let (word, space) = word_and_space(request);
+    let (command_name, space) = command_and_kind(request);
     let mut reply = Reply::new(out, request.proto);
     for name in request.args().iter_from(1) {
         let count = ctx.subscribe(space, name);
-        answer(word, Some(name), count, &mut reply);
+        write_confirmation(command_name, Some(name), count, &mut reply);
     }
 }
 
-/// `UNSUBSCRIBE`, `PUNSUBSCRIBE`, `SUNSUBSCRIBE`: without names, from all.
+/// `UNSUBSCRIBE`, `PUNSUBSCRIBE`, `SUNSUBSCRIBE`: without names, removes all subscriptions of that kind.
 pub(super) fn unsubscribe<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
-    let (word, space) = word_and_space(request);
+    let (command_name, space) = command_and_kind(request);
     let mut reply = Reply::new(out, request.proto);
     let Some(conn) = ctx.connection() else { return };
-    // Whoever reads that it is over hears nothing more.
+    // Deliver pending messages first, so that none follows the confirmation.
     conn.catch_up();
-    let ear = conn.ear.as_deref();
+    let subscriptions = conn.ear.as_deref();
     if request.args().len() > 1 {
         for name in request.args().iter_from(1) {
             let count = ctx.unsubscribe(space, name);
-            answer(word, Some(name), count, &mut reply);
+            write_confirmation(command_name, Some(name), count, &mut reply);
         }
         return;
     }
-    let names = ear.map_or_else(Vec::new, |ear| ear.names(space).iter().cloned().collect());
+    let names = subscriptions.map_or_else(Vec::new, |subscriptions| subscriptions.names(space).iter().cloned().collect());
     if names.is_empty() {
-        let count = ear.map_or(0, |ear| ear.count(space));
-        answer(word, None, count, &mut reply);
+        let count = subscriptions.map_or(0, |subscriptions| subscriptions.count(space));
+        write_confirmation(command_name, None, count, &mut reply);
     }
     for name in names {
         let count = ctx.unsubscribe(space, &name);
-        answer(word, Some(&*name), count, &mut reply);
+        write_confirmation(command_name, Some(&*name), count, &mut reply);
     }
 }
 
-fn word_and_space(request: &Request) -> (&'static str, ChannelKind) {
-    let word = COMMANDS_BY_NUMBER[usize::from(request.command)].name;
-    let space = match word {
+fn command_and_kind(request: &Request) -> (&'static str, ChannelKind) {
+    let command_name = COMMANDS_BY_NUMBER[usize::from(request.command)].name;
+    let space = match command_name {
         "psubscribe" | "punsubscribe" => ChannelKind::Pattern,
         "ssubscribe" | "sunsubscribe" => ChannelKind::Shard,
         _ => ChannelKind::Channel,
     };
-    (word, space)
+    (command_name, space)
 }
 
-fn answer(word: &str, name: Option<&[u8]>, count: usize, reply: &mut Reply<'_>) {
+fn write_confirmation(command_name: &str, name: Option<&[u8]>, count: usize, reply: &mut Reply<'_>) {
     reply.push(3);
-    reply.bulk(word.as_bytes());
+    reply.bulk(command_name.as_bytes());
     match name {
         Some(name) => reply.bulk(name),
         None => reply.null(),
@@ -69,31 +69,31 @@ fn answer(word: &str, name: Option<&[u8]>, count: usize, reply: &mut Reply<'_>) 
     reply.integer(count as i64);
 }
 
-/// `PUBLISH channel message`, `SPUBLISH shardchannel message`: answers how many have heard it.
+/// `PUBLISH channel message`, `SPUBLISH shardchannel message`: returns the number of receivers.
 pub(super) fn publish<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let is_shard = COMMANDS_BY_NUMBER[usize::from(request.command)].name == "spublish";
     let (channel, message) = (args.get(1), args.get(2));
     let publication = Publication::new(is_shard, channel, message);
     if ctx.connection().is_some_and(|conn| conn.awaits_effects()) {
-        // Only behind a transaction it did not wait for that: what was done is heard of when it is durable.
+        // Earlier writes can still be uncommitted only after a transaction. Subscribers must not learn of them until they are durable.
         let until = ctx.take_uncommitted_lsn();
         if until > Lsn(0) {
             let Some(conn) = ctx.connection() else { return };
-            let ticket = ReplyHandle { conn: conn.id, sequence: conn.reserve_count() };
-            return ctx.after_commit(until, CommitWaiter::Publication(Some(ticket), publication));
+            let handle = ReplyHandle { conn: conn.id, sequence: conn.reserve_count() };
+            return ctx.after_commit(until, CommitWaiter::Publication(Some(handle), publication));
         }
     }
     if ctx.has_remote_subscribers(is_shard, channel) {
         let Some(conn) = ctx.connection() else { return };
-        let ticket = ReplyHandle { conn: conn.id, sequence: conn.reserve_count() };
-        ctx.publish(publication, Some(ticket));
+        let handle = ReplyHandle { conn: conn.id, sequence: conn.reserve_count() };
+        ctx.publish(publication, Some(handle));
     } else {
-        let heard = ctx.publish(publication, None);
-        Reply::new(out, request.proto).integer(heard as i64);
+        let receivers = ctx.publish(publication, None);
+        Reply::new(out, request.proto).integer(receivers as i64);
     }
-    let is_ahead = ctx.is_publishing_backlogged();
-    if ctx.connection().is_some_and(|conn| is_ahead || !conn.window_is_open()) {
+    let is_backlogged = ctx.is_publishing_backlogged();
+    if ctx.connection().is_some_and(|conn| is_backlogged || !conn.window_is_open()) {
         ctx.stall(Stalls::LANE);
     }
 }
@@ -106,11 +106,11 @@ pub(super) fn channels<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
         return Reply::new(out, request.proto).error_bytes(&text);
     }
     let pattern = (args.len() == 3).then(|| args.get(2).to_vec());
-    let space = asked_space(request);
+    let space = requested_kind(request);
     ctx.scatter(
         ShardQuery::Listened { space, pattern },
-        Box::new(|_, findings, reply| {
-            let names = distinct(findings);
+        Box::new(|_, responses, reply| {
+            let names = distinct(responses);
             reply.array(names.len());
             names.iter().for_each(|name| reply.bulk(name));
         }),
@@ -121,7 +121,7 @@ pub(super) fn channels<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
 pub(super) fn numpat<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
     ctx.scatter(
         ShardQuery::Listened { space: ChannelKind::Pattern, pattern: None },
-        Box::new(|_, findings, reply| reply.integer(distinct(findings).len() as i64)),
+        Box::new(|_, responses, reply| reply.integer(distinct(responses).len() as i64)),
     );
 }
 
@@ -129,11 +129,11 @@ pub(super) fn numpat<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Requ
 pub(super) fn numsub<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, _out: &mut Vec<u8>) {
     let names: Vec<Vec<u8>> = request.args().iter_from(2).map(<[u8]>::to_vec).collect();
     ctx.scatter(
-        ShardQuery::Listeners { space: asked_space(request), names: names.clone() },
-        Box::new(move |_, findings, reply| {
+        ShardQuery::Listeners { space: requested_kind(request), names: names.clone() },
+        Box::new(move |_, responses, reply| {
             reply.array(2 * names.len());
             for (index, name) in names.iter().enumerate() {
-                let count = findings.iter().map(|finding| if let ShardResponse::Counts(counts) = finding { counts[index] } else { 0 });
+                let count = responses.iter().map(|response| if let ShardResponse::Counts(counts) = response { counts[index] } else { 0 });
                 reply.bulk(name);
                 reply.integer(count.sum::<u64>() as i64);
             }
@@ -141,12 +141,12 @@ pub(super) fn numsub<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
     );
 }
 
-fn asked_space(request: &Request) -> ChannelKind {
+fn requested_kind(request: &Request) -> ChannelKind {
     let name = COMMANDS_BY_NUMBER[usize::from(request.command)].name;
     if name.starts_with("shard") { ChannelKind::Shard } else { ChannelKind::Channel }
 }
 
-/// Names that any core has found, in order: a client may listen to the same on several.
-fn distinct(findings: Vec<ShardResponse>) -> BTreeSet<Vec<u8>> {
-    findings.into_iter().flat_map(|finding| if let ShardResponse::Keys(names) = finding { names } else { Vec::new() }).collect()
+/// The sorted union of the cores' names. The same name may have subscribers on several cores.
+fn distinct(responses: Vec<ShardResponse>) -> BTreeSet<Vec<u8>> {
+    responses.into_iter().flat_map(|response| if let ShardResponse::Keys(names) = response { names } else { Vec::new() }).collect()
 }

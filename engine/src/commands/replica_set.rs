@@ -15,7 +15,7 @@ use shards::wire::{Proto, Reply};
 const MEMBER_BYTES_MAX: usize = 300;
 
 /// A request for the replication shard.
-enum Order {
+enum ShardRequest {
     Admin(AdminRequest),
     Intervention(Intervention),
 }
@@ -44,12 +44,12 @@ pub(super) fn replicaset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &R
         (b"status", _) => return reply.bulk(report::status(ctx.shared(), &status).to_string().as_bytes()),
         (b"history", _) => return reply.bulk(json!(status.history).to_string().as_bytes()),
         (b"force-recover", confirmation) => return force_recover(ctx, &status, confirmation, &mut reply),
-        (b"promote", Some(member)) => Order::Admin(AdminRequest::Promote(member)),
-        (b"remove", Some(member)) => Order::Admin(AdminRequest::Remove(member)),
-        (b"reset-clock", _) => Order::Intervention(Intervention::ResetClock),
-        (b"transfer-leader", member) if is_forced => Order::Intervention(Intervention::ForceTransfer(member)),
-        (b"transfer-leader", member) => Order::Admin(AdminRequest::TransferLeader(member)),
-        (b"verify", _) => Order::Admin(AdminRequest::Verify),
+        (b"promote", Some(member)) => ShardRequest::Admin(AdminRequest::Promote(member)),
+        (b"remove", Some(member)) => ShardRequest::Admin(AdminRequest::Remove(member)),
+        (b"reset-clock", _) => ShardRequest::Intervention(Intervention::ResetClock),
+        (b"transfer-leader", member) if is_forced => ShardRequest::Intervention(Intervention::ForceTransfer(member)),
+        (b"transfer-leader", member) => ShardRequest::Admin(AdminRequest::TransferLeader(member)),
+        (b"verify", _) => ShardRequest::Admin(AdminRequest::Verify),
         _ => return reply.error(errors::SYNTAX),
     };
     submit(ctx, request, |member, reply| reply.bulk(member.to_string().as_bytes()));
@@ -61,11 +61,11 @@ pub(super) fn failover<K: Kernel>(ctx: &mut CommandContext<'_, K>, target: Optio
     if ctx.connection().is_none() {
         return reply.error("ERR leadership cannot be transferred from a script");
     }
-    submit(ctx, Order::Admin(AdminRequest::TransferLeader(target)), |_, reply| reply.ok());
+    submit(ctx, ShardRequest::Admin(AdminRequest::TransferLeader(target)), |_, reply| reply.ok());
 }
 
 /// Stalls the connection until the replication shard, which enforces the timeouts, has answered.
-fn submit<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: Order, on_done: fn(MemberId, &mut Reply<'_>)) {
+fn submit<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: ShardRequest, on_done: fn(MemberId, &mut Reply<'_>)) {
     ctx.wait_for_timeout(NEVER, b"-UNKNOWN the outcome is unknown: the server is stopping\r\n".to_vec());
     let (shared, core) = (ctx.shared().clone(), ctx.core_id());
     let Some((shard, handle)) = ctx.shared().replica_set.handle().zip(ctx.gather_of()) else { return };
@@ -89,8 +89,8 @@ fn submit<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: Order, on_done: f
         shared.cluster.complete(core, handle, out);
     };
     match request {
-        Order::Admin(request) => shard.admin(request, done),
-        Order::Intervention(request) => shard.intervene(request, done),
+        ShardRequest::Admin(request) => shard.admin(request, done),
+        ShardRequest::Intervention(request) => shard.intervene(request, done),
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) fn replconf<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
     let mut reply = Reply::new(out, request.proto);
     let option = args.get(1.min(args.len() - 1)).to_ascii_lowercase();
     match option.as_slice() {
-        // How far it is: never answered.
+        // The replica reports its offset and gets no reply.
         b"ack" => {
             if let Some(offset) = args.len().gt(&2).then(|| number::parse_u64(args.get(2))).flatten() {
                 ctx.take_replica_ack(offset);
@@ -35,41 +35,41 @@ pub(super) fn replconf<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
         }
         b"getack" => {}
         _ if args.len().is_multiple_of(2) => reply.error(errors::SYNTAX),
-        _ => match introduce(ctx, args) {
+        _ => match record_handshake(ctx, args) {
             Ok(()) => reply.ok(),
             Err(why) => reply.error(&why),
         },
     }
 }
 
-/// Takes what a client says of itself. What is wrong with it, if something is.
-fn introduce<K: Kernel>(ctx: &mut CommandContext<'_, K>, args: Args<'_>) -> Result<(), String> {
+/// Records the options that a replica announces during its handshake.
+fn record_handshake<K: Kernel>(ctx: &mut CommandContext<'_, K>, args: Args<'_>) -> Result<(), String> {
     let words: Vec<&[u8]> = args.iter_from(1).collect();
-    let mut introduction = ctx.handshake();
+    let mut handshake = ctx.handshake();
     for pair in words.chunks_exact(2) {
         match pair[0].to_ascii_lowercase().as_slice() {
             b"listening-port" => {
                 let port = number::parse_u64(pair[1]).and_then(|port| u16::try_from(port).ok());
-                introduction.port = port.ok_or(errors::NOT_INTEGER)?;
+                handshake.port = port.ok_or(errors::NOT_INTEGER)?;
             }
             b"ip-address" => {
                 let is_plain = pair[1].len() <= ADDRESS_BYTES_MAX && pair[1].iter().all(u8::is_ascii_graphic);
                 let address = is_plain.then(|| String::from_utf8_lossy(pair[1]).into_owned());
-                introduction.address = Some(address.ok_or("ERR REPLCONF ip-address is not an address")?);
+                handshake.address = Some(address.ok_or("ERR REPLCONF ip-address is not an address")?);
             }
-            b"capa" if pair[1].eq_ignore_ascii_case(b"eof") => introduction.knows_eof = true,
-            b"capa" if pair[1].eq_ignore_ascii_case(b"psync2") => introduction.knows_psync2 = true,
-            b"capa" if pair[1].eq_ignore_ascii_case(b"any-listpack") => introduction.reads_any_listpack = true,
-            b"capa" | b"version" => introduction.is_recent = true,
-            b"rdb-only" => introduction.keys_only = number::parse_i64(pair[1]).ok_or(errors::NOT_INTEGER)? != 0,
+            b"capa" if pair[1].eq_ignore_ascii_case(b"eof") => handshake.knows_eof = true,
+            b"capa" if pair[1].eq_ignore_ascii_case(b"psync2") => handshake.knows_psync2 = true,
+            b"capa" if pair[1].eq_ignore_ascii_case(b"any-listpack") => handshake.reads_any_listpack = true,
+            b"capa" | b"version" => handshake.is_recent = true,
+            b"rdb-only" => handshake.keys_only = number::parse_i64(pair[1]).ok_or(errors::NOT_INTEGER)? != 0,
             b"rdb-filter-only" => {
                 let wants = |part: &[u8]| pair[1].split(|byte| *byte == b' ').any(|word| word.eq_ignore_ascii_case(part));
-                (introduction.no_keys, introduction.no_libraries) = (!wants(b"data"), !wants(b"functions"));
+                (handshake.no_keys, handshake.no_libraries) = (!wants(b"data"), !wants(b"functions"));
             }
             _ => return Err(format!("ERR Unrecognized REPLCONF option: {}", String::from_utf8_lossy(pair[0]).escape_default())),
         }
     }
-    ctx.set_handshake(introduction);
+    ctx.set_handshake(handshake);
     Ok(())
 }
 
@@ -81,7 +81,7 @@ pub(super) fn psync<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
         return reply.error("ERR PSYNC FAILOVER can't be sent to a master.");
     }
     let Some(from) = number::parse_i64(args.get(2)) else { return reply.error(errors::NOT_INTEGER) };
-    // It names the first byte that it does not have.
+    // The offset is that of the first byte that the replica lacks.
     let known = u64::try_from(from).ok().filter(|from| *from > 0).map(|from| {
         let name = String::from_utf8_lossy(args.get(1)).into_owned();
         (name, from - 1)
@@ -94,10 +94,10 @@ pub(super) fn sync<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
     admit(ctx, None, true, &mut Reply::new(out, request.proto));
 }
 
-/// Lets a client become a replica, or says why not. There is no other answer: what it asked for comes instead.
+/// Turns the client into a replica, or replies with an error. On success, the replication stream takes the place of a reply.
 fn admit<K: Kernel>(ctx: &mut CommandContext<'_, K>, known: Option<(String, u64)>, is_plain: bool, reply: &mut Reply<'_>) {
-    let introduction = ctx.handshake();
-    // Two that follow each other would empty each other, and so would one that follows itself.
+    let handshake = ctx.handshake();
+    // Otherwise two servers that replicate from each other, or one that replicates from itself, would lose all data.
     let following = &ctx.shared().following;
     if ctx.settings().origin.is_some() && (following.is_half() || !following.is_up()) {
         return reply.error("NOMASTERLINK Can't SYNC while not connected with my master");
@@ -106,22 +106,22 @@ fn admit<K: Kernel>(ctx: &mut CommandContext<'_, K>, known: Option<(String, u64)
     if !conn.pending.is_empty() {
         return reply.error("ERR SYNC and PSYNC are invalid with pending output");
     }
-    let introduction = Handshake { is_plain, ..introduction };
+    let handshake = Handshake { is_plain, ..handshake };
     let peer = ctx.kernel().peer_addr(ctx.conn_id()).map_or_else(String::new, |addr| addr.ip().to_canonical().to_string());
-    let wish = SyncRequest {
-        id: introduction.replica_id(ctx.core_id(), ctx.conn_id()),
-        address: introduction.address.clone().unwrap_or(peer),
-        port: introduction.port,
-        keys_only: introduction.keys_only,
-        no_keys: introduction.no_keys,
-        no_libraries: introduction.no_libraries,
+    let sync_request = SyncRequest {
+        id: handshake.replica_id(ctx.core_id(), ctx.conn_id()),
+        address: handshake.address.clone().unwrap_or(peer),
+        port: handshake.port,
+        keys_only: handshake.keys_only,
+        no_keys: handshake.no_keys,
+        no_libraries: handshake.no_libraries,
         known,
     };
-    ctx.admit_replica(introduction);
-    ctx.wish(wish);
+    ctx.admit_replica(handshake);
+    ctx.wish(sync_request);
 }
 
-/// `REPLICAOF (host port | NO ONE)`, `SLAVEOF`: from now on this server follows another, or leads. See [`crate::psync::replica`].
+/// `REPLICAOF (host port | NO ONE)`, `SLAVEOF`: makes this server a replica or a primary. See [`crate::psync::replica`].
 pub(super) fn replicaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
@@ -132,9 +132,9 @@ pub(super) fn replicaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Re
         }
         let release = ReplicaControl::release(ctx.shared());
         let Some(conn) = ctx.connection() else { return };
-        let ticket = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
+        let handle = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
         ctx.stall(Stalls::JOINT);
-        return ctx.wait_for_promotion(ticket, release);
+        return ctx.wait_for_promotion(handle, release);
     }
     let Some(port) = number::parse_u64(args.get(2)).and_then(|port| u16::try_from(port).ok()) else {
         return reply.error("ERR Invalid master port");
@@ -158,54 +158,54 @@ pub(super) fn failover<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
     if ctx.settings().origin.is_some() {
         return Reply::new(out, request.proto).error("ERR FAILOVER is not valid when server is a replica.");
     }
-    let takeover = match Takeover::of(request.args()) {
-        Ok(takeover) => takeover,
+    let options = match FailoverArgs::of(request.args()) {
+        Ok(options) => options,
         Err(why) => return Reply::new(out, request.proto).error(why),
     };
     if ctx.shared().replica_set.is_member() {
         let mut reply = Reply::new(out, request.proto);
-        if takeover.forces || takeover.has_timeout {
+        if options.forces || options.has_timeout {
             return reply.error("ERR FORCE and TIMEOUT are not supported in a replica set");
         }
-        return replica_set::failover(ctx, takeover.target.map(|(host, port)| Address { host, port }.to_string()), &mut reply);
+        return replica_set::failover(ctx, options.target.map(|(host, port)| Address { host, port }.to_string()), &mut reply);
     }
     ctx.scatter_to(
         &[CoreId(0)],
         ShardQuery::Standing,
-        Box::new(move |_, findings, reply| {
-            let Some(ShardResponse::Standing(Some(standing))) = findings.into_iter().next() else { unreachable!("core 0 knows") };
-            reply.error(takeover.refusal(&standing.followers));
+        Box::new(move |_, responses, reply| {
+            let Some(ShardResponse::Standing(Some(status))) = responses.into_iter().next() else { unreachable!("core 0 has the status") };
+            reply.error(options.rejection(&status.followers));
         }),
     );
 }
 
 /// The arguments of `FAILOVER`.
-struct Takeover {
+struct FailoverArgs {
     target: Option<(String, u16)>,
     has_timeout: bool,
     forces: bool,
 }
 
-impl Takeover {
-    fn of(args: Args<'_>) -> Result<Takeover, &'static str> {
-        let mut takeover = Takeover { target: None, has_timeout: false, forces: false };
+impl FailoverArgs {
+    fn of(args: Args<'_>) -> Result<FailoverArgs, &'static str> {
+        let mut options = FailoverArgs { target: None, has_timeout: false, forces: false };
         let (mut aborts, mut index) = (false, 1);
         while index < args.len() {
             let is = |word: &str| args.get(index).eq_ignore_ascii_case(word.as_bytes());
             let more = args.len() - 1 - index;
-            if is("TIMEOUT") && more > 0 && !takeover.has_timeout {
+            if is("TIMEOUT") && more > 0 && !options.has_timeout {
                 if number::parse_i64(args.get(index + 1)).ok_or(errors::NOT_INTEGER)? <= 0 {
                     return Err("ERR FAILOVER timeout must be greater than 0");
                 }
-                takeover.has_timeout = true;
+                options.has_timeout = true;
                 index += 1;
-            } else if is("TO") && more > 1 && takeover.target.is_none() {
+            } else if is("TO") && more > 1 && options.target.is_none() {
                 let port = number::parse_i64(args.get(index + 2)).ok_or(errors::NOT_INTEGER)?;
-                // No replica has another port.
-                takeover.target = Some((String::from_utf8_lossy(args.get(index + 1)).into_owned(), u16::try_from(port).unwrap_or(0)));
+                // An out-of-range port becomes 0 instead of matching a replica's port.
+                options.target = Some((String::from_utf8_lossy(args.get(index + 1)).into_owned(), u16::try_from(port).unwrap_or(0)));
                 index += 2;
-            } else if is("FORCE") && !takeover.forces {
-                takeover.forces = true;
+            } else if is("FORCE") && !options.forces {
+                options.forces = true;
             } else if is("ABORT") && !aborts {
                 aborts = true;
             } else {
@@ -213,10 +213,10 @@ impl Takeover {
             }
             index += 1;
         }
-        if aborts { Err("ERR No failover in progress.") } else { Ok(takeover) }
+        if aborts { Err("ERR No failover in progress.") } else { Ok(options) }
     }
 
-    fn refusal(&self, followers: &[ReplicaStatus]) -> &'static str {
+    fn rejection(&self, followers: &[ReplicaStatus]) -> &'static str {
         if followers.is_empty() {
             return "ERR FAILOVER requires connected replicas.";
         }
@@ -235,7 +235,7 @@ impl Takeover {
     }
 }
 
-/// `WAIT numreplicas timeout`: until so many replicas have what was written before, by anybody and on any core.
+/// `WAIT numreplicas timeout`: waits until that many replicas have acknowledged all earlier writes, from any client on any core.
 pub(super) fn wait<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
@@ -257,15 +257,15 @@ pub(super) fn wait<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
     }
     let mut none = Vec::new();
     Reply::new(&mut none, request.proto).integer(0);
-    // Who wants none is told how many there are, as soon as that is known.
+    // With `numreplicas` 0, the reply is the current count, as soon as it is known.
     let until = if replicas <= 0 { NEVER } else { timeout_of(ctx, timeout) };
     ctx.wait_for_timeout(until, none);
-    if let Some(ticket) = ctx.gather_of() {
-        ctx.wait_for_replicas(ticket, replicas.max(0) as u64);
+    if let Some(handle) = ctx.gather_of() {
+        ctx.wait_for_replicas(handle, replicas.max(0) as u64);
     }
 }
 
-/// `ROLE`: a leader, and who follows; or whom this server follows, and how far.
+/// `ROLE`: a primary reports its replicas; a replica reports its primary and offset.
 pub(super) fn role<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     if let Some(status) = ctx.shared().cluster_status() {
         return replica_set::role(ctx, &status, &mut Reply::new(out, request.proto));
@@ -282,9 +282,9 @@ pub(super) fn role<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
     ctx.scatter_to(
         &[CoreId(0)],
         ShardQuery::Standing,
-        Box::new(|_, findings, reply| {
-            let Some(ShardResponse::Standing(Some(standing))) = findings.into_iter().next() else { unreachable!("core 0 knows") };
-            let PrimaryStatus { offset, followers, .. } = *standing;
+        Box::new(|_, responses, reply| {
+            let Some(ShardResponse::Standing(Some(status))) = responses.into_iter().next() else { unreachable!("core 0 has the status") };
+            let PrimaryStatus { offset, followers, .. } = *status;
             reply.array(3);
             reply.bulk(b"master");
             reply.integer(offset as i64);

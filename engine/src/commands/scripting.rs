@@ -11,7 +11,7 @@ use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, keys_of};
 use shards::wire::Reply;
 
-/// `EVAL script numkeys [key ...] [arg ...]`, and the same by digest or without writing
+/// `EVAL script numkeys [key ...] [arg ...]`, `EVALSHA`, `FCALL` and their read-only variants.
 pub(super) fn eval<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
@@ -79,26 +79,26 @@ pub(super) fn debug<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Reque
 
 /// `SCRIPT KILL`
 pub(super) fn kill<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
-    ctx.kill_running(false);
+    ctx.kill_running_script(false);
 }
 
-/// Answers what came of killing scripts, or functions, on all cores.
-fn say_killed(findings: &[ShardResponse], functions: bool, reply: &mut Reply<'_>) {
-    let said = |wanted: Killed| findings.iter().any(|finding| matches!(finding, ShardResponse::Killing(killed) if *killed == wanted));
+/// Builds the reply to `SCRIPT KILL` or `FUNCTION KILL` from the cores' results.
+fn kill_reply(responses: &[ShardResponse], functions: bool, reply: &mut Reply<'_>) {
+    let any_result = |wanted: Killed| responses.iter().any(|each| matches!(each, ShardResponse::Killing(killed) if *killed == wanted));
     match () {
-        () if said(Killed::Yes) => reply.ok(),
-        () if said(Killed::HasWritten) => reply.error(
+        () if any_result(Killed::Yes) => reply.ok(),
+        () if any_result(Killed::HasWritten) => reply.error(
             "UNKILLABLE Sorry the script already executed write commands against the dataset. You can either wait the script termination or \
              kill the server in a hard way using the SHUTDOWN NOSAVE command.",
         ),
-        () if said(Killed::Other) => reply.raw(if functions { BUSY } else { BUSY_WITH_FUNCTION }),
+        () if any_result(Killed::Other) => reply.raw(if functions { BUSY } else { BUSY_WITH_FUNCTION }),
         () => reply.error("NOTBUSY No scripts in execution right now."),
     }
 }
 
 impl<K: Kernel> CommandContext<'_, K> {
-    /// Ends what takes long on any core, and answers what came of it.
-    pub(super) fn kill_running(&mut self, functions: bool) {
-        self.scatter(ShardQuery::KillScript { functions }, Box::new(move |_, findings, reply| say_killed(&findings, functions, reply)));
+    /// Kills the long-running script or function on any core, and replies with the result.
+    pub(super) fn kill_running_script(&mut self, functions: bool) {
+        self.scatter(ShardQuery::KillScript { functions }, Box::new(move |_, responses, reply| kill_reply(&responses, functions, reply)));
     }
 }

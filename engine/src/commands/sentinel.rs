@@ -16,7 +16,7 @@ use shards::wire::Reply;
 const UNKNOWN: &str = "ERR No such master with that name";
 
 /// One server's fields and values.
-type Facts = Vec<(&'static str, String)>;
+type Fields = Vec<(&'static str, String)>;
 
 /// `SENTINEL` and its subcommands.
 pub(super) fn sentinel<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
@@ -25,7 +25,7 @@ pub(super) fn sentinel<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
     let is_tls = ctx.is_tls();
     let settings = ctx.settings();
     if settings.sentinel_master_name.is_empty() {
-        // Some clients take whoever answers this for a Sentinel, and nothing else: StackExchange.Redis asks every server.
+        // Some clients treat any server that answers this as a Sentinel only. StackExchange.Redis probes every server.
         return Resolved::UnknownCommand.refuse(args, &mut reply);
     }
     if let Some(status) = ctx.shared().cluster_status() {
@@ -36,80 +36,80 @@ pub(super) fn sentinel<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
         b"myid" => reply.bulk(ctx.shared().run_id.as_bytes()),
         b"get-master-addr-by-name" if !is_ours => reply.null_array(),
         b"get-master-addr-by-name" => {
-            let (host, port) = ctx.leader_address();
+            let (host, port) = ctx.primary_address();
             reply.array(2);
             reply.bulk(host.as_bytes());
             reply.bulk_integer(port.into());
         }
-        // Whoever asks for a vote gets none.
+        // Never votes for a failover.
         b"is-master-down-by-addr" => {
             reply.array(3);
             reply.integer(0);
             reply.bulk(b"*");
             reply.integer(0);
         }
-        b"masters" => ctx.tell_standing(|leader, _, reply| {
+        b"masters" => ctx.with_replication_status(|leader, _, reply| {
             reply.array(1);
-            write_facts(&leader, reply);
+            write_fields(&leader, reply);
         }),
         _ if !is_ours => reply.error(UNKNOWN),
         b"ckquorum" => reply.status("OK 1 usable Sentinels. Quorum and failover authorization can be reached"),
         b"sentinels" => reply.array(0),
-        b"master" => ctx.tell_standing(|leader, _, reply| write_facts(&leader, reply)),
-        _ => ctx.tell_standing(|_, replicas, reply| {
+        b"master" => ctx.with_replication_status(|leader, _, reply| write_fields(&leader, reply)),
+        _ => ctx.with_replication_status(|_, replicas, reply| {
             reply.array(replicas.len());
-            replicas.iter().for_each(|replica| write_facts(replica, reply));
+            replicas.iter().for_each(|replica| write_fields(replica, reply));
         }),
     }
 }
 
-fn write_facts(facts: &Facts, reply: &mut Reply<'_>) {
-    reply.map(facts.len());
-    for (name, value) in facts {
+fn write_fields(fields: &Fields, reply: &mut Reply<'_>) {
+    reply.map(fields.len());
+    for (name, value) in fields {
         reply.bulk(name.as_bytes());
         reply.bulk(value.as_bytes());
     }
 }
 
 impl<K: Kernel> CommandContext<'_, K> {
-    /// Asks how replication stands, and lets `tell` answer with it: this server, and its replicas.
-    fn tell_standing(&mut self, tell: fn(Facts, Vec<Facts>, &mut Reply<'_>)) {
-        let (address, own) = (self.leader_address(), self.dialled_address());
-        let is_led = self.settings().origin.is_some();
+    /// Fetches the replication status, then calls `respond` with the fields of the primary and its replicas.
+    fn with_replication_status(&mut self, respond: fn(Fields, Vec<Fields>, &mut Reply<'_>)) {
+        let (address, own) = (self.primary_address(), self.own_address());
+        let is_replica = self.settings().origin.is_some();
         let (name, run_id) = (self.settings().sentinel_master_name.clone(), self.shared().run_id.clone());
         self.scatter_to(
             &[CoreId(0)],
             ShardQuery::Standing,
-            Box::new(move |_, findings, reply| {
-                let Some(ShardResponse::Standing(Some(standing))) = findings.into_iter().next() else { unreachable!("core 0 knows") };
-                let PrimaryStatus { followers, .. } = *standing;
+            Box::new(move |_, responses, reply| {
+                let Some(ShardResponse::Standing(Some(status))) = responses.into_iter().next() else { unreachable!("core 0 has it") };
+                let PrimaryStatus { followers, .. } = *status;
                 let online: Vec<&ReplicaStatus> = followers.iter().filter(|follower| follower.stage == Stage::Online).collect();
-                let mut replicas: Vec<Facts> = Vec::new();
-                if is_led {
-                    replicas.push(replica_facts((&own.0, own.1), 0, &address));
+                let mut replicas: Vec<Fields> = Vec::new();
+                if is_replica {
+                    replicas.push(replica_fields((&own.0, own.1), 0, &address));
                 }
-                replicas.extend(online.iter().map(|follower| replica_facts((&follower.address, follower.port), follower.acked, &address)));
-                let run_id = if is_led { "" } else { &run_id };
-                tell(leader_facts(&name, &address, run_id, replicas.len()), replicas, reply);
+                replicas.extend(online.iter().map(|follower| replica_fields((&follower.address, follower.port), follower.acked, &address)));
+                let run_id = if is_replica { "" } else { &run_id };
+                respond(primary_fields(&name, &address, run_id, replicas.len()), replicas, reply);
             }),
         );
     }
 
-    /// Where clients write: at the server that this one follows, if it does.
-    fn leader_address(&mut self) -> (String, u16) {
+    /// The address for writes: the primary's if this server is a replica, otherwise its own.
+    fn primary_address(&mut self) -> (String, u16) {
         let origin = self.settings().origin.clone();
-        origin.map_or_else(|| self.dialled_address(), |origin| (origin.host, origin.port))
+        origin.map_or_else(|| self.own_address(), |origin| (origin.host, origin.port))
     }
 
-    /// Where this connection's client, or another on its machine, reaches the server.
-    fn dialled_address(&mut self) -> (String, u16) {
+    /// The address at which this client, or another on the same host, reaches the server.
+    fn own_address(&mut self) -> (String, u16) {
         let (host, _) = self.node_address(CoreId(0));
         (host, self.main_port().unwrap_or(self.settings().port))
     }
 }
 
-/// What every server is told with, whatever it is.
-fn common_facts(name: String, (host, port): (&str, u16), run_id: &str, role: &str) -> Facts {
+/// The fields common to primaries, replicas and Sentinels.
+fn common_fields(name: String, (host, port): (&str, u16), run_id: &str, role: &str) -> Fields {
     vec![
         ("name", name),
         ("ip", host.to_owned()),
@@ -128,9 +128,9 @@ fn common_facts(name: String, (host, port): (&str, u16), run_id: &str, role: &st
     ]
 }
 
-fn leader_facts(name: &str, (host, port): &(String, u16), run_id: &str, replicas: usize) -> Facts {
-    let mut facts = common_facts(name.to_owned(), (host, *port), run_id, "master");
-    facts.extend([
+fn primary_fields(name: &str, (host, port): &(String, u16), run_id: &str, replicas: usize) -> Fields {
+    let mut fields = common_fields(name.to_owned(), (host, *port), run_id, "master");
+    fields.extend([
         ("config-epoch", "0".into()),
         ("num-slaves", replicas.to_string()),
         ("num-other-sentinels", "0".into()),
@@ -138,12 +138,12 @@ fn leader_facts(name: &str, (host, port): &(String, u16), run_id: &str, replicas
         ("failover-timeout", "180000".into()),
         ("parallel-syncs", "1".into()),
     ]);
-    facts
+    fields
 }
 
-fn replica_facts((host, port): (&str, u16), offset: u64, (master_host, master_port): &(String, u16)) -> Facts {
-    let mut facts = common_facts(format!("{host}:{port}"), (host, port), "", "slave");
-    facts.extend([
+fn replica_fields((host, port): (&str, u16), offset: u64, (master_host, master_port): &(String, u16)) -> Fields {
+    let mut fields = common_fields(format!("{host}:{port}"), (host, port), "", "slave");
+    fields.extend([
         ("master-link-down-time", "0".into()),
         ("master-link-status", "ok".into()),
         ("master-host", master_host.clone()),
@@ -152,5 +152,5 @@ fn replica_facts((host, port): (&str, u16), offset: u64, (master_host, master_po
         ("slave-repl-offset", offset.to_string()),
         ("replica-announced", "1".into()),
     ]);
-    facts
+    fields
 }

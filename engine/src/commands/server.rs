@@ -18,7 +18,7 @@ pub(super) fn time<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
     tell_time(ctx.kernel().now(), &mut Reply::new(out, request.proto));
 }
 
-/// Seconds since 1970 and the microseconds past them.
+/// Writes the Unix time as seconds and microseconds.
 pub(crate) fn tell_time(now: Now, reply: &mut Reply<'_>) {
     let ms = now.wall.0;
     let us = ms % 1000 * 1000 + u64::from(now.wall_us_part);
@@ -27,7 +27,7 @@ pub(crate) fn tell_time(now: Now, reply: &mut Reply<'_>) {
     reply.bulk_integer(us as i64);
 }
 
-/// When a timeout of so many milliseconds, which begins now, is over. Zero means never.
+/// The deadline of a timeout of `ms` milliseconds from now. Zero means no timeout.
 pub(super) fn timeout_of<K: Kernel>(ctx: &CommandContext<'_, K>, ms: i64) -> MonotonicNs {
     match ms {
         0 => NEVER,
@@ -35,8 +35,8 @@ pub(super) fn timeout_of<K: Kernel>(ctx: &CommandContext<'_, K>, ms: i64) -> Mon
     }
 }
 
-/// `WAITAOF numlocal numreplicas timeout`: waits until everything that any core has logged is durable here, and for replicas,
-/// of which none counts: they are not asked what is on their disks.
+/// `WAITAOF numlocal numreplicas timeout`: waits until every core's WAL is durable locally. `PSYNC` replicas never count toward
+/// `numreplicas`, because they are not asked for their fsync offset.
 pub(super) fn waitaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
@@ -64,22 +64,22 @@ pub(super) fn waitaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     }
     match (local, replicas) {
         // A script cannot block, and its writes are not logged before it ends.
-        _ if ctx.connection().is_none() => tell_synced(false, &mut reply),
-        (0, ..=0) if !logs => tell_synced(false, &mut reply),
-        // Nothing to wait for; how it stands is told all the same.
+        _ if ctx.connection().is_none() => write_synced(false, &mut reply),
+        (0, ..=0) if !logs => write_synced(false, &mut reply),
+        // Nothing to wait for, but the reply still reports the current state.
         (0, ..=0) => ctx.scatter(
             ShardQuery::Stats,
-            Box::new(|_, findings, reply| {
-                tell_synced(stats_of(findings).iter().filter_map(|core| core.log).all(|log| log.synced_lsn >= log.lsn), reply);
+            Box::new(|_, responses, reply| {
+                write_synced(stats_of(responses).iter().filter_map(|core| core.log).all(|log| log.synced_lsn >= log.lsn), reply);
             }),
         ),
         (0, _) => ctx.wait_for_timeout(until, synced_reply(false, proto)),
         (_, ..=0) => {
-            ctx.scatter(ShardQuery::Sync, Box::new(|_, _, reply| tell_synced(true, reply)));
+            ctx.scatter(ShardQuery::Sync, Box::new(|_, _, reply| write_synced(true, reply)));
             ctx.set_gather_timeout(until, synced_reply(false, proto));
         }
         (_, _) => {
-            // Answered when the timeout is over; whether everything is durable by then is found out meanwhile.
+            // The reply is sent at the timeout, and reports whether the WAL was synced by then.
             ctx.scatter(ShardQuery::Sync, Box::new(move |ctx, _, _| ctx.wait_for_timeout(until, synced_reply(true, proto))));
             ctx.set_gather_timeout(until, synced_reply(false, proto));
         }
@@ -88,18 +88,18 @@ pub(super) fn waitaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
 
 fn synced_reply(is_synced: bool, proto: Proto) -> Vec<u8> {
     let mut bytes = Vec::new();
-    tell_synced(is_synced, &mut Reply::new(&mut bytes, proto));
+    write_synced(is_synced, &mut Reply::new(&mut bytes, proto));
     bytes
 }
 
-/// How many copies hold everything durably: this one or none, and no replica.
-fn tell_synced(is_synced: bool, reply: &mut Reply<'_>) {
+/// Writes the `WAITAOF` reply: 0 or 1 local copies, and no replicas.
+fn write_synced(is_synced: bool, reply: &mut Reply<'_>) {
     reply.array(2);
     reply.integer(is_synced.into());
     reply.integer(0);
 }
 
-/// `SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [ABORT]`: the connection closes instead of an answer.
+/// `SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [ABORT]`: on success, the connection closes without a reply.
 pub(super) fn shutdown<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);

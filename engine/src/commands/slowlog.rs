@@ -15,16 +15,16 @@ const COUNT_DEFAULT: usize = 10;
 
 /// `SLOWLOG GET [count]`; -1 for all.
 pub(super) fn get<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
-    list(ctx, request, out, tell);
+    list(ctx, request, out, write_entry);
 }
 
-/// `SLOWLOG TIMES [count]`: the same with where their time went. Apart from `GET`, because clients read what that answers by position, and one
-/// field more puts some of them out of step.
+/// `SLOWLOG TIMES [count]`: the slow log with per-stage timings. It is separate from `GET` because clients parse that reply by position,
+/// and an extra field breaks some of them.
 pub(super) fn times<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
-    list(ctx, request, out, tell_times);
+    list(ctx, request, out, write_times);
 }
 
-fn list<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>, tell: fn(&SlowRequest, &mut Reply<'_>)) {
+fn list<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>, write_entry: fn(&SlowRequest, &mut Reply<'_>)) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let count_max = match args.len() {
@@ -39,26 +39,26 @@ fn list<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut
             return reply.error(&format!("ERR unknown subcommand or wrong number of arguments for '{name}'. Try SLOWLOG HELP."));
         }
     };
-    // Every core keeps as many as are shown of all, because the newest may all be of one.
+    // Each core retains the full maximum, because the newest entries may all come from one core.
     let count_max = count_max.min(ctx.settings().slowlog_entries_max);
     ctx.scatter(
         ShardQuery::Slowlog { count_max },
-        Box::new(move |_, findings, reply| {
+        Box::new(move |_, responses, reply| {
             let mut all: Vec<SlowRequest> = Vec::new();
-            for finding in findings {
-                if let ShardResponse::Slowlog(some) = finding {
+            for response in responses {
+                if let ShardResponse::Slowlog(some) = response {
                     all.extend(some);
                 }
             }
             all.sort_by_key(|slow| std::cmp::Reverse(slow.id));
             all.truncate(count_max);
             reply.array(all.len());
-            all.iter().for_each(|slow| tell(slow, reply));
+            all.iter().for_each(|slow| write_entry(slow, reply));
         }),
     );
 }
 
-fn tell(slow: &SlowRequest, reply: &mut Reply<'_>) {
+fn write_entry(slow: &SlowRequest, reply: &mut Reply<'_>) {
     reply.array(6);
     reply.integer(slow.id as i64);
     reply.integer((slow.at_ms / 1000) as i64);
@@ -69,7 +69,7 @@ fn tell(slow: &SlowRequest, reply: &mut Reply<'_>) {
     reply.bulk(&redact_tokens(slow.client_name.as_bytes()));
 }
 
-fn tell_times(slow: &SlowRequest, reply: &mut Reply<'_>) {
+fn write_times(slow: &SlowRequest, reply: &mut Reply<'_>) {
     let integers = [("id", slow.id), ("at-ms", slow.at_ms), ("total-us", slow.times.total_ns() / 1000)];
     reply.map(integers.len() + Times::NAMES.len() + 3);
     let parts = Times::NAMES.map(|name| format!("{name}-us"));
@@ -92,7 +92,7 @@ pub(super) fn len<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request
     let entries_max = ctx.settings().slowlog_entries_max as u64;
     ctx.scatter(
         ShardQuery::SlowlogLen,
-        Box::new(move |_, findings, reply| reply.integer(super::sum_of(&findings).min(entries_max) as i64)),
+        Box::new(move |_, responses, reply| reply.integer(super::sum_of(&responses).min(entries_max) as i64)),
     );
 }
 

@@ -14,7 +14,7 @@ use shards::wire::{Args, Reply};
 pub(super) fn tracking<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let Some((wish, redirect)) = parse(args, &mut reply) else { return };
+    let Some((options, redirect)) = parse(args, &mut reply) else { return };
     if args.get(2).eq_ignore_ascii_case(b"off") {
         ctx.stop_tracking();
         return reply.ok();
@@ -22,8 +22,8 @@ pub(super) fn tracking<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
     if !args.get(2).eq_ignore_ascii_case(b"on") {
         return reply.error(errors::SYNTAX);
     }
-    let Some(client_id) = redirect else { return begin(ctx, wish, &mut reply) };
-    // Clients' numbers tell where they are connected.
+    let Some(client_id) = redirect else { return begin(ctx, options, &mut reply) };
+    // The client ID determines the connection's core.
     let Some(number) = u64::try_from(client_id).ok().and_then(|client_id| client_id.checked_sub(1)) else {
         return reply.error(NO_CLIENT);
     };
@@ -31,11 +31,11 @@ pub(super) fn tracking<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
     ctx.scatter_to(
         &[owner],
         ShardQuery::FindClient(number + 1),
-        Box::new(move |ctx, findings, reply| match findings.into_iter().next() {
+        Box::new(move |ctx, responses, reply| match responses.into_iter().next() {
             Some(ShardResponse::Client(Some(conn))) => {
-                let mut wish = wish;
-                wish.redirect = Some((number + 1, TrackingClient { core: owner, conn }));
-                begin(ctx, wish, reply);
+                let mut options = options;
+                options.redirect = Some((number + 1, TrackingClient { core: owner, conn }));
+                begin(ctx, options, reply);
             }
             _ => reply.error(NO_CLIENT),
         }),
@@ -44,9 +44,9 @@ pub(super) fn tracking<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
 
 const NO_CLIENT: &str = "ERR The client ID you want redirect to does not exist";
 
-/// What is wished for, and to whom it is to be told; answers the error if that cannot be said so.
+/// Parses the tracking options and the redirect target. On invalid input, writes the error reply.
 fn parse(args: Args<'_>, reply: &mut Reply<'_>) -> Option<(TrackingOptions, Option<i64>)> {
-    let (mut wish, mut redirect) = (TrackingOptions::default(), None);
+    let (mut options, mut redirect) = (TrackingOptions::default(), None);
     let mut index = 3;
     while index < args.len() {
         let has_more = index + 1 < args.len();
@@ -65,12 +65,12 @@ fn parse(args: Args<'_>, reply: &mut Reply<'_>) -> Option<(TrackingOptions, Opti
             }
             b"prefix" if has_more => {
                 index += 1;
-                wish.prefixes.push(args.get(index).into());
+                options.prefixes.push(args.get(index).into());
             }
-            b"bcast" => wish.is_broadcast = true,
-            b"optin" => wish.opts_in = true,
-            b"optout" => wish.opts_out = true,
-            b"noloop" => wish.no_loop = true,
+            b"bcast" => options.is_broadcast = true,
+            b"optin" => options.opts_in = true,
+            b"optout" => options.opts_out = true,
+            b"noloop" => options.no_loop = true,
             _ => {
                 reply.error(errors::SYNTAX);
                 return None;
@@ -78,57 +78,57 @@ fn parse(args: Args<'_>, reply: &mut Reply<'_>) -> Option<(TrackingOptions, Opti
         }
         index += 1;
     }
-    Some((wish, redirect))
+    Some((options, redirect))
 }
 
-/// Begins or changes a client's tracking, if that can be. Answers now, or when every core knows.
-fn begin<K: Kernel>(ctx: &mut CommandContext<'_, K>, mut wish: TrackingOptions, reply: &mut Reply<'_>) {
+/// Validates and applies the tracking options. In broadcast mode, replies once every core has registered the prefixes.
+fn begin<K: Kernel>(ctx: &mut CommandContext<'_, K>, mut options: TrackingOptions, reply: &mut Reply<'_>) {
     let Some(conn) = ctx.connection() else { return };
-    if let Err(text) = check(&wish, conn.caching.as_deref()) {
+    if let Err(text) = check(&options, conn.caching.as_deref()) {
         return reply.error_bytes(&text);
     }
-    if !wish.is_broadcast {
-        ctx.start_tracking(wish);
+    if !options.is_broadcast {
+        ctx.start_tracking(options);
         return reply.ok();
     }
-    if wish.prefixes.is_empty() && conn.caching.is_none() {
-        wish.prefixes.push(Box::default());
+    if options.prefixes.is_empty() && conn.caching.is_none() {
+        options.prefixes.push(Box::default());
     }
     let known = conn.caching.as_ref().map_or_else(Vec::new, |caching| caching.prefixes.clone());
-    wish.prefixes.extend(known);
-    wish.prefixes.sort_unstable();
-    let prefixes = wish.prefixes.clone();
-    ctx.start_tracking(wish);
-    let cacher = TrackingClient { core: ctx.core_id(), conn: ctx.conn_id() };
-    ctx.scatter(ShardQuery::Listen(cacher, prefixes), Box::new(|_, _, reply| reply.ok()));
+    options.prefixes.extend(known);
+    options.prefixes.sort_unstable();
+    let prefixes = options.prefixes.clone();
+    ctx.start_tracking(options);
+    let client = TrackingClient { core: ctx.core_id(), conn: ctx.conn_id() };
+    ctx.scatter(ShardQuery::Listen(client, prefixes), Box::new(|_, _, reply| reply.ok()));
 }
 
-/// What is wrong with a wish, given what holds now.
-fn check(wish: &TrackingOptions, now: Option<&TrackingOptions>) -> Result<(), Vec<u8>> {
+/// Validates the requested options against the current ones.
+fn check(options: &TrackingOptions, now: Option<&TrackingOptions>) -> Result<(), Vec<u8>> {
     let text = |text: &str| Err(text.as_bytes().to_vec());
-    if !wish.is_broadcast && !wish.prefixes.is_empty() {
+    if !options.is_broadcast && !options.prefixes.is_empty() {
         return text("ERR PREFIX option requires BCAST mode to be enabled");
     }
-    if now.is_some_and(|now| now.is_broadcast != wish.is_broadcast) {
+    if now.is_some_and(|now| now.is_broadcast != options.is_broadcast) {
         return text(
             "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and then re-enabling it with a different mode.",
         );
     }
-    if wish.is_broadcast && (wish.opts_in || wish.opts_out) {
+    if options.is_broadcast && (options.opts_in || options.opts_out) {
         return text("ERR OPTIN and OPTOUT are not compatible with BCAST");
     }
-    if wish.opts_in && wish.opts_out {
+    if options.opts_in && options.opts_out {
         return text("ERR You can't specify both OPTIN mode and OPTOUT mode");
     }
-    if now.is_some_and(|now| (now.opts_in && wish.opts_out) || (now.opts_out && wish.opts_in)) {
+    if now.is_some_and(|now| (now.opts_in && options.opts_out) || (now.opts_out && options.opts_in)) {
         return text(
             "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and then re-enabling it with a different mode.",
         );
     }
     let overlap = |one: &[u8], other: &[u8]| one.starts_with(other) || other.starts_with(one);
-    for (index, prefix) in wish.prefixes.iter().enumerate() {
+    for (index, prefix) in options.prefixes.iter().enumerate() {
         let existing = now.into_iter().flat_map(|now| &now.prefixes).map(|known| ("an existing", known));
-        let provided = wish.prefixes[index + 1..].iter().map(|other| ("another provided", other));
+        let provided = options.prefixes[index + 1..].iter().map(|other| ("another provided", other));
         if let Some((which, other)) = existing.chain(provided).find(|(_, other)| overlap(prefix, other)) {
             let parts: [&[u8]; 7] = [
                 b"ERR Prefix '",

@@ -1,6 +1,6 @@
 //! `SENTINEL` in a replica set. Every member acts as a Sentinel and reports the Raft leader as the primary.
 
-use super::{Facts, UNKNOWN, common_facts, leader_facts, replica_facts, write_facts};
+use super::{Fields, UNKNOWN, common_fields, primary_fields, replica_fields, write_fields};
 use crate::cluster::topology::{self, Address};
 use crate::mesh::slot_map::CoreId;
 use replication::{Health, Member, Status};
@@ -43,44 +43,44 @@ impl View<'_> {
             },
             (b"sentinels", _) => write_list(all_but(status.id).map(|member| self.sentinel(member)), reply),
             (_, None) => reply.error("CLUSTERDOWN the replica set has no leader"),
-            (b"master", Some(leader)) => write_facts(&self.primary(leader), reply),
+            (b"master", Some(leader)) => write_fields(&self.primary(leader), reply),
             (_, Some(leader)) => write_list(all_but(leader.id).map(|member| self.replica(member, leader)), reply),
         }
     }
 
-    fn primary(&self, leader: &Member) -> Facts {
+    fn primary(&self, leader: &Member) -> Fields {
         let others = self.status.members.len() - 1;
-        let mut facts = leader_facts(self.name, &self.address(leader), &topology::node_id(leader.id, CoreId(0)), others);
-        set(&mut facts, "config-epoch", self.status.term);
-        set(&mut facts, "num-other-sentinels", others);
-        set(&mut facts, "quorum", topology::voters(self.status).1 / 2 + 1);
+        let mut fields = primary_fields(self.name, &self.address(leader), &topology::node_id(leader.id, CoreId(0)), others);
+        set(&mut fields, "config-epoch", self.status.term);
+        set(&mut fields, "num-other-sentinels", others);
+        set(&mut fields, "quorum", topology::voters(self.status).1 / 2 + 1);
         if self.status.leader.is_none() {
-            set(&mut facts, "flags", "s_down,o_down,master,disconnected");
+            set(&mut fields, "flags", "s_down,o_down,master,disconnected");
         }
-        facts
+        fields
     }
 
-    fn replica(&self, member: &Member, leader: &Member) -> Facts {
+    fn replica(&self, member: &Member, leader: &Member) -> Fields {
         let (host, port) = self.address(member);
-        let mut facts = replica_facts((&host, port), member.applied_index, &self.address(leader));
-        set(&mut facts, "runid", topology::node_id(member.id, CoreId(0)));
-        set(&mut facts, "slave-priority", topology::sentinel_priority(member));
+        let mut fields = replica_fields((&host, port), member.applied_index, &self.address(leader));
+        set(&mut fields, "runid", topology::node_id(member.id, CoreId(0)));
+        set(&mut fields, "slave-priority", topology::sentinel_priority(member));
         if member.health != Health::Alive {
-            set(&mut facts, "flags", "s_down,slave,disconnected");
+            set(&mut fields, "flags", "s_down,slave,disconnected");
         }
         if member.health != Health::Alive || self.status.leader.is_none() {
-            set(&mut facts, "master-link-status", "err");
+            set(&mut fields, "master-link-status", "err");
         }
-        facts
+        fields
     }
 
-    fn sentinel(&self, member: &Member) -> Facts {
+    fn sentinel(&self, member: &Member) -> Fields {
         let ((host, port), id) = (self.address(member), topology::node_id(member.id, CoreId(0)));
-        let mut facts = common_facts(id.clone(), (&host, port), &id, "sentinel");
+        let mut fields = common_fields(id.clone(), (&host, port), &id, "sentinel");
         if member.health != Health::Alive {
-            set(&mut facts, "flags", "s_down,sentinel,disconnected");
+            set(&mut fields, "flags", "s_down,sentinel,disconnected");
         }
-        facts
+        fields
     }
 
     fn address(&self, member: &Member) -> (String, u16) {
@@ -89,12 +89,12 @@ impl View<'_> {
     }
 }
 
-fn set(facts: &mut Facts, name: &str, value: impl ToString) {
-    facts.iter_mut().find(|fact| fact.0 == name).expect("the field exists").1 = value.to_string();
+fn set(fields: &mut Fields, name: &str, value: impl ToString) {
+    fields.iter_mut().find(|field| field.0 == name).expect("the field exists").1 = value.to_string();
 }
 
-fn write_list(servers: impl IntoIterator<Item = Facts>, reply: &mut Reply<'_>) {
+fn write_list(servers: impl IntoIterator<Item = Fields>, reply: &mut Reply<'_>) {
     let servers = Vec::from_iter(servers);
     reply.array(servers.len());
-    servers.iter().for_each(|facts| write_facts(facts, reply));
+    servers.iter().for_each(|fields| write_fields(fields, reply));
 }
