@@ -7,7 +7,7 @@ mod replica_set;
 mod samples;
 
 use crate::gateway_process::{GatewayProcess, banner};
-use crate::{EXIT_FAILED, EXIT_USAGE, complain, heed_signals, start};
+use crate::{EXIT_FAILED, EXIT_USAGE, complain, handle_signals, start};
 use clap::Args;
 use client::{Connection, Connector, Error};
 use engine::config::args::ServerOptions;
@@ -57,7 +57,7 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
     if options.nodes > 1 || options.groups > 1 {
         return replica_set::run(&options, signals).map_or_else(|error| complain(EXIT_FAILED, &error), |()| ExitCode::SUCCESS);
     }
-    let server = ServerOptions {
+    let server_options = ServerOptions {
         port: Some(options.port),
         http_port: Some(GatewayPort::At(0)),
         grpc_port: Some(GatewayPort::Off),
@@ -66,44 +66,44 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
         sql_port: crate::sql_process::path().is_file().then_some(GatewayPort::At(0)),
         ..ServerOptions::default()
     };
-    let config = match server.into_config() {
+    let config = match server_options.into_config() {
         Ok(config) => config,
         Err(unusable) => return complain(EXIT_USAGE, &unusable),
     };
     let gateway = config.gateway.clone();
-    let machine = match start(config) {
-        Ok(machine) => machine,
+    let server = match start(config) {
+        Ok(server) => server,
         Err(failure) => return complain(EXIT_FAILED, &failure),
     };
-    if let Err(error) = engine::telemetry::capacity_forecast::watch(machine.shared.clone(), &machine.settings) {
+    if let Err(error) = engine::telemetry::capacity_forecast::watch(server.shared.clone(), &server.settings) {
         tracing::warn!(%error, "cannot start the capacity forecast thread");
     }
-    let port = machine.settings.port;
+    let port = server.settings.port;
     let mut client = match Client::connect(port).and_then(|mut client| client.fill(options.keys).map(|()| client)) {
         Ok(client) => client,
         Err(error) => {
-            machine.shared.stop();
-            let _ = machine.join();
+            server.shared.stop();
+            let _ = server.join();
             return complain(EXIT_FAILED, &format!("cannot load the sample data: {error}"));
         }
     };
-    let gateway = gateway.as_ref().zip(machine.settings.door.as_ref()).and_then(|(config, socket)| {
-        GatewayProcess::begin(config, socket, &machine.settings, |_| None, false)
+    let gateway = gateway.as_ref().zip(server.settings.door.as_ref()).and_then(|(config, socket)| {
+        GatewayProcess::begin(config, socket, &server.settings, |_| None, false)
             .inspect_err(|error| tracing::warn!(%error, "cannot start the HTTP gateway"))
             .ok()
     });
     let (gateway, listening) = gateway.unzip();
     let bound = listening.flatten().unwrap_or_default();
-    println!("{}{}", banner(&machine, &bound), hints(port, &bound, options.keys));
-    heed_signals(&machine, signals, None);
-    let shared = Arc::clone(&machine.shared);
+    println!("{}{}", banner(&server, &bound), hints(port, &bound, options.keys));
+    handle_signals(&server, signals, None);
+    let shared = Arc::clone(&server.shared);
     let load = thread::spawn(move || {
-        // Ends with the server: then the connection is refused or closed.
+        // The loop also ends when the server stops and closes the connection.
         while options.rate > 0 && !shared.is_stopping() && client.beat(options.rate, |_| true).is_ok() {
             thread::sleep(BEAT_INTERVAL);
         }
     });
-    let ended = machine.join();
+    let ended = server.join();
     let _ = load.join();
     if let Some(gateway) = gateway {
         gateway.end();
@@ -164,7 +164,7 @@ impl Client {
         Ok(Client { connection: Connection::new(stream), beats: 0 })
     }
 
-    /// Users, sessions that expire, counters.
+    /// Loads the sample data: users, expiring sessions, counters and more.
     fn fill(&mut self, keys: u64) -> Result<(), Error> {
         const NAMES: [&str; 8] = ["Ada", "Grace", "Edsger", "Barbara", "Tony", "Leslie", "Nancy", "Butler"];
         let number = |index: u64| index.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40;

@@ -26,11 +26,11 @@ use std::time::Duration;
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Initial and maximum restart backoff.
-const PAUSE: Duration = Duration::from_millis(200);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+const BACKOFF: Duration = Duration::from_millis(200);
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 /// Grace period before the process is killed.
-const END_WITHIN: Duration = Duration::from_secs(1);
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A supervised front end.
 pub(crate) trait Program: Send + 'static {
@@ -124,8 +124,8 @@ impl GatewayProcess {
     fn supervise<P: Program>(&mut self, program: P, settings: &Settings) -> std::io::Result<Receiver<Bound>> {
         let log = crate::daemon::logfile(settings).map(|_| relay_log()).transpose()?;
         let ((stop, stopped), (notify, reports)) = (channel(), channel());
-        let thread = std::thread::Builder::new().name(P::NAME.to_owned()).spawn(move || keep(program, log.as_ref(), &stopped, &notify))?;
-        self.supervisors.push((stop, thread));
+        let task = std::thread::Builder::new().name(P::NAME.to_owned()).spawn(move || monitor(program, log.as_ref(), &stopped, &notify))?;
+        self.supervisors.push((stop, task));
         Ok(reports)
     }
 
@@ -162,15 +162,15 @@ fn relay_log() -> std::io::Result<PipeWriter> {
 }
 
 /// Restarts the program until the server stops.
-fn keep<P: Program>(mut program: P, log: Option<&PipeWriter>, stopped: &Receiver<()>, notify: &Sender<Bound>) {
-    let (mut pause, name, outage) = (PAUSE, P::NAME, P::OUTAGE);
+fn monitor<P: Program>(mut program: P, log: Option<&PipeWriter>, stopped: &Receiver<()>, notify: &Sender<Bound>) {
+    let (mut backoff, name, outage) = (BACKOFF, P::NAME, P::OUTAGE);
     loop {
         // The gateway shares standard error, so it must use the same log format.
         let log_config = LogConfig::now();
         match start(&mut program, log, &log_config) {
             Ok((mut child, mut pipe, Ok(listening))) => {
                 let _ = notify.send(listening);
-                pause = PAUSE;
+                backoff = BACKOFF;
                 if is_ended_by_stop(&mut child, &mut pipe, log_config, stopped) {
                     drop(pipe);
                     return end(child);
@@ -180,14 +180,14 @@ fn keep<P: Program>(mut program: P, log: Option<&PipeWriter>, stopped: &Receiver
             Ok((child, pipe, Err(why))) => {
                 drop(pipe);
                 end(child);
-                tracing::warn!("{outage}: the {name} {why}; retrying in {} s", pause.as_secs_f32());
+                tracing::warn!("{outage}: the {name} {why}; retrying in {} s", backoff.as_secs_f32());
             }
             Err(error) => tracing::warn!(%error, "{outage}: cannot start the {name} process"),
         }
-        if stopped.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
+        if stopped.recv_timeout(backoff) != Err(RecvTimeoutError::Timeout) {
             return;
         }
-        pause = (pause * 2).min(PAUSE_MAX);
+        backoff = (backoff * 2).min(BACKOFF_MAX);
     }
 }
 
@@ -203,17 +203,17 @@ fn start(program: &mut impl Program, log: Option<&PipeWriter>, log_config: &LogC
     let mut child = command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let mut pipe = child.stdin.take().expect("stdin is piped");
     writeln!(pipe, "{}", program.setup()?)?;
-    let mut word = String::new();
-    BufReader::new(child.stdout.take().expect("stdout is piped")).read_line(&mut word)?;
+    let mut line = String::new();
+    BufReader::new(child.stdout.take().expect("stdout is piped")).read_line(&mut line)?;
     let listening =
-        program.started(&word).ok_or_else(|| if word.is_empty() { "exited during startup".to_owned() } else { word.trim_end().to_owned() });
+        program.started(&line).ok_or_else(|| if line.is_empty() { "exited during startup".to_owned() } else { line.trim_end().to_owned() });
     Ok((child, pipe, listening))
 }
 
 /// Forwards logging changes until the server stops (true) or the gateway exits (false).
 fn is_ended_by_stop(child: &mut Child, pipe: &mut ChildStdin, mut log_config: LogConfig, stopped: &Receiver<()>) -> bool {
     loop {
-        if stopped.recv_timeout(PAUSE) != Err(RecvTimeoutError::Timeout) {
+        if stopped.recv_timeout(BACKOFF) != Err(RecvTimeoutError::Timeout) {
             return true;
         }
         let now = LogConfig::now();
@@ -228,7 +228,7 @@ fn is_ended_by_stop(child: &mut Child, pipe: &mut ChildStdin, mut log_config: Lo
 
 /// Waits for the process to exit after its pipe was closed, and kills it on timeout.
 fn end(mut child: Child) {
-    let attempts = END_WITHIN.as_millis() / 10;
+    let attempts = STOP_TIMEOUT.as_millis() / 10;
     for _ in 0..attempts {
         if !matches!(child.try_wait(), Ok(None)) {
             return;
@@ -240,7 +240,7 @@ fn end(mut child: Child) {
 }
 
 /// Builds the gateway's TLS configuration from the server's settings.
-fn certify(settings: &[(String, String)]) -> Result<Option<Tls>, String> {
+fn tls_config(settings: &[(String, String)]) -> Result<Option<Tls>, String> {
     let tls = Settings::default().changed_now(settings)?.tls;
     Ok(tls.config().map(|config| Tls { config: config.clone(), user_of: tls.names_user.then_some(common_name) }))
 }
@@ -248,14 +248,14 @@ fn certify(settings: &[(String, String)]) -> Result<Option<Tls>, String> {
 /// Entry point of `corewheel gateway`.
 pub(crate) fn serve() -> ExitCode {
     let mut parent = BufReader::new(std::io::stdin());
-    let mut word = String::new();
-    let read = parent.read_line(&mut word).map_err(|error| error.to_string());
-    let plan = read.and_then(|_| serde_json::from_str::<Setup>(&word).map_err(|error| error.to_string()));
+    let mut line = String::new();
+    let read = parent.read_line(&mut line).map_err(|error| error.to_string());
+    let plan = read.and_then(|_| serde_json::from_str::<Setup>(&line).map_err(|error| error.to_string()));
     let plan = match plan {
         Ok(plan) => Setup { diagnose: Some(terminal::doctor::diagnose), ..plan },
         Err(_) => return complain(EXIT_FAILED, &"this is an internal command; use corewheel server --http-port"),
     };
-    let notify = |listening: &Bound| println!("{}", serde_json::to_string(listening).expect("addresses can be written"));
+    let notify = |listening: &Bound| println!("{}", serde_json::to_string(listening).expect("addresses are serializable"));
     let until_orphaned = move || {
         for line in parent.lines().map_while(Result::ok) {
             match line.parse() {
@@ -267,7 +267,7 @@ pub(crate) fn serve() -> ExitCode {
             }
         }
     };
-    match gateway::serve(&plan, until_orphaned, certify, notify) {
+    match gateway::serve(&plan, until_orphaned, tls_config, notify) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             println!("{failure}");

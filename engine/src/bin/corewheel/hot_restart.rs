@@ -53,11 +53,11 @@ fn try_hand_over(shared: &Arc<SharedState>, settings: &Settings) -> Result<(), S
     }
     let (channel, theirs) = FdChannel::open().map_err(|error| format!("cannot open a socket: {error}"))?;
     let program = installed_program().map_err(|error| format!("cannot locate the executable: {error}"))?;
-    let (pid, heir) = start_apart(&program, &channel, theirs).map_err(|why| format!("cannot start {}: {why}", program.display()))?;
+    let (pid, child) = spawn_detached(&program, &channel, theirs).map_err(|why| format!("cannot start {}: {why}", program.display()))?;
     tracing::info!("hot restart: started process {pid} from {}", program.display());
     if let Err(why) = prepare(shared, settings, &channel).and_then(|()| save(shared, settings)) {
-        if let Some(heir) = heir {
-            heir.kill();
+        if let Some(child) = child {
+            child.kill();
         }
         return Err(why);
     }
@@ -68,16 +68,16 @@ fn try_hand_over(shared: &Arc<SharedState>, settings: &Settings) -> Result<(), S
 }
 
 /// Starts the binary through [`launch`]. Returns its PID, and a handle unless it has already exited.
-fn start_apart(program: &Path, channel: &FdChannel, theirs: FdChannel) -> Result<(u32, Option<Process>), String> {
+fn spawn_detached(program: &Path, channel: &FdChannel, theirs: FdChannel) -> Result<(u32, Option<Process>), String> {
     let arguments = std::env::args_os().skip(1).filter(|argument| argument != FLAG);
     let mut command = Command::new("/proc/self/exe");
     command.arg0("corewheel").arg("launch").arg(program).args(arguments).arg(FLAG).stdin(OwnedFd::from(theirs));
-    let mut between = command.spawn().map_err(|error| error.to_string())?;
+    let mut launcher = command.spawn().map_err(|error| error.to_string())?;
     // Close our copy of the child's socket, so that its exit is seen as EOF.
     drop(command);
-    let told = RestartMessage::hear(channel);
-    let _ = between.wait();
-    match told {
+    let message = RestartMessage::hear(channel);
+    let _ = launcher.wait();
+    match message {
         Ok(Some((RestartMessage::Launched { pid }, _))) => Ok((pid, Process::find(pid).ok())),
         Ok(Some((RestartMessage::NotLaunched { why }, _))) => Err(why),
         _ => Err("the launcher exited".to_owned()),
@@ -88,11 +88,11 @@ fn start_apart(program: &Path, channel: &FdChannel, theirs: FdChannel) -> Result
 pub(crate) fn launch(command: &[OsString]) -> ExitCode {
     let channel = io::stdin().as_fd().try_clone_to_owned().map(FdChannel::inherited);
     let (Some((program, arguments)), Ok(channel)) = (command.split_first(), channel) else { return ExitCode::from(EXIT_FAILED) };
-    let word = match Command::new(program).args(arguments).spawn() {
+    let message = match Command::new(program).args(arguments).spawn() {
         Ok(child) => RestartMessage::Launched { pid: child.id() },
         Err(error) => RestartMessage::NotLaunched { why: error.to_string() },
     };
-    match word.say(&channel, None) {
+    match message.say(&channel, None) {
         Ok(()) => ExitCode::SUCCESS,
         Err(_) => complain(EXIT_FAILED, &"this is an internal command; send SIGUSR2 to restart a server"),
     }
@@ -100,8 +100,8 @@ pub(crate) fn launch(command: &[OsString]) -> ExitCode {
 
 fn prepare(shared: &SharedState, settings: &Settings, channel: &FdChannel) -> Result<(), String> {
     let failed = |error: io::Error| format!("cannot communicate with the new process: {error}");
-    let door = settings.door.as_ref().map(|door| door.socket.as_path());
-    for socket in inherited_listeners::listening(door).map_err(failed)? {
+    let gateway_socket = settings.door.as_ref().map(|gateway_socket| gateway_socket.socket.as_path());
+    for socket in inherited_listeners::listening(gateway_socket).map_err(failed)? {
         RestartMessage::Listener.say(channel, Some(socket.as_fd())).map_err(failed)?;
     }
     let keys = if settings.dir.is_none() { Some(shared.succession.call().map_err(failed)?) } else { None };
@@ -166,16 +166,16 @@ fn send_ended(shared: &SharedState, successor: &FdChannel) -> io::Result<()> {
 }
 
 /// Completes the handover after the workers have stopped. The gateway runs until its replacement is up.
-pub(crate) fn end(shared: &SharedState, heir: &FdChannel, gateway_process: Option<GatewayProcess>) -> ExitCode {
+pub(crate) fn end(shared: &SharedState, successor: &FdChannel, gateway_process: Option<GatewayProcess>) -> ExitCode {
     for (text, stays) in shared.scripts.all() {
         // Clients must reload oversized or non-UTF-8 scripts, as after any restart.
-        let _ = RestartMessage::Script { text: String::from_utf8_lossy(&text).into_owned(), stays }.say(heir, None);
+        let _ = RestartMessage::Script { text: String::from_utf8_lossy(&text).into_owned(), stays }.say(successor, None);
     }
-    let told = send_ended(shared, heir).and_then(|()| RestartMessage::hear(heir));
+    let message = send_ended(shared, successor).and_then(|()| RestartMessage::hear(successor));
     if let Some(gateway_process) = gateway_process {
         gateway_process.end();
     }
-    match told {
+    match message {
         Ok(Some((RestartMessage::Serving { pid }, _))) => {
             sd_notify::notify(&format!("MAINPID={pid}"));
             ExitCode::SUCCESS
@@ -188,27 +188,27 @@ pub(crate) fn end(shared: &SharedState, heir: &FdChannel, gateway_process: Optio
 pub(crate) fn start(mut config: ServerConfig) -> Result<(Server, Predecessor), String> {
     // Each transferred client needs a descriptor.
     crate::fit_descriptors(&mut config.settings);
-    let mut predecessor = Predecessor::meet(&mut config)?;
+    let mut predecessor = Predecessor::inherit_listeners(&mut config)?;
     let start = |config| crate::start(config).map_err(|failure| failure.to_string());
     let Some(keys) = predecessor.keys.take() else {
-        let handover = predecessor.succeed()?;
-        let machine = start(config)?;
-        handover.pass_to(&machine.shared)?;
-        return Ok((machine, predecessor));
+        let handover = predecessor.take_over()?;
+        let server = start(config)?;
+        handover.pass_to(&server.shared)?;
+        return Ok((server, predecessor));
     };
-    let machine = start(config)?;
-    machine.shared.receive_keys(keys)?;
-    let handover = predecessor.succeed()?;
+    let server = start(config)?;
+    server.shared.receive_keys(keys)?;
+    let handover = predecessor.take_over()?;
     if let Some(mut pipe) = handover.system_records.as_ref() {
         let mut records = Vec::new();
         pipe.read_to_end(&mut records).map_err(|error| format!("cannot receive the users and namespaces: {error}"))?;
-        machine.shared.import_stores(&records).map_err(|error| format!("cannot receive the versioned stores: {error}"))?;
+        server.shared.import_stores(&records).map_err(|error| format!("cannot receive the versioned stores: {error}"))?;
         // The promotion below makes every worker adopt them.
-        machine.shared.import_system_records(&records, &machine.settings).map_err(|error| error.to_string())?;
+        server.shared.import_system_records(&records, &server.settings).map_err(|error| error.to_string())?;
     }
-    machine.shared.lead_after(handover.said)?;
-    handover.pass_to(&machine.shared)?;
-    Ok((machine, predecessor))
+    server.shared.lead_after(handover.said)?;
+    handover.pass_to(&server.shared)?;
+    Ok((server, predecessor))
 }
 
 /// The process being replaced.
@@ -220,7 +220,7 @@ pub(crate) struct Predecessor {
 
 /// State transferred when the old process stops.
 struct Handover {
-    guests: Vec<(TransferredClient, OwnedFd)>,
+    clients: Vec<(TransferredClient, OwnedFd)>,
     scripts: Vec<(String, bool)>,
     said: u64,
     system_records: Option<PipeReader>,
@@ -228,7 +228,7 @@ struct Handover {
 
 impl Predecessor {
     /// Inherits the listening sockets and adjusts `config`. The old process keeps serving.
-    fn meet(config: &mut ServerConfig) -> Result<Predecessor, String> {
+    fn inherit_listeners(config: &mut ServerConfig) -> Result<Predecessor, String> {
         let socket = io::stdin().as_fd().try_clone_to_owned().map_err(|error| error.to_string())?;
         let channel = FdChannel::inherited(socket);
         let keys = loop {
@@ -246,16 +246,16 @@ impl Predecessor {
     }
 
     /// Asks the old process to stop and receives its clients.
-    fn succeed(&self) -> Result<Handover, String> {
+    fn take_over(&self) -> Result<Handover, String> {
         let gone = || "the previous process exited unexpectedly".to_owned();
         RestartMessage::Ready.say(&self.channel, None).map_err(|_| gone())?;
-        let (mut guests, mut scripts) = (Vec::new(), Vec::new());
+        let (mut clients, mut scripts) = (Vec::new(), Vec::new());
         loop {
             match RestartMessage::hear(&self.channel).ok().flatten().ok_or_else(gone)? {
-                (RestartMessage::Guest(guest), Some(socket)) => guests.push((guest, socket)),
+                (RestartMessage::Guest(client), Some(socket)) => clients.push((client, socket)),
                 (RestartMessage::Script { text, stays }, _) => scripts.push((text, stays)),
                 (RestartMessage::Ended { said }, pipe) => {
-                    return Ok(Handover { guests, scripts, said, system_records: pipe.map(PipeReader::from) });
+                    return Ok(Handover { clients, scripts, said, system_records: pipe.map(PipeReader::from) });
                 }
                 _ => {}
             }
@@ -274,7 +274,7 @@ impl Handover {
     /// Admits new and transferred clients once loading finishes or times out.
     fn pass_to(self, shared: &Arc<SharedState>) -> Result<(), String> {
         self.scripts.iter().for_each(|(text, stays)| shared.scripts.keep(text.as_bytes(), *stays));
-        self.guests.into_iter().for_each(|(guest, socket)| shared.succession.welcome(guest, socket));
+        self.clients.into_iter().for_each(|(client, socket)| shared.succession.welcome(client, socket));
         let shared = shared.clone();
         let wait = move || {
             let began = Instant::now();

@@ -195,7 +195,7 @@ fn main() -> ExitCode {
         Command::Bench(options) => loadgen::run(*options),
         Command::Import(options) => tools::import::run(*options),
         Command::Gateway => {
-            // It was started as /proc/self/exe, and `ps` and `top` would call it "exe".
+            // The process was started as /proc/self/exe, so `ps` and `top` would show it as "exe".
             let _ = std::fs::write("/proc/self/comm", "corewheel-http");
             gateway_process::serve()
         }
@@ -252,46 +252,46 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
     let (archive, gateway) = (config.archive.clone(), config.gateway.clone());
     let records = [("--audit-log", config.audit_log.clone()), ("--access-log", config.access_log.clone())];
     let started = if take_over {
-        hot_restart::start(config).map(|(machine, predecessor)| (machine, Some(predecessor)))
+        hot_restart::start(config).map(|(server, predecessor)| (server, Some(predecessor)))
     } else {
-        start(config).map(|machine| (machine, None)).map_err(|failure| failure.to_string())
+        start(config).map(|server| (server, None)).map_err(|failure| failure.to_string())
     };
-    let (machine, predecessor) = match started {
+    let (server, predecessor) = match started {
         Ok(started) => started,
         Err(why) => return complain(EXIT_FAILED, &why),
     };
-    let shared = machine.shared.clone();
+    let shared = server.shared.clone();
     shared.set_arguments(reloader.args().clone());
     for ((flag, path), record) in records.into_iter().zip([&shared.audit, &shared.accesses]) {
         if let Some(path) = path
             && let Err(error) = record.begin(&path)
         {
             shared.stop();
-            let _ = machine.join();
+            let _ = server.join();
             return complain(EXIT_USAGE, &format!("{flag}: cannot write {}: {error}", path.display()));
         }
     }
-    if let Err(error) = capacity_forecast::watch(machine.shared.clone(), &machine.settings) {
+    if let Err(error) = capacity_forecast::watch(server.shared.clone(), &server.settings) {
         tracing::warn!(%error, "cannot start the capacity forecast thread");
     }
-    let archiver = match archive.map(|archive| Archiver::begin(archive, machine.shared.clone())).transpose() {
+    let archiver = match archive.map(|archive| Archiver::begin(archive, server.shared.clone())).transpose() {
         Ok(archiver) => archiver,
         Err(why) => {
-            machine.shared.stop();
-            let _ = machine.join();
+            server.shared.stop();
+            let _ = server.join();
             return complain(EXIT_USAGE, &why);
         }
     };
-    tools::backup::cluster::enable(&shared, &machine.settings);
+    tools::backup::cluster::enable(&shared, &server.settings);
     daemon.started();
-    if let (Some(_), Some(_), Some(socket)) = (&gateway, shared.replica_set.handle(), &machine.settings.door)
+    if let (Some(_), Some(_), Some(socket)) = (&gateway, shared.replica_set.handle(), &server.settings.door)
         && let Err(error) = engine::cluster::forward::start(&shared, socket)
     {
         tracing::warn!(%error, "cannot route to the leader; HTTP and gRPC requests for data will fail");
     }
     let begin =
-        |(config, door)| GatewayProcess::begin(config, door, &machine.settings, |name| reloader.source_of(name), predecessor.is_some());
-    let gateway_process = gateway.as_ref().zip(machine.settings.door.as_ref()).map(begin).transpose();
+        |(config, socket)| GatewayProcess::begin(config, socket, &server.settings, |name| reloader.source_of(name), predecessor.is_some());
+    let gateway_process = gateway.as_ref().zip(server.settings.door.as_ref()).map(begin).transpose();
     let (gateway_process, listening) = match gateway_process {
         Ok(begun) => begun.unzip(),
         Err(error) => {
@@ -303,17 +303,17 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
     if let Some(predecessor) = predecessor {
         predecessor.dismiss();
     }
-    print!("{}", gateway_process::banner(&machine, &listening));
-    sd_notify::notify_when_ready(machine.shared.clone());
-    heed_signals(&machine, signals, Some(reloader));
-    let settings = machine.settings.clone();
-    let ended = machine.join();
+    print!("{}", gateway_process::banner(&server, &listening));
+    sd_notify::notify_when_ready(server.shared.clone());
+    handle_signals(&server, signals, Some(reloader));
+    let settings = server.settings.clone();
+    let ended = server.join();
     shared.audit.end();
     if let Some(archiver) = archiver {
         archiver.end(ended.is_ok());
     }
-    if let (Ok(()), Some(heir)) = (&ended, shared.succession.heir()) {
-        return hot_restart::end(&shared, heir, gateway_process);
+    if let (Ok(()), Some(successor)) = (&ended, shared.succession.heir()) {
+        return hot_restart::end(&shared, successor, gateway_process);
     }
     if let Some(gateway_process) = gateway_process {
         gateway_process.end();
@@ -362,7 +362,7 @@ fn fit_ports(settings: &mut Settings) {
     };
     let addresses = addresses(&settings.bind);
     let wanted = || (first..=last).flat_map(|port| addresses.iter().map(move |ip| SocketAddr::new(*ip, port)));
-    // The sockets of a server that was killed close a moment after it.
+    // The sockets of a killed server stay open briefly after it exits.
     let is_free = |attempt: u32| {
         std::thread::sleep(Duration::from_millis(if attempt == 0 { 0 } else { 25 }));
         !wanted().any(is_taken)
@@ -380,9 +380,9 @@ fn fit_ports(settings: &mut Settings) {
 
 /// Raises the open file limit to fit `maxclients`, or lowers `maxclients` to fit the limit.
 fn fit_descriptors(settings: &mut Settings) {
-    /// For listeners, rings and eventfds: a few of each core.
-    const OWN_EACH_CORE: u64 = 32;
-    let own = OWN_EACH_CORE * (settings.cpus.len() as u64 + 1);
+    /// Descriptors per core for listeners, io_uring rings and eventfds.
+    const RESERVED_PER_CORE: u64 = 32;
+    let own = RESERVED_PER_CORE * (settings.cpus.len() as u64 + 1);
     let wanted = u64::from(settings.clients_max) + own;
     match netio::placement::raise_descriptor_limit(wanted) {
         Ok(limit) if limit < wanted => {
@@ -399,14 +399,14 @@ fn fit_descriptors(settings: &mut Settings) {
 
 /// Starts the signal thread. Successive stop signals begin the drain delay, begin shutdown, and exit immediately. With a `reloader`,
 /// `SIGHUP` reloads the configuration and `SIGUSR2` starts a hot restart.
-pub(crate) fn heed_signals(machine: &Server, signals: Signals, mut reloader: Option<Reloader>) {
-    let (shared, settings, door) = (machine.shared.clone(), machine.settings.clone(), machine.settings.door.clone());
+pub(crate) fn handle_signals(server: &Server, signals: Signals, mut reloader: Option<Reloader>) {
+    let (shared, settings, socket) = (server.shared.clone(), server.settings.clone(), server.settings.door.clone());
     let waiter = std::thread::Builder::new().name("signals".into());
     let spawned = waiter.spawn(move || {
         let mut restart: Option<JoinHandle<()>> = None;
         while let Ok(signal) = signals.wait() {
-            match (signal, reloader.as_mut().zip(door.as_ref())) {
-                (Signal::Stop(name), _) if !shared.is_leaving() => leave(name, &shared, &settings),
+            match (signal, reloader.as_mut().zip(socket.as_ref())) {
+                (Signal::Stop(name), _) if !shared.is_leaving() => drain_and_stop(name, &shared, &settings),
                 (Signal::Stop(name), _) if !shared.is_stopping() => stop(name, &shared, &settings),
                 (Signal::Stop(_), _) => std::process::exit(i32::from(EXIT_FAILED)),
                 (Signal::GiveWay, None) => tracing::info!("SIGUSR2: hot restart is not available in this mode"),
@@ -421,13 +421,13 @@ pub(crate) fn heed_signals(machine: &Server, signals: Signals, mut reloader: Opt
                     restart = spawned.inspect_err(|error| tracing::error!(%error, "SIGUSR2: cannot start the hot restart thread")).ok();
                 }
                 (Signal::Reload, None) => tracing::info!("SIGHUP: no configuration to reload"),
-                (Signal::Reload, Some((reloader, door))) => {
+                (Signal::Reload, Some((reloader, socket))) => {
                     // Supports external log rotation.
                     daemon::reopen_log(&settings);
                     [&shared.audit, &shared.accesses].iter().for_each(|log| log.reopen());
-                    match reloader.reload(&shared, door) {
-                        Ok(told) if told.is_empty() => tracing::info!("SIGHUP: configuration reloaded; no changes"),
-                        Ok(told) => told.iter().for_each(|what| tracing::info!("SIGHUP: {what}")),
+                    match reloader.reload(&shared, socket) {
+                        Ok(messages) if messages.is_empty() => tracing::info!("SIGHUP: configuration reloaded; no changes"),
+                        Ok(messages) => messages.iter().for_each(|what| tracing::info!("SIGHUP: {what}")),
                         Err(why) => tracing::error!("SIGHUP: nothing was changed: {why}"),
                     }
                 }
@@ -440,7 +440,7 @@ pub(crate) fn heed_signals(machine: &Server, signals: Signals, mut reloader: Opt
 }
 
 /// Fails the readiness probe, keeps serving for `drain-delay-s`, then stops.
-fn leave(signal: &'static str, shared: &Arc<SharedState>, settings: &Arc<Settings>) {
+fn drain_and_stop(signal: &'static str, shared: &Arc<SharedState>, settings: &Arc<Settings>) {
     let delay_s = shared.settings.get(settings).drain_delay_s;
     sd_notify::notify("STOPPING=1");
     if delay_s == 0 {

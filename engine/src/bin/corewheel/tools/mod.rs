@@ -19,16 +19,16 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use netio::signals::Signals;
 
-/// All is done, but not everything could be taken along; a table says what and why.
+/// The tool finished, but skipped some items; its report lists them with the reasons.
 const EXIT_SKIPPED: u8 = 3;
-/// A signal came before the end; the same command goes on where it stopped, if there is a position file.
+/// A signal interrupted the tool. With a position file, the same command resumes.
 const EXIT_STOPPED: u8 = 4;
 
 /// A user-facing error. Never contains a password or a value.
 #[derive(Debug)]
 pub(crate) struct ToolError {
     text: String,
-    /// The command line was wrong, not the world.
+    /// Whether this is a command-line error rather than a runtime failure.
     usage: bool,
 }
 
@@ -41,7 +41,7 @@ impl ToolError {
         ToolError { text: text.into(), usage: true }
     }
 
-    /// An error of the machine with the step it happened in.
+    /// Wraps an I/O error with the step that failed.
     fn step(what: impl fmt::Display) -> impl FnOnce(io::Error) -> ToolError {
         move |error| ToolError::new(format!("{what}: {error}"))
     }
@@ -72,7 +72,7 @@ pub(crate) enum Outcome {
 pub(crate) struct Stop(Arc<AtomicBool>);
 
 impl Stop {
-    /// From now on the first signal is only noted; a second one ends the process at once.
+    /// Handles signals: the first sets the flag, and a second exits immediately.
     fn on_signals() -> io::Result<Stop> {
         let signals = Signals::block()?;
         let stop = Stop(Arc::new(AtomicBool::new(false)));
@@ -101,7 +101,7 @@ pub(crate) fn running_settings(address: &str, tls: &client::TlsOptions) -> Resul
         let password = Password::find(None, "COREWHEEL_PASSWORD")?;
         Ok(Peer::open("server", &address, password.as_ref(), tls.as_ref())?.demand(&[&b"CONFIG"[..], b"GET", b"*"])?)
     };
-    let words = match read().map_err(|trouble| trouble.to_string())? {
+    let words = match read().map_err(|error| error.to_string())? {
         Answer::Array(words) => words,
         _ => return Err("unexpected reply to CONFIG GET".to_owned()),
     };
@@ -109,14 +109,14 @@ pub(crate) fn running_settings(address: &str, tls: &client::TlsOptions) -> Resul
     Ok(words.chunks_exact(2).map(|pair| (text(&pair[0]), text(&pair[1]))).collect())
 }
 
-/// Runs a command and turns its end into an exit code.
+/// Runs a tool and maps its result to an exit code.
 fn conclude(run: impl FnOnce(Stop) -> Result<Outcome, ToolError>) -> ExitCode {
     let outcome = Stop::on_signals().map_err(ToolError::step("cannot block signals")).and_then(run);
     match outcome {
         Ok(Outcome::Whole) => ExitCode::SUCCESS,
         Ok(Outcome::Skipped) => ExitCode::from(EXIT_SKIPPED),
         Ok(Outcome::Stopped) => ExitCode::from(EXIT_STOPPED),
-        Err(trouble) => crate::complain(if trouble.usage { crate::EXIT_USAGE } else { crate::EXIT_FAILED }, &trouble),
+        Err(error) => crate::complain(if error.usage { crate::EXIT_USAGE } else { crate::EXIT_FAILED }, &error),
     }
 }
 
@@ -135,7 +135,7 @@ mod tests {
     };
     use std::path::{Path, PathBuf};
 
-    /// A directory of one test's own, gone after it.
+    /// A temporary directory, removed on drop.
     pub(super) struct Folder {
         path: PathBuf,
     }
@@ -144,7 +144,7 @@ mod tests {
         pub(super) fn new(name: &str) -> Folder {
             let path = std::env::temp_dir().join(format!("corewheel-{name}-{}", std::process::id()));
             let _ = std::fs::remove_dir_all(&path);
-            std::fs::create_dir_all(&path).expect("the machine has room for a test");
+            std::fs::create_dir_all(&path).expect("the temporary directory is writable");
             Folder { path }
         }
 
@@ -153,7 +153,7 @@ mod tests {
         }
 
         pub(super) fn text(&self) -> &str {
-            self.path.to_str().expect("the name is text")
+            self.path.to_str().expect("the path is UTF-8")
         }
     }
 
@@ -165,7 +165,7 @@ mod tests {
 
     const NODE: NodeId = NodeId(*b"0123456789abcdef");
 
-    /// A log that never was: what a server would have written.
+    /// Writes the node file of a synthetic data directory.
     pub(super) fn write_node(root: &Path) {
         let header = header(SegmentKind::Node, StreamId { generation: Generation(0), core: 0 }, 0);
         put(&root.join("node"), &header.to_bytes());
@@ -178,8 +178,8 @@ mod tests {
         put(&root.join("log").join(opening_name(opening.generation)), &opening.to_bytes());
     }
 
-    /// A file of a stream. Each entry has a clock, may say that the next one belongs to it, and may be a command's part, which both
-    /// cores have; each is a frame. `tail` follows.
+    /// Writes a WAL segment with one frame per entry, followed by `tail`, and returns its valid length. An entry is a timestamp, whether
+    /// its group continues, and optionally the number of a command that spans both cores.
     pub(super) fn write_segment(root: &Path, id: StreamId, seq: u64, first: u64, entries: &[(u64, bool, Option<u64>)], tail: &[u8]) -> u64 {
         let header = header(SegmentKind::Log, id, seq);
         let mut bytes = header.to_bytes().to_vec();
@@ -211,8 +211,7 @@ mod tests {
         meant
     }
 
-    /// A snapshot of one file for each of two cores, with everything before an entry of generation 1. The log it goes with begins at
-    /// the first of the two numbers.
+    /// Writes a two-core snapshot that contains everything before LSN `as_of` of generation 1. Its WAL starts at `log_start`.
     pub(super) fn write_snapshot(root: &Path, id: u64, (log_start, as_of): (u64, u64), clock_ms: u64) {
         let section =
             |core| Section { partition: core, as_of: (Generation(1), Lsn(as_of)), clock_ms, file: core, at: 4096, count: 0, digest: 0 };
@@ -250,7 +249,7 @@ mod tests {
     }
 
     fn put(path: &Path, bytes: &[u8]) {
-        std::fs::create_dir_all(path.parent().expect("a file is in a directory")).expect("the machine has room for a test");
-        std::fs::write(path, bytes).expect("the machine has room for a test");
+        std::fs::create_dir_all(path.parent().expect("a file is in a directory")).expect("the temporary directory is writable");
+        std::fs::write(path, bytes).expect("the temporary directory is writable");
     }
 }

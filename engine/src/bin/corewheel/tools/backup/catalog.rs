@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 use shards::wal::{Generation, NodeId, StreamId, opening_generation, segment_of};
 use std::io::Read;
 
-/// The version of this text.
+/// The catalog format version.
 const VERSION: u32 = 1;
 
 /// The catalog's name in its backup's folder.
 pub(crate) const CATALOG: &str = "catalog.json";
 
-/// The line behind the text.
-const SEAL: &str = "crc32c ";
+/// The prefix of the checksum line that follows the JSON.
+const CHECKSUM_PREFIX: &str = "crc32c ";
 
 /// The description of one backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ pub(crate) struct Kept {
 
 /// The type of a data file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum What {
+pub(crate) enum FileKind {
     Node,
     Segment(StreamId, u64),
     Opening(Generation),
@@ -63,28 +63,28 @@ pub(crate) enum What {
 }
 
 impl Kept {
-    /// What it is; `None` if this version does not know.
-    pub(crate) fn what(&self) -> Option<What> {
-        What::of(&self.name)
+    /// The file's type, or `None` if this version does not recognize it.
+    pub(crate) fn file_kind(&self) -> Option<FileKind> {
+        FileKind::of(&self.name)
     }
 }
 
-impl What {
+impl FileKind {
     /// The type of the file with this path in a data directory.
-    pub(crate) fn of(path: &str) -> Option<What> {
+    pub(crate) fn of(path: &str) -> Option<FileKind> {
         let is_snapshot_file = |file| file == shards::wal::MANIFEST_NAME || shards::wal::snapshot_file_core(file).is_some();
         match path.split_once('/') {
-            None => (path == "node").then_some(What::Node),
-            Some(("log", name)) => {
-                segment_of(name).map(|(stream, seq)| What::Segment(stream, seq)).or_else(|| opening_generation(name).map(What::Opening))
-            }
+            None => (path == "node").then_some(FileKind::Node),
+            Some(("log", name)) => segment_of(name)
+                .map(|(stream, seq)| FileKind::Segment(stream, seq))
+                .or_else(|| opening_generation(name).map(FileKind::Opening)),
             Some(("snap", name)) => {
                 let (id, file) = name.split_once('/')?;
-                shards::wal::snapshot_id(id).filter(|_| is_snapshot_file(file)).map(What::Snapshot)
+                shards::wal::snapshot_id(id).filter(|_| is_snapshot_file(file)).map(FileKind::Snapshot)
             }
             Some((replication::LOG_DIR, name)) => match name.split_once('/') {
-                Some((folder, file)) => (folder.starts_with("snap-") && is_snapshot_file(file)).then_some(What::InstalledSnapshot),
-                None => name.strip_suffix(".log")?.parse().ok().map(What::RaftSegment),
+                Some((folder, file)) => (folder.starts_with("snap-") && is_snapshot_file(file)).then_some(FileKind::InstalledSnapshot),
+                None => name.strip_suffix(".log")?.parse().ok().map(FileKind::RaftSegment),
             },
             Some(_) => None,
         }
@@ -96,44 +96,44 @@ impl Catalog {
         Catalog { version: VERSION, id: timestamp::name(created_ms), node: node_text(node), created_ms, clock_ms, full, files: Vec::new() }
     }
 
-    /// The object with this catalog.
+    /// The object name of this catalog.
     pub(crate) fn object(&self) -> String {
         format!("{}/{}/{CATALOG}", self.node, self.id)
     }
 
-    /// Where a file's object is in the store.
+    /// The full name of a file's object in the store.
     pub(crate) fn place(&self, kept: &Kept) -> String {
         format!("{}/{}", self.node, kept.object)
     }
 
-    /// Bytes of the directory it shows, and bytes of objects it needs.
+    /// The total size of the files, and of their compressed objects.
     pub(crate) fn bytes(&self) -> (u64, u64) {
         self.files.iter().fold((0, 0), |(raw, stored), file| (raw + file.bytes, stored + file.stored_bytes))
     }
 
-    /// Whether it is of a replica set member.
+    /// Whether this is a backup of a replica set member.
     pub(crate) fn is_of_member(&self) -> bool {
-        self.files.iter().any(|file| matches!(file.what(), Some(What::RaftSegment(_))))
+        self.files.iter().any(|file| matches!(file.file_kind(), Some(FileKind::RaftSegment(_))))
     }
 
-    /// The newest generation in it.
+    /// The newest generation in the backup.
     pub(crate) fn generation(&self) -> Generation {
-        let openings = self.files.iter().filter_map(|file| match file.what() {
-            Some(What::Opening(generation) | What::Segment(StreamId { generation, .. }, _)) => Some(generation),
+        let openings = self.files.iter().filter_map(|file| match file.file_kind() {
+            Some(FileKind::Opening(generation) | FileKind::Segment(StreamId { generation, .. }, _)) => Some(generation),
             _ => None,
         });
         openings.max().unwrap_or_default()
     }
 
     fn to_text(&self) -> String {
-        let text = serde_json::to_string_pretty(self).expect("numbers and text");
-        format!("{text}\n{SEAL}{:08x}\n", crc32c::crc32c(text.as_bytes()))
+        let text = serde_json::to_string_pretty(self).expect("a catalog is serializable");
+        format!("{text}\n{CHECKSUM_PREFIX}{:08x}\n", crc32c::crc32c(text.as_bytes()))
     }
 
     fn of_text(text: &str) -> Result<Catalog, String> {
-        let sealed = text.trim_end().rsplit_once('\n').and_then(|(text, line)| Some((text, line.strip_prefix(SEAL)?)));
-        let (text, seal) = sealed.ok_or("the checksum line is missing")?;
-        if format!("{:08x}", crc32c::crc32c(text.as_bytes())) != seal {
+        let parts = text.trim_end().rsplit_once('\n').and_then(|(text, line)| Some((text, line.strip_prefix(CHECKSUM_PREFIX)?)));
+        let (text, checksum) = parts.ok_or("the checksum line is missing")?;
+        if format!("{:08x}", crc32c::crc32c(text.as_bytes())) != checksum {
             return Err("checksum mismatch".into());
         }
         let catalog: Catalog =
@@ -141,20 +141,20 @@ impl Catalog {
         if catalog.version != VERSION {
             return Err(format!("unsupported format version {} (supported: {VERSION})", catalog.version));
         }
-        match catalog.files.iter().find(|file| file.what().is_none() || !is_inside(&file.object)) {
+        match catalog.files.iter().find(|file| file.file_kind().is_none() || !is_inside(&file.object)) {
             Some(file) => Err(format!("invalid backup file name {}", file.name)),
             None => Ok(catalog),
         }
     }
 
-    /// Makes the backup one.
+    /// Writes the catalog, which completes the backup.
     pub(crate) fn commit(&self, store: &Store) -> Result<(), ToolError> {
         let name = self.object();
         let (step, text) = (format!("cannot write {}", store.place(&name)), self.to_text());
         store.write(&name, text.len() as u64, |into| into.write_all(text.as_bytes()).map_err(ToolError::step(step)))
     }
 
-    /// Reads the catalog that is the object `name`.
+    /// Reads and validates the catalog in the object `name`.
     pub(crate) fn read(store: &Store, name: &str) -> Result<Catalog, ToolError> {
         let place = store.place(name);
         let mut text = String::new();
@@ -167,7 +167,7 @@ impl Catalog {
     }
 }
 
-/// Whether a name stays in the folder it is looked up in.
+/// Whether a relative path stays inside its base directory.
 fn is_inside(name: &str) -> bool {
     name.split('/').all(|part| !part.is_empty() && part != "." && part != "..")
 }
@@ -178,7 +178,7 @@ pub(crate) fn catalog_names(store: &Store) -> Result<Vec<String>, ToolError> {
     Ok(store.objects()?.into_iter().map(|object| object.name).filter(|name| is_catalog(name)).collect())
 }
 
-/// A node's name in a store.
+/// A node ID as it appears in object names.
 pub(crate) fn node_text(node: NodeId) -> String {
     node.0.iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_catalog_is_read_as_it_is_written_and_no_byte_may_change() {
+    fn catalog_round_trips_and_detects_any_corruption() {
         let mut catalog = Catalog::new(NodeId([0xAB; 16]), 1_795_280_112_123, 17, true);
         catalog.files =
             vec![kept("node"), kept("log/g00000001.open"), kept("log/g00000001-c0002-00000003.log"), kept("snap/00000004/manifest")];
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_catalog_cannot_name_what_is_not_a_backups() {
+    fn catalog_rejects_unknown_and_escaping_paths() {
         let mut catalog = Catalog::new(NodeId([1; 16]), 1, 1, true);
         for name in ["../etc/passwd", "log/../node", "lock", "/node", "log/x.log", "snap/00000001/other", "snap/1/manifest"] {
             catalog.files = vec![kept(name)];
@@ -220,6 +220,6 @@ mod tests {
         catalog.files = vec![outside];
         assert!(Catalog::of_text(&catalog.to_text()).is_err());
         let stream = StreamId { generation: Generation(1), core: 2 };
-        assert_eq!(kept("log/g00000001-c0002-00000003.log").what(), Some(What::Segment(stream, 3)));
+        assert_eq!(kept("log/g00000001-c0002-00000003.log").file_kind(), Some(FileKind::Segment(stream, 3)));
     }
 }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 /// A manifest without a restore point has version 1, which older releases can read.
 const VERSION: u32 = 2;
-/// The most that a backup takes to link its files, after it has noted its time.
+/// The maximum time between a backup's cutoff and the linking of its files.
 const LINK_MS_MAX: u64 = 10_000;
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 

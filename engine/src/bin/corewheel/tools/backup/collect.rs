@@ -7,7 +7,7 @@
 
 mod member;
 
-use super::wal_reader::{Question, names, read_full, streams};
+use super::wal_reader::{WalScan, names, read_full, streams};
 use crate::tools::ToolError;
 use crate::tools::now_ms;
 use engine::persistence::data_dir::{DataDir, KEPT, create_private_dir, kept};
@@ -23,22 +23,22 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-/// How long a server may take to write what it has done: several times what it allows itself.
+/// How long to wait for the server to write out executed commands: several times its own limit.
 const SETTLE: Duration = Duration::from_millis(50);
 
-/// How often something that changed under our eyes is looked at again.
+/// Attempts to read files that change concurrently.
 const TRIES: usize = 5;
 
-/// The second names, in the directory itself: they must be on the same file system.
+/// The directory of hard links. It is inside the data directory, because links cannot cross file systems.
 const LINKS: &str = "backup.tmp";
 
-/// Held while second names exist.
+/// Locked while the hard links exist.
 const LOCK: &str = "backup.lock";
 
 /// A consistent view of a data directory, held by hard links until it is dropped.
-pub(crate) struct Gathered {
+pub(crate) struct Capture {
     pub(crate) node: NodeId,
-    /// Every entry with a clock up to this one is in it.
+    /// The view contains every entry up to this timestamp.
     pub(crate) clock_ms: u64,
     pub(crate) files: Vec<Source>,
     /// The newest snapshot, if there is one.
@@ -58,7 +58,7 @@ pub(crate) struct Scope {
     pub(crate) kept: bool,
     /// Files to omit, by relative path. Omitted segments must be a prefix of their WAL.
     pub(crate) known: BTreeSet<String>,
-    /// The snapshot that is known.
+    /// The snapshot that the caller already has.
     pub(crate) snapshot: Option<u64>,
 }
 
@@ -70,16 +70,16 @@ pub(crate) struct Source {
     pub(crate) bytes: u64,
 }
 
-impl Drop for Gathered {
+impl Drop for Capture {
     fn drop(&mut self) {
-        // Whatever stays is removed by the next one.
+        // The next backup removes any leftovers.
         let _ = fs::remove_dir_all(&self.links);
     }
 }
 
-impl Gathered {
-    /// Takes the state of a directory.
-    pub(crate) fn of(root: &Path, scope: &Scope) -> Result<Gathered, ToolError> {
+impl Capture {
+    /// Captures a data directory.
+    pub(crate) fn of(root: &Path, scope: &Scope) -> Result<Capture, ToolError> {
         let directory = DataDir::new(root);
         let node = read_node(&directory.node())?;
         let lock = super::dir_store::lock(&root.join(LOCK), "another backup of this directory is in progress")?;
@@ -87,27 +87,26 @@ impl Gathered {
         let unlogged = read_present(&directory.unlogged())?.and_then(|bytes| Unlogged::parse(&bytes));
         // With the WAL off, an unchanged directory does not mean unchanged data.
         let wal_off_ms = unlogged.as_ref().filter(|unlogged| !unlogged.policy.logs()).map(|unlogged| unlogged.since_ms);
-        let mut gathered =
-            Gathered { node, clock_ms: 0, files: Vec::new(), snapshot: None, snapshot_ms: None, unlogged, links, _lock: lock };
+        let mut capture = Capture { node, clock_ms: 0, files: Vec::new(), snapshot: None, snapshot_ms: None, unlogged, links, _lock: lock };
         for _ in 0..TRIES {
-            gathered.clear()?;
+            capture.clear()?;
             if replication::offline::is_member(root) {
-                if gathered.link_member(&directory, scope)? {
-                    return Ok(gathered);
+                if capture.link_member(&directory, scope)? {
+                    return Ok(capture);
                 }
                 continue;
             }
             let settled_ms = latest_clock(&directory, node, wal_off_ms.unwrap_or_else(now_ms))?;
-            gathered.clock_ms = settled_ms;
+            capture.clock_ms = settled_ms;
             thread::sleep(SETTLE);
-            if gathered.link(&directory, scope)? {
-                // A snapshot that was finished since then moves the moment, and the log has to come up to it.
-                if gathered.clock_ms > settled_ms {
+            if capture.link(&directory, scope)? {
+                // A snapshot that completed meanwhile advances the cutoff, so the WAL must be captured up to it.
+                if capture.clock_ms > settled_ms {
                     thread::sleep(SETTLE);
-                    gathered.link_log(&directory, scope)?;
+                    capture.link_log(&directory, scope)?;
                 }
-                gathered.measure()?;
-                return Ok(gathered);
+                capture.measure()?;
+                return Ok(capture);
             }
         }
         Err(ToolError::new(format!("the snapshots in {} are replaced faster than they can be linked", directory.snapshots().display())))
@@ -123,8 +122,8 @@ impl Gathered {
         }
     }
 
-    /// Gives a second name to the newest snapshot and to the log. Whether the snapshot is still one afterwards: then no file that
-    /// goes with it was deleted meanwhile.
+    /// Hard-links the newest snapshot and the WAL. Returns whether the snapshot is still valid afterwards, which proves that none of the
+    /// files it needs was deleted meanwhile.
     fn link(&mut self, directory: &DataDir, scope: &Scope) -> Result<bool, ToolError> {
         self.add(directory, "node", "node")?;
         let manifest = match newest_manifest(directory)? {
@@ -138,13 +137,13 @@ impl Gathered {
         self.clock_ms = self.clock_ms.max(manifest.clock_ms).max(manifest.created_ms);
         if scope.snapshot == Some(manifest.id) {
             self.link_log(directory, scope)?;
-            // Nothing of the log is deleted under an archive's eyes, whatever becomes of the snapshot.
+            // The server deletes no WAL segments while archiving is on, whatever happens to the snapshot.
             return Ok(true);
         }
         let folder = directory.snapshot(manifest.id);
         let file_names = manifest.files.iter().map(|(core, _)| snapshot_file_name(*core)).chain([MANIFEST_NAME.to_owned()]);
         for name in file_names {
-            let folder = folder.file_name().and_then(|name| name.to_str()).expect("made of digits");
+            let folder = folder.file_name().and_then(|name| name.to_str()).expect("the name is ASCII");
             let name = format!("snap/{folder}/{name}");
             if !self.add(directory, &name, &name)? {
                 return Ok(false);
@@ -154,7 +153,7 @@ impl Gathered {
         Ok(directory.manifest(manifest.id).exists())
     }
 
-    /// Gives second names to those files of the log that have none yet.
+    /// Hard-links the WAL files that are not linked yet.
     fn link_log(&mut self, directory: &DataDir, scope: &Scope) -> Result<(), ToolError> {
         let listed = names(&directory.log())?;
         let linked: BTreeSet<String> = self.files.iter().map(|source| source.name.clone()).collect();
@@ -163,17 +162,17 @@ impl Gathered {
             let name_in = format!("log/{name}");
             let is_known = scope.known.contains(&name_in) || linked.contains(&name_in);
             if (segment_of(name).is_some() || opening_generation(name).is_some()) && !is_known {
-                // One that is gone was compacted: nothing that is there needs it, unless it was left for the archive just now.
+                // A missing file was compacted and is not needed, unless it has just been renamed for the archive.
                 if !self.add(directory, &name_in, &name_in)? && scope.kept {
                     let waits = kept(Path::new(&name_in));
-                    self.add(directory, waits.to_str().expect("made of digits"), &name_in)?;
+                    self.add(directory, waits.to_str().expect("the name is ASCII"), &name_in)?;
                 }
             }
         }
         Ok(())
     }
 
-    /// Gives the file `from` a second name, under which it is `name`. Whether it was there.
+    /// Hard-links `from` as `name`. Returns false if the file does not exist.
     fn add(&mut self, directory: &DataDir, from: &str, name: &str) -> Result<bool, ToolError> {
         let (from, path) = (directory.root().join(from), self.links.join(name));
         let folder = path.parent().expect("a file is in a directory");
@@ -189,12 +188,12 @@ impl Gathered {
         }
     }
 
-    /// Finds out how much of each segment means something.
+    /// Determines the valid length of each segment.
     fn measure(&mut self) -> Result<(), ToolError> {
         let log = self.links.join("log");
         for (id, segments) in streams(&log)? {
-            let question = Question { log: &log, node: self.node, id, segments: &segments, from: None, point: None, keys: None };
-            for (seq, bytes) in read_settled(&question)? {
+            let wal_scan = WalScan { log: &log, node: self.node, id, segments: &segments, from: None, point: None, keys: None };
+            for (seq, bytes) in read_settled(&wal_scan)? {
                 let name = format!("log/{}", segment_name(id, seq));
                 let source = self.files.iter_mut().find(|source| source.name == name).expect("it was linked under this name");
                 source.bytes = bytes;
@@ -204,17 +203,17 @@ impl Gathered {
     }
 }
 
-/// Reads a stream that may be growing. A frame that was seen half, before one that says it is durable, looks like damage, once.
-fn read_settled(question: &Question<'_>) -> Result<Vec<(u64, u64)>, ToolError> {
-    let mut stream = question.read()?;
+/// Scans a WAL that may be growing. A half-written frame followed by one that declares it durable looks corrupt, so it retries.
+fn read_settled(wal_scan: &WalScan<'_>) -> Result<Vec<(u64, u64)>, ToolError> {
+    let mut stream = wal_scan.read()?;
     for _ in 1..TRIES {
         if !matches!(stream.tail, Tail::Damaged { .. }) {
             break;
         }
         thread::sleep(SETTLE);
-        stream = question.read()?;
+        stream = wal_scan.read()?;
     }
-    Ok(stream.checked(question.log)?.segments)
+    Ok(stream.checked(wal_scan.log)?.segments)
 }
 
 /// The latest timestamp on disk, or `clock_ms` if that is later.
@@ -232,13 +231,13 @@ fn latest_clock(directory: &DataDir, node: NodeId, mut clock_ms: u64) -> Result<
     let streams = streams(&log)?;
     let newest = streams.keys().map(|stream| stream.generation).max();
     for (id, segments) in streams.iter().filter(|(id, _)| Some(id.generation) == newest) {
-        let question = Question { log: &log, node, id: *id, segments, from: None, point: None, keys: None };
-        clock_ms = clock_ms.max(question.latest_clock()?);
+        let wal_scan = WalScan { log: &log, node, id: *id, segments, from: None, point: None, keys: None };
+        clock_ms = clock_ms.max(wal_scan.latest_clock()?);
     }
     Ok(clock_ms)
 }
 
-/// The manifest of the newest snapshot that is whole.
+/// The manifest of the newest complete snapshot.
 fn newest_manifest(directory: &DataDir) -> Result<Option<Manifest>, ToolError> {
     let mut ids: Vec<u64> = names(&directory.snapshots())?.iter().filter_map(|name| snapshot_id(name)).collect();
     ids.sort_unstable();
@@ -254,7 +253,7 @@ fn newest_manifest(directory: &DataDir) -> Result<Option<Manifest>, ToolError> {
     Ok(None)
 }
 
-/// A small file, whole; `None` if it is not there.
+/// Reads a small file; `None` if it does not exist.
 fn read_present(path: &Path) -> Result<Option<Vec<u8>>, ToolError> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(bytes)),
@@ -263,7 +262,7 @@ fn read_present(path: &Path) -> Result<Option<Vec<u8>>, ToolError> {
     }
 }
 
-/// Whose directory it is.
+/// Reads the directory's node ID.
 fn read_node(path: &Path) -> Result<NodeId, ToolError> {
     let mut file = File::open(path).map_err(ToolError::step(format!("not a data directory: cannot open {}", path.display())))?;
     let mut block = [0; SEGMENT_HEADER_BYTES];

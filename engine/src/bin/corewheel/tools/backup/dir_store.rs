@@ -7,7 +7,7 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// What an object ends in until it is whole.
+/// The suffix of an object that is still being written.
 const UNFINISHED: &str = ".tmp";
 
 /// The root-owned directory at the top of an ext4 volume.
@@ -19,7 +19,7 @@ pub(crate) struct DirStore {
 }
 
 impl DirStore {
-    /// The one at `root`, which must be there.
+    /// Opens an existing store.
     pub(crate) fn open(root: &str) -> Result<DirStore, ToolError> {
         match fs::metadata(root) {
             Ok(data) if data.is_dir() => Ok(DirStore { root: PathBuf::from(root) }),
@@ -28,18 +28,18 @@ impl DirStore {
         }
     }
 
-    /// The same, made if it is not there.
+    /// Opens a store, creating its directory if necessary.
     pub(crate) fn make(root: &str) -> Result<DirStore, ToolError> {
         create_private_dir(root).map_err(ToolError::step(format!("cannot create the store {root}")))?;
         Ok(DirStore { root: PathBuf::from(root) })
     }
 
-    /// Nobody else changes the store until the file that is returned is dropped.
+    /// Locks the store until the returned file is dropped.
     pub(crate) fn lock(&self) -> Result<File, ToolError> {
         lock(&self.root.join(LOCK), "another backup or prune is running in this store")
     }
 
-    /// Every whole object.
+    /// Lists all complete objects.
     pub(crate) fn objects(&self) -> Result<Vec<Object>, ToolError> {
         let (mut objects, mut folders) = (Vec::new(), vec![String::new()]);
         while let Some(folder) = folders.pop() {
@@ -56,12 +56,12 @@ impl DirStore {
 
     fn list(&self, folder: &str) -> Result<Vec<Listed>, ToolError> {
         let path = self.root.join(folder);
-        let trouble = |error| ToolError::new(format!("cannot list {}: {error}", path.display()));
+        let to_error = |error| ToolError::new(format!("cannot list {}: {error}", path.display()));
         let mut listed = Vec::new();
-        for entry in fs::read_dir(&path).map_err(trouble)? {
-            let entry = entry.map_err(trouble)?;
-            let data = entry.metadata().map_err(trouble)?;
-            // A name that is not text is none of ours.
+        for entry in fs::read_dir(&path).map_err(to_error)? {
+            let entry = entry.map_err(to_error)?;
+            let data = entry.metadata().map_err(to_error)?;
+            // A name that is not UTF-8 cannot be one of our objects.
             let Some(name) = entry.file_name().to_str().map(|name| format!("{folder}{name}")) else { continue };
             if data.is_dir() && name != LOST_AND_FOUND {
                 listed.push(Listed::Folder(name));
@@ -72,37 +72,37 @@ impl DirStore {
         Ok(listed)
     }
 
-    /// An object, to be read from the front.
+    /// Opens an object for sequential reading.
     pub(crate) fn read(&self, name: &str) -> Result<File, ToolError> {
         let path = self.root.join(name);
         File::open(&path).map_err(ToolError::step(format!("cannot open {}", path.display())))
     }
 
-    /// Makes an object of what `fill` writes. When this returns it is durable; before, it is not there.
+    /// Atomically creates an object from what `fill` writes. It is durable on return.
     pub(crate) fn write<T>(&self, name: &str, fill: impl FnOnce(&mut dyn Write) -> Result<T, ToolError>) -> Result<T, ToolError> {
         let path = self.root.join(name);
         let folder = path.parent().expect("an object is in the store");
         self.make_folder(folder)?;
         let begun = self.root.join(format!("{name}{UNFINISHED}"));
-        let trouble = |what: &str, path: &Path| ToolError::step(format!("cannot {what} {}", path.display()));
-        let mut file = create_private(&begun).map_err(trouble("create", &begun))?;
+        let to_error = |what: &str, path: &Path| ToolError::step(format!("cannot {what} {}", path.display()));
+        let mut file = create_private(&begun).map_err(to_error("create", &begun))?;
         let made = fill(&mut file)?;
-        file.sync_all().map_err(trouble("sync", &begun))?;
-        fs::rename(&begun, &path).map_err(trouble("rename", &begun))?;
-        sync_folder(folder).map_err(trouble("sync", folder))?;
+        file.sync_all().map_err(to_error("sync", &begun))?;
+        fs::rename(&begun, &path).map_err(to_error("rename", &begun))?;
+        sync_folder(folder).map_err(to_error("sync", folder))?;
         Ok(made)
     }
 
-    /// Makes a folder and all above it, each durable in the one above.
+    /// Creates a directory and its ancestors, syncing each parent.
     fn make_folder(&self, folder: &Path) -> Result<(), ToolError> {
         if folder.is_dir() {
             return Ok(());
         }
-        let above = folder.parent().expect("the store itself is there");
+        let above = folder.parent().expect("the store's root exists");
         self.make_folder(above)?;
-        let trouble = || ToolError::step(format!("cannot create {}", folder.display()));
-        create_private_dir(folder).map_err(trouble())?;
-        sync_folder(above).map_err(trouble())
+        let to_error = || ToolError::step(format!("cannot create {}", folder.display()));
+        create_private_dir(folder).map_err(to_error())?;
+        sync_folder(above).map_err(to_error())
     }
 
     /// Removes an object.
@@ -111,7 +111,7 @@ impl DirStore {
         fs::remove_file(&path).map_err(ToolError::step(format!("cannot delete {}", path.display())))
     }
 
-    /// Makes removals under `folder` durable, removes what was never finished there, and folders that are empty.
+    /// Removes incomplete objects and empty directories under `folder`, and makes deletions durable.
     pub(crate) fn tidy(&self, folder: &str) -> Result<(), ToolError> {
         for entry in self.list(folder)? {
             match entry {
@@ -121,11 +121,11 @@ impl DirStore {
             }
         }
         let path = self.root.join(folder);
-        let trouble = || ToolError::step(format!("cannot clean up {}", path.display()));
+        let to_error = || ToolError::step(format!("cannot clean up {}", path.display()));
         if !folder.is_empty() && self.list(folder)?.is_empty() {
-            return fs::remove_dir(&path).map_err(trouble());
+            return fs::remove_dir(&path).map_err(to_error());
         }
-        sync_folder(&path).map_err(trouble())
+        sync_folder(&path).map_err(to_error())
     }
 }
 
@@ -134,19 +134,19 @@ enum Listed {
     Object(Object),
 }
 
-/// Makes the names in a directory durable.
+/// Fsyncs a directory, which makes its entries durable.
 pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// Locks a file, which is made if it is not there, for this process. `taken` says who else may have it.
+/// Locks a file exclusively, creating it if necessary. `taken` is the error message if it is already locked.
 pub(crate) fn lock(path: &Path, taken: &str) -> Result<File, ToolError> {
-    let trouble = || ToolError::step(format!("cannot lock {}", path.display()));
-    let file = create_private(path).map_err(trouble())?;
+    let to_error = || ToolError::step(format!("cannot lock {}", path.display()));
+    let file = create_private(path).map_err(to_error())?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(ToolError::new(format!("{}: {taken}", path.display()))),
-        Err(TryLockError::Error(error)) => Err(trouble()(error)),
+        Err(TryLockError::Error(error)) => Err(to_error()(error)),
     }
 }
 
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_there_whole_or_not_at_all() {
+    fn object_writes_are_atomic() {
         let folder = Scratch::new("store");
         let store = DirStore::make(folder.text()).unwrap();
         put(&store, "node/a/one");
@@ -177,7 +177,7 @@ mod tests {
         assert!(failed.is_err());
         assert_eq!(names(&store), ["node/a/one"]);
         store.tidy("").unwrap();
-        assert!(!folder.path().join("node/b").exists(), "what was left of it is gone");
+        assert!(!folder.path().join("node/b").exists(), "the incomplete object is removed");
         assert_eq!(names(&store), ["node/a/one"]);
         store.delete("node/a/one").unwrap();
         store.tidy("node/").unwrap();
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn one_at_a_time_changes_a_store() {
+    fn store_lock_is_exclusive() {
         let folder = Scratch::new("lock");
         let store = DirStore::make(folder.text()).unwrap();
         let held = store.lock().unwrap();

@@ -1,6 +1,6 @@
 //! Selects the backup for a restore point, combines it with earlier backups, and applies retention rules.
 
-use super::catalog::{Catalog, Kept, What, catalog_names};
+use super::catalog::{Catalog, FileKind, Kept, catalog_names};
 use super::restore_point::Wanted;
 use super::store::Store;
 use crate::tools::ToolError;
@@ -14,7 +14,7 @@ pub(crate) fn catalogs(store: &Store) -> Result<Vec<Catalog>, ToolError> {
     names.iter().map(|name| Catalog::read(store, name)).collect()
 }
 
-/// The backup to begin with: the one that is named, else for a moment the first that reaches it, else the newest.
+/// Selects the base backup: the named one, else the first that covers the requested time, else the newest.
 pub(crate) fn choose<'a>(
     catalogs: &'a [Catalog],
     node: Option<&str>,
@@ -47,14 +47,14 @@ pub(crate) fn choose<'a>(
     })
 }
 
-/// The files of `base`, and those of earlier backups of the same history: what a server has compacted since.
+/// The files of `base`, plus the files since compacted from earlier backups of the same history.
 pub(crate) fn files(base: &Catalog, catalogs: &[Catalog]) -> BTreeMap<String, Kept> {
     let mut files: BTreeMap<String, Kept> = base.files.iter().map(|file| (file.name.clone(), file.clone())).collect();
     for earlier in catalogs.iter().filter(|catalog| is_before(catalog, base)) {
         for file in &earlier.files {
-            let is_longer = files
-                .get(&file.name)
-                .is_none_or(|known| matches!(file.what(), Some(What::Segment(..) | What::RaftSegment(_))) && file.bytes > known.bytes);
+            let is_longer = files.get(&file.name).is_none_or(|known| {
+                matches!(file.file_kind(), Some(FileKind::Segment(..) | FileKind::RaftSegment(_))) && file.bytes > known.bytes
+            });
             if is_longer {
                 files.insert(file.name.clone(), file.clone());
             }
@@ -63,8 +63,8 @@ pub(crate) fn files(base: &Catalog, catalogs: &[Catalog]) -> BTreeMap<String, Ke
     files
 }
 
-/// Whether a backup's directory became that of `base`. A directory that was restored goes on under the same name, and so may the one
-/// it was made from; which generations they opened, and how, tells them apart.
+/// Whether `catalog` is an ancestor of `base`. A restored directory and its original can both continue under one node ID, so their
+/// histories are distinguished by their generation manifests.
 fn is_before(catalog: &Catalog, base: &Catalog) -> bool {
     if (&catalog.node, catalog.is_of_member()) != (&base.node, base.is_of_member())
         || catalog.id >= base.id
@@ -73,8 +73,8 @@ fn is_before(catalog: &Catalog, base: &Catalog) -> bool {
         return false;
     }
     let openings = |catalog: &Catalog| -> BTreeMap<Generation, u32> {
-        let opening = |file: &Kept| match file.what() {
-            Some(What::Opening(generation)) => Some((generation, file.crc32c)),
+        let opening = |file: &Kept| match file.file_kind() {
+            Some(FileKind::Opening(generation)) => Some((generation, file.crc32c)),
             _ => None,
         };
         catalog.files.iter().filter_map(opening).collect()
@@ -83,18 +83,18 @@ fn is_before(catalog: &Catalog, base: &Catalog) -> bool {
     openings(catalog).iter().all(|(generation, crc)| known.get(generation).is_none_or(|other| other == crc))
 }
 
-/// The files of each stream.
+/// The segments of each WAL.
 pub(crate) fn streams(files: &BTreeMap<String, Kept>) -> BTreeMap<StreamId, BTreeMap<u64, &Kept>> {
     let mut streams: BTreeMap<StreamId, BTreeMap<u64, &Kept>> = BTreeMap::new();
     for file in files.values() {
-        if let Some(What::Segment(stream, seq)) = file.what() {
+        if let Some(FileKind::Segment(stream, seq)) = file.file_kind() {
             streams.entry(stream).or_default().insert(seq, file);
         }
     }
     streams
 }
 
-/// Objects of a node that no backup needs: of one that was never finished, or of one whose catalog is gone.
+/// Objects that no catalog references, left by incomplete or deleted backups.
 pub(crate) fn unneeded(store: &Store, catalogs: &[Catalog]) -> Result<Vec<String>, ToolError> {
     let needed: BTreeSet<String> =
         catalogs.iter().flat_map(|catalog| catalog.files.iter().map(|file| catalog.place(file)).chain([catalog.object()])).collect();
@@ -121,7 +121,7 @@ impl Keep {
             .ok_or_else(|| format!("invalid retention `{text}`: expected a number of backups (at least 1) or an age such as 7d, 12h, 30m"))
     }
 
-    /// Whether the backup that is `later` places before the newest is kept.
+    /// Whether to retain a backup that has `later` newer ones.
     pub(crate) fn keeps(self, catalog: &Catalog, later: usize, now_ms: u64) -> bool {
         later == 0
             || match self {
@@ -155,9 +155,9 @@ mod tests {
     const SEGMENT: [&str; 2] = ["log/g00000001-c0000-00000000.log", "log/g00000001-c0000-00000001.log"];
 
     #[test]
-    fn a_moment_is_answered_by_the_first_backup_that_reaches_it() {
+    fn a_time_selects_the_first_backup_that_covers_it() {
         let all = [catalog(10, &[]), catalog(20, &[]), catalog(30, &[])];
-        let chosen = |wanted| choose(&all, None, None, wanted).map(|catalog| catalog.created_ms).map_err(|trouble| trouble.to_string());
+        let chosen = |wanted| choose(&all, None, None, wanted).map(|catalog| catalog.created_ms).map_err(|error| error.to_string());
         assert_eq!(chosen(Wanted::Everything), Ok(30));
         assert_eq!([5, 10, 11, 30].map(|time| chosen(Wanted::Time(time))), [10, 10, 20, 30].map(Ok));
         assert!(chosen(Wanted::Time(31)).unwrap_err().contains("ends at 1970-01-01T00:00:00.030Z"));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_compacted_comes_from_earlier_backups_and_the_longest_of_a_file_counts() {
+    fn compacted_files_come_from_earlier_backups_and_the_longest_copy_wins() {
         let first = catalog(10, &[(OPEN[0], 1, 1), (SEGMENT[0], 100, 5), (SEGMENT[1], 50, 6)]);
         let second = catalog(20, &[(OPEN[0], 1, 1), (SEGMENT[1], 80, 7)]);
         let all = [first, second];
@@ -180,12 +180,12 @@ mod tests {
             found.values().map(|file| (file.name.as_str(), file.bytes)).collect::<Vec<_>>(),
             [(SEGMENT[0], 100), (SEGMENT[1], 80), (OPEN[0], 1)]
         );
-        assert_eq!(files(&all[0], &all).values().map(|file| file.bytes).collect::<Vec<_>>(), [100, 50, 1], "nothing later");
+        assert_eq!(files(&all[0], &all).values().map(|file| file.bytes).collect::<Vec<_>>(), [100, 50, 1], "later backups are ignored");
         assert_eq!(streams(&found).into_values().map(|segments| segments.into_keys().collect::<Vec<_>>()).collect::<Vec<_>>(), [[0, 1]]);
     }
 
     #[test]
-    fn a_history_that_was_left_by_a_restore_is_not_mixed_in() {
+    fn a_history_that_diverged_after_a_restore_is_excluded() {
         let other_opening = catalog(10, &[(OPEN[0], 1, 1), (OPEN[1], 1, 2), (SEGMENT[0], 100, 5)]);
         let further_on = catalog(11, &[(OPEN[0], 1, 1), (OPEN[1], 1, 9), (OPEN[2], 1, 3), (SEGMENT[0], 101, 5)]);
         let base = catalog(20, &[(OPEN[0], 1, 1), (OPEN[1], 1, 9), (SEGMENT[0], 50, 6)]);

@@ -18,7 +18,7 @@ use super::{ToolError, now_ms};
 use crate::{EXIT_FAILED, EXIT_USAGE, complain};
 use catalog::{Catalog, Kept, catalog_names, node_text};
 use clap::{Args, Subcommand};
-use collect::{Gathered, Scope, Source};
+use collect::{Capture, Scope, Source};
 use engine::clock::timestamp;
 use engine::config::args::{human_bytes, read_given_keys};
 use engine::persistence::keyring::Keyring;
@@ -119,7 +119,7 @@ pub(crate) fn run(options: BackupOptions) -> ExitCode {
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
-        Err(trouble) => complain(if trouble.usage { EXIT_USAGE } else { EXIT_FAILED }, &trouble),
+        Err(error) => complain(if error.usage { EXIT_USAGE } else { EXIT_FAILED }, &error),
     }
 }
 
@@ -131,20 +131,20 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
     let lock = store.lock()?;
     let known = catalogs(&store)?;
     remove(&store, &unneeded(&store, &known)?)?;
-    let gathered = Gathered::of(dir, &Scope::default())?;
-    let node = node_text(gathered.node);
-    // Backups of a directory follow each other, whatever the wall clock does.
+    let capture = Capture::of(dir, &Scope::default())?;
+    let node = node_text(capture.node);
+    // Creation times of a directory's backups must increase, even if the wall clock goes back.
     let newest = known.iter().filter(|catalog| catalog.node == node).map(|catalog| catalog.created_ms).max();
     let created_ms = now_ms().max(newest.map_or(0, |newest| newest + 1));
-    let mut catalog = Catalog::new(gathered.node, created_ms, gathered.clock_ms, full);
-    let held = if full { BTreeMap::new() } else { held(&known, &node) };
-    catalog.full = full || held.is_empty();
+    let mut catalog = Catalog::new(capture.node, created_ms, capture.clock_ms, full);
+    let stored_files = if full { BTreeMap::new() } else { stored_files(&known, &node) };
+    catalog.full = full || stored_files.is_empty();
     let (mut packed, mut packed_bytes) = (0, 0);
-    let mut bar = Progress::of_bytes("backup", gathered.files.iter().map(|file| 2 * file.bytes).sum());
-    for file in &gathered.files {
+    let mut bar = Progress::of_bytes("backup", capture.files.iter().map(|file| 2 * file.bytes).sum());
+    for file in &capture.files {
         let crc32c = checksum(&file.path, file.bytes)?;
         bar.add(file.bytes);
-        let kept = match held.get(&(file.name.as_str(), file.bytes, crc32c)) {
+        let kept = match stored_files.get(&(file.name.as_str(), file.bytes, crc32c)) {
             Some(kept) => {
                 bar.add(file.bytes);
                 (*kept).clone()
@@ -166,8 +166,8 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
         catalog.files.len(),
         human_bytes(packed_bytes)
     );
-    if let Some(unlogged) = &gathered.unlogged {
-        let missing = match gathered.snapshot_ms {
+    if let Some(unlogged) = &capture.unlogged {
+        let missing = match capture.snapshot_ms {
             Some(ms) => format!("unlogged writes after the snapshot of {} are", timestamp::show(ms)),
             None => "there is no snapshot, so unlogged writes are".to_owned(),
         };
@@ -176,13 +176,13 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
     Ok(catalog)
 }
 
-/// Copies a file into a backup that is being made.
+/// Copies a file into the backup in progress.
 fn put(store: &Store, catalog: &Catalog, file: &Source, crc32c: u32, bar: &mut Progress) -> Result<Kept, ToolError> {
     let object = format!("{}/{}.zst", catalog.id, file.name);
     put_as(store, catalog, file, crc32c, object, bar)
 }
 
-/// The same, under a name of the caller's.
+/// Like [`put`], with an explicit object name.
 pub(super) fn put_as(
     store: &Store,
     catalog: &Catalog,
@@ -196,23 +196,23 @@ pub(super) fn put_as(
     Ok(kept)
 }
 
-/// What earlier backups of a directory hold.
-pub(super) fn held<'a>(known: &'a [Catalog], node: &str) -> BTreeMap<(&'a str, u64, u32), &'a Kept> {
+/// The files in a node's earlier backups, by name, length and checksum.
+pub(super) fn stored_files<'a>(known: &'a [Catalog], node: &str) -> BTreeMap<(&'a str, u64, u32), &'a Kept> {
     let files = known.iter().filter(|catalog| catalog.node == node).flat_map(|catalog| &catalog.files);
     files.map(|file| ((file.name.as_str(), file.bytes, file.crc32c), file)).collect()
 }
 
-/// Tells of a backup in a line of JSON, as the gateway hands it on.
+/// Prints a backup as one line of JSON, which the gateway passes on.
 fn print_json(catalog: &Catalog, files_damaged: Option<usize>) {
     let (bytes, stored_bytes) = catalog.bytes();
-    let mut told = serde_json::json!({
+    let mut json = serde_json::json!({
         "id": catalog.id, "node": catalog.node, "is_full": catalog.full, "created_ms": catalog.created_ms, "until_ms": catalog.clock_ms,
         "files": catalog.files.len(), "bytes": bytes, "stored_bytes": stored_bytes,
     });
     if let Some(count) = files_damaged {
-        told["files_damaged"] = count.into();
+        json["files_damaged"] = count.into();
     }
-    println!("{told}");
+    println!("{json}");
 }
 
 fn list(from: &str, json: bool) -> Result<(), ToolError> {
@@ -238,9 +238,9 @@ fn list(from: &str, json: bool) -> Result<(), ToolError> {
                     catalog.node
                 );
             }
-            Err(trouble) => {
+            Err(error) => {
                 damaged += 1;
-                eprintln!("{trouble}");
+                eprintln!("{error}");
             }
         }
     }
@@ -253,17 +253,17 @@ fn list(from: &str, json: bool) -> Result<(), ToolError> {
 /// Verifies checksums, and replays the intact backups if `replay_keys` is given.
 pub(super) fn verify(from: &str, backup: Option<&str>, replay_keys: Option<&Keyring>, json: bool) -> Result<(), ToolError> {
     let store = Store::open(from)?;
-    let (mut troubles, mut catalogs) = (Vec::new(), Vec::new());
+    let (mut errors, mut catalogs) = (Vec::new(), Vec::new());
     for name in catalog_names(&store)?.iter().filter(|name| backup.is_none_or(|id| name.split('/').nth(1) == Some(id))) {
         match Catalog::read(&store, name) {
             Ok(catalog) => catalogs.push(catalog),
-            Err(trouble) => troubles.push(trouble),
+            Err(error) => errors.push(error),
         }
     }
-    if catalogs.is_empty() && troubles.is_empty() {
+    if catalogs.is_empty() && errors.is_empty() {
         return Err(ToolError::new(format!("no such backup in {from}; see `corewheel backup list`")));
     }
-    // An object that several backups share is read once, for each of what they say of it.
+    // An object shared by several backups is read once for each distinct set of sizes and checksums that they record.
     let mut objects: BTreeMap<(String, u64, u32, u64, u32), &Kept> = BTreeMap::new();
     for catalog in &catalogs {
         for file in &catalog.files {
@@ -273,9 +273,9 @@ pub(super) fn verify(from: &str, backup: Option<&str>, replay_keys: Option<&Keyr
     let mut bar = Progress::of_bytes("verify", objects.values().map(|file| file.bytes).sum());
     let mut damaged = BTreeSet::new();
     for ((name, ..), file) in &objects {
-        if let Err(trouble) = unpack(&store, name, file, &mut io::sink(), Path::new("nowhere"), &mut bar) {
+        if let Err(error) = unpack(&store, name, file, &mut io::sink(), Path::new("nowhere"), &mut bar) {
             damaged.insert(name.clone());
-            troubles.push(trouble);
+            errors.push(error);
         }
     }
     drop(bar);
@@ -293,16 +293,16 @@ pub(super) fn verify(from: &str, backup: Option<&str>, replay_keys: Option<&Keyr
                 "checksums ok".to_owned()
             }
             Some(Err(TrialError::Backup(why))) => {
-                troubles.push(ToolError::new(format!("backup {}: {why}", catalog.id)));
+                errors.push(ToolError::new(format!("backup {}: {why}", catalog.id)));
                 "UNUSABLE: a server would not start from it".to_owned()
             }
         };
         if json { print_json(catalog, Some(lost)) } else { println!("{:<20}{state}", catalog.id) }
     }
-    for trouble in &troubles {
-        eprintln!("{trouble}");
+    for error in &errors {
+        eprintln!("{error}");
     }
-    if troubles.is_empty() { Ok(()) } else { Err(ToolError::new(format!("verification of {from} found {} errors", troubles.len()))) }
+    if errors.is_empty() { Ok(()) } else { Err(ToolError::new(format!("verification of {from} found {} errors", errors.len()))) }
 }
 
 pub(super) fn prune(from: &str, keep: Keep) -> Result<(), ToolError> {
@@ -320,7 +320,7 @@ pub(super) fn prune(from: &str, keep: Keep) -> Result<(), ToolError> {
         *later += 1;
     }
     lock.confirm()?;
-    // A backup ends with its catalog, and what it shared with others stays.
+    // Deleting its catalog removes a backup. Objects shared with other backups remain.
     for catalog in &old {
         store.delete(&catalog.object())?;
         println!("{:<20}deleted", catalog.id);

@@ -9,10 +9,10 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
 
-/// Bytes handled at once.
+/// The I/O buffer size.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Where zstd gives most of what it can give without slowing a disk down.
+/// The zstd level: most of the achievable compression, at disk speed.
 const LEVEL: i32 = 3;
 
 /// The checksum of a file's first `bytes`.
@@ -25,22 +25,22 @@ pub(crate) fn checksum(path: &Path, bytes: u64) -> Result<u32, ToolError> {
     Ok(crc)
 }
 
-/// Makes `kept.object`, in `folder` of the store, of the first `kept.bytes` of a file, and notes what it became.
+/// Compresses the first `kept.bytes` of a file into `kept.object` under `folder`, and records the stored size and checksum.
 pub(crate) fn pack(path: &Path, store: &Store, folder: &str, kept: &mut Kept, bar: &mut Progress) -> Result<(), ToolError> {
     let name = format!("{folder}/{}", kept.object);
     let place = store.place(&name);
-    let trouble = || ToolError::step(format!("cannot write {}", place));
-    // What cannot be compressed becomes a little longer.
+    let to_error = || ToolError::step(format!("cannot write {}", place));
+    // Incompressible data grows slightly.
     let bytes_max = kept.bytes + kept.bytes / 64 + CHUNK_BYTES as u64;
     let (crc, stored) = store.write(&name, bytes_max, |into| {
-        let mut encoder = zstd::Encoder::new(Measured::new(into), LEVEL).map_err(trouble())?;
+        let mut encoder = zstd::Encoder::new(Measured::new(into), LEVEL).map_err(to_error())?;
         let mut crc = 0;
         each_chunk(path, kept.bytes, |chunk| {
             crc = crc32c::crc32c_append(crc, chunk);
             bar.add(chunk.len() as u64);
-            encoder.write_all(chunk).map_err(trouble())
+            encoder.write_all(chunk).map_err(to_error())
         })?;
-        let Measured { bytes, crc: stored_crc, .. } = encoder.finish().map_err(trouble())?;
+        let Measured { bytes, crc: stored_crc, .. } = encoder.finish().map_err(to_error())?;
         Ok((crc, (bytes, stored_crc)))
     })?;
     if crc != kept.crc32c {
@@ -50,7 +50,7 @@ pub(crate) fn pack(path: &Path, store: &Store, folder: &str, kept: &mut Kept, ba
     Ok(())
 }
 
-/// Writes what an object was made of to `into`, called `target` in messages, and checks all of it.
+/// Decompresses an object to `into` and verifies its sizes and checksums. `target` names the destination in errors.
 pub(crate) fn unpack(
     store: &Store,
     name: &str,
@@ -64,11 +64,11 @@ pub(crate) fn unpack(
     let mut stored = Measured::new(store.read(name)?);
     let (mut crc, mut bytes) = (0, 0);
     let mut decode = || -> Result<(), ToolError> {
-        let trouble = |error: io::Error| refused(&format!("it cannot be read ({error})"));
-        let mut decoder = zstd::Decoder::new(&mut stored).map_err(trouble)?;
+        let to_error = |error: io::Error| refused(&format!("it cannot be read ({error})"));
+        let mut decoder = zstd::Decoder::new(&mut stored).map_err(to_error)?;
         let mut chunk = vec![0; CHUNK_BYTES];
         loop {
-            let count = read_full(&mut decoder, &mut chunk).map_err(trouble)?;
+            let count = read_full(&mut decoder, &mut chunk).map_err(to_error)?;
             crc = crc32c::crc32c_append(crc, &chunk[..count]);
             bytes += count as u64;
             bar.add(count as u64);
@@ -92,7 +92,7 @@ pub(crate) fn unpack(
     Ok(())
 }
 
-/// Gives the first `bytes` of a file, piece by piece.
+/// Passes the first `bytes` of a file to `take` in chunks.
 fn each_chunk(path: &Path, bytes: u64, mut take: impl FnMut(&[u8]) -> Result<(), ToolError>) -> Result<(), ToolError> {
     let mut file = File::open(path).map_err(ToolError::step(format!("cannot open {}", path.display())))?;
     let mut chunk = vec![0; CHUNK_BYTES];
@@ -187,6 +187,6 @@ mod tests {
             assert!(unpacked(&mut Vec::new()).is_err(), "cut at {at}");
         }
         fs::write(&place, [&stored[..], b"x"].concat()).unwrap();
-        assert!(unpacked(&mut Vec::new()).is_err(), "something behind it");
+        assert!(unpacked(&mut Vec::new()).is_err(), "trailing bytes are rejected");
     }
 }

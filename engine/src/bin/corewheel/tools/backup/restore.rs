@@ -6,13 +6,13 @@ mod cluster;
 mod counters;
 mod member;
 
-use super::catalog::{Catalog, Kept, What};
+use super::catalog::{Catalog, FileKind, Kept};
 use super::dir_store::{LOST_AND_FOUND, sync_folder};
 use super::history::{catalogs, choose, files, streams};
 use super::object::unpack;
 use super::restore_point::{EntryName, Point, Wanted};
 use super::store::Store;
-use super::wal_reader::{Question, Stream, names};
+use super::wal_reader::{Stream, WalScan, names};
 use crate::tools::integrity::read_front;
 use crate::tools::progress::Progress;
 use crate::tools::{ToolError, now_ms};
@@ -35,7 +35,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// There from the first to the last moment of a restore: a directory with it may be begun again.
+/// A marker file that exists for the duration of a restore. A directory that has it may be restored into again.
 const UNFINISHED: &str = "restoring";
 
 /// Flags of `corewheel restore`.
@@ -87,7 +87,7 @@ Then start a server with --dir set to the restored directory, on any number of c
 pub(crate) fn run(options: RestoreOptions) -> ExitCode {
     match if options.cluster { cluster::restore(&options) } else { restore(&options) } {
         Ok(()) => ExitCode::SUCCESS,
-        Err(trouble) => complain(if trouble.usage { EXIT_USAGE } else { EXIT_FAILED }, &trouble),
+        Err(error) => complain(if error.usage { EXIT_USAGE } else { EXIT_FAILED }, &error),
     }
 }
 
@@ -204,25 +204,25 @@ struct Picked<'a> {
 }
 
 impl Target<'_> {
-    /// Makes the directory. What a restore that was interrupted has left is removed; anything else is not touched.
+    /// Creates the directory and removes the remains of an interrupted restore. Fails if it has any other contents.
     fn prepare(&self) -> Result<(), ToolError> {
         let root = self.directory.root();
         create_private_dir(root).map_err(ToolError::step(format!("cannot create {}", root.display())))?;
-        let there = names(root)?;
-        if there.iter().any(|name| name == UNFINISHED) && !there.iter().any(|name| name == "node") {
+        let existing = names(root)?;
+        if existing.iter().any(|name| name == UNFINISHED) && !existing.iter().any(|name| name == "node") {
             for folder in [self.directory.log(), self.directory.snapshots(), root.join(replication::LOG_DIR)] {
                 if folder.exists() {
                     fs::remove_dir_all(&folder).map_err(ToolError::step(format!("cannot delete {}", folder.display())))?;
                 }
             }
-        } else if let Some(name) = there.iter().find(|name| *name != LOST_AND_FOUND) {
+        } else if let Some(name) = existing.iter().find(|name| *name != LOST_AND_FOUND) {
             return Err(ToolError::new(format!("{} is not empty: it contains {name}; restore into another directory", root.display())));
         }
         let mark = root.join(UNFINISHED);
         create_private(&mark).and_then(|file| file.sync_all()).map_err(ToolError::step(format!("cannot create {}", mark.display())))
     }
 
-    /// Where what is wanted ends.
+    /// Resolves the requested restore point.
     fn point(&self, wanted: Wanted) -> Result<Point, ToolError> {
         let reach_ms = self.base.clock_ms;
         match wanted {
@@ -238,7 +238,7 @@ impl Target<'_> {
         }
     }
 
-    /// The moment of an entry, found by reading its stream.
+    /// Resolves an entry to a restore point by scanning its WAL for the timestamp.
     fn point_of(&self, name: EntryName) -> Result<Point, ToolError> {
         let EntryName { stream: id, lsn } = name;
         let unknown = || ToolError::new(format!("entry {} of {id} is not in backup {} or an earlier one", lsn.0, self.base.id));
@@ -249,9 +249,9 @@ impl Target<'_> {
         }
         let point = Point { clock_ms: u64::MAX, last: Some(name) };
         let log = self.directory.log();
-        let question =
-            Question { log: &log, node: self.node()?, id, segments: &segments, from: None, point: Some(point), keys: Some(&self.keys) };
-        let found = question.read()?.last_clock_ms.ok_or_else(unknown)?;
+        let wal_scan =
+            WalScan { log: &log, node: self.node()?, id, segments: &segments, from: None, point: Some(point), keys: Some(&self.keys) };
+        let found = wal_scan.read()?.last_clock_ms.ok_or_else(unknown)?;
         if found > self.base.clock_ms {
             return Err(unknown());
         }
@@ -259,26 +259,26 @@ impl Target<'_> {
     }
 
     fn node(&self) -> Result<NodeId, ToolError> {
-        let bytes = self.small("node")?;
+        let bytes = self.load("node")?;
         let (header, _) =
             SegmentHeader::read(&bytes).map_err(|error| ToolError::new(format!("node of backup {}: {error}", self.base.id)))?;
         Ok(header.node)
     }
 
-    /// A small file, read into memory.
-    fn small(&self, name: &str) -> Result<Vec<u8>, ToolError> {
+    /// Reads a small file into memory.
+    fn load(&self, name: &str) -> Result<Vec<u8>, ToolError> {
         let kept = self.files.get(name).ok_or_else(|| ToolError::new(format!("backup {} has no {name}", self.base.id)))?;
         let mut bytes = Vec::new();
         unpack(self.store, &self.base.place(kept), kept, &mut bytes, Path::new("memory"), &mut Progress::hidden())?;
         Ok(bytes)
     }
 
-    /// Decides what is needed for a point.
+    /// Selects the files needed for a restore point.
     fn pick(&self, point: Point) -> Result<Picked<'_>, ToolError> {
         let mut openings = BTreeMap::new();
         for (name, file) in &self.files {
-            if let Some(What::Opening(generation)) = file.what() {
-                let opening = GenerationManifest::read(&self.small(name)?)
+            if let Some(FileKind::Opening(generation)) = file.file_kind() {
+                let opening = GenerationManifest::read(&self.load(name)?)
                     .map_err(|error| ToolError::new(format!("{name} of the backup: {error}")))?;
                 openings.insert(generation, opening);
             }
@@ -291,29 +291,29 @@ impl Target<'_> {
             let (wanted, begun) = (timestamp::show(point.clock_ms), timestamp::show(begun_ms));
             return Err(ToolError::new(format!("{wanted} is too early: the data directory was created at {begun}")));
         }
-        // Openings of generations up to that of a snapshot are compacted away once no kept one is older.
+        // Generation manifests up to a snapshot's generation are compacted once no older snapshot is retained.
         let snapshot = self.snapshot(point)?;
         let generations = openings.iter().filter(is_before).map(|(generation, _)| *generation).chain(snapshot.as_ref().map(generation_of));
         let nothing = || ToolError::new(format!("no backup covers {}", timestamp::show(point.clock_ms)));
         let generation = generations.max().ok_or_else(nothing)?;
         openings.retain(|other, _| other.0 <= generation.0 + 1);
         let streams = self.needed(generation, snapshot.as_ref(), &openings)?;
-        let is_needed = |file: &&Kept| match file.what() {
-            Some(What::Segment(stream, seq)) => streams.get(&stream).is_some_and(|(_, segments)| segments.contains(&seq)),
-            Some(What::Opening(other)) => other <= generation,
-            Some(What::Snapshot(id)) => snapshot.as_ref().is_some_and(|snapshot| snapshot.id == id),
-            Some(What::Node | What::RaftSegment(_) | What::InstalledSnapshot) | None => false,
+        let is_needed = |file: &&Kept| match file.file_kind() {
+            Some(FileKind::Segment(stream, seq)) => streams.get(&stream).is_some_and(|(_, segments)| segments.contains(&seq)),
+            Some(FileKind::Opening(other)) => other <= generation,
+            Some(FileKind::Snapshot(id)) => snapshot.as_ref().is_some_and(|snapshot| snapshot.id == id),
+            Some(FileKind::Node | FileKind::RaftSegment(_) | FileKind::InstalledSnapshot) | None => false,
         };
         let files = self.files.values().filter(is_needed).collect();
         Ok(Picked { node: self.node()?, generation, openings, snapshot, streams, files })
     }
 
-    /// The newest snapshot that shows nothing behind the point.
+    /// The newest snapshot that contains nothing after the restore point.
     fn snapshot(&self, point: Point) -> Result<Option<Manifest>, ToolError> {
         let mut newest: Option<Manifest> = None;
         for name in self.files.keys().filter(|name| name.starts_with("snap/") && name.ends_with(MANIFEST_NAME)) {
-            let manifest = Manifest::read(&self.small(name)?).map_err(|error| ToolError::new(format!("{name} of the backup: {error}")))?;
-            // What it shows of a command over several cores is in the log of each of them, with a clock that is no later than its own.
+            let manifest = Manifest::read(&self.load(name)?).map_err(|error| ToolError::new(format!("{name} of the backup: {error}")))?;
+            // Any cross-shard command in the snapshot is in the WAL of each participant, with a timestamp no later than the snapshot's.
             let is_before = manifest.clock_ms.max(manifest.created_ms) <= point.clock_ms;
             if is_before && newest.as_ref().is_none_or(|newest| newest.id < manifest.id) {
                 newest = Some(manifest);
@@ -322,7 +322,7 @@ impl Target<'_> {
         Ok(newest)
     }
 
-    /// The streams that are needed until the end of a generation. Refuses if the log has a gap.
+    /// The WALs needed up to the end of `generation`. Fails if there is a gap.
     fn needed(
         &self,
         generation: Generation,
@@ -389,25 +389,25 @@ impl Target<'_> {
     fn fetch(&self, kept: &Kept, bar: &mut Progress) -> Result<(), ToolError> {
         let path = self.directory.root().join(&kept.name);
         let folder = path.parent().expect("a file is in a directory");
-        let trouble = |what: &str| ToolError::step(format!("cannot {what} {}", path.display()));
-        create_private_dir(folder).map_err(trouble("create the directory for"))?;
-        let mut file = create_private(&path).map_err(trouble("create"))?;
+        let to_error = |what: &str| ToolError::step(format!("cannot {what} {}", path.display()));
+        create_private_dir(folder).map_err(to_error("create the directory for"))?;
+        let mut file = create_private(&path).map_err(to_error("create"))?;
         unpack(self.store, &self.base.place(kept), kept, &mut file, &path, bar)?;
-        file.sync_all().map_err(trouble("sync"))
+        file.sync_all().map_err(to_error("sync"))
     }
 
-    /// Reads the log that was copied, and decides where it ends. With the decision comes the number of entries that count.
+    /// Scans the copied WALs and decides where they end. Returns the new generation manifest and the number of entries restored.
     fn open(&self, picked: &Picked<'_>, point: Point) -> Result<(GenerationManifest, u64), ToolError> {
         let log = self.directory.log();
         let next = picked.openings.get(&Generation(picked.generation.0 + 1));
         let (mut last, mut starts, mut count) = (Vec::new(), Vec::new(), 0);
-        let is_segment = |file: &&&Kept| matches!(file.what(), Some(What::Segment(..)));
+        let is_segment = |file: &&&Kept| matches!(file.file_kind(), Some(FileKind::Segment(..)));
         let mut bar = Progress::of_bytes("read", picked.files.iter().filter(is_segment).map(|file| file.bytes).sum());
         for (id, (from, segments)) in &picked.streams {
             let is_last = id.generation == picked.generation;
             let point = Some(point).filter(|_| is_last);
             let keys = Some(&self.keys);
-            let mut stream = Question { log: &log, node: picked.node, id: *id, segments, from: Some(*from), point, keys }.read()?;
+            let mut stream = WalScan { log: &log, node: picked.node, id: *id, segments, from: Some(*from), point, keys }.read()?;
             let later = picked.openings.range(Generation(id.generation.0 + 1)..);
             if let Some(end) = later.filter_map(|(_, opening)| opening.plan.end(*id)).next() {
                 stream.tail = stream.tail.decided(end);
@@ -428,18 +428,18 @@ impl Target<'_> {
             let why = "it was discarded after a crash, or belongs to a cross-shard command that finished later";
             return Err(ToolError::new(format!("entry {} of {stream} cannot be the last one: {why}", lsn.0)));
         }
-        if let Some(snapshot) = picked.snapshot.as_ref().filter(|snapshot| shows_more(snapshot, &plan)) {
+        if let Some(snapshot) = picked.snapshot.as_ref().filter(|snapshot| exceeds_plan(snapshot, &plan)) {
             let why = "contains part of a cross-shard command that finished after the restore point; choose a later one";
             return Err(ToolError::new(format!("snapshot {} {why}", snapshot.id)));
         }
         let opening = picked.openings.get(&picked.generation);
         let clock_ms = last.iter().map(|stream| stream.clock_ms).chain(opening.map(|opening| opening.clock_ms)).max().unwrap_or(0);
-        // Where its opening was compacted away, a snapshot has a file of each core.
+        // If the generation manifest was compacted, the snapshot has one file per core.
         let core_count = opening.map(|opening| opening.core_count).or(picked.snapshot.as_ref().map(|snapshot| snapshot.files.len() as u16));
         let opening = GenerationManifest {
             node: picked.node,
             generation: Generation(picked.generation.0 + 1),
-            core_count: core_count.expect("a generation is known by one of the two"),
+            core_count: core_count.expect("the generation has a manifest or a snapshot"),
             plan,
             clock_ms: clock_ms.max(picked.snapshot.as_ref().map_or(0, |snapshot| snapshot.clock_ms)),
             created_ms: now_ms(),
@@ -447,9 +447,9 @@ impl Target<'_> {
         Ok((opening, count))
     }
 
-    /// Writes the decision, and last the file without which a server refuses the directory.
+    /// Writes the generation manifest, and last the node file, without which a server rejects the directory.
     fn finish(&self, opening: &GenerationManifest) -> Result<(), ToolError> {
-        self.finish_as(opening, &self.small("node")?)
+        self.finish_as(opening, &self.load("node")?)
     }
 
     fn finish_as(&self, opening: &GenerationManifest, node_file: &[u8]) -> Result<(), ToolError> {
@@ -472,7 +472,7 @@ impl Target<'_> {
     }
 }
 
-/// The first entry of a stream that is needed behind a snapshot; `None` if none is.
+/// The first entry of a WAL that must be replayed after a snapshot, if any.
 fn first_needed(stream: StreamId, snapshot: Option<&Manifest>) -> Option<Lsn> {
     let Some(snapshot) = snapshot else { return Some(Lsn(1)) };
     let start = snapshot.log_start.iter().find(|(other, _)| *other == stream).map(|(_, lsn)| *lsn);
@@ -481,20 +481,20 @@ fn first_needed(stream: StreamId, snapshot: Option<&Manifest>) -> Option<Lsn> {
     start.or_else(|| (stream.generation > newest).then_some(Lsn(1)))
 }
 
-/// Whether a snapshot shows entries that do not count.
-fn shows_more(snapshot: &Manifest, plan: &Plan) -> bool {
+/// Whether a snapshot includes entries that `plan` excludes.
+fn exceeds_plan(snapshot: &Manifest, plan: &Plan) -> bool {
     let end = |generation, core| plan.end(StreamId { generation, core });
     snapshot.sections.iter().any(|section| end(section.as_of.0, section.file).is_some_and(|end| end < section.as_of.1))
 }
 
-/// The last of a stream's files that follow each other without a gap.
+/// The last run of consecutive segment numbers.
 fn contiguous(segments: &BTreeMap<u64, &Kept>) -> Vec<u64> {
     let numbers: Vec<u64> = segments.keys().copied().collect();
     let gap = numbers.windows(2).rposition(|pair| pair[1] != pair[0] + 1);
     numbers[gap.map_or(0, |at| at + 1)..].to_vec()
 }
 
-/// Where the streams of the last generation end: as a crash or a later generation would have it, then at the point.
+/// Decides where the last generation's WALs end: as crash recovery or the next generation would, then cut at the restore point.
 fn decide(starts: &[(StreamId, Lsn)], streams: &[Stream], next: Option<&GenerationManifest>) -> Plan {
     let parts: Vec<FoundPart> = streams.iter().flat_map(|stream| stream.parts.iter().cloned()).collect();
     let tails = streams.iter().map(|stream| (stream.id, stream.tail.end())).collect();
@@ -505,7 +505,7 @@ fn decide(starts: &[(StreamId, Lsn)], streams: &[Stream], next: Option<&Generati
         }
         None => Plan::since(starts, tails, &parts),
     };
-    // A point is not a crash: what was whole may have been built upon, so where it cuts a command its streams end.
+    // Unlike after a crash, later entries may depend on a command that the restore point splits, so its WALs must end there.
     let counts = |part: &&FoundPart| {
         natural.end(part.stream).is_some_and(|end| part.lsn < end) && !natural.drops(part.stream, part.origin, part.number)
     };
@@ -518,11 +518,11 @@ fn decide(starts: &[(StreamId, Lsn)], streams: &[Stream], next: Option<&Generati
     plan
 }
 
-/// Makes a file durable. Its name is when its directory is synced.
+/// Writes and fsyncs a file. The caller must sync the directory.
 fn write(path: &Path, bytes: &[u8]) -> Result<(), ToolError> {
-    let trouble = || ToolError::step(format!("cannot write {}", path.display()));
-    let mut file = create_private(path).map_err(trouble())?;
-    file.write_all(bytes).and_then(|()| file.sync_all()).map_err(trouble())
+    let to_error = || ToolError::step(format!("cannot write {}", path.display()));
+    let mut file = create_private(path).map_err(to_error())?;
+    file.write_all(bytes).and_then(|()| file.sync_all()).map_err(to_error())
 }
 
 #[cfg(test)]
@@ -535,7 +535,7 @@ pub(crate) mod tests {
     pub(in crate::tools) const A: StreamId = StreamId { generation: Generation(1), core: 0 };
     pub(in crate::tools) const B: StreamId = StreamId { generation: Generation(1), core: 1 };
 
-    /// A directory, a store and what is made of it.
+    /// A test fixture: a data directory, a store and restore targets.
     pub(in crate::tools) struct Case {
         pub(in crate::tools) folder: Folder,
         count: usize,
@@ -566,7 +566,7 @@ pub(crate) mod tests {
             self.folder.path().join(format!("target-{}", self.count))
         }
 
-        /// Restores into a new directory, and reads what was decided there.
+        /// Restores into a new directory, and returns its new generation manifest.
         pub(in crate::tools) fn restore(&mut self, time: Option<u64>, entry: Option<&str>) -> Result<GenerationManifest, String> {
             self.count += 1;
             let options = RestoreOptions {
@@ -581,7 +581,7 @@ pub(crate) mod tests {
                 group: None,
                 encryption_key_file: None,
             };
-            restore(&options).map_err(|trouble| trouble.to_string())?;
+            restore(&options).map_err(|error| error.to_string())?;
             let names = names(&self.target().join("log")).unwrap();
             let newest = names.iter().rfind(|name| name.ends_with(".open")).unwrap();
             Ok(GenerationManifest::read(&fs::read(self.target().join("log").join(newest)).unwrap()).unwrap())
@@ -589,9 +589,9 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_point_cuts_every_stream_and_no_command_in_two() {
+    fn restore_point_cuts_every_wal_without_splitting_a_command() {
         let mut case = Case::new("point");
-        // The command 7 has its parts at 30 and 40.
+        // Command 7 has parts at times 30 and 40.
         write_segment(&case.data(), A, 0, 1, &[(10, false, None), (30, false, Some(7)), (35, false, None), (50, false, None)], &[]);
         write_segment(&case.data(), B, 0, 1, &[(20, false, None), (40, false, Some(7)), (41, false, None)], &[]);
         case.back_up();
@@ -611,7 +611,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_a_crash_left_incomplete_is_dropped_alone() {
+    fn only_the_incomplete_command_is_dropped_after_a_crash() {
         let mut case = Case::new("incomplete");
         write_segment(&case.data(), A, 0, 1, &[(10, false, Some(7)), (30, false, None)], &[]);
         write_segment(&case.data(), B, 0, 1, &[(20, false, None)], &[]);
@@ -633,13 +633,13 @@ pub(crate) mod tests {
         let opening = case.restore(Some(15), None).unwrap();
         assert_eq!((opening.generation, opening.plan.ends), (Generation(2), vec![(A, Lsn(2))]));
         assert!(!case.target().join("log").join(segment_name(later, 0)).exists());
-        // The third entry was cut off by a later start: it never counts again.
+        // A later start discarded the third entry, so it cannot be restored.
         assert_eq!(case.restore(None, Some("1.0.2")).unwrap().plan.ends, [(A, Lsn(3))]);
         assert!(case.restore(None, Some("1.0.3")).is_err());
     }
 
     #[test]
-    fn compacted_log_comes_from_the_backup_before_and_a_snapshot_goes_with_its_tail() {
+    fn restore_combines_snapshots_and_wal_from_earlier_backups() {
         let mut case = Case::new("snapshot");
         write_segment(&case.data(), A, 0, 1, &[(10, false, None), (20, false, None)], &[]);
         write_segment(&case.data(), A, 1, 3, &[(30, false, None)], &[]);
@@ -654,16 +654,16 @@ pub(crate) mod tests {
         assert!(case.target().join("snap/00000004/manifest").exists());
         assert_eq!(case.restore(Some(15), None).unwrap().plan.ends, [(A, Lsn(2)), (B, Lsn(2))]);
         assert_eq!(names(&case.target().join("snap")).unwrap(), [""; 0]);
-        // Without the backup before, nothing reaches back behind the snapshot.
+        // Without the earlier backup, no time before the snapshot can be restored.
         let first = names(&PathBuf::from(case.store())).unwrap().into_iter().find(|name| name.len() == 32).unwrap();
         let folder = PathBuf::from(case.store()).join(first);
         fs::remove_file(folder.join(&names(&folder).unwrap()[0]).join("catalog.json")).unwrap();
         assert!(case.restore(Some(15), None).unwrap_err().contains("compacted before it was backed up"));
     }
 
-    /// As a server leaves it that made snapshots in its first life and was started again; no earlier backup is there.
+    /// The server took snapshots in its first generation and then restarted. There is no earlier backup.
     #[test]
-    fn what_was_decided_before_a_snapshot_is_not_missed() {
+    fn restore_does_not_need_manifests_compacted_by_a_snapshot() {
         let mut case = Case::new("decided");
         fs::remove_file(case.data().join("log").join(opening_name(Generation(1)))).unwrap();
         for (id, ends) in [(A, 3), (B, 3)] {
@@ -676,13 +676,13 @@ pub(crate) mod tests {
         assert_eq!(case.restore(None, None).unwrap().generation, Generation(3));
         let opening = case.restore(Some(30), None).unwrap();
         assert_eq!((opening.generation, opening.plan.ends), (Generation(2), vec![(A, Lsn(4)), (B, Lsn(4))]));
-        assert!(case.restore(Some(20), None).is_err(), "the snapshot shows more");
+        assert!(case.restore(Some(20), None).is_err(), "the snapshot is later than the restore point");
     }
 
     #[test]
-    fn a_snapshot_that_shows_half_of_a_command_is_not_taken() {
+    fn snapshot_with_part_of_a_command_is_rejected() {
         let mut case = Case::new("half");
-        // The command 7 is in the snapshot of the first core, and came to the second one later.
+        // Command 7 is in the first core's snapshot, but reached the second core later.
         write_segment(&case.data(), A, 0, 1, &[(10, false, Some(7)), (11, false, None), (40, false, None)], &[]);
         write_segment(&case.data(), B, 0, 1, &[(10, false, None), (30, false, Some(7)), (41, false, None)], &[]);
         write_snapshot(&case.data(), 4, (1, 3), 25);
@@ -700,7 +700,7 @@ pub(crate) mod tests {
         case.restore(None, None).unwrap();
         case.count -= 1;
         assert!(case.restore(None, None).unwrap_err().contains("is not empty"));
-        // One that was interrupted may be begun again.
+        // An interrupted restore may be retried.
         fs::write(case.target().join(UNFINISHED), b"").unwrap();
         fs::remove_file(case.target().join("node")).unwrap();
         fs::write(case.target().join("log/stray"), b"").unwrap();

@@ -34,7 +34,7 @@ pub(crate) struct Point {
 }
 
 impl Point {
-    /// Whether an entry lies behind it.
+    /// Whether this point precedes the given entry, which is then excluded.
     pub(crate) fn is_before(&self, stream: StreamId, lsn: Lsn, clock_ms: u64) -> bool {
         clock_ms > self.clock_ms || self.last.is_some_and(|last| last.stream == stream && lsn > last.lsn)
     }
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn behind_a_point_is_what_is_later_or_follows_its_entry() {
+    fn point_excludes_later_times_and_later_entries_of_its_wal() {
         let last = EntryName::parse("3.1.10").unwrap();
         let other = StreamId { generation: Generation(3), core: 0 };
         let time = Point { clock_ms: 100, last: None };

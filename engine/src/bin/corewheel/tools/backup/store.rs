@@ -5,10 +5,10 @@ use crate::tools::ToolError;
 use std::fs::File;
 use std::io::{Read, Write};
 
-/// What an address of a bucket begins with.
+/// The scheme of an S3 address.
 const S3: &str = "s3://";
 
-/// Held by whoever changes what is in the store.
+/// The lock that any writer to the store must hold.
 pub(crate) const LOCK: &str = "lock";
 
 /// A backup store.
@@ -39,7 +39,7 @@ pub(crate) enum Lock {
 }
 
 impl Lock {
-    /// Makes sure that it is still held, before what two may not do at once.
+    /// Checks that the lock is still held. Call it before any step that needs exclusive access.
     pub(crate) fn confirm(&self) -> Result<(), ToolError> {
         match self {
             Lock::Folder { .. } => Ok(()),
@@ -51,18 +51,18 @@ impl Lock {
 
 #[cfg(feature = "s3")]
 impl From<objects::StoreError> for ToolError {
-    fn from(trouble: objects::StoreError) -> ToolError {
-        ToolError::new(trouble.to_string())
+    fn from(error: objects::StoreError) -> ToolError {
+        ToolError::new(error.to_string())
     }
 }
 
 impl Store {
-    /// The store at `address`, which must be there. A bucket is asked nothing yet.
+    /// Opens an existing store. For a bucket, no request is sent yet.
     pub(crate) fn open(address: &str) -> Result<Store, ToolError> {
         Store::at(address, DirStore::open)
     }
 
-    /// The same; a directory is made if it is not there, a bucket is not.
+    /// Like [`Store::open`], but creates a missing directory. Buckets are never created.
     pub(crate) fn make(address: &str) -> Result<Store, ToolError> {
         Store::at(address, DirStore::make)
     }
@@ -71,7 +71,7 @@ impl Store {
         let place = match address.split_once("://") {
             None => Place::Folder(folder(address)?),
             #[cfg(feature = "s3")]
-            Some(("s3", _)) => Place::Bucket(objects::Bucket::open(address).map_err(|trouble| ToolError::usage(trouble.to_string()))?),
+            Some(("s3", _)) => Place::Bucket(objects::Bucket::open(address).map_err(|error| ToolError::usage(error.to_string()))?),
             #[cfg(not(feature = "s3"))]
             Some(("s3", _)) => {
                 return Err(ToolError::usage("this build has no S3 support: enable the `s3` feature or use a directory"));
@@ -83,7 +83,7 @@ impl Store {
         Ok(Store { address: address.trim_end_matches('/').to_owned(), place })
     }
 
-    /// Nobody else changes the store while what is returned lives.
+    /// Locks the store until the returned value is dropped.
     pub(crate) fn lock(&self) -> Result<Lock, ToolError> {
         match &self.place {
             Place::Folder(folder) => Ok(Lock::Folder { _file: folder.lock()? }),
@@ -102,12 +102,12 @@ impl Store {
         }
     }
 
-    /// Where an object is, for messages.
+    /// An object's full address, for messages.
     pub(crate) fn place(&self, name: &str) -> String {
         format!("{}/{name}", self.address)
     }
 
-    /// Every whole object, sorted by name.
+    /// Lists all complete objects, sorted by name.
     pub(crate) fn objects(&self) -> Result<Vec<Object>, ToolError> {
         let mut objects = match &self.place {
             Place::Folder(folder) => folder.objects()?,
@@ -121,7 +121,7 @@ impl Store {
         Ok(objects)
     }
 
-    /// An object, to be read from the front.
+    /// Opens an object for sequential reading.
     pub(crate) fn read(&self, name: &str) -> Result<Box<dyn Read>, ToolError> {
         match &self.place {
             Place::Folder(folder) => Ok(Box::new(folder.read(name)?)),
@@ -130,11 +130,11 @@ impl Store {
         }
     }
 
-    /// Makes an object of what `fill` writes, no more than `bytes_max`. When this returns it is durable; before, it is not there.
+    /// Atomically creates an object from what `fill` writes, at most `bytes_max`. It is durable on return.
     pub(crate) fn write<T>(
         &self,
         name: &str,
-        #[cfg_attr(not(feature = "s3"), expect(unused_variables, reason = "a directory takes what comes"))] bytes_max: u64,
+        #[cfg_attr(not(feature = "s3"), expect(unused_variables, reason = "only buckets need the size"))] bytes_max: u64,
         fill: impl FnOnce(&mut dyn Write) -> Result<T, ToolError>,
     ) -> Result<T, ToolError> {
         match &self.place {
@@ -153,7 +153,7 @@ impl Store {
         }
     }
 
-    /// Makes removals durable, and removes what a directory keeps of objects that were never finished or are gone.
+    /// For a directory store, makes deletions durable and removes incomplete objects and empty directories.
     pub(crate) fn tidy(&self) -> Result<(), ToolError> {
         match &self.place {
             Place::Folder(folder) => folder.tidy(""),
@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_neither_a_directory_nor_a_bucket_is_refused_in_words() {
+    fn invalid_store_addresses_are_rejected() {
         let text = |address: &str| Store::make(address).map(|_| ()).unwrap_err().to_string();
         assert!(text("gs://bucket/path").contains("unsupported store gs://: expected a directory or s3://BUCKET/PREFIX"));
         assert!(text("s3:///path").contains("s3://"));

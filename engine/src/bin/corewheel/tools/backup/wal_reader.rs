@@ -13,13 +13,13 @@ use std::fs::{self, File};
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
-/// Bytes read at once.
+/// The read buffer size.
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// The segment numbers of each WAL.
 pub(crate) type Streams = BTreeMap<StreamId, Vec<u64>>;
 
-/// Lists a directory's log.
+/// Lists the WAL segments in a directory.
 pub(crate) fn streams(log: &Path) -> Result<Streams, ToolError> {
     let mut streams = Streams::new();
     for name in names(log)? {
@@ -31,16 +31,16 @@ pub(crate) fn streams(log: &Path) -> Result<Streams, ToolError> {
     Ok(streams)
 }
 
-/// The names in a directory, sorted; none if it is not there.
+/// The sorted names in a directory; empty if it does not exist.
 pub(crate) fn names(folder: &Path) -> Result<Vec<String>, ToolError> {
-    let trouble = |error| ToolError::new(format!("cannot list {}: {error}", folder.display()));
+    let to_error = |error| ToolError::new(format!("cannot list {}: {error}", folder.display()));
     let listed = match fs::read_dir(folder) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        listed => listed.map_err(trouble)?,
+        listed => listed.map_err(to_error)?,
     };
     let mut names = Vec::new();
     for entry in listed {
-        names.extend(entry.map_err(trouble)?.file_name().into_string());
+        names.extend(entry.map_err(to_error)?.file_name().into_string());
     }
     names.sort_unstable();
     Ok(names)
@@ -48,8 +48,8 @@ pub(crate) fn names(folder: &Path) -> Result<Vec<String>, ToolError> {
 
 /// The parameters of a WAL scan.
 #[derive(Clone, Copy)]
-pub(crate) struct Question<'a> {
-    /// The directory its files are in.
+pub(crate) struct WalScan<'a> {
+    /// The directory that holds the segments.
     pub(crate) log: &'a Path,
     pub(crate) node: NodeId,
     pub(crate) id: StreamId,
@@ -72,20 +72,20 @@ pub(crate) struct Stream {
     /// The first entry after the restore point.
     pub(crate) cut: Option<Lsn>,
     pub(crate) parts: Vec<FoundPart>,
-    /// The latest clock before the point, and how many entries there are.
+    /// The latest timestamp up to the restore point. `count` is the number of entries up to it.
     pub(crate) clock_ms: u64,
     pub(crate) count: u64,
-    /// The clock of the point's own entry, if that is in here.
+    /// The timestamp of the restore point's entry, if it is in this WAL.
     pub(crate) last_clock_ms: Option<u64>,
 }
 
 impl Stream {
-    /// The first entry that does not count: it is not there, or lies behind the point.
+    /// The first LSN that is absent or after the restore point.
     pub(crate) fn end(&self) -> Lsn {
         self.cut.map_or(self.tail.end(), |cut| cut.min(self.tail.end()))
     }
 
-    /// Refuses what is damaged.
+    /// Fails if the WAL is damaged.
     pub(crate) fn checked(self, log: &Path) -> Result<Stream, ToolError> {
         match self.tail {
             Tail::Damaged { end, segment, at, known } => Err(ToolError::new(format!(
@@ -100,10 +100,10 @@ impl Stream {
     }
 }
 
-impl Question<'_> {
-    /// Reads all of the stream's files.
+impl WalScan<'_> {
+    /// Scans all segments.
     pub(crate) fn read(&self) -> Result<Stream, ToolError> {
-        let mut found = Found::of(self);
+        let mut found = ScanState::of(self);
         let mut scan: Option<Scan> = None;
         let from = match self.from {
             Some(from) => from,
@@ -121,7 +121,7 @@ impl Question<'_> {
                 }
             };
             found.begin_segment(*seq, header.align_bytes);
-            found.unseal = self.unseal(&header)?;
+            found.decoder = self.decoder(&header)?;
             loop {
                 let count =
                     read_full(&mut file, &mut buffer).map_err(ToolError::step(format!("cannot read {}", self.path(*seq).display())))?;
@@ -132,9 +132,9 @@ impl Question<'_> {
             }
             scan = Some(scanned);
         }
-        let last = *self.segments.last().expect("a stream has files");
+        let last = *self.segments.last().expect("a WAL has at least one segment");
         let refused = |error: LogError| ToolError::new(format!("{} {error}", self.path(last).display()));
-        let scan = scan.expect("as many files as were read");
+        let scan = scan.expect("at least one segment was scanned");
         let tail = scan.finish(&mut |header, payload| found.take(header, payload)).map_err(refused)?;
         match found.error.take() {
             Some(error) => Err(refused(error)),
@@ -142,20 +142,20 @@ impl Question<'_> {
         }
     }
 
-    /// Reads as little as tells the latest clock: the last files that hold anything.
+    /// The latest timestamp in the WAL. Scans only from the last non-empty segment.
     pub(crate) fn latest_clock(&self) -> Result<u64, ToolError> {
         let mut first = self.segments.len() - 1;
         while first > 0 && self.first_lsn(self.segments[first])?.is_none() {
             first -= 1;
         }
-        Ok(Question { segments: &self.segments[first..], from: None, ..*self }.read()?.clock_ms)
+        Ok(WalScan { segments: &self.segments[first..], from: None, ..*self }.read()?.clock_ms)
     }
 
     fn path(&self, seq: u64) -> PathBuf {
         self.log.join(segment_name(self.id, seq))
     }
 
-    /// Opens a file behind its header.
+    /// Opens a segment, validates its header and leaves the file positioned after it.
     fn open(&self, seq: u64) -> Result<(File, SegmentHeader, u32), ToolError> {
         let path = self.path(seq);
         let mut file = File::open(&path).map_err(ToolError::step(format!("cannot open {}", path.display())))?;
@@ -171,18 +171,18 @@ impl Question<'_> {
         Ok((file, header, seed))
     }
 
-    /// What opens a file's frames, if anything does.
-    fn unseal(&self, header: &SegmentHeader) -> Result<Option<Decoder>, ToolError> {
+    /// The decoder for a segment's frames; `None` if it is encrypted and no keyring was given.
+    fn decoder(&self, header: &SegmentHeader) -> Result<Option<Decoder>, ToolError> {
         let Some(keys) = self.keys else { return Ok(Decoder::of(header, &Keyring::default())) };
-        let unseal = Decoder::of(header, keys);
+        let decoder = Decoder::of(header, keys);
         let missing = || {
             let file = self.path(header.seq);
             ToolError::new(format!("{} is encrypted with key {}, and {}", file.display(), header.key_number, keys.said()))
         };
-        unseal.map(Some).ok_or_else(missing)
+        decoder.map(Some).ok_or_else(missing)
     }
 
-    /// What the first frame of a file says of itself: a hint, because nothing is verified here.
+    /// The LSN in a segment's first frame header. Only a hint, because the checksum is not verified.
     fn first_lsn(&self, seq: u64) -> Result<Option<Lsn>, ToolError> {
         let (mut file, ..) = self.open(seq)?;
         let mut front = [0; FRAME_HEADER_BYTES];
@@ -208,7 +208,7 @@ pub(crate) fn read_full(from: &mut impl Read, buffer: &mut [u8]) -> std::io::Res
 }
 
 /// The state of a scan in progress.
-struct Found {
+struct ScanState {
     stream: StreamId,
     point: Option<Point>,
     segments: Vec<(u64, u64)>,
@@ -218,18 +218,18 @@ struct Found {
     clock_ms: u64,
     count: u64,
     last_clock_ms: Option<u64>,
-    /// The entry before this one said that it belongs to the same group.
+    /// The previous entry's group continues with the next entry.
     in_group: bool,
     /// The decoder for the current segment.
-    unseal: Option<Decoder>,
+    decoder: Option<Decoder>,
     error: Option<LogError>,
 }
 
-impl Found {
-    fn of(question: &Question<'_>) -> Found {
-        Found {
-            stream: question.id,
-            point: question.point,
+impl ScanState {
+    fn of(wal_scan: &WalScan<'_>) -> ScanState {
+        ScanState {
+            stream: wal_scan.id,
+            point: wal_scan.point,
             segments: Vec::new(),
             align_bytes: 0,
             cut: None,
@@ -238,7 +238,7 @@ impl Found {
             count: 0,
             last_clock_ms: None,
             in_group: false,
-            unseal: None,
+            decoder: None,
             error: None,
         }
     }
@@ -254,11 +254,11 @@ impl Found {
         if header.kind() != Ok(FrameKind::Entries) {
             return;
         }
-        let Some(mut unseal) = self.unseal.take() else {
+        let Some(mut decoder) = self.decoder.take() else {
             self.clock_ms = self.clock_ms.max(header.clock_ms);
             return;
         };
-        match unseal.open(header, stored) {
+        match decoder.open(header, stored) {
             Ok(payload) => self.take_payload(header, payload),
             Err(DecodeError::Damaged(error)) => _ = self.error.get_or_insert(error),
             Err(DecodeError::WrongKey(number)) => {
@@ -266,7 +266,7 @@ impl Found {
                 self.error.get_or_insert(LogError { place: header.at, why: why.into() });
             }
         }
-        self.unseal = Some(unseal);
+        self.decoder = Some(decoder);
     }
 
     fn take_payload(&mut self, header: &FrameHeader, payload: &[u8]) {
@@ -293,7 +293,7 @@ impl Found {
         if self.point.is_some_and(|point| point.last.is_some_and(|last| (last.stream, last.lsn) == (self.stream, lsn))) {
             self.last_clock_ms = Some(entry.clock_ms);
         }
-        // A command's entries count together or not at all.
+        // A command's entries are restored together or not at all.
         if self.cut.is_none() && begins_group && self.point.is_some_and(|point| point.is_before(self.stream, lsn, entry.clock_ms)) {
             self.cut = Some(lsn);
         }
@@ -304,7 +304,7 @@ impl Found {
     }
 
     fn stream(self, tail: Tail) -> Stream {
-        let Found { stream, segments, cut, parts, clock_ms, count, last_clock_ms, .. } = self;
+        let ScanState { stream, segments, cut, parts, clock_ms, count, last_clock_ms, .. } = self;
         Stream { id: stream, segments, tail, cut, parts, clock_ms, count, last_clock_ms }
     }
 }
@@ -320,13 +320,13 @@ mod tests {
     fn read(folder: &Folder, point: Option<Point>) -> Stream {
         let log = folder.path().join("log");
         let found = streams(&log).unwrap();
-        Question { log: &log, node: NodeId(*b"0123456789abcdef"), id: ID, segments: &found[&ID], from: None, point, keys: None }
+        WalScan { log: &log, node: NodeId(*b"0123456789abcdef"), id: ID, segments: &found[&ID], from: None, point, keys: None }
             .read()
             .unwrap()
     }
 
     #[test]
-    fn of_a_file_counts_what_is_whole_and_of_a_stream_what_is_before_the_point() {
+    fn scan_finds_valid_lengths_and_the_restore_point() {
         let folder = Folder::new("stream");
         let first = write_segment(folder.path(), ID, 0, 1, &[(10, false, None), (20, true, None), (21, false, None)], &[]);
         let second = write_segment(folder.path(), ID, 1, 4, &[(30, false, Some(7))], &[0xEE; 700]);
@@ -336,7 +336,7 @@ mod tests {
         assert_eq!((whole.end(), whole.count, whole.clock_ms, whole.parts.len()), (Lsn(5), 4, 30, 1));
         assert!(matches!(whole.tail, Tail::Torn { .. }));
         let end = |clock_ms| read(&folder, Some(Point { clock_ms, last: None })).end().0;
-        // The third entry belongs to the second's command.
+        // The second and third entries belong to one command.
         assert_eq!([9, 10, 19, 20, 29, 30].map(end), [1, 2, 2, 4, 4, 5]);
         let last = crate::tools::backup::restore_point::EntryName { stream: ID, lsn: Lsn(2) };
         let cut = read(&folder, Some(Point { clock_ms: u64::MAX, last: Some(last) }));
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_safe_and_cannot_be_read_is_refused_with_its_place() {
+    fn corrupt_durable_entries_are_reported_with_their_offset() {
         let folder = Folder::new("rotten");
         write_segment(folder.path(), ID, 0, 1, &[(10, false, None), (20, false, None), (30, false, None)], &[]);
         let path = folder.path().join("log").join(segment_name(ID, 0));

@@ -37,7 +37,7 @@ struct Record<'a> {
     value: Shown<'a>,
     /// Unix time in milliseconds.
     expires_at_ms: Option<u64>,
-    /// Of the key and of everything in the value.
+    /// The encoding of the key and of every element of the value.
     encoding: Encoding,
     #[serde(rename = "type")]
     kind: &'static str,
@@ -56,7 +56,7 @@ struct Counted {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Encoding {
-    /// As they are.
+    /// Unencoded.
     Text,
     Base64,
 }
@@ -203,7 +203,7 @@ pub(crate) fn same_elements(a: &Value<'_>, b: &Value<'_>) -> bool {
     json(a) == json(b)
 }
 
-/// Text that programs and people can read: without control characters other than the ends of lines and tabs.
+/// The bytes as UTF-8 text, unless they contain control characters other than CR, LF and tab.
 fn text(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok().filter(|text| !text.chars().any(|char| char.is_control() && !"\r\n\t".contains(char)))
 }
@@ -233,7 +233,7 @@ impl Sink {
         })
     }
 
-    /// A library of functions, in front of all databases. What is for people and other programs has none.
+    /// Writes a function library, which must precede all databases. JSON Lines and CSV omit libraries.
     pub(crate) fn library(&mut self, code: &[u8]) -> io::Result<()> {
         match self {
             Sink::Rdb(writer) => writer.library(code),
@@ -241,7 +241,7 @@ impl Sink {
         }
     }
 
-    /// What follows belongs to this database, of about so many keys.
+    /// Starts a database with approximately `keys` keys.
     pub(crate) fn database(&mut self, db: u32, keys: u64) -> io::Result<()> {
         match self {
             Sink::Rdb(writer) => writer.database(db, keys, 0),
@@ -264,7 +264,7 @@ impl Sink {
         }
     }
 
-    /// Ends the file; nothing is held back any more.
+    /// Finishes the file and flushes all buffers.
     pub(crate) fn end(self) -> io::Result<File> {
         match self {
             Sink::Rdb(writer) => writer.end(),
@@ -274,7 +274,7 @@ impl Sink {
     }
 }
 
-/// How many keys of each database a written file holds.
+/// Reads a written file back and counts the keys in each database.
 pub(crate) fn count_again(format: Format, path: &Path) -> Result<BTreeMap<u32, u64>, ToolError> {
     let failed = |error: &dyn std::fmt::Display| ToolError::new(format!("cannot read {} again: {error}", path.display()));
     let input = BufReader::with_capacity(BUFFER_BYTES, File::open(path).map_err(|error| failed(&error))?);
@@ -314,7 +314,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_of_text_and_of_anything_else() {
+    fn encodes_text_and_binary_records() {
         let json = |key: &[u8], value: &[u8], at| serde_json::to_string(&Record::of(3, key, &Value::String(value), at)).unwrap();
         assert_eq!(
             json(b"k", "a\"\u{e9}\n".as_bytes(), None),
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_counted_whatever_is_in_them() {
+    fn csv_count_handles_quotes_and_newlines() {
         let mut text = format!("{CSV_HEAD}\r\n").into_bytes();
         for (db, key) in [(0, "a"), (1, "a\nb"), (1, "\"\r\n\""), (1, ",")] {
             Record::of(db, key.as_bytes(), &Value::String(b"v"), None).put_csv(key.as_bytes(), false, &mut csv_writer(&mut text)).unwrap();

@@ -23,13 +23,13 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// Where the source's password may be instead of in a file.
+/// The environment variable for the source's password, as an alternative to a file.
 const FROM_PASSWORD: &str = "COREWHEEL_FROM_PASSWORD";
-/// Requests sent before their replies are read: few enough that two sockets hold them, so that nobody waits in a circle.
+/// Limits on one pipelined batch. It must fit in the socket buffers, or both sides could block on writing.
 const GROUP_BYTES: usize = 16 * 1024;
 const GROUP_KEYS: usize = 128;
-/// What a request is besides its key, at the most.
-const WORDS_BYTES: usize = 64;
+/// An upper bound on a request's size without its key.
+const REQUEST_OVERHEAD_BYTES: usize = 64;
 
 /// Export all databases of a running server to an RDB, JSON Lines or CSV file.
 ///
@@ -166,7 +166,7 @@ impl Draft {
             .map_err(ToolError::step(format_args!("cannot write {}", self.draft.display())))
     }
 
-    /// Moves the file to its place, for good.
+    /// Renames the file into place and syncs the directory.
     fn keep(self) -> Result<(), ToolError> {
         let folder = self.place.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let moved = fs::rename(&self.draft, &self.place).and_then(|()| File::open(folder)?.sync_all());
@@ -176,7 +176,7 @@ impl Draft {
 
 impl Drop for Draft {
     fn drop(&mut self) {
-        // After `keep` it is not there any more.
+        // After `keep`, the temporary file no longer exists.
         let _ = fs::remove_file(&self.draft);
     }
 }
@@ -186,7 +186,7 @@ impl Drop for Draft {
 struct Counts {
     found: u64,
     written: u64,
-    /// Deleted or expired between the scan and the reading.
+    /// Deleted or expired between the scan and the read.
     gone: u64,
     skipped: u64,
 }
@@ -198,7 +198,7 @@ struct Seen {
 }
 
 impl Seen {
-    /// Whether it is the first time.
+    /// Returns true if the key is new.
     fn insert(&mut self, key: &[u8]) -> bool {
         let [first, second] = &self.keyed;
         self.keys.insert((first.hash_one(key), second.hash_one(key)))
@@ -208,9 +208,9 @@ impl Seen {
 /// The command that reads a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reading {
-    /// A string, as it is.
+    /// Reads a string value.
     Get,
-    /// Anything, as `RESTORE` takes it.
+    /// Reads any value, as a `RESTORE` payload.
     Dump,
 }
 
@@ -253,19 +253,19 @@ struct Export {
     progress: Progress,
     stop: Stop,
     counts: BTreeMap<u32, Counts>,
-    /// None where a scan tells each key once.
+    /// `None` if the source's `SCAN` never repeats a key.
     seen: Option<Seen>,
-    /// Read so far.
+    /// Bytes read so far.
     bytes: u64,
     name: PathBuf,
 }
 
 impl Export {
-    /// Writes the libraries of functions, if the server has any and the file takes them.
+    /// Writes the server's function libraries, if the format supports them.
     fn libraries(&mut self) -> Result<(), ToolError> {
         let payload = match self.peer.call(&[b"FUNCTION", b"DUMP"])? {
             Answer::Bulk(payload) => payload,
-            // Before Redis 7.0 there were none.
+            // Functions were added in Redis 7.0.
             Answer::Error(text) if text.starts_with("ERR unknown command") => return Ok(()),
             Answer::Error(text) if text.starts_with("NOPERM") => {
                 eprintln!("functions are not exported: {text}");
@@ -280,7 +280,7 @@ impl Export {
         Ok(())
     }
 
-    /// Writes every database. False if it was stopped.
+    /// Writes every database. Returns false if a signal interrupted it.
     fn databases(&mut self, scans_once: bool) -> Result<bool, ToolError> {
         for (db, keys) in self.peer.key_counts()? {
             self.seen = (!scans_once).then(|| Seen { keyed: Default::default(), keys: HashSet::new() });
@@ -309,14 +309,14 @@ impl Export {
         Ok((next, keys))
     }
 
-    /// Reads and writes keys, a group at a time: most are strings, and the others are asked for once more.
+    /// Exports keys in batches. Most are strings and are read with `GET`; the rest are read again with `DUMP`.
     fn keys(&mut self, db: u32, keys: Vec<Vec<u8>>) -> Result<(), ToolError> {
         let mut rest = &keys[..];
         while !rest.is_empty() {
             let (mut bytes, mut group) = (0, Vec::new());
             for key in rest.iter().take(GROUP_KEYS) {
-                bytes += 2 * (key.len() + WORDS_BYTES);
-                // A key that is longer than a group goes alone, its requests one after the other.
+                bytes += 2 * (key.len() + REQUEST_OVERHEAD_BYTES);
+                // A key that exceeds the batch size is sent alone, without pipelining.
                 if !group.is_empty() && bytes > GROUP_BYTES {
                     break;
                 }
@@ -333,7 +333,7 @@ impl Export {
         Ok(())
     }
 
-    /// Reads and writes the keys of a group. Gives those that hold no string, if only strings can be read.
+    /// Exports one batch of keys. Returns those that `GET` rejected as not being strings.
     fn group<'k>(&mut self, db: u32, keys: &[&'k [u8]], reading: Reading) -> Result<Vec<&'k [u8]>, ToolError> {
         let mut requests = Vec::new();
         for key in keys {
@@ -346,7 +346,7 @@ impl Export {
         }
         let mut others = Vec::new();
         for key in keys {
-            let (deadline, value) = if one_by_one {
+            let (expiry, value) = if one_by_one {
                 (self.peer.call(&[b"PEXPIRETIME", key])?, self.peer.call(&[reading.name(), key])?)
             } else {
                 (self.peer.answer()?, self.peer.answer()?)
@@ -354,16 +354,16 @@ impl Export {
             if matches!(&value, Answer::Error(text) if text.starts_with("WRONGTYPE")) {
                 others.push(*key);
             } else {
-                self.key(db, key, &deadline, value, reading)?;
+                self.key(db, key, &expiry, value, reading)?;
             }
         }
         Ok(others)
     }
 
-    fn key(&mut self, db: u32, key: &[u8], deadline: &Answer, value: Answer, reading: Reading) -> Result<(), ToolError> {
+    fn key(&mut self, db: u32, key: &[u8], expiry: &Answer, value: Answer, reading: Reading) -> Result<(), ToolError> {
         let counts = self.counts.entry(db).or_default();
         counts.found += 1;
-        let expires_at_ms = match deadline {
+        let expires_at_ms = match expiry {
             Answer::Integer(-1) => None,
             Answer::Integer(-2) => Some(0),
             Answer::Integer(at_ms @ 0..) => Some(*at_ms as u64),
@@ -373,7 +373,7 @@ impl Export {
         match value {
             Answer::Bulk(value) if expires_at_ms.is_none_or(|at_ms| at_ms > now_ms()) => {
                 self.bytes += (key.len() + value.len()) as u64;
-                // Another kind of value is no payload for us.
+                // The payload of an unsupported type fails to decode, and the key is skipped.
                 let written = match reading {
                     Reading::Get => Some(self.sink.value(db, key, &Value::String(&value), expires_at_ms)),
                     Reading::Dump => rdb::decode(&value).ok().map(|decoded| {
@@ -406,7 +406,7 @@ impl Export {
         Ok(())
     }
 
-    /// Makes the file whole and sure, reads it again and moves it to its place.
+    /// Finishes and syncs the file, verifies it by reading it back, and renames it into place.
     fn finish(self, draft: Draft, format: Format) -> Result<Outcome, ToolError> {
         let failed = || ToolError::step(format!("cannot write {}", self.name.display()));
         let file = self.sink.end().map_err(failed())?;

@@ -16,17 +16,17 @@ const FORMAT: u32 = 2;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
     format: u32,
-    /// What is imported: the files with their lengths and times, or the master's identity. Another source is not gone on with.
+    /// Identifies the source: the files with their sizes and times, or the primary. Only the same source can be resumed.
     pub(crate) source: String,
-    /// Which of the files.
+    /// The index of the current file.
     pub(crate) part: usize,
-    /// Bytes of it, or of the master's stream, that are done.
+    /// Bytes completed in that file, or in the primary's replication stream.
     pub(crate) at: u64,
-    /// The database selected there.
+    /// The database selected at that offset.
     pub(crate) db: u32,
-    /// Commands are under way that may not be carried out twice; which of them were cannot be known.
+    /// Non-idempotent commands are in flight, and it is unknown which of them were applied.
     pub(crate) unsure: bool,
-    /// The keys of an RDB file are being read; otherwise commands.
+    /// Set while the keys of an RDB file are read, and unset for commands.
     pub(crate) keys: Option<Keys>,
     /// The target had no keys when the import first started.
     #[serde(default)]
@@ -59,13 +59,13 @@ impl Position {
         }
     }
 
-    /// Between two items of an RDB file.
+    /// Records a position between two items of an RDB file.
     pub(crate) fn set_keys(&mut self, position: rdb::Position) {
         (self.at, self.db) = (position.at, position.db);
         self.keys = Some(Keys { crc: format!("{:016x}", position.crc), version: position.version });
     }
 
-    /// Where to read on in an RDB file.
+    /// Where to resume in an RDB file.
     pub(crate) fn keys(&self) -> Option<rdb::Position> {
         let keys = self.keys.as_ref()?;
         let crc = u64::from_str_radix(&keys.crc, 16).ok()?;
@@ -81,7 +81,7 @@ impl PositionFile {
         PositionFile(path)
     }
 
-    /// What an interrupted import left.
+    /// Loads the position of an interrupted import, if any.
     pub(crate) fn load(&self) -> Result<Option<Position>, ToolError> {
         let Some(path) = &self.0 else { return Ok(None) };
         let text = match fs::read_to_string(path) {
@@ -107,7 +107,7 @@ impl PositionFile {
         written.map_err(ToolError::step(format_args!("cannot write {}", path.display())))
     }
 
-    /// Removes the file: there is nothing left to go on with.
+    /// Removes the file when there is nothing left to resume.
     pub(crate) fn remove(&self) -> Result<(), ToolError> {
         match self.0.as_ref().map(fs::remove_file) {
             Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => {
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_position_comes_back() {
+    fn position_round_trips() {
         let mut position = Position::start("dump.rdb of 12 bytes".into());
         position.tally.db(3).stored = 7;
         position.tally.skip("list", "the target has no lists");

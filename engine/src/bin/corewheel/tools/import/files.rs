@@ -8,21 +8,21 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 const FILE_BUFFER_BYTES: usize = 1024 * 1024;
-/// A manifest is a few lines.
+/// A real manifest has only a few lines.
 const MANIFEST_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The source files, in replay order.
 #[derive(Debug)]
 pub(crate) struct Parts {
     pub(crate) files: Vec<PathBuf>,
-    /// Of all files together.
+    /// The total size of the files.
     pub(crate) bytes: u64,
-    /// Names, lengths and times: changed files are other files.
+    /// Names, sizes and modification times, which detect a changed source.
     pub(crate) identity: String,
 }
 
 impl Parts {
-    /// Finds the files behind `path`.
+    /// Resolves `path` to its files.
     pub(crate) fn of(path: &Path) -> Result<Parts, ToolError> {
         let failed = |error| ToolError::new(format!("cannot read {}: {error}", path.display()));
         let files = if fs::metadata(path).map_err(failed)?.is_dir() {
@@ -79,7 +79,7 @@ impl Parts {
     }
 }
 
-/// The files of a manifest in the order they are read: the base, then the increments by their numbers. History is over.
+/// A manifest's files in replay order: the base, then the incremental files by sequence number. History files are skipped.
 fn manifest_names(text: &[u8]) -> Result<Vec<String>, String> {
     let mut names: Vec<(bool, u64, String)> = Vec::new();
     for (index, line) in text.split(|byte| *byte == b'\n').enumerate() {
@@ -92,7 +92,7 @@ fn manifest_names(text: &[u8]) -> Result<Vec<String>, String> {
         let words: Vec<String> = words.into_iter().map(String::from_utf8).collect::<Result<_, _>>().map_err(|_| wrong("not text"))?;
         let value = |name: &str| words.chunks_exact(2).find(|pair| pair[0] == name).map(|pair| pair[1].as_str());
         let name = value("file").ok_or_else(|| wrong("no file is named"))?;
-        // A file of the folder, as Redis wants it; a path could lead anywhere.
+        // As in Redis, only plain file names are allowed: a path could point outside the directory.
         if name.is_empty() || name.contains('/') {
             return Err(wrong("the file is not a plain name"));
         }
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn manifests_of_redis() {
+    fn parses_redis_aof_manifests() {
         let text = b"file appendonly.aof.2.base.rdb seq 2 type b\nfile appendonly.aof.1.incr.aof seq 1 type h\n\
             file \"append only.aof.11.incr.aof\" seq 11 type i\r\nfile appendonly.aof.3.incr.aof seq 3 type i\n# note\n";
         let names = manifest_names(text).unwrap();

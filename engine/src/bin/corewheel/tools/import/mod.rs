@@ -34,13 +34,13 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 use verify::{KeyState, Verification};
 
-/// Where the passwords may be instead of in files.
+/// Environment variables for the passwords, as an alternative to files.
 const TO_PASSWORD: &str = "COREWHEEL_TO_PASSWORD";
 const FROM_PASSWORD: &str = "COREWHEEL_FROM_PASSWORD";
-/// How often the position is written. What was imported since then is imported again after an interruption.
+/// How often the position is saved. After an interruption, anything imported since then is imported again.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
-/// Items between two looks at the clock.
-const ITEMS_PER_LOOK: u32 = 256;
+/// Items between progress checks.
+const ITEMS_PER_CHECK: u32 = 256;
 
 /// Import data from a file or from a running Redis or Valkey server.
 ///
@@ -159,7 +159,7 @@ fn position_beside(source: &Path) -> PathBuf {
     name.into()
 }
 
-/// Where to begin: at the start, or where an interrupted import of the same files was.
+/// The starting position: the beginning, or where an interrupted import of the same files stopped.
 fn begin(file: &PositionFile, options: &ImportOptions, parts: &Parts) -> Result<Position, ToolError> {
     let shown = || file.path().unwrap_or(Path::new("")).display().to_string();
     let Some(found) = file.load()?.filter(|_| !options.restart) else { return Ok(Position::start(parts.identity.clone())) };
@@ -186,15 +186,15 @@ pub(crate) struct Import {
     pub(super) replace: bool,
     /// The target held keys before anything was imported.
     pub(super) occupied: bool,
-    /// The source is a server: reading cannot go on in the middle of its keys.
+    /// The source is a server, so its snapshot cannot be resumed midway.
     live: bool,
     rules: ExpiryRules,
     /// The scan that suspends the expiry times before a new horizon.
     horizon_scan: Option<Scan>,
     verification: Verification,
-    looks: u32,
+    items_seen: u32,
     saved: Instant,
-    /// Bytes of files that are done.
+    /// The total size of the completed files.
     bytes_before: u64,
 }
 
@@ -207,7 +207,7 @@ pub(crate) enum Go {
 }
 
 impl Import {
-    /// `bytes`: how many there are to read; none of a running server.
+    /// `bytes` is the total size of the source files, or `None` for a live source.
     pub(super) fn connect(
         options: &ImportOptions,
         stop: Stop,
@@ -235,7 +235,7 @@ impl Import {
             replace: options.existing == Existing::Replace,
             occupied,
             live: bytes.is_none(),
-            looks: 0,
+            items_seen: 0,
             saved: Instant::now(),
             bytes_before: 0,
         })
@@ -281,11 +281,11 @@ impl Import {
         let (mut number, mut at) = (0u64, 0);
         let read = text::read(format, input, &mut |entry| {
             number += 1;
-            if number.is_multiple_of(ITEMS_PER_LOOK.into()) {
+            if number.is_multiple_of(ITEMS_PER_CHECK.into()) {
                 at = handle.stream_position().unwrap_or(at);
             }
             visit(self, entry, number).map_err(|error| error.text)?;
-            Ok(self.look(at) != Go::Stop)
+            Ok(self.check_progress(at) != Go::Stop)
         });
         read.map_err(|error| ToolError::new(format!("{}: {error}", path.display())))
     }
@@ -321,7 +321,7 @@ impl Import {
         }
     }
 
-    /// Reads every file from where the position is. False if it was stopped before the end.
+    /// Imports all files from the current position. Returns false if a signal interrupted it.
     fn files(&mut self, parts: &Parts) -> Result<bool, ToolError> {
         let first = self.position.part;
         for (index, path) in parts.files.iter().enumerate() {
@@ -331,9 +331,8 @@ impl Import {
             if index >= first {
                 input.seek(SeekFrom::Start(self.position.at)).map_err(failed)?;
                 let last = index + 1 == parts.files.len();
-                let read = self
-                    .one_file(input, last)
-                    .map_err(|trouble| ToolError { text: format!("{}: {trouble}", path.display()), ..trouble })?;
+                let read =
+                    self.one_file(input, last).map_err(|error| ToolError { text: format!("{}: {error}", path.display()), ..error })?;
                 if !read {
                     return Ok(false);
                 }
@@ -344,7 +343,7 @@ impl Import {
         Ok(true)
     }
 
-    /// A file from where the position is: keys, then commands.
+    /// Imports one file from the current position: its RDB keys, then its commands.
     fn one_file(&mut self, mut input: BufReader<File>, last: bool) -> Result<bool, ToolError> {
         let mut reader = match self.position.keys() {
             Some(place) => Reader::resume(input, place),
@@ -361,11 +360,11 @@ impl Import {
         self.commands(reader.into_input(), last)
     }
 
-    /// The keys of an RDB file, to its end.
+    /// Imports the remaining keys of an RDB file.
     pub(super) fn keys<R: BufRead>(&mut self, reader: &mut Reader<R>) -> Result<bool, ToolError> {
         loop {
             let place = reader.position();
-            let go = self.look(place.at);
+            let go = self.check_progress(place.at);
             if go != Go::On && !self.live {
                 self.pipeline.drain(&mut self.position.tally)?;
                 self.position.set_keys(place);
@@ -377,10 +376,10 @@ impl Import {
             match self.one_item(reader) {
                 Ok(true) => {}
                 Ok(false) => break,
-                Err(trouble) => {
-                    // What was read well stays imported; the next try begins behind it.
+                Err(error) => {
+                    // The items read so far stay imported, and a retry resumes after them.
                     self.pipeline.drain(&mut self.position.tally)?;
-                    return Err(trouble);
+                    return Err(error);
                 }
             }
         }
@@ -388,7 +387,7 @@ impl Import {
         Ok(true)
     }
 
-    /// False at the end.
+    /// Imports the next RDB item. Returns false at the end.
     fn one_item<R: BufRead>(&mut self, reader: &mut Reader<R>) -> Result<bool, ToolError> {
         let tally = &mut self.position.tally;
         let item = match reader.next() {
@@ -418,13 +417,13 @@ impl Import {
         Ok(true)
     }
 
-    /// Commands up to the file's end.
+    /// Replays commands up to the end of the file.
     fn commands(&mut self, input: BufReader<File>, last: bool) -> Result<bool, ToolError> {
         let mut requests = Requests::new(input, self.position.at);
         let mut commands = Commands::new(self.position.db);
         let mut begun = false;
         loop {
-            if self.look(requests.at()) == Go::Stop {
+            if self.check_progress(requests.at()) == Go::Stop {
                 return self.pause().map(|()| false);
             }
             match requests.read_next()? {
@@ -472,7 +471,7 @@ impl Import {
         self.save()
     }
 
-    /// The last file may end in the middle of a command or a transaction: its server was killed. Redis ignores that too.
+    /// The last file may end inside a command or transaction if its server was killed. Redis tolerates that too.
     fn end_of_commands(&mut self, left: usize, abandoned: usize, last: bool) -> Result<(), ToolError> {
         if left > 0 && !last {
             return Err(ToolError::new(format!("truncated {left} bytes into a command")));
@@ -487,10 +486,10 @@ impl Import {
         Ok(())
     }
 
-    /// Every so many items: shows how far it is, and says whether to go on.
-    pub(super) fn look(&mut self, at: u64) -> Go {
-        self.looks += 1;
-        if !self.looks.is_multiple_of(ITEMS_PER_LOOK) {
+    /// Periodically updates the progress display, and returns whether to continue, save the position or stop.
+    pub(super) fn check_progress(&mut self, at: u64) -> Go {
+        self.items_seen += 1;
+        if !self.items_seen.is_multiple_of(ITEMS_PER_CHECK) {
             return Go::On;
         }
         self.progress.set(self.bytes_before + at, self.position.tally.total());

@@ -7,23 +7,23 @@ use shards::rdb::Value;
 use shards::wire::put_request;
 use std::collections::{HashSet, VecDeque};
 
-/// A batch is sent when it is so long,
+/// A batch is sent when it reaches this size.
 const BATCH_BYTES: usize = 128 * 1024;
-/// or of so many requests.
+/// A batch is also sent when it has this many requests.
 const BATCH_REQUESTS: usize = 512;
-/// Batches sent whose replies have not been read. Their replies fit what a server and two sockets hold, so nobody waits in a circle.
+/// Maximum batches in flight. Their replies fit in the server's and the sockets' buffers, which prevents a deadlock.
 const BATCHES_MAX: usize = 4;
-/// What is kept of a refusal for the table.
+/// The maximum length of an error message in the report.
 const REASON_CHARS_MAX: usize = 80;
 
 /// A request that awaits its reply.
 #[derive(Debug)]
 pub(crate) enum Sent {
-    /// The database of the requests behind it.
+    /// A `SELECT` for the requests that follow.
     Select(u32),
     /// A key to be stored.
     Key(u32),
-    /// A library of functions.
+    /// A function library.
     Library,
     /// A command of the importer itself, which must succeed.
     Required,
@@ -34,9 +34,9 @@ pub(crate) enum Sent {
 /// The connection to the target and its requests in flight.
 pub(crate) struct Pipeline {
     peer: Peer,
-    gathered: Vec<u8>,
+    buffer: Vec<u8>,
     waiting: Vec<Sent>,
-    under_way: VecDeque<Vec<Sent>>,
+    in_flight: VecDeque<Vec<Sent>>,
     db: Option<u32>,
     /// The databases for which the target has accepted `SELECT`.
     confirmed: HashSet<u32>,
@@ -44,10 +44,10 @@ pub(crate) struct Pipeline {
 
 impl Pipeline {
     pub(crate) fn new(peer: Peer) -> Pipeline {
-        Pipeline { peer, gathered: Vec::new(), waiting: Vec::new(), under_way: VecDeque::new(), db: None, confirmed: HashSet::new() }
+        Pipeline { peer, buffer: Vec::new(), waiting: Vec::new(), in_flight: VecDeque::new(), db: None, confirmed: HashSet::new() }
     }
 
-    /// Stores a value, in place of what is there only if `replace`.
+    /// Stores a value. Overwrites an existing key only if `replace` is set.
     pub(crate) fn store(
         &mut self,
         db: u32,
@@ -61,28 +61,28 @@ impl Pipeline {
         if let Value::Other(_) = value {
             return Ok(());
         }
-        put_store(&mut self.gathered, key, value, expires_at_ms, replace);
+        put_store(&mut self.buffer, key, value, expires_at_ms, replace);
         self.sent(Sent::Key(db), tally)
     }
 
-    /// Loads a library of functions, in place of the one of its name only if `replace`.
+    /// Loads a function library. Overwrites one of the same name only if `replace` is set.
     pub(crate) fn library(&mut self, code: &[u8], replace: bool, tally: &mut Tally) -> Result<(), ToolError> {
         let (anew, once): ([&[u8]; 4], [&[u8]; 3]) = ([b"FUNCTION", b"LOAD", b"REPLACE", code], [b"FUNCTION", b"LOAD", code]);
-        put_request(&mut self.gathered, if replace { &anew } else { &once });
+        put_request(&mut self.buffer, if replace { &anew } else { &once });
         self.sent(Sent::Library, tally)
     }
 
     /// Sends a command whose failure ends the import.
     pub(crate) fn require(&mut self, db: u32, args: &[&[u8]], tally: &mut Tally) -> Result<(), ToolError> {
         self.select(db, tally)?;
-        put_request(&mut self.gathered, args);
+        put_request(&mut self.buffer, args);
         self.sent(Sent::Required, tally)
     }
 
     /// Sends a command of the source.
     pub(crate) fn command(&mut self, db: u32, args: &[&[u8]], tally: &mut Tally) -> Result<(), ToolError> {
         self.select(db, tally)?;
-        put_request(&mut self.gathered, args);
+        put_request(&mut self.buffer, args);
         self.sent(Sent::Command { db, name: args[0].to_ascii_uppercase() }, tally)
     }
 
@@ -95,9 +95,9 @@ impl Pipeline {
 
     /// Drops unsent requests and unread replies, so that the connection is usable after an error.
     pub(crate) fn discard(&mut self) -> Result<(), ToolError> {
-        self.gathered.clear();
+        self.buffer.clear();
         self.waiting.clear();
-        for _ in self.under_way.drain(..).flatten() {
+        for _ in self.in_flight.drain(..).flatten() {
             self.peer.answer()?;
         }
         Ok(())
@@ -105,7 +105,7 @@ impl Pipeline {
 
     fn select(&mut self, db: u32, tally: &mut Tally) -> Result<(), ToolError> {
         if self.db != Some(db) {
-            put_request(&mut self.gathered, &[b"SELECT", db.to_string().as_bytes()]);
+            put_request(&mut self.buffer, &[b"SELECT", db.to_string().as_bytes()]);
             self.waiting.push(Sent::Select(db));
             // Requests pipelined after a rejected SELECT would run in the previous database.
             if !self.confirmed.contains(&db) {
@@ -119,48 +119,48 @@ impl Pipeline {
 
     fn sent(&mut self, sent: Sent, tally: &mut Tally) -> Result<(), ToolError> {
         self.waiting.push(sent);
-        if self.gathered.len() < BATCH_BYTES && self.waiting.len() < BATCH_REQUESTS {
+        if self.buffer.len() < BATCH_BYTES && self.waiting.len() < BATCH_REQUESTS {
             return Ok(());
         }
         self.flush(tally)
     }
 
-    /// Sends what was gathered.
+    /// Sends the buffered requests.
     pub(crate) fn flush(&mut self, tally: &mut Tally) -> Result<(), ToolError> {
         if self.waiting.is_empty() {
             return Ok(());
         }
-        if self.under_way.len() == BATCHES_MAX {
-            self.settle(tally)?;
+        if self.in_flight.len() == BATCHES_MAX {
+            self.read_batch(tally)?;
         }
-        self.peer.send(&self.gathered)?;
-        self.gathered.clear();
-        self.gathered.shrink_to(2 * BATCH_BYTES);
-        self.under_way.push_back(std::mem::take(&mut self.waiting));
+        self.peer.send(&self.buffer)?;
+        self.buffer.clear();
+        self.buffer.shrink_to(2 * BATCH_BYTES);
+        self.in_flight.push_back(std::mem::take(&mut self.waiting));
         Ok(())
     }
 
-    /// Sends what was gathered and reads every reply: whatever was asked so far is done, and as durable as the target makes it.
+    /// Sends the buffered requests and reads all replies. Every request is then applied, and as durable as the target makes it.
     pub(crate) fn drain(&mut self, tally: &mut Tally) -> Result<(), ToolError> {
         self.flush(tally)?;
-        while !self.under_way.is_empty() {
-            self.settle(tally)?;
+        while !self.in_flight.is_empty() {
+            self.read_batch(tally)?;
         }
         Ok(())
     }
 
     /// Reads the replies of the oldest batch.
-    fn settle(&mut self, tally: &mut Tally) -> Result<(), ToolError> {
-        let Some(batch) = self.under_way.pop_front() else { return Ok(()) };
+    fn read_batch(&mut self, tally: &mut Tally) -> Result<(), ToolError> {
+        let Some(batch) = self.in_flight.pop_front() else { return Ok(()) };
         let mut result = Ok(());
         for sent in batch {
             let answer = self.peer.answer()?;
-            result = result.and_then(|()| self.note(sent, answer, tally));
+            result = result.and_then(|()| self.handle_reply(sent, answer, tally));
         }
         result
     }
 
-    fn note(&mut self, sent: Sent, answer: Answer, tally: &mut Tally) -> Result<(), ToolError> {
+    fn handle_reply(&mut self, sent: Sent, answer: Answer, tally: &mut Tally) -> Result<(), ToolError> {
         match (sent, answer) {
             (Sent::Select(_), Answer::Status(_)) => {}
             (Sent::Select(db), Answer::Error(text)) if text.contains("out of range") => {
@@ -176,7 +176,7 @@ impl Pipeline {
             (Sent::Library, Answer::Error(text)) if text.starts_with("ERR Library '") && text.ends_with("already exists") => {
                 tally.libraries.kept += 1;
             }
-            (sent, Answer::Error(text)) => return self.note_refusal(&sent, &text, tally),
+            (sent, Answer::Error(text)) => return self.handle_error(&sent, &text, tally),
             (Sent::Required, _) => {}
             (Sent::Command { db, .. }, _) => tally.db(db).commands += 1,
             _ => return Err(self.peer.nonsense().into()),
@@ -184,12 +184,12 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Some refusals are of one request; others mean that nothing will go well from here on.
-    fn note_refusal(&mut self, sent: &Sent, text: &str, tally: &mut Tally) -> Result<(), ToolError> {
-        const HOPELESS: [&str; 10] =
+    /// Handles an error reply. Some errors skip one request; others would affect all later ones, and end the import.
+    fn handle_error(&mut self, sent: &Sent, text: &str, tally: &mut Tally) -> Result<(), ToolError> {
+        const FATAL: [&str; 10] =
             ["OOM", "MISCONF", "NOAUTH", "NOPERM", "READONLY", "LOADING", "MOVED", "CLUSTERDOWN", "MASTERDOWN", "NOREPLICAS"];
         let code = text.split(' ').next().unwrap_or_default();
-        if HOPELESS.contains(&code) {
+        if FATAL.contains(&code) {
             return Err(self.peer.refused(text).into());
         }
         let reason: String = text.chars().take(REASON_CHARS_MAX).collect();

@@ -16,9 +16,9 @@ use std::collections::HashSet;
 use std::io::{BufReader, Write};
 use std::time::{Duration, Instant};
 
-/// How long to wait for the next command before looking at everything else.
+/// The read timeout on the command stream, after which periodic work runs.
 const WAIT: Duration = Duration::from_millis(100);
-/// How often the source hears how far we are; after a minute of silence it would give us up.
+/// The interval between `REPLCONF ACK`s. The source drops a replica after a minute of silence.
 const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
 /// How often a key that differs or keeps changing is compared.
 const ROUNDS: usize = 3;
@@ -83,7 +83,7 @@ fn stopped(import: &Import) -> Outcome {
     Outcome::Stopped
 }
 
-/// Asks to be a replica and reads the keys, or goes on where an earlier import was. None if it was stopped meanwhile.
+/// Sends `PSYNC`, and either loads the snapshot or resumes an earlier import. Returns `None` if a signal interrupted it.
 fn begin(import: &mut Import, mut master: Peer, place: &str) -> Result<Option<Requests<BufReader<Stream>>>, ToolError> {
     announce_capabilities(&mut master)?;
     let from = import.position.source.split_once(' ').map(|(_, id)| id.to_owned());
@@ -115,7 +115,7 @@ fn begin(import: &mut Import, mut master: Peer, place: &str) -> Result<Option<Re
     Ok(Some(Requests::new(master.input, import.position.at)))
 }
 
-/// The source's keys as they were at one moment. False if it was stopped meanwhile.
+/// Imports the source's snapshot. Returns false if a signal interrupted it.
 fn read_keys(import: &mut Import, master: &mut Peer) -> Result<bool, ToolError> {
     let head = master.spoken_line()?;
     let mut reader =
@@ -131,7 +131,7 @@ fn read_keys(import: &mut Import, master: &mut Peer) -> Result<bool, ToolError> 
 /// Replays and verifies the source's command stream.
 struct Live<'a> {
     import: &'a mut Import,
-    /// A second connection to the source, for questions.
+    /// A second connection to the source, for queries.
     control: Peer,
     requests: Requests<BufReader<Stream>>,
     commands: Commands,
@@ -170,14 +170,14 @@ impl Live<'_> {
         Ok(self.import.outcome())
     }
 
-    /// How far the source is.
+    /// The source's current replication offset.
     fn offset(&mut self) -> Result<u64, ToolError> {
         let text = self.control.info("replication")?;
         let found = text.lines().find_map(|line| line.strip_prefix("master_repl_offset:"));
         found.and_then(|text| text.trim().parse().ok()).ok_or_else(|| self.control.nonsense().into())
     }
 
-    /// Carries out commands until the stream is at `goal`. False if it was stopped before.
+    /// Applies commands until the stream reaches offset `goal`. Returns false if a signal interrupted it.
     fn reach(&mut self, goal: u64) -> Result<bool, ToolError> {
         self.wait_up_to(WAIT)?;
         while self.import.position.at < goal {
@@ -213,12 +213,12 @@ impl Live<'_> {
                 if !self.commands.in_transaction() {
                     (import.position.at, import.position.db) = (self.requests.at(), self.commands.db);
                 }
-                import.look(import.position.at);
+                import.check_progress(import.position.at);
                 if wants_ack {
                     self.acknowledge()?;
                 }
             }
-            // Nobody waits longer for what was gathered.
+            // The stream is idle, so send the buffered requests now.
             Next::Quiet => import.pipeline.drain(&mut import.position.tally)?,
             Next::End(_) => {
                 return Err(ToolError::new("the source closed the connection; check its log and client-output-buffer-limit"));
@@ -234,7 +234,7 @@ impl Live<'_> {
         Ok(())
     }
 
-    /// Tells the source what the target has taken, no more.
+    /// Acknowledges to the source only the offset that the target has applied.
     fn acknowledge(&mut self) -> Result<(), ToolError> {
         self.acknowledged = Instant::now();
         self.import.pipeline.drain(&mut self.import.position.tally)?;

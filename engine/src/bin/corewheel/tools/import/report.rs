@@ -3,24 +3,24 @@
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
 
-/// Different reasons that are told apart; what comes later is counted together.
+/// Maximum distinct skip reasons. Further ones are counted together.
 const REASONS_MAX: usize = 64;
 
 /// Counts of one database.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DbTally {
     pub(crate) db: u32,
-    /// Keys that the source holds, of any kind.
+    /// Keys of any type read from the source.
     pub(crate) read: u64,
-    /// Those that the target took.
+    /// Keys stored in the target.
     pub(crate) stored: u64,
-    /// Those that the target had and kept.
+    /// Keys that already existed in the target and were not overwritten.
     pub(crate) kept: u64,
-    /// Those past their deadline.
+    /// Keys that had already expired.
     pub(crate) expired: u64,
-    /// Those that cannot be taken; the reasons are in the other table.
+    /// Keys that could not be imported; the reasons are in [`Tally::skipped`].
     pub(crate) skipped: u64,
-    /// Commands that the target carried out.
+    /// Commands that the target executed.
     pub(crate) commands: u64,
 }
 
@@ -32,12 +32,12 @@ pub(crate) struct Skipped {
     pub(crate) count: u64,
 }
 
-/// Libraries of functions.
+/// Counts of function libraries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LibraryTally {
-    /// Those that the target took.
+    /// Libraries loaded into the target.
     pub(crate) stored: u64,
-    /// Those whose names the target had, and kept.
+    /// Libraries that already existed in the target and were not overwritten.
     pub(crate) kept: u64,
 }
 
@@ -62,7 +62,7 @@ impl Tally {
         &mut self.databases[index]
     }
 
-    /// Notes that something was left out.
+    /// Counts a skipped item.
     pub(crate) fn skip(&mut self, what: &str, reason: &str) {
         if let Some(found) = self.skipped.iter_mut().find(|found| found.what == what && found.reason == reason) {
             found.count += 1;
@@ -77,7 +77,7 @@ impl Tally {
         }
     }
 
-    /// Keys read and commands carried out.
+    /// Keys read plus commands executed.
     pub(crate) fn total(&self) -> u64 {
         self.databases.iter().map(|db| db.read + db.commands).sum()
     }
@@ -86,7 +86,7 @@ impl Tally {
         self.databases.iter().map(|db| db.commands).sum()
     }
 
-    /// Both tables for people.
+    /// Formats the per-database counts and the skipped items as tables.
     pub(crate) fn text(&self) -> String {
         let mut rows = vec![["database", "keys read", "stored", "kept", "expired", "skipped", "commands"].map(str::to_owned)];
         rows.extend(
@@ -109,7 +109,7 @@ impl Tally {
     }
 }
 
-/// Rows as columns; the first `right` of them are aligned to the right, except the very first.
+/// Formats rows as a table. Columns `1..right` are right-aligned.
 pub(crate) fn columns<const N: usize>(rows: &[[String; N]], right: usize) -> String {
     let widths: [usize; N] = std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
     let mut text = String::new();
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tables_for_people() {
+    fn formats_the_report_tables() {
         let mut tally = Tally::default();
         tally.db(3).read += 2;
         *tally.db(0) = DbTally { db: 0, read: 1200, stored: 1000, kept: 100, expired: 50, skipped: 50, commands: 7 };
@@ -168,7 +168,7 @@ list        50  the target has no lists
     }
 
     #[test]
-    fn reasons_without_end_take_no_memory_without_end() {
+    fn skip_reasons_are_bounded() {
         let mut tally = Tally::default();
         for index in 0..1000 {
             tally.skip(&format!("command {index}"), "unknown");

@@ -19,7 +19,7 @@ const PAGE_KEYS: usize = 1000;
 /// A digest of a value that does not depend on its encoding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Digest {
-    /// Of everything that has no expiry time of its own; 0 if there is nothing.
+    /// The digest of all elements without their own expiry time; 0 if there are none.
     persistent: u64,
     /// The expiry time and digest of each expiring hash field, sorted.
     fields: Vec<(u64, u64)>,
@@ -171,7 +171,7 @@ pub(super) enum Verdict {
     Equal,
     /// It exists, and its value could not be compared.
     Exists,
-    /// It is rightly absent.
+    /// It is absent, as expected.
     Ignored,
     /// Its expected state is unknown.
     Unchecked,

@@ -22,7 +22,7 @@ impl Import {
             if starts_with_rdb(&mut input)? {
                 let mut reader = Reader::begin(&mut input).map_err(unreadable)?;
                 while !reader.has_ended() {
-                    if self.look(reader.position().at) == Go::Stop {
+                    if self.check_progress(reader.position().at) == Go::Stop {
                         return Ok(false);
                     }
                     match (reader.next().map_err(unreadable)?, &mut reference) {
@@ -36,7 +36,7 @@ impl Import {
             let Some(reference) = &mut reference else { continue };
             let (mut requests, mut commands) = (Requests::new(input, 0), Commands::new(0));
             while requests.read_next()? == Next::Command {
-                if self.look(requests.at()) == Go::Stop {
+                if self.check_progress(requests.at()) == Go::Stop {
                     return Ok(false);
                 }
                 commands.take(requests.raw(), requests.args(), reference)?;

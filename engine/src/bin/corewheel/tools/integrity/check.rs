@@ -2,7 +2,7 @@
 
 use super::IntegrityError;
 use super::inventory::{Fault, Inventory};
-use super::log_scan::{LogScan, State, survey};
+use super::log_scan::{LogScan, State, scan_wal};
 use engine::config::args::human_bytes;
 use engine::persistence::recovery::{RecoveryError, ReplayReport};
 use engine::runtime::dry_run::dry_run;
@@ -23,7 +23,7 @@ pub(super) enum Verdict {
 
 /// The findings for a data directory.
 pub(super) struct Examined<'a> {
-    pub(super) home: &'a Inventory,
+    pub(super) inventory: &'a Inventory,
     /// The WALs that recovery would read.
     pub(super) view: View,
     /// WALs needed only by older snapshots.
@@ -39,61 +39,61 @@ pub(super) struct Examined<'a> {
 
 /// The WALs that recovery reads after a given snapshot, or from the beginning.
 pub(super) struct View {
-    pub(super) surveys: Vec<LogScan>,
+    pub(super) scans: Vec<LogScan>,
     /// Errors outside the WAL contents, such as missing files.
     pub(super) faults: Vec<Fault>,
 }
 
 impl View {
-    pub(super) fn of(home: &Inventory, base: Option<&Manifest>) -> View {
-        let (needed, mut faults) = home.needed(base);
-        let mut surveys: Vec<LogScan> = needed.iter().map(|needed| survey(home, needed)).collect();
-        surveys.iter_mut().for_each(|survey| survey.look_for_base(home));
-        let robbed = home.history.robbed(surveys.iter().map(|survey| (survey.id(), survey.end)));
-        faults.extend(robbed.map(|missing| home.fault_of(missing)));
-        View { surveys, faults }
+    pub(super) fn of(inventory: &Inventory, base: Option<&Manifest>) -> View {
+        let (needed, mut faults) = inventory.needed(base);
+        let mut scans: Vec<LogScan> = needed.iter().map(|needed| scan_wal(inventory, needed)).collect();
+        scans.iter_mut().for_each(|scan| scan.check_base(inventory));
+        let lost = inventory.history.robbed(scans.iter().map(|scan| (scan.id(), scan.end)));
+        faults.extend(lost.map(|missing| inventory.fault_of(missing)));
+        View { scans, faults }
     }
 
     /// Where the WALs end together. An incomplete cross-shard write that `is_skipped` is dropped without the entries after it.
     pub(super) fn plan(&self, is_skipped: impl Fn(&FoundPart) -> bool) -> Plan {
-        let starts: Vec<(StreamId, Lsn)> = self.surveys.iter().map(|survey| (survey.id(), survey.needed.replay_from)).collect();
-        let ends = self.surveys.iter().map(|survey| (survey.id(), survey.end)).collect();
-        let mut parts: Vec<_> = self.surveys.iter().flat_map(|survey| survey.parts.iter().cloned()).collect();
+        let starts: Vec<(StreamId, Lsn)> = self.scans.iter().map(|scan| (scan.id(), scan.needed.replay_from)).collect();
+        let ends = self.scans.iter().map(|scan| (scan.id(), scan.end)).collect();
+        let mut parts: Vec<_> = self.scans.iter().flat_map(|scan| scan.parts.iter().cloned()).collect();
         parts.iter_mut().filter(|part| !part.is_gap() && is_skipped(part)).for_each(|part| part.mode = PartMode::Held);
         Plan::since(&starts, ends, &parts)
     }
 
-    /// What one namespace did from an entry on, where that is what a plan leaves out under this name.
+    /// The namespace and first LSN of the writes that a plan drops under `name`, if they lack their base snapshot.
     pub(super) fn gap(&self, name: &(StreamId, u16, u64)) -> Option<(Db, Lsn)> {
-        let mut parts = self.surveys.iter().flat_map(|survey| &survey.parts);
+        let mut parts = self.scans.iter().flat_map(|scan| &scan.parts);
         let part = parts.find(|part| part.name() == *name)?;
         Some((part.gap_db()?, part.lsn))
     }
 
-    fn all_faults(&self, home: &Inventory) -> Vec<Fault> {
-        self.faults.iter().cloned().chain(self.surveys.iter().filter_map(|survey| survey.fault(home))).collect()
+    fn all_faults(&self, inventory: &Inventory) -> Vec<Fault> {
+        self.faults.iter().cloned().chain(self.scans.iter().filter_map(|scan| scan.fault(inventory))).collect()
     }
 }
 
-/// Reads everything.
-pub(super) fn examine(home: &Inventory) -> Examined<'_> {
-    let view = View::of(home, home.snapshots.first());
+/// Scans every WAL that a valid snapshot or recovery needs.
+pub(super) fn examine(inventory: &Inventory) -> Examined<'_> {
+    let view = View::of(inventory, inventory.snapshots.first());
     let (mut older, mut older_faults) = (Vec::new(), Vec::new());
-    for base in home.snapshots.iter().skip(1) {
-        let (needed, faults) = home.needed(Some(base));
-        let is_known = |survey: &LogScan, id, from| survey.id() == id && survey.needed.from <= from;
-        let fresh = needed.iter().filter(|needed| !view.surveys.iter().any(|survey| is_known(survey, needed.id, needed.from)));
-        older.extend(fresh.map(|needed| survey(home, needed)));
+    for base in inventory.snapshots.iter().skip(1) {
+        let (needed, faults) = inventory.needed(Some(base));
+        let is_known = |scan: &LogScan, id, from| scan.id() == id && scan.needed.from <= from;
+        let fresh = needed.iter().filter(|needed| !view.scans.iter().any(|scan| is_known(scan, needed.id, needed.from)));
+        older.extend(fresh.map(|needed| scan_wal(inventory, needed)));
         older_faults.extend(faults.into_iter().filter(|fault| !view.faults.contains(fault)));
     }
-    Examined { home, view, older, older_faults, replay: ReplayReport::default(), replay_fault: None, not_replayed: None }
+    Examined { inventory, view, older, older_faults, replay: ReplayReport::default(), replay_fault: None, not_replayed: None }
 }
 
 impl Examined<'_> {
     /// Adds the result of the server's own recovery, unless the scan has already shown that it would fail.
     pub(super) fn replayed(mut self) -> Result<Self, IntegrityError> {
-        if self.refusals().is_empty() {
-            match dry_run(&self.home.directory, &self.home.keys) {
+        if self.fatal_faults().is_empty() {
+            match dry_run(&self.inventory.directory, &self.inventory.keys) {
                 Ok(report) => self.replay = report,
                 Err(RecoveryError::Damaged(damage)) => self.replay_fault = Some(Fault::new(damage.file, damage.at, damage.why)),
                 Err(RecoveryError::Key { file, why }) => self.not_replayed = Some(format!("not replayed: {}: {why}", file.display())),
@@ -103,54 +103,54 @@ impl Examined<'_> {
         Ok(self)
     }
 
-    /// Why a server would not start.
-    pub(super) fn refusals(&self) -> Vec<Fault> {
-        self.home.faults.iter().chain(&self.replay_fault).cloned().chain(self.view.all_faults(self.home)).collect()
+    /// The faults that prevent startup.
+    pub(super) fn fatal_faults(&self) -> Vec<Fault> {
+        self.inventory.faults.iter().chain(&self.replay_fault).cloned().chain(self.view.all_faults(self.inventory)).collect()
     }
 
-    /// What is damaged, though a server starts without it.
-    fn spares(&self) -> Vec<Fault> {
-        let streams = self.older.iter().filter_map(|survey| survey.fault(self.home));
-        let mut spares: Vec<Fault> = self.home.snapshot_faults.iter().chain(&self.older_faults).cloned().chain(streams).collect();
-        let refusals = self.refusals();
-        spares.retain(|fault| !refusals.contains(fault));
-        spares
+    /// The faults that do not prevent startup.
+    fn tolerated_faults(&self) -> Vec<Fault> {
+        let streams = self.older.iter().filter_map(|scan| scan.fault(self.inventory));
+        let mut faults: Vec<Fault> = self.inventory.snapshot_faults.iter().chain(&self.older_faults).cloned().chain(streams).collect();
+        let fatal_faults = self.fatal_faults();
+        faults.retain(|fault| !fatal_faults.contains(fault));
+        faults
     }
 
     pub(super) fn verdict(&self) -> Verdict {
-        if !self.refusals().is_empty() || !self.spares().is_empty() || self.replay.is_lossy() {
+        if !self.fatal_faults().is_empty() || !self.tolerated_faults().is_empty() || self.replay.is_lossy() {
             return Verdict::Damaged;
         }
-        let is_torn = self.view.surveys.iter().any(|survey| matches!(survey.state, State::Torn { .. }));
+        let is_torn = self.view.scans.iter().any(|scan| matches!(scan.state, State::Torn { .. }));
         if is_torn { Verdict::Torn } else { Verdict::Clean }
     }
 
-    /// A line for each file that was read, then what it comes to.
+    /// One line per file read, followed by the verdict.
     pub(super) fn report(&self) -> String {
         let mut out = String::new();
-        for manifest in &self.home.snapshots {
+        for manifest in &self.inventory.snapshots {
             let records: u64 = manifest.sections.iter().map(|section| section.count).sum();
             let bytes: u64 = manifest.files.iter().map(|(_, bytes)| bytes).sum();
-            let path = self.home.directory.snapshot(manifest.id);
+            let path = self.inventory.directory.snapshot(manifest.id);
             let _ = writeln!(out, "{}: {records} records, {}: ok", path.display(), human_bytes(bytes));
         }
-        for generation in self.home.history.openings.keys() {
-            let _ = writeln!(out, "{}: ok", self.home.directory.opening(*generation).display());
+        for generation in self.inventory.history.openings.keys() {
+            let _ = writeln!(out, "{}: ok", self.inventory.directory.opening(*generation).display());
         }
-        for survey in self.view.surveys.iter().chain(&self.older) {
-            self.report_stream(survey, &mut out);
+        for scan in self.view.scans.iter().chain(&self.older) {
+            self.report_stream(scan, &mut out);
         }
         self.report_plan(&mut out);
         out.extend(self.replay.lines().chain(self.not_replayed.clone()).map(|line| line + "\n"));
-        for fault in self.spares() {
+        for fault in self.tolerated_faults() {
             let _ = writeln!(out, "{fault}\n  The server can start without it.");
         }
-        let refusals = self.refusals();
-        for fault in &refusals {
+        let fatal_faults = self.fatal_faults();
+        for fault in &fatal_faults {
             let _ = writeln!(out, "{fault}");
         }
-        let root = self.home.directory.root().display();
-        let _ = match (self.verdict(), refusals.is_empty()) {
+        let root = self.inventory.directory.root().display();
+        let _ = match (self.verdict(), fatal_faults.is_empty()) {
             (Verdict::Clean, _) => writeln!(out, "clean: no damage found"),
             (Verdict::Torn, _) => {
                 writeln!(out, "torn: the next start will discard an incomplete last write; corruption of the last write looks the same")
@@ -163,41 +163,41 @@ impl Examined<'_> {
         out
     }
 
-    fn report_stream(&self, survey: &LogScan, out: &mut String) {
-        for segment in &survey.segments {
-            let path = self.home.directory.segment(survey.id(), segment.seq);
+    fn report_stream(&self, scan: &LogScan, out: &mut String) {
+        for segment in &scan.segments {
+            let path = self.inventory.directory.segment(scan.id(), segment.seq);
             let _ = write!(out, "{}: ", path.display());
             let _ = match segment.first {
                 Some(first) => write!(out, "{} entries starting at {}", segment.entries, first.0),
                 None => write!(out, "no entries"),
             };
-            let _ = match &survey.state {
+            let _ = match &scan.state {
                 State::Torn { segment: torn, at, bytes } if *torn == segment.seq => {
-                    writeln!(out, "; torn: {bytes} bytes at offset {at}, after entry {}", survey.end.0 - 1)
+                    writeln!(out, "; torn: {bytes} bytes at offset {at}, after entry {}", scan.end.0 - 1)
                 }
                 State::Lost { segment: lost, at, .. } if *lost == segment.seq => writeln!(out, "; damaged at byte {at}"),
                 _ => writeln!(out),
             };
         }
-        if let Some((seq, number)) = survey.locked {
-            let path = self.home.directory.segment(survey.id(), seq);
+        if let Some((seq, number)) = scan.locked {
+            let path = self.inventory.directory.segment(scan.id(), seq);
             let _ = writeln!(out, "{}: encrypted with key {number}, which was not given: only checksums were verified", path.display());
         }
-        if survey.stray_bytes > 0 {
-            let _ = writeln!(out, "{}: {} corrupt bytes in unused space; no entries are missing", survey.id(), survey.stray_bytes);
+        if scan.stray_bytes > 0 {
+            let _ = writeln!(out, "{}: {} corrupt bytes in unused space; no entries are missing", scan.id(), scan.stray_bytes);
         }
     }
 
-    /// What a crash took of commands over several cores.
+    /// Reports the cross-shard commands that a crash left incomplete.
     fn report_plan(&self, out: &mut String) {
-        let plan = self.view.plan(|part| self.home.history.has_dropped(part));
-        for survey in &self.view.surveys {
-            if let Some(end) = plan.end(survey.id()).filter(|end| *end < survey.end) {
-                let last = survey.end.0 - 1;
-                let _ = writeln!(out, "{}: entries {} to {last} follow an incomplete cross-shard command", survey.id(), end.0);
+        let plan = self.view.plan(|part| self.inventory.history.has_dropped(part));
+        for scan in &self.view.scans {
+            if let Some(end) = plan.end(scan.id()).filter(|end| *end < scan.end) {
+                let last = scan.end.0 - 1;
+                let _ = writeln!(out, "{}: entries {} to {last} follow an incomplete cross-shard command", scan.id(), end.0);
             }
         }
-        let known = |part: &&(StreamId, u16, u64)| self.home.history.openings.values().any(|opening| opening.plan.dropped.contains(part));
+        let known = |part: &&(StreamId, u16, u64)| self.inventory.history.openings.values().any(|each| each.plan.dropped.contains(part));
         let (gaps, parts): (Vec<_>, Vec<_>) =
             plan.dropped.iter().filter(|part| !known(part)).partition(|part| self.view.gap(part).is_some());
         if !parts.is_empty() {

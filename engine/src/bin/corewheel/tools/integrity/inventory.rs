@@ -50,21 +50,21 @@ pub(super) struct Inventory {
     pub(super) snapshot_faults: Vec<Fault>,
     /// Errors that prevent a start regardless of the WAL.
     pub(super) faults: Vec<Fault>,
-    /// Held, so that no server starts meanwhile.
+    /// Prevents a server from starting meanwhile.
     _lock: Option<File>,
 }
 
 impl Inventory {
-    /// Reads everything but the streams.
+    /// Reads everything except the WAL contents.
     ///
     /// # Errors
-    /// If there is nothing to read, or a server uses it.
+    /// If this is not a data directory, or a server is using it.
     pub(super) fn read(root: &Path, keys: Keyring) -> Result<Inventory, IntegrityError> {
         let directory = DataDir::new(root);
         let lock = lock(&directory)?;
         let log = list(&directory.log())?;
         let snapshots = list(&directory.snapshots())?;
-        let mut home = Inventory {
+        let mut inventory = Inventory {
             directory,
             keys,
             node: None,
@@ -74,36 +74,36 @@ impl Inventory {
             faults: Vec::new(),
             _lock: lock,
         };
-        if log.is_empty() && snapshots.is_empty() && !home.directory.node().exists() {
+        if log.is_empty() && snapshots.is_empty() && !inventory.directory.node().exists() {
             return Err(IntegrityError(format!("{} is not a data directory: it has no node file, WAL or snapshot", root.display())));
         }
-        match home.read_node() {
-            Ok(node) => home.node = Some(node),
-            Err(fault) => home.faults.push(fault),
+        match inventory.read_node() {
+            Ok(node) => inventory.node = Some(node),
+            Err(fault) => inventory.faults.push(fault),
         }
         for name in &log {
             if let Some((stream, seq)) = segment_of(name) {
-                home.history.streams.entry(stream).or_default().push(seq);
+                inventory.history.streams.entry(stream).or_default().push(seq);
             } else if let Some(generation) = opening_generation(name) {
-                match home.read_opening(generation) {
-                    Ok(opening) => drop(home.history.openings.insert(generation, opening)),
-                    Err(fault) => home.faults.push(fault),
+                match inventory.read_opening(generation) {
+                    Ok(opening) => drop(inventory.history.openings.insert(generation, opening)),
+                    Err(fault) => inventory.faults.push(fault),
                 }
             }
         }
-        home.history.streams.values_mut().for_each(|segments| segments.sort_unstable());
+        inventory.history.streams.values_mut().for_each(|segments| segments.sort_unstable());
         let mut ids: Vec<u64> = snapshots.iter().filter_map(|name| snapshot_id(name)).collect();
         ids.sort_unstable_by(|a, b| b.cmp(a));
         for id in ids {
-            // Without a manifest it was never finished, and means nothing.
-            if list(&home.directory.snapshot(id))?.iter().any(|name| name == MANIFEST_NAME) {
-                match super::log_scan::read_snapshot(&home, id) {
-                    Ok(manifest) => home.snapshots.push(manifest),
-                    Err(fault) => home.snapshot_faults.push(fault),
+            // A snapshot without a manifest was never completed, and is ignored.
+            if list(&inventory.directory.snapshot(id))?.iter().any(|name| name == MANIFEST_NAME) {
+                match super::log_scan::read_snapshot(&inventory, id) {
+                    Ok(manifest) => inventory.snapshots.push(manifest),
+                    Err(fault) => inventory.snapshot_faults.push(fault),
                 }
             }
         }
-        Ok(home)
+        Ok(inventory)
     }
 
     fn read_node(&self) -> Result<NodeId, Fault> {
@@ -127,7 +127,7 @@ impl Inventory {
         }
     }
 
-    /// Whether this is another directory's node.
+    /// Whether `node` is the ID of a different data directory.
     pub(super) fn is_foreign(&self, node: NodeId) -> bool {
         self.node.is_some_and(|own| own != node)
     }
@@ -137,19 +137,19 @@ impl Inventory {
         self.history.generation_next(&self.snapshots)
     }
 
-    /// The streams that a server reads with the snapshot `base`, and what makes that impossible.
+    /// The WALs that recovery reads after the snapshot `base`, and the faults that prevent it.
     pub(super) fn needed(&self, base: Option<&Manifest>) -> (Vec<RequiredStream>, Vec<Fault>) {
         let (mut all, mut faults) = (Vec::new(), Vec::new());
         for needed in self.history.needed(base, self.generation_next()) {
             match needed {
                 Ok(needed) => all.push(needed),
-                Err(missing) => faults.extend(Some(self.fault_of(missing)).filter(|fault| !self.is_told(fault))),
+                Err(missing) => faults.extend(Some(self.fault_of(missing)).filter(|fault| !self.is_reported(fault))),
             }
         }
         (all, faults)
     }
 
-    /// What a server says of a file that is missing.
+    /// The error that recovery reports for a missing file.
     pub(super) fn fault_of(&self, missing: Missing) -> Fault {
         match missing {
             Missing::Opening(generation) => {
@@ -165,13 +165,13 @@ impl Inventory {
         }
     }
 
-    /// Whether the same file is known to be at fault: one that cannot be read is missed too.
-    fn is_told(&self, fault: &Fault) -> bool {
+    /// Whether this file already has a fault. An unreadable file would otherwise also be reported as missing.
+    fn is_reported(&self, fault: &Fault) -> bool {
         self.faults.iter().any(|known| known.file == fault.file)
     }
 }
 
-/// As a server does it. Without the file there was never one.
+/// Takes the same lock as a server. Without a lock file, no server has used the directory.
 pub(super) fn lock(directory: &DataDir) -> Result<Option<File>, IntegrityError> {
     let file = match File::open(directory.lock()) {
         Ok(file) => file,
@@ -185,7 +185,7 @@ pub(super) fn lock(directory: &DataDir) -> Result<Option<File>, IntegrityError> 
     }
 }
 
-/// Names in a folder, in order; none if there is no such folder.
+/// The sorted names in a directory; empty if it does not exist.
 pub(super) fn list(folder: &Path) -> Result<Vec<String>, IntegrityError> {
     let refused = |error: io::Error| IntegrityError(format!("cannot list {}: {error}", folder.display()));
     let entries = match fs::read_dir(folder) {
@@ -201,7 +201,7 @@ pub(super) fn list(folder: &Path) -> Result<Vec<String>, IntegrityError> {
     Ok(names)
 }
 
-/// A file's first block, or as much of it as there is.
+/// Reads a file's header block, or less if the file is shorter.
 pub(crate) fn read_front(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(SEGMENT_HEADER_BYTES as u64).read_to_end(&mut bytes)?;

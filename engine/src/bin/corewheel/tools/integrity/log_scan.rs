@@ -15,7 +15,7 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
 
-/// Bytes read at once.
+/// The read buffer size.
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// A summary of one segment.
@@ -51,11 +51,11 @@ pub(super) struct LogScan {
     pub(super) needed: RequiredStream,
     /// The segments that were read.
     pub(super) segments: Vec<Segment>,
-    /// The first entry that is not there.
+    /// The LSN after the last readable entry.
     pub(super) end: Lsn,
     pub(super) state: State,
     pub(super) parts: Vec<FoundPart>,
-    /// The latest clock of its frames and entries.
+    /// The latest timestamp of its frames and entries.
     pub(super) clock_ms: u64,
     /// Corrupt bytes in unused space.
     pub(super) stray_bytes: u64,
@@ -72,18 +72,18 @@ impl LogScan {
         !matches!(self.state, State::Whole | State::Torn { .. })
     }
 
-    /// Notes if it goes on from a snapshot that is not the one it was read with.
-    pub(super) fn look_for_base(&mut self, home: &Inventory) {
-        if let Some(gap) = home.history.without_base(&self.needed, self.end, &self.parts).filter(|_| !self.is_damaged()) {
+    /// Marks the WAL as [`State::Baseless`] if it depends on a snapshot other than the one it was scanned with.
+    pub(super) fn check_base(&mut self, inventory: &Inventory) {
+        if let Some(gap) = inventory.history.without_base(&self.needed, self.end, &self.parts).filter(|_| !self.is_damaged()) {
             let is_behind = |segment: &&Segment| segment.first.is_some_and(|first| first <= gap.lsn);
             let segment = self.segments.iter().rfind(is_behind).map_or(0, |segment| segment.seq);
             self.state = State::Baseless { segment, from: gap.lsn, db: gap.gap_db() };
         }
     }
 
-    /// What is wrong with it, if something is.
-    pub(super) fn fault(&self, home: &Inventory) -> Option<Fault> {
-        let file = |segment| home.directory.segment(self.id(), segment);
+    /// The damage in this WAL, if any.
+    pub(super) fn fault(&self, inventory: &Inventory) -> Option<Fault> {
+        let file = |segment| inventory.directory.segment(self.id(), segment);
         match &self.state {
             State::Whole | State::Torn { .. } => None,
             State::Lost { segment, at, known } => {
@@ -105,14 +105,14 @@ impl LogScan {
     }
 }
 
-/// Reads a stream as a server would.
-pub(super) fn survey(home: &Inventory, needed: &RequiredStream) -> LogScan {
-    let segments = segments_from(home, needed);
-    let mut found = Found { id: needed.id, segments: Vec::new(), parts: Vec::new(), clock_ms: 0, unseal: None, locked: None, error: None };
+/// Scans a WAL as recovery would.
+pub(super) fn scan_wal(inventory: &Inventory, needed: &RequiredStream) -> LogScan {
+    let segments = segments_from(inventory, needed);
+    let mut found = Found { id: needed.id, segments: Vec::new(), parts: Vec::new(), clock_ms: 0, decoder: None, locked: None, error: None };
     let mut scan: Option<Scan> = None;
     let mut stopped = None;
     for seq in &segments {
-        stopped = read_segment(home, needed, *seq, &mut scan, &mut found).err();
+        stopped = read_segment(inventory, needed, *seq, &mut scan, &mut found).err();
         if stopped.is_some() {
             break;
         }
@@ -151,10 +151,10 @@ fn foreign(segment: u64, error: &LogError) -> State {
 }
 
 /// Feeds one segment to the scan.
-fn read_segment(home: &Inventory, needed: &RequiredStream, seq: u64, scan: &mut Option<Scan>, found: &mut Found) -> Result<(), State> {
-    let path = home.directory.segment(needed.id, seq);
-    let machine = |error: std::io::Error| State::Foreign { segment: seq, at: 0, why: error.to_string() };
-    let (header, seed) = read_header(home, &path, needed.id, seq)?;
+fn read_segment(inventory: &Inventory, needed: &RequiredStream, seq: u64, scan: &mut Option<Scan>, found: &mut Found) -> Result<(), State> {
+    let path = inventory.directory.segment(needed.id, seq);
+    let failed = |error: std::io::Error| State::Foreign { segment: seq, at: 0, why: error.to_string() };
+    let (header, seed) = read_header(inventory, &path, needed.id, seq)?;
     match scan {
         None => *scan = Some(Scan::begin(&header, seed, needed.from)),
         Some(scan) => {
@@ -162,23 +162,23 @@ fn read_segment(home: &Inventory, needed: &RequiredStream, seq: u64, scan: &mut 
         }
     }
     found.segments.push(Segment { seq, entries: 0, first: None });
-    // Only now: until the next segment began, frames of the one before might come.
-    found.unseal = Decoder::of(&header, &home.keys);
-    if found.unseal.is_none() {
+    // Switch decoders only now: `next_segment` may still deliver frames of the previous segment.
+    found.decoder = Decoder::of(&header, &inventory.keys);
+    if found.decoder.is_none() {
         found.locked.get_or_insert((seq, header.key_number));
     }
-    let scan = scan.as_mut().expect("just begun");
+    let scan = scan.as_mut().expect("the scan was started above");
     each_chunk(&path, SEGMENT_HEADER_BYTES, &mut |bytes| scan.feed(bytes, &mut |header, payload| found.take(header, payload)))
-        .map_err(machine)?
+        .map_err(failed)?
         .map_err(|error| foreign(seq, &error))
 }
 
-/// A segment's header, if it is the one its name says.
-pub(super) fn read_header(home: &Inventory, path: &Path, id: StreamId, seq: u64) -> Result<(SegmentHeader, u32), State> {
+/// Reads a segment's header, and checks that it matches the file name.
+pub(super) fn read_header(inventory: &Inventory, path: &Path, id: StreamId, seq: u64) -> Result<(SegmentHeader, u32), State> {
     let headless = |at, why: &str| State::Headless { segment: seq, at, why: why.to_string() };
     let front = read_front(path).map_err(|error| State::Foreign { segment: seq, at: 0, why: error.to_string() })?;
     match SegmentHeader::read(&front) {
-        Ok((header, _)) if home.is_foreign(header.node) => Err(headless(24, "it belongs to a different data directory")),
+        Ok((header, _)) if inventory.is_foreign(header.node) => Err(headless(24, "it belongs to a different data directory")),
         Ok((header, _)) if (header.kind, header.stream, header.seq) != (SegmentKind::Log, id, seq) => {
             Err(headless(10, "the header does not match the file name"))
         }
@@ -187,13 +187,13 @@ pub(super) fn read_header(home: &Inventory, path: &Path, id: StreamId, seq: u64)
     }
 }
 
-/// The file's bytes from `from` on, piece by piece, until `take` says otherwise.
+/// Passes a file to `take` in chunks, from offset `from` until the end or an error.
 pub(super) fn each_chunk<E>(path: &Path, from: usize, take: &mut dyn FnMut(&[u8]) -> Result<(), E>) -> std::io::Result<Result<(), E>> {
     let mut file = File::open(path)?;
     let (mut buffer, mut skip) = (vec![0; CHUNK_BYTES], from);
     loop {
         let mut filled = 0;
-        // Chunks are whole as long as there is more, so that they stay multiples of the alignment.
+        // Fill every chunk but the last, so that chunk boundaries stay aligned.
         while filled < buffer.len() {
             match file.read(&mut buffer[filled..])? {
                 0 => break,
@@ -211,11 +211,11 @@ pub(super) fn each_chunk<E>(path: &Path, from: usize, take: &mut dyn FnMut(&[u8]
     }
 }
 
-/// The segments from the one on that holds the first entry needed: those before it are nobody's.
-fn segments_from(home: &Inventory, needed: &RequiredStream) -> Vec<u64> {
+/// The segments from the one that holds the first required entry. Earlier ones are obsolete.
+fn segments_from(inventory: &Inventory, needed: &RequiredStream) -> Vec<u64> {
     let begins_before = |seq: u64| {
-        let path = home.directory.segment(needed.id, seq);
-        let Ok((header, seed)) = read_header(home, &path, needed.id, seq) else { return false };
+        let path = inventory.directory.segment(needed.id, seq);
+        let Ok((header, seed)) = read_header(inventory, &path, needed.id, seq) else { return false };
         let mut first = None;
         let looked = each_chunk(&path, SEGMENT_HEADER_BYTES, &mut |bytes: &[u8]| -> Result<(), ()> {
             first = frame_at(bytes, SEGMENT_HEADER_BYTES as u64, seed).map(|(header, _)| header.first_lsn);
@@ -234,7 +234,7 @@ struct Found {
     parts: Vec<FoundPart>,
     clock_ms: u64,
     /// The decoder for the current segment, if its key is available.
-    unseal: Option<Decoder>,
+    decoder: Option<Decoder>,
     locked: Option<(u64, u32)>,
     error: Option<(u64, LogError)>,
 }
@@ -248,11 +248,11 @@ impl Found {
         let segment = self.segments.last_mut().expect("frames come from segments");
         segment.first.get_or_insert(header.first_lsn);
         segment.entries += u64::from(header.entry_count);
-        let Some(unseal) = &mut self.unseal else { return };
-        let payload = match unseal.open(header, stored) {
+        let Some(decoder) = &mut self.decoder else { return };
+        let payload = match decoder.open(header, stored) {
             Ok(payload) => payload,
-            Err(unopened) => {
-                self.error.get_or_insert((segment.seq, why_unopened(header, unopened)));
+            Err(error) => {
+                self.error.get_or_insert((segment.seq, decode_error(header, error)));
                 return;
             }
         };
@@ -276,8 +276,8 @@ impl Found {
     }
 }
 
-fn why_unopened(header: &FrameHeader, unopened: DecodeError) -> LogError {
-    match unopened {
+fn decode_error(header: &FrameHeader, error: DecodeError) -> LogError {
+    match error {
         DecodeError::WrongKey(number) => {
             LogError { place: header.at, why: format!("key {number} is not the one it was encrypted with").into() }
         }
@@ -285,12 +285,12 @@ fn why_unopened(header: &FrameHeader, unopened: DecodeError) -> LogError {
     }
 }
 
-/// A snapshot that holds from the first byte to the last; else the first fault.
-pub(super) fn read_snapshot(home: &Inventory, id: u64) -> Result<Manifest, Fault> {
-    let path = home.directory.manifest(id);
+/// Verifies a whole snapshot. Returns its manifest, or the first fault.
+pub(super) fn read_snapshot(inventory: &Inventory, id: u64) -> Result<Manifest, Fault> {
+    let path = inventory.directory.manifest(id);
     let bytes = fs::read(&path).map_err(|error| Fault::new(path.clone(), 0, error.to_string()))?;
     let manifest = match Manifest::read(&bytes) {
-        Ok(manifest) if home.is_foreign(manifest.node) => return Err(Fault::new(path, 24, "it belongs to a different data directory")),
+        Ok(read) if inventory.is_foreign(read.node) => return Err(Fault::new(path, 24, "it belongs to a different data directory")),
         Ok(manifest) if manifest.id != id => return Err(Fault::new(path, 40, "it belongs to a different snapshot")),
         Ok(manifest) => manifest,
         Err(error) => return Err(Fault::new(path, error.place, error.why)),
@@ -301,37 +301,37 @@ pub(super) fn read_snapshot(home: &Inventory, id: u64) -> Result<Manifest, Fault
         return Err(Fault::new(path, 0, "it does not list every partition exactly once"));
     }
     for (core, bytes) in &manifest.files {
-        read_snapshot_file(home, &manifest, *core, *bytes)?;
+        read_snapshot_file(inventory, &manifest, *core, *bytes)?;
     }
     Ok(manifest)
 }
 
-fn read_snapshot_file(home: &Inventory, manifest: &Manifest, core: u16, bytes: u64) -> Result<(), Fault> {
-    let path = home.directory.snapshot_file(manifest.id, core);
+fn read_snapshot_file(inventory: &Inventory, manifest: &Manifest, core: u16, bytes: u64) -> Result<(), Fault> {
+    let path = inventory.directory.snapshot_file(manifest.id, core);
     let fault = |at, why: String| Fault::new(path.clone(), at, why);
-    let machine = |error: std::io::Error| fault(0, error.to_string());
-    let length = fs::metadata(&path).map_err(machine)?.len();
+    let failed = |error: std::io::Error| fault(0, error.to_string());
+    let length = fs::metadata(&path).map_err(failed)?.len();
     if length != bytes {
         return Err(fault(length.min(bytes), format!("it has {length} bytes instead of {bytes}")));
     }
-    let (header, seed) = SegmentHeader::read(&read_front(&path).map_err(machine)?).map_err(|error| fault(error.place, error.why.into()))?;
-    if (header.kind, header.seq, header.stream.core) != (SegmentKind::Snapshot, manifest.id, core) || home.is_foreign(header.node) {
+    let (header, seed) = SegmentHeader::read(&read_front(&path).map_err(failed)?).map_err(|error| fault(error.place, error.why.into()))?;
+    if (header.kind, header.seq, header.stream.core) != (SegmentKind::Snapshot, manifest.id, core) || inventory.is_foreign(header.node) {
         return Err(fault(10, "the header does not match the file name".into()));
     }
     let mut blocks = Blocks::begin(&header, seed);
     let mut sections =
         Sections { left: manifest.sections.iter().filter(|section| section.file == core).collect(), active: None, tally: Tally::default() };
-    let mut unseal = Decoder::of(&header, &home.keys);
+    let mut decoder = Decoder::of(&header, &inventory.keys);
     let mut take = |header: &FrameHeader, stored: &[u8]| {
-        // Without its key, the checksum is all that can be looked at.
-        let Some(unseal) = &mut unseal else { return Ok(()) };
-        sections.take(header.at, unseal.open(header, stored).map_err(|unopened| why_unopened(header, unopened))?)
+        // Without the key, only the checksum can be verified.
+        let Some(decoder) = &mut decoder else { return Ok(()) };
+        sections.take(header.at, decoder.open(header, stored).map_err(|error| decode_error(header, error))?)
     };
     each_chunk(&path, SEGMENT_HEADER_BYTES, &mut |bytes| blocks.feed(bytes, &mut take))
-        .map_err(machine)?
+        .map_err(failed)?
         .and_then(|()| blocks.finish())
         .map_err(|error| fault(error.place, error.why.into()))?;
-    if sections.left.is_empty() || unseal.is_none() { Ok(()) } else { Err(fault(bytes, "it ends before its last section".into())) }
+    if sections.left.is_empty() || decoder.is_none() { Ok(()) } else { Err(fault(bytes, "it ends before its last section".into())) }
 }
 
 /// Compares a snapshot file's sections with the manifest.
@@ -353,7 +353,7 @@ impl Sections<'_> {
         let wrong = |why: &'static str| Err(LogError { place: 0, why: why.into() });
         self.tally.add(item)?;
         match *item {
-            // One that was begun again counts only where the manifest says that it begins.
+            // A section may have been restarted. Only the copy at the offset in the manifest is valid.
             SnapshotItem::SectionStart { partition, as_of, clock_ms } => {
                 self.active = self.left.iter().find(|section| section.partition == partition && section.at == at).copied();
                 match self.active {

@@ -19,7 +19,7 @@ use engine::config::args::read_given_keys;
 use engine::persistence::data_dir::DataDir;
 use inventory::Inventory;
 pub(super) use inventory::read_front;
-use repair::Way;
+use repair::Strategy;
 use replication::offline::is_member;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -59,8 +59,8 @@ pub(crate) struct RepairOptions {
 #[derive(Debug)]
 pub(crate) struct IntegrityError(String);
 
-/// `corewheel check`: shows every file, says what a server would do. Exits with 0 if all is whole, 1 if a crash tore what nobody
-/// was promised, 3 if something is damaged, 2 if that cannot be told.
+/// `corewheel check`: reports on every file, and whether a server can start. Exits with 0 if the directory is intact, 1 if a crash tore an
+/// unacknowledged write, 2 if the check cannot run, and 3 if it is damaged.
 pub(crate) fn check(options: CheckOptions) -> ExitCode {
     let keys = read_given_keys(options.encryption_key_file.as_deref()).map_err(|why| IntegrityError(why.to_string()));
     let verdict = keys.and_then(|keys| {
@@ -80,14 +80,14 @@ pub(crate) fn check(options: CheckOptions) -> ExitCode {
     }
 }
 
-/// `corewheel repair`: exits with 0 if a server starts now, 2 if nothing was changed.
+/// `corewheel repair`: exits with 0 if a server can now start, or 2 if nothing was changed.
 pub(crate) fn repair(options: RepairOptions) -> ExitCode {
     if is_member(&options.directory) {
         return complain(EXIT_USAGE, &format!("a replica set member cannot be repaired in place; if it is damaged, {}", member::ADVICE));
     }
-    let way = if options.skip { Way::Skip } else { Way::Truncate };
+    let strategy = if options.skip { Strategy::Skip } else { Strategy::Truncate };
     let keys = read_given_keys(options.encryption_key_file.as_deref()).map_err(|why| IntegrityError(why.to_string()));
-    match keys.and_then(|keys| Inventory::read(&options.directory, keys)).and_then(|home| repair::repair(home, way)) {
+    match keys.and_then(|keys| Inventory::read(&options.directory, keys)).and_then(|inventory| repair::repair(inventory, strategy)) {
         Ok(report) => {
             print!("{report}");
             ExitCode::SUCCESS

@@ -3,8 +3,8 @@
 //! Only the log says which snapshot is current and how much is committed, and reading that needs the encryption key. So everything
 //! is captured, and `restore` decides.
 
-use super::{Gathered, Scope, read_present};
-use crate::tools::backup::catalog::What;
+use super::{Capture, Scope, read_present};
+use crate::tools::backup::catalog::FileKind;
 use crate::tools::backup::wal_reader::names;
 use crate::tools::{ToolError, now_ms};
 use engine::persistence::data_dir::{DataDir, KEPT};
@@ -16,7 +16,7 @@ use std::{fs, thread};
 /// Several times as long as a member takes to learn and record the commit index.
 const SETTLE: Duration = Duration::from_millis(500);
 
-impl Gathered {
+impl Capture {
     /// Returns false if compaction interfered.
     pub(super) fn link_member(&mut self, directory: &DataDir, scope: &Scope) -> Result<bool, ToolError> {
         self.clock_ms = now_ms();
@@ -36,12 +36,12 @@ impl Gathered {
         for file in names(&directory.root().join(LOG_DIR))? {
             let from = format!("{LOG_DIR}/{file}");
             let name = from.strip_suffix(KEPT).filter(|_| scope.kept).unwrap_or(&from);
-            if matches!(What::of(name), Some(What::RaftSegment(_))) && !scope.known.contains(name) {
+            if matches!(FileKind::of(name), Some(FileKind::RaftSegment(_))) && !scope.known.contains(name) {
                 is_complete &= self.add(directory, &from, name)?;
             }
         }
         is_complete &= complete_snapshots(directory)? == snapshots;
-        for file in self.files.iter_mut().filter(|file| matches!(What::of(&file.name), Some(What::RaftSegment(_)))) {
+        for file in self.files.iter_mut().filter(|file| matches!(FileKind::of(&file.name), Some(FileKind::RaftSegment(_)))) {
             file.bytes = offline::valid_bytes(&file.path).map_err(|error| ToolError::new(error.to_string()))?;
         }
         Ok(is_complete)
@@ -53,7 +53,7 @@ fn complete_snapshots(directory: &DataDir) -> Result<Vec<(String, Manifest)>, To
     let mut snapshots = Vec::new();
     for parent in ["snap", LOG_DIR] {
         let folders = names(&directory.root().join(parent))?.into_iter().map(|name| format!("{parent}/{name}"));
-        for folder in folders.filter(|folder| What::of(&format!("{folder}/{MANIFEST_NAME}")).is_some()) {
+        for folder in folders.filter(|folder| FileKind::of(&format!("{folder}/{MANIFEST_NAME}")).is_some()) {
             let path = directory.root().join(&folder);
             let Some(bytes) = read_present(&path.join(MANIFEST_NAME))?.filter(|bytes| !bytes.is_empty()) else { continue };
             let manifest = Manifest::read(&bytes).map_err(|error| ToolError::new(format!("{}/{MANIFEST_NAME} {error}", path.display())))?;

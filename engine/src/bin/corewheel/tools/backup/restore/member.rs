@@ -3,7 +3,7 @@
 
 use super::{Target, TrialError};
 use crate::tools::ToolError;
-use crate::tools::backup::catalog::{Kept, What};
+use crate::tools::backup::catalog::{FileKind, Kept};
 use crate::tools::progress::Progress;
 use engine::persistence::codec::Compression;
 use engine::persistence::data_dir::create_private_dir;
@@ -62,7 +62,7 @@ impl Target<'_> {
             fs::rename(root.join(&snapshot.dir), self.directory.snapshot(manifest.id)).map_err(io_error)?;
         }
         let (snapshot, manifest) = base.unzip();
-        let (mut node, _) = SegmentHeader::read(&self.small("node").map_err(TrialError::Backup)?).map_err(unusable)?;
+        let (mut node, _) = SegmentHeader::read(&self.load("node").map_err(TrialError::Backup)?).map_err(unusable)?;
         node.node = manifest.as_ref().map_or(node.node, |manifest| manifest.node);
 
         let mut wal = StandaloneWal::new(self.directory.clone(), self.keys.clone(), node.node, manifest);
@@ -92,7 +92,7 @@ impl Target<'_> {
     }
 
     fn own_segments(&self) -> Vec<&Kept> {
-        self.base.files.iter().filter(|file| matches!(file.what(), Some(What::RaftSegment(_)))).collect()
+        self.base.files.iter().filter(|file| matches!(file.file_kind(), Some(FileKind::RaftSegment(_)))).collect()
     }
 
     /// Adds these segments to the directory, and opens its log.
@@ -103,7 +103,7 @@ impl Target<'_> {
 
     /// Fetches the log, and picks the newest snapshot before `until`. Earlier backups are read only if this one has none.
     fn fetch_log(&self, until: Until) -> Result<(Log, Option<(Snapshot, Manifest)>), TrialError> {
-        let number = |file: &Kept| if let Some(What::RaftSegment(number)) = file.what() { Some(number) } else { None };
+        let number = |file: &Kept| if let Some(FileKind::RaftSegment(number)) = file.file_kind() { Some(number) } else { None };
         let own = self.own_segments();
         let first = own.iter().copied().filter_map(number).min().unwrap_or(0);
         let earlier: Vec<&Kept> =
@@ -123,7 +123,7 @@ impl Target<'_> {
         for snapshot in log.snapshots().into_iter().rev().filter(|snapshot| snapshot.start_index + 1 >= first_index) {
             let name = format!("{}/{MANIFEST_NAME}", snapshot.dir);
             if self.files.contains_key(&name) {
-                let manifest = Manifest::read(&self.small(&name).map_err(TrialError::Backup)?).map_err(unusable)?;
+                let manifest = Manifest::read(&self.load(&name).map_err(TrialError::Backup)?).map_err(unusable)?;
                 if until.follows(&snapshot, &manifest) {
                     return Ok(Some((snapshot, manifest)));
                 }

@@ -1,11 +1,11 @@
-//! Directories that something happened to: what is said of them, and what can be done.
+//! Tests of `check` and `repair` on damaged data directories.
 
 mod served;
 
 use super::check::{Verdict, examine};
 use super::inventory::Inventory;
 use super::log_scan::State;
-use super::repair::{Way, repair};
+use super::repair::{Strategy, repair};
 use engine::persistence::keyring::Keyring;
 use engine::persistence::recovery::repair_marker;
 use shards::key::PartitionId;
@@ -30,7 +30,7 @@ fn read(root: &Path) -> Result<Inventory, super::IntegrityError> {
     Inventory::read(root, Keyring::default())
 }
 
-/// A directory of its own for each test, gone with it.
+/// A temporary directory, removed on drop.
 pub(super) struct Scratch(PathBuf);
 
 impl Scratch {
@@ -74,10 +74,10 @@ fn header(kind: SegmentKind, stream: StreamId, seq: u64) -> SegmentHeader {
     }
 }
 
-/// One frame's entries: keys that are set, and for those of several cores the command's number and its cores.
+/// One frame's entries: each key that is set and, for a cross-shard command, its number and cores.
 type Write<'a> = &'a [(&'a str, Option<(u64, &'a [u16])>)];
 
-/// A stream's files as its core would have written them, every write synced before the next. A `None` begins a new segment.
+/// Writes a WAL as a core would, with each write synced before the next. A `None` starts a new segment.
 fn write_stream(root: &Path, id: StreamId, mode: PartMode, writes: &[Option<Write<'_>>]) {
     let (mut seq, mut next) = (0, 1);
     let mut file = header(SegmentKind::Log, id, 0).to_bytes().to_vec();
@@ -121,7 +121,7 @@ fn write_stream(root: &Path, id: StreamId, mode: PartMode, writes: &[Option<Writ
     save(seq, &file);
 }
 
-/// Two cores, one generation; core 0 wrote two segments, and both did command 7 together.
+/// Two cores and one generation. Core 0 has two segments, and command 7 spans both cores.
 fn write_directory(root: &Path) {
     write_directory_in(root, PartMode::Held);
 }
@@ -149,11 +149,11 @@ fn write_opening(root: &Path, generation: u64, ends: &[(StreamId, Lsn)]) {
     fs::write(root.join("log").join(opening_name(Generation(generation))), opening.to_bytes()).unwrap();
 }
 
-/// Verdict, and where each stream ends.
-fn look(root: &Path) -> (Verdict, Vec<u64>) {
-    let home = read(root).unwrap();
-    let examined = examine(&home);
-    let plan = examined.view.plan(|part| home.history.has_dropped(part));
+/// The verdict and the end LSN of each WAL.
+fn verdict_and_ends(root: &Path) -> (Verdict, Vec<u64>) {
+    let inventory = read(root).unwrap();
+    let examined = examine(&inventory);
+    let plan = examined.view.plan(|part| inventory.history.has_dropped(part));
     assert!(!examined.report().is_empty());
     (examined.verdict(), plan.ends.iter().map(|(_, end)| end.0).collect())
 }
@@ -176,24 +176,24 @@ fn flip(path: &Path, at: usize) {
 }
 
 #[test]
-fn a_whole_directory_is_clean() {
+fn an_intact_directory_is_clean() {
     let scratch = Scratch::new();
     write_directory(scratch.path());
-    assert_eq!(look(scratch.path()), (Verdict::Clean, vec![7, 4]));
-    let home = read(scratch.path()).unwrap();
-    let refused = repair(home, Way::Truncate).unwrap_err();
+    assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![7, 4]));
+    let inventory = read(scratch.path()).unwrap();
+    let refused = repair(inventory, Strategy::Truncate).unwrap_err();
     assert_eq!(refused.0, "nothing to repair: the server can start on this directory");
 }
 
 #[test]
-fn a_folder_without_a_server_is_not_looked_through() {
+fn a_non_data_directory_is_rejected() {
     let scratch = Scratch::new();
     assert!(read(scratch.path()).is_err_and(|why| why.0.contains("is not a data directory")));
     assert!(read(&scratch.path().join("missing")).is_err());
 }
 
 #[test]
-fn a_server_that_runs_is_left_alone() {
+fn a_directory_in_use_is_rejected() {
     let scratch = Scratch::new();
     write_directory(scratch.path());
     let lock = fs::File::create(scratch.path().join("lock")).unwrap();
@@ -204,26 +204,26 @@ fn a_server_that_runs_is_left_alone() {
 }
 
 #[test]
-fn what_a_crash_tore_is_no_damage() {
+fn a_torn_write_is_not_damage() {
     let scratch = Scratch::new();
     write_directory(scratch.path());
-    // Core 1's last entries, without the mark that says that they are safe.
+    // Corrupt core 1's last entries, and remove the mark that declares them durable.
     let path = log(scratch.path(), 1, 0);
     let mut bytes = fs::read(&path).unwrap();
     let mark = SEGMENT_HEADER_BYTES + 2 * ALIGN_BYTES;
     bytes[mark..].fill(0);
     bytes[mark - 200] ^= 1;
     fs::write(&path, bytes).unwrap();
-    // With them went its share of the command of both: core 0's counts no more.
-    assert_eq!(look(scratch.path()), (Verdict::Torn, vec![7, 2]));
-    let home = read(scratch.path()).unwrap();
-    let examined = examine(&home);
+    // They included core 1's part of the cross-shard command, so core 0's part is dropped too.
+    assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Torn, vec![7, 2]));
+    let inventory = read(scratch.path()).unwrap();
+    let examined = examine(&inventory);
     assert!(examined.report().contains("1 parts of incomplete cross-shard commands"));
-    assert!(matches!(examined.view.surveys[1].state, State::Torn { segment: 0, bytes: 512, .. }));
+    assert!(matches!(examined.view.scans[1].state, State::Torn { segment: 0, bytes: 512, .. }));
 }
 
-/// Every region of every file, flipped and cut off: what was safe is either there or said to be damaged, and whatever can be
-/// repaired leaves a directory that a server starts on, with what was before the damage.
+/// Flips a bit in, and truncates at, every block of every file. Durable data must be intact or reported as damaged, and any possible repair
+/// must leave a directory that starts with the data before the damage.
 #[test]
 fn every_region_of_every_file_flipped_and_cut() {
     let whole = Scratch::new();
@@ -244,55 +244,55 @@ fn every_region_of_every_file_flipped_and_cut() {
                     flip(&path, at + FRAME_HEADER_BYTES / 2);
                 }
                 let what = format!("{} {} at {at}", name.display(), if is_cut { "cut" } else { "flipped" });
-                let home = read(scratch.path()).unwrap_or_else(|why| panic!("{what}: {}", why.0));
-                let verdict = examine(&home).verdict();
+                let inventory = read(scratch.path()).unwrap_or_else(|why| panic!("{what}: {}", why.0));
+                let verdict = examine(&inventory).verdict();
                 *verdicts.entry((verdict, is_cut)).or_insert(0) += 1;
                 if verdict != Verdict::Damaged {
-                    drop(home);
-                    let (_, ends) = look(scratch.path());
-                    // The marks say that all of it was safe; a cut may take a mark and what it speaks of together.
+                    drop(inventory);
+                    let (_, ends) = verdict_and_ends(scratch.path());
+                    // The marks declare everything durable, but truncation can remove a mark together with its entries.
                     assert!(ends == [7, 4] || is_cut, "{what}: {ends:?}");
                     continue;
                 }
-                check_repaired(scratch.path(), home, &what);
+                check_repaired(scratch.path(), inventory, &what);
             }
         }
     }
     assert!(verdicts.len() >= 4 && verdicts[&(Verdict::Damaged, false)] > 6, "{verdicts:?}");
 }
 
-/// Repairs both ways, as far as they can do it.
-fn check_repaired(root: &Path, home: Inventory, what: &str) {
+/// Tries both repair strategies.
+fn check_repaired(root: &Path, inventory: Inventory, what: &str) {
     let before: Vec<(PathBuf, Vec<u8>)> = files(root).into_iter().map(|path| (path.clone(), fs::read(path).unwrap())).collect();
-    let hopeless = !home.faults.is_empty() || !examine(&home).view.faults.is_empty();
-    let repaired = repair(home, Way::Truncate);
-    if hopeless {
+    let is_unrepairable = !inventory.faults.is_empty() || !examine(&inventory).view.faults.is_empty();
+    let repaired = repair(inventory, Strategy::Truncate);
+    if is_unrepairable {
         assert!(repaired.is_err_and(|why| why.0.contains("restore it from a copy")), "{what}");
         assert!(before.iter().all(|(path, bytes)| fs::read(path).unwrap() == *bytes), "{what}: changed");
         return;
     }
     let report = repaired.unwrap_or_else(|why| panic!("{what}: {}", why.0));
     assert!(report.contains("The server can now start"), "{what}: {report}");
-    let (verdict, truncated) = look(root);
+    let (verdict, truncated) = verdict_and_ends(root);
     assert!(verdict < Verdict::Damaged, "{what}");
     assert!(truncated.iter().zip([7, 4]).all(|(end, all)| *end <= all) && truncated != [7, 4], "{what}: {truncated:?}");
-    // Everything that was there still is, under one name or another.
+    // Every original file still exists, possibly renamed.
     for (path, bytes) in &before {
         let kept = files(root)
             .into_iter()
             .any(|other| other.to_string_lossy().starts_with(&*path.to_string_lossy()) && fs::read(other).unwrap() == *bytes);
         assert!(kept, "{what}: {} is gone", path.display());
     }
-    // From the same damage, the other way.
+    // Restore the damage and try the other strategy.
     for path in files(root) {
         fs::remove_file(path).unwrap();
     }
     for (path, bytes) in &before {
         fs::write(path, bytes).unwrap();
     }
-    match repair(read(root).unwrap(), Way::Skip) {
+    match repair(read(root).unwrap(), Strategy::Skip) {
         Ok(_) => {
-            let (verdict, skipped) = look(root);
+            let (verdict, skipped) = verdict_and_ends(root);
             assert!(verdict < Verdict::Damaged, "{what}");
             assert!(skipped.iter().zip(&truncated).all(|(skipped, truncated)| skipped >= truncated), "{what}: {skipped:?}");
         }
@@ -301,11 +301,11 @@ fn check_repaired(root: &Path, home: Inventory, what: &str) {
 }
 
 #[test]
-fn truncating_ends_a_stream_and_tells_what_goes() {
+fn truncate_ends_the_wal_and_reports_the_losses() {
     let scratch = Scratch::new();
     write_directory(scratch.path());
     flip(&log(scratch.path(), 0, 0), SEGMENT_HEADER_BYTES + ALIGN_BYTES + 100);
-    let report = repair(read(scratch.path()).unwrap(), Way::Truncate).unwrap();
+    let report = repair(read(scratch.path()).unwrap(), Strategy::Truncate).unwrap();
     for words in [
         "entries 3 to 6 of generation 1 core 0 were durable but are unreadable: at least 4",
         "generation 1 core 0 ends with entry 2",
@@ -315,69 +315,69 @@ fn truncating_ends_a_stream_and_tells_what_goes() {
     ] {
         assert!(report.contains(words), "{words}\n{report}");
     }
-    assert_eq!(look(scratch.path()), (Verdict::Clean, vec![3, 4]));
-    let home = read(scratch.path()).unwrap();
-    assert_eq!(home.history.openings[&Generation(2)].plan.dropped, [(stream(1, 1), 0, 7), repair_marker(Generation(2))]);
+    assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![3, 4]));
+    let inventory = read(scratch.path()).unwrap();
+    assert_eq!(inventory.history.openings[&Generation(2)].plan.dropped, [(stream(1, 1), 0, 7), repair_marker(Generation(2))]);
 }
 
 #[test]
-fn skipping_leaves_out_one_frame_and_goes_on() {
+fn skip_omits_only_the_damaged_frame() {
     let scratch = Scratch::new();
     write_directory_in(scratch.path(), PartMode::Cut);
-    // The second segment's first frame: core 0's share of the command of both.
+    // The second segment's first frame is core 0's part of the cross-shard command.
     flip(&log(scratch.path(), 0, 1), SEGMENT_HEADER_BYTES + 100);
-    let report = repair(read(scratch.path()).unwrap(), Way::Skip).unwrap();
+    let report = repair(read(scratch.path()).unwrap(), Strategy::Skip).unwrap();
     for words in ["skipped unreadable entries 4 to 4", ".log.damaged", "discarded its part of command 7 of core 0"] {
         assert!(report.contains(words), "{words}\n{report}");
     }
-    assert_eq!(look(scratch.path()), (Verdict::Clean, vec![7, 4]));
+    assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![7, 4]));
 }
 
-/// The server that wrote it was killed: its newest file has all of its room. One that is shorter was cut.
+/// After a server is killed, its newest segment has its full preallocated size. A shorter one was truncated.
 #[test]
-fn a_stream_that_was_cut_is_damaged_until_somebody_decides() {
+fn a_truncated_segment_is_damaged_until_repaired() {
     let scratch = Scratch::new();
     write_directory(scratch.path());
     let path = log(scratch.path(), 0, 1);
     let whole = fs::read(&path).unwrap();
     let (mut header, _) = SegmentHeader::read(&whole).unwrap();
     header.room_bytes = 64 * 1024;
-    // No frame yet, and all of the room: nothing was written there.
+    // Fully preallocated and without frames: nothing was written to it.
     let mut fresh = header.to_bytes().to_vec();
     fresh.resize(64 * 1024, 0);
     fs::write(&path, &fresh).unwrap();
-    assert_eq!(look(scratch.path()), (Verdict::Clean, vec![4, 4]));
+    assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![4, 4]));
     fs::write(&path, &fresh[..60 * 1024]).unwrap();
-    assert_eq!(look(scratch.path()), (Verdict::Damaged, vec![4, 4]));
-    let report = repair(read(scratch.path()).unwrap(), Way::Truncate).unwrap();
+    assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Damaged, vec![4, 4]));
+    let report = repair(read(scratch.path()).unwrap(), Strategy::Truncate).unwrap();
     assert!(report.contains("shorter than its preallocated 65536 bytes"), "{report}");
-    assert_eq!(look(scratch.path()), (Verdict::Clean, vec![4, 4]));
+    assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![4, 4]));
 }
 
-/// No core writes an entry before every core has its first file.
+/// No core writes an entry until every core has created its first segment.
 #[test]
-fn a_core_whose_files_are_all_gone_is_missed() {
+fn a_wal_without_any_segment_is_reported() {
     let scratch = Scratch::new();
     write_directory(scratch.path());
     fs::remove_file(log(scratch.path(), 1, 0)).unwrap();
-    let home = read(scratch.path()).unwrap();
-    let faults = super::check::examine(&home).refusals();
+    let inventory = read(scratch.path()).unwrap();
+    let faults = super::check::examine(&inventory).fatal_faults();
     assert!(faults[0].to_string().contains("every segment of this WAL is missing"), "{faults:?}");
 }
 
-/// An end that an earlier generation decided is moved to before the damage, by the generation that repair begins.
+/// The generation that repair creates overrides an earlier generation's WAL end, moving it before the damage.
 #[test]
-fn a_stream_of_an_older_generation_can_be_ended_earlier() {
+fn repair_can_truncate_an_older_generation() {
     let scratch = Scratch::new();
     write_directory(scratch.path());
     write_opening(scratch.path(), 2, &[(stream(1, 0), Lsn(7)), (stream(1, 1), Lsn(4))]);
     write_stream(scratch.path(), stream(2, 0), PartMode::Cut, &[Some(&[("j", None)]), Some(&[])]);
     write_stream(scratch.path(), stream(2, 1), PartMode::Cut, &[Some(&[])]);
-    assert_eq!(look(scratch.path()), (Verdict::Clean, vec![7, 4, 2, 1]));
+    assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![7, 4, 2, 1]));
     flip(&log(scratch.path(), 1, 0), SEGMENT_HEADER_BYTES + ALIGN_BYTES + 100);
-    assert_eq!(look(scratch.path()).0, Verdict::Damaged);
-    repair(read(scratch.path()).unwrap(), Way::Truncate).unwrap();
-    assert_eq!(look(scratch.path()), (Verdict::Clean, vec![7, 2, 2, 1]));
+    assert_eq!(verdict_and_ends(scratch.path()).0, Verdict::Damaged);
+    repair(read(scratch.path()).unwrap(), Strategy::Truncate).unwrap();
+    assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![7, 2, 2, 1]));
     assert_eq!(read(scratch.path()).unwrap().generation_next(), Generation(4));
 }
 
@@ -418,16 +418,16 @@ fn rejected_by_every_tool(partition: u16, db: Db, body: Body<'_>) -> String {
     file.resize(file.len().next_multiple_of(ALIGN_BYTES), 0);
     fs::write(log(scratch.path(), 1, 0), file).unwrap();
 
-    let home = read(scratch.path()).unwrap();
-    assert_eq!(examine(&home).verdict(), Verdict::Clean, "every checksum is valid");
-    let refusals = examine(&home).replayed().unwrap().refusals();
-    let keys = home.keys.clone();
-    assert!(repair(home, Way::Skip).unwrap_err().0.contains(&refusals[0].why));
+    let inventory = read(scratch.path()).unwrap();
+    assert_eq!(examine(&inventory).verdict(), Verdict::Clean, "every checksum is valid");
+    let fatal_faults = examine(&inventory).replayed().unwrap().fatal_faults();
+    let keys = inventory.keys.clone();
+    assert!(repair(inventory, Strategy::Skip).unwrap_err().0.contains(&fatal_faults[0].why));
     let store = store.path().to_str().unwrap();
     crate::tools::backup::create(scratch.path(), store, false).unwrap();
     assert!(crate::tools::backup::verify(store, None, None, false).is_ok());
     assert!(crate::tools::backup::verify(store, None, Some(&keys), false).is_err());
-    refusals[0].to_string()
+    fatal_faults[0].to_string()
 }
 
 #[test]
@@ -435,8 +435,8 @@ fn a_failing_entry_prevents_startup_until_repair_skips_it() {
     let scratch = Scratch::new();
     write_directory(scratch.path());
     write_stream(scratch.path(), stream(1, 1), PartMode::Held, &[Some(&[(FAILING, None), ("h", Some((7, &[0, 1])))]), Some(&[])]);
-    let refusal = repair(read(scratch.path()).unwrap(), Way::Truncate).unwrap_err().0;
+    let refusal = repair(read(scratch.path()).unwrap(), Strategy::Truncate).unwrap_err().0;
     assert!(refusal.contains("entry 1: incrby failed") && refusal.contains("repair --skip"), "{refusal}");
-    let report = repair(read(scratch.path()).unwrap(), Way::Skip).unwrap();
+    let report = repair(read(scratch.path()).unwrap(), Strategy::Skip).unwrap();
     assert!(report.contains("1 skipped") && report.contains("The server can now start"), "{report}");
 }

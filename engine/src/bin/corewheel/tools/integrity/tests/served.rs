@@ -1,8 +1,8 @@
-//! Directories that a server wrote, after something happened to them: it starts exactly where that is what was said, and
-//! after a repair.
+//! Tests on directories that a real server wrote and that were then damaged. The server must start exactly when `check` says so, and after
+//! a repair.
 
 use super::super::check::{Verdict, examine};
-use super::super::repair::{Way, repair};
+use super::super::repair::{Strategy, repair};
 use super::{Scratch, flip, read};
 use crate::tools::integrity::inventory::Inventory;
 use engine::config::args::{IoChoice, ServerOptions, Switch};
@@ -14,7 +14,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 
-/// A server on a directory, two cores, one segment soon full.
+/// Starts a server with two cores and small WAL segments.
 fn start(root: &Path) -> Server {
     start_with(root, ServerOptions::default())
 }
@@ -29,11 +29,11 @@ fn start_with(root: &Path, more: ServerOptions) -> Server {
         cluster_ports: Some(Switch::Off),
         ..more
     };
-    let Ok(config) = options.into_config() else { panic!("these flags are right") };
+    let Ok(config) = options.into_config() else { panic!("the flags are valid") };
     crate::start(config).unwrap_or_else(|failure| panic!("{failure}"))
 }
 
-/// A client's connection, and the reply to each line it sends.
+/// A client that sends inline commands and reads one-line replies.
 struct Client(BufReader<TcpStream>);
 
 impl Client {
@@ -44,10 +44,10 @@ impl Client {
         Some(reply.trim_end().to_string())
     }
 
-    /// Once the server serves; `None` if it refuses to.
-    fn connect(machine: &Server) -> Option<Client> {
+    /// Waits until the server is ready. Returns `None` if it fails to start.
+    fn connect(server: &Server) -> Option<Client> {
         loop {
-            let connected = TcpStream::connect(("127.0.0.1", machine.settings.port));
+            let connected = TcpStream::connect(("127.0.0.1", server.settings.port));
             let Ok(stream) = connected else { return None };
             let mut client = Client(BufReader::new(stream));
             match client.ask("PING") {
@@ -59,15 +59,15 @@ impl Client {
     }
 }
 
-/// Starts, asks, stops: how many keys there are, or why there is no server.
+/// Starts and stops a server. Returns its key count, or the startup error.
 fn served(root: &Path) -> Result<u64, String> {
     served_by(start(root))
 }
 
-fn served_by(machine: Server) -> Result<u64, String> {
-    let keys = Client::connect(&machine).and_then(|mut client| client.ask("DBSIZE"));
-    machine.shared.stop();
-    match (keys, machine.join()) {
+fn served_by(server: Server) -> Result<u64, String> {
+    let keys = Client::connect(&server).and_then(|mut client| client.ask("DBSIZE"));
+    server.shared.stop();
+    match (keys, server.join()) {
         (Some(reply), Ok(())) => Ok(reply.trim_start_matches(':').parse().expect("a number")),
         (_, Err(ServerError::Refused(refusal))) => Err(refusal.to_string()),
         (keys, ended) => panic!("{keys:?}, {}", ended.err().map_or(String::new(), |failure| failure.to_string())),
@@ -103,11 +103,11 @@ fn files_of(root: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// The directory as it is while the server runs, and so as a crash would leave it; with a snapshot for each of `saves` keys.
+/// Copies a running server's directory to `image`, as a crash would leave it. Takes a snapshot at each key index in `saves`.
 fn write_by_server(image: &Path, saves: &[u64], more: ServerOptions) {
     let scratch = Scratch::new();
-    let machine = start_with(scratch.path(), more);
-    let mut client = Client::connect(&machine).expect("a new directory is served");
+    let server = start_with(scratch.path(), more);
+    let mut client = Client::connect(&server).expect("the server starts on a new directory");
     for key in 0..KEYS / 2 {
         if saves.contains(&key) {
             assert_eq!(client.ask("SAVE").as_deref(), Some("+OK"));
@@ -119,11 +119,11 @@ fn write_by_server(image: &Path, saves: &[u64], more: ServerOptions) {
         }
     }
     copy(scratch.path(), image);
-    machine.shared.stop();
-    machine.join().unwrap_or_else(|failure| panic!("{failure}"));
+    server.shared.stop();
+    server.join().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
-/// Places worth a fault: headers, both copies' sectors at once, the first frames, the middle, the end.
+/// Offsets to corrupt: the header (both copies at once), the first frame, the middle and the end.
 fn faults(image: &Path) -> Vec<(PathBuf, Vec<usize>)> {
     let mut all = vec![(PathBuf::from("node"), vec![8])];
     for path in files_of(image) {
@@ -146,25 +146,25 @@ fn faults(image: &Path) -> Vec<(PathBuf, Vec<usize>)> {
 #[test]
 fn a_server_starts_where_check_says_so_and_after_a_repair() {
     let counted = try_every_fault(&[]);
-    assert!(counted.starts > 0 && counted.refusals > 3 && counted.losses > 3 && counted.spares == 0, "{counted:?}");
+    assert!(counted.starts > 0 && counted.failures > 3 && counted.losses > 3 && counted.tolerated == 0, "{counted:?}");
 }
 
-/// One snapshot can be spared as long as the one before it, and the log from there on, are whole.
+/// One snapshot is dispensable as long as the previous one and the WAL after it are intact.
 #[test]
-fn snapshots_stand_in_for_each_other() {
+fn recovery_falls_back_to_an_intact_snapshot() {
     let counted = try_every_fault(&[10, 40]);
-    assert!(counted.starts > 0 && counted.refusals > 3 && counted.losses > 0 && counted.spares > 3, "{counted:?}");
+    assert!(counted.starts > 0 && counted.failures > 3 && counted.losses > 0 && counted.tolerated > 3, "{counted:?}");
 }
 
-/// What came of all faults.
+/// The outcomes of all injected faults.
 #[derive(Debug, Default)]
 struct Counted {
     starts: u32,
-    refusals: u32,
-    /// Repairs that lost something.
+    failures: u32,
+    /// Repairs that lost data.
     losses: u32,
-    /// Damage without which a server starts, with all keys.
-    spares: u32,
+    /// Faults despite which the server starts with all keys.
+    tolerated: u32,
 }
 
 fn try_every_fault(saves: &[u64]) -> Counted {
@@ -180,26 +180,26 @@ fn try_every_fault(saves: &[u64]) -> Counted {
     for (file, places) in faults(image.path()) {
         let scratch = damaged(image.path(), &file, &places);
         let what = format!("{} at {places:?}", file.display());
-        let home = read(scratch.path()).unwrap_or_else(|why| panic!("{what}: {}", why.0));
-        let examined = examine(&home).replayed().unwrap();
-        let (said, verdict) = (examined.refusals().first().map(ToString::to_string), examined.verdict());
-        let is_hopeless = !home.faults.is_empty() || !examined.view.faults.is_empty();
-        drop(home);
-        match (&said, served(scratch.path())) {
+        let inventory = read(scratch.path()).unwrap_or_else(|why| panic!("{what}: {}", why.0));
+        let examined = examine(&inventory).replayed().unwrap();
+        let (predicted, verdict) = (examined.fatal_faults().first().map(ToString::to_string), examined.verdict());
+        let is_unrepairable = !inventory.faults.is_empty() || !examined.view.faults.is_empty();
+        drop(inventory);
+        match (&predicted, served(scratch.path())) {
             (None, Ok(keys)) => {
                 counted.starts += 1;
                 if verdict == Verdict::Damaged {
-                    counted.spares += 1;
+                    counted.tolerated += 1;
                     assert_eq!(keys, all, "{what}");
                 }
             }
-            (Some(_), Err(_)) => counted.refusals += 1,
-            (said, served) => panic!("{what}: check said {said:?}, the server {served:?}"),
+            (Some(_), Err(_)) => counted.failures += 1,
+            (predicted, served) => panic!("{what}: check said {predicted:?}, the server {served:?}"),
         }
-        if said.is_some() && !is_hopeless {
-            for way in [Way::Truncate, Way::Skip] {
+        if predicted.is_some() && !is_unrepairable {
+            for strategy in [Strategy::Truncate, Strategy::Skip] {
                 let scratch = damaged(image.path(), &file, &places);
-                counted.losses += u32::from(try_repair(scratch.path(), way, all, &what));
+                counted.losses += u32::from(try_repair(scratch.path(), strategy, all, &what));
             }
         }
     }
@@ -213,29 +213,29 @@ fn damaged(image: &Path, file: &Path, places: &[usize]) -> Scratch {
     scratch
 }
 
-/// Whether a repair in this way lost something.
-fn try_repair(root: &Path, way: Way, all: u64, what: &str) -> bool {
-    match repair(read(root).unwrap(), way) {
+/// Repairs the directory, and returns whether keys were lost.
+fn try_repair(root: &Path, strategy: Strategy, all: u64, what: &str) -> bool {
+    match repair(read(root).unwrap(), strategy) {
         Ok(_) => {
-            let keys = served(root).unwrap_or_else(|why| panic!("{what}, {way:?}: {why}"));
-            assert!(keys <= all, "{what}, {way:?}: {keys} keys");
-            assert_eq!(served(root), Ok(keys), "{what}, {way:?}: decided twice");
+            let keys = served(root).unwrap_or_else(|why| panic!("{what}, {strategy:?}: {why}"));
+            assert!(keys <= all, "{what}, {strategy:?}: {keys} keys");
+            assert_eq!(served(root), Ok(keys), "{what}, {strategy:?}: a second start differs");
             keys < all
         }
         Err(why) => {
-            assert!(way == Way::Skip && why.0.contains("see --truncate"), "{what}, {way:?}: {}", why.0);
+            assert!(strategy == Strategy::Skip && why.0.contains("see --truncate"), "{what}, {strategy:?}: {}", why.0);
             false
         }
     }
 }
 
-/// A namespace whose log began while the server ran goes on from a snapshot: without it nothing starts until somebody decides, and
-/// then only that namespace has lost something.
+/// A namespace whose WAL was enabled at runtime depends on a base snapshot. Without it, the server does not start until a repair, which
+/// loses data only in that namespace.
 #[test]
-fn a_namespace_that_goes_on_from_a_lost_snapshot_is_for_repair_to_decide() {
+fn a_namespace_without_its_base_snapshot_needs_repair() {
     let scratch = Scratch::new();
-    let machine = start(scratch.path());
-    let mut client = Client::connect(&machine).expect("it serves");
+    let server = start(scratch.path());
+    let mut client = Client::connect(&server).expect("the server starts");
     for line in ["CONFIG SET durability 'batch 1=none'", "SET a 1", "SELECT 1", "SET b 1", "CONFIG SET durability batch", "SET c 1"] {
         assert_eq!(client.ask(line).as_deref(), Some("+OK"), "{line}");
     }
@@ -243,44 +243,44 @@ fn a_namespace_that_goes_on_from_a_lost_snapshot_is_for_repair_to_decide() {
         std::thread::yield_now();
     }
     drop(client);
-    let mut client = Client::connect(&machine).expect("it serves");
+    let mut client = Client::connect(&server).expect("the server starts");
     assert_eq!(client.ask("SET d 1").as_deref(), Some("+OK"));
-    assert_eq!(served_by(machine), Ok(2));
+    assert_eq!(served_by(server), Ok(2));
     fs::remove_dir_all(scratch.path().join("snap")).unwrap();
     fs::create_dir(scratch.path().join("snap")).unwrap();
     let refusal = served(scratch.path()).unwrap_err();
     assert!(refusal.contains("depends on a snapshot"), "{refusal}");
     let report = examine(&read(scratch.path()).unwrap()).report();
     assert!(report.contains("of namespace 1 from") && report.contains("the server cannot start"), "{report}");
-    let report = repair(read(scratch.path()).unwrap(), Way::Truncate).unwrap_or_else(|why| panic!("{}", why.0));
+    let report = repair(read(scratch.path()).unwrap(), Strategy::Truncate).unwrap_or_else(|why| panic!("{}", why.0));
     assert!(report.contains("writes to namespace 1 from entry"), "{report}");
-    assert_eq!(served(scratch.path()), Ok(2), "the other namespace has all it had");
+    assert_eq!(served(scratch.path()), Ok(2), "the other namespace keeps its keys");
 }
 
-/// Checksums are of what is stored, so that who has no key can check; who repairs must know what is inside.
+/// Checksums cover the stored bytes, so `check` needs no key. `repair` must decrypt the entries.
 #[test]
-fn a_sealed_log_is_checked_without_its_key_and_repaired_with_it() {
+fn an_encrypted_wal_is_checked_without_its_key_and_repaired_with_it() {
     let (image, secret) = (Scratch::new(), Scratch::new());
     let text = format!("1 {}", "5a".repeat(32));
     let keys = Keyring::parse(&text).unwrap();
     let file = secret.path().join("keys");
     fs::write(&file, text).unwrap();
-    let sealed =
+    let encrypted =
         || ServerOptions { log_compression: Some("zstd".into()), encryption_key_file: Some(file.clone()), ..ServerOptions::default() };
-    write_by_server(image.path(), &[], sealed());
+    write_by_server(image.path(), &[], encrypted());
     for keys in [Keyring::default(), keys.clone()] {
         let has_keys = keys.newest().is_some();
-        let home = Inventory::read(image.path(), keys).unwrap();
-        let examined = examine(&home);
+        let inventory = Inventory::read(image.path(), keys).unwrap();
+        let examined = examine(&inventory);
         assert_eq!(examined.verdict(), Verdict::Clean);
         assert_eq!(examined.report().contains("encrypted with key 1, which was not given"), !has_keys);
     }
     let place = SEGMENT_HEADER_BYTES + FRAME_HEADER_BYTES + 10;
     let name = files_of(image.path()).into_iter().find(|path| path.extension().is_some_and(|kind| kind == "log")).unwrap();
     let scratch = damaged(image.path(), &name, &[place]);
-    assert_eq!(examine(&read(scratch.path()).unwrap()).verdict(), Verdict::Damaged, "a key is not needed to see that");
-    let refused = repair(read(scratch.path()).unwrap(), Way::Skip).unwrap_err();
+    assert_eq!(examine(&read(scratch.path()).unwrap()).verdict(), Verdict::Damaged, "damage is detected without the key");
+    let refused = repair(read(scratch.path()).unwrap(), Strategy::Skip).unwrap_err();
     assert!(refused.0.contains("which was not given"), "{}", refused.0);
-    repair(Inventory::read(scratch.path(), keys).unwrap(), Way::Skip).unwrap();
-    assert!(served_by(start_with(scratch.path(), sealed())).is_ok_and(|keys| (1..KEYS).contains(&keys)));
+    repair(Inventory::read(scratch.path(), keys).unwrap(), Strategy::Skip).unwrap();
+    assert!(served_by(start_with(scratch.path(), encrypted())).is_ok_and(|keys| (1..KEYS).contains(&keys)));
 }
