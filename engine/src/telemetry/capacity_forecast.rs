@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// The sampling interval.
-const EVERY: Duration = Duration::from_secs(10);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 /// Samples retained: one hour.
-const LOOKS_MAX: usize = 360;
+const SAMPLES_MAX: usize = 360;
 /// Samples needed for a forecast: two minutes.
-const LOOKS_MIN: usize = 12;
+const SAMPLES_MIN: usize = 12;
 /// The forecast horizon: 90 days.
 const FULL_IN_S_MAX: f64 = 90.0 * 86_400.0;
 
@@ -27,45 +27,45 @@ pub struct CapacityForecast {
 }
 
 impl CapacityForecast {
-    /// Seconds until `room_bytes` more of memory are used; `None` if that is not to be expected.
-    pub fn memory_full_in_s(&self, room_bytes: u64) -> Option<u64> {
-        full_in_s(f64::from_bits(self.memory_growth.load(Ordering::Relaxed)), room_bytes)
+    /// Seconds until `available_bytes` more memory is used, or `None` if that is not expected.
+    pub fn memory_full_in_s(&self, available_bytes: u64) -> Option<u64> {
+        full_in_s(f64::from_bits(self.memory_growth.load(Ordering::Relaxed)), available_bytes)
     }
 
-    /// The same for the disk that keeps the log.
+    /// Seconds until the WAL's disk is full, or `None` if that is not expected.
     pub fn disk_full_in_s(&self) -> Option<u64> {
         full_in_s(f64::from_bits(self.disk_growth.load(Ordering::Relaxed)), self.disk_free_bytes())
     }
 
-    /// What is free there. Zero before the first look and without a log.
+    /// Free space on the WAL's disk. Zero before the first sample, or without a data directory.
     pub fn disk_free_bytes(&self) -> u64 {
         self.disk_free_bytes.load(Ordering::Relaxed)
     }
 }
 
-fn full_in_s(growth: f64, room_bytes: u64) -> Option<u64> {
-    let seconds = room_bytes as f64 / growth;
+fn full_in_s(growth: f64, available_bytes: u64) -> Option<u64> {
+    let seconds = available_bytes as f64 / growth;
     (growth > 0.0 && seconds <= FULL_IN_S_MAX).then_some(seconds as u64)
 }
 
-/// Looks until the server stops. Ends by itself.
+/// Starts the sampling thread, which exits when the server stops.
 ///
 /// # Errors
-/// If there is no thread.
-pub fn watch(board: Arc<SharedState>, settings: &Settings) -> std::io::Result<()> {
+/// If the thread cannot be started.
+pub fn watch(shared: Arc<SharedState>, settings: &Settings) -> std::io::Result<()> {
     let dir = settings.dir.clone();
     std::thread::Builder::new().name("outlook".to_owned()).spawn(move || {
         let (mut memory, mut disk, began) = (Trend::default(), Trend::default(), Instant::now());
-        while !board.is_stopping() {
+        while !shared.is_stopping() {
             let at_s = began.elapsed().as_secs_f64();
-            memory.note(at_s, board.memory_bytes() as f64);
-            board.outlook.memory_growth.store(memory.growth().to_bits(), Ordering::Relaxed);
+            memory.record(at_s, shared.memory_bytes() as f64);
+            shared.outlook.memory_growth.store(memory.growth().to_bits(), Ordering::Relaxed);
             if let Some(space) = dir.as_deref().and_then(|dir| netio::disk_space(dir).ok()) {
-                disk.note(at_s, -(space.free_bytes as f64));
-                board.outlook.disk_free_bytes.store(space.free_bytes, Ordering::Relaxed);
-                board.outlook.disk_growth.store(disk.growth().to_bits(), Ordering::Relaxed);
+                disk.record(at_s, -(space.free_bytes as f64));
+                shared.outlook.disk_free_bytes.store(space.free_bytes, Ordering::Relaxed);
+                shared.outlook.disk_growth.store(disk.growth().to_bits(), Ordering::Relaxed);
             }
-            std::thread::sleep(EVERY);
+            std::thread::sleep(SAMPLE_INTERVAL);
         }
     })?;
     Ok(())
@@ -76,21 +76,21 @@ pub fn watch(board: Arc<SharedState>, settings: &Settings) -> std::io::Result<()
 struct Trend(VecDeque<(f64, f64)>);
 
 impl Trend {
-    fn note(&mut self, at_s: f64, value: f64) {
-        if self.0.len() == LOOKS_MAX {
+    fn record(&mut self, at_s: f64, value: f64) {
+        if self.0.len() == SAMPLES_MAX {
             self.0.pop_front();
         }
         self.0.push_back((at_s, value));
     }
 
-    /// The slope of the line that fits best, per second; zero as long as little is known.
+    /// The least-squares slope per second; zero until there are enough samples.
     fn growth(&self) -> f64 {
-        if self.0.len() < LOOKS_MIN {
+        if self.0.len() < SAMPLES_MIN {
             return 0.0;
         }
         let count = self.0.len() as f64;
         let mean = |of: fn(&(f64, f64)) -> f64| self.0.iter().map(of).sum::<f64>() / count;
-        let (mean_s, mean_value) = (mean(|look| look.0), mean(|look| look.1));
+        let (mean_s, mean_value) = (mean(|sample| sample.0), mean(|sample| sample.1));
         let spread: f64 = self.0.iter().map(|(at_s, _)| (at_s - mean_s).powi(2)).sum();
         self.0.iter().map(|(at_s, value)| (at_s - mean_s) * (value - mean_value)).sum::<f64>() / spread
     }
@@ -102,22 +102,22 @@ mod tests {
 
     fn growth(values: impl Iterator<Item = f64>) -> f64 {
         let mut trend = Trend::default();
-        values.enumerate().for_each(|(look, value)| trend.note(10.0 * look as f64, value));
+        values.enumerate().for_each(|(sample, value)| trend.record(10.0 * sample as f64, value));
         trend.growth()
     }
 
     #[test]
-    fn a_line_goes_through_what_was_seen() {
-        assert!((growth((0..100).map(|look| 500.0 * f64::from(look))) - 50.0).abs() < 1e-6);
-        assert!((growth((0..1000).map(|look| -20.0 * f64::from(look))) + 2.0).abs() < 1e-6);
-        // Files that come and go on the way up.
-        let saw = growth((0..360).map(|look| 100.0 * f64::from(look) + 1000.0 * f64::from(look % 20)));
+    fn trend_fits_the_samples() {
+        assert!((growth((0..100).map(|sample| 500.0 * f64::from(sample))) - 50.0).abs() < 1e-6);
+        assert!((growth((0..1000).map(|sample| -20.0 * f64::from(sample))) + 2.0).abs() < 1e-6);
+        // A rising sawtooth, as when files are created and deleted.
+        let saw = growth((0..360).map(|sample| 100.0 * f64::from(sample) + 1000.0 * f64::from(sample % 20)));
         assert!((8.0..14.0).contains(&saw), "{saw}");
-        assert_eq!(growth((0..11).map(f64::from)), 0.0, "too little is known");
+        assert_eq!(growth((0..11).map(f64::from)), 0.0, "too few samples");
     }
 
     #[test]
-    fn only_what_fills_will_be_full() {
+    fn forecast_requires_growth_within_the_horizon() {
         assert_eq!(
             [full_in_s(10.0, 36_000), full_in_s(0.0, 1), full_in_s(-5.0, 1), full_in_s(1e-3, 1 << 30)],
             [Some(3600), None, None, None]

@@ -21,7 +21,7 @@ pub enum LatencyEventKind {
 }
 
 impl LatencyEventKind {
-    /// As `LATENCY` names it.
+    /// The event name used by `LATENCY`.
     pub fn name(self) -> &'static str {
         match self {
             LatencyEventKind::Command => "command",
@@ -35,7 +35,7 @@ impl LatencyEventKind {
 /// One second with a latency spike.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
-    /// Seconds since 1970.
+    /// Unix time in seconds.
     pub at_s: u64,
     /// The highest latency in that second.
     pub ms: u64,
@@ -46,14 +46,14 @@ pub struct Sample {
 pub struct Event {
     /// The kind of latency event.
     pub moment: LatencyEventKind,
-    /// The newest last.
+    /// The samples, oldest first.
     pub samples: VecDeque<Sample>,
     /// The all-time maximum.
     pub ms_max: u64,
 }
 
 impl Event {
-    /// Puts another core's samples between its own; of one second the worst counts.
+    /// Merges another core's samples, keeping the highest of each second.
     pub fn merge(&mut self, other: &Event) {
         self.ms_max = self.ms_max.max(other.ms_max);
         let mut all: Vec<Sample> = self.samples.iter().chain(&other.samples).copied().collect();
@@ -77,22 +77,22 @@ impl Default for LatencyMonitor {
 }
 
 impl LatencyMonitor {
-    /// Takes a new threshold; 0 keeps nothing more.
+    /// Sets the threshold; 0 disables recording.
     pub fn configure(&mut self, threshold_ms: u64) {
         self.threshold_ns = if threshold_ms == 0 { u64::MAX } else { threshold_ms.saturating_mul(1_000_000) };
     }
 
-    /// Whether anything is kept at all.
+    /// Whether recording is enabled.
     pub fn is_on(&self) -> bool {
         self.threshold_ns != u64::MAX
     }
 
-    /// From how many nanoseconds on something is kept.
+    /// The minimum duration of a recorded event.
     pub fn threshold_ns(&self) -> u64 {
         self.threshold_ns
     }
 
-    /// Keeps a moment if it was slow.
+    /// Records an event if it reaches the threshold.
     #[cold]
     pub fn note(&mut self, moment: LatencyEventKind, ns: u64, at_ms: u64) {
         if ns < self.threshold_ns {
@@ -116,12 +116,12 @@ impl LatencyMonitor {
         }
     }
 
-    /// Everything kept.
+    /// All recorded events.
     pub fn events(&self) -> &[Event] {
         &self.events
     }
 
-    /// Forgets the events of these names, all if none is given. How many were forgotten.
+    /// Clears the named events, or all if `names` is empty. Returns the number cleared.
     pub fn reset(&mut self, names: &[String]) -> usize {
         let before = self.events.len();
         self.events.retain(|event| !names.is_empty() && !names.iter().any(|name| name == event.moment.name()));

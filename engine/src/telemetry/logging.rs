@@ -23,10 +23,10 @@ pub const FORMAT_VARIABLE: &str = "COREWHEEL_LOG_FORMAT";
 /// Hides the retries of the object store client and the Raft library. Their callers report the failures that matter.
 const ALWAYS: &str = "object_store=error,openraft=off,";
 
-static SWITCH: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
+static RELOAD_HANDLE: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 static HIDES_USER_DATA: AtomicBool = AtomicBool::new(false);
-static NOW: Mutex<Option<LogConfig>> = Mutex::new(None);
+static CURRENT: Mutex<Option<LogConfig>> = Mutex::new(None);
 
 /// Log levels and format. Serializes to one line for passing to another process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,15 +38,15 @@ pub struct LogConfig {
 }
 
 impl LogConfig {
-    /// What the environment says.
+    /// Reads the configuration from the environment variables.
     pub fn of_environment() -> LogConfig {
         let levels = std::env::var(LEVELS_VARIABLE).ok().and_then(|text| text.parse().ok()).unwrap_or_default();
         LogConfig { levels, is_json: std::env::var(FORMAT_VARIABLE).is_ok_and(|format| format.eq_ignore_ascii_case("json")) }
     }
 
-    /// How this process logs now.
+    /// The current configuration of this process.
     pub fn now() -> LogConfig {
-        NOW.lock().expect("nobody panics with it").clone().unwrap_or_else(LogConfig::of_environment)
+        CURRENT.lock().expect("the lock is not poisoned").clone().unwrap_or_else(LogConfig::of_environment)
     }
 }
 
@@ -76,7 +76,7 @@ impl Default for Levels {
 }
 
 impl Levels {
-    /// The level where no module is named, in the words of Redis' `loglevel`.
+    /// The default level, as a Redis `loglevel` value.
     pub fn redis_word(&self) -> &'static str {
         match self.0.split(',').rfind(|part| !part.contains('=')) {
             Some("trace" | "debug") => "debug",
@@ -110,12 +110,12 @@ impl fmt::Display for Levels {
     }
 }
 
-/// Begins to log. Once a process.
+/// Initializes logging. Call it once per process.
 pub fn begin() {
-    let manner = LogConfig::of_environment();
-    let (targets, switch) = reload::Layer::new(targets(&manner.levels));
-    let _ = SWITCH.set(switch);
-    IS_JSON.store(manner.is_json, Ordering::Relaxed);
+    let config = LogConfig::of_environment();
+    let (targets, switch) = reload::Layer::new(targets(&config.levels));
+    let _ = RELOAD_HANDLE.set(switch);
+    IS_JSON.store(config.is_json, Ordering::Relaxed);
     let text = Format::default().with_target(false);
     let json = Format::default().json().flatten_event(true).with_current_span(false).with_span_list(false);
     let lines = tracing_subscriber::fmt::layer().with_writer(|| RedactingStderr).with_ansi(stderr().is_terminal());
@@ -135,14 +135,14 @@ impl Write for RedactingStderr {
     }
 }
 
-/// Goes on like this.
-pub fn switch(manner: LogConfig) {
-    IS_JSON.store(manner.is_json, Ordering::Relaxed);
-    if let Some(switch) = SWITCH.get() {
-        // It fails when nobody logs any more.
-        let _ = switch.reload(targets(&manner.levels));
+/// Applies a new logging configuration.
+pub fn switch(config: LogConfig) {
+    IS_JSON.store(config.is_json, Ordering::Relaxed);
+    if let Some(switch) = RELOAD_HANDLE.get() {
+        // Fails only if the subscriber has been dropped.
+        let _ = switch.reload(targets(&config.levels));
     }
-    *NOW.lock().expect("nobody panics with it") = Some(manner);
+    *CURRENT.lock().expect("the lock is not poisoned") = Some(config);
 }
 
 /// Applies `hide-user-data-from-log` to this process.
@@ -239,13 +239,13 @@ mod tests {
     }
 
     #[test]
-    fn levels_are_words_and_modules_may_differ() {
+    fn levels_parse_with_module_overrides() {
         let levels: Levels = "Info, engine::psync::replica=debug".parse().unwrap();
         assert_eq!((levels.to_string().as_str(), levels.redis_word()), ("info,engine::psync::replica=debug", "notice"));
         assert!(targets(&levels).would_enable("engine::psync::replica::link", &tracing::Level::DEBUG));
         assert!(!targets(&levels).would_enable("engine::runtime::core", &tracing::Level::DEBUG));
-        let manner = LogConfig { levels, is_json: true };
-        assert_eq!(format!("{manner}\n").parse(), Ok(manner));
+        let config = LogConfig { levels, is_json: true };
+        assert_eq!(format!("{config}\n").parse(), Ok(config));
         for wrong in ["", "loud", "info,", "=debug", "engine=loud", "engine"] {
             assert!(wrong.parse::<Levels>().is_err(), "{wrong}");
         }

@@ -25,7 +25,7 @@ impl Latency {
         self.record_many(ns, 1);
     }
 
-    /// Counts so many equal durations.
+    /// Records `count` equal durations.
     #[inline]
     pub fn record_many(&mut self, ns: u64, count: u64) {
         let bucket = (u64::BITS - ns.leading_zeros()) as usize;
@@ -44,7 +44,7 @@ impl Latency {
         self.buckets.iter().enumerate().filter(|(_, count)| **count > 0).map(|(bucket, count)| (1 << bucket, *count))
     }
 
-    /// About how long they took together: each as long as the middle of its bucket.
+    /// The approximate total duration, using the midpoint of each bucket.
     pub fn sum_ns_about(&self) -> u64 {
         self.counted().map(|(bound, count)| (bound - bound / 4).saturating_mul(count)).fold(0, u64::saturating_add)
     }
@@ -73,9 +73,9 @@ pub struct CommandCount {
     pub ns: u64,
     /// The longest single run.
     pub ns_max: u64,
-    /// Times it was refused before it ran.
+    /// Times it was rejected before execution.
     pub rejected: u64,
-    /// Times it ran and answered an error.
+    /// Times it ran and returned an error.
     pub failed: u64,
     /// How long it took, if `latency-tracking` is on.
     pub latency: Option<Box<Latency>>,
@@ -236,7 +236,7 @@ impl Metrics {
         self.count_runs(command, ns, 1, tracking);
     }
 
-    /// Counts a command that ran so many times, at least once, in `ns` together: each counts as long as the mean.
+    /// Records `times` runs (at least one) that took `ns` in total. Each counts as the mean.
     #[inline]
     pub fn count_runs(&mut self, command: u16, ns: u64, times: u32, tracking: bool) {
         let each_ns = if times == 1 { ns } else { ns / u64::from(times) };
@@ -249,7 +249,7 @@ impl Metrics {
         }
     }
 
-    /// Counts requests of clients of this core, run or sent on, by their namespace.
+    /// Counts requests from this core's clients by namespace, whether run here or forwarded.
     #[inline]
     pub fn count_requests(&mut self, db: Db, count: u64) {
         self.commands_total += count;
@@ -265,7 +265,7 @@ impl Metrics {
         self.commands_by_db[usize::from(db.0)] = count;
     }
 
-    /// Counts a command that was answered an error, if it was.
+    /// Counts a failed command if `reply` is an error.
     #[inline]
     pub fn count_failure(&mut self, command: u16, reply: &[u8]) {
         if reply.first() == Some(&b'-') {
@@ -336,7 +336,7 @@ impl Metrics {
         self.rate_busy.merge(&other.rate_busy);
     }
 
-    /// `CONFIG RESETSTAT`: everything but the rates starts again.
+    /// `CONFIG RESETSTAT`: resets everything except the rates.
     pub fn reset(&mut self) {
         let rates = [&self.rate, &self.rate_in, &self.rate_out, &self.rate_busy].map(Rate::restarted);
         *self = Metrics::default();
@@ -353,7 +353,7 @@ pub struct Rate {
 }
 
 impl Rate {
-    /// Takes a sample of a count that only grows.
+    /// Samples a monotonic counter.
     pub fn sample(&mut self, total: u64, elapsed_ns: u64) {
         if elapsed_ns > 0 {
             self.samples[self.next % 16] = total.saturating_sub(self.last) as f64 * 1e9 / elapsed_ns as f64;
@@ -367,7 +367,7 @@ impl Rate {
         self.samples.iter().sum::<f64>() / self.next.clamp(1, 16) as f64
     }
 
-    /// The same rate, of a count that has just gone back to zero.
+    /// A copy for a counter that has just been reset to zero.
     fn restarted(&self) -> Rate {
         Rate { last: 0, ..self.clone() }
     }
@@ -385,7 +385,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_histogram_bounds_what_it_counted() {
+    fn histogram_buckets_bound_their_samples() {
         let mut latency = Latency::default();
         for ns in [0, 1, 100, 1000, 1_000_000, u64::MAX] {
             latency.record(ns);
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn made_up_errors_do_not_make_the_counts_grow() {
+    fn error_prefix_table_is_bounded() {
         let mut metrics = Metrics::default();
         for number in 0..1000 {
             metrics.count_error(format!("-E{number} x\r\n").as_bytes());

@@ -14,7 +14,7 @@ use shards::Db;
 use shards::wal::Lsn;
 
 /// Maximum active traces per core. Beyond it, only execution time is recorded.
-const UNDER_WAY_MAX: usize = 256;
+const ACTIVE_MAX: usize = 256;
 /// Maximum finished traces awaiting collection.
 const FINISHED_MAX: usize = 1024;
 
@@ -39,12 +39,12 @@ impl Times {
     /// The stage names, in order.
     pub const NAMES: [&'static str; 6] = ["parse", "queue", "hop", "apply", "sync", "send"];
 
-    /// The parts, in that order.
+    /// The stage durations, in the order of [`Times::NAMES`].
     pub fn parts(&self) -> [u64; 6] {
         [self.parse_ns, self.queue_ns, self.hop_ns, self.apply_ns, self.sync_ns, self.send_ns]
     }
 
-    /// From the arrival of its last byte until its reply was sent.
+    /// The time from the arrival of the request's last byte until its reply was sent.
     pub fn total_ns(&self) -> u64 {
         self.parts().iter().sum()
     }
@@ -71,7 +71,7 @@ pub struct Departure {
 /// The executing core's measurements of a slow or traced request.
 #[derive(Clone, Debug, Default)]
 pub struct TraceSample {
-    /// Where it is in the slow log.
+    /// The request's slow log entry, if any.
     pub slow: Option<SlowlogRef>,
     /// Whether to export a trace.
     pub is_traced: bool,
@@ -90,7 +90,7 @@ pub struct TraceSample {
 }
 
 impl TraceSample {
-    /// Fills in what came before it ran.
+    /// Fills in the parse and queue times of a locally executed request.
     pub(crate) fn arrived(mut self, arrival: Arrival) -> TraceSample {
         let waited_ns = self.ended_ns.saturating_sub(self.times.apply_ns).saturating_sub(arrival.came_ns);
         self.times.parse_ns = arrival.parse_ns.min(waited_ns);
@@ -98,7 +98,7 @@ impl TraceSample {
         self
     }
 
-    /// The same where it came by a lane.
+    /// Fills in the parse, queue and hop times of a request forwarded from another core.
     pub(crate) fn hopped(mut self, departure: Departure) -> TraceSample {
         let Departure { arrival, sent_ns } = departure;
         self.times.hop_ns = self.ended_ns.saturating_sub(self.times.apply_ns).saturating_sub(sent_ns);
@@ -117,7 +117,7 @@ pub struct Tracer {
 }
 
 impl Tracer {
-    /// Whether the request is traced that is being looked at, which stands for so many.
+    /// Whether to trace the current sample, which represents `requests` requests.
     pub(crate) fn is_due(&mut self, requests: u32) -> bool {
         self.passed = self.passed.saturating_add(requests);
         let is_due = self.every > 0 && self.passed >= self.every;
@@ -162,19 +162,19 @@ pub struct TraceCompletion {
 
 struct ActiveTrace {
     conn: ConnId,
-    /// Its reply's number, if it was queued behind others.
-    place: Option<u32>,
+    /// The reply's sequence number, if it was queued behind others.
+    sequence_number: Option<u32>,
     stage: Stage,
     /// When the current stage began.
     since_ns: u64,
     parent: Box<str>,
-    noticed: TraceSample,
+    sample: TraceSample,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     /// Waiting for other cores.
-    Away,
+    Remote,
     /// Waiting for this core's WAL.
     Syncing(Lsn),
     /// Waiting to be sent.
@@ -184,88 +184,88 @@ enum Stage {
 /// One core's active and finished traces.
 #[derive(Default)]
 pub(crate) struct ActiveTraces {
-    under_way: Vec<ActiveTrace>,
+    active: Vec<ActiveTrace>,
     finished: Vec<Trace>,
 }
 
 impl ActiveTraces {
-    /// Whether there is nobody to follow.
+    /// Whether no trace is active.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.under_way.is_empty()
+        self.active.is_empty()
     }
 
-    /// Follows the newest reply of a connection: to a request that this core has run and whose log is to be durable up to `until`.
-    pub(crate) fn follow(&mut self, conn: &Connection, until: Lsn, parent: &str, noticed: TraceSample) {
+    /// Starts tracing a connection's newest reply, for a local request that needs the WAL to be durable up to `until`.
+    pub(crate) fn follow(&mut self, conn: &Connection, until: Lsn, parent: &str, sample: TraceSample) {
         let stage = if until == Lsn(0) { Stage::Sending } else { Stage::Syncing(until) };
-        self.put(conn.id, conn.newest_reply(), stage, parent, noticed);
+        self.put(conn.id, conn.newest_reply(), stage, parent, sample);
     }
 
-    /// The same for a request that is with other cores.
-    pub(crate) fn send_off(&mut self, conn: &Connection, parent: &str, noticed: TraceSample) {
-        self.put(conn.id, conn.newest_reply(), Stage::Away, parent, noticed);
+    /// Starts tracing a connection's newest reply, for a request that runs on other cores.
+    pub(crate) fn send_off(&mut self, conn: &Connection, parent: &str, sample: TraceSample) {
+        self.put(conn.id, conn.newest_reply(), Stage::Remote, parent, sample);
     }
 
-    fn put(&mut self, conn: ConnId, place: Option<u32>, stage: Stage, parent: &str, noticed: TraceSample) {
-        if self.under_way.len() < UNDER_WAY_MAX {
-            self.under_way.push(ActiveTrace { conn, place, stage, since_ns: noticed.ended_ns, parent: parent.into(), noticed });
+    fn put(&mut self, conn: ConnId, sequence_number: Option<u32>, stage: Stage, parent: &str, sample: TraceSample) {
+        if self.active.len() < ACTIVE_MAX {
+            self.active.push(ActiveTrace { conn, sequence_number, stage, since_ns: sample.ended_ns, parent: parent.into(), sample });
         }
     }
 
-    /// Another core tells of a request that it has run. Its answer came before this, or waits there for the log.
-    pub(crate) fn hear(&mut self, conn: &Connection, sequence: u32, noticed: TraceSample, now_ns: u64) {
-        let is_it = |journey: &ActiveTrace| journey.conn == conn.id && journey.place == Some(sequence);
-        if !self.under_way.iter().any(is_it) {
-            self.put(conn.id, Some(sequence), Stage::Away, "", TraceSample::default());
+    /// Records the executing core's sample. Its response has either arrived already or awaits that core's WAL.
+    pub(crate) fn hear(&mut self, conn: &Connection, sequence: u32, sample: TraceSample, now_ns: u64) {
+        let is_match = |trace: &ActiveTrace| trace.conn == conn.id && trace.sequence_number == Some(sequence);
+        if !self.active.iter().any(is_match) {
+            self.put(conn.id, Some(sequence), Stage::Remote, "", TraceSample::default());
         }
-        let Some(journey) = self.under_way.iter_mut().find(|journey| is_it(journey)) else { return };
-        let answered_ns = if journey.stage == Stage::Sending { journey.since_ns } else { now_ns };
-        // What was measured here while it was away is less exact.
-        (journey.stage, journey.since_ns) = (Stage::Away, noticed.ended_ns);
-        journey.noticed = TraceSample { is_traced: noticed.is_traced || journey.noticed.is_traced, ..noticed };
+        let Some(trace) = self.active.iter_mut().find(|trace| is_match(trace)) else { return };
+        let answered_ns = if trace.stage == Stage::Sending { trace.since_ns } else { now_ns };
+        // The executing core's measurements are more exact than those made here.
+        (trace.stage, trace.since_ns) = (Stage::Remote, sample.ended_ns);
+        trace.sample = TraceSample { is_traced: sample.is_traced || trace.sample.is_traced, ..sample };
         if !conn.owes(sequence) {
-            journey.come_home(answered_ns);
+            trace.end_remote_stage(answered_ns);
         }
     }
 
-    /// What other cores have a part in is answered.
+    /// Records the reply to a request that involved other cores.
     #[cold]
-    pub(crate) fn answered(&mut self, ticket: ReplyHandle, reply: &[u8], now_ns: u64) {
-        let is_it = |journey: &&mut ActiveTrace| journey.conn == ticket.conn && journey.place == Some(ticket.sequence);
-        for journey in self.under_way.iter_mut().filter(is_it) {
-            journey.noticed.error = first_word_of_error(reply);
-            journey.come_home(now_ns);
+    pub(crate) fn answered(&mut self, handle: ReplyHandle, reply: &[u8], now_ns: u64) {
+        let is_match = |trace: &&mut ActiveTrace| trace.conn == handle.conn && trace.sequence_number == Some(handle.sequence);
+        for trace in self.active.iter_mut().filter(is_match) {
+            trace.sample.error = first_word_of_error(reply);
+            trace.end_remote_stage(now_ns);
         }
     }
 
-    /// This core's log is durable up to `safe`.
+    /// Records that this core's WAL is durable up to `safe`.
     #[cold]
     pub(crate) fn synced(&mut self, safe: Lsn, now_ns: u64) {
-        for journey in &mut self.under_way {
-            if matches!(journey.stage, Stage::Syncing(until) if until <= safe) {
-                journey.noticed.times.sync_ns = now_ns.saturating_sub(journey.since_ns);
-                (journey.stage, journey.since_ns) = (Stage::Sending, now_ns);
+        for trace in &mut self.active {
+            if matches!(trace.stage, Stage::Syncing(until) if until <= safe) {
+                trace.sample.times.sync_ns = now_ns.saturating_sub(trace.since_ns);
+                (trace.stage, trace.since_ns) = (Stage::Sending, now_ns);
             }
         }
     }
 
-    /// Everything has been sent to a connection that was ready. Whose reply was among it.
+    /// Removes and returns the traces whose replies were sent. Call it once the connection's ready output is flushed.
     fn sent(&mut self, conn: &Connection, now_ns: u64) -> Vec<ActiveTrace> {
-        let has_left = |place: u32| conn.sequence_front.wrapping_sub(place) as i32 > 0;
-        let is_there = |journey: &ActiveTrace| {
-            let has_left = match journey.stage {
-                Stage::Away => false,
-                // Only what the log has may leave.
-                Stage::Syncing(_) => journey.place.is_some_and(has_left),
-                Stage::Sending => journey.place.is_none_or(has_left),
+        let has_left = |sequence_number: u32| conn.sequence_front.wrapping_sub(sequence_number) as i32 > 0;
+        let is_sent = |trace: &ActiveTrace| {
+            let has_left = match trace.stage {
+                Stage::Remote => false,
+                // A reply is released only once its WAL entry is durable.
+                Stage::Syncing(_) => trace.sequence_number.is_some_and(has_left),
+                Stage::Sending => trace.sequence_number.is_none_or(has_left),
             };
-            journey.conn == conn.id && has_left
+            trace.conn == conn.id && has_left
         };
-        let mut there: Vec<ActiveTrace> = self.under_way.extract_if(.., |journey| is_there(journey)).collect();
-        for ActiveTrace { stage, since_ns, noticed: TraceSample { times, .. }, .. } in &mut there {
+        let mut sent: Vec<ActiveTrace> = self.active.extract_if(.., |trace| is_sent(trace)).collect();
+        for ActiveTrace { stage, since_ns, sample: TraceSample { times, .. }, .. } in &mut sent {
             *(if *stage == Stage::Sending { &mut times.send_ns } else { &mut times.sync_ns }) = now_ns.saturating_sub(*since_ns);
         }
-        there
+        sent
     }
 
     /// Ends the traces of replies that were sent. Returns the timings that belong in each core's slow log.
@@ -274,9 +274,9 @@ impl ActiveTraces {
         &mut self,
         cx: &WorkerContext<'_, K>,
         conn: &Connection,
-        turn_ns: u64,
+        iteration_ns: u64,
     ) -> Vec<(CoreId, TraceCompletion)> {
-        if !self.under_way.iter().any(|journey| journey.conn == conn.id) {
+        if !self.active.iter().any(|trace| trace.conn == conn.id) {
             return Vec::new();
         }
         if conn.sending || !conn.output.is_empty() {
@@ -289,12 +289,12 @@ impl ActiveTraces {
         }
         let (client_addr, client_name) =
             (conn.peer_text(cx.kernel, &cx.executor.settings), conn.names.as_ref().map_or_else(String::new, |names| names.name.clone()));
-        let now_unix_ns = (cx.now.wall.0 * 1000 + u64::from(cx.now.wall_us_part)) * 1000 + now_ns.saturating_sub(turn_ns);
+        let now_unix_ns = (cx.now.wall.0 * 1000 + u64::from(cx.now.wall_us_part)) * 1000 + now_ns.saturating_sub(iteration_ns);
         let mut completions = Vec::new();
-        for ActiveTrace { parent, noticed: TraceSample { slow, is_traced, command, db, error, times, .. }, .. } in ended {
+        for ActiveTrace { parent, sample: TraceSample { slow, is_traced, command, db, error, times, .. }, .. } in ended {
             if let Some(slow) = slow {
-                let fate = TraceCompletion { slow: slow.id, times, client_addr: client_addr.clone(), client_name: client_name.clone() };
-                completions.push((slow.core, fate));
+                let update = TraceCompletion { slow: slow.id, times, client_addr: client_addr.clone(), client_name: client_name.clone() };
+                completions.push((slow.core, update));
             }
             if is_traced && self.finished.len() < FINISHED_MAX {
                 let came_unix_ns = now_unix_ns.saturating_sub(times.total_ns());
@@ -304,23 +304,23 @@ impl ActiveTraces {
         completions
     }
 
-    /// A client is gone.
+    /// Drops the traces of a closed connection.
     #[cold]
     pub(crate) fn forget(&mut self, conn: ConnId) {
-        self.under_way.retain(|journey| journey.conn != conn);
+        self.active.retain(|trace| trace.conn != conn);
     }
 
-    /// The traces that are finished. They are told once.
+    /// Removes and returns the finished traces.
     pub(crate) fn take_finished(&mut self) -> Vec<Trace> {
         std::mem::take(&mut self.finished)
     }
 }
 
 impl ActiveTrace {
-    /// It was on its way, or waited for another core's log.
-    fn come_home(&mut self, now_ns: u64) {
-        if self.stage == Stage::Away {
-            let TraceSample { times, is_syncing, .. } = &mut self.noticed;
+    /// Ends the remote stage. The time counts as a hop, or as a sync if the reply awaited the other core's WAL.
+    fn end_remote_stage(&mut self, now_ns: u64) {
+        if self.stage == Stage::Remote {
+            let TraceSample { times, is_syncing, .. } = &mut self.sample;
             *(if *is_syncing { &mut times.sync_ns } else { &mut times.hop_ns }) += now_ns.saturating_sub(self.since_ns);
             (self.stage, self.since_ns) = (Stage::Sending, now_ns);
         }
@@ -336,7 +336,7 @@ mod tests {
         Connection::new(ConnId { index: 0, generation: 0 }, 1, ListenerId(0), MonotonicNs(0))
     }
 
-    /// Began at 1000 and ran for 10.
+    /// A sample that started at 1000 ns and ran for 10 ns.
     fn ran() -> TraceSample {
         TraceSample {
             slow: Some(SlowlogRef { core: CoreId(0), id: 1 }),
@@ -348,59 +348,59 @@ mod tests {
 
     const ARRIVAL: Arrival = Arrival { came_ns: 900, parse_ns: 30 };
 
-    fn ended(journeys: &mut ActiveTraces, conn: &Connection, now_ns: u64) -> Vec<[u64; 6]> {
-        journeys.sent(conn, now_ns).iter().map(|journey| journey.noticed.times.parts()).collect()
+    fn ended(traces: &mut ActiveTraces, conn: &Connection, now_ns: u64) -> Vec<[u64; 6]> {
+        traces.sent(conn, now_ns).iter().map(|trace| trace.sample.times.parts()).collect()
     }
 
     #[test]
-    fn a_reply_waits_for_the_log_and_for_those_before_it() {
-        let (mut conn, mut journeys) = (connection(), ActiveTraces::default());
-        journeys.follow(&conn, Lsn(0), "", ran().arrived(ARRIVAL));
+    fn times_waits_for_the_wal_and_earlier_replies() {
+        let (mut conn, mut traces) = (connection(), ActiveTraces::default());
+        traces.follow(&conn, Lsn(0), "", ran().arrived(ARRIVAL));
         let first = conn.reserve_reply();
         conn.queue_reply(Lsn(7), b"x", Lsn(0));
-        journeys.follow(&conn, Lsn(7), "", ran().arrived(ARRIVAL));
-        assert_eq!(ended(&mut journeys, &conn, 1050), [[30, 70, 0, 10, 0, 40]], "the one that waits for nothing");
-        journeys.synced(Lsn(6), 1100);
-        journeys.synced(Lsn(7), 1200);
+        traces.follow(&conn, Lsn(7), "", ran().arrived(ARRIVAL));
+        assert_eq!(ended(&mut traces, &conn, 1050), [[30, 70, 0, 10, 0, 40]], "only the first reply is ready");
+        traces.synced(Lsn(6), 1100);
+        traces.synced(Lsn(7), 1200);
         conn.release_ready(Lsn(7));
-        assert_eq!(ended(&mut journeys, &conn, 1300), [[0; 6]; 0], "one before it is owed");
+        assert_eq!(ended(&mut traces, &conn, 1300), [[0; 6]; 0], "an earlier reply is pending");
         conn.settle_reply(first, b"y", Lsn(7));
-        assert_eq!(ended(&mut journeys, &conn, 1400), [[30, 70, 0, 10, 190, 200]]);
-        assert!(journeys.is_empty());
+        assert_eq!(ended(&mut traces, &conn, 1400), [[30, 70, 0, 10, 190, 200]]);
+        assert!(traces.is_empty());
     }
 
     #[test]
-    fn the_way_to_another_core_and_back_is_told_apart_from_its_log() {
+    fn hop_time_is_separate_from_remote_wal_sync() {
         let departure = Departure { arrival: ARRIVAL, sent_ns: 950 };
         for is_syncing in [false, true] {
-            let (mut conn, mut journeys) = (connection(), ActiveTraces::default());
+            let (mut conn, mut traces) = (connection(), ActiveTraces::default());
             let sequence = conn.reserve_reply();
-            let ticket = ReplyHandle { conn: conn.id, sequence };
-            let noticed = TraceSample { is_syncing, ..ran().hopped(departure) };
+            let handle = ReplyHandle { conn: conn.id, sequence };
+            let sample = TraceSample { is_syncing, ..ran().hopped(departure) };
             if is_syncing {
-                journeys.hear(&conn, sequence, noticed, 1100);
-                journeys.answered(ticket, b"x", 1200);
+                traces.hear(&conn, sequence, sample, 1100);
+                traces.answered(handle, b"x", 1200);
                 conn.settle_reply(sequence, b"x", Lsn(0));
             } else {
                 conn.settle_reply(sequence, b"x", Lsn(0));
-                journeys.hear(&conn, sequence, noticed, 1200);
+                traces.hear(&conn, sequence, sample, 1200);
             }
             let expected = if is_syncing { [30, 20, 50, 10, 190, 5] } else { [30, 20, 240, 10, 0, 5] };
-            assert_eq!(ended(&mut journeys, &conn, 1205), [expected]);
+            assert_eq!(ended(&mut traces, &conn, 1205), [expected]);
         }
     }
 
     #[test]
-    fn what_is_followed_is_bounded_and_goes_with_its_client() {
-        let (conn, mut journeys) = (connection(), ActiveTraces::default());
-        (0..2 * UNDER_WAY_MAX).for_each(|_| journeys.follow(&conn, Lsn(1), "", ran()));
-        assert_eq!(journeys.under_way.len(), UNDER_WAY_MAX);
-        journeys.forget(conn.id);
-        assert!(journeys.is_empty());
+    fn active_traces_are_bounded_and_dropped_with_their_connection() {
+        let (conn, mut traces) = (connection(), ActiveTraces::default());
+        (0..2 * ACTIVE_MAX).for_each(|_| traces.follow(&conn, Lsn(1), "", ran()));
+        assert_eq!(traces.active.len(), ACTIVE_MAX);
+        traces.forget(conn.id);
+        assert!(traces.is_empty());
     }
 
     #[test]
-    fn one_in_so_many_is_traced() {
+    fn tracer_samples_at_its_interval() {
         let mut tracer = Tracer { every: 1000, ..Tracer::default() };
         assert_eq!((0..1000).filter(|_| tracer.is_due(64)).count(), 62);
         tracer.every = 0;

@@ -8,16 +8,16 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Arguments kept of one request, and bytes kept of one argument, as Redis does.
+/// Maximum arguments per entry and bytes per argument, as in Redis.
 const ARGS_MAX: usize = 32;
 const ARG_BYTES_MAX: usize = 128;
 
 /// One slow request.
 #[derive(Clone, Debug)]
 pub struct SlowRequest {
-    /// Unique in this process, and greater than those of all requests that were noted before it on any core.
+    /// Unique in this process, and increasing across all cores.
     pub id: u64,
-    /// Milliseconds since 1970.
+    /// Unix time in milliseconds.
     pub at_ms: u64,
     /// How long it ran.
     pub ns: u64,
@@ -65,30 +65,30 @@ pub struct Slowlog {
 }
 
 impl Slowlog {
-    /// An empty log of one core, which takes its numbers from where the other cores' logs take theirs.
+    /// Creates one core's empty log. `id_next` is shared by all cores.
     pub fn new(core: CoreId, id_next: Arc<AtomicU64>) -> Slowlog {
         Slowlog { core, requests: VecDeque::new(), entries_max: 0, slower_than_ns: u64::MAX, id_next, is_muted: false, deferred: None }
     }
 
-    /// Takes new bounds; a negative threshold keeps nothing.
+    /// Sets the threshold and maximum length. A negative threshold disables the log.
     pub fn configure(&mut self, slower_than_us: i64, entries_max: usize) {
         self.slower_than_ns = u64::try_from(slower_than_us).map_or(u64::MAX, |us| us.saturating_mul(1000));
         self.entries_max = entries_max;
         self.requests.truncate(entries_max);
     }
 
-    /// From how many nanoseconds on a request is kept.
+    /// The minimum duration of a logged request.
     pub fn slower_than_ns(&self) -> u64 {
         self.slower_than_ns
     }
 
-    /// Whether a request that took this long is kept.
+    /// Whether a request of this duration is logged.
     #[inline]
     pub fn is_slow(&self, ns: u64) -> bool {
         ns >= self.slower_than_ns
     }
 
-    /// Keeps a request, and gives it a number.
+    /// Logs a request and assigns its ID.
     #[cold]
     pub fn note(&mut self, args: Args<'_>, ns: u64, at_ms: u64) -> SlowlogRef {
         self.insert(SlowRequest::new(args, ns, at_ms))
@@ -101,14 +101,14 @@ impl Slowlog {
         SlowlogRef { core: self.core, id }
     }
 
-    /// Adds what has become of a request, if it is still kept.
-    pub fn complete(&mut self, fate: TraceCompletion) {
-        if let Some(slow) = self.requests.iter_mut().find(|slow| slow.id == fate.slow) {
-            (slow.times, slow.client_addr, slow.client_name) = (fate.times, fate.client_addr, fate.client_name);
+    /// Adds the final timings and client details to an entry, if it is still in the log.
+    pub fn complete(&mut self, completion: TraceCompletion) {
+        if let Some(slow) = self.requests.iter_mut().find(|slow| slow.id == completion.slow) {
+            (slow.times, slow.client_addr, slow.client_name) = (completion.times, completion.client_addr, completion.client_name);
         }
     }
 
-    /// The newest entry, for whoever knows more about its client.
+    /// The newest entry, so that the caller can add client details.
     pub fn newest(&mut self) -> Option<&mut SlowRequest> {
         self.requests.front_mut()
     }
@@ -149,12 +149,12 @@ impl Slowlog {
         }
     }
 
-    /// What is kept, the newest first.
+    /// The entries, newest first.
     pub fn requests(&self) -> impl ExactSizeIterator<Item = &SlowRequest> {
         self.requests.iter()
     }
 
-    /// Forgets everything.
+    /// Removes all entries.
     pub fn clear(&mut self) {
         self.requests.clear();
     }
@@ -192,7 +192,7 @@ mod tests {
         ids.fetch_add(1, Ordering::Relaxed);
         log.note(Args::new(&bytes, &long), 3, 0);
         let kept: Vec<&SlowRequest> = log.requests().collect();
-        assert_eq!(kept.iter().map(|slow| slow.id).collect::<Vec<_>>(), [8, 6], "newest first, and another core noted one between them");
+        assert_eq!(kept.iter().map(|slow| slow.id).collect::<Vec<_>>(), [8, 6], "newest first, and another core took the ID between them");
         assert!(kept[0].args[0].ends_with(b"... (872 more bytes)"));
         assert_eq!(kept[1].args.len(), 32);
         assert_eq!(kept[1].args[31], b"... (9 more arguments)");
