@@ -132,7 +132,7 @@ impl ServerArgs {
         }
         settings.said_passwords.own.clone_from(&settings.password);
         if self.options.aclfile.is_none() {
-            self.options.admit(&mut settings)?;
+            self.options.load_users(&mut settings)?;
         }
         Ok((settings, sources))
     }

@@ -334,17 +334,17 @@ impl ServerOptions {
         if let Some(path) = &self.masterauth_file {
             settings.origin_password = Some(Secret::read(path).map_err(ConfigError::Credentials)?);
         }
-        self.admit(&mut settings)?;
-        self.unlock(&mut settings, std::env::var_os(KEY_VARIABLE))?;
+        self.load_users(&mut settings)?;
+        self.load_keys(&mut settings, std::env::var_os(KEY_VARIABLE))?;
         settings.tls.load().map_err(ConfigError::Credentials)?;
         settings.jwt.load().map_err(ConfigError::Credentials)?;
-        let says_namespaces = sources.get("namespaces").is_some();
-        if let Some(dir) = settings.dir.clone().filter(|_| !says_namespaces)
+        let has_namespaces = sources.get("namespaces").is_some();
+        if let Some(dir) = settings.dir.clone().filter(|_| !has_namespaces)
             && let Some(kept) = file::load(&dir).map_err(ConfigError::Conflict)?
         {
             settings.set_namespaces(kept).map_err(ConfigError::Conflict)?;
         }
-        self.place(&mut settings)?;
+        self.resolve_cpus_and_ports(&mut settings)?;
         if port_is_directive && settings.port == 0 {
             settings.listens.retain(|at| !matches!(at, Listen::Tcp(_)));
             if settings.listens.is_empty() && settings.tls.port.is_none() {
@@ -408,9 +408,9 @@ impl ServerOptions {
     }
 
     /// Loads the configured users and roles.
-    fn admit(&self, settings: &mut Settings) -> Result<(), ConfigError> {
+    fn load_users(&self, settings: &mut Settings) -> Result<(), ConfigError> {
         let none = Users::new(settings);
-        let told = |why: Vec<u8>| ConfigError::Credentials(String::from_utf8_lossy(&why).trim_end().to_owned());
+        let to_error = |why: Vec<u8>| ConfigError::Credentials(String::from_utf8_lossy(&why).trim_end().to_owned());
         let users = match &self.aclfile {
             None if self.user.is_empty() && self.role.is_empty() => return Ok(()),
             None => {
@@ -419,20 +419,20 @@ impl ServerOptions {
                     all.iter().enumerate().map(line).collect::<Vec<_>>()
                 };
                 let lines = [lines("role", &self.role), lines("user", &self.user)].concat();
-                none.parse(lines.iter().map(|(place, line)| (place.clone(), line.as_bytes())), settings).map_err(told)?
+                none.parse(lines.iter().map(|(place, line)| (place.clone(), line.as_bytes())), settings).map_err(to_error)?
             }
             Some(_) if !self.user.is_empty() || !self.role.is_empty() => {
                 return Err(ConfigError::Conflict("aclfile cannot be combined with user or role definitions".into()));
             }
-            Some(path) => none.read(path, settings).map_err(told)?,
+            Some(path) => none.read(path, settings).map_err(to_error)?,
         };
         settings.acl_file.clone_from(&self.aclfile);
         settings.users = Some(Arc::new(users));
         Ok(())
     }
 
-    /// Reads the keys, from the file or from the environment.
-    fn unlock(&self, settings: &mut Settings, variable: Option<OsString>) -> Result<(), ConfigError> {
+    /// Loads the encryption keys from the file or the environment.
+    fn load_keys(&self, settings: &mut Settings, variable: Option<OsString>) -> Result<(), ConfigError> {
         match keys_of(self.encryption_key_file.as_deref(), variable)? {
             Some(keys) => settings.keys = keys,
             None => return Ok(()),
@@ -445,7 +445,7 @@ impl ServerOptions {
     }
 
     /// Resolves CPUs and listen addresses.
-    fn place(&self, settings: &mut Settings) -> Result<(), ConfigError> {
+    fn resolve_cpus_and_ports(&self, settings: &mut Settings) -> Result<(), ConfigError> {
         let allowed =
             netio::placement::allowed_cpus().map_err(|error| ConfigError::Conflict(format!("cannot read the CPU affinity: {error}")))?;
         settings.cpus = match &self.cores {
@@ -636,7 +636,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_in_a_file_is_named() {
+    fn file_errors_name_the_problem() {
         for (file, expected) in [
             ("maxmemry = \"1gb\"", "did you mean maxmemory?"),
             ("port = 70000", "below 65536"),
@@ -653,18 +653,18 @@ mod tests {
 
     #[test]
     fn users_come_from_one_place() {
-        let admit = |file: &str| {
+        let load_users = |file: &str| {
             let (options, mut settings) = config(file, ServerOptions::default())?;
-            options.admit(&mut settings).map_err(|why| why.to_string())?;
+            options.load_users(&mut settings).map_err(|why| why.to_string())?;
             let lines = settings.users.iter().flat_map(|users| users.iter().map(|user| user.line()).collect::<Vec<_>>());
             Ok::<_, String>(lines.map(|line| String::from_utf8_lossy(&line).into_owned()).collect::<Vec<_>>())
         };
-        assert_eq!(admit(""), Ok(vec![]));
+        assert_eq!(load_users(""), Ok(vec![]));
         let default = "user default on nopass sanitize-payload ~* resetchannels +@all";
-        assert_eq!(admit("user = \"default on nopass ~* +@all\""), Ok(vec![default.to_owned()]));
+        assert_eq!(load_users("user = \"default on nopass ~* +@all\""), Ok(vec![default.to_owned()]));
         let alice = "user alice off sanitize-payload resetchannels -@all (~a resetchannels -@all +get)";
         let open = "user default on nopass sanitize-payload ~* &* +@all";
-        assert_eq!(admit("user = [\"alice (~a +get)\"]"), Ok(vec![alice.to_owned(), open.to_owned()]));
+        assert_eq!(load_users("user = [\"alice (~a +get)\"]"), Ok(vec![alice.to_owned(), open.to_owned()]));
         for (file, expected) in [
             ("user = [\"a\", \"a\"]", "WARNING: Duplicate user 'a' found on line 2."),
             ("user = \"a +nothing\"", "user:1: Error in applying operation '+nothing': Unknown command"),
@@ -674,7 +674,7 @@ mod tests {
             ("user = \"a\"\naclfile = \"x\"", "cannot be combined"),
             ("aclfile = \"/nowhere/users\"", "Error loading ACLs, opening file '/nowhere/users': No such file or directory"),
         ] {
-            let error = admit(file).expect_err(file);
+            let error = load_users(file).expect_err(file);
             assert!(error.contains(expected) && !error.contains("secret"), "{file}: {error}");
         }
     }
@@ -682,13 +682,13 @@ mod tests {
     #[test]
     fn keys_come_from_one_place_and_need_a_directory() {
         const KEY: &str = "1 00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
-        let unlock = |options: ServerOptions, variable: Option<&str>| {
+        let load_keys = |options: ServerOptions, variable: Option<&str>| {
             let mut settings = Settings { dir: options.dir.clone(), ..Settings::default() };
-            options.unlock(&mut settings, variable.map(OsString::from)).map(|()| settings.keys.newest()).map_err(|why| why.to_string())
+            options.load_keys(&mut settings, variable.map(OsString::from)).map(|()| settings.keys.newest()).map_err(|why| why.to_string())
         };
         let kept = || ServerOptions { dir: Some("/data".into()), ..ServerOptions::default() };
-        assert_eq!(unlock(kept(), None), Ok(None));
-        assert_eq!(unlock(kept(), Some(KEY)), Ok(Some(1)));
+        assert_eq!(load_keys(kept(), None), Ok(None));
+        assert_eq!(load_keys(kept(), Some(KEY)), Ok(Some(1)));
         let (file, _) = config("encryption_key_file = \"/nowhere/keys\"", kept()).expect("valid");
         assert_eq!(file.encryption_key_file, Some("/nowhere/keys".into()));
         for (options, variable, expected) in [
@@ -697,7 +697,7 @@ mod tests {
             (file, None, "cannot read /nowhere/keys: No such file"),
             (kept(), Some("1 0011"), "COREWHEEL_ENCRYPTION_KEY: line 1: a key must be 64 hexadecimal digits"),
         ] {
-            let error = unlock(options, variable).expect_err(expected);
+            let error = load_keys(options, variable).expect_err(expected);
             assert!(error.contains(expected) && !error.contains("0011"), "{error}");
         }
     }

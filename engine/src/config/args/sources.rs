@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn three_languages_say_the_same() {
+    fn toml_yaml_and_json_are_equivalent() {
         let same = [
             ("a.toml", "port = 7000\nmaxmemory_policy = \"allkeys-lfu\"\nbind = [\"127.0.0.1\"]"),
             ("a.yaml", "port: 7000\nmaxmemory_policy: allkeys-lfu\nbind: [127.0.0.1]"),
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn the_environment_says_settings_and_other_things() {
+    fn unrelated_environment_variables_are_ignored() {
         let variables = [
             ("COREWHEEL_MAXMEMORY_POLICY", "allkeys-lru"),
             ("COREWHEEL_LOG", "debug"),
@@ -276,8 +276,8 @@ mod tests {
             ("COREWHEEL_TO_PASSWORD", "secret"),
             ("PATH", "/bin"),
         ];
-        let said = ConfigSources::read(None, variables.iter().map(|(name, value)| (name.into(), value.into()))).unwrap();
-        let all: Vec<String> = said.iter().map(|(name, value, place)| format!("{name}={value} by {place}")).collect();
+        let sources = ConfigSources::read(None, variables.iter().map(|(name, value)| (name.into(), value.into()))).unwrap();
+        let all: Vec<String> = sources.iter().map(|(name, value, place)| format!("{name}={value} by {place}")).collect();
         assert_eq!(all, ["maxmemory-policy=\"allkeys-lru\" by COREWHEEL_MAXMEMORY_POLICY"]);
         let port = ConfigSources::read(None, [("COREWHEEL_PORT".into(), "7000".into())].into_iter()).unwrap();
         assert!(port.get("port").is_some());

@@ -44,7 +44,7 @@ impl Settings {
 
     /// Fails if a restart would lose the current `masterauth`.
     pub(in crate::config) fn check_masterauth_is_stored(&self) -> Result<(), String> {
-        if !self.is_said("masterauth", self.origin_password.as_ref(), self.said_passwords.origin.as_ref()) {
+        if !self.is_stored("masterauth", self.origin_password.as_ref(), self.said_passwords.origin.as_ref()) {
             return Err(
                 "masterauth was changed at runtime and is not written in plaintext; store it in the file named by masterauth-file".into()
             );
@@ -117,12 +117,12 @@ impl Settings {
             Some(secret) => user.passwords.len() == 1 && user.passwords.keys().all(|password| password.is_of(secret.bytes())),
         };
         has_its_password
-            && self.is_said("requirepass", self.password.as_ref(), self.said_passwords.own.as_ref())
+            && self.is_stored("requirepass", self.password.as_ref(), self.said_passwords.own.as_ref())
             && without_passwords(user) == without_passwords(Users::new(self).default_user())
     }
 
     /// Whether a restart would use this password, from the startup configuration or the current contents of its password file.
-    fn is_said(&self, name: &str, password: Option<&Secret>, at_start: Option<&Secret>) -> bool {
+    fn is_stored(&self, name: &str, password: Option<&Secret>, at_start: Option<&Secret>) -> bool {
         let in_file = || {
             let path = self.fixed.get(format!("{name}-file").as_str()).filter(|path| !path.is_empty())?;
             Secret::read(Path::new(path)).ok()

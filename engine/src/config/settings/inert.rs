@@ -14,9 +14,9 @@ pub(crate) struct Inert(pub(crate) &'static str, pub(super) &'static str, pub(su
 impl Inert {
     /// Validates and normalizes a value.
     pub(super) fn check(&self, text: &str) -> Result<String, SettingError> {
-        let Inert(_, truth, kind) = self;
+        let Inert(_, actual, kind) = self;
         match kind {
-            Some(Word([only])) if !only.eq_ignore_ascii_case(text) => Err(SettingError::Invalid(format!("only '{truth}' is supported"))),
+            Some(Word([only])) if !only.eq_ignore_ascii_case(text) => Err(SettingError::Invalid(format!("only '{actual}' is supported"))),
             Some(kind) => kind.check(text).map_err(SettingError::Invalid),
             None => Err(SettingError::Immutable),
         }

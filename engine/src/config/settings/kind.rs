@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_checked_and_written_in_one_way() {
+    fn values_are_validated_and_normalized() {
         let words = Kind::Word(&["off", "CN"]);
         for (kind, text, taken) in [
             (Kind::Switch, "YES", Ok("yes")),
@@ -126,8 +126,8 @@ mod tests {
     }
 
     #[test]
-    fn people_are_told_what_they_may_write() {
-        for (kind, told) in [
+    fn kinds_describe_their_accepted_values() {
+        for (kind, expected) in [
             (Kind::Switch, "yes or no"),
             (Kind::Count(-1, ENDLESS, "microseconds"), "-1 or more microseconds"),
             (Kind::Count(1, 10, ""), "1 to 10"),
@@ -138,7 +138,7 @@ mod tests {
             (Kind::Word(&["no"]), "no"),
             (Kind::Text("a path"), "a path"),
         ] {
-            assert_eq!(kind.to_string(), told);
+            assert_eq!(kind.to_string(), expected);
         }
         let bytes = Kind::Bytes(0, u64::MAX);
         assert_eq!([bytes.show("67108864"), bytes.show("0"), Kind::Text("").show("1024")], ["64mb", "0", "1024"]);

@@ -99,9 +99,9 @@ pub struct Settings {
     pub clients_max: u32,
     /// Seconds after which an idle client is closed; 0 for never.
     pub idle_timeout_s: u32,
-    /// Seconds a client may leave its output untouched before it is closed; 0 for never.
+    /// Seconds a client may leave its output unread before it is closed; 0 disables.
     pub stuck_timeout_s: u32,
-    /// Seconds between keep-alive probes. Kept for tools; sockets use 300.
+    /// Seconds between keep-alive probes. Only reported to tools; sockets use 300.
     pub tcp_keepalive_s: u32,
     /// The default user's password.
     pub password: Option<Secret>,
@@ -119,9 +119,9 @@ pub struct Settings {
     pub query_bytes_max: usize,
     /// Output limits by class: normal, replica, pubsub.
     pub output_limits: [OutputLimit; 3],
-    /// Microseconds from which a command is kept in the slow log; negative for never.
+    /// Slow log threshold in microseconds; negative disables.
     pub slowlog_slower_than_us: i64,
-    /// Entries the slow log keeps.
+    /// Maximum length of the slow log.
     pub slowlog_entries_max: usize,
     /// Hot-key statistics sample one in this many requests; 0 disables.
     pub heat_sample: u32,
@@ -129,7 +129,7 @@ pub struct Settings {
     pub trace_sample: u32,
     /// Script run time after which waiting clients receive `BUSY`.
     pub busy_ms: u32,
-    /// Milliseconds from which an event is kept by the latency monitor; 0 for never.
+    /// Latency monitor threshold in milliseconds; 0 disables.
     pub latency_threshold_ms: u64,
     /// Whether latency histograms are kept per command.
     pub latency_tracking: bool,
@@ -171,13 +171,13 @@ pub struct Settings {
     pub encryption_key_file: Option<PathBuf>,
     /// WAL growth that triggers a snapshot; 0 disables.
     pub snapshot_log_bytes: u64,
-    /// Seconds after which a snapshot is made if something was written; 0 for never.
+    /// Seconds between snapshots if data has changed; 0 disables.
     pub snapshot_interval_s: u32,
     /// Redis `save` rules, if configured.
     pub save: String,
     /// Whether a failed snapshot stops writes, if the data depends on snapshots.
     pub stops_writes_on_save_error: bool,
-    /// Seconds for which clients are served after the signal to stop.
+    /// Seconds to keep serving clients after a stop signal.
     pub drain_delay_s: u32,
     /// Number of snapshots to retain.
     pub snapshot_keep: u32,
@@ -266,7 +266,7 @@ impl std::str::FromStr for Origin {
 pub enum ClientShare {
     /// Zero for no limit.
     Bytes(u64),
-    /// Of `maxmemory`.
+    /// A percentage of `maxmemory`.
     Percent(u8),
 }
 
@@ -352,11 +352,11 @@ impl ClientClass {
 /// Output buffer limits of a client class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutputLimit {
-    /// Closed at once above this many bytes; 0 for no limit.
+    /// The client is closed immediately above this size; 0 for no limit.
     pub hard_bytes: usize,
-    /// Closed when above this many bytes …
+    /// The client is closed if it stays above this size for `soft_s`.
     pub soft_bytes: usize,
-    /// … for this many seconds.
+    /// Seconds that a client may exceed the soft limit.
     pub soft_s: u32,
 }
 
@@ -503,10 +503,10 @@ impl Setting {
 /// Placeholder for passwords in `CONFIG GET`.
 pub const HIDDEN: &str = "(hidden)";
 
-/// A whole number within bounds.
+/// Parses an integer within bounds.
 fn number<T: FromStr + PartialOrd + fmt::Display>(text: &str, min: T, max: T) -> Result<T, String> {
     let whole: i128 = text.parse().map_err(|_| "argument couldn't be parsed into an integer".to_owned())?;
-    // What does not even fit the type is outside the bounds too.
+    // A value that overflows the type is out of bounds too.
     let value = T::from_str(&whole.to_string()).ok().filter(|value| (&min..=&max).contains(&value));
     value.ok_or_else(|| format!("argument must be between {min} and {max} inclusive"))
 }
@@ -549,7 +549,7 @@ pub fn read_keys(path: &Path) -> Result<Keyring, String> {
 }
 
 impl Settings {
-    /// Changes settings by name, all or none. The error is the text that `CONFIG SET` answers.
+    /// Returns a copy with all changes applied, or the error reply of `CONFIG SET`.
     pub fn changed(&self, changes: &[(String, String)]) -> Result<Settings, String> {
         let mut next = self.clone();
         for (index, (name, value)) in changes.iter().enumerate() {
@@ -617,7 +617,7 @@ impl Settings {
         if self.port == 0 { self.tls.port.unwrap_or(0) } else { self.port }
     }
 
-    /// Where every core listens for TLS.
+    /// The TLS listen addresses, shared by all cores.
     pub fn tls_addresses(&self) -> impl Iterator<Item = SocketAddr> + '_ {
         self.tls.port.into_iter().flat_map(|port| addresses(&self.bind).into_iter().map(move |ip| SocketAddr::new(ip, port)))
     }
@@ -678,7 +678,7 @@ impl Settings {
         setting.or_else(|| self.inert.iter().find(|(known, _)| *known == name).map(|(_, value)| value.clone()))
     }
 
-    /// Bytes that all clients may hold together; zero for no limit.
+    /// The memory limit for all client buffers; zero for no limit.
     pub fn client_bytes_max(&self) -> u64 {
         match self.client_share {
             ClientShare::Bytes(bytes) => bytes,

@@ -21,7 +21,7 @@ use Kind::{Bytes, Count, Switch, Text, Word};
 pub(super) const DATABASES: Kind = Count(1, 1024, "");
 pub(super) const DEBUG_ACCESS: Kind = Word(&["no", "local", "yes"]);
 
-/// Every setting, in alphabetical order. The inert parameters come on top, see [`Settings::inert`].
+/// Every setting, in alphabetical order, except the inert parameters; see [`Settings::inert`].
 pub static SETTINGS: &[Setting] = &[
     Setting {
         name: "access-log-prefixes",
@@ -409,7 +409,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "maxmemory",
         summary: "Memory limit for data, buffers and connections; 0 means 80% of the machine's or container's memory.",
         kind: Bytes(0, u64::MAX),
-        // Tools and tests set back what they read, and expect the default of Redis; INFO tells the true limit.
+        // Tools and tests write back what they read, and expect Redis's default. INFO reports the effective limit.
         get: |s| s.memory_bytes_asked.to_string(),
         set: Some(|s, text| {
             put(&mut s.memory_bytes_asked, text)?;
@@ -564,7 +564,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "requirepass",
         summary: "The default user's password; empty for none.",
         kind: Text("a password"),
-        // Redis shows it to whoever may run CONFIG; we show only that there is one.
+        // Redis reveals the password to anyone who may run CONFIG. This shows only that one is set.
         get: |s| if s.password.is_some() { HIDDEN.into() } else { String::new() },
         set: Some(|s, text| {
             // Writing back the placeholder leaves the password unchanged.

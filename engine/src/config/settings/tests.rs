@@ -7,8 +7,8 @@ fn set(name: &str, value: &str) -> Result<Settings, String> {
 }
 
 #[test]
-fn a_limit_of_memory_that_the_machine_decides_is_shown_as_it_was_set() {
-    let shown = |settings: &Settings| settings.pairs().find(|(name, _)| *name == "maxmemory").expect("there is one").1;
+fn automatic_maxmemory_reads_back_as_zero() {
+    let shown = |settings: &Settings| settings.pairs().find(|(name, _)| *name == "maxmemory").expect("the setting exists").1;
     assert_eq!(shown(&set("maxmemory", "1mb").expect("valid")), "1048576");
     let settings = set("maxmemory", "0").expect("valid");
     assert_eq!(shown(&settings), "0");
@@ -16,7 +16,7 @@ fn a_limit_of_memory_that_the_machine_decides_is_shown_as_it_was_set() {
 }
 
 #[test]
-fn every_live_setting_takes_back_what_it_shows() {
+fn every_live_setting_round_trips() {
     let settings = Settings { memory_bytes_max: 1 << 30, ..Settings::default() };
     for setting in SETTINGS {
         if setting.is_live() {
@@ -28,9 +28,9 @@ fn every_live_setting_takes_back_what_it_shows() {
     }
 }
 
-/// What is declared is what the setting can keep: both ends are taken, and nothing beyond them.
+/// Each setting stores both bounds of its declared range, and rejects values beyond them.
 #[test]
-fn settings_keep_all_that_they_are_declared_to_take() {
+fn settings_accept_exactly_their_declared_range() {
     let settings = Settings { dir: Some("/".into()), ..Settings::default() };
     for setting in SETTINGS.iter().filter(|setting| setting.is_live()) {
         let set = |text: &str| {
@@ -48,7 +48,7 @@ fn settings_keep_all_that_they_are_declared_to_take() {
         };
         for end in ends {
             let kept = set(&end).unwrap_or_else(|why| panic!("{} = {end}: {why}", setting.name));
-            // Other words for one setting come out as what they mean.
+            // Aliases read back in normalized form.
             assert!(
                 kept == end || ["appendfsync", "loglevel", "encryption-reload"].contains(&setting.name),
                 "{} = {end} became {kept}",
@@ -72,9 +72,9 @@ fn settings_are_sorted_and_named_once() {
 }
 
 #[test]
-fn parameters_without_effect_are_checked_all_the_same() {
+fn inert_parameters_are_still_validated() {
     for inert in INERT {
-        let shown = Settings::default().value(inert.0).expect("it is remembered");
+        let shown = Settings::default().value(inert.0).expect("inert parameters are stored");
         let taken = set(inert.0, &shown);
         assert_eq!(taken.is_err(), inert.2.is_none(), "{} = {shown}", inert.0);
     }
@@ -87,10 +87,10 @@ fn parameters_without_effect_are_checked_all_the_same() {
 }
 
 #[test]
-fn a_change_is_all_or_nothing_and_says_what_was_wrong() {
+fn changes_are_atomic_and_errors_name_the_setting() {
     let error = Settings::default().changed(&[("timeout".into(), "5".into()), ("maxclients".into(), "0".into())]).unwrap_err();
     assert!(error.contains("'maxclients'"), "{error}");
-    let everysec = set("appendfsync", "everysec").expect("it waits for appendonly");
+    let everysec = set("appendfsync", "everysec").expect("accepted without appendonly");
     assert!(!everysec.ladder().logs());
     assert_eq!(everysec.value("appendfsync").as_deref(), Some("everysec"));
     assert!(set("databases", "1").unwrap_err().contains("immutable"));
@@ -102,18 +102,18 @@ fn a_change_is_all_or_nothing_and_says_what_was_wrong() {
 }
 
 #[test]
-fn a_rewritten_file_keeps_what_it_does_not_know() {
+fn rewrite_preserves_unrelated_lines() {
     let before = "# ours\nio = \"epoll\"\nmaxclients = 5 # few\nslowlog_max_len = 1\n";
     let settings = Settings::default()
         .changed(&[("maxclients", "77"), ("timeout", "9"), ("requirepass", "pw")].map(|(name, value)| (name.into(), value.into())))
         .expect("valid");
-    let after = settings.rewritten(before).expect("whole lines");
+    let after = settings.rewritten(before).expect("no multi-line values");
     let expected = "# ours\nio = \"epoll\"\nmaxclients = \"77\"\nslowlog-max-len = \"128\"\ntimeout = \"9\"\n";
     assert_eq!(after, expected);
-    assert_eq!(settings.rewritten(&after).expect("whole lines"), expected, "twice changes nothing");
+    assert_eq!(settings.rewritten(&after).expect("no multi-line values"), expected, "rewriting is idempotent");
     assert!(settings.rewritten("timeout = \"\"\"\n5\"\"\"\n").is_err());
-    let renamed = set("busy-reply-threshold", "7").expect("valid").rewritten("lua-time-limit = 5\n").expect("whole lines");
-    assert_eq!(renamed, "busy-reply-threshold = \"7\"\n", "the file would say both");
+    let renamed = set("busy-reply-threshold", "7").expect("valid").rewritten("lua-time-limit = 5\n").expect("no multi-line values");
+    assert_eq!(renamed, "busy-reply-threshold = \"7\"\n", "the alias is replaced, not duplicated");
 }
 
 #[test]
@@ -132,38 +132,38 @@ fn secrets_are_compared_whole_and_never_printed() {
 }
 
 #[test]
-fn users_are_written_into_the_file_of_settings() {
+fn rewrite_saves_users() {
     let mut settings = Settings::default();
     let mut users = Users::new(&settings);
     users.set(b"me", &[b"on", b"~a*", b"+get"], Defaults::default()).expect("valid rules");
     settings.users = Some(Arc::new(users));
     let expected = "io = \"epoll\"\nuser = [\"me on sanitize-payload ~a* resetchannels -@all +get\"]\n";
-    assert_eq!(settings.rewritten("io = \"epoll\"\n").expect("whole lines"), expected);
+    assert_eq!(settings.rewritten("io = \"epoll\"\n").expect("no multi-line values"), expected);
     settings.users = Some(Arc::new(Users::new(&settings)));
-    assert_eq!(settings.rewritten(expected).expect("whole lines"), "io = \"epoll\"\nuser = []\n");
+    assert_eq!(settings.rewritten(expected).expect("no multi-line values"), "io = \"epoll\"\nuser = []\n");
 }
 
 #[test]
 fn a_password_is_written_as_its_hash_unless_a_restart_finds_it() {
     let mut settings = set("requirepass", "sesame").expect("valid");
     settings.users = Some(Arc::new(Users::new(&settings)));
-    let written = settings.rewritten("").expect("whole lines");
+    let written = settings.rewritten("").expect("no multi-line values");
     let hash = Password::sha256(b"sesame").text();
     assert_eq!(written, format!("user = [\"default on sanitize-payload #{hash} ~* &* +@all\"]\n"));
     settings.said_passwords.own = settings.password.clone();
-    assert_eq!(settings.rewritten("").expect("whole lines"), "");
+    assert_eq!(settings.rewritten("").expect("no multi-line values"), "");
     let mut open = settings.changed(&[("requirepass".into(), String::new())]).expect("valid");
     open.users = Some(Arc::new(Users::new(&open)));
-    assert!(open.rewritten("").expect("whole lines").contains("default on nopass"), "a restart would ask for it again");
+    assert!(open.rewritten("").expect("no multi-line values").contains("default on nopass"), "a restart would restore the password");
     assert!(set("masterauth", "sesame").expect("valid").rewritten("").unwrap_err().contains("masterauth-file"));
 }
 
 #[test]
-fn whom_a_server_follows_is_written_into_the_file_of_settings() {
+fn rewrite_saves_replicaof() {
     let settings = set("replicaof", "leader 6379").expect("valid").changed(&[("masteruser".into(), "me".into())]).expect("valid");
-    let written = settings.rewritten("").expect("whole lines");
+    let written = settings.rewritten("").expect("no multi-line values");
     assert_eq!(written, "masteruser = \"me\"\nreplicaof = \"leader 6379\"\n");
     let leads = settings.changed(&[("slaveof".into(), String::new())]).expect("valid");
-    assert!(leads.rewritten(&written).expect("whole lines").contains("replicaof = \"\"\n"));
+    assert!(leads.rewritten(&written).expect("no multi-line values").contains("replicaof = \"\"\n"));
     assert!(set("replicaof", "leader").is_err() && set("replicaof", "leader 70000").is_err());
 }
