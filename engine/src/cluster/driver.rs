@@ -48,7 +48,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Closes a connection after the error that it is about to get, so that a client which has come back looks elsewhere again.
+    /// If this node is isolated, closes the connection after its error reply, so that a reconnected client looks for the leader again.
     pub(crate) fn disconnect_if_isolated(&mut self, id: ConnId) {
         if self.shared.cluster.with_core(self.id, |state| state.is_isolated)
             && let Some(conn) = self.clients.get_mut(id).filter(|conn| !conn.modes.has(Modes::DOOR) && !conn.modes.has(Modes::READONLY))
