@@ -12,13 +12,13 @@ use shards::rdb::Binding;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Output that is made ready for a socket ahead of what it takes. A single piece may be larger.
+/// Maximum output buffered ahead of the socket. A single piece may be larger.
 const OUTPUT_BYTES_AHEAD: usize = 256 * 1024;
 
-/// The longest file of keys that is put together before it is sent, for a replica that must know its length first.
-const MEASURED_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// The largest RDB file that is assembled in memory, for a replica that needs the length first.
+const BUFFERED_RDB_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// How often a replica that waits for its keys hears that it is not forgotten.
+/// The keepalive interval for a replica that waits for its RDB file.
 const NEWLINE_NS: u64 = 1_000_000_000;
 
 /// The `REPLCONF` options that a client sent before its sync request.
@@ -26,17 +26,17 @@ const NEWLINE_NS: u64 = 1_000_000_000;
 pub(crate) struct Handshake {
     pub(crate) port: u16,
     pub(crate) address: Option<String>,
-    /// It understands a file whose length is not known beforehand.
+    /// `capa eof`: accepts an RDB file of unknown length.
     pub(crate) knows_eof: bool,
-    /// It understands a stream's name behind `+CONTINUE`.
+    /// `capa psync2`: accepts a replication ID after `+CONTINUE`.
     pub(crate) knows_psync2: bool,
-    /// It wants the keys and nothing else.
+    /// Wants only the RDB file, without the stream.
     pub(crate) keys_only: bool,
-    /// It wants no keys.
+    /// The RDB file omits keys.
     pub(crate) no_keys: bool,
-    /// It wants no libraries of functions.
+    /// The RDB file omits function libraries.
     pub(crate) no_libraries: bool,
-    /// It asked with `SYNC`: it says only once that it is there.
+    /// It sent `SYNC`, so it does not acknowledge periodically.
     pub(crate) is_plain: bool,
     /// It announced a version or a capability newer than Redis 7.4.
     pub(crate) is_recent: bool,
@@ -55,14 +55,14 @@ impl Handshake {
 /// The state of the transfer.
 #[derive(Debug)]
 enum Step {
-    /// Its turn has not come.
+    /// Queued for a full sync.
     Waiting,
-    /// The file is under way.
+    /// The RDB file is being sent.
     Keys {
         binding: Binding,
         frame: Frame,
     },
-    /// It has not said that it has the file.
+    /// The replica has not yet acknowledged the file.
     Loading,
     Following,
 }
@@ -70,9 +70,9 @@ enum Step {
 /// How a replica finds the end of the file.
 #[derive(Debug)]
 enum Frame {
-    /// These words stand there.
+    /// This delimiter follows the file.
     Mark(String),
-    /// It is told the length, and so nothing is sent before all of this is there.
+    /// The length comes first, so the whole file is buffered before it is sent.
     Length(Vec<u8>),
 }
 
@@ -81,19 +81,19 @@ pub(super) struct Sent {
     pub(super) from: CoreId,
     pub(super) number: u64,
     pub(super) bytes: Vec<u8>,
-    /// The last one goes on in what that core sends next.
+    /// The last key continues in that core's next fragment.
     pub(super) is_open: bool,
 }
 
 /// One replica of this core.
 pub(crate) struct Replica {
     pub(super) conn: ConnId,
-    introduction: Handshake,
+    handshake: Handshake,
     step: Step,
-    leaves: VecDeque<Sent>,
+    fragments: VecDeque<Sent>,
     /// The core whose last key is not complete in the file.
     open: Option<CoreId>,
-    /// Cores whose last leaf has not come.
+    /// Cores whose last fragment has not arrived.
     cores_left: u16,
     stream: VecDeque<Arc<[u8]>>,
     stream_bytes: usize,
@@ -103,23 +103,23 @@ pub(crate) struct Replica {
 
 impl Replica {
     pub(super) fn id(&self, home: CoreId) -> ReplicaId {
-        self.introduction.replica_id(home, self.conn)
+        self.handshake.replica_id(home, self.conn)
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
         let gathered = if let Step::Keys { frame: Frame::Length(file), .. } = &self.step { file.capacity() } else { 0 };
-        self.stream_bytes + gathered + self.leaves.iter().map(|sent| sent.bytes.len()).sum::<usize>()
+        self.stream_bytes + gathered + self.fragments.iter().map(|sent| sent.bytes.len()).sum::<usize>()
     }
 
-    /// Whether nothing can be sent to it yet, and its client may lose patience.
+    /// Whether nothing can be sent yet, so the replica needs keepalives.
     fn waits(&self) -> bool {
         matches!(self.step, Step::Waiting | Step::Keys { frame: Frame::Length(_), .. })
     }
 
-    /// What goes into the file next, if it has come.
-    fn next_leaf(&mut self) -> Option<Sent> {
-        let index = self.leaves.iter().position(|sent| self.open.is_none_or(|open| open == sent.from))?;
-        let sent = self.leaves.remove(index)?;
+    /// The next fragment for the file, if it has arrived.
+    fn next_fragment(&mut self) -> Option<Sent> {
+        let index = self.fragments.iter().position(|sent| self.open.is_none_or(|open| open == sent.from))?;
+        let sent = self.fragments.remove(index)?;
         self.open = sent.is_open.then_some(sent.from);
         Some(sent)
     }

@@ -14,13 +14,13 @@ use shards::number::Digits;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-/// Replicas at a time, those included that wait for their turn.
+/// Maximum number of replicas, including those queued for a full sync.
 pub(super) const REPLICAS_MAX: usize = 32;
 
-/// Bytes that may wait for cores that have yet to do their part of a command on all keys.
+/// Maximum bytes queued at a barrier while other cores have yet to reach it.
 const BEHIND_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// What a piece of the backlog costs beside its bytes.
+/// Memory overhead per backlog entry.
 const PIECE_BYTES: usize = 48;
 
 /// Replication settings.
@@ -29,35 +29,35 @@ pub(super) struct Limits {
     pub(super) backlog_bytes: usize,
     pub(super) backlog_ttl_s: u32,
     pub(super) ping_s: u32,
-    /// Bytes that may wait for one replica; 0 for no limit.
+    /// Maximum bytes queued for one replica; 0 for no limit.
     pub(super) waiting_bytes_max: usize,
 }
 
 /// Synchronization counters for `INFO`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SyncCounts {
-    /// Replicas that were given all keys.
+    /// Full syncs.
     pub full: u64,
-    /// Those that went on where they were.
+    /// Accepted partial resyncs.
     pub partial: u64,
-    /// Those that wanted to and could not.
+    /// Rejected partial resyncs.
     pub partial_refused: u64,
 }
 
 /// Replication status for `INFO` and `ROLE`.
 #[derive(Clone, Debug)]
 pub struct PrimaryStatus {
-    /// The stream's name.
+    /// The replication ID.
     pub id: String,
-    /// Bytes said so far.
+    /// The replication offset.
     pub offset: u64,
-    /// Whether the newest are kept.
+    /// Whether the backlog is active.
     pub is_kept: bool,
-    /// How many are.
+    /// The backlog's length.
     pub kept_bytes: u64,
-    /// Who follows.
+    /// The connected replicas.
     pub followers: Vec<ReplicaStatus>,
-    /// What was counted.
+    /// Synchronization counters.
     pub counts: SyncCounts,
 }
 
@@ -65,34 +65,34 @@ pub struct PrimaryStatus {
 #[derive(Clone, Debug)]
 pub struct ReplicaStatus {
     pub(super) id: ReplicaId,
-    /// Its address.
+    /// The replica's address.
     pub address: String,
-    /// The port it says that it listens on.
+    /// The announced listening port.
     pub port: u16,
-    /// How far it is.
+    /// The synchronization state.
     pub stage: Stage,
-    /// Up to where it has said that it is.
+    /// The last acknowledged offset.
     pub acked: u64,
-    /// When it did.
+    /// The time of the last acknowledgement.
     pub acked_at: MonotonicNs,
-    /// Wants the keys and nothing else.
+    /// Wants only the RDB file, without the stream.
     keys_only: bool,
-    /// Wants no keys.
+    /// The RDB file omits keys.
     no_keys: bool,
-    /// Wants no libraries of functions.
+    /// The RDB file omits function libraries.
     no_libraries: bool,
-    /// Its stream's bytes that wait here.
+    /// Stream bytes queued in the outbox for this replica.
     waiting_bytes: usize,
 }
 
 /// A replica's synchronization state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// Others are given the keys before it, or cores are yet to say everything.
+    /// Queued behind another full sync, or waiting for all cores to start recording writes.
     Waiting,
-    /// It is given the keys.
+    /// Receiving the RDB file.
     Sending,
-    /// It follows.
+    /// Receiving the replication stream.
     Online,
 }
 
@@ -101,7 +101,7 @@ pub enum Stage {
 struct Inbox {
     pieces: VecDeque<Piece>,
     bytes: usize,
-    /// Its part of this command was taken.
+    /// The barrier at which this core waits.
     behind: Option<TxnId>,
 }
 
@@ -112,22 +112,22 @@ struct Sync {
     to: ReplicaId,
     /// Cores that have not prepared.
     preparing: u16,
-    /// Cores whose keys are not all on their way.
-    walking: u16,
+    /// Cores that have not finished their scan.
+    scanning: u16,
 }
 
-/// A client that waits for replicas.
+/// A client blocked in `WAIT`.
 #[derive(Debug)]
 struct Waiter {
-    asker: CoreId,
+    client_core: CoreId,
     ticket: ReplyHandle,
-    /// Cores that have not said that all before is said.
+    /// Cores whose [`Piece::Mark`] has not arrived.
     unmarked: u16,
-    /// How many it wants, once that is known.
+    /// The required number of replicas, once known.
     wanted: Option<u64>,
-    /// How many it was told of.
-    told: u64,
-    /// Up to where replicas must be, once all cores have.
+    /// The replica count last reported to the client's core.
+    reported: u64,
+    /// The offset that replicas must acknowledge. Set when all marks have arrived.
     offset: u64,
 }
 
@@ -147,7 +147,7 @@ impl Backlog {
         }
     }
 
-    /// The newest `bytes`, which must be there.
+    /// The last `bytes` bytes, which the backlog must hold.
     fn newest(&self, bytes: usize) -> Vec<Arc<[u8]>> {
         let mut skip = self.bytes - bytes;
         let mut newest = Vec::new();
@@ -167,44 +167,44 @@ impl Backlog {
 #[derive(Debug)]
 pub(super) struct Coordinator {
     core_count: u16,
-    terms: Limits,
-    /// Cores say what they do.
+    limits: Limits,
+    /// Whether cores record their writes.
     on: bool,
     id: String,
-    /// Bytes said, those in `fresh` not included.
+    /// The replication offset, excluding `unflushed`.
     offset: u64,
-    /// Said and not passed on yet.
-    fresh: Vec<u8>,
-    /// The database that is selected in the stream, if it is known to who begins to listen now.
+    /// Stream bytes not yet in the backlog or the outbox.
+    unflushed: Vec<u8>,
+    /// The stream's selected database. `None` forces a `SELECT`, which a new replica needs.
     db: Option<Db>,
     backlog: Backlog,
     inboxes: Vec<Inbox>,
-    /// How many cores have done their part.
+    /// The number of cores that have reached each barrier.
     arrived: HashMap<TxnId, u16>,
     followers: Vec<ReplicaStatus>,
     sync: Option<Sync>,
     sync_number: u64,
     waiters: Vec<Waiter>,
-    /// Replicas are to be asked how far they are.
-    asks: bool,
-    /// By destination.
+    /// A `REPLCONF GETACK` is due.
+    needs_getack: bool,
+    /// Indexed by destination core.
     outbox: Vec<VecDeque<PsyncMessage>>,
     counts: SyncCounts,
     now: MonotonicNs,
-    /// When somebody last followed.
-    followed: MonotonicNs,
-    pinged: MonotonicNs,
+    /// When a replica was last connected.
+    last_replica_at: MonotonicNs,
+    pinged_at: MonotonicNs,
 }
 
 impl Coordinator {
-    pub(super) fn new(core_count: u16, id: String, now: MonotonicNs, terms: Limits) -> Coordinator {
+    pub(super) fn new(core_count: u16, id: String, now: MonotonicNs, limits: Limits) -> Coordinator {
         Coordinator {
             core_count,
-            terms,
+            limits,
             on: false,
             id,
             offset: 0,
-            fresh: Vec::new(),
+            unflushed: Vec::new(),
             db: None,
             backlog: Backlog::default(),
             inboxes: (0..core_count).map(|_| Inbox::default()).collect(),
@@ -213,37 +213,36 @@ impl Coordinator {
             sync: None,
             sync_number: 0,
             waiters: Vec::new(),
-            asks: false,
+            needs_getack: false,
             outbox: (0..core_count).map(|_| VecDeque::new()).collect(),
             counts: SyncCounts::default(),
             now,
-            followed: now,
-            pinged: now,
+            last_replica_at: now,
+            pinged_at: now,
         }
     }
 
-    /// Takes what an operator set.
-    pub(super) fn set_terms(&mut self, terms: Limits) {
-        self.terms = terms;
+    pub(super) fn set_limits(&mut self, limits: Limits) {
+        self.limits = limits;
     }
 
-    /// Whether anything may have to be done in the next turn without being told of it.
+    /// Whether the next event-loop iteration has work even without a new message.
     pub(super) fn has_work(&self) -> bool {
-        !self.fresh.is_empty() || self.asks || self.outbox.iter().any(|notes| !notes.is_empty())
+        !self.unflushed.is_empty() || self.needs_getack || self.outbox.iter().any(|messages| !messages.is_empty())
     }
 
-    /// How many replicas have said within so many seconds how far they are.
+    /// The number of online replicas that acknowledged within `lag_max_s` seconds.
     pub(super) fn following(&self, now: MonotonicNs, lag_max_s: u32) -> usize {
         let lag_max_ns = (u64::from(lag_max_s) + 1) * 1_000_000_000;
         let follows = |follower: &&ReplicaStatus| follower.stage == Stage::Online && now.since(follower.acked_at) < lag_max_ns;
         self.followers.iter().filter(follows).count()
     }
 
-    /// How replication stands.
+    /// The replication status.
     pub(super) fn standing(&self) -> PrimaryStatus {
         PrimaryStatus {
             id: self.id.clone(),
-            offset: self.said(),
+            offset: self.end_offset(),
             is_kept: self.on,
             kept_bytes: self.backlog.bytes as u64,
             followers: self.followers.clone(),
@@ -251,26 +250,26 @@ impl Coordinator {
         }
     }
 
-    /// Bytes that wait for replicas, and bytes of the backlog.
+    /// Memory used by queued writes and the backlog.
     pub(super) fn memory_bytes(&self) -> usize {
         let behind: usize = self.inboxes.iter().map(|inbox| inbox.bytes).sum();
-        behind + self.fresh.capacity() + self.backlog.bytes + self.backlog.pieces.len() * PIECE_BYTES
+        behind + self.unflushed.capacity() + self.backlog.bytes + self.backlog.pieces.len() * PIECE_BYTES
     }
 
-    /// The oldest note for a core.
+    /// Pops the oldest message for a core.
     pub(super) fn next(&mut self, core: CoreId) -> Option<PsyncMessage> {
-        let note = self.outbox[usize::from(core.0)].pop_front()?;
-        if let PsyncMessage::Stream { conn, bytes } = &note
+        let message = self.outbox[usize::from(core.0)].pop_front()?;
+        if let PsyncMessage::Stream { conn, bytes } = &message
             && let Some(follower) = self.followers.iter_mut().find(|follower| (follower.id.home, follower.id.conn) == (core, *conn))
         {
             follower.waiting_bytes -= bytes.len();
         }
-        Some(note)
+        Some(message)
     }
 
-    /// A replica asks. `fresh_id` names the stream, should it begin now.
-    pub(super) fn take_wish(&mut self, wish: SyncRequest, fresh_id: String) {
-        let SyncRequest { id, address, port, keys_only, no_keys, no_libraries, known } = wish;
+    /// Handles `SYNC` or `PSYNC`. `fresh_id` becomes the replication ID if this starts a new stream.
+    pub(super) fn on_sync_request(&mut self, request: SyncRequest, fresh_id: String) {
+        let SyncRequest { id, address, port, keys_only, no_keys, no_libraries, known } = request;
         if self.followers.len() >= REPLICAS_MAX {
             return self.send(id.home, PsyncMessage::Drop { conn: id.conn, why: "there are too many replicas" });
         }
@@ -287,7 +286,7 @@ impl Coordinator {
             waiting_bytes: 0,
         };
         if let Some((name, from)) = known {
-            self.pass_on();
+            self.flush();
             let missing = (self.on && name == self.id).then(|| self.offset.checked_sub(from)).flatten();
             if let Some(missing) = missing.filter(|missing| *missing <= self.backlog.bytes as u64) {
                 self.counts.partial += 1;
@@ -305,80 +304,80 @@ impl Coordinator {
         self.begin_sync();
     }
 
-    /// A replica says up to where it is.
-    pub(super) fn take_ack(&mut self, id: ReplicaId, offset: u64) {
-        let (now, said) = (self.now, self.said());
+    /// Records a replica's acknowledged offset.
+    pub(super) fn on_ack(&mut self, id: ReplicaId, offset: u64) {
+        let (now, end_offset) = (self.now, self.end_offset());
         if let Some(follower) = self.followers.iter_mut().find(|follower| follower.id == id) {
             follower.stage = Stage::Online;
-            (follower.acked, follower.acked_at) = (offset.min(said).max(follower.acked), now);
+            (follower.acked, follower.acked_at) = (offset.min(end_offset).max(follower.acked), now);
         }
         self.answer_waiters();
     }
 
-    /// A replica's connection is closed.
-    pub(super) fn take_gone(&mut self, id: ReplicaId) {
+    /// Removes a disconnected replica.
+    pub(super) fn on_disconnect(&mut self, id: ReplicaId) {
         self.followers.retain(|follower| follower.id != id);
-        self.followed = self.now;
+        self.last_replica_at = self.now;
         if self.sync.as_ref().is_some_and(|sync| sync.to == id) {
             self.end_sync();
         }
     }
 
-    /// A client waits for replicas.
-    pub(super) fn take_wait(&mut self, asker: CoreId, ticket: ReplyHandle, replicas: u64) {
-        self.waiter(asker, ticket).wanted = Some(replicas);
+    /// Registers a `WAIT`.
+    pub(super) fn on_wait(&mut self, client_core: CoreId, ticket: ReplyHandle, replicas: u64) {
+        self.waiter(client_core, ticket).wanted = Some(replicas);
         self.answer_waiters();
     }
 
-    /// It does not any more.
-    pub(super) fn take_unwait(&mut self, asker: CoreId, ticket: ReplyHandle) {
-        self.waiters.retain(|waiter| (waiter.asker, waiter.ticket) != (asker, ticket));
+    /// Cancels a `WAIT`.
+    pub(super) fn on_unwait(&mut self, client_core: CoreId, ticket: ReplyHandle) {
+        self.waiters.retain(|waiter| (waiter.client_core, waiter.ticket) != (client_core, ticket));
     }
 
-    fn waiter(&mut self, asker: CoreId, ticket: ReplyHandle) -> &mut Waiter {
-        let found = self.waiters.iter().position(|waiter| (waiter.asker, waiter.ticket) == (asker, ticket));
+    fn waiter(&mut self, client_core: CoreId, ticket: ReplyHandle) -> &mut Waiter {
+        let found = self.waiters.iter().position(|waiter| (waiter.client_core, waiter.ticket) == (client_core, ticket));
         let index = found.unwrap_or_else(|| {
-            self.waiters.push(Waiter { asker, ticket, unmarked: self.core_count, wanted: None, told: 0, offset: 0 });
+            self.waiters.push(Waiter { client_core, ticket, unmarked: self.core_count, wanted: None, reported: 0, offset: 0 });
             self.waiters.len() - 1
         });
         &mut self.waiters[index]
     }
 
-    /// What a core has said.
-    pub(super) fn take_pieces(&mut self, from: CoreId, pieces: Vec<Piece>) {
+    /// Merges a core's pieces into the stream.
+    pub(super) fn on_pieces(&mut self, from: CoreId, pieces: Vec<Piece>) {
         let inbox = &mut self.inboxes[usize::from(from.0)];
         inbox.bytes += pieces.iter().map(Piece::bytes).sum::<usize>();
         inbox.pieces.extend(pieces);
-        // Whoever is taken from may free those before it.
-        while (0..self.inboxes.len()).any(|index| self.take_of(index)) {}
+        // Draining one inbox may complete a barrier and unblock earlier ones.
+        while (0..self.inboxes.len()).any(|index| self.drain_inbox(index)) {}
         if self.inboxes.iter().map(|inbox| inbox.bytes).sum::<usize>() > BEHIND_BYTES_MAX {
-            self.break_off("a core is too far behind the others");
+            self.abort_stream("a core is too far behind the others");
         }
     }
 
-    /// Takes one core's pieces until there are none or it must wait. Whether there were any.
-    fn take_of(&mut self, index: usize) -> bool {
+    /// Processes one core's pieces until its inbox is empty or at a barrier. Returns whether there were any.
+    fn drain_inbox(&mut self, index: usize) -> bool {
         let mut any = false;
         while self.inboxes[index].behind.is_none() {
             let Some(piece) = self.inboxes[index].pieces.pop_front() else { break };
             any = true;
             self.inboxes[index].bytes -= piece.bytes();
             match piece {
-                Piece::Commands(chunk) => self.say(&chunk),
-                Piece::Everywhere { joint: None, swaps, chunk } => self.say_everywhere(swaps, &chunk),
-                Piece::Everywhere { joint: Some(joint), swaps, chunk } => self.meet(index, joint, swaps, &chunk),
-                Piece::Mark(asker, ticket) => self.mark(asker, ticket),
+                Piece::Commands(chunk) => self.append(&chunk),
+                Piece::Everywhere { joint: None, swaps, chunk } => self.append_global(swaps, &chunk),
+                Piece::Everywhere { joint: Some(joint), swaps, chunk } => self.reach_barrier(index, joint, swaps, &chunk),
+                Piece::Mark(client_core, ticket) => self.mark(client_core, ticket),
                 Piece::Prepared(number) => self.note_prepared(number),
-                Piece::Walked(number) => self.note_walked(number),
+                Piece::Walked(number) => self.note_scanned(number),
                 Piece::Failed(number, why) => self.fail_sync(number, why),
-                Piece::Broken(why) => self.break_off(why),
+                Piece::Broken(why) => self.abort_stream(why),
             }
         }
         any
     }
 
-    /// A core has done its part of a command on all keys.
-    fn meet(&mut self, index: usize, joint: TxnId, swaps: bool, chunk: &Chunk) {
+    /// Records that a core has reached a barrier. The last core releases it.
+    fn reach_barrier(&mut self, index: usize, joint: TxnId, swaps: bool, chunk: &Chunk) {
         self.inboxes[index].behind = Some(joint);
         let arrived = self.arrived.entry(joint).or_default();
         *arrived += 1;
@@ -387,43 +386,43 @@ impl Coordinator {
         }
         self.arrived.remove(&joint);
         self.inboxes.iter_mut().filter(|inbox| inbox.behind == Some(joint)).for_each(|inbox| inbox.behind = None);
-        self.say_everywhere(swaps, chunk);
+        self.append_global(swaps, chunk);
     }
 
-    fn say_everywhere(&mut self, swaps: bool, chunk: &Chunk) {
+    fn append_global(&mut self, swaps: bool, chunk: &Chunk) {
         if swaps && let Some(sync) = &self.sync {
             self.fail_sync(sync.number, "SWAPDB during full sync");
         }
-        self.say(chunk);
+        self.append(chunk);
     }
 
-    fn say(&mut self, chunk: &Chunk) {
+    fn append(&mut self, chunk: &Chunk) {
         if !self.on {
             return;
         }
         if self.db != Some(chunk.first) {
-            put_words(&[b"SELECT", Digits::of_u64(chunk.first.0.into()).as_bytes()], &mut self.fresh);
+            put_words(&[b"SELECT", Digits::of_u64(chunk.first.0.into()).as_bytes()], &mut self.unflushed);
         }
-        self.fresh.extend_from_slice(&chunk.bytes);
+        self.unflushed.extend_from_slice(&chunk.bytes);
         self.db = Some(chunk.last);
     }
 
-    fn said(&self) -> u64 {
-        self.offset + self.fresh.len() as u64
+    fn end_offset(&self) -> u64 {
+        self.offset + self.unflushed.len() as u64
     }
 
-    fn mark(&mut self, asker: CoreId, ticket: ReplyHandle) {
-        let said = self.said();
-        let waiter = self.waiter(asker, ticket);
+    fn mark(&mut self, client_core: CoreId, ticket: ReplyHandle) {
+        let end_offset = self.end_offset();
+        let waiter = self.waiter(client_core, ticket);
         waiter.unmarked = waiter.unmarked.saturating_sub(1);
         if waiter.unmarked == 0 {
-            waiter.offset = said;
-            self.asks = true;
+            waiter.offset = end_offset;
+            self.needs_getack = true;
             self.answer_waiters();
         }
     }
 
-    /// Tells those that wait how many replicas are far enough, if it is more than they know, or all they want.
+    /// Reports to each waiter how many replicas have reached its offset, if that count changed or is sufficient.
     fn answer_waiters(&mut self) {
         let Coordinator { waiters, followers, outbox, .. } = self;
         waiters.retain_mut(|waiter| {
@@ -431,15 +430,15 @@ impl Coordinator {
             let has_it = |follower: &&ReplicaStatus| follower.stage == Stage::Online && follower.acked >= waiter.offset;
             let replicas = followers.iter().filter(has_it).count() as u64;
             let is_enough = replicas >= wanted;
-            if is_enough || replicas != waiter.told {
-                waiter.told = replicas;
-                outbox[usize::from(waiter.asker.0)].push_back(PsyncMessage::Reached { ticket: waiter.ticket, replicas, is_enough });
+            if is_enough || replicas != waiter.reported {
+                waiter.reported = replicas;
+                outbox[usize::from(waiter.client_core.0)].push_back(PsyncMessage::Reached { ticket: waiter.ticket, replicas, is_enough });
             }
             !is_enough
         });
     }
 
-    /// Gives the next replica the keys, if there is one and nobody is given them.
+    /// Starts the next queued full sync, unless one is in progress.
     fn begin_sync(&mut self) {
         let is_next = |follower: &&ReplicaStatus| follower.stage == Stage::Waiting;
         if self.sync.is_some() {
@@ -449,9 +448,9 @@ impl Coordinator {
         let (to, keys_only) = (follower.id, follower.keys_only);
         self.sync_number += 1;
         let preparing = if keys_only { 0 } else { self.core_count };
-        self.sync = Some(Sync { number: self.sync_number, to, preparing, walking: self.core_count });
+        self.sync = Some(Sync { number: self.sync_number, to, preparing, scanning: self.core_count });
         if keys_only {
-            return self.let_walk();
+            return self.start_scan();
         }
         self.on = true;
         self.send_all(PsyncMessage::Prepare);
@@ -461,15 +460,15 @@ impl Coordinator {
         let Some(sync) = self.sync.as_mut().filter(|sync| sync.number == number) else { return };
         sync.preparing -= 1;
         if sync.preparing == 0 {
-            self.let_walk();
+            self.start_scan();
         }
     }
 
-    /// From this moment on the replica listens, and from the next on its keys are walked.
-    fn let_walk(&mut self) {
+    /// Starts the replica's stream at the current offset, then tells the cores to scan.
+    fn start_scan(&mut self) {
         let Some(Sync { to, .. }) = self.sync else { return };
-        // What was said before is not for it: it counts from the offset that it is told here.
-        self.pass_on();
+        // Earlier bytes are not for this replica: its stream starts at the offset sent below.
+        self.flush();
         self.db = None;
         self.counts.full += 1;
         let Some(follower) = self.followers.iter_mut().find(|follower| follower.id == to) else { return };
@@ -480,16 +479,16 @@ impl Coordinator {
         self.send_all(|number| PsyncMessage::Go { number, to, walks, libraries });
     }
 
-    fn note_walked(&mut self, number: u64) {
+    fn note_scanned(&mut self, number: u64) {
         let Some(sync) = self.sync.as_mut().filter(|sync| sync.number == number) else { return };
-        sync.walking -= 1;
-        if sync.walking == 0 {
+        sync.scanning -= 1;
+        if sync.scanning == 0 {
             self.sync = None;
             self.begin_sync();
         }
     }
 
-    /// The replica that is given the keys cannot be.
+    /// Disconnects the replica of a failed full sync.
     fn fail_sync(&mut self, number: u64, why: &'static str) {
         let Some(Sync { to, .. }) = self.sync.as_ref().filter(|sync| sync.number == number) else { return };
         self.drop_follower(*to, why);
@@ -503,11 +502,11 @@ impl Coordinator {
 
     fn drop_follower(&mut self, id: ReplicaId, why: &'static str) {
         self.send(id.home, PsyncMessage::Drop { conn: id.conn, why });
-        self.take_gone(id);
+        self.on_disconnect(id);
     }
 
-    /// The stream has a gap: whoever follows begins again.
-    fn break_off(&mut self, why: &'static str) {
+    /// Handles a gap in the stream: every replica must do a full sync.
+    fn abort_stream(&mut self, why: &'static str) {
         let (kept, gone): (Vec<ReplicaStatus>, Vec<ReplicaStatus>) = self.followers.drain(..).partition(|follower| follower.keys_only);
         self.followers = kept;
         self.turn_off();
@@ -519,75 +518,75 @@ impl Coordinator {
 
     fn turn_off(&mut self) {
         self.on = false;
-        self.fresh.clear();
+        self.unflushed.clear();
         self.backlog = Backlog::default();
         for inbox in &mut self.inboxes {
-            // What else they say is heard whether anybody follows or not.
+            // Control messages are processed even without replicas.
             inbox.pieces.retain(|piece| !matches!(piece, Piece::Commands(_)));
             inbox.bytes = inbox.pieces.iter().map(Piece::bytes).sum();
         }
         self.send_all(|_| PsyncMessage::Off);
     }
 
-    /// Passes on what was said, so that it is at most one piece a turn.
-    fn pass_on(&mut self) {
-        if self.fresh.is_empty() {
+    /// Moves new stream bytes to the backlog and the outbox, batched into about one chunk per iteration.
+    fn flush(&mut self) {
+        if self.unflushed.is_empty() {
             return;
         }
-        let bytes: Arc<[u8]> = std::mem::take(&mut self.fresh).into();
+        let bytes: Arc<[u8]> = std::mem::take(&mut self.unflushed).into();
         self.offset += bytes.len() as u64;
-        self.backlog.push(bytes.clone(), self.terms.backlog_bytes);
+        self.backlog.push(bytes.clone(), self.limits.backlog_bytes);
         let mut slow = Vec::new();
         for follower in &mut self.followers {
             if follower.keys_only || follower.stage == Stage::Waiting {
                 continue;
             }
             follower.waiting_bytes += bytes.len();
-            if self.terms.waiting_bytes_max > 0 && follower.waiting_bytes > self.terms.waiting_bytes_max {
+            if self.limits.waiting_bytes_max > 0 && follower.waiting_bytes > self.limits.waiting_bytes_max {
                 slow.push(follower.id);
             }
-            let note = PsyncMessage::Stream { conn: follower.id.conn, bytes: bytes.clone() };
-            self.outbox[usize::from(follower.id.home.0)].push_back(note);
+            let message = PsyncMessage::Stream { conn: follower.id.conn, bytes: bytes.clone() };
+            self.outbox[usize::from(follower.id.home.0)].push_back(message);
         }
         slow.into_iter().for_each(|id| self.drop_follower(id, "its core fell behind the replication stream"));
     }
 
-    /// What there is to do once a turn.
+    /// Runs once per event-loop iteration.
     pub(super) fn turn(&mut self, now: MonotonicNs) {
         self.now = now;
-        if std::mem::take(&mut self.asks) && self.has_listeners() && !self.waiters.is_empty() {
-            put_words(&[b"REPLCONF", b"GETACK", b"*"], &mut self.fresh);
+        if std::mem::take(&mut self.needs_getack) && self.has_streaming_replicas() && !self.waiters.is_empty() {
+            put_words(&[b"REPLCONF", b"GETACK", b"*"], &mut self.unflushed);
         }
-        self.pass_on();
+        self.flush();
     }
 
-    /// What has no event of its own, ten times a second.
+    /// The periodic tick, ten times per second: sends pings and expires the backlog.
     pub(super) fn round(&mut self, now: MonotonicNs) {
         self.now = now;
         let after_s = |since: MonotonicNs, s: u32| now.since(since) >= u64::from(s) * 1_000_000_000;
-        if self.has_listeners() && after_s(self.pinged, self.terms.ping_s) {
-            self.pinged = now;
-            put_words(&[b"PING"], &mut self.fresh);
+        if self.has_streaming_replicas() && after_s(self.pinged_at, self.limits.ping_s) {
+            self.pinged_at = now;
+            put_words(&[b"PING"], &mut self.unflushed);
         }
         if self.followers.iter().any(|follower| !follower.keys_only) {
-            self.followed = now;
-        } else if self.on && self.terms.backlog_ttl_s > 0 && after_s(self.followed, self.terms.backlog_ttl_s) {
-            tracing::info!("replication backlog freed after {} s without replicas", self.terms.backlog_ttl_s);
+            self.last_replica_at = now;
+        } else if self.on && self.limits.backlog_ttl_s > 0 && after_s(self.last_replica_at, self.limits.backlog_ttl_s) {
+            tracing::info!("replication backlog freed after {} s without replicas", self.limits.backlog_ttl_s);
             self.turn_off();
         }
     }
 
-    fn has_listeners(&self) -> bool {
+    fn has_streaming_replicas(&self) -> bool {
         self.on && self.followers.iter().any(|follower| !follower.keys_only && follower.stage != Stage::Waiting)
     }
 
-    fn send(&mut self, core: CoreId, note: PsyncMessage) {
-        self.outbox[usize::from(core.0)].push_back(note);
+    fn send(&mut self, core: CoreId, message: PsyncMessage) {
+        self.outbox[usize::from(core.0)].push_back(message);
     }
 
-    fn send_all(&mut self, note: impl Fn(u64) -> PsyncMessage) {
+    fn send_all(&mut self, message: impl Fn(u64) -> PsyncMessage) {
         let number = self.sync.as_ref().map_or(0, |sync| sync.number);
-        self.outbox.iter_mut().for_each(|notes| notes.push_back(note(number)));
+        self.outbox.iter_mut().for_each(|messages| messages.push_back(message(number)));
     }
 }
 

@@ -3,7 +3,7 @@
 use super::connection::Sent;
 use super::effects::Piece;
 use super::full_sync::FullSync;
-use super::{KEEPER, PsyncMessage, Replication, ShutdownPhase, SyncRequest};
+use super::{COORDINATOR_CORE, PsyncMessage, Replication, ShutdownPhase, SyncRequest};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
@@ -12,30 +12,30 @@ use crate::runtime::core::Core;
 use netio::{ConnId, Kernel};
 
 impl<K: Kernel> Core<K> {
-    /// What there is to do for replicas once a turn.
+    /// Runs the primary's replication work, once per event-loop iteration.
     pub(crate) fn replicate(&mut self) {
-        if !self.executor.effects.is_empty() && self.has_room_for_note(KEEPER) {
+        if !self.executor.effects.is_empty() && self.can_send_to(COORDINATOR_CORE) {
             let pieces = self.executor.effects.take();
-            self.send_psync_after_commit(KEEPER, PsyncMessage::Effects(pieces));
+            self.send_psync_after_commit(COORDINATOR_CORE, PsyncMessage::Effects(pieces));
         }
-        self.walk_share();
+        self.step_full_sync();
         while self.has_committed_psync()
             && let Some((_, to, message)) = self.replication.uncommitted.pop_front()
         {
             self.send_psync(to, message);
         }
-        if let Some(keeper) = &mut self.replication.keeper {
-            keeper.turn(self.now.monotonic);
+        if let Some(coordinator) = &mut self.replication.coordinator {
+            coordinator.turn(self.now.monotonic);
             self.empty_outbox();
         }
         self.feed_replicas();
     }
 
-    /// The same ten times a second.
+    /// The periodic replication tick, ten times per second.
     pub(crate) fn replica_tick(&mut self) {
-        if let Some(keeper) = &mut self.replication.keeper {
-            keeper.round(self.now.monotonic);
-            let following = keeper.following(self.now.monotonic, self.executor.settings.replicas_lag_max_s);
+        if let Some(coordinator) = &mut self.replication.coordinator {
+            coordinator.round(self.now.monotonic);
+            let following = coordinator.following(self.now.monotonic, self.executor.settings.replicas_lag_max_s);
             self.shared.publish_replicas(self.id, following + self.responsive_members());
         }
         self.check_replicas();
@@ -49,41 +49,41 @@ impl<K: Kernel> Core<K> {
         wanted > 0 && self.shared.replicas_following() < u64::from(wanted)
     }
 
-    /// Whether the next turn has something to do for replicas.
+    /// Whether the next iteration has replication work.
     pub(crate) fn has_replica_work(&self) -> bool {
-        let Replication { keeper, share, .. } = &self.replication;
+        let Replication { coordinator, full_sync, .. } = &self.replication;
         !self.executor.effects.is_empty()
             || self.has_committed_psync()
-            || share.as_ref().is_some_and(FullSync::has_work)
-            || keeper.as_ref().is_some_and(|keeper| keeper.has_work())
+            || full_sync.as_ref().is_some_and(FullSync::has_work)
+            || coordinator.as_ref().is_some_and(|coordinator| coordinator.has_work())
     }
 
-    /// This core stops and says nothing more. Whether it must go on turning until replicas have been told the last of it.
+    /// Call at shutdown, after the last write. Returns whether the event loop must keep running to flush the stream to replicas.
     pub(crate) fn owes_replicas(&mut self) -> bool {
         if !self.executor.effects.is_heard() {
             return false;
         }
-        let all_said = self.executor.effects.is_empty() && self.replication.uncommitted.is_empty() && self.shared.publish_said(self.id);
-        self.replication.parting = match self.replication.parting {
-            ShutdownPhase::Saying if all_said => ShutdownPhase::Said,
-            ShutdownPhase::Said => match &self.replication.keeper {
-                Some(keeper) if keeper.has_work() => ShutdownPhase::Said,
-                Some(keeper) => {
-                    self.shared.pass_on(keeper.standing().offset);
-                    ShutdownPhase::PassedOn
+        let all_sent = self.executor.effects.is_empty() && self.replication.uncommitted.is_empty() && self.shared.publish_said(self.id);
+        self.replication.shutdown_phase = match self.replication.shutdown_phase {
+            ShutdownPhase::Sending if all_sent => ShutdownPhase::Sent,
+            ShutdownPhase::Sent => match &self.replication.coordinator {
+                Some(coordinator) if coordinator.has_work() => ShutdownPhase::Sent,
+                Some(coordinator) => {
+                    self.shared.pass_on(coordinator.standing().offset);
+                    ShutdownPhase::Forwarded
                 }
-                None if self.shared.is_passed_on() => ShutdownPhase::PassedOn,
-                None => ShutdownPhase::Said,
+                None if self.shared.is_passed_on() => ShutdownPhase::Forwarded,
+                None => ShutdownPhase::Sent,
             },
-            ShutdownPhase::PassedOn => return !self.replicas_are_fed(),
-            parting => parting,
+            ShutdownPhase::Forwarded => return !self.replicas_are_flushed(),
+            shutdown_phase => shutdown_phase,
         };
         true
     }
 
-    /// Tells a core something, which may be this one.
-    pub(crate) fn send_psync(&mut self, to: CoreId, note: PsyncMessage) {
-        self.send_message(to, Channel::Ask, MeshMessage::Replica(Box::new(note)));
+    /// Sends a message to a core, which may be this one.
+    pub(crate) fn send_psync(&mut self, to: CoreId, message: PsyncMessage) {
+        self.send_message(to, Channel::Ask, MeshMessage::Replica(Box::new(message)));
     }
 
     /// Queues a message that reveals this shard's data, until a client could see that data too.
@@ -98,26 +98,26 @@ impl<K: Kernel> Core<K> {
         self.replication.uncommitted.front().is_some_and(|(until, ..)| *until <= self.executor.journal.committed())
     }
 
-    fn has_room_for_note(&mut self, to: CoreId) -> bool {
+    fn can_send_to(&mut self, to: CoreId) -> bool {
         to == self.id || self.mesh.has_room(to)
     }
 
-    /// Sends what the keeper has to say, as far as lanes have room.
+    /// Sends the coordinator's messages while the mesh queues have capacity.
     fn empty_outbox(&mut self) {
         for core in self.placement.cores() {
-            while self.has_room_for_note(core) {
-                let Some(note) = self.replication.keeper.as_mut().and_then(|keeper| keeper.next(core)) else { break };
-                self.send_psync(core, note);
+            while self.can_send_to(core) {
+                let Some(message) = self.replication.coordinator.as_mut().and_then(|coordinator| coordinator.next(core)) else { break };
+                self.send_psync(core, message);
             }
         }
     }
 
-    /// Another core, or this one, has something to tell.
-    pub(crate) fn on_psync(&mut self, from: CoreId, note: PsyncMessage) {
+    /// Handles a replication message from any core, including this one.
+    pub(crate) fn on_psync(&mut self, from: CoreId, message: PsyncMessage) {
         if self.transfer.is_out() {
-            return self.transfer.note_later(from, note);
+            return self.transfer.note_later(from, message);
         }
-        match note {
+        match message {
             PsyncMessage::Prepare(number) => {
                 self.executor.shard.note_victims(true);
                 self.executor.shard.note_expired(true);
@@ -125,88 +125,88 @@ impl<K: Kernel> Core<K> {
                 self.executor.effects.prepare(number, first);
             }
             PsyncMessage::Go { number, to, walks, libraries } => {
-                self.executor.effects.note_heard();
+                self.executor.effects.note_stream_started();
                 let mut partitions = self.placement.partitions_of(self.id);
                 if !walks {
                     partitions.start = partitions.end;
                 }
-                let mut share = FullSync::new(number, to, partitions);
+                let mut full_sync = FullSync::new(number, to, partitions);
                 if libraries {
-                    // Only one core has any. What becomes of them from now on is said.
-                    share.add_libraries(self.executor.shard.libraries());
+                    // Only one core holds libraries. Later changes to them are propagated.
+                    full_sync.add_libraries(self.executor.shard.libraries());
                 }
-                self.replication.share = Some(share);
+                self.replication.full_sync = Some(full_sync);
             }
             PsyncMessage::Cancel(_) => self.cancel_share(),
             PsyncMessage::Off => {
                 self.executor.effects.turn_off();
                 self.executor.shard.note_expired(self.wal.exists());
-                // A log still wants to know who was evicted.
+                // The WAL still needs evictions.
                 self.executor.shard.note_victims(self.wal.exists());
             }
-            PsyncMessage::Begin { conn, id, offset } => self.begin_keys(conn, &id, offset),
+            PsyncMessage::Begin { conn, id, offset } => self.begin_rdb(conn, &id, offset),
             PsyncMessage::Continue { conn, id, chunks } => self.continue_stream(conn, &id, chunks),
-            PsyncMessage::Stream { conn, bytes } => self.take_stream(conn, bytes),
+            PsyncMessage::Stream { conn, bytes } => self.on_stream(conn, bytes),
             PsyncMessage::Drop { conn, why } => self.drop_replica(conn, why),
             PsyncMessage::Leaf { conn, number, bytes, is_open, is_last } => {
-                self.take_leaf(conn, Sent { from, number, bytes, is_open }, is_last);
+                self.on_fragment(conn, Sent { from, number, bytes, is_open }, is_last);
             }
-            PsyncMessage::Taken(number, bytes) => self.take_taken(number, bytes),
+            PsyncMessage::Taken(number, bytes) => self.on_fragment_written(number, bytes),
             PsyncMessage::Mark(ticket) => self.executor.effects.push(Piece::Mark(from, ticket)),
             PsyncMessage::Reached { ticket, replicas, is_enough } => {
                 self.set_timeout_reply(ticket, format!(":{replicas}\r\n").into_bytes(), is_enough);
             }
-            for_keeper => self.on_psync_as_coordinator(from, for_keeper),
+            for_coordinator => self.on_psync_as_coordinator(from, for_coordinator),
         }
     }
 
-    fn on_psync_as_coordinator(&mut self, from: CoreId, note: PsyncMessage) {
-        let mut half = || self.kernel.entropy();
-        let Some(keeper) = &mut self.replication.keeper else { unreachable!("only core 0 is told this: {note:?}") };
-        match note {
-            PsyncMessage::Wish(mut wish) => {
-                wish.known.take_if(|(_, offset)| *offset < self.replication.resume_offset_min);
-                keeper.take_wish(wish, format!("{:016x}{:016x}{:08x}", half(), half(), half() as u32));
+    fn on_psync_as_coordinator(&mut self, from: CoreId, message: PsyncMessage) {
+        let mut random = || self.kernel.entropy();
+        let Some(coordinator) = &mut self.replication.coordinator else { unreachable!("only core 0 receives {message:?}") };
+        match message {
+            PsyncMessage::Wish(mut request) => {
+                request.known.take_if(|(_, offset)| *offset < self.replication.resume_offset_min);
+                coordinator.on_sync_request(request, format!("{:016x}{:016x}{:08x}", random(), random(), random() as u32));
             }
-            PsyncMessage::Acked(id, offset) => keeper.take_ack(id, offset),
-            PsyncMessage::Gone(id) => keeper.take_gone(id),
-            PsyncMessage::Effects(pieces) => keeper.take_pieces(from, pieces),
-            PsyncMessage::Wait(ticket, replicas) => keeper.take_wait(from, ticket, replicas),
-            PsyncMessage::Unwait(ticket) => keeper.take_unwait(from, ticket),
-            other => unreachable!("not for the keeper: {other:?}"),
+            PsyncMessage::Acked(id, offset) => coordinator.on_ack(id, offset),
+            PsyncMessage::Gone(id) => coordinator.on_disconnect(id),
+            PsyncMessage::Effects(pieces) => coordinator.on_pieces(from, pieces),
+            PsyncMessage::Wait(ticket, replicas) => coordinator.on_wait(from, ticket, replicas),
+            PsyncMessage::Unwait(ticket) => coordinator.on_unwait(from, ticket),
+            other => unreachable!("not a coordinator message: {other:?}"),
         }
     }
 
-    /// Tells a client that waits, see [`Core::set_timeout_reply`], when so many replicas have what was written before, on any core.
+    /// Completes a `WAIT` through [`Core::set_timeout_reply`] once `replicas` replicas have all earlier writes of all cores.
     pub(crate) fn wait_for_replicas(&mut self, ticket: ReplyHandle, replicas: u64) {
         self.replication.waiting.push(ticket);
         for core in self.placement.cores() {
             self.send_psync(core, PsyncMessage::Mark(ticket));
         }
-        self.send_psync(KEEPER, PsyncMessage::Wait(ticket, replicas));
+        self.send_psync(COORDINATOR_CORE, PsyncMessage::Wait(ticket, replicas));
     }
 
-    /// The keeper need not remember those that wait no more.
+    /// Cancels the coordinator's waiters whose clients no longer wait.
     fn forget_waits(&mut self) {
         let mut waiting = std::mem::take(&mut self.replication.waiting);
         let over: Vec<ReplyHandle> = waiting.extract_if(.., |ticket| !self.commands.is_gathering(ticket)).collect();
         self.replication.waiting = waiting;
-        over.into_iter().for_each(|ticket| self.send_psync(KEEPER, PsyncMessage::Unwait(ticket)));
+        over.into_iter().for_each(|ticket| self.send_psync(COORDINATOR_CORE, PsyncMessage::Unwait(ticket)));
     }
 
-    /// A replica asks for what it may have.
-    pub(crate) fn wish(&mut self, wish: SyncRequest) {
-        self.send_psync(KEEPER, PsyncMessage::Wish(wish));
+    /// Forwards a replica's sync request to the coordinator.
+    pub(crate) fn wish(&mut self, request: SyncRequest) {
+        self.send_psync(COORDINATOR_CORE, PsyncMessage::Wish(request));
     }
 
-    /// A connection is closed.
+    /// Removes the replication state of a closed connection.
     pub(crate) fn forget_replica(&mut self, conn: ConnId) {
-        let Replication { introductions, replicas, .. } = &mut self.replication;
-        introductions.remove(&conn);
+        let Replication { handshakes, replicas, .. } = &mut self.replication;
+        handshakes.remove(&conn);
         if let Some(position) = replicas.iter().position(|replica| replica.conn == conn) {
             let id = replicas.swap_remove(position).id(self.id);
             tracing::info!("replica disconnected");
-            self.send_psync(KEEPER, PsyncMessage::Gone(id));
+            self.send_psync(COORDINATOR_CORE, PsyncMessage::Gone(id));
         }
     }
 }

@@ -20,43 +20,43 @@ use shards::{Db, Key, Shard};
 use std::collections::HashSet;
 use std::sync::LazyLock;
 
-/// Bytes that may wait for the keeper. One command may come on top.
+/// Maximum bytes buffered for the coordinator. One command may exceed it.
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Values longer than this are worth remembering that replicas know them, see [`Walking::known`].
+/// Only longer values are tracked in [`ScanProgress::known`].
 const VALUE_BYTES_LONG: usize = 1024;
 
-/// So many of them are remembered; what was done to others is said by their outcome.
+/// Maximum size of [`ScanProgress::known`]. Writes to other keys propagate the resulting value.
 const KNOWN_MAX: usize = 16 * 1024;
 
 /// An ordered message to the coordinator.
 #[derive(Debug)]
 pub enum Piece {
-    /// Commands.
+    /// Ordinary writes.
     Commands(Chunk),
-    /// A command on all keys, of which this is one core's part; none of several if there is one core only.
+    /// This core's part of a command on the whole keyspace.
     Everywhere {
-        /// Which one, if every core has a part.
+        /// The cross-shard operation; `None` on a single-core server.
         joint: Option<TxnId>,
-        /// Databases were exchanged: what a walk shows afterwards is elsewhere.
+        /// The command is `SWAPDB`, which invalidates a scan in progress.
         swaps: bool,
         /// The command.
         chunk: Chunk,
     },
-    /// Everything before this has been told: for a client that waits.
+    /// A `WAIT` marker: all earlier writes of this core precede it.
     Mark(CoreId, ReplyHandle),
-    /// From here on everything is said, and the preparation of this number was made.
+    /// This core records all writes from here on, for the full sync with this number.
     Prepared(u64),
-    /// All keys of the synchronisation of this number are on their way.
+    /// This core has finished its scan for the full sync with this number.
     Walked(u64),
-    /// They cannot be given, and why.
+    /// The full sync with this number failed, for this reason.
     Failed(u64, &'static str),
-    /// Something could not be said, and why: nobody can follow any more.
+    /// A write could not be propagated, for this reason. The stream has a gap.
     Broken(&'static str),
 }
 
 impl Piece {
-    /// Bytes of its commands.
+    /// The encoded size of the commands.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Piece::Commands(chunk) | Piece::Everywhere { chunk, .. } => chunk.bytes.len(),
@@ -68,9 +68,9 @@ impl Piece {
 /// A run of RESP-encoded commands.
 #[derive(Debug, Default)]
 pub struct Chunk {
-    /// The database that must be selected before the first, and the one that is selected after the last.
+    /// The database that must be selected before the first command.
     pub(super) first: Db,
-    /// See above.
+    /// The database that is selected after the last command.
     pub(super) last: Db,
     /// The commands.
     pub(super) bytes: Vec<u8>,
@@ -79,24 +79,24 @@ pub struct Chunk {
 /// How a command is propagated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
-    /// As it came: it does the same whatever was there.
-    Said,
-    /// As it came, to who knows what was there.
+    /// Verbatim: the result does not depend on the previous value.
+    Verbatim,
+    /// Verbatim, if the replica has the previous value.
     Change,
-    /// The deadline that the key has now.
+    /// As the key's current expiry time.
     Deadline,
-    /// As it came, but never within a group.
+    /// Verbatim, but never inside a transaction.
     Fields,
-    /// What the keys hold now.
+    /// As the keys' current values.
     Outcome,
 }
 
 impl Form {
-    /// Anything that is not named here is said by its outcome: always right, and at worst longer.
+    /// Unlisted commands use [`Form::Outcome`], which is always correct but may be longer.
     fn of(command: &Command) -> Form {
         match command.full_name {
-            "mset" | "del" | "unlink" => Form::Said,
-            // Those that would do the same to whatever is there still mind of which kind it is.
+            "mset" | "del" | "unlink" => Form::Verbatim,
+            // Even the idempotent ones among these depend on the key's type.
             "append" | "incr" | "incrby" | "decr" | "decrby" | "bitfield" | "setbit" | "setrange" => Form::Change,
             "hpersist" => Form::Fields,
             _ if matches!(command.group, "list" | "hash" | "set" | "sorted-set" | "geo" | "stream" | "hyperloglog") => Form::Change,
@@ -108,18 +108,18 @@ impl Form {
 
 /// The state of a full sync that is still scanning this core.
 #[derive(Debug)]
-struct Walking {
-    /// Partitions from this one on were not walked.
+struct ScanProgress {
+    /// The first unscanned partition.
     next: u16,
-    /// What is said now follows the moment from which the replica listens.
-    heard: bool,
-    /// Long values in partitions not walked that the replica has been told since it listens.
+    /// The replica's stream has started, so it receives everything propagated from now on.
+    stream_started: bool,
+    /// Large values in unscanned partitions that the replica has already received in its stream.
     known: HashSet<(Db, Box<[u8]>)>,
 }
 
 /// A hash field whose expiry time is propagated after the transaction; all fields if none is named.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Late {
+struct DeferredExpiry {
     db: Db,
     key: Box<[u8]>,
     field: Option<Box<[u8]>>,
@@ -128,29 +128,29 @@ struct Late {
 /// Writes not yet sent to the coordinator.
 #[derive(Debug)]
 pub struct Effects {
-    /// Somebody listens.
+    /// Whether writes are recorded for replicas.
     on: bool,
     muted: bool,
-    /// What is said belongs together; whether `MULTI` has been said.
+    /// `Some` inside an atomic group; `true` once `MULTI` has been emitted.
     group: Option<bool>,
-    /// Deadlines that are said behind the group.
-    late: Vec<Late>,
-    /// Keys that expired or were evicted in the group: they are gone even if it has not happened.
+    /// Field expiry times to propagate after the group.
+    deferred: Vec<DeferredExpiry>,
+    /// Keys that expired or were evicted during the group. They stay deleted even if it is rolled back.
     gone: Vec<DbKey>,
-    /// The chunk's bytes before it, and the database that was selected then.
+    /// The chunk's length and selected database at the start of the group.
     group_from: (usize, Db),
-    /// Something may have to be said: the one question of the fast path.
+    /// A write may need recording. The only flag that the fast path checks.
     active: bool,
-    /// The command on all keys whose part is under way, and how many cores have one.
+    /// The running keyspace-wide command, and its number of participating cores.
     joint: Option<(TxnId, usize)>,
     pieces: Vec<Piece>,
     chunk: Chunk,
-    /// Of chunks that are closed.
+    /// The total size of the closed chunks.
     closed_bytes: usize,
-    walking: Option<Walking>,
+    scan: Option<ScanProgress>,
 }
 
-/// By command number.
+/// Indexed by command number.
 static FORMS: LazyLock<Box<[Form]>> = LazyLock::new(|| COMMANDS_BY_NUMBER.iter().map(|command| Form::of(command)).collect());
 
 impl Default for Effects {
@@ -159,7 +159,7 @@ impl Default for Effects {
             on: false,
             muted: false,
             group: None,
-            late: Vec::new(),
+            deferred: Vec::new(),
             gone: Vec::new(),
             group_from: (0, Db(0)),
             active: false,
@@ -167,125 +167,125 @@ impl Default for Effects {
             pieces: Vec::new(),
             chunk: Chunk::default(),
             closed_bytes: 0,
-            walking: None,
+            scan: None,
         }
     }
 }
 
 impl Effects {
-    /// Whether what a command has done may have to be said.
+    /// Whether writes may need recording.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.active
     }
 
-    /// Says nothing while a command runs whose effects are said elsewhere.
+    /// Suppresses recording during a command whose effects are propagated elsewhere.
     pub fn mute(&mut self, muted: bool) {
         self.muted = muted;
-        self.decide();
+        self.update_active();
     }
 
-    /// A core's part of a command on all keys begins, or ends.
+    /// Marks the start or end of this core's part of a keyspace-wide command.
     pub fn set_joint(&mut self, joint: Option<(TxnId, usize)>) {
         self.joint = joint;
-        self.decide();
+        self.update_active();
     }
 
-    fn decide(&mut self) {
+    fn update_active(&mut self) {
         self.active = (self.on && !self.muted) || self.joint.is_some();
     }
 
-    /// From now on everything is said, and of no partition it is known what the next replica will see.
+    /// Starts recording for a full sync, with every partition unscanned.
     pub(super) fn prepare(&mut self, sync: u64, first_partition: u16) {
         self.on = true;
-        self.walking = Some(Walking { next: first_partition, heard: false, known: HashSet::new() });
+        self.scan = Some(ScanProgress { next: first_partition, stream_started: false, known: HashSet::new() });
         self.push(Piece::Prepared(sync));
-        self.decide();
+        self.update_active();
     }
 
-    /// Whether a replica is about to listen, or does already: which of the two is not known here yet. Nothing that is said now can be
-    /// remembered as known to it, and so a hash has to be said whole each time that it loses a field.
+    /// Whether a full sync is prepared but this core has not yet learned that its stream has started. Until then no value counts as known
+    /// to the replica, so a hash is resent in full each time it loses a field.
     pub(crate) fn awaits_listener(&self) -> bool {
-        self.walking.as_ref().is_some_and(|walking| !walking.heard)
+        self.scan.as_ref().is_some_and(|scan| !scan.stream_started)
     }
 
-    /// The replica listens to everything that is said from now on.
-    pub(super) fn note_heard(&mut self) {
-        if let Some(walking) = &mut self.walking {
-            walking.heard = true;
+    /// Records that the replica's stream has started.
+    pub(super) fn note_stream_started(&mut self) {
+        if let Some(scan) = &mut self.scan {
+            scan.stream_started = true;
         }
     }
 
-    /// The replica will see this partition, and those before it, as they are now.
-    pub(super) fn note_walked(&mut self, partition: u16) {
-        if let Some(walking) = &mut self.walking {
-            walking.next = partition + 1;
+    /// Records that this partition and all earlier ones have been snapshotted.
+    pub(super) fn note_scanned(&mut self, partition: u16) {
+        if let Some(scan) = &mut self.scan {
+            scan.next = partition + 1;
         }
     }
 
-    /// No replica is about to see anything as it is not yet.
-    pub(super) fn end_walk(&mut self) {
-        self.walking = None;
+    /// Records that no unscanned partitions remain.
+    pub(super) fn end_scan(&mut self) {
+        self.scan = None;
     }
 
-    /// Nobody listens any more.
+    /// Stops recording and discards the buffered writes.
     pub(super) fn turn_off(&mut self) {
         self.on = false;
-        self.walking = None;
+        self.scan = None;
         self.chunk = Chunk::default();
         self.pieces.retain(|piece| !matches!(piece, Piece::Commands(_)));
         self.closed_bytes = 0;
         self.group = self.group.and(Some(false));
-        self.late = Vec::new();
-        self.decide();
+        self.deferred = Vec::new();
+        self.update_active();
     }
 
-    /// Tells the keeper something, behind all that was said before.
+    /// Queues a piece for the coordinator, after everything recorded so far.
     pub(super) fn push(&mut self, piece: Piece) {
         self.close_chunk();
         self.pieces.push(piece);
     }
 
-    /// Whether there is something to tell.
+    /// Whether nothing is queued for the coordinator.
     pub(crate) fn is_empty(&self) -> bool {
         self.pieces.is_empty() && self.chunk.bytes.is_empty()
     }
 
-    /// Whether somebody listens.
+    /// Whether writes are recorded for replicas.
     pub(crate) fn is_heard(&self) -> bool {
         self.on
     }
 
-    /// Takes everything.
+    /// Takes all queued pieces.
     pub(super) fn take(&mut self) -> Vec<Piece> {
         self.close_chunk();
         self.closed_bytes = 0;
         std::mem::take(&mut self.pieces)
     }
 
-    /// Bytes that wait.
+    /// Memory used by buffered writes.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.closed_bytes + self.chunk.bytes.capacity()
     }
 
-    /// Says what a command did that has just changed something.
+    /// Records a command that has just changed data.
     #[inline(never)]
     pub fn record(&mut self, shard: &Shard, job: &Job<'_>, command: &Command) {
         if command.keys == Keys::None {
             return self.record_everywhere(job, command);
         }
-        if !self.may_say() {
+        if !self.may_emit() {
             return;
         }
         let form = FORMS[usize::from(job.command)];
-        if let Some(retold) = shard.retold() {
-            return self.record_retold(shard, job, retold);
+        if let Some(rewritten) = shard.retold() {
+            return self.record_rewritten(shard, job, rewritten);
         }
         match form {
-            Form::Said => self.say_command(job),
-            Form::Change if command.spread == Spread::Single && self.knows(shard, job.db, &job.key, job.now) => self.say_command(job),
-            Form::Fields if self.knows(shard, job.db, &job.key, job.now) => self.say_field_deadlines(job.db, job.args),
-            Form::Deadline => self.say_deadline(shard, job.db, &job.key, job.now),
+            Form::Verbatim => self.emit_job(job),
+            Form::Change if command.spread == Spread::Single && self.note_known(shard, job.db, &job.key, job.now) => self.emit_job(job),
+            Form::Fields if self.note_known(shard, job.db, &job.key, job.now) => self.emit_field_expiry(job.db, job.args),
+            Form::Deadline => self.emit_expiry(shard, job.db, &job.key, job.now),
             Form::Change | Form::Fields | Form::Outcome => {
                 let keys = written(command, job.args, job.db, other_db(command, job.args));
                 self.record_keys(shard, &keys, job.now);
@@ -293,31 +293,31 @@ impl Effects {
         }
     }
 
-    /// Says what a command came to, or, where that is not right whatever a replica has, what its keys hold now.
-    fn record_retold(&mut self, shard: &Shard, job: &Job<'_>, retold: &Propagation) {
-        let mut keys: Vec<(Db, &[u8])> = retold.commands().map(|args| (job.db, key_of(args))).collect();
-        if !keys.iter().all(|(db, key)| self.knows(shard, *db, &shard.key(key), job.now)) {
+    /// Records a command's rewritten form, or its keys' current values if the replica may lack their previous ones.
+    fn record_rewritten(&mut self, shard: &Shard, job: &Job<'_>, rewritten: &Propagation) {
+        let mut keys: Vec<(Db, &[u8])> = rewritten.commands().map(|args| (job.db, key_of(args))).collect();
+        if !keys.iter().all(|(db, key)| self.note_known(shard, *db, &shard.key(key), job.now)) {
             keys.dedup();
             return self.record_keys(shard, &keys, job.now);
         }
-        let is_late = |args: &Args<'_>| matches!(args.get(0), b"HPEXPIREAT" | b"HPERSIST");
-        let is_group = self.group.is_none() && retold.commands().filter(|args| !is_late(args)).count() > 1;
+        let is_deferred = |args: &Args<'_>| matches!(args.get(0), b"HPEXPIREAT" | b"HPERSIST");
+        let is_group = self.group.is_none() && rewritten.commands().filter(|args| !is_deferred(args)).count() > 1;
         if is_group {
             self.begin_group();
         }
-        for args in retold.commands().filter(|args| !is_late(args)) {
+        for args in rewritten.commands().filter(|args| !is_deferred(args)) {
             self.select(job.db);
             put_args(args, &mut self.chunk.bytes);
         }
         if is_group {
             self.end_group(shard, job.now);
         }
-        retold.commands().filter(is_late).for_each(|args| self.say_field_deadlines(job.db, args));
+        rewritten.commands().filter(is_deferred).for_each(|args| self.emit_field_expiry(job.db, args));
     }
 
-    /// Says what these keys hold now, together.
+    /// Records the current values of these keys atomically.
     pub fn record_keys(&mut self, shard: &Shard, keys: &[(Db, &[u8])], now: u64) {
-        if !self.may_say() {
+        if !self.may_emit() {
             return;
         }
         let Some((first, key)) = keys.first() else { return };
@@ -327,7 +327,7 @@ impl Effects {
             self.begin_group();
         }
         for (db, key) in keys {
-            self.say_outcome(shard, *db, &shard.key(key), now);
+            self.emit_outcome(shard, *db, &shard.key(key), now);
         }
         if is_group {
             self.end_group(shard, now);
@@ -341,66 +341,66 @@ impl Effects {
     pub(super) fn record_deferred(&mut self, shard: &Shard, db: Db, key: &[u8], now: u64) {
         let key = shard.key(key);
         // If the key was replaced meanwhile, that write has been propagated.
-        if self.may_say() && shard.peek(db, &key, now).is_some_and(|found| found.kind == Kind::Stream) {
+        if self.may_emit() && shard.peek(db, &key, now).is_some_and(|found| found.kind == Kind::Stream) {
             self.close_chunk();
             self.begin_group();
-            self.say_outcome(shard, db, &key, now);
+            self.emit_outcome(shard, db, &key, now);
             self.end_group(shard, now);
             self.pieces.push(Piece::Commands(std::mem::take(&mut self.chunk)));
         }
     }
 
-    /// Says when the fields of a hash end.
+    /// Records the expiry times of a hash's fields.
     pub fn record_deadlines(&mut self, shard: &Shard, db: Db, key: &[u8], now: u64) {
         if self.group.is_some() {
-            self.late.push(Late { db, key: key.into(), field: None });
-        } else if self.may_say() {
-            shard.remake_deadlines(db, &shard.key(key), now, &mut |words| self.say(db, words));
+            self.deferred.push(DeferredExpiry { db, key: key.into(), field: None });
+        } else if self.may_emit() {
+            shard.remake_deadlines(db, &shard.key(key), now, &mut |words| self.emit(db, words));
         }
     }
 
-    /// Says a change of the node's libraries of functions: as it came to who has them as they were, else what they are now, `dumped`
-    /// as `FUNCTION DUMP` gives it.
+    /// Records a change to the function libraries: verbatim if replicas have the previous state, otherwise as a restore of `dumped`, the
+    /// `FUNCTION DUMP` payload.
     pub(crate) fn record_libraries(&mut self, args: Args<'_>, dumped: impl FnOnce() -> Vec<u8>) {
-        if !self.may_say() {
+        if !self.may_emit() {
             return;
         }
         let db = self.chunk.last;
-        if self.walking.as_ref().is_none_or(|walking| walking.heard) {
+        if self.scan.as_ref().is_none_or(|scan| scan.stream_started) {
             self.select(db);
             put_args(args, &mut self.chunk.bytes);
         } else {
-            self.say(db, &[b"FUNCTION", b"RESTORE", &dumped(), b"FLUSH"]);
+            self.emit(db, &[b"FUNCTION", b"RESTORE", &dumped(), b"FLUSH"]);
         }
     }
 
-    /// Says that fields of hashes have expired. `is_settled` if the shard has done nothing else that is still to be said.
+    /// Records expired hash fields. `is_settled` means that the shard has no other change still to be recorded.
     pub fn record_field_removals(&mut self, shard: &Shard, fields: &[(DbKey, Box<[u8]>)], now: u64, is_settled: bool) {
-        let mut retold: HashSet<&DbKey> = HashSet::new();
+        let mut rewritten: HashSet<&DbKey> = HashSet::new();
         for (of, field) in fields {
-            if !self.may_say() {
+            if !self.may_emit() {
                 return;
             }
             let (db, key) = (of.0, &*of.1);
-            if retold.contains(of) {
+            if rewritten.contains(of) {
                 continue;
             }
-            let place = shard.key(key);
-            // A hash that is said as it is while a command on it is still to be said is not known: the command would be done twice.
-            let is_known = if is_settled { self.knows(shard, db, &place, now) } else { self.has_learnt(shard, db, &place, now) };
+            let hashed = shard.key(key);
+            // If a command on the hash is still to be recorded, do not mark the hash as known: the replica would apply the command twice.
+            let is_known = if is_settled { self.note_known(shard, db, &hashed, now) } else { self.is_known(shard, db, &hashed, now) };
             if is_known {
-                self.say(db, &[b"HDEL", key, field]);
+                self.emit(db, &[b"HDEL", key, field]);
             } else {
                 self.record_keys(shard, &[(db, key)], now);
-                retold.insert(of);
+                rewritten.insert(of);
             }
         }
     }
 
-    /// Says that a key is gone: expired or evicted.
+    /// Records an expired or evicted key.
     pub fn record_removal(&mut self, db: Db, key: &[u8]) {
-        if self.may_say() {
-            self.say(db, &[b"DEL", key]);
+        if self.may_emit() {
+            self.emit(db, &[b"DEL", key]);
             if self.group.is_some() {
                 self.gone.push((db, key.into()));
             }
@@ -409,73 +409,73 @@ impl Effects {
 
     fn record_everywhere(&mut self, job: &Job<'_>, command: &Command) {
         if let Some((_, 1)) = self.joint {
-            // One core's keys are gone, and no command says that.
+            // No command expresses flushing a single shard.
             if self.on {
-                self.give_up("one shard was flushed through its cluster port");
+                self.abort_stream("one shard was flushed through its cluster port");
             }
             return;
         }
-        // It is said when every core has had its part, so that nothing can stand around it.
-        self.end_said();
+        // The command is emitted once every core has run its part, so it cannot be inside `MULTI`.
+        self.close_multi();
         let mut chunk = Chunk { first: job.db, last: job.db, bytes: Vec::new() };
         put_args(job.args, &mut chunk.bytes);
         self.push(Piece::Everywhere { joint: self.joint.map(|(joint, _)| joint), swaps: command.name == "swapdb", chunk });
     }
 
-    /// Whether somebody listens and is not too far behind.
-    fn may_say(&mut self) -> bool {
+    /// Whether recording is enabled. Aborts the stream if the buffer has overflowed.
+    fn may_emit(&mut self) -> bool {
         if self.on && !self.muted && self.closed_bytes + self.chunk.bytes.len() > WAITING_BYTES_MAX {
-            self.give_up("the propagation buffer overflowed");
+            self.abort_stream("the propagation buffer overflowed");
         }
         self.on && !self.muted
     }
 
-    fn give_up(&mut self, why: &'static str) {
+    fn abort_stream(&mut self, why: &'static str) {
         self.turn_off();
         self.push(Piece::Broken(why));
     }
 
-    /// Whether a replica has the key as it was before this change.
-    fn knows(&mut self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) -> bool {
-        if self.has_learnt(shard, db, key, now) {
+    /// Whether replicas have the key's value from before this change. If not, the caller must propagate the whole value.
+    fn note_known(&mut self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) -> bool {
+        if self.is_known(shard, db, key, now) {
             return true;
         }
-        if let Some(walking) = &mut self.walking
-            && walking.heard
-            && walking.known.len() < KNOWN_MAX
+        if let Some(scan) = &mut self.scan
+            && scan.stream_started
+            && scan.known.len() < KNOWN_MAX
             && is_long(shard, db, key, now)
         {
-            // Whatever happens to it from now on is said, and so it stays known.
-            walking.known.insert((db, key.bytes.into()));
+            // Every later change is propagated, so the key stays known.
+            scan.known.insert((db, key.bytes.into()));
         }
         false
     }
 
-    /// The same, without the promise that the key is said now.
-    fn has_learnt(&self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) -> bool {
-        let Some(walking) = &self.walking else { return true };
-        key.partition().0 < walking.next
-            || (walking.heard && is_long(shard, db, key, now) && walking.known.contains(&(db, key.bytes.into())))
+    /// Like [`Effects::note_known`], but does not mark the key as known.
+    fn is_known(&self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) -> bool {
+        let Some(scan) = &self.scan else { return true };
+        key.partition().0 < scan.next
+            || (scan.stream_started && is_long(shard, db, key, now) && scan.known.contains(&(db, key.bytes.into())))
     }
 
-    fn say_outcome(&mut self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) {
-        shard.remake(db, key, now, &mut |words| self.say(db, words));
+    fn emit_outcome(&mut self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) {
+        shard.remake(db, key, now, &mut |words| self.emit(db, words));
     }
 
-    fn say_deadline(&mut self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) {
+    fn emit_expiry(&mut self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) {
         match shard.peek(db, key, now).map(|found| found.deadline) {
-            None => self.say(db, &[b"DEL", key.bytes]),
-            Some(None) => self.say(db, &[b"PERSIST", key.bytes]),
-            Some(Some(at)) => self.say(db, &[b"PEXPIREAT", key.bytes, Digits::of_u64(at.0).as_bytes()]),
+            None => self.emit(db, &[b"DEL", key.bytes]),
+            Some(None) => self.emit(db, &[b"PERSIST", key.bytes]),
+            Some(Some(at)) => self.emit(db, &[b"PEXPIREAT", key.bytes, Digits::of_u64(at.0).as_bytes()]),
         }
     }
 
-    fn say_command(&mut self, job: &Job<'_>) {
+    fn emit_job(&mut self, job: &Job<'_>) {
         self.select(job.db);
         put_args(job.args, &mut self.chunk.bytes);
     }
 
-    fn say(&mut self, db: Db, words: &[&[u8]]) {
+    fn emit(&mut self, db: Db, words: &[&[u8]]) {
         self.select(db);
         put_words(words, &mut self.chunk.bytes);
     }
@@ -493,61 +493,61 @@ impl Effects {
         }
     }
 
-    /// What is said until [`Effects::end_group`] happens at once.
+    /// Starts an atomic group, which lasts until [`Effects::end_group`].
     pub(crate) fn begin_group(&mut self) {
         self.group = Some(false);
         self.group_from = (self.chunk.bytes.len(), self.chunk.last);
     }
 
-    /// The group is complete.
+    /// Ends the group and propagates its deferred field expiry times.
     pub(crate) fn end_group(&mut self, shard: &Shard, now: u64) {
-        self.end_said();
+        self.close_multi();
         self.group = None;
         self.gone.clear();
-        let mut late = std::mem::take(&mut self.late);
-        late.sort_unstable();
-        late.dedup();
-        for Late { db, key, field } in late {
+        let mut deferred = std::mem::take(&mut self.deferred);
+        deferred.sort_unstable();
+        deferred.dedup();
+        for DeferredExpiry { db, key, field } in deferred {
             let Some(field) = field else {
                 self.record_deadlines(shard, db, &key, now);
                 continue;
             };
             match shard.field_deadline(db, &shard.key(&key), &field, now) {
-                _ if !self.may_say() => {}
+                _ if !self.may_emit() => {}
                 None => {}
-                Some(None) => self.say(db, &[b"HPERSIST", &key, b"FIELDS", b"1", &field]),
-                Some(Some(at)) => self.say(db, &[b"HPEXPIREAT", &key, Digits::of_u64(at.0).as_bytes(), b"FIELDS", b"1", &field]),
+                Some(None) => self.emit(db, &[b"HPERSIST", &key, b"FIELDS", b"1", &field]),
+                Some(Some(at)) => self.emit(db, &[b"HPEXPIREAT", &key, Digits::of_u64(at.0).as_bytes(), b"FIELDS", b"1", &field]),
             }
         }
     }
 
-    /// Says a command that changes deadlines of fields: `... FIELDS count field...`. Within a group it is remembered of which fields, and
-    /// what came of them is said behind it.
-    fn say_field_deadlines(&mut self, db: Db, args: Args<'_>) {
+    /// Emits a command that changes field expiry times: `... FIELDS count field...`. Inside a group, only the fields are noted, and their
+    /// final expiry times are emitted after it.
+    fn emit_field_expiry(&mut self, db: Db, args: Args<'_>) {
         if self.group.is_none() {
             self.select(db);
             return put_args(args, &mut self.chunk.bytes);
         }
         let fields = args.iter_from(2).skip_while(|word| !word.eq_ignore_ascii_case(b"FIELDS")).skip(2);
-        self.late.extend(fields.map(|field| Late { db, key: args.get(1).into(), field: Some(field.into()) }));
+        self.deferred.extend(fields.map(|field| DeferredExpiry { db, key: args.get(1).into(), field: Some(field.into()) }));
     }
 
-    /// The group has not happened. Nothing was said meanwhile that does not end with its chunk. Returns the keys that had to go in it.
+    /// Rolls back the group, which must lie within the current chunk. Returns the keys that expired or were evicted during it.
     pub(crate) fn forget_group(&mut self) -> Vec<DbKey> {
         let (bytes, last) = self.group_from;
         self.chunk.bytes.truncate(bytes);
         self.chunk.last = last;
         self.group = None;
-        self.late.clear();
-        if let Some(walking) = &mut self.walking {
-            // Some of them may have been told in the group only.
-            walking.known.clear();
+        self.deferred.clear();
+        if let Some(scan) = &mut self.scan {
+            // Some values may have been propagated only in this group.
+            scan.known.clear();
         }
         std::mem::take(&mut self.gone)
     }
 
-    /// Ends what has been said of the group so far.
-    fn end_said(&mut self) {
+    /// Emits `EXEC` if the group has emitted `MULTI`.
+    fn close_multi(&mut self) {
         if self.group == Some(true) {
             put_words(&[b"EXEC"], &mut self.chunk.bytes);
             self.group = Some(false);
@@ -563,12 +563,12 @@ impl Effects {
     }
 }
 
-/// Whether a key's value is worth remembering, see [`Walking::known`].
+/// Whether a value is large enough to track in [`ScanProgress::known`].
 fn is_long(shard: &Shard, db: Db, key: &Key<'_>, now: u64) -> bool {
     shard.peek(db, key, now).is_some_and(|found| found.is_large || found.value.len() > VALUE_BYTES_LONG)
 }
 
-/// Appends a command in its array form.
+/// Appends a command as a RESP array.
 pub(super) fn put_words(words: &[&[u8]], out: &mut Vec<u8>) {
     put_head(b'*', words.len(), out);
     words.iter().for_each(|word| put_word(word, out));

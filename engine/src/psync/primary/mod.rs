@@ -39,123 +39,122 @@ pub struct SyncRequest {
     pub(crate) id: ReplicaId,
     pub(crate) address: String,
     pub(crate) port: u16,
-    /// The keys and nothing else.
+    /// Wants only the RDB file, without the stream.
     pub(crate) keys_only: bool,
-    /// No keys.
+    /// The RDB file omits keys.
     pub(crate) no_keys: bool,
-    /// No libraries of functions.
+    /// The RDB file omits function libraries.
     pub(crate) no_libraries: bool,
-    /// The stream that it followed, and up to where.
+    /// The replication ID and offset to resume from.
     pub(crate) known: Option<(String, u64)>,
 }
 
 /// Replication messages between cores.
 #[derive(Debug)]
 pub enum PsyncMessage {
-    /// To the keeper: a replica asks.
+    /// To the coordinator: a replica requests a sync.
     Wish(SyncRequest),
-    /// A replica is there.
+    /// A replica acknowledged this offset.
     Acked(ReplicaId, u64),
-    /// A replica's connection is closed.
+    /// A replica disconnected.
     Gone(ReplicaId),
-    /// What a core has said.
+    /// A core's recorded writes.
     Effects(Vec<Piece>),
-    /// A client waits for so many replicas.
+    /// A client waits for this many replicas.
     Wait(ReplyHandle, u64),
-    /// It does not any more.
+    /// The client no longer waits.
     Unwait(ReplyHandle),
 
-    /// To every core, from the keeper: a replica will be given the keys, and needs to be told everything.
+    /// From the coordinator to every core: start recording writes for this full sync.
     Prepare(u64),
-    /// Its keys are to be sent.
+    /// Start the scan.
     Go {
-        /// Of the synchronisation.
+        /// The full sync's number.
         number: u64,
-        /// Where to.
+        /// The destination replica.
         to: ReplicaId,
-        /// Whether it wants any.
+        /// Whether to include keys.
         walks: bool,
-        /// Whether it wants libraries of functions.
+        /// Whether to include function libraries.
         libraries: bool,
     },
-    /// They are not.
+    /// Cancel this full sync.
     Cancel(u64),
-    /// Nobody listens any more.
+    /// Stop recording writes.
     Off,
 
-    /// To a replica's core, from the keeper: it listens from here on, and its keys will come.
+    /// From the coordinator to a replica's core: a full sync starts, and the stream follows from `offset`.
     Begin {
-        /// Which connection.
+        /// The replica's connection.
         conn: ConnId,
-        /// The stream's name.
+        /// The replication ID.
         id: String,
-        /// How much had been said.
+        /// The replication offset.
         offset: u64,
     },
-    /// It goes on where it was.
+    /// A partial resync was accepted.
     Continue {
-        /// Which connection.
+        /// The replica's connection.
         conn: ConnId,
-        /// The stream's name.
+        /// The replication ID.
         id: String,
-        /// What it missed.
+        /// The missed part of the stream.
         chunks: Vec<Arc<[u8]>>,
     },
-    /// What was said.
+    /// More of the replication stream.
     Stream {
-        /// Which connection.
+        /// The replica's connection.
         conn: ConnId,
         /// The next bytes.
         bytes: Arc<[u8]>,
     },
-    /// It cannot be served, and why.
+    /// Disconnect the replica.
     Drop {
-        /// Which connection.
+        /// The replica's connection.
         conn: ConnId,
-        /// For people.
+        /// The reason, for the log.
         why: &'static str,
     },
-    /// From any core: some of its keys.
+    /// From any core: an RDB fragment.
     Leaf {
-        /// Which connection.
+        /// The replica's connection.
         conn: ConnId,
-        /// Of the synchronisation.
+        /// The full sync's number.
         number: u64,
         /// A piece of an RDB file.
         bytes: Vec<u8>,
-        /// Its last key goes on in this core's next one: nothing of other cores may come between.
+        /// The last key continues in this core's next fragment, so no other core's fragment may come between.
         is_open: bool,
-        /// That core has no more.
+        /// This is the core's last fragment.
         is_last: bool,
     },
-    /// To the core that sent keys: so many bytes of them were passed on.
+    /// To the core that sent fragments: this many bytes were written out.
     Taken(u64, usize),
 
-    /// To every core, from one whose client waits: all that it had written before is to be said first.
+    /// To every core, from a core whose client is in `WAIT`: queue a marker after all earlier writes.
     Mark(ReplyHandle),
-    /// To that core, from the keeper: so many replicas have it.
+    /// From the coordinator to that core: the number of replicas that have those writes.
     Reached {
-        /// Whose client.
+        /// The client's reply handle.
         ticket: ReplyHandle,
-        /// How many.
+        /// The number of replicas.
         replicas: u64,
-        /// Whether it wanted no more.
+        /// Whether that satisfies the request.
         is_enough: bool,
     },
 }
 
 /// One core's replication state.
 pub(crate) struct Replication {
-    /// Core 0's.
-    keeper: Option<Box<Coordinator>>,
-    share: Option<FullSync>,
-    /// What clients have said of themselves that may become replicas.
-    introductions: HashMap<ConnId, Handshake>,
+    /// Only on core 0.
+    coordinator: Option<Box<Coordinator>>,
+    full_sync: Option<FullSync>,
+    /// The `REPLCONF` options of clients that may become replicas.
+    handshakes: HashMap<ConnId, Handshake>,
     replicas: Vec<Replica>,
     /// Clients that wait for replicas.
     waiting: Vec<ReplyHandle>,
-    /// This core has seen that every core has said its last, or that the keeper has passed all of it on.
-    parting: ShutdownPhase,
+    shutdown_phase: ShutdownPhase,
     /// Messages with data, each with the LSN that must commit before it is sent. WAL backpressure bounds them.
     uncommitted: VecDeque<(Lsn, CoreId, PsyncMessage)>,
     /// A replica may resume only from this offset on.
@@ -166,32 +165,32 @@ pub(crate) struct Replication {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum ShutdownPhase {
     #[default]
-    Saying,
-    /// Every core has; what is on lanes arrives by the next turn.
-    Said,
-    /// The keeper has passed it on; what is on lanes arrives by the next turn.
-    PassedOn,
+    Sending,
+    /// Every core has sent its last writes. Messages in the mesh arrive by the next iteration.
+    Sent,
+    /// The coordinator has forwarded them. Messages in the mesh arrive by the next iteration.
+    Forwarded,
 }
 
 impl Replication {
     /// What a connection has announced with `REPLCONF`.
     pub(crate) fn handshake(&self, id: ConnId) -> Handshake {
-        self.introductions.get(&id).cloned().unwrap_or_default()
+        self.handshakes.get(&id).cloned().unwrap_or_default()
     }
 
     pub(crate) fn set_handshake(&mut self, id: ConnId, handshake: Handshake) {
-        self.introductions.insert(id, handshake);
+        self.handshakes.insert(id, handshake);
     }
 
     pub(crate) fn new(id: CoreId, core_count: u16, stream_id: String, now: MonotonicNs, settings: &Settings) -> Replication {
-        let keeper = (id == KEEPER).then(|| Box::new(Coordinator::new(core_count, stream_id, now, terms(settings))));
+        let coordinator = (id == COORDINATOR_CORE).then(|| Box::new(Coordinator::new(core_count, stream_id, now, limits(settings))));
         Replication {
-            keeper,
-            share: None,
-            introductions: HashMap::new(),
+            coordinator,
+            full_sync: None,
+            handshakes: HashMap::new(),
             replicas: Vec::new(),
             waiting: Vec::new(),
-            parting: ShutdownPhase::default(),
+            shutdown_phase: ShutdownPhase::default(),
             uncommitted: VecDeque::new(),
             resume_offset_min: 0,
         }
@@ -202,33 +201,33 @@ impl Replication {
         self.resume_offset_min = self.standing().map_or(0, |status| status.offset + 1);
     }
 
-    /// How replication stands, if this core knows.
+    /// The replication status, if this core runs the coordinator.
     pub(crate) fn standing(&self) -> Option<PrimaryStatus> {
-        self.keeper.as_ref().map(|keeper| keeper.standing())
+        self.coordinator.as_ref().map(|coordinator| coordinator.standing())
     }
 
-    /// Takes what an operator set.
+    /// Applies changed settings.
     pub(crate) fn apply(&mut self, settings: &Settings) {
-        if let Some(keeper) = &mut self.keeper {
-            keeper.set_terms(terms(settings));
+        if let Some(coordinator) = &mut self.coordinator {
+            coordinator.set_limits(limits(settings));
         }
     }
 
-    /// Bytes that wait here for replicas; pieces that are kept for others as well count here too.
+    /// Bytes buffered for this core's replicas. Shared chunks count once per replica.
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.replicas.iter().map(Replica::memory_bytes).sum()
     }
 
-    /// Bytes of the stream that are kept, and those that are to become part of it.
+    /// Memory used by the backlog and by writes not yet merged into it.
     pub(crate) fn backlog_bytes(&self) -> usize {
-        self.keeper.as_ref().map_or(0, |keeper| keeper.memory_bytes())
+        self.coordinator.as_ref().map_or(0, |coordinator| coordinator.memory_bytes())
     }
 }
 
-/// The core that keeps the stream.
-const KEEPER: CoreId = CoreId(0);
+/// The core that runs the coordinator.
+const COORDINATOR_CORE: CoreId = CoreId(0);
 
-fn terms(settings: &Settings) -> Limits {
+fn limits(settings: &Settings) -> Limits {
     Limits {
         backlog_bytes: settings.backlog_bytes,
         backlog_ttl_s: settings.backlog_ttl_s,

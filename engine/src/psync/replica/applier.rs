@@ -9,21 +9,21 @@ use std::collections::{HashSet, VecDeque};
 use std::io::{self, Write};
 use std::os::unix::net::UnixStream;
 
-/// A batch is sent when it is so long.
+/// The size at which a batch is sent.
 const BATCH_BYTES: usize = 64 * 1024;
-/// Requests that may be without an answer.
-const OWED_MAX: usize = 4096;
-/// Different refusals that are told of.
-const TOLD_MAX: usize = 64;
-/// What is kept of a request's name, for that.
+/// Maximum requests awaiting a reply.
+const PENDING_MAX: usize = 4096;
+/// Maximum number of distinct errors to log.
+const LOGGED_MAX: usize = 64;
+/// Bytes of a command name retained for error messages.
 const NAME_BYTES: usize = 16;
 
-/// Refusals after which nothing can be right any more: what was refused is missing.
-const HOPELESS: [&str; 9] = ["OOM", "MISCONF", "BUSY", "LOADING", "EXECABORT", "NOAUTH", "NOPERM", "READONLY", "NOREPLICAS"];
+/// Errors that mean a write was lost, so replication cannot continue.
+const FATAL_ERRORS: [&str; 9] = ["OOM", "MISCONF", "BUSY", "LOADING", "EXECABORT", "NOAUTH", "NOPERM", "READONLY", "NOREPLICAS"];
 
-/// A request without an answer.
+/// A request awaiting its reply.
 struct PendingReply {
-    /// Where it ends in all that was ever handed over.
+    /// The request's end offset among all bytes submitted.
     end: u64,
     name: [u8; NAME_BYTES],
 }
@@ -31,88 +31,88 @@ struct PendingReply {
 /// The link thread's connection to core 0.
 pub(super) struct Applier {
     peer: Peer<UnixStream>,
-    gathered: Vec<u8>,
-    /// Bytes that the socket has taken since the beginning.
+    batch: Vec<u8>,
+    /// Total bytes written to the socket.
     sent: u64,
-    owed: VecDeque<PendingReply>,
-    /// Something was lost or refused that must not be missing.
-    is_spoilt: bool,
+    pending: VecDeque<PendingReply>,
+    /// A write was lost or rejected.
+    has_failed: bool,
     /// The connection is gone.
     is_lost: bool,
     has_emptied: bool,
-    told: HashSet<String>,
+    logged: HashSet<String>,
 }
 
 impl Applier {
     pub(super) fn new(socket: UnixStream) -> Applier {
         Applier {
             peer: Peer::over(socket, "local server"),
-            gathered: Vec::new(),
+            batch: Vec::new(),
             sent: 0,
-            owed: VecDeque::new(),
-            is_spoilt: false,
+            pending: VecDeque::new(),
+            has_failed: false,
             is_lost: false,
             has_emptied: false,
-            told: HashSet::new(),
+            logged: HashSet::new(),
         }
     }
 
-    /// Hands a request on; `name` is its first word.
+    /// Queues an encoded request for the command `name`.
     pub(super) fn put(&mut self, name: &[u8], raw: &[u8]) -> Result<(), UpstreamError> {
-        self.gathered.extend_from_slice(raw);
+        self.batch.extend_from_slice(raw);
         let mut kept = [0; NAME_BYTES];
         let length = name.len().min(NAME_BYTES);
         kept[..length].copy_from_slice(&name[..length]);
-        self.owed.push_back(PendingReply { end: self.sent + self.gathered.len() as u64, name: kept });
-        if self.gathered.len() >= BATCH_BYTES {
+        self.pending.push_back(PendingReply { end: self.sent + self.batch.len() as u64, name: kept });
+        if self.batch.len() >= BATCH_BYTES {
             self.flush()?;
         }
-        while self.owed.len() > OWED_MAX {
+        while self.pending.len() > PENDING_MAX {
             self.flush()?;
-            self.settle()?;
+            self.read_reply()?;
         }
         Ok(())
     }
 
-    /// The same for a request of these words.
-    pub(super) fn say(&mut self, words: &[&[u8]]) -> Result<(), UpstreamError> {
+    /// Encodes and queues a request.
+    pub(super) fn put_command(&mut self, words: &[&[u8]]) -> Result<(), UpstreamError> {
         let mut raw = Vec::new();
         put_request(&mut raw, words);
         self.put(words[0], &raw)
     }
 
-    /// Sends what was gathered. Answers are read as long as they stand in the way: who is not read does not read either.
+    /// Sends the batch. Reads replies when the socket is full, because the server stops reading while its replies are unread.
     pub(super) fn flush(&mut self) -> Result<(), UpstreamError> {
         let flushed = self.send();
         if flushed.is_err() {
-            // What was not sent is not answered.
-            self.owed.retain(|owed| owed.end <= self.sent);
-            self.is_spoilt = true;
+            // Unsent requests get no reply.
+            self.pending.retain(|pending| pending.end <= self.sent);
+            self.has_failed = true;
         }
         flushed
     }
 
     fn send(&mut self) -> Result<(), UpstreamError> {
-        let gathered = std::mem::take(&mut self.gathered);
-        let mut rest = &gathered[..];
+        let batch = std::mem::take(&mut self.batch);
+        let mut rest = &batch[..];
         while !rest.is_empty() {
             let mut taken = self.send_now(rest)?;
             if taken == 0 {
-                let first = self.owed.front().expect("what is sent is owed an answer").end;
+                let first = self.pending.front().expect("every queued request awaits a reply").end;
                 if first <= self.sent {
-                    self.settle()?;
+                    self.read_reply()?;
                     continue;
                 }
-                // Nothing is owed yet, so that the rest of this one request will be read.
+                // No reply is outstanding, so the server will read the rest of this request.
                 taken = (first - self.sent) as usize;
                 self.peer.send(&rest[..taken])?;
             }
             self.sent += taken as u64;
             rest = &rest[taken..];
         }
-        self.gathered = gathered;
-        self.gathered.clear();
-        self.gathered.shrink_to(2 * BATCH_BYTES);
+        self.batch = batch;
+        self.batch.clear();
+        self.batch.shrink_to(2 * BATCH_BYTES);
         Ok(())
     }
 
@@ -126,70 +126,69 @@ impl Applier {
         }
     }
 
-    /// Sends what was gathered and reads every answer: whatever was handed on is done, and as durable as this server makes it.
+    /// Sends the batch and reads every reply. All requests are then applied, at this server's durability level.
     pub(super) fn drain(&mut self) -> Result<(), UpstreamError> {
         self.flush()?;
-        while !self.owed.is_empty() {
-            self.settle()?;
+        while !self.pending.is_empty() {
+            self.read_reply()?;
         }
-        if self.is_spoilt { Err(UpstreamError::new("some replicated commands were not applied")) } else { Ok(()) }
+        if self.has_failed { Err(UpstreamError::new("some replicated commands were not applied")) } else { Ok(()) }
     }
 
-    /// Waits until all that was sent is done, whatever is answered: nothing of it comes later. Whether it was all that was handed on, and was
-    /// carried out.
+    /// Waits for every sent request despite errors, so that none is applied later. Returns whether all queued requests were applied.
     pub(super) fn finish(&mut self) -> bool {
         let _ = self.flush();
-        while !self.owed.is_empty() && !self.is_lost {
-            let _ = self.settle();
+        while !self.pending.is_empty() && !self.is_lost {
+            let _ = self.read_reply();
         }
-        !self.is_spoilt
+        !self.has_failed
     }
 
-    /// Reads the oldest answer.
-    fn settle(&mut self) -> Result<(), UpstreamError> {
+    /// Reads and checks the oldest outstanding reply.
+    fn read_reply(&mut self) -> Result<(), UpstreamError> {
         let answer = self.peer.answer();
-        let settled = match (answer, self.owed.pop_front()) {
-            (Ok(answer), Some(PendingReply { name, .. })) => self.judge(&name, &answer),
-            (Err(trouble), _) => {
+        let result = match (answer, self.pending.pop_front()) {
+            (Ok(answer), Some(PendingReply { name, .. })) => self.check_reply(&name, &answer),
+            (Err(error), _) => {
                 self.is_lost = true;
-                Err(trouble)
+                Err(error)
             }
             (Ok(_), None) => Err(self.peer.nonsense()),
         };
-        self.is_spoilt |= settled.is_err();
-        settled
+        self.has_failed |= result.is_err();
+        result
     }
 
-    fn judge(&mut self, name: &[u8], answer: &Answer) -> Result<(), UpstreamError> {
+    fn check_reply(&mut self, name: &[u8], answer: &Answer) -> Result<(), UpstreamError> {
         match answer {
-            Answer::Array(answers) => answers.iter().try_for_each(|answer| self.judge(name, answer)),
+            Answer::Array(answers) => answers.iter().try_for_each(|answer| self.check_reply(name, answer)),
             Answer::Error(why) => {
                 let name = String::from_utf8_lossy(name.split(|byte| *byte == 0).next().unwrap_or_default()).to_ascii_uppercase();
                 let code = why.split(' ').next().unwrap_or_default();
                 let why = format!("{code} {}", UserData(why[code.len()..].trim_start()));
-                if HOPELESS.contains(&code) || ["SELECT", "SWAPDB"].contains(&name.as_str()) {
+                if FATAL_ERRORS.contains(&code) || ["SELECT", "SWAPDB"].contains(&name.as_str()) {
                     return Err(UpstreamError::new(format!("cannot apply {name}: {why}")));
                 }
-                self.tell(&name, &why);
+                self.log_skipped(&name, &why);
                 Ok(())
             }
             _ => Ok(()),
         }
     }
 
-    /// Tells people, once for each kind, what could not be carried out.
-    pub(super) fn tell(&mut self, name: &str, why: &str) {
+    /// Logs a skipped command, once per name and reason.
+    pub(super) fn log_skipped(&mut self, name: &str, why: &str) {
         self.report_skipped(name, why, "from the primary");
     }
 
     /// Logs the first skipped item of each kind and reason.
     pub(super) fn report_skipped(&mut self, name: &str, why: &str, location: &str) {
-        if self.told.len() < TOLD_MAX && self.told.insert(format!("{name} {why}")) {
+        if self.logged.len() < LOGGED_MAX && self.logged.insert(format!("{name} {why}")) {
             tracing::error!("skipped {name} {location}; data may differ: {why}");
         }
     }
 
-    /// Waits until all that was handed on is durable. Only where anything is logged.
+    /// Waits until all requests are durable. Call only if the WAL is enabled.
     pub(super) fn make_durable(&mut self) -> Result<(), UpstreamError> {
         self.drain()?;
         if let Answer::Error(why) = self.peer.call(&[b"WAITAOF", b"1", b"0", b"0"])? {
@@ -205,19 +204,19 @@ impl Applier {
         Ok(self.peer.key_counts()?.iter().any(|(_, keys)| *keys > 0))
     }
 
-    /// Removes everything there is.
+    /// Deletes all keys and function libraries.
     pub(super) fn empty(&mut self) -> Result<(), UpstreamError> {
-        // They come back, and are given what there is then.
-        self.say(&[b"CLIENT", b"KILL", b"TYPE", b"replica"])?;
-        self.say(&[b"FLUSHALL"])?;
+        // Chained replicas reconnect and sync the new dataset.
+        self.put_command(&[b"CLIENT", b"KILL", b"TYPE", b"replica"])?;
+        self.put_command(&[b"FLUSHALL"])?;
         self.drain()?;
         self.has_emptied = true;
-        self.say(&[b"FUNCTION", b"FLUSH"])?;
+        self.put_command(&[b"FUNCTION", b"FLUSH"])?;
         self.drain()
     }
 
-    /// Whether that was refused before anything was removed.
-    pub(super) fn has_kept(&self) -> bool {
+    /// Whether [`Applier::empty`] was rejected before it deleted anything.
+    pub(super) fn is_data_intact(&self) -> bool {
         !self.has_emptied && !self.is_lost
     }
 }
@@ -228,7 +227,7 @@ mod tests {
     use std::io::{BufRead, BufReader, Read};
     use std::thread;
 
-    /// Answers each request with `answer`, and reads nothing while it is not read.
+    /// A mock server that replies with `answer` to each request, and stops reading while its replies are unread.
     fn answers(socket: UnixStream, answer: &'static [u8]) -> thread::JoinHandle<usize> {
         thread::spawn(move || {
             let (mut input, mut output, mut count) = (BufReader::new(socket.try_clone().expect("a socket")), socket, 0);
@@ -239,46 +238,46 @@ mod tests {
                     line.clear();
                     input.read_line(&mut line).expect("text");
                     let length: u64 = line.trim_end().trim_start_matches('$').parse().expect("a length");
-                    io::copy(&mut input.by_ref().take(length + 2), &mut io::sink()).expect("a word");
+                    io::copy(&mut input.by_ref().take(length + 2), &mut io::sink()).expect("an argument");
                 }
                 line.clear();
                 count += 1;
-                output.write_all(answer).expect("it is read");
+                output.write_all(answer).expect("the applier reads replies");
             }
             count
         })
     }
 
     #[test]
-    fn answers_longer_than_sockets_hold_do_not_stop_it() {
+    fn replies_larger_than_the_socket_buffer_do_not_deadlock() {
         let (ours, theirs) = UnixStream::pair().expect("sockets");
         let long: &'static [u8] = Box::leak(format!("$300000\r\n{}\r\n", "x".repeat(300_000)).into_bytes().into_boxed_slice());
         let other = answers(theirs, long);
-        let mut inlet = Applier::new(ours);
+        let mut applier = Applier::new(ours);
         for _ in 0..200 {
-            inlet.say(&[b"GETDEL", &[b'k'; 2000]]).expect("it goes on");
+            applier.put_command(&[b"GETDEL", &[b'k'; 2000]]).expect("the request is queued");
         }
-        inlet.say(&[b"SET", b"k", &vec![b'v'; 1 << 20]]).expect("it goes on");
-        inlet.drain().expect("all are answered");
-        drop(inlet);
-        assert_eq!(other.join().expect("it ended"), 201);
+        applier.put_command(&[b"SET", b"k", &vec![b'v'; 1 << 20]]).expect("the request is queued");
+        applier.drain().expect("all are answered");
+        drop(applier);
+        assert_eq!(other.join().expect("the mock server exits"), 201);
     }
 
     #[test]
-    fn what_is_refused_for_want_of_room_is_not_passed_over() {
-        for (answer, is_trouble) in
+    fn oom_errors_are_fatal_and_type_errors_are_not() {
+        for (answer, is_fatal) in
             [(&b"-OOM no\r\n"[..], true), (b"*1\r\n-OOM no\r\n", true), (b"-WRONGTYPE no\r\n", false), (b":1\r\n", false)]
         {
             let (ours, theirs) = UnixStream::pair().expect("sockets");
             let other = answers(theirs, answer);
-            let mut inlet = Applier::new(ours);
-            inlet.say(&[b"APPEND", b"k", b"v"]).expect("it is gathered");
-            inlet.say(&[b"APPEND", b"k", b"w"]).expect("it is gathered");
-            assert_eq!(inlet.drain().is_err(), is_trouble);
-            assert_eq!(inlet.finish(), !is_trouble);
-            assert!(inlet.owed.is_empty(), "nothing is left behind");
-            drop(inlet);
-            other.join().expect("it ended");
+            let mut applier = Applier::new(ours);
+            applier.put_command(&[b"APPEND", b"k", b"v"]).expect("the request is queued");
+            applier.put_command(&[b"APPEND", b"k", b"w"]).expect("the request is queued");
+            assert_eq!(applier.drain().is_err(), is_fatal);
+            assert_eq!(applier.finish(), !is_fatal);
+            assert!(applier.pending.is_empty(), "no reply is outstanding");
+            drop(applier);
+            other.join().expect("the mock server exits");
         }
     }
 }

@@ -30,19 +30,19 @@ use std::time::{Duration, Instant};
 /// The state of the link to the primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stage {
-    /// It waits for its next try.
+    /// Waiting for the next attempt.
     #[default]
     Waiting,
-    /// It reaches for the other server, and introduces itself.
+    /// Connecting and performing the handshake.
     Connecting,
-    /// It is given the keys.
+    /// Receiving a full sync.
     Syncing,
-    /// It is told everything.
+    /// Receiving the replication stream.
     Connected,
 }
 
 impl Stage {
-    /// The word of `ROLE`.
+    /// The name that `ROLE` shows.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Stage::Waiting => "connect",
@@ -56,25 +56,25 @@ impl Stage {
 /// Link status for `INFO` and `ROLE`.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// See there.
+    /// The state of the link.
     pub stage: Stage,
-    /// The other server's name for its stream.
+    /// The primary's replication ID.
     pub id: String,
-    /// Up to where of that the cores have taken it.
+    /// The applied replication offset.
     pub offset: u64,
-    /// Unix time in milliseconds at which it was last heard; 0 for never.
+    /// When data last arrived from the primary, in Unix milliseconds; 0 for never.
     pub heard_ms: u64,
-    /// The same for when the link broke, or was first wanted.
+    /// When the link went down or was first configured, in Unix milliseconds.
     pub down_ms: u64,
-    /// Bytes of keys read, while it is given them.
+    /// Bytes of the RDB file read so far, during a full sync.
     pub synced_bytes: u64,
-    /// Why the last try came to nothing; empty while it follows.
+    /// Why the last attempt failed; empty while connected.
     pub trouble: String,
 }
 
 /// The primary's address and the link settings.
 #[derive(Clone, Debug)]
-struct Order {
+struct Config {
     origin: Origin,
     user: String,
     password: Option<Secret>,
@@ -83,47 +83,47 @@ struct Order {
     tls: Result<Option<client::TlsConfig>, &'static str>,
     /// The port announced to the primary when the link uses TLS.
     tls_port: Option<u16>,
-    /// How many databases there are here.
+    /// The local number of databases.
     db_count: u16,
-    /// Whether anything is logged here.
+    /// Whether the local WAL is enabled.
     logs: bool,
-    /// Changes with the server that is followed, and when this one was about to lead.
+    /// Changes with the primary, and after a cancelled promotion.
     number: u64,
-    /// Changes when this server has led meanwhile, and may have been written to.
-    reign: u64,
+    /// Changes if this server has been a primary meanwhile, and so may have accepted writes.
+    primary_epoch: u64,
 }
 
 /// State shared between the cores and the link thread.
 #[derive(Debug, Default)]
 pub struct ReplicaControl {
-    orders: Mutex<Orders>,
+    state: Mutex<LinkState>,
     changed: Condvar,
-    /// What there is has an end missing: a transfer broke off, or is under way.
+    /// The dataset is incomplete: a full sync is in progress or was interrupted.
     is_half: AtomicBool,
-    /// Everything is told as it happens.
+    /// The link is in [`Stage::Connected`].
     is_up: AtomicBool,
 }
 
 #[derive(Debug, Default)]
-struct Orders {
-    order: Option<Order>,
-    /// It is to be let go of, whatever the settings say.
+struct LinkState {
+    config: Option<Config>,
+    /// A promotion has stopped the link, regardless of the settings.
     is_released: bool,
     /// The thread may change data.
     is_engaged: bool,
-    /// There is a thread, and where it remembers what it does.
-    desk: Option<Option<PathBuf>>,
+    /// `Some` once the link thread exists, with the directory of its state file, if any.
+    state_dir: Option<Option<PathBuf>>,
     number: u64,
-    reign: u64,
-    /// Changes with anything that could make a new try go better.
-    stirs: u64,
-    /// What that was when the last try began.
-    stirs_known: u64,
-    /// The connection, to be cut.
+    primary_epoch: u64,
+    /// Counts changes that could make a retry succeed.
+    changes: u64,
+    /// The value of `changes` when the last attempt began.
+    changes_seen: u64,
+    /// The connection to the primary, so that other threads can shut it down.
     stream: Option<TcpStream>,
-    /// That to the server whose place this one takes, until it is taken.
-    given: Option<TcpStream>,
-    /// A client that core 0 has not taken yet.
+    /// The connection to the previous process in a hot restart, until the link thread takes it.
+    handoff: Option<TcpStream>,
+    /// The applier's socket, until core 0 accepts it as a client.
     caller: Option<UnixStream>,
     report: Report,
 }
@@ -132,30 +132,30 @@ struct Orders {
 pub(crate) type Release = Arc<OnceLock<Result<(), String>>>;
 
 impl ReplicaControl {
-    fn lock(&self) -> MutexGuard<'_, Orders> {
-        self.orders.lock().expect("nobody panics with it")
+    fn lock(&self) -> MutexGuard<'_, LinkState> {
+        self.state.lock().expect("the link state is not poisoned")
     }
 
-    /// Takes what an operator set.
+    /// Applies changed settings.
     pub(crate) fn apply(&self, settings: &Settings, now_ms: u64) {
-        let mut orders = self.lock();
-        orders.stirs += 1;
-        let is_same = orders.order.as_ref().map(|order| &order.origin) == settings.origin.as_ref();
+        let mut state = self.lock();
+        state.changes += 1;
+        let is_same = state.config.as_ref().map(|config| &config.origin) == settings.origin.as_ref();
         if !is_same {
-            orders.number += 1;
-            orders.is_released = false;
-            orders.cut();
-            orders.report = Report { down_ms: now_ms, ..Report::default() };
+            state.number += 1;
+            state.is_released = false;
+            state.cut();
+            state.report = Report { down_ms: now_ms, ..Report::default() };
         }
         // An established link must not stay in plaintext once tls-replication is enabled.
-        let switches_tls = |order: &Order| !order.origin.is_before() && (order.tls != Ok(None)) != settings.tls.replication;
-        if orders.order.as_ref().is_some_and(switches_tls) {
-            orders.number += 1;
-            orders.cut();
+        let switches_tls = |config: &Config| !config.origin.is_before() && (config.tls != Ok(None)) != settings.tls.replication;
+        if state.config.as_ref().is_some_and(switches_tls) {
+            state.number += 1;
+            state.cut();
         }
-        orders.reign += u64::from(settings.origin.is_none());
-        let (number, reign) = (orders.number, orders.reign);
-        orders.order = settings.origin.clone().map(|origin| Order {
+        state.primary_epoch += u64::from(settings.origin.is_none());
+        let (number, primary_epoch) = (state.number, state.primary_epoch);
+        state.config = settings.origin.clone().map(|origin| Config {
             origin,
             user: settings.origin_user.clone(),
             password: settings.origin_password.clone(),
@@ -166,198 +166,198 @@ impl ReplicaControl {
             db_count: settings.db_count,
             logs: settings.ladder().logs(),
             number,
-            reign,
+            primary_epoch,
         });
-        orders.limit_silence();
+        state.apply_timeout();
         self.changed.notify_all();
     }
 
-    /// Whether keys are missing that were there, or will be.
+    /// Whether the dataset is incomplete because a full sync has not finished.
     #[inline]
     pub(crate) fn is_half(&self) -> bool {
         self.is_half.load(Ordering::Acquire)
     }
 
-    /// Whether everything is told as it happens.
+    /// Whether the link is receiving the replication stream.
     #[inline]
     pub(crate) fn is_up(&self) -> bool {
         self.is_up.load(Ordering::Acquire)
     }
 
-    /// What people are told.
+    /// The link status.
     pub(crate) fn report(&self) -> Report {
         self.lock().report.clone()
     }
 
-    /// Breaks the connection. It comes back and goes on where it was. Whether there was one.
+    /// Closes the connection; the link then reconnects and resumes. Returns whether there was one.
     pub(crate) fn cut(&self) -> bool {
         self.lock().cut()
     }
 
-    /// Follows the server whose place this one takes over this connection. There is no other to it.
+    /// Replicates from the previous process of a hot restart over this socket, which is the only connection to it.
     pub(crate) fn be_given(&self, socket: OwnedFd) {
-        // To the standard library a stream is a stream: the calls that are made are those of any socket.
-        self.lock().given = Some(TcpStream::from(socket));
+        // `TcpStream` works for any stream socket, because only generic socket calls are made.
+        self.lock().handoff = Some(TcpStream::from(socket));
         self.changed.notify_all();
     }
 
-    fn take_given(&self) -> Option<TcpStream> {
-        self.lock().given.take()
+    fn take_handoff(&self) -> Option<TcpStream> {
+        self.lock().handoff.take()
     }
 
-    /// Whether that server has ended, and all that it said was carried out as far as possible.
+    /// Whether the previous process has exited and its stream has been applied as far as possible.
     pub(crate) fn is_heard_out(&self) -> bool {
-        let orders = self.lock();
-        orders.given.is_none() && orders.report.stage == Stage::Waiting
+        let state = self.lock();
+        state.handoff.is_none() && state.report.stage == Stage::Waiting
     }
 
-    /// A connection of this process for core 0.
+    /// Takes the applier's socket, for core 0 to serve as a client.
     pub(crate) fn take_caller(&self) -> Option<UnixStream> {
         self.lock().caller.take()
     }
 
-    /// Lets go of the followed server, on a thread: what came of it is taken or forgotten, and half a data set is removed.
-    pub(crate) fn release(board: &Arc<SharedState>) -> Release {
+    /// Stops replication on a background thread: received commands are applied or dropped, and an incomplete dataset is deleted.
+    pub(crate) fn release(shared: &Arc<SharedState>) -> Release {
         let release = Release::default();
-        let following = &board.following;
-        let mut orders = following.lock();
-        orders.is_released = true;
-        orders.cut();
+        let following = &shared.following;
+        let mut state = following.lock();
+        state.is_released = true;
+        state.cut();
         following.changed.notify_all();
-        if orders.desk.is_none() {
+        if state.state_dir.is_none() {
             let _ = release.set(Ok(()));
             return release;
         }
-        let (told, known) = (release.clone(), board.clone());
-        let work = move || drop(told.set(known.following.let_go()));
+        let (result, known) = (release.clone(), shared.clone());
+        let work = move || drop(result.set(known.following.stop_link()));
         if let Err(error) = thread::Builder::new().name("promote".into()).spawn(work) {
             let _ = release.set(Err(format!("cannot start a thread: {error}")));
         }
         release
     }
 
-    /// Nobody wants any more that it is let go of. The directory has forgotten meanwhile whom this server follows, and must be told again.
+    /// Resumes replication after a cancelled promotion. The state file has been removed and must be written again.
     pub(crate) fn resume(&self) {
-        let mut orders = self.lock();
-        orders.is_released = false;
-        orders.stirs += 1;
-        orders.number += 1;
-        let number = orders.number;
-        if let Some(order) = &mut orders.order {
-            order.number = number;
+        let mut state = self.lock();
+        state.is_released = false;
+        state.changes += 1;
+        state.number += 1;
+        let number = state.number;
+        if let Some(config) = &mut state.config {
+            config.number = number;
         }
         self.changed.notify_all();
     }
 
-    fn let_go(&self) -> Result<(), String> {
-        let mut orders = self.lock();
-        while orders.is_engaged {
-            orders = self.changed.wait(orders).expect("nobody panics with it");
+    fn stop_link(&self) -> Result<(), String> {
+        let mut state = self.lock();
+        while state.is_engaged {
+            state = self.changed.wait(state).expect("the link state is not poisoned");
         }
-        if !orders.is_released {
+        if !state.is_released {
             return Err("promotion was cancelled by another REPLICAOF".into());
         }
-        let desk = orders.desk.clone().flatten();
-        let logs = orders.order.as_ref().is_some_and(|order| order.logs);
+        let state_dir = state.state_dir.clone().flatten();
+        let logs = state.config.as_ref().is_some_and(|config| config.logs);
         if self.is_half() {
-            let caller = orders.engage().map_err(|error| error.to_string())?;
-            drop(orders);
-            let mut inlet = applier::Applier::new(caller);
-            // Durably: the note goes next, without which half of it would be taken for whole.
-            let emptied = inlet.empty().and_then(|()| if logs { inlet.make_durable() } else { Ok(()) });
+            let caller = state.engage().map_err(|error| error.to_string())?;
+            drop(state);
+            let mut applier = applier::Applier::new(caller);
+            // The deletion must be durable before the state file is removed, or partial data would look complete.
+            let emptied = applier.empty().and_then(|()| if logs { applier.make_durable() } else { Ok(()) });
             if emptied.is_ok() {
                 tracing::warn!("promoted during a full sync; discarded the incomplete dataset");
                 self.remember(false);
             }
-            // Only now: somebody else who waits for it must find that nothing is to be removed any more.
+            // Disengage last, so that a concurrent promotion finds nothing left to delete.
             self.disengage();
-            emptied.map_err(|trouble| trouble.to_string())?;
+            emptied.map_err(|error| error.to_string())?;
         } else {
-            drop(orders);
+            drop(state);
         }
-        StateFile::remove(desk.as_deref()).map_err(|error| format!("cannot remove the replication state file: {error}"))
+        StateFile::remove(state_dir.as_deref()).map_err(|error| format!("cannot remove the replication state file: {error}"))
     }
 
-    /// There is a thread now that follows. `desk` is where it remembers what it does.
-    fn man(&self, desk: Option<PathBuf>) {
-        self.lock().desk = Some(desk);
+    /// Registers the link thread. `state_dir` holds its state file.
+    fn register_thread(&self, state_dir: Option<PathBuf>) {
+        self.lock().state_dir = Some(state_dir);
     }
 
-    /// Whether what there is has an end missing, before it is shown to anybody.
+    /// Sets whether the dataset is incomplete. Call before clients can see the data.
     pub(crate) fn remember(&self, is_half: bool) {
         self.is_half.store(is_half, Ordering::Release);
     }
 
-    /// Waits until there is somebody to follow; and for `pause`, unless anything has changed since the last time that could help.
-    fn next(&self, pause: Duration) -> Order {
-        let mut orders = self.lock();
+    /// Waits until a primary is configured, and for `pause` unless something has changed since the last attempt.
+    fn next(&self, pause: Duration) -> Config {
+        let mut state = self.lock();
         let until = Instant::now() + pause;
         loop {
             let left = until.saturating_duration_since(Instant::now());
-            let is_there = |order: &Order| !order.origin.is_before() || orders.given.is_some();
-            match orders.order.clone().filter(|order| !orders.is_released && is_there(order)) {
-                Some(order) if left.is_zero() || orders.stirs != orders.stirs_known => {
-                    orders.stirs_known = orders.stirs;
-                    return order;
+            let is_there = |config: &Config| !config.origin.is_before() || state.handoff.is_some();
+            match state.config.clone().filter(|config| !state.is_released && is_there(config)) {
+                Some(config) if left.is_zero() || state.changes != state.changes_seen => {
+                    state.changes_seen = state.changes;
+                    return config;
                 }
-                Some(_) => orders = self.changed.wait_timeout(orders, left).expect("nobody panics with it").0,
-                None => orders = self.changed.wait(orders).expect("nobody panics with it"),
+                Some(_) => state = self.changed.wait_timeout(state, left).expect("the link state is not poisoned").0,
+                None => state = self.changed.wait(state).expect("the link state is not poisoned"),
             }
         }
     }
 
-    /// Whether this is still whom to follow.
+    /// Whether the configuration with this number is still in force.
     fn is_current(&self, number: u64) -> bool {
         self.lock().is_current(number)
     }
 
-    /// Remembers the connection, so that it can be cut. Whether it is still wanted.
-    fn keep(&self, number: u64, stream: TcpStream) -> bool {
-        let mut orders = self.lock();
-        orders.stream = Some(stream);
-        orders.limit_silence();
-        orders.is_current(number)
+    /// Registers the connection, so that it can be shut down. Returns whether it is still needed.
+    fn register_stream(&self, number: u64, stream: TcpStream) -> bool {
+        let mut state = self.lock();
+        state.stream = Some(stream);
+        state.apply_timeout();
+        state.is_current(number)
     }
 
-    /// After how long without a word the connection is given up, as the operator wants it now.
-    fn silence_max(&self) -> Duration {
-        self.lock().order.as_ref().map_or(Duration::MAX, |order| order.timeout)
+    /// The current `repl-timeout`.
+    fn repl_timeout(&self) -> Duration {
+        self.lock().config.as_ref().map_or(Duration::MAX, |config| config.timeout)
     }
 
-    /// From now on data may be changed, through this connection; none if another server is to be followed, or nobody.
+    /// Opens the socket through which the link may change data. `None` if the configuration is no longer current.
     fn engage(&self, number: u64) -> std::io::Result<Option<UnixStream>> {
-        let mut orders = self.lock();
-        if orders.is_current(number) { orders.engage().map(Some) } else { Ok(None) }
+        let mut state = self.lock();
+        if state.is_current(number) { state.engage().map(Some) } else { Ok(None) }
     }
 
-    /// Nothing is changed any more, and nothing is heard.
+    /// Records that the link no longer changes data, and closes its connection.
     fn disengage(&self) {
-        let mut orders = self.lock();
-        orders.is_engaged = false;
-        orders.cut();
-        drop(orders);
+        let mut state = self.lock();
+        state.is_engaged = false;
+        state.cut();
+        drop(state);
         self.changed.notify_all();
     }
 
-    fn tell(&self, change: impl FnOnce(&mut Report)) {
-        let mut orders = self.lock();
-        change(&mut orders.report);
-        self.is_up.store(orders.report.stage == Stage::Connected, Ordering::Release);
+    fn update_report(&self, change: impl FnOnce(&mut Report)) {
+        let mut state = self.lock();
+        change(&mut state.report);
+        self.is_up.store(state.report.stage == Stage::Connected, Ordering::Release);
     }
 }
 
-impl Orders {
+impl LinkState {
     fn is_current(&self, number: u64) -> bool {
-        !self.is_released && self.order.as_ref().is_some_and(|order| order.number == number)
+        !self.is_released && self.config.as_ref().is_some_and(|config| config.number == number)
     }
 
-    /// Lets the thread wait no longer for the other server than is wanted. Once it is told everything, it looks by itself.
-    fn limit_silence(&self) {
-        if let (Some(stream), Some(order)) = (&self.stream, &self.order)
+    /// Applies `repl-timeout` to the socket. Once connected, the link thread checks the timeout itself.
+    fn apply_timeout(&self) {
+        if let (Some(stream), Some(config)) = (&self.stream, &self.config)
             && self.report.stage != Stage::Connected
         {
-            // One that is gone is noticed by who reads.
-            let _ = stream.set_read_timeout(Some(order.timeout));
+            // The reader detects a closed socket.
+            let _ = stream.set_read_timeout(Some(config.timeout));
         }
     }
 
@@ -387,14 +387,14 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_changed_for_a_server_that_is_not_followed_any_more() {
+    fn outdated_configuration_cannot_change_data() {
         let following = ReplicaControl::default();
         following.apply(&settings(Some(1)), 1);
         let first = following.next(Duration::ZERO);
         assert!(following.engage(first.number).expect("sockets").is_some());
         following.disengage();
         following.apply(&Settings { replica_timeout_s: 7, ..settings(Some(1)) }, 1);
-        assert!(following.is_current(first.number), "other terms, the same server");
+        assert!(following.is_current(first.number), "the primary is unchanged");
         following.apply(&settings(Some(2)), 1);
         assert!(following.engage(first.number).expect("sockets").is_none());
         let second = following.next(Duration::ZERO);
@@ -404,42 +404,42 @@ mod tests {
         following.resume();
         let third = following.next(Duration::ZERO);
         assert!(following.engage(third.number).expect("sockets").is_some());
-        assert_eq!((third.origin, third.reign), (second.origin, second.reign), "it goes on where it was");
-        assert_ne!(third.number, second.number, "and notes again whom it follows");
+        assert_eq!((third.origin, third.primary_epoch), (second.origin, second.primary_epoch), "the link resumes from its offset");
+        assert_ne!(third.number, second.number, "the state file is written again");
     }
 
     #[test]
-    fn a_connection_is_given_up_as_soon_as_the_operator_wants_now() {
+    fn timeout_change_applies_to_the_open_connection() {
         let following = ReplicaControl::default();
         following.apply(&settings(Some(1)), 1);
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let stream = TcpStream::connect(listener.local_addr().expect("an address")).expect("a connection");
-        let silence = |seconds| {
+        let timeouts = |seconds| {
             following.apply(&Settings { replica_timeout_s: seconds, ..settings(Some(1)) }, 1);
-            (following.silence_max().as_secs(), stream.read_timeout().expect("a socket").map(|time| time.as_secs()))
+            (following.repl_timeout().as_secs(), stream.read_timeout().expect("a socket").map(|time| time.as_secs()))
         };
-        following.keep(following.next(Duration::ZERO).number, stream.try_clone().expect("a socket"));
-        assert_eq!(silence(7), (7, Some(7)));
-        following.tell(|report| report.stage = Stage::Connected);
-        assert_eq!(silence(8), (8, Some(7)), "who is told everything looks at the clock, and wakes more often");
+        following.register_stream(following.next(Duration::ZERO).number, stream.try_clone().expect("a socket"));
+        assert_eq!(timeouts(7), (7, Some(7)));
+        following.update_report(|report| report.stage = Stage::Connected);
+        assert_eq!(timeouts(8), (8, Some(7)), "a connected link keeps its socket timeout and checks repl-timeout itself");
     }
 
     #[test]
-    fn what_an_operator_changes_ends_the_pause_before_the_next_try() {
+    fn settings_change_ends_the_retry_pause() {
         let following = ReplicaControl::default();
-        let order = |seconds| following.apply(&Settings { replica_timeout_s: seconds, ..settings(Some(1)) }, 1);
+        let config = |seconds| following.apply(&Settings { replica_timeout_s: seconds, ..settings(Some(1)) }, 1);
         let next = |pause| following.next(pause).timeout.as_secs();
-        order(7);
+        config(7);
         assert_eq!(next(Duration::ZERO), 7);
-        // While a try is under way: it may have failed for what is mended now.
-        order(8);
+        // A change during an attempt may have fixed the cause of its failure.
+        config(8);
         assert_eq!(next(Duration::from_secs(1 << 30)), 8);
         thread::scope(|scope| {
             let waiting = scope.spawn(|| next(Duration::from_secs(1 << 30)));
             thread::sleep(Duration::from_millis(1));
             assert!(!waiting.is_finished(), "nothing has changed");
-            order(9);
-            assert_eq!(waiting.join().expect("it ended"), 9);
+            config(9);
+            assert_eq!(waiting.join().expect("the thread exits"), 9);
         });
     }
 }

@@ -8,32 +8,32 @@ use std::time::Duration;
 /// A position from which a partial resync can start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct StreamPosition {
-    /// The stream's name.
+    /// The replication ID.
     pub(super) id: String,
-    /// So many bytes of it came before.
+    /// The replication offset.
     pub(super) offset: u64,
-    /// The database that is selected there.
+    /// The database selected at that offset.
     pub(super) db: u32,
 }
 
 /// How a sync begins.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum SyncStart {
-    /// The stream goes on where we were. It may have another name by now.
-    Goes(StreamPosition),
-    /// All keys come, and then the stream from here on.
-    Anew(StreamPosition),
+    /// A partial resync. The replication ID may have changed.
+    Partial(StreamPosition),
+    /// A full sync, followed by the stream from this position.
+    Full(StreamPosition),
 }
 
 impl SyncStart {
-    /// By the answer to `PSYNC`, which was asked with `place`. Of a refusal, its words.
-    pub(super) fn of(answer: &str, place: Option<&StreamPosition>) -> Result<SyncStart, String> {
+    /// Parses the reply to a `PSYNC` for `position`. The error is the reply's text.
+    pub(super) fn of(answer: &str, position: Option<&StreamPosition>) -> Result<SyncStart, String> {
         let words: Vec<&str> = answer.split(' ').collect();
-        match (&words[..], place) {
-            (["+CONTINUE"], Some(place)) => Ok(SyncStart::Goes(place.clone())),
-            (["+CONTINUE", id], Some(place)) => Ok(SyncStart::Goes(StreamPosition { id: (*id).to_owned(), ..place.clone() })),
+        match (&words[..], position) {
+            (["+CONTINUE"], Some(position)) => Ok(SyncStart::Partial(position.clone())),
+            (["+CONTINUE", id], Some(position)) => Ok(SyncStart::Partial(StreamPosition { id: (*id).to_owned(), ..position.clone() })),
             (["+FULLRESYNC", id, offset], _) => match offset.parse() {
-                Ok(offset) => Ok(SyncStart::Anew(StreamPosition { id: (*id).to_owned(), offset, db: 0 })),
+                Ok(offset) => Ok(SyncStart::Full(StreamPosition { id: (*id).to_owned(), offset, db: 0 })),
                 Err(_) => Err(answer.to_owned()),
             },
             _ => Err(answer.trim_start_matches('-').to_owned()),
@@ -44,65 +44,65 @@ impl SyncStart {
 /// How to handle a replicated command.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Action<'a> {
-    /// It is handed on, in this form.
-    Hand(Cow<'a, [u8]>),
-    /// The other server is told how far we are.
+    /// Apply these bytes.
+    Apply(Cow<'a, [u8]>),
+    /// Send our offset to the primary.
     Acknowledge,
-    /// Nothing.
+    /// Ignore it.
     Nothing,
-    /// It is left out, for this reason.
-    Leave(&'static str),
+    /// Skip it, for this reason.
+    Skip(&'static str),
 }
 
 /// The applied position. It does not advance inside a transaction.
 #[derive(Debug)]
 pub(super) struct OffsetTracker {
-    pub(super) place: StreamPosition,
-    /// The database selected in the transaction that has begun.
-    inside: Option<u32>,
+    pub(super) position: StreamPosition,
+    /// The selected database while a transaction is open.
+    txn_db: Option<u32>,
 }
 
 impl OffsetTracker {
-    pub(super) fn new(place: StreamPosition) -> OffsetTracker {
-        OffsetTracker { place, inside: None }
+    pub(super) fn new(position: StreamPosition) -> OffsetTracker {
+        OffsetTracker { position, txn_db: None }
     }
 
-    /// Takes a command that came as `raw` and ends at `offset`.
+    /// Processes the command encoded as `raw`, which ends at `offset`.
     pub(super) fn take<'a>(&mut self, raw: &'a [u8], args: Args<'a>, offset: u64) -> Result<Action<'a>, UpstreamError> {
-        let as_it_came = Action::Hand(Cow::Borrowed(raw));
-        let mut db = self.inside.unwrap_or(self.place.db);
-        let deed = match CommandClass::of(args)? {
+        let verbatim = Action::Apply(Cow::Borrowed(raw));
+        let mut db = self.txn_db.unwrap_or(self.position.db);
+        let action = match CommandClass::of(args)? {
             CommandClass::Select(selected) => {
                 db = selected;
-                as_it_came
+                verbatim
             }
             CommandClass::Begin => {
-                self.inside = Some(db);
-                return Ok(as_it_came);
+                self.txn_db = Some(db);
+                return Ok(verbatim);
             }
             CommandClass::End => {
-                self.inside = None;
-                as_it_came
+                self.txn_db = None;
+                verbatim
             }
-            CommandClass::Change | CommandClass::Tell => replay_arguments(args).map_or(as_it_came, |args| {
+            CommandClass::Change | CommandClass::Tell => replay_arguments(args).map_or(verbatim, |args| {
                 let mut request = Vec::new();
                 put_request(&mut request, &args);
-                Action::Hand(Cow::Owned(request))
+                Action::Apply(Cow::Owned(request))
             }),
             CommandClass::Remove(key) => {
                 let mut gone = Vec::new();
                 put_request(&mut gone, &[b"DEL", key]);
-                Action::Hand(Cow::Owned(gone))
+                Action::Apply(Cow::Owned(gone))
             }
             CommandClass::Acknowledge => Action::Acknowledge,
             CommandClass::Nothing => Action::Nothing,
-            CommandClass::Unusable(reason) => Action::Leave(reason),
+            CommandClass::Unusable(reason) => Action::Skip(reason),
         };
-        match &mut self.inside {
-            Some(inside) => *inside = db,
-            None => (self.place.offset, self.place.db) = (offset, db),
+        match &mut self.txn_db {
+            Some(txn_db) => *txn_db = db,
+            None => (self.position.offset, self.position.db) = (offset, db),
         }
-        Ok(deed)
+        Ok(action)
     }
 }
 
@@ -126,54 +126,54 @@ mod tests {
     use super::*;
     use shards::wire::{Limits, Parsed, parse};
 
-    fn place(id: &str, offset: u64, db: u32) -> StreamPosition {
+    fn position(id: &str, offset: u64, db: u32) -> StreamPosition {
         StreamPosition { id: id.to_owned(), offset, db }
     }
 
     #[test]
-    fn a_stream_goes_on_only_from_a_known_place() {
-        let known = place("a", 7, 3);
-        assert_eq!(SyncStart::of("+CONTINUE", Some(&known)), Ok(SyncStart::Goes(known.clone())));
-        assert_eq!(SyncStart::of("+CONTINUE b", Some(&known)), Ok(SyncStart::Goes(place("b", 7, 3))));
-        assert_eq!(SyncStart::of("+FULLRESYNC c 99", Some(&known)), Ok(SyncStart::Anew(place("c", 99, 0))));
+    fn partial_resync_needs_a_known_position() {
+        let known = position("a", 7, 3);
+        assert_eq!(SyncStart::of("+CONTINUE", Some(&known)), Ok(SyncStart::Partial(known.clone())));
+        assert_eq!(SyncStart::of("+CONTINUE b", Some(&known)), Ok(SyncStart::Partial(position("b", 7, 3))));
+        assert_eq!(SyncStart::of("+FULLRESYNC c 99", Some(&known)), Ok(SyncStart::Full(position("c", 99, 0))));
         assert!(SyncStart::of("+CONTINUE", None).is_err());
         assert!(SyncStart::of("+FULLRESYNC c many", None).is_err());
         assert_eq!(SyncStart::of("-NOMASTERLINK not now", None), Err("NOMASTERLINK not now".into()));
     }
 
-    /// Takes commands of ten bytes of stream each, and says what became of them.
+    /// Processes commands of ten stream bytes each, and describes the resulting actions.
     fn take(track: &mut OffsetTracker, commands: &[&str]) -> Vec<String> {
-        let mut said = Vec::new();
+        let mut actions = Vec::new();
         for command in commands {
             let (mut raw, mut spans) = (Vec::new(), Vec::new());
             put_request(&mut raw, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
             assert!(matches!(parse(&raw, &Limits::OPEN, &mut spans), Parsed::Request { .. }));
-            let offset = track.place.offset + 10;
-            said.push(match track.take(&raw, Args::new(&raw, &spans), offset).expect("numbers are numbers") {
-                Action::Hand(bytes) if *bytes == raw[..] => "handed".to_owned(),
+            let offset = track.position.offset + 10;
+            actions.push(match track.take(&raw, Args::new(&raw, &spans), offset).expect("SELECT has a valid number") {
+                Action::Apply(bytes) if *bytes == raw[..] => "applied".to_owned(),
                 other => format!("{other:?}"),
             });
         }
-        said
+        actions
     }
 
     #[test]
-    fn the_place_is_never_in_the_middle_of_a_transaction() {
-        let mut track = OffsetTracker::new(place("a", 0, 0));
-        assert_eq!(take(&mut track, &["SELECT 2", "SET k v", "PING"]), ["handed", "handed", "Nothing"]);
-        assert_eq!(track.place, place("a", 30, 2));
-        assert_eq!(take(&mut track, &["MULTI", "INCR a", "SELECT 5", "INCR b"]), ["handed"; 4]);
-        assert_eq!(track.place, place("a", 30, 2), "who goes on from here does all of it");
-        assert_eq!(take(&mut track, &["EXEC"]), ["handed"]);
-        assert_eq!(track.place, place("a", 40, 5));
+    fn position_never_advances_inside_a_transaction() {
+        let mut track = OffsetTracker::new(position("a", 0, 0));
+        assert_eq!(take(&mut track, &["SELECT 2", "SET k v", "PING"]), ["applied", "applied", "Nothing"]);
+        assert_eq!(track.position, position("a", 30, 2));
+        assert_eq!(take(&mut track, &["MULTI", "INCR a", "SELECT 5", "INCR b"]), ["applied"; 4]);
+        assert_eq!(track.position, position("a", 30, 2), "a resync from here replays the whole transaction");
+        assert_eq!(take(&mut track, &["EXEC"]), ["applied"]);
+        assert_eq!(track.position, position("a", 40, 5));
         assert_eq!(take(&mut track, &["REPLCONF GETACK *"]), ["Acknowledge"]);
-        assert_eq!(take(&mut track, &["JSON.SET k"]), ["Leave(\"unsupported command\")"]);
+        assert_eq!(take(&mut track, &["JSON.SET k"]), ["Skip(\"unsupported command\")"]);
     }
 
     #[test]
-    fn tries_become_rarer_up_to_a_bound() {
-        let mut patience = Backoff::default();
-        let pauses: Vec<u128> = (0..20).map(|_| patience.next().as_millis()).collect();
+    fn backoff_doubles_up_to_a_cap() {
+        let mut backoff = Backoff::default();
+        let pauses: Vec<u128> = (0..20).map(|_| backoff.next().as_millis()).collect();
         assert_eq!(pauses[..6], [100, 200, 400, 800, 1600, 3000]);
         assert_eq!(pauses[19], 3000);
     }

@@ -6,15 +6,15 @@ use super::Release;
 use crate::mesh::message::ReplyHandle;
 use shards::command::{Command, Flags};
 
-/// The refusal of a write.
+/// The error for a write on a read-only replica.
 pub(crate) const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
 
 /// Why reads are rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadRestriction {
-    /// Only some of the followed server's have come.
+    /// A full sync is incomplete.
     Half,
-    /// Nobody knows how old they are, and the operator wants none then.
+    /// The link is down and `replica-serve-stale-data` is `no`.
     Stale,
     /// None is rejected outright, but a replica set member checks each against its role.
     Gated,
@@ -28,7 +28,7 @@ impl ReadRestriction {
         }
     }
 
-    /// Whether a command is not to be run then. `REPLICAOF` is the way out.
+    /// Whether the restriction rejects a command. `REPLICAOF` stays available, so that the operator can lift it.
     pub(crate) fn hides(self, command: &Command) -> bool {
         match self {
             ReadRestriction::Half => !command.flags.has(Flags::LOADING) && !matches!(command.name, "replicaof" | "slaveof"),

@@ -10,9 +10,9 @@ use std::path::Path;
 /// The contents of the replication state file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateFile {
-    /// Whom.
+    /// The primary.
     pub origin: Origin,
-    /// Whether a transfer of its keys has not come to its end.
+    /// Whether a full sync is incomplete.
     pub is_half: bool,
 }
 
@@ -23,18 +23,18 @@ const WHOLE: &str = "whole";
 const HALF: &str = "half";
 
 impl StateFile {
-    /// The note in this directory, if there is one.
+    /// Reads the state file in `dir`, if there is one.
     ///
     /// # Errors
-    /// If it cannot be read, or is none.
+    /// If it is unreadable or invalid.
     pub fn load(dir: &Path) -> io::Result<SavedState> {
         let text = match fs::read_to_string(DataDir::new(dir).following()) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
         };
-        let note = StateFile::parse(&text);
-        note.map(Some).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "invalid replication state file"))
+        let state_file = StateFile::parse(&text);
+        state_file.map(Some).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "invalid replication state file"))
     }
 
     fn parse(text: &str) -> Option<StateFile> {
@@ -47,13 +47,13 @@ impl StateFile {
         format!("{}\n{}\n", self.origin, if self.is_half { HALF } else { WHOLE })
     }
 
-    /// Writes it, durably.
+    /// Writes the file durably.
     pub(super) fn save(&self, dir: Option<&Path>) -> io::Result<()> {
         let Some(dir) = dir else { return Ok(()) };
         replace(&DataDir::new(dir).following(), self.text().as_bytes())
     }
 
-    /// Removes it, durably.
+    /// Removes the file durably.
     pub(super) fn remove(dir: Option<&Path>) -> io::Result<()> {
         let Some(dir) = dir else { return Ok(()) };
         match fs::remove_file(DataDir::new(dir).following()) {
@@ -69,10 +69,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_note_is_read_as_it_was_written_or_not_at_all() {
+    fn state_file_round_trips_and_rejects_invalid_text() {
         for is_half in [false, true] {
-            let note = StateFile { origin: Origin { host: "::1".into(), port: 7 }, is_half };
-            assert_eq!(StateFile::parse(&note.text()), Some(note));
+            let state_file = StateFile { origin: Origin { host: "::1".into(), port: 7 }, is_half };
+            assert_eq!(StateFile::parse(&state_file.text()), Some(state_file));
         }
         for text in ["", "host 7", "host 7\nperhaps\n", "host\nwhole\n", "host 70000\nwhole\n"] {
             assert_eq!(StateFile::parse(text), None, "{text:?}");

@@ -29,35 +29,35 @@ impl Address {
 
     /// Parses a plaintext address given for `flag`. Errors do not quote the input, which may contain a password.
     pub fn parse(flag: &str, text: &str) -> Result<Address, UpstreamError> {
-        let wrong = |what: &str| UpstreamError::usage(format!("{flag}: {what}; expected host:port or redis[s]://user@host:port"));
+        let invalid = |what: &str| UpstreamError::usage(format!("{flag}: {what}; expected host:port or redis[s]://user@host:port"));
         if text.starts_with("rediss://") {
-            return Err(wrong("TLS is not supported for this address"));
+            return Err(invalid("TLS is not supported for this address"));
         }
         let rest = text.strip_prefix("redis://").unwrap_or(text);
-        let (user, place) = match rest.rsplit_once('@') {
+        let (user, host_port) = match rest.rsplit_once('@') {
             Some((user, _)) if user.contains(':') => {
-                return Err(wrong("passwords are not accepted on the command line; use a password file or the environment"));
+                return Err(invalid("passwords are not accepted on the command line; use a password file or the environment"));
             }
-            Some((user, place)) => (Some(user.to_owned()).filter(|user| !user.is_empty()), place),
+            Some((user, host_port)) => (Some(user.to_owned()).filter(|user| !user.is_empty()), host_port),
             None => (None, rest),
         };
-        let place = place.strip_suffix('/').unwrap_or(place);
-        if place.contains('/') {
-            return Err(wrong("a database cannot be selected, since all are included"));
+        let host_port = host_port.strip_suffix('/').unwrap_or(host_port);
+        if host_port.contains('/') {
+            return Err(invalid("a database cannot be selected, since all are included"));
         }
-        let (host, port) = match place.strip_prefix('[').and_then(|inside| inside.split_once(']')) {
+        let (host, port) = match host_port.strip_prefix('[').and_then(|inside| inside.split_once(']')) {
             Some((host, "")) => (host, None),
-            Some((host, port)) => (host, Some(port.strip_prefix(':').ok_or_else(|| wrong("a colon is missing before the port"))?)),
-            None => match place.rsplit_once(':') {
-                Some((host, _)) if host.contains(':') => return Err(wrong("an IPv6 address must be in brackets")),
+            Some((host, port)) => (host, Some(port.strip_prefix(':').ok_or_else(|| invalid("a colon is missing before the port"))?)),
+            None => match host_port.rsplit_once(':') {
+                Some((host, _)) if host.contains(':') => return Err(invalid("an IPv6 address must be in brackets")),
                 Some((host, port)) => (host, Some(port)),
-                None => (place, None),
+                None => (host_port, None),
             },
         };
         if host.is_empty() {
-            return Err(wrong("the host is missing"));
+            return Err(invalid("the host is missing"));
         }
-        let port = port.map_or(Ok(DEFAULT_PORT), str::parse).map_err(|_| wrong("invalid port"))?;
+        let port = port.map_or(Ok(DEFAULT_PORT), str::parse).map_err(|_| invalid("invalid port"))?;
         Ok(Address { host: host.to_owned(), port, user })
     }
 }
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_as_people_write_them() {
+    fn parses_common_address_forms() {
         for (text, host, port, user) in [
             ("localhost:6380", "localhost", 6380, None),
             ("localhost", "localhost", 6379, None),
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_without_repeating_it() {
+    fn errors_do_not_quote_the_input() {
         for text in [
             "redis://me:hunter2@host",
             "me:hunter2@host:1",
@@ -118,8 +118,8 @@ mod tests {
             ":1",
             "[::1]1",
         ] {
-            let trouble = Address::parse("--to", text).unwrap_err();
-            assert!(trouble.usage && trouble.text.starts_with("--to: ") && !trouble.text.contains("hunter2"), "{trouble}");
+            let error = Address::parse("--to", text).unwrap_err();
+            assert!(error.usage && error.text.starts_with("--to: ") && !error.text.contains("hunter2"), "{error}");
         }
     }
 }

@@ -8,31 +8,31 @@ use shards::wire::Args;
 /// The role of a command in the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandClass<'a> {
-    /// What follows is about this database.
+    /// Selects the database for the following commands.
     Select(u32),
-    /// What follows belongs together,
+    /// `MULTI`.
     Begin,
-    /// up to here.
+    /// `EXEC`.
     End,
-    /// The master wants to know how far we are.
+    /// `REPLCONF GETACK`: the primary requests our offset.
     Acknowledge,
-    /// Nothing: a sign of life.
+    /// A keepalive or another no-op.
     Nothing,
-    /// It changes data.
+    /// A write.
     Change,
-    /// It puts something in this key's place that there is none of here. What is there must not outlive that.
+    /// Overwrites this key with an unsupported value, so the old value must be deleted.
     Remove(&'a [u8]),
-    /// It tells whoever listens here something, and changes nothing.
+    /// Publishes a message and changes no data.
     Tell,
-    /// It cannot be carried out, or is not to be, for this reason.
+    /// Cannot or must not be executed, for this reason.
     Unusable(&'static str),
 }
 
 impl<'a> CommandClass<'a> {
-    /// Of a command's words.
+    /// Classifies a command.
     ///
     /// # Errors
-    /// If a database is selected that is no number: what follows cannot be placed.
+    /// If `SELECT` has an invalid number, which leaves the database of later commands unknown.
     pub fn of(args: Args<'a>) -> Result<CommandClass<'a>, UpstreamError> {
         let is = |wanted: &str| args.get(0).eq_ignore_ascii_case(wanted.as_bytes());
         Ok(if is("SELECT") && args.len() == 2 {
@@ -65,7 +65,7 @@ impl<'a> CommandClass<'a> {
     }
 }
 
-/// `RESTORE key ttl payload REPLACE` of something that there is none of here.
+/// Whether this is `RESTORE key ttl payload REPLACE` with a payload that cannot be decoded.
 fn is_unreadable_replacement(args: Args<'_>) -> bool {
     args.len() > 4
         && args.get(0).eq_ignore_ascii_case(b"RESTORE")
@@ -107,15 +107,15 @@ mod tests {
     use super::*;
     use shards::wire::{Limits, Parsed, parse, put_request};
 
-    fn meaning(words: &[&[u8]]) -> String {
+    fn classify(words: &[&[u8]]) -> String {
         let (mut bytes, mut spans) = (Vec::new(), Vec::new());
         put_request(&mut bytes, words);
         assert!(matches!(parse(&bytes, &Limits::OPEN, &mut spans), Parsed::Request { .. }));
-        format!("{:?}", CommandClass::of(Args::new(&bytes, &spans)).expect("numbers are numbers"))
+        format!("{:?}", CommandClass::of(Args::new(&bytes, &spans)).expect("SELECT has a valid number"))
     }
 
     #[test]
-    fn only_what_changes_data_is_passed_on() {
+    fn classifies_stream_commands() {
         for (words, wanted) in [
             (&[&b"select"[..], b"9"][..], "Select(9)"),
             (&[b"Multi"], "Begin"),
@@ -131,7 +131,7 @@ mod tests {
             (&[b"JSON.SET", b"k"], "Unusable(\"unsupported command\")"),
             (&[b"SET", b"k"], "Unusable(\"unsupported arguments\")"),
         ] {
-            assert_eq!(meaning(words), wanted);
+            assert_eq!(classify(words), wanted);
         }
     }
 }

@@ -22,22 +22,22 @@ use std::io;
 pub struct UpstreamError {
     /// One sentence.
     pub text: String,
-    /// The command line was wrong, not the world.
+    /// Whether this is a command-line usage error.
     pub usage: bool,
 }
 
 impl UpstreamError {
-    /// The world was wrong.
+    /// A runtime error.
     pub fn new(text: impl Into<String>) -> UpstreamError {
         UpstreamError { text: text.into(), usage: false }
     }
 
-    /// The command line was.
+    /// A command-line usage error.
     pub fn usage(text: impl Into<String>) -> UpstreamError {
         UpstreamError { text: text.into(), usage: true }
     }
 
-    /// An error of the machine with the step it happened in.
+    /// Returns a function that prefixes an I/O error with the step that failed.
     pub fn step(what: impl fmt::Display) -> impl FnOnce(io::Error) -> UpstreamError {
         move |error| UpstreamError::new(format!("{what}: {error}"))
     }

@@ -4,17 +4,17 @@ use super::UpstreamError;
 use shards::wire::{Args, Limits, Parsed, Partial};
 use std::io::{self, Read};
 
-/// Read at once.
+/// The minimum size of one read.
 const READ_BYTES: usize = 256 * 1024;
 
 /// The result of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// A command: [`Requests::raw`], [`Requests::args`].
+    /// A command, available through [`Requests::raw`] and [`Requests::args`].
     Command,
-    /// Nothing, for now.
+    /// No complete command is available yet.
     Quiet,
-    /// Nothing any more; so many bytes are there of a command that was cut.
+    /// End of input, with the length of a truncated last command.
     End(usize),
 }
 
@@ -22,44 +22,44 @@ pub enum Next {
 pub struct Requests<R> {
     input: R,
     buffer: Vec<u8>,
-    /// Where in `buffer` the current command begins, and how long it is.
+    /// The current command's start in `buffer`, and its length.
     from: usize,
     bytes: usize,
-    /// Where the current command begins, from the start of the input.
+    /// The current command's offset in the input.
     at: u64,
     partial: Partial,
 }
 
 impl<R: Read> Requests<R> {
-    /// `at`: how many bytes of the input came before.
+    /// `at` is the offset of the first byte of `input`.
     pub fn new(input: R, at: u64) -> Requests<R> {
         Requests { input, buffer: Vec::new(), from: 0, bytes: 0, at, partial: Partial::default() }
     }
 
-    /// The place behind the current command.
+    /// The offset just past the current command.
     pub fn at(&self) -> u64 {
         self.at + self.bytes as u64
     }
 
-    /// The command as it came.
+    /// The current command's RESP encoding.
     pub fn raw(&self) -> &[u8] {
         &self.buffer[self.from..self.from + self.bytes]
     }
 
-    /// The command's words; none for a note in a file.
+    /// The current command's arguments.
     pub fn args(&self) -> Args<'_> {
         Args::new(self.raw(), &self.partial.spans)
     }
 
-    /// Where they come from.
+    /// The underlying reader.
     pub fn input(&mut self) -> &mut R {
         &mut self.input
     }
 
-    /// Goes on to the next command, and reads for it if it has to.
+    /// Advances to the next command, reading more input if needed.
     ///
     /// # Errors
-    /// If what came is no command, or nothing more can be read.
+    /// If the input is not a RESP command, or the read fails.
     pub fn read_next(&mut self) -> Result<Next, UpstreamError> {
         loop {
             if self.next_here()? == Next::Command {
@@ -75,13 +75,13 @@ impl<R: Read> Requests<R> {
         }
     }
 
-    /// Goes on to the next command if all of it has been read.
+    /// Advances to the next command if it is already fully buffered.
     ///
     /// # Errors
-    /// If what came is no command.
+    /// If the input is not a RESP command.
     pub fn next_here(&mut self) -> Result<Next, UpstreamError> {
         if self.bytes > 0 {
-            self.pass(self.bytes);
+            self.consume(self.bytes);
             self.partial.clear();
         }
         loop {
@@ -90,14 +90,14 @@ impl<R: Read> Requests<R> {
                     self.bytes = bytes;
                     return Ok(Next::Command);
                 }
-                // Line ends that keep a connection open.
+                // Keepalive newlines.
                 Parsed::Nothing { bytes } => {
-                    self.pass(bytes);
+                    self.consume(bytes);
                     self.partial.clear();
                 }
-                // A note, which append-only files may hold.
+                // An AOF annotation.
                 Parsed::Inline { bytes, .. } if self.buffer[self.from] == b'#' => {
-                    self.pass(bytes);
+                    self.consume(bytes);
                     self.partial.clear();
                 }
                 Parsed::Incomplete => return Ok(Next::Quiet),
@@ -108,13 +108,13 @@ impl<R: Read> Requests<R> {
         }
     }
 
-    fn pass(&mut self, bytes: usize) {
+    fn consume(&mut self, bytes: usize) {
         self.from += bytes;
         self.at += bytes as u64;
         self.bytes = 0;
     }
 
-    /// Reads more behind what is there.
+    /// Appends more input to the buffer.
     fn fill(&mut self) -> io::Result<usize> {
         if self.from > 0 {
             self.buffer.drain(..self.from);
@@ -133,7 +133,7 @@ impl<R: Read> Requests<R> {
 mod tests {
     use super::*;
 
-    /// Gives its pieces one by one, with a pause after each.
+    /// Yields one piece per read, alternating with `WouldBlock`.
     struct Pieces(Vec<Vec<u8>>, bool);
 
     impl Read for Pieces {
@@ -148,7 +148,7 @@ mod tests {
         }
     }
 
-    /// The words of a command, and the place behind it.
+    /// A command's arguments and its end offset.
     type Found = (Vec<Vec<u8>>, u64);
 
     fn commands(bytes: &[u8], piece: usize) -> (Vec<Found>, Result<Next, UpstreamError>) {
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_come_out_whole_however_they_are_cut() {
+    fn parses_commands_split_across_reads() {
         let bytes = b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n#TS:1700000000\r\n\n\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$3\r\na\r\n\r\n*1\r\n$4\r\nPI";
         for piece in [1, 2, 5, 1000] {
             let (found, end) = commands(bytes, piece);
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_command_has_its_place_in_the_message() {
+    fn parse_error_reports_the_offset() {
         let (found, end) = commands(b"*1\r\n$4\r\nPING\r\nhello\r\n", 1000);
         assert_eq!(found.len(), 1);
         assert_eq!(end.unwrap_err().text, "damaged at byte 114: expected a RESP command");

@@ -3,7 +3,7 @@
 use shards::rdb::{Collection, Value};
 use shards::wire::put_request;
 
-/// Appends a request that stores a value, in place of what is there only if `replaces`. Nothing for a kind that there is none of here.
+/// Appends a request that stores a value, overwriting only if `replaces`. Appends nothing for an unsupported type.
 pub fn put_store(out: &mut Vec<u8>, key: &[u8], value: &Value<'_>, expires_at_ms: Option<u64>, replaces: bool) {
     // RESTORE reads 0 as "never expires".
     let deadline = expires_at_ms.map(|at_ms| at_ms.max(1).to_string());
@@ -27,7 +27,7 @@ fn put_set(out: &mut Vec<u8>, key: &[u8], value: &[u8], deadline: Option<&str>, 
     put_request(out, &words[..count]);
 }
 
-/// In one request whatever its length, so that a transfer that is cut off leaves no key with a part of its elements.
+/// Uses one request regardless of size, so that an interrupted transfer leaves no partial collection.
 fn put_restore(out: &mut Vec<u8>, key: &[u8], value: &Collection<'_>, deadline: Option<&str>, replaces: bool) {
     let mut payload = Vec::new();
     value.encode(&mut payload);

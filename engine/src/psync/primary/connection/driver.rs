@@ -1,6 +1,6 @@
 //! Writes the RDB payload and the command stream to this core's replica connections.
 
-use super::{Frame, Handshake, MEASURED_BYTES_MAX, NEWLINE_NS, OUTPUT_BYTES_AHEAD, Replica, Sent, Step};
+use super::{BUFFERED_RDB_BYTES_MAX, Frame, Handshake, NEWLINE_NS, OUTPUT_BYTES_AHEAD, Replica, Sent, Step};
 use crate::config::settings::ClientClass;
 use crate::net::connection::Modes;
 use crate::psync::primary::PsyncMessage;
@@ -11,14 +11,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
-    /// A client becomes a replica. What it is answered comes when its turn does.
-    pub(crate) fn admit_replica(&mut self, conn: ConnId, introduction: Handshake) {
-        self.replication.introductions.remove(&conn);
+    /// Turns a client into a replica. The reply is sent when its sync starts.
+    pub(crate) fn admit_replica(&mut self, conn: ConnId, handshake: Handshake) {
+        self.replication.handshakes.remove(&conn);
         self.replication.replicas.push(Replica {
             conn,
-            introduction,
+            handshake,
             step: Step::Waiting,
-            leaves: VecDeque::new(),
+            fragments: VecDeque::new(),
             open: None,
             cores_left: self.placement.core_count(),
             stream: VecDeque::new(),
@@ -35,24 +35,24 @@ impl<K: Kernel> Core<K> {
         self.replication.replicas.iter_mut().find(|replica| replica.conn == conn)
     }
 
-    fn say_to_replica(&mut self, conn: ConnId, text: &str) {
+    fn write_to_replica(&mut self, conn: ConnId, text: &str) {
         if let Some(known) = self.connection(conn) {
             known.output.extend_from_slice(text.as_bytes());
             self.clients.mark_dirty(conn);
         }
     }
 
-    pub(crate) fn begin_keys(&mut self, conn: ConnId, id: &str, offset: u64) {
-        let mut half = || self.kernel.entropy();
-        let mark = format!("{:016x}{:016x}{:08x}", half(), half(), half() as u32);
+    pub(crate) fn begin_rdb(&mut self, conn: ConnId, id: &str, offset: u64) {
+        let mut random = || self.kernel.entropy();
+        let mark = format!("{:016x}{:016x}{:08x}", random(), random(), random() as u32);
         let seconds = (self.now.wall.0 / 1000).to_string();
         let Some(replica) = self.replica(conn) else { return };
         let mut head = Vec::new();
-        if !replica.introduction.is_plain {
+        if !replica.handshake.is_plain {
             head.extend_from_slice(format!("+FULLRESYNC {id} {offset}\r\n").as_bytes());
         }
         let about = [("redis-ver", crate::commands::REDIS_VERSION), ("redis-bits", "64"), ("ctime", &seconds)];
-        replica.step = if replica.introduction.knows_eof {
+        replica.step = if replica.handshake.knows_eof {
             head.extend_from_slice(format!("$EOF:{mark}\r\n").as_bytes());
             Step::Keys { binding: Binding::begin(&about, &mut head), frame: Frame::Mark(mark) }
         } else {
@@ -71,19 +71,19 @@ impl<K: Kernel> Core<K> {
         replica.step = Step::Following;
         replica.stream_bytes = chunks.iter().map(|chunk| chunk.len()).sum();
         replica.stream = chunks.into();
-        let reply = if replica.introduction.knows_psync2 { format!("+CONTINUE {id}\r\n") } else { "+CONTINUE\r\n".to_owned() };
-        self.say_to_replica(conn, &reply);
+        let reply = if replica.handshake.knows_psync2 { format!("+CONTINUE {id}\r\n") } else { "+CONTINUE\r\n".to_owned() };
+        self.write_to_replica(conn, &reply);
         tracing::info!("partial resync accepted for replica {}", self.replica_text(conn));
     }
 
-    pub(in crate::psync::primary) fn take_leaf(&mut self, conn: ConnId, sent: Sent, is_last: bool) {
+    pub(in crate::psync::primary) fn on_fragment(&mut self, conn: ConnId, sent: Sent, is_last: bool) {
         if let Some(replica) = self.replica(conn) {
-            replica.leaves.push_back(sent);
+            replica.fragments.push_back(sent);
             replica.cores_left -= u16::from(is_last);
         }
     }
 
-    pub(crate) fn take_stream(&mut self, conn: ConnId, bytes: Arc<[u8]>) {
+    pub(crate) fn on_stream(&mut self, conn: ConnId, bytes: Arc<[u8]>) {
         let limit = self.executor.settings.output_limit(ClientClass::Replica);
         let Some(replica) = self.replica(conn) else { return };
         replica.stream_bytes += bytes.len();
@@ -107,10 +107,10 @@ impl<K: Kernel> Core<K> {
             }
             Step::Following => {}
         }
-        self.send_psync(crate::psync::primary::KEEPER, PsyncMessage::Acked(id, offset));
+        self.send_psync(crate::psync::primary::COORDINATOR_CORE, PsyncMessage::Acked(id, offset));
     }
 
-    /// Makes output for this core's replicas, as much as their sockets take.
+    /// Fills the output of this core's replicas, up to what their sockets accept.
     pub(crate) fn feed_replicas(&mut self) {
         for index in 0..self.replication.replicas.len() {
             let Core { replication, clients, .. } = self;
@@ -120,15 +120,15 @@ impl<K: Kernel> Core<K> {
             let (before, mut taken, mut outcome) = (conn.output.len(), Vec::new(), None);
             while conn.output_bytes() < OUTPUT_BYTES_AHEAD {
                 match &mut replica.step {
-                    Step::Keys { .. } if !replica.leaves.is_empty() => {
-                        let Some(Sent { from, number, bytes, .. }) = replica.next_leaf() else { break };
+                    Step::Keys { .. } if !replica.fragments.is_empty() => {
+                        let Some(Sent { from, number, bytes, .. }) = replica.next_fragment() else { break };
                         let Step::Keys { binding, frame } = &mut replica.step else { break };
                         match frame {
                             Frame::Mark(_) => binding.add(&bytes, &mut conn.output),
                             Frame::Length(file) => binding.add(&bytes, file),
                         }
                         taken.push((from, number, bytes.len()));
-                        if matches!(frame, Frame::Length(file) if file.len() > MEASURED_BYTES_MAX) {
+                        if matches!(frame, Frame::Length(file) if file.len() > BUFFERED_RDB_BYTES_MAX) {
                             outcome = Some(Err("a snapshot over 256 MiB requires REPLCONF capa eof"));
                             break;
                         }
@@ -144,12 +144,12 @@ impl<K: Kernel> Core<K> {
                                 binding.end(&mut file);
                                 conn.output.extend_from_slice(format!("${}\r\n", file.len()).as_bytes());
                                 conn.output.append(&mut file);
-                                // It has no word for having the file: what comes next may follow at once.
+                                // Such a replica does not acknowledge the file, so the stream follows immediately.
                                 replica.step = Step::Following;
                                 outcome = Some(Ok(()));
                             }
                         }
-                        conn.modes.set(Modes::CLOSE_AFTER_REPLY, replica.introduction.keys_only);
+                        conn.modes.set(Modes::CLOSE_AFTER_REPLY, replica.handshake.keys_only);
                     }
                     Step::Following => {
                         let Some(bytes) = replica.stream.pop_front() else { break };
@@ -167,20 +167,20 @@ impl<K: Kernel> Core<K> {
                 self.send_psync(core, PsyncMessage::Taken(number, bytes));
             }
             match outcome {
-                Some(Ok(())) => self.send_psync(crate::psync::primary::KEEPER, PsyncMessage::Acked(id, 0)),
+                Some(Ok(())) => self.send_psync(crate::psync::primary::COORDINATOR_CORE, PsyncMessage::Acked(id, 0)),
                 Some(Err(why)) => self.drop_replica(id.conn, why),
                 None => {}
             }
         }
     }
 
-    /// Ten times a second: who has been too slow or silent for too long, and who should hear that it is not forgotten.
+    /// Disconnects slow or silent replicas and sends keepalives. Runs ten times per second.
     pub(crate) fn check_replicas(&mut self) {
         let now = self.now.monotonic;
         let settings = self.executor.settings.clone();
         let limit = settings.output_limit(ClientClass::Replica);
         let (soft_ns, silent_ns) = (u64::from(limit.soft_s) * 1_000_000_000, u64::from(settings.replica_timeout_s) * 1_000_000_000);
-        let (mut dropped, mut hailed) = (Vec::new(), Vec::new());
+        let (mut dropped, mut keepalives) = (Vec::new(), Vec::new());
         for replica in &mut self.replication.replicas {
             let Some(conn) = self.clients.get(replica.conn) else { continue };
             let is_over = limit.soft_bytes > 0 && replica.stream_bytes > limit.soft_bytes && matches!(replica.step, Step::Following);
@@ -188,7 +188,7 @@ impl<K: Kernel> Core<K> {
             if replica.over_soft_since.is_some_and(|since| now.since(since) > soft_ns) {
                 dropped.push((replica.conn, "soft client-output-buffer-limit exceeded"));
             } else if matches!(replica.step, Step::Loading | Step::Following)
-                && !replica.introduction.is_plain
+                && !replica.handshake.is_plain
                 && now.since(conn.active) > silent_ns
             {
                 dropped.push((replica.conn, "no acknowledgement within repl-timeout"));
@@ -196,16 +196,16 @@ impl<K: Kernel> Core<K> {
                 dropped.push((replica.conn, "full sync stalled for repl-timeout"));
             } else if replica.waits() && now.since(replica.newline) >= NEWLINE_NS {
                 replica.newline = now;
-                hailed.push(replica.conn);
+                keepalives.push(replica.conn);
             }
         }
-        hailed.into_iter().for_each(|conn| self.say_to_replica(conn, "\n"));
+        keepalives.into_iter().for_each(|conn| self.write_to_replica(conn, "\n"));
         for (conn, why) in dropped {
             self.drop_replica(conn, why);
         }
     }
 
-    /// Closes a replica's connection. It will come again.
+    /// Closes a replica's connection. The replica is expected to reconnect.
     pub(crate) fn drop_replica(&mut self, conn: ConnId, why: &str) {
         if self.replica(conn).is_some() {
             tracing::warn!("disconnecting replica {}: {why}", self.replica_text(conn));
@@ -213,8 +213,8 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Whether all that was said is with the sockets of this core's replicas, as far as they follow.
-    pub(crate) fn replicas_are_fed(&self) -> bool {
+    /// Whether the whole stream has been written to the sockets of this core's online replicas.
+    pub(crate) fn replicas_are_flushed(&self) -> bool {
         self.replication.replicas.iter().all(|replica| {
             let conn = self.clients.get(replica.conn);
             let is_sent = conn.is_none_or(|conn| !conn.sending && conn.output.is_empty());

@@ -1,19 +1,19 @@
-//! One stream out of several cores' pieces, and who is told what.
+//! Tests for merging the cores' writes into one stream, and for the coordinator's messages.
 
 use super::*;
 use netio::ConnId;
 
-const TERMS: Limits = Limits { backlog_bytes: 1000, backlog_ttl_s: 60, ping_s: 10, waiting_bytes_max: 500 };
+const LIMITS: Limits = Limits { backlog_bytes: 1000, backlog_ttl_s: 60, ping_s: 10, waiting_bytes_max: 500 };
 
-fn keeper(cores: u16) -> Coordinator {
-    Coordinator::new(cores, "off".to_owned(), MonotonicNs(0), TERMS)
+fn coordinator(cores: u16) -> Coordinator {
+    Coordinator::new(cores, "off".to_owned(), MonotonicNs(0), LIMITS)
 }
 
 fn replica(index: u32) -> ReplicaId {
     ReplicaId { defers_streams: false, home: CoreId(0), conn: ConnId { index, generation: 0 } }
 }
 
-fn wish(index: u32, known: Option<(&str, u64)>) -> SyncRequest {
+fn sync_request(index: u32, known: Option<(&str, u64)>) -> SyncRequest {
     SyncRequest {
         id: replica(index),
         address: String::new(),
@@ -29,7 +29,7 @@ fn chunk(db: u16, bytes: &str) -> Chunk {
     Chunk { first: Db(db), last: Db(db), bytes: bytes.as_bytes().to_vec() }
 }
 
-fn says(db: u16, bytes: &str) -> Vec<Piece> {
+fn writes(db: u16, bytes: &str) -> Vec<Piece> {
     vec![Piece::Commands(chunk(db, bytes))]
 }
 
@@ -37,12 +37,12 @@ fn everywhere(number: u64, swaps: bool) -> Vec<Piece> {
     vec![Piece::Everywhere { joint: Some(TxnId { core: CoreId(0), number }), swaps, chunk: chunk(0, "ALL ") }]
 }
 
-/// What each destination is sent, in short words, and what is in the stream of replica 1.
-fn drain(keeper: &mut Coordinator) -> (String, String) {
+/// Returns a summary of the control messages, and replica 1's stream.
+fn drain(coordinator: &mut Coordinator) -> (String, String) {
     let (mut words, mut stream) = (Vec::new(), Vec::new());
-    for core in 0..keeper.core_count {
-        while let Some(note) = keeper.next(CoreId(core)) {
-            match note {
+    for core in 0..coordinator.core_count {
+        while let Some(message) = coordinator.next(CoreId(core)) {
+            match message {
                 PsyncMessage::Prepare(number) => words.push(format!("{core}:prepare{number}")),
                 PsyncMessage::Go { number, .. } => words.push(format!("{core}:go{number}")),
                 PsyncMessage::Cancel(number) => words.push(format!("{core}:cancel{number}")),
@@ -57,7 +57,7 @@ fn drain(keeper: &mut Coordinator) -> (String, String) {
                 PsyncMessage::Reached { replicas, is_enough, .. } => {
                     words.push(format!("{core}:reached{replicas}{}", if is_enough { "!" } else { "" }))
                 }
-                other => panic!("the keeper does not say {other:?}"),
+                other => panic!("unexpected message from the coordinator: {other:?}"),
             }
         }
     }
@@ -65,161 +65,161 @@ fn drain(keeper: &mut Coordinator) -> (String, String) {
     (words.join(" "), stream)
 }
 
-/// A keeper whose replica 1 follows.
-fn followed(cores: u16) -> Coordinator {
-    let mut keeper = keeper(cores);
-    keeper.take_wish(wish(1, None), "id1".to_owned());
+/// A coordinator with replica 1 online.
+fn with_online_replica(cores: u16) -> Coordinator {
+    let mut coordinator = coordinator(cores);
+    coordinator.on_sync_request(sync_request(1, None), "id1".to_owned());
     for core in 0..cores {
-        keeper.take_pieces(CoreId(core), vec![Piece::Prepared(1)]);
+        coordinator.on_pieces(CoreId(core), vec![Piece::Prepared(1)]);
     }
     for core in 0..cores {
-        keeper.take_pieces(CoreId(core), vec![Piece::Walked(1)]);
+        coordinator.on_pieces(CoreId(core), vec![Piece::Walked(1)]);
     }
-    keeper.take_ack(replica(1), 0);
-    drain(&mut keeper);
-    keeper
+    coordinator.on_ack(replica(1), 0);
+    drain(&mut coordinator);
+    coordinator
 }
 
 #[test]
-fn a_replica_listens_from_when_every_core_says_everything() {
-    let mut keeper = keeper(2);
-    keeper.take_pieces(CoreId(0), says(0, "nobody "));
-    keeper.take_wish(wish(1, None), "id1".to_owned());
-    assert_eq!(drain(&mut keeper).0, "0:prepare1 1:prepare1");
-    keeper.take_pieces(CoreId(0), vec![Piece::Prepared(1), Piece::Commands(chunk(0, "early"))]);
-    keeper.turn(MonotonicNs(1));
-    assert_eq!(drain(&mut keeper), (String::new(), String::new()));
-    keeper.take_pieces(CoreId(1), vec![Piece::Prepared(1), Piece::Commands(chunk(0, "late "))]);
-    keeper.take_pieces(CoreId(0), says(3, "db3 "));
-    keeper.turn(MonotonicNs(2));
-    // `SELECT 0` and five bytes came before, and are not for it.
-    assert_eq!(drain(&mut keeper), ("begin1:id1@28 0:go1 1:go1".to_owned(), "@0 late @3 db3 ".to_owned()));
-    // The next one waits until all keys are on their way.
-    keeper.take_wish(wish(2, None), "id2".to_owned());
-    keeper.take_pieces(CoreId(0), vec![Piece::Walked(1)]);
-    assert_eq!(drain(&mut keeper).0, "");
-    keeper.take_pieces(CoreId(1), vec![Piece::Walked(1)]);
-    assert_eq!(drain(&mut keeper).0, "0:prepare2 1:prepare2");
-    assert_eq!(keeper.standing().id, "id1", "it joins the stream that there is");
+fn stream_starts_once_every_core_has_prepared() {
+    let mut coordinator = coordinator(2);
+    coordinator.on_pieces(CoreId(0), writes(0, "nobody "));
+    coordinator.on_sync_request(sync_request(1, None), "id1".to_owned());
+    assert_eq!(drain(&mut coordinator).0, "0:prepare1 1:prepare1");
+    coordinator.on_pieces(CoreId(0), vec![Piece::Prepared(1), Piece::Commands(chunk(0, "early"))]);
+    coordinator.turn(MonotonicNs(1));
+    assert_eq!(drain(&mut coordinator), (String::new(), String::new()));
+    coordinator.on_pieces(CoreId(1), vec![Piece::Prepared(1), Piece::Commands(chunk(0, "late "))]);
+    coordinator.on_pieces(CoreId(0), writes(3, "db3 "));
+    coordinator.turn(MonotonicNs(2));
+    // `SELECT 0` and five bytes precede the replica's start offset.
+    assert_eq!(drain(&mut coordinator), ("begin1:id1@28 0:go1 1:go1".to_owned(), "@0 late @3 db3 ".to_owned()));
+    // The next replica waits until every core has finished its scan.
+    coordinator.on_sync_request(sync_request(2, None), "id2".to_owned());
+    coordinator.on_pieces(CoreId(0), vec![Piece::Walked(1)]);
+    assert_eq!(drain(&mut coordinator).0, "");
+    coordinator.on_pieces(CoreId(1), vec![Piece::Walked(1)]);
+    assert_eq!(drain(&mut coordinator).0, "0:prepare2 1:prepare2");
+    assert_eq!(coordinator.standing().id, "id1", "the second replica joins the existing stream");
 }
 
 #[test]
-fn what_is_said_in_the_turn_in_which_the_last_core_prepares_is_before_the_offset() {
-    let mut keeper = keeper(2);
-    keeper.take_wish(wish(1, None), "id1".to_owned());
-    keeper.take_pieces(CoreId(0), vec![Piece::Prepared(1), Piece::Commands(chunk(0, "early"))]);
-    keeper.take_pieces(CoreId(1), vec![Piece::Prepared(1), Piece::Commands(chunk(0, "late "))]);
-    keeper.turn(MonotonicNs(1));
-    assert_eq!(drain(&mut keeper), ("0:prepare1 begin1:id1@28 0:go1 1:prepare1 1:go1".to_owned(), "@0 late ".to_owned()));
+fn unflushed_writes_precede_the_full_sync_offset() {
+    let mut coordinator = coordinator(2);
+    coordinator.on_sync_request(sync_request(1, None), "id1".to_owned());
+    coordinator.on_pieces(CoreId(0), vec![Piece::Prepared(1), Piece::Commands(chunk(0, "early"))]);
+    coordinator.on_pieces(CoreId(1), vec![Piece::Prepared(1), Piece::Commands(chunk(0, "late "))]);
+    coordinator.turn(MonotonicNs(1));
+    assert_eq!(drain(&mut coordinator), ("0:prepare1 begin1:id1@28 0:go1 1:prepare1 1:go1".to_owned(), "@0 late ".to_owned()));
 }
 
 #[test]
-fn a_command_on_all_keys_stands_where_every_core_has_done_its_part() {
-    let mut keeper = followed(3);
-    keeper.take_pieces(CoreId(1), says(0, "1before "));
-    keeper.take_pieces(CoreId(1), everywhere(1, false));
-    keeper.take_pieces(CoreId(1), says(0, "1after "));
-    keeper.take_pieces(CoreId(1), everywhere(2, false));
-    keeper.take_pieces(CoreId(0), says(0, "0before "));
-    keeper.take_pieces(CoreId(0), everywhere(1, false));
-    keeper.take_pieces(CoreId(2), says(0, "2before "));
-    keeper.take_pieces(CoreId(2), everywhere(1, false));
-    keeper.take_pieces(CoreId(2), everywhere(2, false));
-    keeper.take_pieces(CoreId(0), says(0, "0between "));
-    keeper.take_pieces(CoreId(0), everywhere(2, false));
-    keeper.turn(MonotonicNs(1));
-    assert_eq!(drain(&mut keeper).1, "@0 1before 0before 2before ALL 1after 0between ALL ");
+fn keyspace_wide_command_is_a_barrier_across_cores() {
+    let mut coordinator = with_online_replica(3);
+    coordinator.on_pieces(CoreId(1), writes(0, "1before "));
+    coordinator.on_pieces(CoreId(1), everywhere(1, false));
+    coordinator.on_pieces(CoreId(1), writes(0, "1after "));
+    coordinator.on_pieces(CoreId(1), everywhere(2, false));
+    coordinator.on_pieces(CoreId(0), writes(0, "0before "));
+    coordinator.on_pieces(CoreId(0), everywhere(1, false));
+    coordinator.on_pieces(CoreId(2), writes(0, "2before "));
+    coordinator.on_pieces(CoreId(2), everywhere(1, false));
+    coordinator.on_pieces(CoreId(2), everywhere(2, false));
+    coordinator.on_pieces(CoreId(0), writes(0, "0between "));
+    coordinator.on_pieces(CoreId(0), everywhere(2, false));
+    coordinator.turn(MonotonicNs(1));
+    assert_eq!(drain(&mut coordinator).1, "@0 1before 0before 2before ALL 1after 0between ALL ");
 }
 
 #[test]
-fn what_was_missed_is_sent_again_as_long_as_it_is_kept() {
-    let mut keeper = followed(1);
+fn partial_resync_succeeds_only_within_the_backlog() {
+    let mut coordinator = with_online_replica(1);
     for number in 0..10 {
-        keeper.take_pieces(CoreId(0), says(0, &format!("number{number} ")));
-        keeper.turn(MonotonicNs(1));
+        coordinator.on_pieces(CoreId(0), writes(0, &format!("number{number} ")));
+        coordinator.turn(MonotonicNs(1));
     }
-    let (_, stream) = drain(&mut keeper);
-    let end = keeper.standing().offset;
-    keeper.take_gone(replica(1));
-    keeper.take_wish(wish(1, Some(("id1", end - 12))), "id2".to_owned());
-    assert_eq!(drain(&mut keeper).0, format!("continue1:{}", &stream[stream.len() - 12..]));
-    keeper.take_wish(wish(2, Some(("id1", end))), "id2".to_owned());
-    assert_eq!(drain(&mut keeper).0, "continue2:");
-    // Another stream's name, and what was never said: all keys are sent.
-    keeper.take_wish(wish(3, Some(("other", end))), "id2".to_owned());
-    assert_eq!(drain(&mut keeper).0, "0:prepare2");
-    keeper.take_wish(wish(5, Some(("id1", end + 1))), "id2".to_owned());
-    assert_eq!((drain(&mut keeper).0.as_str(), keeper.standing().counts.partial_refused), ("", 2));
+    let (_, stream) = drain(&mut coordinator);
+    let end = coordinator.standing().offset;
+    coordinator.on_disconnect(replica(1));
+    coordinator.on_sync_request(sync_request(1, Some(("id1", end - 12))), "id2".to_owned());
+    assert_eq!(drain(&mut coordinator).0, format!("continue1:{}", &stream[stream.len() - 12..]));
+    coordinator.on_sync_request(sync_request(2, Some(("id1", end))), "id2".to_owned());
+    assert_eq!(drain(&mut coordinator).0, "continue2:");
+    // A different replication ID or a future offset forces a full sync.
+    coordinator.on_sync_request(sync_request(3, Some(("other", end))), "id2".to_owned());
+    assert_eq!(drain(&mut coordinator).0, "0:prepare2");
+    coordinator.on_sync_request(sync_request(5, Some(("id1", end + 1))), "id2".to_owned());
+    assert_eq!((drain(&mut coordinator).0.as_str(), coordinator.standing().counts.partial_refused), ("", 2));
     for _ in 0..100 {
-        keeper.take_pieces(CoreId(0), says(0, "more than is kept "));
-        keeper.turn(MonotonicNs(1));
-        drain(&mut keeper);
+        coordinator.on_pieces(CoreId(0), writes(0, "more than is kept "));
+        coordinator.turn(MonotonicNs(1));
+        drain(&mut coordinator);
     }
-    assert!(keeper.memory_bytes() < 2 * TERMS.backlog_bytes);
-    keeper.take_wish(wish(4, Some(("id1", end))), "id2".to_owned());
-    assert_eq!(keeper.standing().counts.partial_refused, 3);
+    assert!(coordinator.memory_bytes() < 2 * LIMITS.backlog_bytes);
+    coordinator.on_sync_request(sync_request(4, Some(("id1", end))), "id2".to_owned());
+    assert_eq!(coordinator.standing().counts.partial_refused, 3);
 }
 
 #[test]
-fn who_waits_is_told_when_replicas_have_what_was_said_before() {
-    let mut keeper = followed(2);
+fn wait_completes_when_replicas_acknowledge_earlier_writes() {
+    let mut coordinator = with_online_replica(2);
     let ticket = ReplyHandle { conn: ConnId { index: 9, generation: 0 }, sequence: 0 };
-    keeper.take_pieces(CoreId(0), vec![Piece::Commands(chunk(0, "written ")), Piece::Mark(CoreId(1), ticket)]);
-    keeper.take_wait(CoreId(1), ticket, 1);
-    keeper.take_ack(replica(1), 1000);
-    assert_eq!(drain(&mut keeper).0, "", "the other core has not said that it has said all");
-    keeper.take_pieces(CoreId(1), vec![Piece::Mark(CoreId(1), ticket)]);
-    keeper.turn(MonotonicNs(1));
-    let (words, stream) = drain(&mut keeper);
-    assert_eq!(words, "1:reached1!", "what a replica says it has is at most what there is: {stream}");
-    keeper.take_wait(CoreId(1), ticket, 2);
-    keeper.take_pieces(CoreId(0), says(0, "more "));
+    coordinator.on_pieces(CoreId(0), vec![Piece::Commands(chunk(0, "written ")), Piece::Mark(CoreId(1), ticket)]);
+    coordinator.on_wait(CoreId(1), ticket, 1);
+    coordinator.on_ack(replica(1), 1000);
+    assert_eq!(drain(&mut coordinator).0, "", "the other core's mark has not arrived");
+    coordinator.on_pieces(CoreId(1), vec![Piece::Mark(CoreId(1), ticket)]);
+    coordinator.turn(MonotonicNs(1));
+    let (words, stream) = drain(&mut coordinator);
+    assert_eq!(words, "1:reached1!", "an acknowledged offset is capped at the stream's end: {stream}");
+    coordinator.on_wait(CoreId(1), ticket, 2);
+    coordinator.on_pieces(CoreId(0), writes(0, "more "));
     for core in 0..2 {
-        keeper.take_pieces(CoreId(core), vec![Piece::Mark(CoreId(1), ticket)]);
+        coordinator.on_pieces(CoreId(core), vec![Piece::Mark(CoreId(1), ticket)]);
     }
-    keeper.turn(MonotonicNs(1));
-    let (words, stream) = drain(&mut keeper);
+    coordinator.turn(MonotonicNs(1));
+    let (words, stream) = drain(&mut coordinator);
     assert!(words.is_empty() && stream.ends_with("GETACK $1 * "), "{words} {stream}");
-    keeper.take_ack(replica(1), keeper.standing().offset);
-    assert_eq!(drain(&mut keeper).0, "1:reached1");
-    keeper.take_unwait(CoreId(1), ticket);
-    assert!(keeper.waiters.is_empty());
+    coordinator.on_ack(replica(1), coordinator.standing().offset);
+    assert_eq!(drain(&mut coordinator).0, "1:reached1");
+    coordinator.on_unwait(CoreId(1), ticket);
+    assert!(coordinator.waiters.is_empty());
 }
 
 #[test]
-fn a_gap_ends_the_stream_and_its_name_with_it() {
-    let mut keeper = followed(2);
-    let offset = keeper.standing().offset;
-    keeper.take_pieces(CoreId(1), vec![Piece::Broken("a test")]);
-    assert_eq!(drain(&mut keeper).0, "0:off drop1 1:off");
-    keeper.take_wish(wish(1, Some(("id1", offset))), "id2".to_owned());
-    assert_eq!(drain(&mut keeper).0, "0:prepare2 1:prepare2");
-    assert_eq!(keeper.standing().id, "id2");
+fn gap_drops_replicas_and_changes_the_replication_id() {
+    let mut coordinator = with_online_replica(2);
+    let offset = coordinator.standing().offset;
+    coordinator.on_pieces(CoreId(1), vec![Piece::Broken("a test")]);
+    assert_eq!(drain(&mut coordinator).0, "0:off drop1 1:off");
+    coordinator.on_sync_request(sync_request(1, Some(("id1", offset))), "id2".to_owned());
+    assert_eq!(drain(&mut coordinator).0, "0:prepare2 1:prepare2");
+    assert_eq!(coordinator.standing().id, "id2");
 }
 
 #[test]
-fn databases_that_are_exchanged_end_a_synchronisation_and_no_other_follower() {
-    let mut keeper = followed(1);
-    keeper.take_wish(wish(2, None), String::new());
-    keeper.take_pieces(CoreId(0), vec![Piece::Prepared(2)]);
-    drain(&mut keeper);
-    keeper.take_pieces(CoreId(0), everywhere(1, true));
-    keeper.turn(MonotonicNs(1));
-    let (words, stream) = drain(&mut keeper);
+fn swapdb_aborts_a_full_sync_but_keeps_online_replicas() {
+    let mut coordinator = with_online_replica(1);
+    coordinator.on_sync_request(sync_request(2, None), String::new());
+    coordinator.on_pieces(CoreId(0), vec![Piece::Prepared(2)]);
+    drain(&mut coordinator);
+    coordinator.on_pieces(CoreId(0), everywhere(1, true));
+    coordinator.turn(MonotonicNs(1));
+    let (words, stream) = drain(&mut coordinator);
     assert_eq!((words.as_str(), stream.as_str()), ("drop2 0:cancel2", "@0 ALL "));
 }
 
 #[test]
-fn a_replica_whose_core_takes_nothing_is_let_go_and_a_lonely_backlog_too() {
-    let mut keeper = followed(1);
+fn slow_replica_is_dropped_and_idle_backlog_expires() {
+    let mut coordinator = with_online_replica(1);
     for _ in 0..4 {
-        keeper.take_pieces(CoreId(0), says(0, &"x".repeat(150)));
-        keeper.turn(MonotonicNs(1));
+        coordinator.on_pieces(CoreId(0), writes(0, &"x".repeat(150)));
+        coordinator.turn(MonotonicNs(1));
     }
-    assert!(drain(&mut keeper).0.contains("drop1"));
-    keeper.round(MonotonicNs(59_000_000_000));
-    assert_eq!(drain(&mut keeper).0, "");
-    keeper.round(MonotonicNs(61_000_000_000));
-    assert_eq!(drain(&mut keeper).0, "0:off");
-    assert!(!keeper.standing().is_kept);
+    assert!(drain(&mut coordinator).0.contains("drop1"));
+    coordinator.round(MonotonicNs(59_000_000_000));
+    assert_eq!(drain(&mut coordinator).0, "");
+    coordinator.round(MonotonicNs(61_000_000_000));
+    assert_eq!(drain(&mut coordinator).0, "0:off");
+    assert!(!coordinator.standing().is_kept);
 }

@@ -1,4 +1,4 @@
-//! What is said of commands, word by word.
+//! Tests for the exact commands that writes are propagated as.
 
 use super::*;
 use crate::config::settings::Settings;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 const NOW: u64 = 1_700_000_000_000;
 
-/// An executor of one core whose effects are on and who knows of every partition.
+/// A single-core executor with propagation enabled and no full sync in progress.
 fn executor() -> Executor {
     let mut executor = Executor {
         shard: Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 4 }),
@@ -45,12 +45,12 @@ fn executor() -> Executor {
     };
     executor.shard.note_expired(true);
     executor.effects.prepare(1, 0);
-    executor.effects.end_walk();
-    said(&mut executor);
+    executor.effects.end_scan();
+    propagated(&mut executor);
     executor
 }
 
-/// Runs a line in a database, at a moment after [`NOW`].
+/// Runs a command line in a database, `after_ms` after [`NOW`].
 fn run(executor: &mut Executor, db: u16, line: &str, after_ms: u64) {
     let (mut bytes, mut spans, mut out) = (Vec::new(), Vec::new(), Vec::new());
     for word in split_words(line.as_bytes()).expect("balanced quotes") {
@@ -65,8 +65,8 @@ fn run(executor: &mut Executor, db: u16, line: &str, after_ms: u64) {
     executor.run(&job, &mut out, 0, || 0);
 }
 
-/// Everything said since the last time, words behind each other, commands apart.
-fn said(executor: &mut Executor) -> String {
+/// Takes everything propagated since the last call, with commands separated by semicolons.
+fn propagated(executor: &mut Executor) -> String {
     let mut text = String::new();
     for piece in executor.effects.take() {
         let (Piece::Commands(chunk) | Piece::Everywhere { chunk, .. }) = piece else {
@@ -87,12 +87,12 @@ fn said(executor: &mut Executor) -> String {
 #[track_caller]
 fn check(executor: &mut Executor, db: u16, line: &str, expected: &str) {
     run(executor, db, line, 0);
-    let got = said(executor).replace(&(NOW + 50).to_string(), "<soon>").replace(&(NOW + 60_000).to_string(), "<later>");
+    let got = propagated(executor).replace(&(NOW + 50).to_string(), "<soon>").replace(&(NOW + 60_000).to_string(), "<later>");
     assert_eq!(got.trim_end_matches("; "), expected, "{line}");
 }
 
 #[test]
-fn what_hangs_on_the_moment_or_is_unknown_to_redis_is_said_by_what_came_of_it() {
+fn time_dependent_and_nonstandard_commands_propagate_their_result() {
     let mut executor = executor();
     for (line, expected) in [
         ("SET a 1", "[0] SET a 1"),
@@ -131,7 +131,7 @@ fn what_hangs_on_the_moment_or_is_unknown_to_redis_is_said_by_what_came_of_it() 
 }
 
 #[test]
-fn deadlines_of_fields_are_said_beside_transactions() {
+fn field_expiry_is_propagated_outside_transactions() {
     let mut executor = executor();
     for (line, expected) in [
         ("HSET h a 1 b 2 c 3", "[0] HSET h a 1 b 2 c 3"),
@@ -151,7 +151,7 @@ fn deadlines_of_fields_are_said_beside_transactions() {
     ] {
         check(&mut executor, 0, line, expected);
     }
-    // In a transaction what came of them is said behind it.
+    // In a transaction, the resulting expiry times follow `EXEC`.
     executor.effects.begin_group();
     for line in ["HPEXPIRE i 50 FIELDS 1 d", "HSET i d 5 e 6 f 7", "HEXPIRE i 60 FIELDS 3 d e f", "HPERSIST i FIELDS 1 e", "HDEL i f"] {
         run(&mut executor, 0, line, 0);
@@ -159,104 +159,104 @@ fn deadlines_of_fields_are_said_beside_transactions() {
     executor.effects.end_group(&executor.shard, NOW);
     let later = NOW + 60_000;
     let expected = format!("[0] MULTI; HSET i d 5 e 6 f 7; HDEL i f; EXEC; HPEXPIREAT i {later} FIELDS 1 d; HPERSIST i FIELDS 1 e; ");
-    assert_eq!(said(&mut executor), expected);
-    // A field that is over is told as such, whoever finds it.
+    assert_eq!(propagated(&mut executor), expected);
+    // An expired field is propagated as `HDEL`, for both lazy and active expiry.
     run(&mut executor, 0, "HINCRBY i c 1", 50);
-    assert_eq!(said(&mut executor), "[0] HDEL i c; HINCRBY i c 1; ");
+    assert_eq!(propagated(&mut executor), "[0] HDEL i c; HINCRBY i c 1; ");
     executor.shard.tick(NOW + 60_000, 100);
     executor.tell_removed(NOW + 60_000);
-    assert_eq!(said(&mut executor), "[0] HDEL i d; ");
+    assert_eq!(propagated(&mut executor), "[0] HDEL i d; ");
 }
 
 #[test]
-fn who_expired_is_said_before_what_is_done_to_the_key() {
+fn expiry_is_propagated_before_the_next_write_to_the_key() {
     let mut executor = executor();
     for line in ["SET a 1 PX 10", "SET b 1 PX 10", "SET c 1 PX 10"] {
         run(&mut executor, 1, line, 0);
     }
-    said(&mut executor);
+    propagated(&mut executor);
     run(&mut executor, 1, "APPEND a x", 20);
     run(&mut executor, 1, "GET b", 20);
     executor.shard.tick(NOW + 20, 100);
     executor.tell_removed(NOW + 20);
-    assert_eq!(said(&mut executor), "[1] DEL a; APPEND a x; DEL b; DEL c; ");
+    assert_eq!(propagated(&mut executor), "[1] DEL a; APPEND a x; DEL b; DEL c; ");
 }
 
 #[test]
-fn a_partition_that_was_not_walked_is_told_what_its_keys_have_become() {
+fn writes_to_unscanned_partitions_propagate_the_resulting_value() {
     let mut executor = executor();
     let long = "l".repeat(VALUE_BYTES_LONG);
     run(&mut executor, 0, &format!("SET long {long}"), 0);
-    said(&mut executor);
+    propagated(&mut executor);
     executor.effects.prepare(2, 0);
     check(&mut executor, 0, "INCR n", "Prepared(2); [0] SET n 1");
-    // Before the replica listens nothing is known to it, whatever was said.
+    // Until the replica's stream starts, no propagated value counts as known to it.
     check(&mut executor, 0, "APPEND long x", &format!("[0] SET long {long}x"));
     check(&mut executor, 0, "APPEND long x", &format!("[0] SET long {long}xx"));
-    executor.effects.note_heard();
+    executor.effects.note_stream_started();
     check(&mut executor, 0, "INCR n", "[0] SET n 2");
     check(&mut executor, 0, "APPEND long x", &format!("[0] SET long {long}xxx"));
     check(&mut executor, 0, "APPEND long y", "[0] APPEND long y");
     check(&mut executor, 0, "EXPIRE long 60", "[0] PEXPIREAT long <later>");
     let PartitionId(partition) = PartitionId::of(Slot::of(b"n"));
-    executor.effects.note_walked(partition - 1);
+    executor.effects.note_scanned(partition - 1);
     check(&mut executor, 0, "INCR n", "[0] SET n 3");
-    executor.effects.note_walked(partition);
+    executor.effects.note_scanned(partition);
     check(&mut executor, 0, "INCR n", "[0] INCR n");
-    executor.effects.end_walk();
+    executor.effects.end_scan();
     check(&mut executor, 0, "DECR n", "[0] DECR n");
 }
 
 #[test]
-fn a_field_that_expires_before_its_key_is_on_its_way_is_taken_from_no_other_kind() {
+fn field_expiry_in_an_unscanned_partition_rewrites_the_hash() {
     let mut executor = executor();
     let fields: String = (0..5000).map(|number| format!(" f{number} v")).collect();
     for line in ["HSET small a 1 b 2", "HPEXPIRE small 50 FIELDS 1 a", &format!("HSET large{fields}"), "HPEXPIRE large 90 FIELDS 2 f7 f8"] {
         run(&mut executor, 0, line, 0);
     }
     executor.effects.prepare(2, 0);
-    said(&mut executor);
-    let mut said_at = |after_ms: u64| {
+    propagated(&mut executor);
+    let mut propagated_at = |after_ms: u64| {
         executor.shard.tick(NOW + after_ms, 100);
         executor.tell_removed(NOW + after_ms);
-        said(&mut executor)
+        propagated(&mut executor)
     };
-    // The replica may be shown a string, where this is still a hash.
-    assert_eq!(said_at(50), "[0] MULTI; DEL small; HSET small b 2; EXEC; ");
-    // So may one that is long. It is said once, however many fields went.
-    let told = said_at(90);
-    assert!(told.starts_with("[0] MULTI; DEL large; HSET large ") && told.ends_with("; EXEC; ") && !told.contains("HDEL"), "{told}");
-    assert_eq!((told.matches("DEL").count(), told.matches(" f7 ").count(), told.matches(" f9 ").count()), (1, 0, 1));
+    // The snapshot may hold a string for a key that is still a hash here.
+    assert_eq!(propagated_at(50), "[0] MULTI; DEL small; HSET small b 2; EXEC; ");
+    // The same applies to a large hash. It is rewritten once, however many fields expired.
+    let sent = propagated_at(90);
+    assert!(sent.starts_with("[0] MULTI; DEL large; HSET large ") && sent.ends_with("; EXEC; ") && !sent.contains("HDEL"), "{sent}");
+    assert_eq!((sent.matches("DEL").count(), sent.matches(" f7 ").count(), sent.matches(" f9 ").count()), (1, 0, 1));
 }
 
 #[test]
-fn a_command_that_finds_an_expired_field_is_not_told_beside_its_outcome() {
+fn write_to_an_expired_field_is_not_propagated_twice() {
     let mut executor = executor();
     let long = "l".repeat(VALUE_BYTES_LONG);
     for line in [&format!("HSET h a {long} n 1 m 1"), "HPEXPIRE h 50 FIELDS 2 n m"] {
         run(&mut executor, 0, line, 0);
     }
     executor.effects.prepare(2, 0);
-    executor.effects.note_heard();
-    said(&mut executor);
+    executor.effects.note_stream_started();
+    propagated(&mut executor);
     run(&mut executor, 0, "HINCRBY h n 5", 60);
-    let told = said(&mut executor);
-    assert!(!told.contains("HINCRBY") && told.trim_end_matches("; EXEC; ").ends_with("n 5"), "{told}");
+    let sent = propagated(&mut executor);
+    assert!(!sent.contains("HINCRBY") && sent.trim_end_matches("; EXEC; ").ends_with("n 5"), "{sent}");
     run(&mut executor, 0, "HINCRBY h n 5", 60);
-    assert_eq!(said(&mut executor), "[0] HINCRBY h n 5; ");
+    assert_eq!(propagated(&mut executor), "[0] HINCRBY h n 5; ");
 }
 
 #[test]
-fn more_than_may_wait_is_given_up_and_nothing_is_said_any_more() {
+fn buffer_overflow_stops_propagation() {
     let mut executor = executor();
     let value = vec![b'v'; 1 << 20];
     for number in 0..WAITING_BYTES_MAX >> 20 {
         executor.effects.record_removal(Db(0), &value);
-        assert!(executor.effects.is_on(), "{number} MiB may wait");
+        assert!(executor.effects.is_on(), "{number} MiB fit in the buffer");
     }
     executor.effects.push(Piece::Walked(7));
     executor.effects.record_removal(Db(0), &value);
     executor.effects.record_removal(Db(0), &value);
-    assert_eq!(said(&mut executor), "Walked(7); Broken(\"the propagation buffer overflowed\"); ");
+    assert_eq!(propagated(&mut executor), "Walked(7); Broken(\"the propagation buffer overflowed\"); ");
     check(&mut executor, 0, "SET a 1", "");
 }

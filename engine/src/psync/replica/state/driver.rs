@@ -14,14 +14,14 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
-    /// Whether only the followed server may write.
+    /// Whether only the primary may write.
     #[inline]
     pub(crate) fn is_read_only(&self) -> bool {
         let settings = &self.executor.settings;
         (settings.origin.is_some() && settings.replica_read_only) || self.member.is_following()
     }
 
-    /// Why clients are not shown the keys that there are, if they are not.
+    /// Why client reads are restricted, if they are.
     #[inline]
     pub(crate) fn read_restriction(&self) -> Option<ReadRestriction> {
         let (settings, following) = (&self.executor.settings, &self.shared.following);
@@ -34,7 +34,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Why a client's request is not run because this server follows another.
+    /// The error for a request that this server rejects as a replica.
     pub(crate) fn replica_error(&mut self, id: ConnId, request: &Request) -> Option<Cow<'static, str>> {
         if self.member.is_member() {
             return self.member_error(id, request);
@@ -44,15 +44,15 @@ impl<K: Kernel> Core<K> {
         if self.is_read_only() && (writes(request) || self.queued_by(id, request).iter().any(writes)) {
             return Some(READ_ONLY.into());
         }
-        let veil = self.read_restriction()?;
-        let hides = |request: &Request| veil.hides(COMMANDS_BY_NUMBER[usize::from(request.command)]);
-        (hides(request) || self.queued_by(id, request).iter().any(hides)).then(|| veil.text().into())
+        let restriction = self.read_restriction()?;
+        let hides = |request: &Request| restriction.hides(COMMANDS_BY_NUMBER[usize::from(request.command)]);
+        (hides(request) || self.queued_by(id, request).iter().any(hides)).then(|| restriction.text().into())
     }
 
-    /// Takes whom to follow, before the settings that say so hold.
+    /// Applies a change of primary. Call before `settings` take effect.
     pub(crate) fn follow(&mut self, settings: &Settings) {
         let begins = settings.origin.is_some() && self.executor.settings.origin.is_none();
-        // What only the other server writes, only it removes. Where clients write too, nobody else knows of their keys.
+        // A read-only replica leaves expiry to its primary. A writable one must expire keys that the primary does not know.
         self.executor.shard.keep_expired(settings.origin.is_some() && settings.replica_read_only);
         self.configure_member(settings);
         if begins {
@@ -64,7 +64,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Lets this server lead for those who asked for it, once nothing of the followed one can come any more.
+    /// Completes pending promotions once nothing more can arrive from the former primary.
     pub(crate) fn poll_promotions(&mut self) {
         if self.promotions.is_empty() {
             return;
@@ -75,27 +75,27 @@ impl<K: Kernel> Core<K> {
                 continue;
             };
             if self.connection(ticket.conn).is_none() {
-                // Nobody was told that it leads, and so it does not.
+                // The client disconnected before the reply, so the promotion is cancelled.
                 self.shared.following.resume();
             } else if let Err(why) = released {
                 self.shared.following.resume();
                 self.complete_reply(ticket, format!("-ERR {why}\r\n").as_bytes());
                 self.end_gather_stall(ticket.conn);
             } else {
-                // What it is owed is settled by its first words; those of the survey stand behind them.
+                // Complete the reserved reply as empty; the scatter-gather sends the real one after it.
                 self.complete_reply(ticket, b"");
                 self.lead(ticket.conn);
             }
         }
     }
 
-    /// Makes every core take writes of anybody, and answers.
+    /// Makes every core accept client writes, then replies.
     pub(crate) fn lead(&mut self, id: ConnId) {
         tracing::info!("promoted to primary");
         self.lead_by(id, None);
     }
 
-    /// Lets every core follow this server, or none, and answers.
+    /// Sets or clears the primary on every core, then replies.
     pub(crate) fn lead_by(&mut self, id: ConnId, origin: Option<Origin>) {
         let change = |now: &Arc<Settings>| Ok::<_, Infallible>(Arc::new(Settings { origin, ..Settings::clone(now) }));
         let Ok(settings) = self.shared.settings.change(&self.executor.settings, change);
