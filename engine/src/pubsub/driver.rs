@@ -2,7 +2,7 @@
 
 use super::order::PushKind;
 use super::subscriptions::{self, ChannelKind};
-use super::{EncodedMessage, LISTENERS_PER_TURN, Publication, ReceiverCount, WAITING_BYTES_MAX};
+use super::{EncodedMessage, FLUSHES_PER_ITERATION, Publication, ReceiverCount, WAITING_BYTES_MAX};
 use crate::config::settings::ClientClass;
 use crate::exec::commit_queue::CommitWaiter;
 use crate::mesh::channels::Channel;
@@ -26,10 +26,10 @@ fn notified_database(channel: &[u8]) -> Option<Db> {
 }
 
 impl<K: Kernel> Core<K> {
-    /// Tells a message to everybody who listens, on every core. With a `ticket`, which must be a reserved reply, the connection is
-    /// answered how many that were, as soon as it is known; without, the caller answers, or nobody, and learns of this core's only.
+    /// Publishes to the subscribers on all cores. With a `ticket`, which must be a reserved reply, the connection gets the total receiver
+    /// count once it is known. Without one, any reply is up to the caller, which learns only this core's count.
     ///
-    /// This is the one way to publish, whoever does it: a client, a transaction, a script, or the server about its keys.
+    /// Clients, transactions, scripts and keyspace notifications all publish through this function.
     pub(crate) fn publish(&mut self, publication: Publication, ticket: Option<ReplyHandle>) -> u64 {
         if let Some(peers) = self.shared.replica_set.handle() {
             peers.broadcast(publication.encode());
@@ -49,32 +49,32 @@ impl<K: Kernel> Core<K> {
     /// [`Core::publish`] for this node's subscribers only.
     pub(crate) fn publish_on_node(&mut self, publication: Publication, ticket: Option<ReplyHandle>) -> u64 {
         let key = self.executor.shard.key(publication.channel());
-        let bucket = subscriptions::bucket_of(publication.space(), &key);
+        let bucket = subscriptions::bucket_of(publication.kind(), &key);
         let queued_here = self.pubsub.queues_local_pushes.then_some(self.id);
-        let heard = if queued_here.is_some() { 0 } else { self.deliver_locally(&publication) };
+        let receivers = if queued_here.is_some() { 0 } else { self.deliver_locally(&publication) };
         let Core { shared, mesh, pubsub, id, .. } = self;
         let (bytes, patterned) = (publication.bytes.len(), !publication.is_shard);
-        let (mut publication, mut travelling, mut cores) = (Some(publication), None, 0);
+        let (mut publication, mut shared_publication, mut cores) = (Some(publication), None, 0);
         for core in shared.interest.cores(*id, bucket, patterned).chain(queued_here) {
             if ticket.is_none() && mesh.push_bytes(core) > WAITING_BYTES_MAX {
                 pubsub.dropped += 1;
                 continue;
             }
-            let publication = travelling.get_or_insert_with(|| Arc::new(publication.take().expect("taken once")));
+            let publication = shared_publication.get_or_insert_with(|| Arc::new(publication.take().expect("taken once")));
             mesh.push(core, MeshMessage::Publication(ticket, publication.clone()), pubsub.cause_on(core), bytes);
             cores += 1;
         }
         if let Some(ticket) = ticket {
             if cores == 0 {
-                self.answer_count(ticket, heard);
+                self.answer_count(ticket, receivers);
             } else {
-                self.pubsub.tallies.insert(ticket, ReceiverCount { waiting: cores, heard });
+                self.pubsub.receiver_counts.insert(ticket, ReceiverCount { waiting: cores, receivers });
             }
         }
-        heard
+        receivers
     }
 
-    /// [`Core::publish`] for who does not wait for it, when the log is durable up to `until`.
+    /// [`Core::publish`] without a receiver count, once the WAL is durable up to `until`.
     pub(crate) fn publish_after(&mut self, until: Lsn, publication: Publication) {
         if self.member.is_demoting() {
             // Discarded writes count as committed now, and the message may reveal one.
@@ -87,26 +87,26 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Whether anybody may hear what is said on this ordinary channel.
+    /// Whether this non-shard channel may have subscribers.
     pub(crate) fn has_subscribers(&self, channel: &[u8]) -> bool {
-        self.pubsub.audience.read().hears(channel) || self.has_remote_subscribers(false, channel) || self.shared.replica_set.is_member()
+        self.pubsub.table.read().covers(channel) || self.has_remote_subscribers(false, channel) || self.shared.replica_set.is_member()
     }
 
-    /// Whether other cores may have to be asked how many have heard a message to this channel.
+    /// Whether other cores may have subscribers to this channel.
     pub(crate) fn has_remote_subscribers(&self, is_shard: bool, channel: &[u8]) -> bool {
-        let space = if is_shard { ChannelKind::Shard } else { ChannelKind::Channel };
-        let bucket = subscriptions::bucket_of(space, &self.executor.shard.key(channel));
+        let kind = if is_shard { ChannelKind::Shard } else { ChannelKind::Channel };
+        let bucket = subscriptions::bucket_of(kind, &self.executor.shard.key(channel));
         self.shared.interest.cores(self.id, bucket, !is_shard).next().is_some()
     }
 
     /// The number of subscriptions on all cores that a publication would reach.
     pub(crate) fn count_subscribers(&self, publication: &Publication) -> usize {
         let (interest, channel, matches_patterns) = (&self.shared.interest, publication.channel(), !publication.is_shard);
-        let bucket = subscriptions::bucket_of(publication.space(), &self.executor.shard.key(channel));
+        let bucket = subscriptions::bucket_of(publication.kind(), &self.executor.shard.key(channel));
         let count_on = |core| {
             let table = interest.subscriptions(core).read();
             let by_pattern = if matches_patterns { table.matching(channel).map(|(_, subscribers)| subscribers.len()).sum() } else { 0 };
-            table.of(publication.space(), channel).map_or(0, BTreeSet::len) + by_pattern
+            table.of(publication.kind(), channel).map_or(0, BTreeSet::len) + by_pattern
         };
         interest.cores(self.id, bucket, matches_patterns).chain([self.id]).map(count_on).sum()
     }
@@ -141,45 +141,45 @@ impl<K: Kernel> Core<K> {
     /// Sends the pushes that were held for a blocking request, because it stays blocked.
     pub(crate) fn release_pushes(&mut self, ticket: ReplyHandle) {
         if let Some(conn) = self.clients.get_mut(ticket.conn)
-            && let Some(pushes) = conn.ear.as_deref_mut().and_then(|ear| ear.attached.take(ticket.sequence))
+            && let Some(pushes) = conn.ear.as_deref_mut().and_then(|subscriber| subscriber.attached.take(ticket.sequence))
         {
             let message = self.pubsub.message(pushes);
             // They were checked against the output limit when they were held.
-            self.pubsub.tell(conn, &message, PushKind::Publication, 0);
+            self.pubsub.enqueue(conn, &message, PushKind::Publication, 0);
         }
     }
 
-    /// Another core's publication.
+    /// Delivers a publication from another core.
     pub(crate) fn on_publication(&mut self, from: CoreId, ticket: Option<ReplyHandle>, publication: &Publication) {
-        let heard = self.deliver_locally(publication);
+        let receivers = self.deliver_locally(publication);
         if let Some(ticket) = ticket {
-            self.mesh.put(from, Channel::Answer, MeshMessage::Heard(ticket, heard));
+            self.mesh.put(from, Channel::Answer, MeshMessage::Heard(ticket, receivers));
         }
     }
 
-    /// How many have heard a publication on another core.
-    pub(crate) fn on_receiver_count(&mut self, ticket: ReplyHandle, heard: u64) {
-        let tally = self.pubsub.tallies.get_mut(&ticket).expect("a tally ends with its last core");
-        tally.heard += heard;
-        tally.waiting -= 1;
-        if tally.waiting == 0 {
-            let heard = tally.heard;
-            self.pubsub.tallies.remove(&ticket);
-            self.answer_count(ticket, heard);
+    /// Adds another core's receiver count for a publication.
+    pub(crate) fn on_receiver_count(&mut self, ticket: ReplyHandle, receivers: u64) {
+        let count = self.pubsub.receiver_counts.get_mut(&ticket).expect("a receiver count exists until its last core replies");
+        count.receivers += receivers;
+        count.waiting -= 1;
+        if count.waiting == 0 {
+            let receivers = count.receivers;
+            self.pubsub.receiver_counts.remove(&ticket);
+            self.answer_count(ticket, receivers);
         }
     }
 
-    fn answer_count(&mut self, ticket: ReplyHandle, heard: u64) {
+    fn answer_count(&mut self, ticket: ReplyHandle, receivers: u64) {
         let mut reply = Vec::new();
-        Reply::new(&mut reply, Proto::Resp2).integer(heard as i64);
+        Reply::new(&mut reply, Proto::Resp2).integer(receivers as i64);
         self.complete_reply(ticket, &reply);
     }
 
-    /// Tells a publication to this core's listeners, and counts their subscriptions.
+    /// Delivers a publication to this core's subscribers, and returns the number of matching subscriptions.
     fn deliver_locally(&mut self, publication: &Publication) -> u64 {
         let table = self.shared.interest.subscriptions(self.id);
-        let audience = table.read();
-        if audience.is_empty() {
+        let table = table.read();
+        if table.is_empty() {
             return 0;
         }
         let (channel, message) = (publication.channel(), publication.message());
@@ -187,34 +187,34 @@ impl<K: Kernel> Core<K> {
         let skips_core_port = self.is_event_of_other_core(publication);
         let Core { clients, pubsub, .. } = self;
         let total = pubsub.message_bytes.clone();
-        let (mut heard, mut over, db) = (0, Vec::new(), notified_database(channel));
-        let mut tell = |listeners: &BTreeSet<ConnId>, words: &[&[u8]]| {
-            let mut wording = EncodedMessage::new(words, &total);
-            for id in listeners {
-                let conn = clients.get_mut(*id).expect("who goes stops listening");
+        let (mut receivers, mut over, db) = (0, Vec::new(), notified_database(channel));
+        let mut enqueue = |subscribers: &BTreeSet<ConnId>, words: &[&[u8]]| {
+            let mut encoded = EncodedMessage::new(words, &total);
+            for id in subscribers {
+                let conn = clients.get_mut(*id).expect("a closed connection has no subscriptions");
                 if db.is_some_and(|db| !conn.may_observe(db)) {
                     continue;
                 }
                 if skips_core_port && conn.modes.has(Modes::CLUSTER_PORT) {
                     continue;
                 }
-                let message = wording.in_dialect(conn.proto);
-                if !pubsub.tell(conn, message, PushKind::Publication, bytes_max) {
+                let message = encoded.for_protocol(conn.proto);
+                if !pubsub.enqueue(conn, message, PushKind::Publication, bytes_max) {
                     over.push(*id);
                 }
             }
-            heard += listeners.len() as u64;
+            receivers += subscribers.len() as u64;
         };
-        if let Some(listeners) = audience.of(publication.space(), channel) {
+        if let Some(subscribers) = table.of(publication.kind(), channel) {
             let word: &[u8] = if publication.is_shard { b"smessage" } else { b"message" };
-            tell(listeners, &[word, channel, message]);
+            enqueue(subscribers, &[word, channel, message]);
         }
         if !publication.is_shard {
-            audience.matching(channel).for_each(|(pattern, listeners)| tell(listeners, &[&b"pmessage"[..], &**pattern, channel, message]));
+            table.matching(channel).for_each(|(pattern, ids)| enqueue(ids, &[&b"pmessage"[..], &**pattern, channel, message]));
         }
-        drop(audience);
+        drop(table);
         self.close_over_limit(over);
-        heard
+        receivers
     }
 
     pub(crate) fn close_over_limit(&mut self, over: Vec<ConnId>) {
@@ -226,24 +226,24 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Sends some of the listeners what they have heard.
+    /// Flushes the queued messages of a limited number of subscribers.
     pub(crate) fn flush_subscribers(&mut self) {
-        self.pubsub.told_in_turn = 0;
-        for _ in 0..LISTENERS_PER_TURN {
-            let Some(id) = self.pubsub.listeners.pop_front() else { return };
-            let Some(ear) = self.connection(id).and_then(|conn| conn.ear.as_deref_mut()) else { continue };
-            ear.is_queued = false;
-            if ear.told_bytes() > 0 {
+        self.pubsub.deliveries = 0;
+        for _ in 0..FLUSHES_PER_ITERATION {
+            let Some(id) = self.pubsub.subscribers.pop_front() else { return };
+            let Some(subscriber) = self.connection(id).and_then(|conn| conn.ear.as_deref_mut()) else { continue };
+            subscriber.is_queued = false;
+            if subscriber.told_bytes() > 0 {
                 self.flush(id, &mut Vec::new());
             }
         }
     }
 
-    /// Sends a client what it has heard, as far as its socket takes it. Its replies have left.
+    /// Sends a client's queued messages while its socket accepts them. Its replies must already have been sent.
     pub(crate) fn flush_subscriber(&mut self, id: ConnId) {
-        let mut room = std::mem::take(&mut self.pubsub.room);
+        let mut buffer = std::mem::take(&mut self.pubsub.buffer);
         while let Some(conn) = self.connection(id)
-            && let Some(burst) = conn.ear.as_deref_mut().and_then(|ear| ear.next_burst(&mut room))
+            && let Some(burst) = conn.ear.as_deref_mut().and_then(|subscriber| subscriber.next_burst(&mut buffer))
         {
             let bytes = burst.bytes();
             conn.totals.bytes_out += bytes.len() as u64;
@@ -262,44 +262,44 @@ impl<K: Kernel> Core<K> {
                 }
             }
         }
-        room.clear();
-        self.pubsub.room = room;
+        buffer.clear();
+        self.pubsub.buffer = buffer;
     }
 
-    /// Lets a client listen, if it does not already. The count for the answer.
-    pub(crate) fn subscribe(&mut self, id: ConnId, space: ChannelKind, name: &[u8]) -> usize {
+    /// Subscribes a client, unless it already is. Returns the subscription count for the reply.
+    pub(crate) fn subscribe(&mut self, id: ConnId, kind: ChannelKind, name: &[u8]) -> usize {
         let Core { clients, pubsub, shared, executor, id: me, .. } = self;
-        let conn = clients.get_mut(id).expect("whoever asks is there");
-        let ear = conn.ear.get_or_insert_default();
-        if !ear.names(space).contains(name) {
-            let name = pubsub.audience.write().join(space, &executor.shard.key(name), id, &shared.interest, *me);
-            ear.names_mut(space).insert(name);
+        let conn = clients.get_mut(id).expect("the requesting connection exists");
+        let subscriber = conn.ear.get_or_insert_default();
+        if !subscriber.names(kind).contains(name) {
+            let name = pubsub.table.write().join(kind, &executor.shard.key(name), id, &shared.interest, *me);
+            subscriber.names_mut(kind).insert(name);
         }
-        let count = ear.count(space);
+        let count = subscriber.count(kind);
         conn.mark_listener();
         count
     }
 
-    /// Lets a client listen no longer, if it does. The count for the answer.
-    pub(crate) fn unsubscribe(&mut self, id: ConnId, space: ChannelKind, name: &[u8]) -> usize {
+    /// Unsubscribes a client, if it is subscribed. Returns the subscription count for the reply.
+    pub(crate) fn unsubscribe(&mut self, id: ConnId, kind: ChannelKind, name: &[u8]) -> usize {
         let Core { clients, pubsub, shared, executor, id: me, .. } = self;
-        let conn = clients.get_mut(id).expect("whoever asks is there");
-        let Some(ear) = conn.ear.as_deref_mut() else { return 0 };
-        if ear.names_mut(space).remove(name) {
-            pubsub.audience.write().leave(space, &executor.shard.key(name), id, &shared.interest, *me);
+        let conn = clients.get_mut(id).expect("the requesting connection exists");
+        let Some(subscriber) = conn.ear.as_deref_mut() else { return 0 };
+        if subscriber.names_mut(kind).remove(name) {
+            pubsub.table.write().leave(kind, &executor.shard.key(name), id, &shared.interest, *me);
         }
-        let count = ear.count(space);
+        let count = subscriber.count(kind);
         conn.mark_listener();
         count
     }
 
-    /// Ends all of a client's subscriptions without a word.
+    /// Removes all of a client's subscriptions without replying.
     pub(crate) fn unsubscribe_all(&mut self, id: ConnId) {
-        let Some(ear) = self.connection(id).and_then(|conn| conn.ear.take()) else { return };
+        let Some(subscriber) = self.connection(id).and_then(|conn| conn.ear.take()) else { return };
         let Core { pubsub, shared, executor, id: me, .. } = self;
-        for space in [ChannelKind::Channel, ChannelKind::Pattern, ChannelKind::Shard] {
-            for name in ear.names(space) {
-                pubsub.audience.write().leave(space, &executor.shard.key(name), id, &shared.interest, *me);
+        for kind in [ChannelKind::Channel, ChannelKind::Pattern, ChannelKind::Shard] {
+            for name in subscriber.names(kind) {
+                pubsub.table.write().leave(kind, &executor.shard.key(name), id, &shared.interest, *me);
             }
         }
         if let Some(conn) = self.connection(id) {

@@ -14,7 +14,7 @@ pub(super) const BUCKET_COUNT: usize = 1 << 15;
 
 /// The subscriber bitmap of all cores.
 pub struct Interest {
-    /// Words a bucket has: one for every 64 cores.
+    /// Words per bucket: one for every 64 cores.
     words: usize,
     buckets: Box<[AtomicU64]>,
     /// Cores with pattern subscriptions, which may match any channel.
@@ -24,14 +24,14 @@ pub struct Interest {
 }
 
 impl Interest {
-    /// For so many cores, none of which listens.
+    /// An empty bitmap for `core_count` cores.
     pub fn new(core_count: u16) -> Interest {
         let words = usize::from(core_count).div_ceil(64);
-        let silent = |count: usize| (0..count).map(|_| AtomicU64::new(0)).collect();
+        let zeroed = |count: usize| (0..count).map(|_| AtomicU64::new(0)).collect();
         Interest {
             words,
-            buckets: silent(BUCKET_COUNT * words),
-            patterns: silent(words),
+            buckets: zeroed(BUCKET_COUNT * words),
+            patterns: zeroed(words),
             tables: (0..core_count).map(|_| Arc::default()).collect(),
             tracking: TrackingRegistry::new(core_count.into()),
         }
@@ -53,18 +53,17 @@ impl Interest {
         &self.tables[usize::from(core.0)]
     }
 
-    /// Somebody on `core` listens to a channel of this bucket, or nobody does any more.
+    /// Sets whether `core` has a subscriber in this bucket.
     pub(super) fn listen(&self, core: CoreId, bucket: usize, on: bool) {
         set(&self.buckets[bucket * self.words..], core, on);
     }
 
-    /// Somebody on `core` listens to a pattern, or nobody does any more.
+    /// Sets whether `core` has a pattern subscriber.
     pub(super) fn listen_to_patterns(&self, core: CoreId, on: bool) {
         set(&self.patterns, core, on);
     }
 
-    /// The cores, other than `me`, where somebody may hear what is said in this bucket; on channels that patterns are matched with
-    /// if `patterned`.
+    /// The cores other than `me` that may have subscribers in this bucket, including pattern subscribers if `patterned`.
     pub(super) fn cores(&self, me: CoreId, bucket: usize, patterned: bool) -> impl Iterator<Item = CoreId> + '_ {
         (0..self.words).flat_map(move |word| {
             let patterns = if patterned { self.patterns[word].load(Ordering::Acquire) } else { 0 };
@@ -81,7 +80,7 @@ impl Interest {
 
 fn set(words: &[AtomicU64], core: CoreId, on: bool) {
     let (word, bit) = (&words[usize::from(core.0) / 64], 1 << (core.0 % 64));
-    // Who is told that it listens is told after this: whatever is published once it knows finds the bit.
+    // The subscription is confirmed after this, so every later publish sees the bit.
     if on {
         word.fetch_or(bit, Ordering::AcqRel)
     } else {
@@ -94,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_publisher_finds_the_cores_that_listen_and_no_others() {
+    fn finds_exactly_the_cores_with_subscribers() {
         let interest = Interest::new(130);
         let cores = |me, bucket, patterned| interest.cores(CoreId(me), bucket, patterned).map(|core| core.0).collect::<Vec<_>>();
         assert_eq!(cores(0, 7, true), [0; 0]);

@@ -17,7 +17,7 @@ use shards::wire::Args;
 #[derive(Debug, Default)]
 pub struct KeyspaceEvents {
     classes: Classes,
-    named: Vec<KeyspaceEvent>,
+    pending: Vec<KeyspaceEvent>,
 }
 
 /// One event.
@@ -30,17 +30,17 @@ pub(crate) struct KeyspaceEvent {
 }
 
 impl KeyspaceEvents {
-    /// From now on these classes are told.
+    /// Sets the enabled event classes.
     pub(crate) fn set_classes(&mut self, classes: Classes) {
         self.classes = classes;
     }
 
-    /// Which classes are told.
+    /// The enabled event classes.
     pub(crate) fn classes(&self) -> Classes {
         self.classes
     }
 
-    /// Whether any are.
+    /// Whether notifications are enabled.
     #[inline]
     pub(crate) fn is_on(&self) -> bool {
         self.classes.tells()
@@ -49,27 +49,27 @@ impl KeyspaceEvents {
     /// The number of pending events.
     #[inline]
     pub(crate) fn pending(&self) -> usize {
-        self.named.len()
+        self.pending.len()
     }
 
     /// Ranks the pending events after the first `from` by their keys.
     pub(crate) fn rank_from(&mut self, from: usize, rank: impl Fn(&[u8]) -> Rank) {
-        self.named[from..].iter_mut().for_each(|event| event.rank = rank(&event.key));
+        self.pending[from..].iter_mut().for_each(|event| event.rank = rank(&event.key));
     }
 
     /// Sorts the pending events after the first `from` by rank.
     pub(crate) fn sort_from(&mut self, from: usize) {
-        self.named[from..].sort_by_key(|event| event.rank);
+        self.pending[from..].sort_by_key(|event| event.rank);
     }
 
     /// Exchanges the pending events.
     pub(crate) fn replace(&mut self, events: Vec<KeyspaceEvent>) -> Vec<KeyspaceEvent> {
-        std::mem::replace(&mut self.named, events)
+        std::mem::replace(&mut self.pending, events)
     }
 
-    /// Takes what was named.
+    /// Takes the pending events.
     pub(crate) fn take(&mut self) -> Vec<KeyspaceEvent> {
-        std::mem::take(&mut self.named)
+        std::mem::take(&mut self.pending)
     }
 }
 
@@ -79,14 +79,14 @@ impl Executor {
         self.shard.rank_touched(|touch| if let Touch::Key(_, key, _) = touch { rank(key) } else { Rank::default() });
     }
 
-    /// Names what was touched since the last time: by a command, or by nobody.
+    /// Creates events for the keys touched since the last call, by the command `by` or by the server itself.
     #[inline(never)]
     pub(crate) fn name_events(&mut self, by: Option<(&Command, Args<'_>)>) {
         let Executor { shard, notices, .. } = self;
-        let KeyspaceEvents { classes, named } = notices;
+        let KeyspaceEvents { classes, pending } = notices;
         name_touches(by, shard.touched_lately(), |event| {
             if classes.has(event.class) {
-                named.push(KeyspaceEvent { name: event.name, db: event.db, key: event.key.into(), rank: Rank::default() });
+                pending.push(KeyspaceEvent { name: event.name, db: event.db, key: event.key.into(), rank: Rank::default() });
             }
         });
     }

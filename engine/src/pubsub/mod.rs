@@ -38,10 +38,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Subscribers flushed per iteration. A send takes several microseconds, mostly in the kernel.
-const LISTENERS_PER_TURN: usize = 64;
+const FLUSHES_PER_ITERATION: usize = 64;
 
 /// Deliveries per iteration after which publishers wait for the next.
-const TOLD_PER_TURN_MAX: usize = 16 * 1024;
+const DELIVERIES_PER_ITERATION_MAX: usize = 16 * 1024;
 
 /// The limit on messages queued for one congested core; more are dropped. Only sources without backpressure reach it: keyspace
 /// notifications and scripts.
@@ -50,28 +50,28 @@ const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// One core's pub/sub state.
 pub(crate) struct Pubsub {
     core: CoreId,
-    audience: Arc<SharedSubscriptions>,
+    table: Arc<SharedSubscriptions>,
     /// The request whose side effects are being pushed, and the core of its connection.
     cause: Option<(CoreId, ReplyHandle)>,
     held: group::HeldKeys,
     /// Pushes for this core go through its push queue too.
     queues_local_pushes: bool,
     /// Subscribers with unsent messages.
-    listeners: VecDeque<ConnId>,
+    subscribers: VecDeque<ConnId>,
     /// Publishers awaiting receiver counts from other cores.
-    tallies: HashMap<ReplyHandle, ReceiverCount>,
+    receiver_counts: HashMap<ReplyHandle, ReceiverCount>,
     /// The total size of unsent messages.
     message_bytes: Arc<AtomicUsize>,
-    told_in_turn: usize,
+    deliveries: usize,
     /// A buffer for coalescing messages.
-    room: Vec<u8>,
+    buffer: Vec<u8>,
     /// Messages that were dropped because a core did not keep up.
     dropped: u64,
 }
 
 struct ReceiverCount {
     waiting: usize,
-    heard: u64,
+    receivers: u64,
 }
 
 /// A published message, as sent between cores.
@@ -84,7 +84,7 @@ pub struct Publication {
 }
 
 impl Publication {
-    /// `message` for whoever listens to `channel`: a shard channel, or an ordinary one, which patterns reach too.
+    /// A message for a shard channel, or for an ordinary channel, which patterns also match.
     pub fn new(is_shard: bool, channel: &[u8], message: &[u8]) -> Publication {
         Publication { is_shard, channel_bytes: channel.len(), bytes: [channel, message].concat().into() }
     }
@@ -108,7 +108,7 @@ impl Publication {
         &self.bytes[self.channel_bytes..]
     }
 
-    fn space(&self) -> ChannelKind {
+    fn kind(&self) -> ChannelKind {
         if self.is_shard { ChannelKind::Shard } else { ChannelKind::Channel }
     }
 }
@@ -125,7 +125,7 @@ impl<'a> EncodedMessage<'a> {
         EncodedMessage { words, total, made: [None, None] }
     }
 
-    fn in_dialect(&mut self, proto: Proto) -> &Arc<Message> {
+    fn for_protocol(&mut self, proto: Proto) -> &Arc<Message> {
         self.made[usize::from(proto == Proto::Resp3)].get_or_insert_with(|| {
             const FRAME_BYTES_MAX: usize = 32;
             let mut bytes = Vec::with_capacity(self.words.iter().map(|word| word.len() + FRAME_BYTES_MAX).sum());
@@ -141,15 +141,15 @@ impl Pubsub {
     pub(crate) fn new(core: CoreId, interest: &Interest) -> Pubsub {
         Pubsub {
             core,
-            audience: interest.subscriptions(core).clone(),
+            table: interest.subscriptions(core).clone(),
             cause: None,
             held: group::HeldKeys::new(),
             queues_local_pushes: false,
-            listeners: VecDeque::new(),
-            tallies: HashMap::new(),
+            subscribers: VecDeque::new(),
+            receiver_counts: HashMap::new(),
             message_bytes: Arc::default(),
-            told_in_turn: 0,
-            room: Vec::new(),
+            deliveries: 0,
+            buffer: Vec::new(),
             dropped: 0,
         }
     }
@@ -179,40 +179,40 @@ impl Pubsub {
         self.dropped
     }
 
-    /// Hashes of what somebody on this core listens to, if there are not too many, and how many there are.
-    pub(crate) fn hashes_listened(&self, shard: &Shard, space: ChannelKind) -> (Vec<u32>, u64) {
-        let table = self.audience.read();
-        let names = || table.names(space);
+    /// The hashes of this core's subscribed names, unless there are too many, and their count.
+    pub(crate) fn hashes_listened(&self, shard: &Shard, kind: ChannelKind) -> (Vec<u32>, u64) {
+        let table = self.table.read();
+        let names = || table.names(kind);
         let count = names().count();
         let hashes = if count > LISTENED_MAX { Vec::new() } else { names().map(|name| shard.key(name).hash).collect() };
         (hashes, count as u64)
     }
 
-    /// Whether this turn has told so much that a publisher should wait for the next.
+    /// Whether this iteration has delivered so many messages that publishers should wait for the next.
     pub(crate) fn has_told_enough(&self) -> bool {
-        self.told_in_turn >= TOLD_PER_TURN_MAX
+        self.deliveries >= DELIVERIES_PER_ITERATION_MAX
     }
 
     /// The total size of unsent messages.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.message_bytes.load(Ordering::Relaxed) + self.room.capacity()
+        self.message_bytes.load(Ordering::Relaxed) + self.buffer.capacity()
     }
 
-    /// Whether somebody is to be sent something.
+    /// Whether any subscriber awaits a flush.
     pub(crate) fn has_work(&self) -> bool {
-        !self.listeners.is_empty()
+        !self.subscribers.is_empty()
     }
 
-    /// Puts a message in a client's line. `false` if that is more than its class may have waiting.
-    fn tell(&mut self, conn: &mut Connection, message: &Arc<Message>, kind: PushKind, bytes_max: usize) -> bool {
-        self.told_in_turn += 1;
+    /// Queues a message for a client. Returns `false` if the client now exceeds its output limit.
+    fn enqueue(&mut self, conn: &mut Connection, message: &Arc<Message>, kind: PushKind, bytes_max: usize) -> bool {
+        self.deliveries += 1;
         if conn.modes.has(Modes::CLOSE_AFTER_REPLY) {
             return true;
         }
         let cause = self.cause_on(self.core).filter(|ticket| ticket.conn == conn.id).map(|ticket| ticket.sequence);
         let (waiting, is_new) = conn.attach_push(message.bytes(), kind, cause).map_or_else(|| conn.hear(message), |bytes| (bytes, false));
         if is_new {
-            self.listeners.push_back(conn.id);
+            self.subscribers.push_back(conn.id);
         }
         bytes_max == 0 || waiting <= bytes_max
     }

@@ -20,7 +20,7 @@ pub(crate) struct Message {
 }
 
 impl Message {
-    /// Counts `bytes` in `total` as long as anybody is to hear them.
+    /// Counts `bytes` in `total` until the message is dropped.
     pub(crate) fn new(bytes: Vec<u8>, total: &Arc<AtomicUsize>) -> Arc<Message> {
         total.fetch_add(bytes.capacity(), Ordering::Relaxed);
         Arc::new(Message { bytes, total: total.clone() })
@@ -43,7 +43,7 @@ pub struct Subscriber {
     channels: BTreeSet<Name>,
     patterns: BTreeSet<Name>,
     shards: BTreeSet<Name>,
-    told: VecDeque<Arc<Message>>,
+    queue: VecDeque<Arc<Message>>,
     told_bytes: usize,
     /// The client is scheduled for a flush.
     pub(crate) is_queued: bool,
@@ -51,78 +51,78 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
-    /// What it listens to.
-    pub(crate) fn names(&self, space: ChannelKind) -> &BTreeSet<Name> {
-        match space {
+    /// The subscribed names of one kind.
+    pub(crate) fn names(&self, kind: ChannelKind) -> &BTreeSet<Name> {
+        match kind {
             ChannelKind::Channel => &self.channels,
             ChannelKind::Pattern => &self.patterns,
             ChannelKind::Shard => &self.shards,
         }
     }
 
-    pub(super) fn names_mut(&mut self, space: ChannelKind) -> &mut BTreeSet<Name> {
-        match space {
+    pub(super) fn names_mut(&mut self, kind: ChannelKind) -> &mut BTreeSet<Name> {
+        match kind {
             ChannelKind::Channel => &mut self.channels,
             ChannelKind::Pattern => &mut self.patterns,
             ChannelKind::Shard => &mut self.shards,
         }
     }
 
-    /// The number in the answers to its subscriptions: shard channels are counted on their own.
-    pub(crate) fn count(&self, space: ChannelKind) -> usize {
-        if space == ChannelKind::Shard { self.shards.len() } else { self.channels.len() + self.patterns.len() }
+    /// The count in subscription replies. Shard channels are counted separately.
+    pub(crate) fn count(&self, kind: ChannelKind) -> usize {
+        if kind == ChannelKind::Shard { self.shards.len() } else { self.channels.len() + self.patterns.len() }
     }
 
-    /// Whether it listens to anything.
+    /// Whether the client has any subscription.
     pub(crate) fn listens(&self) -> bool {
         self.count(ChannelKind::Channel) + self.count(ChannelKind::Shard) > 0
     }
 
-    /// Puts a message in line.
+    /// Queues a message.
     pub(crate) fn hear(&mut self, message: &Arc<Message>) {
         self.told_bytes += message.bytes.len();
-        self.told.push_back(message.clone());
+        self.queue.push_back(message.clone());
     }
 
-    /// Bytes in line.
+    /// The size of the queued messages.
     pub(crate) fn told_bytes(&self) -> usize {
         self.told_bytes
     }
 
-    /// Bytes of the line itself and of what it listens to; messages and names are counted by the core.
+    /// Memory used by the queue and the subscription sets. The core accounts for the messages and names themselves.
     pub(crate) fn memory_bytes(&self) -> usize {
         let names = self.count(ChannelKind::Channel) + self.count(ChannelKind::Shard);
-        size_of::<Subscriber>() + self.attached.bytes() + (self.told.capacity() + 2 * names) * size_of::<Name>()
+        size_of::<Subscriber>() + self.attached.bytes() + (self.queue.capacity() + 2 * names) * size_of::<Name>()
     }
 
-    /// The next bytes to be sent, put together in `room` unless they are one message's; `None` if there are none.
-    pub(crate) fn next_burst<'a>(&mut self, room: &'a mut Vec<u8>) -> Option<Burst<'a>> {
-        let first = self.told.pop_front()?;
+    /// The next bytes to send, if any. Several messages are coalesced in `buffer`.
+    pub(crate) fn next_burst<'a>(&mut self, buffer: &'a mut Vec<u8>) -> Option<Burst<'a>> {
+        let first = self.queue.pop_front()?;
         self.told_bytes -= first.bytes.len();
         let fits = |bytes: usize, next: Option<&Arc<Message>>| next.is_some_and(|next| bytes + next.bytes.len() <= BURST_BYTES);
-        if !fits(first.bytes.len(), self.told.front()) {
-            if self.told.is_empty() {
-                // Who has heard everything owns no line.
-                self.told = VecDeque::new();
+        if !fits(first.bytes.len(), self.queue.front()) {
+            if self.queue.is_empty() {
+                // Free the queue's allocation while it is empty.
+                self.queue = VecDeque::new();
             }
             return Some(Burst::Shared(first));
         }
-        room.clear();
-        room.extend_from_slice(&first.bytes);
-        while fits(room.len(), self.told.front()) {
-            let next = self.told.pop_front().expect("just seen");
+        buffer.clear();
+        buffer.extend_from_slice(&first.bytes);
+        while fits(buffer.len(), self.queue.front()) {
+            let next = self.queue.pop_front().expect("the queue is not empty");
             self.told_bytes -= next.bytes.len();
-            room.extend_from_slice(&next.bytes);
+            buffer.extend_from_slice(&next.bytes);
         }
-        if self.told.is_empty() {
-            self.told = VecDeque::new();
+        if self.queue.is_empty() {
+            self.queue = VecDeque::new();
         }
-        Some(Burst::Own(room))
+        Some(Burst::Own(buffer))
     }
 
-    /// Moves everything in line behind `output`, because something is to come after it.
+    /// Appends all queued messages to `output`, so that later output follows them.
     pub(crate) fn move_to(&mut self, output: &mut Vec<u8>) {
-        for message in std::mem::take(&mut self.told) {
+        for message in std::mem::take(&mut self.queue) {
             output.extend_from_slice(&message.bytes);
         }
         self.told_bytes = 0;
@@ -151,24 +151,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_told_is_sent_once_in_order_and_then_forgotten() {
+    fn messages_are_sent_once_in_order_and_freed() {
         let total = Arc::new(AtomicUsize::new(0));
-        let mut ear = Subscriber::default();
+        let mut subscriber = Subscriber::default();
         let sizes = [1, 10, BURST_BYTES, 3, BURST_BYTES + 1, BURST_BYTES / 2, BURST_BYTES / 2 - 1, 2, 7];
         let mut expected = Vec::new();
         for (mark, size) in (0..).zip(sizes) {
             let message = Message::new(vec![mark; size], &total);
             expected.extend_from_slice(message.bytes());
-            ear.hear(&message);
+            subscriber.hear(&message);
         }
-        assert_eq!(ear.told_bytes(), expected.len());
+        assert_eq!(subscriber.told_bytes(), expected.len());
         assert!(total.load(Ordering::Relaxed) >= expected.len());
-        let (mut room, mut sent, mut sends) = (Vec::new(), Vec::new(), 0);
-        while let Some(burst) = ear.next_burst(&mut room) {
+        let (mut buffer, mut sent, mut sends) = (Vec::new(), Vec::new(), 0);
+        while let Some(burst) = subscriber.next_burst(&mut buffer) {
             sent.extend_from_slice(burst.bytes());
             sends += 1;
         }
         assert_eq!((sent == expected, sends), (true, 6));
-        assert_eq!((ear.told_bytes(), total.load(Ordering::Relaxed)), (0, 0));
+        assert_eq!((subscriber.told_bytes(), total.load(Ordering::Relaxed)), (0, 0));
     }
 }

@@ -49,9 +49,9 @@ pub(crate) struct Subscriptions {
 }
 
 impl Subscriptions {
-    /// `conn` listens to `key` from now on. The name, to be remembered with the connection.
-    pub(crate) fn join(&mut self, space: ChannelKind, key: &Key<'_>, conn: ConnId, interest: &Interest, me: CoreId) -> Name {
-        if space == ChannelKind::Pattern {
+    /// Subscribes `conn` to `key`. Returns the shared name, to be stored with the connection.
+    pub(crate) fn join(&mut self, kind: ChannelKind, key: &Key<'_>, conn: ConnId, interest: &Interest, me: CoreId) -> Name {
+        if kind == ChannelKind::Pattern {
             if self.patterns.is_empty() {
                 interest.listen_to_patterns(me, true);
             }
@@ -59,15 +59,15 @@ impl Subscriptions {
             self.patterns.entry(name.clone()).or_default().insert(conn);
             return name;
         }
-        let names = if space == ChannelKind::Shard { &mut self.shards } else { &mut self.channels };
+        let names = if kind == ChannelKind::Shard { &mut self.shards } else { &mut self.channels };
         if let Some((name, _)) = names.get_key_value(key.bytes) {
             let name = name.clone();
-            names.get_mut(key.bytes).expect("just seen").insert(conn);
+            names.get_mut(key.bytes).expect("the name was just found").insert(conn);
             return name;
         }
         let name = Name::from(key.bytes);
         names.insert(name.clone(), BTreeSet::from([conn]));
-        let bucket = bucket_of(space, key);
+        let bucket = bucket_of(kind, key);
         if self.buckets.is_empty() {
             self.buckets = vec![0; BUCKET_COUNT];
         }
@@ -78,12 +78,12 @@ impl Subscriptions {
         name
     }
 
-    /// `conn` listens to `key` no longer, which it did.
-    pub(crate) fn leave(&mut self, space: ChannelKind, key: &Key<'_>, conn: ConnId, interest: &Interest, me: CoreId) {
-        if space == ChannelKind::Pattern {
-            let listeners = self.patterns.get_mut(key.bytes).expect("it listened to this");
-            listeners.remove(&conn);
-            if listeners.is_empty() {
+    /// Removes an existing subscription of `conn` to `key`.
+    pub(crate) fn leave(&mut self, kind: ChannelKind, key: &Key<'_>, conn: ConnId, interest: &Interest, me: CoreId) {
+        if kind == ChannelKind::Pattern {
+            let subscribers = self.patterns.get_mut(key.bytes).expect("the subscription exists");
+            subscribers.remove(&conn);
+            if subscribers.is_empty() {
                 self.patterns.remove(key.bytes);
             }
             if self.patterns.is_empty() {
@@ -91,47 +91,47 @@ impl Subscriptions {
             }
             return;
         }
-        let names = if space == ChannelKind::Shard { &mut self.shards } else { &mut self.channels };
-        let listeners = names.get_mut(key.bytes).expect("it listened to this");
-        listeners.remove(&conn);
-        if !listeners.is_empty() {
+        let names = if kind == ChannelKind::Shard { &mut self.shards } else { &mut self.channels };
+        let subscribers = names.get_mut(key.bytes).expect("the subscription exists");
+        subscribers.remove(&conn);
+        if !subscribers.is_empty() {
             return;
         }
         names.remove(key.bytes);
-        let bucket = bucket_of(space, key);
+        let bucket = bucket_of(kind, key);
         self.buckets[bucket] -= 1;
         if self.buckets[bucket] == 0 {
             interest.listen(me, bucket, false);
         }
     }
 
-    /// Whether nobody listens to anything.
+    /// Whether there are no subscriptions.
     pub(crate) fn is_empty(&self) -> bool {
         self.channels.is_empty() && self.patterns.is_empty() && self.shards.is_empty()
     }
 
-    /// Whether anybody listens to this channel, in one way or another.
-    pub(crate) fn hears(&self, channel: &[u8]) -> bool {
+    /// Whether this channel has a subscriber, by name or by pattern.
+    pub(crate) fn covers(&self, channel: &[u8]) -> bool {
         self.channels.contains_key(channel) || self.matching(channel).next().is_some()
     }
 
-    /// Who listens to exactly this name.
-    pub(crate) fn of(&self, space: ChannelKind, name: &[u8]) -> Option<&BTreeSet<ConnId>> {
-        match space {
+    /// The subscribers to exactly this name.
+    pub(crate) fn of(&self, kind: ChannelKind, name: &[u8]) -> Option<&BTreeSet<ConnId>> {
+        match kind {
             ChannelKind::Channel => self.channels.get(name),
             ChannelKind::Pattern => self.patterns.get(name),
             ChannelKind::Shard => self.shards.get(name),
         }
     }
 
-    /// The patterns that a channel's name matches, and who listens to each. Looks at every pattern.
+    /// The patterns that match a channel, with their subscribers. O(n) in the patterns.
     pub(crate) fn matching(&self, channel: &[u8]) -> impl Iterator<Item = (&Name, &BTreeSet<ConnId>)> {
         self.patterns.iter().filter(move |(pattern, _)| glob::matches(pattern, channel))
     }
 
-    /// Names that somebody listens to, in no order.
-    pub(crate) fn names(&self, space: ChannelKind) -> Box<dyn Iterator<Item = &Name> + '_> {
-        match space {
+    /// The subscribed names, in no particular order.
+    pub(crate) fn names(&self, kind: ChannelKind) -> Box<dyn Iterator<Item = &Name> + '_> {
+        match kind {
             ChannelKind::Channel => Box::new(self.channels.keys()),
             ChannelKind::Pattern => Box::new(self.patterns.keys()),
             ChannelKind::Shard => Box::new(self.shards.keys()),
@@ -139,9 +139,9 @@ impl Subscriptions {
     }
 }
 
-/// The bucket of a channel. A shard channel is another one than a channel of the same name.
-pub(super) fn bucket_of(space: ChannelKind, key: &Key<'_>) -> usize {
-    key.hash.wrapping_add(u32::from(space == ChannelKind::Shard)) as usize % BUCKET_COUNT
+/// The bucket of a channel. A shard channel is distinct from an ordinary channel of the same name.
+pub(super) fn bucket_of(kind: ChannelKind, key: &Key<'_>) -> usize {
+    key.hash.wrapping_add(u32::from(kind == ChannelKind::Shard)) as usize % BUCKET_COUNT
 }
 
 #[cfg(test)]
@@ -150,33 +150,33 @@ mod tests {
     use shards::KeySeed;
 
     #[test]
-    fn others_know_whether_anybody_listens_and_nothing_is_left_of_who_went() {
+    fn interest_tracks_subscriptions_and_unsubscribing_leaves_nothing() {
         let (interest, me, other) = (Interest::new(2), CoreId(1), CoreId(0));
         let seed = KeySeed::new(7);
         let conn = |index| ConnId { index, generation: 0 };
-        let mut audience = Subscriptions::default();
-        for space in [ChannelKind::Channel, ChannelKind::Shard, ChannelKind::Pattern] {
+        let mut subscriptions = Subscriptions::default();
+        for kind in [ChannelKind::Channel, ChannelKind::Shard, ChannelKind::Pattern] {
             let keys: Vec<Vec<u8>> = (0..100_u32).map(|number| number.to_le_bytes().to_vec()).collect();
             let heard = |key: &[u8]| {
                 let key = Key::new(key, &seed);
-                interest.cores(other, bucket_of(space, &key), space != ChannelKind::Shard).next() == Some(me)
+                interest.cores(other, bucket_of(kind, &key), kind != ChannelKind::Shard).next() == Some(me)
             };
             for key in &keys {
                 for index in 0..3 {
-                    let name = audience.join(space, &Key::new(key, &seed), conn(index), &interest, me);
+                    let name = subscriptions.join(kind, &Key::new(key, &seed), conn(index), &interest, me);
                     assert_eq!(*name, key[..]);
                 }
-                audience.join(space, &Key::new(key, &seed), conn(0), &interest, me);
+                subscriptions.join(kind, &Key::new(key, &seed), conn(0), &interest, me);
                 assert!(heard(key));
-                assert_eq!(audience.of(space, key).map(BTreeSet::len), Some(3));
+                assert_eq!(subscriptions.of(kind, key).map(BTreeSet::len), Some(3));
             }
-            assert_eq!(audience.names(space).count(), keys.len());
+            assert_eq!(subscriptions.names(kind).count(), keys.len());
             for index in 0..3 {
                 assert!(keys.iter().all(|key| heard(key)));
-                keys.iter().for_each(|key| audience.leave(space, &Key::new(key, &seed), conn(index), &interest, me));
+                keys.iter().for_each(|key| subscriptions.leave(kind, &Key::new(key, &seed), conn(index), &interest, me));
             }
             assert!(!keys.iter().any(|key| heard(key)));
-            assert!(audience.is_empty());
+            assert!(subscriptions.is_empty());
         }
     }
 }

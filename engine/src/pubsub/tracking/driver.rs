@@ -22,23 +22,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
-    /// Whether what a request of this connection reads is to be remembered.
+    /// Whether the keys that this request reads must be tracked.
     pub(crate) fn is_tracked(&mut self, id: ConnId, request: &Request) -> bool {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         self.connection(id).and_then(|conn| conn.caching.as_ref()).is_some_and(|caching| caching.counts(command))
     }
 
-    /// A request that is on its way to another core, or waits on this one, reads for a copy.
+    /// Marks a forwarded or waiting request as a tracked read.
     pub(crate) fn mark_tracked(&mut self, to: CoreId, ticket: ReplyHandle) {
         self.send_message(to, Channel::Ask, MeshMessage::Tracked(ticket));
     }
 
-    /// Another core's request, or one of this core, will read for a copy.
+    /// Records that a request from any core is a tracked read.
     pub(crate) fn take_tracked(&mut self, from: CoreId, ticket: ReplyHandle) {
         self.tracking.mark(from, ticket);
     }
 
-    /// A request has run that may have been marked.
+    /// Call after a request has run. Tracks its keys if it was marked.
     #[inline]
     pub(crate) fn end_tracked(&mut self, from: CoreId, ticket: ReplyHandle, request: impl FnOnce() -> Vec<Box<[u8]>>) {
         if self.tracking.take_mark(from, ticket) {
@@ -46,10 +46,10 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// A client has read keys of this core.
-    pub(crate) fn remember_keys(&mut self, cacher: TrackingClient, keys: &[Box<[u8]>]) {
+    /// Tracks keys of this core that a client has read.
+    pub(crate) fn remember_keys(&mut self, client: TrackingClient, keys: &[Box<[u8]>]) {
         let was_idle = self.tracking.is_idle();
-        keys.iter().for_each(|key| self.tracking.remember(key, cacher));
+        keys.iter().for_each(|key| self.tracking.remember(key, client));
         if was_idle {
             self.update_key_hooks();
         }
@@ -59,9 +59,9 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn evict_tracked_keys(&mut self) {
         let (keys_max, cores) = (self.executor.settings.tracked_keys_max, usize::from(self.placement.core_count()));
         for _ in 0..self.tracking.claim_excess(&self.shared.interest.tracking.keys, keys_max, cores) {
-            let (name, keepers) = self.tracking.evict_oldest();
+            let (name, readers) = self.tracking.evict_oldest();
             let keys: Arc<[Name]> = Arc::new([name]);
-            keepers.into_iter().for_each(|cacher| self.send_invalidation(cacher, Some(keys.clone()), Concern::Read { is_own: false }));
+            readers.into_iter().for_each(|client| self.send_invalidation(client, Some(keys.clone()), Concern::Read { is_own: false }));
         }
         if let Some(largest) = self.shared.interest.tracking.publish_len(self.id, self.tracking.counts().0, keys_max) {
             self.send_push(largest, MeshMessage::TrimTracking, 0);
@@ -72,38 +72,38 @@ impl<K: Kernel> Core<K> {
     #[inline]
     pub(crate) fn broadcast_invalidations(&mut self) {
         if self.tracking.has_news() {
-            let broadcasts = self.tracking.take_news();
+            let broadcasts = self.tracking.take_broadcasts();
             self.send_broadcasts(broadcasts);
         }
     }
 
     pub(crate) fn send_broadcasts(&mut self, broadcasts: Broadcasts) {
         for (matched, keys) in broadcasts.0 {
-            self.send_invalidation(matched.cacher, Some(keys.into_iter().collect()), Concern::Listens { is_own: matched.is_own });
+            self.send_invalidation(matched.client, Some(keys.into_iter().collect()), Concern::Listens { is_own: matched.is_own });
         }
     }
 
-    /// A transaction of a connection has run here, and nobody has been told yet what it touched. What it read and then wrote itself is out of
-    /// date already; what it only wrote before it read is not.
+    /// Tracks a local transaction's reads, before its invalidations are sent. A key that it read and then wrote is invalidated; a key that
+    /// it only wrote before reading is not.
     pub(crate) fn remember_ran(&mut self, id: ConnId, requests: &[Request]) {
-        let cacher = TrackingClient { core: self.id, conn: id };
+        let client = TrackingClient { core: self.id, conn: id };
         let Some(caching) = self.connection(id).and_then(|conn| conn.caching.as_ref()) else { return };
         let [early, late] = split_read(requests, |command| caching.counts(command));
-        self.remember_keys(cacher, &early);
+        self.remember_keys(client, &early);
         if !late.is_empty() {
-            self.tracking.late.push((cacher, late));
+            self.tracking.late.push((client, late));
         }
     }
 
-    /// What was touched has been told.
+    /// Tracks the deferred reads. Call after the invalidations have been sent.
     #[inline]
     pub(crate) fn remember_late(&mut self) {
-        while let Some((cacher, keys)) = self.tracking.late.pop() {
-            self.remember_keys(cacher, &keys);
+        while let Some((client, keys)) = self.tracking.late.pop() {
+            self.remember_keys(client, &keys);
         }
     }
 
-    /// A connection's command has read keys that its cores still hold: they remember it before they let go.
+    /// Tracks the reads of a command whose keys are still locked. The owners register them before unlocking.
     pub(crate) fn remember_held(&mut self, id: ConnId, requests: &[Request]) {
         let mut keys: Vec<Box<[u8]>> = Vec::new();
         for request in requests {
@@ -115,13 +115,13 @@ impl<K: Kernel> Core<K> {
     }
 
     pub(crate) fn remember_on_owners(&mut self, id: ConnId, keys: Vec<Box<[u8]>>) {
-        let cacher = TrackingClient { core: self.id, conn: id };
+        let client = TrackingClient { core: self.id, conn: id };
         let mut by_owner: BTreeMap<CoreId, Vec<Box<[u8]>>> = BTreeMap::new();
         for key in keys {
             by_owner.entry(self.placement.core_of(Slot::of(&key))).or_default().push(key);
         }
         for (core, keys) in by_owner {
-            self.send_message(core, Channel::Ask, MeshMessage::Cached(cacher, keys));
+            self.send_message(core, Channel::Ask, MeshMessage::Cached(client, keys));
         }
     }
 
@@ -175,10 +175,10 @@ impl<K: Kernel> Core<K> {
                         held.extend(contents.map(|content| KeyPush { key: key.into(), rank, content }));
                         continue;
                     }
-                    if let Some((name, keepers)) = self.tracking.forget(key) {
+                    if let Some((name, readers)) = self.tracking.forget(key) {
                         let keys: Arc<[Name]> = Arc::new([name]);
-                        for cacher in keepers {
-                            self.send_invalidation(cacher, Some(keys.clone()), Concern::Read { is_own: author == Some(cacher) });
+                        for client in readers {
+                            self.send_invalidation(client, Some(keys.clone()), Concern::Read { is_own: author == Some(client) });
                         }
                     }
                     self.tracking.match_prefixes(key, author);
@@ -193,11 +193,11 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Tells this core's clients that they have to forget everything. Every core does so that has emptied a database.
+    /// Invalidates everything that this core's clients have cached. Each core does this when it flushes a database.
     pub(crate) fn invalidate_all(&mut self) {
         self.tracking.clear();
-        let cachers: Vec<ConnId> = self.clients.iter().filter(|conn| conn.modes.has(Modes::CACHES)).map(|conn| conn.id).collect();
-        cachers.into_iter().for_each(|id| self.on_invalidation(id, None, Concern::Read { is_own: false }));
+        let clients: Vec<ConnId> = self.clients.iter().filter(|conn| conn.modes.has(Modes::CACHES)).map(|conn| conn.id).collect();
+        clients.into_iter().for_each(|id| self.on_invalidation(id, None, Concern::Read { is_own: false }));
     }
 
     /// Invalidates the selected keys. O(n) in the tracked keys.
@@ -216,23 +216,23 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    pub(crate) fn send_invalidation(&mut self, cacher: TrackingClient, keys: Invalidation, concern: Concern) {
-        let target = match self.shared.interest.tracking.redirect_of(cacher) {
+    pub(crate) fn send_invalidation(&mut self, client: TrackingClient, keys: Invalidation, concern: Concern) {
+        let target = match self.shared.interest.tracking.redirect_of(client) {
             Some((_, filter)) if !filter.accepts(&keys, concern) => return,
             redirect => redirect.map(|(target, _)| target),
         };
-        let core = target.unwrap_or(cacher).core;
+        let core = target.unwrap_or(client).core;
         // Invalidations cannot be dropped. If the core is far behind, invalidate everything, which takes no memory for key names.
         let keys = keys.filter(|_| self.mesh.push_bytes(core) <= WAITING_BYTES_MAX);
         let bytes = bytes_of(&keys);
         let message = match target {
-            Some(target) => MeshMessage::Redirected(target.conn, cacher, keys),
-            None => MeshMessage::Stale(cacher.conn, keys, concern),
+            Some(target) => MeshMessage::Redirected(target.conn, client, keys),
+            None => MeshMessage::Stale(client.conn, keys, concern),
         };
         self.send_push(core, message, bytes);
     }
 
-    /// A client of this core has copies that are out of date.
+    /// Delivers an invalidation for a client of this core.
     pub(crate) fn on_invalidation(&mut self, id: ConnId, keys: Invalidation, concern: Concern) {
         let me = TrackingClient { core: self.id, conn: id };
         let Some(conn) = self.connection(id) else { return };
@@ -244,12 +244,12 @@ impl<K: Kernel> Core<K> {
                 self.send_push(target.core, MeshMessage::Redirected(target.conn, me, keys), bytes);
             }
             None if proto == Proto::Resp3 => self.push_to(id, |reply| invalidate(&keys, reply)),
-            // Nothing can be told in RESP2 that was not asked for.
+            // RESP2 has no push messages.
             None => {}
         }
     }
 
-    /// A client of this core is told what is meant for another.
+    /// Delivers a redirected invalidation to its target on this core.
     pub(crate) fn take_redirected(&mut self, id: ConnId, from: TrackingClient, keys: Invalidation) {
         match self.connection(id).map(|conn| (conn.proto, conn.modes.has(Modes::LISTENER))) {
             None => self.send_push(from.core, MeshMessage::RedirectLost(from.conn), 0),
@@ -264,7 +264,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Whoever was to be told for this client is gone.
+    /// Handles the loss of this client's `REDIRECT` target.
     pub(crate) fn take_redirect_lost(&mut self, id: ConnId) {
         let Some(conn) = self.connection(id) else { return };
         let proto = conn.proto;
@@ -279,13 +279,13 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Tells one client something that it did not ask for.
+    /// Sends a push message to one client.
     fn push_to(&mut self, id: ConnId, write: impl FnOnce(&mut Reply<'_>)) {
         let Some(conn) = self.connection(id) else { return };
         let (proto, class) = (conn.proto, conn.class());
         let mut bytes = Vec::new();
         write(&mut Reply::new(&mut bytes, proto));
-        // Nobody is paused who has not asked: where an ordinary client has no limit, that of listeners holds for what it is told.
+        // Backpressure cannot slow down pushes, so a client without an output limit gets the pub/sub limit.
         let settings = &self.executor.settings;
         let bytes_max = match settings.output_limit(class).hard_bytes {
             0 => settings.output_limit(ClientClass::Pubsub).hard_bytes,
@@ -293,29 +293,29 @@ impl<K: Kernel> Core<K> {
         };
         let message = Message::new(bytes, &self.pubsub.message_bytes);
         let Core { clients, pubsub, .. } = self;
-        let conn = clients.get_mut(id).expect("just seen");
-        if !pubsub.tell(conn, &message, PushKind::Invalidation, bytes_max) {
+        let conn = clients.get_mut(id).expect("the connection was just found");
+        if !pubsub.enqueue(conn, &message, PushKind::Invalidation, bytes_max) {
             self.close_over_limit(vec![id]);
         }
     }
 
-    /// Ends a client's tracking. What it has read is forgotten when it changes.
+    /// Disables a client's tracking. Its keys leave the table when they next change.
     pub(crate) fn stop_tracking(&mut self, id: ConnId) {
         let Some(conn) = self.connection(id) else { return };
         let Some(caching) = conn.caching.take() else { return };
         conn.modes.set(Modes::CACHES, false);
         self.tracking.clients -= 1;
-        let cacher = TrackingClient { core: self.id, conn: id };
-        self.shared.interest.tracking.set_redirect(cacher, None);
+        let client = TrackingClient { core: self.id, conn: id };
+        self.shared.interest.tracking.set_redirect(client, None);
         if caching.is_broadcast {
             for core in self.placement.cores() {
-                self.send_message(core, Channel::Ask, MeshMessage::Listen(cacher, Vec::new()));
+                self.send_message(core, Channel::Ask, MeshMessage::Listen(client, Vec::new()));
             }
         }
         self.update_key_hooks();
     }
 
-    /// Begins or changes a client's tracking. Clients that listen to beginnings of keys are made known by a question to every core.
+    /// Enables or changes a client's tracking. Broadcast clients are registered separately, by a scatter-gather to every core.
     pub(crate) fn start_tracking(&mut self, id: ConnId, caching: TrackingOptions) {
         let Some(conn) = self.clients.get_mut(id) else { return };
         let shared = &self.shared.interest.tracking;
@@ -326,12 +326,12 @@ impl<K: Kernel> Core<K> {
         self.update_key_hooks();
     }
 
-    /// A client of some core listens to keys that begin like this; to none any more, if there is no way.
-    pub(crate) fn on_broadcast_prefixes(&mut self, cacher: TrackingClient, prefixes: &[Box<[u8]>]) {
+    /// Registers the broadcast prefixes of a client on any core. An empty list unregisters it.
+    pub(crate) fn on_broadcast_prefixes(&mut self, client: TrackingClient, prefixes: &[Box<[u8]>]) {
         if prefixes.is_empty() {
-            self.tracking.listen_no_longer(cacher);
+            self.tracking.remove_broadcast_client(client);
         } else {
-            self.tracking.listen(cacher, prefixes);
+            self.tracking.listen(client, prefixes);
         }
         self.update_key_hooks();
     }

@@ -95,19 +95,19 @@ impl TrackingOptions {
         size_of::<TrackingOptions>() + self.prefixes.iter().map(|prefix| size_of_val(prefix) + prefix.len()).sum::<usize>()
     }
 
-    /// A command begins. What was said of it ends with it; or with `EXEC`, if it is part of a transaction.
+    /// Call when a command starts. A `CLIENT CACHING` choice lasts for one command, or until `EXEC` in a transaction.
     pub(crate) fn begin(&mut self, command: &Command, in_multi: bool) {
         if !in_multi && !command.full_name.starts_with("client|") {
             self.now = self.next.take();
         }
     }
 
-    /// Whether what is read now is to be remembered.
+    /// Whether the current reads are tracked.
     fn counts_reads(&self) -> bool {
         !self.is_broadcast && if self.opts_in { self.now == Some(true) } else { !self.opts_out || self.now != Some(false) }
     }
 
-    /// Whether the keys of this command are to be remembered. Of a script that is known when it has run.
+    /// Whether this command's keys are tracked. A script's reads are known only after it has run.
     fn counts(&self, command: &Command) -> bool {
         self.counts_reads() && is_tracked_read(command)
     }
@@ -117,10 +117,10 @@ fn is_tracked_read(command: &Command) -> bool {
     command.flags.has(Flags::READONLY) && matches!(command.handler, Handler::Shard(_))
 }
 
-/// The keys that a transaction reads by the commands that count: those that a later request of it may change, and the others.
+/// Splits the keys of a transaction's tracked reads into those that a later request in it may change, and the rest.
 fn split_read(requests: &[Request], counts: impl Fn(&Command) -> bool) -> [Vec<Box<[u8]>>; 2] {
     let (mut early, mut late) = (Vec::new(), Vec::new());
-    // From the last to the first, so that what is changed later is known and each request is looked at once.
+    // Iterate in reverse, so that later writes are known in a single pass.
     let (mut changed, mut is_all_changed) = (HashSet::new(), false);
     for request in requests.iter().rev() {
         let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
@@ -166,7 +166,7 @@ fn names(keys: &Invalidation, reply: &mut Reply<'_>) {
     }
 }
 
-/// The number of whoever is told instead: 0 for nobody, -1 if nothing is tracked.
+/// The client ID of the `REDIRECT` target: 0 for none, -1 if tracking is off.
 pub(crate) fn redirect_of(caching: Option<&TrackingOptions>) -> i64 {
     caching.map_or(-1, |caching| caching.redirect.map_or(0, |(client_id, _)| client_id as i64))
 }
@@ -179,11 +179,11 @@ mod tests {
     use shards::wire::Proto;
 
     #[test]
-    fn what_a_transaction_reads_before_it_changes_it_is_told_apart() {
+    fn split_read_separates_keys_written_later() {
         let lines = ["GET a", "MGET b c a", "SET b 1", "GET b", "DEL d a", "EXISTS c d"];
         let requests = lines.map(|line| {
             let words = || line.split(' ').map(str::as_bytes);
-            let (command, _) = find(words().next().expect("a line has a word")).expect("it is a command");
+            let (command, _) = find(words().next().expect("the line is not empty")).expect("the command exists");
             Request::of(command, Db(0), Proto::Resp2, words())
         });
         let texts = |keys: Vec<Box<[u8]>>| keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect::<String>();

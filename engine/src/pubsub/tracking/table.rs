@@ -31,13 +31,13 @@ pub(crate) struct TrackingTable {
     /// The number of keys included in the server's total.
     counted: usize,
     /// The number of key-client pairs.
-    keepers: usize,
+    readers: usize,
     /// The broadcast clients of all cores.
-    listeners: Vec<BroadcastClient>,
+    broadcast_clients: Vec<BroadcastClient>,
     /// Pending requests whose keys are to be tracked when they run.
     marks: HashSet<(CoreId, ReplyHandle)>,
     /// Broadcast invalidations to send at the end of this iteration. Bounded by one iteration's writes.
-    news: Broadcasts,
+    broadcasts: Broadcasts,
     /// A transaction's reads, to be tracked after the invalidations for its own writes.
     pub(super) late: Vec<KeysRead>,
     /// Clients of this core that track keys in any way.
@@ -48,19 +48,19 @@ pub(crate) struct TrackingTable {
 struct TrackedKey {
     number: u64,
     /// Sorted.
-    keepers: Vec<TrackingClient>,
+    readers: Vec<TrackingClient>,
 }
 
 #[derive(Debug)]
 struct BroadcastClient {
-    cacher: TrackingClient,
+    client: TrackingClient,
     prefixes: Vec<Box<[u8]>>,
 }
 
 /// A change that matches one of a broadcast client's prefixes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PrefixMatch {
-    pub(super) cacher: TrackingClient,
+    pub(super) client: TrackingClient,
     prefix: usize,
     /// The client made the change itself.
     pub(super) is_own: bool,
@@ -84,37 +84,37 @@ impl BroadcastClient {
     /// A client's prefixes do not overlap, so at most one matches.
     fn matches(&self, key: &[u8], author: Option<TrackingClient>) -> Option<PrefixMatch> {
         let prefix = self.prefixes.iter().position(|prefix| key.starts_with(prefix))?;
-        Some(PrefixMatch { cacher: self.cacher, prefix, is_own: author == Some(self.cacher) })
+        Some(PrefixMatch { client: self.client, prefix, is_own: author == Some(self.client) })
     }
 }
 
 impl TrackingTable {
-    /// Whether nobody has to be told of any key.
+    /// Whether there are no tracking clients and no tracked keys.
     pub(crate) fn is_idle(&self) -> bool {
-        self.clients == 0 && self.keys.is_empty() && self.listeners.is_empty()
+        self.clients == 0 && self.keys.is_empty() && self.broadcast_clients.is_empty()
     }
 
-    /// Keys that are remembered, and their keepers together.
+    /// The numbers of tracked keys and of key-client pairs.
     pub(crate) fn counts(&self) -> (usize, usize) {
-        (self.keys.len(), self.keepers)
+        (self.keys.len(), self.readers)
     }
 
     /// The broadcast clients of all cores.
     pub(super) fn broadcast_clients(&self) -> Vec<TrackingClient> {
-        self.listeners.iter().map(|listener| listener.cacher).collect()
+        self.broadcast_clients.iter().map(|entry| entry.client).collect()
     }
 
-    /// Ways in which keys begin that somebody listens to.
+    /// The number of distinct broadcast prefixes.
     pub(crate) fn prefix_count(&self) -> usize {
-        self.listeners.iter().flat_map(|listener| &listener.prefixes).collect::<HashSet<_>>().len()
+        self.broadcast_clients.iter().flat_map(|client| &client.prefixes).collect::<HashSet<_>>().len()
     }
 
-    /// The keys of this request are to be remembered.
+    /// Marks a pending request as a tracked read.
     pub(super) fn mark(&mut self, from: CoreId, ticket: ReplyHandle) {
         self.marks.insert((from, ticket));
     }
 
-    /// Whether they were to be. Asked once, when it runs.
+    /// Removes a request's mark and returns whether it had one. Call once, when it runs.
     #[inline]
     pub(crate) fn take_mark(&mut self, from: CoreId, ticket: ReplyHandle) -> bool {
         !self.marks.is_empty() && self.marks.remove(&(from, ticket))
@@ -125,31 +125,31 @@ impl TrackingTable {
         self.late.extend(reads);
     }
 
-    /// A client has read this key.
-    pub(super) fn remember(&mut self, key: &[u8], cacher: TrackingClient) {
-        if let Some(copied) = self.keys.get_mut(key) {
-            if let Err(place) = copied.keepers.binary_search(&cacher) {
-                copied.keepers.insert(place, cacher);
-                self.keepers += 1;
+    /// Records that a client has read this key.
+    pub(super) fn remember(&mut self, key: &[u8], client: TrackingClient) {
+        if let Some(tracked) = self.keys.get_mut(key) {
+            if let Err(place) = tracked.readers.binary_search(&client) {
+                tracked.readers.insert(place, client);
+                self.readers += 1;
             }
             return;
         }
         let name = Name::from(key);
         self.number_next += 1;
-        self.keepers += 1;
-        self.keys.insert(name.clone(), TrackedKey { number: self.number_next, keepers: vec![cacher] });
+        self.readers += 1;
+        self.keys.insert(name.clone(), TrackedKey { number: self.number_next, readers: vec![client] });
         self.order.push_back((self.number_next, name));
         if self.order.len() > 2 * self.keys.len() + 1024 {
             let keys = &self.keys;
-            self.order.retain(|(number, name)| keys.get(name).is_some_and(|copied| copied.number == *number));
+            self.order.retain(|(number, name)| keys.get(name).is_some_and(|tracked| tracked.number == *number));
         }
     }
 
-    /// The key is not what was read any more. Who has to be told.
+    /// Removes a key, and returns the clients to invalidate.
     pub(super) fn forget(&mut self, key: &[u8]) -> Option<(Name, Vec<TrackingClient>)> {
-        let (name, copied) = self.keys.remove_entry(key)?;
-        self.keepers -= copied.keepers.len();
-        Some((name, copied.keepers))
+        let (name, tracked) = self.keys.remove_entry(key)?;
+        self.readers -= tracked.readers.len();
+        Some((name, tracked.readers))
     }
 
     /// The selected keys, oldest first. May include keys that are no longer tracked.
@@ -186,46 +186,46 @@ impl TrackingTable {
     pub(super) fn evict_oldest(&mut self) -> (Name, Vec<TrackingClient>) {
         loop {
             let (number, name) = self.order.pop_front().expect("every key is in the order");
-            if self.keys.get(&name).is_some_and(|copied| copied.number == number) {
+            if self.keys.get(&name).is_some_and(|tracked| tracked.number == number) {
                 return self.forget(&name).expect("the key is tracked");
             }
         }
     }
 
-    /// Nothing is what was read any more.
+    /// Removes all tracked keys.
     pub(super) fn clear(&mut self) {
-        (self.keys, self.order, self.keepers) = (HashMap::new(), VecDeque::new(), 0);
+        (self.keys, self.order, self.readers) = (HashMap::new(), VecDeque::new(), 0);
     }
 
-    /// From now on a client hears of all keys that begin like this.
-    pub(super) fn listen(&mut self, cacher: TrackingClient, prefixes: &[Box<[u8]>]) {
-        self.listen_no_longer(cacher);
-        self.listeners.push(BroadcastClient { cacher, prefixes: prefixes.to_vec() });
+    /// Sets a client's broadcast prefixes.
+    pub(super) fn listen(&mut self, client: TrackingClient, prefixes: &[Box<[u8]>]) {
+        self.remove_broadcast_client(client);
+        self.broadcast_clients.push(BroadcastClient { client, prefixes: prefixes.to_vec() });
     }
 
-    /// A client does not any more.
-    pub(super) fn listen_no_longer(&mut self, cacher: TrackingClient) {
-        self.listeners.retain(|listener| listener.cacher != cacher);
+    /// Unregisters a broadcast client.
+    pub(super) fn remove_broadcast_client(&mut self, client: TrackingClient) {
+        self.broadcast_clients.retain(|entry| entry.client != client);
     }
 
     /// Adds a key that `author` changed to the pending broadcast invalidations.
     pub(super) fn match_prefixes(&mut self, key: &[u8], author: Option<TrackingClient>) {
-        self.listeners.iter().filter_map(|client| client.matches(key, author)).for_each(|matched| self.news.add(matched, key));
+        self.broadcast_clients.iter().filter_map(|client| client.matches(key, author)).for_each(|hit| self.broadcasts.add(hit, key));
     }
 
     /// The broadcast invalidations that such a key belongs in.
     pub(super) fn prefix_matches(&self, key: &[u8], author: Option<TrackingClient>) -> impl Iterator<Item = PrefixMatch> {
-        self.listeners.iter().filter_map(move |client| client.matches(key, author))
+        self.broadcast_clients.iter().filter_map(move |client| client.matches(key, author))
     }
 
-    /// Whether somebody who listens has to be told something.
+    /// Whether broadcast invalidations are pending.
     pub(crate) fn has_news(&self) -> bool {
-        !self.news.0.is_empty()
+        !self.broadcasts.0.is_empty()
     }
 
-    /// What they have to be told.
-    pub(super) fn take_news(&mut self) -> Broadcasts {
-        std::mem::take(&mut self.news)
+    /// Takes the pending broadcast invalidations.
+    pub(super) fn take_broadcasts(&mut self) -> Broadcasts {
+        std::mem::take(&mut self.broadcasts)
     }
 }
 
@@ -233,55 +233,55 @@ impl TrackingTable {
 mod tests {
     use super::*;
 
-    fn cacher(index: u32) -> TrackingClient {
+    fn client(index: u32) -> TrackingClient {
         TrackingClient { core: CoreId(0), conn: ConnId { index, generation: 0 } }
     }
 
     #[test]
-    fn a_key_is_told_once_to_each_who_read_it() {
-        let mut copies = TrackingTable::default();
+    fn each_reader_is_invalidated_once() {
+        let mut table = TrackingTable::default();
         for index in [3, 1, 2, 1, 3] {
-            copies.remember(b"a", cacher(index));
+            table.remember(b"a", client(index));
         }
-        assert_eq!(copies.counts(), (1, 3));
-        let (name, keepers) = copies.forget(b"a").expect("it was read");
-        assert_eq!((&*name, keepers), (&b"a"[..], vec![cacher(1), cacher(2), cacher(3)]));
-        assert!(copies.forget(b"a").is_none() && copies.is_idle());
+        assert_eq!(table.counts(), (1, 3));
+        let (name, readers) = table.forget(b"a").expect("the key is tracked");
+        assert_eq!((&*name, readers), (&b"a"[..], vec![client(1), client(2), client(3)]));
+        assert!(table.forget(b"a").is_none() && table.is_idle());
     }
 
     #[test]
-    fn with_too_many_keys_the_oldest_is_given_up() {
-        let mut copies = TrackingTable::default();
+    fn full_table_evicts_the_oldest_key() {
+        let mut table = TrackingTable::default();
         let total = AtomicUsize::new(0);
         for round in 0..3000_u32 {
             let key = (round % 7).to_le_bytes();
             if round % 3 == 0 {
-                copies.forget(&key);
+                table.forget(&key);
             }
-            copies.remember(&key, cacher(round % 5));
-            for _ in 0..copies.claim_excess(&total, 4, 1) {
-                let (name, keepers) = copies.evict_oldest();
-                assert!(!keepers.is_empty() && *name != key, "the newest stays");
+            table.remember(&key, client(round % 5));
+            for _ in 0..table.claim_excess(&total, 4, 1) {
+                let (name, readers) = table.evict_oldest();
+                assert!(!readers.is_empty() && *name != key, "the newest stays");
             }
-            assert!(copies.counts().0 <= 4 && copies.order.len() <= 2 * 5 + 1024 + 1);
+            assert!(table.counts().0 <= 4 && table.order.len() <= 2 * 5 + 1024 + 1);
         }
-        assert_eq!(copies.claim_excess(&total, 0, 1), 0, "no bound");
+        assert_eq!(table.claim_excess(&total, 0, 1), 0, "no bound");
     }
 
     #[test]
-    fn who_listens_to_beginnings_hears_of_each_key_once() {
-        let mut copies = TrackingTable::default();
-        copies.listen(cacher(1), &[b"a".as_slice().into(), b"b".as_slice().into()]);
-        copies.listen(cacher(2), &[b"".as_slice().into()]);
+    fn broadcast_clients_get_each_key_once() {
+        let mut table = TrackingTable::default();
+        table.listen(client(1), &[b"a".as_slice().into(), b"b".as_slice().into()]);
+        table.listen(client(2), &[b"".as_slice().into()]);
         for key in [&b"a1"[..], b"b1", b"a2", b"c", b"a1"] {
-            copies.match_prefixes(key, None);
+            table.match_prefixes(key, None);
         }
-        copies.match_prefixes(b"a1", Some(cacher(1)));
-        let told: Vec<(u32, bool, usize)> =
-            copies.take_news().0.iter().map(|(news, keys)| (news.cacher.conn.index, news.is_own, keys.len())).collect();
-        assert_eq!((told, copies.prefix_count()), (vec![(1, false, 2), (2, false, 4), (1, false, 1), (1, true, 1)], 3));
-        assert!(!copies.has_news());
-        copies.listen_no_longer(cacher(2));
-        assert_eq!(copies.prefix_count(), 2);
+        table.match_prefixes(b"a1", Some(client(1)));
+        let batches: Vec<(u32, bool, usize)> =
+            table.take_broadcasts().0.iter().map(|(hit, keys)| (hit.client.conn.index, hit.is_own, keys.len())).collect();
+        assert_eq!((batches, table.prefix_count()), (vec![(1, false, 2), (2, false, 4), (1, false, 1), (1, true, 1)], 3));
+        assert!(!table.has_news());
+        table.remove_broadcast_client(client(2));
+        assert_eq!(table.prefix_count(), 2);
     }
 }
