@@ -9,22 +9,22 @@ use std::collections::VecDeque;
 pub struct AclDenial {
     /// `command`, `key`, `channel` or `auth`.
     pub reason: &'static str,
-    /// Where the command stood.
+    /// Where the command was attempted.
     pub context: Context,
     /// The command, key or channel.
     pub object: Vec<u8>,
-    /// Who was refused, or tried to log in.
+    /// The user that was denied or tried to log in.
     pub user: Vec<u8>,
-    /// Its client, as `CLIENT INFO` describes it; the last one, if there were several.
+    /// The `CLIENT INFO` line of the most recent client.
     pub client: String,
-    /// Milliseconds since 1970.
+    /// The time of the last occurrence, in Unix milliseconds.
     pub last_ms: u64,
 }
 
 /// The context in which a command was attempted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Context {
-    /// By itself.
+    /// Outside transactions and scripts.
     TopLevel,
     /// In a transaction.
     Multi,
@@ -33,7 +33,7 @@ pub enum Context {
 }
 
 impl Context {
-    /// As `ACL LOG` calls it.
+    /// The name that `ACL LOG` shows.
     pub fn name(self) -> &'static str {
         match self {
             Context::TopLevel => "toplevel",
@@ -46,13 +46,13 @@ impl Context {
 /// A logged denial and its repeat count.
 #[derive(Clone, Debug)]
 pub struct AclLogEntry {
-    /// What the newest of them was.
+    /// The most recent occurrence.
     pub refusal: AclDenial,
-    /// How many there were.
+    /// The number of occurrences.
     pub count: u64,
-    /// Counts all that were kept since the start.
+    /// The entry's sequence number since startup.
     pub id: u64,
-    /// When the first of them was, in milliseconds since 1970.
+    /// The time of the first occurrence, in Unix milliseconds.
     pub first_ms: u64,
 }
 
@@ -63,15 +63,15 @@ pub struct AclLog {
     id_next: u64,
 }
 
-/// Refusals that are alike and no further apart count as one.
+/// Similar denials within this interval are merged.
 const ALIKE_MS_MAX: u64 = 60_000;
-/// How many of the newest are looked at for one alike.
+/// The number of recent entries searched for a similar one.
 const ALIKE_AMONG: usize = 10;
-/// Bytes of a key or a name that are kept: what is refused is chosen by whoever is refused.
+/// Maximum stored length of a key or name, which the denied client controls.
 const OBJECT_BYTES_MAX: usize = 1024;
 
 impl AclLog {
-    /// Keeps one, and at most `count_max` in all.
+    /// Records a denial, retaining at most `count_max` entries.
     pub fn note(&mut self, mut refusal: AclDenial, count_max: usize) {
         refusal.object = redact_prefix(&refusal.object, OBJECT_BYTES_MAX).into_owned();
         refusal.user = redact_prefix(&refusal.user, OBJECT_BYTES_MAX).into_owned();
@@ -92,12 +92,12 @@ impl AclLog {
         self.kept.truncate(count_max);
     }
 
-    /// The newest, at most so many.
+    /// The newest `count_max` entries.
     pub fn newest(&self, count_max: usize) -> impl ExactSizeIterator<Item = &AclLogEntry> {
         self.kept.iter().take(count_max)
     }
 
-    /// Forgets them.
+    /// Removes all entries.
     pub fn clear(&mut self) {
         self.kept.clear();
     }
@@ -113,13 +113,13 @@ mod tests {
     }
 
     #[test]
-    fn alike_refusals_count_as_one_and_the_oldest_go() {
+    fn similar_denials_merge_and_the_oldest_are_dropped() {
         let mut refusals = AclLog::default();
         for (object, ms) in [("a", 1), ("b", 2), ("a", 3), ("c", 4), ("a", 70_000)] {
             refusals.note(refusal(object, ms), 3);
         }
-        let told: Vec<_> = refusals.newest(9).map(|kept| (kept.refusal.object.as_slice(), kept.count, kept.id, kept.first_ms)).collect();
-        assert_eq!(told, [(&b"a"[..], 1, 3, 70_000), (b"c", 1, 2, 4), (b"a", 2, 0, 1)]);
+        let entries: Vec<_> = refusals.newest(9).map(|kept| (kept.refusal.object.as_slice(), kept.count, kept.id, kept.first_ms)).collect();
+        assert_eq!(entries, [(&b"a"[..], 1, 3, 70_000), (b"c", 1, 2, 4), (b"a", 2, 0, 1)]);
         refusals.note(refusal(&"x".repeat(5000), 70_001), 1);
         assert_eq!(refusals.newest(9).map(|kept| kept.refusal.object.len()).collect::<Vec<_>>(), [OBJECT_BYTES_MAX]);
         refusals.clear();

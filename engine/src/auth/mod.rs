@@ -37,15 +37,15 @@ pub use verifier::{Verdict, VerifiedIdentity, Verifier};
 use crate::config::settings::Settings;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-/// The name of the user that everybody is who has not said otherwise.
+/// The name of the user of connections that have not authenticated.
 pub const DEFAULT_USER: &[u8] = b"default";
 
 /// The identity of a restricted client, passed along with work that may run on another worker.
 #[derive(Debug)]
 pub struct Caller {
-    /// Its user, as it was when this began.
+    /// The user, as of the start of the request.
     pub user: Arc<User>,
-    /// How `CLIENT INFO` describes it.
+    /// The client's `CLIENT INFO` line.
     pub client: String,
 }
 
@@ -55,17 +55,17 @@ pub struct Access {
     users: OnceLock<Mutex<Arc<Users>>>,
     refusals: Mutex<AclLog>,
     lockout: Mutex<Lockout>,
-    /// Who looks at passwords and tokens that take long.
+    /// Runs slow password and token checks.
     pub verifier: Verifier,
 }
 
 impl Access {
-    /// The users as of now. Before the first call nobody is served; it takes those that the server was started with.
+    /// The current users. The first call, made before any client is served, initializes them from `settings`.
     pub fn users(&self, settings: &Settings) -> Arc<Users> {
         self.lock_users(settings).clone()
     }
 
-    /// Changes the users, or leaves them as they are if `change` fails. Who changed them tells all cores, and only then the client.
+    /// Changes the users, unless `change` fails. The caller must notify all cores before it replies to the client.
     ///
     /// # Errors
     /// Those of `change`.
@@ -84,13 +84,13 @@ impl Access {
         *self.lock_users(settings) = Arc::new(users);
     }
 
-    /// What users were refused, and failed logins.
+    /// The ACL log of denied commands and failed logins.
     pub fn refusals(&self) -> MutexGuard<'_, AclLog> {
-        // A core that failed while it held the lock has ended the server; until then what it left is as good as any.
+        // A panic under the lock stops the server, and the log remains usable until then.
         self.refusals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Who has to wait before they may try to log in again.
+    /// The login lockout table.
     pub fn lockout(&self) -> MutexGuard<'_, Lockout> {
         self.lockout.lock().unwrap_or_else(PoisonError::into_inner)
     }

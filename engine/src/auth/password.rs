@@ -14,7 +14,7 @@ use std::fmt;
 /// A password hash. The ordering is only for lookup: SHA-256 hashes sort first.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Password {
-    /// The SHA-256 of it.
+    /// Unsalted SHA-256.
     Sha256([u8; 32]),
     /// Salted, and slow to compute.
     Argon2id(Argon2Hash),
@@ -30,7 +30,7 @@ pub struct Argon2Hash {
     hash: Vec<u8>,
 }
 
-/// What a rule may ask for. A file is not to take a server's memory.
+/// Cost limits for hashes in rules, so that an ACL file cannot exhaust the server's memory.
 const MEMORY_KIB_MAX: u32 = 256 * 1024;
 const PASSES_MAX: u32 = 16;
 const LANES_MAX: u32 = 16;
@@ -38,24 +38,24 @@ const SALT_BYTES: usize = 16;
 const HASH_BYTES: usize = 32;
 
 impl Password {
-    /// None of the quick form is behind this one, and all of the slow form are.
-    pub(super) const QUICK_LAST: Password = Password::Sha256([u8::MAX; 32]);
+    /// The greatest SHA-256 hash. All Argon2id hashes sort after it.
+    pub(super) const SHA256_MAX: Password = Password::Sha256([u8::MAX; 32]);
 
-    /// The quick form of a password.
+    /// Hashes a password with SHA-256.
     pub fn sha256(word: &[u8]) -> Password {
         Password::Sha256(digest(&SHA256, word).as_ref().try_into().expect("SHA-256 has 32 bytes"))
     }
 
-    /// The slow form of a password, with a salt of its own. Takes about 20 ms.
+    /// Hashes a password with Argon2id and a random salt. Takes about 20 ms.
     pub fn argon2id(word: &[u8]) -> Password {
         let mut salt = vec![0; SALT_BYTES];
-        SystemRandom::new().fill(&mut salt).expect("the kernel has chance to give");
+        SystemRandom::new().fill(&mut salt).expect("the system RNG is available");
         let mut slow = Argon2Hash { memory_kib: 19 * 1024, passes: 2, lanes: 1, salt, hash: vec![0; HASH_BYTES] };
         slow.hash = slow.compute(word);
         Password::Argon2id(slow)
     }
 
-    /// What stands behind a `#` in a rule: 64 hexadecimal digits in lower case, or `$argon2id$v=19$m=…,t=…,p=…$salt$hash`.
+    /// Parses the text after `#` in a rule: 64 lowercase hexadecimal digits, or `$argon2id$v=19$m=…,t=…,p=…$salt$hash`.
     pub fn parse(text: &[u8]) -> Option<Password> {
         if text.starts_with(b"$") {
             return Argon2Hash::parse(std::str::from_utf8(text).ok()?).map(Password::Argon2id);
@@ -75,7 +75,7 @@ impl Password {
         Some(Password::Sha256(hash))
     }
 
-    /// As it is written behind a `#`.
+    /// The text after `#` in a rule.
     pub fn text(&self) -> String {
         match self {
             Password::Sha256(hash) => hash.iter().map(|byte| format!("{byte:02x}")).collect(),
@@ -86,7 +86,7 @@ impl Password {
         }
     }
 
-    /// Whether both are the same, in the same time whatever they are.
+    /// Compares two SHA-256 hashes in constant time.
     pub fn is_same(&self, other: &Password) -> bool {
         match (self, other) {
             (Password::Sha256(one), Password::Sha256(other)) => are_same(one, other),
@@ -94,7 +94,7 @@ impl Password {
         }
     }
 
-    /// Whether this is what was kept of `word`. Takes long for the slow form.
+    /// Whether this is a hash of `word`. Slow for Argon2id.
     pub fn is_of(&self, word: &[u8]) -> bool {
         match self {
             Password::Sha256(_) => self.is_same(&Password::sha256(word)),
@@ -109,11 +109,10 @@ fn are_same(one: &[u8], other: &[u8]) -> bool {
 
 impl Argon2Hash {
     fn compute(&self, word: &[u8]) -> Vec<u8> {
-        let params =
-            Params::new(self.memory_kib, self.passes, self.lanes, Some(self.hash.len())).expect("they were checked when they came");
+        let params = Params::new(self.memory_kib, self.passes, self.lanes, Some(self.hash.len())).expect("parsing validated the costs");
         let mut hash = vec![0; self.hash.len()];
         let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
-        argon2.hash_password_into(word, &self.salt, &mut hash).expect("the lengths were checked when they came");
+        argon2.hash_password_into(word, &self.salt, &mut hash).expect("parsing validated the lengths");
         hash
     }
 
@@ -141,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_forms_are_read_as_they_are_written() {
+    fn both_hash_formats_round_trip() {
         for kept in [Password::sha256(b"pw"), Password::argon2id(b"pw")] {
             assert!(kept.is_of(b"pw") && !kept.is_of(b"pW") && !kept.is_of(b""));
             assert_eq!(Password::parse(kept.text().as_bytes()), Some(kept.clone()));
@@ -151,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_password_is_refused() {
+    fn invalid_hashes_are_rejected() {
         const REST: &str = "c29tZXNhbHQ$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
         let read = |costs: &str| Password::parse(format!("{costs}{REST}").as_bytes());
         assert!(read("$argon2id$v=19$m=64,t=1,p=1$").is_some());

@@ -23,7 +23,7 @@ pub(crate) fn shown<'a>(command: u16, args: Args<'a>) -> Vec<Cow<'a, [u8]>> {
     words
 }
 
-/// The same for the audit log, which says whose rights were changed, and how. A rule that could be a password is not told.
+/// Like [`shown`], but the audit log also gets the name and rules of an ACL change, except rules that could be passwords.
 pub(crate) fn audited<'a>(command: u16, args: Args<'a>) -> Vec<Cow<'a, [u8]>> {
     let mut words = shown(command, args);
     if matches!(COMMANDS_BY_NUMBER[usize::from(command)].full_name, "acl|setuser" | "acl|setrole") {
@@ -36,7 +36,7 @@ pub(crate) fn audited<'a>(command: u16, args: Args<'a>) -> Vec<Cow<'a, [u8]>> {
     words
 }
 
-/// Whether a rule is one about rights, or a word that has no secret in it. A password that somebody forgot to mark is neither.
+/// Whether a rule is a permission or a keyword without a secret. A password that lacks its `>` prefix is neither.
 fn is_plain_rule(rule: &[u8]) -> bool {
     const WORDS: [&[u8]; 6] = [b"on", b"off", b"nopass", b"resetpass", b"reset", b"resetroles"];
     let is_word = WORDS.iter().any(|word| rule.eq_ignore_ascii_case(word)) || rule.starts_with(b"role=");
@@ -50,15 +50,15 @@ fn is_secret(name: &str, args: Args<'_>, index: usize) -> bool {
         "acl|setrole" | "acl|setuser" | "gateway|open" => index > 1,
         "gateway|as" => index > 4,
         "gateway|sql" => index > 3 && is(2, "revoked"),
-        // The two words behind AUTH.
+        // The two arguments after AUTH.
         "hello" => (1..=2).any(|back| index >= 2 + back && is(index - back, "auth")),
-        // The word behind AUTH, and the two behind AUTH2; keys may be called anything.
+        // One argument after AUTH and two after AUTH2. After KEYS, these words are key names.
         "migrate" => {
             index > 6
                 && !(6..index).any(|keys| is(keys, "keys"))
                 && (is(index - 1, "auth") || is(index - 1, "auth2") || (index > 7 && is(index - 2, "auth2")))
         }
-        // Names and values take turns, from the third word on or from the fourth.
+        // Names and values alternate, from the third or fourth argument on.
         "config|set" | "gateway|config" => {
             let first = if name == "config|set" { 2 } else { 3 };
             let is_value = index > first && (index - first) % 2 == 1;
@@ -121,7 +121,7 @@ mod tests {
     #[track_caller]
     fn check(words: &str, expected: &str) {
         let request = Request::of(0, Db(0), Proto::Resp2, words.split(' ').map(str::as_bytes));
-        let Resolved::Command(command) = resolve(request.args()) else { panic!("{words} is no command") };
+        let Resolved::Command(command) = resolve(request.args()) else { panic!("{words} is not a command") };
         let shown: Vec<String> = shown(command, request.args()).iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect();
         assert_eq!(shown.join(" "), expected);
     }
@@ -142,9 +142,9 @@ mod tests {
     }
 
     #[test]
-    fn the_audit_log_says_whose_rights_were_changed_and_no_password() {
+    fn audit_log_shows_acl_rules_but_no_passwords() {
         let request = Request::of(0, Db(0), Proto::Resp2, "ACL SETUSER me on >pw pw -pw +get ~a (+set #pw".split(' ').map(str::as_bytes));
-        let Resolved::Command(command) = resolve(request.args()) else { panic!("it is a command") };
+        let Resolved::Command(command) = resolve(request.args()) else { panic!("not a command") };
         let words: Vec<String> = audited(command, request.args()).iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect();
         assert_eq!(words.join(" ").replace("(redacted)", "?"), "ACL SETUSER me on ? ? ? +get ~a ? ?");
     }

@@ -7,10 +7,10 @@ use shards::acl::{BadRule, Permissions, SYNTAX};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-/// Those that are there from the start, with their rules. A role of the same name in a file takes the place of one.
+/// The built-in roles and their rules. A role of the same name in an ACL file overrides one.
 const BUILT_IN: &[(&str, &str)] = &[
     ("admin", "~* &* +@all"),
-    // Runs the server, and sees no value and no password.
+    // Operates the server, but cannot read values or passwords.
     (
         "operator",
         "+@connection +info +role +time +lastsave +dbsize +memory +latency +slowlog|len +slowlog|reset +config +cluster +bgsave +save \
@@ -24,7 +24,7 @@ const BUILT_IN: &[(&str, &str)] = &[
          +eval_ro +evalsha_ro +fcall_ro +script|load +script|exists +function|list \
          +cluster|slots +cluster|shards +cluster|nodes +cluster|info +cluster|myid +cluster|keyslot",
     ),
-    // Scripts run with its rights; libraries of functions are everybody's.
+    // Scripts run with the caller's permissions, but function libraries are shared by all users.
     (
         "read-write",
         "~* &* +@all -@admin -@dangerous +sort +sort_ro +info -function +function|list -script|flush -script|kill -memory +memory|usage",
@@ -42,19 +42,19 @@ pub struct Roles(BTreeMap<Box<[u8]>, Arc<Permissions>>);
 
 impl Default for Roles {
     fn default() -> Roles {
-        Roles(BUILT_IN.iter().map(|(name, _)| (name.as_bytes().into(), Arc::new(built_in(name.as_bytes()).expect("just seen")))).collect())
+        Roles(BUILT_IN.iter().map(|(name, _)| (name.as_bytes().into(), Arc::new(built_in(name.as_bytes()).expect("built in")))).collect())
     }
 }
 
 fn built_in(name: &[u8]) -> Option<Permissions> {
     let (_, rules) = BUILT_IN.iter().find(|(known, _)| known.as_bytes() == name)?;
     let mut rights = Permissions::none(false);
-    rules.split_ascii_whitespace().for_each(|rule| rights.apply(rule.as_bytes(), false).expect("the tests have tried them"));
+    rules.split_ascii_whitespace().for_each(|rule| rights.apply(rule.as_bytes(), false).expect("built-in rules are valid"));
     Some(rights)
 }
 
 impl Roles {
-    /// What a role may do.
+    /// A role's permissions.
     pub fn get(&self, name: &[u8]) -> Option<&Arc<Permissions>> {
         self.0.get(name)
     }
@@ -64,18 +64,18 @@ impl Roles {
         self.0.iter_mut().map(|(name, rights)| (&**name, rights))
     }
 
-    /// Their names, in order.
+    /// The role names, sorted.
     pub fn names(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.0.keys().map(|name| &**name)
     }
 
-    /// The lines that make those that are not as they were at the start: `role cache-reader %R~cache:* resetchannels -@all +get`.
+    /// The ACL lines of custom and modified roles: `role cache-reader %R~cache:* resetchannels -@all +get`.
     pub fn lines(&self) -> impl Iterator<Item = Vec<u8>> {
         let changed = self.0.iter().filter(|(name, rights)| built_in(name).is_none_or(|built_in| built_in != ***rights));
         changed.map(|(name, rights)| [b"role ", &**name, b" ", &rights.describe()].concat())
     }
 
-    /// The roles that `role=` names, with commas between them.
+    /// Resolves the comma-separated list of a `role=` rule.
     ///
     /// # Errors
     /// If one does not exist, or none is named.
@@ -93,15 +93,15 @@ impl Roles {
         Ok(found)
     }
 
-    /// Changes a role by rules, all or none, or makes it. Where `anew`, it begins with no rights.
+    /// Applies all rules to a role or none, creating it if needed. With `from_scratch`, it starts without permissions.
     ///
     /// # Errors
-    /// The first rule that is wrong.
-    pub(super) fn set(&mut self, name: &[u8], rules: &[&[u8]], defaults: Defaults, anew: bool) -> Result<(), RuleError> {
-        let known = self.get(name).filter(|_| !anew);
+    /// The first invalid rule.
+    pub(super) fn set(&mut self, name: &[u8], rules: &[&[u8]], defaults: Defaults, from_scratch: bool) -> Result<(), RuleError> {
+        let known = self.get(name).filter(|_| !from_scratch);
         let mut rights = known.map_or_else(|| Permissions::none(defaults.all_channels), |rights| Permissions::clone(rights));
         for rule in joined(rules)? {
-            // The others make a role into a user, or are about more than its rights.
+            // `reset` concerns more than permissions. `Permissions::apply` rejects the other user-only rules.
             let is_wrong = rule.eq_ignore_ascii_case(b"reset");
             if let Err(why) = if is_wrong { Err(SYNTAX) } else { rights.apply(&rule, defaults.all_channels) } {
                 return Err(RuleError::Rule(rule, why));
@@ -111,7 +111,7 @@ impl Roles {
         Ok(())
     }
 
-    /// Removes a role, or makes one of the first what it was. Whether there was anything to do.
+    /// Removes a custom role or resets a built-in one. Returns whether anything changed.
     pub(super) fn remove(&mut self, name: &[u8]) -> bool {
         match built_in(name).map(Arc::new) {
             Some(rights) => self.0.insert(name.into(), rights.clone()) != Some(rights),
@@ -120,8 +120,8 @@ impl Roles {
     }
 }
 
-/// Why this cannot be the name of a role: it would not survive a list of such, or a file.
-pub(super) fn why_no_name(name: &[u8]) -> Option<&'static str> {
+/// Why a role name is invalid: it must be usable in a comma-separated list and in an ACL file.
+pub(super) fn role_name_error(name: &[u8]) -> Option<&'static str> {
     match name {
         [] => Some("Role names can't be empty"),
         name if !name.iter().all(u8::is_ascii_graphic) => Some("Role names must be printable ASCII without spaces"),

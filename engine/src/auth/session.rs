@@ -142,20 +142,20 @@ impl Connection {
         (self.authenticated, self.token) = (false, None);
     }
 
-    /// Until when it may go on as it is, in seconds since 1970; without a word for as long as it likes.
+    /// Sets when the login expires, in Unix seconds; `None` for never.
     pub(crate) fn hold_until(&mut self, until_s: Option<u64>) {
         if until_s.is_some() || self.names.is_some() {
             self.names.get_or_insert_default().until_s = until_s;
         }
     }
 
-    /// Whether it logged in with a token that does not hold any more. The gateway's clients show theirs with each request.
+    /// Whether the login token has expired. Gateway clients are exempt, because they present theirs with each request.
     pub(crate) fn is_over(&self, now_s: u64) -> bool {
         self.names.as_ref().and_then(|names| names.until_s).is_some_and(|until_s| until_s <= now_s) && !self.is_gateway()
     }
 
-    /// Whether its user may run this on that database, and on others that it means, as [`shards::acl::Permissions::check`]. Costs one
-    /// bit for who may do everything.
+    /// Checks a command against the user's permissions for `db` and any other database it names, as [`shards::acl::Permissions::check`]
+    /// does. Costs one flag test for an unrestricted user.
     #[inline]
     pub(crate) fn check(&self, command: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Result<(), Denial> {
         if !self.modes.has(Modes::CHECKED) {
@@ -180,9 +180,9 @@ impl Connection {
         {
             return true;
         }
-        let Some(ear) = &self.ear else { return false };
+        let Some(subscriber) = &self.ear else { return false };
         let spaces = [(ChannelKind::Channel, false), (ChannelKind::Pattern, true), (ChannelKind::Shard, false)];
-        spaces.into_iter().any(|(space, is_pattern)| ear.names(space).iter().any(|name| !user.rights.may_listen(name, is_pattern)))
+        spaces.into_iter().any(|(space, is_pattern)| subscriber.names(space).iter().any(|name| !user.rights.may_listen(name, is_pattern)))
     }
 
     /// Whether its user may receive the keyspace notifications of `db`.

@@ -2,7 +2,7 @@
 //!
 //! The server generates them from 256 random bits, so an unsalted SHA-256 hash is safe to store and fast to look up.
 
-use super::roles::why_no_name;
+use super::roles::role_name_error;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use ring::digest::{SHA256, digest};
@@ -12,10 +12,10 @@ use shards::acl::{BadRule, SYNTAX};
 use std::fmt;
 use zeroize::Zeroizing;
 
-/// How every token begins, so that people and scanners for leaked secrets know one.
-const BEGINNING: &str = "cwt_";
+/// The prefix of every token, so that people and secret scanners can recognize one.
+const PREFIX: &str = "cwt_";
 
-/// Chance in a token.
+/// Random bytes in a token.
 const SECRET_BYTES: usize = 32;
 
 const BAD_TOKEN: BadRule =
@@ -27,27 +27,27 @@ pub(crate) type TokenHash = [u8; 32];
 /// A token's name, hash and expiry time.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
-    /// What it is called among its user's.
+    /// The name, unique among the user's tokens.
     pub name: Box<[u8]>,
-    /// Until when it holds, in seconds since 1970; `None` for ever.
+    /// The expiry time in Unix seconds; `None` for no expiry.
     pub until_s: Option<u64>,
     hash: TokenHash,
 }
 
 impl Token {
-    /// A new one, and the word itself, which is nowhere else.
+    /// Generates a token and returns it with its secret, which is not stored.
     ///
     /// # Errors
-    /// If it cannot be called that.
+    /// If the name is invalid.
     pub fn new(name: &[u8], until_s: Option<u64>) -> Result<(Token, Zeroizing<String>), BadRule> {
         check_name(name)?;
         let mut secret = Zeroizing::new([0; SECRET_BYTES]);
-        SystemRandom::new().fill(&mut *secret).expect("the kernel has chance to give");
-        let word = Zeroizing::new(format!("{BEGINNING}{}", *Zeroizing::new(BASE64_URL_SAFE_NO_PAD.encode(secret.as_slice()))));
+        SystemRandom::new().fill(&mut *secret).expect("the system RNG is available");
+        let word = Zeroizing::new(format!("{PREFIX}{}", *Zeroizing::new(BASE64_URL_SAFE_NO_PAD.encode(secret.as_slice()))));
         Ok((Token { name: name.into(), until_s, hash: hash_of(word.as_bytes()) }, word))
     }
 
-    /// What stands behind `token=` in a rule.
+    /// Parses the text after `token=` in a rule.
     pub(super) fn parse(text: &[u8]) -> Result<Token, BadRule> {
         let mut parts = text.split(|byte| *byte == b':');
         let (name, hash, until) = (parts.next().unwrap_or_default(), parts.next().ok_or(BAD_TOKEN)?, parts.next());
@@ -57,14 +57,14 @@ impl Token {
         if parts.next().is_some() { Err(BAD_TOKEN) } else { Ok(Token { name: name.into(), until_s, hash }) }
     }
 
-    /// The rule that makes it.
+    /// The ACL rule that defines this token.
     pub(super) fn rule(&self) -> Vec<u8> {
         let hash: String = self.hash.iter().map(|byte| format!("{byte:02x}")).collect();
         let until = self.until_s.map_or_else(String::new, |until_s| format!(":{until_s}"));
         [b"token=", &*self.name, b":", hash.as_bytes(), until.as_bytes()].concat()
     }
 
-    /// Whether it is the token of this hash, and still holds.
+    /// Whether the token has this hash and has not expired.
     pub(super) fn is(&self, hash: &TokenHash, now_s: u64) -> bool {
         self.hash == *hash && self.until_s.is_none_or(|until_s| now_s < until_s)
     }
@@ -74,10 +74,10 @@ impl Token {
     }
 }
 
-/// What would be kept of a word; `None` if it is no token of ours.
+/// The hash of `word`; `None` if it does not have the form of an API token.
 pub(crate) fn read(word: &[u8]) -> Option<TokenHash> {
-    let length = BEGINNING.len() + (SECRET_BYTES * 4).div_ceil(3);
-    (word.len() == length && word.starts_with(BEGINNING.as_bytes())).then(|| hash_of(word))
+    let length = PREFIX.len() + (SECRET_BYTES * 4).div_ceil(3);
+    (word.len() == length && word.starts_with(PREFIX.as_bytes())).then(|| hash_of(word))
 }
 
 pub(super) fn hash_of(word: &[u8]) -> TokenHash {
@@ -85,7 +85,7 @@ pub(super) fn hash_of(word: &[u8]) -> TokenHash {
 }
 
 fn check_name(name: &[u8]) -> Result<(), BadRule> {
-    if why_no_name(name).is_some() || name.contains(&b':') { Err(SYNTAX) } else { Ok(()) }
+    if role_name_error(name).is_some() || name.contains(&b':') { Err(SYNTAX) } else { Ok(()) }
 }
 
 /// The token that a connection logged in with. The connection ends when it is revoked.
@@ -113,10 +113,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_read_as_it_is_written() {
+    fn token_round_trips_through_its_rule() {
         for until_s in [None, Some(100)] {
             let (token, word) = Token::new(b"ci", until_s).unwrap();
-            let hash = read(word.as_bytes()).expect("it is one");
+            let hash = read(word.as_bytes()).expect("a generated token is well-formed");
             assert!(token.is(&hash, 99) && token.is(&hash, 100) == until_s.is_none() && !token.is(&[0; 32], 0));
             assert_eq!(Token::parse(&token.rule()[6..]), Ok(token.clone()));
             assert!(!format!("{token:?}").contains(&word[4..]));
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_refused() {
+    fn invalid_token_rules_are_rejected() {
         let hash = "0".repeat(64);
         for wrong in [
             "",

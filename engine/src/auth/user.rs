@@ -12,44 +12,44 @@ const BAD_HASH: BadRule = "The password hash must be exactly 64 characters and c
 /// An ACL user, indexed by name in [`super::Users`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
-    /// Its name.
+    /// The username.
     pub name: Box<[u8]>,
-    /// Different for every user there ever was: who comes back under an old name is somebody else.
+    /// A unique creation number. A user recreated under the same name gets a new one.
     pub birth: u64,
-    /// Whether anybody may log in as it.
+    /// Whether the user may log in.
     pub is_on: bool,
-    /// Any password will do.
+    /// `nopass`: any password is accepted.
     pub needs_no_password: bool,
-    /// `RESTORE` need not look closely at what it sends. Kept and told; here everybody's is looked at.
+    /// `skip-sanitize-payload`. It is only stored and reported: `RESTORE` payloads are always validated.
     pub skips_sanitizing: bool,
-    /// Any of these will do.
+    /// The accepted password hashes.
     pub passwords: OrderedMap<Password, ()>,
-    /// And any of these, for as long as they hold. By their names.
+    /// The API tokens by name, accepted until they expire.
     pub tokens: OrderedMap<Box<[u8]>, Token>,
-    /// What it may do.
+    /// The ACL permissions.
     pub rights: Permissions,
 }
 
 /// An invalid list of ACL rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RuleError {
-    /// This rule begins a parenthesis that does not end.
+    /// This rule has an unmatched opening parenthesis.
     Open(Vec<u8>),
-    /// This rule is none. It may hold a password.
+    /// This rule is invalid. It may contain a password.
     Rule(Vec<u8>, BadRule),
 }
 
 /// Configured defaults for new users and passwords.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Defaults {
-    /// They may listen and publish everywhere.
+    /// New users may access all pub/sub channels.
     pub all_channels: bool,
-    /// Passwords that are set are kept in the slow form.
+    /// New passwords are hashed with Argon2id.
     pub slow_passwords: bool,
 }
 
 impl User {
-    /// A new user, who may nothing.
+    /// A new user without permissions.
     pub fn new(name: &[u8], birth: u64, defaults: Defaults) -> User {
         User {
             name: name.into(),
@@ -63,15 +63,15 @@ impl User {
         }
     }
 
-    /// Whether everybody is this user without saying anything.
+    /// Whether the user is enabled and needs no password.
     pub fn is_open(&self) -> bool {
         self.is_on && self.needs_no_password
     }
 
-    /// Changes it by rules, all or none.
+    /// Applies all rules, or none.
     ///
     /// # Errors
-    /// The first that is wrong.
+    /// The first invalid rule.
     pub fn apply_all(&mut self, rules: &[&[u8]], defaults: Defaults, roles: &Roles) -> Result<(), RuleError> {
         let mut next = self.clone();
         for rule in joined(rules)? {
@@ -83,10 +83,10 @@ impl User {
         Ok(())
     }
 
-    /// Changes it by one rule. Those that are not about logging in are about its rights.
+    /// Applies one rule. Rules that do not concern authentication go to the permissions.
     ///
     /// # Errors
-    /// If it is none; then nothing has changed.
+    /// If the rule is invalid. Nothing changes then.
     pub fn apply(&mut self, rule: &[u8], defaults: Defaults, roles: &Roles) -> Result<(), BadRule> {
         match rule.to_ascii_lowercase().as_slice() {
             b"" => {}
@@ -95,7 +95,7 @@ impl User {
             b"skip-sanitize-payload" => self.skips_sanitizing = true,
             b"sanitize-payload" => self.skips_sanitizing = false,
             b"nopass" => (self.needs_no_password, self.passwords) = (true, OrderedMap::default()),
-            // No way in is left.
+            // Removes every credential, including tokens.
             b"resetpass" => {
                 (self.needs_no_password, self.passwords, self.tokens) = (false, OrderedMap::default(), OrderedMap::default());
             }
@@ -116,7 +116,7 @@ impl User {
         Ok(())
     }
 
-    /// What is kept of this password, if it is one of them. Takes long for each that is kept in the slow form.
+    /// The stored hash of this password, if any. Each Argon2id hash is slow to check.
     fn password_of(&self, word: &[u8]) -> Option<Password> {
         let quick = Password::sha256(word);
         if self.passwords.contains(&quick) { Some(quick) } else { self.slow_passwords().find(|known| known.is_of(word)).cloned() }
@@ -133,7 +133,7 @@ impl User {
         if password.is_some_and(|password| self.passwords.remove(&password)) { Ok(()) } else { Err(NO_SUCH_PASSWORD) }
     }
 
-    /// Gives it a token, in place of the one of that name.
+    /// Adds a token, replacing any of the same name.
     pub(super) fn put_token(&mut self, token: Token) {
         self.tokens.push(token.name.clone(), token);
     }
@@ -143,23 +143,23 @@ impl User {
         self.tokens.iter().map(|(_, token)| token).find(|token| token.hash() == *hash)
     }
 
-    /// Whether one of its passwords takes long to compare.
+    /// Whether the user has an Argon2id password.
     pub fn has_slow_password(&self) -> bool {
         self.slow_passwords().next().is_some()
     }
 
     fn slow_passwords(&self) -> impl Iterator<Item = &Password> {
-        self.passwords.range((Bound::Excluded(Password::QUICK_LAST), Bound::Unbounded))
+        self.passwords.range((Bound::Excluded(Password::SHA256_MAX), Bound::Unbounded))
     }
 
-    /// Its marks, in the order in which Redis tells them.
+    /// The user's flags, in the order in which Redis lists them.
     pub fn flags(&self) -> impl Iterator<Item = &'static str> + Clone {
         let on = if self.is_on { "on" } else { "off" };
         let sanitizing = if self.skips_sanitizing { "skip-sanitize-payload" } else { "sanitize-payload" };
         std::iter::once(on).chain(self.needs_no_password.then_some("nopass")).chain(std::iter::once(sanitizing))
     }
 
-    /// The line that makes this user: `user alice on #… ~* &* +@all`.
+    /// The user's ACL line: `user alice on #… ~* &* +@all`.
     pub fn line(&self) -> Vec<u8> {
         let mut line = [b"user ", &*self.name].concat();
         for flag in self.flags() {
@@ -183,7 +183,7 @@ impl User {
     }
 }
 
-/// Rules with those in parentheses put together, which may have come in pieces.
+/// Joins the rules of each parenthesized selector, which may span several arguments.
 pub(super) fn joined(rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, RuleError> {
     let mut all: Vec<Vec<u8>> = Vec::new();
     let mut open: Option<(usize, Vec<u8>)> = None;

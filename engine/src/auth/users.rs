@@ -5,7 +5,7 @@ mod records;
 
 pub(crate) use records::DEFAULT_USER_RECORD;
 
-use super::roles::why_no_name;
+use super::roles::role_name_error;
 use super::token::TokenHash;
 use super::user::RuleError;
 use super::{DEFAULT_USER, Defaults, Password, Roles, Token, User, VerifiedIdentity, read_token, text_file};
@@ -30,9 +30,9 @@ const DEFINITION_BYTES_MAX: usize = 64 << 20;
 pub struct Users {
     by_name: BTreeMap<Box<[u8]>, Arc<User>>,
     roles: Roles,
-    /// Whose each token is.
+    /// The owner of each token.
     owners: BTreeMap<TokenHash, Box<[u8]>>,
-    /// How many there ever were.
+    /// The number of users ever created.
     births: u64,
     /// Tokens, users and namespaces that were removed, with sequence numbers.
     revoked: Arc<BTreeMap<TokenHash, u64>>,
@@ -55,7 +55,7 @@ impl std::fmt::Debug for Source {
 }
 
 impl Users {
-    /// Only the default user: with the password that the operator set, or open to everybody.
+    /// Only the default user, with `requirepass` or without a password.
     pub fn new(settings: &Settings) -> Users {
         let mut users = Users::unprotected();
         if let Some(password) = &settings.password {
@@ -76,27 +76,27 @@ impl Users {
         self.by_name.get(name)
     }
 
-    /// Who everybody is who has not said otherwise.
+    /// The user of connections that have not authenticated.
     pub fn default_user(&self) -> &Arc<User> {
         &self.by_name[DEFAULT_USER]
     }
 
-    /// All of them, by name.
+    /// All users, sorted by name.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<User>> {
         self.by_name.values()
     }
 
-    /// The roles that they may have.
+    /// All roles.
     pub fn roles(&self) -> &Roles {
         &self.roles
     }
 
-    /// Those who have a role.
+    /// The users that have a role.
     pub fn with_role<'a>(&'a self, role: &'a [u8]) -> impl Iterator<Item = &'a Arc<User>> {
         self.iter().filter(move |user| user.rights.roles().any(|name| name == role))
     }
 
-    /// Who logs in with this name and password, as far as the quick forms tell. It takes the same time whether there is such a user or not.
+    /// Authenticates against SHA-256 passwords only. Takes the same time whether or not the user exists.
     pub fn log_in(&self, name: &[u8], password: &[u8]) -> Option<&Arc<User>> {
         let attempt = Password::sha256(password);
         let user = self.get(name);
@@ -105,7 +105,7 @@ impl Users {
         user.filter(|user| user.is_on && (user.needs_no_password || is_right))
     }
 
-    /// Who has an API token, for as long as it holds.
+    /// The owner of an unexpired API token.
     pub fn by_token(&self, word: &[u8], now_s: u64) -> Option<VerifiedIdentity> {
         let hash = read_token(word)?;
         let user = self.get(self.owners.get(&hash)?)?;
@@ -154,20 +154,20 @@ impl Users {
         Ok(())
     }
 
-    /// Somebody whose password takes long to compare. If there is one, no login that fails is quicker.
+    /// Any user with an Argon2id password. If one exists, every failed login takes as long as verifying it.
     pub fn slow_example(&self) -> Option<&Arc<User>> {
         self.iter().find(|user| user.has_slow_password())
     }
 
-    /// What has become of a user; none if it is gone, whoever has its name now.
+    /// The current version of a user. `None` if it was deleted, even if the name was reused.
     pub fn successor(&self, user: &User) -> Option<&Arc<User>> {
         self.get(&user.name).filter(|now| now.birth == user.birth)
     }
 
-    /// Changes a user by rules, or makes it.
+    /// Applies rules to a user, creating it if needed.
     ///
     /// # Errors
-    /// What is wrong with the rules; then nothing has changed.
+    /// If a rule is invalid. Nothing changes then.
     pub fn set(&mut self, name: &[u8], rules: &[&[u8]], defaults: Defaults) -> Result<(), Vec<u8>> {
         if !is_name(name) {
             return Err(b"Usernames can't contain spaces or null characters".to_vec());
@@ -175,13 +175,13 @@ impl Users {
         let known = self.by_name.get(name).map(|user| User::clone(user));
         let is_new = known.is_none();
         let mut user = known.unwrap_or_else(|| User::new(name, self.births, defaults));
-        user.apply_all(rules, defaults, &self.roles).map_err(|wrong| complaint("SETUSER", &wrong))?;
+        user.apply_all(rules, defaults, &self.roles).map_err(|wrong| rule_error_reply("SETUSER", &wrong))?;
         self.births += u64::from(is_new);
         self.by_name.insert(name.into(), Arc::new(user));
         Ok(())
     }
 
-    /// Gives a user a token, in place of the one of that name. Whether there is such a user.
+    /// Adds a token to a user, replacing any of the same name. Returns whether the user exists.
     pub fn add_token(&mut self, user: &[u8], token: Token) -> bool {
         self.by_name.get_mut(user).is_some_and(|user| {
             Arc::make_mut(user).put_token(token);
@@ -189,28 +189,28 @@ impl Users {
         })
     }
 
-    /// Takes a user's token of this name away. Whether there was one.
+    /// Removes a user's token by name. Returns whether it existed.
     pub fn remove_token(&mut self, user: &[u8], name: &[u8]) -> bool {
         self.by_name.get_mut(user).filter(|user| user.tokens.contains(name)).is_some_and(|user| Arc::make_mut(user).tokens.remove(name))
     }
 
-    /// Changes a role by rules, or makes it. It holds for all who have it.
+    /// Applies rules to a role, creating it if needed. The change affects all its members.
     ///
     /// # Errors
-    /// What is wrong with the name or the rules; then nothing has changed.
+    /// If the name or a rule is invalid. Nothing changes then.
     pub fn set_role(&mut self, name: &[u8], rules: &[&[u8]], defaults: Defaults) -> Result<(), Vec<u8>> {
-        if let Some(why) = why_no_name(name) {
+        if let Some(why) = role_name_error(name) {
             return Err(why.into());
         }
-        self.roles.set(name, rules, defaults, false).map_err(|wrong| complaint("SETROLE", &wrong))?;
+        self.roles.set(name, rules, defaults, false).map_err(|wrong| rule_error_reply("SETROLE", &wrong))?;
         self.renew_roles();
         Ok(())
     }
 
-    /// Removes roles. How many there were.
+    /// Removes roles and returns how many were removed.
     ///
     /// # Errors
-    /// The first that somebody has; then all stay.
+    /// Names the first role that is still assigned. No role is removed then.
     pub fn remove_roles(&mut self, names: &[&[u8]]) -> Result<usize, Vec<u8>> {
         let assigned: HashSet<&[u8]> = self.iter().flat_map(|user| user.rights.roles()).collect();
         if let Some(name) = names.iter().find(|name| assigned.contains(**name)) {
@@ -219,7 +219,7 @@ impl Users {
         Ok(names.iter().filter(|name| self.roles.remove(name)).count())
     }
 
-    /// Gives everybody their roles as they are now.
+    /// Updates every user with the current definitions of its roles.
     fn renew_roles(&mut self) {
         for user in self.by_name.values_mut() {
             let named = |name: &[u8]| Some((name.into(), self.roles.get(name)?.clone()));
@@ -232,12 +232,12 @@ impl Users {
         }
     }
 
-    /// Removes a user. Whether there was one; the default user stays.
+    /// Removes a user and returns whether it did. The default user cannot be removed.
     pub fn remove(&mut self, name: &[u8]) -> bool {
         name != DEFAULT_USER && self.by_name.remove(name).is_some()
     }
 
-    /// What `requirepass` means: one password, or none needed.
+    /// Applies `requirepass`: exactly one password, or `nopass`.
     pub fn set_default_password(&mut self, password: Option<Password>) {
         let mut user = User::clone(self.default_user());
         user.needs_no_password = password.is_none();
@@ -245,11 +245,11 @@ impl Users {
         self.by_name.insert(DEFAULT_USER.into(), Arc::new(user));
     }
 
-    /// Those of a file. Who is the same before and after keeps its connections. Without a line of its own the default user is as at
-    /// the start.
+    /// Loads the users of an ACL file. Unchanged users keep their connections. If the file does not define the default user, that user is
+    /// reset to its startup state.
     ///
     /// # Errors
-    /// Everything that is wrong in the file, in one line, without what may be a password.
+    /// All errors in the file, on one line, without anything that could be a password.
     pub fn read(&self, path: &Path, settings: &Settings) -> Result<Users, Vec<u8>> {
         self.reload(path, settings, &Records::new())
     }
@@ -273,7 +273,7 @@ impl Users {
         })
     }
 
-    /// Those of lines such as `user alice on #… ~* +@all`, each with the place where it stands.
+    /// Parses lines such as `user alice on #… ~* +@all`, each paired with its location for error messages.
     pub fn parse<'a>(&self, lines: impl Iterator<Item = (String, &'a [u8])>, settings: &Settings) -> Result<Users, Vec<u8>> {
         self.parse_lines(lines, settings, None, &Records::new())
     }
@@ -290,30 +290,30 @@ impl Users {
         let mut cleartext = Vec::new();
         let mut users = Users { births: self.births, revoked: self.revoked.clone(), ..Users::new(settings) };
         let (mut seen, mut errors): (HashSet<&[u8]>, Vec<u8>) = (HashSet::new(), Vec::new());
-        // Roles first, wherever they stand: users name them.
+        // Parse roles first, because users refer to them.
         let (roles, lines): (Vec<_>, Vec<_>) =
-            lines.map(|(place, line)| (place, words_of(line))).partition(|(_, words)| words.first() == Some(&&b"role"[..]));
-        for (place, words) in roles {
+            lines.map(|(location, line)| (location, words_of(line))).partition(|(_, words)| words.first() == Some(&&b"role"[..]));
+        for (location, words) in roles {
             if let Err(why) = users.read_role(&words[1..], &mut seen, defaults) {
-                errors.extend_from_slice(&[place.as_bytes(), b": ", &why, b". "].concat());
+                errors.extend_from_slice(&[location.as_bytes(), b": ", &why, b". "].concat());
             }
         }
         seen.clear();
-        for (place, words) in lines {
+        for (location, words) in lines {
             let (name, rules) = match words.as_slice() {
                 [] => continue,
                 [b"user", name, rules @ ..] => (*name, rules),
                 _ => {
-                    errors.extend_from_slice(format!("{place} should start with user keyword followed by the username. ").as_bytes());
+                    errors.extend_from_slice(format!("{location} should start with user keyword followed by the username. ").as_bytes());
                     continue;
                 }
             };
             if !is_name(name) {
-                errors.extend_from_slice(&[b"'", place.as_bytes(), b": username '", name, b"' contains invalid characters. "].concat());
+                errors.extend_from_slice(&[b"'", location.as_bytes(), b": username '", name, b"' contains invalid characters. "].concat());
                 continue;
             }
             if !seen.insert(name) {
-                let line = place.rsplit(':').next().unwrap_or_default().as_bytes();
+                let line = location.rsplit(':').next().unwrap_or_default().as_bytes();
                 errors.extend_from_slice(&[b"WARNING: Duplicate user '", name, b"' found on line ", line, b". "].concat());
                 continue;
             }
@@ -325,13 +325,13 @@ impl Users {
                     users.by_name.insert(name.into(), Arc::new(user));
                 }
                 Err(RuleError::Open(_)) => {
-                    errors.extend_from_slice(format!("{place}: Unmatched parenthesis in selector definition. ").as_bytes())
+                    errors.extend_from_slice(format!("{location}: Unmatched parenthesis in selector definition. ").as_bytes())
                 }
                 Err(RuleError::Rule(rule, why)) if why == UNKNOWN_COMMAND => {
-                    let told = [place.as_bytes(), b": Error in applying operation '", &rule, b"': ", why.as_bytes(), b". "];
-                    errors.extend_from_slice(&told.concat());
+                    let parts = [location.as_bytes(), b": Error in applying operation '", &rule, b"': ", why.as_bytes(), b". "];
+                    errors.extend_from_slice(&parts.concat());
                 }
-                Err(RuleError::Rule(_, why)) => errors.extend_from_slice(format!("{place}: {why}. ").as_bytes()),
+                Err(RuleError::Rule(_, why)) => errors.extend_from_slice(format!("{location}: {why}. ").as_bytes()),
             }
         }
         if !errors.is_empty() {
@@ -359,10 +359,10 @@ impl Users {
         Ok(users)
     }
 
-    /// Takes a role from the words of a line.
+    /// Adds a role from the words of a line.
     fn read_role<'a>(&mut self, words: &[&'a [u8]], seen: &mut HashSet<&'a [u8]>, defaults: Defaults) -> Result<(), Vec<u8>> {
         let Some((name, rules)) = words.split_first() else { return Err(b"a role line requires a role name".to_vec()) };
-        if let Some(why) = why_no_name(name) {
+        if let Some(why) = role_name_error(name) {
             return Err([b"invalid role name: ", why.as_bytes()].concat());
         }
         if !seen.insert(name) {
@@ -370,23 +370,23 @@ impl Users {
         }
         self.roles.set(name, rules, defaults, true).map_err(|wrong| match wrong {
             RuleError::Open(_) => b"Unmatched parenthesis in selector definition".to_vec(),
-            // The rule may be a password that stands in the wrong place.
+            // Do not quote the rule: it may be a misplaced password.
             RuleError::Rule(_, why) => [b"Error in role declaration: ", why.as_bytes()].concat(),
         })
     }
 
-    /// The lines that make them, roles first.
+    /// The ACL file lines, roles first.
     pub fn lines(&self) -> impl Iterator<Item = Vec<u8>> {
         self.roles.lines().chain(self.iter().map(|user| user.line()))
     }
 
-    /// Writes all of them into a file, which is there whole or as it was.
+    /// Writes the ACL file atomically.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// If an I/O operation fails.
     pub fn write(&self, path: &Path) -> io::Result<()> {
-        let aside = path.with_added_extension("new");
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&aside)?;
+        let temporary = path.with_added_extension("new");
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
         if let Ok(previous) = fs::metadata(path) {
             file.set_permissions(previous.permissions())?;
         }
@@ -395,7 +395,7 @@ impl Users {
             file.write_all(b"\n")?;
         }
         file.sync_all()?;
-        fs::rename(&aside, path)?;
+        fs::rename(&temporary, path)?;
         let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         File::open(folder)?.sync_all()
     }
@@ -418,8 +418,8 @@ fn words_of(line: &[u8]) -> Vec<&[u8]> {
     words
 }
 
-/// What `ACL SETUSER` and `SETROLE` are answered.
-fn complaint(command: &str, wrong: &RuleError) -> Vec<u8> {
+/// The error reply for `ACL SETUSER` or `ACL SETROLE`.
+fn rule_error_reply(command: &str, wrong: &RuleError) -> Vec<u8> {
     match wrong {
         RuleError::Open(rule) => [b"Unmatched parenthesis in acl selector starting at '", rule.as_slice(), b"'."].concat(),
         RuleError::Rule(rule, why) => {
@@ -428,7 +428,7 @@ fn complaint(command: &str, wrong: &RuleError) -> Vec<u8> {
     }
 }
 
-/// Whether a name survives a line of words.
+/// Whether a name can be written as one word of an ACL line.
 fn is_name(name: &[u8]) -> bool {
     !name.iter().any(|byte| byte.is_ascii_whitespace() || matches!(byte, 0 | 0x0b))
 }

@@ -13,15 +13,15 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
 use std::thread;
 use zeroize::Zeroizing;
 
-/// Right answers that are remembered; beyond that all are forgotten.
-const RIGHT_MAX: usize = 10_000;
+/// Maximum cached successes. A full cache is cleared.
+const CACHE_MAX: usize = 10_000;
 
 /// The result of a successful authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedIdentity {
     /// The user's name.
     pub user: Box<[u8]>,
-    /// Until when that holds, in seconds since 1970; `None` for as long as they like.
+    /// The expiry time in Unix seconds; `None` for no expiry.
     pub until_s: Option<u64>,
 }
 
@@ -29,30 +29,30 @@ pub struct VerifiedIdentity {
 pub type Verdict = Arc<OnceLock<Option<VerifiedIdentity>>>;
 
 /// The cache key: an HMAC of the credential.
-type Mark = [u8; 32];
+type CacheKey = [u8; 32];
 
 struct VerifyRequest {
     /// `None` for the server's own checks.
     origin: Option<Origin>,
     word: Zeroizing<Vec<u8>>,
     by: Credential,
-    mark: Mark,
+    cache_key: CacheKey,
     verdict: Verdict,
 }
 
 /// What a password or token is verified against.
 enum Credential {
-    /// Passwords, and whose they are. Nobody's if they stand for those of a user who does not exist, or has others: nothing is right then.
+    /// Password hashes and their user. `None` marks a decoy for a user that is missing or has no slow password; it always fails.
     Passwords(Vec<Password>, Option<Box<[u8]>>),
-    /// The keys of an issuer, at this time.
+    /// An issuer's keys and the current Unix time.
     Trust(Arc<Trust>, u64),
 }
 
 impl Credential {
-    fn judge(&self, word: &[u8]) -> Option<VerifiedIdentity> {
+    fn verify(&self, word: &[u8]) -> Option<VerifiedIdentity> {
         match self {
             Credential::Passwords(passwords, user) => {
-                // All of them, whichever is right.
+                // Check every hash, so that timing does not reveal which one matched.
                 let is_right = passwords.iter().fold(false, |is_right, password| is_right | password.is_of(word));
                 user.clone().filter(|_| is_right).map(|user| VerifiedIdentity { user, until_s: None })
             }
@@ -65,102 +65,102 @@ impl Credential {
 #[derive(Default)]
 pub struct Verifier {
     key: OnceLock<Key>,
-    right: Arc<Mutex<HashMap<Mark, VerifiedIdentity>>>,
-    questions: OnceLock<mpsc::Sender<VerifyRequest>>,
+    cache: Arc<Mutex<HashMap<CacheKey, VerifiedIdentity>>>,
+    requests: OnceLock<mpsc::Sender<VerifyRequest>>,
 }
 
 impl Verifier {
-    /// Whom this password was found to prove before.
+    /// The cached result for this password.
     pub fn recall_password(&self, user: &User, word: &[u8]) -> Option<VerifiedIdentity> {
-        lock(&self.right).get(&self.mark_of_password(user, word)).cloned()
+        lock(&self.cache).get(&self.password_cache_key(user, word)).cloned()
     }
 
-    /// Asks whether `word` is one of the slow passwords of `user`. For who has none those of `decoy` are compared, so that nobody learns
-    /// anything from the time. A client asks one question at a time, which bounds them.
+    /// Queues a check of `word` against the slow passwords of `user`. If there are none, those of `decoy` are checked, so that timing
+    /// reveals nothing. Each client has at most one check pending, which bounds the queue.
     pub fn ask_password(&self, user: Option<&User>, decoy: &User, word: &[u8]) -> Verdict {
         self.ask_password_from(None, user, decoy, word)
     }
 
-    /// [`Verifier::ask_password`] in the turn of a client's address.
+    /// [`Verifier::ask_password`], scheduled round-robin by client address.
     pub(crate) fn ask_password_from(&self, origin: Option<Origin>, user: Option<&User>, decoy: &User, word: &[u8]) -> Verdict {
         let user = user.filter(|user| user.has_slow_password());
         let whose = user.unwrap_or(decoy);
         self.ask(
             origin,
             Credential::Passwords(whose.passwords.keys().cloned().collect(), user.map(|user| user.name.clone())),
-            self.mark_of_password(whose, word),
+            self.password_cache_key(whose, word),
             word,
         )
     }
 
-    /// Whom this signed token was found to prove before, if it still holds.
+    /// The cached result for this signed token, unless it has expired.
     pub fn recall_token(&self, trust: &Trust, word: &[u8], now_s: u64) -> Option<VerifiedIdentity> {
-        let known = lock(&self.right).get(&self.mark(&[&trust.epoch, word])).cloned();
+        let known = lock(&self.cache).get(&self.cache_key(&[&trust.epoch, word])).cloned();
         known.filter(|proven| proven.until_s.is_none_or(|until_s| now_s < until_s))
     }
 
-    /// Asks whom a signed token proves somebody to be.
+    /// Queues the verification of a signed token.
     pub fn ask_token(&self, trust: &Arc<Trust>, word: &[u8], now_s: u64) -> Verdict {
         self.ask_token_from(None, trust, word, now_s)
     }
 
-    /// [`Verifier::ask_token`] in the turn of a client's address.
+    /// [`Verifier::ask_token`], scheduled round-robin by client address.
     pub(crate) fn ask_token_from(&self, origin: Option<Origin>, trust: &Arc<Trust>, word: &[u8], now_s: u64) -> Verdict {
-        self.ask(origin, Credential::Trust(trust.clone(), now_s), self.mark(&[&trust.epoch, word]), word)
+        self.ask(origin, Credential::Trust(trust.clone(), now_s), self.cache_key(&[&trust.epoch, word]), word)
     }
 
     /// Verifies a signed token on the calling thread, which takes up to 0.1 ms unless the result is cached.
     pub(crate) fn verify_token(&self, trust: &Trust, word: &[u8], now_s: u64) -> Option<VerifiedIdentity> {
-        let verify = || trust.prove(word, now_s).inspect(|proven| remember(&self.right, self.mark(&[&trust.epoch, word]), proven));
+        let verify = || trust.prove(word, now_s).inspect(|proven| remember(&self.cache, self.cache_key(&[&trust.epoch, word]), proven));
         self.recall_token(trust, word, now_s).or_else(verify)
     }
 
-    fn ask(&self, origin: Option<Origin>, by: Credential, mark: Mark, word: &[u8]) -> Verdict {
+    fn ask(&self, origin: Option<Origin>, by: Credential, cache_key: CacheKey, word: &[u8]) -> Verdict {
         let verdict = Verdict::default();
-        let question = VerifyRequest { origin, word: Zeroizing::new(word.to_vec()), by, mark, verdict: verdict.clone() };
-        self.questions.get_or_init(|| start(self.right.clone())).send(question).expect("the thread ends after its questions");
+        let request = VerifyRequest { origin, word: Zeroizing::new(word.to_vec()), by, cache_key, verdict: verdict.clone() };
+        self.requests.get_or_init(|| start(self.cache.clone())).send(request).expect("the verifier thread outlives its sender");
         verdict
     }
 
-    fn mark_of_password(&self, user: &User, word: &[u8]) -> Mark {
+    fn password_cache_key(&self, user: &User, word: &[u8]) -> CacheKey {
         let kept = user.passwords.keys().map(|password| password.text() + " ").collect::<String>();
-        self.mark(&[&user.name, b" ", kept.as_bytes(), word])
+        self.cache_key(&[&user.name, b" ", kept.as_bytes(), word])
     }
 
-    fn mark(&self, parts: &[&[u8]]) -> Mark {
-        let key = self.key.get_or_init(|| Key::generate(HMAC_SHA256, &SystemRandom::new()).expect("the kernel has chance to give"));
+    fn cache_key(&self, parts: &[&[u8]]) -> CacheKey {
+        let key = self.key.get_or_init(|| Key::generate(HMAC_SHA256, &SystemRandom::new()).expect("the system RNG is available"));
         let mut context = hmac::Context::with_key(key);
         parts.iter().for_each(|part| context.update(part));
         context.sign().as_ref().try_into().expect("HMAC-SHA256 has 32 bytes")
     }
 }
 
-fn lock(right: &Mutex<HashMap<Mark, VerifiedIdentity>>) -> MutexGuard<'_, HashMap<Mark, VerifiedIdentity>> {
-    right.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(cache: &Mutex<HashMap<CacheKey, VerifiedIdentity>>) -> MutexGuard<'_, HashMap<CacheKey, VerifiedIdentity>> {
+    cache.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn remember(right: &Mutex<HashMap<Mark, VerifiedIdentity>>, mark: Mark, proven: &VerifiedIdentity) {
-    let mut right = lock(right);
-    if right.len() >= RIGHT_MAX {
-        right.clear();
+fn remember(cache: &Mutex<HashMap<CacheKey, VerifiedIdentity>>, cache_key: CacheKey, proven: &VerifiedIdentity) {
+    let mut cache = lock(cache);
+    if cache.len() >= CACHE_MAX {
+        cache.clear();
     }
-    right.insert(mark, proven.clone());
+    cache.insert(cache_key, proven.clone());
 }
 
-fn start(right: Arc<Mutex<HashMap<Mark, VerifiedIdentity>>>) -> mpsc::Sender<VerifyRequest> {
-    let (sender, questions) = mpsc::channel::<VerifyRequest>();
+fn start(cache: Arc<Mutex<HashMap<CacheKey, VerifiedIdentity>>>) -> mpsc::Sender<VerifyRequest> {
+    let (sender, requests) = mpsc::channel::<VerifyRequest>();
     let work = move || {
         let mut waiting = RoundRobin::new();
         loop {
-            questions.try_iter().for_each(|question| waiting.push(question.origin, question));
-            let Some(VerifyRequest { word, by, mark, verdict, .. }) = waiting.pop().or_else(|| questions.recv().ok()) else { return };
-            let proven = by.judge(&word);
+            requests.try_iter().for_each(|request| waiting.push(request.origin, request));
+            let Some(VerifyRequest { word, by, cache_key, verdict, .. }) = waiting.pop().or_else(|| requests.recv().ok()) else { return };
+            let proven = by.verify(&word);
             if let Some(proven) = &proven {
-                remember(&right, mark, proven);
+                remember(&cache, cache_key, proven);
             }
             let _ = verdict.set(proven);
         }
     };
-    thread::Builder::new().name("passwords".into()).spawn(work).expect("a server can start one more thread");
+    thread::Builder::new().name("passwords".into()).spawn(work).expect("the verifier thread starts");
     sender
 }

@@ -67,7 +67,7 @@ impl AuditEvents {
             self.pending.push(PendingEvent::new(cx, conn, None, what));
         }
         if cx.shared.accesses.is_on()
-            && let Some((db, what)) = keys_reviewed(&cx.executor.settings, cx.shared, request)
+            && let Some((db, what)) = logged_keys(&cx.executor.settings, cx.shared, request)
         {
             self.pending.push(PendingEvent::new(cx, conn, Some(db), what));
         }
@@ -130,9 +130,9 @@ pub(crate) fn record_script_call(shared: &SharedState, now_ms: u64, caller: Opti
     shared.audit.tell(now_ms, &user, from.unwrap_or_default().to_owned(), None, what, result(reply));
 }
 
-/// The name of a request with those of its keys that are under review, and their database; `None` if there are none.
+/// The command name and the keys that match `access-log-prefixes`, with their database. `None` if no key matches.
 #[cold]
-fn keys_reviewed(settings: &Settings, shared: &SharedState, request: &Request) -> Option<(u16, Vec<String>)> {
+fn logged_keys(settings: &Settings, shared: &SharedState, request: &Request) -> Option<(u16, Vec<String>)> {
     let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
     let keys = keys_of(command, args).map(|index| args.get(index));
     let keys = keys.filter(|key| settings.access_prefixes.cover(key));
@@ -165,8 +165,8 @@ fn pattern_range(pattern: &[u8]) -> KeyRange {
 fn audited_args(conn: &Connection, request: &Request) -> Vec<String> {
     let name = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name;
     // A configuration reload first reads the current settings.
-    let only_looks = name == "gateway|config" && request.args().get(2).eq_ignore_ascii_case(b"get");
-    if is_told(request.command) && !only_looks {
+    let is_read = name == "gateway|config" && request.args().get(2).eq_ignore_ascii_case(b"get");
+    if is_told(request.command) && !is_read {
         return words(request).collect();
     }
     if name != "exec" {
@@ -178,7 +178,7 @@ fn audited_args(conn: &Connection, request: &Request) -> Vec<String> {
     if names.is_empty() { names } else { std::iter::once(EXEC.to_owned()).chain(names).collect() }
 }
 
-/// A request as the audit log shows it: without secrets, and not all of what is long.
+/// A request's arguments for the audit log, redacted and truncated.
 fn words(request: &Request) -> impl Iterator<Item = String> {
     audited(request.command, request.args()).into_iter().take(WORDS_MAX).map(|word| cut(&word)).collect::<Vec<_>>().into_iter()
 }

@@ -9,12 +9,12 @@ use std::fmt;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyFilter {
     each: Vec<Box<[u8]>>,
-    /// A bit for each byte that one of them begins with.
+    /// A bitmap of the prefixes' first bytes.
     firsts: [u64; 4],
 }
 
 impl KeyFilter {
-    /// Those in a text, with spaces between.
+    /// Parses whitespace-separated prefixes.
     pub fn of(text: &str) -> KeyFilter {
         let each: Vec<Box<[u8]>> = text.split_ascii_whitespace().map(|prefix| prefix.as_bytes().into()).collect();
         let mut firsts = [0; 4];
@@ -22,10 +22,10 @@ impl KeyFilter {
         KeyFilter { each, firsts }
     }
 
-    /// Whether a name begins like one of them.
+    /// Whether `name` starts with one of the prefixes.
     #[inline]
     pub fn cover(&self, name: &[u8]) -> bool {
-        name.first().is_some_and(|first| self.firsts[usize::from(first >> 6)] >> (first & 63) & 1 != 0) && self.cover_wholly(name)
+        name.first().is_some_and(|first| self.firsts[usize::from(first >> 6)] >> (first & 63) & 1 != 0) && self.matches_prefix(name)
     }
 
     /// Whether a key in the range can have one of the prefixes.
@@ -34,7 +34,7 @@ impl KeyFilter {
     }
 
     #[inline(never)]
-    fn cover_wholly(&self, name: &[u8]) -> bool {
+    fn matches_prefix(&self, name: &[u8]) -> bool {
         self.each.iter().any(|prefix| name.starts_with(prefix))
     }
 }
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_told_apart_by_how_they_begin() {
+    fn matches_keys_by_prefix() {
         let prefixes = KeyFilter::of(" secret: é  s3");
         assert_eq!(prefixes.to_string(), "secret: é s3");
         for (name, is_covered) in

@@ -23,20 +23,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{LazyLock, OnceLock};
 use std::time::{Duration, SystemTime};
 
-/// Entries that may wait for the disk.
+/// Maximum entries queued for the writer thread.
 const WAITING_MAX: usize = 4096;
 
-/// Bytes after which a new file is begun.
+/// The size at which the file is rotated.
 pub const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// How long the end of the server waits for the last entries to be written.
+/// How long shutdown waits for the last entries to be written.
 const END_WITHIN: Duration = Duration::from_secs(5);
 
-/// Files that are kept beside the newest.
+/// The number of rotated files to retain.
 const FILES_KEPT: u32 = 8;
 
-/// Commands of which an entry is made, with all their subcommands; logins are told by themselves.
-const TOLD: &[&str] = &[
+/// Audited commands, including all their subcommands. Logins are recorded separately.
+const AUDITED_COMMANDS: &[&str] = &[
     "bgrewriteaof",
     "bgsave",
     "debug",
@@ -64,8 +64,8 @@ const TOLD: &[&str] = &[
     "sync",
 ];
 
-/// The same for subcommands.
-const TOLD_EXACTLY: &[&str] = &[
+/// Audited subcommands.
+const AUDITED_SUBCOMMANDS: &[&str] = &[
     "acl|addtoken",
     "acl|delrole",
     "acl|deltoken",
@@ -117,18 +117,18 @@ const TOLD_EXACTLY: &[&str] = &[
 /// One completed or attempted action.
 #[derive(Debug, Serialize)]
 pub struct Entry {
-    /// When, in UTC.
+    /// The time, in UTC.
     pub at: String,
-    /// Who.
+    /// The username.
     pub user: String,
-    /// From where.
+    /// The client address.
     pub from: String,
     /// The database, in the access log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub db: Option<u16>,
-    /// Its words, without secrets; in the access log its name and the keys.
+    /// The redacted arguments; in the access log, the command name and keys.
     pub what: Vec<String>,
-    /// `ok`, or the error it was answered with; `begun` where the answer takes longer, `queued` in a transaction.
+    /// `ok` or the error reply; `begun` if the result is not known yet, `queued` in a transaction.
     pub result: String,
     /// Entries before this one that could not be written.
     #[serde(skip_serializing_if = "is_zero")]
@@ -143,9 +143,9 @@ fn is_zero(count: &u64) -> bool {
 #[derive(Debug)]
 enum Line {
     Entry(Entry),
-    /// The file may have been moved away: what follows goes into the one that has its name.
+    /// Reopen the path, because the file may have been rotated externally.
     Reopen,
-    /// Everything before it is to be written; then whoever waits is told.
+    /// Sync all earlier entries, then notify the sender.
     End(Sender<()>),
 }
 
@@ -156,28 +156,28 @@ pub struct Audit {
     missing: AtomicU64,
 }
 
-/// Words of a request that are told.
+/// Maximum arguments logged per request.
 pub(crate) const WORDS_MAX: usize = 32;
-/// Bytes of one of them: nobody is to push out what others did by saying much.
+/// Maximum bytes logged per argument, so that a client cannot rotate other entries away with long arguments.
 const WORD_BYTES_MAX: usize = 128;
 
-/// A word as it is logged: shortened, and without tokens.
+/// An argument as it is logged: truncated, and without tokens.
 pub(crate) fn cut(word: &[u8]) -> String {
     let text = String::from_utf8_lossy(&redact_prefix(word, WORD_BYTES_MAX)).into_owned();
     if word.len() > WORD_BYTES_MAX { text + "…" } else { text }
 }
 
-/// Whether an entry is made of a command.
+/// Whether a command is audited.
 pub(crate) fn is_told(command: u16) -> bool {
     static BY_NUMBER: LazyLock<Vec<bool>> = LazyLock::new(|| {
-        let is_named = |name: &str| TOLD.contains(&name) || TOLD_EXACTLY.contains(&name);
+        let is_named = |name: &str| AUDITED_COMMANDS.contains(&name) || AUDITED_SUBCOMMANDS.contains(&name);
         COMMANDS_BY_NUMBER.iter().map(|command| is_named(command.full_name)).collect()
     });
     BY_NUMBER[usize::from(command)]
 }
 
 impl Audit {
-    /// Begins to write into `path`, after what is there.
+    /// Starts appending to `path`.
     ///
     /// # Errors
     /// If it cannot be opened.
@@ -185,22 +185,22 @@ impl Audit {
         let (entries, taken) = flume::bounded(WAITING_MAX);
         let writer = Writer::open(path)?;
         std::thread::Builder::new().name("audit".to_owned()).spawn(move || writer.run(&taken))?;
-        // Once a process: a second one would have no readers.
+        // Only the first call in a process takes effect.
         let _ = self.entries.set(entries);
-        self.tell_of_server("start");
+        self.record_server_event("start");
         Ok(())
     }
 
-    /// The server ends: writes what is still to be written.
+    /// Writes the remaining entries at shutdown.
     pub fn end(&self) {
-        self.tell_of_server("end");
+        self.record_server_event("end");
         let (done, is_done) = flume::bounded(1);
         if self.entries.get().is_some_and(|entries| entries.send_timeout(Line::End(done), END_WITHIN).is_ok()) {
             let _ = is_done.recv_timeout(END_WITHIN);
         }
     }
 
-    /// Goes on in the file of this name, if the one that is written to has another by now.
+    /// Reopens the file by its path, after external rotation.
     pub fn reopen(&self) {
         if let Some(entries) = self.entries.get()
             && entries.send_timeout(Line::Reopen, END_WITHIN).is_err()
@@ -209,8 +209,8 @@ impl Audit {
         }
     }
 
-    /// Whoever reads the log is to know when nobody wrote it.
-    fn tell_of_server(&self, what: &str) {
+    /// Logs the server's start or end, so that readers can identify gaps.
+    fn record_server_event(&self, what: &str) {
         let now_ms = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
         let what = vec![format!("server {what}"), env!("CARGO_PKG_VERSION").to_owned()];
         self.tell(now_ms, b"", String::new(), None, what, "ok".to_owned());
@@ -221,7 +221,7 @@ impl Audit {
         self.entries.get().is_some()
     }
 
-    /// Hands an entry over. Never waits.
+    /// Queues an entry without blocking.
     pub(crate) fn tell(&self, now_ms: u64, user: &[u8], from: String, db: Option<u16>, what: Vec<String>, result: String) {
         let Some(entries) = self.entries.get() else { return };
         let missing = self.missing.swap(0, Ordering::Relaxed);
@@ -234,7 +234,7 @@ impl Audit {
         }
     }
 
-    /// Entries that found no place and of which no line tells yet.
+    /// Dropped entries that no line has reported yet.
     pub fn missing(&self) -> u64 {
         self.missing.load(Ordering::Relaxed)
     }
@@ -278,15 +278,15 @@ impl Writer {
         let mut line = serde_json::to_vec(entry)?;
         line.push(b'\n');
         if self.bytes + line.len() as u64 > FILE_BYTES_MAX {
-            self.turn_over()?;
+            self.rotate()?;
         }
         self.file.write_all(&line)?;
         self.bytes += line.len() as u64;
         Ok(())
     }
 
-    /// Begins a new file: `audit.log` becomes `audit.log.1`, that `audit.log.2`, and the oldest goes.
-    fn turn_over(&mut self) -> io::Result<()> {
+    /// Rotates the files: `audit.log` becomes `audit.log.1`, and so on. The oldest is deleted.
+    fn rotate(&mut self) -> io::Result<()> {
         let name = |number: u32| {
             let mut name = self.path.clone().into_os_string();
             if number > 0 {
@@ -307,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_file_is_kept_beside_a_new_one() {
+    fn full_file_is_rotated() {
         let folder = std::env::temp_dir().join(format!("corewheel-audit-{}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
         let path = folder.join("audit.log");
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn what_finds_no_place_is_counted_in_the_next_line() {
+    fn dropped_entries_are_counted_in_the_next_line() {
         let audit = Audit::default();
         let (entries, taken) = flume::bounded(1);
         audit.entries.set(entries).unwrap();
@@ -344,7 +344,7 @@ mod tests {
         (0..3).for_each(|_| tell());
         let missing_of_next = || match taken.recv().unwrap() {
             Line::Entry(entry) => entry.missing,
-            Line::Reopen | Line::End(_) => unreachable!("nobody has asked for it"),
+            Line::Reopen | Line::End(_) => unreachable!("the test sends only entries"),
         };
         assert_eq!((audit.missing(), missing_of_next()), (2, 0));
         tell();
@@ -352,8 +352,8 @@ mod tests {
     }
 
     #[test]
-    fn commands_that_are_told_exist() {
-        for name in TOLD.iter().chain(TOLD_EXACTLY) {
+    fn audited_commands_exist() {
+        for name in AUDITED_COMMANDS.iter().chain(AUDITED_SUBCOMMANDS) {
             assert!(COMMANDS_BY_NUMBER.iter().any(|command| command.full_name == *name), "{name}");
         }
     }

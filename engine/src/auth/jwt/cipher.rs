@@ -10,9 +10,9 @@ use ring::signature as ciphers;
 static PROVIDER: CryptoProvider =
     CryptoProvider { signer_factory: sign_nothing, verifier_factory: check_with, key_utils: KeyUtils::new_unimplemented() };
 
-/// Must have been called before a token is looked at. Costs nothing again.
+/// Installs the provider. Call before decoding a token; repeated calls are cheap.
 pub(super) fn install() {
-    // Whoever was first has installed the same.
+    // An error means that the same provider is already installed.
     let _ = PROVIDER.install_default();
 }
 
@@ -21,7 +21,7 @@ fn sign_nothing(_: &Algorithm, _: &EncodingKey) -> Result<Box<dyn JwtSigner>, Er
 }
 
 fn check_with(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerifier>, Error> {
-    // A public key is nobody's secret: who could pass one off as such could sign anything.
+    // Prevents algorithm confusion: a public key used as an HMAC secret would let anyone sign tokens.
     if !key.family().algorithms().contains(algorithm) {
         return Err(ErrorKind::InvalidAlgorithm.into());
     }

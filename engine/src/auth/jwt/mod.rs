@@ -17,16 +17,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// Bytes of a file of keys.
+/// Maximum size of the key file.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Bytes of a token that is looked at. Those of issuers with many claims have a few thousand.
+/// Maximum token size. Tokens with many claims have a few thousand bytes.
 const TOKEN_BYTES_MAX: usize = 16 * 1024;
 
-/// Seconds by which the issuer's clock may be wrong.
+/// The allowed clock skew.
 const LEEWAY_S: u64 = 60;
 
-/// Bytes that a shared secret must have: fewer can be guessed by whoever has seen one token.
+/// Minimum HMAC secret length. A shorter secret can be brute-forced from one token.
 const SECRET_BYTES_MIN: usize = 32;
 
 /// The RSA key sizes that `ring` verifies: 2048 to 8192 bits.
@@ -40,13 +40,13 @@ const SUPPORTED: &str = "supported algorithms are HS256/384/512, RS256/384/512 a
 pub struct JwtSettings {
     /// The issuer's keys, as a JWK Set.
     pub keys_file: Option<PathBuf>,
-    /// What this server is called in tokens that are meant for it; any of these.
+    /// The accepted `aud` values.
     pub audiences: Vec<String>,
-    /// Who must have issued them, if that is asked; any of these.
+    /// The accepted `iss` values; empty accepts any issuer.
     pub issuers: Vec<String>,
     /// The claim that names the user.
     pub user_claim: String,
-    /// What was made of it.
+    /// The loaded keys and claim rules.
     trust: Option<Arc<Trust>>,
 }
 
@@ -57,10 +57,10 @@ impl Default for JwtSettings {
 }
 
 impl JwtSettings {
-    /// Reads the file again, if one is named. If it cannot be used, nothing changes.
+    /// Reloads the key file, if one is configured. On failure, nothing changes.
     ///
     /// # Errors
-    /// Says what is wrong with it; never what stands in it.
+    /// Describes the problem without quoting the file's contents.
     pub fn load(&mut self) -> Result<(), String> {
         let Some(path) = &self.keys_file else {
             self.trust = None;
@@ -71,13 +71,13 @@ impl JwtSettings {
         }
         let keys = read(path).map_err(|why| format!("{}: {why}", path.display()))?;
         let mut epoch = [0; 16];
-        SystemRandom::new().fill(&mut epoch).expect("the kernel has chance to give");
+        SystemRandom::new().fill(&mut epoch).expect("the system RNG is available");
         let (audiences, issuers, user_claim) = (self.audiences.clone(), self.issuers.clone(), self.user_claim.clone());
         self.trust = Some(Arc::new(Trust { keys, audiences, issuers, user_claim, epoch }));
         Ok(())
     }
 
-    /// Whom to trust; `None` if nobody, and for what is no such token.
+    /// The trusted keys; `None` if there are none or `word` is not a JWT.
     pub(crate) fn trust(&self, word: &[u8]) -> Option<&Arc<Trust>> {
         self.trust.as_ref().filter(|_| is_jwt(word))
     }
@@ -100,26 +100,26 @@ pub struct Trust {
     audiences: Vec<String>,
     issuers: Vec<String>,
     user_claim: String,
-    /// Different each time the keys are read: what was found with others does not count any more.
+    /// Changes with each load, which invalidates cached verification results.
     pub(super) epoch: [u8; 16],
 }
 
 #[derive(Debug)]
 struct Key {
     id: Option<String>,
-    /// The only one that it is for, if that is said.
+    /// The only algorithm allowed with this key, if the JWK specifies one.
     algorithm: Option<Algorithm>,
     key: DecodingKey,
 }
 
 fn read(path: &Path) -> Result<Vec<Key>, String> {
-    // All of the room at once, so that no outgrown copy of a secret is left anywhere.
+    // Allocate once, so that no reallocation leaves a copy of a secret behind.
     let mut text = Zeroizing::new(Vec::with_capacity(FILE_BYTES_MAX as usize + 1));
     File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut text)).map_err(|error| error.to_string())?;
     if text.len() as u64 > FILE_BYTES_MAX {
         return Err(format!("the file exceeds {FILE_BYTES_MAX} bytes"));
     }
-    // The parser's own words could quote a secret.
+    // The parser's error message could quote a secret.
     let set: JwkSet =
         serde_json::from_slice(text_file::strip_bom(&text)?).map_err(|error| format!("line {}: not a valid JWK Set", error.line()))?;
     let keys = set.keys.iter().filter_map(|jwk| Key::read(jwk).transpose()).collect::<Result<Vec<_>, _>>()?;
@@ -158,7 +158,7 @@ impl Key {
         Ok(Some(Key { id: common.key_id.clone(), algorithm: algorithm.and_then(Result::ok), key }))
     }
 
-    /// Whether a token may have been signed with it. One that names no key may be of any.
+    /// Whether this key may have signed the token. A token without `kid` matches any key ID.
     fn fits(&self, header: &Header) -> bool {
         self.key.family().algorithms().contains(&header.alg)
             && self.algorithm.is_none_or(|only| only == header.alg)
@@ -167,11 +167,11 @@ impl Key {
 }
 
 impl Trust {
-    /// Who the bearer is, and until when. Takes up to a tenth of a millisecond.
+    /// Verifies a token and returns its user and expiry time. Takes up to 0.1 ms.
     pub(super) fn prove(&self, token: &[u8], now_s: u64) -> Option<VerifiedIdentity> {
         cipher::install();
         let header = decode_header(token).ok()?;
-        // Whatever must be understood is not.
+        // No critical header extension is supported.
         if header.crit.is_some() {
             return None;
         }
@@ -182,7 +182,7 @@ impl Trust {
             validation.set_issuer(&self.issuers);
             validation.required_spec_claims.insert("iss".to_owned());
         }
-        // By our clock, below.
+        // Expiry is checked below, against the caller's clock.
         validation.validate_exp = false;
         let mut fitting = self.keys.iter().filter(|key| key.fits(&header));
         let claims = fitting.find_map(|key| decode::<Map<String, Value>>(token, &key.key, &validation).ok())?.claims;

@@ -1,4 +1,4 @@
-//! Tokens of every kind of key, and those that prove nothing.
+//! Tests for each key type and for invalid tokens.
 
 use super::*;
 use base64::Engine;
@@ -6,7 +6,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use ring::hmac;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair};
 
-/// An RSA key, and tokens that were signed with it once for all: `ring` makes no such keys.
+/// A fixed RSA key and tokens signed with it, because `ring` cannot generate RSA keys.
 const MODULUS: &str = "qYH_NeAWGzx2C5NKgeNV0UGiCaMxVDHz3cIxZUXmvq8HsoucSNMy4Du8qG_kteaiJYtRgF83ippeexJA7sjPYihWUiu90l_O5CmekoP8GBpTuXlLaVNvIP9P\
      8HI4CdRKozsMQ2FJf8ozYJ1C0MQn06s0eOGeBJwDf6EQWg2TGid-R8GQZ5-\
      CqMYlhCP2edlmVidlfUWviugIZgzkn9WfWlgisO_4N1_hws3Gmtep9PAxBY15CXqfqW2qPRbg4nESaSjjRyb9Osh-\
@@ -39,7 +39,7 @@ fn hs256(message: &[u8]) -> Vec<u8> {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET), message).as_ref().to_vec()
 }
 
-/// What is made of a set of keys, with `change` made to the settings.
+/// Loads a key set, after applying `change` to the settings.
 fn load(name: &str, keys: &str, change: impl FnOnce(&mut JwtSettings)) -> Result<JwtSettings, String> {
     let path = std::env::temp_dir().join(format!("corewheel-jwks-{name}-{}", std::process::id()));
     std::fs::write(&path, format!(r#"{{"keys": [{keys}]}}"#)).unwrap();
@@ -50,7 +50,7 @@ fn load(name: &str, keys: &str, change: impl FnOnce(&mut JwtSettings)) -> Result
     loaded.map(|()| settings)
 }
 
-/// Whom a token proves somebody to be, and until when.
+/// The user and expiry time of a valid token.
 fn prove(settings: &JwtSettings, token: &str) -> Option<(String, u64)> {
     let proven = settings.trust(token.as_bytes())?.prove(token.as_bytes(), NOW_S)?;
     Some((String::from_utf8(proven.user.into()).unwrap(), proven.until_s.unwrap()))
@@ -62,11 +62,11 @@ fn secret_key() -> String {
 
 #[test]
 fn every_kind_of_signature_is_checked() {
-    let chance = SystemRandom::new();
-    let curve = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &chance).unwrap();
-    let curve = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, curve.as_ref(), &chance).unwrap();
+    let rng = SystemRandom::new();
+    let curve = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &rng).unwrap();
+    let curve = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, curve.as_ref(), &rng).unwrap();
     let (x, y) = curve.public_key().as_ref()[1..].split_at(32);
-    let edwards = Ed25519KeyPair::from_pkcs8(Ed25519KeyPair::generate_pkcs8(&chance).unwrap().as_ref()).unwrap();
+    let edwards = Ed25519KeyPair::from_pkcs8(Ed25519KeyPair::generate_pkcs8(&rng).unwrap().as_ref()).unwrap();
     let keys = [
         format!(r#"{{"kty": "RSA", "kid": "rsa", "use": "sig", "e": "AQAB", "n": "{MODULUS}"}}"#),
         format!(r#"{{"kty": "EC", "kid": "es", "crv": "P-256", "x": "{}", "y": "{}"}}"#, text(x), text(y)),
@@ -79,7 +79,7 @@ fn every_kind_of_signature_is_checked() {
     let signed = [
         SIGNED_RS256.to_owned(),
         SIGNED_PS384.to_owned(),
-        token(r#"{"alg":"ES256","kid":"es"}"#, claims, |message| curve.sign(&chance, message).unwrap().as_ref().to_vec()),
+        token(r#"{"alg":"ES256","kid":"es"}"#, claims, |message| curve.sign(&rng, message).unwrap().as_ref().to_vec()),
         token(r#"{"alg":"EdDSA"}"#, claims, |message| edwards.sign(message).as_ref().to_vec()),
         token(r#"{"alg":"HS256","kid":"hs"}"#, claims, hs256),
     ];
@@ -90,7 +90,7 @@ fn every_kind_of_signature_is_checked() {
         assert_eq!(prove(&settings, &format!("{message}.{first}{}", &signature[1..])), None);
         assert_eq!(prove(&settings, &format!("{message}.")), None);
     }
-    // What everybody knows of the issuer must not be taken for a secret that it shares.
+    // A public key must not be accepted as an HMAC secret.
     let public = BASE64_URL_SAFE_NO_PAD.decode(MODULUS).unwrap();
     let forged = token(r#"{"alg":"HS256","kid":"rsa"}"#, claims, |message| {
         hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &public), message).as_ref().to_vec()
@@ -100,36 +100,36 @@ fn every_kind_of_signature_is_checked() {
 }
 
 #[test]
-fn a_token_says_for_whom_it_is_and_how_long() {
+fn claims_are_validated() {
     let settings = load("claims", &secret_key(), |settings| settings.issuers = vec!["https://id.example".into()]).unwrap();
     let check = |claims: &str| prove(&settings, &token(r#"{"alg":"HS256"}"#, claims, hs256)).is_some();
     assert!(check(r#"{"sub":"a","aud":"corewheel","iss":"https://id.example","exp":1900000001,"nbf":1900000000}"#));
-    assert!(check(r#"{"sub":"a","aud":"corewheel","iss":"https://id.example","exp":1899999941}"#), "a clock may be wrong by a minute");
+    assert!(check(r#"{"sub":"a","aud":"corewheel","iss":"https://id.example","exp":1899999941}"#), "a minute of clock skew is allowed");
     for (wrong, why) in [
-        (r#"{"sub":"a","aud":"corewheel","iss":"https://id.example"}"#, "for ever"),
-        (r#"{"sub":"a","aud":"corewheel","iss":"https://id.example","exp":1899999940}"#, "it is over"),
-        (r#"{"sub":"a","aud":"corewheel","iss":"https://id.example","exp":"2000000000"}"#, "no number"),
-        (r#"{"sub":"a","aud":"corewheel","iss":"https://id.example","exp":2000000000,"nbf":1900000061}"#, "not yet"),
-        (r#"{"sub":"a","aud":"corewheel","iss":"https://id.example","exp":2000000000,"nbf":"x"}"#, "no number"),
-        (r#"{"sub":"a","aud":"other","iss":"https://id.example","exp":2000000000}"#, "for somebody else"),
-        (r#"{"sub":"a","iss":"https://id.example","exp":2000000000}"#, "for nobody"),
-        (r#"{"sub":"a","aud":"corewheel","iss":"https://evil.example","exp":2000000000}"#, "by somebody else"),
-        (r#"{"sub":"a","aud":"corewheel","exp":2000000000}"#, "by nobody"),
-        (r#"{"aud":"corewheel","iss":"https://id.example","exp":2000000000}"#, "nobody's"),
-        (r#"{"sub":"","aud":"corewheel","iss":"https://id.example","exp":2000000000}"#, "nobody's"),
-        (r#"{"sub":7,"aud":"corewheel","iss":"https://id.example","exp":2000000000}"#, "no name"),
+        (r#"{"sub":"a","aud":"corewheel","iss":"https://id.example"}"#, "no expiry"),
+        (r#"{"sub":"a","aud":"corewheel","iss":"https://id.example","exp":1899999940}"#, "expired"),
+        (r#"{"sub":"a","aud":"corewheel","iss":"https://id.example","exp":"2000000000"}"#, "exp is not a number"),
+        (r#"{"sub":"a","aud":"corewheel","iss":"https://id.example","exp":2000000000,"nbf":1900000061}"#, "not yet valid"),
+        (r#"{"sub":"a","aud":"corewheel","iss":"https://id.example","exp":2000000000,"nbf":"x"}"#, "nbf is not a number"),
+        (r#"{"sub":"a","aud":"other","iss":"https://id.example","exp":2000000000}"#, "wrong audience"),
+        (r#"{"sub":"a","iss":"https://id.example","exp":2000000000}"#, "no audience"),
+        (r#"{"sub":"a","aud":"corewheel","iss":"https://evil.example","exp":2000000000}"#, "wrong issuer"),
+        (r#"{"sub":"a","aud":"corewheel","exp":2000000000}"#, "no issuer"),
+        (r#"{"aud":"corewheel","iss":"https://id.example","exp":2000000000}"#, "no subject"),
+        (r#"{"sub":"","aud":"corewheel","iss":"https://id.example","exp":2000000000}"#, "empty subject"),
+        (r#"{"sub":7,"aud":"corewheel","iss":"https://id.example","exp":2000000000}"#, "sub is not a string"),
     ] {
         assert!(!check(wrong), "{why}: {wrong}");
     }
     let claims = r#"{"email":"a@b.example","aud":"corewheel","exp":2000000000}"#;
     let by_mail = load("mail", &secret_key(), |settings| settings.user_claim = "email".into()).unwrap();
     assert_eq!(prove(&by_mail, &token(r#"{"alg":"HS256"}"#, claims, hs256)).unwrap().0, "a@b.example");
-    assert_eq!(prove(&by_mail, &token(r#"{"alg":"HS256","crit":["x"],"x":1}"#, claims, hs256)), None, "what must be understood");
+    assert_eq!(prove(&by_mail, &token(r#"{"alg":"HS256","crit":["x"],"x":1}"#, claims, hs256)), None, "unknown critical header");
     assert_eq!(prove(&by_mail, &token(r#"{"alg":"HS256","kid":"other"}"#, claims, hs256)), None, "signed with another key");
 }
 
 #[test]
-fn a_file_that_lets_in_nobody_or_anybody_is_refused() {
+fn unusable_or_insecure_key_sets_are_rejected() {
     let why = |keys: &str| load("refused", keys, |_| {}).unwrap_err().split_once(": ").unwrap().1.to_owned();
     assert!(why("").starts_with("no usable signing key"));
     assert!(why(r#"{"kty": "RSA", "use": "enc", "e": "AQAB", "n": "AQAB"}"#).starts_with("no usable signing key"));
