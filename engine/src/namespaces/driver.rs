@@ -21,7 +21,7 @@ impl Connection {
 }
 
 impl<K: Kernel> Core<K> {
-    /// Takes the limits of namespaces as they are set now.
+    /// Applies the current namespace limits.
     pub(crate) fn limit_namespaces(&mut self) {
         let settings = self.executor.settings.clone();
         let follows = self.is_replica();
@@ -33,14 +33,14 @@ impl<K: Kernel> Core<K> {
         self.update_memory_pressure(true);
     }
 
-    /// Tells the others what namespaces use here, and takes this core's part of what they may.
+    /// Publishes this core's namespace usage and updates its share of the quotas.
     pub(crate) fn share_quotas(&mut self, elapsed_ns: u64) {
         let now_ms = self.now_ms();
         let executor = &mut self.executor;
         executor.quotas.share(&mut executor.shard, elapsed_ns, now_ms);
     }
 
-    /// Lets connections go on whose namespace may run more.
+    /// Resumes throttled connections whose namespace has rate budget again.
     pub(crate) fn resume_throttled(&mut self) {
         if self.executor.quotas.due().is_some_and(|due| due <= self.now.monotonic) {
             let called = self.executor.quotas.call(self.now.monotonic);
@@ -58,7 +58,7 @@ impl<K: Kernel> Core<K> {
         conn.db = Db(0);
     }
 
-    /// A connection selects a namespace. `false`, and it stays where it is, if that has as many clients as it may.
+    /// Moves a connection to a namespace. Returns `false` and changes nothing if that has reached `max-clients`.
     pub(crate) fn enter_namespace(&mut self, id: ConnId, db: Db) -> bool {
         let quotas = &mut self.executor.quotas;
         let Some(conn) = self.clients.get_mut(id) else {
@@ -77,7 +77,7 @@ impl<K: Kernel> Core<K> {
         conn.modes.set(Modes::UNCOUNTED, false);
         conn.db = db;
         if quotas.is_metered(db) {
-            // What stands behind this was counted for the other one. It is read again.
+            // The requests pipelined after this one were charged to the previous namespace, so they are read again.
             conn.stalls.set(Stalls::RATE, true);
             quotas.queue(db, id);
         }

@@ -6,33 +6,33 @@ use crate::persistence::wal::policy::Level;
 use shards::evict::Eviction;
 use std::fmt::Write;
 
-/// The longest time that keys may be given: a hundred years, in seconds.
+/// The maximum TTL: a hundred years, in seconds.
 const SECONDS_MAX: u64 = 3_155_760_000;
 
 /// One namespace setting.
 pub struct Field {
     /// Its name in `NAMESPACE CONFIG` and in files.
     pub name: &'static str,
-    /// One sentence for people.
+    /// A one-sentence description.
     pub summary: &'static str,
-    /// What it may be.
+    /// The value's type and range.
     pub kind: Kind,
-    /// How it is shown.
+    /// Formats the current value.
     pub get: fn(&Namespace) -> String,
     set: fn(&mut Namespace, &str) -> Result<(), String>,
 }
 
 impl Field {
-    /// Changes it.
+    /// Validates and sets the value.
     ///
     /// # Errors
-    /// If this is no value for it.
+    /// If the value is invalid.
     pub(super) fn change(&self, namespace: &mut Namespace, text: &str) -> Result<(), String> {
         (self.set)(namespace, &self.kind.check(text)?)
     }
 }
 
-/// All of them.
+/// All namespace settings.
 pub static FIELDS: &[Field] = &[
     Field {
         name: "name",
@@ -133,7 +133,7 @@ fn unless_default<T>(text: &str, parse: fn(&str) -> Result<T, String>) -> Result
 
 fn eviction_named(text: &str) -> Result<Eviction, String> {
     let name = Kind::Word(&Eviction::NAMES).check(text)?;
-    Ok(Eviction::named(&name).expect("it is one of their names"))
+    Ok(Eviction::named(&name).expect("the policy name was just checked"))
 }
 
 fn retention_of(text: &str) -> Result<Vec<Retention>, String> {
@@ -144,7 +144,7 @@ fn retention_of(text: &str) -> Result<Vec<Retention>, String> {
         if !(1..=SECONDS_MAX).contains(&seconds) {
             return Err(format!("'{rule}': the seconds must be between 1 and {SECONDS_MAX}"));
         }
-        // What stands between namespaces, fields and rules in files cannot stand in a rule.
+        // A prefix cannot contain the separators of namespaces, fields or rules.
         if !prefix.bytes().all(|byte| byte.is_ascii_graphic() && !matches!(byte, b',' | b';')) {
             return Err(format!("'{rule}': a prefix must be printable ASCII without spaces, ',', ';' or '+'"));
         }

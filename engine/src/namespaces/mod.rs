@@ -20,47 +20,47 @@ use shards::{Db, Eviction};
 use std::fmt;
 use std::str::FromStr;
 
-/// The longest name.
+/// Maximum length of a namespace name.
 const NAME_BYTES_MAX: usize = 64;
 
 /// The definition of one namespace. A limit of zero means unlimited.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Namespace {
-    /// Its number, which `SELECT` takes.
+    /// The database number.
     pub db: Db,
-    /// Its name, which `SELECT` takes as well; empty for none.
+    /// The name, which `SELECT` also accepts; empty for none.
     pub name: String,
-    /// Keys that it may have.
+    /// Maximum number of keys.
     pub keys_max: u64,
-    /// Bytes that they may take.
+    /// Maximum memory for the keys, in bytes.
     pub bytes_max: u64,
-    /// Requests a second that are run for it.
+    /// Maximum requests per second.
     pub ops_max: u64,
-    /// Connections that may have selected it.
+    /// Maximum connections that have it selected.
     pub clients_max: u32,
-    /// Bytes of one value, or of one element of a collection.
+    /// Maximum size of a value or collection element, in bytes.
     pub value_bytes_max: u64,
-    /// What a crash may take back of it, if not what the server says.
+    /// The durability level; `None` uses the server's.
     pub durability: Option<Level>,
-    /// Which of its keys go when it is full, if not whom the server's policy names.
+    /// The eviction policy; `None` uses the server's.
     pub eviction: Option<Eviction>,
-    /// Seconds that a key lives of which nobody says how long.
+    /// The default TTL in seconds, for keys written without one.
     pub ttl_s: u64,
-    /// How long keys may live at most, by how they begin.
+    /// Maximum TTLs by key prefix.
     pub retention: Vec<Retention>,
 }
 
 /// The maximum TTL for keys with a given prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// How they begin.
+    /// The key prefix.
     pub prefix: String,
-    /// Seconds.
+    /// The maximum TTL.
     pub seconds: u64,
 }
 
 impl Namespace {
-    /// One about which nothing was said.
+    /// A namespace with default settings.
     fn plain(db: Db) -> Namespace {
         Namespace { db, ..Namespace::default() }
     }
@@ -69,17 +69,17 @@ impl Namespace {
         *self == Namespace::plain(self.db)
     }
 
-    /// What people call it: its name, or its number.
+    /// The display name: its name, or else its number.
     pub fn title(&self) -> String {
         if self.name.is_empty() { self.db.0.to_string() } else { self.name.clone() }
     }
 
-    /// Whether its writes have to be looked at before they run, or after.
+    /// Whether its writes need checks before or after they run.
     pub fn rules_writes(&self) -> bool {
         self.keys_max > 0 || self.bytes_max > 0 || self.value_bytes_max > 0 || self.ttl_s > 0 || !self.retention.is_empty()
     }
 
-    /// What of it cores keep to while they run requests. Who follows another server holds what that one holds, and removes nothing by itself.
+    /// The limits that cores enforce at run time. A replica mirrors its primary, so it has no key or memory limit and never evicts.
     fn quota(&self, follows: bool) -> Option<Namespace> {
         let mut limits = self.clone();
         if follows {
@@ -93,7 +93,7 @@ impl Namespace {
     /// Changes one field, by its name.
     ///
     /// # Errors
-    /// If there is no such field, or the value is none for it.
+    /// If the field is unknown or the value is invalid.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         let Some(field) = FIELDS.iter().find(|field| field.name.eq_ignore_ascii_case(name)) else {
             let names: Vec<&str> = FIELDS.iter().map(|field| field.name).collect();
@@ -104,12 +104,12 @@ impl Namespace {
 }
 
 impl fmt::Display for Namespace {
-    /// Its number, and every field that was set.
+    /// Writes the number and every non-default field.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let plain = Namespace::plain(self.db);
         write!(f, "{}", self.db.0)?;
-        let told = FIELDS.iter().map(|field| (field.name, (field.get)(self), (field.get)(&plain)));
-        told.filter(|(_, value, default)| value != default).try_for_each(|(name, value, _)| write!(f, " {name}={value}"))
+        let fields = FIELDS.iter().map(|field| (field.name, (field.get)(self), (field.get)(&plain)));
+        fields.filter(|(_, value, default)| value != default).try_for_each(|(name, value, _)| write!(f, " {name}={value}"))
     }
 }
 
@@ -134,23 +134,23 @@ impl FromStr for Namespace {
 pub struct Namespaces(Vec<Namespace>);
 
 impl Namespaces {
-    /// Those of which something was said.
+    /// The namespaces with a non-default definition.
     pub fn iter(&self) -> impl Iterator<Item = &Namespace> {
         self.0.iter()
     }
 
-    /// What was said of one; `None` if nothing was.
+    /// A namespace's definition; `None` if it has only defaults.
     #[inline]
     pub fn get(&self, db: Db) -> Option<&Namespace> {
         self.0.binary_search_by_key(&db, |namespace| namespace.db).ok().map(|at| &self.0[at])
     }
 
-    /// Those that cores must keep to while they run requests.
+    /// The limits that cores enforce at run time.
     pub(crate) fn quotas(&self, follows: bool) -> Vec<Namespace> {
         self.0.iter().filter_map(|namespace| namespace.quota(follows)).collect()
     }
 
-    /// The database that somebody means who says a name, or a number below `db_count`.
+    /// Resolves a namespace name or number to its database, which must be below `db_count`.
     pub fn find(&self, word: &[u8], db_count: u16) -> Option<Db> {
         let number = shards::number::parse_u64(word).and_then(|number| u16::try_from(number).ok());
         let named = || self.0.iter().find(|namespace| !namespace.name.is_empty() && namespace.name.as_bytes() == word);
@@ -167,31 +167,31 @@ impl Namespaces {
         self.iter().filter(|namespace| !namespace.name.is_empty() && next.name(namespace.db) != Some(&namespace.name))
     }
 
-    /// What people call a database.
+    /// A database's display name.
     pub fn title(&self, db: Db) -> String {
         self.get(db).map_or_else(|| db.0.to_string(), Namespace::title)
     }
 
-    /// Says other things of one.
+    /// Changes a namespace's definition.
     ///
     /// # Errors
-    /// If `change` fails, or another has that name.
+    /// If `change` fails, or another namespace has the same name.
     pub fn change(&mut self, db: Db, change: impl FnOnce(&mut Namespace) -> Result<(), String>) -> Result<(), String> {
         let mut namespace = self.get(db).cloned().unwrap_or_else(|| Namespace::plain(db));
         change(&mut namespace)?;
         self.put(namespace)
     }
 
-    /// Forgets what was said of one.
+    /// Resets a namespace to the defaults.
     pub fn remove(&mut self, db: Db) {
         self.0.retain(|namespace| namespace.db != db);
     }
 
     /// Adds or replaces a definition. Fails if another namespace has the same name.
     pub(crate) fn put(&mut self, namespace: Namespace) -> Result<(), String> {
-        let twin = self.0.iter().find(|other| other.db != namespace.db && !other.name.is_empty() && other.name == namespace.name);
-        if let Some(twin) = twin {
-            return Err(format!("namespace {} is already named {}", twin.db.0, twin.name));
+        let duplicate = self.0.iter().find(|other| other.db != namespace.db && !other.name.is_empty() && other.name == namespace.name);
+        if let Some(duplicate) = duplicate {
+            return Err(format!("namespace {} is already named {}", duplicate.db.0, duplicate.name));
         }
         self.remove(namespace.db);
         if !namespace.is_plain() {
@@ -212,7 +212,7 @@ impl fmt::Display for Namespaces {
 impl FromStr for Namespaces {
     type Err = String;
 
-    /// One behind the other, each on a line of its own or with `;` or `,` between them: lists in files are joined with commas.
+    /// Parses definitions separated by newlines, `;` or `,`. Lists in configuration files are joined with commas.
     fn from_str(text: &str) -> Result<Namespaces, String> {
         let mut namespaces = Namespaces::default();
         for part in text.split([';', ',', '\n']).filter(|part| !part.trim().is_empty()) {
@@ -234,7 +234,7 @@ mod tests {
                        eviction=allkeys-lru default-ttl=60 retention=user::2592000+log:3600; 3 name=other";
 
     #[test]
-    fn what_is_shown_can_be_read_again() {
+    fn definitions_round_trip_through_text() {
         let namespaces: Namespaces = ALL.parse().unwrap();
         assert_eq!(namespaces.to_string(), ALL);
         assert_eq!(namespaces.get(Db(1)).unwrap().retention[0], Retention { prefix: "user:".into(), seconds: 2_592_000 });
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn one_is_found_by_name_or_by_number() {
+    fn finds_a_namespace_by_name_or_number() {
         let namespaces: Namespaces = ALL.parse().unwrap();
         let found = |word: &str| namespaces.find(word.as_bytes(), 16).map(|db| db.0);
         assert_eq!(
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn invalid_definitions_are_explained() {
         for (text, why) in [
             ("shop", "must start with a database number"),
             ("1 name", "expected setting=value"),

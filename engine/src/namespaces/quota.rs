@@ -18,10 +18,10 @@ struct Use {
     keys: u64,
     bytes: u64,
     clients: u64,
-    /// Requests a second, lately.
+    /// Recent requests per second.
     ops: u64,
-    /// It would run more if it might.
-    is_short: bool,
+    /// The worker is being throttled.
+    is_throttled: bool,
 }
 
 /// The usage of each limited namespace by each worker, shared by all workers.
@@ -32,10 +32,10 @@ pub struct Uses {
 }
 
 impl Uses {
-    /// Looks at what all cores use of a namespace, and changes it.
-    fn with<R>(&self, db: Db, core_count: u16, look: impl FnOnce(&mut [Use]) -> R) -> R {
+    /// Runs `f` on all cores' usage of a namespace, under the lock.
+    fn with<R>(&self, db: Db, core_count: u16, f: impl FnOnce(&mut [Use]) -> R) -> R {
         let mut uses = self.by_db.lock().unwrap_or_else(PoisonError::into_inner);
-        look(uses.entry(db).or_insert_with(|| vec![Use::default(); usize::from(core_count)].into()))
+        f(uses.entry(db).or_insert_with(|| vec![Use::default(); usize::from(core_count)].into()))
     }
 }
 
@@ -45,26 +45,26 @@ pub struct Quotas {
     uses: Arc<Uses>,
     core: CoreId,
     core_count: u16,
-    /// By number; empty where no namespace has a limit.
+    /// Indexed by database; empty if no namespace has a limit.
     each: Vec<Option<Quota>>,
-    /// Some namespace has a rate.
+    /// Some namespace has a rate limit.
     meters: bool,
     /// Some namespace has rules for its writes.
     rules_writes: bool,
-    /// Connections that wait for their namespace's rate.
+    /// The number of throttled connections.
     waiting: usize,
-    /// What is written to at the moment is another core's shard, with that one's part of the limits.
-    is_abroad: bool,
-    /// Times that clients had to wait, and writes that were refused, by namespace.
+    /// The executor is running on another core's shard, which has that core's share of the limits.
+    is_on_other_shard: bool,
+    /// Throttle and rejection counts by namespace.
     counts: Vec<Counts>,
 }
 
 /// How often requests were throttled or rejected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// A client had to wait for its namespace's rate.
+    /// Times that a client was throttled.
     pub waits: u64,
-    /// A write was refused.
+    /// Rejected writes, requests and connections.
     pub refusals: u64,
 }
 
@@ -72,29 +72,29 @@ pub struct Counts {
 #[derive(Debug)]
 pub struct Quota {
     limits: Namespace,
-    /// This core's part of them.
+    /// This core's share of the limits.
     keys_max: Option<usize>,
     bytes_max: Option<usize>,
     meter: Meter,
-    /// Requests since the last round.
+    /// Requests since the last periodic tick.
     ops: u64,
-    /// Some had to wait since then.
-    was_short: bool,
+    /// A connection was throttled since then.
+    was_throttled: bool,
     waiting: VecDeque<ConnId>,
-    /// Of those that waited, how many may go on now and have not begun.
-    called: usize,
-    /// Requests that a connection runs in one go, as far as it was seen.
+    /// Woken connections that have not run yet.
+    woken: usize,
+    /// The estimated number of requests in a connection's batch.
     run_len: usize,
-    /// When its part of keys and memory was last looked at, by the entry clock.
+    /// When the key and memory shares were last updated, by the entry clock.
     shared_ms: u64,
     /// The namespace's memory on this core at that time.
     shared_bytes: u64,
-    /// Keys have come from other cores since then, or have gone there and left room that is not this core's any more.
+    /// Keys have moved to or from other cores since then, so the shares are out of date.
     has_moved: bool,
 }
 
 impl Default for Quotas {
-    /// Of the only core.
+    /// For a single-core server.
     fn default() -> Quotas {
         Quotas {
             uses: Arc::default(),
@@ -104,19 +104,19 @@ impl Default for Quotas {
             meters: false,
             rules_writes: false,
             waiting: 0,
-            is_abroad: false,
+            is_on_other_shard: false,
             counts: Vec::new(),
         }
     }
 }
 
 impl Quotas {
-    /// Of a core that knows of no limits yet.
+    /// One core's quotas, initially without limits.
     pub fn new(uses: Arc<Uses>, core: CoreId, core_count: u16) -> Quotas {
         Quotas { uses, core, core_count, ..Quotas::default() }
     }
 
-    /// Takes the limits as they were set; `clients` are this core's connections, by namespace. Those that need not wait any more.
+    /// Applies new limits. `clients` counts this core's connections in a namespace. Returns the connections that are no longer throttled.
     pub fn configure(&mut self, limits: &[Namespace], clients: impl Fn(Db) -> u64) -> Vec<ConnId> {
         if limits.is_empty() && self.each.is_empty() {
             return Vec::new();
@@ -133,9 +133,9 @@ impl Quotas {
                 bytes_max: None,
                 meter: Meter::of(namespace.ops_max.div_ceil(u64::from(self.core_count))),
                 ops: 0,
-                was_short: false,
+                was_throttled: false,
                 waiting,
-                called: 0,
+                woken: 0,
                 run_len: 1,
                 shared_ms: 0,
                 shared_bytes: 0,
@@ -157,48 +157,48 @@ impl Quotas {
         self.each.get_mut(usize::from(db.0))?.as_mut()
     }
 
-    /// Whether some namespace has rules for its writes: the one question of every request.
+    /// Whether some namespace has rules for its writes. The only check on the fast path.
     #[inline]
     pub fn rule_writes(&self) -> bool {
         self.rules_writes
     }
 
-    /// Says whether it has.
+    /// Sets whether some namespace has rules for its writes.
     pub fn set_rules(&mut self, on: bool) {
         self.rules_writes = on;
     }
 
-    /// Whether requests are counted anywhere; the one question of a connection whose namespace has no rate.
+    /// Whether any namespace has a rate limit. The only check when none has.
     #[inline]
     pub fn are_metered(&self) -> bool {
         self.meters
     }
 
-    /// Whether a namespace has a rate.
+    /// Whether a namespace has a rate limit.
     pub fn is_metered(&self, db: Db) -> bool {
         self.each.get(usize::from(db.0)).and_then(Option::as_ref).is_some_and(|quota| quota.limits.ops_max > 0)
     }
 
-    /// How many requests of a namespace may run now, for one connection: a part of what there is, if others were called with it.
+    /// How many requests one connection may run now. Connections that were woken together split the budget.
     pub fn allowance(&mut self, db: Db, now: MonotonicNs) -> usize {
         let Some(quota) = self.get_mut(db).filter(|quota| quota.limits.ops_max > 0) else { return usize::MAX };
-        let parts = quota.called.max(1);
-        quota.called = parts - 1;
+        let parts = quota.woken.max(1);
+        quota.woken = parts - 1;
         quota.meter.left(now).div_ceil(parts)
     }
 
-    /// So many of `allowed` requests were taken to be run, for one connection.
+    /// Charges `count` of the `allowed` requests of one connection.
     pub fn spend(&mut self, db: Db, count: usize, allowed: usize, now: MonotonicNs) {
         if let Some(quota) = self.get_mut(db).filter(|quota| quota.limits.ops_max > 0) {
             quota.meter.spend(count, now);
             quota.ops += count as u64;
-            // Of a run that was cut short only its least length is known. Taken for the whole, it would be shorter each time.
+            // A truncated batch gives only a lower bound. Using that as the estimate would shrink it each time.
             let seen = if count < allowed { count } else { quota.run_len.max(2 * count) };
             quota.run_len = seen.clamp(1, RUN_LEN_MAX);
         }
     }
 
-    /// Takes one request to be run, for whoever cannot wait. `false` if there is none left.
+    /// Charges one request for a caller that cannot wait. Returns `false` if the budget is exhausted.
     pub fn take_one(&mut self, db: Db, now: MonotonicNs) -> bool {
         if !self.is_metered(db) {
             return true;
@@ -212,7 +212,7 @@ impl Quotas {
         is_left
     }
 
-    /// So many of them were not run after all.
+    /// Refunds requests that were charged but not run.
     pub fn give_back(&mut self, db: Db, count: usize) {
         if let Some(quota) = self.get_mut(db).filter(|quota| quota.limits.ops_max > 0) {
             quota.meter.give_back(count);
@@ -220,21 +220,21 @@ impl Quotas {
         }
     }
 
-    /// A connection waits until its namespace may run more.
+    /// Throttles a connection until its namespace has budget again.
     pub fn wait(&mut self, db: Db, conn: ConnId) {
-        self.queue(db, conn).was_short = true;
+        self.queue(db, conn).was_throttled = true;
         self.count(db).waits += 1;
     }
 
-    /// A connection is called as if it had waited.
+    /// Queues a connection to be woken, without counting it as throttled.
     pub fn queue(&mut self, db: Db, conn: ConnId) -> &mut Quota {
         self.waiting += 1;
-        let quota = self.get_mut(db).expect("only a namespace with a rate lets somebody wait");
+        let quota = self.get_mut(db).expect("a rate-limited namespace has a quota");
         quota.waiting.push_back(conn);
         quota
     }
 
-    /// When the first of those who wait may go on; `None` if nobody waits.
+    /// When the first throttled connection may resume; `None` if there is none.
     pub fn due(&self) -> Option<MonotonicNs> {
         if self.waiting == 0 {
             return None;
@@ -242,26 +242,26 @@ impl Quotas {
         self.each.iter().flatten().filter(|quota| !quota.waiting.is_empty()).map(Quota::due).min()
     }
 
-    /// Calls those who may go on, whoever waits for longest first: about as many as there are requests for, and few at a time, because all
-    /// others of this core wait for as long as these take.
+    /// Wakes throttled connections in FIFO order: about as many as the budget covers, and only a few at a time, because they delay all
+    /// other clients of this core.
     pub fn call(&mut self, now: MonotonicNs) -> Vec<ConnId> {
-        let mut called = Vec::new();
+        let mut woken = Vec::new();
         for quota in self.each.iter_mut().flatten().filter(|quota| !quota.waiting.is_empty() && quota.due() <= now) {
-            quota.called = (quota.meter.left(now) / quota.run_len).clamp(1, quota.waiting.len().min(CALLED_MAX));
-            called.extend(quota.waiting.drain(..quota.called));
+            quota.woken = (quota.meter.left(now) / quota.run_len).clamp(1, quota.waiting.len().min(WOKEN_MAX));
+            woken.extend(quota.waiting.drain(..quota.woken));
         }
-        self.waiting -= called.len();
-        called
+        self.waiting -= woken.len();
+        woken
     }
 
-    /// One more connection of this core selects a namespace. `false` if it has as many as it may.
+    /// Counts a connection that selects a namespace. Returns `false` if that has reached `max-clients`.
     pub fn enter(&mut self, db: Db) -> bool {
         let (core, core_count) = (usize::from(self.core.0), self.core_count);
         let Some(max) = self.get_mut(db).map(|quota| quota.limits.clients_max).filter(|max| *max > 0) else { return true };
         let has_entered = self.uses.with(db, core_count, |uses| {
-            let has_place = uses.iter().map(|one| one.clients).sum::<u64>() < u64::from(max);
-            uses[core].clients += u64::from(has_place);
-            has_place
+            let has_capacity = uses.iter().map(|one| one.clients).sum::<u64>() < u64::from(max);
+            uses[core].clients += u64::from(has_capacity);
+            has_capacity
         });
         if !has_entered {
             self.count(db).refusals += 1;
@@ -269,7 +269,7 @@ impl Quotas {
         has_entered
     }
 
-    /// One of them has gone, or has selected another.
+    /// Uncounts a connection that closed or selected another namespace.
     pub fn leave(&mut self, db: Db) {
         let (core, core_count) = (usize::from(self.core.0), self.core_count);
         if self.get_mut(db).is_some_and(|quota| quota.limits.clients_max > 0) {
@@ -277,7 +277,7 @@ impl Quotas {
         }
     }
 
-    /// Says what this core uses, and takes its part of what is left. `elapsed_ns` since the last time; none where nothing was counted.
+    /// Publishes this core's usage and takes its share of the rest. `elapsed_ns` is the measurement interval, or 0 if there is none.
     pub fn share(&mut self, shard: &mut Shard, elapsed_ns: u64, now_ms: u64) {
         if self.each.is_empty() && !shard.has_bounds() {
             return;
@@ -285,14 +285,14 @@ impl Quotas {
         shard.weigh_larges();
         for quota in self.each.iter_mut().flatten() {
             let ops = (u128::from(std::mem::take(&mut quota.ops)) * 1_000_000_000 / u128::from(elapsed_ns.max(1))) as u64;
-            let is_short = std::mem::take(&mut quota.was_short) || !quota.waiting.is_empty();
+            let is_throttled = std::mem::take(&mut quota.was_throttled) || !quota.waiting.is_empty();
             let rate = self.uses.with(quota.limits.db, self.core_count, |uses| {
                 let own = &mut uses[usize::from(self.core.0)];
-                (own.ops, own.is_short) = (ops, is_short);
+                (own.ops, own.is_throttled) = (ops, is_throttled);
                 rate_of(quota.limits.ops_max, uses, usize::from(self.core.0))
             });
             quota.meter.set_rate(rate);
-            quota.take_part(&self.uses, self.core, self.core_count, shard, now_ms);
+            quota.update_share(&self.uses, self.core, self.core_count, shard, now_ms);
         }
         shard.set_bounds(self.bounds());
     }
@@ -302,12 +302,12 @@ impl Quotas {
         self.each.iter().map(|quota| quota.as_ref().map_or_else(Bound::default, of)).collect()
     }
 
-    /// Makes room in a namespace for so many keys more. Before it says that there is none, it asks whether another core has some left.
+    /// Makes space for `keys_new` more keys in a namespace. Before failing, it tries to claim quota that other cores have not used.
     ///
     /// # Errors
-    /// If there is none.
+    /// If the namespace is full.
     pub fn make_room(&mut self, shard: &mut Shard, db: Db, keys_new: usize, now_ms: u64) -> Result<(), Full> {
-        self.look_again(shard, db, now_ms, |quota| quota.has_moved);
+        self.refresh_share(shard, db, now_ms, |quota| quota.has_moved);
         let full = match shard.make_room_in(db, keys_new, now_ms) {
             Ok(()) => return Ok(()),
             Err(full) => full,
@@ -315,7 +315,7 @@ impl Quotas {
         // A burst on one core can use up its part several times in a millisecond.
         let bytes = shard.bytes_of_db(db) as u64;
         let is_due = |quota: &Quota| quota.shared_ms != now_ms || (full == Full::Memory && bytes > quota.shared_bytes);
-        if self.look_again(shard, db, now_ms, is_due) && shard.make_room_in(db, keys_new, now_ms).is_ok() {
+        if self.refresh_share(shard, db, now_ms, is_due) && shard.make_room_in(db, keys_new, now_ms).is_ok() {
             return Ok(());
         }
         Err(full)
@@ -335,7 +335,7 @@ impl Quotas {
     /// Publishes a shard's usage of a namespace, and returns the excess over the quota on all cores. A transferred shard needs its
     /// `owner`. Zero while the shard is within its own part.
     pub(crate) fn excess_bytes(&self, shard: &Shard, db: Db, owner: Option<CoreId>) -> usize {
-        let Some(owner) = owner.or((!self.is_abroad).then_some(self.core)).filter(|_| shard.is_over_quota(db)) else { return 0 };
+        let Some(owner) = owner.or((!self.is_on_other_shard).then_some(self.core)).filter(|_| shard.is_over_quota(db)) else { return 0 };
         self.uses.with(db, self.core_count, |uses| uses[usize::from(owner.0)].bytes = shard.bytes_of_db(db) as u64);
         self.free_bytes(db).map_or(0, |free| free.min(0).unsigned_abs())
     }
@@ -348,22 +348,22 @@ impl Quotas {
         })
     }
 
-    /// Takes this core's part of a namespace anew, if that is `due`. Whether it was.
-    fn look_again(&mut self, shard: &mut Shard, db: Db, now_ms: u64, due: impl Fn(&Quota) -> bool) -> bool {
-        let Quotas { uses, core, core_count, each, is_abroad, .. } = self;
+    /// Updates this core's share of a namespace's quota if `due` holds. Returns whether it did.
+    fn refresh_share(&mut self, shard: &mut Shard, db: Db, now_ms: u64, due: impl Fn(&Quota) -> bool) -> bool {
+        let Quotas { uses, core, core_count, each, is_on_other_shard, .. } = self;
         let quota = each.get_mut(usize::from(db.0)).and_then(Option::as_mut);
-        let Some(quota) = quota.filter(|quota| !*is_abroad && due(quota)) else { return false };
+        let Some(quota) = quota.filter(|quota| !*is_on_other_shard && due(quota)) else { return false };
         shard.weigh_larges();
-        quota.take_part(uses, *core, *core_count, shard, now_ms);
+        quota.update_share(uses, *core, *core_count, shard, now_ms);
         shard.set_bounds(self.bounds());
         true
     }
 
-    /// Keys of these namespaces have come from other cores, or gone there, and nobody was asked for room. Says so on the board at once: whoever
-    /// renames a key to another core and makes it again would otherwise find the old room each time.
+    /// Publishes usage immediately after keys of these namespaces moved between cores without a quota check. Otherwise a client could
+    /// exceed the quota by repeatedly renaming a key to another core and recreating it.
     pub(crate) fn note_moved(&mut self, shard: &Shard, is_concerned: impl Fn(Db) -> bool) {
-        if self.is_abroad {
-            // The shard's own core says it when it has it back: see `Lent`.
+        if self.is_on_other_shard {
+            // The owning core publishes it when the shard returns; see `Lent`.
             return;
         }
         for quota in self.each.iter_mut().flatten().filter(|quota| is_concerned(quota.limits.db)) {
@@ -376,12 +376,12 @@ impl Quotas {
         }
     }
 
-    /// The executor goes to another core's shard, or comes back from it.
+    /// Toggles whether the executor is running on another core's shard.
     pub(crate) fn go_abroad_or_home(&mut self) {
-        self.is_abroad = !self.is_abroad;
+        self.is_on_other_shard = !self.is_on_other_shard;
     }
 
-    /// How often the limits of a namespace were felt.
+    /// A namespace's throttle and rejection counts.
     pub fn counts(&self, db: Db) -> Counts {
         self.counts.get(usize::from(db.0)).copied().unwrap_or_default()
     }
@@ -391,7 +391,7 @@ impl Quotas {
         self.counts.clear();
     }
 
-    /// The same, to count one more.
+    /// Mutable access to a namespace's counts.
     pub fn count(&mut self, db: Db) -> &mut Counts {
         let number = usize::from(db.0);
         if number >= self.counts.len() {
@@ -402,13 +402,13 @@ impl Quotas {
 }
 
 impl Quota {
-    /// When it is worth calling the first of those who wait.
+    /// When to wake the first throttled connection.
     fn due(&self) -> MonotonicNs {
         self.meter.due(self.run_len)
     }
 
-    /// Says how much this core has, and takes its part of what nobody has.
-    fn take_part(&mut self, uses: &Uses, core: CoreId, core_count: u16, shard: &Shard, now_ms: u64) {
+    /// Publishes this core's usage and takes its share of the unused quota.
+    fn update_share(&mut self, uses: &Uses, core: CoreId, core_count: u16, shard: &Shard, now_ms: u64) {
         let db = self.limits.db;
         let (keys, bytes) = (shard.len(db) as u64, shard.bytes_of_db(db) as u64);
         let (all_keys, all_bytes) = uses.with(db, core_count, |uses| {
@@ -423,38 +423,38 @@ impl Quota {
     }
 }
 
-/// What one of `cores` may have that has `own`, when all have `all` of `max`.
+/// The limit for one of `cores` that uses `own`, when all together use `all` of `max`.
 fn part_of(max: u64, own: u64, all: u64, cores: u64) -> usize {
-    // Rounded up, so that the last one can be had; each core takes back its part of what is too much.
+    // Round up, so that the last unit is usable. Over the limit, each core gives up its share of the excess.
     let part = if all <= max { own.saturating_add((max - all).div_ceil(cores)) } else { own.saturating_sub((all - max).div_ceil(cores)) };
     usize::try_from(part).unwrap_or(usize::MAX)
 }
 
-/// Requests a second that a core may run: an even part, among those that want more, of what the others leave.
+/// A core's rate limit: what unthrottled cores leave unused, split evenly among those that want more.
 fn rate_of(max: u64, uses: &[Use], own: usize) -> u64 {
     let others = || uses.iter().enumerate().filter(|(core, _)| *core != own).map(|(_, one)| one);
-    let calm: u64 = others().filter(|one| !one.is_short).map(|one| one.ops).sum();
-    let short = others().filter(|one| one.is_short).count() as u64;
-    // Whoever begins must be able to.
-    max.saturating_sub(calm).max(max / (2 * uses.len() as u64)) / (short + 1)
+    let unthrottled_ops: u64 = others().filter(|one| !one.is_throttled).map(|one| one.ops).sum();
+    let throttled = others().filter(|one| one.is_throttled).count() as u64;
+    // A minimum share lets an idle core start.
+    max.saturating_sub(unthrottled_ops).max(max / (2 * uses.len() as u64)) / (throttled + 1)
 }
 
-/// Sixteenths of a nanosecond: fine enough for a million requests a second, and enough of them for a century.
+/// The meter's resolution: fine enough for a million requests per second, with a range of decades.
 const TICKS_PER_NS: u64 = 16;
 
-/// How much may run in one go after a pause, at most: what is due in so many nanoseconds.
+/// The maximum burst after a pause, as the time in which its budget accrues.
 const BURST_NS: u64 = 5_000_000;
 
-/// Requests that a connection which waited is worth calling for, if it sends so many at once.
+/// The largest batch whose budget a throttled connection waits for.
 const RUN_LEN_MAX: usize = 16;
 
-/// Connections that are called in one turn.
-const CALLED_MAX: usize = 4;
+/// Maximum connections woken per namespace in one iteration.
+const WOKEN_MAX: usize = 4;
 
 /// A rate limiter. Each request advances a virtual time, which may run ahead of the clock by one burst.
 #[derive(Clone, Copy, Debug)]
 struct Meter {
-    /// What one request takes, in ticks.
+    /// The cost of one request, in ticks.
     cost: u64,
     paid_until: u64,
 }
@@ -488,7 +488,7 @@ impl Meter {
         self.paid_until = self.paid_until.saturating_sub(self.cost * count as u64);
     }
 
-    /// When so many requests are left, or at least one where a burst has fewer.
+    /// When `count` requests may run; fewer, but at least one, if the burst is too small.
     fn due(&self, count: usize) -> MonotonicNs {
         let burst = self.burst();
         let wanted = (self.cost * count as u64).min(burst / 2).max(self.cost);
@@ -501,11 +501,11 @@ mod tests {
     use super::*;
 
     fn uses(all: &[(u64, bool)]) -> Vec<Use> {
-        all.iter().map(|(ops, is_short)| Use { ops: *ops, is_short: *is_short, ..Use::default() }).collect()
+        all.iter().map(|(ops, is_throttled)| Use { ops: *ops, is_throttled: *is_throttled, ..Use::default() }).collect()
     }
 
     #[test]
-    fn a_meter_lets_its_rate_pass_whatever_the_rhythm() {
+    fn meter_holds_its_rate_at_any_polling_interval() {
         for (rate, step_ns) in [(1, 100_000_000), (1000, 1_000_000), (1000, 3_333_333), (300_000, 50_000), (7, 1_000_000)] {
             let mut meter = Meter::of(rate);
             let (mut ran, mut now) = (0, 1_000_000_000);
@@ -515,7 +515,7 @@ mod tests {
                 meter.spend(count + 2, MonotonicNs(now));
                 meter.give_back(2);
                 ran += count as u64;
-                assert!(meter.left(MonotonicNs(now)) == 0 && meter.left(meter.due(1)) > 0, "{rate}: it is due when there is one");
+                assert!(meter.left(MonotonicNs(now)) == 0 && meter.left(meter.due(1)) > 0, "{rate}: a request is allowed at the due time");
             }
             let expected = 10 * rate;
             assert!((expected..=expected + 1 + rate / 100).contains(&ran), "{rate} a second for ten seconds: {ran}");
@@ -523,46 +523,46 @@ mod tests {
     }
 
     #[test]
-    fn who_floods_is_called_one_after_the_other() {
+    fn flooding_connections_are_woken_one_at_a_time() {
         let mut quotas = Quotas::default();
         assert!(quotas.configure(&["1 max-ops=20000".parse().unwrap()], |_| 0).is_empty());
-        let (mut now, mut called, mut ran) = (MonotonicNs(1_000_000_000), Vec::new(), 0);
+        let (mut now, mut woken, mut ran) = (MonotonicNs(1_000_000_000), Vec::new(), 0);
         (0..50).for_each(|index| quotas.wait(Db(1), ConnId { index, generation: 0 }));
         for _ in 0..500 {
-            now = quotas.due().expect("all of them wait").max(MonotonicNs(now.0 + 10_000));
+            now = quotas.due().expect("all connections are throttled").max(MonotonicNs(now.0 + 10_000));
             let conns = quotas.call(now);
-            called.push(conns.len());
+            woken.push(conns.len());
             for conn in conns {
-                // Each has sent sixteen.
+                // Each connection has pipelined 16 requests.
                 let allowed = quotas.allowance(Db(1), now);
                 quotas.spend(Db(1), allowed.min(16), allowed, now);
                 ran += allowed.min(16);
                 quotas.wait(Db(1), conn);
             }
         }
-        let late = &called[called.len() / 2..];
-        assert!(called.iter().all(|count| *count <= CALLED_MAX) && late.iter().all(|count| *count == 1), "{called:?}");
+        let late = &woken[woken.len() / 2..];
+        assert!(woken.iter().all(|count| *count <= WOKEN_MAX) && late.iter().all(|count| *count == 1), "{woken:?}");
         let seconds = (now.0 - 1_000_000_000) as f64 / 1e9;
         assert!((ran as f64 / seconds - 20_000.0).abs() < 1000.0, "{ran} in {seconds} s");
     }
 
     #[test]
-    fn a_rate_goes_where_it_is_wanted() {
+    fn rate_is_shared_by_demand() {
         assert_eq!(rate_of(1000, &uses(&[(0, false)]), 0), 1000);
-        // The other one is calm: what it does not use is free.
+        // The other core is not throttled, so its unused rate is available.
         assert_eq!(rate_of(1000, &uses(&[(700, true), (100, false)]), 0), 900);
         assert_eq!(rate_of(1000, &uses(&[(900, true), (100, true)]), 1), 500);
-        assert_eq!(rate_of(1000, &uses(&[(1000, false), (0, false)]), 1), 250, "who has not begun yet can");
+        assert_eq!(rate_of(1000, &uses(&[(1000, false), (0, false)]), 1), 250, "an idle core gets a minimum share");
     }
 
     #[test]
-    fn what_nobody_uses_is_divided() {
+    fn unused_quota_is_divided_evenly() {
         assert_eq!((part_of(10, 0, 0, 4), part_of(10, 3, 3, 4), part_of(10, 9, 9, 4), part_of(10, 10, 10, 4)), (3, 5, 10, 10));
         assert_eq!((part_of(10, 12, 14, 2), part_of(10, 2, 14, 2)), (10, 0));
     }
 
     #[test]
-    fn the_last_place_is_given_once() {
+    fn max_clients_is_enforced_across_cores() {
         let uses = Arc::new(Uses::default());
         let limits = ["1 max-clients=2".parse().unwrap()];
         let mut cores: Vec<Quotas> = (0..2).map(|core| Quotas::new(uses.clone(), CoreId(core), 2)).collect();

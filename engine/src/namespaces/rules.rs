@@ -17,12 +17,12 @@ const TOO_MANY_KEYS: &[u8] = b"-OOM command not allowed when the namespace has r
 const TOO_MUCH_MEMORY: &[u8] = b"-OOM command not allowed when the namespace's used memory > 'max-memory'.\r\n";
 const TOO_LARGE: &[u8] = b"-ERR value is larger than the 'max-value-size' of its namespace\r\n";
 
-/// Whether a command may put more into its namespace, or into another, than was there.
+/// Whether a command may grow its own namespace or another.
 fn adds(command: &Command) -> bool {
     command.flags.has(Flags::DENYOOM) || matches!(command.name, "move" | "smove")
 }
 
-/// The same where the command has only these keys on a core.
+/// Like [`adds`], for a core that holds only these of the command's keys.
 pub(crate) fn adds_to(command: &Command, args: Args<'_>, keys: &[DbKey]) -> bool {
     (adds(command) || command.flags.has(Flags::MAY_GROW)) && (command.name != "smove" || keys.iter().any(|(_, key)| **key == *args.get(2)))
 }
@@ -30,10 +30,10 @@ pub(crate) fn adds_to(command: &Command, args: Args<'_>, keys: &[DbKey]) -> bool
 /// A database and a key borrowed from a request.
 type KeyAt<'a> = (Db, &'a [u8]);
 
-/// The keys that a command may make.
+/// The keys that a command may create.
 fn made<'a>(command: &Command, args: Args<'a>, db: Db) -> Vec<KeyAt<'a>> {
     let mut keys = written(command, args, db, other_db(command, args));
-    // What it takes a member from must be there.
+    // `SMOVE` never creates its source.
     keys.retain(|(_, key)| command.name != "smove" || *key == args.get(2));
     // `MOVE` only takes from its own namespace.
     keys.retain(|(of, _)| command.name != "move" || *of != db);
@@ -55,7 +55,7 @@ impl Executor {
             return self.run_plainly(job, out, started_ns, clock);
         }
         let refusal = match self.granted {
-            false => self.refusal_by_rules(command, job.args, job.db, job.now),
+            false => self.namespace_error(command, job.args, job.db, job.now),
             true if command.flags.has(Flags::AMPLIFIES) => {
                 self.namespace_reserve_error(other_db(command, job.args).unwrap_or(job.db), None, job.now)
             }
@@ -71,7 +71,7 @@ impl Executor {
             let large_bytes_after = self.large_bytes_named(job, command);
             self.shard.note_large_change(job.db, large_bytes, large_bytes_after);
             if !ruled.is_empty() {
-                self.time_keys(&ruled, job, command.name == "persist");
+                self.apply_ttl_rules(&ruled, job, command.name == "persist");
             }
         }
         ended_ns
@@ -131,8 +131,8 @@ impl Executor {
         (room == Err(Full::Keys)).then(|| self.refuse(namespace, TOO_MANY_KEYS))
     }
 
-    /// Why a command may not write what it wants to, as far as its namespace is concerned. Makes room first, where that may be.
-    pub(crate) fn refusal_by_rules(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) -> Option<&'static [u8]> {
+    /// Checks a command against its namespace's limits, evicting first if allowed. Returns the error reply, if any.
+    pub(crate) fn namespace_error(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) -> Option<&'static [u8]> {
         if !self.quotas.rule_writes() {
             return None;
         }
@@ -144,10 +144,10 @@ impl Executor {
             Allocation::Reserve if !matches!(command.name, "move" | "smove") => return self.namespace_reserve_error(db, None, now),
             _ => {}
         }
-        self.refusal_of_keys(other_db(command, args).unwrap_or(db), made(command, args, db).into_iter(), now)
+        self.key_limit_error(other_db(command, args).unwrap_or(db), made(command, args, db).into_iter(), now)
     }
 
-    /// The same of all commands of a transaction, as far as their keys are `mine`: once it has begun, nothing is refused any more.
+    /// Checks all commands of a transaction up front, for the keys that are `mine`, because none is rejected once it has started.
     pub(crate) fn refusal_of_requests(&mut self, requests: &[Request], mine: impl Fn(&[u8]) -> bool, now: u64) -> Option<&'static [u8]> {
         let mut growing = requests.iter().filter(|request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::MAY_GROW));
         if let Some(why) = growing.find_map(|request| self.reserve_error(request.db, None, now)) {
@@ -157,14 +157,14 @@ impl Executor {
             return None;
         }
         let mut keys: Vec<(Db, &[u8])> = Vec::new();
-        // What keys are renamed to, by their old names. A rename adds nothing, but whoever makes the old key again then has one more.
+        // Rename targets by source key. A rename adds no key, but recreating the source afterwards does.
         let mut renamed: HashMap<KeyAt<'_>, Vec<KeyAt<'_>>> = HashMap::new();
         for request in requests {
             let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
             if matches!(command.name, "rename" | "renamenx") {
                 renamed.entry((request.db, args.get(1))).or_default().push((request.db, args.get(2)));
             }
-            // Scripts ask for each command.
+            // Scripts are checked per command.
             if matches!(command.handler, Handler::Shard(_)) && adds(command) {
                 if let Some(why) = self.refusal_of_size(command, args, request.db, now) {
                     return Some(why);
@@ -174,17 +174,17 @@ impl Executor {
                 keys.extend(kept.chain(made.iter().copied()).filter(|(_, key)| mine(key)));
             }
         }
-        self.refusal_of_all_keys(keys, now)
+        self.key_limits_error(keys, now)
     }
 
-    /// The same of keys of several namespaces.
-    pub(crate) fn refusal_of_all_keys(&mut self, mut keys: Vec<(Db, &[u8])>, now: u64) -> Option<&'static [u8]> {
+    /// Checks the key and memory limits for keys of several namespaces.
+    pub(crate) fn key_limits_error(&mut self, mut keys: Vec<(Db, &[u8])>, now: u64) -> Option<&'static [u8]> {
         keys.sort_unstable();
         keys.dedup();
-        keys.chunk_by(|(one, _), (other, _)| one == other).find_map(|keys| self.refusal_of_keys(keys[0].0, keys.iter().copied(), now))
+        keys.chunk_by(|(one, _), (other, _)| one == other).find_map(|keys| self.key_limit_error(keys[0].0, keys.iter().copied(), now))
     }
 
-    /// Why a command may not write a value of such a size.
+    /// Checks a command against `max-value-size`.
     pub(crate) fn refusal_of_size(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) -> Option<&'static [u8]> {
         if !self.quotas.rule_writes() || !adds(command) {
             return None;
@@ -194,8 +194,8 @@ impl Executor {
         self.writes_more_than(namespace.value_bytes_max, command, args, db, now).then(|| self.refuse(namespace, TOO_LARGE))
     }
 
-    /// Why so many keys of a namespace may not be written.
-    fn refusal_of_keys<'k>(&mut self, db: Db, keys: impl Iterator<Item = (Db, &'k [u8])>, now: u64) -> Option<&'static [u8]> {
+    /// Checks the key and memory limits for a write to these keys of one namespace.
+    fn key_limit_error<'k>(&mut self, db: Db, keys: impl Iterator<Item = (Db, &'k [u8])>, now: u64) -> Option<&'static [u8]> {
         if !self.quotas.rule_writes() {
             return None;
         }
@@ -220,13 +220,13 @@ impl Executor {
         why
     }
 
-    /// Whether a command would make a value, or an element of one, of more than so many bytes.
+    /// Whether a command would create a value or element larger than `bytes_max`.
     fn writes_more_than(&self, bytes_max: u64, command: &Command, args: Args<'_>, db: Db, now: u64) -> bool {
         let is_longer = |index: &usize| args.get(*index).len() as u64 > bytes_max;
         if (1..args.len()).filter(is_longer).any(|index| !keys_of(command, args).any(|key| key == index)) {
             return true;
         }
-        // Strings can grow to more than was said.
+        // A string can grow beyond the size of the arguments.
         let number_at = |index: usize| number::parse_u64(args.get(index)).unwrap_or(0);
         let bytes = match command.name {
             "append" => self.shard.value_bytes(db, &self.shard.key(args.get(1)), now) as u64 + args.get(2).len() as u64,
@@ -237,44 +237,44 @@ impl Executor {
         bytes > bytes_max
     }
 
-    /// The keys that a command may write and whose namespace says how long they live.
+    /// The keys that a command may write, if their namespace has TTL rules.
     fn keys_ruled(&self, job: &Job<'_>, command: &Command) -> Vec<Ruled> {
         let namespaces = &self.settings.namespaces;
         let other = other_db(command, job.args).filter(|db| db.0 < self.shard.db_count());
-        if ![Some(job.db), other].into_iter().flatten().any(|db| namespaces.get(db).is_some_and(Namespace::times_keys)) {
+        if ![Some(job.db), other].into_iter().flatten().any(|db| namespaces.get(db).is_some_and(Namespace::has_ttl_rules)) {
             return Vec::new();
         }
         let before = |db: Db, key: &[u8]| match self.shard.peek(db, &self.shard.key(key), job.now) {
             None => Before::Absent,
-            Some(found) if found.deadline.is_some() => Before::Timed,
-            Some(_) => Before::Lasting,
+            Some(found) if found.deadline.is_some() => Before::Volatile,
+            Some(_) => Before::Persistent,
         };
         let keys = written(command, job.args, job.db, other).into_iter();
         keys.map(|(db, key)| Ruled { key: (db, key.into()), before: before(db, key) }).collect()
     }
 
-    /// Gives keys that were just written the deadlines that their namespaces want.
-    fn time_keys(&mut self, ruled: &[Ruled], job: &Job<'_>, persists: bool) {
+    /// Applies the namespaces' TTL rules to keys that were just written.
+    fn apply_ttl_rules(&mut self, ruled: &[Ruled], job: &Job<'_>, persists: bool) {
         let settings = self.settings.clone();
         for Ruled { key: (db, key), before } in ruled {
             let Some(namespace) = settings.namespaces.get(*db) else { continue };
             let Some(found) = self.shard.peek(*db, &self.shard.key(key), job.now) else { continue };
-            if let Some(deadline) = namespace.deadline_of(key, *before, found.deadline, persists, job.now) {
-                self.give_deadline(*db, key, deadline, job.now);
+            if let Some(deadline) = namespace.new_expiry(key, *before, found.deadline, persists, job.now) {
+                self.set_expiry(*db, key, deadline, job.now);
             }
         }
     }
 
-    /// Gives a key a deadline, as `PEXPIREAT` does: log, replicas and listeners are told of that.
-    pub(crate) fn give_deadline(&mut self, db: Db, key: &[u8], deadline: Deadline, now: u64) {
+    /// Sets a key's expiry time through `PEXPIREAT`, so that the WAL, replicas and subscribers see the change.
+    pub(crate) fn set_expiry(&mut self, db: Db, key: &[u8], deadline: Deadline, now: u64) {
         self.run_amid(db, &[b"PEXPIREAT", key, deadline.0.to_string().as_bytes()], now);
     }
 
-    /// Runs a command of one key that no client has asked for, in the middle of one that somebody has: it is not counted, and what may be told
-    /// afterwards depends on both.
+    /// Runs an internal single-key command in the middle of a client's command. It is not counted in the statistics, and the reply waits
+    /// for both to commit.
     pub(crate) fn run_amid(&mut self, db: Db, words: &[&[u8]], now: u64) {
-        let (number, command) = find(words[0]).expect("a command of one key");
-        let Handler::Shard(handler) = command.handler else { unreachable!("it runs on a shard") };
+        let (number, command) = find(words[0]).expect("the internal command exists");
+        let Handler::Shard(handler) = command.handler else { unreachable!("a single-key command has a shard handler") };
         let (mut bytes, mut spans) = (Vec::new(), Vec::with_capacity(words.len()));
         for word in words {
             spans.push(Span { start: bytes.len() as u32, len: word.len() as u32 });

@@ -11,21 +11,21 @@ use shards::shard::Cursor;
 use shards::wire::Proto;
 use shards::{Db, Kind};
 
-/// Keys that are looked at in one go. At about 100 ns each this is a twentieth of a millisecond.
+/// Keys scanned per step. At about 100 ns each, a step takes 50 microseconds.
 const KEYS_PER_STEP: usize = 512;
 
 /// The result of one erase step on one worker.
 #[derive(Clone, Copy, Debug)]
 pub struct Erased {
-    /// Who.
+    /// The worker.
     pub core: CoreId,
-    /// Where to go on; zero at the end.
+    /// The cursor for the next step; zero at the end.
     pub next: Cursor,
-    /// By kind, in the order of [`Kind::ALL`].
+    /// Erased keys by type, in the order of [`Kind::ALL`].
     pub keys: [u64; Kind::ALL.len()],
-    /// Memory that they took.
+    /// The memory that they used.
     pub bytes: u64,
-    /// Keys that stayed, because a command on several cores held them.
+    /// Keys that were skipped because a cross-shard command had locked them.
     pub held: u64,
 }
 
@@ -42,7 +42,7 @@ impl StoreErasure<'_> {
     const COMMAND: &'static str = "namespace|erase";
 
     pub(crate) fn to_query(&self) -> ShardQuery {
-        let (command, _) = find_full(Self::COMMAND.as_bytes()).expect("it is in the table");
+        let (command, _) = find_full(Self::COMMAND.as_bytes()).expect("the command exists");
         let args = [self.prefix, &[u8::from(self.may_write_all_keys)][..], self.position];
         ShardQuery::Run(Request::of(command, self.db, Proto::Resp2, args.into_iter()), 0)
     }

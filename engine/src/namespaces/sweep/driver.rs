@@ -11,7 +11,7 @@ use shards::wal::Lsn;
 use shards::{Db, Kind};
 
 impl<K: Kernel> Core<K> {
-    /// Removes the next keys of a namespace that begin like this.
+    /// Scans the next slice of a namespace and deletes the keys with this prefix.
     pub(crate) fn erase_some(&mut self, db: Db, prefix: &[u8], from: Cursor) -> Erased {
         let now = self.now_ms();
         let mut found: Vec<(Vec<u8>, Kind)> = Vec::new();
@@ -29,7 +29,7 @@ impl<K: Kernel> Core<K> {
             }
             let shard = &self.executor.shard;
             erased.bytes += shard.inspect(db, &shard.key(&key), now).map_or(0, |seen| seen.memory_bytes as u64);
-            erased.keys[Kind::ALL.iter().position(|other| *other == kind).expect("every kind is one of all")] += 1;
+            erased.keys[Kind::ALL.iter().position(|other| *other == kind).expect("Kind::ALL lists every kind")] += 1;
             self.executor.run_amid(db, &[b"DEL", &key], now);
             until = until.max(self.executor.take_depends());
             self.run_key_hooks();
@@ -58,7 +58,7 @@ impl<K: Kernel> Core<K> {
         StoresErased { next, counts: erasure.counts().to_vec() }.into_response()
     }
 
-    /// Gives the next keys the deadlines that the retention of their namespace wants: those written before there was such a rule, or elsewhere.
+    /// Applies retention rules to the next slice of keys, which may predate a rule or have been written on another server.
     pub(crate) fn retain_some(&mut self) {
         let settings = self.executor.settings.clone();
         let rules = |db: Db| settings.namespaces.iter().find(|namespace| namespace.db >= db && !namespace.retention.is_empty());
@@ -72,14 +72,14 @@ impl<K: Kernel> Core<K> {
         let (now, db) = (self.now_ms(), namespace.db);
         let mut found = Vec::new();
         let next = self.executor.shard.scan(db, self.retention.next, KEYS_PER_STEP, now, &mut |record| {
-            // Whatever else is wanted, nobody has written it now.
-            let deadline = namespace.deadline_of(record.key, Before::Lasting, record.deadline, true, now);
+            // The key was not just written, so the default TTL does not apply.
+            let deadline = namespace.new_expiry(record.key, Before::Persistent, record.deadline, true, now);
             found.extend(deadline.map(|deadline| (record.key.to_vec(), deadline)));
         });
         self.retention = if next == Cursor::default() { RetentionScan { db: Db(db.0 + 1), next } } else { RetentionScan { db, next } };
         for (key, deadline) in found {
             if !self.executor.holds.is_held(db, &key) {
-                self.executor.give_deadline(db, &key, deadline, now);
+                self.executor.set_expiry(db, &key, deadline, now);
                 self.executor.take_depends();
                 self.run_key_hooks();
             }
