@@ -27,7 +27,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Whether writes that need memory are refused in a scope. A follower tells what its leader does with the same data.
+    /// Whether writes that need memory are refused in a scope. A follower reports what its leader would do with the same data.
     pub(crate) fn is_memory_full(&self, scope: Scope) -> bool {
         self.shared.memory_pressure.is_full(scope, &self.executor.settings, self.free_bytes(scope).map(|free| free.max(0) as usize))
     }
@@ -37,7 +37,7 @@ impl<K: Kernel> Core<K> {
         scope.map_or_else(|| self.executor.shard.free_bytes_under_limit(), |db| self.executor.quotas.free_bytes(db))
     }
 
-    /// What this core holds beside its shard.
+    /// This core's memory use outside its shard.
     pub(crate) fn memory_usage(&self) -> MemoryUsage {
         let (mut connections, mut replicas) = (self.clients.table_bytes(), self.replication.waiting_bytes());
         for conn in self.clients.iter() {
@@ -53,7 +53,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// What the kernel interface holds. A rest of output on its way is counted with its client.
+    /// Memory used by the I/O backend. Output that is still being sent is counted with its client instead.
     pub(crate) fn kernel_bytes(&self) -> usize {
         let rests: usize = self.clients.iter().map(|conn| conn.sending_bytes).sum();
         self.kernel.memory_bytes().saturating_sub(rests)
@@ -107,7 +107,7 @@ impl<K: Kernel> Core<K> {
             && self.member.is_steady()
     }
 
-    /// A client has gone that held so much.
+    /// Releases the memory of a closed client from the budget.
     pub(crate) fn give_back(&mut self, bytes: usize) {
         if bytes >= CLIENT_BYTES_LARGE {
             self.memory.overhead_bytes = self.memory.overhead_bytes.saturating_sub(bytes);

@@ -18,12 +18,12 @@ use std::fs;
 /// The default `maxmemory`, as a share of available memory. The rest is left for socket buffers and page tables.
 const DEFAULT_SHARE_PERCENT: u64 = 80;
 
-/// The default of `maxmemory`: a share of the smallest of the machine's memory and the control groups' limits.
+/// The default `maxmemory`: a share of [`available_bytes`].
 pub fn default_bytes_max() -> u64 {
     available_bytes() / 100 * DEFAULT_SHARE_PERCENT
 }
 
-/// The machine's memory, or the tightest limit of the control groups around this process.
+/// The machine's memory, or the tightest enclosing cgroup limit if that is lower.
 pub fn available_bytes() -> u64 {
     let machine = total_bytes(&fs::read_to_string("/proc/meminfo").unwrap_or_default());
     let group = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
@@ -32,7 +32,7 @@ pub fn available_bytes() -> u64 {
     limits.into_iter().min().unwrap_or(1 << 30)
 }
 
-/// Memory that a process could take now: what the machine has free, or what is left below the tightest limit of the control groups.
+/// Memory that can be allocated now: the minimum of the machine's available memory and the headroom of each enclosing cgroup.
 pub fn free_bytes() -> u64 {
     let group = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let left = |path: &String| {
@@ -65,7 +65,7 @@ fn line_bytes(meminfo: &str, name: &str) -> Option<u64> {
     Some(line.trim().trim_end_matches(" kB").parse::<u64>().ok()? * 1024)
 }
 
-/// Where limits may be written: every group from ours to the root counts, in version 2 and in version 1.
+/// The limit files of every cgroup from ours up to the root, for cgroup v1 and v2.
 fn group_limit_paths(proc_self_cgroup: &str) -> Vec<String> {
     let mut paths = Vec::new();
     for line in proc_self_cgroup.lines() {
@@ -89,7 +89,7 @@ fn group_limit_paths(proc_self_cgroup: &str) -> Vec<String> {
 }
 
 fn parse_limit(text: &str) -> Option<u64> {
-    // "max" in version 2; a number close to 2^63 stands for "no limit" in version 1, and the minimum with the machine undoes it.
+    // "No limit" is "max" in v2 and a number near 2^63 in v1, which the minimum with the machine's memory discards.
     text.trim().parse().ok()
 }
 
@@ -119,7 +119,7 @@ impl MemoryUsage {
         self.connections + self.kernel + self.lanes + self.log + self.backlog
     }
 
-    /// Adds another core's.
+    /// Adds another core's usage.
     pub(crate) fn merge(&mut self, other: &MemoryUsage) {
         self.connections += other.connections;
         self.kernel += other.kernel;
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_of_all_enclosing_groups_are_looked_at() {
+    fn reads_the_limits_of_all_enclosing_cgroups() {
         assert_eq!(
             group_limit_paths("0::/system.slice/a.service\n"),
             ["/sys/fs/cgroup/system.slice/a.service/memory.max", "/sys/fs/cgroup/system.slice/memory.max", "/sys/fs/cgroup/memory.max"]

@@ -8,7 +8,7 @@ use crate::runtime::core::Core;
 use netio::{ConnId, Kernel};
 
 impl<K: Kernel> Core<K> {
-    /// Looks at what a client holds, which may be gone.
+    /// Measures a client's memory. The client may already be closed.
     #[inline]
     pub(crate) fn account_client(&mut self, id: ConnId) {
         if self.executor.settings.client_bytes_max() > 0 {
@@ -24,7 +24,7 @@ impl<K: Kernel> Core<K> {
         self.shared.raise_largest_client(self.id, bytes);
     }
 
-    /// Takes a new limit: everybody is weighed, and nobody if there is none.
+    /// Applies a new limit by measuring every client again. Without a limit, none is measured.
     pub(crate) fn account_all_clients(&mut self) {
         self.client_memory = ClientMemory::default();
         self.shared.publish_client_bytes(self.id, 0);
@@ -33,7 +33,7 @@ impl<K: Kernel> Core<K> {
         self.evict_clients();
     }
 
-    /// Closes clients of this core while all clients hold too much and the largest is here; asks the core that has it, if it is not.
+    /// While clients exceed the limit, closes the largest one, or asks the core that owns it to do so.
     pub(crate) fn evict_clients(&mut self) {
         let bytes_max = self.executor.settings.client_bytes_max();
         while bytes_max > 0 && self.shared.client_bytes() > bytes_max {
