@@ -18,7 +18,7 @@ use shards::wal::Lsn;
 use shards::wire::{Proto, Reply};
 
 impl<K: Kernel> Core<K> {
-    /// Sends keys away. The connection is answered when they have arrived.
+    /// Starts a migration. The connection gets its reply once the keys have reached the target.
     pub(crate) fn migrate(&mut self, id: ConnId, plan: Plan, keys: Vec<DbKey>, reply: &mut Reply<'_>) {
         if self.migrations.0.len() >= UNDER_WAY_MAX {
             return reply.error("ERR too many concurrent MIGRATE commands on this core");
@@ -29,31 +29,31 @@ impl<K: Kernel> Core<K> {
         self.pack_for(id, plan, keys);
     }
 
-    /// Asks the owners of keys for what is to be sent.
+    /// Asks the keys' owners to serialize them.
     fn pack_for(&mut self, id: ConnId, plan: Plan, keys: Vec<DbKey>) {
         let owners = self.owners_of(keys.iter());
         self.scatter_to(
             id,
             &owners,
             ShardQuery::Pack { keys, holds: !plan.sent.is_empty() },
-            Box::new(move |core, id, findings, reply| {
+            Box::new(move |core, id, responses, reply| {
                 let (mut packed, mut held) = (Vec::new(), Vec::new());
-                if let Some(why) = failure_in(&findings) {
+                if let Some(why) = failure_in(&responses) {
                     reply.error(why);
-                    return core.send_unwatch(watched_of(findings));
+                    return core.send_unwatch(watched_of(responses));
                 }
-                for finding in findings {
-                    let ShardResponse::Packed(some, others) = finding else { unreachable!("the question is for packed keys") };
+                for response in responses {
+                    let ShardResponse::Packed(some, others) = response else { unreachable!("a Pack query returns packed keys") };
                     packed.extend(some);
                     held.extend(others);
                 }
-                if packed.is_empty() && held.is_empty() { plan.answer(reply) } else { core.depart(id, plan, packed, held) }
+                if packed.is_empty() && held.is_empty() { plan.answer(reply) } else { core.start_transfer(id, plan, packed, held) }
             }),
         );
     }
 
-    /// Sends what was packed; others are looked at again afterwards.
-    fn depart(&mut self, id: ConnId, plan: Plan, packed: Vec<Packed>, left: Vec<DbKey>) {
+    /// Sends the serialized keys. Those in `left` are retried afterwards.
+    fn start_transfer(&mut self, id: ConnId, plan: Plan, packed: Vec<Packed>, left: Vec<DbKey>) {
         let Some(conn) = self.connection(id) else { return self.send_unwatch(packed.into_iter().map(|packed| packed.watched).collect()) };
         let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
         self.clients.stall(id, Stalls::JOINT);
@@ -65,10 +65,10 @@ impl<K: Kernel> Core<K> {
         self.migrations.0.push(Migration { ticket, plan, left, sending });
     }
 
-    /// Goes on with those whose keys have arrived, or will not.
+    /// Advances the migrations whose transfer has finished or failed.
     pub(crate) fn poll_migrations(&mut self) {
-        for departure in std::mem::take(&mut self.migrations.0) {
-            let Migration { ticket, mut plan, mut left, sending } = departure;
+        for migration in std::mem::take(&mut self.migrations.0) {
+            let Migration { ticket, mut plan, mut left, sending } = migration;
             let id = ticket.conn;
             let Some(Sending { watched, outcome }) = sending else {
                 self.pack_for(id, plan, left);
@@ -86,9 +86,9 @@ impl<K: Kernel> Core<K> {
                     self.send_unwatch(watched);
                     Reply::new(&mut answer, Proto::Resp2).raw(why.as_bytes());
                 }
-                Ok(said) => {
+                Ok(errors) => {
                     let mut refused = Vec::new();
-                    for (watched, refusal) in watched.into_iter().zip(said) {
+                    for (watched, refusal) in watched.into_iter().zip(errors) {
                         if let Some(why) = refusal {
                             plan.refusal.get_or_insert_with(|| why.clone());
                             refused.push(watched);
@@ -119,24 +119,24 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Has keys removed that have arrived, unless they were changed meanwhile.
+    /// Deletes the transferred keys, unless they have changed meanwhile.
     fn release(&mut self, id: ConnId, plan: Plan, arrived: Vec<Watched>, left: Vec<DbKey>) {
         let owners = self.owners_of(arrived.iter().map(|watched| &watched.key));
         self.scatter_to(
             id,
             &owners,
             ShardQuery::LetGo(arrived),
-            Box::new(move |core, id, findings, reply| {
-                if let Some(why) = failure_in(&findings) {
+            Box::new(move |core, id, responses, reply| {
+                if let Some(why) = failure_in(&responses) {
                     return reply.error(&format!("ERR migrated keys could not be deleted and now exist on both servers: {why}"));
                 }
                 let stayed =
-                    findings.into_iter().flat_map(|finding| if let ShardResponse::Stayed(keys) = finding { keys } else { Vec::new() });
+                    responses.into_iter().flat_map(|response| if let ShardResponse::Stayed(keys) = response { keys } else { Vec::new() });
                 let left: Vec<DbKey> = left.into_iter().chain(stayed).collect();
                 if left.is_empty() {
                     plan.answer(reply);
                 } else {
-                    core.depart(id, plan, Vec::new(), left);
+                    core.start_transfer(id, plan, Vec::new(), left);
                 }
             }),
         );
@@ -149,10 +149,10 @@ impl<K: Kernel> Core<K> {
         owners
     }
 
-    /// Packs those keys that are this core's, and watches them. What somebody holds is told apart: it may be half done.
+    /// Serializes and watches this core's keys. Locked keys are returned separately, because they may be partly updated.
     pub(crate) fn pack(&mut self, keys: &[DbKey], holds: bool) -> ShardResponse {
         let now = self.now_ms();
-        let (dump, _) = find(b"dump").expect("there is such a command");
+        let (dump, _) = find(b"dump").expect("DUMP is a command");
         let (mut packed, mut held, mut until) = (Vec::new(), Vec::new(), Lsn(0));
         let (placement, me) = (self.placement, self.id);
         for (db, key) in keys.iter().filter(|(_, key)| placement.core_of(Slot::of(key)) == me) {
@@ -166,7 +166,7 @@ impl<K: Kernel> Core<K> {
             executor.run_request(&request, now, &mut reply, kernel.stamp_ns(), || kernel.stamp_ns());
             until = until.max(executor.take_depends());
             if let Some(why) = reply.strip_prefix(b"-") {
-                // Too long to be carried. It must not look like one that is not there.
+                // The value is too large to serialize. It must not be mistaken for a missing key.
                 let why = text_of(why);
                 self.leave_watched(&packed.into_iter().map(|packed: Packed| packed.watched).collect::<Vec<_>>());
                 return ShardResponse::Failed(why);
@@ -188,7 +188,7 @@ impl<K: Kernel> Core<K> {
         ShardResponse::Packed(packed, held)
     }
 
-    /// Holds one key of this core until it is watched no longer. `false` if somebody wants the whole core first.
+    /// Locks a key until it is unwatched. Returns `false` if a whole-shard lock is requested first.
     fn hold_packed(&mut self, watched: &mut Watched) -> bool {
         let hold = TxnId { core: self.id, number: self.txn.next_number() };
         let is_held = self.executor.holds.hold(hold, &LockScope::Keys(vec![watched.key.clone()])).is_ok();
@@ -196,20 +196,20 @@ impl<K: Kernel> Core<K> {
         is_held
     }
 
-    /// Removes those keys that are this core's and still as they were, and those that were held. The others.
+    /// Deletes this core's keys that are unchanged or were locked for the migration. Returns the others.
     pub(crate) fn remove_unchanged(&mut self, watched: &[Watched]) -> ShardResponse {
         let now = self.now_ms();
-        let (del, _) = find(b"del").expect("there is such a command");
+        let (del, _) = find(b"del").expect("DEL is a command");
         let is_mine = |watched: &&Watched| self.placement.core_of(Slot::of(&watched.key.1)) == self.id;
         let mine: Vec<Watched> = watched.iter().filter(is_mine).cloned().collect();
         let (mut stayed, mut refusal, mut until) = (Vec::new(), None, Lsn(0));
         for watched in &mine {
-            // What this has removed before is seen by now.
+            // Make the previous deletions visible to the watch check.
             self.run_key_hooks();
             let (db, key) = &watched.key;
             let request = Request::of(del, *db, Proto::Resp2, [&b"DEL"[..], key].into_iter());
             let is_held = || held_key(del, request.args(), *db, &self.executor.holds).is_some();
-            // Nobody has written to one that was held for us. If it is gone, its time had come.
+            // A key locked for the migration cannot have been written. If it is gone, it expired.
             if watched.hold.is_none() && (is_held() || self.watches.is_changed(&self.executor.shard, watched, now)) {
                 stayed.push(watched.key.clone());
             } else {

@@ -44,7 +44,7 @@ impl Plan {
         Plan { target: target.into(), copies, replaces, sent: HashSet::new(), refusal: None }
     }
 
-    /// What its client is answered in the end.
+    /// Writes the final reply.
     fn answer(&self, reply: &mut Reply<'_>) {
         match &self.refusal {
             Some(why) => reply.error(&format!("ERR Target instance replied with error: {why}")),
@@ -89,12 +89,12 @@ impl Migrations {
     }
 }
 
-/// What a core could not do, if one could not.
-fn failure_in(findings: &[ShardResponse]) -> Option<&str> {
-    findings.iter().find_map(|finding| if let ShardResponse::Failed(why) = finding { Some(&**why) } else { None })
+/// The first error among the shards' responses.
+fn failure_in(responses: &[ShardResponse]) -> Option<&str> {
+    responses.iter().find_map(|response| if let ShardResponse::Failed(why) = response { Some(&**why) } else { None })
 }
 
-/// The words of an error reply.
+/// The text of an error reply.
 fn text_of(error: &[u8]) -> String {
     String::from_utf8_lossy(error).trim_end().to_owned()
 }
@@ -116,7 +116,7 @@ fn requests_of(packed: &[Packed], replaces: impl Fn(&DbKey) -> bool) -> Vec<u8> 
     out
 }
 
-/// The database of the client that asks, for each of these keys.
+/// The keys paired with `db`, sorted and deduplicated.
 pub(crate) fn in_db<'k>(db: Db, keys: impl Iterator<Item = &'k [u8]>) -> Vec<DbKey> {
     let mut keys: Vec<DbKey> = keys.map(|key| (db, key.into())).collect();
     keys.sort_unstable();
