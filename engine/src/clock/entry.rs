@@ -24,12 +24,12 @@ pub struct EntryClock {
 }
 
 impl EntryClock {
-    /// A clock that says what the machine says.
+    /// A clock that starts at the system time.
     pub fn new(now: Now) -> EntryClock {
         EntryClock { last_us: micros(now), ahead_from: None, ahead_us: 0, last: now.monotonic, observed: WallMs(0), ceiling_us: u64::MAX }
     }
 
-    /// The machine's moment with this clock's wall time.
+    /// Returns `now` with this clock's wall time.
     #[inline]
     pub fn advance(&mut self, now: Now) -> Now {
         let now = self.advance_local(now);
@@ -68,7 +68,7 @@ impl EntryClock {
         Now { wall: WallMs(us / 1000), wall_us_part: (us % 1000) as u16, ..now }
     }
 
-    /// It says no less than this from now on.
+    /// Ensures that all later readings are at least `floor_ms`.
     pub fn raise(&mut self, floor_ms: u64, now: Now) {
         if floor_ms * 1000 > self.last_us {
             self.last_us = floor_ms * 1000;
@@ -87,7 +87,7 @@ impl EntryClock {
         *self = EntryClock { ceiling_us: self.ceiling_us, ..EntryClock::new(now) };
     }
 
-    /// By how many milliseconds it is ahead of the machine's clock.
+    /// The lead over the system clock, in milliseconds.
     pub fn ahead_ms(&self) -> u64 {
         self.ahead_us / 1000
     }
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn it_says_what_the_machine_says_as_long_as_that_goes_forward() {
+    fn follows_the_system_clock_forward() {
         let mut clock = EntryClock::new(at(0, 5_000_000));
         for (monotonic, wall) in [(300, 5_000_300), (400, 5_000_300), (500, 9_000_000)] {
             assert_eq!(clock.advance(at(monotonic, wall)), at(monotonic, wall));
@@ -115,15 +115,15 @@ mod tests {
     }
 
     #[test]
-    fn it_goes_on_by_elapsed_time_when_the_machine_goes_back() {
+    fn advances_by_monotonic_time_after_a_backward_step() {
         let mut clock = EntryClock::new(at(0, 50_000_000));
-        // Turns far shorter than a millisecond must add up.
+        // Steps far shorter than a millisecond must add up.
         for step in 1..=10_000 {
             let now = clock.advance(at(step * 100, 10_000_000 + step * 100));
             assert_eq!(micros(now), 50_000_000 + step * 100);
         }
         assert_eq!(clock.ahead_ms(), 40_000);
-        // The other has caught up: from here on they agree again.
+        // The system clock has caught up, so both agree again.
         assert_eq!(clock.advance(at(1_000_100, 60_000_000)), at(1_000_100, 60_000_000));
         assert_eq!(clock.ahead_ms(), 0);
     }
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn it_begins_no_earlier_than_what_was_found() {
+    fn starts_no_earlier_than_the_recovered_floor() {
         let mut clock = EntryClock::new(at(0, 1_000_000));
         clock.raise(7_000, at(0, 1_000_000));
         assert_eq!(micros(clock.advance(at(2_000, 1_002_000))), 7_002_000);

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_are_read_as_they_are_written() {
+    fn timestamps_round_trip() {
         for (text, ms) in [
             ("1970-01-01T00:00:00Z", 0),
             ("2000-02-29T23:59:59.999Z", 951_868_799_999),
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_be_two_moments_is_none() {
+    fn ambiguous_or_out_of_range_times_are_rejected() {
         for text in ["", "yesterday", "2026-11-21", "2026-11-21T16:55:12", "16:55:12", "1969-12-31T23:59:59Z", "99999999999999999999"] {
             assert!(parse(text).is_err(), "{text}");
         }
