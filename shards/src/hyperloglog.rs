@@ -454,7 +454,6 @@ mod tests {
         // Values from the reference implementation.
         assert_eq!(murmur64(b"", 0), 0);
         assert_eq!(murmur64(b"hello", 0), 0x1e68_d17c_457b_f117);
-        assert_eq!(Update::of(b"a").index, Update::of(b"a").index);
     }
 
     #[test]

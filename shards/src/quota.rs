@@ -83,6 +83,11 @@ impl Shard {
             + self.bounds.large_bytes.get(number).copied().unwrap_or(0)
     }
 
+    /// [`Shard::bytes_of_db`] if the database has a memory quota. Otherwise its large collections may not have been measured.
+    pub(crate) fn bytes_if_limited(&self, db: Db) -> Option<usize> {
+        self.bounds.each.get(usize::from(db.0))?.bytes_max.map(|_| self.bytes_of_db(db))
+    }
+
     /// Frees quota for `keys_new` more keys in a database, evicting only its own keys by its own policy.
     ///
     /// # Errors

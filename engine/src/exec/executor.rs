@@ -166,7 +166,10 @@ impl Executor {
         if logs && let Some(refusal) = self.refusal(job, command) {
             return self.reject(job, refusal, out, started_ns, clock);
         }
-        if command.flags.has_any(MAY_ALLOCATE) && !self.shard.make_room(job.now) && self.is_refused_when_full(job, command) {
+        if command.flags.has_any(MAY_ALLOCATE)
+            && ((command.flags.has(Flags::AMPLIFIES) && self.outgrows_server(job, command))
+                || (!self.shard.make_room(job.now) && self.is_refused_when_full(job, command)))
+        {
             if logs || self.effects.is_on() {
                 self.tell_removed(job.now);
             }

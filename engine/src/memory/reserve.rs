@@ -7,10 +7,10 @@
 use super::pressure::Scope;
 use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY};
 use crate::mesh::slot_map::CoreId;
-use shards::Db;
-use shards::command::{Command, Flags};
+use shards::command::{Command, Flags, STRING_BYTES_MAX};
 use shards::stores::{Allocation, ServiceCommand};
 use shards::wire::Args;
+use shards::{Db, number};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
@@ -19,6 +19,8 @@ const RESERVE_DIVISOR: usize = 16;
 const SERVER_RESERVE_BYTES_MIN: usize = 1 << 20;
 const NAMESPACE_RESERVE_BYTES_MIN: usize = 64 << 10;
 const RESERVE_KEYS_MIN: u64 = 1000;
+/// A value larger than a whole memory limit is refused, unless it is at most this large.
+pub(crate) const VALUE_BYTES_MIN: u64 = 16 << 20;
 
 /// The limit and the smallest excess of each scope that is over its limit. All cores share it.
 #[derive(Debug, Default)]
@@ -59,7 +61,31 @@ pub(crate) fn allocation_of(command: &Command, args: Args<'_>) -> Allocation {
     }
 }
 
+/// The length to which a write at an offset pads its string, or zero for other commands.
+pub(crate) fn padded_bytes(command: &Command, args: Args<'_>) -> u64 {
+    let number = |text: &[u8]| number::parse_u64(text).unwrap_or(0);
+    let field_end = |index: usize| {
+        let bits = number(args.get(index + 1).get(1..).unwrap_or_default());
+        let offset = args.get(index + 2);
+        offset.strip_prefix(b"#").map_or(number(offset), |nth| number(nth).saturating_mul(bits)).saturating_add(bits).div_ceil(8)
+    };
+    let writes_field = |index: &usize| ["set", "incrby"].iter().any(|name| args.get(*index).eq_ignore_ascii_case(name.as_bytes()));
+    match command.name {
+        "setrange" => number(args.get(2)).saturating_add(args.get(3).len() as u64),
+        "setbit" => number(args.get(2)) / 8 + 1,
+        "bitfield" => (2..args.len().saturating_sub(2)).filter(writes_field).map(field_end).max().unwrap_or(0),
+        _ => 0,
+    }
+}
+
 impl Executor {
+    /// Whether a request pads a string beyond `maxmemory`. A longer one than any string gets the handler's error instead.
+    #[cold]
+    pub(crate) fn outgrows_server(&self, job: &Job<'_>, command: &Command) -> bool {
+        let (limit, bytes) = (self.settings.memory_bytes_max, padded_bytes(command, job.args));
+        limit > 0 && bytes > limit.max(VALUE_BYTES_MIN) && bytes <= STRING_BYTES_MAX as u64 && !self.shard.keeps_expired()
+    }
+
     /// Whether a request is refused now that the server is full.
     #[cold]
     pub(crate) fn is_refused_when_full(&mut self, job: &Job<'_>, command: &Command) -> bool {

@@ -3,14 +3,14 @@
 use super::Namespace;
 use super::ttl::Before;
 use crate::exec::executor::{Executor, Job};
-use crate::memory::reserve::{allocation_of, reserve_keys};
+use crate::memory::reserve::{VALUE_BYTES_MIN, allocation_of, padded_bytes, reserve_keys};
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::wal::buffer::{other_db, written};
 use crate::txn::locks::{DbKey, Request};
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, find, keys_of};
 use shards::stores::Allocation;
 use shards::wire::{Args, Proto, Span};
-use shards::{Db, Deadline, Full, number};
+use shards::{Db, Deadline, Full};
 use std::collections::HashMap;
 
 const TOO_MANY_KEYS: &[u8] = b"-OOM command not allowed when the namespace has reached 'max-keys'.\r\n";
@@ -184,14 +184,18 @@ impl Executor {
         keys.chunk_by(|(one, _), (other, _)| one == other).find_map(|keys| self.key_limit_error(keys[0].0, keys.iter().copied(), now))
     }
 
-    /// Checks a command against `max-value-size`.
+    /// Checks a command against `max-value-size`, and refuses a value that exceeds `max-memory` by itself.
     pub(crate) fn refusal_of_size(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) -> Option<&'static [u8]> {
         if !self.quotas.rule_writes() || !adds(command) {
             return None;
         }
         let settings = self.settings.clone();
-        let namespace = settings.namespaces.get(db).filter(|namespace| namespace.value_bytes_max > 0)?;
-        self.writes_more_than(namespace.value_bytes_max, command, args, db, now).then(|| self.refuse(namespace, TOO_LARGE))
+        let namespace = settings.namespaces.get(db)?;
+        if namespace.value_bytes_max > 0 && self.writes_more_than(namespace.value_bytes_max, command, args, db, now) {
+            return Some(self.refuse(namespace, TOO_LARGE));
+        }
+        let outgrows = namespace.bytes_max > 0 && self.writes_more_than(namespace.bytes_max.max(VALUE_BYTES_MIN), command, args, db, now);
+        outgrows.then(|| self.refuse(namespace, TOO_MUCH_MEMORY))
     }
 
     /// Checks the key and memory limits for a write to these keys of one namespace.
@@ -227,12 +231,9 @@ impl Executor {
             return true;
         }
         // A string can grow beyond the size of the arguments.
-        let number_at = |index: usize| number::parse_u64(args.get(index)).unwrap_or(0);
         let bytes = match command.name {
             "append" => self.shard.value_bytes(db, &self.shard.key(args.get(1)), now) as u64 + args.get(2).len() as u64,
-            "setrange" => number_at(2).saturating_add(args.get(3).len() as u64),
-            "setbit" => number_at(2) / 8 + 1,
-            _ => 0,
+            _ => padded_bytes(command, args),
         };
         bytes > bytes_max
     }

@@ -7,6 +7,7 @@ pub(crate) mod lock_table;
 pub mod locks;
 pub mod multi;
 pub(crate) mod one_hop;
+mod reply_limit;
 pub(crate) mod scheduler;
 pub(crate) mod scratch_shard;
 pub mod shard_transfer;

@@ -48,7 +48,7 @@ impl fmt::Debug for TransferredShard {
 }
 
 impl TransferredShard {
-    fn shard(&mut self) -> &mut Shard {
+    pub(super) fn shard(&mut self) -> &mut Shard {
         self.shard.as_mut().expect("the scratch shard has returned it")
     }
 

@@ -1,6 +1,7 @@
 //! Limits on client resources: input that arrives faster than it is executed, unread output, and the number of connections.
 
 mod memory_limits;
+mod repetition;
 
 use netio::sim::SimOptions;
 use simulation::{Client, Recipe, World};

@@ -4,6 +4,7 @@
 //! immediately, and plain `HSET` for values. A replica without field TTL support thus still receives every value and deletion.
 
 use super::expire::{OnlyIf, TimeForm};
+use super::reply_limit::TOO_LARGE;
 use super::{Call, errors};
 use crate::collection::WrongKind;
 use crate::collection::elements::Elements;
@@ -240,6 +241,12 @@ pub fn hgetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(first) = fields_from(call, index, FIELD_COUNT_INVALID) else { return };
     if ttl_change == TtlChange::Unspecified {
         return super::hashes::reply_values(shard, call, first);
+    }
+    if let Some(hash) = shard.peek_hash(call.db, &call.key, call.now) {
+        let bytes: usize = call.args.iter_from(first).filter_map(|name| hash.get(name)).map(<[u8]>::len).sum();
+        if bytes > shard.reply_bytes_max(call.db) {
+            return call.reply.error(TOO_LARGE);
+        }
     }
     let expires_now = matches!(ttl_change, TtlChange::At(at) if shard.ends_at_once(Deadline(at as u64), call.now));
     let Some(mut hash) = edit(shard, call) else { return };

@@ -1,5 +1,6 @@
 //! Commands on hashes.
 
+use super::reply_limit::ReplyLimit;
 use super::{Call, Draw, errors};
 use crate::collection::WrongKind;
 use crate::collection::elements::Elements;
@@ -94,9 +95,13 @@ pub fn hmget(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// Replies with the values of the fields named from argument `first` onward.
 pub(super) fn reply_values(shard: &mut Shard, call: &mut Call<'_, '_>, first: usize) {
+    let limit = ReplyLimit::new(shard, call.db, &call.reply);
     let Some(hash) = read(shard, call) else { return };
     call.reply.array(call.args.len() - first);
     for field in call.args.iter_from(first) {
+        if limit.refuses(&mut call.reply) {
+            return;
+        }
         reply_value(hash.and_then(|hash| hash.get(field)), &mut call.reply);
     }
 }
@@ -234,8 +239,12 @@ pub fn hrandfield(shard: &mut Shard, call: &mut Call<'_, '_>) {
             hash.sample(count, &mut rng, &mut |field, value| reply_pair(field, value, with_values, &mut call.reply));
         }
         (Some(hash), Draw::Repeated(count)) => {
+            let limit = ReplyLimit::new(shard, call.db, &call.reply);
             pairs_header(count, with_values, &mut call.reply);
             for (field, value) in (0..count).map_while(|_| hash.pick(&mut rng)) {
+                if limit.refuses(&mut call.reply) {
+                    break;
+                }
                 reply_pair(field, value, with_values, &mut call.reply);
             }
         }

@@ -22,6 +22,7 @@ pub mod keys;
 pub mod lcs;
 pub mod lists;
 pub mod object;
+mod reply_limit;
 pub mod scan;
 pub mod sets;
 pub mod sort;

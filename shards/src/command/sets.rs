@@ -1,5 +1,6 @@
 //! Commands on sets.
 
+use super::reply_limit::ReplyLimit;
 use super::{Call, Draw, errors};
 use crate::collection::WrongKind;
 use crate::collection::elements::{Editor, Elements};
@@ -232,8 +233,14 @@ pub fn srandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
             set.sample(count, &mut rng, &mut |member, _| call.reply.bulk(member));
         }
         (Some(set), Some(Draw::Repeated(count))) => {
+            let limit = ReplyLimit::new(shard, call.db, &call.reply);
             call.reply.array(count);
-            (0..count).map_while(|_| set.pick(&mut rng)).for_each(|(member, _)| call.reply.bulk(member));
+            for (member, _) in (0..count).map_while(|_| set.pick(&mut rng)) {
+                if limit.refuses(&mut call.reply) {
+                    break;
+                }
+                call.reply.bulk(member);
+            }
         }
     }
     shard.chance = rng;

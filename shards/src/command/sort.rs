@@ -3,6 +3,7 @@
 //! A pattern such as `weight_*` names one key per element, so these keys are unknown until the elements have been read. The caller must
 //! make them available on this shard; see [`names_by_pattern`] and [`keys_by_pattern`].
 
+use super::reply_limit::{ReplyLimit, TOO_LARGE};
 use super::{Call, errors};
 use crate::collection::pack::Packer;
 use crate::collection::sorted_set::SortedSet;
@@ -228,9 +229,13 @@ fn run(shard: &mut Shard, call: &mut Call<'_, '_>, grammar: Grammar) {
     match options.store {
         Some(destination) => store(shard, call, destination, &options.get, &elements, chosen),
         None => {
+            let limit = ReplyLimit::new(shard, db, &call.reply);
             call.reply.array(chosen.len() * options.get.len());
             for index in chosen {
                 for pattern in &options.get {
+                    if limit.refuses(&mut call.reply) {
+                        return;
+                    }
                     pattern.look_up(shard, db, now, elements.get(*index), |value| match value {
                         Some(value) => call.reply.bulk(value),
                         None => call.reply.null(),
@@ -282,10 +287,19 @@ fn compare(weights: &[Weight], elements: &ElementBuffer, left: usize, right: usi
 /// Stores the result as a list, replacing the destination. Missing values become empty strings.
 fn store(shard: &mut Shard, call: &mut Call<'_, '_>, destination: usize, get: &[Pattern<'_>], elements: &ElementBuffer, chosen: &[usize]) {
     let (db, now) = (call.db, call.now);
-    let mut packer = Packer::default();
+    // A replica must store what its primary has stored.
+    let bytes_max = if shard.keeps_expired() { usize::MAX } else { shard.reply_bytes_max(db) };
+    let (mut packer, mut bytes) = (Packer::default(), 0);
     for index in chosen {
         for pattern in get {
-            pattern.look_up(shard, db, now, elements.get(*index), |value| packer.push(value.unwrap_or_default()));
+            if bytes > bytes_max {
+                return call.reply.error(TOO_LARGE);
+            }
+            pattern.look_up(shard, db, now, elements.get(*index), |value| {
+                let value = value.unwrap_or_default();
+                bytes += value.len() + 1;
+                packer.push(value);
+            });
         }
     }
     let (count, destination) = (packer.len(), call.key_at(shard, destination));

@@ -1,6 +1,7 @@
 //! Commands on strings.
 
 use super::expire::{TimeForm, deadline_at};
+use super::reply_limit::ReplyLimit;
 use super::{Call, STRING_BYTES_MAX, errors};
 use crate::key::Key;
 use crate::shard::{Deadline, Expiry, Kind, Shard};
@@ -400,8 +401,12 @@ fn sum_within_max(offset: u64, len: usize) -> Option<usize> {
 
 /// `MGET key [key ...]`
 pub fn mget(shard: &mut Shard, call: &mut Call<'_, '_>) {
+    let limit = ReplyLimit::new(shard, call.db, &call.reply);
     call.reply.array(call.args.len() - 1);
     for index in 1..call.args.len() {
+        if limit.refuses(&mut call.reply) {
+            return;
+        }
         let key = call.key_at(shard, index);
         match shard.read(call.db, &key, call.now) {
             Some(found) if found.kind == Kind::String => call.reply.bulk(found.value),

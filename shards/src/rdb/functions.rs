@@ -31,7 +31,9 @@ pub fn decode_functions(payload: &[u8]) -> Result<Vec<Vec<u8>>, RdbError> {
             return Err(RdbError::Format);
         }
         let mut code = Vec::new();
-        source.string(&mut code).map_err(|_| RdbError::Format)?;
+        if !matches!(source.string(&mut code), Ok(true)) {
+            return Err(RdbError::Format);
+        }
         codes.push(code);
     }
     Ok(codes)

@@ -358,7 +358,9 @@ fn read_group<R: BufRead>(source: &mut Source<R>, mut group: Group, number: u8, 
         pending.insert(id, (at_ms, count));
     }
     for _ in 0..source.length()? {
-        source.string(text)?;
+        if !source.string(text)? {
+            return source.damaged("a consumer's name is too long");
+        }
         if group.find(text).is_some() {
             return source.damaged("duplicate consumer");
         }

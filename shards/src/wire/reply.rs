@@ -35,6 +35,19 @@ impl<'a> Reply<'a> {
         self.proto
     }
 
+    /// The length of the output buffer.
+    #[inline]
+    pub(crate) fn position(&self) -> usize {
+        self.out.len()
+    }
+
+    /// Discards what was written since `position`, and frees its memory.
+    #[cold]
+    pub(crate) fn rewind(&mut self, position: usize) {
+        self.out.truncate(position);
+        self.out.shrink_to_fit();
+    }
+
     /// `+OK`.
     #[inline]
     pub fn ok(&mut self) {

@@ -20,6 +20,7 @@ use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::scripting::reads::ScriptReads;
 use crate::telemetry::slowlog::Deferred;
 use crate::txn::locks::Request;
+use crate::txn::reply_limit::RepliesLimit;
 use crate::txn::scratch_shard::first_key_hashed;
 use crate::txn::shard_transfer::TransferredShard;
 use crate::txn::watch::{Watched, Watches};
@@ -98,6 +99,8 @@ impl Outcome {
 pub struct Replies {
     bytes: Vec<u8>,
     ends: Vec<usize>,
+    /// Set if the commands run one by one. Otherwise each shard has limited its part.
+    limit: Option<RepliesLimit>,
     /// What scripts read to produce them. Empty unless the client tracks keys.
     pub(crate) script_reads: ScriptReads,
     /// The commands that were slow.
@@ -142,6 +145,9 @@ impl Replies {
 
     /// Ends the current reply.
     pub(crate) fn end(&mut self) {
+        if let Some(limit) = self.limit {
+            limit.apply(&mut self.bytes, self.ends.last().copied().unwrap_or(0));
+        }
         self.ends.push(self.bytes.len());
     }
 }

@@ -12,6 +12,7 @@ use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::telemetry::metrics::CommandCount;
 use crate::txn::locks::Request;
 use crate::txn::multi::reaches_far;
+use crate::txn::reply_limit::RepliesLimit;
 use shards::command::streams::cut_at_refused;
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, Keys, Spread, keys_of, validate};
 use shards::wal::Lsn;
@@ -198,16 +199,18 @@ impl SplitPlan {
         out: &mut Vec<u8>,
         clock: impl Fn() -> u64,
     ) -> Lsn {
-        let (mut until, mut stamp_ns) = (Lsn(0), clock());
+        let (mut until, mut stamp_ns, mut limit) = (Lsn(0), clock(), RepliesLimit::default());
         for (sub, command) in self.on(core) {
             let PlannedCommand { number, db, proto, no_touch, .. } = *command;
             let first = &self.keys[sub.keys.start];
             let key = Key { bytes: self.key_bytes(command, first), hash: first.hash, slot: first.slot };
             let job = Job { command: number, args: self.args(sub), key, db, proto, now, no_touch };
+            limit.raise(executor.shard.reply_bytes_max(db));
             let run = |executor: &mut Executor| {
                 framed(out, |out| {
-                    let started_ns = stamp_ns;
+                    let (started_ns, start) = (stamp_ns, out.len());
                     stamp_ns = executor.run(&job, out, started_ns, &clock);
+                    limit.apply(out, start);
                     stamp_ns.saturating_sub(started_ns)
                 })
             };

@@ -3,13 +3,11 @@
 use super::super::{Call, scan};
 use super::score_text;
 use crate::collection::sorted_set::SortedSet;
-use crate::command::errors;
+use crate::command::reply_limit::ReplyLimit;
+use crate::command::{REPEATED_DRAWS_MAX, errors};
 use crate::shard::{Kind, Shard};
 use crate::wire::{Proto, Reply};
 use std::collections::BTreeSet;
-
-/// The maximum sample size of `ZRANDMEMBER` with repetition. A larger reply could never be sent.
-const REPEATED_MAX: u64 = i32::MAX as u64;
 
 /// `ZRANDMEMBER key [count [WITHSCORES]]`
 pub fn zrandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
@@ -24,7 +22,7 @@ pub fn zrandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if call.args.len() > 3 && !with_scores {
         return call.reply.error(errors::SYNTAX);
     }
-    if (with_scores && count.unsigned_abs() > i64::MAX as u64 / 2) || (count < 0 && count.unsigned_abs() > REPEATED_MAX) {
+    if (with_scores && count.unsigned_abs() > i64::MAX as u64 / 2) || (count < 0 && count.unsigned_abs() > REPEATED_DRAWS_MAX as u64) {
         return call.reply.error("ERR value is out of range");
     }
     let Ok(set) = call.sorted_set(shard) else { return };
@@ -37,14 +35,19 @@ pub fn zrandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
         call.begin_members(len, with_scores);
         return set.into_iter().for_each(|set| set.visit_all(&mut |member, score| call.member(member, score, with_scores)));
     }
-    let ranks = if count < 0 { (0..wanted).map(|_| shard.chance.below(len)).collect() } else { sample_distinct(shard, len, wanted) };
+    let distinct = if count < 0 { Vec::new() } else { sample_distinct(shard, len, wanted) };
+    let (mut rng, limit) = (shard.chance.clone(), ReplyLimit::new(shard, call.db, &call.reply));
     let Ok(Some(view)) = shard.peek_view(call.db, &call.key, Kind::SortedSet, call.now) else { return call.reply.array(0) };
     let set = SortedSet::of(view);
-    call.begin_members(ranks.len(), with_scores);
-    for rank in ranks {
-        let (member, score) = set.at(rank);
+    call.begin_members(wanted, with_scores);
+    for index in 0..wanted {
+        if limit.refuses(&mut call.reply) {
+            break;
+        }
+        let (member, score) = set.at(distinct.get(index).copied().unwrap_or_else(|| rng.below(len)));
         call.member(member, score, with_scores);
     }
+    shard.chance = rng;
 }
 
 fn reply_random_member(shard: &mut Shard, call: &mut Call<'_, '_>) {

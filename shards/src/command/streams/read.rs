@@ -6,6 +6,7 @@
 use super::{INVALID_ID, reply_no_group, write_entry, write_id_and_fields, write_range};
 use crate::collection::WrongKind;
 use crate::collection::stream::{ConsumerId, Entry, EntryId, Group, Pending, Reading, Toward};
+use crate::command::reply_limit::ReplyLimit;
 use crate::command::{Call, errors};
 use crate::key::Db;
 use crate::modified_keys::Fate;
@@ -257,6 +258,7 @@ pub fn xread(shard: &mut Shard, call: &mut Call<'_, '_>) {
             After::AllButLast | After::LastDelivered => top,
         });
     }
+    let limit = ReplyLimit::new(shard, call.db, &call.reply);
     match starts.iter().flatten().count() {
         0 => call.reply.null_array(),
         served => write_head(&mut call.reply, served),
@@ -266,6 +268,9 @@ pub fn xread(shard: &mut Shard, call: &mut Call<'_, '_>) {
         // As in Redis, every stream is looked up again, so a missing key is reported twice.
         let stream = shard.read_stream(call.db, &key, call.now).ok().flatten();
         if let (Some(stream), Some(from)) = (stream, from) {
+            if limit.refuses(&mut call.reply) {
+                return;
+            }
             write_key(&mut call.reply, key.bytes);
             write_range(&mut call.reply, stream.entries(), (from, EntryId::MAX), Toward::Newer, options.count);
         }
@@ -311,9 +316,14 @@ pub fn xreadgroup(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let mut rewrite = Rewrite { call: (call.args, names_at), now: call.now, commands: Vec::new() };
     let (args, db, now) = (call.args, call.db, call.now);
     let keys: Vec<_> = found.iter().map(|(index, ..)| call.key_at(shard, *index)).collect();
+    let limit = ReplyLimit::new(shard, db, &call.reply);
     call.reply.counted(write_head_or_null, |reply| {
         let mut served = 0;
         for ((_, stream, after), key) in found.into_iter().zip(keys) {
+            // An error would hide the entries that are already delivered, so the other streams are left for the next call.
+            if limit.is_reached(reply) {
+                break;
+            }
             let outcome = shard.edit_stream(db, &key, stream, |stream| {
                 stream.edit_group(name, |group, entries| {
                     let consumer = ConsumerRead::begin(group, args.get(names_at + 1), now);

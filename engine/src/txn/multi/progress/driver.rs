@@ -138,6 +138,11 @@ impl<K: Kernel> Core<K> {
         let requests = progress.transaction.requests.clone();
         let mut stamp_ns = self.kernel.stamp_ns();
         while let Some(request) = requests.get(progress.replies.count()) {
+            let bytes_max = match &mut progress.loans[..] {
+                [] => self.executor.shard.reply_bytes_max(request.db),
+                loans => loans.iter_mut().map(|(_, lent)| lent.shard().reply_bytes_max(request.db)).sum(),
+            };
+            progress.replies.limit.get_or_insert_default().raise(bytes_max);
             if let Some(reads) = &mut progress.scope.reads {
                 reads.record_write(request);
             }

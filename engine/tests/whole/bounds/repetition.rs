@@ -1,0 +1,100 @@
+//! Small requests that ask for far more memory than the data takes.
+
+use simulation::{Client, Recipe, Value, World};
+
+const VALUE_BYTES: usize = 1 << 20;
+/// Enough repetitions to pass the limit of one shard.
+const TIMES: usize = 150;
+
+/// One large value of each type, in a namespace with a quota. The server's own data is much larger, and must not raise the limit.
+fn start(cores: u16) -> (World, Client) {
+    let mut world = World::new(Recipe::new(1, cores));
+    let mut client = world.client();
+    for line in ["SETRANGE {k}neighbor 40000000 x", "NAMESPACE CONFIG 1 max-memory 32mb", "SELECT 1", "XGROUP CREATE {k}x g 0 MKSTREAM"] {
+        assert!(!matches!(world.ask(&mut client, line), Value::Error(_)), "{line}");
+    }
+    let value = "v".repeat(VALUE_BYTES);
+    for head in ["SET {k}", "HSET {k}h f", "SADD {k}s", "ZADD {k}z 1", "XADD {k}x * f"] {
+        assert!(!matches!(call(&mut world, &mut client, &format!("{head} {value}")), Value::Error(_)), "{head}");
+    }
+    world.pass(std::time::Duration::from_millis(250));
+    (world, client)
+}
+
+fn call(world: &mut World, client: &mut Client, line: &str) -> Value {
+    client.send_words(&line.split_whitespace().map(str::as_bytes).collect::<Vec<_>>());
+    world.reply(client)
+}
+
+fn is_error(reply: &Value, text: &str) -> bool {
+    matches!(reply, Value::Error(_)) && reply.to_string().contains(text)
+}
+
+#[test]
+fn a_command_cannot_repeat_data_without_limit() {
+    for cores in [1, 3] {
+        let (mut world, mut client) = start(cores);
+        let requests = |times: usize| {
+            let repeat = |text: &str| format!("{text} ").repeat(times);
+            [
+                format!("MGET a b c d {}", repeat("{k}")),
+                format!("HMGET {{k}}h {}", repeat("f")),
+                format!("HGETEX {{k}}h EX 1000 FIELDS {times} {}", repeat("f")),
+                format!("HRANDFIELD {{k}}h -{times} WITHVALUES"),
+                format!("SRANDMEMBER {{k}}s -{times}"),
+                format!("ZRANDMEMBER {{k}}z -{times} WITHSCORES"),
+                format!("SORT_RO {{k}}s ALPHA {}", repeat("GET #")),
+                format!("SORT {{k}}s ALPHA {} STORE {{k}}sorted", repeat("GET #")),
+                format!("XREAD STREAMS {}{}", repeat("{k}x"), repeat("0")),
+            ]
+        };
+        for line in requests(TIMES) {
+            assert!(is_error(&call(&mut world, &mut client, &line), "the result is larger than 64 MiB"), "{cores} cores: {line:.40}");
+        }
+        assert_eq!(world.ask(&mut client, "EXISTS {k}sorted").integer(), 0);
+        assert_eq!(world.ask(&mut client, "HTTL {k}h FIELDS 1 f").parts()[0].integer(), -1);
+        for line in requests(2) {
+            assert!(!matches!(call(&mut world, &mut client, &line), Value::Error(_)), "{cores} cores: {line:.40}");
+        }
+        assert!(is_error(&world.ask(&mut client, "ZRANDMEMBER {k}z -2000000000"), "out of range"));
+    }
+}
+
+#[test]
+fn xreadgroup_leaves_out_streams_beyond_the_limit() {
+    let (mut world, mut client) = start(1);
+    let line = format!("XREADGROUP GROUP g c STREAMS {}> {}", "{k}x ".repeat(TIMES), "0 ".repeat(TIMES - 1));
+    assert!((64..100).contains(&call(&mut world, &mut client, &line).parts().len()));
+}
+
+#[test]
+fn a_transaction_drops_large_replies_beyond_the_limit_but_runs_whole() {
+    for (cores, other) in [(1, "PING"), (3, "MGET a b c d")] {
+        let (mut world, mut client) = start(cores);
+        for line in ["MULTI", other].into_iter().chain(["GET {k}"; TIMES]).chain(["INCR {k}count"]) {
+            world.ask(&mut client, line);
+        }
+        let reply = world.ask(&mut client, "EXEC");
+        let [_, gets @ .., count] = reply.parts() else { panic!("EXEC failed") };
+        let dropped = gets.iter().filter(|reply| is_error(reply, "the command ran")).count();
+        assert!((64..100).contains(&(TIMES - dropped)), "{cores} cores: {dropped}");
+        assert_eq!(count.integer(), 1);
+    }
+}
+
+#[test]
+fn a_value_larger_than_a_memory_limit_is_refused_before_it_is_allocated() {
+    for (cores, limit) in [(1, "CONFIG SET maxmemory 32mb"), (3, "CONFIG SET maxmemory 32mb"), (3, "NAMESPACE CONFIG 0 max-memory 32mb")] {
+        let mut world = World::new(Recipe::new(1, cores));
+        let mut client = world.client();
+        assert_eq!(world.ask(&mut client, limit).to_string(), "+OK");
+        for line in
+            ["SETRANGE k 40000000 x", "SETBIT k 320000000 1", "BITFIELD k GET u8 0 SET u8 320000000 1", "BITFIELD k INCRBY i64 #5000000 1"]
+        {
+            assert!(is_error(&world.ask(&mut client, line), "OOM"), "{limit}: {line}");
+        }
+        assert_eq!(world.ask(&mut client, "BITFIELD k GET u8 320000000").parts()[0].integer(), 0);
+        assert_eq!(world.ask(&mut client, "DBSIZE").integer(), 0);
+        assert_eq!(world.ask(&mut client, "SETRANGE k 999999 x").integer(), 1_000_000);
+    }
+}
