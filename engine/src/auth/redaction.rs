@@ -54,9 +54,11 @@ fn is_secret(name: &str, args: Args<'_>, index: usize) -> bool {
         "hello" => (1..=2).any(|back| index >= 2 + back && is(index - back, "auth")),
         // One argument after AUTH and two after AUTH2. After KEYS, these words are key names.
         "migrate" => {
-            index > 6
-                && !(6..index).any(|keys| is(keys, "keys"))
-                && (is(index - 1, "auth") || is(index - 1, "auth2") || (index > 7 && is(index - 2, "auth2")))
+            let mut option = 6;
+            while option < index && !is(option, "keys") {
+                option += 1 + usize::from(is(option, "auth")) + 2 * usize::from(is(option, "auth2"));
+            }
+            index >= 6 && option > index
         }
         // Names and values alternate, from the third or fourth argument on.
         "config|set" | "gateway|config" => {
@@ -137,6 +139,7 @@ mod tests {
         check("GATEWAY CONFIG SET timeout 5 masterauth pw", "GATEWAY CONFIG SET timeout 5 masterauth (redacted)");
         check("ACL SETUSER me on >pw", "ACL SETUSER (redacted) (redacted) (redacted)");
         check("MIGRATE h 1 k 0 5 COPY AUTH pw REPLACE", "MIGRATE h 1 k 0 5 COPY AUTH (redacted) REPLACE");
+        check("MIGRATE h 1 k 0 5 AUTH2 keys pw", "MIGRATE h 1 k 0 5 AUTH2 (redacted) (redacted)");
         check("MIGRATE h 1 k 0 5 AUTH2 me pw KEYS auth a", "MIGRATE h 1 k 0 5 AUTH2 (redacted) (redacted) KEYS auth a");
         check("SET auth requirepass", "SET auth requirepass");
     }

@@ -118,7 +118,7 @@ impl ScanPage {
 /// The `COUNT` of a `SCAN`, or its default.
 fn count_wanted(args: Args<'_>) -> usize {
     const COUNT_DEFAULT: usize = 10;
-    let position = (2..args.len() - 1).rev().find(|index| args.get(*index).eq_ignore_ascii_case(b"count"));
+    let position = (2..args.len() - 1).step_by(2).rev().find(|index| args.get(*index).eq_ignore_ascii_case(b"count"));
     let count = position.and_then(|index| number::parse_u64(args.get(index + 1)));
     count.map_or(COUNT_DEFAULT, |count| usize::try_from(count).unwrap_or(usize::MAX))
 }

@@ -249,7 +249,7 @@ impl KeyStats {
         rng ^= rng >> 17;
         rng ^= rng << 5;
         self.rng = rng;
-        self.left = if self.every == 0 { u32::MAX } else { rng % (2 * self.every - 1) };
+        self.left = if self.every == 0 { u32::MAX } else { rng % (self.every.saturating_mul(2) - 1) };
     }
 
     fn count(&mut self, db: Db, key: &Key<'_>, requests: f32, writes: bool) {

@@ -138,7 +138,8 @@ fn replace_file(path: &Path, text: &str) -> io::Result<()> {
     file.set_permissions(fs::metadata(path)?.permissions())?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    fs::rename(temporary, path)
+    fs::rename(temporary, path)?;
+    File::open(path.with_file_name("."))?.sync_all()
 }
 
 /// Whether a TOML line sets `name`, under any spelling or alias.

@@ -289,12 +289,16 @@ impl Writer {
         if matches!(self.spare, Spare::Refused) {
             self.spare = Spare::None;
         }
-        if self.in_flight.is_some() || self.current.is_none() || self.ending != Ending::No {
+        if self.in_flight.is_some() || self.current.is_none() {
             return;
         }
         if let Some((buffer, frame)) = self.stuck.take() {
             self.submit(kernel, buffer, frame);
-        } else if wal.synced() > self.announced && wal.next_bytes().is_none() && now.monotonic.since(self.framed_at) >= MARK_AFTER_NS {
+        } else if self.ending == Ending::No
+            && wal.synced() > self.announced
+            && wal.next_bytes().is_none()
+            && now.monotonic.since(self.framed_at) >= MARK_AFTER_NS
+        {
             self.write_bare(kernel, wal, FrameFlags::MARK, now);
         }
     }

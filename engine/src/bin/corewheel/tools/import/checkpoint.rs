@@ -102,7 +102,8 @@ impl PositionFile {
         let written = fs::File::create(&beside).and_then(|mut file| {
             file.write_all(text.as_bytes())?;
             file.sync_all()?;
-            fs::rename(&beside, path)
+            fs::rename(&beside, path)?;
+            fs::File::open(path.with_file_name("."))?.sync_all()
         });
         written.map_err(ToolError::step(format_args!("cannot write {}", path.display())))
     }
