@@ -124,6 +124,9 @@ fn replica_set(info: &Info, found: &mut Vec<Problem>) {
     if field("role") == "removed" {
         return report("this node was removed from its replica set".to_owned(), "stop it; to rejoin, start it with an empty directory");
     }
+    if info.is("sharding_own_group_removed", "1") {
+        return report("this node's group was removed from the cluster".to_owned(), "stop it; to rejoin, start it with an empty directory");
+    }
     let members = || info.numbered("replica_set_member").map(|(_, member)| member);
     let is_listed =
         members().any(|member| member.get("id") == Some(field("node_id")) && member.get("problem").is_some_and(|code| code != "none"));

@@ -12,16 +12,16 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 /// Why the readiness probe should fail.
-pub(crate) fn not_ready(view: &ClusterView) -> Option<&'static str> {
-    view.diagnosis.not_ready
+pub(crate) fn not_ready(shared: &SharedState, view: &ClusterView) -> Option<&'static str> {
+    if shared.groups.is_removed() { Some("this group was removed from the cluster") } else { view.diagnosis.not_ready }
 }
 
 /// The reply to `REPLICASET STATUS`.
 pub(crate) fn status(shared: &SharedState, status: &ClusterView) -> Value {
     let mut report = json!(**status);
     report["members"] = status.members.iter().map(|each| member(each, &status.diagnosis)).collect();
-    report["serving"] = status.is_serving().into();
-    report["not_ready"] = not_ready(status).into();
+    report["serving"] = (status.is_serving() && !shared.groups.is_removed()).into();
+    report["not_ready"] = not_ready(shared, status).into();
     report["feature_level"] = shared.feature_level().0.into();
     report["highest_feature_level"] = FeatureLevel::LATEST.0.into();
     if let Some(fields) = report.as_object_mut() {

@@ -237,7 +237,7 @@ pub(super) fn state<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
     if ctx.settings().joins_cluster() && ctx.shared().groups.view().is_none() {
         return reply.status("this node has not received the cluster map");
     }
-    reply.status(ctx.shared().cluster_status().and_then(|status| report::not_ready(&status)).unwrap_or("OK"));
+    reply.status(ctx.shared().cluster_status().and_then(|status| report::not_ready(ctx.shared(), &status)).unwrap_or("OK"));
 }
 
 /// `GATEWAY FULL namespace`: whether writes to the namespace are refused for lack of memory.

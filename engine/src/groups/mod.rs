@@ -68,6 +68,11 @@ impl Groups {
         view.map.was_removed(view.own) || self.was_removed.load(SeqCst)
     }
 
+    /// [`Groups::has_left`] with the current view.
+    pub(crate) fn is_removed(&self) -> bool {
+        self.view().is_some_and(|view| self.has_left(&view))
+    }
+
     /// Orders a task after the connection's earlier ones, which `EXEC` starts all at once if its client has disconnected. The task
     /// awaits the future, and holds its result until it ends.
     pub(crate) fn enqueue_task(&self, core: CoreId, conn: ConnId) -> impl Future<Output = flume::Sender<()>> + use<> {

@@ -84,7 +84,8 @@ impl Replacement {
         }];
         let is_lost = |store: &str| partitions.contains(&PartitionId::of(Slot::of(store.as_bytes())).0);
         for (_, contents, counters) in SINGLE_STORES.iter().filter(|(store, ..)| is_lost(store)) {
-            warnings.push(format!("This includes all {contents}: {counters} will repeat, unless restored with --raise-counters."));
+            let exception = if self.has_data { ", unless the restore used --raise-counters" } else { "" };
+            warnings.push(format!("This includes all {contents}: {counters} will repeat{exception}."));
         }
         if lost == GroupId::FIRST {
             warnings.push("Users, namespaces and functions come from the other groups. Changes that they had not copied are lost.".into());

@@ -37,7 +37,8 @@ pub(crate) fn summary(shared: &SharedState, map: &ClusterMap) -> Value {
 
 pub(crate) fn info(shared: &SharedState, text: &mut Vec<u8>) {
     let Some(view) = shared.groups.view() else { return };
-    let _ = write!(text, "sharding_own_group:{}\r\n", view.map.name(view.own));
+    let is_removed = u8::from(shared.groups.has_left(&view));
+    let _ = write!(text, "sharding_own_group:{}\r\nsharding_own_group_removed:{is_removed}\r\n", view.map.name(view.own));
     for (index, Group { id, name, .. }) in view.map.groups.iter().enumerate() {
         let (up, partitions) = (u8::from(shared.group_topology(*id).is_available), view.map.partitions_of(*id).count());
         let _ = write!(text, "sharding_group{index}:name={name},up={up},partitions={partitions}\r\n");

@@ -7,6 +7,7 @@
 use super::pressure::Scope;
 use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY};
 use crate::mesh::slot_map::CoreId;
+use crate::namespaces::Namespace;
 use shards::command::{Command, Flags, STRING_BYTES_MAX};
 use shards::stores::{Allocation, ServiceCommand};
 use shards::wire::Args;
@@ -19,8 +20,9 @@ const RESERVE_DIVISOR: usize = 16;
 const SERVER_RESERVE_BYTES_MIN: usize = 1 << 20;
 const NAMESPACE_RESERVE_BYTES_MIN: usize = 64 << 10;
 const RESERVE_KEYS_MIN: u64 = 1000;
-/// A value larger than a whole memory limit is refused, unless it is at most this large.
-pub(crate) const VALUE_BYTES_MIN: u64 = 16 << 20;
+/// A write larger than a whole memory limit is refused, unless it is at most this large.
+const SERVER_WRITE_BYTES_MIN: u64 = 16 << 20;
+const NAMESPACE_WRITE_BYTES_MIN: u64 = 1 << 20;
 
 /// The limit and the smallest excess of each scope that is over its limit. All cores share it.
 #[derive(Debug, Default)]
@@ -61,6 +63,11 @@ pub(crate) fn allocation_of(command: &Command, args: Args<'_>) -> Allocation {
     }
 }
 
+/// The largest command or transaction that a namespace accepts under its `max-memory`, however empty it is.
+pub(crate) fn write_bytes_max(namespace: &Namespace) -> u64 {
+    if namespace.bytes_max == 0 { u64::MAX } else { namespace.bytes_max.max(NAMESPACE_WRITE_BYTES_MIN) }
+}
+
 /// The length to which a write at an offset pads its string, or zero for other commands.
 pub(crate) fn padded_bytes(command: &Command, args: Args<'_>) -> u64 {
     let number = |text: &[u8]| number::parse_u64(text).unwrap_or(0);
@@ -83,7 +90,7 @@ impl Executor {
     #[cold]
     pub(crate) fn outgrows_server(&self, job: &Job<'_>, command: &Command) -> bool {
         let (limit, bytes) = (self.settings.memory_bytes_max, padded_bytes(command, job.args));
-        limit > 0 && bytes > limit.max(VALUE_BYTES_MIN) && bytes <= STRING_BYTES_MAX as u64 && !self.shard.keeps_expired()
+        limit > 0 && bytes > limit.max(SERVER_WRITE_BYTES_MIN) && bytes <= STRING_BYTES_MAX as u64 && !self.shard.keeps_expired()
     }
 
     /// Whether a request is refused now that the server is full.

@@ -3,7 +3,7 @@
 use super::Namespace;
 use super::ttl::Before;
 use crate::exec::executor::{Executor, Job};
-use crate::memory::reserve::{VALUE_BYTES_MIN, allocation_of, padded_bytes, reserve_keys};
+use crate::memory::reserve::{allocation_of, padded_bytes, reserve_keys, write_bytes_max};
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::wal::buffer::{other_db, written};
 use crate::txn::locks::{DbKey, Request};
@@ -14,7 +14,7 @@ use shards::{Db, Deadline, Full};
 use std::collections::HashMap;
 
 const TOO_MANY_KEYS: &[u8] = b"-OOM command not allowed when the namespace has reached 'max-keys'.\r\n";
-const TOO_MUCH_MEMORY: &[u8] = b"-OOM command not allowed when the namespace's used memory > 'max-memory'.\r\n";
+pub(crate) const TOO_MUCH_MEMORY: &[u8] = b"-OOM command not allowed when the namespace's used memory > 'max-memory'.\r\n";
 const TOO_LARGE: &[u8] = b"-ERR value is larger than the 'max-value-size' of its namespace\r\n";
 
 /// Whether a command may grow its own namespace or another.
@@ -184,7 +184,7 @@ impl Executor {
         keys.chunk_by(|(one, _), (other, _)| one == other).find_map(|keys| self.key_limit_error(keys[0].0, keys.iter().copied(), now))
     }
 
-    /// Checks a command against `max-value-size`, and refuses a value that exceeds `max-memory` by itself.
+    /// Checks a command against `max-value-size`, and refuses one that exceeds `max-memory` by itself.
     pub(crate) fn refusal_of_size(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) -> Option<&'static [u8]> {
         if !self.quotas.rule_writes() || !adds(command) {
             return None;
@@ -194,8 +194,9 @@ impl Executor {
         if namespace.value_bytes_max > 0 && self.writes_more_than(namespace.value_bytes_max, command, args, db, now) {
             return Some(self.refuse(namespace, TOO_LARGE));
         }
-        let outgrows = namespace.bytes_max > 0 && self.writes_more_than(namespace.bytes_max.max(VALUE_BYTES_MIN), command, args, db, now);
-        outgrows.then(|| self.refuse(namespace, TOO_MUCH_MEMORY))
+        let bytes = padded_bytes(command, args).max(args.size_bytes() as u64);
+        (bytes > write_bytes_max(namespace) && allocation_of(command, args) == Allocation::Full)
+            .then(|| self.refuse(namespace, TOO_MUCH_MEMORY))
     }
 
     /// Checks the key and memory limits for a write to these keys of one namespace.

@@ -432,7 +432,7 @@ impl Recovery {
         let entries = loading.entries_done();
         if is_over {
             tracing::info!("serving: loaded {entries} entries ({}) in {seconds:.1} s", human_bytes(done));
-        } else {
+        } else if !cx.shared.cluster_status().is_some_and(|status| status.role == replication::Role::Joining && total == 0) {
             // The total is unknown during the WAL scan.
             let percent = (done.min(total) * 100).checked_div(total).unwrap_or(0);
             tracing::info!("loading: {percent} % of {}, {entries} entries, {seconds:.0} s", human_bytes(total));

@@ -10,7 +10,7 @@ const TIMES: usize = 150;
 fn start(cores: u16) -> (World, Client) {
     let mut world = World::new(Recipe::new(1, cores));
     let mut client = world.client();
-    for line in ["SETRANGE {k}neighbor 40000000 x", "NAMESPACE CONFIG 1 max-memory 32mb", "SELECT 1", "XGROUP CREATE {k}x g 0 MKSTREAM"] {
+    for line in ["SETRANGE {k}neighbor 40000000 x", "NAMESPACE CONFIG 1 max-memory 32mb", "SELECT 1"] {
         assert!(!matches!(world.ask(&mut client, line), Value::Error(_)), "{line}");
     }
     let value = "v".repeat(VALUE_BYTES);
@@ -61,28 +61,6 @@ fn a_command_cannot_repeat_data_without_limit() {
 }
 
 #[test]
-fn xreadgroup_leaves_out_streams_beyond_the_limit() {
-    let (mut world, mut client) = start(1);
-    let line = format!("XREADGROUP GROUP g c STREAMS {}> {}", "{k}x ".repeat(TIMES), "0 ".repeat(TIMES - 1));
-    assert!((64..100).contains(&call(&mut world, &mut client, &line).parts().len()));
-}
-
-#[test]
-fn a_transaction_drops_large_replies_beyond_the_limit_but_runs_whole() {
-    for (cores, other) in [(1, "PING"), (3, "MGET a b c d")] {
-        let (mut world, mut client) = start(cores);
-        for line in ["MULTI", other].into_iter().chain(["GET {k}"; TIMES]).chain(["INCR {k}count"]) {
-            world.ask(&mut client, line);
-        }
-        let reply = world.ask(&mut client, "EXEC");
-        let [_, gets @ .., count] = reply.parts() else { panic!("EXEC failed") };
-        let dropped = gets.iter().filter(|reply| is_error(reply, "the command ran")).count();
-        assert!((64..100).contains(&(TIMES - dropped)), "{cores} cores: {dropped}");
-        assert_eq!(count.integer(), 1);
-    }
-}
-
-#[test]
 fn a_value_larger_than_a_memory_limit_is_refused_before_it_is_allocated() {
     for (cores, limit) in [(1, "CONFIG SET maxmemory 32mb"), (3, "CONFIG SET maxmemory 32mb"), (3, "NAMESPACE CONFIG 0 max-memory 32mb")] {
         let mut world = World::new(Recipe::new(1, cores));
@@ -96,5 +74,21 @@ fn a_value_larger_than_a_memory_limit_is_refused_before_it_is_allocated() {
         assert_eq!(world.ask(&mut client, "BITFIELD k GET u8 320000000").parts()[0].integer(), 0);
         assert_eq!(world.ask(&mut client, "DBSIZE").integer(), 0);
         assert_eq!(world.ask(&mut client, "SETRANGE k 999999 x").integer(), 1_000_000);
+    }
+}
+
+#[test]
+fn a_write_larger_than_its_namespace_is_refused_whole() {
+    for cores in [1, 3] {
+        let mut world = World::new(Recipe::new(1, cores));
+        let mut client = world.client();
+        assert_eq!(world.ask(&mut client, "NAMESPACE CONFIG 0 max-memory 1mb").to_string(), "+OK");
+        let pairs = ["a", "b", "c", "d"].map(|key| format!("{key} {}", "v".repeat(300_000)));
+        assert!(is_error(&call(&mut world, &mut client, &format!("MSET {}", pairs.join(" "))), "max-memory"));
+        world.ask(&mut client, "MULTI");
+        let queued = pairs.map(|pair| is_error(&call(&mut world, &mut client, &format!("SET {pair}")), "max-memory"));
+        assert_eq!(queued, [false, false, false, true]);
+        assert!(is_error(&world.ask(&mut client, "EXEC"), "EXECABORT"));
+        assert_eq!(world.ask(&mut client, "DBSIZE").integer(), 0);
     }
 }

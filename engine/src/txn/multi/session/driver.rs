@@ -2,9 +2,10 @@
 
 use super::{Multi, NEVER_QUEUED, Rest, RunningExec, Step, without_blocking};
 use crate::exec::executor::OUT_OF_MEMORY;
-use crate::memory::reserve::reserve_bytes;
+use crate::memory::reserve::{reserve_bytes, write_bytes_max};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::namespaces::rules::TOO_MUCH_MEMORY;
 use crate::net::connection::{Modes, Stalls};
 use crate::runtime::core::{Core, context};
 use crate::txn::locks::{DbKey, Request};
@@ -120,6 +121,14 @@ impl<K: Kernel> Core<K> {
         {
             (multi.is_aborted, multi.queued, multi.queued_bytes) = (true, Vec::new(), 0);
             reply.raw(OUT_OF_MEMORY);
+            return true;
+        }
+        // Once it has started, a transaction adds all its data.
+        if command.flags.has(Flags::DENYOOM)
+            && settings.namespaces.get(multi.db).is_some_and(|of| multi.queued_bytes as u64 > write_bytes_max(of))
+        {
+            (multi.is_aborted, multi.queued, multi.queued_bytes) = (true, Vec::new(), 0);
+            reply.raw(TOO_MUCH_MEMORY);
             return true;
         }
         if multi.queued_bytes > settings.query_bytes_max {
