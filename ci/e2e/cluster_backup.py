@@ -136,6 +136,8 @@ def main() -> None:
                 wait_for("the archives", lambda: all(int(resp.info(node)["archive_until_ms"]) > time_ms for node in archivers))
             finish_move(cluster)
             last = back_up(cluster)
+            create = [COREWHEEL, "backup", "create", "--dir", str(cluster.first.nodes[0].dir), "--to", f"{store}/groups/main"]
+            subprocess.run(create, capture_output=True, check=True)
             check_pause_is_bounded(cluster)
 
         at_backup = restored_lengths(store, "--backup", backup)
@@ -144,6 +146,11 @@ def main() -> None:
         assert is_between(at_backup, at_point, at_time), (at_backup, at_point, at_time)
         for time_text, error in (("1 hour ago", "no restore point by"), (str(now_ms() + 60_000), "later than the newest backup of group")):
             assert error in restore(archive, Path(folder, "refused"), "--to-time", time_text).stderr
+
+        # A newer backup of one group, such as its archive, does not displace its part of the newest cluster backup.
+        for pruned in (store / "groups/main", store):
+            subprocess.run([COREWHEEL, "backup", "prune", "--from", pruned, "--keep", "1"], capture_output=True, check=True)
+        assert [path.stem for path in (store / "cluster").iterdir()] == [last]
 
         # A manifest from before restore points.
         manifest = store / "cluster" / f"{last}.json"

@@ -325,11 +325,18 @@ mod tests {
         write_segment(&data, A, 0, 1, &[(10, false, None)], &[]);
         worker.upload().unwrap();
         let first = objects(&store);
+        let opened = Store::open(&store).unwrap();
+        let outdated = catalogs(&opened).unwrap().remove(0);
         // A segment grows within the same backup, so its previous object is deleted.
         write_segment(&data, A, 0, 1, &[(10, false, None), (20, false, None)], &[]);
         write_segment(&data, A, 1, 3, &[(30, false, None)], &[]);
         worker.upload().unwrap();
         let second = objects(&store);
+        for file in &outdated.files {
+            let (mut bytes, mut bar) = (Vec::new(), Progress::hidden());
+            super::super::object::unpack(&opened, &outdated.place(file), file, &mut bytes, &data, &mut bar).unwrap();
+            assert_eq!(bytes.len() as u64, file.bytes, "a restore that began earlier reads the longer copy");
+        }
         let of_first_file = |names: &[String]| names.iter().filter(|name| name.contains(&segment_name(A, 0))).cloned().collect::<Vec<_>>();
         assert_eq!((of_first_file(&first).len(), of_first_file(&second).len()), (1, 1));
         assert_ne!(of_first_file(&first), of_first_file(&second));

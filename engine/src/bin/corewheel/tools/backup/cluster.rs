@@ -85,10 +85,14 @@ impl Manifest {
 
     pub(super) fn read_unchecked(store: &Store, id: Option<&str>) -> Result<Manifest, ToolError> {
         let found = ids(store)?.into_iter().rfind(|each| id.is_none_or(|id| each == id));
-        let name = found.map(|id| format!("cluster/{id}.json"));
-        let name = name.ok_or_else(|| {
+        let id = found.ok_or_else(|| {
             ToolError::new(format!("no such cluster backup in {}; see `corewheel backup list`", store.place("").trim_end_matches('/')))
         })?;
+        Manifest::read_listed(store, &id)
+    }
+
+    pub(super) fn read_listed(store: &Store, id: &str) -> Result<Manifest, ToolError> {
+        let name = format!("cluster/{id}.json");
         let invalid = |why: String| ToolError::new(format!("cannot read {}: {why}", store.place(&name)));
         let manifest: Manifest =
             serde_json::from_reader(store.read(&name)?.take(MANIFEST_BYTES_MAX)).map_err(|error| invalid(error.to_string()))?;

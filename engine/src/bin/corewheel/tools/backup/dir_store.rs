@@ -39,6 +39,11 @@ impl DirStore {
         lock(&self.root.join(LOCK), "another backup or prune is running in this store")
     }
 
+    /// Whether another process holds the lock.
+    pub(crate) fn is_locked(&self) -> bool {
+        File::open(self.root.join(LOCK)).is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
+    }
+
     /// Lists all complete objects.
     pub(crate) fn objects(&self) -> Result<Vec<Object>, ToolError> {
         let (mut objects, mut folders) = (Vec::new(), vec![String::new()]);
@@ -60,7 +65,11 @@ impl DirStore {
         let mut listed = Vec::new();
         for entry in fs::read_dir(&path).map_err(to_error)? {
             let entry = entry.map_err(to_error)?;
-            let data = entry.metadata().map_err(to_error)?;
+            let data = match entry.metadata() {
+                // An archiving server has just renamed or deleted it.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                data => data.map_err(to_error)?,
+            };
             // A name that is not UTF-8 cannot be one of our objects.
             let Some(name) = entry.file_name().to_str().map(|name| format!("{folder}{name}")) else { continue };
             if data.is_dir() && name != LOST_AND_FOUND {

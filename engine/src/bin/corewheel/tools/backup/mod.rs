@@ -7,6 +7,7 @@ pub(crate) mod collect;
 pub(crate) mod dir_store;
 pub(crate) mod history;
 pub(crate) mod object;
+mod prune;
 mod replay;
 pub(crate) mod restore;
 pub(crate) mod restore_point;
@@ -25,6 +26,7 @@ use engine::persistence::keyring::Keyring;
 use engine::psync::replica::StateFile;
 use history::{Keep, catalogs, unneeded};
 use object::{checksum, pack, unpack};
+use prune::prune;
 use restore::TrialError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -128,7 +130,7 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
         return Err(ToolError::new("the server is in the middle of a full sync from its primary: try again when it has finished"));
     }
     let store = Store::make(to)?;
-    let lock = store.lock()?;
+    let lock = store.wait_for_lock()?;
     let known = catalogs(&store)?;
     remove(&store, &unneeded(&store, &known)?)?;
     let capture = Capture::of(dir, &Scope::default())?;
@@ -261,6 +263,9 @@ pub(super) fn verify(from: &str, backup: Option<&str>, replay_keys: Option<&Keyr
         }
     }
     if catalogs.is_empty() && errors.is_empty() {
+        if let Some(group) = cluster::group_names(&store)?.first() {
+            return Err(ToolError::new(format!("verify each group of a cluster, such as --from {}", cluster::group_store(from, group))));
+        }
         return Err(ToolError::new(format!("no such backup in {from}; see `corewheel backup list`")));
     }
     // An object shared by several backups is read once for each distinct set of sizes and checksums that they record.
@@ -303,33 +308,6 @@ pub(super) fn verify(from: &str, backup: Option<&str>, replay_keys: Option<&Keyr
         eprintln!("{error}");
     }
     if errors.is_empty() { Ok(()) } else { Err(ToolError::new(format!("verification of {from} found {} errors", errors.len()))) }
-}
-
-pub(super) fn prune(from: &str, keep: Keep) -> Result<(), ToolError> {
-    let store = Store::open(from)?;
-    let lock = store.lock()?;
-    let (now, mut kept, mut old) = (now_ms(), Vec::new(), Vec::new());
-    let mut later: BTreeMap<String, usize> = BTreeMap::new();
-    for catalog in catalogs(&store)?.into_iter().rev() {
-        let later = later.entry(catalog.node.clone()).or_default();
-        if keep.keeps(&catalog, *later, now) {
-            kept.push(catalog)
-        } else {
-            old.push(catalog)
-        }
-        *later += 1;
-    }
-    lock.confirm()?;
-    // Deleting its catalog removes a backup. Objects shared with other backups remain.
-    for catalog in &old {
-        store.delete(&catalog.object())?;
-        println!("{:<20}deleted", catalog.id);
-    }
-    store.tidy()?;
-    lock.confirm()?;
-    remove(&store, &unneeded(&store, &kept)?)?;
-    eprintln!("{} backups kept", kept.len());
-    Ok(())
 }
 
 pub(super) fn remove(store: &Store, names: &[String]) -> Result<(), ToolError> {

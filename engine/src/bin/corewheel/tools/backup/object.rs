@@ -61,11 +61,15 @@ pub(crate) fn unpack(
 ) -> Result<(), ToolError> {
     let place = store.place(name);
     let refused = |why: &str| ToolError::new(format!("{} is damaged: {why}", place));
-    let mut stored = Measured::new(store.read(name)?);
+    let (object, has_grown) = match store.read(name) {
+        Ok(object) => (object, false),
+        Err(error) => (read_grown(store, name, kept).ok_or(error)?, true),
+    };
+    let mut stored = Measured::new(object);
     let (mut crc, mut bytes) = (0, 0);
     let mut decode = || -> Result<(), ToolError> {
         let to_error = |error: io::Error| refused(&format!("it cannot be read ({error})"));
-        let mut decoder = zstd::Decoder::new(&mut stored).map_err(to_error)?;
+        let mut decoder = zstd::Decoder::new(&mut stored).map_err(to_error)?.take(if has_grown { kept.bytes } else { u64::MAX });
         let mut chunk = vec![0; CHUNK_BYTES];
         loop {
             let count = read_full(&mut decoder, &mut chunk).map_err(to_error)?;
@@ -83,13 +87,24 @@ pub(crate) fn unpack(
     };
     decode()?;
     io::copy(&mut stored, &mut io::sink()).map_err(ToolError::step(format!("cannot read {}", place)))?;
-    if (stored.bytes, stored.crc) != (kept.stored_bytes, kept.stored_crc32c) {
+    if !has_grown && (stored.bytes, stored.crc) != (kept.stored_bytes, kept.stored_crc32c) {
         return Err(refused("checksum mismatch"));
     }
     if (bytes, crc) != (kept.bytes, kept.crc32c) {
         return Err(refused("checksum mismatch after decompression"));
     }
     Ok(())
+}
+
+/// Opens the longer copy, `FILE-BYTES.zst`, with which an archiving server has replaced an object since its catalog was read.
+fn read_grown(store: &Store, name: &str, kept: &Kept) -> Option<Box<dyn Read>> {
+    let file = name.strip_suffix(&format!("{}.zst", kept.bytes)).filter(|file| file.ends_with('-'))?;
+    let is_longer = |name: &str| Some(name.strip_prefix(file)?.strip_suffix(".zst")?.parse::<u64>().ok()? > kept.bytes);
+    let read = || {
+        store.objects().ok()?.iter().filter(|object| is_longer(&object.name) == Some(true)).find_map(|object| store.read(&object.name).ok())
+    };
+    // That copy may be replaced in turn before it is opened.
+    read().or_else(read)
 }
 
 /// Passes the first `bytes` of a file to `take` in chunks.

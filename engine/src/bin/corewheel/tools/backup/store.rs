@@ -4,6 +4,9 @@ use super::dir_store::DirStore;
 use crate::tools::ToolError;
 use std::fs::File;
 use std::io::{Read, Write};
+use std::time::{Duration, Instant};
+
+const LOCK_WAIT: Duration = Duration::from_secs(60);
 
 /// The scheme of an S3 address.
 const S3: &str = "s3://";
@@ -100,6 +103,15 @@ impl Store {
                 Ok(Lock::Bucket(lease))
             }
         }
+    }
+
+    /// Like [`Store::lock`], but outlasts an archiving server's upload. A bucket's lock always waits.
+    pub(crate) fn wait_for_lock(&self) -> Result<Lock, ToolError> {
+        let deadline = Instant::now() + LOCK_WAIT;
+        while matches!(&self.place, Place::Folder(folder) if folder.is_locked()) && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        self.lock()
     }
 
     /// An object's full address, for messages.

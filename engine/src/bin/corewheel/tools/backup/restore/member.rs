@@ -54,7 +54,10 @@ impl Target<'_> {
         if let Until::Marker(marker) = until
             && !log.confirm(&marker).map_err(unusable)?
         {
-            return Err(unusable(format!("the log in backup {} does not contain the restore point; try a later one", self.base.id)));
+            return Err(unusable(format!(
+                "the log in backup {} lacks the restore point; if the group was lost by then, try an earlier time, otherwise a later one",
+                self.base.id
+            )));
         }
         if let Some((snapshot, manifest)) = &base {
             let prefix = format!("{}/", snapshot.dir);
