@@ -178,7 +178,8 @@ def replica_set(old: str, new: str) -> None:
 
 
 def check_replacement_is_refused(cluster: ShardedCluster, name: str) -> None:
-    [lost], [waiting] = cluster.groups[name].nodes, cluster.create_group(name, 1).nodes
+    replacement = cluster.create_group(name, 1)
+    [lost], [waiting] = cluster.groups[name].nodes, replacement.nodes
     assert lost.stop() == 0
     waiting.start()
     try:

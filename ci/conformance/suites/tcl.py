@@ -69,7 +69,9 @@ def fetch(home, words=WORDS):
 def run(folder, port, area):
     """The tests of one unit: by name whether it passed, and if not why."""
     # Below the ports that the kernel gives to outgoing connections: one of those in its place, and no test runs.
-    return play(folder, area, ["--host", "127.0.0.1", "--port", str(port), "--baseport", str(10000 + port % 9000)], os.environ)
+    flags = ["--host", "127.0.0.1", "--port", str(port), "--baseport", str(10000 + port % 9000)]
+    # Two excluded tests fail with another database selected, which would block the rest of their unit.
+    return play(folder, area, [*flags, "--skiptest", "/blocked client.* key already expired"], os.environ)
 
 
 def play(folder, area, flags, env, seconds_max=UNIT_SECONDS_MAX, tags_left_out=TAGS_LEFT_OUT):
