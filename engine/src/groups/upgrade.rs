@@ -58,12 +58,13 @@ impl Upgrade {
     }
 }
 
-/// Asks again for a moment, since the leader may not have pinged a member that has just restarted.
+/// Asks again for a moment, since a member that has just restarted may have closed the connection, or not have been pinged yet.
 async fn survey(network: &Network, group: GroupId, name: &str) -> Result<Support, CallError> {
     for _ in 1..SURVEYS_MAX {
-        let support: Support = Upgrade::Survey.send(network, group, name).await?;
-        if support.members.iter().all(|(_, highest)| highest.is_some()) {
-            return Ok(support);
+        match Upgrade::Survey.send::<Support>(network, group, name).await {
+            Ok(support) if support.members.iter().any(|(_, highest)| highest.is_none()) => {}
+            Err(CallError::Unknown(_)) => {}
+            result => return result,
         }
         network.sleep(SURVEY_INTERVAL).await;
     }
