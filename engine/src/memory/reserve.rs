@@ -90,7 +90,7 @@ impl Executor {
     #[cold]
     pub(crate) fn outgrows_server(&self, job: &Job<'_>, command: &Command) -> bool {
         let (limit, bytes) = (self.settings.memory_bytes_max, padded_bytes(command, job.args));
-        limit > 0 && bytes > limit.max(SERVER_WRITE_BYTES_MIN) && bytes <= STRING_BYTES_MAX as u64 && !self.shard.keeps_expired()
+        limit > 0 && bytes > limit.max(SERVER_WRITE_BYTES_MIN) && bytes <= STRING_BYTES_MAX as u64 && self.settings.origin.is_none()
     }
 
     /// Whether a request is refused now that the server is full.

@@ -92,3 +92,18 @@ fn a_write_larger_than_its_namespace_is_refused_whole() {
         assert_eq!(world.ask(&mut client, "DBSIZE").integer(), 0);
     }
 }
+
+/// A writable replica's client stands in for its primary, whose writes are already committed.
+#[test]
+fn a_replica_does_not_refuse_writes_for_their_size() {
+    let mut world = World::new(Recipe::new(1, 1));
+    let mut client = world.client();
+    for line in ["NAMESPACE CONFIG 0 max-memory 1mb", "CONFIG SET maxmemory 32mb replica-read-only no", "REPLICAOF primary 6379", "MULTI"] {
+        assert_eq!(world.ask(&mut client, line).to_string(), "+OK");
+    }
+    for key in ["a", "b", "c", "d"] {
+        assert_eq!(call(&mut world, &mut client, &format!("SET {key} {}", "v".repeat(300_000))).to_string(), "+QUEUED");
+    }
+    assert_eq!(world.ask(&mut client, "EXEC").parts().len(), 4);
+    assert_eq!(world.ask(&mut client, "SETRANGE k 39999999 x").integer(), 40_000_000);
+}

@@ -17,6 +17,8 @@ use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler};
 use shards::wal::Lsn;
 use shards::wire::Reply;
 
+const TOO_LARGE: &[u8] = b"-ERR the transaction is larger than client-query-buffer-limit\r\n";
+
 impl<K: Kernel> Core<K> {
     /// Runs the commands that a connection has queued since `MULTI`.
     pub(crate) fn exec(&mut self, id: ConnId, request: &Request, out: &mut Vec<u8>) {
@@ -107,7 +109,7 @@ impl<K: Kernel> Core<K> {
         }
         let settings = self.executor.settings.clone();
         let now = self.now_ms();
-        let has_room = self.executor.has_room(now);
+        let (has_room, has_quotas) = (self.executor.has_room(now), self.executor.quotas.rule_writes());
         let Some(conn) = self.connection(id) else { return false };
         let multi = conn.multi.as_mut().expect("MULTI mode implies MULTI state");
         if command.flags.has(Flags::NO_MULTI) {
@@ -116,24 +118,19 @@ impl<K: Kernel> Core<K> {
             return true;
         }
         multi.queued_bytes += request.bytes.len() + request.spans.len() * size_of::<shards::wire::Span>();
-        // Reads and deletions are still queued when memory is full, but the queue itself takes memory.
-        if !has_room && (command.flags.has(Flags::DENYOOM) || multi.queued_bytes > reserve_bytes(None, settings.memory_bytes_max as usize))
-        {
+        let (bytes, adds_data) = (multi.queued_bytes, command.flags.has(Flags::DENYOOM));
+        let refusal = if !has_room && (adds_data || bytes > reserve_bytes(None, settings.memory_bytes_max as usize)) {
+            // Reads and deletions are still queued when memory is full, but the queue itself takes memory.
+            Some(OUT_OF_MEMORY)
+        } else if has_quotas && adds_data && settings.namespaces.get(multi.db).is_some_and(|of| bytes as u64 > write_bytes_max(of)) {
+            // Once it has started, a transaction adds all its data.
+            Some(TOO_MUCH_MEMORY)
+        } else {
+            (bytes > settings.query_bytes_max).then_some(TOO_LARGE)
+        };
+        if let Some(error) = refusal {
             (multi.is_aborted, multi.queued, multi.queued_bytes) = (true, Vec::new(), 0);
-            reply.raw(OUT_OF_MEMORY);
-            return true;
-        }
-        // Once it has started, a transaction adds all its data.
-        if command.flags.has(Flags::DENYOOM)
-            && settings.namespaces.get(multi.db).is_some_and(|of| multi.queued_bytes as u64 > write_bytes_max(of))
-        {
-            (multi.is_aborted, multi.queued, multi.queued_bytes) = (true, Vec::new(), 0);
-            reply.raw(TOO_MUCH_MEMORY);
-            return true;
-        }
-        if multi.queued_bytes > settings.query_bytes_max {
-            (multi.is_aborted, multi.queued, multi.queued_bytes) = (true, Vec::new(), 0);
-            reply.error("ERR the transaction is larger than client-query-buffer-limit");
+            reply.raw(error);
             return true;
         }
         if !multi.is_aborted {

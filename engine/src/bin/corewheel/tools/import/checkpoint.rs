@@ -3,10 +3,11 @@
 use super::expiry::Suspension;
 use super::report::Tally;
 use crate::tools::ToolError;
+use engine::persistence::data_dir;
 use serde::{Deserialize, Serialize};
 use shards::rdb;
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// Format 2 added `started_empty` and `suspension`.
@@ -98,13 +99,7 @@ impl PositionFile {
     pub(crate) fn save(&self, position: &Position) -> Result<(), ToolError> {
         let Some(path) = &self.0 else { return Ok(()) };
         let text = toml::to_string(position).map_err(|error| ToolError::new(format!("cannot encode the position: {error}")))?;
-        let beside = beside(path);
-        let written = fs::File::create(&beside).and_then(|mut file| {
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&beside, path)?;
-            fs::File::open(path.with_file_name("."))?.sync_all()
-        });
+        let written = data_dir::replace(path, text.as_bytes());
         written.map_err(ToolError::step(format_args!("cannot write {}", path.display())))
     }
 
@@ -121,12 +116,6 @@ impl PositionFile {
     pub(crate) fn path(&self) -> Option<&Path> {
         self.0.as_deref()
     }
-}
-
-fn beside(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".tmp");
-    name.into()
 }
 
 #[cfg(test)]
