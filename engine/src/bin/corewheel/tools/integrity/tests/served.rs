@@ -276,11 +276,13 @@ fn an_encrypted_wal_is_checked_without_its_key_and_repaired_with_it() {
         assert_eq!(examined.report().contains("encrypted with key 1, which was not given"), !has_keys);
     }
     let place = SEGMENT_HEADER_BYTES + FRAME_HEADER_BYTES + 10;
-    let name = files_of(image.path()).into_iter().find(|path| path.extension().is_some_and(|kind| kind == "log")).unwrap();
+    // Core 0's first frame may hold only system records, whose loss costs no key.
+    let name = files_of(image.path()).into_iter().find(|path| path.to_string_lossy().contains("-c0001-")).unwrap();
     let scratch = damaged(image.path(), &name, &[place]);
     assert_eq!(examine(&read(scratch.path()).unwrap()).verdict(), Verdict::Damaged, "damage is detected without the key");
     let refused = repair(read(scratch.path()).unwrap(), Strategy::Skip).unwrap_err();
     assert!(refused.0.contains("which was not given"), "{}", refused.0);
     repair(Inventory::read(scratch.path(), keys).unwrap(), Strategy::Skip).unwrap();
-    assert!(served_by(start_with(scratch.path(), encrypted())).is_ok_and(|keys| (1..KEYS).contains(&keys)));
+    let served = served_by(start_with(scratch.path(), encrypted()));
+    assert!(served.as_ref().is_ok_and(|keys| (1..KEYS).contains(keys)), "{served:?}");
 }
