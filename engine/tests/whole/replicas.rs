@@ -435,8 +435,8 @@ fn full_sync_survives_concurrent_function_changes() {
 
 #[test]
 fn partial_resync_works_within_the_backlog() {
-    for (seed, cores) in [(1, 1), (2, 3)] {
-        let mut world = World::new(Recipe::new(seed, cores).set("repl-backlog-size", "16384"));
+    for (seed, cores, size) in [(1, 1, "16384"), (2, 3, "16384"), (3, 2, "1")] {
+        let mut world = World::new(Recipe::new(seed, cores).set("repl-backlog-size", size));
         let (mut writer, mut client) = (world.client(), world.client());
         world.ask(&mut writer, "SET a 1");
         let mut replica = Replica::full_sync(&mut world, &mut client, |_| {});

@@ -503,8 +503,8 @@ pub static SETTINGS: &[Setting] = &[
     },
     Setting {
         name: "repl-backlog-size",
-        summary: "Size of the replication backlog used for partial resynchronization.",
-        kind: Bytes(16 << 10, 64 << 30),
+        summary: "Size of the replication backlog used for partial resynchronization. At least 16kb is kept.",
+        kind: Bytes(1, 64 << 30),
         get: |s| s.backlog_bytes.to_string(),
         set: Some(|s, text| put(&mut s.backlog_bytes, text)),
     },

@@ -226,10 +226,12 @@ impl Replication {
 
 /// The core that runs the coordinator.
 const COORDINATOR_CORE: CoreId = CoreId(0);
+/// As in Redis, a smaller `repl-backlog-size` is accepted and has this effect.
+const BACKLOG_BYTES_MIN: usize = 16 << 10;
 
 fn limits(settings: &Settings) -> Limits {
     Limits {
-        backlog_bytes: settings.backlog_bytes,
+        backlog_bytes: settings.backlog_bytes.max(BACKLOG_BYTES_MIN),
         backlog_ttl_s: settings.backlog_ttl_s,
         ping_s: settings.replica_ping_s,
         waiting_bytes_max: settings.output_limit(ClientClass::Replica).hard_bytes,
