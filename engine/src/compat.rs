@@ -10,7 +10,8 @@ pub mod access {
 }
 
 pub mod archive {
-    pub use crate::persistence::archive::{Archive, ArchiveConfig, ArchiveOptions, ArchiveStats};
+    pub use crate::config::archive::{ArchiveConfig, ArchiveOptions};
+    pub use crate::persistence::archive::{Archive, ArchiveStats};
 }
 
 pub mod audit {
@@ -46,7 +47,8 @@ pub mod entry_clock {
 }
 
 pub mod executor {
-    pub use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY, TOO_FEW_REPLICAS, TimingBatch as Streak};
+    pub use crate::exec::executor::{Executor, OUT_OF_MEMORY, TOO_FEW_REPLICAS, TimingBatch as Streak};
+    pub use crate::request::Job;
 }
 
 pub mod follow {
@@ -62,9 +64,10 @@ pub mod heat {
 }
 
 pub mod hold {
+    pub use crate::request::{DbKey, Request, TxnId as JointId};
     pub use crate::txn::locks::{
-        Busy, Commit as Settle, DbKey, KeyLocks as Holds, KeyView as Sight, LockOutcome as HoldOutcome, LockReply as Held,
-        LockRequest as Hold, LockScope as Extent, ReadKind as Look, Replacement, Request, TxnId as JointId, Waiter, Work,
+        Busy, Commit as Settle, KeyLocks as Holds, KeyView as Sight, LockOutcome as HoldOutcome, LockReply as Held, LockRequest as Hold,
+        LockScope as Extent, ReadKind as Look, Replacement, Waiter, Work,
     };
 }
 
@@ -77,7 +80,8 @@ pub mod journal {
 }
 
 pub mod journey {
-    pub use crate::telemetry::request_trace::{Arrival, Departure, Times, Trace, TraceCompletion as Fate, TraceSample as Noticed, Tracer};
+    pub use crate::request::{Arrival, Departure};
+    pub use crate::telemetry::request_trace::{Times, Trace, TraceCompletion as Fate, TraceSample as Noticed, Tracer};
 }
 
 pub mod keys {
@@ -143,10 +147,9 @@ pub mod outlook {
 }
 
 pub mod parcel {
-    pub use crate::mesh::message::{
-        BATCH_BYTES_TARGET as PARCEL_BYTES_TARGET, BATCHES_IN_FLIGHT_MAX as PARCELS_IN_FLIGHT_MAX, ForwardedRequest as Ask,
-        MeshMessage as Item, MessageBatch as Parcel, ReplyHandle as Ticket,
-    };
+    pub use crate::mesh::batch::{BATCH_BYTES_TARGET as PARCEL_BYTES_TARGET, BATCHES_IN_FLIGHT_MAX as PARCELS_IN_FLIGHT_MAX};
+    pub use crate::mesh::message::{MeshMessage as Item, MessageBatch as Parcel};
+    pub use crate::request::{ForwardedRequest as Ask, ReplyHandle as Ticket};
 }
 
 pub mod peers {
@@ -180,7 +183,8 @@ pub mod replica {
 }
 
 pub mod seal {
-    pub use crate::persistence::codec::{Compression, DecodeError as Unopened, Decoder as Unseal};
+    pub use crate::config::compression::Compression;
+    pub use crate::persistence::codec::{DecodeError as Unopened, Decoder as Unseal};
 }
 
 pub mod settings {
@@ -205,12 +209,13 @@ pub mod succession {
 
 pub mod survey {
     pub use crate::mesh::scatter_gather::{
-        ClientFilter, ClientKind, CoreStats, DbStats, LISTENED_MAX, LogStats, Population, ShardQuery as Question, ShardResponse as Finding,
+        ClientFilter, ClientKind, CoreStats, DbStats, LISTENED_MAX, Population, ShardQuery as Question, ShardResponse as Finding,
     };
+    pub use crate::persistence::wal::LogStats;
 }
 
 pub mod tls {
-    pub use crate::net::tls::{ClientCertificates, TlsSettings, common_name};
+    pub use crate::config::tls::{ClientCertificates, TlsSettings, common_name};
 }
 
 pub mod tracking {
@@ -231,7 +236,7 @@ pub mod watch {
 
 /// Re-exported by [`crate::namespaces`].
 pub(crate) mod in_namespaces {
-    pub use crate::namespaces::file as kept;
+    pub use crate::namespaces::definitions::file as kept;
 }
 
 /// Re-exported by [`crate::pubsub`].
@@ -246,9 +251,9 @@ pub(crate) mod in_memory {
 
 /// Lock table methods that the engine no longer calls.
 mod key_locks {
-    use crate::mesh::message::ForwardedRequest;
     use crate::mesh::slot_map::CoreId;
-    use crate::txn::locks::{Busy, DbKey, KeyLocks, LockRequest, LockScope, Request, TxnId, Waiter};
+    use crate::request::{DbKey, ForwardedRequest, Request, TxnId};
+    use crate::txn::locks::{Busy, KeyLocks, LockRequest, LockScope, Waiter};
     use netio::ConnId;
     use shards::Db;
     use std::collections::VecDeque;

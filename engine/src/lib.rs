@@ -23,12 +23,15 @@ pub mod persistence;
 pub mod psync;
 pub mod pubsub;
 pub mod replica_set;
+#[doc(hidden)]
+pub mod request;
 pub mod runtime;
 pub mod scripting;
 pub mod shared_state;
 mod shares;
 pub mod system;
 pub mod telemetry;
+mod text_file;
 pub mod txn;
 
 #[doc(hidden)]

@@ -9,7 +9,6 @@ use crate::cluster::ClusterState;
 use crate::config::settings::{LatestSettings, Settings};
 use crate::exec::blocking::Sockets;
 use crate::groups::Groups;
-use crate::indexes::catalog::SharedCatalog;
 use crate::memory::DefragSignals;
 use crate::memory::pressure::MemoryPressure;
 use crate::mesh::slot_map::{CoreId, SlotMap};
@@ -18,7 +17,10 @@ use crate::moves::SharedMoves;
 use crate::namespaces::quota::Uses;
 use crate::net::hot_restart::HotRestart;
 use crate::persistence::archive::Archive;
+use crate::persistence::records::SystemRecordError;
+use crate::persistence::records::catalog::SharedCatalog;
 use crate::persistence::recovery::RecoveryState;
+use crate::persistence::server::Server;
 use crate::persistence::snapshot::{AfterSave, FinalSave, SaveOutcome, Snapshots};
 use crate::persistence::wal::barrier::BarrierProgress;
 use crate::psync::replica::ReplicaControl;
@@ -33,6 +35,7 @@ use crate::telemetry::sql::SqlMetrics;
 use crate::txn::one_hop::WriteAdmission;
 use netio::{MonotonicNs, WallMs};
 use shards::MemoryLedger;
+use shards::system::Records;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -407,5 +410,47 @@ impl SharedState {
 
     fn sum(&self, field: impl Fn(&CoreCounters) -> &AtomicU64) -> u64 {
         self.cores.iter().map(|counters| field(counters).load(Ordering::Relaxed)).sum()
+    }
+}
+
+impl Server for SharedState {
+    fn recovery(&self) -> &RecoveryState {
+        &self.loading
+    }
+
+    fn snapshots(&self) -> &Snapshots {
+        &self.snapshots
+    }
+
+    fn archive(&self) -> &Archive {
+        &self.archive
+    }
+
+    fn wal_bytes(&self) -> u64 {
+        self.log_bytes()
+    }
+
+    fn has_unsaved_changes(&self) -> bool {
+        self.changes_unsaved() > 0
+    }
+
+    fn raft(&self) -> Option<&replication::Handle> {
+        self.replica_set.handle()
+    }
+
+    fn initial_snapshot(&self) -> Option<&str> {
+        self.replica_set.initial_snapshot()
+    }
+
+    fn has_system_records(&self) -> bool {
+        self.system.is_restored()
+    }
+
+    fn restore_records(&self, stored: &Records, settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
+        self.restore_system_records(stored, settings)
+    }
+
+    fn follow_records(&self, stored: &Records, settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
+        self.follow_system_records(stored, settings)
     }
 }

@@ -2,7 +2,7 @@
 
 use engine::config::catalog::descriptions;
 use engine::config::redis_conf::directives::{UNSUPPORTED, without_effect};
-use engine::namespaces::FIELDS;
+use engine::namespaces::definitions::FIELDS;
 use engine::telemetry::prometheus::catalog;
 use shards::command::{COMMANDS_BY_NUMBER, Category};
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,7 +2,7 @@
 //!
 //! [`Users`] is an immutable snapshot. A change builds a new one under a lock and then notifies every worker, so changes are atomic
 //! and serialized. The request path takes no lock: each connection holds its [`User`] and a flag that skips the ACL check for
-//! unrestricted users. [`crate::system`] persists the users.
+//! unrestricted users. The engine persists the users as system records.
 
 mod acl_log;
 pub mod audit;
@@ -13,7 +13,9 @@ mod protection;
 pub(crate) mod redaction;
 mod roles;
 mod round_robin;
+mod secret;
 pub(crate) mod session;
+mod settings;
 mod text_file;
 mod token;
 mod user;
@@ -27,6 +29,8 @@ pub use lockout::{Lockout, LoginLimits, Origin};
 pub use password::Password;
 pub use protection::Protection;
 pub use roles::Roles;
+pub use secret::Secret;
+pub use settings::{NamespaceNames, UserSettings};
 pub use token::Token;
 pub(crate) use token::{LoginToken, read as read_token};
 pub use user::{Defaults, User};
@@ -34,7 +38,6 @@ pub(crate) use users::DEFAULT_USER_RECORD;
 pub use users::Users;
 pub use verifier::{Verdict, VerifiedIdentity, Verifier};
 
-use crate::config::settings::Settings;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// The name of the user of connections that have not authenticated.
@@ -61,7 +64,7 @@ pub struct Access {
 
 impl Access {
     /// The current users. The first call, made before any client is served, initializes them from `settings`.
-    pub fn users(&self, settings: &Settings) -> Arc<Users> {
+    pub fn users(&self, settings: &dyn UserSettings) -> Arc<Users> {
         self.lock_users(settings).clone()
     }
 
@@ -69,7 +72,7 @@ impl Access {
     ///
     /// # Errors
     /// Those of `change`.
-    pub fn change<T, E>(&self, settings: &Settings, change: impl FnOnce(&mut Users) -> Result<T, E>) -> Result<T, E> {
+    pub fn change<T, E>(&self, settings: &dyn UserSettings, change: impl FnOnce(&mut Users) -> Result<T, E>) -> Result<T, E> {
         let mut users = self.lock_users(settings);
         let mut next = Users::clone(&users);
         let made = change(&mut next)?;
@@ -80,7 +83,7 @@ impl Access {
     }
 
     /// Replaces all users with those restored at startup.
-    pub(crate) fn replace(&self, settings: &Settings, users: Users) {
+    pub(crate) fn replace(&self, settings: &dyn UserSettings, users: Users) {
         *self.lock_users(settings) = Arc::new(users);
     }
 
@@ -95,8 +98,9 @@ impl Access {
         self.lockout.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn lock_users(&self, settings: &Settings) -> MutexGuard<'_, Arc<Users>> {
-        let users = self.users.get_or_init(|| Mutex::new(settings.users.clone().unwrap_or_else(|| Arc::new(Users::new(settings)))));
+    fn lock_users(&self, settings: &dyn UserSettings) -> MutexGuard<'_, Arc<Users>> {
+        let users =
+            self.users.get_or_init(|| Mutex::new(settings.configured_users().cloned().unwrap_or_else(|| Arc::new(Users::new(settings)))));
         users.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{DEFAULT_USER, Users};
 use crate::config::settings::{Settings, addresses};
-use crate::net::tls::ClientCertificates;
+use crate::config::tls::ClientCertificates;
 use std::fmt;
 
 /// Whether clients need a password, with warnings about unsafe or contradictory settings.

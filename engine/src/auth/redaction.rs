@@ -115,7 +115,7 @@ pub(crate) fn quote(arg: &[u8], out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::txn::locks::Request;
+    use crate::request::Request;
     use shards::Db;
     use shards::command::{Resolved, resolve};
     use shards::wire::Proto;

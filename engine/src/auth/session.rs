@@ -2,10 +2,9 @@
 
 use crate::auth::{LoginToken, Origin, User, Users, Verdict, VerifiedIdentity};
 use crate::exec::context::WorkerContext;
-use crate::mesh::message::ReplyHandle;
 use crate::net::connection::{Connection, Modes};
 use crate::pubsub::ChannelKind;
-use crate::txn::locks::Request;
+use crate::request::{ReplyHandle, Request};
 use netio::ConnId;
 use shards::Db;
 use shards::acl::{Denial, Find, by_number};

@@ -9,7 +9,7 @@ use super::roles::role_name_error;
 use super::token::TokenHash;
 use super::user::RuleError;
 use super::{DEFAULT_USER, Defaults, Password, Roles, Token, User, VerifiedIdentity, read_token, text_file};
-use crate::config::settings::{Secret, Settings};
+use crate::auth::{Secret, UserSettings};
 use shards::acl::{Permissions, UNKNOWN_COMMAND};
 use shards::system::Records;
 use std::collections::{BTreeMap, HashSet};
@@ -56,10 +56,10 @@ impl std::fmt::Debug for Source {
 
 impl Users {
     /// Only the default user, with `requirepass` or without a password.
-    pub fn new(settings: &Settings) -> Users {
+    pub fn new(settings: &dyn UserSettings) -> Users {
         let mut users = Users::unprotected();
-        if let Some(password) = &settings.password {
-            users.set_default_password(Some(password.hash(settings.user_defaults)));
+        if let Some(password) = settings.default_password() {
+            users.set_default_password(Some(password.hash(settings.user_defaults())));
         }
         users
     }
@@ -250,12 +250,12 @@ impl Users {
     ///
     /// # Errors
     /// All errors in the file, on one line, without anything that could be a password.
-    pub fn read(&self, path: &Path, settings: &Settings) -> Result<Users, Vec<u8>> {
+    pub fn read(&self, path: &Path, settings: &dyn UserSettings) -> Result<Users, Vec<u8>> {
         self.reload(path, settings, &Records::new())
     }
 
     /// Like [`Users::read`], for a file that declared `baseline` when it was last read or written.
-    pub(crate) fn reload(&self, path: &Path, settings: &Settings, baseline: &Records) -> Result<Users, Vec<u8>> {
+    pub(crate) fn reload(&self, path: &Path, settings: &dyn UserSettings, baseline: &Records) -> Result<Users, Vec<u8>> {
         let shown = path.display();
         let text = fs::read(path).map_err(|error| {
             let why = error.to_string();
@@ -267,14 +267,14 @@ impl Users {
         let line_end = if text.contains(&b'\n') { b'\n' } else { b'\r' };
         let lines = text.split(|byte| *byte == line_end).enumerate().map(|(index, line)| (format!("{shown}:{}", index + 1), line));
         // `ACL SAVE` on an open server writes a `nopass` default user, which must not defeat a `requirepass` added later.
-        self.parse_lines(lines, settings, settings.password.as_ref(), baseline).map_err(|mut errors| {
+        self.parse_lines(lines, settings, settings.default_password(), baseline).map_err(|mut errors| {
             errors.extend_from_slice(b"WARNING: ACL errors detected, no change to the previously active ACL rules was performed");
             errors
         })
     }
 
     /// Parses lines such as `user alice on #… ~* +@all`, each paired with its location for error messages.
-    pub fn parse<'a>(&self, lines: impl Iterator<Item = (String, &'a [u8])>, settings: &Settings) -> Result<Users, Vec<u8>> {
+    pub fn parse<'a>(&self, lines: impl Iterator<Item = (String, &'a [u8])>, settings: &dyn UserSettings) -> Result<Users, Vec<u8>> {
         self.parse_lines(lines, settings, None, &Records::new())
     }
 
@@ -282,11 +282,11 @@ impl Users {
     fn parse_lines<'a>(
         &self,
         lines: impl Iterator<Item = (String, &'a [u8])>,
-        settings: &Settings,
+        settings: &dyn UserSettings,
         fallback_password: Option<&Secret>,
         baseline: &Records,
     ) -> Result<Users, Vec<u8>> {
-        let defaults = settings.user_defaults;
+        let defaults = settings.user_defaults();
         let mut cleartext = Vec::new();
         let mut users = Users { births: self.births, revoked: self.revoked.clone(), ..Users::new(settings) };
         let (mut seen, mut errors): (HashSet<&[u8]>, Vec<u8>) = (HashSet::new(), Vec::new());
@@ -347,8 +347,8 @@ impl Users {
         }
         users.source = Arc::new(Source { definitions, cleartext });
         users.drop_revoked_tokens();
-        users.withhold_dropped(self, baseline, &settings.namespaces);
-        users.resolve_namespaces(&settings.namespaces);
+        users.withhold_dropped(self, baseline, settings.namespace_names());
+        users.resolve_namespaces(settings.namespace_names());
         for user in users.by_name.values_mut() {
             let before = self.by_name.get(&user.name).filter(|before| before.line() == user.line() || *user.name == *DEFAULT_USER);
             if let Some(before) = before {

@@ -12,9 +12,7 @@ use crate::shared_state::SharedState;
 use replication::GroupId;
 use rustix::net::sockopt::socket_peercred;
 use shards::slot::SLOT_COUNT;
-use shards::wire::put_request;
 use shards::{PartitionId, Slot};
-use socket2::{Domain, SockAddr, Socket, Type};
 use std::io::{self, Read, Write};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
@@ -37,7 +35,7 @@ pub fn start(shared: &Arc<SharedState>, gateway: &GatewaySocket) -> io::Result<(
 }
 
 fn listen(shared: Arc<SharedState>, gateway: GatewaySocket, is_routed: bool) -> io::Result<()> {
-    let socket = format!("{}.{}", name(&gateway), if is_routed { "route" } else { "leader" });
+    let socket = format!("{}.{}", gateway.name(), if is_routed { "route" } else { "leader" });
     let listener = UnixListener::bind_addr(&SocketAddr::from_abstract_name(socket)?)?;
     let accept = move || {
         for stream in listener.incoming() {
@@ -56,7 +54,7 @@ fn route(mut stream: UnixStream, shared: &SharedState, gateway: &GatewaySocket, 
     if socket_peercred(&stream)?.uid != rustix::process::geteuid() {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
-    let mut received = vec![0; handshake(gateway).len()];
+    let mut received = vec![0; gateway.handshake().len()];
     stream.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;
     stream.read_exact(&mut received)?;
     let mut destination = [0; 3];
@@ -85,22 +83,4 @@ fn route(mut stream: UnixStream, shared: &SharedState, gateway: &GatewaySocket, 
         leader => shard.tunnel(leader, stream),
     }
     Ok(())
-}
-
-/// Opens the leader's end of a tunnel, without blocking. The reply to the handshake travels back to the remote gateway.
-pub(crate) fn accept_tunnel(gateway: &GatewaySocket) -> io::Result<UnixStream> {
-    let mut socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
-    socket.connect(&SockAddr::unix(format!("\0{}", name(gateway)))?)?;
-    socket.write_all(&handshake(gateway))?;
-    Ok(socket.into())
-}
-
-fn name(gateway: &GatewaySocket) -> String {
-    gateway.socket.to_string_lossy().trim_start_matches('@').to_owned()
-}
-
-fn handshake(gateway: &GatewaySocket) -> Vec<u8> {
-    let mut request = Vec::new();
-    put_request(&mut request, &[b"GATEWAY", b"OPEN", gateway.secret().as_bytes()]);
-    request
 }

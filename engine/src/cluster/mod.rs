@@ -7,8 +7,8 @@ pub mod forward;
 pub(crate) mod report;
 pub mod topology;
 
-use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
+use crate::request::ReplyHandle;
 use crate::shared_state::SharedState;
 use netio::MonotonicNs;
 use replication::{Diagnosis, Member, Problem, Role, Status};

@@ -4,7 +4,7 @@ use crate::auth::{Context, DEFAULT_USER, Token, Users};
 use crate::commands::CommandContext;
 use crate::config::settings::Settings;
 use crate::mesh::scatter_gather::ShardQuery;
-use crate::txn::locks::Request;
+use crate::request::Request;
 use netio::Kernel;
 use shards::acl::Permissions;
 use shards::command::{COMMANDS_BY_NUMBER, Category, Resolved, errors, resolve};

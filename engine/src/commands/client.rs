@@ -6,7 +6,7 @@ use crate::exec::blocking::UnblockReason;
 use crate::mesh::scatter_gather::{ClientFilter, ClientKind, ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
-use crate::txn::locks::Request;
+use crate::request::Request;
 use netio::Kernel;
 use shards::command::errors;
 use shards::number;

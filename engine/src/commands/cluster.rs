@@ -8,18 +8,16 @@
 
 mod layout;
 
-use crate::commands::CommandContext;
-use crate::commands::{NO_CLUSTER, replica_set};
+use crate::commands::{CommandContext, NO_CLUSTER, replica_set};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
-use crate::txn::locks::Request;
+use crate::request::Request;
 use layout::Layout;
 use netio::Kernel;
-use shards::Slot;
-use shards::number;
 use shards::slot::SLOT_COUNT;
 use shards::wire::Reply;
+use shards::{Slot, number};
 
 /// `CLUSTER` and its subcommands.
 pub(super) fn cluster<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {

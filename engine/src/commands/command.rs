@@ -1,7 +1,7 @@
 //! `COMMAND` and the `HELP` subcommands, generated from the command table.
 
 use crate::commands::CommandContext;
-use crate::txn::locks::Request;
+use crate::request::Request;
 use netio::Kernel;
 use shards::command::{help, introspect, table};
 use shards::wire::{Args, Reply};

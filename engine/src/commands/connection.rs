@@ -1,15 +1,13 @@
 //! Connection commands: `PING`, `ECHO`, `HELLO`, `AUTH`, `SELECT`, `QUIT`, `RESET` and the cluster client modes.
 
 use crate::auth::DEFAULT_USER;
-use crate::commands::CommandContext;
-use crate::commands::{NO_CLUSTER, REDIS_VERSION, client};
+use crate::commands::{CommandContext, NO_CLUSTER, REDIS_VERSION, client};
 use crate::net::connection::{Modes, Names};
-use crate::txn::locks::Request;
+use crate::request::Request;
 use netio::Kernel;
-use shards::Db;
 use shards::command::errors;
-use shards::number;
 use shards::wire::{Proto, Reply};
+use shards::{Db, number};
 
 /// `PING [message]`
 pub(super) fn ping<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {

@@ -3,12 +3,11 @@
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{Population, ShardQuery, ShardResponse};
 use crate::net::connection::Modes;
-use crate::txn::locks::Request;
+use crate::request::Request;
 use netio::Kernel;
 use shards::command::STRING_BYTES_MAX;
-use shards::glob;
-use shards::number;
 use shards::wire::{Args, Proto, Reply};
+use shards::{glob, number};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,16 +1,15 @@
 //! The internal `GATEWAY` commands, which only this server's gateway may use.
 
-use crate::auth::session::PROTECTED;
-use crate::auth::session::WRONG_PASS;
+use crate::auth::session::{PROTECTED, WRONG_PASS};
 use crate::cluster::report;
 use crate::commands::{CommandContext, config, metrics, stats_of};
 use crate::config::settings::SETTINGS;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::net::connection::Modes;
+use crate::request::Request;
 use crate::shares::ShareReport;
 use crate::telemetry::prometheus::Format;
 use crate::telemetry::request_trace::Trace;
-use crate::txn::locks::Request;
 use netio::Kernel;
 use ring::hmac;
 use shards::Db;

@@ -3,13 +3,14 @@
 use crate::clock::NEVER;
 use crate::commands::CommandContext;
 use crate::commands::keyspace::join_everywhere;
+use crate::config::replica_set::group_name::check_name;
 use crate::groups::admin::{self, PlanRequest};
 use crate::groups::forward::{Client, FORWARDED, changes_definitions};
 use crate::groups::replace::Replacement;
-use crate::groups::{backup, map, upgrade};
+use crate::groups::{backup, upgrade};
 use crate::replica_set::sets_replicated_setting;
+use crate::request::Request;
 use crate::shared_state::SharedState;
-use crate::txn::locks::Request;
 use netio::Kernel;
 use replication::{CallError, GroupId, MemberId, Network};
 use shards::command::errors;
@@ -54,7 +55,7 @@ fn plan_request(request: &Request, is_drain: bool) -> Result<PlanRequest, String
     let (mut plan, mut args) = (PlanRequest::default(), request.args().iter_from(2));
     if is_drain {
         let name = plan.drain.insert(String::from_utf8_lossy(args.next().unwrap_or_default()).into_owned());
-        map::check_name(name).map_err(|why| format!("ERR {why}"))?;
+        check_name(name).map_err(|why| format!("ERR {why}"))?;
     }
     while let Some(option) = args.next() {
         match option.to_ascii_lowercase().as_slice() {

@@ -2,8 +2,8 @@
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::request::Request;
 use crate::telemetry::hotkeys::{BigKey, HotKey};
-use crate::txn::locks::Request;
 use netio::Kernel;
 use shards::command::errors;
 use shards::number;

@@ -4,16 +4,16 @@
 
 use crate::cluster::report as cluster_report;
 use crate::cluster::topology::connected_followers;
-use crate::commands::CommandContext;
 use crate::commands::memory::Usage;
-use crate::commands::{REDIS_VERSION, merged_dbs, stats_of};
+use crate::commands::{CommandContext, REDIS_VERSION, merged_dbs, stats_of};
 use crate::config::settings::Origin;
-use crate::memory::{available_bytes, machine_bytes};
-use crate::mesh::scatter_gather::{CoreStats, DbStats, LogStats, ShardQuery};
+use crate::memory::host::{available_bytes, machine_bytes};
+use crate::mesh::scatter_gather::{CoreStats, DbStats, ShardQuery};
+use crate::persistence::wal::LogStats;
 use crate::psync::primary::{PrimaryStatus, ReplicaStatus, Stage as FollowerStage, SyncCounts};
 use crate::psync::replica::{Report, Stage};
+use crate::request::Request;
 use crate::telemetry::metrics::Metrics;
-use crate::txn::locks::Request;
 use netio::Kernel;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::shard::Counts;

@@ -4,12 +4,11 @@
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::{CoreId, SlotMap};
-use crate::txn::locks::Request;
+use crate::request::Request;
 use netio::Kernel;
-use shards::PartitionId;
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
-use shards::number;
 use shards::wire::{Args, Proto, Reply};
+use shards::{PartitionId, number};
 
 impl<K: Kernel> CommandContext<'_, K> {
     /// Runs a request on every core and merges the replies.

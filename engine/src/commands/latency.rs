@@ -1,11 +1,10 @@
 //! The `LATENCY` commands: latency events and histograms, merged across cores.
 
-use crate::commands::CommandContext;
-use crate::commands::{merged_metrics, sum_of};
+use crate::commands::{CommandContext, merged_metrics, sum_of};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::request::Request;
 use crate::telemetry::latency::Event;
 use crate::telemetry::metrics::CommandCount;
-use crate::txn::locks::Request;
 use netio::Kernel;
 use shards::command::table::{container_of, find_full};
 use shards::command::{COMMAND_COUNT, COMMANDS_BY_NUMBER};

@@ -1,9 +1,10 @@
 //! The `MEMORY` commands, except `MEMORY USAGE`, which runs on a shard.
 
 use crate::commands::CommandContext;
-use crate::memory::{MemoryUsage, resident_bytes};
+use crate::memory::MemoryUsage;
+use crate::memory::host::resident_bytes;
 use crate::mesh::scatter_gather::{CoreStats, DbStats, ShardQuery};
-use crate::txn::locks::Request;
+use crate::request::Request;
 use netio::Kernel;
 use shards::shard::Memory;
 use shards::wire::Reply;
@@ -150,7 +151,7 @@ pub(super) fn stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Reque
 pub(super) fn doctor<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
     gather_stats(ctx, |ctx, cores, reply| {
         let settings = ctx.settings();
-        let machine = crate::memory::available_bytes();
+        let machine = crate::memory::host::available_bytes();
         let evicted = cores.iter().map(|core| core.counts.evicted).sum();
         let max = settings.memory_bytes_max;
         reply.verbatim(advice(&Usage::of(&cores), max, machine, settings.policy.name(), evicted).as_bytes());

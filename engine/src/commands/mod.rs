@@ -41,8 +41,8 @@ pub(crate) use debug::debug_in_script;
 pub(crate) use server::tell_time;
 
 use crate::mesh::scatter_gather::{CoreStats, DbStats, ShardResponse};
+use crate::request::Request;
 use crate::telemetry::metrics::Metrics;
-use crate::txn::locks::Request;
 use netio::Kernel;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::wire::Reply;

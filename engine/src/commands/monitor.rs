@@ -3,7 +3,7 @@
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::ShardQuery;
 use crate::net::connection::Modes;
-use crate::txn::locks::Request;
+use crate::request::Request;
 use netio::Kernel;
 use shards::wire::Reply;
 

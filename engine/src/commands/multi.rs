@@ -4,7 +4,7 @@ use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::ShardQuery;
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
-use crate::txn::locks::{DbKey, Request};
+use crate::request::{DbKey, Request};
 use crate::txn::multi::session::watched_of;
 use netio::Kernel;
 use shards::Slot;

@@ -1,14 +1,13 @@
 //! The `NAMESPACE` commands. See [`crate::namespaces`].
 
 use crate::auth::Users;
-use crate::commands::CommandContext;
-use crate::commands::{GatherCallback, merged_dbs, stats_of};
+use crate::commands::{CommandContext, GatherCallback, merged_dbs, stats_of};
 use crate::config::settings::Settings;
 use crate::mesh::scatter_gather::{DbStats, ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
+use crate::namespaces::definitions::{FIELDS, Namespace, Namespaces};
 use crate::namespaces::sweep::{Erased, StoreErasure, StoresErased};
-use crate::namespaces::{FIELDS, Namespace, Namespaces};
-use crate::txn::locks::Request;
+use crate::request::Request;
 use netio::Kernel;
 use replication::GroupId;
 use shards::command::{errors, find};

@@ -1,9 +1,8 @@
 //! Snapshot commands: `SAVE`, `BGSAVE`, `BGREWRITEAOF` and `LASTSAVE`.
 
 use crate::commands::CommandContext;
-use crate::mesh::message::ReplyHandle;
 use crate::net::connection::Stalls;
-use crate::txn::locks::Request;
+use crate::request::{ReplyHandle, Request};
 use netio::Kernel;
 use shards::command::errors;
 use shards::wire::Reply;

@@ -2,11 +2,10 @@
 
 use crate::commands::CommandContext;
 use crate::exec::commit_queue::CommitWaiter;
-use crate::mesh::message::ReplyHandle;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::net::connection::Stalls;
 use crate::pubsub::{ChannelKind, Publication};
-use crate::txn::locks::Request;
+use crate::request::{ReplyHandle, Request};
 use netio::Kernel;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::wal::Lsn;

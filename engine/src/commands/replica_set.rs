@@ -4,7 +4,7 @@ use crate::clock::NEVER;
 use crate::cluster::report;
 use crate::cluster::topology::{self, Address};
 use crate::commands::CommandContext;
-use crate::txn::locks::Request;
+use crate::request::Request;
 use netio::Kernel;
 use replication::{AdminError, AdminReply, AdminRequest, Intervention, MemberId, Role, Status};
 use serde_json::json;

@@ -2,7 +2,7 @@
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{Killed, ShardQuery, ShardResponse};
-use crate::txn::locks::Request;
+use crate::request::Request;
 use crate::txn::multi::Transaction;
 use crate::txn::multi::session::RunningExec;
 use crate::txn::shard_transfer::{BUSY, BUSY_WITH_FUNCTION};

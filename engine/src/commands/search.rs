@@ -2,10 +2,10 @@
 
 use crate::auth::User;
 use crate::commands::{CommandContext, GatherCallback};
-use crate::indexes::catalog::unknown_index;
 use crate::indexes::{IndexQuery, fanout};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::txn::locks::Request;
+use crate::persistence::records::catalog::unknown_index;
+use crate::request::Request;
 use netio::Kernel;
 use search::{Error, Hit, KeyFilter, Output, Partial, Partitions, Plan, Result, Schema, Verb};
 use shards::Db;

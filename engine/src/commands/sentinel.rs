@@ -8,7 +8,7 @@ use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::psync::primary::{PrimaryStatus, ReplicaStatus, Stage};
-use crate::txn::locks::Request;
+use crate::request::Request;
 use netio::Kernel;
 use shards::command::Resolved;
 use shards::wire::Reply;

@@ -2,12 +2,11 @@
 
 use crate::clock::NEVER;
 use crate::commands::{CommandContext, stats_of};
-use crate::mesh::message::ReplyHandle;
 use crate::mesh::scatter_gather::ShardQuery;
 use crate::net::connection::Stalls;
 use crate::persistence::snapshot::{AfterSave, FinalSave};
 use crate::replica_set::WaitTarget;
-use crate::txn::locks::Request;
+use crate::request::{ReplyHandle, Request};
 use netio::{Kernel, MonotonicNs, Now};
 use shards::command::errors;
 use shards::number;

@@ -2,9 +2,9 @@
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::request::Request;
 use crate::telemetry::request_trace::Times;
 use crate::telemetry::slowlog::SlowRequest;
-use crate::txn::locks::Request;
 use netio::Kernel;
 use shards::number;
 use shards::wire::Reply;

@@ -5,7 +5,7 @@ use super::gateway::NOT_THE_GATEWAY;
 use crate::auth::audit::cut;
 use crate::auth::{User, is_jwt, read_token};
 use crate::net::connection::Modes;
-use crate::txn::locks::Request;
+use crate::request::Request;
 use netio::Kernel;
 use shards::acl::by_number;
 use shards::command::{errors, find};

@@ -4,7 +4,7 @@ use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::pubsub::tracking::{TrackingClient, TrackingOptions, redirect_of};
-use crate::txn::locks::Request;
+use crate::request::Request;
 use netio::Kernel;
 use shards::command::errors;
 use shards::number;

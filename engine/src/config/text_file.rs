@@ -1,6 +1,7 @@
 //! Reads configuration files and detects their encoding and format.
 
 use super::ConfigError;
+use crate::text_file::strip_bom;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -31,15 +32,6 @@ impl Format {
             _ if is_directive => Format::Redis,
             _ => Format::Toml,
         }
-    }
-}
-
-/// Removes a UTF-8 byte-order mark, and rejects UTF-16.
-pub(super) fn strip_bom(bytes: &[u8]) -> Result<&[u8], &'static str> {
-    match bytes {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Err("the file is UTF-16; save it as UTF-8"),
-        [0xef, 0xbb, 0xbf, rest @ ..] => Ok(rest),
-        _ => Ok(bytes),
     }
 }
 

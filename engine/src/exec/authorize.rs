@@ -1,14 +1,12 @@
 //! Authenticates connections and authorizes their requests with [`shards::acl::Permissions::check`]. Denials go to `ACL LOG`.
 
-use crate::auth::Origin;
 use crate::auth::audit::cut;
 use crate::auth::session::WRONG_PASS;
-use crate::auth::{AclDenial, Caller, Context, LoginToken, User, read_token};
+use crate::auth::{AclDenial, Caller, Context, LoginToken, Origin, User, read_token};
 use crate::groups::forward::FORWARDED;
-use crate::mesh::message::ReplyHandle;
 use crate::net::connection::{Modes, Stalls};
+use crate::request::{ReplyHandle, Request};
 use crate::runtime::core::{Core, context};
-use crate::txn::locks::Request;
 use netio::{ConnId, Kernel};
 use shards::Db;
 use shards::acl::Denial;

@@ -2,15 +2,14 @@
 //!
 //! A connection's own replies wait in the connection (see [`Pending`]); the queue holds its ID while the first of them waits.
 
-use crate::mesh::message::ReplyHandle;
 use crate::mesh::scatter_gather::ShardResponse;
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Pending};
 use crate::persistence::commit::CommitLog;
 use crate::pubsub::Publication;
 use crate::pubsub::group::{KeyPush, PushGroup};
+use crate::request::{DbKey, ReplyHandle, TxnId};
 use crate::scripting::functions::Sources;
-use crate::txn::locks::{DbKey, TxnId};
 use crate::txn::multi::Outcome;
 use netio::ConnId;
 use shards::wal::Lsn;

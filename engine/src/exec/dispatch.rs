@@ -3,18 +3,19 @@
 use crate::commands::CommandContext;
 use crate::exec::blocking::may_wait;
 use crate::exec::commit_queue::CommitWaiter;
-use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY, TOO_FEW_REPLICAS, first_key, first_word_of_error};
+use crate::exec::executor::{Executor, OUT_OF_MEMORY, TOO_FEW_REPLICAS, first_key, first_word_of_error};
 use crate::exec::pipeline::Route;
 use crate::mesh::channels::Channel;
-use crate::mesh::message::{ForwardedRequest, MeshMessage, MessageBatch, ReplyHandle};
+use crate::mesh::message::{MeshMessage, MessageBatch};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Modes, Stalls};
 use crate::persistence::commit::CommitLog;
 use crate::pubsub::tracking::{TrackingClient, keys_read};
+use crate::request::{Departure, ForwardedRequest, Job, ReplyHandle, Request};
 use crate::runtime::core::{Core, context};
-use crate::telemetry::request_trace::{Departure, Times, TraceSample};
-use crate::txn::locks::{Request, Waiter};
+use crate::telemetry::request_trace::{Times, TraceSample};
+use crate::txn::locks::Waiter;
 use crate::txn::multi::reaches_far;
 use crate::txn::scheduler::named_keys;
 use crate::txn::shard_transfer::BUSY;
@@ -460,7 +461,7 @@ impl<K: Kernel> Core<K> {
             MeshMessage::Release(txn) => self.wake_waiters(txn),
             MeshMessage::Part(txn) => self.on_part(txn),
             MeshMessage::PartReply(slot, range) => {
-                self.on_part_reply(from, slot, Ok(parcel.expect("replies travel in batches").part_output(range)))
+                self.on_part_reply(from, slot, Ok(parcel.expect("replies travel in batches").data(range)))
             }
             MeshMessage::PartFailed(slot, error) => self.on_part_reply(from, slot, Err(error)),
             MeshMessage::Transaction(ticket, transaction) => self.schedule(Waiter::Transaction(from, ticket, transaction)),

@@ -7,20 +7,22 @@ use crate::exec::blocking::is_nothing;
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::namespaces::quota::Quotas;
 use crate::persistence::scan_lock::ScanLock;
+use crate::persistence::server::ShardState;
 use crate::persistence::wal::buffer::WalBuffer;
 use crate::persistence::wal::policy::Level;
 use crate::psync::primary::Effects;
 use crate::pubsub::keyspace_events::KeyspaceEvents;
+use crate::request::{DbKey, Job};
 use crate::shared_state::SharedState;
 use crate::telemetry::hotkeys::KeyStats;
 use crate::telemetry::latency::{LatencyEventKind, LatencyMonitor};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::request_trace::{Times, TraceSample, Tracer};
 use crate::telemetry::slowlog::{Slowlog, SlowlogRef};
-use crate::txn::locks::{DbKey, KeyLocks};
+use crate::txn::locks::KeyLocks;
 use shards::command::{COMMANDS_BY_NUMBER, Call, Command, Flags, Handler, keys_of};
 use shards::wal::Lsn;
-use shards::wire::{Args, Proto, Reply};
+use shards::wire::{Args, Reply};
 use shards::{Db, Key, KeySeed, Shard, ShardConfig, Slot};
 use std::sync::Arc;
 
@@ -85,24 +87,6 @@ pub struct TimingBatch {
 /// The lowest slow threshold that allows batched timing.
 const STREAK_SLOW_NS_MIN: u64 = 1_000_000;
 
-/// A request ready to execute.
-pub struct Job<'a> {
-    /// The command's number.
-    pub command: u16,
-    /// Its arguments.
-    pub args: Args<'a>,
-    /// Its first key.
-    pub key: Key<'a>,
-    /// The connection's database.
-    pub db: Db,
-    /// The connection's protocol version.
-    pub proto: Proto,
-    /// The entry clock, in Unix milliseconds.
-    pub now: u64,
-    /// The connection asked for `CLIENT NO-TOUCH`.
-    pub no_touch: bool,
-}
-
 /// A command with one of these flags checks the memory limit.
 pub(crate) const MAY_ALLOCATE: Flags = Flags::DENYOOM.and(Flags::MAY_GROW);
 
@@ -139,6 +123,12 @@ impl Executor {
             settings: settings.clone(),
             quotas: Quotas::new(shared.uses.clone(), id, placement.core_count()),
         }
+    }
+
+    /// The parts that persistence works on.
+    #[inline]
+    pub(crate) fn shard_state(&mut self) -> ShardState<'_> {
+        ShardState { shard: &mut self.shard, wal_buffer: &mut self.journal, scan_lock: &mut self.turnstile, settings: &self.settings }
     }
 
     /// Runs a request and appends its reply to `out`. Returns the end time from `clock`, which the caller passes as the next
@@ -458,3 +448,6 @@ pub(crate) fn held_key<'a>(command: u16, args: Args<'a>, db: Db, holds: &crate::
     }
     keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).map(|index| args.get(index)).find(|key| holds.is_held(db, key))
 }
+
+#[cfg(test)]
+mod wal_tests;

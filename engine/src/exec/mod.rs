@@ -13,3 +13,4 @@ mod pause;
 pub(crate) mod pipeline;
 mod revocation;
 mod stores;
+pub(crate) mod traces;

@@ -3,8 +3,8 @@
 use crate::mesh::scatter_gather::ShardQuery;
 use crate::net::clients::Pause;
 use crate::net::connection::Modes;
+use crate::request::Request;
 use crate::runtime::core::Core;
-use crate::txn::locks::Request;
 use crate::txn::multi::is_script;
 use netio::{ConnId, Kernel};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};

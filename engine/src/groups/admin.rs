@@ -1,12 +1,12 @@
 //! Reports on the groups, and starts and cancels plans. The reports are JSON.
 
 use super::control::{Control, Usage};
-use super::map::{ClusterMap, Group, GroupState, Planned};
 use super::operations::{Operation, Profile};
 use super::report::summary;
 use super::weights::Weights;
 use super::{plan, read_map, update_map};
 use crate::config::args::human_bytes;
+use crate::persistence::records::cluster_map::{ClusterMap, Group, GroupState, Planned};
 use crate::shared_state::SharedState;
 use futures_util::future::{join, join_all};
 use replication::{CallError, GroupId, Network};

@@ -6,7 +6,8 @@
 use super::control::Control;
 use super::operations::Operation;
 use super::read_map;
-use super::restore_point::{self, RestorePoint};
+use super::restore_point;
+use crate::persistence::restore_point::RestorePoint;
 use crate::shared_state::SharedState;
 use futures_util::future::join_all;
 use replication::{CallError, GroupId, Network};

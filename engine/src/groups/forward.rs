@@ -3,9 +3,9 @@
 use super::control::Control;
 use super::read_map;
 use crate::config::settings::Settings;
+use crate::request::Request;
 use crate::shared_state::SharedState;
 use crate::shares::GroupCalls;
-use crate::txn::locks::Request;
 use futures_util::future::join_all;
 use replication::{CallError, GroupId, Network};
 use shards::Db;

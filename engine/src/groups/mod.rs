@@ -8,14 +8,12 @@ pub mod backup;
 mod control;
 mod driver;
 pub(crate) mod forward;
-pub mod map;
 mod operations;
 mod plan;
 pub(crate) mod replace;
 pub(crate) mod replace_first;
 pub(crate) mod report;
-#[doc(hidden)]
-pub mod restore_point;
+mod restore_point;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -27,8 +25,8 @@ pub(crate) use driver::GroupRequests;
 
 use crate::cluster::topology::{self, Address};
 use crate::mesh::slot_map::CoreId;
+use crate::persistence::records::cluster_map::View;
 use crate::shared_state::SharedState;
-use map::View;
 use netio::ConnId;
 use replication::{GroupId, Topology};
 use shards::Slot;

@@ -3,9 +3,9 @@
 //! The replacement has the lost group's name and partitions, but a new number. The lost group therefore finds itself removed from
 //! the map, and no call for the replacement can reach it. The first group needs [`replace_first`].
 
-use super::map::{ClusterMap, Group, GroupState, View};
 use super::operations::{self, Operation};
 use super::{read_map, replace_first};
+use crate::persistence::records::cluster_map::{ClusterMap, Group, GroupState, View};
 use crate::shared_state::SharedState;
 use futures_util::future::select;
 use futures_util::stream::{FuturesUnordered, StreamExt};

@@ -4,9 +4,9 @@
 //! group has logged that identity and the founder, the founder leads and completes the rest, also after a restart.
 
 use super::control::{self, Control, Update};
-use super::map::{ClusterMap, Group, GroupState, Move};
 use super::operations::{self, Operation, SERVICE};
 use super::replace::Replacement;
+use crate::persistence::records::cluster_map::{ClusterMap, Group, GroupState, Move};
 use crate::shared_state::SharedState;
 use replication::{CallError, Directory, GroupId, Network};
 use serde::de::DeserializeOwned;

@@ -1,6 +1,6 @@
 //! Formats the cluster map as JSON, `INFO` fields and metrics.
 
-use super::map::{ClusterMap, Group};
+use crate::persistence::records::cluster_map::{ClusterMap, Group};
 use crate::shared_state::SharedState;
 use crate::telemetry::prometheus::{Sample, Scrape, catalog};
 use replication::{GroupId, Member};

@@ -3,43 +3,22 @@
 //! Every group pauses, and only then does each log a marker and resume. A write before any marker therefore cannot depend on a write
 //! after another. The first group finally logs the list of markers, so a point that was not completed leaves no trace there.
 
-use super::map::{ClusterMap, GroupState};
 use super::read_map;
 use crate::config::settings::Settings;
 use crate::config::settings::extended::RESTORE_POINT_EVERY_S;
+use crate::persistence::records::cluster_map::{ClusterMap, GroupState};
+use crate::persistence::restore_point::RestorePoint;
 use crate::shared_state::SharedState;
 use futures_util::future::{join_all, try_join_all};
-use replication::offline::Marker;
 use replication::{CallError, GroupId, Network};
-use serde::{Deserialize, Serialize};
 use shards::wal::FeatureLevel;
 use std::sync::Arc;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A consistent cut through the logs of all groups. The first group logs it as JSON.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct RestorePoint {
-    /// Each group's name and marker. The first group comes first.
-    pub markers: Vec<(String, Marker)>,
-}
-
-impl RestorePoint {
-    /// Parses the note of a marker.
-    pub fn from_note(note: &[u8]) -> Option<RestorePoint> {
-        serde_json::from_slice(note).ok().filter(|point: &RestorePoint| !point.markers.is_empty())
-    }
-
-    /// The time on the first group's leader, in Unix milliseconds.
-    pub fn time_ms(&self) -> u64 {
-        self.markers.first().map_or(0, |(_, marker)| marker.time_ms)
-    }
-}
-
 /// Creates a point, and returns it with the groups in the order of its markers. With `is_for_backup`, each
-/// leader keeps the files that lead up to its marker for [`Marker::RETENTION`].
+/// leader keeps the files that lead up to its marker for [`replication::offline::Marker::RETENTION`].
 pub(super) async fn create(
     network: &Network,
     shared: &SharedState,

@@ -1,9 +1,9 @@
 //! The background work of a group's leader. It ends with the term.
 
 use super::control::{Control, Update, Version};
-use super::map::GroupState;
 use super::{replace, replace_first, restore_point, update_map};
 use crate::config::settings::Settings;
+use crate::persistence::records::cluster_map::GroupState;
 use crate::shared_state::SharedState;
 use futures_util::future::{LocalBoxFuture, join_all};
 use replication::{CallError, GroupId, Network, Status};

@@ -1,9 +1,9 @@
 //! Tests of the map and the planner.
 
 use super::admin::PlanRequest;
-use super::map::{ClusterMap, GROUPS_MAX, GroupState, Move, Planned, View, retained_records};
 use super::replace::Replacement;
 use super::weights::Weights;
+use crate::persistence::records::cluster_map::{ClusterMap, GROUPS_MAX, GroupState, Move, Planned, View, retained_records};
 use proptest::prelude::*;
 use replication::{GroupId, MemberId, Registration};
 

@@ -1,11 +1,11 @@
 //! Runs index maintenance and query slices in the event loop.
 
-use super::catalog::unknown_index;
 use super::{Hashes, IndexQuery, LocalIndex, Pending};
-use crate::exec::executor::{Executor, Job};
-use crate::mesh::message::ReplyHandle;
+use crate::exec::executor::Executor;
 use crate::mesh::scatter_gather::ShardResponse;
 use crate::mesh::slot_map::CoreId;
+use crate::persistence::records::catalog::unknown_index;
+use crate::request::{Job, ReplyHandle};
 use crate::runtime::core::Core;
 use netio::{Kernel, MonotonicNs};
 use replication::GroupId;

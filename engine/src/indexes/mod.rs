@@ -3,14 +3,12 @@
 //! Only definitions are persisted. A core builds its indexes by scanning its shard, and updates them from the shard's change feed
 //! once per iteration and before each query slice.
 
-pub(crate) mod catalog;
 mod driver;
 pub(crate) mod fanout;
 
-use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
-use crate::txn::locks::Request;
-use catalog::Catalog;
+use crate::persistence::records::catalog::Catalog;
+use crate::request::{ReplyHandle, Request};
 use netio::MonotonicNs;
 use search::{Execution, Index, KeyFilter, Plan};
 use shards::indexing::HashView;

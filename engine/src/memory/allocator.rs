@@ -2,7 +2,7 @@
 //!
 //! mimalloc purges only from inside allocation calls, so an idle server would otherwise keep freed memory indefinitely.
 
-use super::{available_bytes, resident_bytes};
+use crate::memory::host::{available_bytes, resident_bytes};
 use crate::shared_state::SharedState;
 use mimalloc as _;
 use std::sync::Arc;

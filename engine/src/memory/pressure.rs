@@ -4,7 +4,7 @@
 //! [stores](shards::stores::Stores::set_allowances) enforce. A *scope* is the server under `maxmemory`, or a namespace under its quota.
 
 use crate::config::settings::Settings;
-use crate::config::settings::extended::Extended;
+use crate::config::settings::extended::HISTORY_PERCENT_MAX;
 use crate::mesh::slot_map::CoreId;
 use netio::MonotonicNs;
 use shards::stores::Allowance;
@@ -21,9 +21,6 @@ const OVERDRAFT_DIVISOR: usize = 32;
 /// A scope counts as full this close to its limit, so that the state does not flap with the size of buffers.
 const FULL_DIVISOR: usize = 256;
 const FULL_BYTES_MAX: usize = 256 << 10;
-
-/// The largest share of a limit that history may take.
-pub(crate) const HISTORY_PERCENT_MAX: Extended = Extended { name: "history-max-percent", default: "25" };
 
 const PLAN_INTERVAL_NS: u64 = 50_000_000;
 /// The minimum time between two warnings of one kind.

@@ -5,9 +5,10 @@
 //! has been full, so it is also available after a limit was lowered.
 
 use super::pressure::Scope;
-use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY};
+use crate::exec::executor::{Executor, OUT_OF_MEMORY};
 use crate::mesh::slot_map::CoreId;
-use crate::namespaces::Namespace;
+use crate::namespaces::definitions::Namespace;
+use crate::request::Job;
 use shards::command::{Command, Flags, STRING_BYTES_MAX};
 use shards::stores::{Allocation, ServiceCommand};
 use shards::wire::Args;

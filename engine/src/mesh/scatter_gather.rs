@@ -3,20 +3,19 @@
 use crate::config::settings::Settings;
 use crate::exec::blocking::{BlockedStats, UnblockReason};
 use crate::memory::MemoryUsage;
-use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
 use crate::migration::Packed;
 use crate::namespaces::sweep::Erased;
-use crate::persistence::wal::LogCounts;
+use crate::persistence::wal::LogStats;
 use crate::psync::primary::PrimaryStatus;
 use crate::pubsub::ChannelKind;
 use crate::pubsub::tracking::TrackingClient;
+use crate::request::{DbKey, ReplyHandle};
 use crate::telemetry::hotkeys::{BigKey, HotKey};
 use crate::telemetry::latency::Event;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::request_trace::Trace;
 use crate::telemetry::slowlog::SlowRequest;
-use crate::txn::locks::DbKey;
 use crate::txn::watch::Watched;
 use netio::{ConnId, MonotonicNs};
 use shards::Slot;
@@ -27,7 +26,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub enum ShardQuery {
     /// Run this request, which has no key, on the shard.
-    Run(crate::txn::locks::Request, u64),
+    Run(crate::request::Request, u64),
     /// Returns the core's statistics.
     Stats,
     /// Resets the statistics.
@@ -44,9 +43,9 @@ pub enum ShardQuery {
     /// Unwatches the local keys among these and deletes those that are unchanged.
     LetGo(Vec<Watched>),
     /// Resolves the relative stream IDs of an `XREAD` for local keys.
-    Pin(crate::txn::locks::Request),
+    Pin(crate::request::Request),
     /// Changes the function libraries. Sent to the core that owns them.
-    ChangeLibraries(crate::txn::locks::Request),
+    ChangeLibraries(crate::request::Request),
     /// Kills the long-running script.
     KillScript {
         /// `FUNCTION KILL` rather than `SCRIPT KILL`.
@@ -125,7 +124,7 @@ pub enum ShardQuery {
     /// Counts the keys of a slot in database 0.
     CountInSlot(Slot),
     /// `DEBUG OBJECT`, sent to the key's owner.
-    DebugObject(crate::txn::locks::Request, u64),
+    DebugObject(crate::request::Request, u64),
     /// `DEBUG SLEEP`.
     Sleep {
         /// The duration, in nanoseconds.
@@ -305,7 +304,7 @@ pub enum ShardResponse {
     /// The request's arguments, with this core's stream IDs resolved.
     Pinned(CoreId, Vec<Vec<u8>>),
     /// The long-running script's command and its run time in milliseconds.
-    Running(Option<Box<(crate::txn::locks::Request, u64)>>),
+    Running(Option<Box<(crate::request::Request, u64)>>),
     /// The result of [`ShardQuery::KillScript`].
     Killing(Killed),
     /// The serialized keys, and the keys that were locked.
@@ -452,25 +451,6 @@ pub struct CoreStats {
     pub clock_ahead_ms: u64,
     /// Nanoseconds this core has run.
     pub age_ns: u64,
-}
-
-/// One core's WAL statistics.
-#[derive(Clone, Copy, Debug)]
-pub struct LogStats {
-    /// The writer's counters.
-    pub counts: LogCounts,
-    /// The newest LSN.
-    pub lsn: u64,
-    /// The newest durable LSN.
-    pub synced_lsn: u64,
-    /// Bytes of entries that wait to be written.
-    pub waiting_bytes: u64,
-    /// Commit waiters; a connection counts once.
-    pub parked: u64,
-    /// The next segment could not be created.
-    pub is_low: bool,
-    /// Writes are refused, because the disk is full.
-    pub refuses: bool,
 }
 
 /// One core's result of `SCRIPT KILL` or `FUNCTION KILL`.

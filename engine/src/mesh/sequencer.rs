@@ -11,7 +11,7 @@
 //! finds a sealed stamp without a number assigns one itself.
 //!
 //! The counter is a hybrid logical clock: its high bits are the latest time that any core has announced. A publication thus has one
-//! timestamp for all shards, and timestamps follow the order. See [`crate::runtime`]'s `clock` module.
+//! timestamp for all shards, and timestamps follow the order. See the engine's `runtime::clock` module.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

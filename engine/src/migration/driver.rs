@@ -3,12 +3,12 @@
 use super::sender::send;
 use super::{Migration, Packed, Plan, Sending, UNDER_WAY_MAX, bulk_of, failure_in, requests_of, text_of};
 use crate::exec::executor::held_key;
-use crate::mesh::message::ReplyHandle;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Stalls;
+use crate::request::{DbKey, ReplyHandle, Request, TxnId};
 use crate::runtime::core::Core;
-use crate::txn::locks::{DbKey, LockScope, Request, TxnId};
+use crate::txn::locks::LockScope;
 use crate::txn::multi::session::watched_of;
 use crate::txn::watch::Watched;
 use netio::{ConnId, Kernel};

@@ -8,9 +8,8 @@ mod driver;
 mod pool;
 mod sender;
 
-use crate::mesh::message::ReplyHandle;
 use crate::mesh::scatter_gather::ShardResponse;
-use crate::txn::locks::DbKey;
+use crate::request::{DbKey, ReplyHandle};
 use crate::txn::watch::Watched;
 use sender::Outcome;
 use shards::Db;

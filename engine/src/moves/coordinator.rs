@@ -1,8 +1,8 @@
 //! The task on the first group's leader that runs the planned moves, one at a time. All its state is in the cluster map.
 
 use super::protocol::{Call, Endpoint, Outcome};
-use crate::groups::map::{ClusterMap, Move, Planned};
 use crate::groups::{read_map, update_map};
+use crate::persistence::records::cluster_map::{ClusterMap, Move, Planned};
 use crate::shared_state::SharedState;
 use replication::{CallError, GroupId, Network};
 use std::time::Duration;

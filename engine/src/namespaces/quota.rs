@@ -4,9 +4,9 @@
 //! and takes a share of the unused quota, so skewed keys waste none. With one worker a limit is exact. With several, concurrent
 //! writes can exceed the key and memory limits, and the rate limit can be exceeded for 100 ms after another worker becomes active.
 
-use super::Namespace;
 use crate::memory::reserve::Reserves;
 use crate::mesh::slot_map::CoreId;
+use crate::namespaces::definitions::Namespace;
 use netio::{ConnId, MonotonicNs};
 use shards::{Bound, Db, Full, Shard};
 use std::collections::{HashMap, VecDeque};

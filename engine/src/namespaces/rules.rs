@@ -1,12 +1,12 @@
 //! Namespace rules for writes: quota checks before a command runs, and expiry times afterwards.
 
-use super::Namespace;
-use super::ttl::Before;
-use crate::exec::executor::{Executor, Job};
+use crate::exec::executor::Executor;
 use crate::memory::reserve::{allocation_of, padded_bytes, reserve_keys, write_bytes_max};
 use crate::mesh::slot_map::CoreId;
+use crate::namespaces::definitions::Namespace;
+use crate::namespaces::definitions::ttl::Before;
 use crate::persistence::wal::buffer::{other_db, written};
-use crate::txn::locks::{DbKey, Request};
+use crate::request::{DbKey, Job, Request};
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, find, keys_of};
 use shards::stores::Allocation;
 use shards::wire::{Args, Proto, Span};

@@ -4,7 +4,7 @@ mod driver;
 
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
-use crate::txn::locks::Request;
+use crate::request::Request;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::command::table::find_full;
 use shards::shard::Cursor;

@@ -3,10 +3,13 @@
 //! The gateway authenticates with a secret from this server, and identifies its client before each request. The request is then
 //! subject to the usual commands, ACLs, limits and metrics.
 
-use crate::net::connection::{Connection, Modes};
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
+use shards::wire::put_request;
+use socket2::{Domain, SockAddr, Socket, Type};
+use std::io::{self, Write};
 use std::net::SocketAddr;
+use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::Arc;
 use zeroize::Zeroizing;
@@ -84,7 +87,27 @@ impl GatewaySocket {
         self.socket.with_extension(core.to_string())
     }
 
-    /// The secret, to be handed to the gateway and nobody else.
+    /// The socket's name in the abstract namespace.
+    pub(crate) fn name(&self) -> String {
+        self.socket.to_string_lossy().trim_start_matches('@').to_owned()
+    }
+
+    /// The request that presents the secret.
+    pub(crate) fn handshake(&self) -> Vec<u8> {
+        let mut request = Vec::new();
+        put_request(&mut request, &[b"GATEWAY", b"OPEN", self.secret().as_bytes()]);
+        request
+    }
+
+    /// Opens the leader's end of a tunnel, without blocking. The reply to the handshake travels back to the remote gateway.
+    pub(crate) fn accept_tunnel(&self) -> io::Result<UnixStream> {
+        let mut socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
+        socket.connect(&SockAddr::unix(format!("\0{}", self.name()))?)?;
+        socket.write_all(&self.handshake())?;
+        Ok(socket.into())
+    }
+
+    /// The secret, which only the gateway may learn.
     pub fn secret(&self) -> &str {
         &self.secret
     }
@@ -105,29 +128,6 @@ impl Default for GatewaySocket {
 impl std::fmt::Debug for GatewaySocket {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}", self.socket.display())
-    }
-}
-
-impl Connection {
-    /// Whether this is an authenticated gateway connection.
-    pub(crate) fn is_gateway(&self) -> bool {
-        self.modes.has(Modes::GATEWAY)
-    }
-
-    /// Whether the request size limits for authenticated clients apply. They always do for the gateway, where a request with bad
-    /// credentials shares the connection with other clients' requests.
-    pub(crate) fn is_known(&self) -> bool {
-        self.authenticated || self.is_gateway()
-    }
-
-    /// Whether this connection to the gateway socket has yet to present the secret. Any local process can connect.
-    pub(crate) fn is_at_the_door(&self) -> bool {
-        self.modes.has(Modes::DOOR) && !self.is_gateway()
-    }
-
-    /// The address of the client that the gateway is proxying.
-    pub(crate) fn origin(&self) -> Option<&str> {
-        self.names.as_ref().map(|names| names.origin.as_str()).filter(|origin| self.is_gateway() && !origin.is_empty())
     }
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod clients;
 pub mod connection;
 pub mod driver;
+mod gateway_client;
 pub mod gateway_socket;
 pub mod hot_restart;
 pub(crate) mod listeners;

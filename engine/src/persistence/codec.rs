@@ -7,12 +7,11 @@
 //! because each file has its own key and no offset is encrypted twice. The frame header is the associated data, which binds the
 //! payload to it. Frames without a payload are stored unchanged.
 
+use crate::config::compression::Compression;
 use crate::persistence::keyring::Keyring;
 use lz4_flex::block::{CompressTable, compress_into_with_table, decompress_into, get_maximum_output_size};
 use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use shards::wal::{FrameFlags, FrameHeader, FrameSpec, LogError, SegmentHeader, frame_bytes};
-use std::fmt;
-use std::str::FromStr;
 
 /// Bytes that encryption adds to a payload: its tag.
 const TAG_BYTES: usize = 16;
@@ -28,38 +27,6 @@ const BUFFER_BYTES_KEPT: usize = 512 * 1024;
 
 /// An upper bound on LZ4's compression ratio: one length byte encodes at most 255 bytes.
 const LZ4_RATIO_MAX: u64 = 256;
-
-/// How frames are compressed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Compression {
-    /// No compression.
-    #[default]
-    None,
-    /// LZ4: faster.
-    Lz4,
-    /// Zstandard: smaller.
-    Zstd,
-}
-
-impl Compression {
-    const ALL: [(Compression, &'static str); 3] = [(Compression::None, "none"), (Compression::Lz4, "lz4"), (Compression::Zstd, "zstd")];
-}
-
-impl FromStr for Compression {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Compression, String> {
-        let found = Compression::ALL.iter().find(|(_, name)| name.eq_ignore_ascii_case(text));
-        found.map(|(compression, _)| *compression).ok_or_else(|| "argument(s) must be one of the following: none, lz4, zstd".into())
-    }
-}
-
-impl fmt::Display for Compression {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (_, name) = Compression::ALL[*self as usize];
-        f.write_str(name)
-    }
-}
 
 /// One file's key and nonce prefix.
 struct Cipher {

@@ -55,7 +55,7 @@ impl DataDir {
 
     /// The namespace definitions, as stored by earlier releases.
     pub fn namespaces(&self) -> PathBuf {
-        self.root.join("namespaces")
+        self.root.join(crate::namespaces::definitions::file::NAME)
     }
 
     /// Exists while some writes bypass the WAL; see [`crate::persistence::snapshot::Unlogged`].

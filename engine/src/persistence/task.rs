@@ -6,7 +6,7 @@
 
 use crate::persistence::data_dir::{kept, unfinished};
 
-use crate::exec::executor::Executor;
+use crate::persistence::server::ShardState;
 use crate::persistence::wal::FileOwner;
 use netio::file::{FILE_ALIGN_BYTES, Listed};
 use netio::{Aligned, FileDone, FileFailure, FileId, FileRequest, FileTraits, Kernel};
@@ -22,7 +22,7 @@ use std::task::{Context, Poll, Waker};
 pub(crate) type Outcome = Result<FileDone, FileFailure>;
 
 /// A closure to run on the shard.
-type Act = Box<dyn FnOnce(&mut Executor)>;
+type Act = Box<dyn FnOnce(&mut ShardState<'_>)>;
 
 /// How long a task may run before yielding to clients.
 const BUDGET_NS: u64 = 2_000_000;
@@ -99,7 +99,7 @@ impl<T> Task<T> {
 
     /// Runs the task until it has to wait, or for about two milliseconds. Returns its result once it has finished; it must not be stepped
     /// again after that.
-    pub(crate) fn step<K: Kernel>(&mut self, kernel: &mut K, executor: &mut Executor, now_ms: u64) -> Option<T> {
+    pub(crate) fn step<K: Kernel>(&mut self, kernel: &mut K, state: &mut ShardState<'_>, now_ms: u64) -> Option<T> {
         self.ctx.0.borrow_mut().now_ms = now_ms;
         let started_ns = kernel.stamp_ns();
         loop {
@@ -116,7 +116,7 @@ impl<T> Task<T> {
                 return Some(result);
             }
             let act = act?;
-            act(executor);
+            act(state);
             if kernel.stamp_ns().saturating_sub(started_ns) >= BUDGET_NS {
                 self.ctx.0.borrow_mut().rest = Rest::Turn;
                 return None;
@@ -228,10 +228,10 @@ impl TaskContext {
     }
 
     /// Runs a closure on this core's shard, within the task's time budget.
-    pub(crate) async fn act<R: 'static>(&self, act: impl FnOnce(&mut Executor) -> R + 'static) -> R {
+    pub(crate) async fn act<R: 'static>(&self, act: impl FnOnce(&mut ShardState<'_>) -> R + 'static) -> R {
         let result = Rc::new(Cell::new(None));
         let slot = result.clone();
-        self.0.borrow_mut().act = Some(Box::new(move |executor| slot.set(Some(act(executor)))));
+        self.0.borrow_mut().act = Some(Box::new(move |state| slot.set(Some(act(state)))));
         std::future::poll_fn(move |_| result.take().map_or(Poll::Pending, Poll::Ready)).await
     }
 
@@ -301,23 +301,23 @@ impl Drop for Open {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mesh::slot_map::{CoreId, SlotMap};
-    use crate::shared_state::SharedState;
+    use crate::persistence::scan_lock::ScanLock;
+    use crate::persistence::wal::buffer::WalBuffer;
     use netio::{Event, Options, SimNet, SimOptions, Wait};
+    use shards::{KeySeed, Shard, ShardConfig};
     use std::sync::Arc;
 
     /// Runs a task to completion on a simulated disk.
     fn run<T, F: Future<Output = T> + 'static>(steps: impl FnOnce(TaskContext) -> F) -> (T, usize) {
         let net = SimNet::new(1, SimOptions::default());
-        let now = net.now();
-        let placement = SlotMap::new(1);
-        let shared = Arc::new(SharedState::new(placement, now.wall, now.monotonic, || 1));
         let mut kernel = net.kernel(Options::default());
-        let mut executor = Executor::new(CoreId(0), placement, &Arc::default(), &shared, 1);
+        let shard = &mut Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 1 });
+        let mut state =
+            ShardState { shard, wal_buffer: &mut WalBuffer::default(), scan_lock: &mut ScanLock::default(), settings: &Arc::default() };
         let mut task = Task::new(FileOwner::Load, steps);
         let mut events = Vec::new();
         for turns in 1.. {
-            if let Some(result) = task.step(&mut kernel, &mut executor, 1) {
+            if let Some(result) = task.step(&mut kernel, &mut state, 1) {
                 return (result, turns);
             }
             if task.rest() == Rest::Files {
@@ -374,8 +374,8 @@ mod tests {
     #[test]
     fn task_can_access_the_shard_and_yield() {
         let ((keys, polls), turns) = run(|ctx| async move {
-            let put = |executor: &mut Executor| {
-                let shard = &mut executor.shard;
+            let put = |state: &mut ShardState<'_>| {
+                let shard = &mut *state.shard;
                 let key = shard.key(b"k");
                 shard.put(shards::Db(0), &key, shards::Kind::String, b"v", shards::shard::Expiry::Never, 1);
             };
@@ -387,7 +387,7 @@ mod tests {
                 (polls == 5).then_some(())
             })
             .await;
-            (ctx.act(|executor| executor.shard.len(shards::Db(0))).await, polls)
+            (ctx.act(|state| state.shard.len(shards::Db(0))).await, polls)
         });
         assert_eq!((keys, polls), (1, 5));
         assert_eq!(turns, 6, "one yield and four unsuccessful polls");

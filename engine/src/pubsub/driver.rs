@@ -6,10 +6,11 @@ use super::{EncodedMessage, FLUSHES_PER_ITERATION, Publication, ReceiverCount, W
 use crate::config::settings::ClientClass;
 use crate::exec::commit_queue::CommitWaiter;
 use crate::mesh::channels::Channel;
-use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::message::MeshMessage;
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
 use crate::persistence::commit::CommitLog;
+use crate::request::ReplyHandle;
 use crate::runtime::core::Core;
 use netio::{ConnId, Kernel, Sent};
 use shards::Db;

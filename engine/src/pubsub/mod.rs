@@ -25,10 +25,10 @@ pub(crate) use subscriptions::{ChannelKind, Name};
 
 #[doc(hidden)]
 pub use crate::compat::in_pubsub::*;
-use crate::mesh::message::ReplyHandle;
 use crate::mesh::scatter_gather::LISTENED_MAX;
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Modes};
+use crate::request::ReplyHandle;
 use netio::ConnId;
 use order::PushKind;
 use shards::Shard;

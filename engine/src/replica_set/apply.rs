@@ -1,6 +1,6 @@
 //! Replays committed batches on a follower's shard. An entry that does not replay is an error, never skipped.
 
-use crate::groups;
+use crate::persistence::records::cluster_map;
 use crate::persistence::wal::replicated::{Position, split_payload};
 use replication::{Batch, Payload};
 use shards::key::PARTITION_COUNT;
@@ -46,7 +46,7 @@ pub(crate) fn apply(
 ) -> Result<(), ApplyError> {
     let applied = visit_new_entries(batch, partitions, positions, |NewEntry { entry, is_new_to, hll_sparse_bytes }| {
         let is_cluster_map =
-            entry.db == SYSTEM_DB && matches!(entry.body, Body::Store { key, .. } if key.starts_with(groups::map::RECORDS));
+            entry.db == SYSTEM_DB && matches!(entry.body, Body::Store { key, .. } if key.starts_with(cluster_map::RECORDS));
         changed.cluster_map |= is_cluster_map;
         changed.system_records |= entry.db == SYSTEM_DB && !is_cluster_map;
         changed.libraries |= entry.db == LIBRARIES;

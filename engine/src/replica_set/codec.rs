@@ -1,6 +1,7 @@
 //! Compresses and encrypts the Raft log in the same way as WAL segments.
 
-use crate::persistence::codec::{Compression, Decoder, Encoder};
+use crate::config::compression::Compression;
+use crate::persistence::codec::{Decoder, Encoder};
 use crate::persistence::keyring::Keyring;
 use replication::{Codec, FrameDecoder, FrameEncoder};
 use shards::wal::{FrameHeader, FrameSpec, SegmentHeader};

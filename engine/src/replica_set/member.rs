@@ -3,9 +3,9 @@
 use super::apply::Changed;
 use super::driver::Obstacle;
 use crate::config::settings::Settings;
-use crate::mesh::message::ReplyHandle;
 use crate::persistence::recovery::RecoveryError;
 use crate::persistence::task::{Outcome, Rest, Task};
+use crate::request::ReplyHandle;
 use netio::MonotonicNs;
 use replication::{Event, Snapshot, Synced};
 use shards::wal::Manifest;

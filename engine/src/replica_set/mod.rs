@@ -110,13 +110,6 @@ impl ReplicaSet {
         self.initial_snapshot.get().map(String::as_str)
     }
 
-    /// Lets the replication shard open its log, once the data directory is locked.
-    pub(crate) fn start(&self) {
-        if let Some(handle) = self.handle() {
-            handle.start(self.initial_snapshot.get().cloned());
-        }
-    }
-
     /// Whether every core serves as the leader.
     pub fn is_leading(&self) -> bool {
         self.cores.iter().all(|core| core.is_leading.load(SeqCst))

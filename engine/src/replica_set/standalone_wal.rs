@@ -5,7 +5,8 @@
 
 use super::apply::{ApplyError, NewEntry, visit_new_entries};
 use crate::clock::boot;
-use crate::persistence::codec::{Compression, Encoder};
+use crate::config::compression::Compression;
+use crate::persistence::codec::Encoder;
 use crate::persistence::data_dir::{DataDir, create_private, replace};
 use crate::persistence::keyring::Keyring;
 use crate::persistence::wal::replicated::Position;

@@ -3,7 +3,7 @@
 use super::apply::{ApplyError, Changed, apply};
 use crate::mesh::slot_map::SlotMap;
 use crate::persistence::wal::replicated::Position;
-use crate::txn::locks::Request;
+use crate::request::Request;
 use netio::sim::Rng;
 use replication::{Batch, Payload};
 use shards::wal::{Lsn, PARTITION_ALL, encode_command};

@@ -5,11 +5,11 @@ use crate::mesh::slot_map::CoreId;
 use crate::net::hot_restart::release_stores;
 use crate::persistence::recovery::Recovery;
 use crate::persistence::snapshot::Snapshotter;
+use crate::request::Arrival;
 use crate::runtime::core::{Core, Stop, context};
 use crate::runtime::fatal::FatalError;
 use crate::telemetry::history::Reading;
 use crate::telemetry::latency::LatencyEventKind;
-use crate::telemetry::request_trace::Arrival;
 use netio::{Kernel, MonotonicNs, Wait};
 use std::time::Duration;
 
@@ -287,7 +287,7 @@ impl<K: Kernel> Core<K> {
         }
         let now = self.now_ms();
         self.executor.tell_removed(now);
-        self.wal.log_expiry(&mut self.executor, now);
+        self.wal.log_expiry(&mut self.executor.shard_state(), now);
         self.run_key_hooks();
     }
 
@@ -305,7 +305,7 @@ impl<K: Kernel> Core<K> {
         self.let_ahead();
         self.clients.sweep(&mut context!(self)).into_iter().for_each(|id| self.close(id));
         self.blocked.note_time();
-        self.wal.tick(&mut context!(self));
+        self.wal_tick();
         self.poll_cluster();
         self.expire_gathers();
         self.look_at_loan();

@@ -4,7 +4,6 @@ pub mod banner;
 mod clock;
 mod commit;
 pub mod core;
-pub mod dry_run;
 mod event_loop;
 pub(crate) mod fatal;
 mod persistence;

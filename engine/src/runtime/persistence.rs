@@ -1,19 +1,32 @@
 //! Drives recovery, the WAL and snapshots from the event loop.
 
-use super::core::context;
 use crate::config::settings::Settings;
 use crate::fault_injection::{Bug, planted};
-use crate::mesh::message::ReplyHandle;
 use crate::net::connection::{Modes, Stalls};
 use crate::persistence::data_dir::DataDir;
 use crate::persistence::recovery::{Recovery, RecoveryError, RecoveryStep};
+use crate::persistence::server::Context;
 use crate::persistence::snapshot::Snapshotter;
 use crate::persistence::wal::FileOwner;
+use crate::request::{ReplyHandle, Request};
 use crate::runtime::core::{Core, Stop};
-use crate::txn::locks::Request;
 use netio::{ConnId, FileDone, FileFailure, Kernel, MonotonicNs};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wal::{Generation, NodeId};
+
+/// Borrows the persistence [`Context`] of a [`Core`]. This is a macro so that the WAL can be borrowed at the same time.
+macro_rules! persistence_context {
+    ($core:expr) => {
+        Context {
+            id: $core.id,
+            placement: $core.placement,
+            kernel: &mut $core.kernel,
+            state: $core.executor.shard_state(),
+            server: &$core.shared,
+            now: $core.now,
+        }
+    };
+}
 
 impl<K: Kernel> Core<K> {
     /// Starts recovery, if there is a data directory.
@@ -56,9 +69,9 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn poll_recovery(&mut self) {
         // After a failure `recovery` stays set, so that the rest of the iteration serves no requests.
         let Some(mut recovery) = self.recovery.take_if(|_| self.stop != Stop::Stopped) else { return };
-        let step = recovery.step(&mut context!(self));
+        let step = recovery.step(&mut persistence_context!(self));
         // Before the WAL opens, because namespaces have durability levels.
-        if recovery.poll_system_records(&self.shared) {
+        if recovery.poll_system_records(&*self.shared) {
             self.adopt_system_records();
         }
         match step {
@@ -71,7 +84,7 @@ impl<K: Kernel> Core<K> {
             RecoveryStep::Pending => {}
         }
         let delayed = recovery.delays_requests();
-        let is_over = recovery.poll_ready(&mut context!(self), self.wal.is_open() && !self.member.is_loading());
+        let is_over = recovery.poll_ready(&mut persistence_context!(self), self.wal.is_open() && !self.member.is_loading());
         let releases = delayed && !recovery.delays_requests();
         self.recovery = Some(recovery).filter(|_| !is_over);
         if is_over {
@@ -86,7 +99,7 @@ impl<K: Kernel> Core<K> {
     fn begin_log(&mut self, node: NodeId, generation: Generation, clock_floor_ms: u64) {
         let clock_floor_ms = if planted(Bug::ClockFloorForgotten) { 0 } else { clock_floor_ms };
         self.raise_clock(clock_floor_ms);
-        self.wal.open(&mut context!(self), node, generation, clock_floor_ms);
+        self.wal.open(&mut persistence_context!(self), node, generation, clock_floor_ms);
         self.flush_wal();
     }
 
@@ -100,14 +113,14 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn apply_durability(&mut self, settings: &Settings) {
         let gaps = self.wal.configure(&mut self.executor.journal, settings);
         if let Some(snapshotter) = &mut self.snapshotter {
-            gaps.into_iter().for_each(|db| snapshotter.open_gap(&mut context!(self), db));
+            gaps.into_iter().for_each(|db| snapshotter.open_gap(&mut persistence_context!(self), db));
         }
     }
 
     /// Starts the WAL write and the durability barrier that are due.
     pub(crate) fn flush_wal(&mut self) {
         self.poll_barriers();
-        self.wal.flush(&mut context!(self));
+        self.wal.flush(&mut persistence_context!(self));
         if self.member.is_member() {
             self.request_confirmation();
         }
@@ -161,7 +174,7 @@ impl<K: Kernel> Core<K> {
                 }
             }
             FileOwner::Log => {
-                if self.wal.on_file_done(&mut context!(self), number, outcome) {
+                if self.wal.on_file_done(&mut persistence_context!(self), number, outcome) {
                     self.release_committed();
                 }
             }
@@ -184,7 +197,8 @@ impl<K: Kernel> Core<K> {
             return;
         }
         let may_run = self.stop == Stop::Running && self.transfer.is_at_hand();
-        let replies = if may_run { snapshotter.poll(&mut context!(self), &mut self.wal) } else { snapshotter.abandon_waiters() };
+        let replies =
+            if may_run { snapshotter.poll(&mut persistence_context!(self), &mut self.wal) } else { snapshotter.abandon_waiters() };
         for (handle, reply) in replies {
             if self.connection(handle.conn).is_some() {
                 self.complete_reply(handle, reply.as_bytes());
@@ -210,7 +224,7 @@ impl<K: Kernel> Core<K> {
         self.replica_set_tick();
         self.shared.publish_log(self.id, self.wal.written_bytes(), self.changes_unsaved());
         if let Some(snapshotter) = self.snapshotter.as_mut().filter(|_| self.member.is_steady()) {
-            snapshotter.tick(&mut context!(self));
+            snapshotter.tick(&mut persistence_context!(self));
         }
     }
 
@@ -218,5 +232,10 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn changes_unsaved(&self) -> u64 {
         // While a script has the shard, this wraps around and the script adds the shard's count.
         self.executor.shard.changes().wrapping_sub(self.snapshotter.as_deref().map_or(0, Snapshotter::changes_saved))
+    }
+
+    /// Periodic maintenance of the WAL's segment files.
+    pub(super) fn wal_tick(&mut self) {
+        self.wal.tick(&mut persistence_context!(self));
     }
 }

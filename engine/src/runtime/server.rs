@@ -2,6 +2,7 @@
 
 use crate::config::settings::Settings;
 use crate::memory;
+use crate::memory::host::default_bytes_max;
 use crate::memory::prefault;
 use crate::mesh::channels::Mesh;
 use crate::mesh::slot_map::{CoreId, SlotMap};
@@ -13,12 +14,9 @@ use crate::runtime::replication_shard::{MemberSetup, ShardThread, refused};
 use crate::shared_state::SharedState;
 use netio::{Facts, Kernel, Listen};
 use shards::Prefaulter;
-use std::fmt;
-use std::io;
-use std::sync::Arc;
-use std::sync::mpsc;
-use std::thread;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
+use std::{fmt, io, thread};
 
 /// A running server.
 pub struct Server {
@@ -116,7 +114,7 @@ impl Server {
             settings.origin.get_or_insert_with(|| note.origin.clone());
         }
         if settings.memory_bytes_max == 0 {
-            settings.memory_bytes_max = memory::default_bytes_max();
+            settings.memory_bytes_max = default_bytes_max();
         }
         let is_half = remembered.is_some_and(|note| note.is_half);
         let settings = Arc::new(settings);

@@ -1,8 +1,8 @@
 //! A core's part in the save that precedes a shutdown. See [`crate::persistence::snapshot::FinalSave`].
 
-use crate::mesh::message::ReplyHandle;
 use crate::net::connection::Stalls;
 use crate::persistence::snapshot::{AfterSave, SaveStep};
+use crate::request::ReplyHandle;
 use crate::runtime::core::Core;
 use netio::{Kernel, MonotonicNs};
 

@@ -1,11 +1,11 @@
 //! Connects request traces, `MONITOR` and the audit log to this core's connections.
 
 use crate::auth::audit::events::record_event;
-use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::message::MeshMessage;
 use crate::net::connection::Modes;
+use crate::request::{ReplyHandle, Request};
 use crate::runtime::core::{Core, context};
 use crate::telemetry::request_trace::TraceSample;
-use crate::txn::locks::Request;
 use netio::{ConnId, Kernel};
 
 impl<K: Kernel> Core<K> {

@@ -8,8 +8,8 @@ mod driver;
 
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::wal::buffer::{COMMAND_BYTES_MAX, TOO_LARGE};
+use crate::request::Request;
 use crate::scripting::host::Listener;
-use crate::txn::locks::Request;
 use scripts::{Restore, Runtime};
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::rdb::decode_functions;

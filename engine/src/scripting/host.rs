@@ -8,16 +8,15 @@ mod driver;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::pubsub::Publication;
+use crate::request::Request;
 use crate::scripting::functions::Sources;
 use crate::scripting::libraries::SharedLibraries;
 use crate::scripting::reads::ScriptReads;
-use crate::txn::locks::Request;
 use crate::txn::multi::{Progress, Undo};
 use scripts::{Answer, Digest, Function, Host, Level, Pulse, Runtime, Script};
 use shards::Db;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::share::Permit;
-use shards::wire::Span;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -285,18 +284,6 @@ fn log(level: Level, text: &[u8]) {
         Level::Debug => tracing::debug!(target: "script", "{text}"),
         Level::Verbose | Level::Notice => tracing::info!(target: "script", "{text}"),
         Level::Warning => tracing::warn!(target: "script", "{text}"),
-    }
-}
-
-impl Request {
-    /// Replaces the arguments.
-    fn fill(&mut self, words: &[&[u8]]) {
-        self.bytes.clear();
-        self.spans.clear();
-        for word in words {
-            self.spans.push(Span { start: self.bytes.len() as u32, len: word.len() as u32 });
-            self.bytes.extend_from_slice(word);
-        }
     }
 }
 

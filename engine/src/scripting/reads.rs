@@ -3,7 +3,7 @@
 use crate::persistence::wal::buffer::written;
 use crate::pubsub::Name;
 use crate::pubsub::tracking::Invalidation;
-use crate::txn::locks::Request;
+use crate::request::Request;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, keys_of};
 use std::collections::BTreeMap;
 

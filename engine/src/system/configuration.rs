@@ -1,11 +1,12 @@
 //! Keeps the baseline in step with a configuration that is rewritten or reloaded at run time. Otherwise the next start would take
 //! the difference for a new edit, and discard the changes made since.
 
-use super::{SystemRecords, namespace_records};
+use super::SystemRecords;
 use crate::auth::{DEFAULT_USER_RECORD, Users};
 use crate::config::ConfigError;
 use crate::config::args::{ServerArgs, ServerOptions};
 use crate::config::settings::Settings;
+use crate::persistence::records::namespace_records;
 use crate::shared_state::SharedState;
 use shards::system::Records;
 use std::sync::Arc;

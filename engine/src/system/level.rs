@@ -1,27 +1,11 @@
-//! The system record `feature-level`. See `docs/internals/upgrades.md`.
-//!
-//! Its format version byte is 2, which makes a level 3 release refuse the data. That release logs no such record.
+//! The feature level in use. See `docs/internals/upgrades.md`.
 
-use super::{SystemRecordError, replicated};
+use super::replicated;
+use crate::persistence::records::SystemRecordError;
+use crate::persistence::records::level::decode;
 use crate::shared_state::SharedState;
 use shards::system::Records;
 use shards::wal::{FeatureLevel, SharedLevel};
-
-pub(super) const RECORD: &[u8] = b"feature-level";
-const FORMAT_VERSION: u8 = 2;
-
-/// The record's value, unless the level has none.
-pub(super) fn encode(level: FeatureLevel) -> Option<Vec<u8>> {
-    (level > FeatureLevel::V3).then(|| vec![FORMAT_VERSION, level.0])
-}
-
-pub(super) fn decode(stored: &Records) -> Result<FeatureLevel, SystemRecordError> {
-    match stored.get(RECORD).map(Vec::as_slice) {
-        None => Ok(FeatureLevel::V3),
-        Some(&[FORMAT_VERSION, level]) if FeatureLevel(level) <= FeatureLevel::LATEST => Ok(FeatureLevel(level)),
-        Some(_) => Err(SystemRecordError::Version(RECORD.to_vec())),
-    }
-}
 
 impl SharedState {
     /// The newest format that this server may log and send.

@@ -240,7 +240,7 @@ mod tests {
 
     #[test]
     fn levels_parse_with_module_overrides() {
-        let levels: Levels = "Info, engine::psync::replica=debug".parse().unwrap();
+        let levels: Levels = "Info, crate::psync::replica=debug".parse().unwrap();
         assert_eq!((levels.to_string().as_str(), levels.redis_word()), ("info,engine::psync::replica=debug", "notice"));
         assert!(targets(&levels).would_enable("engine::psync::replica::link", &tracing::Level::DEBUG));
         assert!(!targets(&levels).would_enable("engine::runtime::core", &tracing::Level::DEBUG));

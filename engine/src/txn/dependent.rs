@@ -8,8 +8,9 @@ use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::persistence::wal::buffer::{COMMAND_BYTES_MAX, TOO_LARGE};
 use crate::persistence::wal::policy::Level;
 use crate::pubsub::group::WriteOrder;
+use crate::request::{DbKey, Request};
 use crate::runtime::core::Core;
-use crate::txn::locks::{DbKey, Replacement, Request, Work};
+use crate::txn::locks::{Replacement, Work};
 use crate::txn::scheduler::named_keys;
 use crate::txn::split::{SplitPlan, SplitReplies, bulk_of, frame_at, framed};
 use netio::Kernel;
@@ -78,24 +79,22 @@ impl Decision {
     }
 }
 
-impl Request {
-    /// The keys that it names, each in the databases where it is used.
-    pub(super) fn db_keys(&self, db_count: u16) -> Vec<DbKey> {
-        let command = COMMANDS_BY_NUMBER[usize::from(self.command)];
-        let mut keys: Vec<DbKey> = named_keys(self.command, self.args()).map(|key| (self.db, key.into())).collect();
-        match (validate::target_db(command, self.args(), db_count), &mut keys[..]) {
-            (Ok(Some(db)), [_, target]) => target.0 = db,
-            (Ok(Some(db)), _) => keys.push((db, self.args().get(1).into())),
-            _ => {}
-        }
-        keys
+/// The keys that a request names, each in the databases where it is used.
+pub(super) fn db_keys(request: &Request, db_count: u16) -> Vec<DbKey> {
+    let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+    let mut keys: Vec<DbKey> = named_keys(request.command, request.args()).map(|key| (request.db, key.into())).collect();
+    match (validate::target_db(command, request.args(), db_count), &mut keys[..]) {
+        (Ok(Some(db)), [_, target]) => target.0 = db,
+        (Ok(Some(db)), _) => keys.push((db, request.args().get(1).into())),
+        _ => {}
     }
+    keys
+}
 
-    /// Another request from the same client.
-    fn replaced_by(&self, args: &[&[u8]]) -> Request {
-        let (command, _) = find(args[0]).expect("a known command");
-        Request { no_touch: self.no_touch, ..Request::of(command, self.db, self.proto, args.iter().copied()) }
-    }
+/// Another request from the same client.
+fn replaced_by(request: &Request, args: &[&[u8]]) -> Request {
+    let (command, _) = find(args[0]).expect("a known command");
+    Request { no_touch: request.no_touch, ..Request::of(command, request.db, request.proto, args.iter().copied()) }
 }
 
 /// Groups keys by their owner, without repeats.
@@ -112,10 +111,10 @@ fn element_edit(request: &Request, key: &[u8], reply: &[u8]) -> Option<Request> 
     let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
     let is_source = key == args.get(1);
     if command.name == "smove" {
-        return Some(request.replaced_by(&[if is_source { b"SREM" } else { b"SADD" }, key, args.get(3)]));
+        return Some(replaced_by(request, &[if is_source { b"SREM" } else { b"SADD" }, key, args.get(3)]));
     }
     let halves = if command.spread == Spread::Move { MoveApart::of(args)? } else { return None };
-    Some(request.replaced_by(&if is_source { halves.take() } else { halves.put(bulk_of(reply)) }))
+    Some(replaced_by(request, &if is_source { halves.take() } else { halves.put(bulk_of(reply)) }))
 }
 
 impl<K: Kernel> Core<K> {
@@ -127,7 +126,7 @@ impl<K: Kernel> Core<K> {
         if command.keys == Keys::Streams {
             let existing = existing();
             return match streams::first_rejected(args, |key| existing.contains(key)) {
-                Some((key, args)) => Decision::run([owner(key)], &request.replaced_by(&args)),
+                Some((key, args)) => Decision::run([owner(key)], &replaced_by(request, &args)),
                 None => Decision::split(Arc::new(SplitPlan::of_validated(request, rank, slots, &self.executor.shard)), false, false),
             };
         }

@@ -5,9 +5,9 @@
 //! work, there is no deadlock or starvation.
 
 use crate::fault_injection::{Bug, planted};
-use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
-use crate::txn::locks::{Busy, DbKey, LockScope, TxnId, Waiter};
+use crate::request::{DbKey, ReplyHandle, TxnId};
+use crate::txn::locks::{Busy, LockScope, Waiter};
 use crate::txn::scheduler::ordering_keys;
 use netio::ConnId;
 use shards::Db;

@@ -2,11 +2,11 @@
 
 pub use crate::txn::lock_table::KeyLocks;
 
-use crate::mesh::message::{ForwardedRequest, ReplyHandle};
 use crate::mesh::scatter_gather::ShardQuery;
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::wal::buffer::PartTag;
 use crate::pubsub::tracking::KeysRead;
+use crate::request::{DbKey, ForwardedRequest, ReplyHandle, Request, TxnId};
 use crate::txn::dependent::Excerpts;
 use crate::txn::multi::Transaction;
 use crate::txn::one_hop::OneHopTxn;
@@ -14,17 +14,7 @@ use crate::txn::shard_transfer::TransferredShard;
 use crate::txn::split::SplitPlan;
 use netio::ConnId;
 use shards::Db;
-use shards::wire::{Proto, Span};
 use std::sync::Arc;
-
-/// Identifies a cross-shard operation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct TxnId {
-    /// The coordinating core.
-    pub core: CoreId,
-    /// A sequence number on that core.
-    pub number: u64,
-}
 
 /// Requests locks on one core.
 #[derive(Clone, Debug)]
@@ -94,40 +84,6 @@ pub enum ReadKind {
     Excerpts(ConnId, Transaction),
 }
 
-/// A request that owns its bytes.
-#[derive(Clone, Debug)]
-pub struct Request {
-    /// The command's number.
-    pub command: u16,
-    /// The connection's database.
-    pub db: Db,
-    /// The protocol version.
-    pub proto: Proto,
-    /// The connection has set `CLIENT NO-TOUCH`.
-    pub no_touch: bool,
-    /// The request in its array form.
-    pub bytes: Vec<u8>,
-    /// Its arguments.
-    pub spans: Vec<Span>,
-}
-
-impl Request {
-    /// Builds a request from these arguments, without `CLIENT NO-TOUCH`.
-    pub fn of<'a>(command: u16, db: Db, proto: Proto, args: impl Iterator<Item = &'a [u8]>) -> Request {
-        let mut request = Request { command, db, proto, no_touch: false, bytes: Vec::new(), spans: Vec::new() };
-        for arg in args {
-            request.spans.push(Span { start: request.bytes.len() as u32, len: arg.len() as u32 });
-            request.bytes.extend_from_slice(arg);
-        }
-        request
-    }
-
-    /// Its arguments.
-    pub fn args(&self) -> shards::wire::Args<'_> {
-        shards::wire::Args::new(&self.bytes, &self.spans)
-    }
-}
-
 /// The response to a [`LockRequest`].
 #[derive(Debug)]
 pub struct LockReply {
@@ -193,9 +149,6 @@ pub struct Commit {
     /// Keys to add to the participant's tracking table.
     pub read: Option<KeysRead>,
 }
-
-/// A key of a database.
-pub type DbKey = (Db, Box<[u8]>);
 
 /// A key with its current or new record.
 #[derive(Clone, Debug)]

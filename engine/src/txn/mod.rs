@@ -15,11 +15,10 @@ pub(crate) mod split;
 mod timing;
 pub mod watch;
 
-use crate::mesh::message::ReplyHandle;
 use crate::mesh::scatter_gather::Killed;
+use crate::request::{ReplyHandle, Request};
 use crate::scripting::host::is_function;
 use crate::telemetry::metrics::CommandCount;
-use crate::txn::locks::Request;
 use crate::txn::multi::Suspended;
 use crate::txn::scratch_shard::ScratchShard;
 use barrier::Barriers;

@@ -8,15 +8,16 @@
 
 use crate::exec::commit_queue::CommitWaiter;
 use crate::mesh::channels::Channel;
-use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::message::MeshMessage;
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
 use crate::persistence::wal::buffer::PartTag;
 use crate::pubsub::group::{PushGroup, WriteOrder};
+use crate::request::{ReplyHandle, Request, TxnId};
 use crate::runtime::core::Core;
 use crate::telemetry::slowlog::Deferred;
 use crate::txn::lock_table::Footprint;
-use crate::txn::locks::{Request, TxnId, Waiter};
+use crate::txn::locks::Waiter;
 use crate::txn::multi::exec_abort;
 use crate::txn::shard_transfer::BUSY;
 use crate::txn::split::{SplitPlan, SplitReplies};
@@ -265,7 +266,7 @@ impl<K: Kernel> Core<K> {
         if home == self.id {
             return self.on_part_reply(home, slot, Ok(output));
         }
-        self.mesh.outbox(home, Channel::Answer).put_part_reply(slot, output);
+        self.mesh.outbox(home, Channel::Answer).put_data(output, |range| MeshMessage::PartReply(slot, range));
     }
 
     /// Records a participant's result, and answers the client after the last.

@@ -9,11 +9,11 @@
 mod driver;
 
 use crate::exec::executor::Executor;
-use crate::mesh::message::ReplyHandle;
 use crate::mesh::scatter_gather::ShardQuery;
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::wal::buffer::WalBuffer;
 use crate::psync::primary::{Effects, PsyncMessage};
+use crate::request::ReplyHandle;
 use netio::MonotonicNs;
 use shards::Shard;
 use std::fmt;

@@ -3,10 +3,10 @@
 //! Shards only measure their parts. The connection's core logs the sum, with the client.
 
 use crate::exec::executor::Executor;
+use crate::request::Request;
 use crate::runtime::core::Core;
 use crate::telemetry::metrics::CommandCount;
 use crate::telemetry::slowlog::Deferred;
-use crate::txn::locks::Request;
 use crate::txn::multi::Outcome;
 use netio::{ConnId, Kernel};
 use shards::wire::Args;

@@ -1,8 +1,9 @@
 //! Compares servers with one core and with several, and counts the messages between cores.
 
 use crate::scripts::ask;
+use engine::mesh::batch::BATCH_BYTES_TARGET;
 use engine::mesh::channels::{Channel, Mesh};
-use engine::mesh::message::{BATCH_BYTES_TARGET, MeshMessage};
+use engine::mesh::message::MeshMessage;
 use engine::mesh::slot_map::{CoreId, SlotMap};
 use netio::sim::{Rng, SimNet, SimOptions};
 use netio::{Kernel, Options};

@@ -1,6 +1,6 @@
 //! WAL compression and encryption: the on-disk contents, key rotation, and keeping keys secret.
 
-use engine::persistence::codec::Compression;
+use engine::config::compression::Compression;
 use engine::persistence::keyring::Keyring;
 use engine::persistence::recovery::RecoveryError;
 use netio::sim::DiskOptions;

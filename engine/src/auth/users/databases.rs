@@ -6,8 +6,8 @@
 
 use super::Users;
 use super::records::{ROLE, USER};
+use crate::auth::NamespaceNames;
 use crate::auth::token::{TokenHash, hash_of};
-use crate::namespaces::Namespaces;
 use shards::Db;
 use shards::acl::{DbGrant, Permissions};
 use shards::system::Records;
@@ -19,14 +19,14 @@ fn revocation(grant: &DbGrant) -> TokenHash {
     hash_of(format!("database {grant}").as_bytes())
 }
 
-fn resolve(grant: &DbGrant, namespaces: &Namespaces) -> DbGrant {
+fn resolve(grant: &DbGrant, namespaces: &dyn NamespaceNames) -> DbGrant {
     let DbGrant::Name(name) = grant else { return grant.clone() };
-    namespaces.find(name.as_bytes(), u16::MAX).map_or_else(|| grant.clone(), DbGrant::Number)
+    namespaces.database(name).map_or_else(|| grant.clone(), DbGrant::Number)
 }
 
 impl Users {
     /// Replaces the names of existing namespaces with their numbers.
-    pub(crate) fn resolve_namespaces(&mut self, namespaces: &Namespaces) {
+    pub(crate) fn resolve_namespaces(&mut self, namespaces: &dyn NamespaceNames) {
         self.map_db_grants(|_, grant| Some(resolve(grant, namespaces)));
     }
 
@@ -69,7 +69,7 @@ impl Users {
     }
 
     /// In users just parsed from an ACL file, removes what a drop took from `running`, unless the line differs from `baseline`.
-    pub(super) fn withhold_dropped(&mut self, running: &Users, baseline: &Records, namespaces: &Namespaces) {
+    pub(super) fn withhold_dropped(&mut self, running: &Users, baseline: &Records, namespaces: &dyn NamespaceNames) {
         let unedited = self.unedited_since(baseline);
         self.map_db_grants(|record, grant| {
             let is_granted = |rights: &Permissions| rights.db_grants().any(|held| *held == resolve(grant, namespaces));

@@ -7,7 +7,7 @@ use engine::auth::Protection;
 use engine::config::args::{LoadedConfig, ServerArgs};
 use engine::config::catalog::{Description, default_values, descriptions};
 use engine::config::settings::{HIDDEN, Settings};
-use engine::namespaces::FIELDS;
+use engine::namespaces::definitions::FIELDS;
 use gateway::config::SettingInfo;
 use std::collections::BTreeMap;
 use std::process::ExitCode;

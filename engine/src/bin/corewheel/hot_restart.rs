@@ -12,7 +12,7 @@ use crate::gateway_process::GatewayProcess;
 use crate::{EXIT_FAILED, complain, sd_notify};
 use engine::config::args::ServerConfig;
 use engine::config::settings::{Origin, Settings};
-use engine::memory;
+use engine::memory::host::free_bytes;
 use engine::net::hot_restart::{RestartMessage, TransferredClient};
 use engine::persistence::snapshot::AfterSave;
 use engine::runtime::server::Server;
@@ -135,7 +135,7 @@ fn check_preconditions(shared: &SharedState, settings: &Settings) -> Result<(), 
     if let Some(origin) = &settings.origin {
         return Err(format!("the server is an in-memory replica of {origin}; restart it normally to resynchronize"));
     }
-    let (wanted, free) = (shared.memory_bytes(), memory::free_bytes());
+    let (wanted, free) = (shared.memory_bytes(), free_bytes());
     if wanted > free {
         let [wanted, free] = [wanted, free].map(engine::config::args::human_bytes);
         return Err(format!("not enough memory for a second copy of the data: {wanted} needed, {free} free"));

@@ -5,6 +5,7 @@
 extern crate client;
 
 mod admin_client;
+mod cluster_backups;
 mod config;
 mod daemon;
 mod demo;
@@ -25,8 +26,7 @@ use engine::mesh::slot_map::CoreId;
 use engine::persistence::snapshot::AfterSave;
 use engine::runtime::server::{Server, ServerError};
 use engine::shared_state::SharedState;
-use engine::telemetry::capacity_forecast;
-use engine::telemetry::logging;
+use engine::telemetry::{capacity_forecast, logging};
 use gateway_process::GatewayProcess;
 use netio::signals::{Signal, Signals};
 use netio::{Backend, Choice, Epoll, Options, Uring};
@@ -38,13 +38,10 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tools::backup::archive::Archiver;
+use tools::{EXIT_FAILED, EXIT_USAGE, complain};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// Exit codes for invalid usage and for runtime failure.
-const EXIT_USAGE: u8 = 2;
-const EXIT_FAILED: u8 = 1;
 
 /// A thread-per-core, Redis-compatible data engine.
 #[derive(Parser)]
@@ -282,7 +279,7 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
             return complain(EXIT_USAGE, &why);
         }
     };
-    tools::backup::cluster::enable(&shared, &server.settings);
+    cluster_backups::enable(&shared, &server.settings);
     daemon.started();
     if let (Some(_), Some(_), Some(socket)) = (&gateway, shared.replica_set.handle(), &server.settings.door)
         && let Err(error) = engine::cluster::forward::start(&shared, socket)
@@ -477,9 +474,4 @@ pub(crate) fn print_out(text: &[u8], status: ExitCode) -> ExitCode {
         }
         _ => status,
     }
-}
-
-pub(crate) fn complain(code: u8, what: &dyn std::fmt::Display) -> ExitCode {
-    eprintln!("corewheel: {what}");
-    ExitCode::from(code)
 }

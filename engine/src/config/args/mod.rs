@@ -14,12 +14,12 @@ pub use fixed::{FIXED, Fixed};
 pub use sources::{ConfigSources, Source};
 
 use crate::auth::Users;
+use crate::config::archive::{ArchiveConfig, ArchiveOptions};
 use crate::config::replica_set::{ReplicaSetConfig, cluster_port_offset};
 use crate::config::settings::{ConfiguredPasswords, Secret, Settings, addresses, bind_word, parse_bytes, read_keys};
 use crate::mesh::slot_map::CORE_COUNT_MAX;
-use crate::namespaces::file;
+use crate::namespaces::definitions::file;
 use crate::net::gateway_socket::{GatewayConfig, GatewayPort, GatewaySocket};
-use crate::persistence::archive::{ArchiveConfig, ArchiveOptions};
 use crate::persistence::keyring::Keyring;
 use crate::telemetry::logging::LogConfig;
 use clap::{Args, ValueEnum};

@@ -1,13 +1,13 @@
 //! Validates the replica set options and converts them to the replication shard's configuration.
 
+pub mod group_name;
 pub(super) mod options;
 mod tls;
 
 use super::settings::{Secret, Settings, addresses};
 use super::{ConfigError, SettingError, text_file};
-use crate::cluster::forward::accept_tunnel;
 use crate::cluster::topology::{Address, CORES_KEY, PORT_KEY};
-use crate::groups::map::{DEFAULT_NAME, check_name};
+use crate::config::replica_set::group_name::{DEFAULT_NAME, check_name};
 use options::OPTIONS;
 use replication::{Discovery, NodeInfo, PeerSource, Supervision, Timeouts};
 use std::collections::BTreeMap;
@@ -63,7 +63,7 @@ impl ReplicaSetConfig {
         raft.limits.catch_up_bytes = settings.peer_number("peer-catch-up-bytes");
         raft.limits.segment_bytes = raft.limits.segment_bytes.min(settings.log_segment_bytes);
         if let Some(gateway) = settings.door.clone() {
-            raft.accept_tunnel = Some(Arc::new(move || accept_tunnel(&gateway)));
+            raft.accept_tunnel = Some(Arc::new(move || gateway.accept_tunnel()));
         }
         load_credentials(settings, &mut raft)?;
         if !listen.ip().is_loopback() && raft.secret.is_none() && raft.tls.is_none() {

@@ -13,6 +13,8 @@ pub(crate) struct Extended {
     pub(crate) default: &'static str,
 }
 
+/// The largest share of a limit that history may take.
+pub(crate) const HISTORY_PERCENT_MAX: Extended = Extended { name: "history-max-percent", default: "25" };
 pub(crate) const KEYSPACE_SCOPE: Extended = Extended { name: "notify-keyspace-scope", default: "cluster" };
 pub(crate) const RESTORE_POINT_EVERY_S: Extended = Extended { name: "restore-point-every-s", default: "60" };
 

@@ -13,16 +13,17 @@ mod persistence;
 mod table;
 
 use super::SettingError;
-use super::text_file::strip_bom;
+pub use crate::auth::Secret;
 use crate::auth::audit::key_filter::KeyFilter;
-use crate::auth::{Defaults, JwtSettings, LoginLimits, Password, Users};
-use crate::namespaces::Namespaces;
+use crate::auth::{Defaults, JwtSettings, LoginLimits, NamespaceNames, UserSettings, Users};
+use crate::config::compression::Compression;
+use crate::config::tls::TlsSettings;
+use crate::namespaces::definitions::Namespaces;
 use crate::net::gateway_socket::GatewaySocket;
-use crate::net::tls::TlsSettings;
-use crate::persistence::codec::Compression;
 use crate::persistence::keyring::Keyring;
 use crate::persistence::wal::policy::{DurabilityPolicy, Level};
 use crate::telemetry::logging::LogConfig;
+use crate::text_file::strip_bom;
 pub use bind::{addresses, bind_word, bind_words};
 pub use defrag::DefragSettings;
 pub use file::ConfiguredPasswords;
@@ -36,13 +37,12 @@ use shards::events::Classes;
 use shards::evict::Eviction;
 use shards::{Db, PackLimits};
 use std::collections::BTreeMap;
-use std::fmt;
-use std::fs;
 use std::io::Read;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
+use std::{fmt, fs};
 pub use table::SETTINGS;
 use zeroize::Zeroizing;
 
@@ -289,48 +289,6 @@ impl FromStr for ClientShare {
             Some(Ok(_)) => Err("percentage argument must be less or equal to 100".to_owned()),
             Some(Err(_)) => Err("argument must be a memory or percent value".to_owned()),
         }
-    }
-}
-
-/// A password. Never printed.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Secret(Box<[u8]>);
-
-impl Secret {
-    /// Wraps a password.
-    pub fn new(bytes: &[u8]) -> Secret {
-        Secret(bytes.into())
-    }
-
-    /// Reads the first line of a file.
-    ///
-    /// # Errors
-    /// If the file is unreadable or the line is empty.
-    pub fn read(path: &Path) -> Result<Secret, String> {
-        let text = Zeroizing::new(fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?);
-        let text = strip_bom(&text).map_err(|reason| format!("{}: {reason}", path.display()))?;
-        let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
-        let line = line.strip_suffix(b"\r").unwrap_or(line);
-        if line.is_empty() {
-            return Err(format!("{}: the first line, which is the password, is empty", path.display()));
-        }
-        Ok(Secret::new(line))
-    }
-
-    /// The plaintext.
-    pub fn bytes(&self) -> &[u8] {
-        &self.0
-    }
-
-    /// Hashes the password with the configured algorithm.
-    pub fn hash(&self, defaults: Defaults) -> Password {
-        if defaults.slow_passwords { Password::argon2id(&self.0) } else { Password::sha256(&self.0) }
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("(hidden)")
     }
 }
 
@@ -689,6 +647,24 @@ impl Settings {
     /// The output limit of a class.
     pub fn output_limit(&self, class: ClientClass) -> OutputLimit {
         self.output_limits[class as usize]
+    }
+}
+
+impl UserSettings for Settings {
+    fn default_password(&self) -> Option<&Secret> {
+        self.password.as_ref()
+    }
+
+    fn user_defaults(&self) -> Defaults {
+        self.user_defaults
+    }
+
+    fn configured_users(&self) -> Option<&Arc<Users>> {
+        self.users.as_ref()
+    }
+
+    fn namespace_names(&self) -> &dyn NamespaceNames {
+        &self.namespaces
     }
 }
 

@@ -1,7 +1,7 @@
 //! Maps Redis's `appendonly`, `appendfsync` and `save` to `durability` and `snapshot-interval-s`.
 
 use super::Settings;
-use crate::namespaces::Namespace;
+use crate::namespaces::definitions::Namespace;
 use crate::persistence::wal::policy::{DurabilityPolicy, Level};
 
 pub(super) fn set_save(settings: &mut Settings, text: &str) -> Result<(), String> {

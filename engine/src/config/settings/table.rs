@@ -1,16 +1,15 @@
 //! The table of settings.
 
-use super::defrag;
 use super::extended::{KEYSPACE_SCOPE, RESTORE_POINT_EVERY_S};
 use super::kind::{ENDLESS, I32_MAX, U32_MAX, put};
 use super::persistence::{appendfsync_of, set_appendfsync, set_appendonly, set_ladder, set_save};
 use super::{
     ClientClass, HIDDEN, Kind, LOG_SEGMENT_BYTES_MAX, LOG_SEGMENT_BYTES_MIN, Origin, OutputLimit, Secret, Setting, Settings, bind_words,
-    number, parse_bytes, read_keys,
+    defrag, number, parse_bytes, read_keys,
 };
 use crate::auth::audit::key_filter::KeyFilter;
-use crate::memory::pressure::HISTORY_PERCENT_MAX;
-use crate::net::tls::ClientCertificates;
+use crate::config::settings::extended::HISTORY_PERCENT_MAX;
+use crate::config::tls::ClientCertificates;
 use netio::Listen;
 use shards::events::Classes;
 use shards::evict::Eviction;
@@ -413,7 +412,7 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| s.memory_bytes_asked.to_string(),
         set: Some(|s, text| {
             put(&mut s.memory_bytes_asked, text)?;
-            s.memory_bytes_max = if s.memory_bytes_asked == 0 { crate::memory::default_bytes_max() } else { s.memory_bytes_asked };
+            s.memory_bytes_max = if s.memory_bytes_asked == 0 { crate::memory::host::default_bytes_max() } else { s.memory_bytes_asked };
             Ok(())
         }),
     },

@@ -1,6 +1,7 @@
 //! Tests of setting validation and rewriting.
 
 use super::*;
+use crate::auth::Password;
 
 fn set(name: &str, value: &str) -> Result<Settings, String> {
     Settings::default().changed(&[(name.into(), value.into())])

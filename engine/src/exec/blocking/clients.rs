@@ -3,9 +3,8 @@
 mod driver;
 
 use super::{Blocked, UnblockReason};
-use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
-use crate::txn::locks::Request;
+use crate::request::{ReplyHandle, Request};
 use netio::{ConnId, MonotonicNs};
 
 /// A blocked connection.

@@ -5,11 +5,11 @@ use super::{CHANCES_PER_TURN_MAX, UnblockReason, WaitRegistration, WaitStep, awa
 use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::held_key;
 use crate::mesh::channels::Channel;
-use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::message::MeshMessage;
 use crate::mesh::slot_map::CoreId;
 use crate::pubsub::tracking::keys_read;
+use crate::request::{DbKey, ReplyHandle, Request};
 use crate::runtime::core::Core;
-use crate::txn::locks::{DbKey, Request};
 use netio::Kernel;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, streams};
 use shards::wal::Lsn;

@@ -23,7 +23,7 @@ mod stores;
 mod waitlist;
 
 use crate::clock::NEVER;
-use crate::mesh::message::ReplyHandle;
+use crate::request::ReplyHandle;
 use crate::txn::split::drop_repeats;
 use clients::BlockedClient;
 pub(crate) use clients::Ended;

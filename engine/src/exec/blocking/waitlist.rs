@@ -7,9 +7,8 @@
 //! This module touches no shard or connection; [`super`] does. Its size is bounded because a connection blocks on one request at
 //! a time.
 
-use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
-use crate::txn::locks::{DbKey, Request};
+use crate::request::{DbKey, ReplyHandle, Request};
 use netio::MonotonicNs;
 use shards::command::blocking::Patience;
 use shards::shard::Kind;

@@ -5,14 +5,12 @@
 
 use crate::auth::audit::is_told;
 use crate::auth::audit::key_filter::KeyFilter;
-use crate::exec::executor::Job;
 use crate::mesh::channels::Channel;
-use crate::mesh::message::{ForwardedRequest, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Modes, OUTPUT_BURST_BYTES, Stalls};
 use crate::net::read_buffer::ReadBuffer;
+use crate::request::{ForwardedRequest, Job, ReplyHandle, Request};
 use crate::runtime::core::Core;
-use crate::txn::locks::Request;
 use netio::{BufferId, ConnId, Kernel};
 use prefetch::{PrefetchedKey, Prefetcher};
 use router::{Beginning, Router};

@@ -2,9 +2,9 @@
 
 use super::{Effect, encoded};
 use crate::groups::control::{Pairs, Update, Version};
-use crate::groups::map::{ClusterMap, GroupState, RECORDS, View};
 use crate::groups::tasks::peers;
 use crate::persistence::counter_floor;
+use crate::persistence::records::cluster_map::{ClusterMap, GroupState, RECORDS, View};
 use crate::runtime::core::Core;
 use netio::{Kernel, MonotonicNs};
 use replication::{Admission, CallError, GroupId, Registration, Responder};

@@ -4,11 +4,11 @@ mod definitions;
 mod operations;
 
 use super::control::{self, Control, Usage};
-use super::map::View;
 use super::upgrade::{self, Support, Upgrade};
 use super::{replace, tasks};
 use crate::config::settings::Settings;
 use crate::persistence::commit::CommitLog;
+use crate::persistence::records::cluster_map::View;
 use crate::runtime::core::Core;
 use netio::Kernel;
 use replication::{CallError, Encoding, GroupRequest, REGISTRATION_SERVICE, Responder};

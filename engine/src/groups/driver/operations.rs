@@ -1,11 +1,11 @@
 //! Answers the requests of [`crate::groups::operations`].
 
 use super::{Outcome, encoded};
-use crate::groups::map::View;
 use crate::groups::operations::{CoreReply, Operation, Profile, decode, encode};
 use crate::groups::replace::Replacement;
 use crate::groups::replace_first::{Succession, Survivor};
 use crate::net::connection::{Connection, Modes};
+use crate::persistence::records::cluster_map::View;
 use crate::runtime::core::Core;
 use netio::Kernel;
 use replication::{CallError, GroupId, GroupRequest, Health};

@@ -4,10 +4,11 @@
 //! to wait for, but the fence follows them in the request order.
 
 use crate::mesh::channels::Channel;
-use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::message::MeshMessage;
 use crate::mesh::slot_map::CoreId;
 use crate::moves::MoveMessage;
 use crate::net::connection::{Connection, Stalls};
+use crate::request::ReplyHandle;
 use crate::runtime::core::Core;
 use netio::Kernel;
 use shards::command::{COMMANDS_BY_NUMBER, Handler, Keys};

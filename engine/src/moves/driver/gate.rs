@@ -6,8 +6,8 @@
 use super::Moves;
 use crate::moves::Status;
 use crate::net::connection::{Modes, Stalls};
+use crate::request::Request;
 use crate::runtime::core::Core;
-use crate::txn::locks::Request;
 use crate::txn::multi::reaches_far;
 use crate::txn::scheduler::named_keys;
 use netio::{ConnId, Kernel, MonotonicNs};

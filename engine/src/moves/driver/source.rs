@@ -1,10 +1,10 @@
 //! The source's steps: reading the partition, freezing it, and releasing or keeping it.
 
 use super::{Response, attempt_is_over};
-use crate::groups::map::Move;
 use crate::moves::protocol::{Call, Chunk, Outcome, encode};
 use crate::moves::sender::Sender;
 use crate::moves::{MoveMessage, Step};
+use crate::persistence::records::cluster_map::Move;
 use crate::persistence::scan_lock::Scanner;
 use crate::runtime::core::Core;
 use netio::{Kernel, MonotonicNs};

@@ -2,7 +2,7 @@
 
 use super::{Erased, KEYS_PER_STEP, RetentionScan, StoreErasure, StoresErased};
 use crate::mesh::scatter_gather::ShardResponse;
-use crate::namespaces::ttl::Before;
+use crate::namespaces::definitions::ttl::Before;
 use crate::runtime::core::Core;
 use netio::Kernel;
 use shards::shard::Cursor;

@@ -8,7 +8,7 @@ use crate::config::settings::ClientClass;
 use crate::exec::blocking::UnblockReason;
 use crate::net::connection::{AHEAD_BYTES_MAX, Connection, Modes, Stalls};
 use crate::net::read_buffer::ReadBuffer;
-use crate::net::tls::Opened;
+use crate::net::tls::{Opened, Session};
 use crate::runtime::core::{Core, Stop, context};
 use netio::{BufferId, ConnId, Event, Kernel, ListenerId};
 use shards::share::Limit;
@@ -65,7 +65,7 @@ impl<K: Kernel> Core<K> {
         let settings = &self.executor.settings;
         let (is_own_port, is_sealed) = (modes.has(Modes::CLUSTER_PORT), modes.has(Modes::TLS));
         let may_be_plain = is_own_port && settings.has_plain_port();
-        let tls = if is_sealed || is_own_port { settings.tls.accept(may_be_plain) } else { None };
+        let tls = if is_sealed || is_own_port { Session::accept(&settings.tls, may_be_plain) } else { None };
         if tls.is_none() && (is_sealed || (is_own_port && !may_be_plain)) {
             return self.reject_connection(id, modes, b"");
         }

@@ -6,8 +6,8 @@ use super::inventory::{Inventory, delete_snapshot, has_every_partition};
 use super::log_scan::Reader;
 use super::replay::ReplayScope;
 use super::{Failed, NodeIdentity, Recovered, RecoveryError, RecoveryState, Start, clear_shard};
-use crate::exec::executor::Executor;
 use crate::persistence::data_dir::DataDir;
+use crate::persistence::server::ShardState;
 use crate::persistence::task::TaskContext;
 use netio::FileFailure;
 use shards::system::SYSTEM_PARTITION;
@@ -22,9 +22,12 @@ impl Start {
     pub(super) async fn prepare_member(&self, inventory: &Inventory) -> Result<Recovered, Failed> {
         if self.is_first() {
             inventory.upgrade_format(&self.ctx, &self.directory).await?;
-            self.shared.snapshots.open(&[], inventory.snapshot_next);
+            self.server.snapshots().open(&[], inventory.snapshot_next);
             self.restore_waiting_users().await;
-            self.shared.replica_set.start();
+            // The directory is locked now, so the replication shard may open its log.
+            if let Some(raft) = self.server.raft() {
+                raft.start(self.server.initial_snapshot().map(str::to_owned));
+            }
         }
         Ok(Recovered { identity: NodeIdentity { node: inventory.node, generation: Generation(0), clock_ms: 0 }, changes_placed: 0 })
     }
@@ -32,14 +35,14 @@ impl Start {
     /// Restored data may wait for its place in a cluster indefinitely, and is loaded only then. This reads its users, so that an
     /// operator can log in meanwhile. The full load meets any error again, and reports it.
     async fn restore_waiting_users(&self) {
-        let Some(folder) = self.shared.replica_set.initial_snapshot().map(|dir| self.directory.root().join(dir)) else { return };
-        if !self.ctx.act(|executor| executor.settings.joins_cluster()).await {
+        let Some(folder) = self.server.initial_snapshot().map(|dir| self.directory.root().join(dir)) else { return };
+        if !self.ctx.act(|state| state.settings.joins_cluster()).await {
             return;
         }
         let (partitions, progress) = (SYSTEM_PARTITION.0..SYSTEM_PARTITION.0 + 1, RecoveryState::none());
         if load_snapshot(&self.ctx, &self.directory, Some(&folder), partitions, &progress).await.is_ok() {
-            let shared = self.shared.clone();
-            let _ = self.ctx.act(move |executor| shared.follow_system_records(executor.shard.system_records(), &executor.settings)).await;
+            let server = self.server.clone();
+            let _ = self.ctx.act(move |state| server.follow_records(state.shard.system_records(), &state.settings)).await;
         }
         self.ctx.act(clear_shard).await;
     }
@@ -77,14 +80,14 @@ pub(crate) async fn load_snapshot(
     if partitions.start == 0 {
         progress.begin_progress(manifest.files.iter().map(|(_, bytes)| bytes).sum(), 0);
     }
-    let keys = task.act(|executor| executor.settings.keys.clone()).await;
+    let keys = task.act(|state| state.settings.keys.clone()).await;
     let reader = Reader { ctx: task.clone(), directory: directory.clone(), node: manifest.node, keys };
     ReplayScope::new(partitions, None).place_from(&reader, folder, &manifest, progress).await?;
     Ok(Some(manifest))
 }
 
 /// Returns whether there is more to free.
-fn free_some(Executor { shard, .. }: &mut Executor) -> bool {
+fn free_some(ShardState { shard, .. }: &mut ShardState<'_>) -> bool {
     let before = shard.backlog();
     shard.tick(0, FREE_BUDGET);
     shard.backlog() < before

@@ -23,7 +23,7 @@ mod snapshot_load;
 mod system_records;
 
 pub use coordination::RecoveryState;
-pub(crate) use dry_run::{DB_COUNT, dry_run_task};
+pub use dry_run::{dry_run, dry_run_member};
 pub use report::{FAILED_ENTRY_ADVICE, ReplayReport, repair_marker};
 
 pub(crate) use chunks::Chunks;
@@ -34,16 +34,14 @@ pub(crate) use member::{delete_superseded, load_snapshot};
 pub use plan::{History, Missing, RequiredStream, generation_of};
 
 use crate::config::args::human_bytes;
-use crate::exec::context::WorkerContext;
-use crate::exec::executor::Executor;
 use crate::fault_injection::{Bug, planted};
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::persistence::data_dir::DataDir;
 use crate::persistence::keyring::Keyring;
+use crate::persistence::server::{Context, Server, ShardState};
 use crate::persistence::snapshot::Snapshotter;
 use crate::persistence::task::{Outcome, Rest, Task, TaskContext};
 use crate::persistence::wal::FileOwner;
-use crate::shared_state::SharedState;
 use coordination::{Decision, Refused};
 use inventory::{Inventory, refuse_missing};
 use log_scan::{Reader, ScanResult, Torn};
@@ -102,7 +100,7 @@ struct Start {
     ctx: TaskContext,
     me: CoreId,
     placement: SlotMap,
-    shared: Arc<SharedState>,
+    server: Arc<dyn Server>,
     directory: DataDir,
     keys: Keyring,
     /// Random bytes for the node ID of a new directory.
@@ -115,19 +113,19 @@ impl Recovery {
     pub(crate) fn new(
         me: CoreId,
         placement: SlotMap,
-        shared: Arc<SharedState>,
+        server: Arc<dyn Server>,
         directory: DataDir,
         keys: Keyring,
         random_id: [u8; 16],
         now: netio::Now,
     ) -> Recovery {
         let task = Task::new(FileOwner::Load, |ctx| {
-            let start = Start { ctx, me, placement, shared, directory, keys, random_id, now_ms: now.wall.0 };
+            let start = Start { ctx, me, placement, server, directory, keys, random_id, now_ms: now.wall.0 };
             async move {
-                let loading = start.shared.clone();
+                let server = start.server.clone();
                 start.recover().await.map_err(|failed| match failed {
                     Failed::Here(refusal) => {
-                        loading.loading.refuse(refusal);
+                        server.recovery().refuse(refusal);
                         Refused
                     }
                     Failed::There(refused) => refused,
@@ -168,25 +166,26 @@ impl From<Refused> for Failed {
 
 impl Start {
     async fn recover(self) -> Result<Recovered, Failed> {
-        let loading = &self.shared.loading;
+        let loading = self.server.recovery();
         if self.is_first() {
-            let level = if self.shared.replica_set.is_member() { FeatureLevel::OLDEST } else { FeatureLevel::LATEST };
+            let level = if self.server.is_member() { FeatureLevel::OLDEST } else { FeatureLevel::LATEST };
             let inventory = Inventory::find(&self.ctx, &self.directory, self.random_id, self.now_ms, level).await?;
-            if !self.shared.replica_set.is_member() {
+            if !self.server.is_member() {
                 self.refuse_member_directory().await?;
             }
             loading.publish_inventory(inventory);
         }
         let inventory = self.ctx.until(|| loading.inventory()).await?;
-        if self.shared.replica_set.is_member() {
+        if self.server.is_member() {
             return self.prepare_member(&inventory).await;
         }
         let reader = Reader { ctx: self.ctx.clone(), directory: self.directory.clone(), node: inventory.node, keys: self.keys.clone() };
+        let planner = Planner { me: self.me, placement: self.placement, progress: loading, reader: &reader };
         let mut attempt = 0;
         let mut snapshot_error = None;
         let (base, decision, scope) = loop {
             let base = inventory.snapshots.get(attempt);
-            let decision = self.decide(attempt, &inventory, base, snapshot_error.clone(), &reader).await?;
+            let decision = planner.decide(attempt, &inventory, base, snapshot_error.clone()).await?;
             self.restore_system_records_early(&reader, base, &decision).await?;
             let scope = ReplayScope::new(self.placement.partitions_of(self.me), base);
             let Some(manifest) = base else { break (base, decision, scope) };
@@ -203,7 +202,7 @@ impl Start {
             self.ctx.act(clear_shard).await;
             attempt += 1;
         };
-        let changes_placed = self.ctx.act(|executor| executor.shard.changes()).await;
+        let changes_placed = self.ctx.act(|state| state.shard.changes()).await;
         let clock_ms = scope.apply(&reader, &decision, loading).await?;
         self.restore_system_records().await?;
         loading.report_replayed(attempt, clock_ms);
@@ -223,7 +222,7 @@ impl Start {
                 delete_snapshot(&self.ctx, &self.directory, *id).await.map_err(RecoveryError::from)?;
             }
             // Newer snapshots that failed to load are not retained.
-            self.shared.snapshots.open(&inventory.snapshots[attempt..], inventory.snapshot_next);
+            self.server.snapshots().open(&inventory.snapshots[attempt..], inventory.snapshot_next);
             loading.publish_identity(NodeIdentity { node: inventory.node, generation: inventory.generation, clock_ms });
         }
         let identity = self.ctx.until(|| loading.identity()).await?;
@@ -235,51 +234,13 @@ impl Start {
         self.me == CoreId(0)
     }
 
-    /// Scans the required WALs, divided among the cores, and decides where each ends.
-    async fn decide(
-        &self,
-        attempt: usize,
-        inventory: &Inventory,
-        base: Option<&Manifest>,
-        snapshot_error: Option<RecoveryError>,
-        reader: &Reader,
-    ) -> Result<Arc<Decision>, Failed> {
-        let loading = &self.shared.loading;
-        let needed = inventory.needed(&self.directory, base, snapshot_error.clone())?;
-        let mut mine = Vec::new();
-        for stream in needed.iter().skip(usize::from(self.me.0)).step_by(usize::from(self.placement.core_count())) {
-            mine.push(reader.scan_wal(stream).await?);
-        }
-        loading.publish_scans(attempt, mine);
-        if self.is_first() {
-            let scans = self.ctx.until(|| loading.take_scans(attempt, self.placement)).await?;
-            if let Some(missing) = inventory.history.robbed(scans.iter().map(|stream| (stream.id, stream.end))) {
-                return Err(refuse_missing(&self.directory, missing).into());
-            }
-            if let Some(loss) = without_base(inventory, &needed, &scans) {
-                let why = "the WAL depends on a snapshot that is missing or unreadable";
-                let lost = || RecoveryError::lost(self.directory.root(), self.directory.snapshots(), 0, why, loss);
-                return Err(snapshot_error.unwrap_or_else(lost).into());
-            }
-            let decision = Decision::of(inventory, &needed, scans);
-            decision.log_discarded(&self.directory);
-            let readers =
-                |stream: &ScanResult| self.placement.cores().filter(|core| stream.overlaps(&self.placement.partitions_of(*core))).count();
-            let log_bytes: u64 = decision.streams.iter().map(|stream| stream.bytes * readers(stream) as u64).sum();
-            let base_bytes: u64 = base.iter().flat_map(|base| &base.files).map(|(_, bytes)| bytes).sum();
-            loading.begin_progress(base_bytes, log_bytes);
-            loading.publish_decision(attempt, decision);
-        }
-        Ok(self.ctx.until(|| loading.decision(attempt)).await?)
-    }
-
     /// Persists the decision in a generation manifest, which binds all later starts.
     async fn open_generation(&self, inventory: &Inventory, decision: &Decision, clock_ms: u64) -> Result<(), RecoveryError> {
         let mut ends: Vec<(StreamId, Lsn)> = inventory.ends().collect();
         ends.extend(decision.streams.iter().filter(|stream| !stream.is_decided).map(|stream| (stream.id, decision.ends[&stream.id])));
         ends.sort_unstable();
         let mut dropped: Vec<(StreamId, u16, u64)> = decision.dropped.iter().copied().collect();
-        let report = self.shared.loading.report();
+        let report = self.server.recovery().report();
         report.lines().for_each(|line| tracing::warn!("{line}"));
         dropped.extend(report.markers());
         dropped.sort_unstable();
@@ -296,8 +257,54 @@ impl Start {
     }
 }
 
+/// One core's part in deciding what to replay.
+struct Planner<'a> {
+    me: CoreId,
+    placement: SlotMap,
+    progress: &'a RecoveryState,
+    reader: &'a Reader,
+}
+
+impl Planner<'_> {
+    /// Scans the required WALs, divided among the cores, and decides where each ends.
+    async fn decide(
+        &self,
+        attempt: usize,
+        inventory: &Inventory,
+        base: Option<&Manifest>,
+        snapshot_error: Option<RecoveryError>,
+    ) -> Result<Arc<Decision>, Failed> {
+        let Planner { me, placement, progress: loading, reader } = *self;
+        let needed = inventory.needed(&reader.directory, base, snapshot_error.clone())?;
+        let mut mine = Vec::new();
+        for stream in needed.iter().skip(usize::from(me.0)).step_by(usize::from(placement.core_count())) {
+            mine.push(reader.scan_wal(stream).await?);
+        }
+        loading.publish_scans(attempt, mine);
+        if me == CoreId(0) {
+            let scans = reader.ctx.until(|| loading.take_scans(attempt, placement)).await?;
+            if let Some(missing) = inventory.history.robbed(scans.iter().map(|stream| (stream.id, stream.end))) {
+                return Err(refuse_missing(&reader.directory, missing).into());
+            }
+            if let Some(loss) = without_base(inventory, &needed, &scans) {
+                let why = "the WAL depends on a snapshot that is missing or unreadable";
+                let lost = || RecoveryError::lost(reader.directory.root(), reader.directory.snapshots(), 0, why, loss);
+                return Err(snapshot_error.unwrap_or_else(lost).into());
+            }
+            let decision = Decision::of(inventory, &needed, scans);
+            decision.log_discarded(&reader.directory);
+            let readers = |stream: &ScanResult| placement.cores().filter(|core| stream.overlaps(&placement.partitions_of(*core))).count();
+            let log_bytes: u64 = decision.streams.iter().map(|stream| stream.bytes * readers(stream) as u64).sum();
+            let base_bytes: u64 = base.iter().flat_map(|base| &base.files).map(|(_, bytes)| bytes).sum();
+            loading.begin_progress(base_bytes, log_bytes);
+            loading.publish_decision(attempt, decision);
+        }
+        Ok(reader.ctx.until(|| loading.decision(attempt)).await?)
+    }
+}
+
 /// Discards everything recovered so far.
-fn clear_shard(Executor { shard, .. }: &mut Executor) {
+fn clear_shard(ShardState { shard, .. }: &mut ShardState<'_>) {
     (0..shard.db_count()).for_each(|db| shard.clear(Db(db)));
     shard.forget_libraries();
     shard.clear_system_records();
@@ -375,15 +382,15 @@ pub(crate) enum RecoveryStep {
 
 impl Recovery {
     /// Loads the next slice of this core's data.
-    pub(crate) fn step<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) -> RecoveryStep {
+    pub(crate) fn step<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>) -> RecoveryStep {
         if self.identity.is_some() {
             return RecoveryStep::Pending;
         }
-        match self.task.step(cx.kernel, cx.executor, cx.now.wall.0) {
+        match self.task.step(cx.kernel, &mut cx.state, cx.now.wall.0) {
             Some(Ok(Recovered { identity, changes_placed })) => {
-                let directory = DataDir::new(cx.executor.settings.dir.clone().expect("recovery needs a directory"));
+                let directory = DataDir::new(cx.state.settings.dir.clone().expect("recovery needs a directory"));
                 let snapshotter =
-                    Snapshotter::new(directory, identity.clone(), cx.shared.loading.log_bytes(), changes_placed, cx.now.monotonic);
+                    Snapshotter::new(directory, identity.clone(), cx.server.recovery().log_bytes(), changes_placed, cx.now.monotonic);
                 self.identity = Some(identity.clone());
                 RecoveryStep::Loaded(identity, Box::new(snapshotter))
             }
@@ -393,19 +400,19 @@ impl Recovery {
     }
 
     /// Reports this core as ready once its WAL is open. Returns whether all cores are ready.
-    pub(crate) fn poll_ready<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>, wal_is_open: bool) -> bool {
+    pub(crate) fn poll_ready<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>, wal_is_open: bool) -> bool {
         if self.identity.is_some() && !self.is_ready && wal_is_open {
             self.is_ready = true;
-            let shard = &cx.executor.shard;
+            let shard = &*cx.state.shard;
             let keys = (0..shard.db_count()).map(|db| shard.len(Db(db)) as u64).sum();
-            cx.shared.loading.report_ready(cx.id, keys, cx.placement);
+            cx.server.recovery().report_ready(cx.id, keys, cx.placement);
         }
-        let is_over = cx.shared.loading.is_over();
+        let is_over = cx.server.recovery().is_over();
         if cx.id == CoreId(0) && (is_over || cx.now.monotonic >= self.progress_log_at) {
             self.progress_log_at = MonotonicNs(cx.now.monotonic.0 + PROGRESS_LOG_NS);
             self.log_progress(cx, is_over);
         }
-        self.delays_requests &= !is_over && cx.now.monotonic.since(self.started) < WAIT_NS_MAX && cx.shared.loading.is_short();
+        self.delays_requests &= !is_over && cx.now.monotonic.since(self.started) < WAIT_NS_MAX && cx.server.recovery().is_short();
         is_over
     }
 
@@ -415,8 +422,8 @@ impl Recovery {
     }
 
     /// Returns true once, when the stored users and namespaces have become available. The caller must then adopt them.
-    pub(crate) fn poll_system_records(&mut self, shared: &SharedState) -> bool {
-        shared.system.is_restored() && !std::mem::replace(&mut self.knows_users, true)
+    pub(crate) fn poll_system_records(&mut self, server: &impl Server) -> bool {
+        server.has_system_records() && !std::mem::replace(&mut self.knows_users, true)
     }
 
     /// Whether recovery is expected to be so short that requests wait for it instead of getting `LOADING`.
@@ -425,14 +432,14 @@ impl Recovery {
     }
 
     /// Logs the combined progress of all cores.
-    fn log_progress<K: Kernel>(&self, cx: &mut WorkerContext<'_, K>, is_over: bool) {
-        let loading = &cx.shared.loading;
+    fn log_progress<K: Kernel>(&self, cx: &mut Context<'_, K, impl Server>, is_over: bool) {
+        let loading = cx.server.recovery();
         let (done, total) = loading.progress();
         let seconds = cx.now.monotonic.since(self.started) as f64 / 1e9;
         let entries = loading.entries_done();
         if is_over {
             tracing::info!("serving: loaded {entries} entries ({}) in {seconds:.1} s", human_bytes(done));
-        } else if !cx.shared.cluster_status().is_some_and(|status| status.role == replication::Role::Joining && total == 0) {
+        } else if !cx.server.raft().is_some_and(|raft| raft.status().role == replication::Role::Joining && total == 0) {
             // The total is unknown during the WAL scan.
             let percent = (done.min(total) * 100).checked_div(total).unwrap_or(0);
             tracing::info!("loading: {percent} % of {}, {entries} entries, {seconds:.0} s", human_bytes(total));

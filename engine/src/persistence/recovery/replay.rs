@@ -4,11 +4,11 @@ use super::coordination::{Decision, RecoveryState};
 use super::error::{Loss, RecoveryError};
 use super::log_scan::{Reader, Reading, ScanResult};
 use super::report::FAILED_ENTRY_ADVICE;
-use crate::exec::executor::Executor;
 use crate::fault_injection::{Bug, planted};
 use crate::persistence::codec::{DecodeError, Decoder};
 use crate::telemetry::logging::UserData;
 use netio::Aligned;
+use shards::Shard;
 use shards::key::PARTITION_COUNT;
 use shards::replay::{Divergence, StreamReplay};
 use shards::wal::{
@@ -28,7 +28,7 @@ pub(crate) struct ReplayScope {
     as_of: Arc<[(Generation, Lsn)]>,
 }
 
-/// The replay state of one WAL. It moves between the reading task and the executor.
+/// The replay state of one WAL. It moves between the reading task and the event loop.
 struct Replayer {
     id: StreamId,
     end: Lsn,
@@ -85,7 +85,7 @@ impl ReplayScope {
                 None => self.begin(decision, stream, &reading, decoder),
                 Some(applying) => {
                     let (header, seed) = (reading.header.clone(), reading.seed);
-                    reader.ctx.act(move |executor| applying.next_segment(&header, seed, decoder, executor)).await
+                    reader.ctx.act(move |state| applying.next_segment(&header, seed, decoder, state.shard)).await
                 }
             };
             let mut current = begun;
@@ -93,7 +93,7 @@ impl ReplayScope {
                 let mut bytes = bytes;
                 while from < bytes.len() && current.wants_input() {
                     let to = (from + SLICE_BYTES).min(bytes.len());
-                    (current, bytes) = reader.ctx.act(move |executor| current.feed(bytes, from..to, executor)).await;
+                    (current, bytes) = reader.ctx.act(move |state| current.feed(bytes, from..to, state.shard)).await;
                     current.publish(loading);
                     from = to;
                 }
@@ -112,7 +112,7 @@ impl ReplayScope {
             }
         }
         let Some(applying) = applying else { return Ok(0) };
-        let mut applying = reader.ctx.act(move |executor| applying.finish(executor)).await;
+        let mut applying = reader.ctx.act(move |state| applying.finish(state.shard)).await;
         applying.publish(loading);
         let last = stream.segments.last().expect("a required WAL has a segment");
         if let Some(error) = applying.error.take() {
@@ -160,28 +160,28 @@ impl Replayer {
     }
 
     /// Starts the next segment.
-    fn next_segment(mut self, header: &SegmentHeader, seed: u32, decoder: Decoder, executor: &mut Executor) -> Replayer {
-        self.scanned(|scan, take| scan.as_mut().map_or(Ok(()), |scan| scan.next_segment(header, seed, take)), executor);
+    fn next_segment(mut self, header: &SegmentHeader, seed: u32, decoder: Decoder, shard: &mut Shard) -> Replayer {
+        self.scanned(|scan, take| scan.as_mut().map_or(Ok(()), |scan| scan.next_segment(header, seed, take)), shard);
         // Switch decoders only now: starting a segment may still deliver frames of the previous one.
         self.decoder = decoder;
         self
     }
 
     /// Replays more bytes of the current segment.
-    fn feed(mut self, bytes: Aligned, at: Range<usize>, executor: &mut Executor) -> (Replayer, Aligned) {
-        self.scanned(|scan, take| scan.as_mut().map_or(Ok(()), |scan| scan.feed(&bytes[at], take)), executor);
+    fn feed(mut self, bytes: Aligned, at: Range<usize>, shard: &mut Shard) -> (Replayer, Aligned) {
+        self.scanned(|scan, take| scan.as_mut().map_or(Ok(()), |scan| scan.feed(&bytes[at], take)), shard);
         (self, bytes)
     }
 
-    fn finish(mut self, executor: &mut Executor) -> Replayer {
-        self.scanned(|scan, take| scan.take().map_or(Ok(()), |scan| scan.finish(take).map(|_| ())), executor);
+    fn finish(mut self, shard: &mut Shard) -> Replayer {
+        self.scanned(|scan, take| scan.take().map_or(Ok(()), |scan| scan.finish(take).map(|_| ())), shard);
         self
     }
 
     fn scanned(
         &mut self,
         read: impl FnOnce(&mut Option<Scan>, &mut dyn FnMut(&FrameHeader, &[u8])) -> Result<(), LogError>,
-        executor: &mut Executor,
+        shard: &mut Shard,
     ) {
         let Replayer { id, end, next, partitions, as_of, decision, scan, clock_ms, applied, bytes, decoder, error, replay, diverged } =
             self;
@@ -191,7 +191,7 @@ impl Replayer {
             partitions,
             as_of,
             decision,
-            executor,
+            shard,
             next,
             clock_ms,
             applied,
@@ -215,7 +215,7 @@ struct Frame<'a> {
     partitions: &'a Range<u16>,
     as_of: &'a [(Generation, Lsn)],
     decision: &'a Decision,
-    executor: &'a mut Executor,
+    shard: &'a mut Shard,
     next: &'a mut Lsn,
     clock_ms: &'a mut u64,
     applied: &'a mut u64,
@@ -261,17 +261,17 @@ impl Frame<'_> {
                 let (partitions, as_of, at) = (self.partitions, self.as_of, (self.id.generation, lsn));
                 let is_wanted = |partition: u16| partitions.contains(&partition) && as_of[usize::from(partition)] <= at;
                 if planted(Bug::EntryReplayedTwice) && lsn.0 + 1 == header.first_lsn.0 + u64::from(header.entry_count) {
-                    self.executor.shard.replay(&entry, &is_wanted)?;
+                    self.shard.replay(&entry, &is_wanted)?;
                 }
                 let Some(replay) = self.replay else {
-                    return match self.executor.shard.try_replay(&entry, &is_wanted)? {
+                    return match self.shard.try_replay(&entry, &is_wanted)? {
                         Ok(()) => Ok(()),
                         Err(why) => {
                             Err(LogError { place: 0, why: format!("entry {}: {}; {FAILED_ENTRY_ADVICE}", lsn.0, UserData(why)).into() })
                         }
                     };
                 };
-                let divergence = replay.apply(&mut self.executor.shard, &entry, &is_wanted)?;
+                let divergence = replay.apply(self.shard, &entry, &is_wanted)?;
                 self.diverged.extend(divergence.map(|divergence| (lsn, divergence)));
                 Ok(())
             });

@@ -5,12 +5,11 @@ use super::coordination::RecoveryState;
 use super::error::RecoveryError;
 use super::log_scan::Reader;
 use super::replay::ReplayScope;
-use crate::exec::executor::Executor;
 use crate::persistence::codec::{DecodeError, Decoder};
 use netio::Aligned;
 use shards::snapshot::{Extent, SnapshotItem, Tally};
 use shards::wal::{Blocks, FrameHeader, LogError, Manifest, SEGMENT_HEADER_BYTES, Section, SegmentHeader, SegmentKind, snapshot_file_name};
-use shards::{Db, Key, PartitionId};
+use shards::{Db, Key, PartitionId, Shard};
 use std::ops::Range;
 use std::path::Path;
 
@@ -20,7 +19,7 @@ const SLICE_BYTES: usize = 128 * 1024;
 /// The bucket prefetch distance, in records.
 const AHEAD: usize = 32;
 
-/// The loading state of one snapshot file. It moves between the reading task and the executor.
+/// The loading state of one snapshot file. It moves between the reading task and the event loop.
 struct SnapshotLoader {
     blocks: Option<Blocks>,
     decoder: Option<Decoder>,
@@ -115,7 +114,7 @@ impl ReplayScope {
             let Some(mut bytes) = next else { break };
             while from < bytes.len() && loader.wants_input() {
                 let to = (from + SLICE_BYTES).min(bytes.len());
-                (loader, bytes) = reader.ctx.act(move |executor| loader.feed(bytes, from..to, executor)).await;
+                (loader, bytes) = reader.ctx.act(move |state| loader.feed(bytes, from..to, state.shard)).await;
                 loading.note_progress(std::mem::take(&mut loader.bytes), std::mem::take(&mut loader.records));
                 from = to;
             }
@@ -141,16 +140,16 @@ impl SnapshotLoader {
         self.error.is_none() && self.left > 0
     }
 
-    fn feed(mut self, bytes: Aligned, at: Range<usize>, executor: &mut Executor) -> (SnapshotLoader, Aligned) {
+    fn feed(mut self, bytes: Aligned, at: Range<usize>, shard: &mut Shard) -> (SnapshotLoader, Aligned) {
         let mut blocks = self.blocks.take().expect("put back below");
         let mut decoder = self.decoder.take().expect("put back below");
-        let fed = blocks.feed(&bytes[at], &mut |header, stored| self.take(header, stored, &mut decoder, executor));
+        let fed = blocks.feed(&bytes[at], &mut |header, stored| self.take(header, stored, &mut decoder, shard));
         (self.blocks, self.decoder) = (Some(blocks), Some(decoder));
         self.error = fed.err();
         (self, bytes)
     }
 
-    fn take(&mut self, header: &FrameHeader, stored: &[u8], decoder: &mut Decoder, executor: &mut Executor) -> Result<(), LogError> {
+    fn take(&mut self, header: &FrameHeader, stored: &[u8], decoder: &mut Decoder, shard: &mut Shard) -> Result<(), LogError> {
         self.bytes += stored.len() as u64;
         let mut items = Vec::new();
         let mut left = decoder.open(header, stored).map_err(|error| {
@@ -170,16 +169,16 @@ impl SnapshotLoader {
                 && let Some(next @ SnapshotItem::Record { db, .. }) = items.get(index + AHEAD)
                 && let Some(key) = next.key()
             {
-                let key = executor.shard.key(key);
-                executor.shard.prefetch_bucket(*db, key.slot, key.hash);
+                let key = shard.key(key);
+                shard.prefetch_bucket(*db, key.slot, key.hash);
                 ahead[index % AHEAD] = Some(key);
             }
-            self.take_item(header.at, item, key, executor)?;
+            self.take_item(header.at, item, key, shard)?;
         }
         Ok(())
     }
 
-    fn take_item(&mut self, at: u64, item: &SnapshotItem<'_>, key: Option<Key<'_>>, executor: &mut Executor) -> Result<(), LogError> {
+    fn take_item(&mut self, at: u64, item: &SnapshotItem<'_>, key: Option<Key<'_>>, shard: &mut Shard) -> Result<(), LogError> {
         let wrong = |why: &'static str| Err(LogError { place: 0, why: why.into() });
         if let SnapshotItem::SectionStart { partition, as_of, clock_ms } = *item {
             // A section may have been restarted. Only the copy at the manifest's offset is valid.
@@ -198,31 +197,31 @@ impl SnapshotLoader {
             if self.db.replace(db) != Some(db) {
                 // All remaining records may belong to this database. Unused capacity is released at the end of the section.
                 let left = section.count.saturating_sub(self.placed);
-                executor.shard.load_ahead(db, PartitionId(section.partition), left as usize);
+                shard.load_ahead(db, PartitionId(section.partition), left as usize);
             }
             self.placed += u64::from(loaded.extent != Extent::Next);
-            return executor.shard.load(&loaded, key, section.clock_ms);
+            return shard.load(&loaded, key, section.clock_ms);
         }
         match *item {
             SnapshotItem::Slice { .. } => Ok(()),
-            SnapshotItem::Store { db, name, chunk } => executor.shard.load_store(db, name, chunk),
+            SnapshotItem::Store { db, name, chunk } => shard.load_store(db, name, chunk),
             SnapshotItem::Ownership(ownership) => {
-                executor.shard.set_ownership(PartitionId(section.partition), ownership);
+                shard.set_ownership(PartitionId(section.partition), ownership);
                 Ok(())
             }
             SnapshotItem::System { name, value } => {
-                executor.shard.store_system_record(name, Some(value));
+                shard.store_system_record(name, Some(value));
                 Ok(())
             }
             SnapshotItem::Library { name, code } => {
-                executor.shard.store_library(name, Some(code));
+                shard.store_library(name, Some(code));
                 Ok(())
             }
             SnapshotItem::SectionEnd { partition, count, digest } => {
                 if (partition, count, digest) != (section.partition, section.count, section.digest) {
                     return wrong("a section does not match the manifest");
                 }
-                executor.shard.loaded(PartitionId(partition));
+                shard.loaded(PartitionId(partition));
                 self.active = None;
                 self.left -= 1;
                 self.records += count;

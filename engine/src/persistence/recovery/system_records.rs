@@ -4,7 +4,7 @@ use super::coordination::{Decision, RecoveryState};
 use super::log_scan::Reader;
 use super::replay::ReplayScope;
 use super::{RecoveryError, Start, clear_shard};
-use crate::system::has_namespaces;
+use crate::persistence::records::has_namespaces;
 use shards::system::SYSTEM_PARTITION;
 use shards::wal::Manifest;
 use std::sync::Arc;
@@ -22,8 +22,8 @@ impl Start {
         base: Option<&Manifest>,
         decision: &Arc<Decision>,
     ) -> Result<(), RecoveryError> {
-        let (_, total_bytes) = self.shared.loading.progress();
-        if !self.is_first() || self.shared.system.is_restored() || total_bytes < EARLY_PASS_BYTES_MIN {
+        let (_, total_bytes) = self.server.recovery().progress();
+        if !self.is_first() || self.server.has_system_records() || total_bytes < EARLY_PASS_BYTES_MIN {
             return Ok(());
         }
         let (scope, progress) = (ReplayScope::new(SYSTEM_PARTITION.0..SYSTEM_PARTITION.0 + 1, base), RecoveryState::none());
@@ -43,20 +43,20 @@ impl Start {
 
     /// Applies the recovered system records, unless the early pass already has.
     pub(super) async fn restore_system_records(&self) -> Result<(), RecoveryError> {
-        if !self.is_first() || self.shared.system.is_restored() {
+        if !self.is_first() || self.server.has_system_records() {
             return Ok(());
         }
-        let shared = self.shared.clone();
-        let restored = self.ctx.act(move |executor| {
-            crate::persistence::counter_floor::adopt(&executor.shard);
-            shared.restore_system_records(executor.shard.system_records(), &executor.settings)
+        let server = self.server.clone();
+        let restored = self.ctx.act(move |state| {
+            crate::persistence::counter_floor::adopt(state.shard);
+            server.restore_records(state.shard.system_records(), &state.settings)
         });
         restored.await.map_err(|error| RecoveryError::Machine(error.to_string()))
     }
 
     /// Deletes an earlier release's `namespaces` file once durable records supersede it.
     pub(super) async fn delete_namespace_file(&self) -> Result<(), RecoveryError> {
-        let is_superseded = self.ctx.act(|executor| has_namespaces(executor.shard.system_records())).await;
+        let is_superseded = self.ctx.act(|state| has_namespaces(state.shard.system_records())).await;
         if is_superseded && self.ctx.unlink(&self.directory.namespaces()).await.is_ok() {
             self.ctx.sync_directory(self.directory.root()).await?;
         }

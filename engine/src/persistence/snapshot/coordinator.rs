@@ -4,8 +4,8 @@ use super::coordination::{CoreOutputs, RetainedSnapshot};
 use crate::mesh::slot_map::SlotMap;
 use crate::persistence::data_dir::DataDir;
 use crate::persistence::recovery::delete_snapshot;
+use crate::persistence::server::Server;
 use crate::persistence::task::TaskContext;
-use crate::shared_state::SharedState;
 use netio::FileFailure;
 use shards::wal::{Generation, MANIFEST_NAME, Manifest, NodeId, opening_generation, segment_of, snapshot_id, snapshot_name};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// The inputs of one snapshot's coordinator task.
 pub(super) struct Coordinator {
     pub(super) ctx: TaskContext,
-    pub(super) shared: Arc<SharedState>,
+    pub(super) server: Arc<dyn Server>,
     pub(super) directory: DataDir,
     pub(super) placement: SlotMap,
     pub(super) node: NodeId,
@@ -28,7 +28,7 @@ impl Coordinator {
     pub(super) async fn make(self) {
         let announced = match self.begin().await {
             Ok(()) => {
-                self.shared.snapshots.announce();
+                self.server.snapshots().announce();
                 true
             }
             Err(failure) => {
@@ -36,19 +36,19 @@ impl Coordinator {
                 return;
             }
         };
-        let written = self.ctx.until(|| self.shared.snapshots.take_written(self.placement)).await;
+        let written = self.ctx.until(|| self.server.snapshots().take_written(self.placement)).await;
         let committed = match written {
             Ok(outputs) => self.commit(outputs).await.map_err(|failure| failure.to_string()),
             Err(why) => Err(why),
         };
         let failure = match committed {
             Ok(manifest) => {
-                let floor = self.shared.snapshots.commit(&manifest, self.keep);
+                let floor = self.server.snapshots().commit(&manifest, self.keep);
                 if let Err(failure) = self.compact(&floor).await {
                     // The leftover files only waste space. The next snapshot tries again.
                     tracing::warn!("cannot delete the files replaced by snapshot {}: {failure}", self.id);
                 }
-                self.ctx.until(|| self.shared.snapshots.all_compacted(self.placement).then_some(())).await;
+                self.ctx.until(|| self.server.snapshots().all_compacted(self.placement).then_some(())).await;
                 self.sync_log().await;
                 None
             }
@@ -64,7 +64,7 @@ impl Coordinator {
         if let Some(why) = &failure {
             tracing::warn!("snapshot {} failed: {why}", self.id);
         }
-        self.shared.snapshots.end(failure, announced, self.ctx.now_ms());
+        self.server.snapshots().end(failure, announced, self.ctx.now_ms());
     }
 
     async fn begin(&self) -> Result<(), FileFailure> {
@@ -77,7 +77,7 @@ impl Coordinator {
         let CoreOutputs { mut files, mut log_start } = outputs;
         files.sort_by_key(|file| file.core);
         log_start.sort_unstable();
-        let raft = self.shared.replica_set.handle();
+        let raft = self.server.raft();
         if raft.is_some() {
             log_start.clear();
         }
@@ -101,14 +101,14 @@ impl Coordinator {
                 end_index: files.iter().map(|file| file.indexes.1).max().unwrap_or(0),
             };
             raft.send(0, replication::Request::SnapshotFinished(snapshot));
-            self.ctx.until(|| self.shared.snapshots.is_recorded().then_some(())).await;
+            self.ctx.until(|| self.server.snapshots().is_recorded().then_some(())).await;
         }
         Ok(manifest)
     }
 
     /// Deletes the snapshots older than `floor`, and the files of generations before it.
     async fn compact(&self, floor: &RetainedSnapshot) -> Result<(), FileFailure> {
-        if self.shared.replica_set.is_member() {
+        if self.server.is_member() {
             // The replication shard does this, because it may still be sending an older snapshot.
             return Ok(());
         }
@@ -131,7 +131,7 @@ impl Coordinator {
                 _ => false,
             };
             if is_over {
-                self.ctx.retire_wal_file(&self.directory.log().join(&file.name), self.shared.archive.is_on()).await?;
+                self.ctx.retire_wal_file(&self.directory.log().join(&file.name), self.server.archive().is_on()).await?;
             }
         }
         Ok(())

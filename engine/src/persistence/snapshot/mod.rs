@@ -15,16 +15,15 @@ pub(crate) use final_save::SaveStep;
 pub use final_save::{AfterSave, FinalSave, SaveOutcome};
 pub use unlogged::Unlogged;
 
-use crate::exec::context::WorkerContext;
-use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::commit::CommitLog;
 use crate::persistence::data_dir::DataDir;
 use crate::persistence::recovery::NodeIdentity;
+use crate::persistence::server::{Context, Server};
 use crate::persistence::task::{Outcome, Rest, Task};
-use crate::persistence::wal::FileOwner;
-use crate::persistence::wal::Wal;
 use crate::persistence::wal::policy::DurabilityPolicy;
+use crate::persistence::wal::{FileOwner, Wal};
+use crate::request::ReplyHandle;
 use coordination::RetainedSnapshot;
 use coordinator::Coordinator;
 use netio::{Kernel, MonotonicNs};
@@ -167,15 +166,15 @@ impl Snapshotter {
 
 impl Snapshotter {
     /// Advances the snapshot in progress. Returns the replies of the `SAVE` commands that have finished.
-    pub(crate) fn poll<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>, wal: &mut Wal) -> Vec<(ReplyHandle, String)> {
+    pub(crate) fn poll<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>, wal: &mut Wal) -> Vec<(ReplyHandle, String)> {
         if cx.id == CoreId(0) {
             self.coordinate(cx);
         }
-        let snapshots = &cx.shared.snapshots;
+        let snapshots = cx.server.snapshots();
         if self.part.is_none() && snapshots.begun() > self.seen {
             self.seen = snapshots.begun();
-            let stage = Stage::Preparing(Lsn(cx.executor.journal.last().0 + 1));
-            let shard = &cx.executor.shard;
+            let stage = Stage::Preparing(Lsn(cx.state.wal_buffer.last().0 + 1));
+            let shard = &*cx.state.shard;
             let start_index = wal.replicated().map_or(0, |log| log.index);
             self.part =
                 snapshots.is_making().then(|| Part { stage, changes: shard.changes(), data_changes: shard.data_changes(), start_index });
@@ -185,7 +184,7 @@ impl Snapshotter {
         }
         if self.gap_is_open && !snapshots.needs_base() {
             self.gap_is_open = false;
-            cx.executor.journal.fill_gaps(cx.id, cx.now.wall.0);
+            cx.state.wal_buffer.fill_gaps(cx.id, cx.now.wall.0);
         }
         if self.waiting.is_empty() {
             return Vec::new();
@@ -219,62 +218,62 @@ impl Snapshotter {
     }
 
     /// Records in the WAL that logging starts on top of unlogged data of `db` (`None`: all databases), which needs a base snapshot.
-    pub(crate) fn open_gap<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>, db: Option<Db>) {
+    pub(crate) fn open_gap<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>, db: Option<Db>) {
         self.gap_is_open = true;
-        cx.executor.journal.open_gap(cx.id, db, cx.now.wall.0);
+        cx.state.wal_buffer.open_gap(cx.id, db, cx.now.wall.0);
     }
 
-    fn coordinate<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) {
+    fn coordinate<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>) {
         if let Some(coordinator) = &mut self.coordinator {
-            if coordinator.step(cx.kernel, cx.executor, cx.now.wall.0).is_some() {
+            if coordinator.step(cx.kernel, &mut cx.state, cx.now.wall.0).is_some() {
                 self.coordinator = None;
-                if cx.shared.snapshots.progress().failure.is_some() {
+                if cx.server.snapshots().progress().failure.is_some() {
                     self.retry_next = MonotonicNs(cx.now.monotonic.0 + RETRY_NS);
                 }
             }
             return;
         }
-        if self.record_policy(cx.executor.journal.ladder(), &cx.shared.snapshots) {
+        if self.record_policy(cx.state.wal_buffer.ladder(), &cx.server.snapshots()) {
             return;
         }
-        let Some(id) = cx.shared.snapshots.begin(cx.now.wall.0) else { return };
+        let Some(id) = cx.server.snapshots().begin(cx.now.wall.0) else { return };
         self.begun = cx.now.monotonic;
-        self.log_bytes_begun = cx.shared.log_bytes();
+        self.log_bytes_begun = cx.server.wal_bytes();
         self.log_bytes_found = 0;
-        let (shared, directory, placement) = (cx.shared.clone(), self.directory.clone(), cx.placement);
+        let (server, directory, placement) = (cx.server.clone(), self.directory.clone(), cx.placement);
         let NodeIdentity { node, generation, .. } = self.identity;
-        let (created_ms, keep) = (cx.now.wall.0, cx.executor.settings.snapshot_keep as usize);
+        let (created_ms, keep) = (cx.now.wall.0, cx.state.settings.snapshot_keep as usize);
         self.coordinator = Some(self.task(FileOwner::Keeper, |ctx| {
-            Coordinator { ctx, shared, directory, placement, node, generation, id, created_ms, keep }.make()
+            Coordinator { ctx, server, directory, placement, node, generation, id, created_ms, keep }.make()
         }));
     }
 
     /// Advances this core's part. Returns `None` once it has ended.
-    fn step_part<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>, wal: &mut Wal, mut part: Part) -> Option<Part> {
+    fn step_part<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>, wal: &mut Wal, mut part: Part) -> Option<Part> {
         let is_polling = !matches!(part.stage, Stage::Writing(_) | Stage::Compacting(_));
         if is_polling && cx.now.monotonic < self.poll_next {
             return Some(part);
         }
         self.poll_next = MonotonicNs(cx.now.monotonic.0 + POLL_NS);
-        let shared = cx.shared.clone();
-        let snapshots = &shared.snapshots;
+        let server = cx.server.clone();
+        let snapshots = server.snapshots();
         let generation = self.identity.generation;
         let stream = StreamId { generation, core: cx.id.0 };
         part.stage = match part.stage {
-            Stage::Preparing(from) if cx.executor.journal.commit_parts_before(from) => {
+            Stage::Preparing(from) if cx.state.wal_buffer.commit_parts_before(from) => {
                 snapshots.report_prepared(stream, from);
                 Stage::Waiting
             }
             Stage::Waiting if snapshots.all_prepared(cx.placement) => {
                 let (directory, node) = (self.directory.clone(), self.identity.node);
                 let (core_count, partitions) = (cx.placement.core_count(), cx.placement.partitions_of(cx.id));
-                let (id, created_ms, shared) = (snapshots.id()?, cx.now.wall.0, shared.clone());
-                let (keys, compression) = (cx.executor.settings.keys.clone(), cx.executor.settings.log_compression);
+                let (id, created_ms, server) = (snapshots.id()?, cx.now.wall.0, server.clone());
+                let (keys, compression) = (cx.state.settings.keys.clone(), cx.state.settings.log_compression);
                 let nonce_prefix = if keys.newest().is_some() { cx.kernel.entropy() as u32 } else { 0 };
                 Stage::Writing(self.task(FileOwner::Snapshot, |ctx| {
                     let snapshot = ShardSnapshot {
                         ctx,
-                        shared,
+                        server,
                         directory,
                         node,
                         stream,
@@ -290,7 +289,7 @@ impl Snapshotter {
                     snapshot.write()
                 }))
             }
-            Stage::Writing(mut task) => match task.step(cx.kernel, cx.executor, cx.now.wall.0) {
+            Stage::Writing(mut task) => match task.step(cx.kernel, &mut cx.state, cx.now.wall.0) {
                 None => Stage::Writing(task),
                 Some(Ok(written)) => Stage::Settling(written),
                 Some(Err(ended)) => {
@@ -305,8 +304,8 @@ impl Snapshotter {
             Stage::Settling(mut written) => {
                 // The writes in the file must survive a crash, or the WAL could not continue from the snapshot.
                 let last = Lsn(written.end.0 - 1);
-                cx.executor.journal.request_commit(last);
-                let is_safe = cx.executor.journal.committed() >= last;
+                cx.state.wal_buffer.request_commit(last);
+                let is_safe = cx.state.wal_buffer.committed() >= last;
                 if is_safe {
                     // Other cores may have completed its writes in iterations that started after this one, so read the clock again.
                     written.clock_ms = written.clock_ms.max(cx.kernel.precise_now().wall.0);
@@ -326,7 +325,7 @@ impl Snapshotter {
                 }
                 None => Stage::Reported,
             },
-            Stage::Compacting(mut task) => match task.step(cx.kernel, cx.executor, cx.now.wall.0) {
+            Stage::Compacting(mut task) => match task.step(cx.kernel, &mut cx.state, cx.now.wall.0) {
                 None => Stage::Compacting(task),
                 Some(()) => {
                     snapshots.report_compacted();
@@ -339,11 +338,11 @@ impl Snapshotter {
     }
 
     /// Starts deleting this core's obsolete WAL segments.
-    fn begin_compaction<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>, wal: &mut Wal, floor: &Arc<RetainedSnapshot>) -> Stage {
+    fn begin_compaction<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>, wal: &mut Wal, floor: &Arc<RetainedSnapshot>) -> Stage {
         let stream = StreamId { generation: self.identity.generation, core: cx.id.0 };
         let start = floor.log_start.iter().find(|(of, _)| *of == stream).map_or(Lsn(0), |(_, lsn)| *lsn);
         let seqs = wal.take_segments_before(start);
-        let (directory, is_archived) = (self.directory.clone(), cx.shared.archive.is_on());
+        let (directory, is_archived) = (self.directory.clone(), cx.server.archive().is_on());
         Stage::Compacting(self.task(FileOwner::Snapshot, |ctx| async move {
             for seq in seqs {
                 if let Err(failure) = ctx.retire_wal_file(&directory.segment(stream, seq), is_archived).await {
@@ -354,18 +353,18 @@ impl Snapshotter {
     }
 
     /// Requests an automatic snapshot if one is due. Runs ten times a second, on core 0.
-    pub(crate) fn tick<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) {
-        let (now, settings) = (cx.now.monotonic, cx.executor.settings.clone());
+    pub(crate) fn tick<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>) {
+        let (now, settings) = (cx.now.monotonic, cx.state.settings.clone());
         if cx.id != CoreId(0) || self.coordinator.is_some() {
             return;
         }
-        let logged = cx.shared.log_bytes().saturating_sub(self.log_bytes_begun) + self.log_bytes_found;
+        let logged = cx.server.wal_bytes().saturating_sub(self.log_bytes_begun) + self.log_bytes_found;
         let by_size = settings.snapshot_log_bytes > 0 && logged >= settings.snapshot_log_bytes;
         let elapsed_s = now.since(self.begun) / 1_000_000_000;
         let by_time = settings.snapshot_interval_s > 0 && elapsed_s >= u64::from(settings.snapshot_interval_s);
-        let snapshots = &cx.shared.snapshots;
+        let snapshots = cx.server.snapshots();
         let is_urgent = snapshots.take_compaction_request() || snapshots.needs_base() || snapshots.blocks_writes(&settings);
-        if now >= self.retry_next && (((by_size || by_time) && cx.shared.changes_unsaved() > 0) || is_urgent) {
+        if now >= self.retry_next && (((by_size || by_time) && cx.server.has_unsaved_changes()) || is_urgent) {
             snapshots.want(false);
         }
         // The client that enabled logging may have disconnected before requesting the base snapshot.

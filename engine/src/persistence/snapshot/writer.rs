@@ -1,15 +1,15 @@
 //! Writes one core's snapshot file partition by partition while commands continue, then syncs and verifies it.
 
 use super::Snapshots;
-use crate::exec::executor::Executor;
-use crate::persistence::codec::{Compression, DecodeError, Decoder, Encoder};
+use crate::config::compression::Compression;
+use crate::persistence::codec::{DecodeError, Decoder, Encoder};
 use crate::persistence::data_dir::DataDir;
 use crate::persistence::keyring::Keyring;
 use crate::persistence::recovery::Chunks;
 use crate::persistence::scan_lock::Scanner;
+use crate::persistence::server::{Server, ShardState};
 use crate::persistence::task::{Answer, Open, TaskContext};
 use crate::persistence::wal::replicated::{Position, Positions};
-use crate::shared_state::SharedState;
 use netio::{Aligned, FileDone, FileFailure, FileRequest};
 use shards::snapshot::{SnapshotItem, Step, Tally};
 use shards::stores::{self, partition_of};
@@ -43,7 +43,7 @@ const VERIFY_BYTES: usize = 8 * 1024;
 /// The inputs for writing one snapshot file.
 pub(super) struct ShardSnapshot {
     pub(super) ctx: TaskContext,
-    pub(super) shared: Arc<SharedState>,
+    pub(super) server: Arc<dyn Server>,
     pub(super) directory: DataDir,
     pub(super) node: NodeId,
     /// The WAL that continues this snapshot.
@@ -113,14 +113,14 @@ impl ShardSnapshot {
         }
         SnapshotItem::End { sections: sections.len() as u16 }.encode(&mut output.items);
         let bytes = output.finish().await?;
-        let end = self.ctx.act(|executor| Lsn(executor.journal.last().0 + 1)).await;
+        let end = self.ctx.act(|state| Lsn(state.wal_buffer.last().0 + 1)).await;
         self.verify(&path, bytes).await?;
         let clock_ms = sections.iter().map(|section| section.clock_ms).max().unwrap_or(0);
         Ok(Written { core: self.stream.core, bytes, sections, end, clock_ms, indexes: (0, 0) })
     }
 
     fn snapshots(&self) -> &Snapshots {
-        &self.shared.snapshots
+        self.server.snapshots()
     }
 
     async fn create(&self, path: &Path) -> Result<Output, FileFailure> {
@@ -162,25 +162,25 @@ impl ShardSnapshot {
             let (generation, positions) = (self.stream.generation, self.positions.clone());
             let begun = self
                 .ctx
-                .act(move |executor| {
+                .act(move |state| {
                     if positions.is_none() {
                         // Restored from a backup that was taken during a move.
-                        executor.shard.discard_import(PartitionId(partition));
-                    } else if executor.shard.partitions().importing().any(|importing| importing.0 == partition) {
-                        executor.turnstile.leave(Scanner::Snapshot);
+                        state.shard.discard_import(PartitionId(partition));
+                    } else if state.shard.partitions().importing().any(|importing| importing.0 == partition) {
+                        state.scan_lock.leave(Scanner::Snapshot);
                         return None;
                     }
-                    let may = executor.turnstile.enter(Scanner::Snapshot);
+                    let may = state.scan_lock.enter(Scanner::Snapshot);
                     may.then(|| {
                         let position = match positions {
-                            Some(positions) => positions.borrow().begin_section(partition, &mut executor.journal, clock_ms),
-                            None => Position { next: (generation, Lsn(executor.journal.last().0 + 1)), clock_ms },
+                            Some(positions) => positions.borrow().begin_section(partition, state.wal_buffer, clock_ms),
+                            None => Position { next: (generation, Lsn(state.wal_buffer.last().0 + 1)), clock_ms },
                         };
-                        executor.shard.snapshot_begin(PartitionId(partition), position.clock_ms);
-                        let libraries = (PartitionId(partition) == LIBRARIES_AT).then(|| executor.shard.libraries().clone());
-                        let system = (PartitionId(partition) == SYSTEM_PARTITION).then(|| executor.shard.system_records().clone());
-                        let stores = executor.shard.stores().snapshot(|id| partition_of(id).0 == partition);
-                        let ownership = executor.shard.partitions().ownership(PartitionId(partition));
+                        state.shard.snapshot_begin(PartitionId(partition), position.clock_ms);
+                        let libraries = (PartitionId(partition) == LIBRARIES_AT).then(|| state.shard.libraries().clone());
+                        let system = (PartitionId(partition) == SYSTEM_PARTITION).then(|| state.shard.system_records().clone());
+                        let stores = state.shard.stores().snapshot(|id| partition_of(id).0 == partition);
+                        let ownership = state.shard.partitions().ownership(PartitionId(partition));
                         (position, libraries.unwrap_or_default(), system.unwrap_or_default(), stores, ownership)
                     })
                 })
@@ -188,7 +188,7 @@ impl ShardSnapshot {
             let Some((Position { next: as_of, clock_ms }, libraries, system, stores, ownership)) = begun else {
                 // Another scan is in progress, or the partition is arriving from another group.
                 if self.snapshots().is_cancelled() {
-                    self.ctx.act(|executor| executor.turnstile.leave(Scanner::Snapshot)).await;
+                    self.ctx.act(|state| state.scan_lock.leave(Scanner::Snapshot)).await;
                     return Err(Ended::Cancelled);
                 }
                 // A rate-limited move can take minutes, so a member sleeps between attempts.
@@ -233,8 +233,8 @@ impl ShardSnapshot {
             let mut items = std::mem::take(&mut output.items);
             let (items, step) = self
                 .ctx
-                .act(move |executor| {
-                    let step = executor.shard.snapshot_step(STEP_RECORDS, STEP_BYTES, &mut items);
+                .act(move |state| {
+                    let step = state.shard.snapshot_step(STEP_RECORDS, STEP_BYTES, &mut items);
                     (items, step)
                 })
                 .await;
@@ -247,11 +247,11 @@ impl ShardSnapshot {
             match step {
                 Step::More => self.ctx.turn().await,
                 Step::Done { count, digest } => {
-                    self.ctx.act(|executor| executor.turnstile.leave(Scanner::Snapshot)).await;
+                    self.ctx.act(|state| state.scan_lock.leave(Scanner::Snapshot)).await;
                     return Ok(Some((count, digest)));
                 }
                 Step::Restart => {
-                    self.ctx.act(|executor| executor.turnstile.leave(Scanner::Snapshot)).await;
+                    self.ctx.act(|state| state.scan_lock.leave(Scanner::Snapshot)).await;
                     return Ok(None);
                 }
             }
@@ -274,9 +274,9 @@ impl ShardSnapshot {
     }
 
     async fn abort(&self) {
-        let abort = |executor: &mut Executor| {
-            executor.shard.snapshot_abort();
-            executor.turnstile.leave(Scanner::Snapshot);
+        let abort = |state: &mut ShardState<'_>| {
+            state.shard.snapshot_abort();
+            state.scan_lock.leave(Scanner::Snapshot);
         };
         self.ctx.act(abort).await;
     }

@@ -46,6 +46,25 @@ impl FileOwner {
     }
 }
 
+/// One core's WAL statistics.
+#[derive(Clone, Copy, Debug)]
+pub struct LogStats {
+    /// The writer's counters.
+    pub counts: LogCounts,
+    /// The newest LSN.
+    pub lsn: u64,
+    /// The newest durable LSN.
+    pub synced_lsn: u64,
+    /// Bytes of entries that wait to be written.
+    pub waiting_bytes: u64,
+    /// Commit waiters; a connection counts once.
+    pub parked: u64,
+    /// The next segment could not be created.
+    pub is_low: bool,
+    /// Writes are refused, because the disk is full.
+    pub refuses: bool,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,11 +4,10 @@ use super::disk_space::DiskSpace;
 use super::replicated::ReplicatedLog;
 use super::writer::{Identity, LogCounts, Writer};
 use crate::config::settings::Settings;
-use crate::exec::context::WorkerContext;
-use crate::exec::executor::Executor;
-use crate::mesh::scatter_gather::LogStats;
 use crate::persistence::commit::CommitLog;
 use crate::persistence::data_dir::DataDir;
+use crate::persistence::server::{Context, Server, ShardState};
+use crate::persistence::wal::LogStats;
 use crate::persistence::wal::buffer::WalBuffer;
 use netio::{FileDone, FileFailure, Kernel, MonotonicNs};
 use shards::Db;
@@ -28,14 +27,20 @@ pub(crate) struct Wal {
 
 impl Wal {
     /// Starts this core's WAL for a new generation. No entry gets a clock below `clock_floor_ms`.
-    pub(crate) fn open<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>, node: NodeId, generation: Generation, clock_floor_ms: u64) {
-        let Executor { shard, journal, settings, .. } = &mut *cx.executor;
+    pub(crate) fn open<K: Kernel>(
+        &mut self,
+        cx: &mut Context<'_, K, impl Server>,
+        node: NodeId,
+        generation: Generation,
+        clock_floor_ms: u64,
+    ) {
+        let ShardState { shard, wal_buffer, settings, .. } = &mut cx.state;
         shard.note_victims(true);
         shard.note_expired(true);
-        journal.open(clock_floor_ms);
-        if let Some(handle) = cx.shared.replica_set.handle() {
-            journal.set_barrier_framing(true);
-            journal.set_follower(true);
+        wal_buffer.open(clock_floor_ms);
+        if let Some(handle) = cx.server.raft() {
+            wal_buffer.set_barrier_framing(true);
+            wal_buffer.set_follower(true);
             self.replicated = Some(ReplicatedLog::new(handle.clone(), cx.id.0, cx.placement.slots_of(cx.id)));
             return;
         }
@@ -115,12 +120,12 @@ impl Wal {
     }
 
     /// Starts the write that is due, if any.
-    pub(crate) fn flush<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) {
+    pub(crate) fn flush<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>) {
         if let Some(writer) = &mut self.writer {
-            let requested = cx.executor.journal.requested();
-            writer.pump(cx.kernel, &mut cx.executor.journal, requested, cx.now);
+            let requested = cx.state.wal_buffer.requested();
+            writer.pump(cx.kernel, cx.state.wal_buffer, requested, cx.now);
         } else if let Some(log) = &mut self.replicated {
-            log.flush(&mut cx.executor.journal, cx.now.monotonic);
+            log.flush(cx.state.wal_buffer, cx.now.monotonic);
         }
     }
 
@@ -133,17 +138,17 @@ impl Wal {
     }
 
     /// Periodic maintenance of the segment files.
-    pub(crate) fn tick<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) {
+    pub(crate) fn tick<K: Kernel>(&mut self, cx: &mut Context<'_, K, impl Server>) {
         if let Some(writer) = &mut self.writer {
-            writer.round(cx.kernel, &cx.executor.journal, cx.now);
+            writer.round(cx.kernel, cx.state.wal_buffer, cx.now);
         }
     }
 
     /// Logs the clock if a key or field has expired since it was last logged.
-    pub(crate) fn log_expiry(&mut self, executor: &mut Executor, now_ms: u64) {
-        let counts = executor.shard.counts();
+    pub(crate) fn log_expiry(&mut self, state: &mut ShardState<'_>, now_ms: u64) {
+        let counts = state.shard.counts();
         let expired = counts.expired + counts.expired_fields;
-        if executor.journal.is_on() && expired != self.expired_logged && executor.journal.tick(now_ms) {
+        if state.wal_buffer.is_on() && expired != self.expired_logged && state.wal_buffer.tick(now_ms) {
             self.expired_logged = expired;
         }
     }
@@ -151,17 +156,17 @@ impl Wal {
     /// Takes the completion of a file request. Returns whether more entries are synced than before.
     pub(crate) fn on_file_done<K: Kernel>(
         &mut self,
-        cx: &mut WorkerContext<'_, K>,
+        cx: &mut Context<'_, K, impl Server>,
         number: u64,
         outcome: Result<FileDone, FileFailure>,
     ) -> bool {
-        let synced = cx.executor.journal.synced();
+        let synced = cx.state.wal_buffer.synced();
         let writer = self.writer.as_mut().expect("only the writer makes these requests");
-        if let Err(why) = writer.take(number, outcome, cx.kernel, &mut cx.executor.journal, cx.now.wall.0) {
+        if let Err(why) = writer.take(number, outcome, cx.kernel, cx.state.wal_buffer, cx.now.wall.0) {
             self.failure = Some(why);
             return false;
         }
-        cx.executor.journal.synced() > synced
+        cx.state.wal_buffer.synced() > synced
     }
 
     /// The I/O error that must stop the worker, if there was one.

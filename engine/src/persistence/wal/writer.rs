@@ -6,8 +6,9 @@
 
 use super::FileOwner;
 use super::disk_space::DiskSpace;
+use crate::config::compression::Compression;
 use crate::fault_injection::{Bug, planted};
-use crate::persistence::codec::{Compression, Encoder};
+use crate::persistence::codec::Encoder;
 use crate::persistence::data_dir::{DataDir, unfinished};
 use crate::persistence::keyring::Keyring;
 use crate::persistence::wal::buffer::{Payload, WalBuffer};

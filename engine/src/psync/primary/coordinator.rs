@@ -5,9 +5,8 @@
 
 use super::effects::{Chunk, Piece, put_words};
 use super::{PsyncMessage, ReplicaId, SyncRequest};
-use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
-use crate::txn::locks::TxnId;
+use crate::request::{ReplyHandle, TxnId};
 use netio::MonotonicNs;
 use shards::Db;
 use shards::number::Digits;

@@ -5,9 +5,10 @@ use super::effects::Piece;
 use super::full_sync::FullSync;
 use super::{COORDINATOR_CORE, PsyncMessage, Replication, ShutdownPhase, SyncRequest};
 use crate::mesh::channels::Channel;
-use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::message::MeshMessage;
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::commit::CommitLog;
+use crate::request::ReplyHandle;
 use crate::runtime::core::Core;
 use netio::{ConnId, Kernel};
 

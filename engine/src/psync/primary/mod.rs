@@ -14,8 +14,8 @@ pub use coordinator::{PrimaryStatus, ReplicaStatus, Stage, SyncCounts};
 pub use effects::{Chunk, Effects, Piece};
 
 use crate::config::settings::{ClientClass, Settings};
-use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
+use crate::request::ReplyHandle;
 pub(crate) use connection::{Handshake, Replica};
 use coordinator::{Coordinator, Limits};
 use full_sync::FullSync;

@@ -49,7 +49,7 @@ impl<K: Kernel> Core<K> {
 
     /// Loads the next slice. Returns whether the task has ended.
     pub(super) fn step_load(&mut self, task: &mut Task<Result<Option<Manifest>, RecoveryError>>) -> bool {
-        match self.change_shard(|core| task.step(&mut core.kernel, &mut core.executor, core.now.wall.0)) {
+        match self.change_shard(|core| task.step(&mut core.kernel, &mut core.executor.shard_state(), core.now.wall.0)) {
             None => return false,
             Some(Ok(manifest)) => {
                 let log = self.wal.replicated_mut();

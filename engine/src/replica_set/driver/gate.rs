@@ -4,13 +4,12 @@
 //! had every write that was acknowledged before any of those requests was sent.
 
 use crate::cluster::topology::moved_address;
-use crate::mesh::message::ReplyHandle;
 use crate::net::connection::{Modes, Stalls};
 use crate::psync::replica::state::READ_ONLY;
 use crate::replica_set::access::Access;
 use crate::replica_set::member::{Gate, Role, Transition};
+use crate::request::{ReplyHandle, Request};
 use crate::runtime::core::Core;
-use crate::txn::locks::Request;
 use netio::{ConnId, Kernel};
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, keys_of};

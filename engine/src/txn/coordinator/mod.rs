@@ -8,7 +8,7 @@ mod participant;
 
 use crate::exec::blocking::{is_nothing, may_wait};
 use crate::mesh::channels::Channel;
-use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::message::MeshMessage;
 use crate::mesh::slot_map::CoreId;
 use crate::namespaces::rules::adds_to;
 use crate::net::connection::{Modes, Stalls};
@@ -16,9 +16,10 @@ use crate::persistence::wal::buffer::{TOO_LARGE, other_db};
 use crate::pubsub::group::PushGroup;
 use crate::pubsub::keyspace_events::KeyspaceEvent;
 use crate::pubsub::tracking::{KeysRead, TrackingClient};
+use crate::request::{ReplyHandle, Request, TxnId};
 use crate::runtime::core::Core;
-use crate::txn::dependent::{Decision, Excerpts, keys_by_core};
-use crate::txn::locks::{Commit, KeyView, LockOutcome, LockReply, LockRequest, LockScope, ReadKind, Request, TxnId, Work};
+use crate::txn::dependent::{Decision, Excerpts, db_keys, keys_by_core};
+use crate::txn::locks::{Commit, KeyView, LockOutcome, LockReply, LockRequest, LockScope, ReadKind, Work};
 use crate::txn::multi::{CUT_OFF, Outcome, Replies, Transaction};
 use crate::txn::shard_transfer::{BUSY, TransferredShard};
 use crate::txn::split::SplitPlan;
@@ -115,7 +116,7 @@ impl<K: Kernel> Core<K> {
         let scopes: Vec<(CoreId, LockScope)> = match &strategy {
             Strategy::Broadcast(cores) | Strategy::Transfer(cores) => cores.iter().map(|core| (*core, LockScope::Whole)).collect(),
             Strategy::Split(_) | Strategy::Dependent => {
-                let named = transaction.requests.iter().flat_map(|request| request.db_keys(self.executor.settings.db_count));
+                let named = transaction.requests.iter().flat_map(|request| db_keys(request, self.executor.settings.db_count));
                 let keys = named.chain(transaction.watched.iter().map(|watched| watched.key.clone())).collect();
                 keys_by_core(keys, self.placement).into_iter().map(|(core, keys)| (core, LockScope::Keys(keys))).collect()
             }
@@ -332,13 +333,5 @@ impl<K: Kernel> Core<K> {
             self.on_outcome(handle, outcome);
         }
         self.publish_keyspace_events(events);
-    }
-}
-
-impl Request {
-    /// Whether it replaces the contents of whole databases.
-    pub(crate) fn empties(&self) -> bool {
-        let command = COMMANDS_BY_NUMBER[usize::from(self.command)];
-        command.spread == Spread::Everywhere && command.flags.has(Flags::WRITE)
     }
 }

@@ -15,11 +15,11 @@ pub(crate) use progress::{CUT_OFF, Pause, Progress, ReplyTarget, Suspended};
 pub(crate) use undo::{Undo, counters};
 
 use crate::auth::Caller;
-use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY};
+use crate::exec::executor::{Executor, OUT_OF_MEMORY};
 use crate::mesh::slot_map::{CoreId, SlotMap};
+use crate::request::{Job, Request};
 use crate::scripting::reads::ScriptReads;
 use crate::telemetry::slowlog::Deferred;
-use crate::txn::locks::Request;
 use crate::txn::reply_limit::RepliesLimit;
 use crate::txn::scratch_shard::first_key_hashed;
 use crate::txn::shard_transfer::TransferredShard;

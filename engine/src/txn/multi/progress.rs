@@ -6,12 +6,11 @@
 mod driver;
 
 use super::{Replies, Transaction};
-use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
+use crate::request::{ReplyHandle, TxnId};
 use crate::scripting::host::ScriptScope;
 use crate::scripting::reads::ScriptReads;
 use crate::shared_state::Condition;
-use crate::txn::locks::TxnId;
 use crate::txn::shard_transfer::TransferredShard;
 use scripts::Run;
 use shards::wal::Lsn;

@@ -10,8 +10,8 @@ pub(crate) use pipeline::InterruptedPipelines;
 
 use super::{Replies, Transaction};
 use crate::mesh::scatter_gather::ShardResponse;
+use crate::request::Request;
 use crate::shared_state::Condition;
-use crate::txn::locks::Request;
 use crate::txn::watch::Watched;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::wal::Lsn;

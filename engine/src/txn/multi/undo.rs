@@ -5,8 +5,8 @@
 
 use crate::exec::executor::{Executor, first_word_of_error};
 use crate::persistence::wal::buffer::WalBuffer;
+use crate::request::{DbKey, Request};
 use crate::telemetry::metrics::Metrics;
-use crate::txn::locks::{DbKey, Request};
 use shards::Shard;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::savepoint::Savepoint;

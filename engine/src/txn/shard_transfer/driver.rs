@@ -6,9 +6,10 @@ use crate::exec::executor::{Executor, OUT_OF_MEMORY};
 use crate::mesh::scatter_gather::ShardResponse;
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::wal::buffer::{WalBuffer, other_db};
+use crate::request::{DbKey, Request, TxnId};
 use crate::runtime::core::Core;
-use crate::txn::dependent::{Decision, Excerpts, keys_by_core};
-use crate::txn::locks::{DbKey, Request, TxnId, Work};
+use crate::txn::dependent::{Decision, Excerpts, db_keys, keys_by_core};
+use crate::txn::locks::Work;
 use crate::txn::multi::reaches_far;
 use crate::txn::scheduler::named_keys;
 use netio::Kernel;
@@ -145,7 +146,7 @@ impl<K: Kernel> Core<K> {
             self.run_on_one(request, true, lent, now, out);
             return lent.shard().rank_touched(|_| (rank, 0));
         }
-        let mut keys = request.db_keys(self.executor.settings.db_count);
+        let mut keys = db_keys(request, self.executor.settings.db_count);
         if !self.executor.granted
             && let Some(error) = self.admit_on_shards(request, &keys, loans, now)
         {

@@ -7,10 +7,10 @@ mod merge;
 
 pub(crate) use merge::{SplitReplies, bulk_of, frame_at, framed};
 
-use crate::exec::executor::{Executor, Job};
+use crate::exec::executor::Executor;
 use crate::mesh::slot_map::{CoreId, SlotMap};
+use crate::request::{Job, Request};
 use crate::telemetry::metrics::CommandCount;
-use crate::txn::locks::Request;
 use crate::txn::multi::reaches_far;
 use crate::txn::reply_limit::RepliesLimit;
 use shards::command::streams::cut_at_refused;

@@ -19,6 +19,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use netio::signals::Signals;
 
+/// A failure at run time.
+pub(crate) const EXIT_FAILED: u8 = 1;
+/// An invalid command line.
+pub(crate) const EXIT_USAGE: u8 = 2;
 /// The tool finished, but skipped some items; its report lists them with the reasons.
 const EXIT_SKIPPED: u8 = 3;
 /// A signal interrupted the tool. With a position file, the same command resumes.
@@ -116,8 +120,14 @@ fn conclude(run: impl FnOnce(Stop) -> Result<Outcome, ToolError>) -> ExitCode {
         Ok(Outcome::Whole) => ExitCode::SUCCESS,
         Ok(Outcome::Skipped) => ExitCode::from(EXIT_SKIPPED),
         Ok(Outcome::Stopped) => ExitCode::from(EXIT_STOPPED),
-        Err(error) => crate::complain(if error.usage { crate::EXIT_USAGE } else { crate::EXIT_FAILED }, &error),
+        Err(error) => complain(if error.usage { EXIT_USAGE } else { EXIT_FAILED }, &error),
     }
+}
+
+/// Prints an error, and returns `code` as the exit code.
+pub(crate) fn complain(code: u8, what: &dyn fmt::Display) -> ExitCode {
+    eprintln!("corewheel: {what}");
+    ExitCode::from(code)
 }
 
 /// Unix time in milliseconds.

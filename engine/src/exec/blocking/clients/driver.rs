@@ -3,13 +3,13 @@
 use super::{BlockedClient, Ended, Search, WaitLocation};
 use crate::exec::blocking::{Client, UnblockReason, WaitRegistration, WaitStep, awaited, is_nothing, moment_after, only_carries_caller};
 use crate::mesh::channels::Channel;
-use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::message::MeshMessage;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Modes, Stalls};
 use crate::net::read_buffer::ReadBuffer;
+use crate::request::{ReplyHandle, Request};
 use crate::runtime::core::Core;
-use crate::txn::locks::Request;
 use netio::{ConnId, Kernel};
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, keys_of, streams};

@@ -6,7 +6,7 @@
 //! never wait for expiry.
 
 use super::{LAST_WRITE_SLOTS, WalBuffer};
-use crate::exec::executor::Job;
+use crate::request::Job;
 use shards::command::{Command, Flags, Keys, keys_of};
 use shards::wal::{Body, Lsn, PARTITION_ALL};
 use shards::{Db, Key, PartitionId, Shard};

@@ -4,7 +4,7 @@
 //! recorded in a [`WalBuffer::transcript`], which the owner appends when the shard returns.
 
 use super::{Payload, WalBuffer};
-use crate::txn::locks::DbKey;
+use crate::request::DbKey;
 use shards::Shard;
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
 use shards::system::{SYSTEM_DB, SYSTEM_PARTITION};

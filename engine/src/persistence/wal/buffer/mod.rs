@@ -10,11 +10,11 @@ mod stores;
 
 pub use parts::PartTag;
 
-use crate::exec::executor::Job;
 use crate::fault_injection::{Bug, planted};
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::commit::CommitLog;
 use crate::persistence::wal::policy::{DurabilityPolicy, Level};
+use crate::request::Job;
 use expiry::Expiry;
 use group::Group;
 use netio::MonotonicNs;
@@ -711,6 +711,3 @@ pub(crate) fn written<'a>(command: &Command, args: Args<'a>, db: Db, other: Opti
     }
     keys
 }
-
-#[cfg(test)]
-mod tests;

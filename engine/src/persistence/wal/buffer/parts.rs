@@ -4,7 +4,7 @@ use super::WalBuffer;
 use crate::fault_injection::{Bug, planted};
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::wal::barrier::barrier_delay_ns;
-use crate::txn::locks::TxnId;
+use crate::request::TxnId;
 use netio::MonotonicNs;
 use shards::Db;
 use shards::wal::{Body, Lsn, PARTITION_ALL, PartMode};

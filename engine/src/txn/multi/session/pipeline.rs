@@ -4,11 +4,10 @@
 //! rerun, the shard returns those behind it unexecuted, and the connection's core resends them one at a time.
 
 use super::RunningExec;
-use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Modes, Stalls};
+use crate::request::{ReplyHandle, Request};
 use crate::runtime::core::Core;
-use crate::txn::locks::Request;
 use crate::txn::multi::{Outcome, Start, Transaction, is_script};
 use netio::{ConnId, Kernel};
 use shards::Slot;

@@ -16,9 +16,10 @@ use super::wal_reader::names;
 use super::{put_as, remove, stored_files};
 use crate::tools::progress::Progress;
 use crate::tools::{ToolError, now_ms};
-use engine::persistence::archive::{Archive, ArchiveConfig};
+use engine::config::archive::ArchiveConfig;
+use engine::persistence::archive::Archive;
 use engine::persistence::data_dir::KEPT;
-use engine::shared_state::SharedState;
+use engine::persistence::server::Server;
 use shards::wal::{SEGMENT_HEADER_BYTES, StreamId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -42,14 +43,14 @@ impl Archiver {
     ///
     /// # Errors
     /// If the store address is invalid or the thread cannot be started. An unreachable store is not an error.
-    pub(crate) fn begin(config: ArchiveConfig, shared: Arc<SharedState>) -> Result<Archiver, String> {
+    pub(crate) fn begin(config: ArchiveConfig, server: Arc<dyn Server>) -> Result<Archiver, String> {
         check(&config.store)?;
-        shared.archive.begin();
-        if let Some(raft) = shared.replica_set.handle() {
+        server.archive().begin();
+        if let Some(raft) = server.raft() {
             raft.retain_for_archive(true);
         }
         let (stop, ended) = sync_channel(1);
-        let worker = ArchiveWorker { config, shared, backup: None, last_error: None };
+        let worker = ArchiveWorker { config, server, backup: None, last_error: None };
         let thread = thread::Builder::new().name("archive".into()).spawn(move || worker.run(&ended));
         Ok(Archiver { stop, thread: thread.map_err(|error| format!("cannot start the archive thread: {error}"))? })
     }
@@ -71,7 +72,7 @@ fn check(store: &str) -> Result<(), String> {
 
 struct ArchiveWorker {
     config: ArchiveConfig,
-    shared: Arc<SharedState>,
+    server: Arc<dyn Server>,
     backup: Option<ArchiveBackup>,
     /// The last error logged.
     last_error: Option<String>,
@@ -87,7 +88,7 @@ struct ArchiveBackup {
 
 impl ArchiveWorker {
     fn run(mut self, ended: &Receiver<bool>) {
-        while !self.shared.loading.is_over() {
+        while !self.server.recovery().is_over() {
             if !matches!(ended.recv_timeout(POLL_INTERVAL), Err(RecvTimeoutError::Timeout)) {
                 return;
             }
@@ -105,7 +106,7 @@ impl ArchiveWorker {
     /// Runs one archiving pass, and logs and records its result.
     fn round(&mut self) {
         let done = self.upload();
-        let archive = &self.shared.archive;
+        let archive = self.server.archive();
         match &done {
             Ok(_) if self.last_error.take().is_some() => tracing::info!("the archive {} is up to date again", self.config.store),
             Err(error) if self.last_error.as_ref() != Some(&error.to_string()) => {
@@ -163,7 +164,7 @@ impl ArchiveWorker {
 
     /// The original name and current path of each segment retained for the archive.
     fn waiting(&self) -> Result<Vec<(String, PathBuf)>, ToolError> {
-        let folder = if self.shared.replica_set.is_member() { replication::LOG_DIR } else { "log" };
+        let folder = if self.server.is_member() { replication::LOG_DIR } else { "log" };
         let log = self.config.dir.join(folder);
         let all = names(&log)?.into_iter();
         Ok(all.filter_map(|name| Some((format!("{folder}/{}", name.strip_suffix(KEPT)?), log.join(&name)))).collect())
@@ -173,7 +174,7 @@ impl ArchiveWorker {
     fn enforce_limit(&mut self) -> Result<(), ToolError> {
         let waiting = self.waiting()?;
         let bytes = waiting.iter().filter_map(|(_, path)| fs::metadata(path).ok()).map(|data| data.len()).sum::<u64>();
-        let archive: &Archive = &self.shared.archive;
+        let archive: &Archive = self.server.archive();
         if bytes <= self.config.kept_bytes_max {
             archive.note_kept(bytes);
             return Ok(());
@@ -291,6 +292,7 @@ mod tests {
     use crate::tools::tests::{write_segment, write_snapshot};
     use engine::mesh::slot_map::SlotMap;
     use engine::persistence::data_dir::kept;
+    use engine::shared_state::SharedState;
     use netio::{MonotonicNs, WallMs};
     use shards::wal::{Lsn, segment_name};
     use std::path::Path;
@@ -298,11 +300,8 @@ mod tests {
     fn worker(dir: &Path, store: &str, kept_bytes_max: u64) -> ArchiveWorker {
         let shared = Arc::new(SharedState::new(SlotMap::new(2), WallMs(0), MonotonicNs(0), || 1));
         shared.archive.begin();
-        if let Some(raft) = shared.replica_set.handle() {
-            raft.retain_for_archive(true);
-        }
         let config = ArchiveConfig { dir: dir.to_owned(), store: store.to_owned(), every: Duration::from_secs(1), kept_bytes_max };
-        ArchiveWorker { config, shared, backup: None, last_error: None }
+        ArchiveWorker { config, server: shared, backup: None, last_error: None }
     }
 
     /// Renames an obsolete segment, as the server does while archiving is on.
@@ -363,7 +362,7 @@ mod tests {
         let left = retire(&case, A, 0);
         let mut worker = worker(&data, away.to_str().unwrap(), 1 << 30);
         worker.round();
-        let stats = |worker: &ArchiveWorker| worker.shared.archive.stats().unwrap();
+        let stats = |worker: &ArchiveWorker| worker.server.archive().stats().unwrap();
         let bytes = fs::metadata(&left).unwrap().len();
         assert_eq!((stats(&worker).failures, stats(&worker).kept_bytes, stats(&worker).gaps), (1, bytes, 0));
         worker.config.kept_bytes_max = bytes - 1;

@@ -5,18 +5,14 @@ use super::history::catalogs;
 use super::store::Store;
 use crate::tools::{ToolError, now_ms};
 use engine::clock::timestamp;
-use engine::config::settings::Settings;
-use engine::groups::backup::BackupStep;
-use engine::groups::map::{DEFAULT_NAME, check_name};
-use engine::groups::restore_point::RestorePoint;
-use engine::shared_state::SharedState;
+use engine::config::replica_set::group_name::{DEFAULT_NAME, check_name};
+use engine::persistence::restore_point::RestorePoint;
 use replication::offline::Marker;
 use serde::{Deserialize, Serialize};
 use std::io::Read;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
 
 /// A manifest without a restore point has version 1, which older releases can read.
 const VERSION: u32 = 2;
@@ -33,21 +29,15 @@ pub(super) struct Manifest {
     pub(super) point: Option<RestorePoint>,
 }
 
-/// Lets a server that has `--backup-to` take part in cluster backups.
-pub(crate) fn enable(shared: &SharedState, settings: &Settings) {
-    let store = settings.fixed.get("backup-to").filter(|store| !store.is_empty()).cloned();
-    let Some((store, dir)) = store.zip(settings.dir.clone()) else { return };
-    let address = store.clone();
-    let write = move |groups, point| Manifest { version: VERSION, groups, point: Some(point) }.write(&address);
-    shared.groups.backups.set_manifest_writer(Arc::new(move |groups, point| write(groups, point).map_err(|error| error.to_string())));
-    shared.groups.backups.set_runner(Arc::new(move |step| match step {
-        BackupStep::Group(name) => check_name(&name).and_then(|()| create(&dir, &group_store(&store, &name))),
-        BackupStep::Manifest(groups) => Manifest { version: 1, groups, point: None }.write(&store).map_err(|error| error.to_string()),
-    }));
+/// Records the backups of these groups as one set, and returns its ID.
+pub(crate) fn write_manifest(store: &str, groups: Vec<(String, String)>, point: Option<RestorePoint>) -> Result<String, String> {
+    Manifest { version: if point.is_some() { VERSION } else { 1 }, groups, point }.write(store).map_err(|error| error.to_string())
 }
 
-/// A subprocess keeps the memory and the progress output of a backup out of the server.
-fn create(dir: &Path, store: &str) -> Result<String, String> {
+/// Backs up one group, and returns the backup's ID. A subprocess keeps the memory and the progress output out of the server.
+pub(crate) fn back_up_group(dir: &Path, store: &str, group: &str) -> Result<String, String> {
+    check_name(group)?;
+    let store = &group_store(store, group);
     let output = Command::new("/proc/self/exe").arg0("corewheel").args(["backup", "create", "--to", store, "--dir"]).arg(dir).output();
     let output = output.map_err(|error| format!("cannot start the backup process: {error}"))?;
     if output.status.success() {

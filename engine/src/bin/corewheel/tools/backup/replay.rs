@@ -6,8 +6,7 @@ use super::store::Store;
 use crate::tools::{ToolError, now_ms};
 use engine::persistence::data_dir::DataDir;
 use engine::persistence::keyring::Keyring;
-use engine::persistence::recovery::{RecoveryError, ReplayReport};
-use engine::runtime::dry_run::dry_run;
+use engine::persistence::recovery::{RecoveryError, ReplayReport, dry_run};
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 

@@ -5,7 +5,7 @@ use super::{Target, TrialError};
 use crate::tools::ToolError;
 use crate::tools::backup::catalog::{FileKind, Kept};
 use crate::tools::progress::Progress;
-use engine::persistence::codec::Compression;
+use engine::config::compression::Compression;
 use engine::persistence::data_dir::create_private_dir;
 use engine::replica_set::{LogCodec, StandaloneWal};
 use replication::offline::{Log, Marker};

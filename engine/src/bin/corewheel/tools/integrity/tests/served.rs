@@ -5,9 +5,10 @@ use super::super::check::{Verdict, examine};
 use super::super::repair::{Strategy, repair};
 use super::{Scratch, flip, read};
 use crate::tools::integrity::inventory::Inventory;
-use engine::config::args::{IoChoice, ServerOptions, Switch};
+use engine::config::args::{ServerOptions, Switch};
 use engine::persistence::keyring::Keyring;
 use engine::runtime::server::{Server, ServerError};
+use netio::{Epoll, Options};
 use shards::wal::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, segment_of};
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -24,13 +25,13 @@ fn start_with(root: &Path, more: ServerOptions) -> Server {
         port: Some(0),
         dir: Some(root.to_owned()),
         cores: Some("0,0".parse().expect("two shards")),
-        io: Some(IoChoice::Epoll),
         log_segment_bytes: Some("64kb".into()),
         cluster_ports: Some(Switch::Off),
         ..more
     };
     let Ok(config) = options.into_config() else { panic!("the flags are valid") };
-    crate::start(config).unwrap_or_else(|failure| panic!("{failure}"))
+    Server::start(config.settings, |_| Epoll::open(Options::default(), None).map_err(|error| error.to_string()))
+        .unwrap_or_else(|failure| panic!("{failure}"))
 }
 
 /// A client that sends inline commands and reads one-line replies.

@@ -2,7 +2,8 @@
 //!
 //! Each record is a format version byte followed by JSON.
 
-use crate::system::SystemRecordError;
+use crate::config::replica_set::group_name::check_name;
+use crate::persistence::records::SystemRecordError;
 use replication::{Admission, Directory, DirectoryEntry, GroupId, Registration};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -11,10 +12,6 @@ use shards::system::Records;
 
 /// The most groups in a cluster.
 pub const GROUPS_MAX: usize = 64;
-const NAME_BYTES_MAX: usize = 63;
-/// The name of a first group that was started without `--group`.
-#[doc(hidden)]
-pub const DEFAULT_NAME: &str = "main";
 
 /// The prefix of the record names.
 pub(crate) const RECORDS: &[u8] = b"cluster/";
@@ -107,18 +104,6 @@ pub struct View {
     pub map: ClusterMap,
 }
 
-/// Names also appear in paths, so they are restricted.
-///
-/// # Errors
-/// If `name` is not a valid group name.
-pub fn check_name(name: &str) -> Result<(), String> {
-    let is_valid = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)) && name.len() <= NAME_BYTES_MAX;
-    if is_valid && name.starts_with(char::is_alphanumeric) {
-        return Ok(());
-    }
-    Err(format!("a group name has 1 to {NAME_BYTES_MAX} letters, digits, '-' or '_', and starts with a letter or digit"))
-}
-
 impl ClusterMap {
     /// A cluster whose first group owns everything.
     pub(crate) fn new(id: u64, name: &str, peers: Vec<String>) -> ClusterMap {
@@ -162,7 +147,7 @@ impl ClusterMap {
     }
 
     /// Once nothing moves, removes the groups that were drained. The first group stays, as does one whose drain was given up.
-    pub(super) fn finish_drains(&mut self) {
+    pub(crate) fn finish_drains(&mut self) {
         if !self.is_moving() {
             self.groups.retain(|group| !group.is_draining || group.id == GroupId::FIRST || self.owners.contains(&group.id));
             self.groups.iter_mut().for_each(|group| group.is_draining = false);
@@ -170,7 +155,7 @@ impl ClusterMap {
     }
 
     /// Places a node in the group that it names, which is created if necessary. Repeating a registration changes nothing.
-    pub(super) fn register(&mut self, node: &Registration) -> Result<Admission, String> {
+    pub(crate) fn register(&mut self, node: &Registration) -> Result<Admission, String> {
         let name = &node.group;
         check_name(name)?;
         let discards_data = || format!("joining group '{name}' would discard this node's data; use an empty directory");
@@ -200,12 +185,12 @@ impl ClusterMap {
         Ok(Admission { directory: self.directory(id), is_founder })
     }
 
-    pub(super) fn directory(&self, own: GroupId) -> Directory {
+    pub(crate) fn directory(&self, own: GroupId) -> Directory {
         let entry = |group: &Group| DirectoryEntry { id: group.id, name: group.name.clone(), peers: group.peers.clone() };
         Directory { cluster: self.id, own, groups: self.groups.iter().map(entry).collect() }
     }
 
-    pub(super) fn validate(&self) -> Result<(), String> {
+    pub(crate) fn validate(&self) -> Result<(), String> {
         let moves = self.active.iter().flat_map(|step| [(step.partition, step.from), (step.partition, step.to)]);
         let mut placed = moves.chain(self.pending.iter().map(|step| (step.partition, step.to))).chain((0..).zip(self.owners.clone()));
         let is_valid = self.owners.len() == usize::from(PARTITION_COUNT)
@@ -223,7 +208,7 @@ impl View {
         Ok(Some(View { own, map }))
     }
 
-    pub(super) fn records(&self) -> Records {
+    pub(crate) fn records(&self) -> Records {
         let values = [(MAP_RECORD, serde_json::to_vec(&self.map)), (SELF_RECORD, serde_json::to_vec(&self.own))];
         values.map(|(name, json)| (name.to_vec(), [vec![FORMAT_VERSION], json.expect("plain data")].concat())).into()
     }

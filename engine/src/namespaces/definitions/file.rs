@@ -4,17 +4,19 @@
 //! those records deletes the file.
 
 use super::Namespaces;
-use crate::persistence::data_dir::DataDir;
 use std::fs;
 use std::io;
 use std::path::Path;
+
+/// The file's name.
+pub(crate) const NAME: &str = "namespaces";
 
 /// Reads the file, if the directory has one.
 ///
 /// # Errors
 /// If it is unreadable or invalid. The message names the file.
 pub fn load(dir: &Path) -> Result<Option<Namespaces>, String> {
-    let path = DataDir::new(dir).namespaces();
+    let path = dir.join(NAME);
     let failed = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
     match fs::read_to_string(&path) {
         Ok(text) => text.parse().map(Some).map_err(|why: String| failed(&why)),

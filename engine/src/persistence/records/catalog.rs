@@ -1,6 +1,6 @@
 //! The index definitions, which all cores share and which are persisted as system records.
 
-use crate::system::SystemRecordError;
+use crate::persistence::records::SystemRecordError;
 use search::limits::INDEXES_MAX;
 use search::{Error, Schema};
 use shards::Db;

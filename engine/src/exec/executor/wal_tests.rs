@@ -1,20 +1,20 @@
 //! Tests that logged entries reproduce exactly what the commands did.
 
-use super::*;
 use crate::config::settings::Settings;
 use crate::exec::executor::{Executor, TimingBatch};
 use crate::mesh::slot_map::CoreId;
+use crate::persistence::wal::buffer::{PartTag, Payload, WalBuffer};
+use crate::request::{Job, TxnId};
 use crate::telemetry::latency::LatencyMonitor;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::slowlog::Slowlog;
 use crate::txn::locks::KeyLocks;
-use crate::txn::locks::TxnId;
+use netio::MonotonicNs;
 use proptest::prelude::*;
-use shards::command::{COMMANDS_BY_NUMBER, Resolved, resolve};
-use shards::wal::PartMode;
-use shards::wal::{FrameFlags, FrameHeader, entries};
-use shards::wire::{Proto, split_words};
-use shards::{KeySeed, ShardConfig, Slot};
+use shards::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
+use shards::wal::{Body, FrameFlags, FrameHeader, Lsn, PartMode, entries};
+use shards::wire::{Args, Proto, Span, split_words};
+use shards::{Db, KeySeed, PartitionId, Shard, ShardConfig, Slot};
 use std::sync::Arc;
 
 const CLOCK: u64 = 1_700_000_000_000;

@@ -7,7 +7,7 @@
 use super::{NAMESPACE, SystemRecordError, namespace_records};
 use crate::auth::{DEFAULT_USER_RECORD, Password, Users};
 use crate::config::settings::Settings;
-use crate::namespaces::{Namespace, Namespaces};
+use crate::namespaces::definitions::{Namespace, Namespaces};
 use shards::system::Records;
 
 /// Present if the users came from an ACL file.
@@ -17,14 +17,14 @@ const REQUIREPASS: &[u8] = b"source/requirepass";
 
 /// What the configuration declares.
 #[derive(Clone, Default)]
-pub(super) struct Baseline {
-    pub(super) acl: Records,
-    pub(super) namespaces: Records,
+pub(crate) struct Baseline {
+    pub(crate) acl: Records,
+    pub(crate) namespaces: Records,
     sources: Records,
 }
 
 impl Baseline {
-    pub(super) fn of(settings: &Settings, configured: &Users) -> Baseline {
+    pub(crate) fn of(settings: &Settings, configured: &Users) -> Baseline {
         let acl = configured.declared_definitions();
         let mut sources = Records::new();
         if settings.acl_file.is_some() {
@@ -37,7 +37,7 @@ impl Baseline {
     }
 
     /// Treats the previous ACL file as unchanged if this start configures no users at all.
-    pub(super) fn retaining(mut self, previous: &Baseline, settings: &Settings) -> Baseline {
+    pub(crate) fn retaining(mut self, previous: &Baseline, settings: &Settings) -> Baseline {
         if settings.users.is_none() && previous.sources.contains_key(ACL_FILE) {
             tracing::warn!("no ACL file is configured; the users and roles loaded from the previous one remain in force");
             self.acl.clone_from(&previous.acl);
@@ -46,20 +46,20 @@ impl Baseline {
         self
     }
 
-    pub(super) fn set_password(&mut self, hash: Option<Password>) {
+    pub(crate) fn set_password(&mut self, hash: Option<Password>) {
         match hash.filter(|_| !self.acl.contains_key(DEFAULT_USER_RECORD)) {
             Some(hash) => self.sources.insert(REQUIREPASS.to_vec(), hash.text().into_bytes()),
             None => self.sources.remove(REQUIREPASS),
         };
     }
 
-    pub(super) fn from_records(mut records: Records) -> Baseline {
+    pub(crate) fn from_records(mut records: Records) -> Baseline {
         let sources = [ACL_FILE, REQUIREPASS].into_iter().filter_map(|name| records.remove_entry(name)).collect();
         let (namespaces, acl) = records.into_iter().partition(|(name, _)| name.starts_with(NAMESPACE));
         Baseline { acl, namespaces, sources }
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Vec<u8>, &Vec<u8>)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Vec<u8>, &Vec<u8>)> {
         self.acl.iter().chain(&self.namespaces).chain(&self.sources)
     }
 }
@@ -85,7 +85,7 @@ fn apply_edits(stored: &mut Records, previous: &Records, current: &Records, is_s
 }
 
 /// The users and roles to start with.
-pub(super) fn users(
+pub(crate) fn users(
     mut stored: Records,
     previous: &Baseline,
     current: &Baseline,
@@ -117,7 +117,7 @@ pub(super) fn users(
 }
 
 /// The namespaces to start with.
-pub(super) fn namespaces(
+pub(crate) fn namespaces(
     mut stored: Records,
     previous: &Baseline,
     current: &Baseline,
@@ -147,7 +147,7 @@ pub(super) fn namespaces(
 }
 
 /// Revokes the namespaces that the configuration has removed from `stored`. A new or edited line means their successors.
-pub(super) fn db_rules(users: &mut Users, stored: &Namespaces, current: &Namespaces, previous: &Baseline, configured: &Users) {
+pub(crate) fn db_rules(users: &mut Users, stored: &Namespaces, current: &Namespaces, previous: &Baseline, configured: &Users) {
     for removed in stored.removed_in(current) {
         let (declared, unedited) = (configured.declared_definitions(), configured.unedited_since(&previous.acl));
         users.revoke_database(removed.db, Some(&removed.name), |record| declared.contains_key(record) && !unedited.contains(record));
