@@ -1,7 +1,7 @@
 //! One core to another: what a parcel costs both ends, without the wait in between.
 
+use base::mesh::spsc::lane;
 use criterion::{Criterion, criterion_group, criterion_main};
-use engine::mesh::spsc::lane;
 use std::hint::black_box;
 
 fn crossing(c: &mut Criterion) {

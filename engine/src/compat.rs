@@ -1,21 +1,25 @@
-//! Public paths of release 0.1.0, re-exported so that code written against it still compiles. Do not use them in new code.
+//! Public paths of earlier releases, re-exported so that code written against them still compiles. Do not use them in new code.
 
 #![allow(missing_docs)]
 
+pub(crate) mod moved;
+
+pub use moved::{auth, clock, config, fault_injection, persistence, telemetry};
+
 pub mod access {
-    pub use crate::auth::{
+    pub use ::auth::{
         Access, AclDenial as Refusal, AclLog as Refusals, Caller, Context, DEFAULT_USER, Defaults, JwtSettings, Lockout, LoginLimits,
         Origin, Password, Roles, Token, User, Users, Verdict, VerifiedIdentity as Proven, Verifier,
     };
 }
 
 pub mod archive {
-    pub use crate::config::archive::{ArchiveConfig, ArchiveOptions};
-    pub use crate::persistence::archive::{Archive, ArchiveStats};
+    pub use ::config::archive::{ArchiveConfig, ArchiveOptions};
+    pub use ::persistence::archive::{Archive, ArchiveStats};
 }
 
 pub mod audit {
-    pub use crate::auth::audit::{Audit, Entry, FILE_BYTES_MAX};
+    pub use ::auth::audit::{Audit, Entry, FILE_BYTES_MAX};
 }
 
 pub mod banner {
@@ -35,40 +39,41 @@ pub mod core {
 }
 
 pub mod directory {
-    pub use crate::persistence::data_dir::{DataDir as Directory, KEPT, UNFINISHED, kept, replace, unfinished};
+    pub use ::persistence::data_dir::{DataDir as Directory, KEPT, UNFINISHED, kept, replace, unfinished};
 }
 
 pub mod durability {
-    pub use crate::persistence::wal::policy::{DurabilityPolicy as Ladder, Level};
+    pub use ::config::durability::{DurabilityPolicy as Ladder, Level};
 }
 
 pub mod entry_clock {
-    pub use crate::clock::entry::EntryClock;
+    pub use ::base::clock::entry::EntryClock;
 }
 
 pub mod executor {
     pub use crate::exec::executor::{Executor, OUT_OF_MEMORY, TOO_FEW_REPLICAS, TimingBatch as Streak};
-    pub use crate::request::Job;
+    pub use ::base::request::Job;
 }
 
 pub mod follow {
-    pub use crate::psync::replica::{ReplicaControl as Following, Report, SavedState as Remembered, Stage, StateFile as Note};
+    pub use crate::psync::replica::{ReplicaControl as Following, Report, Stage};
+    pub use ::persistence::replica_state::{SavedState as Remembered, StateFile as Note};
 }
 
 pub mod gateway {
-    pub use crate::net::gateway_socket::{GatewayConfig, GatewayPort as FacePort, GatewaySocket as Door};
+    pub use ::config::gateway_socket::{GatewayConfig, GatewayPort as FacePort, GatewaySocket as Door};
 }
 
 pub mod heat {
-    pub use crate::telemetry::hotkeys::{BigKey, HotKey, KeyStats as Heat};
+    pub use ::telemetry::hotkeys::{BigKey, HotKey, KeyStats as Heat};
 }
 
 pub mod hold {
-    pub use crate::request::{DbKey, Request, TxnId as JointId};
     pub use crate::txn::locks::{
         Busy, Commit as Settle, KeyLocks as Holds, KeyView as Sight, LockOutcome as HoldOutcome, LockReply as Held, LockRequest as Hold,
         LockScope as Extent, ReadKind as Look, Replacement, Waiter, Work,
     };
+    pub use ::base::request::{DbKey, Request, TxnId as JointId};
 }
 
 pub mod input {
@@ -76,32 +81,32 @@ pub mod input {
 }
 
 pub mod journal {
-    pub use crate::persistence::wal::buffer::{DISK_FULL, FRAME_BYTES_TARGET, PartTag, Payload, WalBuffer as Journal};
+    pub use ::persistence::wal::buffer::{DISK_FULL, FRAME_BYTES_TARGET, PartTag, Payload, WalBuffer as Journal};
 }
 
 pub mod journey {
-    pub use crate::request::{Arrival, Departure};
-    pub use crate::telemetry::request_trace::{Times, Trace, TraceCompletion as Fate, TraceSample as Noticed, Tracer};
+    pub use ::base::request::{Arrival, Departure};
+    pub use ::telemetry::request_trace::{Times, Trace, TraceCompletion as Fate, TraceSample as Noticed, Tracer};
 }
 
 pub mod keys {
-    pub use crate::persistence::keyring::Keyring as Keys;
+    pub use ::config::keyring::Keyring as Keys;
 }
 
 pub mod lane {
-    pub use crate::mesh::spsc::{Receiver, Sender, lane};
+    pub use ::base::mesh::spsc::{Receiver, Sender, lane};
 }
 
 pub mod latency {
-    pub use crate::telemetry::latency::{Event, LatencyEventKind as Moment, LatencyMonitor, SAMPLES_MAX, Sample};
+    pub use ::telemetry::latency::{Event, LatencyEventKind as Moment, LatencyMonitor, SAMPLES_MAX, Sample};
 }
 
 pub mod line {
-    pub use crate::persistence::wal::barrier::BarrierStep as LineStep;
+    pub use ::persistence::wal::barrier::BarrierStep as LineStep;
 }
 
 pub mod load {
-    pub use crate::persistence::recovery::{
+    pub use ::persistence::recovery::{
         Damage, History, Loss, Missing, NodeIdentity as Birth, RecoveryError as Refusal, RecoveryState as Loading,
         RequiredStream as Needed, cut_text, generation_of,
     };
@@ -112,11 +117,11 @@ pub mod loan {
 }
 
 pub mod log {
-    pub use crate::persistence::wal::{FileOwner, LogCounts};
+    pub use ::persistence::wal::{FileOwner, LogCounts};
 }
 
 pub mod logging {
-    pub use crate::telemetry::logging::{FORMAT_VARIABLE, LEVELS_VARIABLE, Levels, LogConfig as Manner, begin, switch};
+    pub use ::telemetry::logging::{FORMAT_VARIABLE, LEVELS_VARIABLE, Levels, LogConfig as Manner, begin, switch};
 }
 
 pub mod machine {
@@ -124,11 +129,11 @@ pub mod machine {
 }
 
 pub mod metrics {
-    pub use crate::telemetry::metrics::{CommandCount, LATENCY_BUCKETS, Latency, Metrics, Rate};
+    pub use ::telemetry::metrics::{CommandCount, LATENCY_BUCKETS, Latency, Metrics, Rate};
 }
 
 pub mod moment {
-    pub use crate::clock::timestamp::{name, parse, parse_span, show};
+    pub use ::base::clock::timestamp::{name, parse, parse_span, show};
 }
 
 pub mod notices {
@@ -136,20 +141,20 @@ pub mod notices {
 }
 
 pub mod options {
-    pub use crate::config::args::{
+    pub use ::config::args::{
         ConfigError as Unusable, ConfigSources as Said, CpuList, FIXED, Fixed, IoChoice, ServerConfig, ServerOptions, Source as Place,
         Switch, check_bytes, human_bytes, ranges, read_given_keys,
     };
 }
 
 pub mod outlook {
-    pub use crate::telemetry::capacity_forecast::{CapacityForecast as Outlook, watch};
+    pub use crate::memory::capacity_forecast::{CapacityForecast as Outlook, watch};
 }
 
 pub mod parcel {
-    pub use crate::mesh::batch::{BATCH_BYTES_TARGET as PARCEL_BYTES_TARGET, BATCHES_IN_FLIGHT_MAX as PARCELS_IN_FLIGHT_MAX};
     pub use crate::mesh::message::{MeshMessage as Item, MessageBatch as Parcel};
-    pub use crate::request::{ForwardedRequest as Ask, ReplyHandle as Ticket};
+    pub use ::base::mesh::batch::{BATCH_BYTES_TARGET as PARCEL_BYTES_TARGET, BATCHES_IN_FLIGHT_MAX as PARCELS_IN_FLIGHT_MAX};
+    pub use ::base::request::{ForwardedRequest as Ask, ReplyHandle as Ticket};
 }
 
 pub mod peers {
@@ -157,22 +162,20 @@ pub mod peers {
 }
 
 pub mod placement {
-    pub use crate::mesh::slot_map::{CORE_COUNT_MAX, CoreId, SlotMap as Placement};
+    pub use ::base::slot_map::{CORE_COUNT_MAX, CoreId, SlotMap as Placement};
 }
 
 pub mod planted {
-    pub use crate::fault_injection::*;
+    pub use ::base::fault_injection::*;
 }
 
 pub mod prefixes {
-    pub use crate::auth::audit::key_filter::KeyFilter as Prefixes;
+    pub use ::auth::audit::key_filter::KeyFilter as Prefixes;
 }
 
 pub mod remote {
-    pub use crate::psync::upstream::{
-        Address, Answer, CommandClass as Meaning, Next, Password, Requests, UpstreamError as Trouble, put_store,
-    };
-    pub type Peer<S = std::net::TcpStream> = crate::psync::upstream::Peer<S>;
+    pub use ::upstream::{Address, Answer, CommandClass as Meaning, Next, Password, Requests, UpstreamError as Trouble, put_store};
+    pub type Peer<S = std::net::TcpStream> = upstream::Peer<S>;
 }
 
 pub mod replica {
@@ -183,12 +186,12 @@ pub mod replica {
 }
 
 pub mod seal {
-    pub use crate::config::compression::Compression;
-    pub use crate::persistence::codec::{DecodeError as Unopened, Decoder as Unseal};
+    pub use ::config::compression::Compression;
+    pub use ::persistence::codec::{DecodeError as Unopened, Decoder as Unseal};
 }
 
 pub mod settings {
-    pub use crate::config::settings::{
+    pub use ::config::settings::{
         Change, ClientClass, ClientShare, ConfiguredPasswords as SaidPasswords, HIDDEN, Kind, LOG_SEGMENT_BYTES_MAX, LOG_SEGMENT_BYTES_MIN,
         LatestSettings as Newest, Origin, OutputLimit, SETTINGS, Secret, Setting, Settings, addresses, bind_word, bind_words, parse_bytes,
         read_keys,
@@ -196,11 +199,11 @@ pub mod settings {
 }
 
 pub mod slowlog {
-    pub use crate::telemetry::slowlog::{SlowRequest, Slowlog, SlowlogRef as Kept};
+    pub use ::telemetry::slowlog::{SlowRequest, Slowlog, SlowlogRef as Kept};
 }
 
 pub mod snapshot {
-    pub use crate::persistence::snapshot::{Progress, Snapshots};
+    pub use ::persistence::snapshot::{Progress, Snapshots};
 }
 
 pub mod succession {
@@ -211,11 +214,11 @@ pub mod survey {
     pub use crate::mesh::scatter_gather::{
         ClientFilter, ClientKind, CoreStats, DbStats, LISTENED_MAX, Population, ShardQuery as Question, ShardResponse as Finding,
     };
-    pub use crate::persistence::wal::LogStats;
+    pub use ::persistence::wal::LogStats;
 }
 
 pub mod tls {
-    pub use crate::config::tls::{ClientCertificates, TlsSettings, common_name};
+    pub use ::config::tls::{ClientCertificates, TlsSettings, common_name};
 }
 
 pub mod tracking {
@@ -227,7 +230,7 @@ pub mod transaction {
 }
 
 pub mod turnstile {
-    pub use crate::persistence::scan_lock::{ScanLock as Turnstile, Scanner as Walker};
+    pub use ::persistence::scan_lock::{ScanLock as Turnstile, Scanner as Walker};
 }
 
 pub mod watch {
@@ -236,7 +239,7 @@ pub mod watch {
 
 /// Re-exported by [`crate::namespaces`].
 pub(crate) mod in_namespaces {
-    pub use crate::namespaces::definitions::file as kept;
+    pub use ::config::namespaces::file as kept;
 }
 
 /// Re-exported by [`crate::pubsub`].
@@ -251,9 +254,9 @@ pub(crate) mod in_memory {
 
 /// Lock table methods that the engine no longer calls.
 mod key_locks {
-    use crate::mesh::slot_map::CoreId;
-    use crate::request::{DbKey, ForwardedRequest, Request, TxnId};
     use crate::txn::locks::{Busy, KeyLocks, LockRequest, LockScope, Waiter};
+    use ::base::request::{DbKey, ForwardedRequest, Request, TxnId};
+    use ::base::slot_map::CoreId;
     use netio::ConnId;
     use shards::Db;
     use std::collections::VecDeque;

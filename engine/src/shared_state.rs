@@ -3,41 +3,41 @@
 //! Each core writes only its own counters, mostly on the periodic tick or when a connection opens or closes. The request fast
 //! path does not read the counters.
 
-use crate::auth::Access;
-use crate::auth::audit::Audit;
 use crate::cluster::ClusterState;
-use crate::config::settings::{LatestSettings, Settings};
 use crate::exec::blocking::Sockets;
 use crate::groups::Groups;
 use crate::memory::DefragSignals;
+use crate::memory::capacity_forecast::CapacityForecast;
 use crate::memory::pressure::MemoryPressure;
-use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::migration::Idle;
 use crate::moves::SharedMoves;
 use crate::namespaces::quota::Uses;
 use crate::net::hot_restart::HotRestart;
-use crate::persistence::archive::Archive;
-use crate::persistence::records::SystemRecordError;
-use crate::persistence::records::catalog::SharedCatalog;
-use crate::persistence::recovery::RecoveryState;
-use crate::persistence::server::Server;
-use crate::persistence::snapshot::{AfterSave, FinalSave, SaveOutcome, Snapshots};
-use crate::persistence::wal::barrier::BarrierProgress;
 use crate::psync::replica::ReplicaControl;
 use crate::pubsub::Interest;
 use crate::replica_set::ReplicaSet;
 use crate::scripting::host::ScriptCache;
 use crate::shares::ServerShares;
 use crate::system::SystemRecords;
-use crate::telemetry::capacity_forecast::CapacityForecast;
-use crate::telemetry::history::MetricsHistory;
-use crate::telemetry::sql::SqlMetrics;
 use crate::txn::one_hop::WriteAdmission;
+use auth::Access;
+use auth::audit::Audit;
+use base::slot_map::{CoreId, SlotMap};
+use config::settings::{LatestSettings, Settings};
 use netio::{MonotonicNs, WallMs};
+use persistence::archive::Archive;
+use persistence::records::SystemRecordError;
+use persistence::records::catalog::SharedCatalog;
+use persistence::recovery::RecoveryState;
+use persistence::server::Server;
+use persistence::snapshot::{AfterSave, FinalSave, SaveOutcome, Snapshots};
+use persistence::wal::barrier::BarrierProgress;
 use shards::MemoryLedger;
 use shards::system::Records;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use telemetry::history::MetricsHistory;
+use telemetry::sql::SqlMetrics;
 
 /// State shared by all cores.
 pub struct SharedState {
@@ -111,7 +111,7 @@ pub struct SharedState {
     pub groups: Groups,
     /// Hot restart state.
     pub succession: HotRestart,
-    /// See [`crate::persistence::counter_floor`].
+    /// See [`persistence::counter_floor`].
     pub(crate) counter_floor: Arc<AtomicU64>,
     failed: AtomicBool,
     /// The final writes have been passed to replicas during shutdown.

@@ -1,10 +1,10 @@
 //! The server-wide resources that tenants share, and their metrics. See [`shards::share`].
 
-use crate::telemetry::prometheus::{Scrape, catalog};
 use replication::GroupId;
 use shards::share::{Shares, Usage};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
+use telemetry::prometheus::{Scrape, catalog};
 
 /// The accounts that all cores use.
 pub(crate) struct ServerShares {

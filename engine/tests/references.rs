@@ -1,13 +1,13 @@
 //! Generates the pages in `docs/reference` from the command, setting and metric tables, and fails if the committed pages are stale.
 
-use engine::config::catalog::descriptions;
-use engine::config::redis_conf::directives::{UNSUPPORTED, without_effect};
-use engine::namespaces::definitions::FIELDS;
-use engine::telemetry::prometheus::catalog;
+use config::catalog::descriptions;
+use config::namespaces::FIELDS;
+use config::redis_conf::directives::{UNSUPPORTED, without_effect};
 use shards::command::{COMMANDS_BY_NUMBER, Category};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
+use telemetry::prometheus::catalog;
 
 const REGENERATE: &str = "UPDATE_REFERENCES=1 cargo test -p engine --test references";
 

@@ -1,6 +1,6 @@
 //! Server startup on the real kernel, and its behavior when startup fails.
 
-use engine::config::args::{ServerOptions, Switch};
+use config::args::{ServerOptions, Switch};
 use engine::runtime::server::Server;
 use netio::{Epoll, Options};
 use std::io::{Read, Write};

@@ -4,19 +4,18 @@
 //! different core count and a shifted clock. It then checks the recovered data against the [`Model`]. The same seed gives the same history.
 //! A failure is returned as a [`Finding`] rather than a panic, so that a test can expect one.
 
-use crate::collections;
 use crate::model::{Aftermath, DBS_EACH, Model, Moment, Place, Seen};
 use crate::plan::{End, Fault, Life, Plan, next_policy};
 use crate::workload::{LONG_MS, generate, generate_for_eviction, key};
-use crate::{Client, MAIN, Value, open_cores};
-use engine::config::settings::Settings;
-use engine::mesh::slot_map::SlotMap;
-use engine::persistence::keyring::Keyring;
-use engine::persistence::recovery::RecoveryError;
-use engine::persistence::wal::policy::Level;
+use crate::{Client, MAIN, Value, collections, open_cores};
+use base::slot_map::SlotMap;
+use config::durability::Level;
+use config::keyring::Keyring;
+use config::settings::Settings;
 use engine::runtime::core::Core;
 use netio::Options;
 use netio::sim::{DiskOptions, Rng, Sim, SimDisk, SimNet, SimOptions};
+use persistence::recovery::RecoveryError;
 use shards::shard::{Cursor, Kind};
 use shards::{Db, Slot};
 use std::collections::{BTreeMap, VecDeque};

@@ -15,9 +15,9 @@ mod workload;
 
 pub use shards::wire::Value;
 
-use engine::config::settings::{LOG_SEGMENT_BYTES_MIN, Settings};
+use base::slot_map::SlotMap;
+use config::settings::{LOG_SEGMENT_BYTES_MIN, Settings};
 use engine::mesh::channels::Mesh;
-use engine::mesh::slot_map::SlotMap;
 use engine::runtime::core::Core;
 use engine::shared_state::SharedState;
 use netio::sim::{ClientId, ClientView, Rng, Sim, SimNet, SimOptions};

@@ -7,8 +7,8 @@
 
 mod effect;
 
+use config::durability::{DurabilityPolicy, Level};
 use effect::{effect, ttl_ms};
-use engine::persistence::wal::policy::{DurabilityPolicy, Level};
 use shards::Db;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

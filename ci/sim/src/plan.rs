@@ -1,7 +1,7 @@
 //! The crash scenario that a seed generates: disk faults, durability policy, and the server's lives and how they end.
 
 use crate::model::DBS_EACH;
-use engine::persistence::wal::policy::{DurabilityPolicy, Level};
+use config::durability::{DurabilityPolicy, Level};
 use netio::sim::{DiskOptions, Rng};
 use shards::Db;
 use std::fmt;

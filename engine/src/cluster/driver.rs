@@ -1,10 +1,10 @@
 //! Sends the replies to administrative commands, and makes clients follow a change of leader.
 
-use super::topology::Address;
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Modes};
 use crate::pubsub::Publication;
 use crate::runtime::core::Core;
+use base::slot_map::CoreId;
+use config::replica_set::topology::Address;
 use netio::{ConnId, Kernel};
 use replication::{Member, Status};
 use shards::command::COMMANDS_BY_NUMBER;

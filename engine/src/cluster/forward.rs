@@ -7,8 +7,8 @@
 //! `<gateway socket>.route` does the same for any group of a sharded cluster. There, three bytes follow the handshake: `G` and a
 //! group's number, or `S` and a slot, as a big-endian `u16`.
 
-use crate::net::gateway_socket::GatewaySocket;
 use crate::shared_state::SharedState;
+use config::gateway_socket::GatewaySocket;
 use replication::GroupId;
 use rustix::net::sockopt::socket_peercred;
 use shards::slot::SLOT_COUNT;

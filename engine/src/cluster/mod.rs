@@ -5,11 +5,12 @@
 mod driver;
 pub mod forward;
 pub(crate) mod report;
-pub mod topology;
 
-use crate::mesh::slot_map::CoreId;
-use crate::request::ReplyHandle;
+#[doc(hidden)]
+pub use crate::compat::moved::in_cluster::*;
 use crate::shared_state::SharedState;
+use base::request::ReplyHandle;
+use base::slot_map::CoreId;
 use netio::MonotonicNs;
 use replication::{Diagnosis, Member, Problem, Role, Status};
 use std::collections::BTreeMap;

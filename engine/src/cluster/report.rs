@@ -1,15 +1,16 @@
 //! Formats the replica set's status as JSON, `INFO` fields and metrics.
 
 use super::ClusterView;
-use super::topology::{self, Address, CORES_KEY, PORT_KEY};
 use crate::groups;
 use crate::shared_state::SharedState;
-use crate::telemetry::prometheus::{Sample, Scrape, catalog};
+use config::replica_set::topology;
+use config::replica_set::topology::{Address, CORES_KEY, PORT_KEY};
 use replication::{Diagnosis, Digest, Health, Member, MemberId, Problem, Role, Status};
 use serde_json::{Value, json};
 use shards::wal::FeatureLevel;
 use std::collections::BTreeMap;
 use std::io::Write;
+use telemetry::prometheus::{Sample, Scrape, catalog};
 
 /// Why the readiness probe should fail.
 pub(crate) fn not_ready(shared: &SharedState, view: &ClusterView) -> Option<&'static str> {

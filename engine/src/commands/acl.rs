@@ -1,10 +1,10 @@
 //! The `ACL` commands.
 
-use crate::auth::{Context, DEFAULT_USER, Token, Users};
 use crate::commands::CommandContext;
-use crate::config::settings::Settings;
 use crate::mesh::scatter_gather::ShardQuery;
-use crate::request::Request;
+use auth::{Context, DEFAULT_USER, Token, Users};
+use base::request::Request;
+use config::settings::Settings;
 use netio::Kernel;
 use shards::acl::Permissions;
 use shards::command::{COMMANDS_BY_NUMBER, Category, Resolved, errors, resolve};

@@ -1,12 +1,12 @@
 //! The `CLIENT` commands.
 
-use crate::auth::Users;
 use crate::commands::{CommandContext, sum_of};
 use crate::exec::blocking::UnblockReason;
 use crate::mesh::scatter_gather::{ClientFilter, ClientKind, ShardQuery, ShardResponse};
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
-use crate::request::Request;
+use auth::Users;
+use base::request::Request;
+use base::slot_map::CoreId;
 use netio::Kernel;
 use shards::command::errors;
 use shards::number;

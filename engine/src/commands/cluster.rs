@@ -10,9 +10,9 @@ mod layout;
 
 use crate::commands::{CommandContext, NO_CLUSTER, replica_set};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
-use crate::request::Request;
+use base::request::Request;
+use base::slot_map::CoreId;
 use layout::Layout;
 use netio::Kernel;
 use shards::slot::SLOT_COUNT;

@@ -1,7 +1,7 @@
 //! `COMMAND` and the `HELP` subcommands, generated from the command table.
 
 use crate::commands::CommandContext;
-use crate::request::Request;
+use base::request::Request;
 use netio::Kernel;
 use shards::command::{help, introspect, table};
 use shards::wire::{Args, Reply};

@@ -1,10 +1,10 @@
 //! `CONFIG`: reading and changing settings, on all cores at once.
 
-use crate::auth::Users;
 use crate::commands::{CommandContext, GatherCallback};
-use crate::config::settings::{HIDDEN, Settings};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::request::Request;
+use auth::Users;
+use base::request::Request;
+use config::settings::{HIDDEN, Settings};
 use netio::Kernel;
 use shards::glob;
 use shards::wire::Reply;

@@ -1,9 +1,9 @@
 //! Connection commands: `PING`, `ECHO`, `HELLO`, `AUTH`, `SELECT`, `QUIT`, `RESET` and the cluster client modes.
 
-use crate::auth::DEFAULT_USER;
 use crate::commands::{CommandContext, NO_CLUSTER, REDIS_VERSION, client};
 use crate::net::connection::{Modes, Names};
-use crate::request::Request;
+use auth::DEFAULT_USER;
+use base::request::Request;
 use netio::Kernel;
 use shards::command::errors;
 use shards::wire::{Proto, Reply};

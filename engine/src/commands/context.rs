@@ -4,27 +4,27 @@
 //! shard, other connections or a subsystem's state, so this file is the complete interface between commands and the engine.
 
 use super::GatherCallback;
-use crate::auth::{Caller, User, Users};
-use crate::config::settings::{Origin, Settings};
 use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::engine_commands::OnGathered;
 use crate::mesh::scatter_gather::ShardQuery;
-use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::migration::Plan;
 use crate::net::connection::{Connection, Modes, Stalls};
 use crate::net::driver::admission::AdmissionError;
-use crate::persistence::snapshot::AfterSave;
-use crate::persistence::wal::buffer::WalBuffer;
 use crate::psync::primary::{Handshake, SyncRequest};
 use crate::psync::replica::Release;
 use crate::pubsub::tracking::TrackingOptions;
 use crate::pubsub::{ChannelKind, Publication};
-use crate::request::{DbKey, ReplyHandle, Request};
 use crate::runtime::core::Core;
 use crate::shared_state::SharedState;
 use crate::txn::multi::session::RunningExec;
 use crate::txn::watch::Watched;
+use auth::{Caller, User, Users};
+use base::request::{DbKey, ReplyHandle, Request};
+use base::slot_map::{CoreId, SlotMap};
+use config::settings::{Origin, Settings};
 use netio::{ConnId, Kernel, MonotonicNs, Now};
+use persistence::snapshot::AfterSave;
+use persistence::wal::buffer::WalBuffer;
 use scripts::{Digest, Library};
 use shards::Db;
 use shards::acl::Denial;

@@ -3,7 +3,7 @@
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{Population, ShardQuery, ShardResponse};
 use crate::net::connection::Modes;
-use crate::request::Request;
+use base::request::Request;
 use netio::Kernel;
 use shards::command::STRING_BYTES_MAX;
 use shards::wire::{Args, Proto, Reply};

@@ -2,8 +2,8 @@
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::request::Request;
 use crate::scripting::functions::{Change, LIBRARIAN};
+use base::request::Request;
 use netio::Kernel;
 use scripts::Library;
 use shards::glob;

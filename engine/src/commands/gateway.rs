@@ -1,15 +1,13 @@
 //! The internal `GATEWAY` commands, which only this server's gateway may use.
 
-use crate::auth::session::{PROTECTED, WRONG_PASS};
 use crate::cluster::report;
 use crate::commands::{CommandContext, config, metrics, stats_of};
-use crate::config::settings::SETTINGS;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::net::connection::Modes;
-use crate::request::Request;
+use crate::net::session::{PROTECTED, WRONG_PASS};
 use crate::shares::ShareReport;
-use crate::telemetry::prometheus::Format;
-use crate::telemetry::request_trace::Trace;
+use ::config::settings::SETTINGS;
+use base::request::Request;
 use netio::Kernel;
 use ring::hmac;
 use shards::Db;
@@ -17,6 +15,8 @@ use shards::acl::by_number;
 use shards::command::{COMMANDS_BY_NUMBER, errors, find};
 use shards::number::parse_u64;
 use shards::wire::Reply;
+use telemetry::prometheus::Format;
+use telemetry::request_trace::Trace;
 
 pub(super) const NOT_THE_GATEWAY: &str = "ERR this command is reserved for the server's gateway";
 
@@ -69,7 +69,7 @@ fn authenticate<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request) -
         return Some(Err("LOADING Corewheel is loading the dataset in memory".to_owned()));
     }
     // A user without a password accepts any.
-    let is_default = args.len() == 4 || (args.len() == 6 && args.get(4) == crate::auth::DEFAULT_USER);
+    let is_default = args.len() == 4 || (args.len() == 6 && args.get(4) == auth::DEFAULT_USER);
     if is_default && ctx.is_shut_to_origin(&String::from_utf8_lossy(args.get(3))) {
         return Some(Err(String::from_utf8_lossy(PROTECTED[1..].trim_ascii_end()).into_owned()));
     }
@@ -155,7 +155,7 @@ fn set_trace<K: Kernel>(ctx: &mut CommandContext<'_, K>, parent: String) {
 }
 
 /// `GATEWAY TRACES`: returns the traces finished since the last call. Each has its `traceparent`, command, database, error prefix,
-/// connection's core, arrival time in Unix nanoseconds, and the stages of [`Times`](crate::telemetry::request_trace::Times).
+/// connection's core, arrival time in Unix nanoseconds, and the stages of [`Times`](telemetry::request_trace::Times).
 pub(super) fn traces<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
         return Reply::new(out, request.proto).error(NOT_THE_GATEWAY);

@@ -1,16 +1,16 @@
 //! Commands that involve several groups of a sharded cluster. The connection waits while a task on the replication shard runs them.
 
-use crate::clock::NEVER;
 use crate::commands::CommandContext;
 use crate::commands::keyspace::join_everywhere;
-use crate::config::replica_set::group_name::check_name;
 use crate::groups::admin::{self, PlanRequest};
 use crate::groups::forward::{Client, FORWARDED, changes_definitions};
 use crate::groups::replace::Replacement;
 use crate::groups::{backup, upgrade};
 use crate::replica_set::sets_replicated_setting;
-use crate::request::Request;
 use crate::shared_state::SharedState;
+use base::clock::NEVER;
+use base::request::Request;
+use config::replica_set::group_name::check_name;
 use netio::Kernel;
 use replication::{CallError, GroupId, MemberId, Network};
 use shards::command::errors;

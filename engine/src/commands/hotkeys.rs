@@ -2,12 +2,12 @@
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::request::Request;
-use crate::telemetry::hotkeys::{BigKey, HotKey};
+use base::request::Request;
 use netio::Kernel;
 use shards::command::errors;
 use shards::number;
 use shards::wire::Reply;
+use telemetry::hotkeys::{BigKey, HotKey};
 
 /// The default and maximum number of keys returned.
 const COUNT_DEFAULT: usize = 10;

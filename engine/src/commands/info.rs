@@ -3,23 +3,23 @@
 //! Fields for features that do not exist here, such as forks and modules, have the value that Redis reports when they are unused.
 
 use crate::cluster::report as cluster_report;
-use crate::cluster::topology::connected_followers;
 use crate::commands::memory::Usage;
 use crate::commands::{CommandContext, REDIS_VERSION, merged_dbs, stats_of};
-use crate::config::settings::Origin;
-use crate::memory::host::{available_bytes, machine_bytes};
 use crate::mesh::scatter_gather::{CoreStats, DbStats, ShardQuery};
-use crate::persistence::wal::LogStats;
 use crate::psync::primary::{PrimaryStatus, ReplicaStatus, Stage as FollowerStage, SyncCounts};
 use crate::psync::replica::{Report, Stage};
-use crate::request::Request;
-use crate::telemetry::metrics::Metrics;
+use base::host_memory::{available_bytes, machine_bytes};
+use base::request::Request;
+use config::replica_set::topology::connected_followers;
+use config::settings::Origin;
 use netio::Kernel;
+use persistence::wal::LogStats;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::shard::Counts;
 use std::collections::HashSet;
 use std::fs;
 use std::io::Write;
+use telemetry::metrics::Metrics;
 
 /// Sections in output order.
 const SECTIONS: &[&str] = &[

@@ -3,8 +3,8 @@
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::mesh::slot_map::{CoreId, SlotMap};
-use crate::request::Request;
+use base::request::Request;
+use base::slot_map::{CoreId, SlotMap};
 use netio::Kernel;
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wire::{Args, Proto, Reply};

@@ -2,13 +2,13 @@
 
 use crate::commands::{CommandContext, merged_metrics, sum_of};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::request::Request;
-use crate::telemetry::latency::Event;
-use crate::telemetry::metrics::CommandCount;
+use base::request::Request;
 use netio::Kernel;
 use shards::command::table::{container_of, find_full};
 use shards::command::{COMMAND_COUNT, COMMANDS_BY_NUMBER};
 use shards::wire::Reply;
+use telemetry::latency::Event;
+use telemetry::metrics::CommandCount;
 
 /// `LATENCY LATEST`
 pub(super) fn latest<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
@@ -223,8 +223,8 @@ fn short_age(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::telemetry::latency::{LatencyEventKind, Sample};
     use shards::wire::Proto;
+    use telemetry::latency::{LatencyEventKind, Sample};
 
     #[test]
     fn histograms_are_cumulative_in_powers_of_two_of_microseconds() {

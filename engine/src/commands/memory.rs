@@ -2,9 +2,9 @@
 
 use crate::commands::CommandContext;
 use crate::memory::MemoryUsage;
-use crate::memory::host::resident_bytes;
 use crate::mesh::scatter_gather::{CoreStats, DbStats, ShardQuery};
-use crate::request::Request;
+use base::host_memory::resident_bytes;
+use base::request::Request;
 use netio::Kernel;
 use shards::shard::Memory;
 use shards::wire::Reply;
@@ -151,7 +151,7 @@ pub(super) fn stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Reque
 pub(super) fn doctor<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
     gather_stats(ctx, |ctx, cores, reply| {
         let settings = ctx.settings();
-        let machine = crate::memory::host::available_bytes();
+        let machine = base::host_memory::available_bytes();
         let evicted = cores.iter().map(|core| core.counts.evicted).sum();
         let max = settings.memory_bytes_max;
         reply.verbatim(advice(&Usage::of(&cores), max, machine, settings.policy.name(), evicted).as_bytes());

@@ -4,18 +4,18 @@ use crate::commands::info::{cpu_times, utilisation};
 use crate::commands::memory::Usage;
 use crate::commands::{CommandContext, merged_dbs};
 use crate::mesh::scatter_gather::{CoreStats, DbStats};
-use crate::namespaces::definitions::Namespace;
-use crate::persistence::wal::LogStats;
 use crate::psync::primary::ReplicaStatus;
 use crate::shares::ShareReport;
-use crate::telemetry::metrics::{Latency, Metrics};
-use crate::telemetry::prometheus::{Format, Sample, Scrape, catalog};
+use config::namespaces::Namespace;
 use netio::Kernel;
+use persistence::wal::LogStats;
 use shards::Db;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::evict::Eviction;
 use std::cmp::Reverse;
 use std::fs;
+use telemetry::metrics::{Latency, Metrics};
+use telemetry::prometheus::{Format, Sample, Scrape, catalog};
 
 /// A capacity forecast, which is infinite if usage is not growing.
 fn forecast(seconds: Option<u64>) -> Sample {
@@ -52,7 +52,7 @@ fn collect_process<K: Kernel>(ctx: &CommandContext<'_, K>, out: &mut Scrape) {
     out.add(catalog::PROCESS_START_TIME_SECONDS, Sample::Float(started));
     let times = fs::read_to_string("/proc/self/stat").ok().and_then(|stat| cpu_times(&stat)).unwrap_or([0.0; 4]);
     out.add(catalog::PROCESS_CPU_SECONDS_TOTAL, Sample::Float(times[0] + times[1]));
-    out.add(catalog::PROCESS_RESIDENT_MEMORY_BYTES, crate::memory::host::resident_bytes());
+    out.add(catalog::PROCESS_RESIDENT_MEMORY_BYTES, base::host_memory::resident_bytes());
     out.add(catalog::LOADING, u8::from(ctx.is_loading()));
 }
 

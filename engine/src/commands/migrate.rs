@@ -1,9 +1,9 @@
 //! Parses `MIGRATE`. It runs in [`crate::migration`].
 
 use crate::commands::CommandContext;
-use crate::config::tls::TlsSettings;
 use crate::migration::{Plan, Target, in_db};
-use crate::request::Request;
+use base::request::Request;
+use config::tls::TlsSettings;
 use netio::Kernel;
 use shards::command::{COMMANDS_BY_NUMBER, errors, keys_of};
 use shards::number;

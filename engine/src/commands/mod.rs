@@ -41,11 +41,11 @@ pub(crate) use debug::debug_in_script;
 pub(crate) use server::tell_time;
 
 use crate::mesh::scatter_gather::{CoreStats, DbStats, ShardResponse};
-use crate::request::Request;
-use crate::telemetry::metrics::Metrics;
+use base::request::Request;
 use netio::Kernel;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::wire::Reply;
+use telemetry::metrics::Metrics;
 
 /// The advertised Redis version. Some clients require a minimum, but it must not promise unimplemented features.
 pub(crate) const REDIS_VERSION: &str = "7.4.1";

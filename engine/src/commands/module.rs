@@ -1,7 +1,7 @@
 //! The `MODULE` commands. Modules are not supported.
 
 use crate::commands::CommandContext;
-use crate::request::Request;
+use base::request::Request;
 use netio::Kernel;
 use shards::wire::Reply;
 

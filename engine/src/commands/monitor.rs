@@ -1,9 +1,9 @@
-//! `MONITOR`. The feed itself is in [`crate::telemetry::monitor`].
+//! `MONITOR`. The feed itself is in [`crate::exec::monitor`].
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::ShardQuery;
 use crate::net::connection::Modes;
-use crate::request::Request;
+use base::request::Request;
 use netio::Kernel;
 use shards::wire::Reply;
 

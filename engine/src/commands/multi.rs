@@ -2,10 +2,10 @@
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::ShardQuery;
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
-use crate::request::{DbKey, Request};
 use crate::txn::multi::session::watched_of;
+use base::request::{DbKey, Request};
+use base::slot_map::CoreId;
 use netio::Kernel;
 use shards::Slot;
 use shards::wire::Reply;

@@ -1,13 +1,13 @@
 //! The `NAMESPACE` commands. See [`crate::namespaces`].
 
-use crate::auth::Users;
 use crate::commands::{CommandContext, GatherCallback, merged_dbs, stats_of};
-use crate::config::settings::Settings;
 use crate::mesh::scatter_gather::{DbStats, ShardQuery, ShardResponse};
-use crate::mesh::slot_map::CoreId;
-use crate::namespaces::definitions::{FIELDS, Namespace, Namespaces};
 use crate::namespaces::sweep::{Erased, StoreErasure, StoresErased};
-use crate::request::Request;
+use auth::Users;
+use base::request::Request;
+use base::slot_map::CoreId;
+use config::namespaces::{FIELDS, Namespace, Namespaces};
+use config::settings::Settings;
 use netio::Kernel;
 use replication::GroupId;
 use shards::command::{errors, find};

@@ -2,7 +2,7 @@
 
 use crate::commands::CommandContext;
 use crate::net::connection::Stalls;
-use crate::request::{ReplyHandle, Request};
+use base::request::{ReplyHandle, Request};
 use netio::Kernel;
 use shards::command::errors;
 use shards::wire::Reply;

@@ -5,7 +5,7 @@ use crate::exec::commit_queue::CommitWaiter;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::net::connection::Stalls;
 use crate::pubsub::{ChannelKind, Publication};
-use crate::request::{ReplyHandle, Request};
+use base::request::{ReplyHandle, Request};
 use netio::Kernel;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::wal::Lsn;

@@ -1,10 +1,11 @@
 //! `REPLICASET`, and the replica set versions of `ROLE` and `FAILOVER`.
 
-use crate::clock::NEVER;
 use crate::cluster::report;
-use crate::cluster::topology::{self, Address};
 use crate::commands::CommandContext;
-use crate::request::Request;
+use base::clock::NEVER;
+use base::request::Request;
+use config::replica_set::topology;
+use config::replica_set::topology::Address;
 use netio::Kernel;
 use replication::{AdminError, AdminReply, AdminRequest, Intervention, MemberId, Role, Status};
 use serde_json::json;

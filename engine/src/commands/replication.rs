@@ -1,17 +1,17 @@
 //! Replication commands: `REPLCONF`, `PSYNC`, `SYNC`, `WAIT`, `ROLE`, `REPLICAOF` and `FAILOVER`. See [`crate::psync`].
 
-use crate::clock::NEVER;
-use crate::cluster::topology::Address;
 use crate::commands::server::timeout_of;
 use crate::commands::{CommandContext, replica_set};
-use crate::config::settings::Origin;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Stalls;
 use crate::psync::primary::{Handshake, PrimaryStatus, ReplicaStatus, Stage, SyncRequest};
 use crate::psync::replica::ReplicaControl;
 use crate::replica_set::WaitTarget;
-use crate::request::{ReplyHandle, Request};
+use base::clock::NEVER;
+use base::request::{ReplyHandle, Request};
+use base::slot_map::CoreId;
+use config::replica_set::topology::Address;
+use config::settings::Origin;
 use netio::Kernel;
 use shards::command::errors;
 use shards::number;

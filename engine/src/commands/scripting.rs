@@ -2,10 +2,10 @@
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{Killed, ShardQuery, ShardResponse};
-use crate::request::Request;
 use crate::txn::multi::Transaction;
 use crate::txn::multi::session::RunningExec;
 use crate::txn::shard_transfer::{BUSY, BUSY_WITH_FUNCTION};
+use base::request::Request;
 use netio::Kernel;
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, keys_of};

@@ -1,12 +1,12 @@
 //! The `FT.*` commands. See [`crate::indexes`].
 
-use crate::auth::User;
 use crate::commands::{CommandContext, GatherCallback};
 use crate::indexes::{IndexQuery, fanout};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::persistence::records::catalog::unknown_index;
-use crate::request::Request;
+use auth::User;
+use base::request::Request;
 use netio::Kernel;
+use persistence::records::catalog::unknown_index;
 use search::{Error, Hit, KeyFilter, Output, Partial, Partitions, Plan, Result, Schema, Verb};
 use shards::Db;
 use shards::command::COMMANDS_BY_NUMBER;

@@ -6,9 +6,9 @@ mod replica_set;
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::mesh::slot_map::CoreId;
 use crate::psync::primary::{PrimaryStatus, ReplicaStatus, Stage};
-use crate::request::Request;
+use base::request::Request;
+use base::slot_map::CoreId;
 use netio::Kernel;
 use shards::command::Resolved;
 use shards::wire::Reply;

@@ -1,13 +1,13 @@
 //! Server commands: `TIME`, `WAITAOF`, `SHUTDOWN` and `LOLWUT`.
 
-use crate::clock::NEVER;
 use crate::commands::{CommandContext, stats_of};
 use crate::mesh::scatter_gather::ShardQuery;
 use crate::net::connection::Stalls;
-use crate::persistence::snapshot::{AfterSave, FinalSave};
 use crate::replica_set::WaitTarget;
-use crate::request::{ReplyHandle, Request};
+use base::clock::NEVER;
+use base::request::{ReplyHandle, Request};
 use netio::{Kernel, MonotonicNs, Now};
+use persistence::snapshot::{AfterSave, FinalSave};
 use shards::command::errors;
 use shards::number;
 use shards::wire::{Proto, Reply};

@@ -2,13 +2,13 @@
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::request::Request;
-use crate::telemetry::request_trace::Times;
-use crate::telemetry::slowlog::SlowRequest;
+use base::request::Request;
 use netio::Kernel;
 use shards::number;
 use shards::wire::Reply;
 use shards::wire::tokens::redact_tokens;
+use telemetry::request_trace::Times;
+use telemetry::slowlog::SlowRequest;
 
 /// The default count of `SLOWLOG GET`.
 const COUNT_DEFAULT: usize = 10;

@@ -2,10 +2,10 @@
 
 use super::CommandContext;
 use super::gateway::NOT_THE_GATEWAY;
-use crate::auth::audit::cut;
-use crate::auth::{User, is_jwt, read_token};
 use crate::net::connection::Modes;
-use crate::request::Request;
+use auth::audit::cut;
+use auth::{User, is_jwt, read_token};
+use base::request::Request;
 use netio::Kernel;
 use shards::acl::by_number;
 use shards::command::{errors, find};

@@ -2,9 +2,9 @@
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::mesh::slot_map::CoreId;
 use crate::pubsub::tracking::{TrackingClient, TrackingOptions, redirect_of};
-use crate::request::Request;
+use base::request::Request;
+use base::slot_map::CoreId;
 use netio::Kernel;
 use shards::command::errors;
 use shards::number;

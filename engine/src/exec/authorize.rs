@@ -1,12 +1,12 @@
 //! Authenticates connections and authorizes their requests with [`shards::acl::Permissions::check`]. Denials go to `ACL LOG`.
 
-use crate::auth::audit::cut;
-use crate::auth::session::WRONG_PASS;
-use crate::auth::{AclDenial, Caller, Context, LoginToken, Origin, User, read_token};
 use crate::groups::forward::FORWARDED;
 use crate::net::connection::{Modes, Stalls};
-use crate::request::{ReplyHandle, Request};
+use crate::net::session::WRONG_PASS;
 use crate::runtime::core::{Core, context};
+use auth::audit::cut;
+use auth::{AclDenial, Caller, Context, LoginToken, Origin, User, read_token};
+use base::request::{ReplyHandle, Request};
 use netio::{ConnId, Kernel};
 use shards::Db;
 use shards::acl::Denial;

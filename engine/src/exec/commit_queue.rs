@@ -3,15 +3,15 @@
 //! A connection's own replies wait in the connection (see [`Pending`]); the queue holds its ID while the first of them waits.
 
 use crate::mesh::scatter_gather::ShardResponse;
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Pending};
-use crate::persistence::commit::CommitLog;
 use crate::pubsub::Publication;
 use crate::pubsub::group::{KeyPush, PushGroup};
-use crate::request::{DbKey, ReplyHandle, TxnId};
 use crate::scripting::functions::Sources;
 use crate::txn::multi::Outcome;
+use base::request::{DbKey, ReplyHandle, TxnId};
+use base::slot_map::CoreId;
 use netio::ConnId;
+use persistence::commit::CommitLog;
 use shards::wal::Lsn;
 
 /// Limit on queued response bytes. Above it, no requests are accepted from other cores.
@@ -36,7 +36,7 @@ pub(crate) enum CommitWaiter {
     /// Keys whose held pushes must be sent before the next waiter.
     HeldPushes(Vec<DbKey>),
     /// Changed users, which take effect then.
-    Users(std::sync::Arc<crate::auth::Users>),
+    Users(std::sync::Arc<auth::Users>),
     /// Function libraries and their version.
     Libraries(u64, Sources),
     /// This core's output for the one-hop transaction in a slot of the given core.
@@ -132,7 +132,7 @@ impl CommitWaiter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::persistence::wal::buffer::WalBuffer;
+    use persistence::wal::buffer::WalBuffer;
 
     fn conn(index: u32) -> CommitWaiter {
         CommitWaiter::Conn(ConnId { index, generation: 0 })

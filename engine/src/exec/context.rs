@@ -1,8 +1,8 @@
 //! The parts of a worker that a subsystem may borrow while the event loop calls it.
 
 use crate::exec::executor::Executor;
-use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::shared_state::SharedState;
+use base::slot_map::{CoreId, SlotMap};
 use netio::Now;
 use std::sync::Arc;
 

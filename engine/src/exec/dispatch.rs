@@ -8,22 +8,22 @@ use crate::exec::pipeline::Route;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, MessageBatch};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Modes, Stalls};
-use crate::persistence::commit::CommitLog;
 use crate::pubsub::tracking::{TrackingClient, keys_read};
-use crate::request::{Departure, ForwardedRequest, Job, ReplyHandle, Request};
 use crate::runtime::core::{Core, context};
-use crate::telemetry::request_trace::{Times, TraceSample};
 use crate::txn::locks::Waiter;
 use crate::txn::multi::reaches_far;
 use crate::txn::scheduler::named_keys;
 use crate::txn::shard_transfer::BUSY;
+use base::request::{Departure, ForwardedRequest, Job, ReplyHandle, Request};
+use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
+use persistence::commit::CommitLog;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Resolved, resolve};
 use shards::wal::Lsn;
 use shards::wire::{Args, Malformed, Proto, Reply};
 use shards::{Db, Shard, Slot};
+use telemetry::request_trace::{Times, TraceSample};
 
 /// Messages whose keys are prefetched together.
 const PREFETCH_STRIDE: usize = 16;

@@ -1,22 +1,22 @@
 //! Runs the commands that the engine answers itself, and the scatter-gather queries that they start.
 
-use crate::auth::redaction;
-use crate::clock::NEVER;
 use crate::commands::{CommandContext, CommandHandler};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Stalls;
-use crate::request::{ReplyHandle, Request};
 use crate::runtime::core::Core;
-use crate::telemetry::request_trace::{Times, TraceSample};
 use crate::txn::multi::session::watched_of;
 use crate::txn::multi::{Replies, is_script};
 use crate::txn::shard_transfer::BUSY;
+use base::clock::NEVER;
+use base::request::{ReplyHandle, Request};
+use base::slot_map::CoreId;
 use netio::{ConnId, Kernel, MonotonicNs};
 use shards::wire::{Proto, Reply};
 use std::collections::HashMap;
+use telemetry::redaction;
+use telemetry::request_trace::{Times, TraceSample};
 
 /// The handler table and this core's pending scatter-gather queries.
 pub(crate) struct EngineCommands<K: Kernel> {

@@ -2,29 +2,31 @@
 //!
 //! Local requests, forwarded requests and those that waited for a key lock all take this path.
 
-use crate::config::settings::Settings;
 use crate::exec::blocking::is_nothing;
-use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::namespaces::quota::Quotas;
-use crate::persistence::scan_lock::ScanLock;
-use crate::persistence::server::ShardState;
-use crate::persistence::wal::buffer::WalBuffer;
-use crate::persistence::wal::policy::Level;
 use crate::psync::primary::Effects;
 use crate::pubsub::keyspace_events::KeyspaceEvents;
-use crate::request::{DbKey, Job};
 use crate::shared_state::SharedState;
-use crate::telemetry::hotkeys::KeyStats;
-use crate::telemetry::latency::{LatencyEventKind, LatencyMonitor};
-use crate::telemetry::metrics::Metrics;
-use crate::telemetry::request_trace::{Times, TraceSample, Tracer};
-use crate::telemetry::slowlog::{Slowlog, SlowlogRef};
 use crate::txn::locks::KeyLocks;
+use base::request::DbKey;
+#[doc(hidden)]
+pub use base::request::Job;
+use base::slot_map::{CoreId, SlotMap};
+use config::durability::Level;
+use config::settings::Settings;
+use persistence::scan_lock::ScanLock;
+use persistence::server::ShardState;
+use persistence::wal::buffer::WalBuffer;
 use shards::command::{COMMANDS_BY_NUMBER, Call, Command, Flags, Handler, keys_of};
 use shards::wal::Lsn;
 use shards::wire::{Args, Reply};
 use shards::{Db, Key, KeySeed, Shard, ShardConfig, Slot};
 use std::sync::Arc;
+use telemetry::hotkeys::KeyStats;
+use telemetry::latency::{LatencyEventKind, LatencyMonitor};
+use telemetry::metrics::Metrics;
+use telemetry::request_trace::{Times, TraceSample, Tracer};
+use telemetry::slowlog::{Slowlog, SlowlogRef};
 
 /// A shard and the state that executing a request updates.
 pub struct Executor {

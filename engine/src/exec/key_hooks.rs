@@ -3,12 +3,12 @@
 //! While there is an observer, the shard records modified keys (see `shards::modified_keys`). [`Core::run_key_hooks`] delivers
 //! them in order. It must be called after every command on this shard, and after expiry and eviction.
 
-use crate::mesh::slot_map::CoreId;
 use crate::pubsub::group::{KeyPush, PushGroup};
 use crate::pubsub::keyspace_events::KeyspaceEvent;
 use crate::pubsub::tracking::TrackingClient;
-use crate::request::ReplyHandle;
 use crate::runtime::core::Core;
+use base::request::ReplyHandle;
+use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use shards::events::Classes;
 use shards::modified_keys::Touch;

@@ -1,5 +1,6 @@
 //! The request path: parsing, routing and execution on a shard.
 
+pub(crate) mod audit;
 mod authorize;
 pub(crate) mod blocking;
 pub(crate) mod commit_queue;
@@ -9,6 +10,7 @@ pub(crate) mod dispatch;
 pub(crate) mod engine_commands;
 pub mod executor;
 pub(crate) mod key_hooks;
+pub(crate) mod monitor;
 mod pause;
 pub(crate) mod pipeline;
 mod revocation;

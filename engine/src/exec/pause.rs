@@ -3,9 +3,9 @@
 use crate::mesh::scatter_gather::ShardQuery;
 use crate::net::clients::Pause;
 use crate::net::connection::Modes;
-use crate::request::Request;
 use crate::runtime::core::Core;
 use crate::txn::multi::is_script;
+use base::request::Request;
 use netio::{ConnId, Kernel};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wire::Reply;

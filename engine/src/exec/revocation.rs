@@ -1,8 +1,8 @@
 //! Ends the access of open connections when their user, token or namespace is revoked.
 
-use crate::auth::{LoginToken, Users};
 use crate::net::connection::{Connection, Modes, Stalls};
 use crate::runtime::core::Core;
+use auth::{LoginToken, Users};
 use netio::{ConnId, Kernel};
 use shards::Db;
 use shards::command::COMMANDS_BY_NUMBER;

@@ -1,7 +1,7 @@
 //! Background work of the versioned stores: deadlines, compaction and freeing memory.
 
-use crate::clock::NEVER;
 use crate::runtime::core::Core;
+use base::clock::NEVER;
 use netio::{Kernel, MonotonicNs};
 use shards::Db;
 use shards::stores::Stores;

@@ -5,12 +5,12 @@
 
 use crate::exec::context::WorkerContext;
 use crate::exec::executor::first_word_of_error;
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Connection;
-use crate::request::ReplyHandle;
-use crate::telemetry::request_trace::{Trace, TraceCompletion, TraceSample};
+use base::request::ReplyHandle;
+use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use shards::wal::Lsn;
+use telemetry::request_trace::{Trace, TraceCompletion, TraceSample};
 
 /// Maximum active traces per core. Beyond it, only execution time is recorded.
 const ACTIVE_MAX: usize = 256;
@@ -188,10 +188,10 @@ impl ActiveTrace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::request::{Arrival, Departure};
-    use crate::telemetry::request_trace::Times;
-    use crate::telemetry::slowlog::SlowlogRef;
+    use base::request::{Arrival, Departure};
     use netio::{ListenerId, MonotonicNs};
+    use telemetry::request_trace::Times;
+    use telemetry::slowlog::SlowlogRef;
 
     fn connection() -> Connection {
         Connection::new(ConnId { index: 0, generation: 0 }, 1, ListenerId(0), MonotonicNs(0))

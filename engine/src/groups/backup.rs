@@ -5,11 +5,10 @@
 
 use super::control::Control;
 use super::operations::Operation;
-use super::read_map;
-use super::restore_point;
-use crate::persistence::restore_point::RestorePoint;
+use super::{read_map, restore_point};
 use crate::shared_state::SharedState;
 use futures_util::future::join_all;
+use persistence::restore_point::RestorePoint;
 use replication::{CallError, GroupId, Network};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! The control plane's requests to the cores of a leader, and their replies.
 
 use super::backup::BackupStep;
-use crate::persistence::records::cluster_map::ClusterMap;
+use persistence::records::cluster_map::ClusterMap;
 use replication::{CallError, Encoding, GroupId, Network};
 use rkyv::{Archive, Deserialize, Serialize};
 

@@ -2,10 +2,10 @@
 
 use super::control::Control;
 use super::read_map;
-use crate::config::settings::Settings;
-use crate::request::Request;
 use crate::shared_state::SharedState;
 use crate::shares::GroupCalls;
+use base::request::Request;
+use config::settings::Settings;
 use futures_util::future::join_all;
 use replication::{CallError, GroupId, Network};
 use shards::Db;

@@ -20,14 +20,17 @@ mod tests;
 pub(crate) mod upgrade;
 mod weights;
 
+#[doc(hidden)]
+pub use crate::compat::moved::in_groups::*;
 pub use control::{read_map, update_map};
 pub(crate) use driver::GroupRequests;
 
-use crate::cluster::topology::{self, Address};
-use crate::mesh::slot_map::CoreId;
-use crate::persistence::records::cluster_map::View;
 use crate::shared_state::SharedState;
+use base::slot_map::CoreId;
+use config::replica_set::topology;
+use config::replica_set::topology::Address;
 use netio::ConnId;
+use persistence::records::cluster_map::View;
 use replication::{GroupId, Topology};
 use shards::Slot;
 use std::sync::atomic::Ordering::SeqCst;

@@ -2,7 +2,7 @@
 //!
 //! Cores own contiguous ranges of partitions, so each group's partitions must be interleaved with the others' to use all its cores.
 
-use crate::persistence::records::cluster_map::Planned;
+use persistence::records::cluster_map::Planned;
 use replication::GroupId;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -5,10 +5,10 @@
 
 use super::operations::{self, Operation};
 use super::{read_map, replace_first};
-use crate::persistence::records::cluster_map::{ClusterMap, Group, GroupState, View};
 use crate::shared_state::SharedState;
 use futures_util::future::select;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use persistence::records::cluster_map::{ClusterMap, Group, GroupState, View};
 use replication::{CallError, GroupId, MemberId, Network};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

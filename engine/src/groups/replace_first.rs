@@ -6,8 +6,8 @@
 use super::control::{self, Control, Update};
 use super::operations::{self, Operation, SERVICE};
 use super::replace::Replacement;
-use crate::persistence::records::cluster_map::{ClusterMap, Group, GroupState, Move};
 use crate::shared_state::SharedState;
+use persistence::records::cluster_map::{ClusterMap, Group, GroupState, Move};
 use replication::{CallError, Directory, GroupId, Network};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -1,11 +1,11 @@
 //! Formats the cluster map as JSON, `INFO` fields and metrics.
 
-use crate::persistence::records::cluster_map::{ClusterMap, Group};
 use crate::shared_state::SharedState;
-use crate::telemetry::prometheus::{Sample, Scrape, catalog};
+use persistence::records::cluster_map::{ClusterMap, Group};
 use replication::{GroupId, Member};
 use serde_json::{Value, json};
 use std::io::Write;
+use telemetry::prometheus::{Sample, Scrape, catalog};
 
 /// Describes `map` with what this node knows about the members.
 pub(crate) fn summary(shared: &SharedState, map: &ClusterMap) -> Value {

@@ -4,12 +4,12 @@
 //! after another. The first group finally logs the list of markers, so a point that was not completed leaves no trace there.
 
 use super::read_map;
-use crate::config::settings::Settings;
-use crate::config::settings::extended::RESTORE_POINT_EVERY_S;
-use crate::persistence::records::cluster_map::{ClusterMap, GroupState};
-use crate::persistence::restore_point::RestorePoint;
 use crate::shared_state::SharedState;
+use config::settings::Settings;
+use config::settings::extended::RESTORE_POINT_EVERY_S;
 use futures_util::future::{join_all, try_join_all};
+use persistence::records::cluster_map::{ClusterMap, GroupState};
+use persistence::restore_point::RestorePoint;
 use replication::{CallError, GroupId, Network};
 use shards::wal::FeatureLevel;
 use std::sync::Arc;

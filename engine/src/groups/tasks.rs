@@ -2,10 +2,10 @@
 
 use super::control::{Control, Update, Version};
 use super::{replace, replace_first, restore_point, update_map};
-use crate::config::settings::Settings;
-use crate::persistence::records::cluster_map::GroupState;
 use crate::shared_state::SharedState;
+use config::settings::Settings;
 use futures_util::future::{LocalBoxFuture, join_all};
+use persistence::records::cluster_map::GroupState;
 use replication::{CallError, GroupId, Network, Status};
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use super::admin::PlanRequest;
 use super::replace::Replacement;
 use super::weights::Weights;
-use crate::persistence::records::cluster_map::{ClusterMap, GROUPS_MAX, GroupState, Move, Planned, View, retained_records};
+use persistence::records::cluster_map::{ClusterMap, GROUPS_MAX, GroupState, Move, Planned, View, retained_records};
 use proptest::prelude::*;
 use replication::{GroupId, MemberId, Registration};
 

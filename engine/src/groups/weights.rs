@@ -1,6 +1,6 @@
 //! Adjusts a plan for partitions of unequal size or load.
 
-use crate::persistence::records::cluster_map::Planned;
+use persistence::records::cluster_map::Planned;
 use replication::GroupId;
 use std::collections::BTreeMap;
 

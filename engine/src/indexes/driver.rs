@@ -3,11 +3,11 @@
 use super::{Hashes, IndexQuery, LocalIndex, Pending};
 use crate::exec::executor::Executor;
 use crate::mesh::scatter_gather::ShardResponse;
-use crate::mesh::slot_map::CoreId;
-use crate::persistence::records::catalog::unknown_index;
-use crate::request::{Job, ReplyHandle};
 use crate::runtime::core::Core;
+use base::request::{Job, ReplyHandle};
+use base::slot_map::CoreId;
 use netio::{Kernel, MonotonicNs};
+use persistence::records::catalog::unknown_index;
 use replication::GroupId;
 use search::{Error, Execution, Partial, Partitions, Verb};
 use shards::command::COMMANDS_BY_NUMBER;

@@ -6,10 +6,10 @@
 mod driver;
 pub(crate) mod fanout;
 
-use crate::mesh::slot_map::CoreId;
-use crate::persistence::records::catalog::Catalog;
-use crate::request::{ReplyHandle, Request};
+use base::request::{ReplyHandle, Request};
+use base::slot_map::CoreId;
 use netio::MonotonicNs;
+use persistence::records::catalog::Catalog;
 use search::{Execution, Index, KeyFilter, Plan};
 use shards::indexing::HashView;
 use shards::modified_keys::Touch;

@@ -2,8 +2,8 @@
 //!
 //! mimalloc purges only from inside allocation calls, so an idle server would otherwise keep freed memory indefinitely.
 
-use crate::memory::host::{available_bytes, resident_bytes};
 use crate::shared_state::SharedState;
+use base::host_memory::{available_bytes, resident_bytes};
 use mimalloc as _;
 use std::sync::Arc;
 use std::time::Duration;

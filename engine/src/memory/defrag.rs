@@ -4,7 +4,7 @@
 //! thresholds apply to the waste above a baseline: what the last cycle that made no difference left behind.
 
 use super::allocator;
-use crate::config::settings::DefragSettings;
+use config::settings::DefragSettings;
 use netio::MonotonicNs;
 use shards::{DefragCounts, Shard};
 use std::sync::atomic::Ordering::Relaxed;

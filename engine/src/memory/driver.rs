@@ -5,9 +5,9 @@ use super::{CLIENT_BYTES_LARGE, MemoryUsage};
 use crate::exec::executor::Executor;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
 use crate::runtime::core::Core;
+use base::slot_map::CoreId;
 use netio::Kernel;
 
 impl<K: Kernel> Core<K> {

@@ -1,16 +1,18 @@
 //! Enforces `maxmemory` across the cores, and schedules defragmentation.
 
 pub(crate) mod allocator;
+pub mod capacity_forecast;
 pub(crate) mod clients;
 mod defrag;
 mod driver;
-pub mod host;
 pub(crate) mod prefault;
 pub(crate) mod pressure;
 pub(crate) mod reserve;
 
 #[doc(hidden)]
 pub use crate::compat::in_memory::*;
+#[doc(hidden)]
+pub use base::host_memory::{available_bytes, default_bytes_max, free_bytes, machine_bytes, resident_bytes};
 pub(crate) use defrag::DefragSignals;
 pub use defrag::DefragStats;
 use defrag::Defragmenter;

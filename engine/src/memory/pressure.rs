@@ -3,9 +3,9 @@
 //! Every core publishes its usage on the periodic tick. From the sums follows one plan for all cores, whose allowances the
 //! [stores](shards::stores::Stores::set_allowances) enforce. A *scope* is the server under `maxmemory`, or a namespace under its quota.
 
-use crate::config::settings::Settings;
-use crate::config::settings::extended::HISTORY_PERCENT_MAX;
-use crate::mesh::slot_map::CoreId;
+use base::slot_map::CoreId;
+use config::settings::Settings;
+use config::settings::extended::HISTORY_PERCENT_MAX;
 use netio::MonotonicNs;
 use shards::stores::Allowance;
 use shards::{Db, Shard};

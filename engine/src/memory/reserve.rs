@@ -6,9 +6,9 @@
 
 use super::pressure::Scope;
 use crate::exec::executor::{Executor, OUT_OF_MEMORY};
-use crate::mesh::slot_map::CoreId;
-use crate::namespaces::definitions::Namespace;
-use crate::request::Job;
+use base::request::Job;
+use base::slot_map::CoreId;
+use config::namespaces::Namespace;
 use shards::command::{Command, Flags, STRING_BYTES_MAX};
 use shards::stores::{Allocation, ServiceCommand};
 use shards::wire::Args;

@@ -1,22 +1,27 @@
 //! The messages that cores send to each other.
 
 use crate::exec::blocking::WaitStep;
-use crate::mesh::batch::{self, Message};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::persistence::wal::barrier::BarrierStep;
 use crate::psync::primary::PsyncMessage;
 use crate::pubsub::Publication;
 use crate::pubsub::group::PushGroup;
 use crate::pubsub::tracking::{Concern, Invalidation, TrackingClient};
-use crate::request::{ForwardedRequest, ReplyHandle, TxnId};
-use crate::telemetry::request_trace::{TraceCompletion, TraceSample};
 use crate::txn::locks::{Commit, LockReply, LockRequest};
 use crate::txn::multi::{Outcome, Transaction};
 use crate::txn::one_hop::OneHopTxn;
 use crate::txn::watch::Watched;
+use base::mesh::batch;
+use base::mesh::batch::Message;
+#[doc(hidden)]
+pub use base::mesh::batch::{BATCH_BYTES_TARGET, BATCHES_IN_FLIGHT_MAX};
+use base::request::TxnId;
+#[doc(hidden)]
+pub use base::request::{ForwardedRequest, ReplyHandle};
 use netio::ConnId;
+use persistence::wal::barrier::BarrierStep;
 use std::ops::Range;
 use std::sync::Arc;
+use telemetry::request_trace::{TraceCompletion, TraceSample};
 
 /// One iteration's messages to one core.
 pub type MessageBatch = batch::MessageBatch<MeshMessage>;

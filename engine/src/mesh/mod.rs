@@ -1,11 +1,8 @@
-//! Communication between cores: SPSC queues, the messages they carry, and the map from slots to cores.
+//! The messages between cores, and the engine's endpoint of [`base::mesh`].
 
-pub mod batch;
 pub mod channels;
-mod core_set;
-pub mod endpoint;
 pub mod message;
 pub mod scatter_gather;
-mod sequencer;
-pub mod slot_map;
-pub mod spsc;
+
+#[doc(hidden)]
+pub use crate::compat::moved::in_mesh::*;

@@ -1,32 +1,33 @@
 //! Scatter-gather queries and their per-shard responses. These serve control commands, not the data path.
 
-use crate::config::settings::Settings;
 use crate::exec::blocking::{BlockedStats, UnblockReason};
 use crate::memory::MemoryUsage;
-use crate::mesh::slot_map::CoreId;
 use crate::migration::Packed;
 use crate::namespaces::sweep::Erased;
-use crate::persistence::wal::LogStats;
 use crate::psync::primary::PrimaryStatus;
 use crate::pubsub::ChannelKind;
 use crate::pubsub::tracking::TrackingClient;
-use crate::request::{DbKey, ReplyHandle};
-use crate::telemetry::hotkeys::{BigKey, HotKey};
-use crate::telemetry::latency::Event;
-use crate::telemetry::metrics::Metrics;
-use crate::telemetry::request_trace::Trace;
-use crate::telemetry::slowlog::SlowRequest;
 use crate::txn::watch::Watched;
+use base::request::{DbKey, ReplyHandle};
+use base::slot_map::CoreId;
+use config::settings::Settings;
 use netio::{ConnId, MonotonicNs};
+#[doc(hidden)]
+pub use persistence::wal::LogStats;
 use shards::Slot;
 use shards::shard::{Counts, Cursor, Memory};
 use std::sync::Arc;
+use telemetry::hotkeys::{BigKey, HotKey};
+use telemetry::latency::Event;
+use telemetry::metrics::Metrics;
+use telemetry::request_trace::Trace;
+use telemetry::slowlog::SlowRequest;
 
 /// A query to one core.
 #[derive(Clone, Debug)]
 pub enum ShardQuery {
     /// Run this request, which has no key, on the shard.
-    Run(crate::request::Request, u64),
+    Run(base::request::Request, u64),
     /// Returns the core's statistics.
     Stats,
     /// Resets the statistics.
@@ -43,9 +44,9 @@ pub enum ShardQuery {
     /// Unwatches the local keys among these and deletes those that are unchanged.
     LetGo(Vec<Watched>),
     /// Resolves the relative stream IDs of an `XREAD` for local keys.
-    Pin(crate::request::Request),
+    Pin(base::request::Request),
     /// Changes the function libraries. Sent to the core that owns them.
-    ChangeLibraries(crate::request::Request),
+    ChangeLibraries(base::request::Request),
     /// Kills the long-running script.
     KillScript {
         /// `FUNCTION KILL` rather than `SCRIPT KILL`.
@@ -124,7 +125,7 @@ pub enum ShardQuery {
     /// Counts the keys of a slot in database 0.
     CountInSlot(Slot),
     /// `DEBUG OBJECT`, sent to the key's owner.
-    DebugObject(crate::request::Request, u64),
+    DebugObject(base::request::Request, u64),
     /// `DEBUG SLEEP`.
     Sleep {
         /// The duration, in nanoseconds.
@@ -304,7 +305,7 @@ pub enum ShardResponse {
     /// The request's arguments, with this core's stream IDs resolved.
     Pinned(CoreId, Vec<Vec<u8>>),
     /// The long-running script's command and its run time in milliseconds.
-    Running(Option<Box<(crate::request::Request, u64)>>),
+    Running(Option<Box<(base::request::Request, u64)>>),
     /// The result of [`ShardQuery::KillScript`].
     Killing(Killed),
     /// The serialized keys, and the keys that were locked.

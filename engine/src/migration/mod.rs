@@ -9,8 +9,8 @@ mod pool;
 mod sender;
 
 use crate::mesh::scatter_gather::ShardResponse;
-use crate::request::{DbKey, ReplyHandle};
 use crate::txn::watch::Watched;
+use base::request::{DbKey, ReplyHandle};
 use sender::Outcome;
 use shards::Db;
 use shards::number::Digits;

@@ -2,8 +2,8 @@
 
 use super::protocol::{Call, Endpoint, Outcome};
 use crate::groups::{read_map, update_map};
-use crate::persistence::records::cluster_map::{ClusterMap, Move, Planned};
 use crate::shared_state::SharedState;
+use persistence::records::cluster_map::{ClusterMap, Move, Planned};
 use replication::{CallError, GroupId, Network};
 use std::time::Duration;
 

@@ -11,7 +11,7 @@ mod sender;
 pub(crate) use driver::Moves;
 pub(crate) use protocol::SERVICE;
 
-use crate::persistence::records::cluster_map::{ClusterMap, View};
+use persistence::records::cluster_map::{ClusterMap, View};
 use replication::GroupId;
 use shards::PartitionId;
 use shards::key::PARTITION_COUNT;

@@ -1,8 +1,8 @@
 //! The task on the source's leader that carries one partition to its target. It never needs the first group.
 
 use super::protocol::{Call, Chunk, Endpoint, Outcome, decode};
-use crate::fault_injection::{Bug, planted};
 use crate::shared_state::SharedState;
+use base::fault_injection::{Bug, planted};
 use replication::{CallError, GroupId, Network};
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -3,7 +3,6 @@
 //! [`shards::Bound`] and [`quota`] enforce the limits, `rules` applies them and the TTL rules to each write, and [`sweep`] applies
 //! retention to existing keys.
 
-pub mod definitions;
 mod driver;
 pub mod quota;
 pub(crate) mod rules;
@@ -11,3 +10,7 @@ pub mod sweep;
 
 #[doc(hidden)]
 pub use crate::compat::in_namespaces::*;
+#[doc(hidden)]
+pub use crate::compat::moved::in_namespaces::*;
+#[doc(hidden)]
+pub use config::namespaces::{FIELDS, Field, Namespace, Namespaces, Retention};

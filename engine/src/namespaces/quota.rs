@@ -5,8 +5,8 @@
 //! writes can exceed the key and memory limits, and the rate limit can be exceeded for 100 ms after another worker becomes active.
 
 use crate::memory::reserve::Reserves;
-use crate::mesh::slot_map::CoreId;
-use crate::namespaces::definitions::Namespace;
+use base::slot_map::CoreId;
+use config::namespaces::Namespace;
 use netio::{ConnId, MonotonicNs};
 use shards::{Bound, Db, Full, Shard};
 use std::collections::{HashMap, VecDeque};

@@ -2,11 +2,11 @@
 
 use crate::exec::executor::Executor;
 use crate::memory::reserve::{allocation_of, padded_bytes, reserve_keys, write_bytes_max};
-use crate::mesh::slot_map::CoreId;
-use crate::namespaces::definitions::Namespace;
-use crate::namespaces::definitions::ttl::Before;
-use crate::persistence::wal::buffer::{other_db, written};
-use crate::request::{DbKey, Job, Request};
+use base::request::{DbKey, Job, Request};
+use base::slot_map::CoreId;
+use config::namespaces::Namespace;
+use config::namespaces::ttl::Before;
+use persistence::wal::buffer::{other_db, written};
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, find, keys_of};
 use shards::stores::Allocation;
 use shards::wire::{Args, Proto, Span};

@@ -3,8 +3,8 @@
 mod driver;
 
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::mesh::slot_map::CoreId;
-use crate::request::Request;
+use base::request::Request;
+use base::slot_map::CoreId;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::command::table::find_full;
 use shards::shard::Cursor;

@@ -1,8 +1,8 @@
 //! One core's connection table, and the queues of connections that the event loop has to visit.
 
 use crate::exec::context::WorkerContext;
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Modes, Stalls};
+use base::slot_map::CoreId;
 use netio::{ConnId, Kernel, MonotonicNs};
 
 /// `CLIENT PAUSE`.

@@ -1,12 +1,12 @@
 //! Per-connection state: identity, modes, buffers, reply ordering and stall reasons.
 
-use crate::auth::{LoginToken, User};
-use crate::config::settings::{ClientClass, OutputLimit, Settings};
 use crate::net::read_buffer::ReadBuffer;
 use crate::net::tls::Session;
 use crate::pubsub::tracking::TrackingOptions;
 use crate::pubsub::{Message, Subscriber};
 use crate::txn::multi::session::Multi;
+use auth::{LoginToken, User};
+use config::settings::{ClientClass, OutputLimit, Settings};
 use netio::{ConnId, Kernel, ListenerId, MonotonicNs};
 use shards::Db;
 use shards::share::Permit;
@@ -196,6 +196,7 @@ modes! {
     /// A reply is being built. Push messages are held back, so that they cannot split a multi-part `EXEC` reply.
     ANSWERING = 22;
     /// Not charged to the selected namespace, because the client is not authenticated or may not use it.
+    #[doc(hidden)]
     UNCOUNTED = 28;
     /// The user is restricted, so every request needs an ACL check.
     CHECKED = 30;

@@ -12,22 +12,21 @@ mod stores;
 
 pub(crate) use stores::release_stores;
 
-use crate::auth::LoginToken;
 use crate::net::connection::{Connection, Modes, Names};
 use crate::psync::replica::Stage;
-use crate::psync::upstream::Peer;
 use crate::shared_state::SharedState;
+use auth::LoginToken;
 use netio::FdChannel;
 use serde::{Deserialize, Serialize};
 use shards::Db;
 use shards::wire::Proto;
-use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
+use upstream::Peer;
 
 /// The polling interval of the restart thread.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

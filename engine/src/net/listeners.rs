@@ -3,11 +3,11 @@
 //! When `CONFIG SET` changes `port` or `bind`, all cores open the new listeners before any closes an old one, so a failure
 //! changes nothing. Connections outlive their listener.
 
-use crate::config::settings::Settings;
 use crate::exec::context::WorkerContext;
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
 use crate::net::hot_restart::AcceptState;
+use base::slot_map::CoreId;
+use config::settings::Settings;
 use netio::{Kernel, Listen, ListenError, ListenerId, inherited_listeners};
 
 /// A socket at which this core accepts clients.

@@ -4,8 +4,11 @@ pub(crate) mod clients;
 pub mod connection;
 pub mod driver;
 mod gateway_client;
-pub mod gateway_socket;
 pub mod hot_restart;
 pub(crate) mod listeners;
 pub mod read_buffer;
+pub(crate) mod session;
 pub mod tls;
+
+#[doc(hidden)]
+pub use crate::compat::moved::in_net::*;

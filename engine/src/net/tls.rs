@@ -2,8 +2,9 @@
 //!
 //! Input is decrypted before parsing and output is encrypted just before sending.
 
-use crate::config::tls::{TlsSettings, common_name};
 use client::certificate::explain;
+#[doc(hidden)]
+pub use config::tls::{ClientCertificates, TlsSettings, common_name};
 use rustls::ServerConnection;
 use std::cell::Cell;
 use std::io::{self, Read, Write};

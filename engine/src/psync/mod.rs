@@ -2,4 +2,6 @@
 
 pub mod primary;
 pub mod replica;
-pub mod upstream;
+
+#[doc(hidden)]
+pub use crate::compat::moved::in_psync::*;

@@ -7,8 +7,8 @@ mod driver;
 
 use super::tracking::{PrefixMatch, TrackingClient};
 use super::{Name, Publication};
-use crate::mesh::slot_map::CoreId;
-use crate::request::ReplyHandle;
+use base::request::ReplyHandle;
+use base::slot_map::CoreId;
 use netio::MonotonicNs;
 use shards::modified_keys::Rank;
 use std::collections::{BTreeMap, HashMap};

@@ -5,7 +5,7 @@
 
 use super::subscriptions::{ChannelKind, SharedSubscriptions};
 use super::tracking::TrackingRegistry;
-use crate::mesh::slot_map::CoreId;
+use base::slot_map::CoreId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 

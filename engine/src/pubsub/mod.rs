@@ -26,9 +26,9 @@ pub(crate) use subscriptions::{ChannelKind, Name};
 #[doc(hidden)]
 pub use crate::compat::in_pubsub::*;
 use crate::mesh::scatter_gather::LISTENED_MAX;
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Modes};
-use crate::request::ReplyHandle;
+use base::request::ReplyHandle;
+use base::slot_map::CoreId;
 use netio::ConnId;
 use order::PushKind;
 use shards::Shard;

@@ -3,7 +3,7 @@
 //! Subscribers share one copy of each name. A bucket's first and last subscription update [`Interest`].
 
 use super::interest::{BUCKET_COUNT, Interest};
-use crate::mesh::slot_map::CoreId;
+use base::slot_map::CoreId;
 use netio::ConnId;
 use shards::{Key, glob};
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -1,6 +1,6 @@
 //! Which commands a member may run in which role.
 
-use crate::request::Request;
+use base::request::Request;
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler};
 
 /// Settings that are stored in system records.

@@ -1,12 +1,12 @@
 //! One core's state as a member of a replica set.
 
-use super::apply::Changed;
 use super::driver::Obstacle;
-use crate::config::settings::Settings;
-use crate::persistence::recovery::RecoveryError;
-use crate::persistence::task::{Outcome, Rest, Task};
-use crate::request::ReplyHandle;
+use base::request::ReplyHandle;
+use config::settings::Settings;
 use netio::MonotonicNs;
+use persistence::raft_log::Changed;
+use persistence::recovery::RecoveryError;
+use persistence::task::{Outcome, Rest, Task};
 use replication::{Event, Snapshot, Synced};
 use shards::wal::Manifest;
 use std::collections::VecDeque;

@@ -4,23 +4,16 @@
 //! committed batches. See `docs/internals/replica-data-path.md`.
 
 mod access;
-mod apply;
-mod codec;
 mod digest;
 mod driver;
 mod member;
-mod standalone_wal;
-#[cfg(test)]
-mod tests;
 
 pub(crate) use access::sets_replicated_setting;
-pub use apply::ApplyError;
-pub(crate) use apply::{Changed, apply};
-pub use codec::LogCodec;
 pub(crate) use member::{Member, WaitTarget};
-pub use standalone_wal::StandaloneWal;
+#[doc(hidden)]
+pub use persistence::raft_log::{ApplyError, LogCodec, StandaloneWal};
 
-use crate::mesh::slot_map::CoreId;
+use base::slot_map::CoreId;
 use replication::{Diagnosis, Handle};
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};

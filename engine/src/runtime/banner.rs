@@ -1,10 +1,10 @@
 //! The startup banner.
 
-use crate::auth::Protection;
-use crate::config::args::{human_bytes, ranges};
-use crate::config::settings::Settings;
-use crate::persistence::wal::policy::Level;
 use crate::runtime::server::Server;
+use config::args::{human_bytes, ranges};
+use config::durability::Level;
+use config::protection::Protection;
+use config::settings::Settings;
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

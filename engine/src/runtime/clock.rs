@@ -8,8 +8,8 @@
 //! A cross-shard command runs at one time on all shards: the timestamp of its publication (see `mesh::sequencer`). A core's clock
 //! therefore does not pass the timestamp of a request batch that the core has yet to run.
 
-use crate::fault_injection::{Bug, planted};
 use crate::runtime::core::Core;
+use base::fault_injection::{Bug, planted};
 use netio::{Kernel, Now, WallMs};
 
 impl<K: Kernel> Core<K> {

@@ -4,12 +4,12 @@ use crate::exec::commit_queue::CommitWaiter;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
 use crate::mesh::scatter_gather::ShardResponse;
-use crate::mesh::slot_map::CoreId;
-use crate::persistence::commit::CommitLog;
 use crate::pubsub::group::Stage;
-use crate::request::ReplyHandle;
 use crate::runtime::core::Core;
+use base::request::ReplyHandle;
+use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
+use persistence::commit::CommitLog;
 use shards::wal::Lsn;
 
 impl<K: Kernel> Core<K> {

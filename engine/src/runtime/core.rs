@@ -1,15 +1,13 @@
 //! A worker's state, construction and shutdown.
 
 use super::event_loop::Timers;
-use crate::auth::audit::events::AuditEvents;
-use crate::auth::session::Auth;
-use crate::clock::entry::EntryClock;
-use crate::config::settings::Settings;
+use crate::exec::audit::AuditEvents;
 use crate::exec::blocking::{Blocked, UnblockReason};
 use crate::exec::commit_queue::CommitQueue;
 use crate::exec::cork::Corks;
 use crate::exec::engine_commands::EngineCommands;
 use crate::exec::executor::Executor;
+use crate::exec::monitor::Monitors;
 use crate::exec::pipeline::Batch;
 use crate::exec::traces::ActiveTraces;
 use crate::groups::GroupRequests;
@@ -17,34 +15,36 @@ use crate::indexes::Indexes;
 use crate::memory::MemoryBudget;
 use crate::memory::clients::ClientMemory;
 use crate::mesh::channels::Mesh;
-use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::migration::Migrations;
 use crate::moves::Moves;
 use crate::namespaces::sweep::RetentionScan;
 use crate::net::clients::Clients;
 use crate::net::connection::{Connection, Modes};
 use crate::net::listeners::Listeners;
-use crate::persistence::recovery::Recovery;
-use crate::persistence::snapshot::Snapshotter;
-use crate::persistence::wal::Wal;
+use crate::net::session::Auth;
 use crate::psync::primary::Replication;
 use crate::psync::replica::state::Promotions;
 use crate::pubsub::Pubsub;
 use crate::pubsub::tracking::TrackingTable;
 use crate::replica_set::Member;
-use crate::request::Arrival;
 pub use crate::runtime::fatal::FatalError;
 use crate::scripting::functions::FunctionRegistry;
 use crate::scripting::host::LocalScripts;
 use crate::shared_state::SharedState;
-use crate::telemetry::logging;
-use crate::telemetry::monitor::Monitors;
 use crate::txn::Transactions;
 use crate::txn::shard_transfer::ShardTransfer;
 use crate::txn::watch::Watches;
+use base::clock::entry::EntryClock;
+use base::request::Arrival;
+use base::slot_map::{CoreId, SlotMap};
+use config::settings::Settings;
 use netio::{ConnId, Event, Kernel, ListenError, MonotonicNs, Now};
+use persistence::recovery::Recovery;
+use persistence::snapshot::Snapshotter;
+use persistence::wal::Wal;
 use shards::{Lfu, Prefaulter, Shard};
 use std::sync::Arc;
+use telemetry::logging;
 
 /// One worker: a shard and the subsystems around it. It runs on its own thread, or in the simulator with all others on one.
 ///

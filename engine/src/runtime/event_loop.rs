@@ -1,17 +1,17 @@
 //! The event loop: the order in which one iteration visits the subsystems, and how long it may sleep.
 
 use crate::exec::executor::Executor;
-use crate::mesh::slot_map::CoreId;
 use crate::net::hot_restart::release_stores;
-use crate::persistence::recovery::Recovery;
-use crate::persistence::snapshot::Snapshotter;
-use crate::request::Arrival;
 use crate::runtime::core::{Core, Stop, context};
 use crate::runtime::fatal::FatalError;
-use crate::telemetry::history::Reading;
-use crate::telemetry::latency::LatencyEventKind;
+use base::request::Arrival;
+use base::slot_map::CoreId;
 use netio::{Kernel, MonotonicNs, Wait};
+use persistence::recovery::Recovery;
+use persistence::snapshot::Snapshotter;
 use std::time::Duration;
+use telemetry::history::Reading;
+use telemetry::latency::LatencyEventKind;
 
 /// Maximum keys expired per iteration: about 0.1 ms at 100 ns each.
 const WHEEL_BUDGET: usize = 1024;

@@ -12,3 +12,6 @@ mod replication_shard;
 pub mod server;
 mod shutdown;
 mod telemetry;
+
+#[doc(hidden)]
+pub use crate::compat::moved::in_runtime::*;

@@ -1,16 +1,16 @@
 //! Drives recovery, the WAL and snapshots from the event loop.
 
-use crate::config::settings::Settings;
-use crate::fault_injection::{Bug, planted};
 use crate::net::connection::{Modes, Stalls};
-use crate::persistence::data_dir::DataDir;
-use crate::persistence::recovery::{Recovery, RecoveryError, RecoveryStep};
-use crate::persistence::server::Context;
-use crate::persistence::snapshot::Snapshotter;
-use crate::persistence::wal::FileOwner;
-use crate::request::{ReplyHandle, Request};
 use crate::runtime::core::{Core, Stop};
+use base::fault_injection::{Bug, planted};
+use base::request::{ReplyHandle, Request};
+use config::settings::Settings;
 use netio::{ConnId, FileDone, FileFailure, Kernel, MonotonicNs};
+use persistence::data_dir::DataDir;
+use persistence::recovery::{Recovery, RecoveryError, RecoveryStep};
+use persistence::server::Context;
+use persistence::snapshot::Snapshotter;
+use persistence::wal::FileOwner;
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wal::{Generation, NodeId};
 

@@ -2,12 +2,12 @@
 
 use crate::exec::executor::Executor;
 use crate::mesh::scatter_gather::{CoreStats, DbStats, Population, ShardQuery, ShardResponse};
-use crate::mesh::slot_map::CoreId;
 use crate::namespaces::sweep::StoreErasure;
 use crate::net::connection::{Modes, Stalls};
 use crate::pubsub::ChannelKind;
-use crate::request::Request;
 use crate::runtime::core::{Core, context};
+use base::request::Request;
+use base::slot_map::CoreId;
 use netio::{ConnId, Kernel, MonotonicNs};
 use shards::command::{COMMANDS_BY_NUMBER, find, object};
 use shards::wire::{Args, Proto, Reply};

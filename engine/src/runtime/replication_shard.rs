@@ -1,12 +1,12 @@
 //! Starts the replication shard's thread, and decides what becomes of standalone data in the directory.
 
 use super::server::ServerError;
-use crate::config::replica_set::ReplicaSetConfig;
-use crate::config::settings::Settings;
-use crate::persistence::data_dir::DataDir;
-use crate::persistence::recovery::RecoveryError;
 use crate::shared_state::SharedState;
+use config::replica_set::ReplicaSetConfig;
+use config::settings::Settings;
 use netio::{Facts, Wake};
+use persistence::data_dir::DataDir;
+use persistence::recovery::RecoveryError;
 use replication::{Host, Shard};
 use shards::wal::{segment_of, snapshot_id, snapshot_name};
 use std::fmt::Display;

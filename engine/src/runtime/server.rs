@@ -1,18 +1,19 @@
 //! Starts one worker thread per core, connects them, and waits for them to stop.
 
-use crate::config::settings::Settings;
 use crate::memory;
-use crate::memory::host::default_bytes_max;
 use crate::memory::prefault;
 use crate::mesh::channels::Mesh;
-use crate::mesh::slot_map::{CoreId, SlotMap};
-use crate::persistence::recovery::RecoveryError;
-use crate::persistence::snapshot::AfterSave;
-use crate::psync::replica::{self, StateFile};
+use crate::psync::replica;
 use crate::runtime::core::{Core, FatalError};
 use crate::runtime::replication_shard::{MemberSetup, ShardThread, refused};
 use crate::shared_state::SharedState;
+use base::host_memory::default_bytes_max;
+use base::slot_map::{CoreId, SlotMap};
+use config::settings::Settings;
 use netio::{Facts, Kernel, Listen};
+use persistence::recovery::RecoveryError;
+use persistence::replica_state::StateFile;
+use persistence::snapshot::AfterSave;
 use shards::Prefaulter;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -132,8 +133,8 @@ impl Server {
         F: Fn(CoreId) -> Result<K, String> + Clone + Send + 'static,
     {
         let placement = SlotMap::new(settings.cpus.len() as u16);
-        let now = crate::clock::boot::now();
-        let shared = Arc::new(SharedState::new(placement, now.wall, now.monotonic, crate::clock::boot::entropy));
+        let now = base::clock::boot::now();
+        let shared = Arc::new(SharedState::new(placement, now.wall, now.monotonic, base::clock::boot::entropy));
         if settings.stands_aside {
             shared.succession.stand_aside();
         }

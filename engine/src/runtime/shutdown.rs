@@ -1,10 +1,10 @@
-//! A core's part in the save that precedes a shutdown. See [`crate::persistence::snapshot::FinalSave`].
+//! A core's part in the save that precedes a shutdown. See [`persistence::snapshot::FinalSave`].
 
 use crate::net::connection::Stalls;
-use crate::persistence::snapshot::{AfterSave, SaveStep};
-use crate::request::ReplyHandle;
 use crate::runtime::core::Core;
+use base::request::ReplyHandle;
 use netio::{Kernel, MonotonicNs};
+use persistence::snapshot::{AfterSave, SaveStep};
 
 /// The write pause is renewed at every periodic tick, and lapses this long after a save has failed.
 const PAUSE_NS: u64 = 200_000_000;

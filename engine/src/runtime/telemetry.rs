@@ -1,12 +1,12 @@
 //! Connects request traces, `MONITOR` and the audit log to this core's connections.
 
-use crate::auth::audit::events::record_event;
+use crate::exec::audit::record_event;
 use crate::mesh::message::MeshMessage;
 use crate::net::connection::Modes;
-use crate::request::{ReplyHandle, Request};
 use crate::runtime::core::{Core, context};
-use crate::telemetry::request_trace::TraceSample;
+use base::request::{ReplyHandle, Request};
 use netio::{ConnId, Kernel};
+use telemetry::request_trace::TraceSample;
 
 impl<K: Kernel> Core<K> {
     /// Handles the trace sample of a request that another core executed.

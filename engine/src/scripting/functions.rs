@@ -6,10 +6,10 @@
 
 mod driver;
 
-use crate::mesh::slot_map::CoreId;
-use crate::persistence::wal::buffer::{COMMAND_BYTES_MAX, TOO_LARGE};
-use crate::request::Request;
 use crate::scripting::host::Listener;
+use base::request::Request;
+use base::slot_map::CoreId;
+use persistence::wal::buffer::{COMMAND_BYTES_MAX, TOO_LARGE};
 use scripts::{Restore, Runtime};
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::rdb::decode_functions;

@@ -6,13 +6,13 @@
 mod driver;
 
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::mesh::slot_map::CoreId;
 use crate::pubsub::Publication;
-use crate::request::Request;
 use crate::scripting::functions::Sources;
 use crate::scripting::libraries::SharedLibraries;
 use crate::scripting::reads::ScriptReads;
 use crate::txn::multi::{Progress, Undo};
+use base::request::Request;
+use base::slot_map::CoreId;
 use scripts::{Answer, Digest, Function, Host, Level, Pulse, Runtime, Script};
 use shards::Db;
 use shards::command::COMMANDS_BY_NUMBER;

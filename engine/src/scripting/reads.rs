@@ -1,9 +1,9 @@
 //! Keys that scripts read on behalf of a client with `CLIENT TRACKING` enabled.
 
-use crate::persistence::wal::buffer::written;
 use crate::pubsub::Name;
 use crate::pubsub::tracking::Invalidation;
-use crate::request::Request;
+use base::request::Request;
+use persistence::wal::buffer::written;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, keys_of};
 use std::collections::BTreeMap;
 

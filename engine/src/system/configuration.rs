@@ -2,12 +2,12 @@
 //! the difference for a new edit, and discard the changes made since.
 
 use super::SystemRecords;
-use crate::auth::{DEFAULT_USER_RECORD, Users};
-use crate::config::ConfigError;
-use crate::config::args::{ServerArgs, ServerOptions};
-use crate::config::settings::Settings;
-use crate::persistence::records::namespace_records;
 use crate::shared_state::SharedState;
+use auth::{DEFAULT_USER_RECORD, Users};
+use config::ConfigError;
+use config::args::{ServerArgs, ServerOptions};
+use config::settings::Settings;
+use persistence::records::namespace_records;
 use shards::system::Records;
 use std::sync::Arc;
 

@@ -4,13 +4,13 @@ use super::difference;
 use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::Executor;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
-use crate::persistence::commit::CommitLog;
-use crate::persistence::counter_floor;
-use crate::request::ReplyHandle;
 use crate::runtime::core::Core;
+use base::request::ReplyHandle;
+use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
+use persistence::commit::CommitLog;
+use persistence::counter_floor;
 use shards::command::{Command, Flags};
 use shards::system::SYSTEM_DB;
 use shards::wal::FeatureLevel;
@@ -52,7 +52,7 @@ impl<K: Kernel> Core<K> {
             Some(seen) => difference(&seen.encode(Some(&current)), current.encode(Some(seen))),
             None => {
                 let mut records = current.encode(None);
-                records.extend(crate::persistence::records::cluster_map::retained_records(shard.system_records(), current.is_replicated));
+                records.extend(persistence::records::cluster_map::retained_records(shard.system_records(), current.is_replicated));
                 records.extend(counter_floor::retained(shard.system_records()));
                 difference(shard.system_records(), records)
             }

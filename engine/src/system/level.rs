@@ -1,9 +1,9 @@
 //! The feature level in use. See `docs/internals/upgrades.md`.
 
 use super::replicated;
-use crate::persistence::records::SystemRecordError;
-use crate::persistence::records::level::decode;
 use crate::shared_state::SharedState;
+use persistence::records::SystemRecordError;
+use persistence::records::level::decode;
 use shards::system::Records;
 use shards::wal::{FeatureLevel, SharedLevel};
 

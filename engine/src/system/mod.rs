@@ -4,22 +4,26 @@
 //! atomic group, at every durability level, and the reply waits for the commit.
 //! Changed users take effect only then. Snapshots carry the records with partition 0.
 //!
-//! [`crate::persistence::records`] describes their format.
+//! [`persistence::records`] describes their format.
 
 mod configuration;
 mod driver;
 mod level;
 mod replicated;
 
-use crate::auth::{Protection, Users};
-use crate::config::args::ServerArgs;
-use crate::config::settings::Settings;
-use crate::mesh::slot_map::CoreId;
-use crate::persistence::records::catalog::Catalog;
-use crate::persistence::records::merge::{self, Baseline};
-use crate::persistence::records::{self, CONFIGURED, FORMAT_VERSION, NAMESPACE, SystemRecordError, decode, namespace_records};
-use crate::request::ReplyHandle;
 use crate::shared_state::SharedState;
+use auth::Users;
+use base::request::ReplyHandle;
+use base::slot_map::CoreId;
+use config::args::ServerArgs;
+use config::protection::Protection;
+use config::settings::Settings;
+use persistence::records;
+#[doc(hidden)]
+pub use persistence::records::SystemRecordError;
+use persistence::records::catalog::Catalog;
+use persistence::records::merge::Baseline;
+use persistence::records::{CONFIGURED, FORMAT_VERSION, NAMESPACE, decode, merge, namespace_records};
 use shards::snapshot::SnapshotItem;
 use shards::system::Records;
 use shards::wal::{FeatureLevel, Lsn, SharedLevel};

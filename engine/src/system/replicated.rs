@@ -1,11 +1,11 @@
 //! System records in a replica set. The first leader logs its configured definitions. From then on the records win over every
 //! node's configuration, so that a failover never changes who may do what. The one exception is the user `rescue`.
 
-use crate::config::settings::Settings;
-use crate::persistence::records::catalog::Catalog;
-use crate::persistence::records::merge::{self, Baseline};
-use crate::persistence::records::{CONFIGURED, FORMAT_VERSION, NAMESPACE, SETTING, SystemRecordError, decode, validate};
 use crate::shared_state::SharedState;
+use config::settings::Settings;
+use persistence::records::catalog::Catalog;
+use persistence::records::merge::Baseline;
+use persistence::records::{CONFIGURED, FORMAT_VERSION, NAMESPACE, SETTING, SystemRecordError, decode, merge, validate};
 use shards::number::parse_u64;
 use shards::system::Records;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The stored format of system records.
 
 use super::*;
-use crate::mesh::slot_map::SlotMap;
+use base::slot_map::SlotMap;
 use netio::{MonotonicNs, WallMs};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;

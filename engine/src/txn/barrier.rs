@@ -1,16 +1,16 @@
-//! Logs the parts of cross-shard writes, and runs the protocol of [`crate::persistence::wal::barrier`] that commits them.
+//! Logs the parts of cross-shard writes, and runs the protocol of [`persistence::wal::barrier`] that commits them.
 
-use crate::fault_injection::{Bug, planted};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
-use crate::mesh::slot_map::CoreId;
-use crate::persistence::commit::CommitLog;
-use crate::persistence::wal::barrier::BarrierStep;
-use crate::persistence::wal::buffer::PartTag;
-use crate::request::TxnId;
 use crate::runtime::core::{Core, Stop};
 use crate::txn::locks::Waiter;
+use base::fault_injection::{Bug, planted};
+use base::request::TxnId;
+use base::slot_map::CoreId;
 use netio::{Kernel, MonotonicNs};
+use persistence::commit::CommitLog;
+use persistence::wal::barrier::BarrierStep;
+use persistence::wal::buffer::PartTag;
 use shards::wal::{Lsn, PartMode};
 use std::sync::Arc;
 

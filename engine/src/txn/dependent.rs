@@ -4,16 +4,16 @@
 //! executes it. The steps are the same under key locks and on transferred shards.
 
 use crate::exec::executor::Executor;
-use crate::mesh::slot_map::{CoreId, SlotMap};
-use crate::persistence::wal::buffer::{COMMAND_BYTES_MAX, TOO_LARGE};
-use crate::persistence::wal::policy::Level;
 use crate::pubsub::group::WriteOrder;
-use crate::request::{DbKey, Request};
 use crate::runtime::core::Core;
 use crate::txn::locks::{Replacement, Work};
 use crate::txn::scheduler::named_keys;
 use crate::txn::split::{SplitPlan, SplitReplies, bulk_of, frame_at, framed};
+use base::request::{DbKey, Request};
+use base::slot_map::{CoreId, SlotMap};
+use config::durability::Level;
 use netio::Kernel;
+use persistence::wal::buffer::{COMMAND_BYTES_MAX, TOO_LARGE};
 use shards::command::lists::MoveApart;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Keys, Spread, find, streams, validate};
 use shards::wal::Lsn;

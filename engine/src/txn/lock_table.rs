@@ -1,14 +1,14 @@
 //! One shard's key locks, and the FIFO queue of work that waits for them.
 //!
-//! Work arrives in the global request order (see [`crate::mesh::sequencer`]). It waits if it conflicts with a lock or with an earlier
+//! Work arrives in the global request order (see [`base::mesh::sequencer`]). It waits if it conflicts with a lock or with an earlier
 //! waiter, and then reserves its own keys. Execution is therefore equivalent to that order, and since work only ever waits for earlier
 //! work, there is no deadlock or starvation.
 
-use crate::fault_injection::{Bug, planted};
-use crate::mesh::slot_map::CoreId;
-use crate::request::{DbKey, ReplyHandle, TxnId};
 use crate::txn::locks::{Busy, LockScope, Waiter};
 use crate::txn::scheduler::ordering_keys;
+use base::fault_injection::{Bug, planted};
+use base::request::{DbKey, ReplyHandle, TxnId};
+use base::slot_map::CoreId;
 use netio::ConnId;
 use shards::Db;
 use shards::wire::Args;

@@ -1,18 +1,20 @@
 //! The messages of cross-shard operations under locks, and the kinds of work that can wait for a lock.
 
 pub use crate::txn::lock_table::KeyLocks;
+#[doc(hidden)]
+pub use base::request::{DbKey, Request, TxnId};
 
 use crate::mesh::scatter_gather::ShardQuery;
-use crate::mesh::slot_map::CoreId;
-use crate::persistence::wal::buffer::PartTag;
 use crate::pubsub::tracking::KeysRead;
-use crate::request::{DbKey, ForwardedRequest, ReplyHandle, Request, TxnId};
 use crate::txn::dependent::Excerpts;
 use crate::txn::multi::Transaction;
 use crate::txn::one_hop::OneHopTxn;
 use crate::txn::shard_transfer::TransferredShard;
 use crate::txn::split::SplitPlan;
+use base::request::{ForwardedRequest, ReplyHandle};
+use base::slot_map::CoreId;
 use netio::ConnId;
+use persistence::wal::buffer::PartTag;
 use shards::Db;
 use std::sync::Arc;
 

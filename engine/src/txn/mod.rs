@@ -16,15 +16,15 @@ mod timing;
 pub mod watch;
 
 use crate::mesh::scatter_gather::Killed;
-use crate::request::{ReplyHandle, Request};
 use crate::scripting::host::is_function;
-use crate::telemetry::metrics::CommandCount;
 use crate::txn::multi::Suspended;
 use crate::txn::scratch_shard::ScratchShard;
 use barrier::Barriers;
+use base::request::{ReplyHandle, Request};
 use coordinator::CrossShardOp;
 use one_hop::OneHop;
 use std::collections::HashMap;
+use telemetry::metrics::CommandCount;
 
 /// The transactions that one core coordinates or has suspended.
 #[derive(Default)]

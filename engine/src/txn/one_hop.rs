@@ -1,7 +1,7 @@
 //! Cross-shard transactions that take one round trip and no locks.
 //!
 //! The connection's core sends a [`SplitPlan`] to its participants in one publication of the mesh. Every shard executes publications in
-//! the same order (see [`crate::mesh::sequencer`]), so the transaction is atomic, and the connection need not wait for it.
+//! the same order (see [`base::mesh::sequencer`]), so the transaction is atomic, and the connection need not wait for it.
 //!
 //! No participant can veto a write, because others may have applied theirs. A core that would reject writes therefore announces it in
 //! [`WriteAdmission`], and until that ends, writes go through [`crate::txn::coordinator`], which asks first.
@@ -9,24 +9,24 @@
 use crate::exec::commit_queue::CommitWaiter;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
-use crate::persistence::wal::buffer::PartTag;
 use crate::pubsub::group::{PushGroup, WriteOrder};
-use crate::request::{ReplyHandle, Request, TxnId};
 use crate::runtime::core::Core;
-use crate::telemetry::slowlog::Deferred;
 use crate::txn::lock_table::Footprint;
 use crate::txn::locks::Waiter;
 use crate::txn::multi::exec_abort;
 use crate::txn::shard_transfer::BUSY;
 use crate::txn::split::{SplitPlan, SplitReplies};
+use base::request::{ReplyHandle, Request, TxnId};
+use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
+use persistence::wal::buffer::PartTag;
 use shards::command::Flags;
 use shards::wal::Lsn;
 use shards::wire::{Proto, Reply};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, OnceLock};
+use telemetry::slowlog::Deferred;
 
 /// A slot keeps its buffers for reuse if the request and the reply together are no larger than this.
 const REUSED_BYTES_MAX: usize = 4096;

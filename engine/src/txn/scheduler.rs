@@ -1,10 +1,10 @@
 //! Runs work on this shard in the global request order, or queues it in the [lock table](crate::txn::lock_table).
 
-use crate::request::{ForwardedRequest, Request, TxnId};
 use crate::runtime::core::Core;
 use crate::txn::lock_table::{Footprint, Reach};
 use crate::txn::locks::{LockScope, ReadKind, Waiter};
 use crate::txn::multi::{Transaction, is_script, reaches_far};
+use base::request::{ForwardedRequest, Request, TxnId};
 use netio::{ConnId, Kernel};
 use shards::command::{COMMANDS_BY_NUMBER, Spread, keys_of};
 use shards::wire::Args;

@@ -1,11 +1,11 @@
 //! A temporary shard on which a command's ordinary handler runs against the excerpts of its keys. See [`crate::txn::dependent`].
 
 use crate::exec::executor::Executor;
-use crate::request::Request;
 use crate::runtime::core::Core;
 use crate::txn::dependent::Excerpts;
 use crate::txn::locks::Replacement;
 use crate::txn::split::drop_repeats;
+use base::request::Request;
 use netio::Kernel;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, keys_of};
 use shards::events::Classes;

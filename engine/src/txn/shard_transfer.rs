@@ -10,11 +10,11 @@ mod driver;
 
 use crate::exec::executor::Executor;
 use crate::mesh::scatter_gather::ShardQuery;
-use crate::mesh::slot_map::CoreId;
-use crate::persistence::wal::buffer::WalBuffer;
 use crate::psync::primary::{Effects, PsyncMessage};
-use crate::request::ReplyHandle;
+use base::request::ReplyHandle;
+use base::slot_map::CoreId;
 use netio::MonotonicNs;
+use persistence::wal::buffer::WalBuffer;
 use shards::Shard;
 use std::fmt;
 

@@ -3,13 +3,13 @@
 //! Shards only measure their parts. The connection's core logs the sum, with the client.
 
 use crate::exec::executor::Executor;
-use crate::request::Request;
 use crate::runtime::core::Core;
-use crate::telemetry::metrics::CommandCount;
-use crate::telemetry::slowlog::Deferred;
 use crate::txn::multi::Outcome;
+use base::request::Request;
 use netio::{ConnId, Kernel};
 use shards::wire::Args;
+use telemetry::metrics::CommandCount;
+use telemetry::slowlog::Deferred;
 
 impl Executor {
     /// Runs part of a command without a slow log entry.

@@ -3,7 +3,7 @@
 //! A key's owner keeps its watcher count and version. The connection stores the version it saw and sends it with the transaction,
 //! which compares the two when it runs.
 
-use crate::request::{DbKey, TxnId};
+use base::request::{DbKey, TxnId};
 use shards::Shard;
 use shards::modified_keys::{Fate, Touch};
 use std::collections::HashMap;

@@ -1,10 +1,10 @@
 //! Compares servers with one core and with several, and counts the messages between cores.
 
 use crate::scripts::ask;
-use engine::mesh::batch::BATCH_BYTES_TARGET;
+use base::mesh::batch::BATCH_BYTES_TARGET;
+use base::slot_map::{CoreId, SlotMap};
 use engine::mesh::channels::{Channel, Mesh};
 use engine::mesh::message::MeshMessage;
-use engine::mesh::slot_map::{CoreId, SlotMap};
 use netio::sim::{Rng, SimNet, SimOptions};
 use netio::{Kernel, Options};
 use simulation::{Client, Recipe, World};

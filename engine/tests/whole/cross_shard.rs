@@ -1,6 +1,6 @@
 //! The cost of cross-shard commands, by counters: locks, shard transfers, bytes copied and bytes logged.
 
-use engine::mesh::slot_map::SlotMap;
+use base::slot_map::SlotMap;
 use shards::command::{COMMANDS_BY_NUMBER, Spread};
 use shards::{Db, Slot, number};
 use simulation::{Client, Recipe, World};

@@ -1,7 +1,7 @@
 //! Replication to Redis replicas while keys change type: a replica must never receive a hash command for a string.
 
 use crate::replicas::{Hashes, Replica, assert_same};
-use engine::mesh::slot_map::SlotMap;
+use base::slot_map::SlotMap;
 use netio::sim::Rng;
 use shards::{PartitionId, Slot};
 use simulation::{Client, Recipe, World};

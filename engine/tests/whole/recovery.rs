@@ -1,10 +1,10 @@
 //! Recovery from WAL files that the tests construct: what is applied, what is skipped, and what prevents startup.
 
-use engine::mesh::slot_map::SlotMap;
-use engine::persistence::data_dir::DataDir;
-use engine::persistence::recovery::{Damage, Loss, RecoveryError};
+use base::slot_map::SlotMap;
 use netio::sim::DiskOptions;
 use netio::{Aligned, Event, FileDone, FileFailure, FileRequest, Kernel, Options, Sim, Wait};
+use persistence::data_dir::DataDir;
+use persistence::recovery::{Damage, Loss, RecoveryError};
 use shards::key::PartitionId;
 use shards::wal::{
     Body, Cores, Entry, FRAME_HEADER_BYTES, FrameFlags, FrameSpec, Generation, Lsn, NodeId, Part, PartMode, SEGMENT_HEADER_BYTES,
@@ -171,8 +171,7 @@ impl Log {
     /// The first segment of a core's WAL.
     fn new(generation: u64, core: u16, core_count: u16) -> Log {
         let placement = SlotMap::new(core_count);
-        let header =
-            header(SegmentKind::Log, stream(generation, core), core_count, placement.partitions_of(engine::mesh::slot_map::CoreId(core)));
+        let header = header(SegmentKind::Log, stream(generation, core), core_count, placement.partitions_of(base::slot_map::CoreId(core)));
         Log { bytes: header.to_bytes().to_vec(), header, next: 1, synced: 0 }
     }
 

@@ -1,9 +1,9 @@
 //! WAL compression and encryption: the on-disk contents, key rotation, and keeping keys secret.
 
-use engine::config::compression::Compression;
-use engine::persistence::keyring::Keyring;
-use engine::persistence::recovery::RecoveryError;
+use config::compression::Compression;
+use config::keyring::Keyring;
 use netio::sim::DiskOptions;
+use persistence::recovery::RecoveryError;
 use shards::wal::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
 use simulation::{Client, Recipe, World};
 use std::collections::HashMap;

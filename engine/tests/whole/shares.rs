@@ -1,6 +1,6 @@
 //! One tenant cannot exhaust what others need, or spend their quotas.
 
-use engine::net::gateway_socket::GatewaySocket;
+use config::gateway_socket::GatewaySocket;
 use simulation::{Client, Recipe, World};
 use std::time::Duration;
 

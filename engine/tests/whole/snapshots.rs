@@ -1,8 +1,8 @@
 //! Snapshots on a simulated disk: their contents, WAL truncation, and failures to write or read them.
 
-use engine::persistence::recovery::RecoveryError;
 use netio::SimDisk;
 use netio::sim::Rng;
+use persistence::recovery::RecoveryError;
 use shards::wal::{segment_of, snapshot_id};
 use simulation::{Client, Recipe, World};
 use std::path::PathBuf;

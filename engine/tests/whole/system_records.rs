@@ -1,9 +1,9 @@
 //! Users, roles, tokens and namespaces across crashes and configuration changes.
 
 use crate::durable::{DISK, SLOW, disk, world};
-use engine::auth::Users;
-use engine::config::settings::Secret;
-use engine::net::gateway_socket::GatewaySocket;
+use auth::Users;
+use config::gateway_socket::GatewaySocket;
+use config::settings::Secret;
 use simulation::{Client, World};
 use std::path::PathBuf;
 use std::sync::Arc;

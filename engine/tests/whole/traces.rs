@@ -1,7 +1,7 @@
 //! Request tracing across cores and the WAL. Each request is traced once, under its caller's trace, with only its own error.
 
 use crate::durable::SLOW;
-use engine::net::gateway_socket::GatewaySocket;
+use config::gateway_socket::GatewaySocket;
 use simulation::{Client, Recipe, Value, World};
 use std::collections::BTreeMap;
 

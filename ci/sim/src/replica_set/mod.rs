@@ -14,8 +14,8 @@ pub mod sharding;
 
 use crate::MAIN;
 use clients::{History, Mix, Session};
-use engine::config::settings::Settings;
-use engine::persistence::keyring::Keyring;
+use config::keyring::Keyring;
+use config::settings::Settings;
 use netio::Listen;
 use netio::sim::{DiskOptions, Rng, SimDisk};
 use network::Network;

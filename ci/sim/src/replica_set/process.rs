@@ -2,9 +2,9 @@
 
 use super::network::Network;
 use super::platform::{Clock, Files, SimPlatform};
-use engine::config::settings::Settings;
+use base::slot_map::SlotMap;
+use config::settings::Settings;
 use engine::mesh::channels::Mesh;
-use engine::mesh::slot_map::SlotMap;
 use engine::runtime::core::Core;
 use engine::shared_state::SharedState;
 use netio::sim::{Rng, Sim, SimDisk, SimNet, SimOptions, SimWaker};

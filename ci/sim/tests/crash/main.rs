@@ -1,6 +1,6 @@
 //! Seeded crash tests. `COREWHEEL_SIM_SEED` is the first seed, and `COREWHEEL_SIM_SEEDS` the number of runs, each with ten crashes.
 
-use engine::persistence::wal::policy::{DurabilityPolicy, Level};
+use config::durability::{DurabilityPolicy, Level};
 use simulation::crash::{CrashWorld, Report};
 use simulation::plan::{Fault, Plan};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -58,7 +58,7 @@ fn seed_reproduces_a_failure() {
 }
 
 /// With `periodic` durability and an occasionally slow disk, cross-shard commands must not make a crash lose more than one period. Some of
-/// these seeds fail without durability barriers across all WALs (see `engine::persistence::wal::barrier`).
+/// these seeds fail without durability barriers across all WALs (see `persistence::wal::barrier`).
 #[test]
 fn periodic_bound_holds_for_cross_shard_commands() {
     for seed in seeds(60) {

@@ -1,6 +1,7 @@
 //! Shows that the simulator can detect bugs: each injected fault is found within a hundred seeds.
 
-use engine::fault_injection::{self, Bug};
+use base::fault_injection;
+use base::fault_injection::Bug;
 use simulation::crash::CrashWorld;
 use simulation::plan::{Fault, Plan};
 use std::panic::{AssertUnwindSafe, catch_unwind};

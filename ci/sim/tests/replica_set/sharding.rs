@@ -1,7 +1,7 @@
 //! Partitions that move between groups under faults.
 
 use super::{FAILURES_MAX, number};
-use engine::fault_injection::{Bug, with};
+use base::fault_injection::{Bug, with};
 use engine::moves::Step;
 use simulation::replica_set::Report;
 use simulation::replica_set::sharding::{Faults, STEPS, Victim, measure_cost, run, run_clock_reset, run_replacement};

@@ -4,7 +4,8 @@
 //! A request that the crash left unanswered may or may not be part of it.
 
 use super::{command, key, mixed_command, seeds, send};
-use engine::fault_injection::{self, Bug};
+use base::fault_injection;
+use base::fault_injection::Bug;
 use netio::sim::{DiskOptions, Rng, SimOptions};
 use simulation::history::{State, apply};
 use simulation::{Client, Recipe, World};

@@ -63,10 +63,57 @@ const MEMBERS: &[Member] = &[
     },
     Member { name: "terminal", folder: "terminal/", may_name: &[free("client"), free("statemachine"), module("shards", "wire")] },
     Member { name: "loadgen", folder: "loadgen/", may_name: &[free("client"), module("shards", "wire")] },
+    // Nested folders come before `engine/`, because the first match decides.
+    Member { name: "base", folder: "engine/base/", may_name: &[free("netio"), free("shards")] },
+    Member { name: "telemetry", folder: "engine/telemetry/", may_name: &[free("base"), free("netio"), free("shards")] },
+    Member { name: "auth", folder: "engine/auth/", may_name: &[free("base"), free("telemetry"), free("shards")] },
+    Member {
+        name: "config",
+        folder: "engine/config/",
+        may_name: &[free("auth"), free("base"), free("telemetry"), free("client"), free("netio"), free("replication"), free("shards")],
+    },
+    Member {
+        name: "persistence",
+        folder: "engine/persistence/",
+        may_name: &[
+            free("auth"),
+            free("base"),
+            free("config"),
+            free("telemetry"),
+            free("netio"),
+            free("replication"),
+            free("search"),
+            free("shards"),
+        ],
+    },
+    Member { name: "upstream", folder: "engine/upstream/", may_name: &[free("client"), free("shards")] },
+    Member {
+        name: "tools",
+        folder: "tools/",
+        may_name: &[
+            free("base"),
+            free("config"),
+            free("persistence"),
+            free("upstream"),
+            free("client"),
+            free("netio"),
+            free("objects"),
+            free("replication"),
+            free("shards"),
+            // Only as a dev-dependency: Cargo refuses the cycle otherwise.
+            free("engine"),
+        ],
+    },
     Member {
         name: "engine",
         folder: "engine/",
         may_name: &[
+            free("base"),
+            free("telemetry"),
+            free("auth"),
+            free("config"),
+            free("persistence"),
+            free("upstream"),
             free("netio"),
             free("shards"),
             free("scripts"),
@@ -74,7 +121,7 @@ const MEMBERS: &[Member] = &[
             free("client"),
             free("replication"),
             program("loadgen"),
-            program("objects"),
+            program("tools"),
             program("gateway"),
             program("terminal"),
             free("simulation"),
@@ -83,9 +130,13 @@ const MEMBERS: &[Member] = &[
     Member {
         name: "benches",
         folder: "benches/",
-        may_name: &[free("netio"), free("shards"), free("replication"), free("loadgen"), free("engine")],
+        may_name: &[free("netio"), free("shards"), free("replication"), free("loadgen"), free("base")],
     },
-    Member { name: "simulation", folder: "ci/sim/", may_name: &[free("netio"), free("shards"), free("replication"), free("engine")] },
+    Member {
+        name: "simulation",
+        folder: "ci/sim/",
+        may_name: &[free("base"), free("config"), free("engine"), free("netio"), free("persistence"), free("replication"), free("shards")],
+    },
     Member { name: "xtask", folder: "ci/xtask/", may_name: &[] },
 ];
 

@@ -5,7 +5,7 @@ use super::scan::word_positions;
 use super::{File, Finding};
 
 /// Subsystems that the event loop calls and that never call back.
-const FOUNDATION: &[&str] = &["auth", "clock", "config", "fault_injection", "mesh", "persistence", "shared_state", "shares", "telemetry"];
+const FOUNDATION: &[&str] = &["mesh", "shared_state", "shares"];
 
 /// Subsystems whose `driver` modules, and only those, may use the event loop's `Core`.
 const FEATURES: &[&str] = &[
@@ -62,10 +62,10 @@ mod tests {
     #[test]
     fn the_foundation_does_not_import_the_event_loop_or_handlers() {
         for code in ["use crate::runtime::server;", "use crate::{clock, commands::info};", "use super::super::runtime::core::Core;"] {
-            assert!(!is_allowed("persistence/task", code), "{code}");
-            assert!(!is_allowed("auth/driver", code), "{code}");
+            assert!(!is_allowed("mesh/message", code), "{code}");
+            assert!(!is_allowed("mesh/driver", code), "{code}");
         }
-        assert!(is_allowed("persistence/task", "use crate::mesh::slot_map::CoreId; // Core 0"));
+        assert!(is_allowed("mesh/message", "use base::slot_map::CoreId; // Core 0"));
     }
 
     #[test]

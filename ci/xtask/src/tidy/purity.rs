@@ -34,49 +34,51 @@ const PURE: &[Pure] = &[
         except: &[],
     },
     Pure {
-        folder: "engine/src/",
+        folder: "engine/",
         modules: &["fs", "net"],
         types: &["Instant", "SystemTime"],
         // None of these reaches a device on the path of a request for a key.
         except: &[
+            // Tests that start the binary or read generated documents.
+            "engine/tests/",
             // The program, and reading the configuration.
-            "engine/src/bin/corewheel/tools/",
             "engine/src/bin/corewheel/daemon.rs",
             "engine/src/bin/corewheel/demo",
             "engine/src/bin/corewheel/force_recover.rs",
             "engine/src/bin/corewheel/healthcheck.rs",
             "engine/src/bin/corewheel/hot_restart.rs",
             "engine/src/bin/corewheel/main.rs",
-            "engine/src/config/args/mod.rs",
-            "engine/src/config/args/warnings.rs",
-            "engine/src/config/redis_conf/tests.rs",
-            "engine/src/config/replica_set/",
-            "engine/src/config/settings/bind.rs",
-            "engine/src/config/settings/file.rs",
-            "engine/src/config/settings/mod.rs",
-            "engine/src/config/text_file.rs",
-            "engine/src/clock/boot.rs",
-            "engine/src/replica_set/standalone_wal.rs",
+            "engine/config/src/args/mod.rs",
+            "engine/config/src/args/warnings.rs",
+            "engine/config/src/redis_conf/tests.rs",
+            "engine/config/src/replica_set/",
+            "engine/config/src/settings/bind.rs",
+            "engine/config/src/settings/file.rs",
+            "engine/config/src/settings/mod.rs",
+            "engine/config/src/text_file.rs",
+            "engine/base/src/clock/boot.rs",
+            "engine/persistence/src/raft_log/standalone_wal.rs",
             "engine/src/runtime/replication_shard.rs",
             // Small files that are read at startup or by an administrative command.
-            "engine/src/auth/jwt",
-            "engine/src/auth/users.rs",
+            "engine/auth/src/jwt",
+            "engine/auth/src/secret.rs",
+            "engine/auth/src/users.rs",
             "engine/src/commands/info.rs",
             "engine/src/commands/metrics.rs",
-            "engine/src/memory/mod.rs",
-            "engine/src/namespaces/file.rs",
-            "engine/src/persistence/data_dir.rs",
+            "engine/base/src/host_memory.rs",
+            "engine/config/src/namespaces/file.rs",
+            "engine/persistence/src/data_dir.rs",
+            "engine/persistence/src/replica_state.rs",
             // Background threads.
-            "engine/src/auth/audit/mod.rs",
+            "engine/auth/src/audit/mod.rs",
             "engine/src/psync/replica/",
-            "engine/src/psync/upstream/",
-            "engine/src/telemetry/capacity_forecast.rs",
+            "engine/upstream/",
+            "engine/src/memory/capacity_forecast.rs",
             // Types only.
-            "engine/src/auth/lockout.rs",
-            "engine/src/cluster/topology.rs",
+            "engine/auth/src/lockout.rs",
             "engine/src/compat.rs",
             "engine/src/exec/authorize.rs",
-            "engine/src/net/gateway_socket.rs",
+            "engine/config/src/gateway_socket.rs",
             "engine/src/runtime/banner.rs",
         ],
     },
@@ -85,7 +87,7 @@ const PURE: &[Pure] = &[
 /// Where `unsafe` may stand. Everything else is kept safe by its crate root or by this list.
 const UNSAFE_PLACES: &[&str] = &[
     "netio/",                    // the kernel's interfaces
-    "engine/src/mesh/spsc",      // rings between two cores
+    "engine/base/src/mesh/spsc", // rings between two cores
     "engine/src/memory/alloc",   // mimalloc's purge function
     "loadgen/src/machine",       // the generator is its own program: threads pinned
     "loadgen/src/port/",         // … and sockets of its own
@@ -179,7 +181,7 @@ mod tests {
             &[("engine/src/runtime/core.rs", "//! Head.\nuse std::net::TcpStream;\n")],
             &["engine/src/runtime/core.rs:2: device"],
         );
-        check_findings(&[("engine/src/clock/boot.rs", "//! Head.\nuse std::fs;\nuse std::time::Instant;\n")], &[]);
+        check_findings(&[("engine/base/src/clock/boot.rs", "//! Head.\nuse std::fs;\nuse std::time::Instant;\n")], &[]);
         check_findings(&[("netio/src/uring.rs", "//! Head.\nuse std::net::TcpStream;\n")], &[]);
     }
 
@@ -189,7 +191,7 @@ mod tests {
         check_findings(&[("shards/src/command.rs", text)], &["shards/src/command.rs:2: unsafe"]);
         check_findings(&[("loadgen/src/a.rs", text)], &["loadgen/src/a.rs:2: unsafe"]);
         check_findings(
-            &[("netio/src/uring.rs", text), ("engine/src/mesh/spsc.rs", text), ("shards/src/storage/table/bucket.rs", text)],
+            &[("netio/src/uring.rs", text), ("engine/base/src/mesh/spsc.rs", text), ("shards/src/storage/table/bucket.rs", text)],
             &[],
         );
         check_findings(&[("shards/src/b.rs", "//! Head.\n#![forbid(unsafe_code)]\n// unsafe\n")], &[]);

@@ -1,7 +1,7 @@
 //! A privileged connection from the program to its own server, over the internal gateway socket.
 
 use client::{Connection, Error, Stream};
-use engine::net::gateway_socket::GatewaySocket;
+use config::gateway_socket::GatewaySocket;
 use shards::wire::Value;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixStream};

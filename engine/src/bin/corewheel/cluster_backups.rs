@@ -1,10 +1,10 @@
 //! Connects a server's cluster backups to the backup tool.
 
-use crate::tools::backup::cluster::{back_up_group, write_manifest};
-use engine::config::settings::Settings;
+use config::settings::Settings;
 use engine::groups::backup::BackupStep;
 use engine::shared_state::SharedState;
 use std::sync::Arc;
+use tools::backup::cluster::{back_up_group, write_manifest};
 
 /// Lets a server that has `--backup-to` take part in cluster backups.
 pub(crate) fn enable(shared: &SharedState, settings: &Settings) {

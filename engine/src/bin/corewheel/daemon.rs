@@ -4,7 +4,7 @@
 //! status reports whether startup succeeded.
 
 use crate::{EXIT_FAILED, complain};
-use engine::config::settings::Settings;
+use config::settings::Settings;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::OpenOptionsExt;

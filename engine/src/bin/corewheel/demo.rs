@@ -10,8 +10,8 @@ use crate::gateway_process::{GatewayProcess, banner};
 use crate::{EXIT_FAILED, EXIT_USAGE, complain, handle_signals, start};
 use clap::Args;
 use client::{Connection, Connector, Error};
-use engine::config::args::ServerOptions;
-use engine::net::gateway_socket::GatewayPort;
+use config::args::ServerOptions;
+use config::gateway_socket::GatewayPort;
 use gateway::{Bound, Protocol};
 use netio::signals::Signals;
 use shards::wire::put_request;
@@ -75,7 +75,7 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
         Ok(server) => server,
         Err(failure) => return complain(EXIT_FAILED, &failure),
     };
-    if let Err(error) = engine::telemetry::capacity_forecast::watch(server.shared.clone(), &server.settings) {
+    if let Err(error) = engine::memory::capacity_forecast::watch(server.shared.clone(), &server.settings) {
         tracing::warn!(%error, "cannot start the capacity forecast thread");
     }
     let port = server.settings.port;

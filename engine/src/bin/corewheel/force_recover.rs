@@ -1,8 +1,8 @@
 //! Completes `REPLICASET FORCE-RECOVER` after the server has stopped.
 
-use engine::config::settings::Settings;
-use engine::persistence::data_dir::DataDir;
+use config::settings::Settings;
 use engine::shared_state::SharedState;
+use persistence::data_dir::DataDir;
 use std::convert::Infallible;
 use std::error::Error;
 use std::fs::File;

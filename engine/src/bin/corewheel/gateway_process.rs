@@ -4,13 +4,12 @@
 
 use crate::sql_process::SqlProgram;
 use crate::{EXIT_FAILED, complain};
-use engine::config::replica_set::ReplicaSetConfig;
-use engine::config::settings::{Settings, addresses};
-use engine::config::tls::common_name;
-use engine::mesh::slot_map::SlotMap;
-use engine::net::gateway_socket::{GatewayConfig, GatewaySocket};
+use base::slot_map::SlotMap;
+use config::gateway_socket::{GatewayConfig, GatewaySocket};
+use config::replica_set::ReplicaSetConfig;
+use config::settings::{Settings, addresses};
+use config::tls::common_name;
 use engine::runtime::server::Server;
-use engine::telemetry::logging::{self, FORMAT_VARIABLE, LEVELS_VARIABLE, LogConfig};
 use gateway::backups::Source;
 use gateway::{Bound, Collector, Config, Protocol, Setup, Tls};
 use netio::Listen;
@@ -21,6 +20,8 @@ use std::process::{Child, ChildStdin, Command, ExitCode, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
+use telemetry::logging;
+use telemetry::logging::{FORMAT_VARIABLE, LEVELS_VARIABLE, LogConfig};
 
 /// How long the startup banner waits for the gateway's addresses.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -106,7 +107,7 @@ impl GatewayProcess {
         plan.rcp.namespace = settings.fixed.get("rcp-namespace").filter(|name| !name.is_empty()).unwrap_or(&plan.rcp.namespace).clone();
         plan.rcp.connections_max = number("rcp-max-connections").unwrap_or(plan.rcp.connections_max);
         plan.rcp.idle_timeout_s = number("rcp-idle-timeout").unwrap_or(plan.rcp.idle_timeout_s);
-        plan.settings = crate::config::annotated(settings, source_of);
+        plan.settings = crate::config_command::annotated(settings, source_of);
         for protocol in Protocol::ALL {
             if let Some(port) = number(&format!("{}-port", protocol.name())) {
                 plan.optional.insert(*protocol, addresses(&settings.bind).into_iter().map(|ip| (ip, port).into()).collect());

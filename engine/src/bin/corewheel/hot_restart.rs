@@ -10,14 +10,14 @@
 
 use crate::gateway_process::GatewayProcess;
 use crate::{EXIT_FAILED, complain, sd_notify};
-use engine::config::args::ServerConfig;
-use engine::config::settings::{Origin, Settings};
-use engine::memory::host::free_bytes;
+use base::host_memory::free_bytes;
+use config::args::ServerConfig;
+use config::settings::{Origin, Settings};
 use engine::net::hot_restart::{RestartMessage, TransferredClient};
-use engine::persistence::snapshot::AfterSave;
 use engine::runtime::server::Server;
 use engine::shared_state::SharedState;
 use netio::{FdChannel, Listen, Process, inherited_listeners};
+use persistence::snapshot::AfterSave;
 use std::ffi::OsString;
 use std::io::{self, PipeReader, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
@@ -137,7 +137,7 @@ fn check_preconditions(shared: &SharedState, settings: &Settings) -> Result<(), 
     }
     let (wanted, free) = (shared.memory_bytes(), free_bytes());
     if wanted > free {
-        let [wanted, free] = [wanted, free].map(engine::config::args::human_bytes);
+        let [wanted, free] = [wanted, free].map(config::args::human_bytes);
         return Err(format!("not enough memory for a second copy of the data: {wanted} needed, {free} free"));
     }
     Ok(())

@@ -6,7 +6,7 @@ extern crate client;
 
 mod admin_client;
 mod cluster_backups;
-mod config;
+mod config_command;
 mod daemon;
 mod demo;
 mod force_recover;
@@ -16,20 +16,19 @@ mod hot_restart;
 mod reload;
 mod sd_notify;
 mod sql_process;
-mod tools;
 
+use base::slot_map::CoreId;
 use clap::{CommandFactory, Parser, Subcommand};
+use config::args::{IoChoice, LoadedConfig, ServerArgs, ServerConfig};
+use config::settings::{Settings, addresses};
 use daemon::Daemon;
-use engine::config::args::{IoChoice, LoadedConfig, ServerArgs, ServerConfig};
-use engine::config::settings::{Settings, addresses};
-use engine::mesh::slot_map::CoreId;
-use engine::persistence::snapshot::AfterSave;
+use engine::memory::capacity_forecast;
 use engine::runtime::server::{Server, ServerError};
 use engine::shared_state::SharedState;
-use engine::telemetry::{capacity_forecast, logging};
 use gateway_process::GatewayProcess;
 use netio::signals::{Signal, Signals};
 use netio::{Backend, Choice, Epoll, Options, Uring};
+use persistence::snapshot::AfterSave;
 use reload::Reloader;
 use std::io::{ErrorKind, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -37,6 +36,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
+use telemetry::logging;
 use tools::backup::archive::Archiver;
 use tools::{EXIT_FAILED, EXIT_USAGE, complain};
 
@@ -81,7 +81,7 @@ enum Command {
         exit_with_parent: bool,
     },
     /// Check, show and compare settings.
-    Config(config::ConfigOptions),
+    Config(config_command::ConfigOptions),
     /// Run a demo server or replica set with sample data and a light load.
     Demo(demo::DemoOptions),
     /// Send commands to a server, interactively or from arguments or standard input.
@@ -178,7 +178,7 @@ fn main() -> ExitCode {
             run_server(*args, daemon_child)
         }
         Command::Cluster(options) => terminal::cluster::run(*options),
-        Command::Config(options) => config::run(options),
+        Command::Config(options) => config_command::run(options),
         Command::Demo(options) => demo::run(options),
         Command::Cli(options) => terminal::cli::run(*options),
         Command::Status(options) => terminal::status::run(*options),

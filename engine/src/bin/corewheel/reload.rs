@@ -3,10 +3,10 @@
 //! All changes are applied by one atomic `CONFIG SET`. Settings that the configuration does not mention keep their runtime values.
 
 use crate::admin_client::AdminClient;
-use engine::config::args::{ConfigSources, LoadedConfig, ServerArgs};
-use engine::config::redis_conf::directives::PROCESS;
-use engine::config::settings::{ConfiguredPasswords, SETTINGS, Settings};
-use engine::net::gateway_socket::GatewaySocket;
+use config::args::{ConfigSources, LoadedConfig, ServerArgs};
+use config::gateway_socket::GatewaySocket;
+use config::redis_conf::directives::PROCESS;
+use config::settings::{ConfiguredPasswords, SETTINGS, Settings};
 use engine::shared_state::SharedState;
 use std::collections::BTreeMap;
 use std::error::Error;

@@ -1,8 +1,8 @@
 //! Finds and configures `corewheel-sql`, which [`crate::gateway_process`] supervises.
 
 use crate::gateway_process::Program;
+use config::settings::{Settings, addresses};
 use core::net::SocketAddr;
-use engine::config::settings::{Settings, addresses};
 use gateway::{Bound, Setup};
 use serde_json::json;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,8 @@
 //! The Redis Cluster view of a server or cluster: each leader's cores are primaries, and the other members' cores are replicas.
 
-use crate::cluster::topology::{self, Address};
 use crate::commands::CommandContext;
+use config::replica_set::topology;
+use config::replica_set::topology::Address;
 use netio::Kernel;
 use replication::{GroupId, Health, Topology};
 use shards::key::PARTITION_COUNT;

@@ -1,8 +1,9 @@
 //! `SENTINEL` in a replica set. Every member acts as a Sentinel and reports the Raft leader as the primary.
 
 use super::{Fields, UNKNOWN, common_fields, primary_fields, replica_fields, write_fields};
-use crate::cluster::topology::{self, Address};
-use crate::mesh::slot_map::CoreId;
+use base::slot_map::CoreId;
+use config::replica_set::topology;
+use config::replica_set::topology::Address;
 use replication::{Health, Member, Status};
 use shards::wire::{Args, Reply};
 

@@ -3,8 +3,8 @@
 mod driver;
 
 use super::{Blocked, UnblockReason};
-use crate::mesh::slot_map::CoreId;
-use crate::request::{ReplyHandle, Request};
+use base::request::{ReplyHandle, Request};
+use base::slot_map::CoreId;
 use netio::{ConnId, MonotonicNs};
 
 /// A blocked connection.

@@ -22,9 +22,9 @@ mod sockets;
 mod stores;
 mod waitlist;
 
-use crate::clock::NEVER;
-use crate::request::ReplyHandle;
 use crate::txn::split::drop_repeats;
+use base::clock::NEVER;
+use base::request::ReplyHandle;
 use clients::BlockedClient;
 pub(crate) use clients::Ended;
 use netio::{ConnId, MonotonicNs};

@@ -4,7 +4,7 @@
 //! even one pushed after the disconnect. The owner therefore checks the socket before popping.
 
 use super::waitlist::Client;
-use crate::mesh::slot_map::{CoreId, SlotMap};
+use base::slot_map::{CoreId, SlotMap};
 use netio::ConnId;
 use std::os::fd::RawFd;
 use std::sync::OnceLock;

@@ -5,10 +5,10 @@
 
 use super::waitlist::Client;
 use super::{UnblockReason, is_nothing, moment_after};
-use crate::clock::NEVER;
 use crate::net::connection::Modes;
-use crate::request::Request;
 use crate::runtime::core::Core;
+use base::clock::NEVER;
+use base::request::Request;
 use netio::{ConnId, Kernel, MonotonicNs};
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, Flags};

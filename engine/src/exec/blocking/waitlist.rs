@@ -7,8 +7,8 @@
 //! This module touches no shard or connection; [`super`] does. Its size is bounded because a connection blocks on one request at
 //! a time.
 
-use crate::mesh::slot_map::CoreId;
-use crate::request::{DbKey, ReplyHandle, Request};
+use base::request::{DbKey, ReplyHandle, Request};
+use base::slot_map::CoreId;
 use netio::MonotonicNs;
 use shards::command::blocking::Patience;
 use shards::shard::Kind;

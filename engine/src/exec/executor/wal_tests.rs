@@ -1,21 +1,21 @@
 //! Tests that logged entries reproduce exactly what the commands did.
 
-use crate::config::settings::Settings;
 use crate::exec::executor::{Executor, TimingBatch};
-use crate::mesh::slot_map::CoreId;
-use crate::persistence::wal::buffer::{PartTag, Payload, WalBuffer};
-use crate::request::{Job, TxnId};
-use crate::telemetry::latency::LatencyMonitor;
-use crate::telemetry::metrics::Metrics;
-use crate::telemetry::slowlog::Slowlog;
 use crate::txn::locks::KeyLocks;
+use base::request::{Job, TxnId};
+use base::slot_map::CoreId;
+use config::settings::Settings;
 use netio::MonotonicNs;
+use persistence::wal::buffer::{PartTag, Payload, WalBuffer};
 use proptest::prelude::*;
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
 use shards::wal::{Body, FrameFlags, FrameHeader, Lsn, PartMode, entries};
 use shards::wire::{Args, Proto, Span, split_words};
 use shards::{Db, KeySeed, PartitionId, Shard, ShardConfig, Slot};
 use std::sync::Arc;
+use telemetry::latency::LatencyMonitor;
+use telemetry::metrics::Metrics;
+use telemetry::slowlog::Slowlog;
 
 const CLOCK: u64 = 1_700_000_000_000;
 
@@ -32,7 +32,7 @@ fn executor(policy: &str) -> Executor {
         shard: shard(1),
         journal,
         effects: crate::psync::primary::Effects::default(),
-        turnstile: crate::persistence::scan_lock::ScanLock::default(),
+        turnstile: persistence::scan_lock::ScanLock::default(),
         depends: Lsn(0),
         holds: KeyLocks::default(),
         granted: false,

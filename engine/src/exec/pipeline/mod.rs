@@ -3,14 +3,14 @@
 //! All input is parsed first, and keys are hashed while parsing. During execution, the buckets and then the records of upcoming
 //! requests are prefetched across all connections, so that cache misses overlap.
 
-use crate::auth::audit::is_told;
-use crate::auth::audit::key_filter::KeyFilter;
 use crate::mesh::channels::Channel;
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Modes, OUTPUT_BURST_BYTES, Stalls};
 use crate::net::read_buffer::ReadBuffer;
-use crate::request::{ForwardedRequest, Job, ReplyHandle, Request};
 use crate::runtime::core::Core;
+use auth::audit::is_told;
+use auth::audit::key_filter::KeyFilter;
+use base::request::{ForwardedRequest, Job, ReplyHandle, Request};
+use base::slot_map::CoreId;
 use netio::{BufferId, ConnId, Kernel};
 use prefetch::{PrefetchedKey, Prefetcher};
 use router::{Beginning, Router};

@@ -2,7 +2,7 @@
 
 use super::{ParsedRequest, Route};
 use crate::exec::blocking::may_wait;
-use crate::mesh::slot_map::{CoreId, SlotMap};
+use base::slot_map::{CoreId, SlotMap};
 use shards::command::{COMMANDS, COMMANDS_BY_NUMBER, Command, Flags, Handler, Keys, Resolved, Spread, keys_of, resolve, sort};
 use shards::stores::ServiceCommand;
 use shards::wire::{Args, Span};

@@ -3,10 +3,10 @@
 use super::{Effect, encoded};
 use crate::groups::control::{Pairs, Update, Version};
 use crate::groups::tasks::peers;
-use crate::persistence::counter_floor;
-use crate::persistence::records::cluster_map::{ClusterMap, GroupState, RECORDS, View};
 use crate::runtime::core::Core;
 use netio::{Kernel, MonotonicNs};
+use persistence::counter_floor;
+use persistence::records::cluster_map::{ClusterMap, GroupState, RECORDS, View};
 use replication::{Admission, CallError, GroupId, Registration, Responder};
 use shards::system::Records;
 use std::collections::BTreeMap;

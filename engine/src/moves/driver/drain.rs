@@ -5,11 +5,11 @@
 
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
-use crate::mesh::slot_map::CoreId;
 use crate::moves::MoveMessage;
 use crate::net::connection::{Connection, Stalls};
-use crate::request::ReplyHandle;
 use crate::runtime::core::Core;
+use base::request::ReplyHandle;
+use base::slot_map::CoreId;
 use netio::Kernel;
 use shards::command::{COMMANDS_BY_NUMBER, Handler, Keys};
 

@@ -6,10 +6,10 @@
 use super::Moves;
 use crate::moves::Status;
 use crate::net::connection::{Modes, Stalls};
-use crate::request::Request;
 use crate::runtime::core::Core;
 use crate::txn::multi::reaches_far;
 use crate::txn::scheduler::named_keys;
+use base::request::Request;
 use netio::{ConnId, Kernel, MonotonicNs};
 use replication::GroupId;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, sort};

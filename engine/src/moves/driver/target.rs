@@ -3,9 +3,9 @@
 use super::{Response, attempt_is_over};
 use crate::moves::Step;
 use crate::moves::protocol::encode;
-use crate::persistence::commit::CommitLog;
 use crate::runtime::core::Core;
 use netio::{Kernel, MonotonicNs};
+use persistence::commit::CommitLog;
 use replication::CallError;
 use shards::partitions::{Change, State};
 use shards::{Eviction, PartitionId};

@@ -2,8 +2,8 @@
 
 use super::{Erased, KEYS_PER_STEP, RetentionScan, StoreErasure, StoresErased};
 use crate::mesh::scatter_gather::ShardResponse;
-use crate::namespaces::definitions::ttl::Before;
 use crate::runtime::core::Core;
+use config::namespaces::ttl::Before;
 use netio::Kernel;
 use shards::shard::Cursor;
 use shards::stores::{Erasure, Tally};

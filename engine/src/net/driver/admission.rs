@@ -77,7 +77,7 @@ impl<K: Kernel> Core<K> {
         if conn.authenticated && users.iter().len() == 1 {
             return None;
         }
-        if conn.authenticated && !(users.default_user().is_open() && conn.user_name() == crate::auth::DEFAULT_USER) {
+        if conn.authenticated && !(users.default_user().is_open() && conn.user_name() == auth::DEFAULT_USER) {
             return Some(Tenant::User(conn.user_name().into()));
         }
         let proxied = conn.origin().and_then(|origin| origin.parse::<SocketAddr>().ok());

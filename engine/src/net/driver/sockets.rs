@@ -3,13 +3,13 @@
 //! A stalled connection buffers input up to a limit, and is scheduled again when its last stall reason clears. Connections that
 //! stop reading or stay idle for too long are closed.
 
-use crate::auth::session::PROTECTED;
-use crate::config::settings::ClientClass;
 use crate::exec::blocking::UnblockReason;
 use crate::net::connection::{AHEAD_BYTES_MAX, Connection, Modes, Stalls};
 use crate::net::read_buffer::ReadBuffer;
+use crate::net::session::PROTECTED;
 use crate::net::tls::{Opened, Session};
 use crate::runtime::core::{Core, Stop, context};
+use config::settings::ClientClass;
 use netio::{BufferId, ConnId, Event, Kernel, ListenerId};
 use shards::share::Limit;
 use std::collections::BTreeMap;

@@ -1,9 +1,9 @@
 //! Transfers this core's clients to the new process, or adopts them from the old one.
 
 use super::{AcceptState, RestartMessage, TransferredClient, lock};
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Modes};
 use crate::runtime::core::{Core, context};
+use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use shards::wire::Proto;
 use std::os::fd::{AsFd, OwnedFd};

@@ -6,7 +6,7 @@
 mod driver;
 
 use super::ReplicaId;
-use crate::mesh::slot_map::CoreId;
+use base::slot_map::CoreId;
 use netio::{ConnId, MonotonicNs};
 use shards::rdb::Binding;
 use std::collections::VecDeque;

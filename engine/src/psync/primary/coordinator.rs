@@ -5,8 +5,8 @@
 
 use super::effects::{Chunk, Piece, put_words};
 use super::{PsyncMessage, ReplicaId, SyncRequest};
-use crate::mesh::slot_map::CoreId;
-use crate::request::{ReplyHandle, TxnId};
+use base::request::{ReplyHandle, TxnId};
+use base::slot_map::CoreId;
 use netio::MonotonicNs;
 use shards::Db;
 use shards::number::Digits;

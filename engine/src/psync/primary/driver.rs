@@ -6,11 +6,11 @@ use super::full_sync::FullSync;
 use super::{COORDINATOR_CORE, PsyncMessage, Replication, ShutdownPhase, SyncRequest};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
-use crate::mesh::slot_map::CoreId;
-use crate::persistence::commit::CommitLog;
-use crate::request::ReplyHandle;
 use crate::runtime::core::Core;
+use base::request::ReplyHandle;
+use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
+use persistence::commit::CommitLog;
 
 impl<K: Kernel> Core<K> {
     /// Runs the primary's replication work, once per event-loop iteration.

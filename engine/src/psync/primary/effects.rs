@@ -6,9 +6,9 @@
 //!
 //! `HPEXPIREAT` is never sent inside a transaction: Redis before 7.4 rejects it and would discard the whole transaction.
 
-use crate::mesh::slot_map::CoreId;
-use crate::persistence::wal::buffer::{other_db, written};
-use crate::request::{DbKey, Job, ReplyHandle, TxnId};
+use base::request::{DbKey, Job, ReplyHandle, TxnId};
+use base::slot_map::CoreId;
+use persistence::wal::buffer::{other_db, written};
 use shards::command::{COMMANDS_BY_NUMBER, Command, Keys, Spread};
 use shards::number::Digits;
 use shards::propagation::{Propagation, key_of};

@@ -13,9 +13,9 @@ mod full_sync;
 pub use coordinator::{PrimaryStatus, ReplicaStatus, Stage, SyncCounts};
 pub use effects::{Chunk, Effects, Piece};
 
-use crate::config::settings::{ClientClass, Settings};
-use crate::mesh::slot_map::CoreId;
-use crate::request::ReplyHandle;
+use base::request::ReplyHandle;
+use base::slot_map::CoreId;
+use config::settings::{ClientClass, Settings};
 pub(crate) use connection::{Handshake, Replica};
 use coordinator::{Coordinator, Limits};
 use full_sync::FullSync;

@@ -2,12 +2,12 @@
 //!
 //! A full socket applies backpressure to the primary. Memory is bounded by one batch plus the largest request.
 
-use crate::psync::upstream::{Answer, Peer, UpstreamError};
-use crate::telemetry::logging::UserData;
 use shards::wire::put_request;
 use std::collections::{HashSet, VecDeque};
 use std::io::{self, Write};
 use std::os::unix::net::UnixStream;
+use telemetry::logging::UserData;
+use upstream::{Answer, Peer, UpstreamError};
 
 /// The size at which a batch is sent.
 const BATCH_BYTES: usize = 64 * 1024;

@@ -5,11 +5,9 @@
 use super::applier::Applier;
 use super::offset::{Action, Backoff, OffsetTracker, StreamPosition, SyncStart};
 use super::read_ahead::ReadAhead;
-use super::state_file::StateFile;
 use super::{Config, Stage, now_ms};
-use crate::psync::upstream::{Address, Next, Password, Peer, Requests, UpstreamError, announce_capabilities, put_store, stream_database};
 use crate::shared_state::SharedState;
-use crate::telemetry::logging::{UserData, hides_user_data};
+use persistence::replica_state::StateFile;
 use shards::rdb::{Entry, Item, ReadError, Reader, Value};
 use shards::wire::put_request;
 use std::io::{self, BufRead, BufReader, Write};
@@ -17,6 +15,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
+use telemetry::logging::{UserData, hides_user_data};
+use upstream::{Address, Next, Password, Peer, Requests, UpstreamError, announce_capabilities, put_store, stream_database};
 
 /// The read timeout, after which the periodic checks run.
 const WAIT: Duration = Duration::from_millis(100);

@@ -11,13 +11,13 @@ mod link;
 mod offset;
 mod read_ahead;
 pub(crate) mod state;
-mod state_file;
 
 pub(crate) use link::start;
-pub use state_file::{SavedState, StateFile};
+#[doc(hidden)]
+pub use persistence::replica_state::{SavedState, StateFile};
 
-use crate::config::settings::{Origin, Secret, Settings};
 use crate::shared_state::SharedState;
+use config::settings::{Origin, Secret, Settings};
 use std::net::{IpAddr, Shutdown, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -375,7 +375,7 @@ impl LinkState {
 
 /// Unix time in milliseconds.
 fn now_ms() -> u64 {
-    crate::clock::boot::now().wall.0
+    base::clock::boot::now().wall.0
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! Replication offset tracking, `PSYNC` reply parsing and reconnect backoff. Performs no I/O.
 
-use crate::psync::upstream::{CommandClass, UpstreamError, replay_arguments};
 use shards::wire::{Args, put_request};
 use std::borrow::Cow;
 use std::time::Duration;
+use upstream::{CommandClass, UpstreamError, replay_arguments};
 
 /// A position from which a partial resync can start.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 mod driver;
 
 use super::Release;
-use crate::request::ReplyHandle;
+use base::request::ReplyHandle;
 use shards::command::{Command, Flags};
 
 /// The error for a write on a read-only replica.

@@ -2,8 +2,8 @@
 
 use super::{Content, Deposits, HOLD_NS_MAX, KeyPush, PushGroup, Stage};
 use crate::pubsub::tracking::{Broadcasts, Concern};
-use crate::request::DbKey;
 use crate::runtime::core::Core;
+use base::request::DbKey;
 use netio::Kernel;
 use std::sync::{Arc, MutexGuard};
 

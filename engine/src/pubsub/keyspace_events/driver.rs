@@ -4,11 +4,11 @@ mod scope;
 
 use super::KeyspaceEvent;
 use crate::exec::commit_queue::CommitWaiter;
-use crate::persistence::commit::CommitLog;
 use crate::pubsub::Publication;
 use crate::pubsub::group::{Content, KeyPush, PushGroup, Stage};
 use crate::runtime::core::Core;
 use netio::Kernel;
+use persistence::commit::CommitLog;
 use shards::events::Classes;
 use shards::wal::Lsn;
 use std::sync::Arc;

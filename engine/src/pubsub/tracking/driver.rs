@@ -2,17 +2,17 @@
 
 use super::table::{Broadcasts, KeysRead, TrackingClient};
 use super::{CHANNEL, Concern, Invalidation, TrackingOptions, invalidate, is_tracked_read, keys_read, names, split_read};
-use crate::config::settings::ClientClass;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
 use crate::pubsub::group::{Content, KeyPush};
 use crate::pubsub::order::PushKind;
 use crate::pubsub::{Message, Name, WAITING_BYTES_MAX};
-use crate::request::{ReplyHandle, Request};
 use crate::runtime::core::Core;
 use crate::txn::multi::{Outcome, Replies};
+use base::request::{ReplyHandle, Request};
+use base::slot_map::CoreId;
+use config::settings::ClientClass;
 use netio::{ConnId, Kernel};
 use shards::Slot;
 use shards::command::COMMANDS_BY_NUMBER;

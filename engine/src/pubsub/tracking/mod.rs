@@ -14,9 +14,9 @@ pub(crate) use table::{Broadcasts, PrefixMatch, TrackingTable};
 pub use table::{KeysRead, TrackingClient};
 
 use crate::pubsub::Name;
-use crate::request::Request;
 use crate::shared_state::Condition;
 use crate::txn::multi::is_script;
+use base::request::Request;
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, Spread, keys_of};
 use shards::wire::Reply;
 use std::collections::HashSet;

@@ -1,8 +1,8 @@
 //! The tracking state that all cores share.
 
 use super::{Filter, TrackingClient};
-use crate::mesh::slot_map::CoreId;
 use crate::shared_state::Condition;
+use base::slot_map::CoreId;
 use netio::ConnId;
 use std::collections::HashMap;
 use std::sync::RwLock;

@@ -2,9 +2,9 @@
 //!
 //! An invalidation removes the key until it is read again. When the table is full, the oldest key is evicted and invalidated.
 
-use crate::mesh::slot_map::CoreId;
 use crate::pubsub::Name;
-use crate::request::ReplyHandle;
+use base::request::ReplyHandle;
+use base::slot_map::CoreId;
 use netio::ConnId;
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -4,16 +4,16 @@
 
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
-use crate::mesh::slot_map::CoreId;
-use crate::persistence::data_dir::DataDir;
-use crate::persistence::recovery::{RecoveryError, delete_superseded, load_snapshot};
-use crate::persistence::task::Task;
-use crate::persistence::wal::FileOwner;
-use crate::persistence::wal::replicated::Position;
-use crate::replica_set::apply::{Changed, apply};
 use crate::replica_set::member::{Role, Transition};
 use crate::runtime::core::Core;
+use base::slot_map::CoreId;
 use netio::Kernel;
+use persistence::data_dir::DataDir;
+use persistence::raft_log::{Changed, apply};
+use persistence::recovery::{RecoveryError, delete_superseded, load_snapshot};
+use persistence::task::Task;
+use persistence::wal::FileOwner;
+use persistence::wal::replicated::Position;
 use replication::{Event, Request, Snapshot};
 use shards::wal::Manifest;
 use std::sync::atomic::Ordering::SeqCst;
@@ -192,7 +192,7 @@ impl<K: Kernel> Core<K> {
             self.open_libraries();
         }
         if changed.system_records && self.owns_system_records() {
-            crate::persistence::counter_floor::adopt(&self.executor.shard);
+            persistence::counter_floor::adopt(&self.executor.shard);
             let configured = self.member.startup_settings.as_ref().expect("a member keeps them");
             if let Err(error) = self.shared.follow_system_records(self.executor.shard.system_records(), configured) {
                 self.wal.fail(error.to_string());

@@ -3,13 +3,13 @@
 //! The lease is checked once per iteration, after its input has arrived. No other leader existed at that moment, so this node then
 //! had every write that was acknowledged before any of those requests was sent.
 
-use crate::cluster::topology::moved_address;
 use crate::net::connection::{Modes, Stalls};
 use crate::psync::replica::state::READ_ONLY;
 use crate::replica_set::access::Access;
 use crate::replica_set::member::{Gate, Role, Transition};
-use crate::request::{ReplyHandle, Request};
 use crate::runtime::core::Core;
+use base::request::{ReplyHandle, Request};
+use config::replica_set::topology::moved_address;
 use netio::{ConnId, Kernel};
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, keys_of};

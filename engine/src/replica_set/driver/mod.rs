@@ -10,11 +10,11 @@ mod wait;
 pub(super) use health::Obstacle;
 
 use super::member::{Role, Transition};
-use crate::config::settings::Settings;
-use crate::mesh::slot_map::CoreId;
-use crate::persistence::wal::replicated::ReplicatedLog;
 use crate::runtime::core::Core;
+use base::slot_map::CoreId;
+use config::settings::Settings;
 use netio::Kernel;
+use persistence::wal::replicated::ReplicatedLog;
 use replication::{Event, Handle, Request};
 use std::sync::atomic::Ordering::SeqCst;
 

@@ -4,12 +4,12 @@
 
 use crate::exec::commit_queue::CommitWaiter;
 use crate::net::connection::{Connection, Modes, Pending, Stalls};
-use crate::persistence::commit::CommitLog;
 use crate::replica_set::access::Access;
 use crate::replica_set::digest;
 use crate::replica_set::member::{Role, Transition};
 use crate::runtime::core::Core;
 use netio::{ConnId, Kernel, MonotonicNs};
+use persistence::commit::CommitLog;
 use replication::{Event, Request, Snapshot};
 use shards::command::COMMANDS_BY_NUMBER;
 use std::sync::atomic::Ordering::SeqCst;

@@ -1,10 +1,10 @@
 //! `WAIT`, `WAITAOF` and `min-replicas-to-write` on a leader. Members acknowledge only after fsync, so both commands count the same
 //! replicas.
 
-use crate::clock::NEVER;
 use crate::mesh::scatter_gather::ShardQuery;
 use crate::replica_set::WaitTarget;
 use crate::runtime::core::Core;
+use base::clock::NEVER;
 use netio::{ConnId, Kernel, MonotonicNs};
 use replication::Synced;
 use shards::wire::Reply;

@@ -3,18 +3,18 @@
 mod queries;
 
 use super::{Named, REQUEST_BYTES_KEPT, SLICE_NS, SLICE_PULSES, ScriptScope, is_server_report, log};
-use crate::auth::Caller;
-use crate::auth::audit::events::record_script_call;
-use crate::auth::audit::is_told;
 use crate::commands::{debug_in_script, tell_time};
+use crate::exec::audit::record_script_call;
 use crate::exec::executor::{MAY_ALLOCATE, OUT_OF_MEMORY};
-use crate::mesh::slot_map::CoreId;
 use crate::psync::replica::state::READ_ONLY;
 use crate::pubsub::Publication;
-use crate::request::Request;
 use crate::runtime::core::Core;
 use crate::txn::multi::{Pause, Progress, counters, reaches_far, visible_shards};
 use crate::txn::shard_transfer::TransferredShard;
+use auth::Caller;
+use auth::audit::is_told;
+use base::request::Request;
+use base::slot_map::CoreId;
 use netio::{ConnId, Kernel, Now, WallMs};
 use scripts::{Answer, Call, Digest, Host, Level, Library, Pulse, Runtime, Script, Step};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Resolved, Spread, keys_of, resolve, validate};

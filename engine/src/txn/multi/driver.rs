@@ -5,11 +5,11 @@ use super::{Outcome, Ran, Transaction};
 use crate::exec::commit_queue::CommitWaiter;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
-use crate::mesh::slot_map::CoreId;
 use crate::pubsub::tracking::TrackingClient;
-use crate::request::ReplyHandle;
 use crate::runtime::core::Core;
 use crate::txn::shard_transfer::BUSY;
+use base::request::ReplyHandle;
+use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use shards::wal::Lsn;
 

@@ -14,21 +14,21 @@ mod undo;
 pub(crate) use progress::{CUT_OFF, Pause, Progress, ReplyTarget, Suspended};
 pub(crate) use undo::{Undo, counters};
 
-use crate::auth::Caller;
 use crate::exec::executor::{Executor, OUT_OF_MEMORY};
-use crate::mesh::slot_map::{CoreId, SlotMap};
-use crate::request::{Job, Request};
 use crate::scripting::reads::ScriptReads;
-use crate::telemetry::slowlog::Deferred;
 use crate::txn::reply_limit::RepliesLimit;
 use crate::txn::scratch_shard::first_key_hashed;
 use crate::txn::shard_transfer::TransferredShard;
 use crate::txn::watch::{Watched, Watches};
+use auth::Caller;
+use base::request::{Job, Request};
+use base::slot_map::{CoreId, SlotMap};
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Keys, Spread, keys_of, sort};
 use shards::wal::Lsn;
 use shards::wire::Reply;
 use std::sync::Arc;
+use telemetry::slowlog::Deferred;
 
 /// A transaction to execute.
 #[derive(Clone, Debug, Default)]

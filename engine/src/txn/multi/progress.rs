@@ -6,12 +6,12 @@
 mod driver;
 
 use super::{Replies, Transaction};
-use crate::mesh::slot_map::CoreId;
-use crate::request::{ReplyHandle, TxnId};
 use crate::scripting::host::ScriptScope;
 use crate::scripting::reads::ScriptReads;
 use crate::shared_state::Condition;
 use crate::txn::shard_transfer::TransferredShard;
+use base::request::{ReplyHandle, TxnId};
+use base::slot_map::CoreId;
 use scripts::Run;
 use shards::wal::Lsn;
 

@@ -10,9 +10,9 @@ pub(crate) use pipeline::InterruptedPipelines;
 
 use super::{Replies, Transaction};
 use crate::mesh::scatter_gather::ShardResponse;
-use crate::request::Request;
 use crate::shared_state::Condition;
 use crate::txn::watch::Watched;
+use base::request::Request;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::wal::Lsn;
 use shards::{Db, number};

@@ -4,12 +4,12 @@
 //! serial order. The data is restored from a [`Savepoint`]; statistics and `MONITOR` output show only the final run.
 
 use crate::exec::executor::{Executor, first_word_of_error};
-use crate::persistence::wal::buffer::WalBuffer;
-use crate::request::{DbKey, Request};
-use crate::telemetry::metrics::Metrics;
+use base::request::{DbKey, Request};
+use persistence::wal::buffer::WalBuffer;
 use shards::Shard;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::savepoint::Savepoint;
+use telemetry::metrics::Metrics;
 
 /// The limit on a script's write commands and `MONITOR` lines. Beyond it, the script restarts on all shards and needs no undo log.
 const BYTES_MAX: usize = 256 << 20;

@@ -1,7 +1,7 @@
 //! Collects the replies of subcommands and merges them into the reply that a single shard would give.
 
 use super::{PlannedCommand, SplitPlan};
-use crate::mesh::slot_map::CoreId;
+use base::slot_map::CoreId;
 use shards::command::Spread;
 use shards::wire::{Proto, Reply};
 use shards::{EntryId, number};

@@ -8,11 +8,10 @@ mod merge;
 pub(crate) use merge::{SplitReplies, bulk_of, frame_at, framed};
 
 use crate::exec::executor::Executor;
-use crate::mesh::slot_map::{CoreId, SlotMap};
-use crate::request::{Job, Request};
-use crate::telemetry::metrics::CommandCount;
 use crate::txn::multi::reaches_far;
 use crate::txn::reply_limit::RepliesLimit;
+use base::request::{Job, Request};
+use base::slot_map::{CoreId, SlotMap};
 use shards::command::streams::cut_at_refused;
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, Keys, Spread, keys_of, validate};
 use shards::wal::Lsn;
@@ -21,6 +20,7 @@ use shards::{Db, Key, Shard, Slot};
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 use std::ops::Range;
+use telemetry::metrics::CommandCount;
 
 /// Commands and their subcommands.
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@ use crate::durable::world as durable_world;
 use crate::system_records::{AclFile, restart, run};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use engine::net::gateway_socket::GatewaySocket;
+use config::gateway_socket::GatewaySocket;
 use ring::hmac;
 use simulation::{Client, Recipe, World, check};
 use std::path::PathBuf;

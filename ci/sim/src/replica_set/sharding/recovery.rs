@@ -3,7 +3,7 @@
 use super::{Cluster, MS, Mix, Report, Step, Victim, run_cluster, workload};
 use crate::replica_set::platform::peer_address;
 use crate::replica_set::{HOUR_MS, RECOVERY_NS_MAX};
-use engine::persistence::records::cluster_map::{ClusterMap, GroupState};
+use persistence::records::cluster_map::{ClusterMap, GroupState};
 use replication::{GroupId, PeerSource};
 use shards::{PartitionId, Slot};
 

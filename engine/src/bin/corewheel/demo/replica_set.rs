@@ -1,19 +1,18 @@
 //! `corewheel demo --nodes N --groups N`: replica sets of child processes in a temporary directory. A node that exits is restarted.
 
 use super::{BEAT_INTERVAL, Client, DemoOptions};
-use engine::persistence::data_dir::create_private_dir;
 use gateway::config::Protocol;
 use netio::signals::{Signal, Signals};
+use persistence::data_dir::create_private_dir;
 use std::error::Error;
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
-use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const RESTART_DELAY: Duration = Duration::from_secs(5);

@@ -5,11 +5,11 @@ use crate::exec::blocking::{Client, UnblockReason, WaitRegistration, WaitStep, a
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Modes, Stalls};
 use crate::net::read_buffer::ReadBuffer;
-use crate::request::{ReplyHandle, Request};
 use crate::runtime::core::Core;
+use base::request::{ReplyHandle, Request};
+use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, keys_of, streams};

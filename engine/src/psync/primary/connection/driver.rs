@@ -1,10 +1,10 @@
 //! Writes the RDB payload and the command stream to this core's replica connections.
 
 use super::{BUFFERED_RDB_BYTES_MAX, Frame, Handshake, NEWLINE_NS, OUTPUT_BYTES_AHEAD, Replica, Sent, Step};
-use crate::config::settings::ClientClass;
 use crate::net::connection::Modes;
 use crate::psync::primary::PsyncMessage;
 use crate::runtime::core::Core;
+use config::settings::ClientClass;
 use netio::{ConnId, Kernel};
 use shards::rdb::Binding;
 use std::collections::VecDeque;

@@ -1,20 +1,20 @@
 //! Tests for the exact commands that writes are propagated as.
 
 use super::*;
-use crate::config::settings::Settings;
 use crate::exec::executor::{Executor, TimingBatch};
-use crate::mesh::slot_map::CoreId;
-use crate::persistence::scan_lock::ScanLock;
-use crate::persistence::wal::buffer::WalBuffer;
-use crate::telemetry::latency::LatencyMonitor;
-use crate::telemetry::metrics::Metrics;
-use crate::telemetry::slowlog::Slowlog;
 use crate::txn::locks::KeyLocks;
+use base::slot_map::CoreId;
+use config::settings::Settings;
+use persistence::scan_lock::ScanLock;
+use persistence::wal::buffer::WalBuffer;
 use shards::command::{Resolved, keys_of, resolve};
 use shards::wal::Lsn;
 use shards::wire::{Proto, Span, split_words};
 use shards::{KeySeed, PartitionId, ShardConfig, Slot};
 use std::sync::Arc;
+use telemetry::latency::LatencyMonitor;
+use telemetry::metrics::Metrics;
+use telemetry::slowlog::Slowlog;
 
 const NOW: u64 = 1_700_000_000_000;
 

@@ -1,11 +1,11 @@
 //! Scans this core's shard for a full sync, one slice per iteration.
 
 use super::{FullSync, KEPT_BYTES_MAX, LEAF_BYTES, STEP_BYTES, STEP_RECORDS, STEPS_MAX};
-use crate::persistence::scan_lock::Scanner;
 use crate::psync::primary::PsyncMessage;
 use crate::psync::primary::effects::Piece;
 use crate::runtime::core::Core;
 use netio::Kernel;
+use persistence::scan_lock::Scanner;
 use shards::snapshot::Step;
 use shards::{Db, PartitionId};
 

@@ -1,12 +1,12 @@
 //! Applies role changes on this core, and restricts its clients while it is a replica.
 
 use super::{READ_ONLY, ReadRestriction};
-use crate::config::settings::{Origin, Settings};
 use crate::exec::blocking::UnblockReason;
 use crate::mesh::scatter_gather::ShardQuery;
-use crate::mesh::slot_map::CoreId;
-use crate::request::Request;
 use crate::runtime::core::Core;
+use base::request::Request;
+use base::slot_map::CoreId;
+use config::settings::{Origin, Settings};
 use netio::{ConnId, Kernel};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use std::borrow::Cow;

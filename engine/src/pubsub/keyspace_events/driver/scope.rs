@@ -2,9 +2,9 @@
 //!
 //! Events are filtered on delivery, so the setting concerns one node and needs no agreement between the groups.
 
-use crate::config::settings::extended::KEYSPACE_SCOPE;
 use crate::pubsub::Publication;
 use crate::runtime::core::Core;
+use config::settings::extended::KEYSPACE_SCOPE;
 use netio::Kernel;
 use shards::{PartitionId, Slot};
 

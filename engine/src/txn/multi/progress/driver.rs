@@ -1,16 +1,16 @@
 //! Runs a transaction step by step, and resumes suspended scripts.
 
 use super::{CUT_OFF, Pause, Progress, ReplyTarget, Suspended};
-use crate::mesh::slot_map::CoreId;
-use crate::persistence::wal::buffer::WalBuffer;
 use crate::pubsub::tracking::TrackingClient;
-use crate::request::{DbKey, Request, TxnId};
 use crate::runtime::core::Core;
 use crate::scripting::host::{ScriptScope, log_restart};
 use crate::txn::locks::LockScope;
 use crate::txn::multi::{Outcome, Ran, Transaction, Undo, counters, is_script, visible_shards};
 use crate::txn::shard_transfer::TransferredShard;
+use base::request::{DbKey, Request, TxnId};
+use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
+use persistence::wal::buffer::WalBuffer;
 use shards::Shard;
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wal::Lsn;

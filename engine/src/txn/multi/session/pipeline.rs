@@ -4,11 +4,11 @@
 //! rerun, the shard returns those behind it unexecuted, and the connection's core resends them one at a time.
 
 use super::RunningExec;
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Modes, Stalls};
-use crate::request::{ReplyHandle, Request};
 use crate::runtime::core::Core;
 use crate::txn::multi::{Outcome, Start, Transaction, is_script};
+use base::request::{ReplyHandle, Request};
+use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, keys_of};

@@ -1,0 +1,13 @@
+//! What every part of the engine builds on: core IDs, requests, clocks and the mesh between cores.
+//!
+//! This crate is internal and unstable. Released items keep their paths in `engine`.
+
+#![doc(hidden)]
+
+pub mod clock;
+pub mod fault_injection;
+pub mod host_memory;
+pub mod mesh;
+pub mod request;
+pub mod slot_map;
+pub mod text_file;

@@ -1,0 +1,285 @@
+//! Merges settings from the configuration file, the environment and `redis-server` style flags, in increasing order of precedence.
+
+use crate::redis_conf::Directive;
+use crate::redis_conf::directives::canonical_name;
+use crate::text_file::Format;
+use crate::{ConfigError, redis_conf, text_file};
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+/// Prefix of environment variables that hold settings.
+const PREFIX: &str = "COREWHEEL_";
+
+/// Variables with that prefix that are not settings.
+const NO_SETTINGS: &[&str] = &[
+    "CONFIG",
+    "ENCRYPTION_KEY",
+    "FROM_PASSWORD",
+    "FUZZ_SECONDS",
+    "FUZZ_SEED",
+    "LOG",
+    "PASSWORD",
+    "SIM_SEED",
+    "SIM_SEEDS",
+    "SQL",
+    "TO_PASSWORD",
+];
+
+/// The configured settings by canonical name, each with its origin.
+#[derive(Clone, Debug, Default)]
+pub struct ConfigSources {
+    entries: BTreeMap<String, Entry>,
+    has_redis_conf: bool,
+}
+
+/// The value of a setting from the source with the highest precedence.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub(super) value: toml::Value,
+    pub(super) source: Source,
+    pub(super) syntax: Syntax,
+    /// Line number in a `redis.conf`.
+    line: Option<usize>,
+    /// Position among the flags.
+    pub(super) flag_index: Option<usize>,
+}
+
+/// Whether an entry follows Corewheel's conventions, or those of `redis.conf` and `redis-server`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Syntax {
+    Native,
+    Redis,
+}
+
+impl Entry {
+    fn new(value: impl Into<toml::Value>, source: Source, syntax: Syntax) -> Entry {
+        Entry { value: value.into(), source, syntax, line: None, flag_index: None }
+    }
+
+    /// The value as `CONFIG SET` takes it.
+    pub(super) fn text(&self) -> Option<String> {
+        let plain = |value: &toml::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        match &self.value {
+            toml::Value::String(_) | toml::Value::Integer(_) => Some(plain(&self.value)),
+            toml::Value::Boolean(flag) => Some((if *flag { "yes" } else { "no" }).to_owned()),
+            toml::Value::Array(items) => Some(items.iter().map(plain).collect::<Vec<_>>().join(",")),
+            _ => None,
+        }
+    }
+
+    /// Identifies the entry in an error. The value is omitted because it may be a password.
+    pub(super) fn location(&self, name: &str) -> String {
+        match (&self.source, self.line) {
+            (Source::Variable(variable), _) => variable.clone(),
+            (file, Some(line)) => format!("{file}:{line}: {name}"),
+            (file, None) => format!("{file}: {name}"),
+        }
+    }
+}
+
+/// The origin of a setting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// A configuration file.
+    File(PathBuf),
+    /// An environment variable, or a flag if the name starts with `--`.
+    Variable(String),
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Source::File(path) => write!(f, "{}", path.display()),
+            Source::Variable(name) => f.write_str(name),
+        }
+    }
+}
+
+impl ConfigSources {
+    /// Like [`ConfigSources::load`], with the error as text.
+    pub fn read(file: Option<&Path>, environment: impl Iterator<Item = (OsString, OsString)>) -> Result<ConfigSources, String> {
+        ConfigSources::load(file, environment).map_err(|error| error.to_string())
+    }
+
+    /// Merges a file and the environment.
+    ///
+    /// # Errors
+    /// If the file cannot be read or parsed.
+    pub fn load(file: Option<&Path>, environment: impl Iterator<Item = (OsString, OsString)>) -> Result<ConfigSources, ConfigError> {
+        let mut sources = match file {
+            None => ConfigSources::default(),
+            Some(path) => ConfigSources::of(path, &text_file::read(path)?)?,
+        };
+        for (name, value) in environment {
+            let (Some(name), Some(value)) = (name.to_str(), value.to_str()) else { continue };
+            let Some(setting) = name.strip_prefix(PREFIX).filter(|setting| !NO_SETTINGS.contains(setting)) else { continue };
+            if !is_of_a_service(setting, value) {
+                sources.entries.insert(canonical_name(setting), Entry::new(value, Source::Variable(name.to_owned()), Syntax::Native));
+            }
+        }
+        Ok(sources)
+    }
+
+    /// Parses the contents of a file in any supported format.
+    pub(super) fn of(path: &Path, text: &str) -> Result<ConfigSources, ConfigError> {
+        let invalid = |reason: &dyn fmt::Display| ConfigError::syntax(path.display(), reason);
+        let table: BTreeMap<String, Option<toml::Value>> = match Format::detect(path, text) {
+            Format::Redis => return ConfigSources::of_redis_conf(path, text),
+            Format::Json => serde_json::from_str(text).map_err(|error| invalid(&error))?,
+            Format::Yaml => serde_saphyr::from_str(text).map_err(|error| invalid(&error))?,
+            Format::Toml => toml::from_str(text).map_err(|error| invalid(&error))?,
+        };
+        let mut sources = ConfigSources::default();
+        for (name, value) in table {
+            let value = value.ok_or_else(|| invalid(&format!("{name}: null is not a valid value; remove the entry to use the default")))?;
+            sources.entries.insert(canonical_name(&name), Entry::new(value, Source::File(path.to_owned()), Syntax::Native));
+        }
+        Ok(sources)
+    }
+
+    pub(crate) fn of_redis_conf(path: &Path, text: &str) -> Result<ConfigSources, ConfigError> {
+        let mut sources = ConfigSources { has_redis_conf: true, ..ConfigSources::default() };
+        for (Directive { name, value }, path, line) in redis_conf::parse(path, text)? {
+            sources.merge(name, Entry { line: Some(line), ..Entry::new(value, Source::File(path), Syntax::Redis) });
+        }
+        Ok(sources)
+    }
+
+    /// Adds `--NAME VALUE` flags, given as `redis.conf` lines, and then `--set NAME=VALUE` flags.
+    pub(super) fn add_flags(&mut self, directives: &[String], sets: &[String]) -> Result<(), ConfigError> {
+        let mut flags = Vec::new();
+        for line in directives {
+            if let Some(Directive { name, value }) = Directive::parse(line).map_err(|reason| ConfigError::syntax("command line", reason))? {
+                flags.push((Entry::new(value, Source::Variable(format!("--{name}")), Syntax::Redis), name));
+            }
+        }
+        for set in sets {
+            let (name, value) = set.split_once('=').ok_or_else(|| ConfigError::syntax(format!("--set {set}"), "expected NAME=VALUE"))?;
+            flags.push((Entry::new(value, Source::Variable(format!("--set {name}")), Syntax::Native), canonical_name(name)));
+        }
+        for (index, (entry, name)) in flags.into_iter().enumerate() {
+            self.merge(name, Entry { flag_index: Some(index), ..entry });
+        }
+        Ok(())
+    }
+
+    /// Replaces the previous entry, or extends it if the directive is cumulative.
+    fn merge(&mut self, name: String, mut entry: Entry) {
+        use toml::Value::{Array, String};
+        let previous = self.entries.remove(&name).map(|previous| previous.value);
+        let is_cumulative = name == "client-output-buffer-limit" || (name == "save" && entry.syntax == Syntax::Redis);
+        entry.value = match (name.as_str(), previous, entry.value) {
+            ("user" | "role", Some(Array(mut rules)), rule) => {
+                if let Some(flag) = rule.as_str().filter(|_| entry.flag_index.is_some()) {
+                    rules.retain(|line| !line.as_str().is_some_and(|line| is_same_name(line, flag)));
+                }
+                rules.push(rule);
+                Array(rules)
+            }
+            ("user" | "role", previous, rule) => Array(previous.into_iter().chain([rule]).collect()),
+            (_, Some(String(previous)), String(value)) if is_cumulative && !value.is_empty() => String(previous + " " + &value),
+            (_, _, value) => value,
+        };
+        self.entries.insert(name, entry);
+    }
+
+    /// All entries, sorted by name.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &toml::Value, &Source)> {
+        self.entries.iter().map(|(name, entry)| (name.as_str(), &entry.value, &entry.source))
+    }
+
+    /// The order in which to apply entries: those that others depend on first, and flags last so that they override aliases too.
+    pub(super) fn in_order(&self) -> Vec<(&String, &Entry)> {
+        let mut entries: Vec<_> = self.entries.iter().collect();
+        entries.sort_by_key(|(name, entry)| (!["databases", "dir"].contains(&name.as_str()), entry.flag_index));
+        entries
+    }
+
+    /// The value and origin of a setting, by canonical name.
+    pub fn get(&self, name: &str) -> Option<(&toml::Value, &Source)> {
+        self.entries.get(name).map(|entry| (&entry.value, &entry.source))
+    }
+
+    /// The last `--NAME` or `--set` flag that sets one of `names`.
+    pub(super) fn last_flag(&self, names: &[&str]) -> Option<&Source> {
+        let flags = names.iter().filter_map(|name| self.entries.get(*name)).filter(|entry| entry.flag_index.is_some());
+        flags.max_by_key(|entry| entry.flag_index).map(|entry| &entry.source)
+    }
+
+    /// Whether the file or the environment determines this setting, directly or through a Redis alias.
+    pub fn is_reloadable(&self, name: &str) -> bool {
+        let has = |name: &str| self.entries.get(name).is_some_and(|entry| entry.flag_index.is_none());
+        has(name)
+            || (name == "durability" && (has("appendonly") || has("appendfsync")))
+            || (["save", "snapshot-interval-s"].contains(&name) && (has("save") || (self.has_redis_conf && has("appendonly"))))
+    }
+
+    pub(crate) fn text(&self, name: &str) -> Option<&str> {
+        self.entries.get(name)?.value.as_str()
+    }
+
+    /// The value of a setting that was given in Redis syntax.
+    pub(super) fn directive(&self, name: &str) -> Option<&str> {
+        self.entries.get(name).filter(|entry| entry.syntax == Syntax::Redis)?.value.as_str()
+    }
+
+    pub(super) fn has_redis_conf(&self) -> bool {
+        self.has_redis_conf
+    }
+}
+
+/// Whether two `NAME RULES` definitions are for the same user or role.
+pub(super) fn is_same_name(one: &str, other: &str) -> bool {
+    one.split_whitespace().next() == other.split_whitespace().next()
+}
+
+/// Detects the variables that Kubernetes and Docker inject for a service named corewheel, such as `COREWHEEL_PORT=tcp://10.0.0.7:6379`.
+fn is_of_a_service(setting: &str, value: &str) -> bool {
+    let words: Vec<&str> = setting.split('_').collect();
+    let is_numbered_port = |pair: &[&str]| pair[0] == "PORT" && pair[1].bytes().all(|byte| byte.is_ascii_digit());
+    let is_service = |pair: &[&str]| pair[0] == "SERVICE" && (pair[1] == "HOST" || pair[1] == "PORT");
+    words.windows(2).any(|pair| is_numbered_port(pair) || is_service(pair)) || (words.last() == Some(&"PORT") && value.contains("://"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(path: &Path, text: &str) -> Result<toml::Table, ConfigError> {
+        Ok(ConfigSources::of(path, text)?.iter().map(|(name, value, _)| (name.to_owned(), value.clone())).collect())
+    }
+
+    #[test]
+    fn toml_yaml_and_json_are_equivalent() {
+        let same = [
+            ("a.toml", "port = 7000\nmaxmemory_policy = \"allkeys-lfu\"\nbind = [\"127.0.0.1\"]"),
+            ("a.yaml", "port: 7000\nmaxmemory_policy: allkeys-lfu\nbind: [127.0.0.1]"),
+            ("a.json", "{\"port\": 7000, \"maxmemory_policy\": \"allkeys-lfu\", \"bind\": [\"127.0.0.1\"]}"),
+        ];
+        let tables = same.map(|(path, text)| parse(Path::new(path), text).unwrap());
+        assert!(tables[0] == tables[1] && tables[1] == tables[2], "{tables:?}");
+        assert!(parse(Path::new("a.yaml"), "port: [").is_err() && parse(Path::new("a.json"), "port = 7").is_err());
+    }
+
+    #[test]
+    fn unrelated_environment_variables_are_ignored() {
+        let variables = [
+            ("COREWHEEL_MAXMEMORY_POLICY", "allkeys-lru"),
+            ("COREWHEEL_LOG", "debug"),
+            ("COREWHEEL_PORT", "tcp://10.0.0.7:6379"),
+            ("COREWHEEL_PORT_6379_TCP_ADDR", "10.0.0.7"),
+            ("COREWHEEL_SERVICE_HOST", "10.0.0.7"),
+            ("COREWHEEL_METRICS_SERVICE_PORT_HTTP", "80"),
+            ("COREWHEEL_METRICS_PORT", "tcp://10.0.0.8:80"),
+            ("COREWHEEL_TO_PASSWORD", "secret"),
+            ("PATH", "/bin"),
+        ];
+        let sources = ConfigSources::read(None, variables.iter().map(|(name, value)| (name.into(), value.into()))).unwrap();
+        let all: Vec<String> = sources.iter().map(|(name, value, place)| format!("{name}={value} by {place}")).collect();
+        assert_eq!(all, ["maxmemory-policy=\"allkeys-lru\" by COREWHEEL_MAXMEMORY_POLICY"]);
+        let port = ConfigSources::read(None, [("COREWHEEL_PORT".into(), "7000".into())].into_iter()).unwrap();
+        assert!(port.get("port").is_some());
+    }
+}

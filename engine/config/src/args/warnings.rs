@@ -1,0 +1,53 @@
+//! Warnings about a valid configuration that may not do what its author expects.
+
+use super::ConfigSources;
+use crate::redis_conf::directives::without_effect;
+use crate::settings::Settings;
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+
+pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<String> {
+    let mut warnings = crate::replica_set::warnings(settings);
+    let ignored: BTreeSet<&str> = without_effect().filter(|name| sources.get(name).is_some()).collect();
+    if !ignored.is_empty() {
+        warnings.push(format!("these Redis directives have no effect: {}", Vec::from_iter(ignored).join(", ")));
+    }
+    let is_set_to = |name, value| sources.get(name).is_some() && settings.value(name).as_deref() == Some(value);
+    let has_wal = settings.ladder().logs();
+    let differences = [
+        (
+            sources.has_redis_conf() && settings.dir.is_none() && !is_set_to("save", ""),
+            "nothing is persisted because dir is not set; Redis would save snapshots in the working directory",
+        ),
+        (
+            is_set_to("aof-load-truncated", "no") && has_wal,
+            "aof-load-truncated: a torn, unsynced WAL tail is always discarded; missing synced data always prevents startup",
+        ),
+    ];
+    warnings.extend(differences.into_iter().filter(|(applies, _)| *applies).map(|(_, warning)| warning.to_owned()));
+    for path in redis_data(settings, sources) {
+        let path = path.display();
+        warnings.push(format!(
+            "{path} contains Redis data, which is not loaded at startup; load it with `corewheel import {path} --to HOST:PORT`"
+        ));
+    }
+    for (name, password) in [("requirepass", &settings.password), ("masterauth", &settings.origin_password)] {
+        if password.as_ref().is_some_and(|password| password.bytes().trim_ascii() != password.bytes()) {
+            warnings.push(format!("{name}: the password has leading or trailing whitespace, which counts as part of it"));
+        }
+    }
+    warnings
+}
+
+/// The RDB and AOF files in the data directory. Recovery reports a directory that cannot be read.
+fn redis_data(settings: &Settings, sources: &ConfigSources) -> BTreeSet<PathBuf> {
+    let configured = ["dbfilename", "appenddirname", "appendfilename"].map(|name| sources.text(name));
+    let is_redis_data = |path: &PathBuf| {
+        let has_name = |name: &str| path.file_name() == Some(name.as_ref());
+        configured.into_iter().flatten().chain(["appendonlydir"]).any(has_name)
+            || path.extension().is_some_and(|end| end.eq_ignore_ascii_case("rdb") || end.eq_ignore_ascii_case("aof"))
+    };
+    let entries = settings.dir.iter().flat_map(fs::read_dir).flatten();
+    entries.filter_map(|entry| Some(entry.ok()?.path())).filter(is_redis_data).collect()
+}

@@ -1,0 +1,23 @@
+//! Command-line arguments, configuration files and runtime settings.
+//!
+//! This crate is internal and unstable. Released items keep their paths in `engine`.
+
+#![doc(hidden)]
+
+pub mod archive;
+pub mod args;
+pub mod catalog;
+pub mod compression;
+pub mod durability;
+mod error;
+pub mod gateway_socket;
+pub mod keyring;
+pub mod namespaces;
+pub mod protection;
+pub mod redis_conf;
+pub mod replica_set;
+pub mod settings;
+mod text_file;
+pub mod tls;
+
+pub use error::{ConfigError, SettingError};

@@ -1,0 +1,36 @@
+//! Settings without a field of their own, since a new field would break programs that construct [`Settings`].
+//!
+//! Declare a constant, and give it a row in [`SETTINGS`](super::SETTINGS) with `get: |s| NAME.text(s).to_owned()` and
+//! `set: Some(|s, text| NAME.store(s, text))`. A read searches and parses, so the request path must keep its own copy.
+
+use super::{INERT, Settings};
+use std::str::FromStr;
+
+/// A setting whose validated text follows the inert parameters in [`Settings::inert`].
+#[derive(Clone, Copy)]
+pub struct Extended {
+    pub(crate) name: &'static str,
+    pub(crate) default: &'static str,
+}
+
+/// The largest share of a limit that history may take.
+pub const HISTORY_PERCENT_MAX: Extended = Extended { name: "history-max-percent", default: "25" };
+pub const KEYSPACE_SCOPE: Extended = Extended { name: "notify-keyspace-scope", default: "cluster" };
+pub const RESTORE_POINT_EVERY_S: Extended = Extended { name: "restore-point-every-s", default: "60" };
+
+impl Extended {
+    pub fn text(self, settings: &Settings) -> &str {
+        settings.inert.iter().skip(INERT.len()).find(|(name, _)| *name == self.name).map_or(self.default, |(_, text)| text)
+    }
+
+    /// The value of a `Count` or `Bytes` setting.
+    pub fn get<T: FromStr>(self, settings: &Settings) -> T {
+        self.text(settings).parse().unwrap_or_else(|_| panic!("the kind of {} admits only values of its type", self.name))
+    }
+
+    pub(super) fn store(self, settings: &mut Settings, text: &str) -> Result<(), String> {
+        settings.inert.retain(|(name, _)| *name != self.name);
+        settings.inert.push((self.name, text.to_owned()));
+        Ok(())
+    }
+}

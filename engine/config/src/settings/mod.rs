@@ -1,0 +1,672 @@
+//! Runtime settings. Each is declared once in [`SETTINGS`], with its type, description and accessors.
+//!
+//! Every worker holds an `Arc<Settings>`. A change creates a new value and broadcasts it, so no worker sees a partial update.
+
+mod bind;
+mod defrag;
+pub mod extended;
+mod file;
+mod inert;
+mod kind;
+mod latest;
+mod persistence;
+mod table;
+
+use super::SettingError;
+use crate::compression::Compression;
+use crate::durability::{DurabilityPolicy, Level};
+use crate::gateway_socket::GatewaySocket;
+use crate::keyring::Keyring;
+use crate::namespaces::Namespaces;
+use crate::tls::TlsSettings;
+pub use auth::Secret;
+use auth::audit::key_filter::KeyFilter;
+use auth::{Defaults, JwtSettings, LoginLimits, NamespaceNames, UserSettings, Users};
+use base::text_file::strip_bom;
+pub use bind::{addresses, bind_word, bind_words};
+pub use defrag::DefragSettings;
+pub use file::ConfiguredPasswords;
+use inert::OLD_NAMES;
+pub(crate) use inert::{INERT, name_now};
+pub use kind::Kind;
+pub(crate) use kind::{ENDLESS, U32_MAX, put};
+pub use latest::LatestSettings;
+use netio::Listen;
+use shards::events::Classes;
+use shards::evict::Eviction;
+use shards::{Db, PackLimits};
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::sync::Arc;
+use std::{fmt, fs};
+pub use table::SETTINGS;
+use telemetry::logging::LogConfig;
+use zeroize::Zeroizing;
+
+/// The values of all settings.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Listen addresses shared by all workers.
+    pub listens: Vec<Listen>,
+    /// First per-core port, if enabled. Fixed at start.
+    pub cluster_port_first: Option<u16>,
+    /// The main TCP port.
+    pub port: u16,
+    /// `bind` values.
+    pub bind: Vec<String>,
+    /// Unix socket. Fixed at start.
+    pub unix_socket: Option<PathBuf>,
+    /// Its permission bits, if they are set.
+    pub unix_socket_mode: Option<u32>,
+    /// Processor each core is pinned to. Fixed at start.
+    pub cpus: Vec<usize>,
+    /// Whether each worker is pinned to its CPU.
+    pub pins_workers: bool,
+    /// TLS configuration.
+    pub tls: TlsSettings,
+    /// JWT authentication.
+    pub jwt: JwtSettings,
+    /// Login lockout limits.
+    pub login_limits: LoginLimits,
+    /// Internal socket for the gateway. Fixed at start.
+    pub door: Option<GatewaySocket>,
+    /// The configuration file that was read. Fixed at start.
+    pub config_file: Option<PathBuf>,
+    /// How many numbered databases there are. Fixed at start.
+    pub db_count: u16,
+    /// Namespace definitions.
+    pub namespaces: Namespaces,
+    /// Effective memory limit for records, tables, buffers and connections.
+    pub memory_bytes_max: u64,
+    /// Configured `maxmemory`; 0 for automatic.
+    pub memory_bytes_asked: u64,
+    /// Eviction policy.
+    pub policy: Eviction,
+    /// Active defragmentation.
+    pub defrag: DefragSettings,
+    /// Memory limit for all client buffers.
+    pub client_share: ClientShare,
+    /// Unused: eviction samples whole buckets.
+    pub maxmemory_samples: u32,
+    /// Logarithmic factor of the LFU counter.
+    pub lfu_log_factor: u8,
+    /// Minutes per LFU counter decrement.
+    pub lfu_decay_minutes: u16,
+    /// Connections over all cores.
+    pub clients_max: u32,
+    /// Seconds after which an idle client is closed; 0 for never.
+    pub idle_timeout_s: u32,
+    /// Seconds a client may leave its output unread before it is closed; 0 disables.
+    pub stuck_timeout_s: u32,
+    /// Seconds between keep-alive probes. Only reported to tools; sockets use 300.
+    pub tcp_keepalive_s: u32,
+    /// The default user's password.
+    pub password: Option<Secret>,
+    /// Users from the startup configuration; see [`auth::Access`] for the current ones.
+    pub users: Option<Arc<Users>>,
+    /// The file that `ACL LOAD` reads and `ACL SAVE` writes. Fixed at start.
+    pub acl_file: Option<PathBuf>,
+    /// Defaults for new users.
+    pub user_defaults: Defaults,
+    /// Maximum length of `ACL LOG`.
+    pub refusals_max: usize,
+    /// Maximum argument size.
+    pub bulk_bytes_max: usize,
+    /// Maximum unprocessed input per client.
+    pub query_bytes_max: usize,
+    /// Output limits by class: normal, replica, pubsub.
+    pub output_limits: [OutputLimit; 3],
+    /// Slow log threshold in microseconds; negative disables.
+    pub slowlog_slower_than_us: i64,
+    /// Maximum length of the slow log.
+    pub slowlog_entries_max: usize,
+    /// Hot-key statistics sample one in this many requests; 0 disables.
+    pub heat_sample: u32,
+    /// Trace about one in this many requests; 0 traces only those with a `traceparent`.
+    pub trace_sample: u32,
+    /// Script run time after which waiting clients receive `BUSY`.
+    pub busy_ms: u32,
+    /// Latency monitor threshold in milliseconds; 0 disables.
+    pub latency_threshold_ms: u64,
+    /// Whether latency histograms are kept per command.
+    pub latency_tracking: bool,
+    /// Percentiles reported by `INFO latencystats`.
+    pub latency_percentiles: Vec<f64>,
+    /// Key prefixes recorded in the access log.
+    pub access_prefixes: KeyFilter,
+    /// Log level and format.
+    pub logging: LogConfig,
+    /// Whether keys and values are redacted from the server log.
+    pub hides_user_data: bool,
+    /// Whether remote clients are rejected while the default user has no password.
+    pub protected_mode: bool,
+    /// Primary name reported to Sentinel clients.
+    pub sentinel_master_name: String,
+    /// Who may use `DEBUG`: `no`, `local` or `yes`.
+    pub debug_command: String,
+    /// Server name in the `HELLO` reply.
+    pub hello_server: String,
+    /// Microseconds a core spins before it sleeps.
+    pub spin_us: u32,
+    /// A pipelined read never overtakes the connection's requests for other shards.
+    pub strict_pipeline_order: bool,
+    /// Accept only the gateway until a hot restart completes; see [`engine::net::hot_restart`]. Fixed at start.
+    pub stands_aside: bool,
+    /// Data directory. Without it, nothing is persisted. Fixed at start.
+    pub dir: Option<PathBuf>,
+    /// Configured durability policy; see [`Settings::ladder`] for the effective one.
+    pub durability: Option<DurabilityPolicy>,
+    /// The level that `appendonly yes` enables.
+    pub level_logged: Level,
+    /// WAL segment size.
+    pub log_segment_bytes: u64,
+    /// WAL frame compression.
+    pub log_compression: Compression,
+    /// Encryption keys.
+    pub keys: Keyring,
+    /// Where the keys are read from. Fixed at start.
+    pub encryption_key_file: Option<PathBuf>,
+    /// WAL growth that triggers a snapshot; 0 disables.
+    pub snapshot_log_bytes: u64,
+    /// Seconds between snapshots if data has changed; 0 disables.
+    pub snapshot_interval_s: u32,
+    /// Redis `save` rules, if configured.
+    pub save: String,
+    /// Whether a failed snapshot stops writes, if the data depends on snapshots.
+    pub stops_writes_on_save_error: bool,
+    /// Seconds to keep serving clients after a stop signal.
+    pub drain_delay_s: u32,
+    /// Number of snapshots to retain.
+    pub snapshot_keep: u32,
+    /// Replication backlog size.
+    pub backlog_bytes: usize,
+    /// Seconds to retain the backlog without replicas; 0 for no limit.
+    pub backlog_ttl_s: u32,
+    /// Seconds between pings to replicas.
+    pub replica_ping_s: u32,
+    /// Seconds of silence after which a replica is disconnected.
+    pub replica_timeout_s: u32,
+    /// Replicas required to accept writes; 0 disables.
+    pub replicas_min: u32,
+    /// Maximum lag of a replica that counts toward that minimum.
+    pub replicas_lag_max_s: u32,
+    /// The primary, if this server is a replica.
+    pub origin: Option<Origin>,
+    /// Username for the primary; empty for the default user.
+    pub origin_user: String,
+    /// Password for the primary.
+    pub origin_password: Option<Secret>,
+    /// Source address for connections to the primary.
+    pub origin_from: Option<IpAddr>,
+    /// Whether a replica rejects client writes.
+    pub replica_read_only: bool,
+    /// Whether a replica serves clients while its link is down.
+    pub replica_serves_stale: bool,
+    /// Sentinel promotion priority; 0 prevents promotion.
+    pub replica_priority: u32,
+    /// Enabled keyspace notifications.
+    pub notices: Classes,
+    /// Maximum size of the tracking table; 0 for no limit.
+    pub tracked_keys_max: usize,
+    /// Size limits of compact collection encodings.
+    pub pack_limits: PackLimits,
+    /// Passwords from the startup configuration.
+    pub said_passwords: ConfiguredPasswords,
+    /// Startup-only options by flag name, for `CONFIG GET`; empty if unset.
+    pub fixed: BTreeMap<&'static str, String>,
+    /// Values of Redis parameters that the workers do not use.
+    pub inert: Vec<(&'static str, String)>,
+}
+
+/// Address of a primary.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Origin {
+    /// Its name or address.
+    pub host: String,
+    /// Its port.
+    pub port: u16,
+}
+
+impl Origin {
+    /// The previous process in a hot restart. It has no address, because the connection is inherited.
+    pub fn before() -> Origin {
+        Origin { host: String::new(), port: 0 }
+    }
+
+    pub fn is_before(&self) -> bool {
+        self.host.is_empty()
+    }
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_before() {
+            return f.write_str("the previous process");
+        }
+        write!(f, "{} {}", self.host, self.port)
+    }
+}
+
+impl std::str::FromStr for Origin {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Origin, String> {
+        let words: Vec<&str> = text.split_ascii_whitespace().collect();
+        let [host, port] = words[..] else { return Err("expected a host and a port, separated by a space".into()) };
+        let port = port.parse().map_err(|_| "Invalid master port".to_owned())?;
+        Ok(Origin { host: host.to_owned(), port })
+    }
+}
+
+/// The value of `maxmemory-clients`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientShare {
+    /// Zero for no limit.
+    Bytes(u64),
+    /// A percentage of `maxmemory`.
+    Percent(u8),
+}
+
+impl fmt::Display for ClientShare {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ClientShare::Bytes(bytes) => write!(f, "{bytes}"),
+            ClientShare::Percent(percent) => write!(f, "{percent}%"),
+        }
+    }
+}
+
+impl FromStr for ClientShare {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<ClientShare, String> {
+        match text.strip_suffix('%').map(str::parse) {
+            None => parse_bytes(text).map(ClientShare::Bytes),
+            Some(Ok(percent @ 0..=100)) => Ok(ClientShare::Percent(percent)),
+            Some(Ok(_)) => Err("percentage argument must be less or equal to 100".to_owned()),
+            Some(Err(_)) => Err("argument must be a memory or percent value".to_owned()),
+        }
+    }
+}
+
+/// Client class for output buffer limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientClass {
+    /// Ordinary clients. By default they have no limit: one that does not read is paused, see `stuck-client-timeout`.
+    Normal,
+    /// Replicas, and clients in `MONITOR`.
+    Replica,
+    /// Subscribers.
+    Pubsub,
+}
+
+impl ClientClass {
+    const NAMES: [&'static str; 3] = ["normal", "slave", "pubsub"];
+}
+
+/// Output buffer limits of a client class.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OutputLimit {
+    /// The client is closed immediately above this size; 0 for no limit.
+    pub hard_bytes: usize,
+    /// The client is closed if it stays above this size for `soft_s`.
+    pub soft_bytes: usize,
+    /// Seconds that a client may exceed the soft limit.
+    pub soft_s: u32,
+}
+
+const MIB: usize = 1024 * 1024;
+
+/// Minimum WAL segment size, intended for tests. It holds several ordinary frames.
+pub const LOG_SEGMENT_BYTES_MIN: u64 = 64 * 1024;
+/// Maximum WAL segment size.
+pub const LOG_SEGMENT_BYTES_MAX: u64 = 4 << 30;
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings {
+            listens: Vec::new(),
+            cluster_port_first: None,
+            port: 6379,
+            bind: vec!["127.0.0.1".into(), "::1".into()],
+            unix_socket: None,
+            unix_socket_mode: None,
+            cpus: vec![0],
+            pins_workers: true,
+            tls: TlsSettings::default(),
+            jwt: JwtSettings::default(),
+            login_limits: LoginLimits::default(),
+            door: None,
+            config_file: None,
+            db_count: 16,
+            namespaces: Namespaces::default(),
+            memory_bytes_max: 0,
+            memory_bytes_asked: 0,
+            policy: Eviction::default(),
+            defrag: DefragSettings::default(),
+            client_share: ClientShare::Bytes(0),
+            maxmemory_samples: 5,
+            lfu_log_factor: 10,
+            lfu_decay_minutes: 1,
+            clients_max: 10_000,
+            idle_timeout_s: 0,
+            stuck_timeout_s: 60,
+            tcp_keepalive_s: 300,
+            password: None,
+            users: None,
+            acl_file: None,
+            user_defaults: Defaults::default(),
+            refusals_max: 128,
+            bulk_bytes_max: 512 * MIB,
+            query_bytes_max: 1024 * MIB,
+            output_limits: [
+                OutputLimit { hard_bytes: 0, soft_bytes: 0, soft_s: 0 },
+                OutputLimit { hard_bytes: 256 * MIB, soft_bytes: 64 * MIB, soft_s: 60 },
+                OutputLimit { hard_bytes: 32 * MIB, soft_bytes: 8 * MIB, soft_s: 60 },
+            ],
+            slowlog_slower_than_us: 10_000,
+            slowlog_entries_max: 128,
+            access_prefixes: KeyFilter::default(),
+            logging: LogConfig::default(),
+            hides_user_data: false,
+            heat_sample: 256,
+            trace_sample: 0,
+            busy_ms: 1000,
+            latency_threshold_ms: 0,
+            latency_tracking: true,
+            latency_percentiles: vec![50.0, 99.0, 99.9],
+            protected_mode: false,
+            sentinel_master_name: String::new(),
+            debug_command: "local".into(),
+            hello_server: "redis".into(),
+            spin_us: 0,
+            strict_pipeline_order: true,
+            dir: None,
+            durability: None,
+            level_logged: Level::Batch,
+            log_segment_bytes: 64 * MIB as u64,
+            log_compression: Compression::None,
+            keys: Keyring::default(),
+            encryption_key_file: None,
+            snapshot_log_bytes: 1024 * MIB as u64,
+            snapshot_interval_s: 3600,
+            save: String::new(),
+            stops_writes_on_save_error: false,
+            drain_delay_s: 0,
+            snapshot_keep: 2,
+            backlog_bytes: MIB,
+            backlog_ttl_s: 3600,
+            replica_ping_s: 10,
+            replica_timeout_s: 60,
+            replicas_min: 0,
+            replicas_lag_max_s: 10,
+            stands_aside: false,
+            origin: None,
+            origin_user: String::new(),
+            origin_password: None,
+            origin_from: None,
+            replica_read_only: true,
+            replica_serves_stale: true,
+            replica_priority: 100,
+            notices: Classes::default(),
+            tracked_keys_max: 1_000_000,
+            pack_limits: PackLimits::default(),
+            said_passwords: ConfiguredPasswords::default(),
+            fixed: BTreeMap::new(),
+            inert: INERT.iter().map(|inert| (inert.0, inert.1.to_owned())).collect(),
+        }
+    }
+}
+
+/// Stores a value normalized by its [`Kind`], or explains why it conflicts with other settings.
+pub type Change = fn(&mut Settings, &str) -> Result<(), String>;
+
+/// Definition of a setting.
+pub struct Setting {
+    /// Its name in `CONFIG`, on the command line and in files.
+    pub name: &'static str,
+    /// Description for help and the reference.
+    pub summary: &'static str,
+    /// Accepted values.
+    pub kind: Kind,
+    /// Reads it as `CONFIG GET` shows it.
+    pub get: fn(&Settings) -> String,
+    /// Changes it while running; `None` if it is fixed at start.
+    set: Option<Change>,
+}
+
+impl Setting {
+    /// Whether it can change while a server runs.
+    pub fn is_live(&self) -> bool {
+        self.set.is_some()
+    }
+
+    /// Validates and applies a value.
+    ///
+    /// # Errors
+    /// If the setting is immutable or the value is invalid. The caller must then discard `settings`.
+    fn change(&self, settings: &mut Settings, text: &str) -> Result<(), SettingError> {
+        match self.set {
+            Some(set) => self.kind.check(text).and_then(|text| set(settings, &text)).map_err(SettingError::Invalid),
+            // Tools write back what they have read.
+            None if (self.get)(settings) == text => Ok(()),
+            None => Err(SettingError::Immutable),
+        }
+    }
+}
+
+/// Placeholder for passwords in `CONFIG GET`.
+pub const HIDDEN: &str = "(hidden)";
+
+/// Parses an integer within bounds.
+fn number<T: FromStr + PartialOrd + fmt::Display>(text: &str, min: T, max: T) -> Result<T, String> {
+    let whole: i128 = text.parse().map_err(|_| "argument couldn't be parsed into an integer".to_owned())?;
+    // A value that overflows the type is out of bounds too.
+    let value = T::from_str(&whole.to_string()).ok().filter(|value| (&min..=&max).contains(&value));
+    value.ok_or_else(|| format!("argument must be between {min} and {max} inclusive"))
+}
+
+/// Bytes with an optional unit, as Redis writes them: `100mb`, `1g`. `k`, `m`, `g` are powers of ten, `kb`, `mb`, `gb` of two.
+pub fn parse_bytes(text: &str) -> Result<u64, String> {
+    let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let (digits, unit) = text.split_at(split);
+    let factor: u64 = match unit.to_ascii_lowercase().as_str() {
+        "" | "b" => 1,
+        "k" => 1_000,
+        "kb" => 1 << 10,
+        "m" => 1_000_000,
+        "mb" => 1 << 20,
+        "g" => 1_000_000_000,
+        "gb" => 1 << 30,
+        _ => return Err("argument must be a memory value".into()),
+    };
+    let count: u64 = digits.parse().map_err(|_| "argument must be a memory value".to_owned())?;
+    count.checked_mul(factor).ok_or_else(|| "argument must be a memory value".to_owned())
+}
+
+/// Size limit for a key file.
+const KEY_FILE_BYTES_MAX: u64 = 64 * 1024;
+
+/// Reads an encryption key file.
+///
+/// # Errors
+/// Names the line and the problem, but never includes key material.
+pub fn read_keys(path: &Path) -> Result<Keyring, String> {
+    // Allocate once, so that reallocation leaves no copy of the keys.
+    let mut text = Zeroizing::new(Vec::with_capacity(2 * KEY_FILE_BYTES_MAX as usize));
+    let read = fs::File::open(path).and_then(|file| file.take(KEY_FILE_BYTES_MAX + 1).read_to_end(&mut text));
+    read.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    if text.len() as u64 > KEY_FILE_BYTES_MAX {
+        return Err(format!("{}: a key file cannot be longer than {KEY_FILE_BYTES_MAX} bytes", path.display()));
+    }
+    let text = strip_bom(&text).and_then(|text| str::from_utf8(text).map_err(|_| "the file is not valid UTF-8"));
+    text.map_err(str::to_owned).and_then(Keyring::parse).map_err(|why| format!("{}: {why}", path.display()))
+}
+
+impl Settings {
+    /// Returns a copy with all changes applied, or the error reply of `CONFIG SET`.
+    pub fn changed(&self, changes: &[(String, String)]) -> Result<Settings, String> {
+        let mut next = self.clone();
+        for (index, (name, value)) in changes.iter().enumerate() {
+            let name = name.to_ascii_lowercase();
+            let name = name_now(&name);
+            if changes[..index].iter().any(|(earlier, _)| name_now(&earlier.to_ascii_lowercase()) == name) {
+                return Err(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - duplicate parameter"));
+            }
+            next.set(name, value).map_err(|error| match error {
+                SettingError::Unknown(_) => format!("ERR Unknown option or number of arguments for CONFIG SET - '{name}'"),
+                error => format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {error}"),
+            })?;
+        }
+        Ok(next)
+    }
+
+    /// Changes one setting by its canonical name. After an error, the caller must discard `self`.
+    pub(super) fn set(&mut self, name: &str, value: &str) -> Result<(), SettingError> {
+        if let Some(index) = INERT.iter().position(|inert| inert.0 == name) {
+            self.inert[index].1 = INERT[index].check(value)?;
+            return Ok(());
+        }
+        match (SETTINGS.iter().find(|setting| setting.name == name), self.fixed.get(name)) {
+            (Some(setting), _) => setting.change(self, value),
+            (None, Some(current)) if current == value => Ok(()),
+            (None, Some(_)) => Err(SettingError::Immutable),
+            (None, None) => Err(SettingError::Unknown(name.to_owned())),
+        }
+    }
+
+    /// Like [`Settings::set`], but also accepts settings that are immutable once the server runs.
+    pub(super) fn set_at_startup(&mut self, name: &str, value: &str) -> Result<(), SettingError> {
+        let inert = self.inert.iter_mut().take(INERT.len()).find(|(known, _)| *known == name);
+        let result = match (name, inert) {
+            ("databases", _) => table::DATABASES.check(value).and_then(|value| put(&mut self.db_count, &value)),
+            ("enable-debug-command", _) => table::DEBUG_ACCESS.check(value).map(|value| self.debug_command = value),
+            ("daemonize", Some((_, stored))) => Kind::Switch.check(value).map(|value| *stored = value),
+            ("logfile" | "pidfile", Some((_, stored))) => put(stored, value),
+            _ => return self.set(name, value),
+        };
+        result.map_err(SettingError::Invalid)
+    }
+
+    /// Like [`Settings::changed`], and then reloads TLS and JWT files once, so that a certificate and its key can change together.
+    pub fn changed_now(&self, changes: &[(String, String)]) -> Result<Settings, String> {
+        let mut next = self.changed(changes)?;
+        let failed = |name: &str, why: String| format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}");
+        let first = |family: &str| changes.iter().map(|(name, _)| name).find(|name| name.to_ascii_lowercase().starts_with(family));
+        if let Some(name) = first("tls-") {
+            next.tls.load().map_err(|why| failed(name, why))?;
+        }
+        if let Some(name) = first("jwt-") {
+            next.jwt.load().map_err(|why| failed(name, why))?;
+        }
+        Ok(next)
+    }
+
+    /// Whether clients may connect by TCP without TLS.
+    pub fn has_plain_port(&self) -> bool {
+        self.listens.iter().any(|at| matches!(at, Listen::Tcp(_)))
+    }
+
+    /// The port that default port offsets apply to: the main port, or else the TLS port, or 0.
+    pub fn port_base(&self) -> u16 {
+        if self.port == 0 { self.tls.port.unwrap_or(0) } else { self.port }
+    }
+
+    /// The TLS listen addresses, shared by all cores.
+    pub fn tls_addresses(&self) -> impl Iterator<Item = SocketAddr> + '_ {
+        self.tls.port.into_iter().flat_map(|port| addresses(&self.bind).into_iter().map(move |ip| SocketAddr::new(ip, port)))
+    }
+
+    /// The `durability` setting. Defaults to `batch` with a data directory.
+    pub fn ladder_said(&self) -> DurabilityPolicy {
+        let default = || DurabilityPolicy::of(if self.dir.is_some() { Level::Batch } else { Level::None });
+        self.durability.clone().unwrap_or_else(default)
+    }
+
+    /// The effective durability policy, including namespace overrides.
+    pub fn ladder(&self) -> DurabilityPolicy {
+        let mut ladder = self.ladder_said();
+        for namespace in self.namespaces.iter() {
+            if let Some(level) = namespace.durability {
+                ladder.set(namespace.db, level);
+            }
+        }
+        if self.is_replica_set() { ladder.replicated() } else { ladder }
+    }
+
+    /// Resolves a database number or name. ACL checks and commands share this function so that they cannot disagree.
+    pub fn db_meant(&self, word: &[u8]) -> Option<Db> {
+        self.namespaces.find(word, self.db_count)
+    }
+
+    /// Replaces the namespace definitions.
+    ///
+    /// # Errors
+    /// If a database number is out of range, or durability is requested without a data directory.
+    pub fn set_namespaces(&mut self, namespaces: Namespaces) -> Result<(), String> {
+        for namespace in namespaces.iter() {
+            if namespace.db.0 >= self.db_count {
+                return Err(format!("there is no namespace {}: the number must be below {}", namespace.db.0, self.db_count));
+            }
+            if self.dir.is_none() && namespace.durability.is_some_and(|level| level != Level::None) {
+                return Err("persistence requires a data directory; start the server with --dir".into());
+            }
+        }
+        self.namespaces = namespaces;
+        Ok(())
+    }
+
+    /// Every name and value, for `CONFIG GET`.
+    pub fn pairs(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let old = OLD_NAMES.iter().filter_map(|(old, now)| Some((*old, self.value(now)?)));
+        SETTINGS
+            .iter()
+            .map(|setting| (setting.name, (setting.get)(self)))
+            .chain(self.fixed.iter().map(|(name, value)| (*name, value.clone())))
+            .chain(self.inert.iter().take(INERT.len()).map(|(name, value)| (*name, value.clone())))
+            .chain(old)
+    }
+
+    /// The value of a setting, as `CONFIG GET` shows it.
+    pub fn value(&self, name: &str) -> Option<String> {
+        let setting = SETTINGS.iter().find(|setting| setting.name == name).map(|setting| (setting.get)(self));
+        setting.or_else(|| self.inert.iter().find(|(known, _)| *known == name).map(|(_, value)| value.clone()))
+    }
+
+    /// The memory limit for all client buffers; zero for no limit.
+    pub fn client_bytes_max(&self) -> u64 {
+        match self.client_share {
+            ClientShare::Bytes(bytes) => bytes,
+            ClientShare::Percent(percent) => self.memory_bytes_max / 100 * u64::from(percent),
+        }
+    }
+
+    /// The output limit of a class.
+    pub fn output_limit(&self, class: ClientClass) -> OutputLimit {
+        self.output_limits[class as usize]
+    }
+}
+
+impl UserSettings for Settings {
+    fn default_password(&self) -> Option<&Secret> {
+        self.password.as_ref()
+    }
+
+    fn user_defaults(&self) -> Defaults {
+        self.user_defaults
+    }
+
+    fn configured_users(&self) -> Option<&Arc<Users>> {
+        self.users.as_ref()
+    }
+
+    fn namespace_names(&self) -> &dyn NamespaceNames {
+        &self.namespaces
+    }
+}
+
+#[cfg(test)]
+mod tests;

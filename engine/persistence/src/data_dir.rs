@@ -1,0 +1,158 @@
+//! The layout of the data directory.
+//!
+//! `lock` · `node` · `following` · `unlogged` · `namespaces` · `log/g{generation}-c{core}-{seq}.log` · `log/g{generation}.open` · `snap/{id}/c{core}.snap` ·
+//! `snap/{id}/manifest`. Files ending in `.tmp` are incomplete and ignored. Files ending in `.kept` are obsolete WAL files waiting to be
+//! archived.
+
+use shards::wal::{Generation, MANIFEST_NAME, StreamId, opening_name, segment_name, snapshot_file_name, snapshot_name};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+/// The suffix of an incomplete file.
+pub const UNFINISHED: &str = ".tmp";
+
+/// The suffix of a WAL file retained only for the archive.
+pub const KEPT: &str = ".kept";
+
+/// Paths within a data directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DataDir {
+    root: PathBuf,
+}
+
+impl DataDir {
+    /// The directory given by `--dir`.
+    pub fn new(root: impl Into<PathBuf>) -> DataDir {
+        DataDir { root: root.into() }
+    }
+
+    /// The data directory itself.
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// The parent directory.
+    pub fn parent(&self) -> &Path {
+        self.root.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    }
+
+    /// The lock file, held by the running server.
+    pub fn lock(&self) -> PathBuf {
+        self.root.join("lock")
+    }
+
+    /// The file with the node ID.
+    pub fn node(&self) -> PathBuf {
+        self.root.join("node")
+    }
+
+    /// The file that names this server's primary, if it is a replica.
+    pub fn following(&self) -> PathBuf {
+        self.root.join("following")
+    }
+
+    /// The namespace definitions, as stored by earlier releases.
+    pub fn namespaces(&self) -> PathBuf {
+        self.root.join(config::namespaces::file::NAME)
+    }
+
+    /// Exists while some writes bypass the WAL; see [`crate::snapshot::Unlogged`].
+    pub fn unlogged(&self) -> PathBuf {
+        self.root.join("unlogged")
+    }
+
+    /// The directory of all WAL segments and generation manifests.
+    pub fn log(&self) -> PathBuf {
+        self.root.join("log")
+    }
+
+    /// One WAL segment.
+    pub fn segment(&self, stream: StreamId, seq: u64) -> PathBuf {
+        self.log().join(segment_name(stream, seq))
+    }
+
+    /// A generation manifest.
+    pub fn opening(&self, generation: Generation) -> PathBuf {
+        self.log().join(opening_name(generation))
+    }
+
+    /// The directory of all snapshots.
+    pub fn snapshots(&self) -> PathBuf {
+        self.root.join("snap")
+    }
+
+    /// One snapshot's directory.
+    pub fn snapshot(&self, id: u64) -> PathBuf {
+        self.snapshots().join(snapshot_name(id))
+    }
+
+    /// One core's part of a snapshot.
+    pub fn snapshot_file(&self, id: u64, core: u16) -> PathBuf {
+        self.snapshot(id).join(snapshot_file_name(core))
+    }
+
+    /// The manifest that commits a snapshot.
+    pub fn manifest(&self, id: u64) -> PathBuf {
+        self.snapshot(id).join(MANIFEST_NAME)
+    }
+}
+
+/// Creates or truncates a file. A new file is accessible only to its owner.
+///
+/// # Errors
+/// Any I/O error.
+pub fn create_private(path: &Path) -> io::Result<File> {
+    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
+}
+
+/// Creates a directory and its missing parents, accessible only to their owner.
+///
+/// # Errors
+/// Any I/O error.
+pub fn create_private_dir(path: impl AsRef<Path>) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+/// Atomically and durably replaces a small file.
+///
+/// # Errors
+/// Any I/O error.
+pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let aside = unfinished(path);
+    let mut file = create_private(&aside)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(&aside, path)?;
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    File::open(folder)?.sync_all()
+}
+
+/// `path` with the suffix of an incomplete file.
+pub fn unfinished(path: &Path) -> PathBuf {
+    with_ending(path, UNFINISHED)
+}
+
+/// `path` with the suffix of a file retained for the archive.
+pub fn kept(path: &Path) -> PathBuf {
+    with_ending(path, KEPT)
+}
+
+fn with_ending(path: &Path, ending: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(ending);
+    name.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn builds_parent_and_temporary_paths() {
+        assert_eq!(DataDir::new("data").parent(), Path::new("."));
+        assert_eq!(DataDir::new("/var/lib/data").parent(), Path::new("/var/lib"));
+        assert_eq!(unfinished(&DataDir::new("/d").manifest(3)), Path::new("/d/snap/00000003/manifest.tmp"));
+    }
+}

@@ -1,0 +1,22 @@
+//! The data directory: WAL, snapshots and recovery.
+//!
+//! This crate is internal and unstable. Released items keep their paths in `engine`.
+
+#![doc(hidden)]
+
+pub mod archive;
+pub mod codec;
+pub mod commit;
+#[doc(hidden)]
+pub mod counter_floor;
+pub mod data_dir;
+pub mod raft_log;
+pub mod records;
+pub mod recovery;
+pub mod replica_state;
+pub mod restore_point;
+pub mod scan_lock;
+pub mod server;
+pub mod snapshot;
+pub mod task;
+pub mod wal;

@@ -1,0 +1,11 @@
+//! The contents of a replica set's Raft log: decoding, replay, and conversion to a standalone WAL.
+
+mod apply;
+mod codec;
+mod standalone_wal;
+#[cfg(test)]
+mod tests;
+
+pub use apply::{ApplyError, Changed, apply};
+pub use codec::LogCodec;
+pub use standalone_wal::StandaloneWal;

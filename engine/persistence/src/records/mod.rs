@@ -1,0 +1,84 @@
+//! The stored form of system records: users, roles, tokens, namespaces, search indexes and the cluster map.
+//!
+//! Each value starts with a format version byte. In version 1 the rest is text:
+//!
+//! | Name | Value |
+//! | --- | --- |
+//! | `user/NAME`, `role/NAME` | ACL rules, with hashed passwords and tokens |
+//! | `revoked/HASH` | Sequence number of the revocation of a token, user or namespace |
+//! | `namespace/NUMBER` | The definition, as in the `namespaces` setting |
+//! | `index/NUMBER/NAME` | A search index of that namespace: the length-prefixed arguments of `FT.CREATE` |
+//! | `setting/NAME` | In a replica set, a setting that affects replay |
+//! | `feature-level` | One byte, in format version 2; see `level` |
+//! | `cluster/...` | The [map](cluster_map) of a sharded cluster |
+//! | `configured/...` | The baseline: what the configuration declared when it was last read or written |
+//!
+//! The baseline lets startup tell a configuration edit from a run-time change; see `merge`.
+
+pub mod catalog;
+pub mod cluster_map;
+pub mod level;
+pub mod merge;
+
+use auth::Users;
+use catalog::Catalog;
+use config::namespaces::Namespaces;
+use config::settings::Settings;
+use merge::Baseline;
+use shards::system::Records;
+
+pub const FORMAT_VERSION: u8 = 1;
+pub const NAMESPACE: &[u8] = b"namespace/";
+pub const SETTING: &[u8] = b"setting/";
+pub const CONFIGURED: &[u8] = b"configured/";
+
+/// Why stored system records cannot be used. The server then refuses to start, rather than run with weaker protection.
+#[derive(Debug, thiserror::Error)]
+pub enum SystemRecordError {
+    /// The named record was written by a newer release.
+    #[error("system record '{}' has an unsupported format version; use a newer release", .0.escape_ascii())]
+    Version(Vec<u8>),
+    /// The named record cannot be parsed or applied, for the given reason.
+    #[error("cannot load system record '{}': {}", .0.escape_ascii(), .1)]
+    Invalid(Vec<u8>, String),
+    /// The records handed over in a hot restart are incomplete.
+    #[error("the previous process sent incomplete system records")]
+    Truncated,
+}
+
+pub fn namespace_records(namespaces: &Namespaces) -> Records {
+    let name = |number: u16| [NAMESPACE, number.to_string().as_bytes()].concat();
+    namespaces.iter().map(|namespace| (name(namespace.db.0), namespace.to_string().into_bytes())).collect()
+}
+
+/// Whether `stored` supersedes the `namespaces` file that earlier releases kept in the data directory.
+pub(crate) fn has_namespaces(stored: &Records) -> bool {
+    stored.keys().any(|name| name.strip_prefix(CONFIGURED).unwrap_or(name).starts_with(NAMESPACE))
+}
+
+/// Splits stored records into definitions and baseline, without version bytes.
+pub fn decode(stored: &Records) -> Result<(Records, Baseline), SystemRecordError> {
+    let (mut definitions, mut baseline) = (Records::new(), Records::new());
+    level::decode(stored)?;
+    for (name, value) in stored.iter().filter(|(name, _)| *name != level::RECORD) {
+        let [FORMAT_VERSION, value @ ..] = value.as_slice() else { return Err(SystemRecordError::Version(name.clone())) };
+        match name.strip_prefix(CONFIGURED) {
+            Some(name) => baseline.insert(name.to_vec(), value.to_vec()),
+            None if name.starts_with(SETTING) || name.starts_with(cluster_map::RECORDS) => None,
+            None if name.starts_with(catalog::RECORD_PREFIX) => None,
+            None => definitions.insert(name.clone(), value.to_vec()),
+        };
+    }
+    Ok((definitions, Baseline::from_records(baseline)))
+}
+
+/// Checks that a server without configured users or namespaces could load `stored`.
+pub fn validate(stored: &Records) -> Result<(), SystemRecordError> {
+    let (definitions, _) = decode(stored)?;
+    cluster_map::View::read(stored)?;
+    Catalog::from_records(stored)?;
+    let (namespaces, acl) = definitions.into_iter().partition(|(name, _)| name.starts_with(NAMESPACE));
+    let (settings, empty) = (Settings::default(), Baseline::default());
+    merge::users(acl, &empty, &empty, &Users::new(&settings), &settings)?;
+    merge::namespaces(namespaces, &empty, &empty, &settings).map(drop)
+}

@@ -1,0 +1,307 @@
+//! The first pass over a WAL: verifies checksums, finds its end and collects the parts of cross-shard writes.
+
+use super::chunks::{Chunks, read_front};
+use super::error::{Loss, RecoveryError};
+use super::plan::RequiredStream;
+use crate::codec::{DecodeError, Decoder};
+use crate::data_dir::DataDir;
+use crate::task::{Open, TaskContext};
+use base::fault_injection::{Bug, planted};
+use config::keyring::Keyring;
+use netio::{Aligned, FileRequest};
+use shards::wal::{
+    FRAME_HEADER_BYTES, FoundPart, FrameHeader, FrameKind, LogError, Lsn, NodeId, SEGMENT_HEADER_BYTES, Scan, SegmentHeader, SegmentKind,
+    StreamId, Tail, entries,
+};
+use std::ops::Range;
+
+/// The result of scanning one WAL.
+#[derive(Clone, Debug)]
+pub(crate) struct ScanResult {
+    pub(crate) id: StreamId,
+    /// The partitions its core owned.
+    pub(crate) partitions: Range<u16>,
+    /// The required segments.
+    pub(crate) segments: Vec<u64>,
+    /// The first required LSN, and the exclusive end.
+    pub(crate) from: Lsn,
+    pub(crate) end: Lsn,
+    /// Whether a later generation has decided the end.
+    pub(crate) is_decided: bool,
+    /// The torn tail, if any.
+    pub(crate) torn: Option<Torn>,
+    pub(crate) parts: Vec<FoundPart>,
+    /// The first entry that may have to be applied.
+    pub(crate) replay_from: Lsn,
+    /// The newest timestamp of any frame or entry.
+    pub(crate) clock_ms: u64,
+    /// Bytes of frames.
+    pub(crate) bytes: u64,
+}
+
+impl ScanResult {
+    /// Whether the WAL covers any of these partitions.
+    pub(crate) fn overlaps(&self, partitions: &Range<u16>) -> bool {
+        self.partitions.start < partitions.end && partitions.start < self.partitions.end
+    }
+}
+
+/// An uncommitted tail left by a crash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Torn {
+    /// The segment where it begins.
+    pub(crate) seq: u64,
+    pub(crate) at: u64,
+    pub(crate) bytes: u64,
+}
+
+/// The context for reading WAL files.
+#[derive(Clone)]
+pub(crate) struct Reader {
+    pub(crate) ctx: TaskContext,
+    pub(crate) directory: DataDir,
+    pub(crate) node: NodeId,
+    pub(crate) keys: Keyring,
+}
+
+/// One segment as it is being read.
+pub(crate) struct Reading {
+    pub(crate) chunks: Chunks,
+    /// The bytes after the header from the first read.
+    pub(crate) rest: Option<(Aligned, usize)>,
+    pub(crate) header: SegmentHeader,
+    pub(crate) seed: u32,
+    /// The segment is in format 1, whose timestamps may be inaccurate.
+    pub(crate) is_version_1: bool,
+    /// The segment's decoder, until it is taken.
+    pub(crate) decoder: Option<Decoder>,
+}
+
+impl Reader {
+    /// Opens a segment and reads its header.
+    pub(crate) async fn open(&self, id: StreamId, seq: u64) -> Result<Reading, RecoveryError> {
+        let path = self.directory.segment(id, seq);
+        let mut chunks = Chunks::open(&self.ctx, &path, 0, false).await?;
+        let first = chunks.next().await?;
+        let bytes = first.as_deref().unwrap_or_default();
+        let refused = |at: u64, why: &str| Err(RecoveryError::damaged(self.directory.root(), path.clone(), at, why));
+        match SegmentHeader::read(bytes) {
+            Ok((header, _)) if header.node != self.node => refused(24, "it belongs to a different data directory"),
+            Ok((header, _)) if (header.kind, header.stream, header.seq) != (SegmentKind::Log, id, seq) => {
+                refused(10, "the header does not match the file name")
+            }
+            Ok((header, seed)) => {
+                let is_version_1 = SegmentHeader::is_version_1(bytes);
+                let rest = first.filter(|bytes| bytes.len() > SEGMENT_HEADER_BYTES).map(|bytes| (bytes, SEGMENT_HEADER_BYTES));
+                let Some(decoder) = Decoder::of(&header, &self.keys) else {
+                    let why = format!("it is encrypted with key {}, and {}", header.key_number, self.keys.said());
+                    return Err(RecoveryError::Key { file: path, why });
+                };
+                Ok(Reading { chunks, rest, header, seed, is_version_1, decoder: Some(decoder) })
+            }
+            Err(error) => refused(error.place, &error.why),
+        }
+    }
+
+    /// Scans the required part of a WAL.
+    pub(crate) async fn scan_wal(&self, needed: &RequiredStream) -> Result<ScanResult, RecoveryError> {
+        let segments = self.segments_from(needed).await?;
+        let mut found = Found::of(needed);
+        let mut scan: Option<Scan> = None;
+        let mut partitions = 0..0;
+        let mut files = Vec::new();
+        for segment in &segments {
+            let mut reading = self.open(needed.id, *segment).await?;
+            let refused = |at: LogError| self.refused(needed.id, *segment, &at);
+            let mut scanned = match scan.take() {
+                None => {
+                    partitions = reading.header.partitions.clone();
+                    Scan::begin(&reading.header, reading.seed, needed.from)
+                }
+                Some(mut scan) => {
+                    scan.next_segment(&reading.header, reading.seed, &mut |header, payload| found.take(header, payload))
+                        .map_err(refused)?;
+                    scan
+                }
+            };
+            // Switch decoders only now: starting a segment may still deliver frames of the previous one.
+            found.decoder = reading.decoder.take();
+            while let Some((bytes, from)) = reading.next().await? {
+                // Yield after each chunk, so that the scan does not block the event loop.
+                self.ctx.turn().await;
+                scanned.feed(&bytes[from..], &mut |header, payload| found.take(header, payload)).map_err(refused)?;
+                reading.chunks.recycle(bytes);
+                if needed.decided.is_some_and(|end| scanned.end() >= end) {
+                    break;
+                }
+            }
+            if let Some(error) = found.error.take() {
+                return Err(self.unopened(needed.id, *segment, &error));
+            }
+            // Anything after a fixed end is ignored.
+            let is_over = needed.decided.is_some_and(|end| scanned.end() >= end);
+            scan = Some(scanned);
+            files.push(reading);
+            if is_over {
+                break;
+            }
+        }
+        let mut scan = scan.expect("a required WAL has a segment");
+        scan.note_durable(needed.durable);
+        let last = *segments.last().expect("a segment was scanned");
+        let refused = |at: LogError| self.refused(needed.id, last, &at);
+        let tail = scan.finish(&mut |header, payload| found.take(header, payload)).map_err(refused)?;
+        if let Some(error) = found.error.take() {
+            return Err(self.unopened(needed.id, last, &error));
+        }
+        let tail = needed.decided.map_or(tail, |end| tail.decided(end));
+        let torn = match tail {
+            Tail::Clean { .. } => None,
+            Tail::Torn { segment, at, bytes, .. } => Some(Torn { seq: segment, at, bytes }),
+            Tail::Damaged { segment, at, .. } if planted(Bug::DamageTakenForTornTail) => Some(Torn { seq: segment, at, bytes: 0 }),
+            Tail::Damaged { end, segment, at, known } => return Err(self.lost(needed.id, segment, at, end, known)),
+            Tail::Cut { segment, at, room_bytes, .. } => {
+                let error = LogError { place: at, why: cut_text(room_bytes).into() };
+                return Err(self.refused(needed.id, segment, &error));
+            }
+        };
+        if needed.decided.is_none() && !planted(Bug::TailNotSyncedAfterKill) {
+            self.sync(&files).await?;
+        }
+        Ok(ScanResult {
+            id: needed.id,
+            partitions,
+            segments,
+            from: needed.from,
+            end: tail.end(),
+            is_decided: needed.decided.is_some(),
+            torn,
+            parts: found.parts,
+            replay_from: needed.replay_from,
+            clock_ms: found.clock_ms,
+            bytes: found.bytes,
+        })
+    }
+
+    /// Syncs what a killed process left in the page cache, before anything depends on it.
+    async fn sync(&self, files: &[Reading]) -> Result<(), RecoveryError> {
+        for reading in files {
+            let Open { file, .. } = *reading.chunks.file();
+            self.ctx.ask(FileRequest::Sync { file }).await?;
+        }
+        Ok(())
+    }
+
+    /// The segments from the one with the first required entry onward. Earlier ones are not read, but stay in place because an older
+    /// snapshot may need them.
+    async fn segments_from(&self, needed: &RequiredStream) -> Result<Vec<u64>, RecoveryError> {
+        let mut first = needed.segments.len() - 1;
+        while first > 0 {
+            let path = self.directory.segment(needed.id, needed.segments[first]);
+            let front = read_front(&self.ctx, &path, 2 * SEGMENT_HEADER_BYTES).await?;
+            if first_lsn_of(&front).is_some_and(|lsn| lsn <= needed.from) {
+                break;
+            }
+            first -= 1;
+        }
+        Ok(needed.segments[first..].to_vec())
+    }
+
+    fn refused(&self, id: StreamId, seq: u64, error: &LogError) -> RecoveryError {
+        RecoveryError::damaged(self.directory.root(), self.directory.segment(id, seq), error.place, error.why.clone())
+    }
+
+    /// The recovery error for a frame that could not be decoded.
+    pub(crate) fn unopened(&self, id: StreamId, seq: u64, error: &DecodeError) -> RecoveryError {
+        match error {
+            DecodeError::WrongKey(number) => {
+                let why = format!("key {number} is not the one it was encrypted with");
+                RecoveryError::Key { file: self.directory.segment(id, seq), why }
+            }
+            DecodeError::Damaged(error) => self.refused(id, seq, error),
+        }
+    }
+
+    fn lost(&self, id: StreamId, seq: u64, at: u64, from: Lsn, known: Lsn) -> RecoveryError {
+        let why = "unreadable WAL frame";
+        RecoveryError::lost(self.directory.root(), self.directory.segment(id, seq), at, why, Loss { stream: id, from, known })
+    }
+}
+
+impl Reading {
+    /// The next chunk, and the offset of its first frame byte.
+    pub(crate) async fn next(&mut self) -> Result<Option<(Aligned, usize)>, netio::FileFailure> {
+        if let Some(rest) = self.rest.take() {
+            return Ok(Some(rest));
+        }
+        Ok(self.chunks.next().await?.map(|bytes| (bytes, 0)))
+    }
+}
+
+/// The error text for a WAL whose last segment is shorter than its preallocated size.
+pub fn cut_text(room_bytes: u64) -> String {
+    format!("the last segment is shorter than its preallocated {room_bytes} bytes: it was truncated, or a later segment is missing")
+}
+
+/// The first LSN in a segment's first frame header. It is only a hint: the scan that starts there verifies it.
+fn first_lsn_of(front: &[u8]) -> Option<Lsn> {
+    let header = front.get(SEGMENT_HEADER_BYTES..SEGMENT_HEADER_BYTES + FRAME_HEADER_BYTES)?;
+    let lsn = u64::from_le_bytes(header[24..32].try_into().expect("eight bytes"));
+    (header.starts_with(b"CWFR") && lsn > 0).then_some(Lsn(lsn))
+}
+
+/// State accumulated during a scan.
+struct Found {
+    id: StreamId,
+    /// The WAL's end, if a later generation has fixed it.
+    end: Option<Lsn>,
+    parts: Vec<FoundPart>,
+    clock_ms: u64,
+    bytes: u64,
+    /// The current segment's decoder.
+    decoder: Option<Decoder>,
+    error: Option<DecodeError>,
+}
+
+impl Found {
+    fn of(needed: &RequiredStream) -> Found {
+        let RequiredStream { id, decided, .. } = *needed;
+        Found { id, end: decided, parts: Vec::new(), clock_ms: 0, bytes: 0, decoder: None, error: None }
+    }
+
+    fn take(&mut self, header: &FrameHeader, stored: &[u8]) {
+        self.clock_ms = self.clock_ms.max(header.clock_ms);
+        self.bytes += (FRAME_HEADER_BYTES + stored.len()) as u64;
+        let payload = match self.decoder.as_mut().expect("a segment is being read").open(header, stored) {
+            Ok(payload) => payload,
+            Err(error) => {
+                self.error.get_or_insert(error);
+                return;
+            }
+        };
+        if header.kind() != Ok(FrameKind::Entries) {
+            return;
+        }
+        for entry in entries(payload, header) {
+            match entry {
+                Ok((lsn, entry)) => {
+                    self.clock_ms = self.clock_ms.max(entry.clock_ms);
+                    if let Some(part) = entry.part
+                        && self.parts.last().is_none_or(|last| !last.is_of(&part))
+                    {
+                        let part = FoundPart::of(self.id, lsn, &part);
+                        // If the WAL's end is already fixed, its cross-shard writes are not evaluated again.
+                        if self.end.is_none() || part.is_gap() {
+                            self.parts.push(part);
+                        }
+                    }
+                }
+                Err(error) => {
+                    let place = header.at + FRAME_HEADER_BYTES as u64 + error.place;
+                    self.error.get_or_insert(DecodeError::Damaged(LogError { place, why: error.why }));
+                    return;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Atomic groups of WAL entries: a single-shard transaction, or one shard's part of a cross-shard one.
+//!
+//! A group lies within one frame, and all its entries but the last have a continuation flag. Changes to a transferred shard are
+//! recorded in a [`WalBuffer::transcript`], which the owner appends when the shard returns.
+
+use super::{Payload, WalBuffer};
+use base::request::DbKey;
+use shards::Shard;
+use shards::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
+use shards::system::{SYSTEM_DB, SYSTEM_PARTITION};
+use shards::wal::{Body, Entry, appended, end_group};
+
+/// A group that is being appended.
+#[derive(Debug, Default)]
+pub(super) struct Group {
+    /// The offset of the group's newest entry in the open frame.
+    last_at: Option<usize>,
+    /// The frame's byte and entry counts when the group began.
+    from: (usize, u32),
+    /// The timestamp of the last entry before the group.
+    clock_ms: u64,
+}
+
+impl Group {
+    /// Records the offset of the group's newest entry.
+    pub(super) fn note(&mut self, at: usize) {
+        self.last_at = Some(at);
+    }
+}
+
+impl WalBuffer {
+    /// Starts an atomic group, which lasts until [`WalBuffer::end_group`].
+    pub fn begin_group(&mut self) {
+        assert!(self.group.is_none(), "groups do not nest");
+        let Payload { bytes, count, .. } = &self.filling;
+        self.group = Some(Group { last_at: None, from: (bytes.len(), *count), clock_ms: self.clock_ms });
+    }
+
+    /// Appends a system record, or its deletion, to the open group. It is logged at every durability level.
+    pub fn store_system_record(&mut self, name: &[u8], value: Option<&[u8]>, now: u64) {
+        self.append(SYSTEM_PARTITION.0, SYSTEM_DB, now, Body::Store { key: name, record: value }, false);
+    }
+
+    /// Ends the open group.
+    pub fn end_group(&mut self) {
+        let group = self.group.take().expect("a group is open");
+        if let Some(at) = group.last_at {
+            end_group(at, &mut self.filling.bytes);
+            self.close_if_large();
+        }
+    }
+
+    /// A buffer for changes to this core's keys made on another core. It has the same policy and one group, and never waits for I/O.
+    pub fn transcript(&self) -> WalBuffer {
+        let mut transcript = WalBuffer { refuses: self.refuses, group: Some(Group::default()), ..WalBuffer::default() };
+        transcript.ladder = self.ladder.clone();
+        transcript.mixed = self.mixed;
+        transcript.is_replicated = self.is_replicated;
+        transcript.open = self.open;
+        // The other core must not use a timestamp earlier than the last one logged, or replay could give a different result.
+        transcript.clock_ms = self.clock_ms;
+        transcript.decide();
+        transcript
+    }
+
+    /// Moves the open group out of this buffer into a transcript, which continues it.
+    pub fn set_group_apart(&mut self) -> WalBuffer {
+        let group = self.group.take().expect("a group is open");
+        let mut transcript = self.transcript();
+        let (bytes_before, count_before) = group.from;
+        let filling = &mut self.filling;
+        if filling.count == count_before {
+            return transcript;
+        }
+        transcript.filling = Payload { count: filling.count - count_before, ..std::mem::take(filling) };
+        filling.bytes = transcript.filling.bytes[..bytes_before].to_vec();
+        transcript.filling.bytes.drain(..bytes_before);
+        transcript.group = Some(Group { last_at: group.last_at.map(|at| at - bytes_before), ..Group::default() });
+        transcript.last = self.last;
+        transcript.clock_ms = self.clock_ms;
+        self.last.0 -= u64::from(transcript.filling.count);
+        self.clock_ms = group.clock_ms;
+        self.expiry.settled_ms = 0;
+        if count_before == 0 {
+            self.ages.pop_back();
+        } else {
+            let Payload { first, clock_ms, since, .. } = transcript.filling;
+            (filling.count, filling.first, filling.clock_ms, filling.since) = (count_before, first, clock_ms, since);
+        }
+        transcript
+    }
+
+    /// The keys that this transcript records as evicted.
+    pub fn evicted(&self) -> Vec<DbKey> {
+        let Payload { bytes, count, clock_ms, .. } = &self.filling;
+        let entries = appended(bytes, *count, *clock_ms).map(|entry| entry.expect("this process encoded the entry"));
+        entries
+            .filter_map(|entry| if let (_, Entry { db, body: Body::Evict { key }, .. }) = entry { Some((db, key.into())) } else { None })
+            .collect()
+    }
+
+    /// Whether the transcript is empty.
+    pub fn is_blank(&self) -> bool {
+        self.filling.count == 0
+    }
+
+    /// Appends a transcript's entries to this core's WAL.
+    pub fn take_in(&mut self, shard: &Shard, transcript: WalBuffer) {
+        self.adopt_expiry(&transcript);
+        let Payload { bytes, count, clock_ms, .. } = transcript.filling;
+        let (mut keys, mut is_everything) = (Vec::<DbKey>::new(), false);
+        let mut spans = Vec::new();
+        for (nth, entry) in (1..).zip(appended(&bytes, count, clock_ms)) {
+            let (_, entry) = entry.expect("this process encoded the entry");
+            self.append(entry.partition, entry.db, entry.clock_ms, entry.body, nth < count);
+            match entry.body {
+                Body::Command(words) => {
+                    let args = words.spans(&mut spans);
+                    let Resolved::Command(number) = resolve(args) else { unreachable!("only commands are logged") };
+                    let before = keys.len();
+                    let named = keys_of(COMMANDS_BY_NUMBER[usize::from(number)], args);
+                    keys.extend(named.map(|index| (entry.db, Box::from(args.get(index)))));
+                    is_everything |= keys.len() == before;
+                }
+                Body::Store { key, .. } | Body::Evict { key } => keys.push((entry.db, key.into())),
+                Body::Tick | Body::StoreChange { .. } => {}
+            }
+        }
+        if is_everything {
+            self.fresh_all = self.last;
+        }
+        keys.iter().for_each(|(_, key)| self.note_key(&shard.key(key)));
+        self.close_if_large();
+    }
+}

@@ -1,0 +1,713 @@
+//! One core's in-memory WAL buffer: entries in execution order, and the LSNs that replies depend on.
+//!
+//! The buffer does no I/O. The executor appends entries, and the writer (see [`crate::wal`]) takes them and reports
+//! syncs. An entry affects one partition or all of them. A command on several partitions becomes a group of entries in one frame.
+
+mod expiry;
+mod group;
+mod parts;
+mod stores;
+
+pub use parts::PartTag;
+
+use crate::commit::CommitLog;
+use base::fault_injection::{Bug, planted};
+use base::request::Job;
+use base::slot_map::CoreId;
+use config::durability::{DurabilityPolicy, Level};
+use expiry::Expiry;
+use group::Group;
+use netio::MonotonicNs;
+use parts::Cuts;
+use shards::command::spec::{KeyAccess, KeySpec};
+use shards::command::{Command, Flags, Keys, Spread, keys_of};
+use shards::propagation::{Propagation, key_of};
+use shards::wal::{Body, Cores, Entry, Lsn, PARTITION_ALL, Part, Words, encode, encode_command, gap, gap_filled, gap_of};
+use shards::wire::{Args, Span};
+use shards::{Db, Key, LIBRARIES, LIBRARIES_AT, PartitionId, Shard};
+use std::collections::VecDeque;
+
+/// Bytes of entries after which a frame is closed. A single group may be larger.
+pub const FRAME_BYTES_TARGET: usize = 256 * 1024;
+
+/// Buffered bytes at which backpressure stops execution. One request may exceed it.
+const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// The largest command that can be logged. With its framing, it must fit in one file write.
+pub const COMMAND_BYTES_MAX: usize = if cfg!(test) { 3 << 20 } else { netio::file::FILE_TRANSFER_BYTES_MAX / 4 * 3 };
+
+/// Slots in the table of last-write LSNs by key hash.
+const LAST_WRITE_SLOTS: usize = 4096;
+
+/// The minimum interval between clock-only entries.
+const TICK_NS: u64 = 100_000_000;
+
+/// With [`Level::Every`], entries are synced after this time even if the count is not reached.
+const EVERY_SYNC_NS: u64 = 1_000_000_000;
+
+/// The entries of one frame.
+#[derive(Debug, Default)]
+pub struct Payload {
+    /// The encoded entries.
+    pub bytes: Vec<u8>,
+    /// The first entry's LSN.
+    pub first: Lsn,
+    /// The number of entries.
+    pub count: u32,
+    /// The base for the entries' timestamps.
+    pub clock_ms: u64,
+    /// When the first entry was appended.
+    pub since: MonotonicNs,
+}
+
+impl Payload {
+    /// The last entry's LSN.
+    pub fn last(&self) -> Lsn {
+        Lsn(self.first.0 + u64::from(self.count) - 1)
+    }
+}
+
+/// The namespaces whose entries build on data that is in no WAL or snapshot yet.
+#[derive(Debug, Default)]
+struct Gaps {
+    all: bool,
+    of: Vec<Db>,
+}
+
+/// One core's entries that are not yet durable.
+pub struct WalBuffer {
+    /// See [`CommitLog::requested`].
+    requested: Lsn,
+    /// The log is open and some namespace is logged.
+    on: bool,
+    muted: bool,
+    open: bool,
+    ladder: DurabilityPolicy,
+    gaps: Gaps,
+    /// Only some namespaces are logged or replayable, so an entry must not span namespaces.
+    mixed: bool,
+    parks_reads: bool,
+    refuses: bool,
+    /// This node belongs to a replica set, where only its role makes it refuse writes.
+    is_replicated: bool,
+    /// Closed frames, oldest first, and the one that is being filled.
+    closed: VecDeque<Payload>,
+    filling: Payload,
+    spare: Vec<u8>,
+    closed_bytes: usize,
+    /// The newest LSN.
+    last: Lsn,
+    /// Everything up to here is durable.
+    synced: Lsn,
+    /// The newest entry's timestamp.
+    clock_ms: u64,
+    /// The first LSN and its append time for each unsynced frame.
+    ages: VecDeque<(Lsn, MonotonicNs)>,
+    now: MonotonicNs,
+    ticked: MonotonicNs,
+    /// The last-write LSN, indexed by the low bits of the key hash.
+    fresh: Box<[Lsn]>,
+    /// The newest entry that touched all keys.
+    fresh_all: Lsn,
+    expiry: Expiry,
+    cuts: Cuts,
+    part: Option<PartTag>,
+    group: Option<Group>,
+    /// Whether anything was appended for that part.
+    part_appended: bool,
+    /// Whether anything was appended since the last call to [`WalBuffer::depends`].
+    appended: bool,
+    words: Vec<u8>,
+    cores: Vec<u8>,
+}
+
+impl Default for WalBuffer {
+    fn default() -> WalBuffer {
+        WalBuffer {
+            requested: Lsn(0),
+            on: false,
+            muted: false,
+            open: false,
+            ladder: DurabilityPolicy::default(),
+            gaps: Gaps::default(),
+            mixed: false,
+            parks_reads: false,
+            refuses: false,
+            is_replicated: false,
+            closed: VecDeque::new(),
+            filling: Payload::default(),
+            spare: Vec::new(),
+            closed_bytes: 0,
+            last: Lsn(0),
+            synced: Lsn(0),
+            clock_ms: 0,
+            ages: VecDeque::new(),
+            now: MonotonicNs(0),
+            ticked: MonotonicNs(0),
+            fresh: Box::default(),
+            fresh_all: Lsn(0),
+            expiry: Expiry::default(),
+            cuts: Cuts::default(),
+            part: None,
+            group: None,
+            part_appended: false,
+            appended: false,
+            words: Vec::new(),
+            cores: Vec::new(),
+        }
+    }
+}
+
+impl CommitLog for WalBuffer {
+    #[inline]
+    fn appended(&self) -> Lsn {
+        self.last()
+    }
+
+    #[inline]
+    fn committed(&self) -> Lsn {
+        self.safe()
+    }
+
+    #[inline]
+    fn request_commit(&mut self, lsn: Lsn) {
+        self.requested = self.requested.max(lsn);
+    }
+
+    #[inline]
+    fn requested(&self) -> Lsn {
+        self.requested
+    }
+
+    #[inline]
+    fn is_backlogged(&self) -> bool {
+        self.is_full()
+    }
+}
+
+impl WalBuffer {
+    /// Whether commands are logged. This is the only check on the fast path.
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        self.on
+    }
+
+    /// Sets the durability policy.
+    pub fn set_ladder(&mut self, ladder: DurabilityPolicy) {
+        self.parks_reads = ladder.parks_reads();
+        self.ladder = ladder;
+        if self.parks_reads && self.fresh.is_empty() {
+            self.fresh = vec![self.last; LAST_WRITE_SLOTS].into();
+        } else if !self.parks_reads {
+            self.fresh = Box::default();
+        }
+        self.decide();
+    }
+
+    /// Starts accepting entries, with a clock of at least `clock_ms`.
+    pub fn open(&mut self, clock_ms: u64) {
+        self.open = true;
+        self.clock_ms = self.clock_ms.max(clock_ms);
+        self.decide();
+    }
+
+    /// Logs nothing while a command runs whose effects are logged elsewhere.
+    pub fn mute(&mut self, muted: bool) {
+        self.muted = muted;
+        self.decide();
+    }
+
+    fn decide(&mut self) {
+        self.on = self.open && !self.muted && self.ladder.logs();
+        self.mixed = self.ladder.is_mixed() || !self.gaps.of.is_empty();
+    }
+
+    /// The durability policy.
+    pub fn ladder(&self) -> &DurabilityPolicy {
+        &self.ladder
+    }
+
+    /// Sets the append time for the entries of this event-loop iteration.
+    #[inline]
+    pub fn begin_turn(&mut self, now: MonotonicNs) {
+        self.now = now;
+    }
+
+    /// The newest LSN.
+    pub fn last(&self) -> Lsn {
+        self.last
+    }
+
+    /// Everything up to here is durable.
+    pub fn synced(&self) -> Lsn {
+        self.synced
+    }
+
+    /// The newest entry's timestamp.
+    pub fn clock_ms(&self) -> u64 {
+        self.clock_ms
+    }
+
+    /// The last LSN handed to the writer.
+    pub fn taken(&self) -> Lsn {
+        let next = self.closed.front().or(Some(&self.filling)).filter(|next| next.count > 0);
+        next.map_or(self.last, |next| Lsn(next.first.0 - 1))
+    }
+
+    /// Sets whether logged writes are rejected because the disk is full.
+    pub fn set_refuses(&mut self, refuses: bool) {
+        self.refuses = refuses;
+    }
+
+    /// Whether logged writes are rejected.
+    pub fn refuses_all(&self) -> bool {
+        self.refuses
+    }
+
+    /// Refuses writes while this node does not lead its replica set.
+    pub(crate) fn set_follower(&mut self, is_follower: bool) {
+        (self.refuses, self.is_replicated) = (is_follower, true);
+    }
+
+    /// Refuses a leader's writes, with the error of a standalone server, while its Raft log has no space.
+    pub fn set_raft_log_full(&mut self, is_full: bool) {
+        (self.refuses, self.is_replicated) = (is_full, !is_full);
+    }
+
+    /// The error reply while [`WalBuffer::refuses_all`].
+    pub fn write_error(&self) -> &'static [u8] {
+        if self.is_replicated { b"-READONLY You can't write against a read only replica.\r\n" } else { DISK_FULL }
+    }
+
+    /// The size of the existing values that a command adds to the WAL by copying them unchanged to another partition or namespace. O(keys).
+    pub fn carried_bytes(&self, shard: &Shard, job: &Job<'_>, command: &Command) -> usize {
+        let carries = matches!(command.full_name, "copy" | "move" | "rename" | "renamenx" | "sunionstore" | "zunionstore");
+        if !carries || self.is_admitted() {
+            return 0;
+        }
+        let keys = || keys_of(command, job.args).map(|index| shard.key(job.args.get(index)));
+        if other_db(command, job.args).is_none() && keys().all(|key| key.partition() == job.key.partition()) {
+            return 0;
+        }
+        keys().map(|key| shard.value_bytes(job.db, &key, job.now)).sum()
+    }
+
+    /// Whether the command is part of a cross-shard one, which was checked as a whole and must now succeed on every shard.
+    fn is_admitted(&self) -> bool {
+        self.part.is_some() && self.group.is_none()
+    }
+
+    /// The error reply if a write command must be rejected. `carried_bytes` is the result of [`WalBuffer::carried_bytes`].
+    pub fn refusal(&self, command: &Command, args: Args<'_>, db: Db, carried_bytes: usize) -> Option<&'static [u8]> {
+        if self.is_admitted() {
+            return None;
+        }
+        let logs = self.ladder.level(db) != Level::None;
+        if self.refuses && self.part.is_none() && (logs || (self.mixed && other_db(command, args).is_some())) {
+            return Some(self.write_error());
+        }
+        if self.mixed && command.name == "swapdb" {
+            return Some(SWAP_BETWEEN_LEVELS);
+        }
+        let bytes = || carried_bytes + args.iter_from(0).map(<[u8]>::len).sum::<usize>();
+        if self.group.is_some() && self.filling.bytes.len() + bytes() > COMMAND_BYTES_MAX {
+            return Some(TRANSACTION_TOO_LARGE);
+        }
+        // Two arguments of the largest size still fit.
+        if (args.len() > 3 || carried_bytes > 0) && bytes() > COMMAND_BYTES_MAX {
+            return Some(TOO_LARGE);
+        }
+        None
+    }
+
+    /// Backpressure: whether so much is buffered that no more commands should run.
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        self.closed_bytes > WAITING_BYTES_MAX
+    }
+
+    /// The memory held by this buffer.
+    pub fn memory_bytes(&self) -> usize {
+        self.closed_bytes + self.filling.bytes.capacity() + self.spare.capacity() + size_of_val(&*self.fresh)
+    }
+
+    /// Logs a command that has just changed data.
+    #[inline(never)]
+    pub fn record(&mut self, shard: &Shard, job: &Job<'_>, command: &Command) {
+        if let Some(retold) = shard.retold() {
+            return self.record_rewritten(shard, job, retold);
+        }
+        let plain = !self.mixed && self.part.is_none() && self.group.is_none();
+        if plain && command.spread == Spread::Single && command.keys != Keys::None {
+            return self.append_command(job, job.key.partition());
+        }
+        if command.flags.has(Flags::SERVICE) {
+            return self.record_stores(shard, job.now);
+        }
+        if command.keys == Keys::None {
+            self.append(PARTITION_ALL, job.db, job.now, Body::Command(Words::write(job.args, &mut Vec::new())), false);
+            self.fresh_all = self.last;
+            return self.close_if_large();
+        }
+        let first = job.key.partition();
+        let together = command.spread == Spread::Single
+            || keys_of(command, job.args).all(|index| PartitionId::of(shards::Slot::of(job.args.get(index))) == first);
+        let other = if self.mixed { other_db(command, job.args) } else { None };
+        match command.spread {
+            _ if other.is_some() => self.record_effects(shard, job, command, other),
+            _ if self.ladder.level(job.db) == Level::None => {}
+            // It may have read keys of other partitions, which are replayed independently.
+            _ if command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS) => self.record_effects(shard, job, command, other),
+            _ if together => self.append_whole(shard, job, command, first),
+            Spread::Sum | Spread::Each | Spread::Gather => self.record_split(shard, job, command),
+            _ => self.record_effects(shard, job, command, other_db(command, job.args)),
+        }
+        self.close_if_large();
+    }
+
+    /// The fast path: one key, and no cross-shard write.
+    fn append_command(&mut self, job: &Job<'_>, partition: PartitionId) {
+        let clock_ms = self.next_entry(job.now);
+        encode_command(partition.0, job.db, clock_ms, self.filling.clock_ms, job.args, &mut self.filling.bytes);
+        self.note_key(&job.key);
+        self.close_if_large();
+    }
+
+    fn append_whole(&mut self, shard: &Shard, job: &Job<'_>, command: &Command, partition: PartitionId) {
+        let mut words = std::mem::take(&mut self.words);
+        self.append(partition.0, job.db, job.now, Body::Command(Words::write(job.args, &mut words)), false);
+        self.words = words;
+        self.note_keys(shard, job.args, command);
+    }
+
+    /// Logs the commands that a command was rewritten to for propagation, as one group.
+    fn record_rewritten(&mut self, shard: &Shard, job: &Job<'_>, retold: &Propagation) {
+        if self.ladder.level(job.db) == Level::None {
+            return;
+        }
+        let mut words = std::mem::take(&mut self.words);
+        let commands = retold.commands();
+        let count = commands.len();
+        for (nth, args) in commands.enumerate() {
+            let key = shard.key(key_of(args));
+            self.append(key.partition().0, job.db, job.now, Body::Command(Words::write(args, &mut words)), nth + 1 < count);
+            self.note_key(&key);
+        }
+        self.words = words;
+        self.close_if_large();
+    }
+
+    /// Logs one command per partition, with that partition's keys, as one group.
+    fn record_split(&mut self, shard: &Shard, job: &Job<'_>, command: &Command) {
+        let mut keys: Vec<(PartitionId, usize)> =
+            keys_of(command, job.args).map(|index| (PartitionId::of(shards::Slot::of(job.args.get(index))), index)).collect();
+        let step = keys[1].1 - keys[0].1;
+        // The sort is stable, so each partition's keys keep their order.
+        keys.sort_by_key(|(partition, _)| *partition);
+        let mut words = std::mem::take(&mut self.words);
+        let mut groups = keys.chunk_by(|(one, _), (other, _)| one == other).peekable();
+        while let Some(own) = groups.next() {
+            let (mut bytes, mut spans) = (Vec::new(), Vec::new());
+            for arg in std::iter::once(0).chain(own.iter().flat_map(|(_, index)| *index..index + step)) {
+                let arg = job.args.get(arg);
+                spans.push(Span { start: bytes.len() as u32, len: arg.len() as u32 });
+                bytes.extend_from_slice(arg);
+            }
+            let body = Body::Command(Words::write(Args::new(&bytes, &spans), &mut words));
+            self.append(own[0].0.0, job.db, job.now, body, groups.peek().is_some());
+        }
+        self.words = words;
+        self.note_keys(shard, job.args, command);
+    }
+
+    /// Logs the current values of the keys that a command may have written, as one group. Used for commands that cannot be replayed within
+    /// one partition or namespace.
+    fn record_effects(&mut self, shard: &Shard, job: &Job<'_>, command: &Command, other: Option<Db>) {
+        let mut effects: Vec<(Db, Key<'_>)> =
+            written(command, job.args, job.db, other).into_iter().map(|(db, key)| (db, shard.key(key))).collect();
+        effects.retain(|(db, _)| self.ladder.level(*db) != Level::None);
+        let count = effects.len();
+        for (nth, (db, key)) in effects.into_iter().enumerate() {
+            let record = shard.export(db, &key, job.now);
+            let body = Body::Store { key: key.bytes, record: record.as_deref() };
+            self.append(key.partition().0, db, job.now, body, nth + 1 < count);
+            self.note_key(&key);
+        }
+    }
+
+    /// Logs a record stored, or deleted, by another core's command. `more` is set if the next entry belongs to the same command.
+    pub fn store(&mut self, db: Db, key: &Key<'_>, record: Option<&[u8]>, now: u64, more: bool) {
+        self.append(key.partition().0, db, now, Body::Store { key: key.bytes, record }, more);
+        self.note_key(key);
+        if !more {
+            self.close_if_large();
+        }
+    }
+
+    /// Logs a function library, or its deletion if `code` is `None`. The reply must wait for the LSN that [`WalBuffer::park_until`] returns
+    /// for the newest entry.
+    pub fn store_library(&mut self, name: &[u8], code: Option<&[u8]>, now: u64) {
+        self.append(LIBRARIES_AT.0, LIBRARIES, now, Body::Store { key: name, record: code }, false);
+    }
+
+    /// Logs an eviction.
+    pub fn evict(&mut self, db: Db, key: &Key<'_>, now: u64) {
+        if self.ladder.level(db) != Level::None {
+            // Recovery truncates at the first entry of a part, which must not be inside a group.
+            let part = self.part.take_if(|_| self.group.is_none());
+            self.append(key.partition().0, db, now, Body::Evict { key: key.bytes }, false);
+            self.part = self.part.take().or(part);
+            self.note_key(key);
+        }
+    }
+
+    /// Logs the clock after an expiry, at most ten times a second, unless an entry has already reached `now`. Returns whether the WAL's
+    /// clock covers `now`.
+    pub fn tick(&mut self, now: u64) -> bool {
+        if now > self.clock_ms && self.now.since(self.ticked) >= TICK_NS {
+            self.append(PARTITION_ALL, Db(0), now, Body::Tick, false);
+        }
+        now <= self.clock_ms
+    }
+
+    /// Logs a gap marker: the earlier data of `db` (`None`: all namespaces) is in no WAL.
+    pub fn open_gap(&mut self, core: CoreId, db: Option<Db>, now: u64) {
+        match db {
+            Some(db) if !self.gaps.of.contains(&db) => self.gaps.of.push(db),
+            Some(_) => {}
+            None => self.gaps.all = true,
+        }
+        self.decide();
+        self.append_mark(now, |lsn, cores| match db {
+            Some(db) => gap_of(core.0, db, lsn, cores),
+            None => gap(core.0, lsn, cores),
+        });
+    }
+
+    /// Logs that a base snapshot now covers all gaps.
+    pub fn fill_gaps(&mut self, core: CoreId, now: u64) {
+        self.gaps = Gaps::default();
+        self.decide();
+        self.append_mark(now, |lsn, cores| gap_filled(core.0, lsn, cores));
+    }
+
+    /// Whether a namespace's entries still depend on a pending base snapshot.
+    pub fn has_gap(&self, db: Db) -> bool {
+        self.gaps.all || self.gaps.of.contains(&db)
+    }
+
+    /// Appends a no-op entry, tagged with the part that `part_at` builds from its LSN.
+    fn append_mark(&mut self, now: u64, part_at: impl FnOnce(Lsn, &mut Vec<u8>) -> Part<'_>) {
+        if !self.on {
+            return;
+        }
+        let clock_ms = self.next_entry(now);
+        let mut cores = std::mem::take(&mut self.cores);
+        let part = part_at(self.last, &mut cores);
+        let entry = Entry { partition: PARTITION_ALL, db: Db(0), clock_ms, in_group: false, part: Some(part), body: Body::Tick };
+        encode(&entry, self.filling.clock_ms, &mut self.filling.bytes);
+        self.cores = cores;
+    }
+
+    fn append(&mut self, partition: u16, db: Db, now: u64, body: Body<'_>, in_group: bool) {
+        let clock_ms = self.next_entry(now);
+        let mut cores = std::mem::take(&mut self.cores);
+        let part = self.part.as_ref().map(|part| Part {
+            origin: part.joint.core.0,
+            number: part.joint.number,
+            mode: part.mode,
+            participants: Cores::write(part.participants.iter().map(|core| core.0), &mut cores),
+        });
+        self.part_appended |= part.is_some();
+        if let Some(group) = &mut self.group {
+            group.note(self.filling.bytes.len());
+        }
+        let entry = Entry { partition, db, clock_ms, in_group: in_group || self.group.is_some(), part, body };
+        encode(&entry, self.filling.clock_ms, &mut self.filling.bytes);
+        self.cores = cores;
+    }
+
+    /// Assigns the next LSN and returns the timestamp to log, which is the one the entry was executed with.
+    #[inline]
+    fn next_entry(&mut self, now: u64) -> u64 {
+        self.clock_ms = self.clock_ms.max(now);
+        self.last.0 += 1;
+        self.appended = true;
+        self.ticked = self.now;
+        let filling = &mut self.filling;
+        if filling.count == 0 {
+            (filling.first, filling.clock_ms, filling.since) = (self.last, self.clock_ms, self.now);
+            self.ages.push_back((self.last, self.now));
+        }
+        filling.count += 1;
+        if planted(Bug::ClocksNotMerged) { self.clock_ms } else { now }
+    }
+
+    fn close_if_large(&mut self) {
+        if self.filling.bytes.len() >= FRAME_BYTES_TARGET && self.group.is_none() {
+            self.close_frame();
+        }
+    }
+
+    fn close_frame(&mut self) {
+        let next = Payload { bytes: std::mem::take(&mut self.spare), ..Payload::default() };
+        let closed = std::mem::replace(&mut self.filling, next);
+        self.closed_bytes += closed.bytes.len();
+        self.closed.push_back(closed);
+    }
+
+    fn note_key(&mut self, key: &Key<'_>) {
+        if self.parks_reads {
+            self.fresh[key.hash as usize % LAST_WRITE_SLOTS] = self.last;
+        }
+    }
+
+    fn note_keys(&mut self, shard: &Shard, args: Args<'_>, command: &Command) {
+        if self.parks_reads {
+            keys_of(command, args).for_each(|index| self.note_key(&shard.key(args.get(index))));
+        }
+    }
+
+    /// The LSN that must commit before the command that has just run may reply; zero if it need not wait.
+    #[inline(never)]
+    pub fn depends(&mut self, shard: &Shard, job: &Job<'_>, command: &Command) -> Lsn {
+        let wrote = std::mem::take(&mut self.appended);
+        if wrote && self.is_full() {
+            // Backpressure: the reply waits until the disk has caught up.
+            return self.last;
+        }
+        let level = if wrote && self.mixed { self.ladder.strongest() } else { self.ladder.level(job.db) };
+        if matches!(level, Level::None) || (!wrote && !self.parks_reads) || (!wrote && planted(Bug::ReadNotParked)) {
+            return Lsn(0);
+        }
+        if job.now > self.expiry.settled_ms {
+            self.observe_command(shard, job, command);
+        }
+        let observed = match command.keys {
+            _ if !self.parks_reads => self.last,
+            Keys::None if command.flags.has(Flags::SERVICE) && shard.stores().skips_wal_wait() => Lsn(0),
+            Keys::None => self.last,
+            _ if command.spread == Spread::Single => self.fresh_of(&job.key),
+            _ => keys_of(command, job.args).map(|index| self.fresh_of(&shard.key(job.args.get(index)))).max().unwrap_or_default(),
+        };
+        self.park_until(level, observed)
+    }
+
+    /// The newest entry that may have touched this key.
+    pub fn fresh_of(&self, key: &Key<'_>) -> Lsn {
+        let place = self.fresh.get(key.hash as usize % LAST_WRITE_SLOTS);
+        // A slot may still hold the LSN of an entry that was moved to a transcript.
+        place.map_or(Lsn(0), |fresh| *fresh).max(self.fresh_all).min(self.last)
+    }
+
+    /// The LSN that must commit before a reply may reveal the entry `observed`; zero if it need not wait.
+    pub fn park_until(&self, level: Level, observed: Lsn) -> Lsn {
+        let until = match level {
+            Level::Batch => observed,
+            Level::Every { n } => Lsn(observed.0.saturating_sub(u64::from(n) - 1)),
+            Level::Periodic { ms } if self.is_late(ms) => observed,
+            Level::Periodic { .. } | Level::None => Lsn(0),
+        };
+        if until > self.safe() { until } else { Lsn(0) }
+    }
+
+    /// Whether an entry older than `ms` is unsynced, or belongs to an uncommitted cross-shard write.
+    fn is_late(&self, ms: u32) -> bool {
+        let mut oldest = self.ages.front().into_iter().chain(self.cuts.first());
+        oldest.any(|(_, since)| self.now.since(*since) >= u64::from(ms) * 1_000_000)
+    }
+
+    /// When the oldest unsynced entry was appended.
+    pub fn unsynced_since(&self) -> Option<MonotonicNs> {
+        self.ages.front().map(|(_, since)| *since)
+    }
+
+    /// When the policy requires the next sync, given the age and number of unsynced entries. `None` if there are none.
+    pub fn sync_due(&self) -> Option<MonotonicNs> {
+        let (_, oldest) = self.ages.front()?;
+        let unsynced = self.last.0 - self.synced.0;
+        let within = self.ladder.levels().filter_map(|level| match level {
+            Level::None => None,
+            Level::Batch => Some(0),
+            Level::Every { n } if unsynced >= u64::from(n) => Some(0),
+            Level::Every { .. } => Some(EVERY_SYNC_NS),
+            Level::Periodic { ms } => Some(u64::from(ms) * 500_000),
+        });
+        // Entries appended before the level was changed to `none` are still synced.
+        Some(MonotonicNs(oldest.0 + within.min().unwrap_or(EVERY_SYNC_NS)))
+    }
+
+    /// Bytes of the next frame's entries; `None` if there are none.
+    pub fn next_bytes(&self) -> Option<usize> {
+        self.closed.front().or(Some(&self.filling)).filter(|next| next.count > 0).map(|next| next.bytes.len())
+    }
+
+    /// The size of all entries not yet handed to the writer.
+    pub fn waiting_bytes(&self) -> usize {
+        self.closed_bytes + self.filling.bytes.len()
+    }
+
+    /// When the oldest entry not yet handed to the writer was appended.
+    pub fn waiting_since(&self) -> Option<MonotonicNs> {
+        self.closed.front().or(Some(&self.filling)).filter(|next| next.count > 0).map(|next| next.since)
+    }
+
+    /// Takes the next frame's entries. A group is never split.
+    pub fn take_payload(&mut self) -> Option<Payload> {
+        if self.closed.is_empty() && self.filling.count > 0 {
+            self.close_frame();
+        }
+        let payload = self.closed.pop_front()?;
+        self.closed_bytes -= payload.bytes.len();
+        Some(payload)
+    }
+
+    /// Keeps a payload's buffer for reuse.
+    pub fn recycle(&mut self, mut bytes: Vec<u8>) {
+        if bytes.capacity() > self.spare.capacity() && bytes.capacity() <= 2 * FRAME_BYTES_TARGET {
+            bytes.clear();
+            self.spare = bytes;
+        }
+    }
+
+    /// Records that everything up to `lsn` is durable.
+    pub fn note_synced(&mut self, lsn: Lsn) {
+        self.synced = self.synced.max(lsn);
+        // A frame's entries become durable together, so the frame left at the front is entirely unsynced.
+        while self.ages.front().is_some_and(|(first, _)| *first <= self.synced) {
+            self.ages.pop_front();
+        }
+    }
+}
+
+/// The error for a write when the WAL's disk is full.
+pub const DISK_FULL: &[u8] = b"-MISCONF the WAL disk is full: writes are rejected until space is freed; reads still work\r\n";
+const SWAP_BETWEEN_LEVELS: &[u8] =
+    b"-ERR namespaces cannot be swapped while only some of them are logged, or while a base snapshot is pending; see CONFIG GET durability\r\n";
+const TRANSACTION_TOO_LARGE: &[u8] = b"-ERR a transaction that writes more than 768 MiB cannot be logged\r\n";
+pub const TOO_LARGE: &[u8] = b"-ERR a command that writes more than 768 MiB cannot be logged\r\n";
+
+/// The second namespace that a command accesses, if any.
+pub fn other_db(command: &Command, args: Args<'_>) -> Option<Db> {
+    shards::command::validate::target_db(command, args, u16::MAX).ok().flatten()
+}
+
+/// The keys that a command may have written, each with its namespace. `other` is the result of [`other_db`].
+pub fn written<'a>(command: &Command, args: Args<'a>, db: Db, other: Option<Db>) -> Vec<(Db, &'a [u8])> {
+    let specs = command.key_specs.iter().flatten().filter(|spec| !spec.access.has(KeyAccess::RO));
+    // Keys that follow a keyword or a count can only be located by parsing the arguments.
+    let is_fixed = |spec: &&KeySpec| spec.keyword.is_none() && !spec.is_counted;
+    let found = if specs.clone().all(|spec| is_fixed(&spec)) { 0 } else { usize::MAX };
+    let found = keys_of(command, args).skip(usize::from(matches!(command.keys, Keys::Announced { .. }))).take(found);
+    let indices = specs.filter(is_fixed).flat_map(|spec| {
+        let first = spec.first as usize;
+        let last = if spec.last < 0 { args.len() - usize::from(spec.last.unsigned_abs()) } else { first + spec.last as usize };
+        (first..=last.min(args.len() - 1)).step_by(spec.step as usize)
+    });
+    let leaves = command.name == "move";
+    let mut keys: Vec<(Db, &[u8])> = indices.chain(found).map(|index| (other.filter(|_| !leaves).unwrap_or(db), args.get(index))).collect();
+    if let Some(other) = other.filter(|_| leaves) {
+        keys.push((other, args.get(1)));
+    }
+    keys
+}

@@ -1,0 +1,26 @@
+//! WAL entries for versioned stores and partition moves.
+
+use super::WalBuffer;
+use config::durability::Level;
+use shards::partitions::{Change, PARTITIONS_DB};
+use shards::stores::partition_of;
+use shards::wal::Body;
+use shards::{Db, PartitionId, Shard};
+
+impl WalBuffer {
+    /// Appends a step of a partition's move.
+    pub fn record_partition_change(&mut self, partition: PartitionId, change: Change<'_>, now: u64) {
+        change.encode(|body| self.append(partition.0, PARTITIONS_DB, now, body, false));
+        self.close_if_large();
+    }
+
+    /// Appends one entry for each transaction of the shard's last store operation.
+    pub fn record_stores(&mut self, shard: &Shard, now: u64) {
+        for (id, effects) in shard.stores().effects() {
+            if self.is_on() && self.ladder.level(Db(id.db)) != Level::None {
+                self.append(partition_of(id).0, Db(id.db), now, Body::StoreChange { name: &id.name, effects }, false);
+                self.close_if_large();
+            }
+        }
+    }
+}

@@ -1,0 +1,659 @@
+//! Writes one core's WAL frames to segment files, one write at a time. Syncs when a reply waits or the policy requires it.
+//!
+//! The next segment is prepared under a temporary name. Its allocation, header, rename and directory entry are made durable in
+//! that order before any frame is written to it. Written bytes are never overwritten. A write and its optional sync form one
+//! request, during which the next frame fills in the [`WalBuffer`].
+
+use super::FileOwner;
+use super::disk_space::DiskSpace;
+use crate::codec::Encoder;
+use crate::data_dir::{DataDir, unfinished};
+use crate::wal::buffer::{Payload, WalBuffer};
+use base::fault_injection::{Bug, planted};
+use config::compression::Compression;
+use config::keyring::Keyring;
+use netio::{Aligned, FileDone, FileFailure, FileId, FileRequest, FileTraits, Kernel, MonotonicNs, Now};
+use shards::wal::{
+    FRAME_HEADER_BYTES, FrameFlags, FrameSpec, Lsn, NodeId, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId, frame_bytes,
+    frame_header, retired_bytes,
+};
+use std::collections::VecDeque;
+use std::io;
+use std::ops::Range;
+use std::path::PathBuf;
+
+/// Entries are written at this size or age even if no sync is due. At any logged level, this bounds the loss when the process is
+/// killed but the host survives.
+const WRITE_BYTES: usize = 128 * 1024;
+const WRITE_AGE_NS: u64 = 10_000_000;
+
+/// The maximum group commit delay while every iteration adds entries. A sync costs as much as tens of requests, whatever its
+/// size. An idle core syncs immediately.
+const GATHER_NS: u64 = 2_000_000;
+
+/// The largest write buffer kept for reuse.
+const BUFFER_BYTES_KEPT: usize = 512 * 1024;
+
+/// The delay after the last frame before a marker frame records that it is durable.
+const MARK_AFTER_NS: u64 = 100_000_000;
+
+/// Identifies a WAL.
+#[derive(Clone, Debug)]
+pub(crate) struct Identity {
+    pub(crate) directory: DataDir,
+    pub(crate) node: NodeId,
+    pub(crate) stream: StreamId,
+    pub(crate) core_count: u16,
+    pub(crate) partitions: Range<u16>,
+}
+
+/// WAL writer counters for `INFO`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogCounts {
+    /// Bytes of frames written, headers and padding included.
+    pub bytes: u64,
+    /// Bytes of entries in them.
+    pub payload_bytes: u64,
+    /// Completed syncs, including synchronous writes.
+    pub syncs: u64,
+    /// Syncs in flight.
+    pub syncs_under_way: u64,
+    /// Frames.
+    pub frames: u64,
+    /// Segments started.
+    pub segments: u64,
+}
+
+/// The writer of one WAL.
+pub(crate) struct Writer {
+    identity: Identity,
+    segment_bytes: u64,
+    compression: Compression,
+    keys: Keyring,
+    current: Option<Segment>,
+    spare: Spare,
+    next_seq: u64,
+    in_flight: Option<InFlight>,
+    /// A frame that failed for lack of space. It is retried before any other.
+    stuck: Option<(Aligned, Frame)>,
+    /// The previous segment. It is not truncated until the next one has a durable frame, which tells recovery that it may be
+    /// short.
+    full: Option<Segment>,
+    /// Finished segments to truncate and close. The first is in progress.
+    retiring: VecDeque<(FileId, u64)>,
+    buffer: Option<Aligned>,
+    /// Entries up to here were written.
+    written: Lsn,
+    /// The newest LSN at the last poll.
+    seen: Lsn,
+    /// The durable LSN recorded in the newest frame.
+    announced: Lsn,
+    /// The newest marker frame is not synced.
+    mark_unsynced: bool,
+    framed_at: MonotonicNs,
+    ending: Ending,
+    room: DiskSpace,
+    /// The number and first LSN of each live segment.
+    segments: VecDeque<(u64, Lsn)>,
+    pub(crate) counts: LogCounts,
+}
+
+struct Segment {
+    file: FileId,
+    path: PathBuf,
+    /// The offset of the next frame.
+    at: u64,
+    bytes: u64,
+    align_bytes: u32,
+    seed: u32,
+    seal: Encoder,
+}
+
+/// The segment after the current one.
+enum Spare {
+    None,
+    Creating,
+    Heading(Segment),
+    Naming(Segment),
+    Publishing(Segment),
+    Ready(Segment),
+    /// The file is being removed because there was no space for its header.
+    Removing,
+    /// The disk was full. Creation will be retried.
+    Refused,
+}
+
+enum InFlight {
+    Frame(Frame),
+    /// A sync without a write, up to this LSN.
+    Sync(Lsn),
+}
+
+#[derive(Clone, Copy)]
+struct Frame {
+    /// The last LSN written once this frame completes.
+    last: Lsn,
+    bytes: u64,
+    /// Whether the write includes a sync.
+    sync: bool,
+    announces: Lsn,
+    is_mark: bool,
+    is_end: bool,
+}
+
+/// The progress of a clean shutdown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Ending {
+    No,
+    Wanted,
+    Written,
+    Closed,
+}
+
+/// Request kinds, stored in the low bytes of the token.
+const FRAME: u64 = 0;
+const SYNC: u64 = 1;
+const SPARE: u64 = 2;
+const RETIRE: u64 = 3;
+/// A request whose result is ignored.
+const IGNORED: u64 = 4;
+
+/// A fatal WAL error: the step, the file and the OS error.
+pub(crate) type WriteError = String;
+
+impl Writer {
+    pub(crate) fn new(identity: Identity, segment_bytes: u64) -> Writer {
+        Writer {
+            identity,
+            segment_bytes,
+            compression: Compression::None,
+            keys: Keyring::default(),
+            current: None,
+            spare: Spare::None,
+            next_seq: 0,
+            in_flight: None,
+            stuck: None,
+            full: None,
+            retiring: VecDeque::new(),
+            buffer: None,
+            written: Lsn(0),
+            seen: Lsn(0),
+            announced: Lsn(0),
+            mark_unsynced: false,
+            framed_at: MonotonicNs(0),
+            ending: Ending::No,
+            room: DiskSpace::Enough,
+            segments: VecDeque::new(),
+            counts: LogCounts::default(),
+        }
+    }
+
+    /// Whether a frame can be written.
+    pub(crate) fn is_open(&self) -> bool {
+        self.current.is_some()
+    }
+
+    /// Whether the WAL has ended cleanly and no I/O is in flight.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.ending == Ending::Closed && self.retiring.is_empty()
+    }
+
+    /// Ends the WAL once everything is written. A WAL that was never opened closes immediately.
+    pub(crate) fn end(&mut self) {
+        if self.ending == Ending::No {
+            self.ending = if self.is_open() { Ending::Wanted } else { Ending::Closed };
+        }
+    }
+
+    /// Whether [`Writer::end`] was called. Later changes are not logged.
+    pub(crate) fn is_ending(&self) -> bool {
+        self.ending != Ending::No
+    }
+
+    /// The state of the disk.
+    pub(crate) fn room(&self) -> DiskSpace {
+        self.room
+    }
+
+    /// The memory held by the writer. Buffers in flight are counted by the kernel.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.buffer.as_ref().map_or(0, Aligned::capacity)
+            + self.current.as_ref().map_or(0, |current| current.seal.memory_bytes())
+            + self.stuck.as_ref().map_or(0, |(buffer, _)| buffer.capacity())
+    }
+
+    /// Sets the compression for new frames, and the keys whose newest encrypts new segments.
+    pub(crate) fn set_sealing(&mut self, compression: Compression, keys: &Keyring) {
+        self.compression = compression;
+        self.keys = keys.clone();
+    }
+
+    /// Sets the size of new segments.
+    pub(crate) fn set_segment_bytes(&mut self, bytes: u64) {
+        self.segment_bytes = bytes;
+    }
+
+    /// Removes and returns the numbers of the segments that end before `start`.
+    pub(crate) fn take_segments_before(&mut self, start: Lsn) -> Vec<u64> {
+        let mut over = Vec::new();
+        while self.segments.get(1).is_some_and(|(_, first)| *first <= start) {
+            over.extend(self.segments.pop_front().map(|(seq, _)| seq));
+        }
+        over
+    }
+
+    /// Starts any I/O that is due, with at most one frame write. `wanted` is the highest LSN that a reply waits for.
+    pub(crate) fn pump<K: Kernel>(&mut self, kernel: &mut K, wal: &mut WalBuffer, wanted: Lsn, now: Now) {
+        self.adopt_spare_first();
+        self.prepare_spare(kernel, wal);
+        self.update_disk_space(wal);
+        if self.in_flight.is_some() || self.stuck.is_some() || self.current.is_none() || self.ending >= Ending::Written {
+            return;
+        }
+        let grows = wal.last() > std::mem::replace(&mut self.seen, wal.last());
+        let due = wanted > wal.synced() || wal.sync_due().is_some_and(|at| at <= now.monotonic) || self.ending == Ending::Wanted;
+        if wal.next_bytes().is_some() {
+            let age_ns = wal.waiting_since().map_or(0, |since| now.monotonic.since(since));
+            // Entries that are due under a periodic level have already waited long enough.
+            let gathers =
+                grows && self.ending == Ending::No && wal.unsynced_since().is_none_or(|since| now.monotonic.since(since) < GATHER_NS);
+            if (due && !gathers) || age_ns >= WRITE_AGE_NS || wal.waiting_bytes() >= WRITE_BYTES {
+                self.write_entries(kernel, wal, due, now);
+            }
+        } else if due && self.written > wal.synced() {
+            self.sync(kernel);
+        } else if self.ending == Ending::Wanted {
+            self.write_bare(kernel, wal, FrameFlags::END, now);
+        }
+    }
+
+    /// When [`Writer::pump`] next has work. `None` if it is idle or waits for I/O.
+    pub(crate) fn due(&self, wal: &WalBuffer, wanted: Lsn) -> Option<MonotonicNs> {
+        if self.in_flight.is_some() || self.stuck.is_some() || self.current.is_none() || self.waits_for_spare(wal) {
+            return None;
+        }
+        if wanted > wal.synced() {
+            return Some(MonotonicNs(0));
+        }
+        let write = wal.waiting_since().map(|since| MonotonicNs(since.0 + WRITE_AGE_NS));
+        wal.sync_due().into_iter().chain(write).min()
+    }
+
+    fn waits_for_spare(&self, wal: &WalBuffer) -> bool {
+        let (Some(current), Some(bytes)) = (&self.current, wal.next_bytes()) else { return false };
+        let is_synced = self.written <= wal.synced() && !self.mark_unsynced && self.full.is_none();
+        !current.fits(bytes) && !matches!(self.spare, Spare::Ready(_)) && is_synced
+    }
+
+    /// Retries what failed for lack of space, and writes a marker if more is durable than the last frame says. Runs ten times a second.
+    pub(crate) fn round<K: Kernel>(&mut self, kernel: &mut K, wal: &WalBuffer, now: Now) {
+        if matches!(self.spare, Spare::Refused) {
+            self.spare = Spare::None;
+        }
+        if self.in_flight.is_some() || self.current.is_none() {
+            return;
+        }
+        if let Some((buffer, frame)) = self.stuck.take() {
+            self.submit(kernel, buffer, frame);
+        } else if self.ending == Ending::No
+            && wal.synced() > self.announced
+            && wal.next_bytes().is_none()
+            && now.monotonic.since(self.framed_at) >= MARK_AFTER_NS
+        {
+            self.write_bare(kernel, wal, FrameFlags::MARK, now);
+        }
+    }
+
+    fn adopt_spare_first(&mut self) {
+        if self.current.is_none() && matches!(self.spare, Spare::Ready(_)) && self.ending == Ending::No {
+            self.adopt_spare();
+        }
+    }
+
+    fn adopt_spare(&mut self) {
+        let Spare::Ready(segment) = std::mem::replace(&mut self.spare, Spare::None) else { unreachable!("checked by the caller") };
+        self.current = Some(segment);
+        self.segments.push_back((self.counts.segments, Lsn(self.written.0 + 1)));
+        self.counts.segments += 1;
+    }
+
+    fn prepare_spare<K: Kernel>(&mut self, kernel: &mut K, wal: &WalBuffer) {
+        let fits_next = |current: &Segment| current.fits(wal.next_bytes().unwrap_or(0));
+        let is_wanted = |current: &Segment| match self.ending {
+            // A frame may be larger than half a segment, and so not fit in one that is nearly empty.
+            Ending::No => current.at > current.bytes / 2 || !fits_next(current),
+            // The remaining frames need space, even if only the end frame is left.
+            Ending::Wanted => !fits_next(current),
+            Ending::Written | Ending::Closed => false,
+        };
+        let wanted = self.current.as_ref().map_or(self.ending == Ending::No, is_wanted);
+        if wanted && matches!(self.spare, Spare::None) {
+            let path = self.spare_path();
+            kernel.file(token(SPARE), FileRequest::Create { path, bytes: self.segment_bytes });
+            self.spare = Spare::Creating;
+        }
+    }
+
+    /// Logs a full disk only once, although the operation is retried ten times a second.
+    fn log_disk_full(&self, failure: &FileFailure) {
+        if self.room == DiskSpace::Enough {
+            let core = self.identity.stream.core;
+            tracing::warn!(core, %failure, "the WAL disk is full: once the current segment fills up, writes are rejected until space is freed");
+        }
+    }
+
+    fn update_disk_space(&mut self, wal: &mut WalBuffer) {
+        let before = self.room;
+        self.room = match (&self.spare, &self.current) {
+            _ if self.stuck.is_some() => DiskSpace::Full,
+            (Spare::Refused | Spare::Removing, Some(current)) => {
+                DiskSpace::without_next(current.bytes.saturating_sub(current.at), current.bytes)
+            }
+            (Spare::Refused | Spare::Removing, None) => DiskSpace::Full,
+            // Keep the previous state until the retry has a result.
+            (Spare::None | Spare::Creating | Spare::Heading(_), _) if self.room != DiskSpace::Enough => self.room,
+            _ => DiskSpace::Enough,
+        };
+        if before != DiskSpace::Enough && self.room == DiskSpace::Enough {
+            tracing::info!(core = self.identity.stream.core, "the WAL disk has free space again");
+        }
+        wal.set_refuses(self.room == DiskSpace::Full);
+    }
+
+    fn write_entries<K: Kernel>(&mut self, kernel: &mut K, wal: &mut WalBuffer, sync: bool, now: Now) {
+        let bytes = wal.next_bytes().expect("the caller checked for entries");
+        if !self.ensure_space(kernel, wal, bytes) {
+            return;
+        }
+        let payload = wal.take_payload().expect("checked above");
+        let frame = Frame {
+            last: payload.last(),
+            bytes: 0,
+            sync: sync && !planted(Bug::SyncSkipped),
+            announces: wal.synced(),
+            is_mark: false,
+            is_end: false,
+        };
+        self.counts.payload_bytes += payload.bytes.len() as u64;
+        if planted(Bug::AckedBeforeSync) {
+            wal.note_synced(frame.last);
+        }
+        self.framed_at = now.monotonic;
+        self.write_frame(kernel, &payload, FrameFlags::ENTRIES, frame);
+        wal.recycle(payload.bytes);
+    }
+
+    /// Writes a frame without entries.
+    fn write_bare<K: Kernel>(&mut self, kernel: &mut K, wal: &WalBuffer, flags: FrameFlags, now: Now) {
+        if !self.ensure_space(kernel, wal, 0) {
+            return;
+        }
+        let is_end = flags == FrameFlags::END;
+        let frame = Frame { last: self.written, bytes: 0, sync: is_end, announces: wal.synced(), is_mark: !is_end, is_end };
+        let payload = Payload { first: Lsn(self.written.0 + 1), clock_ms: wal.clock_ms().max(now.wall.0), ..Payload::default() };
+        self.framed_at = now.monotonic;
+        self.write_frame(kernel, &payload, flags, frame);
+    }
+
+    /// Whether the current segment has space for a frame with `bytes` of entries. If not, advances the switch to the next segment.
+    fn ensure_space<K: Kernel>(&mut self, kernel: &mut K, wal: &WalBuffer, bytes: usize) -> bool {
+        let current = self.current.as_ref().expect("checked by the caller");
+        if current.fits(bytes) {
+            return true;
+        }
+        // The next segment will report this one's frames as durable, so sync first. The sync also retires the previous segment.
+        if self.written > wal.synced() || self.mark_unsynced || self.full.is_some() {
+            self.sync(kernel);
+            return false;
+        }
+        if !matches!(self.spare, Spare::Ready(_)) {
+            return false;
+        }
+        self.full = self.current.take();
+        self.adopt_spare();
+        true
+    }
+
+    fn write_frame<K: Kernel>(&mut self, kernel: &mut K, payload: &Payload, flags: FrameFlags, mut frame: Frame) {
+        let current = self.current.as_mut().expect("checked by the caller");
+        let mut spec = FrameSpec {
+            at: current.at,
+            first_lsn: payload.first,
+            synced_lsn: frame.announces,
+            clock_ms: payload.clock_ms,
+            entry_count: payload.count,
+            raw_bytes: payload.bytes.len() as u32,
+            flags,
+            key_number: 0,
+        };
+        let stored = current.seal.seal(self.compression, &mut spec, &payload.bytes);
+        let bytes = frame_bytes(stored.len(), current.align_bytes);
+        let mut buffer = self.buffer.take().unwrap_or_else(|| Aligned::with_capacity(bytes));
+        buffer.clear();
+        buffer.extend_from_slice(&frame_header(&spec, stored, current.seed));
+        buffer.extend_from_slice(stored);
+        buffer.pad_to(current.align_bytes as usize);
+        debug_assert_eq!(buffer.len(), bytes);
+        frame.bytes = bytes as u64;
+        self.submit(kernel, buffer, frame);
+    }
+
+    fn submit<K: Kernel>(&mut self, kernel: &mut K, buffer: Aligned, frame: Frame) {
+        let current = self.current.as_ref().expect("checked by the caller");
+        self.counts.syncs_under_way = frame.sync.into();
+        kernel.file(token(FRAME), FileRequest::Write { file: current.file, at: current.at, buffer, sync: frame.sync });
+        self.in_flight = Some(InFlight::Frame(frame));
+    }
+
+    fn sync<K: Kernel>(&mut self, kernel: &mut K) {
+        let current = self.current.as_ref().expect("checked by the caller");
+        self.counts.syncs_under_way = 1;
+        kernel.file(token(SYNC), FileRequest::Sync { file: current.file });
+        self.in_flight = Some(InFlight::Sync(self.written));
+    }
+
+    fn retire<K: Kernel>(&mut self, kernel: &mut K, segment: Segment) {
+        let bytes = retired_bytes(segment.at, segment.bytes, segment.align_bytes);
+        self.retiring.push_back((segment.file, bytes));
+        if self.retiring.len() == 1 {
+            kernel.file(token(RETIRE), FileRequest::Truncate { file: segment.file, bytes });
+        }
+    }
+
+    /// Handles the completion of file request `number`.
+    ///
+    /// # Errors
+    /// A fatal error. It is not retried, because the file's contents are unknown after a failed sync.
+    pub(crate) fn take<K: Kernel>(
+        &mut self,
+        number: u64,
+        outcome: Result<FileDone, FileFailure>,
+        kernel: &mut K,
+        wal: &mut WalBuffer,
+        now_ms: u64,
+    ) -> Result<(), WriteError> {
+        match number {
+            FRAME | SYNC => self.take_write(outcome, kernel, wal),
+            SPARE => self.take_spare(outcome, kernel, now_ms),
+            RETIRE => {
+                self.take_retired(outcome, kernel);
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn take_write<K: Kernel>(
+        &mut self,
+        outcome: Result<FileDone, FileFailure>,
+        kernel: &mut K,
+        wal: &mut WalBuffer,
+    ) -> Result<(), WriteError> {
+        let in_flight = self.in_flight.take().expect("a completion has a request in flight");
+        let ignored = planted(Bug::SyncErrorIgnored) && outcome.as_ref().is_err_and(|failure| failure.step == "sync");
+        match (outcome, in_flight) {
+            (Ok(FileDone::Wrote { buffer }), InFlight::Frame(frame)) => {
+                if buffer.capacity() <= BUFFER_BYTES_KEPT {
+                    self.buffer = Some(buffer);
+                }
+                self.note_written(frame, kernel, wal);
+            }
+            (Ok(_), InFlight::Sync(last)) => self.note_synced(last, kernel, wal),
+            (Ok(done), InFlight::Frame(_)) => unreachable!("unexpected write completion: {done:?}"),
+            (Err(_), InFlight::Frame(frame)) if ignored => self.note_written(frame, kernel, wal),
+            (Err(_), InFlight::Sync(last)) if ignored => self.note_synced(last, kernel, wal),
+            (Err(mut failure), InFlight::Frame(frame)) if is_full(&failure) && failure.step != "sync" => match failure.buffer.take() {
+                Some(buffer) => {
+                    self.log_disk_full(&failure);
+                    self.stuck = Some((buffer, frame));
+                }
+                None => return Err(failure.to_string()),
+            },
+            (Err(failure), _) => return Err(failure.to_string()),
+        }
+        self.counts.syncs_under_way = 0;
+        Ok(())
+    }
+
+    fn note_written<K: Kernel>(&mut self, frame: Frame, kernel: &mut K, wal: &mut WalBuffer) {
+        self.current.as_mut().expect("a write needs a current segment").at += frame.bytes;
+        self.written = frame.last;
+        self.announced = frame.announces;
+        self.counts.bytes += frame.bytes;
+        self.counts.frames += 1;
+        self.mark_unsynced |= frame.is_mark;
+        if frame.sync || planted(Bug::SyncSkipped) {
+            self.note_synced(frame.last, kernel, wal);
+        }
+        if frame.is_end {
+            self.ending = Ending::Written;
+            let last = self.current.take().expect("a write needs a current segment");
+            self.retire(kernel, last);
+            // A spare that is still being prepared is left to finish, and remains as a segment without frames.
+            if let Spare::Ready(spare) = &self.spare {
+                kernel.file(token(IGNORED), FileRequest::Close { file: spare.file });
+                kernel.file(token(IGNORED), FileRequest::Unlink { path: spare.path.clone() });
+                self.spare = Spare::None;
+            }
+        }
+    }
+
+    fn note_synced<K: Kernel>(&mut self, last: Lsn, kernel: &mut K, wal: &mut WalBuffer) {
+        self.counts.syncs += 1;
+        self.mark_unsynced = false;
+        wal.note_synced(last);
+        // The sync was of the current segment, which is never synced before it has a frame.
+        if let Some(full) = self.full.take() {
+            self.retire(kernel, full);
+        }
+    }
+
+    fn take_spare<K: Kernel>(&mut self, outcome: Result<FileDone, FileFailure>, kernel: &mut K, now_ms: u64) -> Result<(), WriteError> {
+        let step = std::mem::replace(&mut self.spare, Spare::None);
+        self.spare = match (step, outcome) {
+            (Spare::Creating, Ok(FileDone::Opened { file, traits })) => self.head_spare(kernel, file, traits, now_ms),
+            (Spare::Heading(segment), Ok(FileDone::Wrote { .. })) => {
+                let from = self.spare_path();
+                kernel.file(token(SPARE), FileRequest::Rename { from, to: segment.path.clone() });
+                Spare::Naming(segment)
+            }
+            (Spare::Naming(segment), Ok(_)) => {
+                self.next_seq += 1;
+                if planted(Bug::DirectorySyncForgotten) {
+                    Spare::Ready(segment)
+                } else {
+                    kernel.file(token(SPARE), FileRequest::SyncDirectory { path: self.identity.directory.log() });
+                    Spare::Publishing(segment)
+                }
+            }
+            (Spare::Publishing(segment), Ok(_)) => Spare::Ready(segment),
+            (Spare::Removing, _) => Spare::Refused,
+            (Spare::Creating, Err(failure)) if is_full(&failure) => {
+                self.log_disk_full(&failure);
+                Spare::Refused
+            }
+            (Spare::Heading(segment) | Spare::Naming(segment), Err(failure)) if is_full(&failure) => {
+                self.log_disk_full(&failure);
+                kernel.file(token(IGNORED), FileRequest::Close { file: segment.file });
+                kernel.file(token(SPARE), FileRequest::Unlink { path: self.spare_path() });
+                Spare::Removing
+            }
+            (_, Err(failure)) => return Err(failure.to_string()),
+            (_, Ok(done)) => unreachable!("unexpected completion for the next segment: {done:?}"),
+        };
+        Ok(())
+    }
+
+    fn head_spare<K: Kernel>(&mut self, kernel: &mut K, file: FileId, traits: FileTraits, now_ms: u64) -> Spare {
+        let Identity { node, stream, core_count, partitions, .. } = self.identity.clone();
+        let key_number = self.keys.newest().unwrap_or(0);
+        let header = SegmentHeader {
+            kind: SegmentKind::Log,
+            node,
+            stream,
+            core_count,
+            partitions,
+            seq: self.next_seq,
+            created_ms: now_ms,
+            align_bytes: traits.align_bytes,
+            key_number,
+            nonce_prefix: if key_number == 0 { 0 } else { kernel.entropy() as u32 },
+            room_bytes: traits.bytes,
+        };
+        let block = header.to_bytes();
+        let (_, seed) = SegmentHeader::read(&block).expect("the header was just encoded");
+        let mut buffer = Aligned::with_capacity(SEGMENT_HEADER_BYTES);
+        buffer.extend_from_slice(&block);
+        kernel.file(token(SPARE), FileRequest::Write { file, at: 0, buffer, sync: true });
+        let path = self.identity.directory.segment(stream, self.next_seq);
+        Spare::Heading(Segment {
+            file,
+            path,
+            at: SEGMENT_HEADER_BYTES as u64,
+            bytes: traits.bytes.max(self.segment_bytes),
+            align_bytes: traits.align_bytes,
+            seed,
+            seal: Encoder::of(&header, &self.keys).expect("the keyring has its newest key"),
+        })
+    }
+
+    fn take_retired<K: Kernel>(&mut self, outcome: Result<FileDone, FileFailure>, kernel: &mut K) {
+        let &(file, _) = self.retiring.front().expect("something is being retired");
+        if matches!(outcome, Ok(FileDone::Closed)) || outcome.as_ref().is_err_and(|failure| failure.step == "close") {
+            self.retiring.pop_front();
+            if let Some(&(file, bytes)) = self.retiring.front() {
+                kernel.file(token(RETIRE), FileRequest::Truncate { file, bytes });
+            } else if self.ending == Ending::Written {
+                self.ending = Ending::Closed;
+            }
+            return;
+        }
+        if let Err(failure) = outcome {
+            // The segment only wastes space. Its contents are still valid.
+            tracing::warn!(%failure, "cannot truncate a finished WAL segment");
+        }
+        kernel.file(token(RETIRE), FileRequest::Close { file });
+    }
+
+    fn spare_path(&self) -> PathBuf {
+        unfinished(&self.identity.directory.segment(self.identity.stream, self.next_seq))
+    }
+}
+
+impl Segment {
+    /// Whether a frame with `bytes` of entries fits. An empty segment accepts any frame, and grows if necessary.
+    fn fits(&self, bytes: usize) -> bool {
+        self.at == SEGMENT_HEADER_BYTES as u64 || self.at + frame_bytes(self.seal.bytes_max(bytes), self.align_bytes) as u64 <= self.bytes
+    }
+}
+
+fn token(number: u64) -> u64 {
+    FileOwner::Log.token(number)
+}
+
+/// Whether the failure was a full disk or an exceeded quota.
+fn is_full(failure: &FileFailure) -> bool {
+    matches!(failure.cause.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+const _: () = assert!(FRAME_HEADER_BYTES < config::settings::LOG_SEGMENT_BYTES_MIN as usize / 2);

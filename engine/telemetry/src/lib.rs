@@ -1,0 +1,16 @@
+//! Metrics, logs, request traces and key statistics.
+//!
+//! This crate is internal and unstable. Released items keep their paths in `engine`.
+
+#![doc(hidden)]
+
+pub mod history;
+pub mod hotkeys;
+pub mod latency;
+pub mod logging;
+pub mod metrics;
+pub mod prometheus;
+pub mod redaction;
+pub mod request_trace;
+pub mod slowlog;
+pub mod sql;

@@ -1,0 +1,33 @@
+//! The metrics that the SQL process reports once a second.
+
+use super::prometheus::catalog::{self, Metric};
+use super::prometheus::{Sample, Scrape};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// In the order of the report. Times are in nanoseconds.
+const METRICS: [Metric; 6] = [
+    catalog::SQL_CONNECTIONS,
+    catalog::SQL_STATEMENTS_TOTAL,
+    catalog::SQL_STATEMENT_SECONDS_TOTAL,
+    catalog::SQL_ERRORS_TOTAL,
+    catalog::SQL_SERIALIZATION_FAILURES_TOTAL,
+    catalog::SQL_DEADLOCKS_TOTAL,
+];
+
+/// The last report, if there was one.
+#[derive(Default)]
+pub struct SqlMetrics(OnceLock<[AtomicU64; METRICS.len()]>);
+
+impl SqlMetrics {
+    pub fn set(&self, values: impl Iterator<Item = u64>) {
+        self.0.get_or_init(Default::default).iter().zip(values).for_each(|(stored, value)| stored.store(value, Ordering::Relaxed));
+    }
+
+    pub fn collect(&self, out: &mut Scrape) {
+        for (metric, value) in METRICS.into_iter().zip(self.0.get().into_iter().flatten()) {
+            let value = value.load(Ordering::Relaxed);
+            out.add(metric, if metric.name.contains("_seconds") { Sample::seconds(value) } else { value.into() });
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Selects the backup for a restore point, combines it with earlier backups, and applies retention rules.
+
+use super::catalog::{Catalog, FileKind, Kept, catalog_names};
+use super::restore_point::Wanted;
+use super::store::Store;
+use crate::ToolError;
+use base::clock::timestamp;
+use shards::wal::{Generation, StreamId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Every backup of a store, by node and time.
+pub(crate) fn catalogs(store: &Store) -> Result<Vec<Catalog>, ToolError> {
+    let names = catalog_names(store)?;
+    names.iter().map(|name| Catalog::read(store, name)).collect()
+}
+
+/// Selects the base backup: the named one, else the first that covers the requested time, else the newest.
+pub(crate) fn choose<'a>(
+    catalogs: &'a [Catalog],
+    node: Option<&str>,
+    backup: Option<&str>,
+    wanted: Wanted,
+) -> Result<&'a Catalog, ToolError> {
+    let candidates: Vec<&Catalog> = catalogs
+        .iter()
+        .filter(|catalog| node.is_none_or(|node| catalog.node.starts_with(node)) && backup.is_none_or(|id| catalog.id == id))
+        .collect();
+    let nodes: BTreeSet<&str> = candidates.iter().map(|catalog| catalog.node.as_str()).collect();
+    if nodes.len() > 1 {
+        let nodes: Vec<&str> = nodes.into_iter().collect();
+        return Err(ToolError::usage(format!(
+            "the store has backups of {} directories; choose with --node: {}",
+            nodes.len(),
+            nodes.join(", ")
+        )));
+    }
+    let Some(newest) = candidates.last() else {
+        return Err(ToolError::new("no such backup in the store; see `corewheel backup list`"));
+    };
+    let Wanted::Time(time) = wanted else { return Ok(newest) };
+    candidates.iter().find(|catalog| catalog.clock_ms >= time).copied().ok_or_else(|| {
+        ToolError::new(format!(
+            "{} is later than the newest backup, which ends at {}",
+            timestamp::show(time),
+            timestamp::show(newest.clock_ms)
+        ))
+    })
+}
+
+/// The files of `base`, plus the files since compacted from earlier backups of the same history.
+pub(crate) fn files(base: &Catalog, catalogs: &[Catalog]) -> BTreeMap<String, Kept> {
+    let mut files: BTreeMap<String, Kept> = base.files.iter().map(|file| (file.name.clone(), file.clone())).collect();
+    for earlier in catalogs.iter().filter(|catalog| is_before(catalog, base)) {
+        for file in &earlier.files {
+            let is_longer = files.get(&file.name).is_none_or(|known| {
+                matches!(file.file_kind(), Some(FileKind::Segment(..) | FileKind::RaftSegment(_))) && file.bytes > known.bytes
+            });
+            if is_longer {
+                files.insert(file.name.clone(), file.clone());
+            }
+        }
+    }
+    files
+}
+
+/// Whether `catalog` is an ancestor of `base`. A restored directory and its original can both continue under one node ID, so their
+/// histories are distinguished by their generation manifests.
+fn is_before(catalog: &Catalog, base: &Catalog) -> bool {
+    if (&catalog.node, catalog.is_of_member()) != (&base.node, base.is_of_member())
+        || catalog.id >= base.id
+        || catalog.generation() > base.generation()
+    {
+        return false;
+    }
+    let openings = |catalog: &Catalog| -> BTreeMap<Generation, u32> {
+        let opening = |file: &Kept| match file.file_kind() {
+            Some(FileKind::Opening(generation)) => Some((generation, file.crc32c)),
+            _ => None,
+        };
+        catalog.files.iter().filter_map(opening).collect()
+    };
+    let known = openings(base);
+    openings(catalog).iter().all(|(generation, crc)| known.get(generation).is_none_or(|other| other == crc))
+}
+
+/// The segments of each WAL.
+pub(crate) fn streams(files: &BTreeMap<String, Kept>) -> BTreeMap<StreamId, BTreeMap<u64, &Kept>> {
+    let mut streams: BTreeMap<StreamId, BTreeMap<u64, &Kept>> = BTreeMap::new();
+    for file in files.values() {
+        if let Some(FileKind::Segment(stream, seq)) = file.file_kind() {
+            streams.entry(stream).or_default().insert(seq, file);
+        }
+    }
+    streams
+}
+
+/// Objects that no catalog references, left by incomplete or deleted backups.
+pub(crate) fn unneeded(store: &Store, catalogs: &[Catalog]) -> Result<Vec<String>, ToolError> {
+    let needed: BTreeSet<String> =
+        catalogs.iter().flat_map(|catalog| catalog.files.iter().map(|file| catalog.place(file)).chain([catalog.object()])).collect();
+    let is_ours = |name: &str| {
+        let node = name.split('/').next().unwrap_or_default();
+        node.len() == 32 && node.bytes().all(|byte| byte.is_ascii_hexdigit()) && name.ends_with(".zst")
+    };
+    let names = store.objects()?.into_iter().map(|object| object.name);
+    Ok(names.filter(|name| is_ours(name) && !needed.contains(name)).collect())
+}
+
+/// A retention rule, by count or by age. A node's newest backup is always kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Keep {
+    Count(usize),
+    AgeMs(u64),
+}
+
+impl Keep {
+    pub(crate) fn parse(text: &str) -> Result<Keep, String> {
+        let count = text.parse().ok().filter(|count| *count > 0).map(Keep::Count);
+        count
+            .or_else(|| timestamp::parse_span(text).map(Keep::AgeMs))
+            .ok_or_else(|| format!("invalid retention `{text}`: expected a number of backups (at least 1) or an age such as 7d, 12h, 30m"))
+    }
+
+    /// Whether to retain a backup that has `later` newer ones.
+    pub(crate) fn keeps(self, catalog: &Catalog, later: usize, now_ms: u64) -> bool {
+        later == 0
+            || match self {
+                Keep::Count(count) => later < count,
+                Keep::AgeMs(age_ms) => catalog.created_ms.saturating_add(age_ms) >= now_ms,
+            }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shards::wal::NodeId;
+
+    fn catalog(created_ms: u64, files: &[(&str, u64, u32)]) -> Catalog {
+        let mut catalog = Catalog::new(NodeId([7; 16]), created_ms, created_ms, false);
+        let kept = |(name, bytes, crc32c): &(&str, u64, u32)| Kept {
+            name: (*name).into(),
+            bytes: *bytes,
+            crc32c: *crc32c,
+            object: format!("{}/{name}.zst", catalog.id),
+            stored_bytes: 1,
+            stored_crc32c: 1,
+        };
+        let files = files.iter().map(kept).collect();
+        catalog.files = files;
+        catalog
+    }
+
+    const OPEN: [&str; 3] = ["log/g00000001.open", "log/g00000002.open", "log/g00000003.open"];
+    const SEGMENT: [&str; 2] = ["log/g00000001-c0000-00000000.log", "log/g00000001-c0000-00000001.log"];
+
+    #[test]
+    fn a_time_selects_the_first_backup_that_covers_it() {
+        let all = [catalog(10, &[]), catalog(20, &[]), catalog(30, &[])];
+        let chosen = |wanted| choose(&all, None, None, wanted).map(|catalog| catalog.created_ms).map_err(|error| error.to_string());
+        assert_eq!(chosen(Wanted::Everything), Ok(30));
+        assert_eq!([5, 10, 11, 30].map(|time| chosen(Wanted::Time(time))), [10, 10, 20, 30].map(Ok));
+        assert!(chosen(Wanted::Time(31)).unwrap_err().contains("ends at 1970-01-01T00:00:00.030Z"));
+        let named = choose(&all, None, Some(&all[1].id), Wanted::Everything).unwrap();
+        assert_eq!(named.created_ms, 20);
+        assert!(choose(&all, Some("08"), None, Wanted::Everything).is_err());
+        let mut two = all.to_vec();
+        two[0].node = "ff".into();
+        assert!(choose(&two, None, None, Wanted::Everything).unwrap_err().to_string().contains("choose with --node"));
+        assert_eq!(choose(&two, Some("f"), None, Wanted::Everything).unwrap().created_ms, 10);
+    }
+
+    #[test]
+    fn compacted_files_come_from_earlier_backups_and_the_longest_copy_wins() {
+        let first = catalog(10, &[(OPEN[0], 1, 1), (SEGMENT[0], 100, 5), (SEGMENT[1], 50, 6)]);
+        let second = catalog(20, &[(OPEN[0], 1, 1), (SEGMENT[1], 80, 7)]);
+        let all = [first, second];
+        let found = files(&all[1], &all);
+        assert_eq!(
+            found.values().map(|file| (file.name.as_str(), file.bytes)).collect::<Vec<_>>(),
+            [(SEGMENT[0], 100), (SEGMENT[1], 80), (OPEN[0], 1)]
+        );
+        assert_eq!(files(&all[0], &all).values().map(|file| file.bytes).collect::<Vec<_>>(), [100, 50, 1], "later backups are ignored");
+        assert_eq!(streams(&found).into_values().map(|segments| segments.into_keys().collect::<Vec<_>>()).collect::<Vec<_>>(), [[0, 1]]);
+    }
+
+    #[test]
+    fn a_history_that_diverged_after_a_restore_is_excluded() {
+        let other_opening = catalog(10, &[(OPEN[0], 1, 1), (OPEN[1], 1, 2), (SEGMENT[0], 100, 5)]);
+        let further_on = catalog(11, &[(OPEN[0], 1, 1), (OPEN[1], 1, 9), (OPEN[2], 1, 3), (SEGMENT[0], 101, 5)]);
+        let base = catalog(20, &[(OPEN[0], 1, 1), (OPEN[1], 1, 9), (SEGMENT[0], 50, 6)]);
+        let all = [other_opening, further_on, base];
+        assert_eq!(files(&all[2], &all)[SEGMENT[0]].bytes, 50);
+    }
+
+    #[test]
+    fn the_newest_backup_is_always_kept() {
+        let old = catalog(1000, &[]);
+        let keeps = |text: &str, now_ms| [0, 1, 2].map(|later| Keep::parse(text).unwrap().keeps(&old, later, now_ms));
+        assert_eq!(keeps("1", 5000), [true, false, false]);
+        assert_eq!(keeps("2", 5000), [true, true, false]);
+        assert_eq!(keeps("4s", 5000), [true, true, true]);
+        assert_eq!(keeps("4s", 5001), [true, false, false]);
+        for text in ["0", "", "x", "-1", "7"] {
+            assert_eq!(Keep::parse(text).is_ok(), text == "7", "{text}");
+        }
+    }
+}

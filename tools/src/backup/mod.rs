@@ -1,0 +1,318 @@
+//! `corewheel backup`: creates, lists, verifies and prunes backups of a data directory.
+
+pub mod archive;
+pub(crate) mod catalog;
+pub mod cluster;
+pub(crate) mod collect;
+pub(crate) mod dir_store;
+pub(crate) mod history;
+pub(crate) mod object;
+mod prune;
+mod replay;
+pub mod restore;
+pub(crate) mod restore_point;
+pub(crate) mod store;
+pub(crate) mod wal_reader;
+
+use super::progress::Progress;
+use super::{ToolError, now_ms};
+use crate::{EXIT_FAILED, EXIT_USAGE, complain};
+use base::clock::timestamp;
+use catalog::{Catalog, Kept, catalog_names, node_text};
+use clap::{Args, Subcommand};
+use collect::{Capture, Scope, Source};
+use config::args::{human_bytes, read_given_keys};
+use config::keyring::Keyring;
+use history::{Keep, catalogs, unneeded};
+use object::{checksum, pack, unpack};
+use persistence::replica_state::StateFile;
+use prune::prune;
+use restore::TrialError;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use store::Store;
+
+/// Flags of `corewheel backup`.
+#[derive(Args)]
+#[command(after_help = EXAMPLES)]
+pub struct BackupOptions {
+    #[command(subcommand)]
+    what: What,
+}
+
+const EXAMPLES: &str = "Examples:
+  corewheel backup create --dir /var/lib/corewheel --to /mnt/backups
+  corewheel backup list --from /mnt/backups
+  corewheel backup verify --from /mnt/backups
+  corewheel backup prune --from /mnt/backups --keep 7d
+  corewheel backup create --dir /var/lib/corewheel --to s3://bucket/prefix
+
+A store is a directory or s3://BUCKET/PREFIX. For S3, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and, for other providers,
+AWS_ENDPOINT_URL. An interrupted backup is ignored, and the next backup removes its files.";
+
+#[derive(Subcommand)]
+enum What {
+    /// Back up a data directory. The server may be running.
+    Create {
+        /// Data directory (the server's --dir).
+        #[arg(long, value_name = "PATH")]
+        dir: PathBuf,
+        /// Destination: a directory (created if missing) or s3://BUCKET/PREFIX.
+        #[arg(long, value_name = "STORE")]
+        to: String,
+        /// Copy all files, including those already in earlier backups.
+        #[arg(long)]
+        full: bool,
+        /// Print the result as JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// List backups.
+    List {
+        /// Backup store: a directory or s3://BUCKET/PREFIX.
+        #[arg(long, value_name = "STORE")]
+        from: String,
+        /// Print one line of JSON per backup.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Verify checksums, then restore each backup under $TMPDIR and replay it as a server start would.
+    Verify {
+        /// Backup store: a directory or s3://BUCKET/PREFIX.
+        #[arg(long, value_name = "STORE")]
+        from: String,
+        /// Verify only this backup.
+        #[arg(long, value_name = "ID")]
+        backup: Option<String>,
+        /// Verify checksums only, without the trial restore.
+        #[arg(long)]
+        checksums_only: bool,
+        /// Key file for replaying encrypted backups. COREWHEEL_ENCRYPTION_KEY may hold the keys instead.
+        #[arg(long, value_name = "FILE")]
+        encryption_key_file: Option<PathBuf>,
+        /// Print one line of JSON per backup.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Delete old backups. The newest backup of each data directory is always kept.
+    Prune {
+        /// Backup store: a directory or s3://BUCKET/PREFIX.
+        #[arg(long, value_name = "STORE")]
+        from: String,
+        /// Number of backups to keep per data directory, or their maximum age: 30, 7d, 12h.
+        #[arg(long, value_name = "RULE", value_parser = Keep::parse)]
+        keep: Keep,
+    },
+}
+
+/// Runs the command.
+pub fn run(options: BackupOptions) -> ExitCode {
+    let done = match options.what {
+        What::Create { dir, to, full, json } => {
+            create(&dir, &to, full).map(|catalog| if json { print_json(&catalog, None) } else { println!("{}", catalog.id) })
+        }
+        What::List { from, json } => list(&from, json),
+        What::Verify { from, backup, checksums_only, encryption_key_file, json } => read_given_keys(encryption_key_file.as_deref())
+            .map_err(|error| ToolError::usage(error.to_string()))
+            .and_then(|keys| verify(&from, backup.as_deref(), (!checksums_only).then_some(&keys), json)),
+        What::Prune { from, keep } => prune(&from, keep),
+    };
+    match done {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => complain(if error.usage { EXIT_USAGE } else { EXIT_FAILED }, &error),
+    }
+}
+
+pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolError> {
+    if StateFile::load(dir).ok().flatten().is_some_and(|note| note.is_half) {
+        return Err(ToolError::new("the server is in the middle of a full sync from its primary: try again when it has finished"));
+    }
+    let store = Store::make(to)?;
+    let lock = store.wait_for_lock()?;
+    let known = catalogs(&store)?;
+    remove(&store, &unneeded(&store, &known)?)?;
+    let capture = Capture::of(dir, &Scope::default())?;
+    let node = node_text(capture.node);
+    // Creation times of a directory's backups must increase, even if the wall clock goes back.
+    let newest = known.iter().filter(|catalog| catalog.node == node).map(|catalog| catalog.created_ms).max();
+    let created_ms = now_ms().max(newest.map_or(0, |newest| newest + 1));
+    let mut catalog = Catalog::new(capture.node, created_ms, capture.clock_ms, full);
+    let stored_files = if full { BTreeMap::new() } else { stored_files(&known, &node) };
+    catalog.full = full || stored_files.is_empty();
+    let (mut packed, mut packed_bytes) = (0, 0);
+    let mut bar = Progress::of_bytes("backup", capture.files.iter().map(|file| 2 * file.bytes).sum());
+    for file in &capture.files {
+        let crc32c = checksum(&file.path, file.bytes)?;
+        bar.add(file.bytes);
+        let kept = match stored_files.get(&(file.name.as_str(), file.bytes, crc32c)) {
+            Some(kept) => {
+                bar.add(file.bytes);
+                (*kept).clone()
+            }
+            None => {
+                let kept = put(&store, &catalog, file, crc32c, &mut bar)?;
+                (packed, packed_bytes) = (packed + 1, packed_bytes + kept.stored_bytes);
+                kept
+            }
+        };
+        catalog.files.push(kept);
+    }
+    lock.confirm()?;
+    catalog.commit(&store)?;
+    drop(bar);
+    eprintln!(
+        "backed up the data on disk as of {}: copied {packed} of {} files, {} compressed",
+        timestamp::show(catalog.clock_ms),
+        catalog.files.len(),
+        human_bytes(packed_bytes)
+    );
+    if let Some(unlogged) = &capture.unlogged {
+        let missing = match capture.snapshot_ms {
+            Some(ms) => format!("unlogged writes after the snapshot of {} are", timestamp::show(ms)),
+            None => "there is no snapshot, so unlogged writes are".to_owned(),
+        };
+        eprintln!("warning: durability is `{}`: {missing} not in this backup; run SAVE first to include them", unlogged.policy);
+    }
+    Ok(catalog)
+}
+
+/// Copies a file into the backup in progress.
+fn put(store: &Store, catalog: &Catalog, file: &Source, crc32c: u32, bar: &mut Progress) -> Result<Kept, ToolError> {
+    let object = format!("{}/{}.zst", catalog.id, file.name);
+    put_as(store, catalog, file, crc32c, object, bar)
+}
+
+/// Like [`put`], with an explicit object name.
+pub(super) fn put_as(
+    store: &Store,
+    catalog: &Catalog,
+    file: &Source,
+    crc32c: u32,
+    object: String,
+    bar: &mut Progress,
+) -> Result<Kept, ToolError> {
+    let mut kept = Kept { name: file.name.clone(), bytes: file.bytes, crc32c, object, stored_bytes: 0, stored_crc32c: 0 };
+    pack(&file.path, store, &catalog.node, &mut kept, bar)?;
+    Ok(kept)
+}
+
+/// The files in a node's earlier backups, by name, length and checksum.
+pub(super) fn stored_files<'a>(known: &'a [Catalog], node: &str) -> BTreeMap<(&'a str, u64, u32), &'a Kept> {
+    let files = known.iter().filter(|catalog| catalog.node == node).flat_map(|catalog| &catalog.files);
+    files.map(|file| ((file.name.as_str(), file.bytes, file.crc32c), file)).collect()
+}
+
+/// Prints a backup as one line of JSON, which the gateway passes on.
+fn print_json(catalog: &Catalog, files_damaged: Option<usize>) {
+    let (bytes, stored_bytes) = catalog.bytes();
+    let mut json = serde_json::json!({
+        "id": catalog.id, "node": catalog.node, "is_full": catalog.full, "created_ms": catalog.created_ms, "until_ms": catalog.clock_ms,
+        "files": catalog.files.len(), "bytes": bytes, "stored_bytes": stored_bytes,
+    });
+    if let Some(count) = files_damaged {
+        json["files_damaged"] = count.into();
+    }
+    println!("{json}");
+}
+
+fn list(from: &str, json: bool) -> Result<(), ToolError> {
+    let store = Store::open(from)?;
+    let names = catalog_names(&store)?;
+    let mut damaged = 0;
+    if !json {
+        println!("{:<20}{:<13}{:>7}{:>11}{:>11}  {:<26}node", "backup", "kind", "files", "data", "stored", "until");
+    }
+    for name in &names {
+        match Catalog::read(&store, name) {
+            Ok(catalog) if json => print_json(&catalog, None),
+            Ok(catalog) => {
+                let (bytes, stored) = catalog.bytes();
+                println!(
+                    "{:<20}{:<13}{:>7}{:>11}{:>11}  {:<26}{}",
+                    catalog.id,
+                    if catalog.full { "full" } else { "incremental" },
+                    catalog.files.len(),
+                    human_bytes(bytes),
+                    human_bytes(stored),
+                    timestamp::show(catalog.clock_ms),
+                    catalog.node
+                );
+            }
+            Err(error) => {
+                damaged += 1;
+                eprintln!("{error}");
+            }
+        }
+    }
+    if !json {
+        cluster::ids(&store)?.iter().for_each(|id| println!("{id:<20}cluster"));
+    }
+    if damaged > 0 { Err(ToolError::new(format!("{damaged} of {} backups cannot be read", names.len()))) } else { Ok(()) }
+}
+
+/// Verifies checksums, and replays the intact backups if `replay_keys` is given.
+pub(super) fn verify(from: &str, backup: Option<&str>, replay_keys: Option<&Keyring>, json: bool) -> Result<(), ToolError> {
+    let store = Store::open(from)?;
+    let (mut errors, mut catalogs) = (Vec::new(), Vec::new());
+    for name in catalog_names(&store)?.iter().filter(|name| backup.is_none_or(|id| name.split('/').nth(1) == Some(id))) {
+        match Catalog::read(&store, name) {
+            Ok(catalog) => catalogs.push(catalog),
+            Err(error) => errors.push(error),
+        }
+    }
+    if catalogs.is_empty() && errors.is_empty() {
+        if let Some(group) = cluster::group_names(&store)?.first() {
+            return Err(ToolError::new(format!("verify each group of a cluster, such as --from {}", cluster::group_store(from, group))));
+        }
+        return Err(ToolError::new(format!("no such backup in {from}; see `corewheel backup list`")));
+    }
+    // An object shared by several backups is read once for each distinct set of sizes and checksums that they record.
+    let mut objects: BTreeMap<(String, u64, u32, u64, u32), &Kept> = BTreeMap::new();
+    for catalog in &catalogs {
+        for file in &catalog.files {
+            objects.insert((catalog.place(file), file.bytes, file.crc32c, file.stored_bytes, file.stored_crc32c), file);
+        }
+    }
+    let mut bar = Progress::of_bytes("verify", objects.values().map(|file| file.bytes).sum());
+    let mut damaged = BTreeSet::new();
+    for ((name, ..), file) in &objects {
+        if let Err(error) = unpack(&store, name, file, &mut io::sink(), Path::new("nowhere"), &mut bar) {
+            damaged.insert(name.clone());
+            errors.push(error);
+        }
+    }
+    drop(bar);
+    for catalog in &catalogs {
+        let lost = catalog.files.iter().filter(|file| damaged.contains(&catalog.place(file))).count();
+        let state = match replay_keys.filter(|_| lost == 0).map(|keys| replay::replay(&store, catalog, &catalogs, keys)) {
+            None if lost > 0 => format!("DAMAGED: {lost} of {} files", catalog.files.len()),
+            None => "checksums ok".to_owned(),
+            Some(Ok(report)) => {
+                report.lines().for_each(|line| eprintln!("{}: {line}", catalog.id));
+                if report.is_lossy() { "restorable, with ambiguous or skipped entries" } else { "ok" }.to_owned()
+            }
+            Some(Err(TrialError::Environment(why))) => {
+                eprintln!("warning: backup {} was not replayed: {why}", catalog.id);
+                "checksums ok".to_owned()
+            }
+            Some(Err(TrialError::Backup(why))) => {
+                errors.push(ToolError::new(format!("backup {}: {why}", catalog.id)));
+                "UNUSABLE: a server would not start from it".to_owned()
+            }
+        };
+        if json { print_json(catalog, Some(lost)) } else { println!("{:<20}{state}", catalog.id) }
+    }
+    for error in &errors {
+        eprintln!("{error}");
+    }
+    if errors.is_empty() { Ok(()) } else { Err(ToolError::new(format!("verification of {from} found {} errors", errors.len()))) }
+}
+
+pub(super) fn remove(store: &Store, names: &[String]) -> Result<(), ToolError> {
+    for name in names {
+        store.delete(name)?;
+    }
+    store.tidy()
+}

@@ -1,0 +1,69 @@
+//! `backup prune`, for the store of a server, of one group or of a whole cluster.
+
+use super::catalog::Catalog;
+use super::cluster::{Manifest, group_names, group_store, ids};
+use super::history::{Keep, catalogs, unneeded};
+use super::remove;
+use super::store::Store;
+use crate::{ToolError, now_ms};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) fn prune(from: &str, keep: Keep) -> Result<(), ToolError> {
+    let store = Store::open(from)?;
+    let groups = group_names(&store)?;
+    if groups.is_empty() || !catalogs(&store)?.is_empty() {
+        let parts = match from.trim_end_matches('/').rsplit_once("/groups/").filter(|(_, group)| !group.contains('/')) {
+            Some((cluster, group)) => parts_in(group, &manifests(&Store::open(cluster)?)?),
+            None => BTreeSet::new(),
+        };
+        eprintln!("{} backups kept", prune_store(&store, keep, &parts)?.len());
+        return Ok(());
+    }
+    let (manifests, mut kept) = (manifests(&store)?, BTreeSet::new());
+    for group in groups {
+        let catalogs = prune_store(&Store::open(&group_store(from, &group))?, keep, &parts_in(&group, &manifests))?;
+        kept.extend(catalogs.into_iter().map(|catalog| (group.clone(), catalog.id)));
+    }
+    let (whole, broken): (Vec<_>, Vec<_>) = manifests.iter().partition(|(_, each)| each.groups.iter().all(|part| kept.contains(part)));
+    for (id, _) in broken {
+        store.delete(&format!("cluster/{id}.json"))?;
+        println!("{id:<20}deleted");
+    }
+    eprintln!("{} cluster backups kept", whole.len());
+    Ok(())
+}
+
+fn manifests(store: &Store) -> Result<Vec<(String, Manifest)>, ToolError> {
+    ids(store)?.into_iter().map(|id| Manifest::read_listed(store, &id).map(|manifest| (id, manifest))).collect()
+}
+
+/// The backups of `group` that belong to a cluster backup.
+fn parts_in(group: &str, manifests: &[(String, Manifest)]) -> BTreeSet<String> {
+    manifests.iter().flat_map(|(_, manifest)| &manifest.groups).filter(|(name, _)| name == group).map(|(_, id)| id.clone()).collect()
+}
+
+/// Returns the remaining backups. The rule applies to `parts` separately, so that an archive never displaces a cluster backup.
+fn prune_store(store: &Store, keep: Keep, parts: &BTreeSet<String>) -> Result<Vec<Catalog>, ToolError> {
+    let lock = store.wait_for_lock()?;
+    let (now, mut kept, mut old) = (now_ms(), Vec::new(), Vec::new());
+    let (mut later_by_node, mut later_parts) = (BTreeMap::<String, usize>::new(), 0);
+    let mut all = catalogs(store)?;
+    all.sort_by_key(|catalog| catalog.created_ms);
+    for catalog in all.into_iter().rev() {
+        let (later, is_part) = (later_by_node.entry(catalog.node.clone()).or_default(), parts.contains(&catalog.id));
+        let is_kept = keep.keeps(&catalog, *later, now) || (is_part && keep.keeps(&catalog, later_parts, now));
+        if is_kept { &mut kept } else { &mut old }.push(catalog);
+        *later += 1;
+        later_parts += usize::from(is_part);
+    }
+    lock.confirm()?;
+    // Deleting its catalog removes a backup. Objects shared with other backups remain.
+    for catalog in &old {
+        store.delete(&catalog.object())?;
+        println!("{:<20}deleted", catalog.id);
+    }
+    store.tidy()?;
+    lock.confirm()?;
+    remove(store, &unneeded(store, &kept)?)?;
+    Ok(kept)
+}

@@ -1,0 +1,34 @@
+//! The second stage of `backup verify`: restores a backup into a temporary directory and replays it as a start would.
+
+use super::catalog::Catalog;
+use super::restore::{TrialError, trial};
+use super::store::Store;
+use crate::{ToolError, now_ms};
+use config::keyring::Keyring;
+use persistence::data_dir::DataDir;
+use persistence::recovery::{RecoveryError, ReplayReport, dry_run};
+use std::fs;
+use std::os::unix::fs::DirBuilderExt;
+
+/// Reports what a server would do when started on the restored backup.
+pub(super) fn replay(store: &Store, backup: &Catalog, catalogs: &[Catalog], keys: &Keyring) -> Result<ReplayReport, TrialError> {
+    let scratch = std::env::temp_dir().join(format!("corewheel-verify-{}-{}", std::process::id(), now_ms()));
+    // Not recursive, so that a directory someone else put there is an error.
+    let created = fs::DirBuilder::new().mode(0o700).create(&scratch);
+    created.map_err(ToolError::step(format!("cannot create {}", scratch.display()))).map_err(TrialError::Environment)?;
+    let directory = DataDir::new(&scratch);
+    let replayed = trial(store, backup, catalogs, keys, &directory).and_then(|()| {
+        dry_run(&directory, keys).map_err(|error| match error {
+            RecoveryError::Damaged(damage) if damage.file == scratch => TrialError::Backup(ToolError::new(damage.why)),
+            RecoveryError::Damaged(damage) => {
+                let file = damage.file.strip_prefix(&scratch).unwrap_or(&damage.file);
+                TrialError::Backup(ToolError::new(format!("{} is damaged at byte {}: {}", file.display(), damage.at, damage.why)))
+            }
+            other => TrialError::Environment(ToolError::new(other.to_string())),
+        })
+    });
+    if let Err(error) = fs::remove_dir_all(&scratch) {
+        eprintln!("cannot delete {}: {error}", scratch.display());
+    }
+    replayed
+}

@@ -1,0 +1,189 @@
+//! The backup store: a directory or an S3 prefix. Objects have names like `a/b/c` and are written atomically and durably.
+
+use super::dir_store::DirStore;
+use crate::ToolError;
+use std::fs::File;
+use std::io::{Read, Write};
+use std::time::{Duration, Instant};
+
+const LOCK_WAIT: Duration = Duration::from_secs(60);
+
+/// The scheme of an S3 address.
+const S3: &str = "s3://";
+
+/// The lock that any writer to the store must hold.
+pub(crate) const LOCK: &str = "lock";
+
+/// A backup store.
+pub(crate) struct Store {
+    address: String,
+    place: Place,
+}
+
+enum Place {
+    Folder(DirStore),
+    #[cfg(feature = "s3")]
+    Bucket(objects::Bucket),
+}
+
+/// An object's name and size.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Object {
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
+}
+
+/// Exclusive write access to a store, released on drop.
+pub(crate) enum Lock {
+    /// A file lock, which the kernel releases if the process dies.
+    Folder { _file: File },
+    #[cfg(feature = "s3")]
+    Bucket(objects::Lease),
+}
+
+impl Lock {
+    /// Checks that the lock is still held. Call it before any step that needs exclusive access.
+    pub(crate) fn confirm(&self) -> Result<(), ToolError> {
+        match self {
+            Lock::Folder { .. } => Ok(()),
+            #[cfg(feature = "s3")]
+            Lock::Bucket(lease) => Ok(lease.confirm()?),
+        }
+    }
+}
+
+#[cfg(feature = "s3")]
+impl From<objects::StoreError> for ToolError {
+    fn from(error: objects::StoreError) -> ToolError {
+        ToolError::new(error.to_string())
+    }
+}
+
+impl Store {
+    /// Opens an existing store. For a bucket, no request is sent yet.
+    pub(crate) fn open(address: &str) -> Result<Store, ToolError> {
+        Store::at(address, DirStore::open)
+    }
+
+    /// Like [`Store::open`], but creates a missing directory. Buckets are never created.
+    pub(crate) fn make(address: &str) -> Result<Store, ToolError> {
+        Store::at(address, DirStore::make)
+    }
+
+    fn at(address: &str, folder: fn(&str) -> Result<DirStore, ToolError>) -> Result<Store, ToolError> {
+        let place = match address.split_once("://") {
+            None => Place::Folder(folder(address)?),
+            #[cfg(feature = "s3")]
+            Some(("s3", _)) => Place::Bucket(objects::Bucket::open(address).map_err(|error| ToolError::usage(error.to_string()))?),
+            #[cfg(not(feature = "s3"))]
+            Some(("s3", _)) => {
+                return Err(ToolError::usage("this build has no S3 support: enable the `s3` feature or use a directory"));
+            }
+            Some((scheme, _)) => {
+                return Err(ToolError::usage(format!("unsupported store {scheme}://: expected a directory or {S3}BUCKET/PREFIX")));
+            }
+        };
+        Ok(Store { address: address.trim_end_matches('/').to_owned(), place })
+    }
+
+    /// Locks the store until the returned value is dropped.
+    pub(crate) fn lock(&self) -> Result<Lock, ToolError> {
+        match &self.place {
+            Place::Folder(folder) => Ok(Lock::Folder { _file: folder.lock()? }),
+            #[cfg(feature = "s3")]
+            Place::Bucket(bucket) => {
+                let waits = || eprintln!("{}/{LOCK}: another backup or prune holds the lock; waiting in case it is stale", self.address);
+                let lease = bucket.lock(LOCK, waits)?;
+                if !lease.is_exclusive() {
+                    eprintln!(
+                        "{}: this store does not support conditional writes and cannot be locked: run one backup at a time",
+                        self.address
+                    );
+                }
+                Ok(Lock::Bucket(lease))
+            }
+        }
+    }
+
+    /// Like [`Store::lock`], but outlasts an archiving server's upload. A bucket's lock always waits.
+    pub(crate) fn wait_for_lock(&self) -> Result<Lock, ToolError> {
+        let deadline = Instant::now() + LOCK_WAIT;
+        while matches!(&self.place, Place::Folder(folder) if folder.is_locked()) && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        self.lock()
+    }
+
+    /// An object's full address, for messages.
+    pub(crate) fn place(&self, name: &str) -> String {
+        format!("{}/{name}", self.address)
+    }
+
+    /// Lists all complete objects, sorted by name.
+    pub(crate) fn objects(&self) -> Result<Vec<Object>, ToolError> {
+        let mut objects = match &self.place {
+            Place::Folder(folder) => folder.objects()?,
+            #[cfg(feature = "s3")]
+            Place::Bucket(bucket) => {
+                let listed = bucket.list()?.into_iter().filter(|object| object.name != LOCK);
+                listed.map(|objects::Object { name, bytes }| Object { name, bytes }).collect()
+            }
+        };
+        objects.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(objects)
+    }
+
+    /// Opens an object for sequential reading.
+    pub(crate) fn read(&self, name: &str) -> Result<Box<dyn Read>, ToolError> {
+        match &self.place {
+            Place::Folder(folder) => Ok(Box::new(folder.read(name)?)),
+            #[cfg(feature = "s3")]
+            Place::Bucket(bucket) => Ok(Box::new(bucket.read(name)?)),
+        }
+    }
+
+    /// Atomically creates an object from what `fill` writes, at most `bytes_max`. It is durable on return.
+    pub(crate) fn write<T>(
+        &self,
+        name: &str,
+        #[cfg_attr(not(feature = "s3"), expect(unused_variables, reason = "only buckets need the size"))] bytes_max: u64,
+        fill: impl FnOnce(&mut dyn Write) -> Result<T, ToolError>,
+    ) -> Result<T, ToolError> {
+        match &self.place {
+            Place::Folder(folder) => folder.write(name, fill),
+            #[cfg(feature = "s3")]
+            Place::Bucket(bucket) => bucket.write(name, bytes_max, fill),
+        }
+    }
+
+    /// Removes an object.
+    pub(crate) fn delete(&self, name: &str) -> Result<(), ToolError> {
+        match &self.place {
+            Place::Folder(folder) => folder.delete(name),
+            #[cfg(feature = "s3")]
+            Place::Bucket(bucket) => Ok(bucket.delete(name)?),
+        }
+    }
+
+    /// For a directory store, makes deletions durable and removes incomplete objects and empty directories.
+    pub(crate) fn tidy(&self) -> Result<(), ToolError> {
+        match &self.place {
+            Place::Folder(folder) => folder.tidy(""),
+            #[cfg(feature = "s3")]
+            Place::Bucket(_) => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_store_addresses_are_rejected() {
+        let text = |address: &str| Store::make(address).map(|_| ()).unwrap_err().to_string();
+        assert!(text("gs://bucket/path").contains("unsupported store gs://: expected a directory or s3://BUCKET/PREFIX"));
+        assert!(text("s3:///path").contains("s3://"));
+        assert!(Store::open("/nonexistent/of/course").is_err());
+    }
+}

@@ -1,0 +1,431 @@
+//! `corewheel export`: writes a running server's keys to a file.
+//!
+//! Keys are read with `SCAN`, so the file is not a point-in-time snapshot. It is synced and read back before it is renamed into place.
+
+pub(crate) mod formats;
+mod omitted;
+
+use super::import::probe::scan_page;
+use super::import::report::columns;
+use super::progress::Progress;
+use super::{Outcome, Stop, ToolError, conclude, now_ms};
+use clap::Args;
+use client::TlsOptions;
+use config::args::human_bytes;
+use formats::{Format, Sink, count_again};
+use shards::rdb::{self, Dialect, Value};
+use shards::wire::put_request;
+use std::collections::{BTreeMap, HashSet};
+use std::fs::{self, File};
+use std::hash::{BuildHasher, RandomState};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use upstream::{Address, Answer, Password, Peer};
+
+/// The environment variable for the source's password, as an alternative to a file.
+const FROM_PASSWORD: &str = "COREWHEEL_FROM_PASSWORD";
+/// Limits on one pipelined batch. It must fit in the socket buffers, or both sides could block on writing.
+const GROUP_BYTES: usize = 16 * 1024;
+const GROUP_KEYS: usize = 128;
+/// An upper bound on a request's size without its key.
+const REQUEST_OVERHEAD_BYTES: usize = 64;
+
+/// Export all databases of a running server to an RDB, JSON Lines or CSV file.
+///
+/// The server keeps serving, so the file is not a point-in-time snapshot. Only its owner can read the file.
+#[derive(Args)]
+#[command(after_help = EXAMPLES)]
+pub struct ExportOptions {
+    /// Output format.
+    #[arg(value_enum)]
+    format: Format,
+
+    /// The file to write.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+
+    /// The running server to read.
+    #[arg(long, value_name = "HOST:PORT")]
+    from: String,
+
+    /// File containing the server's password (alternatively, set COREWHEEL_FROM_PASSWORD).
+    #[arg(long, value_name = "FILE")]
+    from_password_file: Option<PathBuf>,
+
+    /// Server that will load an RDB file, such as redis-8.8 or valkey-9.1 [default: redis-7.4].
+    #[arg(long, value_name = "SERVER-VERSION", value_parser = parse_target)]
+    target: Option<Dialect>,
+
+    /// Add a `dump` column to CSV, which preserves hash field expiry and stream consumer groups.
+    #[arg(long)]
+    dump_column: bool,
+
+    /// Replace the file if it exists.
+    #[arg(long)]
+    force: bool,
+
+    /// Hide the progress display.
+    #[arg(long, short)]
+    quiet: bool,
+
+    #[command(flatten)]
+    tls: TlsOptions,
+}
+
+const EXAMPLES: &str = "Examples:
+  corewheel export rdb dump.rdb --from 127.0.0.1:6379
+  corewheel export jsonl keys.jsonl --from 127.0.0.1:6379
+
+Exit codes: 0 success; 1 failure; 2 usage error; 3 finished, but keys of unsupported types were skipped; 4 interrupted by a signal.
+The file is only created with code 0 or 3.";
+
+/// How many skipped keys are named per database.
+const NAMED_MAX: u64 = 20;
+
+fn parse_target(text: &str) -> Result<Dialect, &'static str> {
+    text.split_once('-')
+        .and_then(|(server, version)| Dialect::of(server, version))
+        .ok_or("expected redis-MAJOR.MINOR or valkey-MAJOR.MINOR")
+}
+
+/// Runs `corewheel export`.
+pub fn run(options: ExportOptions) -> ExitCode {
+    conclude(|stop| {
+        let (address, tls) = Address::parse_with_tls("--from", &options.from, &options.tls)?;
+        let password = Password::find(options.from_password_file.as_deref(), FROM_PASSWORD)?;
+        if options.file.exists() && !options.force {
+            return Err(ToolError::usage(format!("{} exists; replace it with --force", options.file.display())));
+        }
+        let mut peer = Peer::open("source", &address, password.as_ref(), tls.as_ref())?;
+        if peer.info("replication").is_ok_and(|info| info.contains("sharding_group1:")) {
+            eprintln!("warning: the source is one group of a sharded cluster; export each group's leader to get all keys");
+        }
+        let is_corewheel = peer.info("server")?.lines().any(|line| line.starts_with("corewheel_version:"));
+        let omitted = if is_corewheel { omitted::find(&mut peer, options.format)? } else { Vec::new() };
+        let draft = Draft::of(&options.file);
+        let output = draft.open()?;
+        let progress = Progress::new("export", None, options.quiet);
+        let sink = Sink::begin(options.format, options.target.unwrap_or_default(), options.dump_column, output)
+            .map_err(ToolError::step(format_args!("cannot write {}", options.file.display())))?;
+        let caveat = match options.format {
+            Format::Rdb if options.target.is_none() => Some(Caveat::Dialect),
+            Format::Csv if !options.dump_column => Some(Caveat::Metadata),
+            _ => None,
+        };
+        let mut export = Export {
+            caveat,
+            unsupported: Vec::new(),
+            peer,
+            sink,
+            progress,
+            stop,
+            counts: BTreeMap::new(),
+            seen: None,
+            bytes: 0,
+            name: options.file.clone(),
+        };
+        // The other formats have no place for them.
+        if options.format == Format::Rdb {
+            export.libraries()?;
+        }
+        if !export.databases(is_corewheel)? {
+            println!("stopped; nothing was written");
+            return Ok(Outcome::Stopped);
+        }
+        let outcome = export.finish(draft, options.format)?;
+        omitted.iter().for_each(|kind| eprintln!("warning: not exported: {kind}"));
+        if is_corewheel {
+            println!("an export holds no users or namespace definitions; `corewheel backup` saves all kinds of data");
+        }
+        Ok(outcome)
+    })
+}
+
+/// The temporary output file, removed unless it is renamed into place.
+struct Draft {
+    place: PathBuf,
+    draft: PathBuf,
+}
+
+impl Draft {
+    fn of(place: &Path) -> Draft {
+        let mut draft = place.as_os_str().to_owned();
+        draft.push(".tmp");
+        Draft { place: place.to_owned(), draft: draft.into() }
+    }
+
+    fn open(&self) -> Result<File, ToolError> {
+        // A leftover file would keep its permissions.
+        let _ = fs::remove_file(&self.draft);
+        File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&self.draft)
+            .map_err(ToolError::step(format_args!("cannot write {}", self.draft.display())))
+    }
+
+    /// Renames the file into place and syncs the directory.
+    fn keep(self) -> Result<(), ToolError> {
+        let folder = self.place.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let moved = fs::rename(&self.draft, &self.place).and_then(|()| File::open(folder)?.sync_all());
+        moved.map_err(ToolError::step(format_args!("cannot write {}", self.place.display())))
+    }
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        // After `keep`, the temporary file no longer exists.
+        let _ = fs::remove_file(&self.draft);
+    }
+}
+
+/// Counts of one database.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Counts {
+    found: u64,
+    written: u64,
+    /// Deleted or expired between the scan and the read.
+    gone: u64,
+    skipped: u64,
+}
+
+/// 128-bit hashes of the exported keys, because Redis' `SCAN` may return a key twice.
+struct Seen {
+    keyed: [RandomState; 2],
+    keys: HashSet<(u64, u64)>,
+}
+
+impl Seen {
+    /// Returns true if the key is new.
+    fn insert(&mut self, key: &[u8]) -> bool {
+        let [first, second] = &self.keyed;
+        self.keys.insert((first.hash_one(key), second.hash_one(key)))
+    }
+}
+
+/// The command that reads a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reading {
+    /// Reads a string value.
+    Get,
+    /// Reads any value, as a `RESTORE` payload.
+    Dump,
+}
+
+impl Reading {
+    fn name(self) -> &'static [u8] {
+        match self {
+            Reading::Get => b"GET",
+            Reading::Dump => b"DUMP",
+        }
+    }
+}
+
+/// A limitation of the chosen options, reported at the first key that it affects.
+#[derive(Clone, Copy)]
+enum Caveat {
+    Dialect,
+    Metadata,
+}
+
+impl Caveat {
+    fn warning(self, value: &rdb::Collection<'_>) -> Option<&'static str> {
+        match self {
+            Caveat::Dialect => value
+                .depends_on_dialect()
+                .then_some("is encoded for Redis 7.4 to 8.6; other servers may reject it or crash, so name yours with --target"),
+            Caveat::Metadata => {
+                value.has_metadata().then_some("has field expiry times or stream metadata, which CSV keeps only with --dump-column")
+            }
+        }
+    }
+}
+
+/// An export in progress.
+struct Export {
+    caveat: Option<Caveat>,
+    /// Skipped keys that have not been reported yet.
+    unsupported: Vec<Vec<u8>>,
+    peer: Peer,
+    sink: Sink,
+    progress: Progress,
+    stop: Stop,
+    counts: BTreeMap<u32, Counts>,
+    /// `None` if the source's `SCAN` never repeats a key.
+    seen: Option<Seen>,
+    /// Bytes read so far.
+    bytes: u64,
+    name: PathBuf,
+}
+
+impl Export {
+    /// Writes the server's function libraries, if the format supports them.
+    fn libraries(&mut self) -> Result<(), ToolError> {
+        let payload = match self.peer.call(&[b"FUNCTION", b"DUMP"])? {
+            Answer::Bulk(payload) => payload,
+            // Functions were added in Redis 7.0.
+            Answer::Error(text) if text.starts_with("ERR unknown command") => return Ok(()),
+            Answer::Error(text) if text.starts_with("NOPERM") => {
+                eprintln!("functions are not exported: {text}");
+                return Ok(());
+            }
+            Answer::Error(text) => return Err(self.peer.refused(&text).into()),
+            _ => return Err(self.peer.nonsense().into()),
+        };
+        for code in rdb::decode_functions(&payload).map_err(|_| self.peer.nonsense())? {
+            self.sink.library(&code).map_err(ToolError::step(format_args!("cannot write {}", self.name.display())))?;
+        }
+        Ok(())
+    }
+
+    /// Writes every database. Returns false if a signal interrupted it.
+    fn databases(&mut self, scans_once: bool) -> Result<bool, ToolError> {
+        for (db, keys) in self.peer.key_counts()? {
+            self.seen = (!scans_once).then(|| Seen { keyed: Default::default(), keys: HashSet::new() });
+            self.peer.demand(&[b"SELECT", db.to_string().as_bytes()])?;
+            self.counts.insert(db, Counts::default());
+            self.sink.database(db, keys).map_err(ToolError::step(format_args!("cannot write {}", self.name.display())))?;
+            let mut cursor = b"0".to_vec();
+            loop {
+                let (next, keys) = self.scan(&cursor)?;
+                self.keys(db, keys)?;
+                if self.stop.is_wanted() {
+                    return Ok(false);
+                }
+                cursor = next;
+                if cursor == b"0" {
+                    break;
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    fn scan(&mut self, cursor: &[u8]) -> Result<(Vec<u8>, Vec<Vec<u8>>), ToolError> {
+        let (next, mut keys) = scan_page(&mut self.peer, cursor)?;
+        keys.retain(|key| self.seen.as_mut().is_none_or(|seen| seen.insert(key)));
+        Ok((next, keys))
+    }
+
+    /// Exports keys in batches. Most are strings and are read with `GET`; the rest are read again with `DUMP`.
+    fn keys(&mut self, db: u32, keys: Vec<Vec<u8>>) -> Result<(), ToolError> {
+        let mut rest = &keys[..];
+        while !rest.is_empty() {
+            let (mut bytes, mut group) = (0, Vec::new());
+            for key in rest.iter().take(GROUP_KEYS) {
+                bytes += 2 * (key.len() + REQUEST_OVERHEAD_BYTES);
+                // A key that exceeds the batch size is sent alone, without pipelining.
+                if !group.is_empty() && bytes > GROUP_BYTES {
+                    break;
+                }
+                group.push(&key[..]);
+            }
+            rest = &rest[group.len()..];
+            let others = self.group(db, &group, Reading::Get)?;
+            self.group(db, &others, Reading::Dump)?;
+            for key in self.unsupported.drain(..) {
+                let kind = if let Answer::Status(kind) = self.peer.call(&[b"TYPE", &key])? { kind } else { "value".into() };
+                eprintln!("skipped {kind}, key \"{}\" in database {db}: unsupported type or encoding", key.escape_ascii());
+            }
+        }
+        Ok(())
+    }
+
+    /// Exports one batch of keys. Returns those that `GET` rejected as not being strings.
+    fn group<'k>(&mut self, db: u32, keys: &[&'k [u8]], reading: Reading) -> Result<Vec<&'k [u8]>, ToolError> {
+        let mut requests = Vec::new();
+        for key in keys {
+            put_request(&mut requests, &[b"PEXPIRETIME", key]);
+            put_request(&mut requests, &[reading.name(), key]);
+        }
+        let one_by_one = requests.len() > GROUP_BYTES;
+        if !one_by_one {
+            self.peer.send(&requests)?;
+        }
+        let mut others = Vec::new();
+        for key in keys {
+            let (expiry, value) = if one_by_one {
+                (self.peer.call(&[b"PEXPIRETIME", key])?, self.peer.call(&[reading.name(), key])?)
+            } else {
+                (self.peer.answer()?, self.peer.answer()?)
+            };
+            if matches!(&value, Answer::Error(text) if text.starts_with("WRONGTYPE")) {
+                others.push(*key);
+            } else {
+                self.key(db, key, &expiry, value, reading)?;
+            }
+        }
+        Ok(others)
+    }
+
+    fn key(&mut self, db: u32, key: &[u8], expiry: &Answer, value: Answer, reading: Reading) -> Result<(), ToolError> {
+        let counts = self.counts.entry(db).or_default();
+        counts.found += 1;
+        let expires_at_ms = match expiry {
+            Answer::Integer(-1) => None,
+            Answer::Integer(-2) => Some(0),
+            Answer::Integer(at_ms @ 0..) => Some(*at_ms as u64),
+            Answer::Error(text) => return Err(self.peer.refused(text).into()),
+            _ => return Err(self.peer.nonsense().into()),
+        };
+        match value {
+            Answer::Bulk(value) if expires_at_ms.is_none_or(|at_ms| at_ms > now_ms()) => {
+                self.bytes += (key.len() + value.len()) as u64;
+                // The payload of an unsupported type fails to decode, and the key is skipped.
+                let written = match reading {
+                    Reading::Get => Some(self.sink.value(db, key, &Value::String(&value), expires_at_ms)),
+                    Reading::Dump => rdb::decode(&value).ok().map(|decoded| {
+                        if let Some(warning) = self.caveat.and_then(|caveat| caveat.warning(&decoded.collection()?)) {
+                            eprintln!("warning: key \"{}\" {warning}", key.escape_ascii());
+                            self.caveat = None;
+                        }
+                        self.sink.value(db, key, &decoded.value(), expires_at_ms)
+                    }),
+                };
+                match written {
+                    Some(written) => {
+                        written.map_err(ToolError::step(format_args!("cannot write {}", self.name.display())))?;
+                        counts.written += 1;
+                    }
+                    None => {
+                        counts.skipped += 1;
+                        if counts.skipped <= NAMED_MAX {
+                            self.unsupported.push(key.to_vec());
+                        }
+                    }
+                }
+            }
+            Answer::Bulk(_) | Answer::Null => counts.gone += 1,
+            Answer::Error(text) => return Err(self.peer.refused(&text).into()),
+            _ => return Err(self.peer.nonsense().into()),
+        }
+        let items = self.counts.values().map(|counts| counts.found).sum();
+        self.progress.set(self.bytes, items);
+        Ok(())
+    }
+
+    /// Finishes and syncs the file, verifies it by reading it back, and renames it into place.
+    fn finish(self, draft: Draft, format: Format) -> Result<Outcome, ToolError> {
+        let failed = || ToolError::step(format!("cannot write {}", self.name.display()));
+        let file = self.sink.end().map_err(failed())?;
+        file.sync_all().map_err(failed())?;
+        let bytes = file.metadata().map_err(failed())?.len();
+        let again = count_again(format, &draft.draft)?;
+        let written: BTreeMap<u32, u64> =
+            self.counts.iter().filter(|(_, counts)| counts.written > 0).map(|(db, counts)| (*db, counts.written)).collect();
+        if again != written {
+            return Err(ToolError::new(format!("verification failed: key counts per database are {again:?}, expected {written:?}")));
+        }
+        draft.keep()?;
+        self.progress.end();
+        let mut rows = vec![["database", "keys found", "written", "deleted or expired", "unsupported"].map(str::to_owned)];
+        rows.extend(self.counts.iter().map(|(db, counts)| {
+            [u64::from(*db), counts.found, counts.written, counts.gone, counts.skipped].map(|count| count.to_string())
+        }));
+        print!("{}", columns(&rows, 5));
+        println!("verified: {} keys in {}, {}", written.values().sum::<u64>(), self.name.display(), human_bytes(bytes));
+        Ok(if self.counts.values().any(|counts| counts.skipped > 0) { Outcome::Skipped } else { Outcome::Whole })
+    }
+}

@@ -1,0 +1,417 @@
+//! Suspends expiry on the target while a command stream is replayed.
+//!
+//! Redis expires nothing while it loads an AOF or applies its primary's stream, because a later command may renew the key. The target
+//! is an ordinary running server, so the importer adds [`OFFSET_MS`] to the expiry times it sends and subtracts it in a final scan.
+//! The state lives in the keys themselves: it follows `RENAME`, `COPY` and `SWAPDB`, survives a restart, and needs no memory here.
+
+use super::Import;
+use super::commands::is_script;
+use super::probe::{Scan, query, select};
+use crate::{ToolError, now_ms};
+use serde::{Deserialize, Serialize};
+use shards::number::parse_i64;
+use shards::rdb::{self, Entry, Value};
+use shards::wire::Args;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+use upstream::{Answer, replay_arguments};
+
+/// About 1,100 years. A whole number of seconds, so that it can be added to an argument in either unit.
+const OFFSET_MS: u64 = 35_000_000_000_000;
+/// Expiry times after 2096 are never suspended.
+pub(super) const HORIZON_MAX_MS: u64 = 4_000_000_000_000;
+const SUSPENDED: Range<u64> = OFFSET_MS..OFFSET_MS + HORIZON_MAX_MS;
+const _: () = assert!(SUSPENDED.end < 1 << 46, "HPEXPIREAT must accept a suspended time");
+/// With a live source, only expiry times this close are suspended. The horizon advances when half of it is left.
+const LIVE_WINDOW_MS: u64 = 60 * 60 * 1000;
+/// How long the scan that advances the horizon may delay the stream at a time.
+const SCAN_SLICE: Duration = Duration::from_millis(20);
+
+/// Adds `ARGV[2]` to the expiry times of the keys that are before `ARGV[1]`.
+const SUSPEND_KEYS: &[u8] = b"for _, key in ipairs(KEYS) do
+    local at = redis.call('PEXPIRETIME', key)
+    if at > 0 and at < tonumber(ARGV[1]) then redis.call('PEXPIREAT', key, at + ARGV[2]) end
+end";
+
+/// Which expiry times are suspended. Part of the position file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Suspension {
+    /// Earlier expiry times are suspended; 0 for a source without commands.
+    pub(super) horizon_ms: u64,
+    /// Whether any expiry time was replayed.
+    pub(super) in_use: bool,
+    /// Whether any belonged to a hash field.
+    has_fields: bool,
+}
+
+/// The real expiry time of a possibly suspended one.
+pub(super) fn real_time(at_ms: u64) -> u64 {
+    if SUSPENDED.contains(&at_ms) { at_ms - OFFSET_MS } else { at_ms }
+}
+
+/// Printed in advance, because a killed process cannot report what it leaves behind.
+pub(super) fn announce() {
+    eprintln!("note: expiry is suspended in the target (TTLs show about 1,100 years) until this import completes");
+}
+
+pub(super) fn warn_not_restored(error: &ToolError) {
+    eprintln!("warning: imported keys will not expire until this import is run to completion: {error}");
+}
+
+/// The argument of a command that sets an expiry time.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct TimeArgument {
+    index: usize,
+    value: i64,
+    unit_ms: i64,
+    pub(super) is_relative: bool,
+}
+
+impl TimeArgument {
+    /// `name` is the command name in upper case.
+    pub(super) fn find(name: &[u8], args: &[&[u8]]) -> Option<TimeArgument> {
+        let option_from = |mut index: usize| loop {
+            match &args.get(index)?.to_ascii_uppercase()[..] {
+                b"EX" => return Some((index + 1, 1000, true)),
+                b"PX" => return Some((index + 1, 1, true)),
+                b"EXAT" => return Some((index + 1, 1000, false)),
+                b"PXAT" => return Some((index + 1, 1, false)),
+                b"FIELDS" => index += 2 + count_at(args, index + 1)? * if name == b"HSETEX" { 2 } else { 1 },
+                b"IFEQ" | b"IFNE" | b"IFDEQ" | b"IFDNE" => index += 2,
+                _ => index += 1,
+            }
+        };
+        let (index, unit_ms, is_relative) = match name {
+            b"EXPIRE" | b"HEXPIRE" | b"SETEX" => (2, 1000, true),
+            b"PEXPIRE" | b"HPEXPIRE" | b"PSETEX" => (2, 1, true),
+            b"EXPIREAT" | b"HEXPIREAT" => (2, 1000, false),
+            b"PEXPIREAT" | b"HPEXPIREAT" => (2, 1, false),
+            b"RESTORE" | b"RESTORE-ASKING" if *args.get(2)? != b"0" => {
+                (2, 1, !args.iter().skip(4).any(|arg| arg.eq_ignore_ascii_case(b"ABSTTL")))
+            }
+            b"SET" => option_from(3)?,
+            b"GETEX" | b"HGETEX" | b"HSETEX" => option_from(2)?,
+            b"MSETEX" => option_from(2 + 2 * count_at(args, 1)?)?,
+            _ => return None,
+        };
+        Some(TimeArgument { index, value: parse_i64(args.get(index)?)?, unit_ms, is_relative })
+    }
+
+    fn absolute_ms(&self) -> u64 {
+        let base = if self.is_relative { now_ms() } else { 0 };
+        base.saturating_add_signed(self.value.saturating_mul(self.unit_ms))
+    }
+}
+
+fn count_at(args: &[&[u8]], index: usize) -> Option<usize> {
+    usize::try_from(parse_i64(args.get(index)?)?).ok().filter(|count| *count <= args.len())
+}
+
+impl Import {
+    /// The expiry time to send in place of `at_ms`.
+    fn suspend(&mut self, db: u32, at_ms: u64) -> u64 {
+        let (state, tally) = (&mut self.position.suspension, &mut self.position.tally);
+        if state.horizon_ms == 0 {
+            return at_ms;
+        }
+        if self.rules.denies_scan {
+            // A suspended time could never be restored.
+            if at_ms <= now_ms() {
+                tally.skip("overdue expiry time", "applied at once because the target denies SCAN or PEXPIRETIME");
+            }
+            return at_ms;
+        }
+        if !std::mem::replace(&mut state.in_use, true) {
+            announce();
+        }
+        if SUSPENDED.contains(&at_ms) {
+            tally.skip("exact expiry time", "times in the years 3079 to 3205 are reserved and move to the end of that range");
+            return SUSPENDED.end;
+        }
+        if self.rules.caps(db) {
+            // A retention rule would cap the suspended time, and the real one would be lost.
+            if at_ms <= now_ms() {
+                tally.skip("overdue expiry time", "applied at once because the namespace has a retention rule");
+            }
+            return at_ms;
+        }
+        if at_ms < state.horizon_ms { at_ms + OFFSET_MS } else { at_ms }
+    }
+
+    fn suspend_fields(&mut self, db: u32, value: &Value<'_>) -> Option<rdb::Decoded<'static>> {
+        let Value::Collection(hash) = value else { return None };
+        let suspended = hash.map_field_expiries(|at_ms| self.suspend(db, at_ms))?;
+        self.position.suspension.has_fields = true;
+        Some(suspended)
+    }
+
+    /// Sends a key of a snapshot.
+    pub(super) fn store(&mut self, Entry { db, key, value, expires_at_ms }: Entry<'_>, replace: bool) -> Result<(), ToolError> {
+        self.position.tally.db(db).read += 1;
+        let expires_at_ms = expires_at_ms.map(|at_ms| self.suspend(db, at_ms));
+        if expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms()) {
+            self.position.tally.db(db).expired += 1;
+            return Ok(());
+        }
+        let suspended = self.suspend_fields(db, &value);
+        let value = suspended.as_ref().map_or(value, rdb::Decoded::value);
+        self.pipeline.store(db, key, &value, expires_at_ms, replace, &mut self.position.tally)
+    }
+
+    /// Sends a write of the command stream.
+    pub(super) fn replay(&mut self, db: u32, original: Args<'_>) -> Result<(), ToolError> {
+        if is_script(original) {
+            return self.replay_script(db, original);
+        }
+        let name = original.get(0).to_ascii_uppercase();
+        let (mut payload, time_text, count_text);
+        // A file may not come from a server, so its GT and LT conditions are evaluated.
+        let mut args =
+            replay_arguments(original).filter(|_| self.live || name == b"XADD").unwrap_or_else(|| original.iter_from(0).collect());
+        if name.starts_with(b"RESTORE")
+            && let Ok(value) = rdb::decode(args[3])
+            && let Some(hash) = self.suspend_fields(db, &value.value())
+        {
+            payload = Vec::new();
+            hash.collection().expect("a hash").encode(&mut payload);
+            args[3] = &payload;
+        }
+        if let Some(time) = TimeArgument::find(&name, &args) {
+            let (at_ms, is_hash) = (time.absolute_ms(), name[0] == b'H');
+            self.position.suspension.has_fields |= is_hash;
+            if !self.rules.denies_scan && (name.ends_with(b"EXPIRE") || name.ends_with(b"EXPIREAT")) {
+                count_text = self.resolve_comparison(db, &mut args, at_ms, is_hash)?.map(|count| count.to_string());
+                match count_text.as_deref() {
+                    Some("0") => return Ok(()),
+                    Some(count) if is_hash => args[4] = count.as_bytes(),
+                    _ => {}
+                }
+            }
+            let shift = (self.suspend(db, at_ms) - at_ms) as i64 / time.unit_ms;
+            time_text = (time.value.max(0) + shift).to_string();
+            args[time.index] = time_text.as_bytes();
+        }
+        self.pipeline.command(db, &args, &mut self.position.tally)
+    }
+
+    /// Runs a script, then suspends the expiry times that it has given to its declared keys.
+    fn replay_script(&mut self, db: u32, script: Args<'_>) -> Result<(), ToolError> {
+        let args: Vec<&[u8]> = script.iter_from(0).collect();
+        self.pipeline.command(db, &args, &mut self.position.tally)?;
+        let (keys, soon_ms) = (count_at(&args, 2).and_then(|count| args.get(3..3 + count)).unwrap_or_default(), now_ms() + 60_000);
+        if keys.is_empty() || self.suspend(db, soon_ms) == soon_ms {
+            return Ok(());
+        }
+        let [horizon, offset] = [self.position.suspension.horizon_ms, OFFSET_MS].map(|ms| ms.to_string());
+        let request = [&[b"EVAL", SUSPEND_KEYS, args[2]], keys, &[horizon.as_bytes(), offset.as_bytes()]].concat();
+        self.pipeline.require(db, &request, &mut self.position.tally)
+    }
+
+    /// Evaluates a GT or LT option on real times, which the target cannot do. Removes the option and the fields that fail it, and
+    /// returns how many keys or fields pass. `None` if there is no such option.
+    fn resolve_comparison(&mut self, db: u32, args: &mut Vec<&[u8]>, at_ms: u64, is_hash: bool) -> Result<Option<usize>, ToolError> {
+        let mut options = 3..if is_hash { 4 } else { args.len() };
+        let Some(index) = options.find(|index| matches!(&args[*index].to_ascii_uppercase()[..], b"GT" | b"LT")) else { return Ok(None) };
+        let peer = self.pipeline.peer(&mut self.position.tally)?;
+        select(peer, db)?;
+        let request = if is_hash { [&[b"HPEXPIRETIME", args[1]], &args[4..]].concat() } else { vec![b"PEXPIRETIME", args[1]] };
+        let current = peer.demand(&request)?;
+        let wants_later = args.remove(index).eq_ignore_ascii_case(b"GT");
+        let passes = |current: &Answer| match *current {
+            Answer::Integer(current @ 0..) if wants_later => at_ms > real_time(current as u64),
+            Answer::Integer(current @ 0..) => at_ms < real_time(current as u64),
+            _ => !wants_later,
+        };
+        let Answer::Array(times) = &current else { return Ok(Some(passes(&current).into())) };
+        let fields = args.split_off(5);
+        args.extend(fields.into_iter().zip(times).filter(|(_, time)| passes(time)).map(|(field, _)| field));
+        Ok(Some(args.len() - 5))
+    }
+
+    /// For a live source: advances the horizon when due, and suspends a slice of the expiry times that are now before it.
+    pub(super) fn advance_horizon(&mut self) -> Result<(), ToolError> {
+        let state = &mut self.position.suspension;
+        if self.horizon_scan.is_none() && state.horizon_ms < now_ms() + LIVE_WINDOW_MS / 2 {
+            state.horizon_ms = now_ms() + LIVE_WINDOW_MS;
+            if state.in_use {
+                self.horizon_scan = Some(Scan::new(self.pipeline.peer(&mut self.position.tally)?)?);
+            }
+        }
+        let (horizon_ms, started) = (self.position.suspension.horizon_ms, Instant::now());
+        while started.elapsed() < SCAN_SLICE
+            && let Some(mut scan) = self.horizon_scan.take()
+        {
+            let has_more = self.map_page(&mut scan, |at_ms| if at_ms < horizon_ms { at_ms + OFFSET_MS } else { at_ms })?;
+            self.horizon_scan = has_more.then_some(scan);
+        }
+        Ok(())
+    }
+
+    /// Restores the real expiry times, which removes the keys and fields that are overdue. Idempotent.
+    pub(super) fn resume_expiry(&mut self) -> Result<(), ToolError> {
+        if self.position.suspension.in_use {
+            let mut scan = Scan::new(self.pipeline.peer(&mut self.position.tally)?)?;
+            while self.map_page(&mut scan, real_time)? {}
+        }
+        Ok(())
+    }
+
+    /// Best effort after a failure, so that the keys imported so far still expire.
+    pub(super) fn abort_replay(&mut self) {
+        if !self.position.suspension.in_use {
+            return;
+        }
+        if let Err(error) = self.pipeline.discard().and_then(|()| self.resume_expiry()) {
+            return warn_not_restored(&error);
+        }
+        eprintln!("the keys imported so far remain in the target; their expiry times have been restored");
+        // Keys that the rest of a file renews may now be gone. A resumed live import copies such keys again.
+        if !self.live {
+            self.position.unsure = true;
+            if let Err(error) = self.save() {
+                eprintln!("warning: do not resume this import; empty the target and use --restart: {error}");
+            }
+        }
+    }
+
+    /// Maps the expiry times in the next page of the target. Returns false after the last page.
+    fn map_page(&mut self, scan: &mut Scan, map: impl Fn(u64) -> u64) -> Result<bool, ToolError> {
+        let tally = &mut self.position.tally;
+        let peer = self.pipeline.peer(tally)?;
+        let Some((db, keys)) = scan.next_page(peer)? else { return Ok(false) };
+        if self.rules.caps(db) {
+            return Ok(true);
+        }
+        let changed = |at_ms: u64| (map(at_ms) != at_ms).then(|| map(at_ms).max(1).to_string());
+        let times = query(peer, b"PEXPIRETIME", &keys, |reply| reply)?;
+        if self.position.suspension.has_fields {
+            let is_hash = query(peer, b"TYPE", &keys, |reply| !matches!(reply, Answer::Status(name) if name != "hash"))?;
+            let hashes: Vec<_> = keys.iter().zip(is_hash).filter(|(_, is_hash)| *is_hash).map(|(key, _)| key.clone()).collect();
+            for (key, fields) in hashes.iter().zip(query(peer, b"DUMP", &hashes, expiring_fields)?) {
+                for (field, at_ms) in fields? {
+                    if let Some(at) = changed(at_ms) {
+                        self.pipeline.require(db, &[b"HPEXPIREAT", key, at.as_bytes(), b"XX", b"FIELDS", b"1", &field], tally)?;
+                    }
+                }
+            }
+        }
+        for (key, time) in keys.iter().zip(times) {
+            if let Answer::Error(error) = time {
+                return Err(ToolError::new(format!("cannot read expiry times from the target: {error}")));
+            }
+            if let Answer::Integer(at_ms @ 0..) = time
+                && let Some(at) = changed(at_ms as u64)
+            {
+                self.pipeline.require(db, &[b"PEXPIREAT", key, at.as_bytes(), b"XX"], tally)?;
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// The fields that have an expiry time, from the reply to `DUMP`.
+fn expiring_fields(reply: Answer) -> Result<Vec<(Vec<u8>, u64)>, ToolError> {
+    let failed = |error: &str| ToolError::new(format!("cannot read field expiry times from the target: {error}"));
+    let payload = match reply {
+        Answer::Bulk(payload) => payload,
+        Answer::Error(error) => return Err(failed(&error)),
+        _ => return Ok(Vec::new()),
+    };
+    let value = rdb::decode(&payload).map_err(|error| failed(error.text()))?;
+    let Some(hash) = value.collection() else { return Ok(Vec::new()) };
+    Ok(hash.field_expiries().into_iter().zip(hash.pairs()).filter_map(|(at_ms, (field, _))| Some((field.to_vec(), at_ms?))).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Stop;
+    use crate::import::ImportOptions;
+    use crate::import::checkpoint::{Position, PositionFile};
+    use clap::{Args as _, FromArgMatches};
+    use std::io::Write;
+    use std::net::TcpListener;
+    use std::sync::{Arc, Mutex};
+    use upstream::{Next, Requests};
+
+    /// Expiry times by database and key. A key's name is its index.
+    type Times = Arc<Mutex<[[i64; 3]; 2]>>;
+
+    /// Connects a live import to a mock target that returns one key per `SCAN` page.
+    fn import_into(times: Times) -> Import {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        std::thread::spawn(move || {
+            let (mut requests, mut db) = (Requests::new(listener.accept().unwrap().0, 0), 0);
+            while let Ok(Next::Command) = requests.read_next() {
+                let (args, mut times) = (requests.args(), times.lock().unwrap());
+                let number = |index| parse_i64(args.get(index)).unwrap_or(0);
+                let reply = match args.get(0) {
+                    b"INFO" => "$21\r\ndb0:keys=3\ndb1:keys=3".to_owned(),
+                    b"SCAN" => format!("*2\r\n$1\r\n{}\r\n*1\r\n$1\r\n{}", (number(1) + 1) % 3, number(1)),
+                    b"PEXPIRETIME" => format!(":{}", times[db][number(1) as usize]),
+                    b"PEXPIREAT" => {
+                        times[db][number(1) as usize] = number(2);
+                        ":1".to_owned()
+                    }
+                    b"SELECT" => {
+                        db = number(1) as usize;
+                        "+OK".to_owned()
+                    }
+                    _ => "+OK".to_owned(),
+                };
+                requests.input().write_all(format!("{reply}\r\n").as_bytes()).unwrap();
+            }
+        });
+        let matches = ImportOptions::augment_args(clap::Command::new("import")).get_matches_from([
+            "import",
+            "source",
+            "-q",
+            "--to",
+            address.as_str(),
+        ]);
+        let options = ImportOptions::from_arg_matches(&matches).unwrap();
+        Import::connect(&options, Stop(Arc::default()), PositionFile::new(None), Position::start(String::new()), None).unwrap()
+    }
+
+    #[test]
+    fn the_periodic_scan_suspends_times_that_enter_the_window() {
+        let (now, offset) = (now_ms() as i64, OFFSET_MS as i64);
+        let minutes = |count: i64| now + count * 60_000;
+        let (soon, near, far) = (minutes(5), minutes(55), minutes(600));
+        let initial = [[soon + offset, far, near], [near, -1, far]];
+        let times = Arc::new(Mutex::new(initial));
+        let mut import = import_into(times.clone());
+        let mut advance_from = |horizon: i64| {
+            import.position.suspension = Suspension { horizon_ms: horizon as u64, in_use: true, has_fields: false };
+            import.advance_horizon().unwrap();
+            while import.horizon_scan.is_some() {
+                import.advance_horizon().unwrap();
+            }
+            *times.lock().unwrap()
+        };
+        assert_eq!(advance_from(minutes(50)), initial, "more than half of the window is left");
+        for _ in 0..2 {
+            assert_eq!(advance_from(minutes(29)), [[soon + offset, far, near + offset], [near + offset, -1, far]]);
+        }
+        import.resume_expiry().unwrap();
+        assert_eq!(*times.lock().unwrap(), [[soon, far, near], [near, -1, far]]);
+    }
+
+    #[test]
+    fn values_are_not_mistaken_for_time_options() {
+        for (command, index) in [
+            ("SET EX EX", None),
+            ("SET k v IFEQ px pxat 5", Some(6)),
+            ("MSETEX 1 EX 1 NX EX 5", Some(6)),
+            ("MSETEX 9223372036854775807 k v", None),
+            ("HSETEX h FIELDS 1 EX 5", None),
+            ("HSETEX h FXX PXAT 5 FIELDS 1 f v", Some(4)),
+            ("RESTORE k 0 x ABSTTL", None),
+            ("SET k v EX", None),
+        ] {
+            let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+            assert_eq!(TimeArgument::find(args[0], &args).map(|time| time.index), index, "{command}");
+        }
+    }
+}

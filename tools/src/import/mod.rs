@@ -1,0 +1,554 @@
+//! `corewheel import`: loads RDB, AOF, CSV or JSON Lines files, or a live server's data, into a running server.
+
+pub(crate) mod checkpoint;
+pub(crate) mod commands;
+mod expiry;
+pub(crate) mod files;
+pub(crate) mod pipeline;
+pub(crate) mod probe;
+pub(crate) mod psync;
+mod reference;
+pub(crate) mod report;
+mod text;
+pub(crate) mod verify;
+mod verify_files;
+
+use super::export::formats::Format;
+use super::progress::Progress;
+use super::{Outcome, Stop, ToolError, conclude};
+use checkpoint::{Position, PositionFile};
+use clap::{Args, ValueEnum};
+use client::{TlsConfig, TlsOptions};
+use commands::{Commands, Replay};
+use files::Parts;
+use pipeline::Pipeline;
+use probe::{ExpiryRules, Scan};
+use shards::rdb::{Entry, Item, Reader, Value};
+use std::collections::HashSet;
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{BufRead, BufReader, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+use upstream::{Address, Next, Password, Peer, Requests, stream_database};
+use verify::{KeyState, Verification};
+
+/// Environment variables for the passwords, as an alternative to files.
+const TO_PASSWORD: &str = "COREWHEEL_TO_PASSWORD";
+const FROM_PASSWORD: &str = "COREWHEEL_FROM_PASSWORD";
+/// How often the position is saved. After an interruption, anything imported since then is imported again.
+const SAVE_EVERY: Duration = Duration::from_secs(1);
+/// Items between progress checks.
+const ITEMS_PER_CHECK: u32 = 256;
+
+/// Import data from a file or from a running Redis or Valkey server.
+///
+/// Data is written through a client connection, so the target's durability setting applies. Run the same command again to resume an
+/// interrupted import.
+#[derive(Args)]
+#[command(after_help = EXAMPLES)]
+pub struct ImportOptions {
+    /// An RDB, AOF, CSV or JSON Lines file, an AOF directory or manifest, or redis://HOST:PORT.
+    #[arg(value_name = "SOURCE")]
+    source: OsString,
+
+    /// The running server to import into.
+    #[arg(long, value_name = "HOST:PORT")]
+    to: String,
+
+    /// How to treat keys that already exist. AOF files and live sources need an empty target or `replace`.
+    #[arg(long, value_enum, default_value_t = Existing::Keep)]
+    existing: Existing,
+
+    /// Keep replicating from a live source until interrupted.
+    #[arg(long)]
+    pub(super) follow: bool,
+
+    /// File containing the target's password (alternatively, set COREWHEEL_TO_PASSWORD).
+    #[arg(long, value_name = "FILE")]
+    to_password_file: Option<PathBuf>,
+
+    /// File containing the source's password (alternatively, set COREWHEEL_FROM_PASSWORD).
+    #[arg(long, value_name = "FILE")]
+    from_password_file: Option<PathBuf>,
+
+    /// File that records progress [default: SOURCE.position; none for a live source].
+    #[arg(long, value_name = "FILE")]
+    position: Option<PathBuf>,
+
+    /// Ignore the position file and start over.
+    #[arg(long)]
+    pub(super) restart: bool,
+
+    /// Skip comparing the target with the source.
+    #[arg(long)]
+    pub(super) no_verify: bool,
+
+    /// Hide the progress display.
+    #[arg(long, short)]
+    quiet: bool,
+
+    #[command(flatten)]
+    tls: TlsOptions,
+}
+
+/// How to treat keys that already exist in the target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Existing {
+    /// Keep the existing value.
+    Keep,
+    /// Overwrite the existing value.
+    Replace,
+}
+
+const EXAMPLES: &str = "Examples:
+  corewheel import /var/lib/redis/dump.rdb --to 127.0.0.1:6380
+  corewheel import /var/lib/redis/appendonlydir --to 127.0.0.1:6380 --existing replace
+  corewheel import redis://10.0.0.5:6379 --to 127.0.0.1:6380 --follow
+
+Exit codes: 0 success; 1 import or verification failed; 2 usage error; 3 finished, but some items were skipped (see the report);
+4 interrupted by a signal (run the same command to resume).";
+
+/// Runs `corewheel import`.
+pub fn run(options: ImportOptions) -> ExitCode {
+    conclude(|stop| {
+        if let Some(address) = options.live_source() {
+            let (address, tls) = options.server("SOURCE", address)?;
+            let password = Password::find(options.from_password_file.as_deref(), FROM_PASSWORD)?;
+            return psync::run(&options, &address, password.as_ref(), tls.as_ref(), PositionFile::new(options.position.clone()), stop);
+        }
+        if options.follow {
+            return Err(ToolError::usage("--follow needs a running server as the source: redis://host:port"));
+        }
+        let source = Path::new(&options.source);
+        let parts = Parts::of(source)?;
+        let file = PositionFile::new(Some(options.position.clone().unwrap_or_else(|| position_beside(source))));
+        let position = begin(&file, &options, &parts)?;
+        let mut import = Import::connect(&options, stop, file, position, Some(parts.bytes))?;
+        let first = &parts.files[0];
+        let whole = match text::detect(first, files::open(first)?.fill_buf().map_err(ToolError::step("cannot read the source"))?) {
+            Some(format) => import.text_file(format, first, !options.no_verify)?,
+            None => import.replay_files(&parts)? && (options.no_verify || import.verify_files(&parts)?),
+        };
+        import.conclude(whole, !options.no_verify)
+    })
+}
+
+impl ImportOptions {
+    /// Parses the source or target address. If only the other one is a `rediss://` URL, the TLS options are meant for that one.
+    fn server(&self, flag: &str, address: &str) -> Result<(Address, Option<TlsConfig>), ToolError> {
+        let is_tls = |address: &str| self.tls.tls || address.starts_with("rediss://");
+        if !is_tls(address) && (is_tls(&self.to) || self.live_source().is_some_and(is_tls)) {
+            return Ok((Address::parse(flag, address)?, None));
+        }
+        Ok(Address::parse_with_tls(flag, address, &self.tls)?)
+    }
+
+    fn live_source(&self) -> Option<&str> {
+        self.source.to_str().filter(|source| source.starts_with("redis://") || source.starts_with("rediss://"))
+    }
+}
+
+fn position_beside(source: &Path) -> PathBuf {
+    let mut name = source.as_os_str().to_owned();
+    while name.as_encoded_bytes().ends_with(b"/") {
+        name = name.to_string_lossy().trim_end_matches('/').into();
+    }
+    name.push(".position");
+    name.into()
+}
+
+/// The starting position: the beginning, or where an interrupted import of the same files stopped.
+fn begin(file: &PositionFile, options: &ImportOptions, parts: &Parts) -> Result<Position, ToolError> {
+    let shown = || file.path().unwrap_or(Path::new("")).display().to_string();
+    let Some(found) = file.load()?.filter(|_| !options.restart) else { return Ok(Position::start(parts.identity.clone())) };
+    if found.source != parts.identity {
+        return Err(ToolError::new(format!("{} does not match the source files; start over with --restart", shown())));
+    }
+    if found.unsure {
+        return Err(ToolError::new(format!(
+            "the previous import ended during command replay and cannot be resumed; empty the target and use --restart ({})",
+            shown()
+        )));
+    }
+    eprintln!("resuming at offset {} of file {}", found.at, found.part + 1);
+    Ok(found)
+}
+
+/// An import in progress.
+pub(crate) struct Import {
+    pub(super) pipeline: Pipeline,
+    pub(super) position: Position,
+    pub(super) file: PositionFile,
+    pub(super) progress: Progress,
+    pub(super) stop: Stop,
+    pub(super) replace: bool,
+    /// The target held keys before anything was imported.
+    pub(super) occupied: bool,
+    /// The source is a server, so its snapshot cannot be resumed midway.
+    live: bool,
+    rules: ExpiryRules,
+    /// The scan that suspends the expiry times before a new horizon.
+    horizon_scan: Option<Scan>,
+    verification: Verification,
+    items_seen: u32,
+    saved: Instant,
+    /// The total size of the completed files.
+    bytes_before: u64,
+}
+
+/// The result of the periodic progress check.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Go {
+    On,
+    Save,
+    Stop,
+}
+
+impl Import {
+    /// `bytes` is the total size of the source files, or `None` for a live source.
+    pub(super) fn connect(
+        options: &ImportOptions,
+        stop: Stop,
+        file: PositionFile,
+        mut position: Position,
+        bytes: Option<u64>,
+    ) -> Result<Import, ToolError> {
+        let (address, tls) = options.server("--to", &options.to)?;
+        let password = Password::find(options.to_password_file.as_deref(), TO_PASSWORD)?;
+        let mut peer = Peer::open("target", &address, password.as_ref(), tls.as_ref())?;
+        let occupied = position.tally.total() == 0 && peer.key_counts()?.iter().any(|(_, keys)| *keys > 0);
+        position.started_empty |= position.tally.total() == 0 && !occupied;
+        if position.suspension.in_use {
+            expiry::announce();
+        }
+        Ok(Import {
+            rules: ExpiryRules::fetch(&mut peer)?,
+            horizon_scan: None,
+            verification: Verification::default(),
+            pipeline: Pipeline::new(peer),
+            position,
+            file,
+            progress: Progress::new("import", bytes, options.quiet),
+            stop,
+            replace: options.existing == Existing::Replace,
+            occupied,
+            live: bytes.is_none(),
+            items_seen: 0,
+            saved: Instant::now(),
+            bytes_before: 0,
+        })
+    }
+
+    /// Imports a CSV or JSON Lines file. The position counts records. Returns false if a signal interrupted it.
+    fn text_file(&mut self, format: Format, path: &Path, verify: bool) -> Result<bool, ToolError> {
+        // Validate first, so that a mistake in the last row does not leave a partial import.
+        let mut seen = HashSet::new();
+        let is_valid = self.records(format, path, move |_, Entry { db, key, .. }, _| {
+            if seen.insert([0, 1].map(|half| verify::hash((half, db, key)))) {
+                return Ok(());
+            }
+            Err(ToolError::new(format!("key \"{}\" appears twice in database {db}", key.escape_ascii())))
+        })?;
+        let whole = is_valid
+            && self.records(format, path, |import, entry, number| {
+                if number > import.position.at {
+                    import.store(entry, import.replace)?;
+                    import.position.at = number;
+                }
+                Ok(())
+            })?;
+        self.pause()?;
+        if !(whole && verify) {
+            return Ok(whole);
+        }
+        let whole = self.records(format, path, |import, entry, _| {
+            import.expect(entry.db, entry.key, KeyState::of(&entry.value, entry.expires_at_ms))
+        })?;
+        self.compare_queued().map(|()| whole)
+    }
+
+    /// Visits each record of a text file with its number, counted from 1.
+    fn records(
+        &mut self,
+        format: Format,
+        path: &Path,
+        mut visit: impl FnMut(&mut Import, Entry<'_>, u64) -> Result<(), ToolError>,
+    ) -> Result<bool, ToolError> {
+        let input = files::open(path)?;
+        let mut handle = input.get_ref().try_clone().map_err(ToolError::step("cannot read the source"))?;
+        let (mut number, mut at) = (0u64, 0);
+        let read = text::read(format, input, &mut |entry| {
+            number += 1;
+            if number.is_multiple_of(ITEMS_PER_CHECK.into()) {
+                at = handle.stream_position().unwrap_or(at);
+            }
+            visit(self, entry, number).map_err(|error| error.text)?;
+            Ok(self.check_progress(at) != Go::Stop)
+        });
+        read.map_err(|error| ToolError::new(format!("{}: {error}", path.display())))
+    }
+
+    /// Imports RDB and AOF files, with expiry suspended if commands may follow. Returns false if a signal interrupted it.
+    fn replay_files(&mut self, parts: &Parts) -> Result<bool, ToolError> {
+        if parts.ends_with_command() {
+            // Before the base is loaded: without the commands that follow, its keys are outdated.
+            self.check_may_overwrite()?;
+        }
+        if !parts.is_snapshot() {
+            self.position.suspension.horizon_ms = expiry::HORIZON_MAX_MS;
+        }
+        match self.files(parts) {
+            Ok(true) => self.pause().and_then(|()| self.resume_expiry()).map(|()| true).inspect_err(|error| {
+                if self.position.suspension.in_use {
+                    expiry::warn_not_restored(error);
+                }
+            }),
+            Ok(false) => {
+                if self.position.suspension.in_use {
+                    eprintln!("imported keys do not expire until the import is resumed and completes");
+                }
+                Ok(false)
+            }
+            Err(error) => {
+                self.abort_replay();
+                if error.usage {
+                    self.file.remove()?;
+                }
+                Err(error)
+            }
+        }
+    }
+
+    /// Imports all files from the current position. Returns false if a signal interrupted it.
+    fn files(&mut self, parts: &Parts) -> Result<bool, ToolError> {
+        let first = self.position.part;
+        for (index, path) in parts.files.iter().enumerate() {
+            let failed = |error| ToolError::new(format!("cannot read {}: {error}", path.display()));
+            let mut input = files::open(path)?;
+            let bytes = input.get_ref().metadata().map_err(failed)?.len();
+            if index >= first {
+                input.seek(SeekFrom::Start(self.position.at)).map_err(failed)?;
+                let last = index + 1 == parts.files.len();
+                let read =
+                    self.one_file(input, last).map_err(|error| ToolError { text: format!("{}: {error}", path.display()), ..error })?;
+                if !read {
+                    return Ok(false);
+                }
+                (self.position.part, self.position.at, self.position.db) = (index + 1, 0, 0);
+            }
+            self.bytes_before += bytes;
+        }
+        Ok(true)
+    }
+
+    /// Imports one file from the current position: its RDB keys, then its commands.
+    fn one_file(&mut self, mut input: BufReader<File>, last: bool) -> Result<bool, ToolError> {
+        let mut reader = match self.position.keys() {
+            Some(place) => Reader::resume(input, place),
+            None if self.position.at == 0 && files::starts_with_rdb(&mut input)? => {
+                Reader::begin(input).map_err(|error| ToolError::new(error.to_string()))?
+            }
+            None => return self.commands(input, last),
+        };
+        if !self.keys(&mut reader)? {
+            return Ok(false);
+        }
+        let at = reader.position().at;
+        (self.position.at, self.position.db, self.position.keys) = (at, 0, None);
+        self.commands(reader.into_input(), last)
+    }
+
+    /// Imports the remaining keys of an RDB file.
+    pub(super) fn keys<R: BufRead>(&mut self, reader: &mut Reader<R>) -> Result<bool, ToolError> {
+        loop {
+            let place = reader.position();
+            let go = self.check_progress(place.at);
+            if go != Go::On && !self.live {
+                self.pipeline.drain(&mut self.position.tally)?;
+                self.position.set_keys(place);
+                self.save()?;
+            }
+            if go == Go::Stop {
+                return Ok(false);
+            }
+            match self.one_item(reader) {
+                Ok(true) => {}
+                Ok(false) => break,
+                Err(error) => {
+                    // The items read so far stay imported, and a retry resumes after them.
+                    self.pipeline.drain(&mut self.position.tally)?;
+                    return Err(error);
+                }
+            }
+        }
+        self.pipeline.drain(&mut self.position.tally)?;
+        Ok(true)
+    }
+
+    /// Imports the next RDB item. Returns false at the end.
+    fn one_item<R: BufRead>(&mut self, reader: &mut Reader<R>) -> Result<bool, ToolError> {
+        let tally = &mut self.position.tally;
+        let item = match reader.next() {
+            Ok(item) => item,
+            Err(error) => return Err(ToolError::new(reader.describe(&error))),
+        };
+        match item {
+            Item::About { name, value } if self.live => self.position.db = stream_database(name, value).unwrap_or(self.position.db),
+            Item::About { name: b"aof-preamble" | b"aof-base", value: b"1" } => {
+                self.position.suspension.horizon_ms = expiry::HORIZON_MAX_MS
+            }
+            // A later `EVALSHA` may name it.
+            Item::About { name: b"lua", value } if self.position.suspension.horizon_ms > 0 => {
+                self.pipeline.command(self.position.db, &[b"SCRIPT", b"LOAD", value], tally)?
+            }
+            Item::About { .. } | Item::Sizes { .. } => {}
+            Item::Library(code) => self.pipeline.library(code, self.replace, tally)?,
+            Item::ModuleData => tally.skip("module data", "modules are not supported"),
+            Item::Key(Entry { db, value: Value::Other(kind), .. }) => {
+                let counts = tally.db(db);
+                (counts.read, counts.skipped) = (counts.read + 1, counts.skipped + 1);
+                tally.skip_named(reader.type_name(kind), &reader.key_label(), kind.reason());
+            }
+            Item::Key(entry) => self.store(entry, self.replace)?,
+            Item::End => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Replays commands up to the end of the file.
+    fn commands(&mut self, input: BufReader<File>, last: bool) -> Result<bool, ToolError> {
+        let mut requests = Requests::new(input, self.position.at);
+        let mut commands = Commands::new(self.position.db);
+        let mut begun = false;
+        loop {
+            if self.check_progress(requests.at()) == Go::Stop {
+                return self.pause().map(|()| false);
+            }
+            match requests.read_next()? {
+                Next::Command => {
+                    if !begun {
+                        self.begin_commands()?;
+                        begun = true;
+                    }
+                    commands.take(requests.raw(), requests.args(), self)?;
+                    if !commands.in_transaction() {
+                        (self.position.at, self.position.db) = (requests.at(), commands.db);
+                    }
+                }
+                Next::Quiet => {}
+                Next::End(left) => {
+                    self.pipeline.drain(&mut self.position.tally)?;
+                    return self.end_of_commands(left, commands.abandon(), last).map(|()| true);
+                }
+            }
+        }
+    }
+
+    fn check_may_overwrite(&self) -> Result<(), ToolError> {
+        if self.occupied && !self.replace {
+            return Err(ToolError::usage(
+                "the target is not empty and replayed commands may overwrite its keys; empty it or pass --existing replace",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Marks the position as not resumable after a crash, because commands must not be applied twice.
+    pub(super) fn begin_commands(&mut self) -> Result<(), ToolError> {
+        self.check_may_overwrite()?;
+        if !self.live {
+            self.position.suspension.horizon_ms = expiry::HORIZON_MAX_MS;
+        }
+        self.position.unsure = true;
+        self.save()
+    }
+
+    pub(super) fn pause(&mut self) -> Result<(), ToolError> {
+        self.pipeline.drain(&mut self.position.tally)?;
+        self.position.unsure = false;
+        self.save()
+    }
+
+    /// The last file may end inside a command or transaction if its server was killed. Redis tolerates that too.
+    fn end_of_commands(&mut self, left: usize, abandoned: usize, last: bool) -> Result<(), ToolError> {
+        if left > 0 && !last {
+            return Err(ToolError::new(format!("truncated {left} bytes into a command")));
+        }
+        let tally = &mut self.position.tally;
+        if left > 0 {
+            tally.skip("truncated command", "the file ends inside it");
+        }
+        for _ in 0..abandoned {
+            tally.skip("command of an unfinished transaction", "the file ends before EXEC");
+        }
+        Ok(())
+    }
+
+    /// Periodically updates the progress display, and returns whether to continue, save the position or stop.
+    pub(super) fn check_progress(&mut self, at: u64) -> Go {
+        self.items_seen += 1;
+        if !self.items_seen.is_multiple_of(ITEMS_PER_CHECK) {
+            return Go::On;
+        }
+        self.progress.set(self.bytes_before + at, self.position.tally.total());
+        if self.stop.is_wanted() {
+            Go::Stop
+        } else if self.saved.elapsed() >= SAVE_EVERY {
+            Go::Save
+        } else {
+            Go::On
+        }
+    }
+
+    pub(super) fn save(&mut self) -> Result<(), ToolError> {
+        self.saved = Instant::now();
+        self.file.save(&self.position)
+    }
+
+    /// Prints the report of a file import.
+    fn conclude(self, whole: bool, verified: bool) -> Result<Outcome, ToolError> {
+        self.progress.end();
+        print!("{}", self.position.tally.text());
+        if !whole {
+            let path = self.file.path().unwrap_or(Path::new("")).display().to_string();
+            println!("interrupted; progress is saved in {path}");
+            return Ok(Outcome::Stopped);
+        }
+        self.print_verification(verified)?;
+        self.file.remove()?;
+        Ok(self.outcome())
+    }
+
+    pub(super) fn outcome(&self) -> Outcome {
+        if self.position.tally.skipped.is_empty() { Outcome::Whole } else { Outcome::Skipped }
+    }
+
+    fn print_verification(&self, verified: bool) -> Result<(), ToolError> {
+        println!("{}", if verified { self.verification.summary()? } else { "not verified".into() });
+        Ok(())
+    }
+}
+
+impl Replay for Import {
+    fn write(&mut self, db: u32, args: shards::wire::Args<'_>) -> Result<(), ToolError> {
+        // Databases that are only named as a destination must appear in the report, which also sizes the verification.
+        if ["MOVE", "COPY", "SWAPDB"].iter().any(|name| args.get(0).eq_ignore_ascii_case(name.as_bytes())) {
+            let first = match args.get(0)[0].to_ascii_uppercase() {
+                b'S' => 1,
+                b'M' => 2,
+                _ => 3,
+            };
+            for other in args.iter_from(first).filter_map(shards::number::parse_u64).filter(|db| *db < u16::MAX.into()) {
+                self.position.tally.db(other as u32);
+            }
+        }
+        self.replay(db, args)
+    }
+
+    fn skip(&mut self, db: u32, args: shards::wire::Args<'_>, reason: &str) {
+        let what = format!("command {}", args.get(0).to_ascii_uppercase().escape_ascii());
+        self.position.tally.skip_named(&what, &format!("database {db}, offset {}", self.position.at), reason);
+    }
+}

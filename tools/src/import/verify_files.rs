@@ -1,0 +1,81 @@
+//! Verifies an import from RDB and AOF files by reading them again.
+
+use super::commands::Commands;
+use super::files::{Parts, open, starts_with_rdb};
+use super::probe::Scan;
+use super::reference::Reference;
+use super::verify::{KeyState, Verdict};
+use super::{Go, Import};
+use crate::ToolError;
+use shards::rdb::{Entry, Item, ReadError, Reader, Value};
+use upstream::{Next, Requests};
+
+impl Import {
+    /// Returns false if a signal interrupted it.
+    pub(super) fn verify_files(&mut self, parts: &Parts) -> Result<bool, ToolError> {
+        let unreadable = |error: ReadError| ToolError::new(error.to_string());
+        let db_count = self.position.tally.databases.last().map_or(1, |last| last.db + 1);
+        let mut reference = (self.position.tally.commands() > 0).then(|| Reference::new(parts.bytes, db_count as u16));
+        self.bytes_before = 0;
+        for path in &parts.files {
+            let mut input = open(path)?;
+            if starts_with_rdb(&mut input)? {
+                let mut reader = Reader::begin(&mut input).map_err(unreadable)?;
+                while !reader.has_ended() {
+                    if self.check_progress(reader.position().at) == Go::Stop {
+                        return Ok(false);
+                    }
+                    match (reader.next().map_err(unreadable)?, &mut reference) {
+                        (Item::Key(Entry { value: Value::Other(_), .. }), _) => {}
+                        (Item::Key(entry), Some(reference)) => reference.store(&entry)?,
+                        (Item::Key(entry), None) => self.expect(entry.db, entry.key, KeyState::of(&entry.value, entry.expires_at_ms))?,
+                        _ => {}
+                    }
+                }
+            }
+            let Some(reference) = &mut reference else { continue };
+            let (mut requests, mut commands) = (Requests::new(input, 0), Commands::new(0));
+            while requests.read_next()? == Next::Command {
+                if self.check_progress(requests.at()) == Go::Stop {
+                    return Ok(false);
+                }
+                commands.take(requests.raw(), requests.args(), reference)?;
+            }
+        }
+        if let Some(reference) = &mut reference {
+            self.compare_with(reference, db_count)?;
+        }
+        self.compare_queued().map(|()| true)
+    }
+
+    fn compare_with(&mut self, reference: &mut Reference, db_count: u32) -> Result<(), ToolError> {
+        self.verification.is_incomplete = reference.skipped_script;
+        if reference.one_in > 1 {
+            eprintln!("verifying a sample of 1 key in {}", reference.one_in);
+        }
+        for db in 0..db_count {
+            for key in reference.keys(db) {
+                self.expect_from(reference, db, &key)?;
+            }
+        }
+        if self.position.started_empty && !self.rules.denies_scan {
+            let mut scan = Scan::new(self.pipeline.peer(&mut self.position.tally)?)?;
+            while let Some((db, keys)) = scan.next_page(self.pipeline.peer(&mut self.position.tally)?)? {
+                for key in keys {
+                    if reference.samples(&key) && !reference.contains(db, &key) {
+                        self.expect_from(reference, db, &key)?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn expect_from(&mut self, reference: &mut Reference, db: u32, key: &[u8]) -> Result<(), ToolError> {
+        match reference.state(db, key) {
+            Some(state) => self.expect(db, key, state)?,
+            None => self.verification.record(db, key, Verdict::Unchecked),
+        }
+        Ok(())
+    }
+}
