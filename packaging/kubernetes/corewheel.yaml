@@ -10,7 +10,7 @@ metadata:
   labels:
     app.kubernetes.io/name: corewheel
     app.kubernetes.io/instance: corewheel
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   maxUnavailable: 1
   selector:
@@ -25,7 +25,7 @@ metadata:
   labels:
     app.kubernetes.io/name: corewheel
     app.kubernetes.io/instance: corewheel
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   podSelector:
     matchLabels:
@@ -46,7 +46,7 @@ metadata:
   labels:
     app.kubernetes.io/name: corewheel
     app.kubernetes.io/instance: corewheel
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   type: ClusterIP
   selector:
@@ -62,7 +62,7 @@ metadata:
   labels:
     app.kubernetes.io/name: corewheel
     app.kubernetes.io/instance: corewheel
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: nodes
 spec:
   clusterIP: None
@@ -82,7 +82,7 @@ metadata:
   labels:
     app.kubernetes.io/name: corewheel
     app.kubernetes.io/instance: corewheel
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   serviceName: corewheel-nodes
   replicas: 1
@@ -95,7 +95,7 @@ spec:
       labels:
         app.kubernetes.io/name: corewheel
         app.kubernetes.io/instance: corewheel
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.2.0"
       annotations:
         prometheus.io/scrape: "true"
         prometheus.io/port: "8379"
@@ -114,7 +114,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: corewheel
-          image: "corewheel:0.1.0"
+          image: "corewheel:0.2.0"
           imagePullPolicy: IfNotPresent
           args: [server]
           env:
