@@ -195,7 +195,11 @@ mod tests {
         // Sandboxes may forbid io_uring; then the tool itself uses epoll, which the test above covers.
         match ring::RingPort::open(1, 100) {
             Ok(_) => check_port::<ring::RingPort>(),
-            Err(error) => eprintln!("io_uring is refused here ({error}); not tested"),
+            Err(error) => {
+                // The harness captures `eprintln!`, and may have left its own line unfinished.
+                let line = format!("\nSKIP io_uring: loadgen port::tests::uring_moves_bytes_both_ways: {error}\n");
+                std::io::stderr().write_all(line.as_bytes()).unwrap();
+            }
         }
     }
 }

@@ -362,10 +362,23 @@ fn unregister_ring_descriptor(fd: RawFd, index: i32) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::io::Write;
 
     const FIRST: u64 = 1;
     const SECOND: u64 = 2;
     const FILLER: u64 = 3;
+
+    /// `None` where io_uring is unavailable, after reporting the calling test as skipped.
+    fn ring_or_skip() -> Option<Ring> {
+        if let Err(refused) = crate::choice::probe() {
+            let thread = std::thread::current();
+            // The harness captures `eprintln!`, and may have left its own line unfinished.
+            let line = format!("\nSKIP io_uring: netio {}: {refused}\n", thread.name().unwrap_or_default());
+            io::stderr().write_all(line.as_bytes()).unwrap();
+            return None;
+        }
+        Some(Ring::set_up(Without::default()).expect("the probe succeeded"))
+    }
 
     fn nop(user_data: u64) -> squeue::Entry {
         opcode::Nop::new().build().user_data(user_data)
@@ -396,7 +409,7 @@ mod tests {
 
     #[test]
     fn link_survives_nearly_full_queue() {
-        let mut ring = Ring::set_up(Without::default()).expect("this machine allows io_uring");
+        let Some(mut ring) = ring_or_skip() else { return };
         let fillers = SUBMISSIONS_MAX as usize - 1;
         for _ in 0..fillers {
             // SAFETY: it points to no memory.
@@ -410,7 +423,7 @@ mod tests {
 
     #[test]
     fn link_survives_backlog() {
-        let mut ring = Ring::set_up(Without::default()).expect("this machine allows io_uring");
+        let Some(mut ring) = ring_or_skip() else { return };
         let rounds = SUBMISSIONS_MAX as usize;
         for _ in 0..rounds {
             ring.backlog.push_back(Queued::One(nop(FILLER)));

@@ -32,17 +32,27 @@ impl<K> Drop for Machine<K> {
 /// Makes directory names unique within the process.
 static DIRECTORIES: AtomicUsize = AtomicUsize::new(0);
 
-pub(crate) fn uring() -> Machine<Uring> {
-    Machine::new(|options| Uring::open(options).expect("this machine allows io_uring"))
+/// `None` where io_uring is unavailable, after reporting the calling test as skipped.
+pub(crate) fn uring() -> Option<Machine<Uring>> {
+    if let Err(refused) = netio::choice::probe() {
+        let thread = std::thread::current();
+        // The harness captures `eprintln!`, and may have left its own line unfinished.
+        let line = format!("\nSKIP io_uring: netio {}: {refused}\n", thread.name().unwrap_or_default());
+        io::stderr().write_all(line.as_bytes()).unwrap();
+        return None;
+    }
+    Some(Machine::new(|options| Uring::open(options).expect("the probe succeeded")))
 }
 
 /// io_uring without optional features, as on the oldest supported kernels.
-pub(crate) fn uring_plain() -> Machine<Uring> {
-    Machine::new(|mut options| {
+pub(crate) fn uring_plain() -> Option<Machine<Uring>> {
+    let mut machine = uring()?;
+    machine.open = |mut options| {
         options.without =
             Without { deferred_task_work: true, multishot: true, ring_messages: true, registered_ring: true, gathering: true };
-        Uring::open(options).expect("this machine allows io_uring")
-    })
+        Uring::open(options).expect("the probe succeeded")
+    };
+    Some(machine)
 }
 
 pub(crate) fn epoll() -> Machine<Epoll> {

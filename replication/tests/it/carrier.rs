@@ -1,4 +1,5 @@
 use replication::carrier::{Carrier, Failure, INBOX_MESSAGES_MAX};
+use std::io::Write;
 use std::sync::mpsc;
 
 /// glommio needs io_uring; where a machine refuses it, the refusal must be an error and not a hang.
@@ -6,8 +7,13 @@ fn start(carry: impl FnMut(u64) + Send + 'static) -> Carrier<u64> {
     Carrier::start(carry).expect("a thread can be started")
 }
 
-fn refused(failure: &Failure) -> bool {
-    matches!(failure, Failure::Executor(why) if !why.is_empty())
+/// Checks that `failure` is glommio's refusal to start, and reports that the calling test does not cover glommio.
+pub(crate) fn report_skip(failure: &Failure) {
+    assert!(matches!(failure, Failure::Executor(why) if !why.is_empty()), "{failure}");
+    let thread = std::thread::current();
+    // The harness captures `eprintln!`, and may have left its own line unfinished.
+    let line = format!("\nSKIP io_uring: replication {} on glommio: {failure}\n", thread.name().unwrap_or_default());
+    std::io::stderr().write_all(line.as_bytes()).unwrap();
 }
 
 #[test]
@@ -21,7 +27,7 @@ fn everything_handed_over_before_the_stop_is_carried_in_order() {
     }
     match carrier.stop() {
         Ok(()) => assert!(carried.iter().eq(0..10 * INBOX_MESSAGES_MAX as u64)),
-        Err(failure) => assert!(refused(&failure), "{failure}"),
+        Err(failure) => report_skip(&failure),
     }
 }
 
@@ -39,6 +45,6 @@ fn a_full_inbox_gives_the_message_back() {
     assert!(accepted >= INBOX_MESSAGES_MAX as u64 || carrier.offer(0).is_err());
     drop(release);
     if let Err(failure) = carrier.stop() {
-        assert!(refused(&failure), "{failure}");
+        report_skip(&failure);
     }
 }

@@ -1,5 +1,6 @@
 //! Runs replication shards with two cores each. A node's data is the list of its payloads.
 
+use replication::carrier::Carrier;
 use replication::{
     AdminError, AdminReply, AdminRequest, Config, Error, Event, Handle, Host, Payload, PeerSource, Request, Shard, Snapshot,
 };
@@ -89,6 +90,10 @@ pub(crate) struct Nodes {
 impl Nodes {
     /// The first `founders` nodes list each other. The others join through them.
     pub(crate) fn new(name: &str, founders: usize, total: usize) -> Nodes {
+        // Where glommio cannot start, every node falls back to tokio.
+        if let Err(failure) = Carrier::<()>::start(drop).unwrap().stop() {
+            crate::carrier::report_skip(&failure);
+        }
         let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("raft-{name}-{}", std::process::id()));
         let listeners: Vec<_> = (0..total).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
         let address = |node: usize| listeners[node].local_addr().unwrap().to_string();
