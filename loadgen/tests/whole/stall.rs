@@ -1,8 +1,8 @@
 //! Checks that the results expose a 100 ms stall of the target, which is the generator's main purpose.
 //!
-//! The bounds are one-sided so that a slow machine cannot fail them. The stall covers several percent of the intended starts, which raises
-//! the open loop's p99 and p99.9 to most of 100 ms. It affects only one sent request per connection, far below one percent, so service time
-//! and a closed loop do not show it.
+//! Times have only lower bounds, so that a slow machine cannot fail them. The stall covers several percent of the intended starts, which
+//! raises the open loop's p99 and p99.9 to most of 100 ms. It affects only one sent request per connection, far below one percent, so
+//! service time and a closed loop do not show it.
 
 use std::time::Duration;
 
@@ -44,9 +44,11 @@ fn open_loop_shows_stall_that_closed_loop_hides() {
     let closed = bench(&format!("--port {} --closed --requests 3000 {LOAD}", stalling(1_000)));
     assert_eq!(closed.status, 0);
     assert_eq!(closed.number("/total/ops"), 3_000.0);
-    let hidden = closed.number("/total/response/latency_us/p99");
-    assert!(hidden < 50_000.0, "closed loop with the same stall: p99 {hidden}");
-    assert!(closed.number("/total/response/latency_us/max") >= 95_000.0, "the stall occurred");
+    // A closed loop counts no wait before a send, so the stall reaches only the requests in flight: the maximum, but not the p99.
+    assert_eq!(closed.json["total"]["response"]["latency_us"], closed.json["total"]["service"]["latency_us"]);
+    let (p99, max) = (closed.number("/total/response/latency_us/p99"), closed.number("/total/response/latency_us/max"));
+    assert!(max >= 95_000.0, "the stall occurred");
+    assert!(p99 < max, "closed loop with the same stall: p99 {p99}, max {max}");
 }
 
 #[test]

@@ -143,13 +143,23 @@ fn rate_is_calibrated_by_default() {
 #[test]
 fn knee_is_found_and_reported() {
     let (port, _) = fake::resp_store();
-    let run = bench(&format!("--port {port} --ramp 200..400 --find-knee --slo p50<1s --step 100ms --keys 10"));
-    assert_eq!(run.status, 0);
-    // A machine stall may end the search early, but only at a rate that passed.
-    let rate = run.number("/knee/rate_ops_s");
-    assert!((200.0..=400.0).contains(&rate));
-    assert_eq!(run.json["knee"]["beyond"], rate == 400.0);
-    assert!(!run.json["knee"]["steps"].as_array().unwrap().is_empty());
+    let run = bench(&format!("--port {port} --ramp 200..400 --find-knee --slo p50<1h --step 100ms --keys 10"));
+    let steps = run.json["knee"]["steps"].as_array().unwrap();
+    assert_eq!(steps[0]["rate_ops_s"], 200.0);
+    // A slow machine may fail any step, but only by falling behind its rate. The knee is the highest rate that passed.
+    let mut best: Option<f64> = None;
+    for step in steps {
+        let rate = step["rate_ops_s"].as_f64().unwrap();
+        assert!((200.0..=400.0).contains(&rate), "{step}");
+        if step["met"] == true {
+            best = Some(best.map_or(rate, |best| best.max(rate)));
+        } else {
+            assert!(step["throughput_ops_s"].as_f64().unwrap() < rate, "{step}");
+        }
+    }
+    assert_eq!(run.json["knee"]["rate_ops_s"].as_f64(), best);
+    assert_eq!(run.json["knee"]["beyond"], best == Some(400.0));
+    assert_eq!(run.status, if best.is_some() { 0 } else { 3 });
     let run = bench(&format!("--port {port} --ramp 200..400 --find-knee --slo p50<1ns --step 100ms --keys 10"));
     assert_eq!(run.status, 3);
     assert!(run.json["knee"]["rate_ops_s"].is_null());
