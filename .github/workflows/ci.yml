@@ -1,0 +1,68 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  # Runs the nightly jobs on demand.
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+# A new commit cancels the run of its pull request. Other runs always finish.
+concurrency:
+  group: ${{ github.event.pull_request.number || github.run_id }}
+  cancel-in-progress: true
+
+jobs:
+  checks:
+    if: github.event_name == 'push' || github.event_name == 'pull_request'
+    uses: ./.github/workflows/debian.yml
+    with:
+      name: checks
+      command: bash .ci/run --keep-going
+
+  nightly:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        # Groups keep each job within the time limit. `.ci/run scripts` checks that they cover every section of ci/full.
+        # A group that tests the server binary starts with `release`.
+        include:
+          - name: simulator
+            sections: simulator fuzz linearizability
+          - name: raft-simulator
+            sections: raft_simulator
+          - name: faults
+            sections: release durable replica_faults resharding upgrade
+          - name: redis
+            sections: release conformance abuse frameworks redis_tcl redis_py
+          - name: services
+            sections: release etcd rstmdb search sdk
+          - name: sql
+            sections: release sql console soak packages
+          - name: image
+            sections: image
+    uses: ./.github/workflows/debian.yml
+    with:
+      name: ${{ matrix.name }}
+      command: bash ci/full --keep-going ${{ matrix.sections }}
+      docker: ${{ matrix.name == 'image' }}
+
+  packages:
+    if: github.ref_type == 'tag'
+    needs: checks
+    uses: ./.github/workflows/debian.yml
+    with:
+      name: packages
+      command: |
+        source ci/lib/tools.sh
+        grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml || die "the tag $GITHUB_REF_NAME is not the version in Cargo.toml"
+        apt_install dpkg-dev lintian python3
+        bash ci/package/release
+      artifact: target/release-files
