@@ -1,6 +1,8 @@
 //! Nodes that stay half alive. Unlike the random faults, these last, so the replica set itself must route around them.
 //!
 //! Each run ends like any other: the node is cured, all members must converge, and the history must be linearizable.
+//!
+//! This module is unstable.
 
 use super::clients::OPAQUE_DB;
 use super::process::{Pause, SUPERVISION_STALL_NS};

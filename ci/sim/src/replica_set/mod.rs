@@ -6,6 +6,7 @@
 mod clients;
 mod faults;
 mod linearizability;
+#[doc(hidden)]
 pub mod liveness;
 mod network;
 mod platform;
@@ -118,6 +119,7 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>, report: &mut
 }
 
 /// Runs one seed that compares the members' digests repeatedly, under heavy load and with cores that are often preempted.
+#[doc(hidden)]
 pub fn run_verifications(seed: u64, report: &mut Report) -> Result<(), String> {
     run_world(seed, None, report, |world| {
         world.preempt_one_in = 3;

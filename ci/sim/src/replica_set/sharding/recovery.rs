@@ -11,6 +11,7 @@ use shards::{PartitionId, Slot};
 ///
 /// Each partition must then have one owner, which the map names, and a surviving owner must have its data. The lost nodes then
 /// return, and must accept no write.
+#[doc(hidden)]
 pub fn run_replacement(seed: u64, route: [u16; 2], victim: u16, step: Step, report: &mut Report) -> Result<(), String> {
     run_cluster(seed, &format!("{route:?}, group {victim} lost after {step:?}"), report, |cluster| {
         cluster.start_idle_groups()?;
@@ -36,6 +37,7 @@ pub fn run_replacement(seed: u64, route: [u16; 2], victim: u16, step: Step, repo
 }
 
 /// A group whose clocks were ahead cannot give partitions away until its clock is reset.
+#[doc(hidden)]
 pub fn run_clock_reset(seed: u64, report: &mut Report) -> Result<(), String> {
     run_cluster(seed, "a clock reset", report, |cluster| {
         cluster.start_idle_groups()?;
