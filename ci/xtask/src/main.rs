@@ -2,6 +2,7 @@
 //!
 //! - `cargo xtask tidy` proves the rules of the house: who may name whom, where `unsafe` may stand, what pure code
 //!   may not touch. A rule that matters is checked here; the rest stays taste.
+//! - `cargo xtask api DIR` prints the public Rust API of a source tree, as the listing that `tidy` checks against.
 //! - `cargo xtask sim --seed N --minutes M` drives the simulator in `ci/sim` beyond what the gate has time for; with `--crash` only
 //!   its servers that crash, ten times each.
 //! - `cargo xtask check` is everything a merge needs, here and in CI: it runs `.ci/run`.
@@ -18,6 +19,7 @@ const USAGE: &str = "\
 usage: cargo xtask <command>
 
   tidy                          check the rules of the house over every file git knows
+  api DIR                       print the public Rust API of the source tree in DIR
   sim [--crash] [--seed N] [--minutes M]
                                 run the simulator from seed N (default 1) for M minutes (default 1); with
                                 --crash only servers that crash, ten times each
@@ -32,6 +34,7 @@ fn main() -> ExitCode {
     let words: Vec<&str> = arguments.iter().filter_map(|word| word.to_str()).collect();
     let done = match words.as_slice() {
         ["tidy"] => tidy(&root()),
+        ["api", tree] => tidy::read_files(Path::new(tree)).and_then(|files| tidy::api::list(&files)).map(|listing| print!("{listing}")),
         ["sim", flags @ ..] => match SimPlan::from_flags(flags) {
             Ok(plan) => sim(&root(), plan),
             Err(wrong) => return usage(&wrong),

@@ -2,12 +2,13 @@
 //!
 //! Pure from [`findings`] down: files in, findings out, so that every rule is tested on a file that breaks it.
 //! The rules of who may name whom are in [`edges`]; what a crate may not touch is in [`purity`]; [`shape`] holds
-//! what is true of any file.
+//! what is true of any file; [`api`] keeps the released Rust API.
 
 use std::fmt;
 use std::fs;
 use std::path::Path;
 
+pub(crate) mod api;
 mod edges;
 mod layers;
 mod purity;
@@ -58,8 +59,15 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Every finding of every rule, in the order of the files.
+/// Every finding of every rule.
 pub(crate) fn findings(files: &[File]) -> Vec<Finding> {
+    let mut found = file_findings(files);
+    found.extend(api::check(files));
+    found
+}
+
+/// The findings of the rules that read one file at a time, in the order of the files.
+fn file_findings(files: &[File]) -> Vec<Finding> {
     let mut found = Vec::new();
     for file in files {
         edges::check(file, &mut found);
@@ -110,7 +118,7 @@ pub(crate) fn read_files(root: &Path) -> Result<Vec<File>, String> {
 #[cfg(test)]
 fn check_findings(files: &[(&str, &str)], expected: &[&str]) {
     let files: Vec<File> = files.iter().map(|(path, text)| File::new(path, text)).collect();
-    let found: Vec<String> = findings(&files).iter().map(|found| format!("{}:{}: {}", found.path, found.line, found.rule)).collect();
+    let found: Vec<String> = file_findings(&files).iter().map(|found| format!("{}:{}: {}", found.path, found.line, found.rule)).collect();
     assert_eq!(found, expected);
 }
 
