@@ -5,7 +5,7 @@
     python3 ci/abuse/abuse.py --server redis-server --only slow_reader
 
 Each case starts its own server, does its worst, and asks three things: what did the innocent client feel, how much memory did it cost,
-is it still the same process. `--strict` holds the latency bars as they are published; without it they leave room for a busy machine.
+is it still the same process. Elapsed times are only reported, unless `--strict` holds them to their published limits.
 """
 
 import argparse
@@ -26,6 +26,7 @@ from judge.report import Report, mib
 from judge.server import Server
 
 MIB = 1 << 20
+SECONDS_MAX = 30.0
 
 
 class Bench:
@@ -33,7 +34,6 @@ class Bench:
 
     def __init__(self, options, report):
         self.options, self.report = options, report
-        self.room = 1.0 if options.strict else 3.0
 
     def server(self, **kinds):
         kinds.setdefault("cores", self.options.cores)
@@ -42,6 +42,15 @@ class Bench:
 
     def row(self, what, value, bar, passed, note=""):
         self.report.row(what, value, bar, passed, note)
+
+    def timed_row(self, what, value, bar, passed):
+        """An elapsed time. It depends on the machine's load, so only `--strict` fails on it."""
+        self.row(what, value, bar, passed if self.options.strict else None)
+
+    def served(self, case, probe):
+        """Call this while the hostile connections are open."""
+        is_served = probe.is_served()
+        self.row(f"{case}: others are served meanwhile", is_served, "True", is_served)
 
     def unharmed(self, case, server, run_id):
         """The same process, answering."""
@@ -53,9 +62,8 @@ class Bench:
         self.row(f"{case}: same process after", now == run_id, "same run_id", now == run_id)
 
     def probe_rows(self, case, probe, worst_ms_max=50):
-        limit = worst_ms_max * self.room
-        passed = probe.failure is None and probe.worst_ms <= limit
-        self.row(f"{case}: worst probe", f"{probe.worst_ms:.1f} ms of {len(probe.latencies_ms)}", f"<= {limit:.0f} ms", passed, probe.failure or "")
+        self.row(f"{case}: probe failure", probe.failure, "None", probe.failure is None)
+        self.timed_row(f"{case}: worst probe", f"{probe.worst_ms:.1f} ms of {len(probe.latencies_ms)}", f"<= {worst_ms_max} ms", probe.worst_ms <= worst_ms_max)
 
 
 class Memory:
@@ -74,6 +82,14 @@ def run_id(server):
     with server.client() as client:
         client.call("SET", "probe", "x" * 32)
         return resp.info(client, "server")["run_id"]
+
+
+def clients_left(client, count_max):
+    """The number of connections, once it has fallen to `count_max` or the timeout has passed."""
+    end = time.monotonic() + SECONDS_MAX
+    while (left := int(resp.info(client, "clients")["connected_clients"])) > count_max and time.monotonic() < end:
+        time.sleep(0.02)
+    return left
 
 
 def connect(server, receive_bytes=None):
@@ -113,11 +129,11 @@ def slow_reader(bench):
             reader = connect(server, receive_bytes=4096)
             send_some(reader, resp.encode(["GET", "big"]) * 3000, seconds=1.0)
             time.sleep(4.0)
+            bench.served("slow_reader", during)
         rise = memory.rise()
         bench.row("slow_reader: memory", mib(rise), "<= 64 MiB", rise <= 64 * MIB)
         p999, base = during.quantile_ms(0.999), before.quantile_ms(0.999)
-        limit = max(2 * base * bench.room, 0.0 if bench.options.strict else 10.0)
-        bench.row("slow_reader: p99.9 of others", f"{p999:.2f} ms, before {base:.2f} ms", f"<= {limit:.2f} ms", during.failure is None and p999 <= limit)
+        bench.timed_row("slow_reader: p99.9 of others", f"{p999:.2f} ms, before {base:.2f} ms", f"<= {2 * base:.2f} ms", p999 <= 2 * base)
         bench.probe_rows("slow_reader", during)
         reader.close()
         bench.unharmed("slow_reader", server, identity)
@@ -133,6 +149,7 @@ def slow_readers_of_small(bench):
             for reader in readers:
                 send_some(reader, b"*1\r\n$4\r\nPING\r\n" * 500_000, seconds=0.5)
             time.sleep(0.5)
+            bench.served("slow_readers_of_small", probe)
         bench.row("slow_readers_of_small: memory", mib(memory.rise()), "<= 64 MiB", memory.rise() <= 64 * MIB)
         bench.probe_rows("slow_readers_of_small", probe)
         for reader in readers:
@@ -165,6 +182,7 @@ def crowd(bench):
                 held.append(client)
             held += [connect(server) for _ in range(3000)]
             time.sleep(1.0)
+            bench.served("crowd", probe)
         rise = memory.rise()
         bench.row("crowd: memory", mib(rise), "<= 100 MiB", rise <= 100 * MIB)
         bench.probe_rows("crowd", probe)
@@ -208,7 +226,7 @@ def long_line(bench):
         for name, data in (("inline", b"a" * MIB), ("length", b"*" + b"1" * MIB), ("bulk length", b"*1\r\n$" + b"1" * MIB)):
             client = connect(server)
             send_some(client, data, seconds=1.0)
-            ended = closed(client, 3.0)
+            ended = closed(client, SECONDS_MAX)
             bench.row(f"long_line: {name} of 1 MiB is refused", ended, "closed with an error", ended.startswith("closed"))
             client.close()
         bench.row("long_line: memory", mib(memory.rise()), "<= 16 MiB", memory.rise() <= 16 * MIB)
@@ -245,16 +263,17 @@ def many_clients(bench):
             for each in crowd_:
                 try:
                     each.sendall(b"PING\r\n")
-                    each.settimeout(1.0)
+                    each.settimeout(SECONDS_MAX)
                     refused += each.recv(200).startswith(b"-ERR max number of clients reached")
                 except ConnectionError:
                     refused += 1
                 except socket.timeout:
                     pass
             bench.row("many_clients: refused of 120 over 60", refused, "60 to 65", 60 <= refused <= 65)
+            bench.served("many_clients", probe)
             for each in crowd_:
                 each.close()
-            time.sleep(0.3)
+            clients_left(client, 2)
             with server.client() as late:
                 bench.row("many_clients: a place is free again", late.call("PING"), "PONG", late.call("PING") == b"PONG")
         bench.probe_rows("many_clients", probe)
@@ -276,6 +295,7 @@ def files_exhausted(bench):
             time.sleep(2.0)
             share = (server.cpu_seconds() - cpu) / 2.0
             bench.row("files_exhausted: CPU while no descriptor is left", f"{share:.0%} of a core", "<= 40 %", share <= 0.40)
+            bench.served("files_exhausted", probe)
             for each in crowd_:
                 each.close()
         bench.probe_rows("files_exhausted", probe)
@@ -292,7 +312,7 @@ def stranger(bench):
             for name, data in (("many arguments", b"*100\r\n"), ("a large bulk", b"*2\r\n$3\r\nGET\r\n$1000000\r\n")):
                 client = connect(server)
                 client.sendall(data)
-                ended = closed(client, 2.0)
+                ended = closed(client, SECONDS_MAX)
                 bench.row(f"stranger: {name}", ended, "refused and closed", ended.startswith("closed"))
                 client.close()
             with resp.Client(server.port) as client:
@@ -306,6 +326,7 @@ def stranger(bench):
             for flood in floods:
                 send_some(flood, b"GET x\r\n" * 300_000, seconds=0.3)
             time.sleep(0.5)
+            bench.served("stranger", probe)
             for flood in floods:
                 flood.close()
         rise = memory.rise()
@@ -321,10 +342,11 @@ def patterns(bench):
         with server.client() as client, Probe(server.port) as probe:
             client.call("SET", "a" * 500, "1")
             for name, pattern in (("a*a*…b", "a*" * 120 + "b"), ("nested classes", "[^b]*" * 60 + "b"), ("long", "*" * 20_000 + "b")):
-                started = time.perf_counter()
+                started, cpu = time.perf_counter(), server.cpu_seconds()
                 reply = client.call("KEYS", pattern)
-                took_ms = (time.perf_counter() - started) * 1e3
-                bench.row(f"patterns: KEYS {name}", f"{took_ms:.1f} ms", f"<= {50 * bench.room:.0f} ms, no key", took_ms <= 50 * bench.room and reply == [])
+                took_ms, cpu_ms = (time.perf_counter() - started) * 1e3, (server.cpu_seconds() - cpu) * 1e3
+                bench.row(f"patterns: KEYS {name}, CPU", f"{cpu_ms:.0f} ms", "<= 150 ms, no key", cpu_ms <= 150 and reply == [])
+                bench.timed_row(f"patterns: KEYS {name}", f"{took_ms:.1f} ms", "<= 50 ms", took_ms <= 50)
                 client.call("SCAN", "0", "MATCH", pattern)
         bench.probe_rows("patterns", probe)
         bench.unharmed("patterns", server, identity)
@@ -337,7 +359,7 @@ def browsers(bench):
         for name, text in (("POST", b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 20\r\n\r\nSET stolen yes\r\n"), ("Host:", b"Host: localhost\r\nSET stolen yes\r\n")):
             client = connect(server)
             client.sendall(text)
-            ended = closed(client, 2.0)
+            ended = closed(client, SECONDS_MAX)
             bench.row(f"browsers: {name}", ended, "closed", ended.startswith("closed"))
             client.close()
         with server.client() as client:
@@ -353,7 +375,7 @@ def half_open(bench):
         client = connect(server)
         client.sendall(b"PING\r\nPING\r\n")
         client.shutdown(socket.SHUT_WR)
-        said = closed(client, 3.0)
+        said = closed(client, SECONDS_MAX)
         bench.row("half_open: what was asked before the end of sending is answered", said, "two replies, then closed", said == "closed after b'+PONG\\r\\n+PONG\\r\\n'")
         client.close()
         with Probe(server.port) as probe:
@@ -362,9 +384,9 @@ def half_open(bench):
                 client.sendall([b"*3\r\n$3\r\nSET\r\n$1\r\nx\r\n$10\r\nab", b"GET big\r\n" * 50, b"*1"][number % 3])
                 client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
                 client.close()
-            time.sleep(0.5)
+            bench.served("half_open", probe)
             with server.client() as client:
-                left = int(resp.info(client, "clients")["connected_clients"])
+                left = clients_left(client, 3)
         bench.row("half_open: connections left after 500 resets", left, "<= 3", left <= 3)
         bench.probe_rows("half_open", probe)
         bench.unharmed("half_open", server, identity)
@@ -376,18 +398,23 @@ def churn(bench):
         identity = run_id(server)
 
         def visits(count):
+            answered = 0
             for _ in range(count):
                 client = connect(server)
                 client.sendall(b"PING\r\n")
-                client.recv(100)
+                answered += client.recv(100) == b"+PONG\r\n"
                 client.close()
+            return answered
 
         visits(500)
         memory = Memory(server)
         started = time.perf_counter()
-        visits(4000)
+        answered = visits(4000)
         rate = 4000 / (time.perf_counter() - started)
-        bench.row("churn: visits", f"{rate:.0f} /s", ">= 1000 /s", rate >= 1000)
+        bench.timed_row("churn: visits", f"{rate:.0f} /s", ">= 1000 /s", rate >= 1000)
+        with server.client() as client:
+            left = clients_left(client, 1)
+        bench.row("churn: visits answered, connections left", f"{answered}, {left}", "4000, 1", (answered, left) == (4000, 1))
         bench.row("churn: memory after 4,000 visits", mib(memory.rise()), "<= 8 MiB", memory.rise() <= 8 * MIB)
         bench.unharmed("churn", server, identity)
 
@@ -467,7 +494,8 @@ def asked_to_stop(bench):
             server.process.send_signal(number)
             code = server.process.wait(20.0)
             took = time.monotonic() - started
-            bench.row(f"asked_to_stop: {number.name}", f"code {code} after {took:.2f} s", "code 0 within 5 s", code == 0 and took <= 5.0)
+            bench.row(f"asked_to_stop: {number.name} before any client has left", f"code {code}", "code 0", code == 0)
+            bench.timed_row(f"asked_to_stop: {number.name}", f"{took:.2f} s", "<= 5 s", took <= 5.0)
             for client in [*idle, reader]:
                 client.close()
 

@@ -18,10 +18,11 @@ class Probe:
         self.port, self.password, self.command = port, password, command
         self.latencies_ms = []
         self.failure = None
+        self.replies = multiprocessing.RawValue("Q", 0)
 
     def __enter__(self):
         self.ours, theirs = multiprocessing.Pipe()
-        self.process = multiprocessing.Process(target=_ask, args=(self.port, self.password, self.command, theirs), daemon=True)
+        self.process = multiprocessing.Process(target=_ask, args=(self.port, self.password, self.command, theirs, self.replies), daemon=True)
         self.process.start()
         assert self.ours.recv() == "ready"
         return self
@@ -36,6 +37,13 @@ class Probe:
         self.process.join()
         self.latencies_ms.sort()
 
+    def is_served(self, count=50, seconds_max=30.0):
+        """Whether the probe gets `count` more replies. The caller keeps its hostile connections open meanwhile."""
+        wanted, end = self.replies.value + count, time.monotonic() + seconds_max
+        while self.replies.value < wanted and time.monotonic() < end:
+            time.sleep(PACE_SECONDS)
+        return self.replies.value >= wanted
+
     def quantile_ms(self, share):
         if not self.latencies_ms:
             return float("inf")
@@ -46,7 +54,7 @@ class Probe:
         return self.latencies_ms[-1] if self.latencies_ms else float("inf")
 
 
-def _ask(port, password, command, pipe):
+def _ask(port, password, command, pipe, replies):
     latencies, failure = [], None
     try:
         client = resp.Client(port, timeout=25.0)
@@ -62,6 +70,7 @@ def _ask(port, password, command, pipe):
             client.send(request)
             client.raw()
             latencies.append((time.perf_counter() - started) * 1e3)
+            replies.value += 1
             time.sleep(PACE_SECONDS)
     except (OSError, resp.Closed) as cause:
         failure = f"{type(cause).__name__}: {cause}"
