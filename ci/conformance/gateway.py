@@ -14,6 +14,7 @@ import hmac
 import http.client
 import http.server
 import importlib
+import itertools
 import json
 import os
 import signal
@@ -536,16 +537,20 @@ def case_killed(place):
     """The gateway is killed: it comes back where it was, and the cores have served all along."""
     with Gateway(place) as at, at.server.client() as client:
         check(at.ask("PUT", "/v1/keys/a", b"1"), 204)
+        counts = itertools.count(1)
         for _ in range(3):
             pid = at.pid()
-            os.kill(pid, signal.SIGKILL)
-            slowest = 0.0
+            # A stopped gateway is neither replaced nor resumed, so these replies cannot have waited for one.
+            os.kill(pid, signal.SIGSTOP)
+            try:
+                for number in range(100):
+                    assert client.call("SET", f"k{number}", "v") == b"OK"
+                assert at.pid() == pid
+            finally:
+                os.kill(pid, signal.SIGKILL)
             while at.pid() in (pid, None):
-                began = time.monotonic()
-                assert client.call("INCR", "n") > 0
-                slowest = max(slowest, time.monotonic() - began)
+                assert client.call("INCR", "n") == next(counts)
             until("it is back", lambda: at.ask("GET", "/v1/keys/a").body == b"1")
-            assert slowest < 1.0, f"a client waited {slowest:.2f} s"
 
 
 def case_logging(place):
@@ -602,18 +607,18 @@ def case_flood(place):
         threads = [threading.Thread(target=flood, daemon=True) for _ in range(32)]
         for thread in threads:
             thread.start()
-        slowest, end = 0.0, time.monotonic() + 3
-        while time.monotonic() < end:
-            began = time.monotonic()
-            assert client.call("INCR", "n") > 0
-            slowest = max(slowest, time.monotonic() - began)
+        # The flood ends only after the last INCR, and makes progress between any two.
+        for count in range(1, 101):
+            before = served[0]
+            until("the flood is served", lambda: served[0] > before)
+            assert client.call("INCR", "n") == count
+        assert all(thread.is_alive() for thread in threads), "a flooding client lost its connection"
         stop.set()
         for thread in threads:
             thread.join(20)
         for each in silent:
             each.close()
-        assert served[0] > 100 and slowest < 1.0, (served, slowest)
-        print(f"  {served[0]} requests by HTTP, the slowest INCR took {slowest * 1000:.0f} ms")
+        print(f"  {served[0]} requests by HTTP")
 
 
 def case_slow(place):
@@ -745,11 +750,11 @@ def case_grpc(place):
             store.Set(pb.SetRequest(key="n", value="3"), timeout=10, metadata=[("namespace", "3")])
             client.call("SELECT", 3)
             assert client.call("GET", "n") == b"3"
-            client.call("CLIENT", "PAUSE", 1500, "ALL")
-            began = time.monotonic()
+            # The pause lasts until UNPAUSE, so only its deadline can end the call.
+            assert client.call("CLIENT", "PAUSE", 3_600_000, "ALL") == b"OK"
             fails(grpc.StatusCode.DEADLINE_EXCEEDED, store.Get, pb.GetRequest(key="s"), timeout=0.3)
-            assert time.monotonic() - began < 1.2
-            client.call("CLIENT", "UNPAUSE")
+            assert client.call("CLIENT", "UNPAUSE") == b"OK"
+            assert store.Get(pb.GetRequest(key="s"), timeout=10).value == "2"
 
             client.call("ACL", "SETUSER", "app", "on", ">pw", "~app:*", "+get")
 

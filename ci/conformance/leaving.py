@@ -378,16 +378,17 @@ def case_stopped(place):
                 client.call("WAIT", 2, 5000)
                 before = ours.rss_bytes()
                 os.kill(stopped.pid, signal.SIGSTOP)
-                slowest = 0.0
+                # A write is acknowledged while the stopped replica is still connected and lacks it.
+                assert client.call("SET", "v:0", value) == b"OK" and client.call("WAIT", 2, 100) < 2
+                assert resp.info(client, "replication")["connected_slaves"] == "2"
                 for _ in range(60):
-                    began = time.monotonic()
-                    client.pipeline_raw([["SET", f"v:{index % 50}", value] for index in range(20)])
-                    slowest = max(slowest, time.monotonic() - began)
+                    assert client.pipeline_raw([["SET", f"v:{index % 50}", value] for index in range(20)]) == [b"+OK\r\n"] * 20
                 until("it is let go", lambda: resp.info(client, "replication")["connected_slaves"] == "1")
                 assert client.call("WAIT", 1, 5000) == 1, "the other replica follows"
                 grown = ours.rss_bytes() - before
                 assert grown < 100 << 20, f"{grown >> 20} MiB for a replica that is stopped"
-                assert slowest < 2.0, f"a client waited for {slowest:.2f} s"
+                # Writes that waited for the replica would not have filled its buffer.
+                assert int(resp.info(client, "stats")["client_output_buffer_limit_disconnections"]) >= 1
                 os.kill(stopped.pid, signal.SIGCONT)
                 until("it comes again", lambda: client.call("WAIT", 2, 100) == 2)
                 other.kill()

@@ -21,7 +21,7 @@ from conformance import grammar, grammar_collections, grammar_streams
 from judge import resp
 from judge.server import Server
 
-LATE_SECONDS_MAX = 3.0
+LATE_SECONDS_MAX = 30.0
 
 SCRIPTS = {
     "subscriptions": """

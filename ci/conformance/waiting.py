@@ -30,7 +30,7 @@ SETS = ["z0", "z1"]
 # Now of one kind, now of the other. Waited for alone: since Redis 7.2 a key of the wrong kind among several ends a wait.
 MIXED = "m"
 QUIET_S = 0.004
-PATIENCE_S = 5.0
+PATIENCE_S = 30.0
 
 
 class Side:

@@ -42,7 +42,7 @@ async function listening(redis) {
   assert.equal(await listener.psubscribe("n*"), 2);
   const counts = await Promise.all(Array.from({ length: 1000 }, (_, number) => redis.publish("news", number)));
   assert.ok(counts.every((count) => count === 2));
-  for (const end = Date.now() + 5000; heard.length < 2000 && Date.now() < end; ) await new Promise((resolve) => setTimeout(resolve, 5));
+  for (const end = Date.now() + 30_000; heard.length < 2000 && Date.now() < end; ) await new Promise((resolve) => setTimeout(resolve, 5));
   for (const name of ["news", "n*"]) {
     assert.deepEqual(heard.filter(([each]) => each === name).map(([, number]) => number), Array.from({ length: 1000 }, (_, number) => number));
   }

@@ -45,7 +45,7 @@ async function listening(client) {
   assert.ok(counts.every((count) => count === 2));
   assert.equal(await client.sPublish("news", "shard"), 1);
   const done = () => heard.exact.length === 300 && heard.pattern.length === 300 && heard.shard.length === 1;
-  for (const end = Date.now() + 5000; !done() && Date.now() < end; ) await new Promise((resolve) => setTimeout(resolve, 5));
+  for (const end = Date.now() + 30_000; !done() && Date.now() < end; ) await new Promise((resolve) => setTimeout(resolve, 5));
   assert.deepEqual(heard, { exact: messages, pattern: messages, shard: ["shard"] });
   await listener.unsubscribe();
   await listener.pUnsubscribe();

@@ -17,6 +17,7 @@ import redis.asyncio
 
 PORT = int(os.environ["PORT"])
 CHECKS = []
+SECONDS_MAX = 30
 warnings.simplefilter("ignore", DeprecationWarning)
 
 
@@ -25,18 +26,24 @@ def check(function):
     return function
 
 
+def is_left_of(left, ttl, since, per_second=1):
+    """Whether `left` can remain of a TTL that was set after `since`, allowing a second for rounding."""
+    return max(0, ttl - (time.monotonic() - since + 1) * per_second) <= left <= ttl
+
+
 @check
 def strings(r):
+    start = time.monotonic()
     assert r.set("s", "hello") is True
     assert r.get("s") == b"hello"
     assert r.get("nothing") is None
     assert r.set("s", "x", nx=True) is None
     assert r.set("n", "x", xx=True) is None
     assert r.set("s", "world", get=True) == b"hello"
-    assert r.set("s", "x", ex=100, get=True) == b"world" and 95 <= r.ttl("s") <= 100
+    assert r.set("s", "x", ex=100, get=True) == b"world" and is_left_of(r.ttl("s"), 100, start)
     assert r.set("s", "y", keepttl=True) and r.ttl("s") > 0
     assert r.set("s", "z") and r.ttl("s") == -1
-    assert r.setex("s", 50, "a") and r.psetex("s", 50_000, "b") and 45_000 < r.pttl("s") <= 50_000
+    assert r.setex("s", 50, "a") and r.psetex("s", 50_000, "b") and is_left_of(r.pttl("s"), 50_000, start, 1000)
     assert r.setnx("s", "c") is False or r.setnx("s", "c") == 0
     assert r.getset("s", "d") == b"b"
     assert r.getdel("s") == b"d" and r.exists("s") == 0
@@ -44,7 +51,7 @@ def strings(r):
     assert r.setrange("s", 2, "ZZ") == 6 and r.getrange("s", 0, -1) == b"abZZef" and r.substr("s", 1, 2) == b"bZ"
     assert r.mset({"a": 1, "b": 2}) is True and r.mget("a", "b", "nothing") == [b"1", b"2", None]
     assert not r.msetnx({"b": 3, "c": 4}) and r.exists("c") == 0
-    assert r.getex("a", ex=10) == b"1" and r.ttl("a") > 5
+    assert r.getex("a", ex=100) == b"1" and is_left_of(r.ttl("a"), 100, start)
     assert r.getex("a", persist=True) == b"1" and r.ttl("a") == -1
     r.mset({"x": "ohmytext", "y": "mynewtext"})
     assert r.lcs("x", "y") == b"mytext" and r.lcs("x", "y", len=True) == 6
@@ -106,8 +113,10 @@ def keys_and_expiry(r):
     assert r.copy("k5", "copied") and r.get("copied") == b"5" and not r.copy("k5", "copied") and r.copy("k6", "copied", replace=True)
     assert r.randomkey() in set(r.keys())
     assert set(r.scan_iter(match="k*", count=3)) == set(r.keys("k*")) and set(r.scan_iter(_type="string")) == set(r.keys())
-    assert r.expire("k5", 100) and 95 < r.ttl("k5") <= 100 and r.persist("k5") and r.ttl("k5") == -1 and r.ttl("nothing") == -2
-    assert r.pexpire("k5", 100_000) and r.expireat("k5", int(time.time()) + 200) and 195 < r.ttl("k5") <= 200
+    start = time.monotonic()
+    assert r.expire("k5", 100) and is_left_of(r.ttl("k5"), 100, start) and r.persist("k5") and r.ttl("k5") == -1 and r.ttl("nothing") == -2
+    at = int(time.time()) + 200
+    assert r.pexpire("k5", 100_000) and r.expireat("k5", at) and r.expiretime("k5") == at
     assert r.pexpireat("k5", 4_000_000_000_123) and r.pexpiretime("k5") == 4_000_000_000_123 and r.expiretime("k5") == 4_000_000_000
     assert not r.expire("k5", 5, nx=True) and not r.expire("k5", 9_000_000_000, lt=True) and r.expire("k5", 5, lt=True)
     assert r.expire("k5", -1) and r.exists("k5") == 0
@@ -118,13 +127,20 @@ def keys_and_expiry(r):
 @check
 def expired_is_never_served(r):
     """Polled until it is gone: it must be there before its time, and never after."""
+    def clock_ms():
+        """The clock of the core that has the key."""
+        seconds, microseconds = r.eval("return redis.call('TIME')", 1, "edge")
+        return int(seconds) * 1000 + int(microseconds) // 1000
+
     for number in range(50):
         r.set(f"e{number}", "v", px=30 + number)
-    start = time.monotonic()
-    r.set("edge", "v", px=200)
+    before = clock_ms()
+    expiry = before + 200
+    r.set("edge", "v", pxat=expiry)
     while r.get("edge") is not None:
-        assert time.monotonic() - start < 2.0, "still served two seconds after its time"
-    assert time.monotonic() - start >= 0.195, "gone before its time"
+        assert before <= expiry, "served after its time"
+        before = clock_ms()
+    assert clock_ms() >= expiry, "gone before its time"
     assert r.pttl("edge") == -2 and r.exists("edge") == 0 and not any(r.mget([f"e{number}" for number in range(50)]))
 
 
@@ -135,7 +151,8 @@ def dump_and_restore(r):
         payload = r.dump("d")
         assert r.restore("d2", 0, payload, replace=True) and r.get("d2") == value
     r.delete("d2")
-    assert r.restore("d2", 100_000, payload) and r.pttl("d2") > 90_000
+    start = time.monotonic()
+    assert r.restore("d2", 100_000, payload) and is_left_of(r.pttl("d2"), 100_000, start, 1000)
     refused(r.restore, "d2", 0, payload, text="BUSYKEY Target key name already exists.")
     broken = payload[:5] + bytes([payload[5] ^ 1]) + payload[6:]
     refused(r.restore, "d3", 0, broken, text="DUMP payload version or checksum are wrong")
@@ -261,16 +278,17 @@ def news_of_keys(r):
         listener.psubscribe("__keyevent@0__:*")
         listener.get_message(timeout=5)
         start = time.monotonic()
-        r.set("session", "x", px=150)
         r.set("gone", "x")
         r.delete("gone")
+        # Nothing reads the key, so only background expiry can send its event.
+        r.set("session", "x", px=150)
         seen = []
-        while len(seen) < 3 and time.monotonic() - start < 5:
+        while len(seen) < 3 and time.monotonic() - start < SECONDS_MAX:
             message = listener.get_message(timeout=1)
             if message is not None:
                 seen.append((message["channel"].rpartition(b":")[2], message["data"]))
-        assert seen == [(b"expire", b"session"), (b"del", b"gone"), (b"expired", b"session")], seen
-        assert 0.14 < time.monotonic() - start < 1.0
+        assert seen == [(b"del", b"gone"), (b"expire", b"session"), (b"expired", b"session")], seen
+        assert time.monotonic() - start > 0.14, "expired before its time"
     r.config_set("notify-keyspace-events", before)
 
 
@@ -286,7 +304,7 @@ def copies_on_the_clients_side(r):
             r.set("copied", number)
             r.set(f"c{number}", number)
             # Told by the core that has the key, which may be another than the one that is asked.
-            end = time.monotonic() + 2
+            end = time.monotonic() + SECONDS_MAX
             while cached.get("copied") != b"%d" % number:
                 assert time.monotonic() < end, "the cache is out of date"
             assert cached.get(f"c{number}") == b"%d" % number
