@@ -1,4 +1,4 @@
-//! Public paths of release 0.1.0, re-exported so that code written against it still compiles. Do not use them in new code.
+//! Public paths of earlier releases, re-exported so that code written against them still compiles. Do not use them in new code.
 
 #![allow(missing_docs)]
 

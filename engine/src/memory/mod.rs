@@ -1,6 +1,7 @@
 //! Enforces `maxmemory` across the cores, and schedules defragmentation.
 
 pub(crate) mod allocator;
+#[doc(hidden)]
 pub mod capacity_forecast;
 pub(crate) mod clients;
 mod defrag;

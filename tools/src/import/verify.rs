@@ -142,7 +142,7 @@ impl KeyState {
             *expires_at_ms = None;
         }
         let time_ms = now_ms() + CLOCK_SLACK_MS;
-        // A target running 0.1.0 rounds times after the year 10889.
+        // A target with data format 1 rounds times after the year 10889.
         let capped = |at_ms: u64| if at_ms == u64::MAX { at_ms } else { at_ms.min(shards::Deadline::MAX.0) };
         match (self.at(time_ms), found.at(time_ms)) {
             (Unsupported, _) | (Absent, Absent) => Verdict::Ignored,

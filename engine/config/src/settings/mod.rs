@@ -153,7 +153,7 @@ pub struct Settings {
     pub spin_us: u32,
     /// A pipelined read never overtakes the connection's requests for other shards.
     pub strict_pipeline_order: bool,
-    /// Accept only the gateway until a hot restart completes; see [`engine::net::hot_restart`]. Fixed at start.
+    /// Accept only the gateway until a hot restart completes. Fixed at start.
     pub stands_aside: bool,
     /// Data directory. Without it, nothing is persisted. Fixed at start.
     pub dir: Option<PathBuf>,

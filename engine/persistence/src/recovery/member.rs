@@ -42,7 +42,7 @@ impl Start {
         let (partitions, progress) = (SYSTEM_PARTITION.0..SYSTEM_PARTITION.0 + 1, RecoveryState::none());
         if load_snapshot(&self.ctx, &self.directory, Some(&folder), partitions, &progress).await.is_ok() {
             let server = self.server.clone();
-            let _ = self.ctx.act(move |state| server.follow_records(state.shard.system_records(), &state.settings)).await;
+            let _ = self.ctx.act(move |state| server.follow_records(state.shard.system_records(), state.settings)).await;
         }
         self.ctx.act(clear_shard).await;
     }

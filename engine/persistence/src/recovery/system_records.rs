@@ -49,7 +49,7 @@ impl Start {
         let server = self.server.clone();
         let restored = self.ctx.act(move |state| {
             crate::counter_floor::adopt(state.shard);
-            server.restore_records(state.shard.system_records(), &state.settings)
+            server.restore_records(state.shard.system_records(), state.settings)
         });
         restored.await.map_err(|error| RecoveryError::Machine(error.to_string()))
     }
