@@ -2,13 +2,14 @@
 //!
 //! Pure from [`findings`] down: files in, findings out, so that every rule is tested on a file that breaks it.
 //! The rules of who may name whom are in [`edges`]; what a crate may not touch is in [`purity`]; [`shape`] holds
-//! what is true of any file; [`api`] keeps the released Rust API.
+//! what is true of any file; [`api`] keeps the released Rust API; [`budgets`] limits the engine's size and coupling.
 
 use std::fmt;
 use std::fs;
 use std::path::Path;
 
 pub(crate) mod api;
+mod budgets;
 mod edges;
 mod layers;
 mod purity;
@@ -63,6 +64,7 @@ impl fmt::Display for Finding {
 pub(crate) fn findings(files: &[File]) -> Vec<Finding> {
     let mut found = file_findings(files);
     found.extend(api::check(files));
+    found.extend(budgets::check(files));
     found
 }
 
