@@ -60,7 +60,9 @@ pub mod config {
 }
 
 pub mod fault_injection {
-    pub use ::base::fault_injection::{Bug, planted, with};
+    #[cfg(feature = "planted")]
+    pub use ::base::fault_injection::with;
+    pub use ::base::fault_injection::{Bug, planted};
 }
 
 pub mod persistence {
