@@ -138,8 +138,8 @@ struct CoreCounters {
     clients: AtomicU64,
     monitors: AtomicU64,
     quiet: AtomicBool,
-    said: AtomicBool,
-    follows: AtomicBool,
+    has_sent_final_writes: AtomicBool,
+    is_replica: AtomicBool,
     memory_bytes: AtomicU64,
     memory_bytes_peak: AtomicU64,
     client_bytes: AtomicU64,
@@ -282,13 +282,13 @@ impl SharedState {
 
     /// Reports that a stopping core has sent all its writes to the replication coordinator. Returns whether all cores have.
     pub fn publish_said(&self, core: CoreId) -> bool {
-        self.counters(core).said.store(true, Ordering::Release);
-        self.cores.iter().all(|counters| counters.said.load(Ordering::Acquire))
+        self.counters(core).has_sent_final_writes.store(true, Ordering::Release);
+        self.cores.iter().all(|counters| counters.has_sent_final_writes.load(Ordering::Acquire))
     }
 
     /// Records that the replication coordinator has passed the final writes on to replicas, up to stream offset `offset`.
     pub fn pass_on(&self, offset: u64) {
-        self.succession.note_said(offset);
+        self.succession.set_final_offset(offset);
         self.passed_on.store(true, Ordering::Release);
     }
 
@@ -298,13 +298,13 @@ impl SharedState {
     }
 
     /// Sets whether a core acts as a replica: it applies the primary's stream, and rejects other writes unless they are allowed.
-    pub fn publish_follows(&self, core: CoreId, follows: bool) {
-        self.counters(core).follows.store(follows, Ordering::Release);
+    pub fn publish_follows(&self, core: CoreId, is_replica: bool) {
+        self.counters(core).is_replica.store(is_replica, Ordering::Release);
     }
 
     /// Whether all cores act as replicas.
     pub fn all_follow(&self) -> bool {
-        self.cores.iter().all(|counters| counters.follows.load(Ordering::Acquire))
+        self.cores.iter().all(|counters| counters.is_replica.load(Ordering::Acquire))
     }
 
     /// Connections of all cores.

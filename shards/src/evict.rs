@@ -429,7 +429,7 @@ impl Shard {
         let record = self.record(handle);
         if record.tag().is_large() {
             let bytes = self.larges.get(LargeId::of(record)).bytes(&self.heap);
-            self.note_large_gone(db, bytes);
+            self.note_large_removed(db, bytes);
         }
         self.counts.evicted += 1;
         let key = Record::trusted(self.heap.bytes(handle)).key();
@@ -480,7 +480,7 @@ impl Shard {
         if len == 0 || (spares_lasting && eligible_dbs.iter().all(|keyspace| keyspace.timed() == 0)) {
             return;
         }
-        let (heap, rng) = (&self.heap, &mut self.chance);
+        let (heap, rng) = (&self.heap, &mut self.rng);
         let mut sampled = Vec::with_capacity(SAMPLE);
         for _ in 0..tables {
             if sampled.len() >= limit {
@@ -515,7 +515,7 @@ impl Shard {
         let mut sampled: Vec<Handle> = Vec::with_capacity(SAMPLE);
         let limit = if eviction.is_random() { 1 } else { SAMPLE };
         for _ in 0..SAMPLE_PLACES {
-            let (random, heap) = (self.chance.next(), &self.heap);
+            let (random, heap) = (self.rng.next(), &self.heap);
             let mut left = 2;
             self.wheel.sample(random, SAMPLE_CHUNKS, &mut |id| {
                 let handle = crate::expire::handle_of(id);

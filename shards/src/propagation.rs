@@ -62,38 +62,38 @@ impl Shard {
     /// Sets whether rewrites for propagation are recorded. They are by default.
     #[inline]
     pub fn heed_retold(&mut self, is_enabled: bool) {
-        self.retold.is_enabled = is_enabled;
+        self.propagation.is_enabled = is_enabled;
     }
 
     /// Records the single-key commands to propagate in place of the running command. Call it after the command's last change.
     pub(crate) fn retell(&mut self, commands: &[&[&[u8]]]) {
-        if !self.retold.is_enabled {
+        if !self.propagation.is_enabled {
             return;
         }
-        self.retold.changes = self.changes();
-        self.retold.clear();
+        self.propagation.changes = self.changes();
+        self.propagation.clear();
         for command in commands {
-            command.iter().for_each(|word| self.retold.push(word));
-            self.retold.ends.push(self.retold.spans.len());
+            command.iter().for_each(|word| self.propagation.push(word));
+            self.propagation.ends.push(self.propagation.spans.len());
         }
     }
 
     /// Like [`Shard::retell`], for a command that propagates as itself with the argument at `index` replaced.
     pub(crate) fn retell_with(&mut self, args: Args<'_>, index: usize, word: &[u8]) {
-        if !self.retold.is_enabled {
+        if !self.propagation.is_enabled {
             return;
         }
-        self.retold.changes = self.changes();
-        self.retold.clear();
+        self.propagation.changes = self.changes();
+        self.propagation.clear();
         for (at, arg) in args.iter_from(0).enumerate() {
-            self.retold.push(if at == index { word } else { arg });
+            self.propagation.push(if at == index { word } else { arg });
         }
-        self.retold.ends.push(self.retold.spans.len());
+        self.propagation.ends.push(self.propagation.spans.len());
     }
 
     /// The rewrite of the command that just changed data, if it recorded one.
     #[inline]
     pub fn retold(&self) -> Option<&Propagation> {
-        (self.retold.changes == self.changes()).then_some(&self.retold)
+        (self.propagation.changes == self.changes()).then_some(&self.propagation)
     }
 }

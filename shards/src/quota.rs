@@ -148,7 +148,7 @@ impl Shard {
     }
 
     /// Subtracts a large collection that is about to be removed from its database's usage.
-    pub(crate) fn note_large_gone(&mut self, db: Db, bytes: usize) {
+    pub(crate) fn note_large_removed(&mut self, db: Db, bytes: usize) {
         if let Some(held) = self.bounds.large_bytes.get_mut(usize::from(db.0)) {
             *held = held.saturating_sub(bytes);
         }

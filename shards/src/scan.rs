@@ -3,7 +3,7 @@
 //! Scans advance by partition and hash, never by memory address, so a table may grow, split or shrink between steps. A record that exists
 //! throughout is visited exactly once.
 
-use crate::collection::stream::Moments;
+use crate::collection::stream::ConsumerTimes;
 use crate::collection::{Large, View};
 use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
 use crate::shard::{Cursor, Found, Shard};
@@ -81,12 +81,12 @@ impl Shard {
             if len == 0 {
                 return None;
             }
-            let nth = self.chance.below(len);
+            let nth = self.rng.below(len);
             let keyspace = &self.dbs[usize::from(db.0)];
             let partition = keyspace.partition_of_nth(nth).expect("the index is below the key count");
             let table = keyspace.table(partition).expect("a partition with keys has a table");
             // Redraw in the same table after an empty slot, which keeps the choice uniform.
-            let rng = &mut self.chance;
+            let rng = &mut self.rng;
             let Some(entry) = (0..DRAWS_MAX).find_map(|_| table.pick(rng.next())) else { continue };
             let record = self.record(entry.handle);
             if !record.is_over(now) {
@@ -130,7 +130,7 @@ impl Shard {
     fn digest_of_collection(&self, db: Db, found: &Found<'_>, name: &[u8], now: u64) -> u64 {
         let view = self.peek_view(db, &self.key(found.key), found.kind, now).ok().flatten().expect("the key was just found");
         if let View::Large(Large::Stream(stream), _) = view {
-            let packed = stream.pack(Moments::Left);
+            let packed = stream.pack(ConsumerTimes::Omitted);
             let mut digest = RecordDigest::new(name, packed.len());
             digest.value(&packed);
             return digest.finish(found.deadline);

@@ -199,8 +199,8 @@ pub struct Shard {
     pub(crate) missed_noted: bool,
     pub(crate) touched: ModifiedKeys,
     pub(crate) replay_buffers: ReplayBuffers,
-    pub(crate) retold: Propagation,
-    pub(crate) chance: Rng,
+    pub(crate) propagation: Propagation,
+    pub(crate) rng: Rng,
     pub(crate) eviction: Eviction,
     pub(crate) lfu: Lfu,
     /// See [`Shard::set_no_touch`].
@@ -257,8 +257,8 @@ impl Shard {
             missed_noted: false,
             touched: ModifiedKeys::default(),
             replay_buffers: ReplayBuffers::default(),
-            retold: Propagation::default(),
-            chance: Rng::new(config.chance_seed),
+            propagation: Propagation::default(),
+            rng: Rng::new(config.chance_seed),
             eviction: Eviction::default(),
             lfu: Lfu::default(),
             no_touch: false,
@@ -385,7 +385,7 @@ impl Shard {
         let old_access = old.map(Record::access);
         let access = match old_access {
             Some(access) if self.no_touch => access,
-            Some(access) => self.eviction.access_used(access, now, self.lfu, &mut self.chance),
+            Some(access) => self.eviction.access_used(access, now, self.lfu, &mut self.rng),
             None => self.eviction.access_new(now),
         };
         if old_access.is_none()
@@ -704,7 +704,7 @@ impl Shard {
     #[inline]
     fn mark_used(&mut self, handle: Handle, now: u64) {
         let access = self.record(handle).access();
-        let used = self.eviction.access_used(access, now, self.lfu, &mut self.chance);
+        let used = self.eviction.access_used(access, now, self.lfu, &mut self.rng);
         // Most reads leave the access bits unchanged. Skipping the write keeps the cache line clean.
         if used != access {
             record::set_access(self.heap.bytes_mut(handle), used);

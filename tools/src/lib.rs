@@ -188,11 +188,11 @@ mod tests {
         put(&root.join("node"), &header.to_bytes());
     }
 
-    pub(super) fn write_opening(root: &Path, generation: u64, ends: &[(StreamId, Lsn)], clock_ms: u64) {
+    pub(super) fn write_generation_manifest(root: &Path, generation: u64, ends: &[(StreamId, Lsn)], clock_ms: u64) {
         let plan = Plan { ends: ends.to_vec(), dropped: vec![] };
-        let opening =
+        let manifest =
             GenerationManifest { node: NODE, generation: Generation(generation), core_count: 2, plan, clock_ms, created_ms: clock_ms };
-        put(&root.join("log").join(opening_name(opening.generation)), &opening.to_bytes());
+        put(&root.join("log").join(opening_name(manifest.generation)), &manifest.to_bytes());
     }
 
     /// Writes a WAL segment with one frame per entry, followed by `tail`, and returns its valid length. An entry is a timestamp, whether

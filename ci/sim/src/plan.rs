@@ -131,7 +131,7 @@ impl Plan {
         };
         let fault = forced_fault.unwrap_or(fault);
         // Falling back to an older snapshot reverts unlogged namespaces, which is indistinguishable from corruption.
-        let ladder = random_policy(&mut rng, clients, !fault.may_damage());
+        let durability_policy = random_policy(&mut rng, clients, !fault.may_damage());
         let open_max = 1 + rng.below(4);
         let snapshot_log_bytes = if rng.one_in(3) { 0 } else { 2_000 + rng.below(10_000) };
         let lives = (0..crashes).map(|_| life(&mut rng, fault)).collect();
@@ -143,7 +143,7 @@ impl Plan {
         let collections = rng.one_in(2);
         Plan {
             seed,
-            ladder,
+            ladder: durability_policy,
             clients,
             open_max,
             fault,
@@ -228,7 +228,7 @@ impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Plan {
             seed,
-            ladder,
+            ladder: durability_policy,
             clients,
             open_max,
             fault,
@@ -242,7 +242,7 @@ impl fmt::Display for Plan {
             collections,
             lives,
         } = self;
-        write!(f, "seed {seed}: {ladder}, {clients} clients with up to {open_max} commands in flight, disk fault {fault:?}")?;
+        write!(f, "seed {seed}: {durability_policy}, {clients} clients with up to {open_max} commands in flight, disk fault {fault:?}")?;
         write!(f, ", a snapshot every {snapshot_log_bytes} bytes of log, {snapshot_keep} kept, compression {compression}")?;
         write!(f, "{}{}", if *encrypted { ", encrypted" } else { "" }, if *operated { ", operated" } else { "" })?;
         write!(f, "{}", if *collections { ", with collections" } else { "" })?;

@@ -64,9 +64,9 @@ pub struct AclLog {
 }
 
 /// Similar denials within this interval are merged.
-const ALIKE_MS_MAX: u64 = 60_000;
+const MERGE_WINDOW_MS: u64 = 60_000;
 /// The number of recent entries searched for a similar one.
-const ALIKE_AMONG: usize = 10;
+const MERGE_LOOKBACK: usize = 10;
 /// Maximum stored length of a key or name, which the denied client controls.
 const OBJECT_BYTES_MAX: usize = 1024;
 
@@ -79,9 +79,9 @@ impl AclLog {
         let is_alike = |kept: &AclLogEntry| {
             let known = &kept.refusal;
             (known.reason, known.context, &known.object, &known.user) == (refusal.reason, refusal.context, &refusal.object, &refusal.user)
-                && refusal.last_ms.abs_diff(known.last_ms) <= ALIKE_MS_MAX
+                && refusal.last_ms.abs_diff(known.last_ms) <= MERGE_WINDOW_MS
         };
-        match self.kept.iter().take(ALIKE_AMONG).position(is_alike).and_then(|place| self.kept.remove(place)) {
+        match self.kept.iter().take(MERGE_LOOKBACK).position(is_alike).and_then(|place| self.kept.remove(place)) {
             Some(alike) => self.kept.push_front(AclLogEntry { refusal, count: alike.count + 1, ..alike }),
             None => {
                 let first_ms = refusal.last_ms;

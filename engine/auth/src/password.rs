@@ -89,7 +89,7 @@ impl Password {
     /// Compares two SHA-256 hashes in constant time.
     pub fn is_same(&self, other: &Password) -> bool {
         match (self, other) {
-            (Password::Sha256(one), Password::Sha256(other)) => are_same(one, other),
+            (Password::Sha256(one), Password::Sha256(other)) => constant_time_eq(one, other),
             _ => false,
         }
     }
@@ -98,12 +98,12 @@ impl Password {
     pub fn is_of(&self, word: &[u8]) -> bool {
         match self {
             Password::Sha256(_) => self.is_same(&Password::sha256(word)),
-            Password::Argon2id(slow) => are_same(&slow.hash, &slow.compute(word)),
+            Password::Argon2id(slow) => constant_time_eq(&slow.hash, &slow.compute(word)),
         }
     }
 }
 
-fn are_same(one: &[u8], other: &[u8]) -> bool {
+fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && one.iter().zip(other).fold(0, |difference, (one, other)| difference | (one ^ other)) == 0
 }
 

@@ -48,9 +48,9 @@ impl Default for Roles {
 
 fn built_in(name: &[u8]) -> Option<Permissions> {
     let (_, rules) = BUILT_IN.iter().find(|(known, _)| known.as_bytes() == name)?;
-    let mut rights = Permissions::none(false);
-    rules.split_ascii_whitespace().for_each(|rule| rights.apply(rule.as_bytes(), false).expect("built-in rules are valid"));
-    Some(rights)
+    let mut permissions = Permissions::none(false);
+    rules.split_ascii_whitespace().for_each(|rule| permissions.apply(rule.as_bytes(), false).expect("built-in rules are valid"));
+    Some(permissions)
 }
 
 impl Roles {
@@ -61,7 +61,7 @@ impl Roles {
 
     /// All roles, in order.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&[u8], &mut Arc<Permissions>)> {
-        self.0.iter_mut().map(|(name, rights)| (&**name, rights))
+        self.0.iter_mut().map(|(name, permissions)| (&**name, permissions))
     }
 
     /// The role names, sorted.
@@ -71,8 +71,8 @@ impl Roles {
 
     /// The ACL lines of custom and modified roles: `role cache-reader %R~cache:* resetchannels -@all +get`.
     pub fn lines(&self) -> impl Iterator<Item = Vec<u8>> {
-        let changed = self.0.iter().filter(|(name, rights)| built_in(name).is_none_or(|built_in| built_in != ***rights));
-        changed.map(|(name, rights)| [b"role ", &**name, b" ", &rights.describe()].concat())
+        let changed = self.0.iter().filter(|(name, permissions)| built_in(name).is_none_or(|built_in| built_in != ***permissions));
+        changed.map(|(name, permissions)| [b"role ", &**name, b" ", &permissions.describe()].concat())
     }
 
     /// Resolves the comma-separated list of a `role=` rule.
@@ -85,9 +85,9 @@ impl Roles {
             if name.is_empty() {
                 return Err(SYNTAX);
             }
-            let rights = self.get(name).ok_or(NO_SUCH_ROLE)?;
+            let permissions = self.get(name).ok_or(NO_SUCH_ROLE)?;
             if seen.insert(name) {
-                found.push((name.into(), rights.clone()));
+                found.push((name.into(), permissions.clone()));
             }
         }
         Ok(found)
@@ -99,22 +99,22 @@ impl Roles {
     /// The first invalid rule.
     pub(super) fn set(&mut self, name: &[u8], rules: &[&[u8]], defaults: Defaults, from_scratch: bool) -> Result<(), RuleError> {
         let known = self.get(name).filter(|_| !from_scratch);
-        let mut rights = known.map_or_else(|| Permissions::none(defaults.all_channels), |rights| Permissions::clone(rights));
+        let mut permissions = known.map_or_else(|| Permissions::none(defaults.all_channels), |permissions| Permissions::clone(permissions));
         for rule in joined(rules)? {
             // `reset` concerns more than permissions. `Permissions::apply` rejects the other user-only rules.
             let is_wrong = rule.eq_ignore_ascii_case(b"reset");
-            if let Err(why) = if is_wrong { Err(SYNTAX) } else { rights.apply(&rule, defaults.all_channels) } {
+            if let Err(why) = if is_wrong { Err(SYNTAX) } else { permissions.apply(&rule, defaults.all_channels) } {
                 return Err(RuleError::Rule(rule, why));
             }
         }
-        self.0.insert(name.into(), Arc::new(rights));
+        self.0.insert(name.into(), Arc::new(permissions));
         Ok(())
     }
 
     /// Removes a custom role or resets a built-in one. Returns whether anything changed.
     pub(super) fn remove(&mut self, name: &[u8]) -> bool {
         match built_in(name).map(Arc::new) {
-            Some(rights) => self.0.insert(name.into(), rights.clone()) != Some(rights),
+            Some(permissions) => self.0.insert(name.into(), permissions.clone()) != Some(permissions),
             None => self.0.remove(name).is_some(),
         }
     }

@@ -33,7 +33,7 @@ pub struct Users {
     /// The owner of each token.
     owners: BTreeMap<TokenHash, Box<[u8]>>,
     /// The number of users ever created.
-    births: u64,
+    users_created: u64,
     /// Tokens, users and namespaces that were removed, with sequence numbers.
     revoked: Arc<BTreeMap<TokenHash, u64>>,
     source: Arc<Source>,
@@ -68,7 +68,14 @@ impl Users {
         let mut user = User::new(DEFAULT_USER, 0, Defaults::default());
         (user.is_on, user.needs_no_password, user.rights) = (true, true, Permissions::all());
         let by_name = BTreeMap::from([(DEFAULT_USER.into(), Arc::new(user))]);
-        Users { by_name, roles: Roles::default(), owners: BTreeMap::new(), births: 1, revoked: Arc::default(), source: Arc::default() }
+        Users {
+            by_name,
+            roles: Roles::default(),
+            owners: BTreeMap::new(),
+            users_created: 1,
+            revoked: Arc::default(),
+            source: Arc::default(),
+        }
     }
 
     /// The user of this name.
@@ -174,9 +181,9 @@ impl Users {
         }
         let known = self.by_name.get(name).map(|user| User::clone(user));
         let is_new = known.is_none();
-        let mut user = known.unwrap_or_else(|| User::new(name, self.births, defaults));
+        let mut user = known.unwrap_or_else(|| User::new(name, self.users_created, defaults));
         user.apply_all(rules, defaults, &self.roles).map_err(|wrong| rule_error_reply("SETUSER", &wrong))?;
-        self.births += u64::from(is_new);
+        self.users_created += u64::from(is_new);
         self.by_name.insert(name.into(), Arc::new(user));
         Ok(())
     }
@@ -288,11 +295,11 @@ impl Users {
     ) -> Result<Users, Vec<u8>> {
         let defaults = settings.user_defaults();
         let mut cleartext = Vec::new();
-        let mut users = Users { births: self.births, revoked: self.revoked.clone(), ..Users::new(settings) };
+        let mut users = Users { users_created: self.users_created, revoked: self.revoked.clone(), ..Users::new(settings) };
         let (mut seen, mut errors): (HashSet<&[u8]>, Vec<u8>) = (HashSet::new(), Vec::new());
         // Parse roles first, because users refer to them.
         let (roles, lines): (Vec<_>, Vec<_>) =
-            lines.map(|(location, line)| (location, words_of(line))).partition(|(_, words)| words.first() == Some(&&b"role"[..]));
+            lines.map(|(location, line)| (location, split_line(line))).partition(|(_, words)| words.first() == Some(&&b"role"[..]));
         for (location, words) in roles {
             if let Err(why) = users.read_role(&words[1..], &mut seen, defaults) {
                 errors.extend_from_slice(&[location.as_bytes(), b": ", &why, b". "].concat());
@@ -317,8 +324,8 @@ impl Users {
                 errors.extend_from_slice(&[b"WARNING: Duplicate user '", name, b"' found on line ", line, b". "].concat());
                 continue;
             }
-            let mut user = User::new(name, users.births, defaults);
-            users.births += 1;
+            let mut user = User::new(name, users.users_created, defaults);
+            users.users_created += 1;
             cleartext.extend(rules.iter().filter_map(|rule| Some((user.name.clone(), Secret::new(rule.strip_prefix(b">")?)))));
             match user.apply_all(rules, defaults, &users.roles) {
                 Ok(()) => {
@@ -402,7 +409,7 @@ impl Users {
 }
 
 /// Splits a line into words. A comment is a line that starts with `#`, or follows a lone `#`: `#HASH` is a password rule.
-fn words_of(line: &[u8]) -> Vec<&[u8]> {
+fn split_line(line: &[u8]) -> Vec<&[u8]> {
     let line = line.trim_ascii();
     if line.starts_with(b"#") {
         return Vec::new();

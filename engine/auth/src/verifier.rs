@@ -56,7 +56,7 @@ impl Credential {
                 let is_right = passwords.iter().fold(false, |is_right, password| is_right | password.is_of(word));
                 user.clone().filter(|_| is_right).map(|user| VerifiedIdentity { user, until_s: None })
             }
-            Credential::Trust(trust, now_s) => trust.prove(word, *now_s),
+            Credential::Trust(trust, now_s) => trust.verify_identity(word, *now_s),
         }
     }
 }
@@ -78,11 +78,11 @@ impl Verifier {
     /// Queues a check of `word` against the slow passwords of `user`. If there are none, those of `decoy` are checked, so that timing
     /// reveals nothing. Each client has at most one check pending, which bounds the queue.
     pub fn ask_password(&self, user: Option<&User>, decoy: &User, word: &[u8]) -> Verdict {
-        self.ask_password_from(None, user, decoy, word)
+        self.submit_password_from(None, user, decoy, word)
     }
 
     /// [`Verifier::ask_password`], scheduled round-robin by client address.
-    pub fn ask_password_from(&self, origin: Option<Origin>, user: Option<&User>, decoy: &User, word: &[u8]) -> Verdict {
+    pub fn submit_password_from(&self, origin: Option<Origin>, user: Option<&User>, decoy: &User, word: &[u8]) -> Verdict {
         let user = user.filter(|user| user.has_slow_password());
         let whose = user.unwrap_or(decoy);
         self.ask(
@@ -101,17 +101,18 @@ impl Verifier {
 
     /// Queues the verification of a signed token.
     pub fn ask_token(&self, trust: &Arc<Trust>, word: &[u8], now_s: u64) -> Verdict {
-        self.ask_token_from(None, trust, word, now_s)
+        self.submit_token_from(None, trust, word, now_s)
     }
 
     /// [`Verifier::ask_token`], scheduled round-robin by client address.
-    pub fn ask_token_from(&self, origin: Option<Origin>, trust: &Arc<Trust>, word: &[u8], now_s: u64) -> Verdict {
+    pub fn submit_token_from(&self, origin: Option<Origin>, trust: &Arc<Trust>, word: &[u8], now_s: u64) -> Verdict {
         self.ask(origin, Credential::Trust(trust.clone(), now_s), self.cache_key(&[&trust.epoch, word]), word)
     }
 
     /// Verifies a signed token on the calling thread, which takes up to 0.1 ms unless the result is cached.
     pub fn verify_token(&self, trust: &Trust, word: &[u8], now_s: u64) -> Option<VerifiedIdentity> {
-        let verify = || trust.prove(word, now_s).inspect(|proven| remember(&self.cache, self.cache_key(&[&trust.epoch, word]), proven));
+        let verify =
+            || trust.verify_identity(word, now_s).inspect(|proven| remember(&self.cache, self.cache_key(&[&trust.epoch, word]), proven));
         self.recall_token(trust, word, now_s).or_else(verify)
     }
 

@@ -48,8 +48,8 @@ impl Protection {
         {
             warnings.push("requirepass is not in force: a 'user default' line or a run-time change overrides it".to_owned());
         }
-        let declares_nobody = |users: &Users| users.iter().all(|user| *user.name == *DEFAULT_USER);
-        if let Some(path) = settings.acl_file.as_ref().filter(|_| default.is_open() && declares_nobody(users)) {
+        let has_only_default_user = |users: &Users| users.iter().all(|user| *user.name == *DEFAULT_USER);
+        if let Some(path) = settings.acl_file.as_ref().filter(|_| default.is_open() && has_only_default_user(users)) {
             warnings.push(format!("the ACL file {} defines no user with a password, so clients need none", path.display()));
         }
         Protection { summary, warnings }

@@ -131,15 +131,15 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 /// `path` with the suffix of an incomplete file.
 pub fn unfinished(path: &Path) -> PathBuf {
-    with_ending(path, UNFINISHED)
+    with_suffix(path, UNFINISHED)
 }
 
 /// `path` with the suffix of a file retained for the archive.
 pub fn kept(path: &Path) -> PathBuf {
-    with_ending(path, KEPT)
+    with_suffix(path, KEPT)
 }
 
-fn with_ending(path: &Path, ending: &str) -> PathBuf {
+fn with_suffix(path: &Path, ending: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(ending);
     name.into()

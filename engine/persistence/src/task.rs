@@ -228,7 +228,7 @@ impl TaskContext {
     }
 
     /// Runs a closure on this core's shard, within the task's time budget.
-    pub(crate) async fn act<R: 'static>(&self, act: impl FnOnce(&mut ShardState<'_>) -> R + 'static) -> R {
+    pub(crate) async fn with_shard<R: 'static>(&self, act: impl FnOnce(&mut ShardState<'_>) -> R + 'static) -> R {
         let result = Rc::new(Cell::new(None));
         let slot = result.clone();
         self.0.borrow_mut().act = Some(Box::new(move |state| slot.set(Some(act(state)))));
@@ -236,7 +236,7 @@ impl TaskContext {
     }
 
     /// Yields to the event loop.
-    pub(crate) async fn turn(&self) {
+    pub(crate) async fn yield_now(&self) {
         self.pause(Rest::Turn).await;
     }
 
@@ -379,15 +379,15 @@ mod tests {
                 let key = shard.key(b"k");
                 shard.put(shards::Db(0), &key, shards::Kind::String, b"v", shards::shard::Expiry::Never, 1);
             };
-            ctx.act(put).await;
-            ctx.turn().await;
+            ctx.with_shard(put).await;
+            ctx.yield_now().await;
             let mut polls = 0;
             ctx.until(|| {
                 polls += 1;
                 (polls == 5).then_some(())
             })
             .await;
-            (ctx.act(|state| state.shard.len(shards::Db(0))).await, polls)
+            (ctx.with_shard(|state| state.shard.len(shards::Db(0))).await, polls)
         });
         assert_eq!((keys, polls), (1, 5));
         assert_eq!(turns, 6, "one yield and four unsuccessful polls");

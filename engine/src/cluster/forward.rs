@@ -24,7 +24,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after a failed accept, which usually means that file descriptors are exhausted.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// Tells the gateway that this node leads.
-const LEADS_LOCALLY: &[u8] = b"+ME\r\n";
+const LOCAL_LEADER_REPLY: &[u8] = b"+ME\r\n";
 
 /// Starts the threads that route the gateway's connections.
 ///
@@ -79,7 +79,7 @@ fn route(mut stream: UnixStream, shared: &SharedState, gateway: &GatewaySocket, 
     }
     let status = shard.status();
     match status.leader.ok_or_else(|| io::Error::other("there is no leader"))? {
-        leader if leader == status.id => stream.write_all(LEADS_LOCALLY)?,
+        leader if leader == status.id => stream.write_all(LOCAL_LEADER_REPLY)?,
         leader => shard.tunnel(leader, stream),
     }
     Ok(())

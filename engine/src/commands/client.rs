@@ -295,15 +295,15 @@ pub(super) fn unblock<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     let Some(client_id) = number::parse_i64(args.get(2)) else { return reply.error(errors::NOT_INTEGER) };
     let Ok(client_id @ 1..) = u64::try_from(client_id) else { return reply.integer(0) };
     // The client ID determines the connection's core; see `Core::accept`.
-    let home = CoreId(((client_id - 1) % u64::from(ctx.slot_map().core_count())) as u16);
+    let conn_core = CoreId(((client_id - 1) % u64::from(ctx.slot_map().core_count())) as u16);
     let respond = |responses: &[ShardResponse], reply: &mut Reply<'_>| reply.integer(sum_of(responses) as i64);
     ctx.scatter_to(
-        &[home],
+        &[conn_core],
         ShardQuery::Unblock(client_id, ending),
         Box::new(move |ctx, responses, reply| match responses[..] {
             // The keys are on another core, and only that core knows whether the client is still blocked.
-            [ShardResponse::Waits(at, ticket)] => {
-                let query = ShardQuery::EndWait { home, ticket, ending };
+            [ShardResponse::Waits(at, handle)] => {
+                let query = ShardQuery::EndWait { home: conn_core, ticket: handle, ending };
                 ctx.scatter_to(&[at], query, Box::new(move |_, responses, reply| respond(&responses, reply)));
             }
             _ => respond(&responses, reply),

@@ -185,7 +185,7 @@ pub(super) fn reset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
     }
     let Some(conn) = ctx.connection() else { return };
     conn.proto = Proto::Resp2;
-    conn.belong_to_anybody(default);
+    conn.reset_to_default_user(default);
     for mode in
         [Modes::REPLY_OFF, Modes::REPLY_SKIP, Modes::REPLY_SKIP_NEXT, Modes::NO_EVICT, Modes::NO_TOUCH, Modes::READONLY, Modes::ASKING]
     {

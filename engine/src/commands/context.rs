@@ -112,7 +112,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
 
     /// False while another core has this core's shard for a transaction.
     pub(super) fn has_shard(&self) -> bool {
-        !self.core.transfer.is_out()
+        !self.core.transfer.is_transferred()
     }
 
     /// The port that all cores share.
@@ -154,7 +154,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
 
     /// Whether a publisher should wait for the next event-loop iteration.
     pub(super) fn is_publishing_backlogged(&mut self) -> bool {
-        self.core.pubsub.has_told_enough() || self.core.mesh.any_congested()
+        self.core.pubsub.is_delivery_budget_spent() || self.core.mesh.any_congested()
     }
 
     pub(super) fn start_monitoring(&mut self) {
@@ -215,7 +215,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         fn charge_connection(&mut self) -> Result<(), Refusal>;
         fn load_script(&mut self, text: &[u8]) -> Result<Digest, String>;
         fn client_line(&self) -> Option<String>;
-        fn lead_by(&mut self, origin: Option<Origin>);
+        fn set_primary(&mut self, origin: Option<Origin>);
         fn subscribe(&mut self, space: ChannelKind, name: &[u8]) -> usize;
         fn unsubscribe(&mut self, space: ChannelKind, name: &[u8]) -> usize;
         fn unsubscribe_all(&mut self);
@@ -234,11 +234,11 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
     // Operations on this core.
     forward!({
         fn is_token(&self, word: &[u8]) -> bool;
-        fn is_shut_to_origin(&self, origin: &str) -> bool;
-        fn judge(&self, user: &User, command: u16, args: Args<'_>, db: Db) -> Result<(), Denial>;
-        fn wait_for_replicas(&mut self, ticket: ReplyHandle, replicas: u64);
-        fn wish(&mut self, wish: SyncRequest);
-        fn publish(&mut self, publication: Publication, ticket: Option<ReplyHandle>) -> u64;
+        fn protected_mode_rejects_origin(&self, origin: &str) -> bool;
+        fn check_user_permissions(&self, user: &User, command: u16, args: Args<'_>, db: Db) -> Result<(), Denial>;
+        fn wait_for_replicas(&mut self, handle: ReplyHandle, replicas: u64);
+        fn request_sync(&mut self, request: SyncRequest);
+        fn publish(&mut self, publication: Publication, handle: Option<ReplyHandle>) -> u64;
         fn has_remote_subscribers(&self, is_shard: bool, channel: &[u8]) -> bool;
         fn after_commit(&mut self, until: Lsn, waiter: CommitWaiter);
         fn now_ms(&self) -> u64;
@@ -252,7 +252,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         fn with_libraries(&mut self, show: impl FnOnce(&[(&[u8], &Library)]));
         fn check_script(&mut self, request: &Request) -> Result<scripts::Flags, String>;
         fn script_error(&mut self, flags: scripts::Flags) -> Option<&'static [u8]>;
-        fn watch_own(&mut self, keys: &[DbKey]) -> Vec<Watched>;
+        fn watch_local_keys(&mut self, keys: &[DbKey]) -> Vec<Watched>;
         fn send_unwatch(&mut self, watched: Vec<Watched>);
     });
 }

@@ -2,7 +2,7 @@
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::scripting::functions::{Change, LIBRARIAN};
+use crate::scripting::functions::{Change, LIBRARY_CORE};
 use base::request::Request;
 use netio::Kernel;
 use scripts::Library;
@@ -17,7 +17,7 @@ pub(super) fn change<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
         return Reply::new(out, request.proto).error_bytes(&why);
     }
     ctx.scatter_to(
-        &[LIBRARIAN],
+        &[LIBRARY_CORE],
         ShardQuery::ChangeLibraries(request.clone()),
         Box::new(|_, responses, reply| {
             let Some(ShardResponse::Reply { bytes, .. }) = responses.first() else { unreachable!("the query returns a reply") };

@@ -23,7 +23,7 @@ pub(super) const NOT_THE_GATEWAY: &str = "ERR this command is reserved for the s
 /// `GATEWAY OPEN secret`
 pub(super) fn open<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    let opens = ctx.settings().door.as_ref().is_some_and(|door| door.opens_to(request.args().get(2)));
+    let opens = ctx.settings().door.as_ref().is_some_and(|gateway_socket| gateway_socket.opens_to(request.args().get(2)));
     match ctx.connection().filter(|conn| opens && conn.modes.has(Modes::DOOR)) {
         Some(conn) => {
             conn.modes.set(Modes::GATEWAY, true);
@@ -70,13 +70,13 @@ fn authenticate<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request) -
     }
     // A user without a password accepts any.
     let is_default = args.len() == 4 || (args.len() == 6 && args.get(4) == auth::DEFAULT_USER);
-    if is_default && ctx.is_shut_to_origin(&String::from_utf8_lossy(args.get(3))) {
+    if is_default && ctx.protected_mode_rejects_origin(&String::from_utf8_lossy(args.get(3))) {
         return Some(Err(String::from_utf8_lossy(PROTECTED[1..].trim_ascii_end()).into_owned()));
     }
     match args.len() {
         4 => {
             let default = ctx.users().default_user().clone();
-            ctx.connection()?.belong_to_anybody(default);
+            ctx.connection()?.reset_to_default_user(default);
         }
         5 => {
             let Some(user) = ctx.users().get(args.get(4)).filter(|user| user.is_on).cloned() else {
@@ -84,7 +84,7 @@ fn authenticate<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request) -
             };
             let conn = ctx.connection()?;
             conn.authenticated = true;
-            conn.belong_to(user);
+            conn.assign_user(user);
         }
         6 => return ctx.log_in(request, Some(args.get(4)).filter(|name| !name.is_empty()), args.get(5)),
         _ => return Some(Err(errors::SYNTAX.to_owned())),

@@ -1,7 +1,7 @@
 //! Commands that involve several groups of a sharded cluster. The connection waits while a task on the replication shard runs them.
 
 use crate::commands::CommandContext;
-use crate::commands::keyspace::join_everywhere;
+use crate::commands::keyspace::merge_core_replies;
 use crate::groups::admin::{self, PlanRequest};
 use crate::groups::forward::{Client, FORWARDED, changes_definitions};
 use crate::groups::replace::Replacement;
@@ -101,7 +101,7 @@ impl<K: Kernel> CommandContext<'_, K> {
             let args: Vec<&[u8]> = request.args().iter_from(0).collect();
             let lists = client.run_everywhere(&network, &shared, proto, &args).await?;
             let mut out = Vec::new();
-            join_everywhere("", lists.into_iter().map(|list| (list, 0)).collect(), proto, 0, &mut Reply::new(&mut out, proto));
+            merge_core_replies("", lists.into_iter().map(|list| (list, 0)).collect(), proto, 0, &mut Reply::new(&mut out, proto));
             Ok(out)
         });
     }

@@ -12,7 +12,7 @@ use shards::{PartitionId, number};
 
 impl<K: Kernel> CommandContext<'_, K> {
     /// Runs a request on every core and merges the replies.
-    pub(crate) fn ask_everywhere(&mut self, request: Request) {
+    pub(crate) fn run_on_all_cores(&mut self, request: Request) {
         if COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::SERVICE) && self.spans_groups() {
             return self.list_stores_of_groups(request);
         }
@@ -33,7 +33,7 @@ impl<K: Kernel> CommandContext<'_, K> {
                     .collect();
                 ctx.report_gathered(&request, durations.iter().sum(), parts.iter().any(|(bytes, _)| bytes.starts_with(b"-")));
                 let random = ctx.entropy();
-                join_everywhere(name, parts, proto, random, reply);
+                merge_core_replies(name, parts, proto, random, reply);
             }),
         );
     }
@@ -60,7 +60,7 @@ impl<K: Kernel> CommandContext<'_, K> {
             };
             found.add(elements);
             let cursor = cursor_of_core(placement, CoreId(core.0 + 1)).to_string();
-            if found.count >= count_wanted(request.args()) {
+            if found.count >= scan_count(request.args()) {
                 ctx.report_gathered(&request, found.ns, false);
                 return found.write_page(cursor.as_bytes(), reply);
             }
@@ -115,7 +115,7 @@ impl ScanPage {
 }
 
 /// The `COUNT` of a `SCAN`, or its default.
-fn count_wanted(args: Args<'_>) -> usize {
+fn scan_count(args: Args<'_>) -> usize {
     const COUNT_DEFAULT: usize = 10;
     let position = (2..args.len() - 1).step_by(2).rev().find(|index| args.get(*index).eq_ignore_ascii_case(b"count"));
     let count = position.and_then(|index| number::parse_u64(args.get(index + 1)));
@@ -151,7 +151,7 @@ pub(crate) fn pass_cursor_on(placement: SlotMap, core: CoreId, bytes: &[u8], rep
 type Part = (Vec<u8>, u64);
 
 /// Merges the replies of all cores.
-pub(crate) fn join_everywhere(name: &str, parts: Vec<Part>, proto: Proto, random: u64, reply: &mut Reply<'_>) {
+pub(crate) fn merge_core_replies(name: &str, parts: Vec<Part>, proto: Proto, random: u64, reply: &mut Reply<'_>) {
     if let Some(error) = parts.iter().find(|(bytes, _)| bytes.first() == Some(&b'-')) {
         return reply.raw(&error.0);
     }

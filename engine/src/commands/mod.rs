@@ -38,7 +38,7 @@ mod tracking;
 
 pub(crate) use context::CommandContext;
 pub(crate) use debug::debug_in_script;
-pub(crate) use server::tell_time;
+pub(crate) use server::write_time;
 
 use crate::mesh::scatter_gather::{CoreStats, DbStats, ShardResponse};
 use base::request::Request;

@@ -65,7 +65,7 @@ pub(super) fn watch<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
         return reply.ok();
     }
     if cores == [ctx.core_id()] && ctx.has_shard() {
-        let watched = ctx.watch_own(&keys);
+        let watched = ctx.watch_local_keys(&keys);
         ctx.note_watched(watched);
         return reply.ok();
     }

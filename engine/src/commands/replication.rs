@@ -117,7 +117,7 @@ fn admit<K: Kernel>(ctx: &mut CommandContext<'_, K>, known: Option<(String, u64)
         known,
     };
     ctx.admit_replica(handshake);
-    ctx.wish(sync_request);
+    ctx.request_sync(sync_request);
 }
 
 /// `REPLICAOF (host port | NO ONE)`, `SLAVEOF`: makes this server a replica or a primary. See [`crate::psync::replica`].
@@ -148,7 +148,7 @@ pub(super) fn replicaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Re
         return reply.status("OK Already connected to specified master");
     }
     tracing::info!("REPLICAOF: replicating from {origin}");
-    ctx.lead_by(Some(origin));
+    ctx.set_primary(Some(origin));
 }
 
 /// `FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]`: transfers the leadership of a replica set. A standalone
@@ -163,7 +163,7 @@ pub(super) fn failover<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
     };
     if ctx.shared().replica_set.is_member() {
         let mut reply = Reply::new(out, request.proto);
-        if options.forces || options.has_timeout {
+        if options.is_forced || options.has_timeout {
             return reply.error("ERR FORCE and TIMEOUT are not supported in a replica set");
         }
         return replica_set::failover(ctx, options.target.map(|(host, port)| Address { host, port }.to_string()), &mut reply);
@@ -182,12 +182,12 @@ pub(super) fn failover<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
 struct FailoverArgs {
     target: Option<(String, u16)>,
     has_timeout: bool,
-    forces: bool,
+    is_forced: bool,
 }
 
 impl FailoverArgs {
     fn of(args: Args<'_>) -> Result<FailoverArgs, &'static str> {
-        let mut options = FailoverArgs { target: None, has_timeout: false, forces: false };
+        let mut options = FailoverArgs { target: None, has_timeout: false, is_forced: false };
         let (mut aborts, mut index) = (false, 1);
         while index < args.len() {
             let is = |word: &str| args.get(index).eq_ignore_ascii_case(word.as_bytes());
@@ -203,8 +203,8 @@ impl FailoverArgs {
                 // An out-of-range port becomes 0 instead of matching a replica's port.
                 options.target = Some((String::from_utf8_lossy(args.get(index + 1)).into_owned(), u16::try_from(port).unwrap_or(0)));
                 index += 2;
-            } else if is("FORCE") && !options.forces {
-                options.forces = true;
+            } else if is("FORCE") && !options.is_forced {
+                options.is_forced = true;
             } else if is("ABORT") && !aborts {
                 aborts = true;
             } else {
@@ -219,7 +219,7 @@ impl FailoverArgs {
         if followers.is_empty() {
             return "ERR FAILOVER requires connected replicas.";
         }
-        if self.forces && !(self.has_timeout && self.target.is_some()) {
+        if self.is_forced && !(self.has_timeout && self.target.is_some()) {
             return "ERR FAILOVER with force option requires both a timeout and target HOST and IP.";
         }
         if let Some((host, port)) = &self.target {

@@ -35,7 +35,7 @@ pub(super) fn eval<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
         }
     }
     let transaction = Transaction { caller: ctx.caller(), requests: [request.clone()].into(), node, ..Transaction::default() };
-    ctx.begin_transaction(RunningExec::alone(transaction), out);
+    ctx.begin_transaction(RunningExec::standalone(transaction), out);
 }
 
 /// `SCRIPT LOAD script`

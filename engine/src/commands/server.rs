@@ -14,11 +14,11 @@ use shards::wire::{Proto, Reply};
 
 /// `TIME`
 pub(super) fn time<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
-    tell_time(ctx.kernel().now(), &mut Reply::new(out, request.proto));
+    write_time(ctx.kernel().now(), &mut Reply::new(out, request.proto));
 }
 
 /// Writes the Unix time as seconds and microseconds.
-pub(crate) fn tell_time(now: Now, reply: &mut Reply<'_>) {
+pub(crate) fn write_time(now: Now, reply: &mut Reply<'_>) {
     let ms = now.wall.0;
     let us = ms % 1000 * 1000 + u64::from(now.wall_us_part);
     reply.array(2);

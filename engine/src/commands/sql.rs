@@ -55,7 +55,7 @@ pub(super) fn serve<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
         (b"MAYDROP", 4) => reply.integer(ctx.users().get(args.get(3)).is_some_and(|user| may_run(user, b"sql.destroy", args)).into()),
         (b"AUDIT", 8) => {
             let what = vec!["sql".to_owned(), cut(args.get(6)), cut(args.get(7))];
-            ctx.shared().audit.tell(ctx.now_ms(), args.get(3), cut(args.get(4)), None, what, cut(args.get(5)));
+            ctx.shared().audit.enqueue(ctx.now_ms(), args.get(3), cut(args.get(4)), None, what, cut(args.get(5)));
             reply.ok();
         }
         (b"METRICS", _) => {

@@ -3,9 +3,9 @@
 use crate::exec::context::WorkerContext;
 use crate::net::connection::Connection;
 use crate::shared_state::SharedState;
-use crate::txn::multi::{Outcome, reaches_far};
+use crate::txn::multi::{Outcome, may_read_undeclared_keys};
 use auth::Caller;
-use auth::audit::{WORDS_MAX, cut, is_told};
+use auth::audit::{WORDS_MAX, cut, is_audited_command};
 use base::request::{ReplyHandle, Request};
 use config::settings::Settings;
 use netio::{ConnId, Kernel};
@@ -19,7 +19,7 @@ const EXEC: &str = "EXEC";
 /// An event that awaits its result.
 struct PendingEvent {
     /// The request's reply slot.
-    ticket: ReplyHandle,
+    handle: ReplyHandle,
     user: Vec<u8>,
     from: String,
     /// The database, if it is for the access log.
@@ -29,7 +29,7 @@ struct PendingEvent {
 
 impl PendingEvent {
     fn new<K: Kernel>(cx: &WorkerContext<'_, K>, conn: &Connection, db: Option<u16>, what: Vec<String>) -> PendingEvent {
-        let ticket = ReplyHandle { conn: conn.id, sequence: conn.sequence_next() };
+        let handle = ReplyHandle { conn: conn.id, sequence: conn.sequence_next() };
         // The process sends itself commands only when a signal makes it reload its settings.
         let is_own = conn.is_gateway() && conn.origin().is_none();
         let (user, from) = if is_own {
@@ -37,12 +37,12 @@ impl PendingEvent {
         } else {
             (conn.user_name().to_vec(), conn.peer_text(cx.kernel, &cx.executor.settings))
         };
-        PendingEvent { ticket, user, from, db, what }
+        PendingEvent { handle, user, from, db, what }
     }
 
     fn write<K>(self, cx: &WorkerContext<'_, K>, reply: &[u8]) {
         let log = if self.db.is_some() { &cx.shared.accesses } else { &cx.shared.audit };
-        log.tell(cx.now.wall.0, &self.user, self.from, self.db, self.what, result(reply));
+        log.enqueue(cx.now.wall.0, &self.user, self.from, self.db, self.what, result(reply));
     }
 }
 
@@ -77,20 +77,20 @@ impl AuditEvents {
     pub(crate) fn executed<K>(&mut self, cx: &WorkerContext<'_, K>, conn: &Connection, command: u16, reply: &[u8]) {
         // A deferred reply has reserved its sequence number by now. SHUTDOWN gets no reply.
         let is_last = COMMANDS_BY_NUMBER[usize::from(command)].full_name == "shutdown";
-        let Some(ticket) = self.pending.iter().rev().map(|event| event.ticket).find(|ticket| ticket.conn == conn.id) else { return };
-        if !reply.is_empty() || is_last || conn.sequence_next() == ticket.sequence {
-            self.finish(cx, |event| event.ticket == ticket, reply);
+        let Some(handle) = self.pending.iter().rev().map(|event| event.handle).find(|handle| handle.conn == conn.id) else { return };
+        if !reply.is_empty() || is_last || conn.sequence_next() == handle.sequence {
+            self.finish(cx, |event| event.handle == handle, reply);
         }
     }
 
     /// Call when a deferred reply arrives.
-    pub(crate) fn replied<K>(&mut self, cx: &WorkerContext<'_, K>, conn: &Connection, ticket: ReplyHandle, reply: &[u8]) {
+    pub(crate) fn replied<K>(&mut self, cx: &WorkerContext<'_, K>, conn: &Connection, handle: ReplyHandle, reply: &[u8]) {
         // A multi-step command reserves a new reply in each step and leaves the previous one empty.
         let newest = conn.sequence_next().wrapping_sub(1);
-        if reply.is_empty() && newest != ticket.sequence {
-            self.pending.iter_mut().filter(|event| event.ticket == ticket).for_each(|event| event.ticket.sequence = newest);
+        if reply.is_empty() && newest != handle.sequence {
+            self.pending.iter_mut().filter(|event| event.handle == handle).for_each(|event| event.handle.sequence = newest);
         } else {
-            self.finish(cx, |event| event.ticket == ticket, reply);
+            self.finish(cx, |event| event.handle == handle, reply);
         }
     }
 
@@ -101,12 +101,12 @@ impl AuditEvents {
             Outcome::Changed => b"-a key that was watched has changed",
             _ => b"+OK",
         };
-        self.finish(cx, |event| event.ticket.conn == id && event.what[0] == EXEC, reply);
+        self.finish(cx, |event| event.handle.conn == id && event.what[0] == EXEC, reply);
     }
 
     /// Records the pending requests of a closed connection, without a result.
     pub(crate) fn abandon<K>(&mut self, cx: &WorkerContext<'_, K>, id: ConnId) {
-        self.finish(cx, |event| event.ticket.conn == id, b"");
+        self.finish(cx, |event| event.handle.conn == id, b"");
     }
 
     /// Writes the matching events in the order in which they began.
@@ -126,7 +126,7 @@ pub(crate) fn record_script_call(shared: &SharedState, now_ms: u64, caller: Opti
     let user = caller.map_or_else(Vec::new, |caller| caller.user.name.to_vec());
     let from = caller.and_then(|caller| caller.client.split(' ').find_map(|field| field.strip_prefix("addr=")));
     let what = std::iter::once("script".to_owned()).chain(words(request)).collect();
-    shared.audit.tell(now_ms, &user, from.unwrap_or_default().to_owned(), None, what, result(reply));
+    shared.audit.enqueue(now_ms, &user, from.unwrap_or_default().to_owned(), None, what, result(reply));
 }
 
 /// The command name and the keys that match `access-log-prefixes`, with their database. `None` if no key matches.
@@ -151,7 +151,7 @@ fn logged_keys(settings: &Settings, shared: &SharedState, request: &Request) -> 
 fn sort_patterns(request: &Request) -> impl Iterator<Item = &[u8]> {
     let args = request.args();
     let follows_option = move |index: &usize| [&b"by"[..], b"get"].iter().any(|option| args.get(index - 1).eq_ignore_ascii_case(option));
-    let end = if reaches_far(request) { args.len() } else { 0 };
+    let end = if may_read_undeclared_keys(request) { args.len() } else { 0 };
     (3..end).filter(follows_option).map(move |index| args.get(index)).filter(|pattern| pattern.contains(&b'*'))
 }
 
@@ -165,14 +165,15 @@ fn audited_args(conn: &Connection, request: &Request) -> Vec<String> {
     let name = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name;
     // A configuration reload first reads the current settings.
     let is_read = name == "gateway|config" && request.args().get(2).eq_ignore_ascii_case(b"get");
-    if is_told(request.command) && !is_read {
+    if is_audited_command(request.command) && !is_read {
         return words(request).collect();
     }
     if name != "exec" {
         return Vec::new();
     }
     let queued = conn.multi.as_ref().map_or(&[][..], |multi| multi.queued());
-    let names = queued.iter().filter(|queued| is_told(queued.command)).map(|queued| COMMANDS_BY_NUMBER[usize::from(queued.command)]);
+    let names =
+        queued.iter().filter(|queued| is_audited_command(queued.command)).map(|queued| COMMANDS_BY_NUMBER[usize::from(queued.command)]);
     let names: Vec<String> = names.take(WORDS_MAX).map(|command| command.full_name.replace('|', " ")).collect();
     if names.is_empty() { names } else { std::iter::once(EXEC.to_owned()).chain(names).collect() }
 }

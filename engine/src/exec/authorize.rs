@@ -34,12 +34,12 @@ impl<K: Kernel> Core<K> {
                     self.executor.metrics.auth_failures += 1;
                     return Some(Err(locked_out(wait_s)));
                 }
-                match self.auth.recognise(&context!(self), origin, name, word) {
+                match self.auth.verify_credential(&context!(self), origin, name, word) {
                     Ok(found) => found,
                     Err(verdict) => {
-                        let ticket = ReplyHandle { conn: id, sequence: self.connection(id)?.reserve_reply() };
+                        let handle = ReplyHandle { conn: id, sequence: self.connection(id)?.reserve_reply() };
                         self.clients.stall(id, Stalls::JOINT);
-                        self.auth.defer(ticket, request.clone(), verdict);
+                        self.auth.defer(handle, request.clone(), verdict);
                         return None;
                     }
                 }
@@ -49,10 +49,10 @@ impl<K: Kernel> Core<K> {
         let known =
             proven.and_then(|proven| Some((self.auth.users().get(&proven.user).filter(|user| user.is_on)?.clone(), proven.until_s)));
         let Some((user, until_s)) = known else {
-            self.tell_login(id, tried, b"-wrong password or token, or no such user");
-            self.note_refusal(id, "auth", Context::TopLevel, request.args().get(0), tried);
+            self.audit_login(id, tried, b"-wrong password or token, or no such user");
+            self.record_denial(id, "auth", Context::TopLevel, request.args().get(0), tried);
             if self.shared.access.lockout().note(origin, tried, limits, now_ms) {
-                self.tell_login(id, tried, format!("-too many failures, locked out for {} s", limits.lockout_s).as_bytes());
+                self.audit_login(id, tried, format!("-too many failures, locked out for {} s", limits.lockout_s).as_bytes());
             }
             return Some(Err(WRONG_PASS.to_owned()));
         };
@@ -66,12 +66,12 @@ impl<K: Kernel> Core<K> {
         let conn = self.connection(id)?;
         conn.authenticated = true;
         conn.modes.set(Modes::GUEST, false);
-        conn.belong_to(user);
+        conn.assign_user(user);
         conn.hold_until(until_s);
         conn.token = token.map(Box::new);
         // The gateway authenticates on every request, so only its failures are audited.
         if !conn.is_gateway() {
-            self.tell_login(id, &name, b"+OK");
+            self.audit_login(id, &name, b"+OK");
         }
         Some(Ok(()))
     }
@@ -81,7 +81,7 @@ impl<K: Kernel> Core<K> {
         read_token(word).is_some() || self.executor.settings.jwt.trust(word).is_some()
     }
 
-    fn tell_login(&mut self, id: ConnId, name: &[u8], result: &[u8]) {
+    fn audit_login(&mut self, id: ConnId, name: &[u8], result: &[u8]) {
         if self.shared.audit.is_on() {
             self.audit_event(id, vec!["login".to_owned(), cut(name)], result);
         }
@@ -98,18 +98,18 @@ impl<K: Kernel> Core<K> {
 
     /// The client's origin for login lockouts. For the gateway, this is the proxied client.
     pub(crate) fn place_of(&mut self, id: ConnId) -> Origin {
-        let asked_for = self.connection(id).and_then(|conn| conn.origin()?.parse::<SocketAddr>().ok());
-        Origin::new(asked_for.or_else(|| self.kernel.peer_addr(id)).map(|peer| peer.ip()))
+        let origin_addr = self.connection(id).and_then(|conn| conn.origin()?.parse::<SocketAddr>().ok());
+        Origin::new(origin_addr.or_else(|| self.kernel.peer_addr(id)).map(|peer| peer.ip()))
     }
 
     /// Whether protected mode rejects a client at this address.
-    pub(crate) fn is_shut_to_origin(&self, origin: &str) -> bool {
+    pub(crate) fn protected_mode_rejects_origin(&self, origin: &str) -> bool {
         let is_near = origin.parse::<SocketAddr>().is_ok_and(|peer| peer.ip().to_canonical().is_loopback());
         self.executor.settings.protected_mode && self.auth.users().default_user().needs_no_password && !is_near
     }
 
     /// Whether protected mode rejects this new connection.
-    pub(crate) fn is_shut_to(&self, id: ConnId) -> bool {
+    pub(crate) fn protected_mode_rejects(&self, id: ConnId) -> bool {
         self.executor.settings.protected_mode
             && self.auth.users().default_user().needs_no_password
             && self.kernel.peer_addr(id).is_some_and(|peer| !peer.ip().to_canonical().is_loopback())
@@ -121,16 +121,16 @@ impl<K: Kernel> Core<K> {
             return;
         }
         self.finish_token_rechecks();
-        while let Some((ticket, request)) = self.auth.next_verified() {
-            if self.connection(ticket.conn).is_none() {
+        while let Some((handle, request)) = self.auth.next_verified() {
+            if self.connection(handle.conn).is_none() {
                 continue;
             }
             let mut reply = Vec::new();
-            self.call_handler(ticket.conn, &request, &mut reply);
+            self.call_handler(handle.conn, &request, &mut reply);
             // The verdict must not reach a login that runs when the connection resumes.
             self.auth.take_verified();
-            self.complete_reply(ticket, &reply);
-            self.unstall(ticket.conn, Stalls::JOINT);
+            self.complete_reply(handle, &reply);
+            self.unstall(handle.conn, Stalls::JOINT);
         }
     }
 
@@ -146,9 +146,9 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Rechecks a queued command at `EXEC`, since permissions may have changed.
-    pub(crate) fn denial_late(&mut self, id: ConnId, request: &Request) -> Option<String> {
-        let is_for_anybody = COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::NO_AUTH);
-        if !is_for_anybody && !self.connection(id)?.authenticated {
+    pub(crate) fn denial_at_exec(&mut self, id: ConnId, request: &Request) -> Option<String> {
+        let is_no_auth = COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::NO_AUTH);
+        if !is_no_auth && !self.connection(id)?.authenticated {
             return Some("NOAUTH Authentication required.".to_owned());
         }
         let reason = match self.denied(id, request.command, request.args(), request.db, Context::Multi)? {
@@ -177,13 +177,13 @@ impl<K: Kernel> Core<K> {
         }
         let user = conn.user_name().to_vec();
         if !matches!(denial, Denial::Lookup(_)) {
-            self.note_refusal(id, denial.reason(), context, &denial.object(COMMANDS_BY_NUMBER[usize::from(command)], args), &user);
+            self.record_denial(id, denial.reason(), context, &denial.object(COMMANDS_BY_NUMBER[usize::from(command)], args), &user);
         }
         Some(denial)
     }
 
     /// Checks a user's permissions without a connection.
-    pub(crate) fn judge(&self, user: &User, command: u16, args: Args<'_>, db: Db) -> Result<(), Denial> {
+    pub(crate) fn check_user_permissions(&self, user: &User, command: u16, args: Args<'_>, db: Db) -> Result<(), Denial> {
         let settings = &self.executor.settings;
         user.rights.check(command, args, db, &|word| settings.db_meant(word))
     }
@@ -200,9 +200,9 @@ impl<K: Kernel> Core<K> {
     /// The ACL error, if any, for a command that a script calls on behalf of `caller`.
     pub(crate) fn denial_in_script(&mut self, caller: &Caller, request: &Request) -> Option<String> {
         let args = request.args();
-        let denial = self.judge(&caller.user, request.command, args, request.db).err()?;
+        let denial = self.check_user_permissions(&caller.user, request.command, args, request.db).err()?;
         let spec = COMMANDS_BY_NUMBER[usize::from(request.command)];
-        self.count_refusal(denial.reason());
+        self.count_denial(denial.reason());
         let refusal = AclDenial {
             reason: denial.reason(),
             context: Context::Lua,
@@ -217,7 +217,7 @@ impl<K: Kernel> Core<K> {
         Some(format!("ERR ACL failure in script: {why}"))
     }
 
-    fn count_refusal(&mut self, reason: &str) {
+    fn count_denial(&mut self, reason: &str) {
         let metrics = &mut self.executor.metrics;
         match reason {
             "auth" => metrics.auth_failures += 1,
@@ -229,8 +229,8 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Counts a denial and records it in `ACL LOG`.
-    pub(crate) fn note_refusal(&mut self, id: ConnId, reason: &'static str, context: Context, object: &[u8], user: &[u8]) {
-        self.count_refusal(reason);
+    pub(crate) fn record_denial(&mut self, id: ConnId, reason: &'static str, context: Context, object: &[u8], user: &[u8]) {
+        self.count_denial(reason);
         let client = self.client_line(id).unwrap_or_default().trim_end().to_owned();
         let (object, user, last_ms) = (object.to_vec(), user.to_vec(), self.now_ms());
         let refusal = AclDenial { reason, context, object, user, client, last_ms };

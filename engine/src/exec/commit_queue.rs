@@ -159,9 +159,9 @@ mod tests {
     #[test]
     fn answers_that_wait_have_a_bound() {
         let (mut parking, mut log) = (CommitQueue::default(), WalBuffer::default());
-        let ticket = ReplyHandle { conn: ConnId { index: 0, generation: 0 }, sequence: 0 };
+        let handle = ReplyHandle { conn: ConnId { index: 0, generation: 0 }, sequence: 0 };
         while !parking.is_full() {
-            parking.park(&mut log, Lsn(1), CommitWaiter::Answer(CoreId(1), ticket, vec![0; 1000]));
+            parking.park(&mut log, Lsn(1), CommitWaiter::Answer(CoreId(1), handle, vec![0; 1000]));
         }
         assert!(parking.memory_bytes() < 2 * ANSWER_BYTES_MAX + (1 << 20));
         log.note_synced(Lsn(1));

@@ -3,7 +3,7 @@
 use crate::commands::CommandContext;
 use crate::exec::blocking::may_wait;
 use crate::exec::commit_queue::CommitWaiter;
-use crate::exec::executor::{Executor, OUT_OF_MEMORY, TOO_FEW_REPLICAS, first_key, first_word_of_error};
+use crate::exec::executor::{Executor, OUT_OF_MEMORY, TOO_FEW_REPLICAS, error_prefix, first_key};
 use crate::exec::pipeline::Route;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, MessageBatch};
@@ -12,7 +12,7 @@ use crate::net::connection::{Modes, Stalls};
 use crate::pubsub::tracking::{TrackingClient, keys_read};
 use crate::runtime::core::{Core, context};
 use crate::txn::locks::Waiter;
-use crate::txn::multi::reaches_far;
+use crate::txn::multi::may_read_undeclared_keys;
 use crate::txn::scheduler::named_keys;
 use crate::txn::shard_transfer::BUSY;
 use base::request::{Departure, ForwardedRequest, Job, ReplyHandle, Request};
@@ -29,7 +29,7 @@ use telemetry::request_trace::{Times, TraceSample};
 const PREFETCH_STRIDE: usize = 16;
 
 /// Commands allowed to a RESP2 subscriber.
-const ALLOWED_TO_LISTENERS: &[&str] =
+const SUBSCRIBER_COMMANDS: &[&str] =
     &["ping", "psubscribe", "punsubscribe", "quit", "reset", "ssubscribe", "subscribe", "sunsubscribe", "unsubscribe"];
 
 /// The caller's trace span for a request.
@@ -52,13 +52,13 @@ impl<K: Kernel> Core<K> {
                 caching.begin(COMMANDS_BY_NUMBER[usize::from(request.command)], in_multi);
             }
         }
-        if matches!(route, Route::Engine | Route::Everywhere | Route::Joint | Route::Wait(_)) {
+        if matches!(route, Route::Engine | Route::Everywhere | Route::CrossShard | Route::Wait(_)) {
             // These routes may complete synchronously, so earlier replies must already be in the connection's output.
             conn.output.append(output);
         }
         self.executor.metrics.count_requests(request.db, 1);
         let command = request.command;
-        if self.is_out_of_place(id, route, command) {
+        if self.is_invalid_from_replica(id, route, command) {
             return self.close(id);
         }
         if let Some(conn) = self.connection(id) {
@@ -66,7 +66,7 @@ impl<K: Kernel> Core<K> {
         }
         let span = self.begin_span(id, command);
         self.executor.noticed = None;
-        let is_told =
+        let is_audited_command =
             route != Route::Unresolved && self.clients.get(id).is_some_and(|conn| self.audit.begin(&context!(self), conn, &request));
         let skip_before = self.connection(id).is_some_and(|conn| conn.modes.has(Modes::REPLY_SKIP));
         let mut reply = Vec::new();
@@ -81,7 +81,7 @@ impl<K: Kernel> Core<K> {
                 self.executor.metrics.commands[usize::from(command)].rejected += 1;
             }
             self.executor.metrics.count_error(&reply);
-            self.spoil_multi(id);
+            self.mark_multi_aborted(id);
             match rejected.map(|command| COMMANDS_BY_NUMBER[usize::from(command)].full_name) {
                 // Cluster clients look for these errors at the start of the reply.
                 Some("exec") if self.moves.is_restricted() && (reply.starts_with(b"-MOVED") || reply.starts_with(b"-TRYAGAIN")) => {
@@ -89,15 +89,15 @@ impl<K: Kernel> Core<K> {
                 }
                 Some("exec") => self.abort_multi(id, &mut reply),
                 // The gateway has already sent the remaining commands, and they must not run outside the transaction.
-                Some("multi") if self.connection(id).is_some_and(|conn| conn.is_gateway()) => self.begin_spoiled_multi(id),
+                Some("multi") if self.connection(id).is_some_and(|conn| conn.is_gateway()) => self.begin_aborted_multi(id),
                 _ => {}
             }
         } else if self.queue_in_multi(id, &request, &mut Reply::new(&mut reply, request.proto)) {
             // It runs with `EXEC`.
         } else {
             if self.monitors.is_active() {
-                self.queued_by(id, &request).iter().for_each(|queued| self.show_monitors(id, queued));
-                self.show_monitors(id, &request);
+                self.queued_by(id, &request).iter().for_each(|queued| self.feed_monitors(id, queued));
+                self.feed_monitors(id, &request);
             }
             match route {
                 Route::Own => until = self.run_own_request(id, request, hash, slot, &mut reply),
@@ -107,10 +107,10 @@ impl<K: Kernel> Core<K> {
                     }
                     self.forward(id, to, request, hash, slot);
                 }
-                Route::Joint if reaches_far(&request) => self.begin_far_reaching(id, request, &mut reply),
-                Route::Joint => self.begin_cross_shard(id, request),
+                Route::CrossShard if may_read_undeclared_keys(&request) => self.begin_with_undeclared_keys(id, request, &mut reply),
+                Route::CrossShard => self.begin_cross_shard(id, request),
                 Route::Wait(to) => self.begin_wait(id, to, request, hash, slot),
-                Route::Everywhere => CommandContext::new(self, id).ask_everywhere(request),
+                Route::Everywhere => CommandContext::new(self, id).run_on_all_cores(request),
                 Route::Engine if self.waits_for_scripts(id, command) => self.serve_after_scripts(id, request),
                 Route::Engine => {
                     self.serve(id, request, &mut reply);
@@ -121,7 +121,7 @@ impl<K: Kernel> Core<K> {
         }
         // The flag is still set if the request was forwarded or rejected.
         self.executor.notices_next = false;
-        if is_told && let Some(conn) = self.clients.get(id) {
+        if is_audited_command && let Some(conn) = self.clients.get(id) {
             self.audit.executed(&context!(self), conn, command, &reply);
         }
         let Some(conn) = self.connection(id) else { return };
@@ -150,7 +150,7 @@ impl<K: Kernel> Core<K> {
             conn.queue_reply(until, &reply, taken);
             self.park_connection(id);
         }
-        self.end_answer(id);
+        self.end_reply(id);
         if self.executor.noticed.is_some() || span.is_some() {
             self.trace_request(id, command, until, span.as_ref(), &reply);
         }
@@ -161,7 +161,7 @@ impl<K: Kernel> Core<K> {
             }
             self.run_key_hooks_for(self.id, id);
         }
-        self.remember_late();
+        self.track_deferred_reads();
     }
 
     /// Starts a span if the gateway requested tracing. `GATEWAY` commands themselves are not traced.
@@ -180,15 +180,15 @@ impl<K: Kernel> Core<K> {
     fn trace_request(&mut self, id: ConnId, command: u16, until: Lsn, span: Option<&Span>, reply: &[u8]) {
         let Core { clients, kernel, executor, traces, arrival, .. } = self;
         let Some(conn) = clients.get(id) else { return };
-        let noticed = executor.noticed.take();
+        let sample = executor.noticed.take();
         // An empty reply can also mean that it was already delivered or is suppressed.
         let is_away = reply.is_empty() && conn.newest_reply().is_some_and(|sequence| conn.owes(sequence));
-        let mut follow = |parent: &str, noticed: TraceSample| {
-            if is_away { traces.send_off(conn, parent, noticed) } else { traces.follow(conn, until, parent, noticed) }
+        let mut follow = |parent: &str, sample: TraceSample| {
+            if is_away { traces.begin_remote_trace(conn, parent, sample) } else { traces.follow(conn, until, parent, sample) }
         };
         let Some(Span { parent, began_ns }) = span else {
-            if let Some(noticed) = noticed {
-                follow("", noticed.arrived(*arrival));
+            if let Some(sample) = sample {
+                follow("", sample.arrived(*arrival));
             }
             return;
         };
@@ -196,17 +196,17 @@ impl<K: Kernel> Core<K> {
         if reply == b"+QUEUED\r\n" {
             return;
         }
-        let noticed = noticed.filter(|noticed| noticed.command == command).unwrap_or_else(|| {
+        let sample = sample.filter(|sample| sample.command == command).unwrap_or_else(|| {
             let ended_ns = kernel.stamp_ns();
             let apply_ns = if is_away { 0 } else { ended_ns.saturating_sub(*began_ns) };
-            let (error, times) = (first_word_of_error(reply), Times { apply_ns, ..Times::default() });
+            let (error, times) = (error_prefix(reply), Times { apply_ns, ..Times::default() });
             Box::new(TraceSample { command, db: conn.db, error, times, ended_ns, ..TraceSample::default() })
         });
-        follow(parent, TraceSample { is_traced: true, ..noticed.arrived(*arrival) });
+        follow(parent, TraceSample { is_traced: true, ..sample.arrived(*arrival) });
     }
 
     /// Whether a replica sent anything but `REPLCONF`. A reply would corrupt its replication stream.
-    fn is_out_of_place(&mut self, id: ConnId, route: Route, command: u16) -> bool {
+    fn is_invalid_from_replica(&mut self, id: ConnId, route: Route, command: u16) -> bool {
         let is_replica = self.connection(id).is_some_and(|conn| conn.modes.has(Modes::REPLICA));
         let is_odd = is_replica && (route == Route::Unresolved || COMMANDS_BY_NUMBER[usize::from(command)].full_name != "replconf");
         if is_odd {
@@ -232,8 +232,8 @@ impl<K: Kernel> Core<K> {
             return resolve(request.args()).refuse(request.args(), reply);
         }
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
-        let is_at_the_door = self.connection(id).is_some_and(|conn| conn.is_at_the_door());
-        if (!authenticated && !command.flags.has(Flags::NO_AUTH)) || (is_at_the_door && command.full_name != "gateway|open") {
+        let awaits_gateway_secret = self.connection(id).is_some_and(|conn| conn.awaits_gateway_secret());
+        if (!authenticated && !command.flags.has(Flags::NO_AUTH)) || (awaits_gateway_secret && command.full_name != "gateway|open") {
             return reply.error("NOAUTH Authentication required.");
         }
         if let Some(why) = self.denial(id, request.command, request.args()) {
@@ -252,7 +252,7 @@ impl<K: Kernel> Core<K> {
         if self.is_loading() && !command.flags.has(Flags::LOADING) {
             return reply.error("LOADING Corewheel is loading the dataset in memory");
         }
-        if self.connection(id).is_some_and(|conn| conn.modes.has(Modes::CONFINED)) && !ALLOWED_TO_LISTENERS.contains(&command.full_name) {
+        if self.connection(id).is_some_and(|conn| conn.modes.has(Modes::CONFINED)) && !SUBSCRIBER_COMMANDS.contains(&command.full_name) {
             return reply.error(&format!(
                 "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
                 command.full_name
@@ -278,12 +278,12 @@ impl<K: Kernel> Core<K> {
                 reply.error(&format!("MOVED {} {host}:{port}", slot.0));
             }
             Route::Engine if command.flags.has(Flags::DENYOOM) && !self.executor.has_room(self.now.wall.0) => reply.raw(OUT_OF_MEMORY),
-            Route::Joint | Route::Wait(None) if command.flags.has(Flags::WRITE) => {
+            Route::CrossShard | Route::Wait(None) if command.flags.has(Flags::WRITE) => {
                 // Check now: once started, a cross-shard write must succeed on every core.
                 let Executor { journal, .. } = &self.executor;
                 let unlogged = if journal.is_on() { journal.refusal(command, request.args(), request.db, 0) } else { None };
                 let now = self.now.wall.0;
-                if let Some(why) = unlogged.or_else(|| self.executor.refusal_of_size(command, request.args(), request.db, now)) {
+                if let Some(why) = unlogged.or_else(|| self.executor.size_limit_error(command, request.args(), request.db, now)) {
                     reply.raw(why);
                 }
             }
@@ -348,20 +348,20 @@ impl<K: Kernel> Core<K> {
     fn forward(&mut self, id: ConnId, to: CoreId, request: Request, hash: u32, slot: Slot) {
         let Some(conn) = self.clients.get_mut(id) else { return };
         conn.has_queued_locally |= to == self.id;
-        let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
-        self.send_request(ticket, to, request, hash, slot);
+        let handle = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
+        self.send_request(handle, to, request, hash, slot);
     }
 
     /// Forwards a request to another core. The response fills the reserved reply slot.
-    pub(crate) fn send_request(&mut self, ticket: ReplyHandle, to: CoreId, request: Request, hash: u32, slot: Slot) {
+    pub(crate) fn send_request(&mut self, handle: ReplyHandle, to: CoreId, request: Request, hash: u32, slot: Slot) {
         self.executor.metrics.hops += u64::from(to != self.id);
-        if self.is_tracked(ticket.conn, &request) {
+        if self.is_tracked(handle.conn, &request) {
             // The marker precedes the request on the same queue.
-            self.mark_tracked(to, ticket);
+            self.mark_tracked(to, handle);
         }
         let Request { command, db, proto, no_touch, bytes, spans } = request;
         self.mesh.outbox(to, Channel::Ask).put_request(&bytes, &spans, |request, spans| ForwardedRequest {
-            ticket,
+            ticket: handle,
             command,
             proto,
             db,
@@ -375,17 +375,17 @@ impl<K: Kernel> Core<K> {
 
     /// Handles responses from other cores.
     pub(crate) fn poll_responses(&mut self) {
-        while let Some((from, mut parcel)) = self.mesh.next_answers() {
+        while let Some((from, mut batch)) = self.mesh.next_answers() {
             self.poll_pushes();
-            let mut items = parcel.take_items();
+            let mut items = batch.take_items();
             for item in items.drain(..) {
                 match item {
                     // The common case.
-                    MeshMessage::Answer { ticket, reply } => self.complete_reply(ticket, parcel.bytes(&reply)),
-                    other => self.on_message(from, other, Some(&parcel)),
+                    MeshMessage::Answer { ticket: handle, reply } => self.complete_reply(handle, batch.bytes(&reply)),
+                    other => self.on_message(from, other, Some(&batch)),
                 }
             }
-            self.mesh.recycle(parcel, items);
+            self.mesh.recycle(batch, items);
         }
     }
 
@@ -446,43 +446,45 @@ impl<K: Kernel> Core<K> {
         if to == self.id { self.on_message(to, item, None) } else { self.mesh.put(to, way, item) }
     }
 
-    pub(crate) fn on_message(&mut self, from: CoreId, item: MeshMessage, parcel: Option<&MessageBatch>) {
+    pub(crate) fn on_message(&mut self, from: CoreId, item: MeshMessage, batch: Option<&MessageBatch>) {
         match item {
-            MeshMessage::Ask(ask) => _ = self.on_request(from, ask, parcel.expect("requests travel in batches"), None),
-            MeshMessage::Answer { ticket, reply } => self.complete_reply(ticket, parcel.expect("replies travel in parcels").bytes(&reply)),
+            MeshMessage::Ask(request) => _ = self.on_request(from, request, batch.expect("requests travel in batches"), None),
+            MeshMessage::Answer { ticket: handle, reply } => {
+                self.complete_reply(handle, batch.expect("replies travel in parcels").bytes(&reply))
+            }
             MeshMessage::Notice => self.executor.notice_next(),
-            MeshMessage::Noticed(ticket, noticed) => self.on_trace_sample(ticket, *noticed),
+            MeshMessage::Noticed(handle, sample) => self.on_trace_sample(handle, *sample),
             MeshMessage::Fate(fate) => self.executor.slowlog.complete(*fate),
             MeshMessage::Hold(hold) => self.schedule(Waiter::Hold(hold)),
             MeshMessage::Held(held) => self.on_lock_reply(*held),
             MeshMessage::Settle(settle) => self.on_commit(*settle, None),
             MeshMessage::Apply(commit, pushes) => self.on_commit(*commit, pushes),
-            MeshMessage::Settled { joint, reply, .. } => self.on_committed(joint, from, reply),
+            MeshMessage::Settled { joint: txn_id, reply, .. } => self.on_committed(txn_id, from, reply),
             MeshMessage::Release(txn) => self.wake_waiters(txn),
             MeshMessage::Part(txn) => self.on_part(txn),
             MeshMessage::PartReply(slot, range) => {
-                self.on_part_reply(from, slot, Ok(parcel.expect("replies travel in batches").data(range)))
+                self.on_part_reply(from, slot, Ok(batch.expect("replies travel in batches").data(range)))
             }
             MeshMessage::PartFailed(slot, error) => self.on_part_reply(from, slot, Err(error)),
-            MeshMessage::Transaction(ticket, transaction) => self.schedule(Waiter::Transaction(from, ticket, transaction)),
-            MeshMessage::Outcome(ticket, outcome) => self.on_outcome(ticket, *outcome),
-            MeshMessage::Unwatch(watched) => self.leave_watched(&watched),
+            MeshMessage::Transaction(handle, transaction) => self.schedule(Waiter::Transaction(from, handle, transaction)),
+            MeshMessage::Outcome(handle, outcome) => self.on_outcome(handle, *outcome),
+            MeshMessage::Unwatch(watched) => self.release_watches(&watched),
             MeshMessage::Line(step) => self.on_barrier_step(step),
             MeshMessage::Replay(total) => self.schedule(Waiter::Replay(total)),
             MeshMessage::Move(message) => self.on_move_message(from, message),
             MeshMessage::Wait(step) => self.on_wait_step(from, step),
-            MeshMessage::Question(ticket, query) if query.is_ordered() => self.schedule(Waiter::Query(from, ticket, query)),
-            MeshMessage::Question(ticket, question) => self.on_query(from, ticket, &question),
-            MeshMessage::Finding(ticket, finding) => self.on_response(ticket, *finding),
+            MeshMessage::Question(handle, query) if query.is_ordered() => self.schedule(Waiter::Query(from, handle, query)),
+            MeshMessage::Question(handle, shard_query) => self.on_query(from, handle, &shard_query),
+            MeshMessage::Finding(handle, shard_response) => self.on_response(handle, *shard_response),
             MeshMessage::Feed(lines) => self.on_monitor_feed(&lines),
             MeshMessage::Replica(note) => self.on_psync(from, *note),
-            MeshMessage::Publication(ticket, publication) => self.on_publication(from, ticket, &publication),
-            MeshMessage::Heard(ticket, heard) => self.on_receiver_count(ticket, heard),
-            MeshMessage::Tracked(ticket) => self.take_tracked(from, ticket),
-            MeshMessage::Cached(cacher, keys) => self.remember_keys(cacher, &keys),
-            MeshMessage::Listen(cacher, prefixes) => self.on_broadcast_prefixes(cacher, &prefixes),
+            MeshMessage::Publication(handle, publication) => self.on_publication(from, handle, &publication),
+            MeshMessage::Heard(handle, receivers) => self.on_receiver_count(handle, receivers),
+            MeshMessage::Tracked(handle) => self.take_tracked(from, handle),
+            MeshMessage::Cached(client, keys) => self.remember_keys(client, &keys),
+            MeshMessage::Listen(client, prefixes) => self.on_broadcast_prefixes(client, &prefixes),
             MeshMessage::Stale(conn, keys, concern) => self.on_invalidation(conn, keys, concern),
-            MeshMessage::Redirected(conn, cacher, keys) => self.take_redirected(conn, cacher, keys),
+            MeshMessage::Redirected(conn, client, keys) => self.take_redirected(conn, client, keys),
             MeshMessage::RedirectLost(conn) => self.take_redirect_lost(conn),
             MeshMessage::ScriptQuery(query) => self.on_script_query(from, &query),
             MeshMessage::ScriptResponse(response) => self.scripts.on_response(*response),
@@ -514,15 +516,15 @@ impl<K: Kernel> Core<K> {
         departure: Option<Departure>,
         started_ns: u64,
     ) -> Option<u64> {
-        let ForwardedRequest { ticket, command, proto, db, no_touch, hash, slot, .. } = *header;
+        let ForwardedRequest { ticket: handle, command, proto, db, no_touch, hash, slot, .. } = *header;
         let is_traced = std::mem::take(&mut self.executor.notices_next);
         if self.transfer.is_busy() {
-            self.tracking.take_mark(from, ticket);
-            self.send_reply(from, ticket, BUSY, Lsn(0));
+            self.tracking.take_mark(from, handle);
+            self.send_reply(from, handle, BUSY, Lsn(0));
             return None;
         }
         if may_wait(COMMANDS_BY_NUMBER[usize::from(command)], args) {
-            self.attempt(from, ticket, header.to_request(args), hash, slot);
+            self.attempt(from, handle, header.to_request(args), hash, slot);
             self.run_key_hooks();
             return None;
         }
@@ -534,88 +536,88 @@ impl<K: Kernel> Core<K> {
         let mut held = (from == *id || may_wait_for_commit).then(|| txn.take_buffer());
         match &mut held {
             Some(reply) => run(reply),
-            None => mesh.outbox(from, Channel::Answer).put_answer(ticket, run),
+            None => mesh.outbox(from, Channel::Answer).put_answer(handle, run),
         }
         let (until, sample, has_hooks) = (executor.take_depends(), executor.noticed.take(), executor.shard.has_touched());
-        self.end_tracked(from, ticket, || named_keys(command, args).map(Box::from).collect());
+        self.end_tracked(from, handle, || named_keys(command, args).map(Box::from).collect());
         // Before the reply slot is filled, so that pushes can be attached to it.
-        self.run_key_hooks_after(from, ticket);
+        self.run_key_hooks_after(from, handle);
         if let Some(reply) = held {
-            self.send_reply(from, ticket, &reply, until);
+            self.send_reply(from, handle, &reply, until);
             self.txn.recycle_buffer(reply);
         }
         if let Some(sample) = sample {
             let sample = match departure {
                 Some(departure) if from == self.id => sample.arrived(departure.arrival),
-                Some(departure) => sample.hopped(departure),
+                Some(departure) => sample.with_hop_times(departure),
                 None => *sample,
             };
             let sample = TraceSample { is_syncing: until > Lsn(0), ..sample };
-            self.send_message(from, Channel::Answer, MeshMessage::Noticed(ticket, Box::new(sample)));
+            self.send_message(from, Channel::Answer, MeshMessage::Noticed(handle, Box::new(sample)));
         }
         (!has_hooks).then_some(ended_ns)
     }
 
-    /// Fills a reply slot on core `home`, which may be this one, once `until` is committed.
+    /// Fills a reply slot on `conn_core`, which may be this one, once `until` is committed.
     #[inline]
-    pub(crate) fn send_reply(&mut self, home: CoreId, handle: ReplyHandle, reply: &[u8], until: Lsn) {
-        match (home == self.id, until) {
+    pub(crate) fn send_reply(&mut self, conn_core: CoreId, handle: ReplyHandle, reply: &[u8], until: Lsn) {
+        match (conn_core == self.id, until) {
             (true, Lsn(0)) => self.complete_reply(handle, reply),
             (true, _) => self.after_commit(until, CommitWaiter::Reply(handle, reply.to_vec())),
-            (false, Lsn(0)) => self.mesh.outbox(home, Channel::Answer).put_answer(handle, |out| out.extend_from_slice(reply)),
-            (false, _) => self.after_commit(until, CommitWaiter::Answer(home, handle, reply.to_vec())),
+            (false, Lsn(0)) => self.mesh.outbox(conn_core, Channel::Answer).put_answer(handle, |out| out.extend_from_slice(reply)),
+            (false, _) => self.after_commit(until, CommitWaiter::Answer(conn_core, handle, reply.to_vec())),
         }
     }
 
     /// Answers a scatter-gather query once the writes it observed are durable.
-    pub(crate) fn on_query(&mut self, from: CoreId, ticket: ReplyHandle, question: &ShardQuery) {
-        if !self.transfer.is_at_hand() && !matches!(question, ShardQuery::KillScript { .. } | ShardQuery::RunningScript) {
-            if self.transfer.is_busy() && question.only_looks() {
-                return self.send_response(from, ticket, Box::new(ShardResponse::Busy), Lsn(0));
+    pub(crate) fn on_query(&mut self, from: CoreId, handle: ReplyHandle, shard_query: &ShardQuery) {
+        if !self.transfer.is_available() && !matches!(shard_query, ShardQuery::KillScript { .. } | ShardQuery::RunningScript) {
+            if self.transfer.is_busy() && shard_query.is_read_only() {
+                return self.send_response(from, handle, Box::new(ShardResponse::Busy), Lsn(0));
             }
-            return self.transfer.ask_later(from, ticket, question.clone());
+            return self.transfer.defer_query(from, handle, shard_query.clone());
         }
-        if matches!(question, ShardQuery::Users | ShardQuery::Settings(_)) && self.owns_system_records() {
-            return self.apply_system_change(from, ticket, question);
+        if matches!(shard_query, ShardQuery::Users | ShardQuery::Settings(_)) && self.owns_system_records() {
+            return self.apply_system_change(from, handle, shard_query);
         }
-        if let ShardQuery::Index(query) = question {
-            return self.begin_index_query(from, ticket, query);
+        if let ShardQuery::Index(query) = shard_query {
+            return self.begin_index_query(from, handle, query);
         }
-        let finding = Box::new(self.answer_query(question));
+        let response = Box::new(self.answer_query(shard_query));
         let until = self.executor.take_depends();
-        self.send_response(from, ticket, finding, until);
+        self.send_response(from, handle, response, until);
     }
 
     /// Fills a reserved reply slot.
-    pub(crate) fn complete_reply(&mut self, ticket: ReplyHandle, reply: &[u8]) {
+    pub(crate) fn complete_reply(&mut self, handle: ReplyHandle, reply: &[u8]) {
         if !self.audit.is_empty()
-            && let Some(conn) = self.clients.get(ticket.conn)
+            && let Some(conn) = self.clients.get(handle.conn)
         {
-            self.audit.replied(&context!(self), conn, ticket, reply);
+            self.audit.replied(&context!(self), conn, handle, reply);
         }
         if !self.traces.is_empty() {
-            self.traces.answered(ticket, reply, self.kernel.stamp_ns());
+            self.traces.answered(handle, reply, self.kernel.stamp_ns());
         }
         let safe = self.executor.journal.committed();
-        let Some(conn) = self.connection(ticket.conn) else { return };
-        conn.settle_reply(ticket.sequence, reply, safe);
+        let Some(conn) = self.connection(handle.conn) else { return };
+        conn.settle_reply(handle.sequence, reply, safe);
         if conn.is_corked(0) && !conn.stalls.any() && conn.waits_until().is_none() {
             return;
         }
-        self.park_connection(ticket.conn);
-        self.end_order(ticket.conn);
-        let Some(conn) = self.connection(ticket.conn) else { return };
+        self.park_connection(handle.conn);
+        self.resume_ordered(handle.conn);
+        let Some(conn) = self.connection(handle.conn) else { return };
         let waits = conn.stalls.has(Stalls::WAIT);
         if !conn.stalls.has(Stalls::OUTPUT) || !conn.output.is_empty() {
-            self.clients.mark_dirty(ticket.conn);
+            self.clients.mark_dirty(handle.conn);
         }
         if waits {
-            self.end_blocked(ticket, reply);
+            self.end_blocked(handle, reply);
         }
     }
 
     /// Resumes a connection once its earlier requests have taken effect.
-    pub(crate) fn end_order(&mut self, id: ConnId) {
+    pub(crate) fn resume_ordered(&mut self, id: ConnId) {
         if self.connection(id).is_some_and(|conn| conn.stalls.has(Stalls::ORDER) && !conn.awaits_effects()) {
             self.unstall(id, Stalls::ORDER);
         }

@@ -50,7 +50,7 @@ impl<K: Kernel> EngineCommands<K> {
 /// A pending scatter-gather query, on the core that started it.
 struct Gather<K: Kernel> {
     waiting: usize,
-    findings: Vec<ShardResponse>,
+    responses: Vec<ShardResponse>,
     /// `None` once the query has timed out.
     then: Option<OnGathered<K>>,
     /// The deadline and the reply to send then.
@@ -104,8 +104,8 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn serve_script(&mut self, request: &Request, reply: &mut Vec<u8>) {
         self.commands.script_reply = Some((request.proto, Vec::new()));
         self.call_handler(NO_CONNECTION, request, reply);
-        if let Some((_, told)) = self.commands.script_reply.take() {
-            reply.extend_from_slice(&told);
+        if let Some((_, script_output)) = self.commands.script_reply.take() {
+            reply.extend_from_slice(&script_output);
         }
     }
 
@@ -122,8 +122,8 @@ impl<K: Kernel> Core<K> {
             (slow.client_addr, slow.client_name) = (addr, name);
         }
         let (times, ended_ns) = (Times { apply_ns: ns, ..Times::default() }, self.kernel.stamp_ns());
-        let noticed = TraceSample { slow: Some(kept), command: request.command, db: request.db, times, ended_ns, ..TraceSample::default() };
-        self.executor.noticed = Some(Box::new(noticed));
+        let sample = TraceSample { slow: Some(kept), command: request.command, db: request.db, times, ended_ns, ..TraceSample::default() };
+        self.executor.noticed = Some(Box::new(sample));
     }
 
     /// Calls the handler of an engine command, without counting or timing it.
@@ -136,41 +136,41 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Queries all cores, including this one. The connection stalls until `then` has built the reply from the responses.
-    pub(crate) fn scatter(&mut self, id: ConnId, question: ShardQuery, then: OnGathered<K>) {
+    pub(crate) fn scatter(&mut self, id: ConnId, query: ShardQuery, then: OnGathered<K>) {
         let cores: Vec<CoreId> = self.placement.cores().collect();
-        self.scatter_to(id, &cores, question, then);
+        self.scatter_to(id, &cores, query, then);
     }
 
     /// Like [`Core::scatter`], for the given cores.
-    pub(crate) fn scatter_to(&mut self, id: ConnId, cores: &[CoreId], question: ShardQuery, then: OnGathered<K>) {
-        if let Some((proto, mut told)) = self.commands.script_reply.take() {
-            if let Some(responses) = self.responses_for_script(&question) {
-                then(self, id, responses, &mut Reply::new(&mut told, proto));
+    pub(crate) fn scatter_to(&mut self, id: ConnId, cores: &[CoreId], query: ShardQuery, then: OnGathered<K>) {
+        if let Some((proto, mut script_output)) = self.commands.script_reply.take() {
+            if let Some(responses) = self.responses_for_script(&query) {
+                then(self, id, responses, &mut Reply::new(&mut script_output, proto));
             }
-            self.commands.script_reply = Some((proto, told));
+            self.commands.script_reply = Some((proto, script_output));
             return;
         }
         let Some(conn) = self.connection(id) else { return };
-        let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
+        let handle = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
         self.clients.stall(id, Stalls::JOINT);
-        self.commands.gathers.insert(ticket, Gather { waiting: cores.len(), findings: Vec::new(), then: Some(then), timeout: None });
+        self.commands.gathers.insert(handle, Gather { waiting: cores.len(), responses: Vec::new(), then: Some(then), timeout: None });
         let mut own = false;
         for core in cores {
             // A whole-keyspace read needs the same position in the request order on all shards.
-            if *core == self.id && !question.is_ordered() {
+            if *core == self.id && !query.is_ordered() {
                 own = true;
             } else {
-                self.mesh.put(*core, Channel::Ask, MeshMessage::Question(ticket, Box::new(question.clone())));
+                self.mesh.put(*core, Channel::Ask, MeshMessage::Question(handle, Box::new(query.clone())));
             }
         }
         if own {
-            self.on_query(self.id, ticket, &question);
+            self.on_query(self.id, handle, &query);
         }
     }
 
     /// Makes the connection's pending query time out with `reply` at `until`, or earlier if the client disconnects.
     pub(crate) fn set_gather_timeout(&mut self, id: ConnId, until: MonotonicNs, reply: Vec<u8>) {
-        if let Some(gather) = self.gather_of(id).and_then(|ticket| self.commands.gathers.get_mut(&ticket)) {
+        if let Some(gather) = self.gather_of(id).and_then(|handle| self.commands.gathers.get_mut(&handle)) {
             gather.timeout = Some((until, reply));
             self.commands.timeout_next = self.commands.timeout_next.min(until);
         }
@@ -187,8 +187,8 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Replaces the timeout reply of a pending query. With `at_once`, it times out immediately.
-    pub(crate) fn set_timeout_reply(&mut self, ticket: ReplyHandle, reply: Vec<u8>, at_once: bool) {
-        let Some(gather) = self.commands.gathers.get_mut(&ticket).filter(|gather| gather.timeout.is_some()) else { return };
+    pub(crate) fn set_timeout_reply(&mut self, handle: ReplyHandle, reply: Vec<u8>, at_once: bool) {
+        let Some(gather) = self.commands.gathers.get_mut(&handle).filter(|gather| gather.timeout.is_some()) else { return };
         if let Some((until, last)) = &mut gather.timeout {
             *last = reply;
             if at_once {
@@ -200,8 +200,8 @@ impl<K: Kernel> Core<K> {
 
     /// The connection's pending query; the newest, if a transaction started several.
     pub(crate) fn gather_of(&self, id: ConnId) -> Option<ReplyHandle> {
-        let waiting = self.commands.gathers.iter().filter(|(ticket, gather)| ticket.conn == id && gather.then.is_some());
-        waiting.map(|(ticket, _)| *ticket).max_by_key(|ticket| ticket.sequence)
+        let waiting = self.commands.gathers.iter().filter(|(handle, gather)| handle.conn == id && gather.then.is_some());
+        waiting.map(|(handle, _)| *handle).max_by_key(|handle| handle.sequence)
     }
 
     /// Resumes the connection unless it has another pending query.
@@ -214,18 +214,18 @@ impl<K: Kernel> Core<K> {
     /// Sends timeout replies for expired queries, for disconnected clients, and during shutdown.
     pub(crate) fn expire_gathers(&mut self) {
         let now = if self.is_draining() { NEVER } else { self.now.monotonic };
-        let waiting = self.commands.gathers.iter().filter_map(|(ticket, gather)| Some((*ticket, gather.timeout.as_ref()?.0)));
-        let (ended, lasting): (Vec<_>, Vec<_>) = waiting.partition(|(ticket, until)| *until <= now || !self.listens(ticket.conn));
+        let waiting = self.commands.gathers.iter().filter_map(|(handle, gather)| Some((*handle, gather.timeout.as_ref()?.0)));
+        let (ended, lasting): (Vec<_>, Vec<_>) = waiting.partition(|(handle, until)| *until <= now || !self.listens(handle.conn));
         self.commands.timeout_next = lasting.iter().map(|(_, until)| *until).min().unwrap_or(NEVER);
-        for (ticket, _) in ended {
-            let gather = self.commands.gathers.get_mut(&ticket).expect("it was seen a moment ago");
+        for (handle, _) in ended {
+            let gather = self.commands.gathers.get_mut(&handle).expect("it was seen a moment ago");
             let (_, reply) = gather.timeout.take().expect("it was seen a moment ago");
             gather.then = None;
             if gather.waiting == 0 {
-                self.commands.gathers.remove(&ticket);
+                self.commands.gathers.remove(&handle);
             }
-            self.complete_reply(ticket, &reply);
-            self.end_gather_stall(ticket.conn);
+            self.complete_reply(handle, &reply);
+            self.end_gather_stall(handle.conn);
         }
     }
 
@@ -235,30 +235,30 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Collects one core's response, and replies after the last one.
-    pub(crate) fn on_response(&mut self, ticket: ReplyHandle, finding: ShardResponse) {
-        let gather = self.commands.gathers.get_mut(&ticket).expect("a gather ends with its last finding");
-        gather.findings.push(finding);
+    pub(crate) fn on_response(&mut self, handle: ReplyHandle, response: ShardResponse) {
+        let gather = self.commands.gathers.get_mut(&handle).expect("a gather ends with its last finding");
+        gather.responses.push(response);
         gather.waiting -= 1;
         if gather.waiting > 0 {
             return;
         }
-        let Gather { findings, then, .. } = self.commands.gathers.remove(&ticket).expect("just seen");
+        let Gather { responses, then, .. } = self.commands.gathers.remove(&handle).expect("just seen");
         let Some(then) = then else { return };
-        let Some(conn) = self.connection(ticket.conn) else { return self.send_unwatch(watched_of(findings)) };
+        let Some(conn) = self.connection(handle.conn) else { return self.send_unwatch(watched_of(responses)) };
         let proto = conn.proto;
         let mut reply = Vec::new();
-        if findings.iter().any(|finding| matches!(finding, ShardResponse::Busy)) {
-            self.send_unwatch(watched_of(findings));
+        if responses.iter().any(|response| matches!(response, ShardResponse::Busy)) {
+            self.send_unwatch(watched_of(responses));
             reply.extend_from_slice(BUSY);
         } else {
-            then(self, ticket.conn, findings, &mut Reply::new(&mut reply, proto));
+            then(self, handle.conn, responses, &mut Reply::new(&mut reply, proto));
         }
         if reply.first() == Some(&b'-') {
             self.executor.metrics.count_error(&reply);
         }
-        self.complete_reply(ticket, &reply);
+        self.complete_reply(handle, &reply);
         if !reply.is_empty() {
-            self.end_gather_stall(ticket.conn);
+            self.end_gather_stall(handle.conn);
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Local requests, forwarded requests and those that waited for a key lock all take this path.
 
-use crate::exec::blocking::is_nothing;
+use crate::exec::blocking::is_null_reply;
 use crate::namespaces::quota::Quotas;
 use crate::psync::primary::Effects;
 use crate::pubsub::keyspace_events::KeyspaceEvents;
@@ -87,7 +87,7 @@ pub struct TimingBatch {
 }
 
 /// The lowest slow threshold that allows batched timing.
-const STREAK_SLOW_NS_MIN: u64 = 1_000_000;
+const TIMING_BATCH_SLOW_NS_MIN: u64 = 1_000_000;
 
 /// A command with one of these flags checks the memory limit.
 pub(crate) const MAY_ALLOCATE: Flags = Flags::DENYOOM.and(Flags::MAY_GROW);
@@ -141,15 +141,15 @@ impl Executor {
     #[inline]
     pub fn run(&mut self, job: &Job<'_>, out: &mut Vec<u8>, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
         if self.quotas.rule_writes() {
-            self.run_by_rules(job, out, started_ns, clock)
+            self.run_with_rules(job, out, started_ns, clock)
         } else {
-            self.run_plainly(job, out, started_ns, clock)
+            self.run_without_rules(job, out, started_ns, clock)
         }
     }
 
     /// Like [`Executor::run`], without checking namespace write rules.
     #[inline]
-    pub(crate) fn run_plainly(&mut self, job: &Job<'_>, out: &mut Vec<u8>, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
+    pub(crate) fn run_without_rules(&mut self, job: &Job<'_>, out: &mut Vec<u8>, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
         let command = COMMANDS_BY_NUMBER[usize::from(job.command)];
         let Handler::Shard(handler) = command.handler else { unreachable!("{} does not run on a shard", command.name) };
         let reply_from = out.len();
@@ -159,7 +159,7 @@ impl Executor {
             return self.reject(job, refusal, out, started_ns, clock);
         }
         if command.flags.has_any(MAY_ALLOCATE)
-            && ((command.flags.has(Flags::AMPLIFIES) && self.outgrows_server(job, command))
+            && ((command.flags.has(Flags::AMPLIFIES) && self.pads_beyond_maxmemory(job, command))
                 || (!self.shard.make_room(job.now) && self.is_refused_when_full(job, command)))
         {
             if logs || self.effects.is_on() {
@@ -172,7 +172,7 @@ impl Executor {
         }
         self.perform(job, command, handler, out);
         debug_assert!(out.len() > reply_from, "{} answered nothing", command.name);
-        if self.may_wait && is_nothing(&out[reply_from..]) {
+        if self.may_wait && is_null_reply(&out[reply_from..]) {
             return clock();
         }
         self.metrics.count_failure(job.command, &out[reply_from..]);
@@ -182,14 +182,14 @@ impl Executor {
             return started_ns;
         }
         let ended_ns = clock();
-        let streak_ns = ended_ns.saturating_sub(started_ns);
-        let together = self.count_run(job.command, streak_ns, 1);
-        let is_slow = self.is_slow(streak_ns);
+        let batch_ns = ended_ns.saturating_sub(started_ns);
+        let together = self.count_run(job.command, batch_ns, 1);
+        let is_slow = self.is_slow(batch_ns);
         if is_due || is_slow {
             // The slow request within a batch is unknown, so the last one is reported with the total time.
-            let ns = if is_slow { streak_ns } else { streak_ns / u64::from(together) };
+            let ns = if is_slow { batch_ns } else { batch_ns / u64::from(together) };
             let evicted = self.shard.counts().evicted > evicted_before;
-            self.notice(job, &out[reply_from..], Ran { ns, ended_ns, evicted, is_due });
+            self.record_telemetry(job, &out[reply_from..], Ran { ns, ended_ns, evicted, is_due });
         }
         ended_ns
     }
@@ -204,7 +204,7 @@ impl Executor {
 
     /// Ends an interrupted timing batch of `command` that began at `started_ns`. Returns the next request's start time.
     #[inline]
-    pub(crate) fn end_streak(&mut self, command: u16, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
+    pub(crate) fn end_timing_batch(&mut self, command: u16, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
         if self.streak.untimed == 0 {
             return started_ns;
         }
@@ -215,7 +215,7 @@ impl Executor {
 
     /// Records telemetry for a slow or sampled request.
     #[cold]
-    fn notice(&mut self, job: &Job<'_>, reply: &[u8], ran: Ran) {
+    fn record_telemetry(&mut self, job: &Job<'_>, reply: &[u8], ran: Ran) {
         let Ran { ns, ended_ns, evicted, is_due } = ran;
         let mut slow = None;
         if self.is_slow(ns) {
@@ -230,10 +230,10 @@ impl Executor {
             is_traced = std::mem::take(&mut self.notices_next) || self.tracer.is_due(self.heat.every());
         }
         if slow.is_some() || is_traced {
-            let error = first_word_of_error(reply);
+            let error = error_prefix(reply);
             let times = Times { apply_ns: ns, ..Times::default() };
-            let noticed = TraceSample { slow, is_traced, command: job.command, db: job.db, error, times, ended_ns, is_syncing: false };
-            self.noticed = Some(Box::new(noticed));
+            let sample = TraceSample { slow, is_traced, command: job.command, db: job.db, error, times, ended_ns, is_syncing: false };
+            self.noticed = Some(Box::new(sample));
         }
     }
 
@@ -260,7 +260,7 @@ impl Executor {
             self.log(job, command, changes_before);
         }
         if self.effects.is_on() {
-            self.tell(job, command, changes_before);
+            self.propagate(job, command, changes_before);
         }
         if self.notices.is_on() {
             self.name_events(Some((command, job.args)));
@@ -325,14 +325,14 @@ impl Executor {
         self.metrics.commands[usize::from(job.command)].rejected += 1;
         self.metrics.count_error(why);
         let ended_ns = clock();
-        self.end_streak(job.command, started_ns, || ended_ns);
+        self.end_timing_batch(job.command, started_ns, || ended_ns);
         ended_ns
     }
 
     /// Logs the request's changes and records the LSN its reply depends on. Not inlined, as it only runs with a WAL.
     #[inline(never)]
     fn log(&mut self, job: &Job<'_>, command: &Command, changes_before: u64) {
-        self.tell_gone(job.now, false);
+        self.propagate_removals(job.now, false);
         if self.shard.changes() != changes_before {
             self.journal.record(&self.shard, job, command);
         }
@@ -341,8 +341,8 @@ impl Executor {
 
     /// Propagates the request's changes. Not inlined, as it only runs with replicas.
     #[inline(never)]
-    fn tell(&mut self, job: &Job<'_>, command: &Command, changes_before: u64) {
-        self.tell_gone(job.now, false);
+    fn propagate(&mut self, job: &Job<'_>, command: &Command, changes_before: u64) {
+        self.propagate_removals(job.now, false);
         if self.shard.changes() != changes_before && !command.flags.has(Flags::SERVICE) {
             self.effects.record(&self.shard, job, command);
         }
@@ -359,23 +359,23 @@ impl Executor {
 
     /// Logs evictions, and propagates evictions and expirations to replicas.
     pub fn tell_removed(&mut self, now: u64) {
-        self.tell_gone(now, true);
+        self.propagate_removals(now, true);
     }
 
     /// See [`Executor::tell_removed`]. `is_settled` is false if an executed command has yet to be propagated.
-    fn tell_gone(&mut self, now: u64, is_settled: bool) {
+    fn propagate_removals(&mut self, now: u64, is_settled: bool) {
         let mut victims: Vec<DbKey> = Vec::new();
         let mut expired: Vec<DbKey> = Vec::new();
         self.shard.drain_victims(&mut |db, key| victims.push((db, key.into())));
         self.shard.drain_expired(&mut |db, key| expired.push((db, key.into())));
         let mut fields: Vec<(DbKey, Box<[u8]>)> = Vec::new();
-        let is_heard = self.effects.is_heard();
+        let is_recording = self.effects.is_recording();
         let mut hashes: Vec<Box<[u8]>> = Vec::new();
         self.shard.drain_expired_fields(&mut |field| {
             if hashes.last().is_none_or(|last| **last != *field.key) {
                 hashes.push(field.key.into());
             }
-            if is_heard {
+            if is_recording {
                 fields.push(((field.db, field.key.into()), field.name.into()));
             }
         });
@@ -413,7 +413,7 @@ impl Executor {
         self.slowlog.configure(settings.slowlog_slower_than_us, settings.slowlog_entries_max);
         self.latency.configure(settings.latency_threshold_ms);
         self.slow_ns = self.slowlog.slower_than_ns().min(self.latency.threshold_ns());
-        self.streak.may_be = self.slow_ns >= STREAK_SLOW_NS_MIN;
+        self.streak.may_be = self.slow_ns >= TIMING_BATCH_SLOW_NS_MIN;
         self.heat.configure(settings.heat_sample, settings.trace_sample);
         self.tracer.every = settings.trace_sample;
         self.times_requests = settings.latency_tracking || self.heat.every() > 0 || self.slow_ns != u64::MAX;
@@ -431,7 +431,7 @@ struct Ran {
 }
 
 /// The error prefix, such as `WRONGTYPE`; `None` if the reply is not an error.
-pub(crate) fn first_word_of_error(reply: &[u8]) -> Option<Box<str>> {
+pub(crate) fn error_prefix(reply: &[u8]) -> Option<Box<str>> {
     let word = reply.strip_prefix(b"-")?.split(|byte| matches!(byte, b' ' | b'\r')).next()?;
     Some(String::from_utf8_lossy(word).into())
 }

@@ -17,12 +17,14 @@ use std::sync::Arc;
 impl<K: Kernel> Core<K> {
     /// Call when an observer is added or removed. Without observers, a command pays for one branch.
     pub(crate) fn update_key_hooks(&mut self) {
-        if !self.transfer.is_out() {
+        if !self.transfer.is_transferred() {
             let classes = self.executor.notices.classes();
-            let tells = classes.tells();
-            let has_pushes = tells || !self.tracking.is_idle() || self.pubsub.has_held_pushes();
+            let has_notifications = classes.tells();
+            let has_pushes = has_notifications || !self.tracking.is_idle() || self.pubsub.has_held_pushes();
             self.executor.shard.note_touched(has_pushes || !self.watches.is_empty() || self.blocked.listens());
-            self.executor.shard.note_news(tells && classes.has(Classes::NEW), tells && classes.has(Classes::MISSED));
+            self.executor
+                .shard
+                .note_news(has_notifications && classes.has(Classes::NEW), has_notifications && classes.has(Classes::MISSED));
         }
     }
 
@@ -42,12 +44,12 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Like [`Core::run_key_hooks_for`]. Pushes to that client directly follow the reply `ticket`, even in a pipeline.
+    /// Like [`Core::run_key_hooks_for`]. Pushes to that client directly follow the reply `handle`, even in a pipeline.
     #[inline]
-    pub(crate) fn run_key_hooks_after(&mut self, core: CoreId, ticket: ReplyHandle) {
+    pub(crate) fn run_key_hooks_after(&mut self, core: CoreId, handle: ReplyHandle) {
         if self.executor.shard.has_touched() {
-            let outer = self.pubsub.replace_cause(Some((core, ticket)));
-            self.notify_key_observers(Some(TrackingClient { core, conn: ticket.conn }));
+            let outer = self.pubsub.replace_cause(Some((core, handle)));
+            self.notify_key_observers(Some(TrackingClient { core, conn: handle.conn }));
             self.pubsub.replace_cause(outer);
         }
     }
@@ -88,7 +90,7 @@ impl<K: Kernel> Core<K> {
         }
         self.invalidate_key(&touched, author, held);
         // Before blocked clients are served, since they may change what the transaction read.
-        self.remember_late();
+        self.track_deferred_reads();
         self.executor.shard.recycle_touched(touched);
         events
     }

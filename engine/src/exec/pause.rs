@@ -21,7 +21,7 @@ impl<K: Kernel> Core<K> {
             let queued = self.queued_by(id, request);
             return !queued.is_empty() && (!writes_only || queued.iter().any(|queued| self.may_write(queued)));
         }
-        if writes_only { self.may_write(request) } else { !is_for_operators(request) }
+        if writes_only { self.may_write(request) } else { !is_pause_exempt(request) }
     }
 
     /// Whether the command is a `PING` that must wait until the running scripts end or count as busy.
@@ -50,7 +50,7 @@ impl<K: Kernel> Core<K> {
 }
 
 /// Whether a command is exempt from `CLIENT PAUSE ALL`.
-fn is_for_operators(request: &Request) -> bool {
+fn is_pause_exempt(request: &Request) -> bool {
     let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
     let flags = command.flags;
     if command.full_name == "client|pause" {

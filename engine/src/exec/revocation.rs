@@ -38,8 +38,8 @@ impl<K: Kernel> Core<K> {
             match users.successor(user) {
                 Some(now) if Arc::ptr_eq(now, user) => {}
                 Some(now) => {
-                    conn.belong_to(now.clone());
-                    if conn.hears_too_much() {
+                    conn.assign_user(now.clone());
+                    if conn.has_forbidden_subscription() {
                         revoked.push(conn.id);
                     }
                 }
@@ -97,7 +97,7 @@ impl<K: Kernel> Core<K> {
         let has_queued = |conn: &Connection| {
             conn.multi.as_ref().is_some_and(|multi| multi.db_next() == Some(db) || multi.queued().iter().any(|request| request.db == db))
         };
-        self.clients_where(has_queued).into_iter().for_each(|id| self.spoil_multi(id));
+        self.clients_where(has_queued).into_iter().for_each(|id| self.mark_multi_aborted(id));
         for conn in self.clients.iter_mut().filter(|conn| conn.db == db && !conn.is_changing_namespaces()) {
             conn.dropped_db = Some(db);
         }

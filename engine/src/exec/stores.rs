@@ -36,7 +36,7 @@ impl<K: Kernel> Core<K> {
             MonotonicNs(self.now.monotonic.0.saturating_add(ns))
         });
         let due = own.min(self.store_waiters_due());
-        if due == NEVER || (self.transfer.is_at_hand() && !self.is_loading()) { due } else { NEVER }
+        if due == NEVER || (self.transfer.is_available() && !self.is_loading()) { due } else { NEVER }
     }
 
     /// Whether deadlines, compaction and woken commands may write.

@@ -4,7 +4,7 @@
 //! executing core sends its sample after the response. Untraced requests cost one check.
 
 use crate::exec::context::WorkerContext;
-use crate::exec::executor::first_word_of_error;
+use crate::exec::executor::error_prefix;
 use crate::net::connection::Connection;
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
@@ -60,7 +60,7 @@ impl ActiveTraces {
     }
 
     /// Starts tracing a connection's newest reply, for a request that runs on other cores.
-    pub(crate) fn send_off(&mut self, conn: &Connection, parent: &str, sample: TraceSample) {
+    pub(crate) fn begin_remote_trace(&mut self, conn: &Connection, parent: &str, sample: TraceSample) {
         self.put(conn.id, conn.newest_reply(), Stage::Remote, parent, sample);
     }
 
@@ -91,7 +91,7 @@ impl ActiveTraces {
     pub(crate) fn answered(&mut self, handle: ReplyHandle, reply: &[u8], now_ns: u64) {
         let is_match = |trace: &&mut ActiveTrace| trace.conn == handle.conn && trace.sequence_number == Some(handle.sequence);
         for trace in self.active.iter_mut().filter(is_match) {
-            trace.sample.error = first_word_of_error(reply);
+            trace.sample.error = error_prefix(reply);
             trace.end_remote_stage(now_ns);
         }
     }
@@ -237,7 +237,7 @@ mod tests {
             let (mut conn, mut traces) = (connection(), ActiveTraces::default());
             let sequence = conn.reserve_reply();
             let handle = ReplyHandle { conn: conn.id, sequence };
-            let sample = TraceSample { is_syncing, ..ran().hopped(departure) };
+            let sample = TraceSample { is_syncing, ..ran().with_hop_times(departure) };
             if is_syncing {
                 traces.hear(&conn, sequence, sample, 1100);
                 traces.answered(handle, b"x", 1200);

@@ -116,9 +116,9 @@ pub(super) async fn claim_partitions(network: &Network, own: GroupId, term: u64)
 /// of it from the replication shard, before these calls can end.
 pub(super) async fn check_membership(network: Network, shared: Arc<SharedState>, view: Arc<View>) {
     let (network, own) = (&network, view.own);
-    let ask = |group| async move { (group, Operation::WasRemoved(own).send::<bool>(network, group).await) };
+    let query = |group| async move { (group, Operation::WasRemoved(own).send::<bool>(network, group).await) };
     let check = async {
-        let mut answers: FuturesUnordered<_> = view.map.joined_groups().map(|group| group.id).filter(|id| *id != own).map(ask).collect();
+        let mut answers: FuturesUnordered<_> = view.map.joined_groups().map(|group| group.id).filter(|id| *id != own).map(query).collect();
         while let Some(answer) = answers.next().await {
             match answer {
                 (_, Ok(true)) => return shared.groups.was_removed.store(true, SeqCst),

@@ -63,10 +63,10 @@ fn survivors(map: &ClusterMap) -> impl Iterator<Item = &Group> {
 }
 
 /// Sends a request to `group` through any of its members, whichever identity of the cluster they have.
-async fn ask(network: &Network, group: &Group, request: &Operation) -> Result<Survivor, CallError> {
+async fn call_group(network: &Network, group: &Group, request: &Operation) -> Result<Survivor, CallError> {
     let mut error = CallError::Unavailable("it has no known address".to_owned());
     for address in &group.peers {
-        match ask_at::<Survivor>(network, Some(address), request).await {
+        match call_at::<Survivor>(network, Some(address), request).await {
             Ok(survivor) if survivor.own == group.id => return Ok(survivor),
             Ok(_) => error = CallError::Unavailable(format!("{address} is in another group")),
             Err(refusal @ CallError::Refused(_)) => return Err(refusal),
@@ -76,22 +76,22 @@ async fn ask(network: &Network, group: &Group, request: &Operation) -> Result<Su
     Err(CallError::Unavailable(format!("replacing the first group needs a leader in group '{}': {error}", group.name)))
 }
 
-async fn ask_at<T: DeserializeOwned>(network: &Network, address: Option<&str>, request: &Operation) -> Result<T, CallError> {
+async fn call_at<T: DeserializeOwned>(network: &Network, address: Option<&str>, request: &Operation) -> Result<T, CallError> {
     operations::decode(&network.call_group_at(address, SERVICE, operations::encode(request)).await?)
 }
 
 /// Sends `request` to every surviving group, including those that only a newer map lists. Returns the holder of the newest map, and
 /// the cluster's latest identity.
 async fn ask_all(network: &Network, mut newest: Survivor, request: impl Fn(GroupId) -> Operation) -> Result<(Survivor, u64), CallError> {
-    let (mut asked, mut cluster) = (Vec::new(), newest.map.id);
-    while let Some(group) = { survivors(&newest.map).find(|group| !asked.contains(&group.id)).cloned() } {
-        let survivor = ask(network, &group, &request(group.id)).await?;
+    let (mut queried, mut cluster) = (Vec::new(), newest.map.id);
+    while let Some(group) = { survivors(&newest.map).find(|group| !queried.contains(&group.id)).cloned() } {
+        let survivor = call_group(network, &group, &request(group.id)).await?;
         if Directory::supersedes(survivor.map.id, cluster) {
             cluster = survivor.map.id;
         } else if survivor.map.id != cluster && !Directory::supersedes(cluster, survivor.map.id) {
             return Err(CallError::Refused(format!("the address of group '{}' belongs to another cluster", group.name)));
         }
-        asked.push(group.id);
+        queried.push(group.id);
         if survivor.map.epoch > newest.map.epoch {
             newest = survivor;
         }
@@ -101,7 +101,7 @@ async fn ask_all(network: &Network, mut newest: Survivor, request: impl Fn(Group
 
 /// Runs on the waiting node after the first group has not answered. Returns `None` if the node is not meant for that group.
 pub(super) async fn request(network: &Network, replacement: &Replacement) -> Result<Option<Value>, CallError> {
-    let seed: Survivor = ask_at(network, None, &Operation::ReadCopy).await?;
+    let seed: Survivor = call_at(network, None, &Operation::ReadCopy).await?;
     if seed.map.name(GroupId::FIRST) != replacement.group {
         return Ok(None);
     }
@@ -109,7 +109,7 @@ pub(super) async fn request(network: &Network, replacement: &Replacement) -> Res
     let (newest, cluster) = ask_all(network, seed, |_| Operation::ConfirmFirstIsLost).await?;
     if replacement.is_confirmed {
         let (cluster, member, address) = (cluster.wrapping_add(1), replacement.member, replacement.address.clone());
-        ask_at::<Survivor>(network, None, &Operation::Follow(Succession { group, cluster, member, address })).await?;
+        call_at::<Survivor>(network, None, &Operation::Follow(Succession { group, cluster, member, address })).await?;
     }
     Ok(Some(replacement.report(&newest.map, GroupId::FIRST)))
 }
@@ -135,7 +135,7 @@ pub(super) async fn rebuild(network: &Network, shared: &SharedState, term: u64) 
 
 async fn install(network: &Network, directory: &Directory, member: u64, term: u64) -> Result<(), CallError> {
     let succession = |group| Succession { group, cluster: directory.cluster, member, address: network.peer_address() };
-    let seed: Survivor = ask_at(network, None, &Operation::ReadCopy).await?;
+    let seed: Survivor = call_at(network, None, &Operation::ReadCopy).await?;
     let (Survivor { own: source, mut map }, _) = ask_all(network, seed, |group| Operation::Follow(succession(group))).await?;
     succession(GroupId::FIRST).apply(&mut map).map_err(CallError::Refused)?;
     network.extend_directory(map.directory(GroupId::FIRST));

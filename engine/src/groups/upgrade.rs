@@ -12,8 +12,8 @@ use std::time::Duration;
 
 /// The service number of [`Upgrade`].
 pub(super) const SERVICE: u8 = 2;
-const SURVEYS_MAX: u32 = 10;
-const SURVEY_INTERVAL: Duration = Duration::from_millis(200);
+const SUPPORT_POLLS_MAX: u32 = 10;
+const SUPPORT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A request to core 0 of a leader. Every release must understand this layout.
 #[derive(Archive, Serialize, Deserialize)]
@@ -59,14 +59,14 @@ impl Upgrade {
 }
 
 /// Asks again for a moment, since a member that has just restarted may have closed the connection, or not have been pinged yet.
-async fn survey(network: &Network, group: GroupId, name: &str) -> Result<Support, CallError> {
-    for _ in 1..SURVEYS_MAX {
+async fn query_support(network: &Network, group: GroupId, name: &str) -> Result<Support, CallError> {
+    for _ in 1..SUPPORT_POLLS_MAX {
         match Upgrade::Survey.send::<Support>(network, group, name).await {
             Ok(support) if support.members.iter().any(|(_, highest)| highest.is_none()) => {}
             Err(CallError::Unknown(_)) => {}
             result => return result,
         }
-        network.sleep(SURVEY_INTERVAL).await;
+        network.sleep(SUPPORT_POLL_INTERVAL).await;
     }
     Upgrade::Survey.send(network, group, name).await
 }
@@ -78,8 +78,8 @@ pub(crate) async fn finalize(network: &Network, shared: &SharedState, is_dry_run
         Some(map) => map.groups.iter().map(|group| (group.id, format!("group '{}'", group.name))).collect(),
         None => vec![(GroupId::FIRST, "the replica set".to_owned())],
     };
-    let surveys = groups.iter().map(|(group, name)| survey(network, *group, name));
-    let (supports, target) = (try_join_all(surveys).await?, FeatureLevel::LATEST);
+    let queries = groups.iter().map(|(group, name)| query_support(network, *group, name));
+    let (supports, target) = (try_join_all(queries).await?, FeatureLevel::LATEST);
     let level = FeatureLevel(supports[0].level);
     let obstacles: Vec<String> = supports.iter().flat_map(|support| support.obstacles(target)).filter(|_| level < target).collect();
     let is_raised = !is_dry_run && level < target;

@@ -5,7 +5,7 @@ use replication::GroupId;
 use std::collections::BTreeMap;
 
 /// Equal counts are kept unless they leave a group with this many times the mean of a measure.
-const UNEVEN: f64 = 1.2;
+const IMBALANCE_FACTOR: f64 = 1.2;
 /// Differences up to this factor are not worth a move. Both measures are estimates.
 const TOLERANCE: f64 = 1.1;
 /// The smallest gain of one further move, relative to the imbalance of equal groups.
@@ -30,7 +30,7 @@ impl Weights {
     pub(super) fn adjust(&self, owners: &[GroupId], targets: &[GroupId], even: Vec<Planned>, is_drain: bool) -> Vec<Planned> {
         let mut planned = owners.to_vec();
         even.iter().for_each(|step| planned[usize::from(step.partition)] = step.to);
-        if self.peaks(&planned, targets).all(|peak| peak <= UNEVEN) {
+        if self.peaks(&planned, targets).all(|peak| peak <= IMBALANCE_FACTOR) {
             return even;
         }
         let movable: Vec<usize> = (0..owners.len()).filter(|index| !is_drain || !targets.contains(&owners[*index])).collect();

@@ -28,7 +28,7 @@ impl<K: Kernel> Core<K> {
     #[inline]
     pub(crate) fn has_index_work(&self) -> bool {
         self.shared.catalog.version() != 0
-            && self.transfer.is_at_hand()
+            && self.transfer.is_available()
             && (self.executor.shard.has_indexed_changes() || !self.indexes.garbage.is_empty() || self.indexes.next_busy().is_some())
     }
 
@@ -43,7 +43,7 @@ impl<K: Kernel> Core<K> {
     fn advance_indexes(&mut self) {
         self.expire_index_queries();
         self.indexes.free_garbage();
-        if !self.transfer.is_at_hand() {
+        if !self.transfer.is_available() {
             return;
         }
         self.sync_indexes();
@@ -176,7 +176,7 @@ impl<K: Kernel> Core<K> {
         keys.retain(|key| {
             let must_wait = !self.may_write_stores() || self.executor.holds.is_held(db, key);
             if !must_wait && self.executor.shard.hash_view(db, key, now).is_some() {
-                self.executor.run_amid(db, &[b"DEL", key], now);
+                self.executor.run_internal(db, &[b"DEL", key], now);
                 // The final response waits for the whole WAL.
                 self.executor.take_depends();
                 self.run_key_hooks();

@@ -15,9 +15,9 @@ pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 const SAMPLE_COUNT: usize = 4;
 
 /// Above the first share of the available memory, samples are frequent. Above the second, defragmentation is urgent.
-const WATCHFUL_PERCENT: u64 = 85;
+const FAST_SAMPLE_PERCENT: u64 = 85;
 const URGENT_PERCENT: u64 = 90;
-const WATCHFUL_INTERVAL: Duration = Duration::from_millis(50);
+const FAST_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
 // SAFETY: this matches the declaration in `mimalloc.h`, and any thread may call the function at any time.
 unsafe extern "C" {
@@ -38,7 +38,7 @@ pub(crate) fn start(shared: &Arc<SharedState>) -> io::Result<()> {
             let is_urgent = resident > available / 100 * URGENT_PERCENT;
             shared.defrag.publish_sample(if is_urgent { samples[0] } else { samples.into_iter().min().unwrap_or(0) }, is_urgent);
             drop(shared);
-            thread::sleep(if resident > available / 100 * WATCHFUL_PERCENT { WATCHFUL_INTERVAL } else { SAMPLE_INTERVAL });
+            thread::sleep(if resident > available / 100 * FAST_SAMPLE_PERCENT { FAST_SAMPLE_INTERVAL } else { SAMPLE_INTERVAL });
         }
     };
     thread::Builder::new().name("purge".to_owned()).spawn(run).map(drop)

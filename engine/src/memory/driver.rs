@@ -20,7 +20,7 @@ impl<K: Kernel> Core<K> {
 
     /// Publishes this core's usage and renews the allowances of its stores. `is_urgent` after a change of settings.
     pub(crate) fn update_memory_pressure(&mut self, is_urgent: bool) {
-        if self.transfer.is_at_hand() {
+        if self.transfer.is_available() {
             let Executor { shard, settings, .. } = &mut self.executor;
             self.shared.memory_pressure.update(self.id, shard, self.memory.overhead_bytes, settings, self.now.monotonic, is_urgent);
             self.executor.quotas.reserves().retain(|scope| self.free_bytes(scope).is_some_and(|free| free < 0));
@@ -62,7 +62,7 @@ impl<K: Kernel> Core<K> {
     /// Exchanges usage and eviction debt with the other cores. Runs before and after the requests of an iteration.
     #[inline]
     pub(crate) fn check_memory(&mut self) {
-        if self.placement.core_count() > 1 && self.transfer.is_at_hand() {
+        if self.placement.core_count() > 1 && self.transfer.is_available() {
             self.balance_memory();
         }
     }
@@ -99,7 +99,7 @@ impl<K: Kernel> Core<K> {
 
     /// Whether background work may change the shard, and evictions can be logged.
     fn may_reclaim_memory(&self) -> bool {
-        self.transfer.is_at_hand()
+        self.transfer.is_available()
             && !self.is_loading()
             && !self.wal.is_closing()
             && self.clients.pause().is_none()
@@ -121,7 +121,7 @@ impl<K: Kernel> Core<K> {
     }
 
     fn apply_memory_settings(&mut self) {
-        if !self.transfer.is_at_hand() {
+        if !self.transfer.is_available() {
             return;
         }
         let (now, overhead_bytes) = (self.now_ms(), self.memory.overhead_bytes);

@@ -89,7 +89,7 @@ pub(crate) fn padded_bytes(command: &Command, args: Args<'_>) -> u64 {
 impl Executor {
     /// Whether a request pads a string beyond `maxmemory`. A longer one than any string gets the handler's error instead.
     #[cold]
-    pub(crate) fn outgrows_server(&self, job: &Job<'_>, command: &Command) -> bool {
+    pub(crate) fn pads_beyond_maxmemory(&self, job: &Job<'_>, command: &Command) -> bool {
         let (limit, bytes) = (self.settings.memory_bytes_max, padded_bytes(command, job.args));
         limit > 0 && bytes > limit.max(SERVER_WRITE_BYTES_MIN) && bytes <= STRING_BYTES_MAX as u64 && self.settings.origin.is_none()
     }

@@ -185,7 +185,7 @@ impl ShardQuery {
     }
 
     /// Whether the query can be rejected without losing a state change.
-    pub(crate) fn only_looks(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         matches!(
             self,
             ShardQuery::Run(..)

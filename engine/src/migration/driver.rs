@@ -1,7 +1,7 @@
 //! Runs `MIGRATE`: serializes keys on their cores, sends them, then deletes the unchanged ones.
 
 use super::sender::send;
-use super::{Migration, Packed, Plan, Sending, UNDER_WAY_MAX, bulk_of, failure_in, requests_of, text_of};
+use super::{IN_PROGRESS_MAX, Migration, Packed, Plan, Sending, bulk_of, failure_in, requests_of, text_of};
 use crate::exec::executor::held_key;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::net::connection::Stalls;
@@ -20,7 +20,7 @@ use shards::wire::{Proto, Reply};
 impl<K: Kernel> Core<K> {
     /// Starts a migration. The connection gets its reply once the keys have reached the target.
     pub(crate) fn migrate(&mut self, id: ConnId, plan: Plan, keys: Vec<DbKey>, reply: &mut Reply<'_>) {
-        if self.migrations.0.len() >= UNDER_WAY_MAX {
+        if self.migrations.0.len() >= IN_PROGRESS_MAX {
             return reply.error("ERR too many concurrent MIGRATE commands on this core");
         }
         if keys.is_empty() {
@@ -55,28 +55,28 @@ impl<K: Kernel> Core<K> {
     /// Sends the serialized keys. Those in `left` are retried afterwards.
     fn start_transfer(&mut self, id: ConnId, plan: Plan, packed: Vec<Packed>, left: Vec<DbKey>) {
         let Some(conn) = self.connection(id) else { return self.send_unwatch(packed.into_iter().map(|packed| packed.watched).collect()) };
-        let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
+        let handle = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
         self.clients.stall(id, Stalls::JOINT);
         let watched: Vec<Watched> = packed.iter().map(|packed| packed.watched.clone()).collect();
         let sending = (!packed.is_empty()).then(|| {
             let requests = requests_of(&packed, |key| plan.replaces || plan.sent.contains(key));
             Sending { watched, outcome: send(self.shared.clone(), plan.target.clone(), requests, packed.len()) }
         });
-        self.migrations.0.push(Migration { ticket, plan, left, sending });
+        self.migrations.0.push(Migration { handle, plan, left, sending });
     }
 
     /// Advances the migrations whose transfer has finished or failed.
     pub(crate) fn poll_migrations(&mut self) {
         for migration in std::mem::take(&mut self.migrations.0) {
-            let Migration { ticket, mut plan, mut left, sending } = migration;
-            let id = ticket.conn;
+            let Migration { handle, mut plan, mut left, sending } = migration;
+            let id = handle.conn;
             let Some(Sending { watched, outcome }) = sending else {
                 self.pack_for(id, plan, left);
-                self.complete_reply(ticket, b"");
+                self.complete_reply(handle, b"");
                 continue;
             };
             let Some(outcome) = outcome.get() else {
-                self.migrations.0.push(Migration { ticket, plan, left, sending: Some(Sending { watched, outcome }) });
+                self.migrations.0.push(Migration { handle, plan, left, sending: Some(Sending { watched, outcome }) });
                 continue;
             };
             let mut answer = Vec::new();
@@ -111,11 +111,11 @@ impl<K: Kernel> Core<K> {
                 if answer.is_empty() {
                     plan.answer(&mut Reply::new(&mut answer, Proto::Resp2));
                 }
-                self.complete_reply(ticket, &answer);
+                self.complete_reply(handle, &answer);
                 self.end_gather_stall(id);
                 continue;
             }
-            self.complete_reply(ticket, b"");
+            self.complete_reply(handle, b"");
         }
     }
 
@@ -168,7 +168,7 @@ impl<K: Kernel> Core<K> {
             if let Some(why) = reply.strip_prefix(b"-") {
                 // The value is too large to serialize. It must not be mistaken for a missing key.
                 let why = text_of(why);
-                self.leave_watched(&packed.into_iter().map(|packed: Packed| packed.watched).collect::<Vec<_>>());
+                self.release_watches(&packed.into_iter().map(|packed: Packed| packed.watched).collect::<Vec<_>>());
                 return ShardResponse::Failed(why);
             }
             let Some(payload) = bulk_of(&reply) else { continue };
@@ -177,7 +177,7 @@ impl<K: Kernel> Core<K> {
             let mut watched = watches.watch(&executor.shard, (*db, key.clone()), now);
             if holds && !self.hold_packed(&mut watched) {
                 held.push(watched.key.clone());
-                self.leave_watched(&[watched]);
+                self.release_watches(&[watched]);
                 continue;
             }
             packed.push(Packed { watched, payload: shards::rdb::without_active_times(payload), ttl_ms });
@@ -223,7 +223,7 @@ impl<K: Kernel> Core<K> {
             }
         }
         self.run_key_hooks();
-        self.leave_watched(&mine);
+        self.release_watches(&mine);
         self.executor.depends = until;
         refusal.map_or(ShardResponse::Stayed(stayed), ShardResponse::Failed)
     }

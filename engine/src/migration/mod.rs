@@ -22,7 +22,7 @@ pub use pool::Idle;
 pub(crate) use sender::Target;
 
 /// Maximum concurrent migrations per core. Each uses a thread.
-const UNDER_WAY_MAX: usize = 16;
+const IN_PROGRESS_MAX: usize = 16;
 
 /// The options and progress of a `MIGRATE`.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ pub struct Packed {
 
 /// A migration in progress.
 struct Migration {
-    ticket: ReplyHandle,
+    handle: ReplyHandle,
     plan: Plan,
     /// Keys still to send.
     left: Vec<DbKey>,

@@ -44,7 +44,7 @@ impl Idle {
     }
 
     /// Closes connections that have been idle too long.
-    pub(crate) fn let_go(&self, now: MonotonicNs) {
+    pub(crate) fn close_idle(&self, now: MonotonicNs) {
         self.lock().retain_mut(|kept| now.since(*kept.since.get_or_insert(now)) < IDLE_NS_MAX);
     }
 

@@ -67,7 +67,7 @@ fn transfer(pool: &Idle, target: &Target, requests: &[u8], keys: usize) -> Outco
         put_request(&mut preamble, &args);
     }
     let mut adapted = None;
-    if dialect::matters(requests) {
+    if dialect::needs_dialect(requests) {
         // A failed AUTH is reported below, where it is sent again.
         connection.send_raw(&preamble).and_then(|()| connection.send(&["HELLO"])).map_err(|error| io_error(WRITING, &error))?;
         let mut receive = || connection.receive().map_err(|error| io_error(READING, &error));

@@ -24,10 +24,10 @@ impl<K: Kernel> Core<K> {
     /// Applies the current namespace limits.
     pub(crate) fn limit_namespaces(&mut self) {
         let settings = self.executor.settings.clone();
-        let follows = self.is_replica();
+        let is_replica = self.is_replica();
         let clients = |db: Db| self.clients.iter().filter(|conn| conn.db == db && conn.is_tenant()).count() as u64;
-        let free = self.executor.quotas.configure(&settings.namespaces.quotas(follows), clients);
-        self.executor.quotas.set_rules(!follows && settings.namespaces.iter().any(|namespace| namespace.rules_writes()));
+        let free = self.executor.quotas.configure(&settings.namespaces.quotas(is_replica), clients);
+        self.executor.quotas.set_rules(!is_replica && settings.namespaces.iter().any(|namespace| namespace.rules_writes()));
         free.into_iter().for_each(|id| self.unstall(id, Stalls::RATE));
         self.share_quotas(0);
         self.update_memory_pressure(true);

@@ -377,7 +377,7 @@ impl Quotas {
     }
 
     /// Toggles whether the executor is running on another core's shard.
-    pub(crate) fn go_abroad_or_home(&mut self) {
+    pub(crate) fn toggle_other_shard(&mut self) {
         self.is_on_other_shard = !self.is_on_other_shard;
     }
 

@@ -31,7 +31,7 @@ pub(crate) fn adds_to(command: &Command, args: Args<'_>, keys: &[DbKey]) -> bool
 type KeyAt<'a> = (Db, &'a [u8]);
 
 /// The keys that a command may create.
-fn made<'a>(command: &Command, args: Args<'a>, db: Db) -> Vec<KeyAt<'a>> {
+fn created_keys<'a>(command: &Command, args: Args<'a>, db: Db) -> Vec<KeyAt<'a>> {
     let mut keys = written(command, args, db, other_db(command, args));
     // `SMOVE` never creates its source.
     keys.retain(|(_, key)| command.name != "smove" || *key == args.get(2));
@@ -41,7 +41,7 @@ fn made<'a>(command: &Command, args: Args<'a>, db: Db) -> Vec<KeyAt<'a>> {
 }
 
 /// A key subject to TTL rules, with its state before the write.
-struct Ruled {
+struct TtlRuleKey {
     key: DbKey,
     before: Before,
 }
@@ -49,10 +49,10 @@ struct Ruled {
 impl Executor {
     /// Runs a request where namespaces have rules; see [`Executor::run`].
     #[inline(never)]
-    pub(crate) fn run_by_rules(&mut self, job: &Job<'_>, out: &mut Vec<u8>, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
+    pub(crate) fn run_with_rules(&mut self, job: &Job<'_>, out: &mut Vec<u8>, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
         let command = COMMANDS_BY_NUMBER[usize::from(job.command)];
         if !command.flags.has(Flags::WRITE) {
-            return self.run_plainly(job, out, started_ns, clock);
+            return self.run_without_rules(job, out, started_ns, clock);
         }
         let refusal = match self.granted {
             false => self.namespace_error(command, job.args, job.db, job.now),
@@ -64,9 +64,9 @@ impl Executor {
         if let Some(why) = refusal {
             return self.reject(job, why, out, started_ns, clock);
         }
-        let (ruled, changes_before) = (self.keys_ruled(job, command), self.shard.changes());
+        let (ruled, changes_before) = (self.keys_with_ttl_rules(job, command), self.shard.changes());
         let large_bytes = self.large_bytes_named(job, command);
-        let ended_ns = self.run_plainly(job, out, started_ns, clock);
+        let ended_ns = self.run_without_rules(job, out, started_ns, clock);
         if self.shard.changes() != changes_before {
             let large_bytes_after = self.large_bytes_named(job, command);
             self.shard.note_large_change(job.db, large_bytes, large_bytes_after);
@@ -119,7 +119,7 @@ impl Executor {
         let (db, settings) = (other_db(command, args).unwrap_or(request.db), self.settings.clone());
         let namespace = settings.namespaces.get(db).filter(|namespace| namespace.keys_max > 0)?;
         let is_new = |(of, key): &KeyAt<'_>| *of == db && mine(key) && self.shard.peek(db, &self.shard.key(key), now).is_none();
-        let keys_new = made(command, args, request.db).into_iter().filter(is_new).count();
+        let keys_new = created_keys(command, args, request.db).into_iter().filter(is_new).count();
         let keys_max = namespace.keys_max.saturating_add(reserve_keys(namespace.keys_max));
         if keys_new == 0 || self.quotas.total_keys(&self.shard, db, owner) + keys_new as u64 <= keys_max {
             return None;
@@ -136,7 +136,7 @@ impl Executor {
         if !self.quotas.rule_writes() {
             return None;
         }
-        if let Some(why) = self.refusal_of_size(command, args, db, now) {
+        if let Some(why) = self.size_limit_error(command, args, db, now) {
             return Some(why);
         }
         match allocation_of(command, args) {
@@ -144,11 +144,16 @@ impl Executor {
             Allocation::Reserve if !matches!(command.name, "move" | "smove") => return self.namespace_reserve_error(db, None, now),
             _ => {}
         }
-        self.key_limit_error(other_db(command, args).unwrap_or(db), made(command, args, db).into_iter(), now)
+        self.key_limit_error(other_db(command, args).unwrap_or(db), created_keys(command, args, db).into_iter(), now)
     }
 
     /// Checks all commands of a transaction up front, for the keys that are `mine`, because none is rejected once it has started.
-    pub(crate) fn refusal_of_requests(&mut self, requests: &[Request], mine: impl Fn(&[u8]) -> bool, now: u64) -> Option<&'static [u8]> {
+    pub(crate) fn transaction_limit_error(
+        &mut self,
+        requests: &[Request],
+        mine: impl Fn(&[u8]) -> bool,
+        now: u64,
+    ) -> Option<&'static [u8]> {
         let mut growing = requests.iter().filter(|request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::MAY_GROW));
         if let Some(why) = growing.find_map(|request| self.reserve_error(request.db, None, now)) {
             return Some(why);
@@ -166,12 +171,12 @@ impl Executor {
             }
             // Scripts are checked per command.
             if matches!(command.handler, Handler::Shard(_)) && adds(command) {
-                if let Some(why) = self.refusal_of_size(command, args, request.db, now) {
+                if let Some(why) = self.size_limit_error(command, args, request.db, now) {
                     return Some(why);
                 }
-                let made = made(command, args, request.db);
-                let kept = made.iter().filter_map(|key| renamed.remove(key)).flatten();
-                keys.extend(kept.chain(made.iter().copied()).filter(|(_, key)| mine(key)));
+                let created_keys = created_keys(command, args, request.db);
+                let kept = created_keys.iter().filter_map(|key| renamed.remove(key)).flatten();
+                keys.extend(kept.chain(created_keys.iter().copied()).filter(|(_, key)| mine(key)));
             }
         }
         self.key_limits_error(keys, now)
@@ -185,7 +190,7 @@ impl Executor {
     }
 
     /// Checks a command against `max-value-size`, and refuses one that exceeds `max-memory` by itself.
-    pub(crate) fn refusal_of_size(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) -> Option<&'static [u8]> {
+    pub(crate) fn size_limit_error(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) -> Option<&'static [u8]> {
         if !self.quotas.rule_writes() || !adds(command) {
             return None;
         }
@@ -240,7 +245,7 @@ impl Executor {
     }
 
     /// The keys that a command may write, if their namespace has TTL rules.
-    fn keys_ruled(&self, job: &Job<'_>, command: &Command) -> Vec<Ruled> {
+    fn keys_with_ttl_rules(&self, job: &Job<'_>, command: &Command) -> Vec<TtlRuleKey> {
         let namespaces = &self.settings.namespaces;
         let other = other_db(command, job.args).filter(|db| db.0 < self.shard.db_count());
         if ![Some(job.db), other].into_iter().flatten().any(|db| namespaces.get(db).is_some_and(Namespace::has_ttl_rules)) {
@@ -252,13 +257,13 @@ impl Executor {
             Some(_) => Before::Persistent,
         };
         let keys = written(command, job.args, job.db, other).into_iter();
-        keys.map(|(db, key)| Ruled { key: (db, key.into()), before: before(db, key) }).collect()
+        keys.map(|(db, key)| TtlRuleKey { key: (db, key.into()), before: before(db, key) }).collect()
     }
 
     /// Applies the namespaces' TTL rules to keys that were just written.
-    fn apply_ttl_rules(&mut self, ruled: &[Ruled], job: &Job<'_>, persists: bool) {
+    fn apply_ttl_rules(&mut self, ruled: &[TtlRuleKey], job: &Job<'_>, persists: bool) {
         let settings = self.settings.clone();
-        for Ruled { key: (db, key), before } in ruled {
+        for TtlRuleKey { key: (db, key), before } in ruled {
             let Some(namespace) = settings.namespaces.get(*db) else { continue };
             let Some(found) = self.shard.peek(*db, &self.shard.key(key), job.now) else { continue };
             if let Some(deadline) = namespace.new_expiry(key, *before, found.deadline, persists, job.now) {
@@ -269,12 +274,12 @@ impl Executor {
 
     /// Sets a key's expiry time through `PEXPIREAT`, so that the WAL, replicas and subscribers see the change.
     pub(crate) fn set_expiry(&mut self, db: Db, key: &[u8], deadline: Deadline, now: u64) {
-        self.run_amid(db, &[b"PEXPIREAT", key, deadline.0.to_string().as_bytes()], now);
+        self.run_internal(db, &[b"PEXPIREAT", key, deadline.0.to_string().as_bytes()], now);
     }
 
     /// Runs an internal single-key command in the middle of a client's command. It is not counted in the statistics, and the reply waits
     /// for both to commit.
-    pub(crate) fn run_amid(&mut self, db: Db, words: &[&[u8]], now: u64) {
+    pub(crate) fn run_internal(&mut self, db: Db, words: &[&[u8]], now: u64) {
         let (number, command) = find(words[0]).expect("the internal command exists");
         let Handler::Shard(handler) = command.handler else { unreachable!("a single-key command has a shard handler") };
         let (mut bytes, mut spans) = (Vec::new(), Vec::with_capacity(words.len()));

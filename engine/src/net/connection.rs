@@ -324,7 +324,7 @@ const LARGE_REPLY_BYTES: usize = 16 * 1024;
 impl Connection {
     /// Whether the input is TLS. On a port that also accepts plaintext, the first byte decides.
     #[inline]
-    pub(crate) fn is_sealed(&mut self, received: &[u8]) -> bool {
+    pub(crate) fn detect_tls(&mut self, received: &[u8]) -> bool {
         let Some(tls) = &mut self.tls else { return false };
         if tls.is_plain(received) {
             self.tls = None;
@@ -381,13 +381,13 @@ impl Connection {
     /// The input size at which reading pauses: the limit for this kind of client, or the size of the incomplete request if
     /// larger.
     pub fn input_bytes_piled_max(&self) -> usize {
-        let piled = match self.is_known() {
+        let backlog_max = match self.is_known() {
             true if self.modes.has(Modes::AHEAD) => AHEAD_BYTES_MAX,
             true => INPUT_BACKLOG_BYTES,
             false => UNAUTHENTICATED_BACKLOG_BYTES,
         };
         // Only the next argument's size is known. An extra eighth avoids pausing, and so copying the buffer, for each argument.
-        piled.max(self.input_bytes_wanted + self.input_bytes_wanted / 8)
+        backlog_max.max(self.input_bytes_wanted + self.input_bytes_wanted / 8)
     }
 
     /// The client's output buffer limit class.
@@ -423,20 +423,20 @@ impl Connection {
 
     /// Bytes of queued push messages, which are shared with other subscribers.
     pub fn told_bytes(&self) -> usize {
-        self.ear.as_ref().map_or(0, |ear| ear.told_bytes())
+        self.ear.as_ref().map_or(0, |subscriber| subscriber.told_bytes())
     }
 
     /// Queues a push message after earlier replies. Returns the unsent bytes and whether the caller must schedule a flush.
     pub(crate) fn hear(&mut self, message: &Arc<Message>) -> (usize, bool) {
         let (is_answering, is_free) = (self.modes.has(Modes::ANSWERING), self.can_push_directly());
-        let ear = self.ear.get_or_insert_default();
+        let subscriber = self.ear.get_or_insert_default();
         if is_answering {
-            ear.hear(message);
-            return (ear.told_bytes(), false);
+            subscriber.hear(message);
+            return (subscriber.told_bytes(), false);
         }
         if is_free {
-            ear.hear(message);
-            return (ear.told_bytes(), !std::mem::replace(&mut ear.is_queued, true));
+            subscriber.hear(message);
+            return (subscriber.told_bytes(), !std::mem::replace(&mut subscriber.is_queued, true));
         }
         self.catch_up();
         self.queue_ready(message.bytes());
@@ -461,7 +461,7 @@ impl Connection {
     }
 
     /// Ends a reply. Push messages received meanwhile follow it directly.
-    pub(crate) fn end_answer(&mut self) {
+    pub(crate) fn end_reply(&mut self) {
         self.modes.set(Modes::ANSWERING, false);
         if self.told_bytes() > 0 && !self.can_push_directly() {
             let mut pushes = Vec::new();
@@ -472,7 +472,7 @@ impl Connection {
 
     /// Updates the subscriber flags after a change of subscriptions or protocol.
     pub fn mark_listener(&mut self) {
-        let listens = self.ear.as_ref().is_some_and(|ear| ear.listens());
+        let listens = self.ear.as_ref().is_some_and(|subscriber| subscriber.listens());
         self.modes.set(Modes::LISTENER, listens);
         self.modes.set(Modes::CONFINED, listens && self.proto == Proto::Resp2);
     }
@@ -557,7 +557,7 @@ impl Connection {
         let silent = matches!(self.pending[position], Pending::OwedSilently | Pending::OwedCount { silent: true });
         let mut reply = if silent { &[][..] } else { reply };
         let joined;
-        if let Some(pushes) = self.ear.as_deref_mut().and_then(|ear| ear.attached.take(sequence)) {
+        if let Some(pushes) = self.ear.as_deref_mut().and_then(|subscriber| subscriber.attached.take(sequence)) {
             joined = [reply, &pushes].concat();
             reply = &joined;
         }
@@ -630,7 +630,7 @@ impl Connection {
             + self.pending_bytes
             + self.pending.capacity() * size_of::<Pending>()
             + self.partial.as_ref().map_or(0, |partial| partial.spans.capacity() * 8)
-            + self.ear.as_ref().map_or(0, |ear| ear.memory_bytes())
+            + self.ear.as_ref().map_or(0, |subscriber| subscriber.memory_bytes())
             + self.multi.as_ref().map_or(0, |multi| multi.memory_bytes())
             + self.caching.as_ref().map_or(0, |caching| caching.memory_bytes())
     }

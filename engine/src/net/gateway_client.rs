@@ -15,7 +15,7 @@ impl Connection {
     }
 
     /// Whether this connection to the gateway socket has yet to present the secret. Any local process can connect.
-    pub(crate) fn is_at_the_door(&self) -> bool {
+    pub(crate) fn awaits_gateway_secret(&self) -> bool {
         self.modes.has(Modes::DOOR) && !self.is_gateway()
     }
 

@@ -39,13 +39,13 @@ pub struct HotRestart {
     /// The number of cores that have completed the takeover.
     settled: AtomicUsize,
     /// In-process connections for core 0 to adopt.
-    callers: Mutex<Vec<UnixStream>>,
+    internal_connections: Mutex<Vec<UnixStream>>,
     /// Clients transferred from the old server.
     transferred: Mutex<Vec<(TransferredClient, OwnedFd)>>,
     /// The channel to the new server.
-    heir: OnceLock<FdChannel>,
+    successor: OnceLock<FdChannel>,
     /// The final replication offset.
-    said: AtomicU64,
+    final_offset: AtomicU64,
     stores: stores::StoreTransfer,
 }
 
@@ -129,7 +129,7 @@ pub struct TransferredClient {
 
 impl HotRestart {
     /// Accepts no clients until [`HotRestart::let_in`].
-    pub(crate) fn stand_aside(&self) {
+    pub(crate) fn hold_new_clients(&self) {
         self.is_on_standby.store(true, Ordering::Release);
     }
 
@@ -149,30 +149,30 @@ impl HotRestart {
     }
 
     /// Sets the channel to which clients are transferred at shutdown. Call only once.
-    pub fn pass_on_to(&self, heir: FdChannel) {
-        let known = self.heir.set(heir);
+    pub fn pass_on_to(&self, successor: FdChannel) {
+        let known = self.successor.set(successor);
         assert!(known.is_ok(), "the channel to the new process is set only once");
     }
 
     /// The channel to the new server, during a hot restart.
     pub fn heir(&self) -> Option<&FdChannel> {
-        self.heir.get()
+        self.successor.get()
     }
 
     /// Opens an unrestricted in-process connection. Core 0 adopts it on its next periodic tick after recovery.
     pub fn call(&self) -> io::Result<UnixStream> {
         let (ours, theirs) = UnixStream::pair()?;
-        lock(&self.callers).push(theirs);
+        lock(&self.internal_connections).push(theirs);
         Ok(ours)
     }
 
     /// The final replication offset.
     pub fn said(&self) -> u64 {
-        self.said.load(Ordering::Acquire)
+        self.final_offset.load(Ordering::Acquire)
     }
 
-    pub(crate) fn note_said(&self, bytes: u64) {
-        self.said.store(bytes, Ordering::Release);
+    pub(crate) fn set_final_offset(&self, bytes: u64) {
+        self.final_offset.store(bytes, Ordering::Release);
     }
 }
 
@@ -182,9 +182,9 @@ impl SharedState {
     /// # Errors
     /// If the connection closes first.
     pub fn receive_keys(&self, from: OwnedFd) -> Result<(), String> {
-        self.following.be_given(from);
+        self.following.replicate_from_socket(from);
         while !self.following.is_up() {
-            if self.following.is_heard_out() {
+            if self.following.is_handover_drained() {
                 return Err("the connection closed before the full sync completed".into());
             }
             thread::sleep(POLL_INTERVAL);
@@ -192,21 +192,21 @@ impl SharedState {
         Ok(())
     }
 
-    /// Waits for the rest of the old server's replication stream, up to offset `said`, then becomes a primary.
+    /// Waits for the rest of the old server's replication stream, up to `final_offset`, then becomes a primary.
     ///
     /// # Errors
     /// If data is missing or the cores do not respond. Clients must not be accepted in that case.
-    pub fn lead_after(&self, said: u64) -> Result<(), String> {
-        while !self.following.is_heard_out() {
+    pub fn lead_after(&self, final_offset: u64) -> Result<(), String> {
+        while !self.following.is_handover_drained() {
             thread::sleep(POLL_INTERVAL);
         }
         let report = self.following.report();
-        if self.following.is_half() || report.stage != Stage::Waiting || report.offset < said {
-            return Err(format!("incomplete replication stream from the old server: expected {said} bytes, got {}", report.offset));
+        if self.following.is_half() || report.stage != Stage::Waiting || report.offset < final_offset {
+            return Err(format!("incomplete replication stream from the old server: expected {final_offset} bytes, got {}", report.offset));
         }
         let caller = self.succession.call().map_err(|error| error.to_string())?;
-        let led = Peer::over(caller, "server itself").demand(&[b"REPLICAOF", b"NO", b"ONE"]);
-        led.map(drop).map_err(|error| error.to_string())
+        let promoted = Peer::over(caller, "server itself").demand(&[b"REPLICAOF", b"NO", b"ONE"]);
+        promoted.map(drop).map_err(|error| error.to_string())
     }
 }
 

@@ -108,13 +108,13 @@ impl Listeners {
                 (Listen::Tcp(addr), mode(Modes::CLUSTER_PORT, true))
             })
         });
-        let sealed = settings.tls_addresses().map(|addr| (Listen::Tcp(addr), mode(Modes::TLS, true)));
-        let door = settings.door.iter().flat_map(|door| [door.socket.clone(), door.core_socket(core.0)]);
-        let door = door.map(|path| (Listen::Unix { path, mode: None }, mode(Modes::DOOR, true)));
+        let tls = settings.tls_addresses().map(|addr| (Listen::Tcp(addr), mode(Modes::TLS, true)));
+        let gateway = settings.door.iter().flat_map(|gateway| [gateway.socket.clone(), gateway.core_socket(core.0)]);
+        let gateway = gateway.map(|path| (Listen::Unix { path, mode: None }, mode(Modes::DOOR, true)));
         if self.state == AcceptState::Aside {
-            return door.collect();
+            return gateway.collect();
         }
-        shared.chain(own).chain(sealed).chain(door).collect()
+        shared.chain(own).chain(tls).chain(gateway).collect()
     }
 
     /// The initial connection modes for a listener; `None` if it was closed.

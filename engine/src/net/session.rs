@@ -91,7 +91,7 @@ impl Auth {
     }
 
     /// The identity that a password or token proves. `Err` is the pending verdict of a slow check on the verifier thread.
-    pub(crate) fn recognise<K>(
+    pub(crate) fn verify_credential<K>(
         &self,
         cx: &WorkerContext<'_, K>,
         origin: Origin,
@@ -109,35 +109,35 @@ impl Auth {
             return verifier
                 .recall_token(trust, word, now_s)
                 .map(Some)
-                .ok_or_else(|| verifier.ask_token_from(Some(origin), trust, word, now_s));
+                .ok_or_else(|| verifier.submit_token_from(Some(origin), trust, word, now_s));
         }
         let (Some(name), Some(decoy)) = (name, users.slow_example()) else { return Ok(None) };
         let user = users.get(name).map(|user| &**user);
         user.and_then(|user| verifier.recall_password(user, word))
             .map(Some)
-            .ok_or_else(|| verifier.ask_password_from(Some(origin), user, decoy, word))
+            .ok_or_else(|| verifier.submit_password_from(Some(origin), user, decoy, word))
     }
 }
 
 impl Connection {
     /// Assigns the connection to `user`.
-    pub(crate) fn belong_to(&mut self, user: Arc<User>) {
+    pub(crate) fn assign_user(&mut self, user: Arc<User>) {
         self.modes.set(Modes::CHECKED, !user.rights.is_all());
         self.user = Some(user);
     }
 
     /// Assigns the connection to the default user. It is authenticated only if that user needs no password.
-    pub(crate) fn belong_to_anybody(&mut self, default: Arc<User>) {
+    pub(crate) fn reset_to_default_user(&mut self, default: Arc<User>) {
         self.hold_until(None);
         self.token = None;
-        self.authenticated = default.is_open() && !self.is_at_the_door();
+        self.authenticated = default.is_open() && !self.awaits_gateway_secret();
         self.modes.set(Modes::GUEST, false);
-        self.belong_to(default);
+        self.assign_user(default);
     }
 
     /// Logs the connection out.
     pub(crate) fn log_out(&mut self, default: Arc<User>) {
-        self.belong_to(default);
+        self.assign_user(default);
         (self.authenticated, self.token) = (false, None);
     }
 
@@ -167,15 +167,16 @@ impl Connection {
     }
 
     /// Whether the connection has a subscription or feed that its user is no longer permitted.
-    pub(crate) fn hears_too_much(&self) -> bool {
+    pub(crate) fn has_forbidden_subscription(&self) -> bool {
         let Some(user) = &self.user else { return false };
-        let may_ask = |words: &[&[u8]]| {
+        let may_run_command = |words: &[&[u8]]| {
             let request = Request::of(0, self.db, self.proto, words.iter().copied());
             matches!(resolve(request.args()), Resolved::Command(command) if user.rights.check(command, request.args(), self.db, &by_number).is_ok())
         };
-        if (self.modes.has(Modes::MONITOR) && !may_ask(&[b"MONITOR"]))
-            || (self.modes.has(Modes::REPLICA) && !may_ask(&[b"PSYNC", b"?", b"-1"]))
-            || (self.caching.as_ref().is_some_and(|caching| caching.is_broadcast) && !may_ask(&[b"CLIENT", b"TRACKING", b"ON", b"BCAST"]))
+        if (self.modes.has(Modes::MONITOR) && !may_run_command(&[b"MONITOR"]))
+            || (self.modes.has(Modes::REPLICA) && !may_run_command(&[b"PSYNC", b"?", b"-1"]))
+            || (self.caching.as_ref().is_some_and(|caching| caching.is_broadcast)
+                && !may_run_command(&[b"CLIENT", b"TRACKING", b"ON", b"BCAST"]))
         {
             return true;
         }

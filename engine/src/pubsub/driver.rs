@@ -27,15 +27,15 @@ fn notified_database(channel: &[u8]) -> Option<Db> {
 }
 
 impl<K: Kernel> Core<K> {
-    /// Publishes to the subscribers on all cores. With a `ticket`, which must be a reserved reply, the connection gets the total receiver
+    /// Publishes to the subscribers on all cores. With a `handle`, which must be a reserved reply, the connection gets the total receiver
     /// count once it is known. Without one, any reply is up to the caller, which learns only this core's count.
     ///
     /// Clients, transactions, scripts and keyspace notifications all publish through this function.
-    pub(crate) fn publish(&mut self, publication: Publication, ticket: Option<ReplyHandle>) -> u64 {
+    pub(crate) fn publish(&mut self, publication: Publication, handle: Option<ReplyHandle>) -> u64 {
         if let Some(peers) = self.shared.replica_set.handle() {
             peers.broadcast(publication.encode());
         }
-        self.publish_on_node(publication, ticket)
+        self.publish_on_node(publication, handle)
     }
 
     /// Delivers a message that was published on another node of the replica set.
@@ -48,7 +48,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// [`Core::publish`] for this node's subscribers only.
-    pub(crate) fn publish_on_node(&mut self, publication: Publication, ticket: Option<ReplyHandle>) -> u64 {
+    pub(crate) fn publish_on_node(&mut self, publication: Publication, handle: Option<ReplyHandle>) -> u64 {
         let key = self.executor.shard.key(publication.channel());
         let bucket = subscriptions::bucket_of(publication.kind(), &key);
         let queued_here = self.pubsub.queues_local_pushes.then_some(self.id);
@@ -57,19 +57,19 @@ impl<K: Kernel> Core<K> {
         let (bytes, patterned) = (publication.bytes.len(), !publication.is_shard);
         let (mut publication, mut shared_publication, mut cores) = (Some(publication), None, 0);
         for core in shared.interest.cores(*id, bucket, patterned).chain(queued_here) {
-            if ticket.is_none() && mesh.push_bytes(core) > WAITING_BYTES_MAX {
+            if handle.is_none() && mesh.push_bytes(core) > WAITING_BYTES_MAX {
                 pubsub.dropped += 1;
                 continue;
             }
             let publication = shared_publication.get_or_insert_with(|| Arc::new(publication.take().expect("taken once")));
-            mesh.push(core, MeshMessage::Publication(ticket, publication.clone()), pubsub.cause_on(core), bytes);
+            mesh.push(core, MeshMessage::Publication(handle, publication.clone()), pubsub.cause_on(core), bytes);
             cores += 1;
         }
-        if let Some(ticket) = ticket {
+        if let Some(handle) = handle {
             if cores == 0 {
-                self.answer_count(ticket, receivers);
+                self.answer_count(handle, receivers);
             } else {
-                self.pubsub.receiver_counts.insert(ticket, ReceiverCount { waiting: cores, receivers });
+                self.pubsub.receiver_counts.insert(handle, ReceiverCount { waiting: cores, receivers });
             }
         }
         receivers
@@ -124,7 +124,7 @@ impl<K: Kernel> Core<K> {
     fn deliver_pushes(&mut self) {
         let mut bytes_left = self.mesh.push_bytes(self.id);
         while let Some(push) = self.mesh.next_push(&mut bytes_left) {
-            let outer = self.pubsub.replace_cause(push.cause.map(|ticket| (self.id, ticket)));
+            let outer = self.pubsub.replace_cause(push.cause.map(|handle| (self.id, handle)));
             self.on_message(push.from, push.message, None);
             self.pubsub.replace_cause(outer);
         }
@@ -140,9 +140,9 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Sends the pushes that were held for a blocking request, because it stays blocked.
-    pub(crate) fn release_pushes(&mut self, ticket: ReplyHandle) {
-        if let Some(conn) = self.clients.get_mut(ticket.conn)
-            && let Some(pushes) = conn.ear.as_deref_mut().and_then(|subscriber| subscriber.attached.take(ticket.sequence))
+    pub(crate) fn release_pushes(&mut self, handle: ReplyHandle) {
+        if let Some(conn) = self.clients.get_mut(handle.conn)
+            && let Some(pushes) = conn.ear.as_deref_mut().and_then(|subscriber| subscriber.attached.take(handle.sequence))
         {
             let message = self.pubsub.message(pushes);
             // They were checked against the output limit when they were held.
@@ -151,29 +151,29 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Delivers a publication from another core.
-    pub(crate) fn on_publication(&mut self, from: CoreId, ticket: Option<ReplyHandle>, publication: &Publication) {
+    pub(crate) fn on_publication(&mut self, from: CoreId, handle: Option<ReplyHandle>, publication: &Publication) {
         let receivers = self.deliver_locally(publication);
-        if let Some(ticket) = ticket {
-            self.mesh.put(from, Channel::Answer, MeshMessage::Heard(ticket, receivers));
+        if let Some(handle) = handle {
+            self.mesh.put(from, Channel::Answer, MeshMessage::Heard(handle, receivers));
         }
     }
 
     /// Adds another core's receiver count for a publication.
-    pub(crate) fn on_receiver_count(&mut self, ticket: ReplyHandle, receivers: u64) {
-        let count = self.pubsub.receiver_counts.get_mut(&ticket).expect("a receiver count exists until its last core replies");
+    pub(crate) fn on_receiver_count(&mut self, handle: ReplyHandle, receivers: u64) {
+        let count = self.pubsub.receiver_counts.get_mut(&handle).expect("a receiver count exists until its last core replies");
         count.receivers += receivers;
         count.waiting -= 1;
         if count.waiting == 0 {
             let receivers = count.receivers;
-            self.pubsub.receiver_counts.remove(&ticket);
-            self.answer_count(ticket, receivers);
+            self.pubsub.receiver_counts.remove(&handle);
+            self.answer_count(handle, receivers);
         }
     }
 
-    fn answer_count(&mut self, ticket: ReplyHandle, receivers: u64) {
+    fn answer_count(&mut self, handle: ReplyHandle, receivers: u64) {
         let mut reply = Vec::new();
         Reply::new(&mut reply, Proto::Resp2).integer(receivers as i64);
-        self.complete_reply(ticket, &reply);
+        self.complete_reply(handle, &reply);
     }
 
     /// Delivers a publication to this core's subscribers, and returns the number of matching subscriptions.

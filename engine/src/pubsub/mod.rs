@@ -117,16 +117,16 @@ impl Publication {
 struct EncodedMessage<'a> {
     words: &'a [&'a [u8]],
     total: &'a Arc<AtomicUsize>,
-    made: [Option<Arc<Message>>; 2],
+    encodings: [Option<Arc<Message>>; 2],
 }
 
 impl<'a> EncodedMessage<'a> {
     fn new(words: &'a [&'a [u8]], total: &'a Arc<AtomicUsize>) -> EncodedMessage<'a> {
-        EncodedMessage { words, total, made: [None, None] }
+        EncodedMessage { words, total, encodings: [None, None] }
     }
 
     fn for_protocol(&mut self, proto: Proto) -> &Arc<Message> {
-        self.made[usize::from(proto == Proto::Resp3)].get_or_insert_with(|| {
+        self.encodings[usize::from(proto == Proto::Resp3)].get_or_insert_with(|| {
             const FRAME_BYTES_MAX: usize = 32;
             let mut bytes = Vec::with_capacity(self.words.iter().map(|word| word.len() + FRAME_BYTES_MAX).sum());
             let mut reply = Reply::new(&mut bytes, proto);
@@ -161,7 +161,7 @@ impl Pubsub {
 
     /// The request that causes the current pushes, if its connection is on `core`.
     fn cause_on(&self, core: CoreId) -> Option<ReplyHandle> {
-        self.cause.filter(|(home, _)| *home == core).map(|(_, ticket)| ticket)
+        self.cause.filter(|(conn_core, _)| *conn_core == core).map(|(_, handle)| handle)
     }
 
     /// Whether a [`group::PushGroup`] may hold pushes about this core's keys.
@@ -180,7 +180,7 @@ impl Pubsub {
     }
 
     /// The hashes of this core's subscribed names, unless there are too many, and their count.
-    pub(crate) fn hashes_listened(&self, shard: &Shard, kind: ChannelKind) -> (Vec<u32>, u64) {
+    pub(crate) fn subscribed_hashes(&self, shard: &Shard, kind: ChannelKind) -> (Vec<u32>, u64) {
         let table = self.table.read();
         let names = || table.names(kind);
         let count = names().count();
@@ -189,7 +189,7 @@ impl Pubsub {
     }
 
     /// Whether this iteration has delivered so many messages that publishers should wait for the next.
-    pub(crate) fn has_told_enough(&self) -> bool {
+    pub(crate) fn is_delivery_budget_spent(&self) -> bool {
         self.deliveries >= DELIVERIES_PER_ITERATION_MAX
     }
 
@@ -209,7 +209,7 @@ impl Pubsub {
         if conn.modes.has(Modes::CLOSE_AFTER_REPLY) {
             return true;
         }
-        let cause = self.cause_on(self.core).filter(|ticket| ticket.conn == conn.id).map(|ticket| ticket.sequence);
+        let cause = self.cause_on(self.core).filter(|handle| handle.conn == conn.id).map(|handle| handle.sequence);
         let (waiting, is_new) = conn.attach_push(message.bytes(), kind, cause).map_or_else(|| conn.hear(message), |bytes| (bytes, false));
         if is_new {
             self.subscribers.push_back(conn.id);

@@ -29,15 +29,15 @@ fn protection(Server { shared, settings, .. }: &Server) -> Option<Protection> {
 
 /// Describes what a crash can lose.
 fn durability(settings: &Settings) -> String {
-    let ladder = settings.ladder();
+    let policy = settings.ladder();
     let Some(dir) = &settings.dir else { return "none: all data is lost on restart".to_owned() };
-    let means = match ladder.default_level() {
+    let means = match policy.default_level() {
         Level::None => "a crash loses the writes since the last snapshot".to_owned(),
         Level::Periodic { ms } => format!("a crash can lose the last {ms} ms of writes"),
         Level::Every { n } => format!("a crash can lose the last {n} writes of each core"),
         Level::Batch => "acknowledged writes survive a crash".to_owned(),
     };
-    format!("{ladder} in {}: {means}", dir.display())
+    format!("{policy} in {}: {means}", dir.display())
 }
 
 /// The banner of a running server whose gateway serves HTTP and gRPC at these addresses.

@@ -72,10 +72,10 @@ impl<K: Kernel> Core<K> {
                 CommitWaiter::Notifications(Some(group), pushes) => self.deposit_pushes(&group, Stage::Committed, pushes),
                 CommitWaiter::HeldPushes(keys) => self.flush_pushes_of(&keys),
                 CommitWaiter::Users(users) => self.shared.system.commit_users(users),
-                CommitWaiter::Libraries(edition, sources) => self.shared.scripts.put_libraries(edition, sources),
-                CommitWaiter::Part(home, slot, output) => self.send_part_reply(home, slot, &output),
-                CommitWaiter::Settled(joint, reply) => {
-                    self.send_message(joint.core, Channel::Answer, MeshMessage::Settled { joint, reply, late: false })
+                CommitWaiter::Libraries(library_version, sources) => self.shared.scripts.put_libraries(library_version, sources),
+                CommitWaiter::Part(conn_core, slot, output) => self.send_part_reply(conn_core, slot, &output),
+                CommitWaiter::Settled(txn, reply) => {
+                    self.send_message(txn.core, Channel::Answer, MeshMessage::Settled { joint: txn, reply, late: false })
                 }
             }
         }
@@ -87,6 +87,6 @@ impl<K: Kernel> Core<K> {
         conn.release_ready(safe);
         self.clients.mark_dirty(id);
         self.park_connection(id);
-        self.end_order(id);
+        self.resume_ordered(id);
     }
 }

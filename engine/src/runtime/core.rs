@@ -64,7 +64,7 @@ pub struct Core<K: Kernel> {
     /// The time of this iteration, with the entry clock as its wall time.
     pub(crate) now: Now,
     /// The start of this iteration, on the clock that times requests.
-    pub(crate) turn_ns: u64,
+    pub(crate) iteration_start_ns: u64,
     /// When the request being executed arrived.
     pub(crate) arrival: Arrival,
     pub(crate) started: MonotonicNs,
@@ -179,7 +179,7 @@ impl<K: Kernel> Core<K> {
             stop: Stop::Running,
             entry_clock: EntryClock::new(now),
             now,
-            turn_ns: 0,
+            iteration_start_ns: 0,
             arrival: Arrival::default(),
             started: now.monotonic,
             timers: Timers::new(now.monotonic),
@@ -316,7 +316,7 @@ impl<K: Kernel> Core<K> {
         let clients: Vec<ConnId> = conns().filter(is_client).map(|conn| conn.id).collect();
         clients.into_iter().for_each(|id| self.close(id));
         // Clients are done. Now send replicas the rest of the stream.
-        if self.owes_replicas() && self.now.monotonic < until {
+        if self.must_flush_to_replicas() && self.now.monotonic < until {
             return;
         }
         let replicas: Vec<ConnId> = self.clients.iter().map(|conn| conn.id).collect();

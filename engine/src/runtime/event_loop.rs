@@ -101,8 +101,8 @@ impl<K: Kernel> Core<K> {
         self.executor.journal.begin_turn(self.now.monotonic);
         self.blocked.begin_turn();
         let worked = !events.is_empty();
-        self.turn_ns = self.kernel.stamp_ns();
-        self.arrival = Arrival { came_ns: self.turn_ns, parse_ns: 0 };
+        self.iteration_start_ns = self.kernel.stamp_ns();
+        self.arrival = Arrival { came_ns: self.iteration_start_ns, parse_ns: 0 };
         self.on_io_events(&mut events);
         self.events = events;
         Ok(worked)
@@ -147,8 +147,8 @@ impl<K: Kernel> Core<K> {
 
     /// Passes this iteration's writes to replicas and the WAL, and advances a snapshot.
     fn persist_and_replicate(&mut self) {
-        if self.transfer.is_out() {
-            self.transfer.fall_behind();
+        if self.transfer.is_transferred() {
+            self.transfer.mark_behind();
         } else {
             self.replicate();
             self.poll_snapshot();
@@ -171,7 +171,7 @@ impl<K: Kernel> Core<K> {
         // Invalidations must be on their way before the write is acknowledged.
         self.broadcast_invalidations();
         self.publish_write_admission();
-        let arrival = self.executor.times_requests.then_some(Arrival { came_ns: self.turn_ns, ..self.arrival });
+        let arrival = self.executor.times_requests.then_some(Arrival { came_ns: self.iteration_start_ns, ..self.arrival });
         self.mesh.publish(&mut self.kernel, arrival);
         self.executor.metrics.mesh_messages += self.mesh.take_messages_sent();
     }
@@ -180,7 +180,7 @@ impl<K: Kernel> Core<K> {
     pub fn wait(&mut self) -> Wait {
         if self.clients.has_work()
             || self.pubsub.has_work()
-            || self.tracking.has_news()
+            || self.tracking.has_pending_broadcasts()
             || (self.may_expire_keys() && self.executor.metrics.wheel_backlog > 0)
             || self.mesh.has_work()
             || self.has_replica_work()
@@ -188,7 +188,7 @@ impl<K: Kernel> Core<K> {
             || self.has_index_work()
             || self.executor.holds.needs_retry()
             || self.executor.journal.has_new_barriers()
-            || (self.is_draining() && self.executor.effects.is_heard())
+            || (self.is_draining() && self.executor.effects.is_recording())
         {
             return Wait::Poll;
         }
@@ -232,7 +232,7 @@ impl<K: Kernel> Core<K> {
         let began_ns = self.executor.times_requests.then(|| self.kernel.stamp_ns());
         batch.parse(self);
         let parse_ns = began_ns.map_or(0, |began_ns| self.kernel.stamp_ns().saturating_sub(began_ns));
-        self.arrival = Arrival { came_ns: self.turn_ns, parse_ns };
+        self.arrival = Arrival { came_ns: self.iteration_start_ns, parse_ns };
         batch.run(self);
         self.batch = batch;
     }
@@ -269,7 +269,7 @@ impl<K: Kernel> Core<K> {
             && self.clients.pause().is_none()
             && !self.shared.pending_pauses.is_held()
             && !self.executor.effects.awaits_listener()
-            && self.transfer.is_at_hand()
+            && self.transfer.is_available()
             && self.recovery.is_none()
             && self.is_leading()
             && !self.wal.is_closing()
@@ -302,15 +302,15 @@ impl<K: Kernel> Core<K> {
         metrics.rate_out.sample(metrics.bytes_out, elapsed_ns);
         metrics.rate_busy.sample(metrics.busy_ns, elapsed_ns);
         self.monitors.set_active(self.shared.monitor_count() > 0);
-        self.let_ahead();
+        self.resume_stalled_writers();
         self.clients.sweep(&mut context!(self)).into_iter().for_each(|id| self.close(id));
         self.blocked.note_time();
         self.wal_tick();
         self.poll_cluster();
         self.expire_gathers();
-        self.look_at_loan();
+        self.check_transfer_timeout();
         self.expire_held_pushes();
-        if self.transfer.is_at_hand() {
+        if self.transfer.is_available() {
             self.share_memory();
             self.share_quotas(elapsed_ns);
             self.update_memory_pressure(false);
@@ -320,7 +320,7 @@ impl<K: Kernel> Core<K> {
             self.replica_tick();
         }
         if self.may_expire_keys() {
-            self.retain_some();
+            self.retention_step();
         }
         self.poll_final_save();
         if let Some(pause) = self.clients.pause()
@@ -330,8 +330,8 @@ impl<K: Kernel> Core<K> {
         }
         if self.id == CoreId(0) && self.recovery.is_none() && self.stop == Stop::Running {
             self.adopt_source();
-            self.take_callers();
-            self.shared.migrations.let_go(self.now.monotonic);
+            self.adopt_internal_connections();
+            self.shared.migrations.close_idle(self.now.monotonic);
         }
         if self.stop == Stop::Running {
             self.poll_hot_restart();
@@ -355,16 +355,16 @@ impl<K: Kernel> Core<K> {
     /// Advances the big-key scan and decays the hot-key counters.
     fn key_stats_tick(&mut self) {
         let now = self.now_ms();
-        let Executor { heat, shard, .. } = &mut self.executor;
-        heat.stroll(shard, now);
+        let Executor { heat: key_stats, shard, .. } = &mut self.executor;
+        key_stats.stroll(shard, now);
         if self.now.monotonic >= self.timers.decay_next {
-            heat.cool();
+            key_stats.cool();
             self.timers.decay_next = MonotonicNs(self.now.monotonic.0 + 1_000_000_000);
         }
     }
 
     fn count_iteration(&mut self) {
-        let ns = self.kernel.stamp_ns().saturating_sub(self.turn_ns);
+        let ns = self.kernel.stamp_ns().saturating_sub(self.iteration_start_ns);
         let metrics = &mut self.executor.metrics;
         metrics.turns += 1;
         metrics.busy_ns += ns;

@@ -135,7 +135,10 @@ impl<K: Kernel> Core<K> {
             return None;
         }
         let member = self.member.is_member().then(|| {
-            self.member.wait_ns(self.transfer.is_at_hand()).min(self.moves.wait_ns()).min(self.groups.wait_ns(self.executor.journal.safe()))
+            self.member
+                .wait_ns(self.transfer.is_available())
+                .min(self.moves.wait_ns())
+                .min(self.groups.wait_ns(self.executor.journal.safe()))
         });
         let member_due = member.map(|ns| MonotonicNs(self.now.monotonic.0.saturating_add(ns)));
         self.wal.due(&self.executor.journal).into_iter().chain(self.barrier_due()).chain(member_due).min()
@@ -196,7 +199,7 @@ impl<K: Kernel> Core<K> {
         } else if !self.member.is_steady() {
             return;
         }
-        let may_run = self.stop == Stop::Running && self.transfer.is_at_hand();
+        let may_run = self.stop == Stop::Running && self.transfer.is_available();
         let replies =
             if may_run { snapshotter.poll(&mut persistence_context!(self), &mut self.wal) } else { snapshotter.abandon_waiters() };
         for (handle, reply) in replies {

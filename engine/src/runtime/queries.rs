@@ -32,16 +32,16 @@ impl<K: Kernel> Core<K> {
             ShardQuery::Clients(filter) => return ShardResponse::Clients(self.client_lines(filter)),
             ShardQuery::Kill(filter, connected_by) => return ShardResponse::Killed(self.close_clients(filter, *connected_by)),
             ShardQuery::Unblock(client_id, ending) => return self.unblock_client(*client_id, *ending),
-            ShardQuery::EndWait { home, ticket, ending } => {
-                return ShardResponse::Count(u64::from(self.end_wait_of(*home, *ticket, *ending)));
+            ShardQuery::EndWait { home: conn_core, ticket: handle, ending } => {
+                return ShardResponse::Count(u64::from(self.end_wait_of(*conn_core, *handle, *ending)));
             }
             ShardQuery::Slowlog { count_max } => {
                 return ShardResponse::Slowlog(self.executor.slowlog.requests().take(*count_max).cloned().collect());
             }
             ShardQuery::HotKeys { count_max } => return ShardResponse::HotKeys(self.executor.heat.hottest(*count_max)),
             ShardQuery::BigKeys { count_max } => {
-                let Executor { heat, shard, .. } = &self.executor;
-                return ShardResponse::BigKeys(heat.biggest(shard, self.now.wall.0, *count_max));
+                let Executor { heat: key_stats, shard, .. } = &self.executor;
+                return ShardResponse::BigKeys(key_stats.biggest(shard, self.now.wall.0, *count_max));
             }
             ShardQuery::Traces => return ShardResponse::Traces(self.traces.take_finished()),
             ShardQuery::SlowlogLen => return ShardResponse::Count(self.executor.slowlog.requests().len() as u64),
@@ -98,7 +98,7 @@ impl<K: Kernel> Core<K> {
             ShardQuery::Watch(keys) => {
                 let (placement, id) = (self.placement, self.id);
                 let mine = keys.iter().filter(|(_, key)| placement.core_of(Slot::of(key)) == id).cloned();
-                return ShardResponse::Watched(self.watch_own(&mine.collect::<Vec<_>>()));
+                return ShardResponse::Watched(self.watch_local_keys(&mine.collect::<Vec<_>>()));
             }
             ShardQuery::Digest => return ShardResponse::Count(self.digest()),
             ShardQuery::DigestValues(db, keys) => {
@@ -117,11 +117,11 @@ impl<K: Kernel> Core<K> {
                 self.depend_on_all();
             }
             ShardQuery::Index(_) => unreachable!("index queries run in slices"),
-            ShardQuery::Standing => return ShardResponse::Standing(self.replication.standing().map(Box::new)),
+            ShardQuery::Standing => return ShardResponse::Standing(self.replication.status().map(Box::new)),
             ShardQuery::DropStores(db) => self.drop_stores(*db),
             ShardQuery::Erase { db, prefix, places } => {
                 let (_, from) = places.iter().find(|(core, _)| *core == self.id).expect("every queried core has a cursor");
-                return ShardResponse::Erased(Box::new(self.erase_some(*db, prefix, *from)));
+                return ShardResponse::Erased(Box::new(self.erase_step(*db, prefix, *from)));
             }
             ShardQuery::KeysInSlot { slot, count_max } => return ShardResponse::Keys(self.keys_in_slot(*slot, *count_max)),
             ShardQuery::Sleep { ns } => std::thread::sleep(Duration::from_nanos(*ns)),
@@ -173,7 +173,7 @@ impl<K: Kernel> Core<K> {
             monitors: self.monitors.connections().len() as u64,
             listeners: conns().filter(|conn| conn.modes.has(Modes::LISTENER)).count() as u64,
             listened: [ChannelKind::Channel, ChannelKind::Pattern, ChannelKind::Shard]
-                .map(|space| self.pubsub.hashes_listened(shard, space)),
+                .map(|space| self.pubsub.subscribed_hashes(shard, space)),
             trackers: conns().filter(|conn| conn.modes.has(Modes::CACHES)).count() as u64,
             copies: (self.tracking.counts().0 as u64, self.tracking.counts().1 as u64),
             watchers: conns().filter(|conn| conn.multi.as_ref().is_some_and(|multi| multi.watched_count() > 0)).count() as u64,
@@ -195,7 +195,7 @@ impl<K: Kernel> Core<K> {
             client_output_max: conns().map(|conn| conn.output.capacity() as u64).max().unwrap_or(0),
             monitor_lines_dropped: self.monitors.lines_dropped(),
             log: self.wal.stats(&self.executor.journal, self.commit_queue.len()),
-            replication: self.replication.standing().map(Box::new),
+            replication: self.replication.status().map(Box::new),
             changes_unsaved: self.changes_unsaved(),
             clock_ahead_ms: self.entry_clock.ahead_ms(),
             age_ns: self.now.monotonic.since(self.started),

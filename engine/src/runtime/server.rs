@@ -136,7 +136,7 @@ impl Server {
         let now = base::clock::boot::now();
         let shared = Arc::new(SharedState::new(placement, now.wall, now.monotonic, base::clock::boot::entropy));
         if settings.stands_aside {
-            shared.succession.stand_aside();
+            shared.succession.hold_new_clients();
         }
         shared.following.remember(is_half);
         let listens = !matches!(mode, Mode::Offline);

@@ -39,7 +39,7 @@ impl<K: Kernel> Core<K> {
         // System records keep changing during the pause, but they are in the WAL under every durability policy.
         let has_changed = self.snapshotter.as_ref().is_some_and(|snapshotter| snapshotter.has_unsaved_data(&self.executor.shard));
         // The replication stream is not paused, and a replica fetches what it missed from its primary.
-        let has_unsaved = self.transfer.is_at_hand().then_some(has_changed && self.executor.settings.origin.is_none());
+        let has_unsaved = self.transfer.is_available().then_some(has_changed && self.executor.settings.origin.is_none());
         // Collected first, so that the step below reflects their outcome.
         let clients = self.snapshotter.as_mut().map(|snapshotter| snapshotter.take_final_save_clients()).unwrap_or_default();
         let step = self.shared.final_save.poll(&self.shared.snapshots, self.placement, self.id, has_unsaved);

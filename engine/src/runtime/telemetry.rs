@@ -10,11 +10,11 @@ use telemetry::request_trace::TraceSample;
 
 impl<K: Kernel> Core<K> {
     /// Handles the trace sample of a request that another core executed.
-    pub(crate) fn on_trace_sample(&mut self, ticket: ReplyHandle, noticed: TraceSample) {
+    pub(crate) fn on_trace_sample(&mut self, handle: ReplyHandle, sample: TraceSample) {
         let now_ns = self.kernel.stamp_ns();
-        let conn = self.clients.get(ticket.conn);
+        let conn = self.clients.get(handle.conn);
         if let Some(conn) = conn {
-            self.traces.hear(conn, ticket.sequence, noticed, now_ns);
+            self.traces.hear(conn, handle.sequence, sample, now_ns);
         }
     }
 
@@ -22,7 +22,7 @@ impl<K: Kernel> Core<K> {
     #[cold]
     pub(crate) fn finish_traces(&mut self, id: ConnId) {
         let Some(conn) = self.clients.get(id) else { return self.traces.forget(id) };
-        for (core, completion) in self.traces.finish(&context!(self), conn, self.turn_ns) {
+        for (core, completion) in self.traces.finish(&context!(self), conn, self.iteration_start_ns) {
             self.send_push(core, MeshMessage::Fate(Box::new(completion)), 0);
         }
     }
@@ -44,7 +44,7 @@ impl<K: Kernel> Core<K> {
 
     /// Adds a request to the `MONITOR` feed.
     #[cold]
-    pub(crate) fn show_monitors(&mut self, id: ConnId, request: &Request) {
+    pub(crate) fn feed_monitors(&mut self, id: ConnId, request: &Request) {
         let Some(conn) = self.clients.get(id) else { return };
         let addr = match &self.executor.settings.unix_socket {
             Some(path) if conn.modes.has(Modes::UNIX) => format!("unix:{}", path.display()),

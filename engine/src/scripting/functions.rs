@@ -18,9 +18,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The owner of the libraries. [`shards::LIBRARIES_AT`] is the first partition, which always belongs to core 0.
-pub(crate) const LIBRARIAN: CoreId = CoreId(0);
+pub(crate) const LIBRARY_CORE: CoreId = CoreId(0);
 
-/// The libraries that one edition changes: each name with its new source, or `None` if it was deleted.
+/// The libraries that one version changes: each name with its new source, or `None` if it was deleted.
 pub(crate) type Sources = Vec<(Box<[u8]>, Option<Arc<[u8]>>)>;
 
 /// The owning core's state for changing libraries.
@@ -29,7 +29,7 @@ pub(crate) struct FunctionRegistry {
     /// The validation VM, which mirrors the shard. Created on first use.
     runtime: Option<Runtime>,
     /// Counts the changes.
-    edition: u64,
+    library_version: u64,
     /// The LSN of the last change.
     newest: Lsn,
     /// Libraries that this version cannot load. They are preserved for one that can.
@@ -38,8 +38,8 @@ pub(crate) struct FunctionRegistry {
 
 impl FunctionRegistry {
     /// Increases with every change.
-    pub(crate) fn edition(&self) -> u64 {
-        self.edition
+    pub(crate) fn library_version(&self) -> u64 {
+        self.library_version
     }
 
     /// Memory used by the Lua VM that holds every library.

@@ -41,8 +41,8 @@ pub struct ScriptCache {
     flushes: AtomicU64,
     /// The committed function libraries.
     libraries: Mutex<SharedLibraries>,
-    /// The libraries' current edition; see [`crate::scripting::functions`].
-    edition: AtomicU64,
+    /// The libraries' current version; see [`crate::scripting::functions`].
+    library_version: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -100,10 +100,10 @@ impl ScriptCache {
         self.texts.lock().expect("the lock is not poisoned").by_digest.get(&digest).map(|(text, _)| text.clone())
     }
 
-    /// Publishes the changes of one edition to all cores.
-    pub(crate) fn put_libraries(&self, edition: u64, sources: Sources) {
+    /// Publishes the changes of one version to all cores.
+    pub(crate) fn put_libraries(&self, library_version: u64, sources: Sources) {
         let mut libraries = self.libraries.lock().expect("the lock is not poisoned");
-        self.edition.store(libraries.publish(edition, sources), Ordering::Release);
+        self.library_version.store(libraries.publish(library_version, sources), Ordering::Release);
     }
 
     /// The number and total size of the cached sources.
@@ -132,8 +132,8 @@ pub(crate) struct LocalScripts {
     runtime: Option<Runtime>,
     /// The shared cache's flush count when last checked.
     flushes: u64,
-    /// Which edition of the libraries this core has.
-    edition: u64,
+    /// Which version of the libraries this core has.
+    library_version: u64,
     /// A buffer reused for each command of a script.
     request: Option<Request>,
     /// The last script's error was already counted for the command that raised it.
@@ -218,7 +218,7 @@ pub(crate) struct ScriptScope {
     /// A kill was requested.
     pub(crate) is_killed: bool,
     /// The script accessed undeclared keys on other shards.
-    roams: bool,
+    used_undeclared_shards: bool,
     /// The owner of the first key that a script accessed.
     pub(crate) first_owner: Option<CoreId>,
     /// Present while the transaction has only one of several shards.
@@ -226,7 +226,7 @@ pub(crate) struct ScriptScope {
     /// The keys read so far, if the client tracks them.
     pub(crate) reads: Option<ScriptReads>,
     /// Messages to publish when the transaction ends.
-    pub(crate) said: Vec<Publication>,
+    pub(crate) publications: Vec<Publication>,
     /// The reply to `TIME`, which is the same throughout the transaction.
     time_us: Option<u64>,
 }

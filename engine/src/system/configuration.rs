@@ -76,7 +76,7 @@ fn first_lost_change(running: &Settings, users: &Users, next: &Settings) -> Opti
     declared.retain(|name, _| lines.contains_key(name));
     let is_kept = |name: &[u8]| match (current.get(name), declared.get(name)) {
         (Some(current), Some(declared)) => configured.is_same_definition(name, current, declared),
-        _ => name == DEFAULT_USER_RECORD && [running, next].iter().any(|settings| settings.makes(users.default_user())),
+        _ => name == DEFAULT_USER_RECORD && [running, next].iter().any(|settings| settings.recreates_default_user(users.default_user())),
     };
     current.keys().chain(declared.keys()).find(|name| !is_kept(name)).cloned()
 }

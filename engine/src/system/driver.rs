@@ -35,7 +35,7 @@ impl<K: Kernel> Core<K> {
             // Commands that change definitions are refused here.
             return true;
         }
-        if self.transfer.is_at_hand() && !self.member.is_demoting() {
+        if self.transfer.is_available() && !self.member.is_demoting() {
             self.shared.choose_first_level(self.executor.shard.system_records(), self.executor.settings.joins_cluster());
         }
         let (current, now) = (self.shared.definitions(&self.executor.settings), self.now_ms());
@@ -43,7 +43,7 @@ impl<K: Kernel> Core<K> {
         let is_unchanged = state.seen.as_ref().is_none_or(|seen| seen.is_same(&current));
         // Recovery relies on no worker writing an entry before every worker has created its first segment.
         let can_log = self.shared.loading.is_over() && self.wal.exists() && !self.wal.is_closing() && !self.member.is_demoting();
-        if !can_log || !self.transfer.is_at_hand() {
+        if !can_log || !self.transfer.is_available() {
             return is_unchanged && !state.is_after_gap;
         }
         let Executor { shard, journal, .. } = &mut self.executor;
@@ -132,10 +132,10 @@ impl<K: Kernel> Core<K> {
         let clients = self.clients.iter().filter(|conn| conn.user.is_some() && !conn.modes.has(Modes::DOOR));
         let (clients, users): (Vec<ConnId>, _) = (clients.map(|conn| conn.id).collect(), self.auth.users().clone());
         for id in clients {
-            if self.is_shut_to(id) {
+            if self.protected_mode_rejects(id) {
                 self.close(id);
             } else if let Some(conn) = self.connection(id) {
-                conn.belong_to_anybody(users.default_user().clone());
+                conn.reset_to_default_user(users.default_user().clone());
                 self.log_in_by_certificate(id);
                 self.admit_or_close(id);
             }

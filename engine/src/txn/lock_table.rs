@@ -223,8 +223,18 @@ mod tests {
     }
 
     fn waiter(extent: LockScope, write: bool) -> Waiter {
-        let (joint, look) = (txn(9), ReadKind::Nothing);
-        Waiter::Hold(Box::new(LockRequest { joint, extent, wait: true, room: false, adds: false, write, patient: false, look, now: 0 }))
+        let (txn_id, look) = (txn(9), ReadKind::Nothing);
+        Waiter::Hold(Box::new(LockRequest {
+            joint: txn_id,
+            extent,
+            wait: true,
+            room: false,
+            adds: false,
+            write,
+            patient: false,
+            look,
+            now: 0,
+        }))
     }
 
     #[test]

@@ -44,7 +44,7 @@ pub(crate) struct WriteAdmission(AtomicU16);
 #[derive(Debug)]
 pub struct OneHopTxn {
     pub(crate) plan: SplitPlan,
-    home: CoreId,
+    conn_core: CoreId,
     handle: ReplyHandle,
     /// An index into the home core's slots.
     slot: usize,
@@ -108,10 +108,10 @@ impl OneHop {
 }
 
 impl OneHopTxn {
-    fn empty(home: CoreId, handle: ReplyHandle, slot: usize) -> OneHopTxn {
+    fn empty(conn_core: CoreId, handle: ReplyHandle, slot: usize) -> OneHopTxn {
         OneHopTxn {
             plan: SplitPlan::default(),
-            home,
+            conn_core,
             handle,
             slot,
             is_multi: false,
@@ -125,7 +125,7 @@ impl OneHopTxn {
     }
 
     pub(super) fn footprint(&self, core: CoreId) -> Footprint<'_> {
-        let (keys, client) = (self.plan.keys_on(core).collect(), Some((self.home, self.handle.conn)));
+        let (keys, client) = (self.plan.keys_on(core).collect(), Some((self.conn_core, self.handle.conn)));
         Footprint { keys, client, logs_part: self.tag.is_some(), ..Footprint::default() }
     }
 
@@ -181,7 +181,7 @@ impl<K: Kernel> Core<K> {
         let may_fail =
             self.executor.quotas.rule_writes() || self.rejects_writes() || self.shared.write_admission.0.load(Ordering::Acquire) > 0;
         let may_allocate = plan.has(Flags::DENYOOM) || plan.has(Flags::MAY_GROW);
-        !may_fail && (!may_allocate || (!self.transfer.is_out() && self.executor.has_room(self.now.wall.0)))
+        !may_fail && (!may_allocate || (!self.transfer.is_transferred() && self.executor.has_room(self.now.wall.0)))
     }
 
     fn rejects_writes(&self) -> bool {
@@ -216,7 +216,7 @@ impl<K: Kernel> Core<K> {
 
     /// Executes this shard's part, and replies once it is committed.
     pub(super) fn run_part(&mut self, txn: Arc<OneHopTxn>) {
-        let OneHopTxn { home, handle, slot, .. } = *txn;
+        let OneHopTxn { conn_core, handle, slot, .. } = *txn;
         let tag = txn.tag.clone().filter(|tag| tag.participants.contains(&self.id));
         if self.transfer.is_busy() {
             // A part that must not fail only gets here if a shutdown has aborted the script, which leaves the shard unusable.
@@ -225,7 +225,7 @@ impl<K: Kernel> Core<K> {
                 self.shared.barrier.abandon();
             }
             drop(txn);
-            return self.send_message(home, Channel::Answer, MeshMessage::PartFailed(slot, error));
+            return self.send_message(conn_core, Channel::Answer, MeshMessage::PartFailed(slot, error));
         }
         let ordered_ms = txn.ordered_ms.get().copied().unwrap_or(txn.now);
         let shard_ms = self.merge_clock(ordered_ms);
@@ -253,20 +253,20 @@ impl<K: Kernel> Core<K> {
             self.run_key_hooks_in(group.clone(), None);
         }
         drop(txn);
-        self.run_key_hooks_after(home, handle);
+        self.run_key_hooks_after(conn_core, handle);
         if until > Lsn(0) {
-            self.after_commit(until, CommitWaiter::Part(home, slot, output.clone()));
+            self.after_commit(until, CommitWaiter::Part(conn_core, slot, output.clone()));
         } else {
-            self.send_part_reply(home, slot, &output);
+            self.send_part_reply(conn_core, slot, &output);
         }
         self.txn.recycle_buffer(output);
     }
 
-    pub(crate) fn send_part_reply(&mut self, home: CoreId, slot: usize, output: &[u8]) {
-        if home == self.id {
-            return self.on_part_reply(home, slot, Ok(output));
+    pub(crate) fn send_part_reply(&mut self, conn_core: CoreId, slot: usize, output: &[u8]) {
+        if conn_core == self.id {
+            return self.on_part_reply(conn_core, slot, Ok(output));
         }
-        self.mesh.outbox(home, Channel::Answer).put_data(output, |range| MeshMessage::PartReply(slot, range));
+        self.mesh.outbox(conn_core, Channel::Answer).put_data(output, |range| MeshMessage::PartReply(slot, range));
     }
 
     /// Records a participant's result, and answers the client after the last.

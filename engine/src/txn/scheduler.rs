@@ -3,7 +3,7 @@
 use crate::runtime::core::Core;
 use crate::txn::lock_table::{Footprint, Reach};
 use crate::txn::locks::{LockScope, ReadKind, Waiter};
-use crate::txn::multi::{Transaction, is_script, reaches_far};
+use crate::txn::multi::{Transaction, is_script, may_read_undeclared_keys};
 use base::request::{ForwardedRequest, Request, TxnId};
 use netio::{ConnId, Kernel};
 use shards::command::{COMMANDS_BY_NUMBER, Spread, keys_of};
@@ -23,7 +23,9 @@ pub(super) fn ordering_keys(command: u16, args: Args<'_>) -> impl Iterator<Item 
 impl Transaction {
     pub(crate) fn footprint(&self) -> Footprint<'_> {
         let is_unbounded = |request: &Request| {
-            is_script(request) || reaches_far(request) || COMMANDS_BY_NUMBER[usize::from(request.command)].spread == Spread::Everywhere
+            is_script(request)
+                || may_read_undeclared_keys(request)
+                || COMMANDS_BY_NUMBER[usize::from(request.command)].spread == Spread::Everywhere
         };
         if self.requests.iter().any(is_unbounded) {
             return Footprint { reach: Reach::WritesAll, ..Footprint::default() };
@@ -82,7 +84,7 @@ impl<K: Kernel> Core<K> {
         self.transfer.is_busy()
             && match work {
                 Waiter::Barrier | Waiter::Replay(_) | Waiter::Fence(_) => false,
-                _ if !self.transfer.is_out() => true,
+                _ if !self.transfer.is_transferred() => true,
                 Waiter::Hold(lock) => !lock.patient || self.is_draining(),
                 Waiter::Part(core, txn) => txn.may_fail_on(*core),
                 _ => true,
@@ -91,9 +93,10 @@ impl<K: Kernel> Core<K> {
 
     fn run_waiter(&mut self, work: Waiter) {
         match work {
-            Waiter::Own(ticket, hash, slot, request) => {
+            Waiter::Own(reply_handle, hash, slot, request) => {
                 let Request { command, proto, db, no_touch, .. } = request;
-                let header = ForwardedRequest { ticket, command, proto, db, no_touch, hash, slot, request: 0..0, spans: 0..0 };
+                let header =
+                    ForwardedRequest { ticket: reply_handle, command, proto, db, no_touch, hash, slot, request: 0..0, spans: 0..0 };
                 self.run_forwarded(self.id, &header, request.args(), None, self.kernel.stamp_ns());
             }
             Waiter::Ask(from, header, request) => {

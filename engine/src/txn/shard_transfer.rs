@@ -93,14 +93,14 @@ impl TransferredShard {
         std::mem::swap(self.shard(), &mut executor.shard);
         std::mem::swap(&mut self.transcript, &mut executor.journal);
         std::mem::swap(&mut self.effects, &mut executor.effects);
-        executor.quotas.go_abroad_or_home();
+        executor.quotas.toggle_other_shard();
     }
 }
 
 /// A core's state while its shard is transferred.
 #[derive(Default)]
 pub(crate) struct ShardTransfer {
-    is_out: bool,
+    is_transferred: bool,
     /// When the transfer began.
     since: MonotonicNs,
     /// The transfer has lasted so long that requests get `BUSY`.
@@ -120,8 +120,8 @@ pub(crate) struct ShardTransfer {
 impl ShardTransfer {
     /// Whether the shard is transferred.
     #[inline]
-    pub(crate) fn is_out(&self) -> bool {
-        self.is_out
+    pub(crate) fn is_transferred(&self) -> bool {
+        self.is_transferred
     }
 
     /// Whether requests get `BUSY` instead of waiting: a script has run for too long, or was aborted.
@@ -132,31 +132,31 @@ impl ShardTransfer {
 
     /// Whether the shard has been transferred for `limit_ns`, or will never be usable again.
     pub(crate) fn is_stuck(&self, now: MonotonicNs, limit_ns: u64) -> bool {
-        self.is_poisoned || (self.is_out && now.since(self.since) >= limit_ns)
+        self.is_poisoned || (self.is_transferred && now.since(self.since) >= limit_ns)
     }
 
     /// Whether the shard is on this core and usable.
     #[inline]
-    pub(crate) fn is_at_hand(&self) -> bool {
-        !self.is_out && !self.is_poisoned
+    pub(crate) fn is_available(&self) -> bool {
+        !self.is_transferred && !self.is_poisoned
     }
 
     /// Defers a query until the shard returns.
-    pub(crate) fn ask_later(&mut self, from: CoreId, handle: ReplyHandle, query: ShardQuery) {
+    pub(crate) fn defer_query(&mut self, from: CoreId, handle: ReplyHandle, query: ShardQuery) {
         self.queries.push((from, handle, query));
     }
 
     /// Records that an iteration skipped its shard work.
-    pub(crate) fn fall_behind(&mut self) {
+    pub(crate) fn mark_behind(&mut self) {
         self.is_behind = true;
     }
 
     /// Defers a replication message until the shard returns.
-    pub(crate) fn note_later(&mut self, from: CoreId, note: PsyncMessage) {
+    pub(crate) fn defer_psync_message(&mut self, from: CoreId, note: PsyncMessage) {
         self.notes.push((from, note));
     }
 }
 
-fn shard_of(loans: &mut [(CoreId, Box<TransferredShard>)], owner: CoreId) -> &mut TransferredShard {
-    &mut loans.iter_mut().find(|(core, _)| *core == owner).expect("every participant has transferred its shard").1
+fn shard_of(transferred_shards: &mut [(CoreId, Box<TransferredShard>)], owner: CoreId) -> &mut TransferredShard {
+    &mut transferred_shards.iter_mut().find(|(core, _)| *core == owner).expect("every participant has transferred its shard").1
 }

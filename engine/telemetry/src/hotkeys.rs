@@ -68,7 +68,7 @@ pub struct KeyStats {
     samples: f32,
     big: Vec<SizedKey>,
     /// The size needed to enter the big-key list; zero until the list is full.
-    big_bytes_least: usize,
+    big_bytes_min: usize,
     /// The next big key to measure again.
     big_next: usize,
     /// The scan cursor.
@@ -177,7 +177,7 @@ impl KeyStats {
         self.remeasure(shard, now);
         let (db, from) = self.cursor;
         // Skip values too small for the big-key list. A multi-part collection may have any size.
-        let least = self.big_bytes_least;
+        let least = self.big_bytes_min;
         let mut found: Vec<Box<[u8]>> = Vec::new();
         let next = shard.scan(db, from, KEYS_PER_SCAN, now, &mut |record| {
             let is_candidate = record.is_large || record.value.len() > least;
@@ -288,7 +288,7 @@ impl KeyStats {
     /// Measures a key, and adds it to the big-key list if it qualifies.
     fn measure(&mut self, shard: &Shard, db: Db, key: &Key<'_>, now: u64) {
         let value_bytes = shard.value_bytes(db, key, now);
-        if value_bytes <= self.big_bytes_least {
+        if value_bytes <= self.big_bytes_min {
             return;
         }
         if let Some(known) = self.big.iter_mut().find(|big| big.db == db && *big.key == *key.bytes) {
@@ -318,7 +318,7 @@ impl KeyStats {
 
     fn update_big_threshold(&mut self) {
         let least = self.big.iter().map(|big| big.value_bytes).min().filter(|_| self.big.len() == KEYS_MAX);
-        self.big_bytes_least = least.unwrap_or(0);
+        self.big_bytes_min = least.unwrap_or(0);
     }
 }
 

@@ -68,7 +68,7 @@ impl TraceSample {
     }
 
     /// Fills in the parse, queue and hop times of a request forwarded from another core.
-    pub fn hopped(mut self, departure: Departure) -> TraceSample {
+    pub fn with_hop_times(mut self, departure: Departure) -> TraceSample {
         let Departure { arrival, sent_ns } = departure;
         self.times.hop_ns = self.ended_ns.saturating_sub(self.times.apply_ns).saturating_sub(sent_ns);
         self.times.parse_ns = arrival.parse_ns;

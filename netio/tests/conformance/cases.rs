@@ -1,6 +1,6 @@
 //! Network test cases. Each opens a backend in a test environment and checks one guarantee of the trait.
 
-use crate::world::{ReadResult, World, one_connection, pattern, read_exactly, send_all, take, turn_until};
+use crate::world::{ReadResult, World, one_connection, pattern, poll_until, read_exactly, send_all, take};
 use netio::{ConnId, Event, Kernel, Listen, Options, Sent, Wait, Wake};
 use std::collections::HashMap;
 
@@ -9,7 +9,7 @@ pub(crate) fn echoes_in_order<W: World>(mut world: W) {
     let (mut client, conn, _) = one_connection(&mut world, &mut kernel);
     let sent = pattern(300_000);
     let (mut written, mut echoed) = (0, Vec::new());
-    turn_until(&mut world, &mut kernel, "echo", |world, kernel, event| {
+    poll_until(&mut world, &mut kernel, "echo", |world, kernel, event| {
         match event {
             Some(Event::Received { conn: from, buffer }) => {
                 assert_eq!(from, conn);
@@ -67,7 +67,7 @@ pub(crate) fn large_pending_send_arrives_intact<W: World>(mut world: W) {
     flood(&mut kernel, conn, reply.clone());
     assert!(kernel.memory_bytes() >= memory_before + reply.len(), "pending sends count as memory");
     let (mut seen, mut returned) = (Vec::new(), false);
-    turn_until(&mut world, &mut kernel, "the pending send completes", |world, kernel, event| {
+    poll_until(&mut world, &mut kernel, "the pending send completes", |world, kernel, event| {
         match event {
             Some(Event::SentRest { conn: to, bytes, result }) => {
                 assert_eq!((to, result), (conn, Ok(())));
@@ -92,7 +92,7 @@ pub(crate) fn large_pending_send_arrives_intact<W: World>(mut world: W) {
     assert_eq!(read_exactly(&mut world, &mut kernel, &mut client, 4), b"next");
     // An empty send completes immediately.
     kernel.send_rest(conn, Vec::with_capacity(8), 0);
-    turn_until(&mut world, &mut kernel, "the empty send completes", |_, _, event| {
+    poll_until(&mut world, &mut kernel, "the empty send completes", |_, _, event| {
         matches!(event, Some(Event::SentRest { result: Ok(()), .. }))
     });
 }
@@ -103,7 +103,7 @@ pub(crate) fn paused_connections_apply_backpressure<W: World>(mut world: W) {
     kernel.pause_receive(conn);
     let sent = pattern(W::FLOOD_BYTES);
     let (mut written, mut received, mut stalled) = (0, Vec::new(), 0);
-    turn_until(&mut world, &mut kernel, "the client stalls", |world, kernel, event| {
+    poll_until(&mut world, &mut kernel, "the client stalls", |world, kernel, event| {
         match event {
             Some(Event::Received { buffer, .. }) => received.extend(take(kernel, buffer)),
             Some(other) => panic!("unexpected {other:?}"),
@@ -119,7 +119,7 @@ pub(crate) fn paused_connections_apply_backpressure<W: World>(mut world: W) {
     let received_paused = received.len();
     assert!(received_paused < sent.len() / 2);
     kernel.resume_receive(conn);
-    turn_until(&mut world, &mut kernel, "all data arrives", |world, kernel, event| {
+    poll_until(&mut world, &mut kernel, "all data arrives", |world, kernel, event| {
         match event {
             Some(Event::Received { buffer, .. }) => received.extend(take(kernel, buffer)),
             Some(other) => panic!("unexpected {other:?}"),
@@ -139,7 +139,7 @@ pub(crate) fn paused_connections_apply_backpressure<W: World>(mut world: W) {
     kernel.resume_receive(conn);
     assert_eq!(world.write(&mut client, b"again"), 5);
     let mut again = Vec::new();
-    turn_until(&mut world, &mut kernel, "receives again", |_, kernel, event| {
+    poll_until(&mut world, &mut kernel, "receives again", |_, kernel, event| {
         if let Some(Event::Received { buffer, .. }) = event {
             again.extend(take(kernel, buffer));
         }
@@ -156,7 +156,7 @@ pub(crate) fn close_returns_the_pending_buffer<W: World>(mut world: W) {
     kernel.turn(Wait::Poll, &mut events).unwrap();
     assert!(events.is_empty(), "unexpected {events:?}");
     kernel.close(conn);
-    turn_until(&mut world, &mut kernel, "the buffer is returned", |_, _, event| match event {
+    poll_until(&mut world, &mut kernel, "the buffer is returned", |_, _, event| match event {
         Some(Event::SentRest { conn: of, bytes, result }) => {
             assert_eq!(of, conn);
             assert!(bytes.capacity() >= W::FLOOD_BYTES);
@@ -169,7 +169,7 @@ pub(crate) fn close_returns_the_pending_buffer<W: World>(mut world: W) {
     assert!(kernel.memory_bytes() < memory_before + 4096, "the returned buffer is no longer counted");
     // Data that the socket already accepted still arrives, followed by EOF.
     let mut seen = 0;
-    turn_until(&mut world, &mut kernel, "the client sees the end", |world, _, event| {
+    poll_until(&mut world, &mut kernel, "the client sees the end", |world, _, event| {
         assert!(event.is_none(), "unexpected {event:?}");
         loop {
             match world.read(&mut client) {
@@ -182,7 +182,7 @@ pub(crate) fn close_returns_the_pending_buffer<W: World>(mut world: W) {
     assert!(seen < W::FLOOD_BYTES);
     // A send on a stale ID returns its buffer immediately.
     kernel.send_rest(conn, vec![1, 2, 3], 1);
-    turn_until(
+    poll_until(
         &mut world,
         &mut kernel,
         "the late buffer is returned",
@@ -202,7 +202,7 @@ pub(crate) fn close_disconnects_peer_and_invalidates_id<W: World>(mut world: W) 
     assert_eq!(kernel.peer_addr(conn), None);
     assert_eq!(kernel.descriptor(conn), -1);
     let mut seen = Vec::new();
-    turn_until(&mut world, &mut kernel, "the client sees the end", |world, _, event| {
+    poll_until(&mut world, &mut kernel, "the client sees the end", |world, _, event| {
         assert!(event.is_none(), "unexpected {event:?}");
         match world.read(&mut client) {
             ReadResult::Bytes(more) => seen.extend(more),
@@ -215,7 +215,7 @@ pub(crate) fn close_disconnects_peer_and_invalidates_id<W: World>(mut world: W) 
     // The index may be reused, but the ID is not.
     let to = kernel.listener_addr(listener).unwrap();
     let _second = world.connect(to);
-    turn_until(&mut world, &mut kernel, "accept again", |_, _, event| match event {
+    poll_until(&mut world, &mut kernel, "accept again", |_, _, event| match event {
         Some(Event::Accepted { conn: new, .. }) => {
             assert_ne!(new, conn);
             true
@@ -232,7 +232,7 @@ pub(crate) fn half_closed_peers_get_their_reply<W: World>(mut world: W) {
     assert_eq!(world.write(&mut client, b"last words"), 10);
     world.shutdown_write(&mut client);
     let (mut received, mut ends) = (Vec::new(), 0);
-    turn_until(&mut world, &mut kernel, "the end arrives", |_, kernel, event| {
+    poll_until(&mut world, &mut kernel, "the end arrives", |_, kernel, event| {
         match event {
             Some(Event::Received { buffer, .. }) => {
                 assert_eq!(ends, 0, "bytes after the end");
@@ -253,7 +253,7 @@ pub(crate) fn half_closed_peers_get_their_reply<W: World>(mut world: W) {
     kernel.resume_receive(conn);
     assert_eq!(read_exactly(&mut world, &mut kernel, &mut client, 6), b"answer");
     kernel.close(conn);
-    turn_until(&mut world, &mut kernel, "closed", |world, _, event| {
+    poll_until(&mut world, &mut kernel, "closed", |world, _, event| {
         assert!(event.is_none(), "unexpected {event:?}");
         world.read(&mut client) == ReadResult::End
     });
@@ -277,7 +277,7 @@ pub(crate) fn many_connections<W: World>(mut world: W) {
         let mut replies = vec![Vec::new(); CLIENTS];
         let mut written = vec![0; CLIENTS];
         let message = |client: usize| format!("client {client} in round {round};").into_bytes();
-        turn_until(&mut world, &mut kernel, "every client gets its reply", |world, kernel, event| {
+        poll_until(&mut world, &mut kernel, "every client gets its reply", |world, kernel, event| {
             match event {
                 Some(Event::Accepted { conn, .. }) => assert!(requests.insert(conn, Vec::new()).is_none()),
                 Some(Event::Received { conn, buffer }) => {
@@ -308,7 +308,7 @@ pub(crate) fn many_connections<W: World>(mut world: W) {
         assert!(indices.iter().all(|index| (*index as usize) < 2 * CLIENTS), "indices stay dense");
         clients.drain(..).for_each(|client| world.disconnect(client));
         let mut ended = 0;
-        turn_until(&mut world, &mut kernel, "every connection ends", |_, kernel, event| {
+        poll_until(&mut world, &mut kernel, "every connection ends", |_, kernel, event| {
             if let Some(Event::Ended { conn, .. }) = event {
                 kernel.close(conn);
                 ended += 1;
@@ -328,7 +328,7 @@ pub(crate) fn empty_pool_stops_receiving_until_release<W: World>(mut world: W) {
     let (mut written, mut second_written) = (0, 0);
     let mut held = Vec::new();
     let mut quiet = 0;
-    turn_until(&mut world, &mut kernel, "the pool is empty", |world, kernel, event| {
+    poll_until(&mut world, &mut kernel, "the pool is empty", |world, kernel, event| {
         match event {
             Some(Event::Received { conn, buffer }) => {
                 quiet = 0;
@@ -352,7 +352,7 @@ pub(crate) fn empty_pool_stops_receiving_until_release<W: World>(mut world: W) {
     for (conn, buffer) in held {
         received.entry(conn).or_default().extend(take(&mut kernel, buffer));
     }
-    turn_until(&mut world, &mut kernel, "all data arrives", |world, kernel, event| {
+    poll_until(&mut world, &mut kernel, "all data arrives", |world, kernel, event| {
         match event {
             Some(Event::Received { conn, buffer }) => received.entry(conn).or_default().extend(take(kernel, buffer)),
             Some(Event::Accepted { .. }) => {}
@@ -378,7 +378,7 @@ pub(crate) fn wakes_arrive<W: World>(mut world: W) {
     let mut other = world.open(Options::default());
     let waker = sleeper.waker();
     let wait_for_wake = |world: &mut W, kernel: &mut W::Kernel| {
-        turn_until(world, kernel, "woken", |_, _, event| match event {
+        poll_until(world, kernel, "woken", |_, _, event| match event {
             Some(Event::Woken) => true,
             Some(other) => panic!("unexpected {other:?}"),
             None => false,
@@ -435,7 +435,7 @@ pub(crate) fn peer_disconnect_ends_connection_and_fails_sends<W: World>(mut worl
     flood(&mut kernel, conn, pattern(W::FLOOD_BYTES));
     world.disconnect(client);
     let (mut returned, mut ended) = (None, false);
-    turn_until(&mut world, &mut kernel, "SentRest and Ended", |_, _, event| {
+    poll_until(&mut world, &mut kernel, "SentRest and Ended", |_, _, event| {
         match event {
             Some(Event::SentRest { result, .. }) => returned = Some(result),
             Some(Event::Ended { .. }) => ended = true,
@@ -445,7 +445,7 @@ pub(crate) fn peer_disconnect_ends_connection_and_fails_sends<W: World>(mut worl
         returned.is_some() && ended
     });
     assert!(returned.is_some_and(|result| result.is_err()));
-    turn_until(&mut world, &mut kernel, "sending fails", |_, kernel, event| {
+    poll_until(&mut world, &mut kernel, "sending fails", |_, kernel, event| {
         assert!(event.is_none(), "unexpected {event:?}");
         kernel.send(conn, b"anyone?") == Sent::Gone
     });
@@ -454,7 +454,7 @@ pub(crate) fn peer_disconnect_ends_connection_and_fails_sends<W: World>(mut worl
     let to = kernel.listener_addr(listener).unwrap();
     let client = world.connect(to);
     let mut paused = None;
-    turn_until(&mut world, &mut kernel, "accept", |_, kernel, event| {
+    poll_until(&mut world, &mut kernel, "accept", |_, kernel, event| {
         if let Some(Event::Accepted { conn, .. }) = event {
             kernel.pause_receive(conn);
             paused = Some(conn);
@@ -476,7 +476,7 @@ pub(crate) fn peer_disconnect_ends_connection_and_fails_sends<W: World>(mut worl
     assert!(events.len() <= 1, "repeated events: {events:?}");
     let mut ended = events.iter().any(|event| matches!(event, Event::Ended { .. }));
     kernel.resume_receive(paused);
-    turn_until(&mut world, &mut kernel, "ended when resumed", |_, _, event| {
+    poll_until(&mut world, &mut kernel, "ended when resumed", |_, _, event| {
         ended |= matches!(event, Some(Event::Ended { conn, .. }) if conn == paused);
         ended
     });
@@ -502,7 +502,7 @@ pub(crate) fn stops_listening_and_keeps_connections<W: World>(mut world: W) {
     let listener = other.listen(&Listen::Tcp(at)).unwrap();
     assert_eq!(other.listener_addr(listener), Some(at));
     let _client = world.connect(at);
-    turn_until(&mut world, &mut other, "accepted by the other", |_, _, event| matches!(event, Some(Event::Accepted { .. })));
+    poll_until(&mut world, &mut other, "accepted by the other", |_, _, event| matches!(event, Some(Event::Accepted { .. })));
 }
 
 pub(crate) fn events_per_iteration_are_bounded<W: World>(mut world: W) {

@@ -1,6 +1,6 @@
 //! File I/O guarantees of every backend.
 
-use crate::world::{World, pattern, turn_until};
+use crate::world::{World, pattern, poll_until};
 use netio::file::{FILE_REQUESTS_MAX, Listed, Space};
 use netio::{Aligned, Event, FileDone, FileFailure, FileId, FileRequest, FileTraits, Kernel, Options};
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ fn execute<W: World>(world: &mut W, kernel: &mut W::Kernel, request: FileRequest
     const TOKEN: u64 = 0xF11E << 48;
     kernel.file(TOKEN, request);
     let mut result = None;
-    turn_until(world, kernel, "the file request completes", |_, _, event| {
+    poll_until(world, kernel, "the file request completes", |_, _, event| {
         match event {
             None | Some(Event::Woken) => {}
             Some(Event::File { token: TOKEN, outcome }) => assert!(result.replace(outcome).is_none(), "completed twice"),
@@ -208,7 +208,7 @@ pub(crate) fn close_invalidates_handle_but_finishes_requests<W: World>(mut world
     kernel.file(2, FileRequest::Close { file });
     kernel.file(3, FileRequest::Sync { file });
     let (mut wrote, mut closed, mut refused) = (false, false, false);
-    turn_until(&mut world, &mut kernel, "three completions", |_, _, event| {
+    poll_until(&mut world, &mut kernel, "three completions", |_, _, event| {
         match event {
             Some(Event::File { token: 1, outcome: Ok(FileDone::Wrote { .. }) }) => wrote = true,
             Some(Event::File { token: 2, outcome: Ok(FileDone::Closed) }) => closed = true,
@@ -242,7 +242,7 @@ pub(crate) fn concurrent_requests_each_complete_once<W: World>(mut world: W) {
         kernel.file(token, FileRequest::Write { file, at: token * align as u64, buffer, sync: token % 16 == 0 });
     }
     let mut completed = BTreeSet::new();
-    turn_until(&mut world, &mut kernel, "all completions", |_, _, event| {
+    poll_until(&mut world, &mut kernel, "all completions", |_, _, event| {
         match event {
             Some(Event::File { token, outcome: Ok(FileDone::Wrote { buffer }) }) => {
                 assert!(buffer.iter().all(|byte| *byte == token as u8), "got another request's buffer");

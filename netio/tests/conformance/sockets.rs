@@ -2,7 +2,7 @@
 //! io_uring.
 
 use crate::machine::{Machine, epoll, uring};
-use crate::world::{World, one_connection, send_all, take, turn_until};
+use crate::world::{World, one_connection, poll_until, send_all, take};
 use netio::{Backend, Choice, Event, Kernel, Listen, Options, Sent, Wait};
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
@@ -55,7 +55,7 @@ fn adopted_socket_works_as_connection<K: Kernel>(mut world: Machine<K>) {
     let (mut ours, theirs) = UnixStream::pair().unwrap();
     let conn = kernel.adopt(theirs.into()).expect("the backend has real sockets");
     ours.write_all(b"hello").unwrap();
-    turn_until(&mut world, &mut kernel, "receive", |_, kernel, event| {
+    poll_until(&mut world, &mut kernel, "receive", |_, kernel, event| {
         let Some(Event::Received { conn: from, buffer }) = event else { return false };
         assert_eq!((from, kernel.bytes(buffer)), (conn, &b"hello"[..]));
         kernel.release(buffer);
@@ -66,7 +66,7 @@ fn adopted_socket_works_as_connection<K: Kernel>(mut world: Machine<K>) {
     ours.read_exact(&mut reply).unwrap();
     assert_eq!(&reply, b"world");
     drop(ours);
-    turn_until(
+    poll_until(
         &mut world,
         &mut kernel,
         "the end of the stream",
@@ -99,7 +99,7 @@ fn detached_connection_can_be_adopted<K: Kernel>(mut world: Machine<K>) {
     client.write_all(b"second").unwrap();
     assert_eq!(one.send(conn, b"?"), Sent::Gone, "the old ID is invalid");
     let conn = other.adopt(socket.expect("the connection was detached")).expect("the backend has real sockets");
-    turn_until(&mut world, &mut other, "the second message", |_, kernel, event| {
+    poll_until(&mut world, &mut other, "the second message", |_, kernel, event| {
         let Some(Event::Received { conn: from, buffer }) = event else { return false };
         assert_eq!((from, &take(kernel, buffer)[..]), (conn, &b"second"[..]));
         true
@@ -124,7 +124,7 @@ fn inherited_listeners_are_reused<K: Kernel>(mut world: Machine<K>) {
     kernel.listen(&at).unwrap();
     kernel.listen(&at).unwrap();
     assert!(!netio::inherited_listeners::is_left(&at));
-    turn_until(&mut world, &mut kernel, "the queued client's data", |_, kernel, event| {
+    poll_until(&mut world, &mut kernel, "the queued client's data", |_, kernel, event| {
         let Some(Event::Received { buffer, .. }) = event else { return false };
         take(kernel, buffer) == b"hello"
     });
@@ -321,7 +321,7 @@ fn accept_resumes_after_descriptor_exhaustion<K: Kernel>(mut world: Machine<K>) 
     assert!((1..CLIENTS / 2).contains(&accepted.len()), "{} accepted", accepted.len());
     // Once descriptors are available again, every waiting client is accepted.
     drop(ballast);
-    turn_until(&mut world, &mut kernel, "all are accepted", |_, _, event| {
+    poll_until(&mut world, &mut kernel, "all are accepted", |_, _, event| {
         if let Some(Event::Accepted { conn, .. }) = event {
             accepted.push(conn);
         }
@@ -352,7 +352,7 @@ fn nothing_is_leaked<K: Kernel>(mut world: Machine<K>) {
         }
         let mut more: Vec<TcpStream> = (0..5).map(|_| world.connect(at)).collect();
         let mut conns = Vec::new();
-        turn_until(&mut world, &mut kernel, "accept", |_, kernel, event| {
+        poll_until(&mut world, &mut kernel, "accept", |_, kernel, event| {
             if let Some(Event::Accepted { conn, .. }) = event {
                 conns.push(conn);
                 kernel.pause_receive(conn);

@@ -41,7 +41,7 @@ pub(crate) trait World {
 pub(crate) const ITERATIONS_MAX: usize = 5_000;
 
 /// Calls `turn` until `done` returns true. `done` receives each event, and `None` after each iteration.
-pub(crate) fn turn_until<W: World>(
+pub(crate) fn poll_until<W: World>(
     world: &mut W,
     kernel: &mut W::Kernel,
     what: &str,
@@ -69,7 +69,7 @@ pub(crate) fn one_connection<W: World>(world: &mut W, kernel: &mut W::Kernel) ->
     let to = kernel.listener_addr(listener).unwrap();
     let client = world.connect(to);
     let mut found = None;
-    turn_until(world, kernel, "accept", |_, _, event| {
+    poll_until(world, kernel, "accept", |_, _, event| {
         if let Some(Event::Accepted { conn, listener: by }) = event {
             assert_eq!(by, listener);
             found = Some(conn);
@@ -90,7 +90,7 @@ pub(crate) fn take<K: Kernel>(kernel: &mut K, buffer: BufferId) -> Vec<u8> {
 /// Reads exactly `count` bytes.
 pub(crate) fn read_exactly<W: World>(world: &mut W, kernel: &mut W::Kernel, client: &mut W::Client, count: usize) -> Vec<u8> {
     let mut bytes = Vec::new();
-    turn_until(world, kernel, "the client reads", |world, _, event| {
+    poll_until(world, kernel, "the client reads", |world, _, event| {
         assert!(event.is_none(), "unexpected {event:?}");
         if let ReadResult::Bytes(more) = world.read(client) {
             bytes.extend(more);

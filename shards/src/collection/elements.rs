@@ -370,21 +370,21 @@ impl<'s, 'k> Editor<'s, 'k> {
             let mut member = Vec::new();
             for _ in 0..count {
                 // Written back on each iteration, because a removal may use the RNG to update the LFU counter.
-                let mut rng = self.shard.chance.clone();
+                let mut rng = self.shard.rng.clone();
                 let Some((picked, _)) = self.elements().pick(&mut rng) else { break };
                 taken(picked);
                 member.clear();
                 member.extend_from_slice(picked);
-                self.shard.chance = rng;
+                self.shard.rng = rng;
                 self.remove(&member);
             }
         } else {
-            let mut rng = self.shard.chance.clone();
+            let mut rng = self.shard.rng.clone();
             let mut sampling = Sampling::new(count, self.elements().len());
             let mut rest = Packer::default();
             self.elements().visit(&mut |member, _| if sampling.takes_next(&mut rng) { taken(member) } else { rest.push(member) });
             self.state = State::Packed(Packed::copy(&rest.finish()));
-            self.shard.chance = rng;
+            self.shard.rng = rng;
             self.has_changed |= count > 0;
         }
     }

@@ -137,14 +137,14 @@ impl Shard {
 
     /// The shards whose collections a scratch shard reads in place of its own placeholders.
     pub fn guests_mut(&mut self) -> &mut Vec<Shard> {
-        &mut self.larges.guests
+        &mut self.larges.foreign_shards
     }
 
     /// The collection under `key`, whose record in this shard is `record`.
     #[inline]
-    pub(super) fn view_or_guest<'s>(&'s self, db: Db, key: &Key<'_>, record: Record<'s>, now: u64) -> View<'s> {
-        if !self.larges.guests.is_empty()
-            && let Some(view) = self.guest_view(db, key, record.kind(), now)
+    pub(super) fn view_or_foreign<'s>(&'s self, db: Db, key: &Key<'_>, record: Record<'s>, now: u64) -> View<'s> {
+        if !self.larges.foreign_shards.is_empty()
+            && let Some(view) = self.foreign_view(db, key, record.kind(), now)
         {
             return view;
         }
@@ -152,8 +152,8 @@ impl Shard {
     }
 
     #[cold]
-    fn guest_view(&self, db: Db, key: &Key<'_>, kind: Kind, now: u64) -> Option<View<'_>> {
-        self.larges.guests.iter().find_map(|guest| guest.peek_view(db, key, kind, now).ok()?)
+    fn foreign_view(&self, db: Db, key: &Key<'_>, kind: Kind, now: u64) -> Option<View<'_>> {
+        self.larges.foreign_shards.iter().find_map(|foreign_shard| foreign_shard.peek_view(db, key, kind, now).ok()?)
     }
 
     /// Stores the value of `from` in `source` under `to`, with the expiry time of the record `placeholder`. Returns the bytes copied.

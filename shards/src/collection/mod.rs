@@ -36,7 +36,7 @@ use members::Members;
 use order::Direction;
 use pack::{Pack, Packer};
 use ranked::Ranked;
-use stream::{Moments, NodeLimits, Stream};
+use stream::{ConsumerTimes, NodeLimits, Stream};
 
 /// The largest collection, in element bytes, that can be packed for export. It must fit in one WAL entry, and a frame is at most 1 GiB.
 const PORTABLE_BYTES_MAX: usize = if cfg!(test) { 4 << 20 } else { 768 << 20 };
@@ -129,7 +129,7 @@ pub(crate) struct Larges {
     /// Deleted, but still needed by a snapshot or a savepoint.
     held: Vec<LargeId>,
     /// See [`Shard::guests_mut`].
-    guests: Vec<Shard>,
+    foreign_shards: Vec<Shard>,
 }
 
 /// Not a valid database number.
@@ -266,7 +266,7 @@ impl Large {
             Large::SortedSet(ranked) => {
                 ranked.visit(heap, 0..ranked.len(), Direction::Up, &mut |member, score| packer.push_scored(member, score));
             }
-            Large::Stream(stream) => return stream.pack(Moments::Told),
+            Large::Stream(stream) => return stream.pack(ConsumerTimes::Included),
         }
         packer.finish()
     }
@@ -463,7 +463,7 @@ impl Shard {
         if record.kind() != kind {
             return Err(WrongKind);
         }
-        Ok(Some(self.view_or_guest(db, key, record, now)))
+        Ok(Some(self.view_or_foreign(db, key, record, now)))
     }
 
     /// Like [`Shard::view`], without side effects.
@@ -472,7 +472,7 @@ impl Shard {
         if record.kind() != kind {
             return Err(WrongKind);
         }
-        Ok(Some(self.view_or_guest(db, key, record, now)))
+        Ok(Some(self.view_or_foreign(db, key, record, now)))
     }
 
     /// The collection that a record of this shard holds or refers to.

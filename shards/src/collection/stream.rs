@@ -16,7 +16,7 @@ mod undo;
 pub(crate) use group::{ConsumerId, Group, Pending};
 pub(crate) use id::EntryId;
 pub(crate) use node::Entry;
-pub(crate) use packed::Moments;
+pub(crate) use packed::ConsumerTimes;
 pub(crate) use row::{Keep, NodeLimits, Row, Toward, Trim};
 pub(crate) use snapshot_cursor::Part;
 pub use snapshot_cursor::StreamRest;

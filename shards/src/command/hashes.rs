@@ -230,7 +230,7 @@ pub fn hrandfield(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if read(shard, call).is_none() {
         return;
     }
-    let mut rng = shard.chance.clone();
+    let mut rng = shard.rng.clone();
     let hash = shard.peek_hash(call.db, &call.key, call.now);
     match (hash, draw) {
         (None, _) => call.reply.array(0),
@@ -249,7 +249,7 @@ pub fn hrandfield(shard: &mut Shard, call: &mut Call<'_, '_>) {
             }
         }
     }
-    shard.chance = rng;
+    shard.rng = rng;
 }
 
 /// `HRANDFIELD key`
@@ -257,10 +257,10 @@ fn reply_random_field(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if read(shard, call).is_none() {
         return;
     }
-    let mut rng = shard.chance.clone();
+    let mut rng = shard.rng.clone();
     let picked = shard.peek_hash(call.db, &call.key, call.now).and_then(|hash| hash.pick(&mut rng));
     reply_value(picked.map(|(field, _)| field), &mut call.reply);
-    shard.chance = rng;
+    shard.rng = rng;
 }
 
 /// Writes the array header. Field-value pairs are nested arrays in RESP3 and flattened in RESP2.

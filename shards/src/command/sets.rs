@@ -218,7 +218,7 @@ pub fn srandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if read(shard, call).is_none() {
         return;
     }
-    let mut rng = shard.chance.clone();
+    let mut rng = shard.rng.clone();
     let set = shard.peek_set(call.db, &call.key, call.now).ok().flatten();
     match (set, draw) {
         (None, None) => call.reply.null(),
@@ -243,7 +243,7 @@ pub fn srandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
             }
         }
     }
-    shard.chance = rng;
+    shard.rng = rng;
 }
 
 /// `SINTER key [key ...]`

@@ -253,7 +253,7 @@ impl Shard {
             return;
         }
         for _ in 0..excess.div_ceil(part) {
-            let draw = (self.chance.next() % total_weight as u64) as usize;
+            let draw = (self.rng.next() % total_weight as u64) as usize;
             let (_, index) = debtors[debtors.partition_point(|(weight, _)| *weight <= draw)];
             let had_debt = member.ledger.accounts[index].debt_bytes.fetch_add(part, Relaxed) > 0;
             if !had_debt && index != member.index && !member.new_debtors.contains(&index) {

@@ -192,7 +192,7 @@ impl Binding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::collection::stream::{EntryId, Group, Moments, NodeLimits, Pending, Stream, Toward};
+    use crate::collection::stream::{ConsumerTimes, EntryId, Group, NodeLimits, Pending, Stream, Toward};
     use crate::key::{KeySeed, PartitionId};
     use crate::rdb::{Entry, Item, Reader, Value};
     use crate::shard::{Deadline, Expiry, Shard, ShardConfig};
@@ -249,7 +249,7 @@ mod tests {
     #[test]
     fn multipart_stream_becomes_one_key() {
         let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(7), chance_seed: 1, db_count: 1 });
-        let (packed, mut file) = (long_stream().pack(Moments::Told), Vec::new());
+        let (packed, mut file) = (long_stream().pack(ConsumerTimes::Included), Vec::new());
         for key in [&b"stream"[..], b"{stream}"] {
             let key = shard.key(key);
             shard.put_packed(Db(0), &key, Kind::Stream, &packed, Expiry::Never, 1_000);

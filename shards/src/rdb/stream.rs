@@ -17,7 +17,7 @@ use super::collection::{INVALID_ENCODING, Read};
 use super::listpack::{self, BackLength, Listpack};
 use super::source::{ReadError, Source};
 use super::{Decoded, STRING_BYTES_MAX, VERSION_WRITTEN, append_footer, encode_length, encode_text};
-use crate::collection::stream::{Entry, EntryId, Group, Moments, NodeLimits, Pending, Stream, Toward};
+use crate::collection::stream::{ConsumerTimes, Entry, EntryId, Group, NodeLimits, Pending, Stream, Toward};
 use crate::number::{self, Digits};
 use crate::storage::record::Kind;
 use std::collections::BTreeMap;
@@ -141,7 +141,7 @@ impl Decoded<'static> {
             }
             stream.push(NodeLimits::default(), *id, fields.chunks_exact(2).map(|pair| (&pair[0][..], &pair[1][..])));
         }
-        Ok(Decoded::Collection { kind: Kind::Stream, packed: stream.pack(Moments::Told) })
+        Ok(Decoded::Collection { kind: Kind::Stream, packed: stream.pack(ConsumerTimes::Included) })
     }
 }
 
@@ -327,7 +327,7 @@ pub(super) fn read<R: BufRead>(source: &mut Source<R>, number: u8, text: &mut Ve
     if number >= 26 {
         skip_idempotency_state(source)?;
     }
-    Ok(if is_too_long { Read::TooLong } else { Read::Packed(stream.pack(Moments::Told)) })
+    Ok(if is_too_long { Read::TooLong } else { Read::Packed(stream.pack(ConsumerTimes::Included)) })
 }
 
 /// Skips the deduplication state of `XADD ... IDMP`: two settings, each producer's recent IDs, and two counters.

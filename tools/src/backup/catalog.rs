@@ -118,11 +118,11 @@ impl Catalog {
 
     /// The newest generation in the backup.
     pub(crate) fn generation(&self) -> Generation {
-        let openings = self.files.iter().filter_map(|file| match file.file_kind() {
+        let generation_manifests = self.files.iter().filter_map(|file| match file.file_kind() {
             Some(FileKind::Opening(generation) | FileKind::Segment(StreamId { generation, .. }, _)) => Some(generation),
             _ => None,
         });
-        openings.max().unwrap_or_default()
+        generation_manifests.max().unwrap_or_default()
     }
 
     fn to_text(&self) -> String {

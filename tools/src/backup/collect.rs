@@ -222,8 +222,8 @@ fn latest_clock(directory: &DataDir, node: NodeId, mut clock_ms: u64) -> Result<
         if let Some(generation) = opening_generation(&name) {
             let path = directory.opening(generation);
             if let Some(bytes) = read_present(&path)? {
-                let opening = GenerationManifest::read(&bytes).map_err(|error| ToolError::new(format!("{} {error}", path.display())))?;
-                clock_ms = clock_ms.max(opening.clock_ms);
+                let manifest = GenerationManifest::read(&bytes).map_err(|error| ToolError::new(format!("{} {error}", path.display())))?;
+                clock_ms = clock_ms.max(manifest.clock_ms);
             }
         }
     }

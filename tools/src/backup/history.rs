@@ -72,15 +72,15 @@ fn is_before(catalog: &Catalog, base: &Catalog) -> bool {
     {
         return false;
     }
-    let openings = |catalog: &Catalog| -> BTreeMap<Generation, u32> {
-        let opening = |file: &Kept| match file.file_kind() {
+    let generation_manifests = |catalog: &Catalog| -> BTreeMap<Generation, u32> {
+        let manifest = |file: &Kept| match file.file_kind() {
             Some(FileKind::Opening(generation)) => Some((generation, file.crc32c)),
             _ => None,
         };
-        catalog.files.iter().filter_map(opening).collect()
+        catalog.files.iter().filter_map(manifest).collect()
     };
-    let known = openings(base);
-    openings(catalog).iter().all(|(generation, crc)| known.get(generation).is_none_or(|other| other == crc))
+    let known = generation_manifests(base);
+    generation_manifests(catalog).iter().all(|(generation, crc)| known.get(generation).is_none_or(|other| other == crc))
 }
 
 /// The segments of each WAL.
@@ -186,10 +186,10 @@ mod tests {
 
     #[test]
     fn a_history_that_diverged_after_a_restore_is_excluded() {
-        let other_opening = catalog(10, &[(OPEN[0], 1, 1), (OPEN[1], 1, 2), (SEGMENT[0], 100, 5)]);
+        let other_manifest = catalog(10, &[(OPEN[0], 1, 1), (OPEN[1], 1, 2), (SEGMENT[0], 100, 5)]);
         let further_on = catalog(11, &[(OPEN[0], 1, 1), (OPEN[1], 1, 9), (OPEN[2], 1, 3), (SEGMENT[0], 101, 5)]);
         let base = catalog(20, &[(OPEN[0], 1, 1), (OPEN[1], 1, 9), (SEGMENT[0], 50, 6)]);
-        let all = [other_opening, further_on, base];
+        let all = [other_manifest, further_on, base];
         assert_eq!(files(&all[2], &all)[SEGMENT[0]].bytes, 50);
     }
 

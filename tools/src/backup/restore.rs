@@ -136,15 +136,15 @@ fn restore_to(options: &RestoreOptions, marker: Option<&Marker>) -> Result<(), T
     let point = target.point(wanted)?;
     let picked = target.pick(point)?;
     target.copy(&picked)?;
-    let (opening, count) = target.open(&picked, point)?;
-    target.finish(&opening)?;
+    let (manifest, count) = target.open(&picked, point)?;
+    target.finish(&manifest)?;
     println!("{}", options.dir.display());
     eprintln!(
         "restored to {} from backup {}: {count} WAL entries{}; the next generation is {}",
         timestamp::show(point.clock_ms),
         base.id,
         picked.snapshot.as_ref().map_or(String::new(), |snapshot| format!(" after snapshot {}", snapshot.id)),
-        opening.generation.0
+        manifest.generation.0
     );
     Ok(())
 }
@@ -176,8 +176,8 @@ pub(super) fn trial(store: &Store, base: &Catalog, catalogs: &[Catalog], keys: &
     let picked = target.pick(point).map_err(TrialError::Backup)?;
     target.prepare().and_then(|()| target.copy(&picked)).map_err(TrialError::Environment)?;
     target.check_keys(&picked.files).map_err(TrialError::Environment)?;
-    let (opening, _) = target.open(&picked, point).map_err(TrialError::Backup)?;
-    target.finish(&opening).map_err(TrialError::Environment)
+    let (manifest, _) = target.open(&picked, point).map_err(TrialError::Backup)?;
+    target.finish(&manifest).map_err(TrialError::Environment)
 }
 
 /// A restore in progress.
@@ -196,7 +196,7 @@ struct Picked<'a> {
     /// The last generation to restore.
     generation: Generation,
     /// The manifests of the restored generations and of the next one.
-    openings: BTreeMap<Generation, GenerationManifest>,
+    generation_manifests: BTreeMap<Generation, GenerationManifest>,
     snapshot: Option<Manifest>,
     /// The first required LSN and the segments of each WAL.
     streams: BTreeMap<StreamId, (Lsn, Vec<u64>)>,
@@ -275,29 +275,30 @@ impl Target<'_> {
 
     /// Selects the files needed for a restore point.
     fn pick(&self, point: Point) -> Result<Picked<'_>, ToolError> {
-        let mut openings = BTreeMap::new();
+        let mut generation_manifests = BTreeMap::new();
         for (name, file) in &self.files {
             if let Some(FileKind::Opening(generation)) = file.file_kind() {
-                let opening = GenerationManifest::read(&self.load(name)?)
+                let manifest = GenerationManifest::read(&self.load(name)?)
                     .map_err(|error| ToolError::new(format!("{name} of the backup: {error}")))?;
-                openings.insert(generation, opening);
+                generation_manifests.insert(generation, manifest);
             }
         }
-        let is_before = |(generation, opening): &(&Generation, &GenerationManifest)| {
-            opening.clock_ms <= point.clock_ms && point.last.is_none_or(|last| **generation <= last.stream.generation)
+        let is_before = |(generation, manifest): &(&Generation, &GenerationManifest)| {
+            manifest.clock_ms <= point.clock_ms && point.last.is_none_or(|last| **generation <= last.stream.generation)
         };
-        let begun_ms = openings.get(&Generation(1)).map_or(0, |opening| opening.created_ms);
+        let begun_ms = generation_manifests.get(&Generation(1)).map_or(0, |manifest| manifest.created_ms);
         if point.clock_ms < begun_ms {
             let (wanted, begun) = (timestamp::show(point.clock_ms), timestamp::show(begun_ms));
             return Err(ToolError::new(format!("{wanted} is too early: the data directory was created at {begun}")));
         }
         // Generation manifests up to a snapshot's generation are compacted once no older snapshot is retained.
         let snapshot = self.snapshot(point)?;
-        let generations = openings.iter().filter(is_before).map(|(generation, _)| *generation).chain(snapshot.as_ref().map(generation_of));
+        let generations =
+            generation_manifests.iter().filter(is_before).map(|(generation, _)| *generation).chain(snapshot.as_ref().map(generation_of));
         let nothing = || ToolError::new(format!("no backup covers {}", timestamp::show(point.clock_ms)));
         let generation = generations.max().ok_or_else(nothing)?;
-        openings.retain(|other, _| other.0 <= generation.0 + 1);
-        let streams = self.needed(generation, snapshot.as_ref(), &openings)?;
+        generation_manifests.retain(|other, _| other.0 <= generation.0 + 1);
+        let streams = self.needed(generation, snapshot.as_ref(), &generation_manifests)?;
         let is_needed = |file: &&Kept| match file.file_kind() {
             Some(FileKind::Segment(stream, seq)) => streams.get(&stream).is_some_and(|(_, segments)| segments.contains(&seq)),
             Some(FileKind::Opening(other)) => other <= generation,
@@ -305,7 +306,7 @@ impl Target<'_> {
             Some(FileKind::Node | FileKind::RaftSegment(_) | FileKind::InstalledSnapshot) | None => false,
         };
         let files = self.files.values().filter(is_needed).collect();
-        Ok(Picked { node: self.node()?, generation, openings, snapshot, streams, files })
+        Ok(Picked { node: self.node()?, generation, generation_manifests, snapshot, streams, files })
     }
 
     /// The newest snapshot that contains nothing after the restore point.
@@ -327,7 +328,7 @@ impl Target<'_> {
         &self,
         generation: Generation,
         snapshot: Option<&Manifest>,
-        openings: &BTreeMap<Generation, GenerationManifest>,
+        generation_manifests: &BTreeMap<Generation, GenerationManifest>,
     ) -> Result<BTreeMap<StreamId, (Lsn, Vec<u64>)>, ToolError> {
         let from = |stream: StreamId| first_needed(stream, snapshot);
         let gap = |stream: StreamId| {
@@ -344,14 +345,14 @@ impl Target<'_> {
                 needed.insert(stream, (from, segments));
             }
         }
-        for (stream, end) in openings.values().flat_map(|opening| &opening.plan.ends) {
+        for (stream, end) in generation_manifests.values().flat_map(|manifest| &manifest.plan.ends) {
             let is_missing = stream.generation <= generation && !needed.contains_key(stream);
             if is_missing && from(*stream).is_some_and(|from| *end > from) {
                 return Err(gap(*stream));
             }
         }
         let first = snapshot.map_or(Generation(0), generation_of);
-        match (first.0 + 1..=generation.0).map(Generation).find(|generation| !openings.contains_key(generation)) {
+        match (first.0 + 1..=generation.0).map(Generation).find(|generation| !generation_manifests.contains_key(generation)) {
             Some(missing) => Err(ToolError::new(format!("the manifest of generation {} is not in the backup", missing.0))),
             None => Ok(needed),
         }
@@ -399,7 +400,7 @@ impl Target<'_> {
     /// Scans the copied WALs and decides where they end. Returns the new generation manifest and the number of entries restored.
     fn open(&self, picked: &Picked<'_>, point: Point) -> Result<(GenerationManifest, u64), ToolError> {
         let log = self.directory.log();
-        let next = picked.openings.get(&Generation(picked.generation.0 + 1));
+        let next = picked.generation_manifests.get(&Generation(picked.generation.0 + 1));
         let (mut last, mut starts, mut count) = (Vec::new(), Vec::new(), 0);
         let is_segment = |file: &&&Kept| matches!(file.file_kind(), Some(FileKind::Segment(..)));
         let mut bar = Progress::of_bytes("read", picked.files.iter().filter(is_segment).map(|file| file.bytes).sum());
@@ -408,8 +409,8 @@ impl Target<'_> {
             let point = Some(point).filter(|_| is_last);
             let keys = Some(&self.keys);
             let mut stream = WalScan { log: &log, node: picked.node, id: *id, segments, from: Some(*from), point, keys }.read()?;
-            let later = picked.openings.range(Generation(id.generation.0 + 1)..);
-            if let Some(end) = later.filter_map(|(_, opening)| opening.plan.end(*id)).next() {
+            let later = picked.generation_manifests.range(Generation(id.generation.0 + 1)..);
+            if let Some(end) = later.filter_map(|(_, manifest)| manifest.plan.end(*id)).next() {
                 stream.tail = stream.tail.decided(end);
             }
             let stream = stream.checked(&log)?;
@@ -432,11 +433,12 @@ impl Target<'_> {
             let why = "contains part of a cross-shard command that finished after the restore point; choose a later one";
             return Err(ToolError::new(format!("snapshot {} {why}", snapshot.id)));
         }
-        let opening = picked.openings.get(&picked.generation);
-        let clock_ms = last.iter().map(|stream| stream.clock_ms).chain(opening.map(|opening| opening.clock_ms)).max().unwrap_or(0);
+        let manifest = picked.generation_manifests.get(&picked.generation);
+        let clock_ms = last.iter().map(|stream| stream.clock_ms).chain(manifest.map(|manifest| manifest.clock_ms)).max().unwrap_or(0);
         // If the generation manifest was compacted, the snapshot has one file per core.
-        let core_count = opening.map(|opening| opening.core_count).or(picked.snapshot.as_ref().map(|snapshot| snapshot.files.len() as u16));
-        let opening = GenerationManifest {
+        let core_count =
+            manifest.map(|manifest| manifest.core_count).or(picked.snapshot.as_ref().map(|snapshot| snapshot.files.len() as u16));
+        let manifest = GenerationManifest {
             node: picked.node,
             generation: Generation(picked.generation.0 + 1),
             core_count: core_count.expect("the generation has a manifest or a snapshot"),
@@ -444,20 +446,20 @@ impl Target<'_> {
             clock_ms: clock_ms.max(picked.snapshot.as_ref().map_or(0, |snapshot| snapshot.clock_ms)),
             created_ms: now_ms(),
         };
-        Ok((opening, count))
+        Ok((manifest, count))
     }
 
     /// Writes the generation manifest, and last the node file, without which a server rejects the directory.
-    fn finish(&self, opening: &GenerationManifest) -> Result<(), ToolError> {
-        self.finish_as(opening, &self.load("node")?)
+    fn finish(&self, manifest: &GenerationManifest) -> Result<(), ToolError> {
+        self.finish_as(manifest, &self.load("node")?)
     }
 
-    fn finish_as(&self, opening: &GenerationManifest, node_file: &[u8]) -> Result<(), ToolError> {
-        let raised = self.raises_counters.then(|| self.raise_counters(opening.clone())).transpose()?;
-        let opening = raised.as_ref().unwrap_or(opening);
+    fn finish_as(&self, manifest: &GenerationManifest, node_file: &[u8]) -> Result<(), ToolError> {
+        let raised = self.raises_counters.then(|| self.raise_counters(manifest.clone())).transpose()?;
+        let manifest = raised.as_ref().unwrap_or(manifest);
         let root = self.directory.root();
-        let path = self.directory.opening(opening.generation);
-        write(&path, &opening.to_bytes())?;
+        let path = self.directory.opening(manifest.generation);
+        write(&path, &manifest.to_bytes())?;
         let mut folders: Vec<PathBuf> = vec![self.directory.log(), self.directory.snapshots()];
         folders.extend(names(&self.directory.snapshots())?.into_iter().map(|name| self.directory.snapshots().join(name)));
         folders.extend([root.to_owned(), self.directory.parent().to_owned()]);
@@ -499,9 +501,9 @@ fn decide(starts: &[(StreamId, Lsn)], streams: &[Stream], next: Option<&Generati
     let parts: Vec<FoundPart> = streams.iter().flat_map(|stream| stream.parts.iter().cloned()).collect();
     let tails = streams.iter().map(|stream| (stream.id, stream.tail.end())).collect();
     let natural = match next {
-        Some(opening) => {
+        Some(manifest) => {
             let is_ours = |(stream, ..): &(StreamId, u16, u64)| streams.iter().any(|other| other.id == *stream);
-            Plan { ends: tails, dropped: opening.plan.dropped.iter().filter(|dropped| is_ours(dropped)).copied().collect() }
+            Plan { ends: tails, dropped: manifest.plan.dropped.iter().filter(|dropped| is_ours(dropped)).copied().collect() }
         }
         None => Plan::since(starts, tails, &parts),
     };
@@ -529,7 +531,7 @@ fn write(path: &Path, bytes: &[u8]) -> Result<(), ToolError> {
 pub(crate) mod tests {
     use super::*;
     use crate::backup::create;
-    use crate::tests::{Folder, write_node, write_opening, write_segment, write_snapshot};
+    use crate::tests::{Folder, write_generation_manifest, write_node, write_segment, write_snapshot};
     use shards::wal::{opening_name, segment_name};
 
     pub(crate) const A: StreamId = StreamId { generation: Generation(1), core: 0 };
@@ -546,7 +548,7 @@ pub(crate) mod tests {
             let case = Case { folder: Folder::new(name), count: 0 };
             fs::create_dir_all(case.data()).unwrap();
             write_node(&case.data());
-            write_opening(&case.data(), 1, &[], 1);
+            write_generation_manifest(&case.data(), 1, &[], 1);
             case
         }
 
@@ -596,15 +598,15 @@ pub(crate) mod tests {
         write_segment(&case.data(), B, 0, 1, &[(20, false, None), (40, false, Some(7)), (41, false, None)], &[]);
         case.back_up();
         let mut ends = |time| {
-            let opening = case.restore(time, None).unwrap();
-            assert_eq!((opening.generation, opening.plan.dropped.len()), (Generation(2), 0));
-            (opening.plan.end(A).unwrap().0, opening.plan.end(B).unwrap().0)
+            let manifest = case.restore(time, None).unwrap();
+            assert_eq!((manifest.generation, manifest.plan.dropped.len()), (Generation(2), 0));
+            (manifest.plan.end(A).unwrap().0, manifest.plan.end(B).unwrap().0)
         };
         assert_eq!(ends(None), (5, 4));
         assert_eq!([10, 20, 30, 39, 40, 49, 50].map(|time| ends(Some(time))), [(2, 1), (2, 2), (2, 2), (2, 2), (4, 3), (4, 4), (5, 4)]);
-        let opening = case.restore(None, Some("1.1.2")).unwrap();
-        assert_eq!((opening.plan.end(A), opening.plan.end(B)), (Some(Lsn(4)), Some(Lsn(3))));
-        assert_eq!(opening.clock_ms, 40);
+        let manifest = case.restore(None, Some("1.1.2")).unwrap();
+        assert_eq!((manifest.plan.end(A), manifest.plan.end(B)), (Some(Lsn(4)), Some(Lsn(3))));
+        assert_eq!(manifest.clock_ms, 40);
         assert!(case.restore(None, Some("1.1.4")).unwrap_err().contains("entry 4 of generation 1 core 1 is not in backup"));
         assert!(case.restore(None, Some("2.0.1")).is_err());
         assert!(case.restore(Some(0), None).unwrap_err().contains("is too early"));
@@ -616,8 +618,8 @@ pub(crate) mod tests {
         write_segment(&case.data(), A, 0, 1, &[(10, false, Some(7)), (30, false, None)], &[]);
         write_segment(&case.data(), B, 0, 1, &[(20, false, None)], &[]);
         case.back_up();
-        let opening = case.restore(None, None).unwrap();
-        assert_eq!(opening.plan, Plan { ends: vec![(A, Lsn(3)), (B, Lsn(2))], dropped: vec![(A, 0, 7)] });
+        let manifest = case.restore(None, None).unwrap();
+        assert_eq!(manifest.plan, Plan { ends: vec![(A, Lsn(3)), (B, Lsn(2))], dropped: vec![(A, 0, 7)] });
     }
 
     #[test]
@@ -625,13 +627,13 @@ pub(crate) mod tests {
         let mut case = Case::new("generations");
         let later = StreamId { generation: Generation(2), core: 0 };
         write_segment(&case.data(), A, 0, 1, &[(10, false, None), (20, false, None), (30, false, None)], &[]);
-        write_opening(&case.data(), 2, &[(A, Lsn(3))], 20);
+        write_generation_manifest(&case.data(), 2, &[(A, Lsn(3))], 20);
         write_segment(&case.data(), later, 0, 1, &[(40, false, None)], &[]);
         case.back_up();
         assert_eq!(case.restore(None, None).unwrap().plan.ends, [(later, Lsn(2))]);
         assert!(case.target().join("log").join(opening_name(Generation(2))).exists());
-        let opening = case.restore(Some(15), None).unwrap();
-        assert_eq!((opening.generation, opening.plan.ends), (Generation(2), vec![(A, Lsn(2))]));
+        let manifest = case.restore(Some(15), None).unwrap();
+        assert_eq!((manifest.generation, manifest.plan.ends), (Generation(2), vec![(A, Lsn(2))]));
         assert!(!case.target().join("log").join(segment_name(later, 0)).exists());
         // A later start discarded the third entry, so it cannot be restored.
         assert_eq!(case.restore(None, Some("1.0.2")).unwrap().plan.ends, [(A, Lsn(3))]);
@@ -649,8 +651,8 @@ pub(crate) mod tests {
         write_segment(&case.data(), A, 1, 3, &[(30, false, None), (40, false, None)], &[]);
         write_snapshot(&case.data(), 4, (3, 3), 25);
         case.back_up();
-        let opening = case.restore(None, None).unwrap();
-        assert_eq!(opening.plan.ends, [(A, Lsn(5)), (B, Lsn(4))]);
+        let manifest = case.restore(None, None).unwrap();
+        assert_eq!(manifest.plan.ends, [(A, Lsn(5)), (B, Lsn(4))]);
         assert!(case.target().join("snap/00000004/manifest").exists());
         assert_eq!(case.restore(Some(15), None).unwrap().plan.ends, [(A, Lsn(2)), (B, Lsn(2))]);
         assert_eq!(names(&case.target().join("snap")).unwrap(), [""; 0]);
@@ -670,12 +672,12 @@ pub(crate) mod tests {
             write_segment(&case.data(), id, 1, ends, &[(30, false, None), (40, false, None)], &[]);
         }
         write_snapshot(&case.data(), 4, (3, 3), 25);
-        write_opening(&case.data(), 2, &[(A, Lsn(5)), (B, Lsn(5))], 50);
+        write_generation_manifest(&case.data(), 2, &[(A, Lsn(5)), (B, Lsn(5))], 50);
         write_segment(&case.data(), StreamId { generation: Generation(2), ..A }, 0, 1, &[(60, false, None)], &[]);
         case.back_up();
         assert_eq!(case.restore(None, None).unwrap().generation, Generation(3));
-        let opening = case.restore(Some(30), None).unwrap();
-        assert_eq!((opening.generation, opening.plan.ends), (Generation(2), vec![(A, Lsn(4)), (B, Lsn(4))]));
+        let manifest = case.restore(Some(30), None).unwrap();
+        assert_eq!((manifest.generation, manifest.plan.ends), (Generation(2), vec![(A, Lsn(4)), (B, Lsn(4))]));
         assert!(case.restore(Some(20), None).is_err(), "the snapshot is later than the restore point");
     }
 

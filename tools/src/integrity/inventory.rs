@@ -85,8 +85,8 @@ impl Inventory {
             if let Some((stream, seq)) = segment_of(name) {
                 inventory.history.streams.entry(stream).or_default().push(seq);
             } else if let Some(generation) = opening_generation(name) {
-                match inventory.read_opening(generation) {
-                    Ok(opening) => drop(inventory.history.openings.insert(generation, opening)),
+                match inventory.read_generation_manifest(generation) {
+                    Ok(generation_manifest) => drop(inventory.history.openings.insert(generation, generation_manifest)),
                     Err(fault) => inventory.faults.push(fault),
                 }
             }
@@ -116,13 +116,13 @@ impl Inventory {
         }
     }
 
-    fn read_opening(&self, generation: Generation) -> Result<GenerationManifest, Fault> {
+    fn read_generation_manifest(&self, generation: Generation) -> Result<GenerationManifest, Fault> {
         let path = self.directory.opening(generation);
         let bytes = fs::read(&path).map_err(|error| Fault::new(path.clone(), 0, error.to_string()))?;
         match GenerationManifest::read(&bytes) {
-            Ok(opening) if self.is_foreign(opening.node) => Err(Fault::new(path, 24, "it belongs to a different data directory")),
-            Ok(opening) if opening.generation != generation => Err(Fault::new(path, 56, "it belongs to a different generation")),
-            Ok(opening) => Ok(opening),
+            Ok(manifest) if self.is_foreign(manifest.node) => Err(Fault::new(path, 24, "it belongs to a different data directory")),
+            Ok(manifest) if manifest.generation != generation => Err(Fault::new(path, 56, "it belongs to a different generation")),
+            Ok(manifest) => Ok(manifest),
             Err(error) => Err(Fault::new(path, error.place, error.why)),
         }
     }

@@ -68,7 +68,7 @@ pub(super) fn repair(inventory: Inventory, strategy: Strategy) -> Result<String,
         for scan in &view.scans {
             set_aside_tail(&inventory, node, scan, &mut report)?;
         }
-        write_opening(&inventory, node, &view, plan, &mut report)
+        write_generation_manifest(&inventory, node, &view, plan, &mut report)
     })();
     let stopped = |why: String| IntegrityError(if report.is_empty() { why } else { format!("{why}; completed so far:\n{report}") });
     done.map_err(|error: Fault| stopped(error.to_string()))?;
@@ -208,7 +208,7 @@ fn report_losses(inventory: &Inventory, view: &View, plan: &Plan, report: &mut S
             report_discarded(inventory, scan, end, report);
         }
     }
-    let known = |part: &&(StreamId, u16, u64)| inventory.history.openings.values().any(|opening| opening.plan.dropped.contains(part));
+    let known = |part: &&(StreamId, u16, u64)| inventory.history.openings.values().any(|manifest| manifest.plan.dropped.contains(part));
     for part in plan.dropped.iter().filter(|part| !known(part)) {
         let (stream, origin, number) = part;
         let _ = match view.gap(part) {
@@ -279,7 +279,7 @@ fn set_aside_tail(inventory: &Inventory, node: NodeId, scan: &LogScan, report: &
             kind: SegmentKind::Log,
             node,
             stream: id,
-            core_count: inventory.history.openings.get(&id.generation).map_or(1, |opening| opening.core_count),
+            core_count: inventory.history.openings.get(&id.generation).map_or(1, |manifest| manifest.core_count),
             partitions: 0..PARTITION_COUNT,
             seq: segment,
             created_ms: now_ms(),
@@ -294,16 +294,16 @@ fn set_aside_tail(inventory: &Inventory, node: NodeId, scan: &LogScan, report: &
 }
 
 /// Records the repair in a new generation manifest.
-fn write_opening(inventory: &Inventory, node: NodeId, view: &View, mut plan: Plan, report: &mut String) -> Result<(), Fault> {
+fn write_generation_manifest(inventory: &Inventory, node: NodeId, view: &View, mut plan: Plan, report: &mut String) -> Result<(), Fault> {
     let generation: Generation = inventory.generation_next();
     plan.dropped.push(repair_marker(generation));
     let clocks = view.scans.iter().map(|scan| scan.clock_ms);
-    let clocks = clocks.chain(inventory.history.openings.values().map(|opening| opening.clock_ms));
+    let clocks = clocks.chain(inventory.history.openings.values().map(|manifest| manifest.clock_ms));
     let clock_ms = clocks.chain(inventory.snapshots.iter().map(|snapshot| snapshot.clock_ms)).max().unwrap_or(0);
-    let core_count = inventory.history.openings.values().next_back().map_or(1, |opening| opening.core_count);
-    let opening = GenerationManifest { node, generation, core_count, plan, clock_ms, created_ms: now_ms() };
+    let core_count = inventory.history.openings.values().next_back().map_or(1, |manifest| manifest.core_count);
+    let manifest = GenerationManifest { node, generation, core_count, plan, clock_ms, created_ms: now_ms() };
     let path = inventory.directory.opening(generation);
-    write_file(&path, &opening.to_bytes())?;
+    write_file(&path, &manifest.to_bytes())?;
     let _ = writeln!(report, "{}: recorded the repair for the next start", path.display());
     Ok(())
 }

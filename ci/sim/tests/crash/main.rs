@@ -63,8 +63,8 @@ fn seed_reproduces_a_failure() {
 fn periodic_bound_holds_for_cross_shard_commands() {
     for seed in seeds(60) {
         let fault = if seed.is_multiple_of(3) { Fault::Nothing } else { Fault::Slow };
-        let ladder = format!("periodic:{}", 5 + seed % 40).parse().expect("a valid policy");
-        let plan = Plan { ladder, operated: false, room_bytes: None, ..Plan::on(seed, CRASHES, Some(fault)) };
+        let policy = format!("periodic:{}", 5 + seed % 40).parse().expect("a valid policy");
+        let plan = Plan { ladder: policy, operated: false, room_bytes: None, ..Plan::on(seed, CRASHES, Some(fault)) };
         if let Err(finding) = CrashWorld::run(&plan, true) {
             panic!("{finding}");
         }

@@ -34,8 +34,8 @@ fn plan(bug: Bug, seed: u64) -> Plan {
         Bug::DamageTakenForTornTail => Plan::on(seed, CRASHES, Some(Fault::Rots)),
         // At other levels, keys stay locked and no WAL is truncated.
         Bug::CutTakenForSafe => {
-            let ladder = "periodic:20".parse().expect("a valid policy");
-            Plan { ladder, operated: false, room_bytes: None, ..Plan::on(seed, CRASHES, Some(Fault::Slow)) }
+            let policy = "periodic:20".parse().expect("a valid policy");
+            Plan { ladder: policy, operated: false, room_bytes: None, ..Plan::on(seed, CRASHES, Some(Fault::Slow)) }
         }
         _ => Plan::of(seed, CRASHES),
     }

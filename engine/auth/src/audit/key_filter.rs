@@ -10,22 +10,22 @@ use std::fmt;
 pub struct KeyFilter {
     each: Vec<Box<[u8]>>,
     /// A bitmap of the prefixes' first bytes.
-    firsts: [u64; 4],
+    first_bytes: [u64; 4],
 }
 
 impl KeyFilter {
     /// Parses whitespace-separated prefixes.
     pub fn of(text: &str) -> KeyFilter {
         let each: Vec<Box<[u8]>> = text.split_ascii_whitespace().map(|prefix| prefix.as_bytes().into()).collect();
-        let mut firsts = [0; 4];
-        each.iter().for_each(|prefix| firsts[usize::from(prefix[0] >> 6)] |= 1 << (prefix[0] & 63));
-        KeyFilter { each, firsts }
+        let mut first_bytes = [0; 4];
+        each.iter().for_each(|prefix| first_bytes[usize::from(prefix[0] >> 6)] |= 1 << (prefix[0] & 63));
+        KeyFilter { each, first_bytes }
     }
 
     /// Whether `name` starts with one of the prefixes.
     #[inline]
     pub fn cover(&self, name: &[u8]) -> bool {
-        name.first().is_some_and(|first| self.firsts[usize::from(first >> 6)] >> (first & 63) & 1 != 0) && self.matches_prefix(name)
+        name.first().is_some_and(|first| self.first_bytes[usize::from(first >> 6)] >> (first & 63) & 1 != 0) && self.matches_prefix(name)
     }
 
     /// Whether a key in the range can have one of the prefixes.

@@ -167,7 +167,7 @@ pub fn cut(word: &[u8]) -> String {
 }
 
 /// Whether a command is audited.
-pub fn is_told(command: u16) -> bool {
+pub fn is_audited_command(command: u16) -> bool {
     static BY_NUMBER: LazyLock<Vec<bool>> = LazyLock::new(|| {
         let is_named = |name: &str| AUDITED_COMMANDS.contains(&name) || AUDITED_SUBCOMMANDS.contains(&name);
         COMMANDS_BY_NUMBER.iter().map(|command| is_named(command.full_name)).collect()
@@ -212,7 +212,7 @@ impl Audit {
     fn record_server_event(&self, what: &str) {
         let now_ms = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
         let what = vec![format!("server {what}"), env!("CARGO_PKG_VERSION").to_owned()];
-        self.tell(now_ms, b"", String::new(), None, what, "ok".to_owned());
+        self.enqueue(now_ms, b"", String::new(), None, what, "ok".to_owned());
     }
 
     /// Whether there is an audit log.
@@ -221,7 +221,7 @@ impl Audit {
     }
 
     /// Queues an entry without blocking.
-    pub fn tell(&self, now_ms: u64, user: &[u8], from: String, db: Option<u16>, what: Vec<String>, result: String) {
+    pub fn enqueue(&self, now_ms: u64, user: &[u8], from: String, db: Option<u16>, what: Vec<String>, result: String) {
         let Some(entries) = self.entries.get() else { return };
         let missing = self.missing.swap(0, Ordering::Relaxed);
         let entry =
@@ -339,14 +339,14 @@ mod tests {
         let audit = Audit::default();
         let (entries, taken) = flume::bounded(1);
         audit.entries.set(entries).unwrap();
-        let tell = || audit.tell(0, b"default", "?".into(), None, vec![], "ok".into());
-        (0..3).for_each(|_| tell());
+        let enqueue = || audit.enqueue(0, b"default", "?".into(), None, vec![], "ok".into());
+        (0..3).for_each(|_| enqueue());
         let missing_of_next = || match taken.recv().unwrap() {
             Line::Entry(entry) => entry.missing,
             Line::Reopen | Line::End(_) => unreachable!("the test sends only entries"),
         };
         assert_eq!((audit.missing(), missing_of_next()), (2, 0));
-        tell();
+        enqueue();
         assert_eq!((audit.missing(), missing_of_next()), (0, 2));
     }
 

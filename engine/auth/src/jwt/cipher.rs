@@ -8,7 +8,7 @@ use ring::hmac;
 use ring::signature as ciphers;
 
 static PROVIDER: CryptoProvider =
-    CryptoProvider { signer_factory: sign_nothing, verifier_factory: check_with, key_utils: KeyUtils::new_unimplemented() };
+    CryptoProvider { signer_factory: unsupported_signer, verifier_factory: check_with, key_utils: KeyUtils::new_unimplemented() };
 
 /// Installs the provider. Call before decoding a token; repeated calls are cheap.
 pub(super) fn install() {
@@ -16,7 +16,7 @@ pub(super) fn install() {
     let _ = PROVIDER.install_default();
 }
 
-fn sign_nothing(_: &Algorithm, _: &EncodingKey) -> Result<Box<dyn JwtSigner>, Error> {
+fn unsupported_signer(_: &Algorithm, _: &EncodingKey) -> Result<Box<dyn JwtSigner>, Error> {
     Err(ErrorKind::UnsupportedAlgorithm.into())
 }
 

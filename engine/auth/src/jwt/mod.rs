@@ -168,7 +168,7 @@ impl Key {
 
 impl Trust {
     /// Verifies a token and returns its user and expiry time. Takes up to 0.1 ms.
-    pub(super) fn prove(&self, token: &[u8], now_s: u64) -> Option<VerifiedIdentity> {
+    pub(super) fn verify_identity(&self, token: &[u8], now_s: u64) -> Option<VerifiedIdentity> {
         cipher::install();
         let header = decode_header(token).ok()?;
         // No critical header extension is supported.

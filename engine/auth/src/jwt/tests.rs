@@ -51,8 +51,8 @@ fn load(name: &str, keys: &str, change: impl FnOnce(&mut JwtSettings)) -> Result
 }
 
 /// The user and expiry time of a valid token.
-fn prove(settings: &JwtSettings, token: &str) -> Option<(String, u64)> {
-    let proven = settings.trust(token.as_bytes())?.prove(token.as_bytes(), NOW_S)?;
+fn verify_identity(settings: &JwtSettings, token: &str) -> Option<(String, u64)> {
+    let proven = settings.trust(token.as_bytes())?.verify_identity(token.as_bytes(), NOW_S)?;
     Some((String::from_utf8(proven.user.into()).unwrap(), proven.until_s.unwrap()))
 }
 
@@ -84,25 +84,25 @@ fn every_kind_of_signature_is_checked() {
         token(r#"{"alg":"HS256","kid":"hs"}"#, claims, hs256),
     ];
     for right in signed {
-        assert_eq!(prove(&settings, &right), Some(("alice".to_owned(), 2_000_000_060)), "{right}");
+        assert_eq!(verify_identity(&settings, &right), Some(("alice".to_owned(), 2_000_000_060)), "{right}");
         let (message, signature) = right.rsplit_once('.').unwrap();
         let first = if signature.starts_with('A') { "B" } else { "A" };
-        assert_eq!(prove(&settings, &format!("{message}.{first}{}", &signature[1..])), None);
-        assert_eq!(prove(&settings, &format!("{message}.")), None);
+        assert_eq!(verify_identity(&settings, &format!("{message}.{first}{}", &signature[1..])), None);
+        assert_eq!(verify_identity(&settings, &format!("{message}.")), None);
     }
     // A public key must not be accepted as an HMAC secret.
     let public = BASE64_URL_SAFE_NO_PAD.decode(MODULUS).unwrap();
     let forged = token(r#"{"alg":"HS256","kid":"rsa"}"#, claims, |message| {
         hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &public), message).as_ref().to_vec()
     });
-    assert_eq!(prove(&settings, &forged), None);
-    assert_eq!(prove(&settings, &token(r#"{"alg":"none"}"#, claims, |_| Vec::new())), None);
+    assert_eq!(verify_identity(&settings, &forged), None);
+    assert_eq!(verify_identity(&settings, &token(r#"{"alg":"none"}"#, claims, |_| Vec::new())), None);
 }
 
 #[test]
 fn claims_are_validated() {
     let settings = load("claims", &secret_key(), |settings| settings.issuers = vec!["https://id.example".into()]).unwrap();
-    let check = |claims: &str| prove(&settings, &token(r#"{"alg":"HS256"}"#, claims, hs256)).is_some();
+    let check = |claims: &str| verify_identity(&settings, &token(r#"{"alg":"HS256"}"#, claims, hs256)).is_some();
     assert!(check(r#"{"sub":"a","aud":"corewheel","iss":"https://id.example","exp":1900000001,"nbf":1900000000}"#));
     assert!(check(r#"{"sub":"a","aud":"corewheel","iss":"https://id.example","exp":1899999941}"#), "a minute of clock skew is allowed");
     for (wrong, why) in [
@@ -123,9 +123,9 @@ fn claims_are_validated() {
     }
     let claims = r#"{"email":"a@b.example","aud":"corewheel","exp":2000000000}"#;
     let by_mail = load("mail", &secret_key(), |settings| settings.user_claim = "email".into()).unwrap();
-    assert_eq!(prove(&by_mail, &token(r#"{"alg":"HS256"}"#, claims, hs256)).unwrap().0, "a@b.example");
-    assert_eq!(prove(&by_mail, &token(r#"{"alg":"HS256","crit":["x"],"x":1}"#, claims, hs256)), None, "unknown critical header");
-    assert_eq!(prove(&by_mail, &token(r#"{"alg":"HS256","kid":"other"}"#, claims, hs256)), None, "signed with another key");
+    assert_eq!(verify_identity(&by_mail, &token(r#"{"alg":"HS256"}"#, claims, hs256)).unwrap().0, "a@b.example");
+    assert_eq!(verify_identity(&by_mail, &token(r#"{"alg":"HS256","crit":["x"],"x":1}"#, claims, hs256)), None, "unknown critical header");
+    assert_eq!(verify_identity(&by_mail, &token(r#"{"alg":"HS256","kid":"other"}"#, claims, hs256)), None, "signed with another key");
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn a_key_set_may_have_a_byte_order_mark_and_a_zero_padded_modulus() {
         std::fs::write(path, format!("\u{feff}{}", std::fs::read_to_string(path).unwrap())).unwrap();
     };
     let settings = load("padded", &format!(r#"{{"kty": "RSA", "e": "AAEAAQ", "n": "{padded}"}}"#), add_mark).unwrap();
-    assert_eq!(prove(&settings, SIGNED_RS256).unwrap().0, "alice");
+    assert_eq!(verify_identity(&settings, SIGNED_RS256).unwrap().0, "alice");
 }
 
 #[test]

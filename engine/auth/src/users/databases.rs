@@ -32,7 +32,7 @@ impl Users {
 
     /// The names in `db=` rules that no namespace has had yet.
     pub fn unknown_namespaces(&self) -> BTreeSet<&str> {
-        let roles = self.roles.names().filter_map(|name| self.roles.get(name)).map(|rights| &**rights);
+        let roles = self.roles.names().filter_map(|name| self.roles.get(name)).map(|permissions| &**permissions);
         let grants = roles.chain(self.iter().map(|user| &user.rights)).flat_map(Permissions::db_grants);
         grants.filter_map(|grant| if let DbGrant::Name(name) = grant { Some(&**name) } else { None }).collect()
     }
@@ -72,10 +72,10 @@ impl Users {
     pub(super) fn withhold_dropped(&mut self, running: &Users, baseline: &Records, namespaces: &dyn NamespaceNames) {
         let unedited = self.unedited_since(baseline);
         self.map_db_grants(|record, grant| {
-            let is_granted = |rights: &Permissions| rights.db_grants().any(|held| *held == resolve(grant, namespaces));
+            let is_granted = |permissions: &Permissions| permissions.db_grants().any(|held| *held == resolve(grant, namespaces));
             if !unedited.contains(record)
                 || !running.revoked.contains_key(&revocation(grant))
-                || running.rights_of(record).is_some_and(is_granted)
+                || running.permissions_of(record).is_some_and(is_granted)
             {
                 return Some(grant.clone());
             }
@@ -92,38 +92,38 @@ impl Users {
 
     /// A user whose `db=` rule limits its roles in another way than in `before`. The previous release ignores such a limit.
     pub fn newly_limiting_roles(&self, before: &Users) -> Option<&[u8]> {
-        let is_new = |name: &[u8], rights: &Permissions| {
-            before
-                .get(name)
-                .is_none_or(|old| old.rights.limit_on_roles() != rights.limit_on_roles() || !old.rights.roles().eq(rights.roles()))
+        let is_new = |name: &[u8], permissions: &Permissions| {
+            before.get(name).is_none_or(|old| {
+                old.rights.limit_on_roles() != permissions.limit_on_roles() || !old.rights.roles().eq(permissions.roles())
+            })
         };
         self.iter().find(|user| user.rights.limit_on_roles().is_some() && is_new(&user.name, &user.rights)).map(|user| &*user.name)
     }
 
-    fn rights_of(&self, record: &[u8]) -> Option<&Permissions> {
+    fn permissions_of(&self, record: &[u8]) -> Option<&Permissions> {
         match record.strip_prefix(ROLE) {
-            Some(role) => self.roles.get(role).map(|rights| &**rights),
+            Some(role) => self.roles.get(role).map(|permissions| &**permissions),
             None => self.get(record.strip_prefix(USER)?).map(|user| &user.rights),
         }
     }
 
     /// Replaces or removes the items of all `db=` rules. `map` also gets the name of the user's or role's record.
     fn map_db_grants(&mut self, mut map: impl FnMut(&[u8], &DbGrant) -> Option<DbGrant>) {
-        let mut changed = |kind: &[u8], name: &[u8], rights: &Permissions| {
-            rights.db_grants().next()?;
+        let mut changed = |kind: &[u8], name: &[u8], permissions: &Permissions| {
+            permissions.db_grants().next()?;
             let record = [kind, name].concat();
-            let mapped: Vec<_> = rights.db_grants().map(|grant| map(&record, grant)).collect();
-            if mapped.iter().map(Option::as_ref).eq(rights.db_grants().map(Some)) {
+            let mapped: Vec<_> = permissions.db_grants().map(|grant| map(&record, grant)).collect();
+            if mapped.iter().map(Option::as_ref).eq(permissions.db_grants().map(Some)) {
                 return None;
             }
-            let (mut next, mut mapped) = (rights.clone(), mapped.into_iter());
+            let (mut next, mut mapped) = (permissions.clone(), mapped.into_iter());
             next.map_db_grants(|_| mapped.next().flatten());
             Some(next)
         };
         let mut has_new_roles = false;
-        for (name, rights) in self.roles.iter_mut() {
-            if let Some(next) = changed(ROLE, name, rights) {
-                (*rights, has_new_roles) = (Arc::new(next), true);
+        for (name, permissions) in self.roles.iter_mut() {
+            if let Some(next) = changed(ROLE, name, permissions) {
+                (*permissions, has_new_roles) = (Arc::new(next), true);
             }
         }
         for user in self.by_name.values_mut() {

@@ -82,7 +82,7 @@ impl Users {
 
     /// The users that `records` describe, as the successor of `self`. The error names the invalid record.
     pub fn with_records(&self, records: &Records) -> Result<Users, (Vec<u8>, BadRule)> {
-        let mut users = Users { births: self.births, ..Users::unprotected() };
+        let mut users = Users { users_created: self.users_created, ..Users::unprotected() };
         // Roles sort before the users that refer to them.
         for (name, value) in records {
             users.add_record(name, value).map_err(|why| (name.clone(), why))?;
@@ -120,7 +120,7 @@ impl Users {
     }
 
     fn add_user_record(&mut self, name: &[u8], definition: &[u8]) -> Result<(), BadRule> {
-        let birth = if name == DEFAULT_USER { self.default_user().birth } else { self.births };
+        let birth = if name == DEFAULT_USER { self.default_user().birth } else { self.users_created };
         let mut user = User::new(name, birth, Defaults::default());
         for rule in rules(definition) {
             let Some(list) = rule.strip_prefix(b"role=") else {
@@ -136,7 +136,7 @@ impl Users {
             }
             user.rights.set_roles(roles);
         }
-        self.births += 1;
+        self.users_created += 1;
         self.by_name.insert(name.into(), Arc::new(user));
         Ok(())
     }

@@ -26,7 +26,7 @@ pub struct MessageBatch<M> {
     spans: Vec<Span>,
     items: Vec<M>,
     /// Bytes that the messages reference outside this batch.
-    bytes_elsewhere: usize,
+    external_bytes: usize,
     /// The send time, if requests are being timed.
     pub departure: Option<Departure>,
     /// The position of a published request batch in the global order.
@@ -35,7 +35,7 @@ pub struct MessageBatch<M> {
 
 impl<M> Default for MessageBatch<M> {
     fn default() -> Self {
-        MessageBatch { bytes: Vec::new(), spans: Vec::new(), items: Vec::new(), bytes_elsewhere: 0, departure: None, stamp: None }
+        MessageBatch { bytes: Vec::new(), spans: Vec::new(), items: Vec::new(), external_bytes: 0, departure: None, stamp: None }
     }
 }
 
@@ -57,12 +57,12 @@ impl<M: Message> MessageBatch<M> {
 
     /// Payload size, including externally referenced bytes.
     pub fn weight_bytes(&self) -> usize {
-        self.bytes.len() + self.bytes_elsewhere
+        self.bytes.len() + self.external_bytes
     }
 
     /// Memory used, in bytes.
     pub fn memory_bytes(&self) -> usize {
-        self.bytes.capacity() + self.bytes_elsewhere + self.spans.capacity() * size_of::<Span>() + self.items.capacity() * size_of::<M>()
+        self.bytes.capacity() + self.external_bytes + self.spans.capacity() * size_of::<Span>() + self.items.capacity() * size_of::<M>()
     }
 
     /// Appends a self-contained message.
@@ -72,17 +72,17 @@ impl<M: Message> MessageBatch<M> {
 
     /// Appends a message that references `bytes` of external data.
     pub fn put_heavy(&mut self, item: M, bytes: usize) {
-        self.bytes_elsewhere += bytes;
+        self.external_bytes += bytes;
         self.items.push(item);
     }
 
-    /// Appends a request. `seal` builds the message from its byte and span ranges.
-    pub fn put_request(&mut self, request: &[u8], spans: &[Span], seal: impl FnOnce(Range<u32>, Range<u32>) -> ForwardedRequest) {
+    /// Appends a request. `make_request` builds the message from its byte and span ranges.
+    pub fn put_request(&mut self, request: &[u8], spans: &[Span], make_request: impl FnOnce(Range<u32>, Range<u32>) -> ForwardedRequest) {
         let bytes_from = self.bytes.len() as u32;
         let spans_from = self.spans.len() as u32;
         self.bytes.extend_from_slice(request);
         self.spans.extend_from_slice(spans);
-        self.items.push(M::request(seal(bytes_from..self.bytes.len() as u32, spans_from..self.spans.len() as u32)));
+        self.items.push(M::request(make_request(bytes_from..self.bytes.len() as u32, spans_from..self.spans.len() as u32)));
     }
 
     /// Appends the reply that `write` produces.
@@ -109,10 +109,10 @@ impl<M: Message> MessageBatch<M> {
     }
 
     /// The arguments of a forwarded request.
-    pub fn args(&self, ask: &ForwardedRequest) -> Args<'_> {
+    pub fn args(&self, request: &ForwardedRequest) -> Args<'_> {
         Args::new(
-            &self.bytes[ask.request.start as usize..ask.request.end as usize],
-            &self.spans[ask.spans.start as usize..ask.spans.end as usize],
+            &self.bytes[request.request.start as usize..request.request.end as usize],
+            &self.spans[request.spans.start as usize..request.spans.end as usize],
         )
     }
 
@@ -133,7 +133,7 @@ impl<M: Message> MessageBatch<M> {
         self.items.clear();
         self.bytes.clear();
         self.spans.clear();
-        (self.bytes_elsewhere, self.stamp) = (0, None);
+        (self.external_bytes, self.stamp) = (0, None);
         if self.memory_bytes() > 2 * BATCH_BYTES_TARGET {
             *self = MessageBatch::default();
         }

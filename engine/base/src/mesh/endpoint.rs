@@ -400,7 +400,7 @@ impl<W: Wake, M: Message> Mesh<W, M> {
             (batch.stamp, batch.departure) = (Some(stamp.clone()), departure);
             self.send(core, Channel::Ask);
         }
-        self.sequencer.seal(&stamp);
+        self.sequencer.mark_queued(&stamp);
     }
 
     /// Sends the current batch, if there is one. Returns `false` if it must wait because the queue is full.

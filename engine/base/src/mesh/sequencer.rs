@@ -20,11 +20,11 @@ use std::sync::atomic::Ordering::SeqCst;
 /// Some batches may not be queued yet.
 const OPEN: u64 = u64::MAX;
 /// All batches are queued, and the stamp needs a number.
-const SEALED: u64 = u64::MAX - 1;
+const QUEUED: u64 = u64::MAX - 1;
 
 /// The low bits of a number, which count the publications within a millisecond. An overflow only advances the time.
 const COUNT_BITS: u32 = 18;
-/// About the year 3085. Later times are not announced, which keeps numbers far below [`SEALED`].
+/// About the year 3085. Later times are not announced, which keeps numbers far below [`QUEUED`].
 const TIME_MS_MAX: u64 = 1 << 45;
 
 /// The last number assigned. Incremented per publication, not per request.
@@ -67,19 +67,19 @@ impl Sequencer {
     }
 
     /// Call once all of the stamp's batches are visible to their receivers.
-    pub(super) fn seal(&self, stamp: &Stamp) {
-        stamp.0.store(SEALED, SeqCst);
+    pub(super) fn mark_queued(&self, stamp: &Stamp) {
+        stamp.0.store(QUEUED, SeqCst);
         self.number(stamp);
     }
 
     /// The stamp's number, or a value beyond every horizon if it is still open.
     pub(super) fn number(&self, stamp: &Stamp) -> u64 {
         let current = stamp.0.load(SeqCst);
-        if current != SEALED {
+        if current != QUEUED {
             return current;
         }
         let next = self.last.fetch_add(1, SeqCst) + 1;
-        stamp.0.compare_exchange(SEALED, next, SeqCst, SeqCst).map_or_else(|assigned| assigned, |_| next)
+        stamp.0.compare_exchange(QUEUED, next, SeqCst, SeqCst).map_or_else(|assigned| assigned, |_| next)
     }
 }
 
@@ -93,7 +93,7 @@ mod tests {
         let numbers = [7, 5, 9].map(|time_ms| {
             let stamp = Stamp::open();
             sequencer.announce(time_ms);
-            sequencer.seal(&stamp);
+            sequencer.mark_queued(&stamp);
             sequencer.number(&stamp)
         });
         assert!(numbers[0] < numbers[1] && numbers[1] < numbers[2]);
@@ -114,11 +114,11 @@ mod tests {
     #[test]
     fn a_preempted_sender_is_ordered_after_the_horizon() {
         let (sequencer, slow, fast) = (Sequencer::default(), Stamp::open(), Stamp::open());
-        sequencer.seal(&fast);
+        sequencer.mark_queued(&fast);
         let horizon = sequencer.horizon();
         assert!(sequencer.number(&fast) <= horizon && sequencer.number(&slow) > horizon);
-        // The sender stops in the middle of `seal`.
-        slow.0.store(SEALED, SeqCst);
+        // The sender stops in the middle of `mark_queued`.
+        slow.0.store(QUEUED, SeqCst);
         let number = sequencer.number(&slow);
         assert!(horizon < number && number <= sequencer.horizon());
         assert_eq!(sequencer.number(&slow), number);

@@ -115,7 +115,7 @@ impl ConfigSources {
         for (name, value) in environment {
             let (Some(name), Some(value)) = (name.to_str(), value.to_str()) else { continue };
             let Some(setting) = name.strip_prefix(PREFIX).filter(|setting| !NO_SETTINGS.contains(setting)) else { continue };
-            if !is_of_a_service(setting, value) {
+            if !is_injected_service_variable(setting, value) {
                 sources.entries.insert(canonical_name(setting), Entry::new(value, Source::Variable(name.to_owned()), Syntax::Native));
             }
         }
@@ -236,7 +236,7 @@ pub(super) fn is_same_name(one: &str, other: &str) -> bool {
 }
 
 /// Detects the variables that Kubernetes and Docker inject for a service named corewheel, such as `COREWHEEL_PORT=tcp://10.0.0.7:6379`.
-fn is_of_a_service(setting: &str, value: &str) -> bool {
+fn is_injected_service_variable(setting: &str, value: &str) -> bool {
     let words: Vec<&str> = setting.split('_').collect();
     let is_numbered_port = |pair: &[&str]| pair[0] == "PORT" && pair[1].bytes().all(|byte| byte.is_ascii_digit());
     let is_service = |pair: &[&str]| pair[0] == "SERVICE" && (pair[1] == "HOST" || pair[1] == "PORT");

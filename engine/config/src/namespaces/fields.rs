@@ -2,7 +2,7 @@
 
 use super::{NAME_BYTES_MAX, Namespace, Retention};
 use crate::durability::Level;
-use crate::settings::{ENDLESS, Kind, U32_MAX, put};
+use crate::settings::{Kind, U32_MAX, UNBOUNDED, put};
 use shards::evict::Eviction;
 use std::fmt::Write;
 
@@ -61,7 +61,7 @@ pub static FIELDS: &[Field] = &[
     Field {
         name: "max-keys",
         summary: "Maximum number of keys; 0 for no limit.",
-        kind: Kind::Count(0, ENDLESS, "keys"),
+        kind: Kind::Count(0, UNBOUNDED, "keys"),
         get: |n| n.keys_max.to_string(),
         set: |n, text| put(&mut n.keys_max, text),
     },

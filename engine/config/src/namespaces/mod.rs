@@ -74,9 +74,9 @@ impl Namespace {
     }
 
     /// The limits that cores enforce at run time. A replica mirrors its primary, so it has no key or memory limit and never evicts.
-    fn quota(&self, follows: bool) -> Option<Namespace> {
+    fn quota(&self, is_replica: bool) -> Option<Namespace> {
         let mut limits = self.clone();
-        if follows {
+        if is_replica {
             (limits.keys_max, limits.bytes_max, limits.eviction) = (0, 0, None);
         }
         let is_any =
@@ -140,8 +140,8 @@ impl Namespaces {
     }
 
     /// The limits that cores enforce at run time.
-    pub fn quotas(&self, follows: bool) -> Vec<Namespace> {
-        self.0.iter().filter_map(|namespace| namespace.quota(follows)).collect()
+    pub fn quotas(&self, is_replica: bool) -> Vec<Namespace> {
+        self.0.iter().filter_map(|namespace| namespace.quota(is_replica)).collect()
     }
 
     /// Resolves a namespace name or number to its database, which must be below `db_count`.

@@ -1,6 +1,6 @@
 //! Classifies Redis and Valkey directives that are not Corewheel settings. A directive that is listed nowhere is an error.
 
-use crate::settings::{INERT, name_now};
+use crate::settings::{INERT, resolve_alias};
 
 /// A directive that affects security, durability or topology and is not implemented.
 pub struct Unsupported {
@@ -179,7 +179,7 @@ pub(crate) fn is_path(name: &str) -> bool {
 
 /// Normalizes case and underscores, and resolves legacy and Valkey aliases.
 pub(crate) fn canonical_name(name: &str) -> String {
-    match name_now(&name.to_ascii_lowercase().replace('_', "-")) {
+    match resolve_alias(&name.to_ascii_lowercase().replace('_', "-")) {
         "primaryauth" => "masterauth".to_owned(),
         "primaryuser" => "masteruser".to_owned(),
         "commandlog-execution-slower-than" => "slowlog-log-slower-than".to_owned(),

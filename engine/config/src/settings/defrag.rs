@@ -2,7 +2,7 @@
 
 use super::Kind::{Bytes, Count, Switch};
 use super::Setting;
-use super::kind::{ENDLESS, put};
+use super::kind::{UNBOUNDED, put};
 use super::table::{keep, yes};
 
 /// When defragmentation runs and how fast. Waste is resident memory minus used memory.
@@ -73,7 +73,7 @@ pub(super) const IGNORE_BYTES: Setting = Setting {
 pub(super) const MAX_SCAN_FIELDS: Setting = Setting {
     name: "active-defrag-max-scan-fields",
     summary: "Keys or collection elements that one defragmentation step visits.",
-    kind: Count(1, ENDLESS, ""),
+    kind: Count(1, UNBOUNDED, ""),
     get: |s| s.defrag.step_len.to_string(),
     set: Some(|s, text| put(&mut s.defrag.step_len, text)),
 };

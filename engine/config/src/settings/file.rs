@@ -101,7 +101,7 @@ impl Settings {
     /// The `role` and `user` definitions that belong in the configuration file.
     pub(crate) fn acl_entries(&self) -> Vec<(&'static str, Vec<String>)> {
         let Some(users) = self.users.as_ref().filter(|_| self.acl_file.is_none()) else { return Vec::new() };
-        let explicit = users.iter().filter(|user| *user.name != *DEFAULT_USER || !self.makes(user));
+        let explicit = users.iter().filter(|user| *user.name != *DEFAULT_USER || !self.recreates_default_user(user));
         let entry = |name: &'static str, lines: Vec<Vec<u8>>| {
             (name, lines.iter().map(|line| String::from_utf8_lossy(&line[name.len() + 1..]).into_owned()).collect())
         };
@@ -109,7 +109,7 @@ impl Settings {
     }
 
     /// Whether a restart would recreate this default user without a `user` entry.
-    pub fn makes(&self, user: &User) -> bool {
+    pub fn recreates_default_user(&self, user: &User) -> bool {
         let without_passwords = |user: &User| User { passwords: OrderedMap::default(), ..user.clone() }.line();
         let has_its_password = match &self.password {
             None => user.passwords.is_empty(),

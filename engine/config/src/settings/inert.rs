@@ -4,7 +4,7 @@
 //! misleading, only the actual one is accepted. The binary reads `daemonize`, `logfile` and `pidfile` from here at startup.
 
 use super::Kind;
-use super::kind::{ENDLESS, I32_MAX};
+use super::kind::{I32_MAX, UNBOUNDED};
 use crate::SettingError;
 use Kind::{Bytes, Count, Switch, Word};
 
@@ -43,7 +43,7 @@ pub(crate) const INERT: &[Inert] = &[
     Inert("cluster-allow-replica-migration", "yes", Some(Switch)),
     Inert("cluster-link-sendbuf-limit", "0", Some(Bytes(0, u64::MAX))),
     Inert("cluster-migration-barrier", "1", Some(Count(0, I32_MAX, ""))),
-    Inert("cluster-node-timeout", "15000", Some(Count(0, ENDLESS, ""))),
+    Inert("cluster-node-timeout", "15000", Some(Count(0, UNBOUNDED, ""))),
     Inert("cluster-replica-no-failover", "no", Some(Switch)),
     Inert("cluster-replica-validity-factor", "10", Some(Count(0, I32_MAX, ""))),
     Inert("cluster-require-full-coverage", "yes", Some(Switch)),
@@ -109,6 +109,6 @@ pub(super) const OLD_NAMES: &[(&str, &str)] = &[
 ];
 
 /// Resolves a legacy alias.
-pub(crate) fn name_now(name: &str) -> &str {
+pub(crate) fn resolve_alias(name: &str) -> &str {
     OLD_NAMES.iter().find(|(old, _)| *old == name).map_or(name, |(_, now)| now)
 }

@@ -20,7 +20,7 @@ pub enum Kind {
 }
 
 /// No upper bound.
-pub(crate) const ENDLESS: i64 = i64::MAX;
+pub(crate) const UNBOUNDED: i64 = i64::MAX;
 /// Upper bound of a `u32` setting.
 pub(crate) const U32_MAX: i64 = u32::MAX as i64;
 /// Upper bound of a Redis `int` setting.
@@ -67,12 +67,12 @@ impl fmt::Display for Kind {
             Kind::Count(min, max, unit) => {
                 let space = if unit.is_empty() { "" } else { " " };
                 match max {
-                    ENDLESS => write!(f, "{min} or more{space}{unit}"),
+                    UNBOUNDED => write!(f, "{min} or more{space}{unit}"),
                     _ => write!(f, "{min} to {max}{space}{unit}"),
                 }
             }
-            Kind::Bytes(0, max) if max >= ENDLESS as u64 => f.write_str("bytes, such as 100mb"),
-            Kind::Bytes(min, max) if max >= ENDLESS as u64 => write!(f, "{} or more", Size(min)),
+            Kind::Bytes(0, max) if max >= UNBOUNDED as u64 => f.write_str("bytes, such as 100mb"),
+            Kind::Bytes(min, max) if max >= UNBOUNDED as u64 => write!(f, "{} or more", Size(min)),
             Kind::Bytes(min, max) => write!(f, "{} to {}", Size(min), Size(max)),
             Kind::Word([others @ .., last]) if !others.is_empty() => write!(f, "{} or {last}", others.join(", ")),
             Kind::Word(words) => f.write_str(&words.join(", ")),
@@ -129,7 +129,7 @@ mod tests {
     fn kinds_describe_their_accepted_values() {
         for (kind, expected) in [
             (Kind::Switch, "yes or no"),
-            (Kind::Count(-1, ENDLESS, "microseconds"), "-1 or more microseconds"),
+            (Kind::Count(-1, UNBOUNDED, "microseconds"), "-1 or more microseconds"),
             (Kind::Count(1, 10, ""), "1 to 10"),
             (Kind::Bytes(0, u64::MAX), "bytes, such as 100mb"),
             (Kind::Bytes(1 << 20, i64::MAX as u64), "1mb or more"),

@@ -27,9 +27,9 @@ pub use bind::{addresses, bind_word, bind_words};
 pub use defrag::DefragSettings;
 pub use file::ConfiguredPasswords;
 use inert::OLD_NAMES;
-pub(crate) use inert::{INERT, name_now};
+pub(crate) use inert::{INERT, resolve_alias};
 pub use kind::Kind;
-pub(crate) use kind::{ENDLESS, U32_MAX, put};
+pub(crate) use kind::{U32_MAX, UNBOUNDED, put};
 pub use latest::LatestSettings;
 use netio::Listen;
 use shards::events::Classes;
@@ -512,8 +512,8 @@ impl Settings {
         let mut next = self.clone();
         for (index, (name, value)) in changes.iter().enumerate() {
             let name = name.to_ascii_lowercase();
-            let name = name_now(&name);
-            if changes[..index].iter().any(|(earlier, _)| name_now(&earlier.to_ascii_lowercase()) == name) {
+            let name = resolve_alias(&name);
+            if changes[..index].iter().any(|(earlier, _)| resolve_alias(&earlier.to_ascii_lowercase()) == name) {
                 return Err(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - duplicate parameter"));
             }
             next.set(name, value).map_err(|error| match error {
@@ -588,13 +588,13 @@ impl Settings {
 
     /// The effective durability policy, including namespace overrides.
     pub fn ladder(&self) -> DurabilityPolicy {
-        let mut ladder = self.ladder_said();
+        let mut policy = self.ladder_said();
         for namespace in self.namespaces.iter() {
             if let Some(level) = namespace.durability {
-                ladder.set(namespace.db, level);
+                policy.set(namespace.db, level);
             }
         }
-        if self.is_replica_set() { ladder.replicated() } else { ladder }
+        if self.is_replica_set() { policy.replicated() } else { policy }
     }
 
     /// Resolves a database number or name. ACL checks and commands share this function so that they cannot disagree.

@@ -20,18 +20,18 @@ pub(super) fn set_save(settings: &mut Settings, text: &str) -> Result<(), String
     Ok(())
 }
 
-pub(super) fn set_ladder(settings: &mut Settings, ladder: DurabilityPolicy) -> Result<(), String> {
-    if settings.dir.is_none() && ladder.logs() {
+pub(super) fn set_ladder(settings: &mut Settings, policy: DurabilityPolicy) -> Result<(), String> {
+    if settings.dir.is_none() && policy.logs() {
         return Err("persistence requires a data directory; start the server with --dir".into());
     }
-    if let Some(db) = ladder.db_max().filter(|db| db.0 >= settings.db_count) {
+    if let Some(db) = policy.db_max().filter(|db| db.0 >= settings.db_count) {
         return Err(format!("there is no namespace {}", db.0));
     }
-    let own = |namespace: &&Namespace| namespace.durability.is_some_and(|own| own != ladder.level(namespace.db));
-    if let Some(named) = settings.namespaces.iter().filter(|namespace| ladder.names(namespace.db)).find(own) {
+    let own = |namespace: &&Namespace| namespace.durability.is_some_and(|own| own != policy.level(namespace.db));
+    if let Some(named) = settings.namespaces.iter().filter(|namespace| policy.names(namespace.db)).find(own) {
         return Err(format!("namespace {} overrides the durability level; see NAMESPACE CONFIG {}", named.title(), named.db.0));
     }
-    settings.durability = Some(ladder);
+    settings.durability = Some(policy);
     Ok(())
 }
 

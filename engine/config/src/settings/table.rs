@@ -1,7 +1,7 @@
 //! The table of settings.
 
 use super::extended::{KEYSPACE_SCOPE, RESTORE_POINT_EVERY_S};
-use super::kind::{ENDLESS, I32_MAX, U32_MAX, put};
+use super::kind::{I32_MAX, U32_MAX, UNBOUNDED, put};
 use super::persistence::{appendfsync_of, set_appendfsync, set_appendonly, set_ladder, set_save};
 use super::{
     ClientClass, HIDDEN, Kind, LOG_SEGMENT_BYTES_MAX, LOG_SEGMENT_BYTES_MIN, Origin, OutputLimit, Secret, Setting, Settings, bind_words,
@@ -123,7 +123,7 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         name: "client-query-buffer-limit",
         summary: "Maximum unprocessed input per client.",
-        kind: Bytes(1 << 20, ENDLESS as u64),
+        kind: Bytes(1 << 20, UNBOUNDED as u64),
         get: |s| s.query_bytes_max.to_string(),
         set: Some(|s, text| put(&mut s.query_bytes_max, text)),
     },
@@ -180,14 +180,14 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         name: "hash-max-listpack-entries",
         summary: "Maximum number of fields in a compactly encoded hash.",
-        kind: Count(0, ENDLESS, "fields"),
+        kind: Count(0, UNBOUNDED, "fields"),
         get: |s| s.pack_limits.hash.0.to_string(),
         set: Some(|s, text| put(&mut s.pack_limits.hash.0, text)),
     },
     Setting {
         name: "hash-max-listpack-value",
         summary: "Maximum field or value size in a compactly encoded hash.",
-        kind: Count(0, ENDLESS, "bytes"),
+        kind: Count(0, UNBOUNDED, "bytes"),
         get: |s| s.pack_limits.hash.1.to_string(),
         set: Some(|s, text| put(&mut s.pack_limits.hash.1, text)),
     },
@@ -222,7 +222,7 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         name: "hll-sparse-max-bytes",
         summary: "Maximum size of a sparse HyperLogLog.",
-        kind: Count(0, ENDLESS, "bytes"),
+        kind: Count(0, UNBOUNDED, "bytes"),
         get: |s| s.pack_limits.hyperloglog.to_string(),
         set: Some(|s, text| put(&mut s.pack_limits.hyperloglog, text)),
     },
@@ -271,7 +271,7 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         name: "latency-monitor-threshold",
         summary: "Minimum duration of events recorded for LATENCY; 0 disables.",
-        kind: Count(0, ENDLESS, "milliseconds"),
+        kind: Count(0, UNBOUNDED, "milliseconds"),
         get: |s| s.latency_threshold_ms.to_string(),
         set: Some(|s, text| put(&mut s.latency_threshold_ms, text)),
     },
@@ -603,28 +603,28 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         name: "set-max-intset-entries",
         summary: "Maximum number of members in a compactly encoded set of integers.",
-        kind: Count(0, ENDLESS, "members"),
+        kind: Count(0, UNBOUNDED, "members"),
         get: |s| s.pack_limits.int_set.to_string(),
         set: Some(|s, text| put(&mut s.pack_limits.int_set, text)),
     },
     Setting {
         name: "set-max-listpack-entries",
         summary: "Maximum number of members in a compactly encoded set.",
-        kind: Count(0, ENDLESS, "members"),
+        kind: Count(0, UNBOUNDED, "members"),
         get: |s| s.pack_limits.set.0.to_string(),
         set: Some(|s, text| put(&mut s.pack_limits.set.0, text)),
     },
     Setting {
         name: "set-max-listpack-value",
         summary: "Maximum member size in a compactly encoded set.",
-        kind: Count(0, ENDLESS, "bytes"),
+        kind: Count(0, UNBOUNDED, "bytes"),
         get: |s| s.pack_limits.set.1.to_string(),
         set: Some(|s, text| put(&mut s.pack_limits.set.1, text)),
     },
     Setting {
         name: "slowlog-log-slower-than",
         summary: "Minimum execution time of commands recorded in the slow log; -1 disables.",
-        kind: Count(-1, ENDLESS, "microseconds"),
+        kind: Count(-1, UNBOUNDED, "microseconds"),
         get: |s| s.slowlog_slower_than_us.to_string(),
         set: Some(|s, text| put(&mut s.slowlog_slower_than_us, text)),
     },
@@ -680,7 +680,7 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         name: "stream-node-max-entries",
         summary: "Maximum number of entries in a stream node; 0 for no limit.",
-        kind: Count(0, ENDLESS, "entries"),
+        kind: Count(0, UNBOUNDED, "entries"),
         get: |s| s.pack_limits.stream.entries.to_string(),
         set: Some(|s, text| put(&mut s.pack_limits.stream.entries, text)),
     },
@@ -818,7 +818,7 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         name: "tracking-table-max-keys",
         summary: "Maximum number of keys tracked for client-side caching; 0 for no limit.",
-        kind: Count(0, ENDLESS, "keys"),
+        kind: Count(0, UNBOUNDED, "keys"),
         get: |s| s.tracked_keys_max.to_string(),
         set: Some(|s, text| put(&mut s.tracked_keys_max, text)),
     },
@@ -839,14 +839,14 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         name: "zset-max-listpack-entries",
         summary: "Maximum number of members in a compactly encoded sorted set.",
-        kind: Count(0, ENDLESS, "members"),
+        kind: Count(0, UNBOUNDED, "members"),
         get: |s| s.pack_limits.sorted_set.0.to_string(),
         set: Some(|s, text| put(&mut s.pack_limits.sorted_set.0, text)),
     },
     Setting {
         name: "zset-max-listpack-value",
         summary: "Maximum member size in a compactly encoded sorted set.",
-        kind: Count(0, ENDLESS, "bytes"),
+        kind: Count(0, UNBOUNDED, "bytes"),
         get: |s| s.pack_limits.sorted_set.1.to_string(),
         set: Some(|s, text| put(&mut s.pack_limits.sorted_set.1, text)),
     },

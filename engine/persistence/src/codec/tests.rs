@@ -43,9 +43,9 @@ fn spec(at: u64, raw: &[u8]) -> FrameSpec {
 
 /// A complete encoded frame, positioned as the first in its file.
 fn framed(header: &SegmentHeader, compression: Compression, raw: &[u8]) -> Vec<u8> {
-    let mut seal = Encoder::of(header, &keys()).expect("the key exists");
+    let mut encoder = Encoder::of(header, &keys()).expect("the key exists");
     let mut spec = spec(SEGMENT_HEADER_BYTES as u64, raw);
-    let stored = seal.seal(compression, &mut spec, raw);
+    let stored = encoder.seal(compression, &mut spec, raw);
     assert!(stored.len() <= raw.len() + TAG_BYTES);
     [&frame_header(&spec, stored, header.seed())[..], stored].concat()
 }
@@ -78,13 +78,13 @@ proptest! {
     #[test]
     fn payloads_round_trip(raws in prop::collection::vec((payload(), compression()), 1..5), key_number in 0u32..3) {
         let header = file(key_number);
-        let mut seal = Encoder::of(&header, &keys()).expect("the key exists");
+        let mut encoder = Encoder::of(&header, &keys()).expect("the key exists");
         let mut decoder = Decoder::of(&header, &keys()).expect("the key exists");
         let mut at = SEGMENT_HEADER_BYTES as u64;
         let mut bytes = Vec::new();
         for (lsn, (raw, compression)) in (1..).zip(&raws) {
             let mut spec = FrameSpec { first_lsn: Lsn(lsn), ..spec(at, raw) };
-            let stored = seal.seal(*compression, &mut spec, raw);
+            let stored = encoder.seal(*compression, &mut spec, raw);
             bytes.extend_from_slice(&frame_header(&spec, stored, header.seed()));
             bytes.extend_from_slice(stored);
             bytes.resize(bytes.len().next_multiple_of(ALIGN_BYTES as usize), 0);
@@ -190,9 +190,9 @@ fn frames_of_one_file_under_one_key_have_different_nonces() {
 #[test]
 #[should_panic(expected = "encrypted twice")]
 fn an_offset_is_never_encrypted_twice() {
-    let mut seal = Encoder::of(&file(1), &keys()).expect("the key exists");
-    seal.seal(Compression::None, &mut spec(8192, b"one"), b"one");
-    seal.seal(Compression::None, &mut spec(8192, b"two"), b"two");
+    let mut encoder = Encoder::of(&file(1), &keys()).expect("the key exists");
+    encoder.seal(Compression::None, &mut spec(8192, b"one"), b"one");
+    encoder.seal(Compression::None, &mut spec(8192, b"two"), b"two");
 }
 
 #[test]

@@ -54,7 +54,7 @@ impl StandaloneWal {
         }
     }
 
-    /// Writes the generation that `opening` begins, with one system record as its only entry. Returns the manifest of the next
+    /// Writes the generation that `manifest` begins, with one system record as its only entry. Returns the manifest of the next
     /// generation, which the caller must write.
     ///
     /// # Errors
@@ -63,11 +63,11 @@ impl StandaloneWal {
     pub fn add_system_record(
         directory: DataDir,
         keys: Keyring,
-        opening: GenerationManifest,
+        manifest: GenerationManifest,
         name: &[u8],
         value: &[u8],
     ) -> io::Result<GenerationManifest> {
-        let GenerationManifest { node, generation, plan, clock_ms, .. } = opening;
+        let GenerationManifest { node, generation, plan, clock_ms, .. } = manifest;
         let mut wal = StandaloneWal { generation, earlier: (plan, clock_ms), ..StandaloneWal::new(directory, keys, node, None) };
         let (partition, body) = (SYSTEM_PARTITION.0, Body::Store { key: name, record: Some(value) });
         wal.segment(partition)?.append(&Entry { partition, db: SYSTEM_DB, clock_ms, in_group: false, part: None, body })?;
@@ -132,11 +132,11 @@ impl StandaloneWal {
         let StandaloneWal { node, generation, earlier: (plan, earlier_ms), .. } = self;
         let (clock_ms, created_ms) =
             (self.positions.iter().map(|position| position.clock_ms).fold(earlier_ms, u64::max), boot::now().wall.0);
-        let opening = GenerationManifest { node, generation, core_count: PARTITION_COUNT, plan, clock_ms, created_ms };
-        replace(&self.directory.opening(generation), &opening.to_bytes())?;
+        let generation_manifest = GenerationManifest { node, generation, core_count: PARTITION_COUNT, plan, clock_ms, created_ms };
+        replace(&self.directory.opening(generation), &generation_manifest.to_bytes())?;
         let end = |core| (StreamId { generation, core }, self.segments.get(&core).map_or(Lsn(1), |segment| segment.first));
         let plan = Plan { ends: (0..PARTITION_COUNT).map(end).collect(), dropped: Vec::new() };
-        Ok(GenerationManifest { generation: Generation(generation.0 + 1), plan, ..opening })
+        Ok(GenerationManifest { generation: Generation(generation.0 + 1), plan, ..generation_manifest })
     }
 }
 

@@ -91,7 +91,7 @@ async fn replay_in_slices(ctx: &TaskContext, directory: &DataDir, keys: &Keyring
     let reader = Reader { ctx: ctx.clone(), directory: directory.clone(), node: inventory.node, keys: keys.clone() };
     let progress = RecoveryState::none();
     let planner = Planner { me: CoreId(0), placement: SlotMap::new(1), progress: &progress, reader: &reader };
-    let shards = inventory.history.openings.values().map(|opening| opening.core_count).fold(1, u16::max);
+    let shards = inventory.history.openings.values().map(|generation_manifest| generation_manifest.core_count).fold(1, u16::max);
     let (mut attempt, mut snapshot_error) = (0, None);
     'snapshots: loop {
         let base = inventory.snapshots.get(attempt);
@@ -101,7 +101,7 @@ async fn replay_in_slices(ctx: &TaskContext, directory: &DataDir, keys: &Keyring
         let slices = SlotMap::new(slices.min(PARTITION_COUNT.into()) as u16);
         let replayed = RecoveryState::none();
         for slice in slices.cores() {
-            ctx.act(|state| *state.shard = empty_shard()).await;
+            ctx.with_shard(|state| *state.shard = empty_shard()).await;
             let scope = ReplayScope::new(slices.partitions_of(slice), base);
             if let Some(manifest) = base {
                 match scope.place(&reader, manifest, &replayed).await {
@@ -115,7 +115,7 @@ async fn replay_in_slices(ctx: &TaskContext, directory: &DataDir, keys: &Keyring
             scope.apply(&reader, &decision, &replayed).await?;
             // The records are the combined result of several files, so the error names the directory.
             let root = directory.root();
-            let validated = ctx.act(|state| records::validate(state.shard.system_records())).await;
+            let validated = ctx.with_shard(|state| records::validate(state.shard.system_records())).await;
             validated.map_err(|error| RecoveryError::damaged(root, root.to_owned(), 0, error.to_string()))?;
         }
         return Ok(replayed.report());

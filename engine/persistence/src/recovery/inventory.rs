@@ -75,8 +75,8 @@ impl Inventory {
             if let Some((stream, seq)) = segment_of(&name) {
                 inventory.history.streams.entry(stream).or_default().push(seq);
             } else if let Some(generation) = opening_generation(&name) {
-                let opening = read_opening(ctx, directory, node, generation).await?;
-                inventory.history.openings.insert(generation, opening);
+                let manifest = read_generation_manifest(ctx, directory, node, generation).await?;
+                inventory.history.openings.insert(generation, manifest);
             }
         }
         inventory.history.streams.values_mut().for_each(|segments| segments.sort_unstable());
@@ -150,7 +150,7 @@ impl Inventory {
 
     /// The parts of cross-shard writes that earlier generations dropped.
     pub(crate) fn dropped(&self) -> impl Iterator<Item = (StreamId, u16, u64)> {
-        self.history.openings.values().flat_map(|opening| &opening.plan.dropped).copied()
+        self.history.openings.values().flat_map(|manifest| &manifest.plan.dropped).copied()
     }
 
     /// The end LSNs that earlier generations fixed, for WALs that still have files.
@@ -160,7 +160,7 @@ impl Inventory {
 
     /// The newest timestamp in any generation manifest.
     pub(crate) fn clock_ms(&self) -> u64 {
-        self.history.openings.values().map(|opening| opening.clock_ms).max().unwrap_or(0)
+        self.history.openings.values().map(|manifest| manifest.clock_ms).max().unwrap_or(0)
     }
 }
 
@@ -264,7 +264,7 @@ async fn read_node(ctx: &TaskContext, directory: &DataDir, level: FeatureLevel) 
     }
 }
 
-async fn read_opening(
+async fn read_generation_manifest(
     ctx: &TaskContext,
     directory: &DataDir,
     node: NodeId,
@@ -273,13 +273,13 @@ async fn read_opening(
     let path = directory.opening(generation);
     let bytes = read_whole(ctx, &path).await?;
     match GenerationManifest::read(&bytes) {
-        Ok(opening) if opening.node != node => {
+        Ok(manifest) if manifest.node != node => {
             Err(RecoveryError::damaged(directory.root(), path, 24, "it belongs to a different data directory"))
         }
-        Ok(opening) if opening.generation != generation => {
+        Ok(manifest) if manifest.generation != generation => {
             Err(RecoveryError::damaged(directory.root(), path, 56, "it belongs to a different generation"))
         }
-        Ok(opening) => Ok(opening),
+        Ok(manifest) => Ok(manifest),
         Err(error) => Err(RecoveryError::damaged(directory.root(), path, error.place, error.why)),
     }
 }

@@ -128,7 +128,7 @@ impl Reader {
             found.decoder = reading.decoder.take();
             while let Some((bytes, from)) = reading.next().await? {
                 // Yield after each chunk, so that the scan does not block the event loop.
-                self.ctx.turn().await;
+                self.ctx.yield_now().await;
                 scanned.feed(&bytes[from..], &mut |header, payload| found.take(header, payload)).map_err(refused)?;
                 reading.chunks.recycle(bytes);
                 if needed.decided.is_some_and(|end| scanned.end() >= end) {

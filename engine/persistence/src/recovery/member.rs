@@ -36,15 +36,15 @@ impl Start {
     /// operator can log in meanwhile. The full load meets any error again, and reports it.
     async fn restore_waiting_users(&self) {
         let Some(folder) = self.server.initial_snapshot().map(|dir| self.directory.root().join(dir)) else { return };
-        if !self.ctx.act(|state| state.settings.joins_cluster()).await {
+        if !self.ctx.with_shard(|state| state.settings.joins_cluster()).await {
             return;
         }
         let (partitions, progress) = (SYSTEM_PARTITION.0..SYSTEM_PARTITION.0 + 1, RecoveryState::none());
         if load_snapshot(&self.ctx, &self.directory, Some(&folder), partitions, &progress).await.is_ok() {
             let server = self.server.clone();
-            let _ = self.ctx.act(move |state| server.follow_records(state.shard.system_records(), state.settings)).await;
+            let _ = self.ctx.with_shard(move |state| server.follow_records(state.shard.system_records(), state.settings)).await;
         }
-        self.ctx.act(clear_shard).await;
+        self.ctx.with_shard(clear_shard).await;
     }
 
     /// Fails if the directory has a Raft log. A standalone server would ignore the writes in it.
@@ -67,9 +67,9 @@ pub async fn load_snapshot(
     partitions: Range<u16>,
     progress: &RecoveryState,
 ) -> Result<Option<Manifest>, RecoveryError> {
-    task.act(clear_shard).await;
+    task.with_shard(clear_shard).await;
     // Free the old data first, so that a reload needs no extra memory.
-    while task.act(free_some).await {}
+    while task.with_shard(free_some).await {}
     let Some(folder) = folder else { return Ok(None) };
     let path = folder.join(MANIFEST_NAME);
     let damaged = |at, why: &str| RecoveryError::damaged(directory.root(), path.clone(), at, why);
@@ -80,7 +80,7 @@ pub async fn load_snapshot(
     if partitions.start == 0 {
         progress.begin_progress(manifest.files.iter().map(|(_, bytes)| bytes).sum(), 0);
     }
-    let keys = task.act(|state| state.settings.keys.clone()).await;
+    let keys = task.with_shard(|state| state.settings.keys.clone()).await;
     let reader = Reader { ctx: task.clone(), directory: directory.clone(), node: manifest.node, keys };
     ReplayScope::new(partitions, None).place_from(&reader, folder, &manifest, progress).await?;
     Ok(Some(manifest))

@@ -199,10 +199,10 @@ impl Start {
             if self.is_first() {
                 tracing::warn!("snapshot {} is unusable, falling back to the previous one: {why}", manifest.id);
             }
-            self.ctx.act(clear_shard).await;
+            self.ctx.with_shard(clear_shard).await;
             attempt += 1;
         };
-        let changes_placed = self.ctx.act(|state| state.shard.changes()).await;
+        let changes_placed = self.ctx.with_shard(|state| state.shard.changes()).await;
         let clock_ms = scope.apply(&reader, &decision, loading).await?;
         self.restore_system_records().await?;
         loading.report_replayed(attempt, clock_ms);
@@ -245,7 +245,7 @@ impl Start {
         dropped.extend(report.markers());
         dropped.sort_unstable();
         dropped.dedup();
-        let opening = GenerationManifest {
+        let manifest = GenerationManifest {
             node: inventory.node,
             generation: inventory.generation,
             core_count: self.placement.core_count(),
@@ -253,7 +253,7 @@ impl Start {
             clock_ms,
             created_ms: self.now_ms,
         };
-        Ok(self.ctx.write_file(&self.directory.opening(inventory.generation), &opening.to_bytes()).await?)
+        Ok(self.ctx.write_file(&self.directory.opening(inventory.generation), &manifest.to_bytes()).await?)
     }
 }
 

@@ -65,7 +65,7 @@ impl History {
     pub fn needed(&self, base: Option<&Manifest>, next: Generation) -> Vec<Result<RequiredStream, Missing>> {
         let first = base.map_or(Generation(0), generation_of);
         let unopened = (first.0 + 1..next.0).map(Generation).filter(|generation| !self.openings.contains_key(generation));
-        let described = self.openings.values().flat_map(|opening| &opening.plan.ends).map(|(stream, _)| stream);
+        let described = self.openings.values().flat_map(|manifest| &manifest.plan.ends).map(|(stream, _)| stream);
         let later = self.streams.keys().chain(described).filter(|stream| stream.generation > first);
         let mut wanted: BTreeMap<StreamId, Lsn> = later.map(|stream| (*stream, Lsn(1))).collect();
         wanted.extend(base.iter().flat_map(|base| &base.log_start).copied());
@@ -99,12 +99,12 @@ impl History {
     /// lowest one applies.
     pub fn decided(&self, id: StreamId) -> Option<Lsn> {
         let later = self.openings.range(Generation(id.generation.0 + 1)..);
-        later.flat_map(|(_, opening)| &opening.plan.ends).filter(|(stream, _)| *stream == id).map(|(_, end)| *end).min()
+        later.flat_map(|(_, manifest)| &manifest.plan.ends).filter(|(stream, _)| *stream == id).map(|(_, end)| *end).min()
     }
 
     /// Whether an earlier start or repair has dropped this part.
     pub fn has_dropped(&self, part: &FoundPart) -> bool {
-        self.openings.values().any(|opening| opening.plan.dropped.contains(&part.name()))
+        self.openings.values().any(|manifest| manifest.plan.dropped.contains(&part.name()))
     }
 
     /// Finds the gap marker at which a WAL builds on a base snapshot other than the loaded one, if later state depends on it. `end` is the
@@ -144,7 +144,7 @@ mod tests {
 
     fn history(cores: u16, decided: &[(StreamId, u64)], streams: &[(StreamId, &[u64])]) -> History {
         let newest = streams.iter().map(|(id, _)| id.generation.0).max().unwrap_or(0);
-        let opening = |generation: u64| {
+        let manifest = |generation: u64| {
             let ends = decided.iter().filter(|(id, _)| id.generation.0 + 1 == generation).map(|(id, end)| (*id, Lsn(*end))).collect();
             let plan = Plan { ends, dropped: vec![] };
             GenerationManifest {
@@ -157,7 +157,7 @@ mod tests {
             }
         };
         History {
-            openings: (1..=newest).map(|generation| (Generation(generation), opening(generation))).collect(),
+            openings: (1..=newest).map(|generation| (Generation(generation), manifest(generation))).collect(),
             streams: streams.iter().map(|(id, segments)| (*id, segments.to_vec())).collect(),
         }
     }

@@ -85,7 +85,7 @@ impl ReplayScope {
                 None => self.begin(decision, stream, &reading, decoder),
                 Some(applying) => {
                     let (header, seed) = (reading.header.clone(), reading.seed);
-                    reader.ctx.act(move |state| applying.next_segment(&header, seed, decoder, state.shard)).await
+                    reader.ctx.with_shard(move |state| applying.next_segment(&header, seed, decoder, state.shard)).await
                 }
             };
             let mut current = begun;
@@ -93,7 +93,7 @@ impl ReplayScope {
                 let mut bytes = bytes;
                 while from < bytes.len() && current.wants_input() {
                     let to = (from + SLICE_BYTES).min(bytes.len());
-                    (current, bytes) = reader.ctx.act(move |state| current.feed(bytes, from..to, state.shard)).await;
+                    (current, bytes) = reader.ctx.with_shard(move |state| current.feed(bytes, from..to, state.shard)).await;
                     current.publish(loading);
                     from = to;
                 }
@@ -112,7 +112,7 @@ impl ReplayScope {
             }
         }
         let Some(applying) = applying else { return Ok(0) };
-        let mut applying = reader.ctx.act(move |state| applying.finish(state.shard)).await;
+        let mut applying = reader.ctx.with_shard(move |state| applying.finish(state.shard)).await;
         applying.publish(loading);
         let last = stream.segments.last().expect("a required WAL has a segment");
         if let Some(error) = applying.error.take() {

@@ -114,7 +114,7 @@ impl ReplayScope {
             let Some(mut bytes) = next else { break };
             while from < bytes.len() && loader.wants_input() {
                 let to = (from + SLICE_BYTES).min(bytes.len());
-                (loader, bytes) = reader.ctx.act(move |state| loader.feed(bytes, from..to, state.shard)).await;
+                (loader, bytes) = reader.ctx.with_shard(move |state| loader.feed(bytes, from..to, state.shard)).await;
                 loading.note_progress(std::mem::take(&mut loader.bytes), std::mem::take(&mut loader.records));
                 from = to;
             }

@@ -37,7 +37,7 @@ impl Start {
         if recover.await.is_ok() {
             self.restore_system_records().await?;
         }
-        self.ctx.act(clear_shard).await;
+        self.ctx.with_shard(clear_shard).await;
         Ok(())
     }
 
@@ -47,7 +47,7 @@ impl Start {
             return Ok(());
         }
         let server = self.server.clone();
-        let restored = self.ctx.act(move |state| {
+        let restored = self.ctx.with_shard(move |state| {
             crate::counter_floor::adopt(state.shard);
             server.restore_records(state.shard.system_records(), state.settings)
         });
@@ -56,7 +56,7 @@ impl Start {
 
     /// Deletes an earlier release's `namespaces` file once durable records supersede it.
     pub(super) async fn delete_namespace_file(&self) -> Result<(), RecoveryError> {
-        let is_superseded = self.ctx.act(|state| has_namespaces(state.shard.system_records())).await;
+        let is_superseded = self.ctx.with_shard(|state| has_namespaces(state.shard.system_records())).await;
         if is_superseded && self.ctx.unlink(&self.directory.namespaces()).await.is_ok() {
             self.ctx.sync_directory(self.directory.root()).await?;
         }

@@ -186,7 +186,7 @@ impl Snapshots {
 
     /// Asks for a snapshot so that the Raft log can be purged.
     pub fn request_compaction(&self) {
-        self.compaction.store(!self.is_making(), Ordering::Release);
+        self.compaction.store(!self.is_in_progress(), Ordering::Release);
     }
 
     pub(super) fn take_compaction_request(&self) -> bool {
@@ -224,7 +224,7 @@ impl Snapshots {
     }
 
     /// Whether a snapshot is in progress.
-    pub fn is_making(&self) -> bool {
+    pub fn is_in_progress(&self) -> bool {
         self.coordination().current.is_some()
     }
 

@@ -172,8 +172,12 @@ impl Snapshotter {
             let stage = Stage::Preparing(Lsn(cx.state.wal_buffer.last().0 + 1));
             let shard = &*cx.state.shard;
             let start_index = wal.replicated().map_or(0, |log| log.index);
-            self.part =
-                snapshots.is_making().then(|| Part { stage, changes: shard.changes(), data_changes: shard.data_changes(), start_index });
+            self.part = snapshots.is_in_progress().then(|| Part {
+                stage,
+                changes: shard.changes(),
+                data_changes: shard.data_changes(),
+                start_index,
+            });
         }
         if let Some(part) = self.part.take() {
             self.part = self.step_part(cx, wal, part);

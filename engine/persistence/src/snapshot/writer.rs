@@ -113,7 +113,7 @@ impl ShardSnapshot {
         }
         SnapshotItem::End { sections: sections.len() as u16 }.encode(&mut output.items);
         let bytes = output.finish().await?;
-        let end = self.ctx.act(|state| Lsn(state.wal_buffer.last().0 + 1)).await;
+        let end = self.ctx.with_shard(|state| Lsn(state.wal_buffer.last().0 + 1)).await;
         self.verify(&path, bytes).await?;
         let clock_ms = sections.iter().map(|section| section.clock_ms).max().unwrap_or(0);
         Ok(Written { core: self.stream.core, bytes, sections, end, clock_ms, indexes: (0, 0) })
@@ -162,7 +162,7 @@ impl ShardSnapshot {
             let (generation, positions) = (self.stream.generation, self.positions.clone());
             let begun = self
                 .ctx
-                .act(move |state| {
+                .with_shard(move |state| {
                     if positions.is_none() {
                         // Restored from a backup that was taken during a move.
                         state.shard.discard_import(PartitionId(partition));
@@ -188,13 +188,13 @@ impl ShardSnapshot {
             let Some((Position { next: as_of, clock_ms }, libraries, system, stores, ownership)) = begun else {
                 // Another scan is in progress, or the partition is arriving from another group.
                 if self.snapshots().is_cancelled() {
-                    self.ctx.act(|state| state.scan_lock.leave(Scanner::Snapshot)).await;
+                    self.ctx.with_shard(|state| state.scan_lock.leave(Scanner::Snapshot)).await;
                     return Err(Ended::Cancelled);
                 }
                 // A rate-limited move can take minutes, so a member sleeps between attempts.
                 let mut has_slept = self.positions.is_none();
                 self.ctx.until(|| std::mem::replace(&mut has_slept, true).then_some(())).await;
-                self.ctx.turn().await;
+                self.ctx.yield_now().await;
                 continue;
             };
             let at = output.at;
@@ -233,7 +233,7 @@ impl ShardSnapshot {
             let mut items = std::mem::take(&mut output.items);
             let (items, step) = self
                 .ctx
-                .act(move |state| {
+                .with_shard(move |state| {
                     let step = state.shard.snapshot_step(STEP_RECORDS, STEP_BYTES, &mut items);
                     (items, step)
                 })
@@ -245,13 +245,13 @@ impl ShardSnapshot {
                 return Err(failure.into());
             }
             match step {
-                Step::More => self.ctx.turn().await,
+                Step::More => self.ctx.yield_now().await,
                 Step::Done { count, digest } => {
-                    self.ctx.act(|state| state.scan_lock.leave(Scanner::Snapshot)).await;
+                    self.ctx.with_shard(|state| state.scan_lock.leave(Scanner::Snapshot)).await;
                     return Ok(Some((count, digest)));
                 }
                 Step::Restart => {
-                    self.ctx.act(|state| state.scan_lock.leave(Scanner::Snapshot)).await;
+                    self.ctx.with_shard(|state| state.scan_lock.leave(Scanner::Snapshot)).await;
                     return Ok(None);
                 }
             }
@@ -268,7 +268,7 @@ impl ShardSnapshot {
             if output.items.len() >= BLOCK_BYTES_TARGET {
                 output.seal().await?;
             }
-            self.ctx.turn().await;
+            self.ctx.yield_now().await;
         }
         Ok(())
     }
@@ -278,7 +278,7 @@ impl ShardSnapshot {
             state.shard.snapshot_abort();
             state.scan_lock.leave(Scanner::Snapshot);
         };
-        self.ctx.act(abort).await;
+        self.ctx.with_shard(abort).await;
     }
 
     /// Reads the file back, bypassing the page cache if possible. Checks every checksum and each section's count and digest.
@@ -319,7 +319,7 @@ impl ShardSnapshot {
                 if self.snapshots().is_cancelled() {
                     return Err(Ended::Cancelled);
                 }
-                self.ctx.turn().await;
+                self.ctx.yield_now().await;
             }
             blocks = Some((reading, decoder));
             chunks.recycle(chunk);

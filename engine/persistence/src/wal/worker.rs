@@ -46,7 +46,7 @@ impl Wal {
             partitions: cx.placement.partitions_of(cx.id),
         };
         let mut writer = Writer::new(identity, settings.log_segment_bytes);
-        writer.set_sealing(settings.log_compression, &settings.keys);
+        writer.set_frame_encoding(settings.log_compression, &settings.keys);
         self.writer = Some(writer);
     }
 
@@ -96,7 +96,7 @@ impl Wal {
     pub fn configure(&mut self, buffer: &mut WalBuffer, settings: &Settings) -> Vec<Option<Db>> {
         if let Some(writer) = &mut self.writer {
             writer.set_segment_bytes(settings.log_segment_bytes);
-            writer.set_sealing(settings.log_compression, &settings.keys);
+            writer.set_frame_encoding(settings.log_compression, &settings.keys);
         }
         if let Some(log) = &mut self.replicated {
             log.set_hll_sparse_bytes(settings.pack_limits.hyperloglog, buffer);

@@ -223,7 +223,7 @@ impl Writer {
     }
 
     /// Sets the compression for new frames, and the keys whose newest encrypts new segments.
-    pub(crate) fn set_sealing(&mut self, compression: Compression, keys: &Keyring) {
+    pub(crate) fn set_frame_encoding(&mut self, compression: Compression, keys: &Keyring) {
         self.compression = compression;
         self.keys = keys.clone();
     }
@@ -263,7 +263,7 @@ impl Writer {
         } else if due && self.written > wal.synced() {
             self.sync(kernel);
         } else if self.ending == Ending::Wanted {
-            self.write_bare(kernel, wal, FrameFlags::END, now);
+            self.write_empty_frame(kernel, wal, FrameFlags::END, now);
         }
     }
 
@@ -300,7 +300,7 @@ impl Writer {
             && wal.next_bytes().is_none()
             && now.monotonic.since(self.framed_at) >= MARK_AFTER_NS
         {
-            self.write_bare(kernel, wal, FrameFlags::MARK, now);
+            self.write_empty_frame(kernel, wal, FrameFlags::MARK, now);
         }
     }
 
@@ -384,7 +384,7 @@ impl Writer {
     }
 
     /// Writes a frame without entries.
-    fn write_bare<K: Kernel>(&mut self, kernel: &mut K, wal: &WalBuffer, flags: FrameFlags, now: Now) {
+    fn write_empty_frame<K: Kernel>(&mut self, kernel: &mut K, wal: &WalBuffer, flags: FrameFlags, now: Now) {
         if !self.ensure_space(kernel, wal, 0) {
             return;
         }

@@ -82,7 +82,7 @@ impl GatewayProcess {
     /// previous server's gateway.
     pub(crate) fn begin(
         config: &GatewayConfig,
-        door: &GatewaySocket,
+        gateway_socket: &GatewaySocket,
         settings: &Settings,
         source_of: impl Fn(&str) -> Option<String>,
         takes_over: bool,
@@ -90,9 +90,9 @@ impl GatewayProcess {
         let GatewayConfig { http, grpc, only_tls, otlp_endpoint, backup_to } = config.clone();
         let server = settings.listens.iter().find_map(|at| if let Listen::Tcp(address) = at { Some(*address) } else { None });
         let collector = otlp_endpoint.map(|endpoint| Collector { endpoint, server });
-        let (door, secret) = (door.socket.display().to_string(), door.secret().to_owned());
+        let (gateway_socket, secret) = (gateway_socket.socket.display().to_string(), gateway_socket.secret().to_owned());
         let backups = backup_to.zip(settings.dir.as_ref()).map(|(store, dir)| Source { dir: dir.display().to_string(), store });
-        let mut plan = Setup::from(Config { door, secret, http, grpc, only_tls, collector, backups, takes_over });
+        let mut plan = Setup::from(Config { door: gateway_socket, secret, http, grpc, only_tls, collector, backups, takes_over });
         let number = |name: &str| settings.fixed.get(name).and_then(|value| value.parse::<u16>().ok());
         plan.threads = number("gateway-threads").map_or(settings.cpus.len().div_ceil(4), usize::from);
         if let Some(replica_set) = ReplicaSetConfig::from_settings(settings).map_err(std::io::Error::other)? {

@@ -19,7 +19,7 @@ pub(crate) struct HealthcheckOptions {
 
 /// Exits with 0 if the server is ready. Otherwise prints the reason and exits with 1.
 pub(crate) fn run(options: &HealthcheckOptions) -> ExitCode {
-    let ask = || -> std::io::Result<String> {
+    let probe = || -> std::io::Result<String> {
         let mut stream = TcpStream::connect(&options.http)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         write!(stream, "GET /readyz HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", options.http)?;
@@ -27,7 +27,7 @@ pub(crate) fn run(options: &HealthcheckOptions) -> ExitCode {
         stream.take(64 * 1024).read_to_string(&mut answer)?;
         Ok(answer)
     };
-    match ask() {
+    match probe() {
         Ok(answer) if answer.starts_with("HTTP/1.1 200 ") => ExitCode::SUCCESS,
         Ok(answer) => complain(EXIT_FAILED, &answer.rsplit("\r\n\r\n").next().unwrap_or_default().trim_end()),
         Err(error) => complain(EXIT_FAILED, &format!("{}: {error}", options.http)),

@@ -193,7 +193,7 @@ pub(crate) fn start(mut config: ServerConfig) -> Result<(Server, Predecessor), S
     let Some(keys) = predecessor.keys.take() else {
         let handover = predecessor.take_over()?;
         let server = start(config)?;
-        handover.pass_to(&server.shared)?;
+        handover.admit_clients(&server.shared)?;
         return Ok((server, predecessor));
     };
     let server = start(config)?;
@@ -206,8 +206,8 @@ pub(crate) fn start(mut config: ServerConfig) -> Result<(Server, Predecessor), S
         // The promotion below makes every worker adopt them.
         server.shared.import_system_records(&records, &server.settings).map_err(|error| error.to_string())?;
     }
-    server.shared.lead_after(handover.said)?;
-    handover.pass_to(&server.shared)?;
+    server.shared.lead_after(handover.final_offset)?;
+    handover.admit_clients(&server.shared)?;
     Ok((server, predecessor))
 }
 
@@ -222,7 +222,7 @@ pub(crate) struct Predecessor {
 struct Handover {
     clients: Vec<(TransferredClient, OwnedFd)>,
     scripts: Vec<(String, bool)>,
-    said: u64,
+    final_offset: u64,
     system_records: Option<PipeReader>,
 }
 
@@ -254,8 +254,8 @@ impl Predecessor {
             match RestartMessage::hear(&self.channel).ok().flatten().ok_or_else(gone)? {
                 (RestartMessage::Guest(client), Some(socket)) => clients.push((client, socket)),
                 (RestartMessage::Script { text, stays }, _) => scripts.push((text, stays)),
-                (RestartMessage::Ended { said }, pipe) => {
-                    return Ok(Handover { clients, scripts, said, system_records: pipe.map(PipeReader::from) });
+                (RestartMessage::Ended { said: final_offset }, pipe) => {
+                    return Ok(Handover { clients, scripts, final_offset, system_records: pipe.map(PipeReader::from) });
                 }
                 _ => {}
             }
@@ -272,7 +272,7 @@ impl Predecessor {
 
 impl Handover {
     /// Admits new and transferred clients once loading finishes or times out.
-    fn pass_to(self, shared: &Arc<SharedState>) -> Result<(), String> {
+    fn admit_clients(self, shared: &Arc<SharedState>) -> Result<(), String> {
         self.scripts.iter().for_each(|(text, stays)| shared.scripts.keep(text.as_bytes(), *stays));
         self.clients.into_iter().for_each(|(client, socket)| shared.succession.welcome(client, socket));
         let shared = shared.clone();

@@ -9,7 +9,7 @@ use netio::{ConnId, MonotonicNs};
 
 /// A blocked connection.
 pub(crate) struct BlockedClient {
-    ticket: ReplyHandle,
+    handle: ReplyHandle,
     place: WaitLocation,
     /// The error that the client gets instead of data, because it has lost a permission.
     denial: Option<Box<[u8]>>,
@@ -22,7 +22,7 @@ pub(crate) struct BlockedClient {
 impl Blocked {
     /// In a replica set, the connections that are blocked in a selected request.
     pub(crate) fn clients_where(&self, select: impl Fn(&Request) -> bool) -> Vec<ConnId> {
-        let selected = self.vigils.iter().filter(|(_, blocked)| blocked.request.as_ref().is_some_and(&select));
+        let selected = self.connections.iter().filter(|(_, blocked)| blocked.request.as_ref().is_some_and(&select));
         let mut clients: Vec<ConnId> = selected.map(|(id, _)| *id).collect();
         clients.sort_unstable();
         clients
@@ -42,13 +42,13 @@ struct Search {
     cores: Vec<CoreId>,
     until: Option<MonotonicNs>,
     /// An attempt is under way.
-    is_trying: bool,
+    is_attempting: bool,
     /// The cores that await the outcome of their offer.
     offers: Vec<CoreId>,
     /// At least one attempt has found no data.
-    has_looked: bool,
+    has_attempted: bool,
     /// An offer arrived during the attempt, which may have missed that key.
-    tries_again: bool,
+    needs_retry: bool,
     /// Unblocks the client if the current attempt finds no data.
     ending: Option<UnblockReason>,
 }
@@ -58,5 +58,5 @@ pub(crate) enum Ended {
     /// Decided locally; `true` if the client was blocked.
     Decided(bool),
     /// That core decides.
-    AskedOf(CoreId, ReplyHandle),
+    DelegatedTo(CoreId, ReplyHandle),
 }

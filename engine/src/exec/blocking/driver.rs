@@ -1,7 +1,7 @@
 //! Runs blocking commands on the core that owns their keys, and serves the waiters when a key changes.
 
-use super::waitlist::{Client, Stake, Waiter};
-use super::{CHANCES_PER_TURN_MAX, UnblockReason, WaitRegistration, WaitStep, awaited, is_nothing, moment_after};
+use super::waitlist::{Client, WaitScope, Waiter};
+use super::{RETRIES_PER_ITERATION_MAX, UnblockReason, WaitRegistration, WaitStep, awaited, deadline_after, is_null_reply};
 use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::held_key;
 use crate::mesh::channels::Channel;
@@ -17,22 +17,22 @@ use shards::{Db, Slot};
 
 impl<K: Kernel> Core<K> {
     /// Runs a blocking request on local keys, or queues it behind a key lock.
-    pub(super) fn take_wait(&mut self, ticket: ReplyHandle, request: Request, hash: u32, slot: Slot) {
-        if self.is_tracked(ticket.conn, &request) {
-            self.mark_tracked(self.id, ticket);
+    pub(super) fn take_wait(&mut self, handle: ReplyHandle, request: Request, hash: u32, slot: Slot) {
+        if self.is_tracked(handle.conn, &request) {
+            self.mark_tracked(self.id, handle);
         }
         if let Some(held) = held_key(request.command, request.args(), request.db, &self.executor.holds) {
             let (db, held): (Db, Box<[u8]>) = (request.db, held.into());
-            return self.executor.holds.wait(db, &held, crate::txn::locks::Waiter::Own(ticket, hash, slot, request));
+            return self.executor.holds.wait(db, &held, crate::txn::locks::Waiter::Own(handle, hash, slot, request));
         }
-        self.attempt(self.id, ticket, request, hash, slot);
+        self.attempt(self.id, handle, request, hash, slot);
     }
 
-    /// Runs a blocking request from core `home`, then replies or blocks the client. All keys must be local and unlocked.
-    pub(crate) fn attempt(&mut self, home: CoreId, ticket: ReplyHandle, request: Request, hash: u32, slot: Slot) {
-        let client = Client { home, ticket };
-        if let Some(position) = self.blocked.leaving.iter().position(|(leaving, _)| *leaving == client) {
-            let (_, ending) = self.blocked.leaving.swap_remove(position);
+    /// Runs a blocking request from `conn_core`, then replies or blocks the client. All keys must be local and unlocked.
+    pub(crate) fn attempt(&mut self, conn_core: CoreId, handle: ReplyHandle, request: Request, hash: u32, slot: Slot) {
+        let client = Client { conn_core, handle };
+        if let Some(position) = self.blocked.pending_unblocks.iter().position(|(pending_unblocks, _)| *pending_unblocks == client) {
+            let (_, ending) = self.blocked.pending_unblocks.swap_remove(position);
             return self.answer(client, &ending.reply(request.proto), Lsn(0));
         }
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
@@ -40,20 +40,28 @@ impl<K: Kernel> Core<K> {
             return self.attempt_on_store(client, request, slot);
         }
         let keys = awaited(command, request.args());
-        if !self.blocked.list.is_contested(request.db, &keys)
+        if !self.blocked.list.has_pending_retry(request.db, &keys)
             && let Some((reply, until)) = self.try_once(&request, hash, slot)
         {
-            self.answer_served(client, &request, &reply, until);
-            return self.run_key_hooks_after(home, ticket);
+            self.reply_with_data(client, &request, &reply, until);
+            return self.run_key_hooks_after(conn_core, handle);
         }
         let request = if streams::floats(request.args()) { self.pin(&request) } else { request };
         let keys = awaited(command, request.args());
-        let patience = command.patience.expect("only such commands may wait");
-        let ms = patience.ms(request.args()).expect("it was not refused");
+        let wait_spec = command.patience.expect("only such commands may wait");
+        let ms = wait_spec.ms(request.args()).expect("it was not refused");
         let keys = keys.into_iter().map(Into::into).collect();
-        let until = moment_after(self.now.monotonic, ms);
-        let (db, is_restless) = (request.db, streams::claims(request.args()));
-        self.blocked.list.join(Waiter { client, db, keys, patience, stake: Stake::Whole(request, hash, slot), is_restless, until });
+        let until = deadline_after(self.now.monotonic, ms);
+        let (db, is_time_dependent) = (request.db, streams::claims(request.args()));
+        self.blocked.list.join(Waiter {
+            client,
+            db,
+            keys,
+            wait_spec,
+            scope: WaitScope::Whole(request, hash, slot),
+            is_time_dependent,
+            until,
+        });
         self.update_key_hooks();
     }
 
@@ -63,7 +71,7 @@ impl<K: Kernel> Core<K> {
         (self.executor.may_wait, self.executor.noticed) = (true, None);
         let until = self.execute(request, hash, slot, &mut reply);
         self.executor.may_wait = false;
-        (!is_nothing(&reply)).then_some((reply, until))
+        (!is_null_reply(&reply)).then_some((reply, until))
     }
 
     /// Replaces relative stream IDs such as `$` with their current values. Only valid for local keys.
@@ -74,26 +82,26 @@ impl<K: Kernel> Core<K> {
 
     /// Sends a reply to a local or remote client once `until` is committed.
     pub(super) fn answer(&mut self, client: Client, reply: &[u8], until: Lsn) {
-        let Client { home, ticket } = client;
-        self.tracking.take_mark(home, ticket);
-        match (home == self.id, until) {
-            (true, Lsn(0)) => self.complete_reply(ticket, reply),
-            (true, _) => self.after_commit(until, CommitWaiter::Reply(ticket, reply.to_vec())),
-            (false, Lsn(0)) => self.mesh.outbox(home, Channel::Answer).put_answer(ticket, |out| out.extend_from_slice(reply)),
-            (false, _) => self.after_commit(until, CommitWaiter::Answer(home, ticket, reply.to_vec())),
+        let Client { conn_core, handle } = client;
+        self.tracking.take_mark(conn_core, handle);
+        match (conn_core == self.id, until) {
+            (true, Lsn(0)) => self.complete_reply(handle, reply),
+            (true, _) => self.after_commit(until, CommitWaiter::Reply(handle, reply.to_vec())),
+            (false, Lsn(0)) => self.mesh.outbox(conn_core, Channel::Answer).put_answer(handle, |out| out.extend_from_slice(reply)),
+            (false, _) => self.after_commit(until, CommitWaiter::Answer(conn_core, handle, reply.to_vec())),
         }
     }
 
     /// Replies with data, and tracks the keys if the client caches them.
-    fn answer_served(&mut self, client: Client, request: &Request, reply: &[u8], until: Lsn) {
-        self.send_push(client.home, MeshMessage::Wait(WaitStep::Served(client.ticket)), 0);
-        self.end_tracked(client.home, client.ticket, || keys_read(request));
+    fn reply_with_data(&mut self, client: Client, request: &Request, reply: &[u8], until: Lsn) {
+        self.send_push(client.conn_core, MeshMessage::Wait(WaitStep::Served(client.handle)), 0);
+        self.end_tracked(client.conn_core, client.handle, || keys_read(request));
         let sample = self.executor.noticed.take_if(|sample| sample.slow.is_some());
         self.answer(client, reply, until);
         if let Some(mut sample) = sample {
             // The home core adds the client to the slow log entry.
             sample.is_syncing = until > Lsn(0);
-            self.send_message(client.home, Channel::Answer, MeshMessage::Noticed(client.ticket, sample));
+            self.send_message(client.conn_core, Channel::Answer, MeshMessage::Noticed(client.handle, sample));
         }
     }
 
@@ -109,8 +117,8 @@ impl<K: Kernel> Core<K> {
     fn serve_all_blocked(&mut self) {
         while let Some((db, key)) = self.blocked.list.next_ready() {
             loop {
-                if self.blocked.chances >= CHANCES_PER_TURN_MAX {
-                    return self.blocked.list.put_back((db, key));
+                if self.blocked.retries >= RETRIES_PER_ITERATION_MAX {
+                    return self.blocked.list.requeue((db, key));
                 }
                 if self.executor.holds.is_held_whole() {
                     // The shard may have been transferred to the lock holder.
@@ -119,22 +127,22 @@ impl<K: Kernel> Core<K> {
                 let now = self.now_ms();
                 let shard = &self.executor.shard;
                 let kind = shard.peek(db, &shard.key(&key), now).map(|found| found.kind);
-                let Some(waiter) = self.blocked.list.turn(db, &key, kind) else { break self.blocked.list.end_turns(db, &key) };
+                let Some(waiter) = self.blocked.list.next_waiter(db, &key, kind) else { break self.blocked.list.end_retries(db, &key) };
                 let client = waiter.client;
-                let Stake::Whole(request, hash, slot) = &waiter.stake else {
+                let WaitScope::Whole(request, hash, slot) = &waiter.scope else {
                     if self.executor.holds.is_held(db, &key) {
                         break self.blocked.list.postpone((db, key));
                     }
                     self.blocked.list.offer(client, &key);
-                    self.send_message(client.home, Channel::Answer, MeshMessage::Wait(WaitStep::Offer(client.ticket)));
+                    self.send_message(client.conn_core, Channel::Answer, MeshMessage::Wait(WaitStep::Offer(client.handle)));
                     continue;
                 };
                 if held_key(request.command, request.args(), db, &self.executor.holds).is_some() {
                     break self.blocked.list.postpone((db, key));
                 }
-                self.blocked.chances += 1;
+                self.blocked.retries += 1;
                 let (request, hash, slot) = (request.clone(), *hash, *slot);
-                if client.home != self.id && self.shared.waiting_sockets.has_left(client) {
+                if client.conn_core != self.id && self.shared.waiting_sockets.has_left(client) {
                     self.end_wait(client, UnblockReason::Gone);
                     continue;
                 }
@@ -148,10 +156,10 @@ impl<K: Kernel> Core<K> {
                 let outcome = self.try_once(&request, hash, slot);
                 self.executor.shard.resume_lookup_counts(counts);
                 match outcome {
-                    None => self.blocked.list.end_turn(client, &key),
+                    None => self.blocked.list.record_retry(client, &key),
                     Some((reply, until)) => {
                         self.blocked.list.leave(client);
-                        self.answer_served(client, &request, &reply, until);
+                        self.reply_with_data(client, &request, &reply, until);
                     }
                 }
             }
@@ -180,27 +188,27 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn on_wait_step(&mut self, from: CoreId, step: WaitStep) {
         match step {
             WaitStep::Join(joining) => {
-                let WaitRegistration { ticket, db, keys, patience, is_restless } = *joining;
-                let client = Client { home: from, ticket };
-                self.blocked.list.join(Waiter { client, db, keys, patience, stake: Stake::Part, is_restless, until: None });
+                let WaitRegistration { handle, db, keys, wait_spec, is_time_dependent } = *joining;
+                let client = Client { conn_core: from, handle };
+                self.blocked.list.join(Waiter { client, db, keys, wait_spec, scope: WaitScope::Part, is_time_dependent, until: None });
                 self.update_key_hooks();
             }
-            WaitStep::Pass(ticket) => self.blocked.list.pass(Client { home: from, ticket }),
-            WaitStep::Leave(ticket, ending) => {
-                self.end_wait(Client { home: from, ticket }, ending);
+            WaitStep::Pass(handle) => self.blocked.list.pass(Client { conn_core: from, handle }),
+            WaitStep::Leave(handle, ending) => {
+                self.end_wait(Client { conn_core: from, handle }, ending);
             }
-            WaitStep::Deny(ticket, Some(error)) => return drop(self.blocked.denials.insert(Client { home: from, ticket }, error)),
-            WaitStep::Deny(ticket, None) => return drop(self.blocked.denials.remove(&Client { home: from, ticket })),
-            WaitStep::Offer(ticket) => return self.take_offer(from, ticket),
-            WaitStep::Served(ticket) => return self.hold_pushes(ticket),
+            WaitStep::Deny(handle, Some(error)) => return drop(self.blocked.denials.insert(Client { conn_core: from, handle }, error)),
+            WaitStep::Deny(handle, None) => return drop(self.blocked.denials.remove(&Client { conn_core: from, handle })),
+            WaitStep::Offer(handle) => return self.on_offer(from, handle),
+            WaitStep::Served(handle) => return self.hold_pushes(handle),
         }
         self.serve_blocked();
         self.run_key_hooks();
     }
 
     /// Ends a wait on this core. Returns `false` if the client was already served.
-    pub(crate) fn end_wait_of(&mut self, home: CoreId, ticket: ReplyHandle, ending: UnblockReason) -> bool {
-        let ended = self.end_wait(Client { home, ticket }, ending);
+    pub(crate) fn end_wait_of(&mut self, conn_core: CoreId, handle: ReplyHandle, ending: UnblockReason) -> bool {
+        let ended = self.end_wait(Client { conn_core, handle }, ending);
         self.serve_blocked();
         ended
     }
@@ -210,15 +218,15 @@ impl<K: Kernel> Core<K> {
             return true;
         }
         let Some(waiter) = self.blocked.list.leave(client) else {
-            let from = (client.home != self.id).then_some(client.home);
-            let is_held_up = self.executor.holds.has_request(from, client.ticket);
+            let from = (client.conn_core != self.id).then_some(client.conn_core);
+            let is_held_up = self.executor.holds.has_request(from, client.handle);
             if is_held_up {
-                self.blocked.leaving.push((client, ending));
+                self.blocked.pending_unblocks.push((client, ending));
             }
             return is_held_up;
         };
         self.update_key_hooks();
-        if let Stake::Whole(request, ..) = &waiter.stake {
+        if let WaitScope::Whole(request, ..) = &waiter.scope {
             let reply = ending.reply(request.proto);
             let metrics = &mut self.executor.metrics;
             metrics.count_run(request.command, 0, self.executor.settings.latency_tracking);

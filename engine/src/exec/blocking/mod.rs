@@ -1,7 +1,7 @@
 //! Blocking commands such as `BLPOP`.
 //!
 //! The command first runs normally. On a null reply the client blocks: its connection stalls and its reply slot stays reserved.
-//! The *home core* is the one that owns the connection.
+//! The *home core* (`conn_core`) is the one that owns the connection.
 //!
 //! - **Keys on one core.** That core stores the request (see [`waitlist`]), owns the timeout, and reruns the request when a key
 //!   changes, before any other command. It ends the wait with exactly one response to the home core. It also decides `CLIENT
@@ -39,7 +39,7 @@ use std::collections::{BTreeSet, HashMap};
 use waitlist::{Client, Waitlist};
 
 /// Maximum retries per event-loop iteration. With more waiters on one key, other commands may run between them.
-const CHANCES_PER_TURN_MAX: usize = 4096;
+const RETRIES_PER_ITERATION_MAX: usize = 4096;
 
 /// One core's state for blocking commands.
 #[derive(Default)]
@@ -49,13 +49,13 @@ pub(crate) struct Blocked {
     /// Clients blocked on this core's versioned stores.
     stores: stores::StoreWaits,
     /// Retries made in this iteration.
-    chances: usize,
+    retries: usize,
     /// Clients to unblock whose request has not run yet because it waits for a key lock.
-    leaving: Vec<(Client, UnblockReason)>,
+    pending_unblocks: Vec<(Client, UnblockReason)>,
     /// See [`WaitStep::Deny`].
     denials: HashMap<Client, Box<[u8]>>,
     /// This core's blocked connections.
-    vigils: HashMap<ConnId, BlockedClient>,
+    connections: HashMap<ConnId, BlockedClient>,
     /// Timeouts of the waits that this core coordinates.
     due: BTreeSet<(MonotonicNs, ConnId)>,
 }
@@ -70,13 +70,13 @@ impl Blocked {
     pub(crate) fn stats(&self) -> BlockedStats {
         let (keys, keys_minded) = self.list.key_counts();
         let timed = (self.list.timed() + self.due.len()) as u64;
-        BlockedStats { clients: self.vigils.len() as u64, timed, keys, keys_minded }
+        BlockedStats { clients: self.connections.len() as u64, timed, keys, keys_minded }
     }
 
     /// Resets the retry budget at the start of an iteration.
     #[inline]
     pub(crate) fn begin_turn(&mut self) {
-        self.chances = 0;
+        self.retries = 0;
     }
 
     /// Records a change to a key or a whole database.
@@ -97,8 +97,8 @@ impl Blocked {
         if self.list.has_ready() {
             return MonotonicNs(0);
         }
-        let conducted = self.due.first().map_or(NEVER, |(until, _)| *until);
-        self.list.due().unwrap_or(NEVER).min(conducted)
+        let cross_shard_due = self.due.first().map_or(NEVER, |(until, _)| *until);
+        self.list.due().unwrap_or(NEVER).min(cross_shard_due)
     }
 }
 
@@ -135,11 +135,11 @@ pub enum WaitStep {
 /// One core's share of a wait that spans several cores.
 #[derive(Clone, Debug)]
 pub struct WaitRegistration {
-    ticket: ReplyHandle,
+    handle: ReplyHandle,
     db: Db,
     keys: Vec<Box<[u8]>>,
-    patience: Patience,
-    is_restless: bool,
+    wait_spec: Patience,
+    is_time_dependent: bool,
 }
 
 /// Why a client is unblocked without data.
@@ -181,7 +181,7 @@ pub(crate) fn may_wait(command: &Command, args: Args<'_>) -> bool {
 fn takes_blocking_path(command: &Command, args: Args<'_>) -> bool {
     match ServiceCommand::of(command) {
         Some(service) => service.may_block(args) || service.checks_keys(args),
-        None => command.patience.is_some_and(|patience| patience.ms(args).is_some()),
+        None => command.patience.is_some_and(|wait_spec| wait_spec.ms(args).is_some()),
     }
 }
 
@@ -191,7 +191,7 @@ pub(crate) fn only_carries_caller(command: u16, args: Args<'_>) -> bool {
 }
 
 /// Whether the reply is null.
-pub(crate) fn is_nothing(reply: &[u8]) -> bool {
+pub(crate) fn is_null_reply(reply: &[u8]) -> bool {
     matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
 }
 
@@ -204,6 +204,6 @@ fn awaited<'a>(command: &'a Command, args: Args<'a>) -> Vec<&'a [u8]> {
 }
 
 /// The deadline `ms` from now; `None` for 0, which means no timeout.
-fn moment_after(now: MonotonicNs, ms: u64) -> Option<MonotonicNs> {
+fn deadline_after(now: MonotonicNs, ms: u64) -> Option<MonotonicNs> {
     (ms > 0).then(|| MonotonicNs(now.0.saturating_add(ms.saturating_mul(1_000_000))))
 }

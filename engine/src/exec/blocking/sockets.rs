@@ -26,28 +26,28 @@ impl Sockets {
     }
 
     /// Registers the socket of a client that blocks.
-    pub(super) fn put(&self, home: CoreId, conn: ConnId, socket: RawFd) {
-        self.slot(home, conn).store((u64::from(conn.generation) << 32) | u64::from(socket as u32), Ordering::SeqCst);
+    pub(super) fn put(&self, conn_core: CoreId, conn: ConnId, socket: RawFd) {
+        self.slot(conn_core, conn).store((u64::from(conn.generation) << 32) | u64::from(socket as u32), Ordering::SeqCst);
     }
 
     /// Removes the socket of an unblocked or closing client.
-    pub(super) fn take_away(&self, home: CoreId, conn: ConnId) {
-        self.slot(home, conn).store(VACANT, Ordering::SeqCst);
+    pub(super) fn unregister(&self, conn_core: CoreId, conn: ConnId) {
+        self.slot(conn_core, conn).store(VACANT, Ordering::SeqCst);
     }
 
     /// Whether a client that was registered has disconnected.
-    pub(super) fn has_left(&self, Client { home, ticket }: Client) -> bool {
-        let slot = self.slot(home, ticket.conn);
+    pub(super) fn has_left(&self, Client { conn_core, handle }: Client) -> bool {
+        let slot = self.slot(conn_core, handle.conn);
         let entry = slot.load(Ordering::SeqCst);
-        let is_registered = entry != VACANT && entry >> 32 == u64::from(ticket.conn.generation);
+        let is_registered = entry != VACANT && entry >> 32 == u64::from(handle.conn.generation);
         // The descriptor may be closed and reused meanwhile. Polling another file has no effect, and the second load detects it.
         !is_registered || netio::has_ended(entry as RawFd) || slot.load(Ordering::SeqCst) != entry
     }
 
-    fn slot(&self, home: CoreId, conn: ConnId) -> &AtomicU64 {
+    fn slot(&self, conn_core: CoreId, conn: ConnId) -> &AtomicU64 {
         let position = conn.index as usize + 1;
         let chunk = position.ilog2() as usize;
-        let slots = self.0[usize::from(home.0)][chunk].get_or_init(|| (0..1_usize << chunk).map(|_| AtomicU64::new(VACANT)).collect());
+        let slots = self.0[usize::from(conn_core.0)][chunk].get_or_init(|| (0..1_usize << chunk).map(|_| AtomicU64::new(VACANT)).collect());
         &slots[position - slots.len()]
     }
 }

@@ -4,7 +4,7 @@
 //! Commands that check ACLs while they run take this path too, because it carries their caller to the store's core.
 
 use super::waitlist::Client;
-use super::{UnblockReason, is_nothing, moment_after};
+use super::{UnblockReason, deadline_after, is_null_reply};
 use crate::net::connection::Modes;
 use crate::runtime::core::Core;
 use base::clock::NEVER;
@@ -126,7 +126,7 @@ impl<K: Kernel> Core<K> {
             let writes = COMMANDS_BY_NUMBER[usize::from(call.request.command)].flags.has(Flags::WRITE);
             if may_write || !writes {
                 let mut call = waits.remove(number);
-                if writes && call.client.home != self.id && self.shared.waiting_sockets.has_left(call.client) {
+                if writes && call.client.conn_core != self.id && self.shared.waiting_sockets.has_left(call.client) {
                     call.ending = Some(UnblockReason::Gone);
                 }
                 bytes += self.run_store_call(number, call, Some(quiet_through)).max(RERUN_BYTES_MIN);
@@ -162,7 +162,7 @@ impl<K: Kernel> Core<K> {
         let until = self.execute(&call.request, 0, call.slot, &mut reply);
         (self.executor.may_wait, self.executor.granted) = (false, false);
         let Some((id, wait)) = self.executor.shard.end_attempt() else {
-            if is_nothing(&reply) {
+            if is_null_reply(&reply) {
                 self.executor.metrics.count_run(call.request.command, 0, self.executor.settings.latency_tracking);
             }
             let reply = cancelled.map_or(reply, |ending| ending.reply(call.request.proto));
@@ -170,7 +170,7 @@ impl<K: Kernel> Core<K> {
             return reply.len();
         };
         if quiet_through.is_none() {
-            call.until = moment_after(self.now.monotonic, wait.timeout_ms);
+            call.until = deadline_after(self.now.monotonic, wait.timeout_ms);
         }
         let waits = &mut self.blocked.stores;
         waits.waiters.insert(self.executor.shard.stores(), number, id.clone(), wait);

@@ -19,9 +19,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Client {
     /// The core that owns the connection.
-    pub(crate) home: CoreId,
+    pub(crate) conn_core: CoreId,
     /// The reserved reply slot.
-    pub(crate) ticket: ReplyHandle,
+    pub(crate) handle: ReplyHandle,
 }
 
 /// A blocked client and how to retry it.
@@ -31,17 +31,17 @@ pub(crate) struct Waiter {
     pub(crate) db: Db,
     /// Distinct keys.
     pub(crate) keys: Vec<Box<[u8]>>,
-    pub(crate) patience: Patience,
-    pub(crate) stake: Stake,
+    pub(crate) wait_spec: Patience,
+    pub(crate) scope: WaitScope,
     /// Can become ready through elapsed time alone.
-    pub(crate) is_restless: bool,
+    pub(crate) is_time_dependent: bool,
     /// The timeout. Set only if all keys are local.
     pub(crate) until: Option<MonotonicNs>,
 }
 
 /// How many of a client's keys are here.
 #[derive(Clone, Debug)]
-pub(crate) enum Stake {
+pub(crate) enum WaitScope {
     /// All: this request is run again. With its first key's hash and slot.
     Whole(Request, u32, Slot),
     /// Some: its home core makes the attempt.
@@ -58,7 +58,7 @@ pub(crate) struct Waitlist {
     queues: BTreeMap<Db, HashMap<Box<[u8]>, Vec<Queue>>>,
     due: BTreeSet<(MonotonicNs, u64)>,
     /// Waiters that can become ready through elapsed time alone.
-    restless: BTreeSet<u64>,
+    time_dependent: BTreeSet<u64>,
     /// Changed keys with waiters still to retry.
     ready: VecDeque<DbKey>,
     /// Ready keys that are postponed by a key lock.
@@ -69,9 +69,9 @@ struct Queue {
     kind: Kind,
     waiting: BTreeSet<u64>,
     /// The number of waiters that unblock when the key is deleted.
-    minders: usize,
+    removal_waiters: usize,
     /// Waiters with lower numbers have been retried since the key last changed.
-    turn: u64,
+    next_waiter: u64,
     /// The waiter with an outstanding offer.
     offered: Option<u64>,
     /// The key changed and some waiters have not been retried yet.
@@ -92,7 +92,7 @@ impl Waitlist {
     /// The number of awaited keys, and of those whose deletion unblocks a waiter.
     pub(crate) fn key_counts(&self) -> (u64, u64) {
         let queues = || self.queues.values().flat_map(HashMap::values);
-        (queues().count() as u64, queues().filter(|queues| queues.iter().any(|queue| queue.minders > 0)).count() as u64)
+        (queues().count() as u64, queues().filter(|queues| queues.iter().any(|queue| queue.removal_waiters > 0)).count() as u64)
     }
 
     /// Whether any key has waiters to retry.
@@ -102,7 +102,7 @@ impl Waitlist {
     }
 
     /// Whether any of these keys has a retry or offer pending, so that a new client must queue.
-    pub(crate) fn is_contested(&self, db: Db, keys: &[&[u8]]) -> bool {
+    pub(crate) fn has_pending_retry(&self, db: Db, keys: &[&[u8]]) -> bool {
         let Some(queues) = self.queues.get(&db) else { return false };
         keys.iter().any(|key| queues.get(*key).into_iter().flatten().any(|queue| queue.is_moving || queue.offered.is_some()))
     }
@@ -117,25 +117,25 @@ impl Waitlist {
         let queues = self.queues.entry(waiter.db).or_default();
         for key in &waiter.keys {
             let queues = queues.entry(key.clone()).or_default();
-            let place = queues.iter().position(|queue| queue.kind == waiter.patience.kind).unwrap_or_else(|| {
+            let place = queues.iter().position(|queue| queue.kind == waiter.wait_spec.kind).unwrap_or_else(|| {
                 queues.push(Queue {
-                    kind: waiter.patience.kind,
+                    kind: waiter.wait_spec.kind,
                     waiting: BTreeSet::new(),
-                    minders: 0,
-                    turn: 0,
+                    removal_waiters: 0,
+                    next_waiter: 0,
                     offered: None,
                     is_moving: false,
                 });
                 queues.len() - 1
             });
             queues[place].waiting.insert(number);
-            queues[place].minders += usize::from(waiter.patience.minds_removal);
+            queues[place].removal_waiters += usize::from(waiter.wait_spec.minds_removal);
         }
         if let Some(until) = waiter.until {
             self.due.insert((until, number));
         }
-        if waiter.is_restless {
-            self.restless.insert(number);
+        if waiter.is_time_dependent {
+            self.time_dependent.insert(number);
         }
         let before = self.numbers.insert(waiter.client, number);
         assert!(before.is_none(), "a connection waits once");
@@ -146,17 +146,17 @@ impl Waitlist {
     pub(crate) fn leave(&mut self, client: Client) -> Option<Waiter> {
         let number = self.numbers.remove(&client)?;
         let waiter = self.waiters.remove(&number).expect("whoever has a number waits");
-        self.restless.remove(&number);
+        self.time_dependent.remove(&number);
         if let Some(until) = waiter.until {
             self.due.remove(&(until, number));
         }
         let queues = self.queues.get_mut(&waiter.db).expect("it waits for keys of this database");
         for key in &waiter.keys {
             let of_key = queues.get_mut(key).expect("it waits for this key");
-            let place = of_key.iter().position(|queue| queue.kind == waiter.patience.kind).expect("and for this kind");
+            let place = of_key.iter().position(|queue| queue.kind == waiter.wait_spec.kind).expect("and for this kind");
             let queue = &mut of_key[place];
             queue.waiting.remove(&number);
-            queue.minders -= usize::from(waiter.patience.minds_removal);
+            queue.removal_waiters -= usize::from(waiter.wait_spec.minds_removal);
             if queue.offered.take_if(|offered| *offered == number).is_some() {
                 queue.is_moving = true;
                 self.ready.push_back((waiter.db, key.clone()));
@@ -184,7 +184,7 @@ impl Waitlist {
     /// Marks the keys of time-dependent waiters ready.
     pub(crate) fn note_time(&mut self) {
         let keys: BTreeSet<DbKey> = self
-            .restless
+            .time_dependent
             .iter()
             .map(|number| &self.waiters[number])
             .flat_map(|waiter| waiter.keys.iter().map(|key| (waiter.db, key.clone())))
@@ -211,7 +211,7 @@ impl Waitlist {
     }
 
     /// Call when all of the key's waiters were retried or its queue is suspended.
-    pub(crate) fn end_turns(&mut self, db: Db, key: &[u8]) {
+    pub(crate) fn end_retries(&mut self, db: Db, key: &[u8]) {
         let queues = self.queues.get_mut(&db).and_then(|queues| queues.get_mut(key));
         queues.into_iter().flatten().for_each(|queue| queue.is_moving = false);
     }
@@ -222,7 +222,7 @@ impl Waitlist {
     }
 
     /// Requeues a key whose retries did not fit into this iteration.
-    pub(crate) fn put_back(&mut self, key: DbKey) {
+    pub(crate) fn requeue(&mut self, key: DbKey) {
         self.ready.push_front(key);
     }
 
@@ -232,30 +232,30 @@ impl Waitlist {
     }
 
     /// The next waiter to retry, given the key's current type. `None` if all were retried or the queue is suspended.
-    pub(crate) fn turn(&self, db: Db, key: &[u8], kind: Option<Kind>) -> Option<&Waiter> {
+    pub(crate) fn next_waiter(&self, db: Db, key: &[u8], kind: Option<Kind>) -> Option<&Waiter> {
         self.queues.get(&db)?.get(key)?.iter().filter(|queue| queue.offered.is_none()).find_map(|queue| {
             // A value of another type counts as a missing key.
             let is_there = kind == Some(queue.kind);
-            let mut waiters = queue.waiting.range(queue.turn..).map(|number| &self.waiters[number]);
-            if is_there || queue.minders > 0 { waiters.find(|waiter| is_there || waiter.patience.minds_removal) } else { None }
+            let mut waiters = queue.waiting.range(queue.next_waiter..).map(|number| &self.waiters[number]);
+            if is_there || queue.removal_waiters > 0 { waiters.find(|waiter| is_there || waiter.wait_spec.minds_removal) } else { None }
         })
     }
 
     /// Records a retry that left the client blocked.
-    pub(crate) fn end_turn(&mut self, client: Client, key: &[u8]) {
-        self.with_queue(client, key, |queue, number| queue.turn = number + 1);
+    pub(crate) fn record_retry(&mut self, client: Client, key: &[u8]) {
+        self.with_queue(client, key, |queue, number| queue.next_waiter = number + 1);
     }
 
     /// Records an offer to the client's home core and suspends the queue.
     pub(crate) fn offer(&mut self, client: Client, key: &[u8]) {
-        self.with_queue(client, key, |queue, number| (queue.turn, queue.offered) = (number + 1, Some(number)));
+        self.with_queue(client, key, |queue, number| (queue.next_waiter, queue.offered) = (number + 1, Some(number)));
     }
 
     fn with_queue(&mut self, client: Client, key: &[u8], change: impl FnOnce(&mut Queue, u64)) {
         let Some(number) = self.numbers.get(&client) else { return };
         let waiter = &self.waiters[number];
         let queues = self.queues.get_mut(&waiter.db).and_then(|queues| queues.get_mut(key)).expect("it waits for this key");
-        change(queues.iter_mut().find(|queue| queue.kind == waiter.patience.kind).expect("and for this kind"), *number);
+        change(queues.iter_mut().find(|queue| queue.kind == waiter.wait_spec.kind).expect("and for this kind"), *number);
     }
 
     /// Resumes the queues whose offer the client declined.
@@ -286,7 +286,7 @@ impl Waitlist {
 
 impl Queue {
     fn restart(&mut self) {
-        (self.turn, self.is_moving) = (0, true);
+        (self.next_waiter, self.is_moving) = (0, true);
     }
 }
 
@@ -297,17 +297,25 @@ mod tests {
     use shards::command::blocking::Limit;
 
     fn client(number: u32) -> Client {
-        Client { home: CoreId(0), ticket: ReplyHandle { conn: ConnId { index: number, generation: 0 }, sequence: 0 } }
+        Client { conn_core: CoreId(0), handle: ReplyHandle { conn: ConnId { index: number, generation: 0 }, sequence: 0 } }
     }
 
     fn waiter(number: u32, keys: &[&str], kind: Kind, until: Option<u64>) -> Waiter {
-        let patience = Patience { kind, limit: Limit::Seconds(0), minds_removal: kind == Kind::Hash };
+        let wait_spec = Patience { kind, limit: Limit::Seconds(0), minds_removal: kind == Kind::Hash };
         let keys = keys.iter().map(|key| key.as_bytes().into()).collect();
-        Waiter { client: client(number), db: Db(0), keys, patience, stake: Stake::Part, is_restless: false, until: until.map(MonotonicNs) }
+        Waiter {
+            client: client(number),
+            db: Db(0),
+            keys,
+            wait_spec,
+            scope: WaitScope::Part,
+            is_time_dependent: false,
+            until: until.map(MonotonicNs),
+        }
     }
 
-    fn turn(list: &Waitlist, key: &str, kind: Option<Kind>) -> Option<u32> {
-        list.turn(Db(0), key.as_bytes(), kind).map(|waiter| waiter.client.ticket.conn.index)
+    fn next_waiter(list: &Waitlist, key: &str, kind: Option<Kind>) -> Option<u32> {
+        list.next_waiter(Db(0), key.as_bytes(), kind).map(|waiter| waiter.client.handle.conn.index)
     }
 
     #[test]
@@ -322,16 +330,16 @@ mod tests {
         list.note_key(Db(0), b"a");
         assert_eq!(list.next_ready(), Some((Db(0), b"a".as_slice().into())));
         assert_eq!(
-            (turn(&list, "a", Some(Kind::SortedSet)), turn(&list, "a", Some(Kind::String)), turn(&list, "a", None)),
+            (next_waiter(&list, "a", Some(Kind::SortedSet)), next_waiter(&list, "a", Some(Kind::String)), next_waiter(&list, "a", None)),
             (Some(2), None, None)
         );
-        assert_eq!(turn(&list, "a", Some(Kind::List)), Some(1));
-        list.end_turn(client(1), b"a");
-        assert_eq!(turn(&list, "a", Some(Kind::List)), Some(3));
-        list.end_turn(client(3), b"a");
-        assert_eq!(turn(&list, "a", Some(Kind::List)), None);
+        assert_eq!(next_waiter(&list, "a", Some(Kind::List)), Some(1));
+        list.record_retry(client(1), b"a");
+        assert_eq!(next_waiter(&list, "a", Some(Kind::List)), Some(3));
+        list.record_retry(client(3), b"a");
+        assert_eq!(next_waiter(&list, "a", Some(Kind::List)), None);
         list.note_key(Db(0), b"a");
-        assert_eq!(turn(&list, "a", Some(Kind::List)), Some(1), "it changed again");
+        assert_eq!(next_waiter(&list, "a", Some(Kind::List)), Some(1), "it changed again");
     }
 
     #[test]
@@ -340,17 +348,17 @@ mod tests {
         let keys = [&b"a"[..]];
         list.join(waiter(1, &["a", "b"], Kind::List, None));
         list.join(waiter(2, &["a"], Kind::List, None));
-        assert!(!list.is_contested(Db(0), &keys));
+        assert!(!list.has_pending_retry(Db(0), &keys));
         list.offer(client(1), b"a");
-        assert!(list.is_contested(Db(0), &keys));
-        assert_eq!((turn(&list, "a", Some(Kind::List)), turn(&list, "b", Some(Kind::List))), (None, Some(1)));
+        assert!(list.has_pending_retry(Db(0), &keys));
+        assert_eq!((next_waiter(&list, "a", Some(Kind::List)), next_waiter(&list, "b", Some(Kind::List))), (None, Some(1)));
         list.pass(client(1));
-        assert!(list.has_ready() && list.is_contested(Db(0), &keys));
-        assert_eq!(turn(&list, "a", Some(Kind::List)), Some(2), "the first one has had its turn");
+        assert!(list.has_ready() && list.has_pending_retry(Db(0), &keys));
+        assert_eq!(next_waiter(&list, "a", Some(Kind::List)), Some(2), "the first one has had its turn");
         list.note_key(Db(0), b"a");
         list.offer(client(1), b"a");
         assert!(list.leave(client(1)).is_some() && list.leave(client(1)).is_none());
-        assert_eq!(turn(&list, "a", Some(Kind::List)), Some(2), "who leaves does not hold up the others");
+        assert_eq!(next_waiter(&list, "a", Some(Kind::List)), Some(2), "who leaves does not hold up the others");
     }
 
     #[test]
@@ -375,8 +383,8 @@ mod tests {
         list.note_database(Db(0));
         let ready: Vec<DbKey> = std::iter::from_fn(|| list.next_ready()).collect();
         assert_eq!(ready, [(Db(0), b"a".as_slice().into()), (Db(0), b"b".as_slice().into())]);
-        assert_eq!((turn(&list, "a", None), turn(&list, "b", None)), (Some(2), Some(3)));
+        assert_eq!((next_waiter(&list, "a", None), next_waiter(&list, "b", None)), (Some(2), Some(3)));
         // A value of another type replaced the key.
-        assert_eq!((turn(&list, "b", Some(Kind::String)), turn(&list, "a", Some(Kind::List))), (Some(3), Some(1)));
+        assert_eq!((next_waiter(&list, "b", Some(Kind::String)), next_waiter(&list, "a", Some(Kind::List))), (Some(3), Some(1)));
     }
 }

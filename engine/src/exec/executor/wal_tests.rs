@@ -227,8 +227,8 @@ fn part_tags_every_entry_and_is_logged_even_if_empty() {
 fn synced_part_is_uncommitted_until_a_barrier() {
     let mut executor = executor("periodic:40");
     let cut = |executor: &mut Executor, number| {
-        let (joint, participants) = (TxnId { core: CoreId(1), number }, [CoreId(0), CoreId(1)].as_slice().into());
-        executor.journal.begin_part(PartTag { joint, mode: PartMode::Cut, participants, line: 0 });
+        let (txn, participants) = (TxnId { core: CoreId(1), number }, [CoreId(0), CoreId(1)].as_slice().into());
+        executor.journal.begin_part(PartTag { joint: txn, mode: PartMode::Cut, participants, line: 0 });
         run(executor, 0, "SET a 1", CLOCK);
         executor.journal.end_part(CLOCK)
     };
@@ -259,8 +259,8 @@ fn synced_part_is_uncommitted_until_a_barrier() {
 #[test]
 fn stronger_level_waits_for_uncommitted_parts() {
     let mut executor = executor("periodic:40");
-    let (joint, participants) = (TxnId { core: CoreId(1), number: 1 }, [CoreId(0), CoreId(1)].as_slice().into());
-    executor.journal.begin_part(PartTag { joint, mode: PartMode::Cut, participants, line: 0 });
+    let (txn, participants) = (TxnId { core: CoreId(1), number: 1 }, [CoreId(0), CoreId(1)].as_slice().into());
+    executor.journal.begin_part(PartTag { joint: txn, mode: PartMode::Cut, participants, line: 0 });
     run(&mut executor, 0, "SET a 1", CLOCK);
     executor.journal.end_part(CLOCK);
     executor.journal.set_ladder("batch".parse().expect("a valid policy"));
@@ -383,8 +383,8 @@ fn barrier_framing_separates_the_entries_that_need_a_barrier() {
     executor.journal.set_barrier_framing(true);
     for number in 0..2 {
         run(&mut executor, 0, "SET a 1", CLOCK);
-        let (joint, participants) = (TxnId { core: CoreId(1), number }, [CoreId(0), CoreId(1)].into());
-        executor.journal.begin_part(PartTag { joint, mode: PartMode::Cut, participants, line: 0 });
+        let (txn, participants) = (TxnId { core: CoreId(1), number }, [CoreId(0), CoreId(1)].into());
+        executor.journal.begin_part(PartTag { joint: txn, mode: PartMode::Cut, participants, line: 0 });
         executor.journal.end_part(CLOCK);
         run(&mut executor, 0, "SET b 1", CLOCK);
         if number == 0 {

@@ -7,13 +7,13 @@ use crate::mesh::channels::Channel;
 use crate::net::connection::{Connection, Modes, OUTPUT_BURST_BYTES, Stalls};
 use crate::net::read_buffer::ReadBuffer;
 use crate::runtime::core::Core;
-use auth::audit::is_told;
+use auth::audit::is_audited_command;
 use auth::audit::key_filter::KeyFilter;
 use base::request::{ForwardedRequest, Job, ReplyHandle, Request};
 use base::slot_map::CoreId;
 use netio::{BufferId, ConnId, Kernel};
 use prefetch::{PrefetchedKey, Prefetcher};
-use router::{Beginning, Router};
+use router::{RoutePrefix, Router};
 use shards::acl::by_number;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, keys_of};
 use shards::wal::Lsn;
@@ -32,7 +32,7 @@ mod tenants;
 const REQUESTS_PER_RUN_MAX: usize = 1024;
 
 /// Maximum requests in a timing batch.
-const TIMED_TOGETHER_MAX: usize = 8;
+const TIMING_BATCH_MAX: usize = 8;
 
 /// The input of one iteration.
 #[derive(Default)]
@@ -85,7 +85,7 @@ struct ParsedRequest {
     /// The connection's database at parse time, used for prefetching.
     db: Db,
     /// The next request is in the same timing batch.
-    begins_streak: bool,
+    continues_timing_batch: bool,
 }
 
 /// Where a request goes.
@@ -96,7 +96,7 @@ pub(crate) enum Route {
     /// To one other core.
     Hop(CoreId),
     /// To a cross-shard operation, see [`crate::txn`].
-    Joint,
+    CrossShard,
     /// A blocking command: to the core that owns its keys, or `None` for several.
     Wait(Option<CoreId>),
     /// To every core.
@@ -202,8 +202,8 @@ impl Batch {
         };
         let mut at = 0;
         while at < bytes.len() && self.requests.len() - run.requests.start < requests_max {
-            if let Some(beginning) = router.beginning()
-                && let Some(length) = self.parse_alike(&bytes[at..], at, &beginning, &limits, &executor.shard)
+            if let Some(route_prefix) = router.route_prefix()
+                && let Some(length) = self.parse_with_prefix(&bytes[at..], at, &route_prefix, &limits, &executor.shard)
             {
                 at += length;
                 continue;
@@ -225,15 +225,15 @@ impl Batch {
                     // Filled in place: moving it afterwards would stall on reading back the pending stores.
                     let place = self.requests.len();
                     self.requests.push(ParsedRequest::new(at, length, spans_from..self.spans.len(), conn.db));
-                    let parsee = self.requests.last_mut().expect("just pushed");
+                    let parsed_request = self.requests.last_mut().expect("just pushed");
                     let (request, spans) = (&bytes[at..at + length], &self.spans[spans_from..]);
-                    router.route(request, spans, &executor.shard, parsee);
-                    if parsee.route == Route::Own && parsee.key_index != 0 {
-                        let key = parsee.sought_key(place);
+                    router.route(request, spans, &executor.shard, parsed_request);
+                    if parsed_request.route == Route::Own && parsed_request.key_index != 0 {
+                        let key = parsed_request.sought_key(place);
                         if !router.repeats_key() {
                             self.ahead.seek(key);
                         }
-                        let element = usize::from(COMMANDS_BY_NUMBER[usize::from(parsee.command)].element);
+                        let element = usize::from(COMMANDS_BY_NUMBER[usize::from(parsed_request.command)].element);
                         if element != 0 {
                             self.ahead.seek_element(key, executor.shard.hash_element(Args::new(request, spans).get(element)));
                         }
@@ -275,30 +275,38 @@ impl Batch {
     /// Parses a request with the same command and key as the previous one, reusing its route. Returns its length, or `None` if
     /// the prefix differs or the request is incomplete.
     #[inline]
-    fn parse_alike(&mut self, bytes: &[u8], at: usize, beginning: &Beginning<'_>, limits: &Limits, shard: &Shard) -> Option<usize> {
-        if !bytes.starts_with(beginning.bytes) {
+    fn parse_with_prefix(
+        &mut self,
+        bytes: &[u8],
+        at: usize,
+        route_prefix: &RoutePrefix<'_>,
+        limits: &Limits,
+        shard: &Shard,
+    ) -> Option<usize> {
+        if !bytes.starts_with(route_prefix.bytes) {
             return None;
         }
         let last = self.requests.last().expect("its beginning was noted");
         let spans_from = self.spans.len();
         let known = last.spans.start;
-        let parsee = ParsedRequest { start: at, spans: spans_from..spans_from, begins_streak: false, ..*last };
-        for index in known..known + Beginning::ARGS {
+        let parsed_request = ParsedRequest { start: at, spans: spans_from..spans_from, continues_timing_batch: false, ..*last };
+        for index in known..known + RoutePrefix::ARGS {
             self.spans.push(self.spans[index]);
         }
-        let Parsed::Request { bytes: length } = parse_rest(bytes, beginning.bytes.len(), beginning.args_behind, limits, &mut self.spans)
+        let Parsed::Request { bytes: length } =
+            parse_rest(bytes, route_prefix.bytes.len(), route_prefix.args_behind, limits, &mut self.spans)
         else {
             self.spans.truncate(spans_from);
             return None;
         };
         let spans = spans_from..self.spans.len();
-        if beginning.element != 0 && parsee.route == Route::Own {
-            let element = Args::new(bytes, &self.spans[spans.clone()]).get(beginning.element);
-            self.ahead.seek_element(parsee.sought_key(self.requests.len()), shard.hash_element(element));
+        if route_prefix.element != 0 && parsed_request.route == Route::Own {
+            let element = Args::new(bytes, &self.spans[spans.clone()]).get(route_prefix.element);
+            self.ahead.seek_element(parsed_request.sought_key(self.requests.len()), shard.hash_element(element));
         }
         let place = self.requests.len();
-        self.requests[place - 1].begins_streak = beginning.is_quick && !place.is_multiple_of(TIMED_TOGETHER_MAX);
-        self.requests.push(ParsedRequest { end: at + length, spans, ..parsee });
+        self.requests[place - 1].continues_timing_batch = route_prefix.is_fast && !place.is_multiple_of(TIMING_BATCH_MAX);
+        self.requests.push(ParsedRequest { end: at + length, spans, ..parsed_request });
         Some(length)
     }
 
@@ -332,7 +340,7 @@ impl Batch {
         let mut blocked = core.connection(id).is_none_or(|conn| conn.stalls.any());
         let was_idle = core.connection(id).is_some_and(|conn| conn.pending.is_empty());
         while !blocked {
-            match self.run_own(core, &run, &mut next, &mut output, &mut stamp_ns) {
+            match self.run_single_shard(core, &run, &mut next, &mut output, &mut stamp_ns) {
                 Pause::Done => break,
                 Pause::Output => core.flush(id, &mut output),
                 Pause::Stall(reason) => core.clients.stall(id, reason),
@@ -390,7 +398,7 @@ impl Batch {
         if !all_ran && core.executor.quotas.are_metered() && core.connection(id).is_some_and(|conn| conn.is_tenant()) {
             core.executor.quotas.give_back(self.requests[next].db, run.requests.end - next);
         }
-        self.keep_rest(core, &mut run, from, all_ran);
+        self.save_remaining_input(core, &mut run, from, all_ran);
         if let Some(conn) = core.clients.get_mut(id).filter(|conn| conn.in_flight > 0 && was_idle && next > run.requests.start + 1) {
             core.corks.cork(conn, core.now.monotonic);
         }
@@ -415,7 +423,7 @@ impl Batch {
     }
 
     /// Saves the unexecuted input and releases the receive buffer.
-    fn keep_rest<K: Kernel>(&self, core: &mut Core<K>, run: &mut Run, from: usize, all_ran: bool) {
+    fn save_remaining_input<K: Kernel>(&self, core: &mut Core<K>, run: &mut Run, from: usize, all_ran: bool) {
         let id = run.conn;
         let Core { clients, kernel, .. } = core;
         let conn = clients.get_mut(id);
@@ -458,14 +466,21 @@ impl Batch {
     }
 
     /// Executes or forwards single-shard requests until one needs the caller.
-    fn run_own<K: Kernel>(&self, core: &mut Core<K>, run: &Run, next: &mut usize, output: &mut Vec<u8>, stamp_ns: &mut u64) -> Pause {
+    fn run_single_shard<K: Kernel>(
+        &self,
+        core: &mut Core<K>,
+        run: &Run,
+        next: &mut usize,
+        output: &mut Vec<u8>,
+        stamp_ns: &mut u64,
+    ) -> Pause {
         let now = core.now.wall.0;
         // In these states, every request takes the general path.
         let mut observed = core.monitors.is_active() || core.is_loading() || core.transfer.is_busy() || core.write_error().is_some();
         observed |= core.shared.busy_scripts.is_held();
         let (mut is_read_only, is_veiled) = (core.is_read_only(), core.read_restriction().is_some());
         let is_audited = core.shared.audit.is_on();
-        let reviews = core.shared.accesses.is_on();
+        let audits_key_access = core.shared.accesses.is_on();
         let pause = core.clients.pause();
         let Core { clients, kernel, executor, mesh, commit_queue, traces, arrival, id, .. } = core;
         executor.noticed = None;
@@ -509,11 +524,11 @@ impl Batch {
                     Gate::Open => {}
                 }
             }
-            if is_audited && request.key_index == 0 && is_told(request.command) {
+            if is_audited && request.key_index == 0 && is_audited_command(request.command) {
                 break Pause::Engine;
             }
             let bytes_of_key = if request.key_index == 0 { b"" } else { args.get(usize::from(request.key_index)) };
-            if reviews {
+            if audits_key_access {
                 let prefixes = &executor.settings.access_prefixes;
                 let keys_unknown =
                     request.key_index == 0 || COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::TOUCHES_ARBITRARY_KEYS);
@@ -528,7 +543,7 @@ impl Batch {
                     let job = Job { command: request.command, args, key, db: conn.db, proto: conn.proto, now, no_touch };
                     let from = output.len();
                     // With key hooks active, any write can end the loop, so timing is not batched.
-                    executor.streak.goes_on = request.begins_streak && !executor.shard.notes_touched();
+                    executor.streak.goes_on = request.continues_timing_batch && !executor.shard.notes_touched();
                     *stamp_ns = executor.run(&job, output, *stamp_ns, || kernel.stamp_ns());
                     let mut until = Lsn(0);
                     if executor.depends != Lsn(0) || !conn.pending.is_empty() {
@@ -539,17 +554,17 @@ impl Batch {
                         disk_is_behind = executor.journal.is_full();
                     }
                     if executor.noticed.is_some()
-                        && let Some(noticed) = executor.noticed.take()
+                        && let Some(sample) = executor.noticed.take()
                     {
-                        traces.follow(conn, until, "", noticed.arrived(*arrival));
+                        traces.follow(conn, until, "", sample.arrived(*arrival));
                     }
                 }
                 Route::Hop(to) => {
                     executor.metrics.hops += u64::from(to != *id);
                     conn.has_queued_locally |= to == *id;
-                    let ticket = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
+                    let handle = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
                     mesh.outbox(to, Channel::Ask).put_request(&bytes[request.start..request.end], spans, |at, spans| ForwardedRequest {
-                        ticket,
+                        ticket: handle,
                         command: request.command,
                         proto: conn.proto,
                         db: conn.db,
@@ -577,7 +592,7 @@ impl Batch {
         executor.streak.goes_on = false;
         let ran = (*next - first) as u64;
         if ran > 0 {
-            *stamp_ns = executor.end_streak(self.requests[*next - 1].command, *stamp_ns, || kernel.stamp_ns());
+            *stamp_ns = executor.end_timing_batch(self.requests[*next - 1].command, *stamp_ns, || kernel.stamp_ns());
             conn.totals.commands += ran;
             conn.last_command = Some(self.requests[*next - 1].command);
             executor.metrics.count_requests(conn.db, ran);
@@ -629,7 +644,7 @@ impl ParsedRequest {
             slot: Slot(0),
             hash: 0,
             db,
-            begins_streak: false,
+            continues_timing_batch: false,
         }
     }
 

@@ -78,12 +78,12 @@ impl Prefetcher {
     #[inline]
     pub(super) fn look(&self, shard: &Shard, next: usize) {
         if next >= self.due.get() {
-            self.look_further(shard, next + STRIDE);
+            self.prefetch_ahead(shard, next + STRIDE);
         }
     }
 
     #[inline(never)]
-    fn look_further(&self, shard: &Shard, until: usize) {
+    fn prefetch_ahead(&self, shard: &Shard, until: usize) {
         let mut taken = self.taken.get();
         for key in due(&self.keys, &mut taken.key_buckets, |key| key.request < until + KEY_BUCKETS) {
             shard.prefetch_bucket(key.db, key.slot, key.hash);

@@ -21,22 +21,22 @@ pub(super) struct Router<'a> {
     /// The last two requests had the same key.
     repeats_key: bool,
     /// The last request's prefix, if it determines the route.
-    beginning: Option<Beginning<'a>>,
+    route_prefix: Option<RoutePrefix<'a>>,
 }
 
 /// A request's prefix through its only key. When a pipeline repeats it, one comparison replaces parsing, hashing and routing.
 #[derive(Clone, Copy)]
-pub(super) struct Beginning<'a> {
+pub(super) struct RoutePrefix<'a> {
     pub(super) bytes: &'a [u8],
     /// The number of arguments after the key.
     pub(super) args_behind: usize,
     /// The command's [`element`](Command::element).
     pub(super) element: usize,
     /// The command has the `FAST` flag.
-    pub(super) is_quick: bool,
+    pub(super) is_fast: bool,
 }
 
-impl Beginning<'_> {
+impl RoutePrefix<'_> {
     /// Arguments in the prefix: the command name and the key.
     pub(super) const ARGS: usize = 2;
 }
@@ -44,13 +44,13 @@ impl Beginning<'_> {
 impl<'a> Router<'a> {
     /// A router for core `me`. `moved` is set for connections to its per-core port.
     pub(super) fn new(placement: SlotMap, me: CoreId, moved: bool) -> Router<'a> {
-        Router { placement, me, moved, last: None, last_key: None, repeats_key: false, beginning: None }
+        Router { placement, me, moved, last: None, last_key: None, repeats_key: false, route_prefix: None }
     }
 
     /// The prefix with which the next request can reuse the last route.
     #[inline]
-    pub(super) fn beginning(&self) -> Option<Beginning<'a>> {
-        self.beginning
+    pub(super) fn route_prefix(&self) -> Option<RoutePrefix<'a>> {
+        self.route_prefix
     }
 
     /// Whether the last two requests had the same key. Only valid after a request with a key.
@@ -60,32 +60,32 @@ impl<'a> Router<'a> {
     }
 
     /// Caches the prefix of a routed request whose key was repeated, and is likely to be again.
-    fn note_beginning(&mut self, request: &'a [u8], spans: &[Span], command: &Command, route: Route) {
-        let is_told_by_key = matches!(command.keys, Keys::Range { first: 1, last: 1, .. })
+    fn cache_route_prefix(&mut self, request: &'a [u8], spans: &[Span], command: &Command, route: Route) {
+        let is_routed_by_key = matches!(command.keys, Keys::Range { first: 1, last: 1, .. })
             && !command.flags.has(Flags::BLOCKING)
             && !command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS)
             && matches!(route, Route::Own | Route::Hop(_));
-        self.beginning = is_told_by_key.then(|| {
+        self.route_prefix = is_routed_by_key.then(|| {
             // Include the CRLF after the key.
             let end = (spans[1].start + spans[1].len) as usize + 2;
-            Beginning {
+            RoutePrefix {
                 bytes: &request[..end],
-                args_behind: spans.len() - Beginning::ARGS,
+                args_behind: spans.len() - RoutePrefix::ARGS,
                 element: usize::from(command.element),
-                is_quick: command.flags.has(Flags::FAST),
+                is_fast: command.flags.has(Flags::FAST),
             }
         });
     }
 
     /// On a per-core port, applies `MOVED` and `CROSSSLOT` to engine commands such as `SSUBSCRIBE`.
     #[cold]
-    fn route_by_slot<'k>(&self, mut names: impl Iterator<Item = &'k [u8]>, parsee: &mut ParsedRequest) {
+    fn route_by_slot<'k>(&self, mut names: impl Iterator<Item = &'k [u8]>, parsed_request: &mut ParsedRequest) {
         let Some(first) = names.next() else { return };
-        parsee.slot = Slot::of(first);
-        if names.any(|name| Slot::of(name) != parsee.slot) {
-            parsee.route = Route::CrossSlot;
-        } else if self.placement.core_of(parsee.slot) != self.me {
-            parsee.route = Route::Moved;
+        parsed_request.slot = Slot::of(first);
+        if names.any(|name| Slot::of(name) != parsed_request.slot) {
+            parsed_request.route = Route::CrossSlot;
+        } else if self.placement.core_of(parsed_request.slot) != self.me {
+            parsed_request.route = Route::Moved;
         }
     }
 
@@ -121,25 +121,25 @@ impl<'a> Router<'a> {
 
     /// Resolves the command and sets the request's route.
     #[inline]
-    pub(super) fn route(&mut self, request: &'a [u8], spans: &[Span], shard: &Shard, parsee: &mut ParsedRequest) {
-        self.beginning = None;
+    pub(super) fn route(&mut self, request: &'a [u8], spans: &[Span], shard: &Shard, parsed_request: &mut ParsedRequest) {
+        self.route_prefix = None;
         let args = Args::new(request, spans);
         let argument = |index: usize| &request[spans[index].start as usize..][..spans[index].len as usize];
         let Some(number) = self.resolve(argument(0), args) else { return };
-        parsee.command = number;
+        parsed_request.command = number;
         let command = COMMANDS_BY_NUMBER[usize::from(number)];
         if !matches!(command.handler, Handler::Shard(_)) {
-            parsee.route = Route::Engine;
+            parsed_request.route = Route::Engine;
             if self.moved {
-                self.route_by_slot(keys_of(command, args).map(|index| args.get(index)), parsee);
+                self.route_by_slot(keys_of(command, args).map(|index| args.get(index)), parsed_request);
             }
             return;
         }
         if command.spread == Spread::Everywhere {
-            parsee.route = match (self.placement.core_count(), command.flags.has(Flags::WRITE)) {
+            parsed_request.route = match (self.placement.core_count(), command.flags.has(Flags::WRITE)) {
                 (1, _) => Route::Own,
                 // Must be atomic, and must not interleave with another cross-shard operation.
-                (_, true) => Route::Joint,
+                (_, true) => Route::CrossShard,
                 // A cluster client treats each core as a node and queries them all itself.
                 (_, false) if self.moved => Route::Own,
                 (_, false) => Route::Everywhere,
@@ -147,15 +147,15 @@ impl<'a> Router<'a> {
             return;
         }
         let mut keys = keys_of(command, args);
-        let Some(first) = keys.next() else { return self.route_keyless(command, args, parsee) };
+        let Some(first) = keys.next() else { return self.route_keyless(command, args, parsed_request) };
         let (key, is_repeated) = self.hash(argument(first), shard);
-        (parsee.hash, parsee.slot, parsee.key_index) = (key.hash, key.slot, first as u8);
-        parsee.has_more_keys = keys.clone().next().is_some();
+        (parsed_request.hash, parsed_request.slot, parsed_request.key_index) = (key.hash, key.slot, first as u8);
+        parsed_request.has_more_keys = keys.clone().next().is_some();
         self.repeats_key = is_repeated;
         if self.placement.core_count() == 1 && !self.moved {
-            parsee.route = self.waiting(Route::Own, command, args);
+            parsed_request.route = self.waiting(Route::Own, command, args);
             if is_repeated {
-                self.note_beginning(request, spans, command, parsee.route);
+                self.cache_route_prefix(request, spans, command, parsed_request.route);
             }
             return;
         }
@@ -170,35 +170,35 @@ impl<'a> Router<'a> {
             same_core &= self.placement.core_of(slot) == owner;
         }
         let step = if let Keys::Range { step, .. } = command.keys { step as usize } else { 1 };
-        parsee.route = match (self.moved, same_slot, same_core, owner == self.me) {
+        parsed_request.route = match (self.moved, same_slot, same_core, owner == self.me) {
             (true, false, _, _) => Route::CrossSlot,
             (true, true, _, false) => Route::Moved,
             (_, _, true, true) => Route::Own,
             (_, _, true, false) => Route::Hop(owner),
             // A key without its value (`MSET a 1 b`) is refused by the command itself, before it looks at any key.
             (_, _, false, _) if last + step > args.len() => Route::Own,
-            (_, _, false, _) => Route::Joint,
+            (_, _, false, _) => Route::CrossShard,
         };
-        let reaches_far =
+        let may_read_undeclared_keys =
             self.placement.core_count() > 1 && command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS) && sort::names_by_pattern(args);
-        if reaches_far && matches!(parsee.route, Route::Own | Route::Hop(_)) {
+        if may_read_undeclared_keys && matches!(parsed_request.route, Route::Own | Route::Hop(_)) {
             // The keys it reads, and so their cores, are not known yet.
-            parsee.route = Route::Joint;
+            parsed_request.route = Route::CrossShard;
         }
-        parsee.route = self.waiting(parsee.route, command, args);
+        parsed_request.route = self.waiting(parsed_request.route, command, args);
         if is_repeated {
-            self.note_beginning(request, spans, command, parsee.route);
+            self.cache_route_prefix(request, spans, command, parsed_request.route);
         }
     }
 
     /// A service command goes to its store's core, from any port. Other shard commands without a key run here.
     #[inline(never)]
-    fn route_keyless(&self, command: &Command, args: Args<'_>, parsee: &mut ParsedRequest) {
-        parsee.route = Route::Own;
+    fn route_keyless(&self, command: &Command, args: Args<'_>, parsed_request: &mut ParsedRequest) {
+        parsed_request.route = Route::Own;
         if let Some(service) = ServiceCommand::of(command) {
-            parsee.slot = service.slot(args);
-            let owner = self.placement.core_of(parsee.slot);
-            parsee.route = self.waiting(if owner == self.me { Route::Own } else { Route::Hop(owner) }, command, args);
+            parsed_request.slot = service.slot(args);
+            let owner = self.placement.core_of(parsed_request.slot);
+            parsed_request.route = self.waiting(if owner == self.me { Route::Own } else { Route::Hop(owner) }, command, args);
         }
     }
 
@@ -209,7 +209,7 @@ impl<'a> Router<'a> {
             _ if !may_wait(command, args) => route,
             Route::Own => Route::Wait(Some(self.me)),
             Route::Hop(to) => Route::Wait(Some(to)),
-            Route::Joint => Route::Wait(None),
+            Route::CrossShard => Route::Wait(None),
             _ => route,
         }
     }

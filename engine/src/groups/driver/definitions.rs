@@ -117,7 +117,7 @@ impl<K: Kernel> Core<K> {
             term: self.member.term(),
             map,
             records: shard.changes() - shard.data_changes() - map,
-            libraries: self.functions.edition(),
+            libraries: self.functions.library_version(),
         }
     }
 

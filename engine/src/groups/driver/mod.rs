@@ -35,7 +35,7 @@ pub(crate) struct GroupRequests {
     /// Whether that view may be wrong about this group: it is from a backup, or the group may have been removed since.
     is_view_unconfirmed: bool,
     /// On core 0, whether the other groups were asked about that.
-    has_asked: bool,
+    has_queried_groups: bool,
     /// On core 0, the last term whose tasks were started.
     tasks_term: u64,
     copies: definitions::Copies,
@@ -84,7 +84,7 @@ impl<K: Kernel> Core<K> {
         }
         self.release_group_effects();
         self.adopt_view();
-        if self.is_leading() && self.transfer.is_at_hand() && !self.is_loading() && !self.wal.is_closing() {
+        if self.is_leading() && self.transfer.is_available() && !self.is_loading() && !self.wal.is_closing() {
             if !self.groups.queued.is_empty() && self.has_lease() {
                 std::mem::take(&mut self.groups.queued).into_iter().for_each(|request| self.on_group_request(request));
                 self.adopt_view();
@@ -109,7 +109,7 @@ impl<K: Kernel> Core<K> {
         let Some(view) = self.shared.groups.view() else { return };
         let needs_check = view.map.id != 0 && !self.shared.groups.is_checked.load(SeqCst);
         self.groups.is_view_unconfirmed = needs_check || (self.groups.joins_cluster && view.map.id == 0);
-        if needs_check && self.owns_system_records() && !std::mem::replace(&mut self.groups.has_asked, true) {
+        if needs_check && self.owns_system_records() && !std::mem::replace(&mut self.groups.has_queried_groups, true) {
             let shared = self.shared.clone();
             self.raft().spawn(move |network| replace::check_membership(network, shared, view));
         }

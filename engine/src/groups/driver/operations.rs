@@ -45,7 +45,7 @@ impl<K: Kernel> Core<K> {
                 self.confirm_lost(GroupId::FIRST, survivor.map.name(GroupId::FIRST)).map(|()| encode(&survivor))
             }
             Operation::Follow(succession) if self.owns_system_records() => {
-                self.follow_succession(&succession).map(|survivor| encode(&survivor))
+                self.apply_succession(&succession).map(|survivor| encode(&survivor))
             }
             Operation::ReadDefinitions if self.owns_system_records() => encoded(self.survivor().map(|copy| self.whole_update(copy.map))),
             Operation::Backup { term, .. } if term != self.member.term() => {
@@ -91,7 +91,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    fn follow_succession(&mut self, succession: &Succession) -> Result<Survivor, CallError> {
+    fn apply_succession(&mut self, succession: &Succession) -> Result<Survivor, CallError> {
         let Survivor { own, mut map } = self.survivor()?;
         if own == succession.group {
             let previous = map.id;

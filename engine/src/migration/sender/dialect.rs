@@ -18,10 +18,10 @@ fn for_each_request(mut requests: &[u8], mut visit: impl FnMut(Args<'_>)) -> &[u
 }
 
 /// Whether the target must be identified before these `RESTORE` requests are sent.
-pub(super) fn matters(requests: &[u8]) -> bool {
-    let mut matters = false;
-    for_each_request(requests, |args| matters = matters || Dialect::matters_for(args.get(PAYLOAD)));
-    matters
+pub(super) fn needs_dialect(requests: &[u8]) -> bool {
+    let mut needs_dialect = false;
+    for_each_request(requests, |args| needs_dialect = needs_dialect || Dialect::matters_for(args.get(PAYLOAD)));
+    needs_dialect
 }
 
 /// Rewrites the requests for the server that sent this `HELLO` reply. `None` if the server is not recognized.

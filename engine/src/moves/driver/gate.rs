@@ -7,7 +7,7 @@ use super::Moves;
 use crate::moves::Status;
 use crate::net::connection::{Modes, Stalls};
 use crate::runtime::core::Core;
-use crate::txn::multi::reaches_far;
+use crate::txn::multi::may_read_undeclared_keys;
 use crate::txn::scheduler::named_keys;
 use base::request::Request;
 use netio::{ConnId, Kernel, MonotonicNs};
@@ -236,6 +236,7 @@ impl<K: Kernel> Core<K> {
             Status::Frozen | Status::Moved { .. } => true,
         };
         let misses_frozen = request.empties() && (0..PARTITION_COUNT).any(|partition| status(PartitionId(partition)) == Status::Frozen);
-        (misses_frozen || reaches_far(request) || slots(request.command, request.args()).any(is_foreign)).then_some(FOREIGN_KEY)
+        (misses_frozen || may_read_undeclared_keys(request) || slots(request.command, request.args()).any(is_foreign))
+            .then_some(FOREIGN_KEY)
     }
 }

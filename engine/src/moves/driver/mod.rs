@@ -59,7 +59,7 @@ impl<K: Kernel> Core<K> {
     /// Runs on members in each iteration, before new requests are parsed.
     #[inline(never)]
     pub(crate) fn poll_moves(&mut self) {
-        if self.transfer.is_at_hand() {
+        if self.transfer.is_available() {
             self.advance_moves();
         }
         self.poll_partition_gate();

@@ -170,7 +170,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn on_fence(&mut self, token: u64) {
         if let Ok(Outgoing { phase: Phase::Draining { missing_fences, .. }, .. }) = attempt(&mut self.moves.outgoing, token) {
             *missing_fences -= 1;
-            if self.transfer.is_at_hand() {
+            if self.transfer.is_available() {
                 self.advance_moves();
             }
         }

@@ -12,7 +12,7 @@ use shards::{Db, Kind};
 
 impl<K: Kernel> Core<K> {
     /// Scans the next slice of a namespace and deletes the keys with this prefix.
-    pub(crate) fn erase_some(&mut self, db: Db, prefix: &[u8], from: Cursor) -> Erased {
+    pub(crate) fn erase_step(&mut self, db: Db, prefix: &[u8], from: Cursor) -> Erased {
         let now = self.now_ms();
         let mut found: Vec<(Vec<u8>, Kind)> = Vec::new();
         let next = self.executor.shard.scan(db, from, KEYS_PER_STEP, now, &mut |record| {
@@ -30,7 +30,7 @@ impl<K: Kernel> Core<K> {
             let shard = &self.executor.shard;
             erased.bytes += shard.inspect(db, &shard.key(&key), now).map_or(0, |seen| seen.memory_bytes as u64);
             erased.keys[Kind::ALL.iter().position(|other| *other == kind).expect("Kind::ALL lists every kind")] += 1;
-            self.executor.run_amid(db, &[b"DEL", &key], now);
+            self.executor.run_internal(db, &[b"DEL", &key], now);
             until = until.max(self.executor.take_depends());
             self.run_key_hooks();
         }
@@ -59,7 +59,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Applies retention rules to the next slice of keys, which may predate a rule or have been written on another server.
-    pub(crate) fn retain_some(&mut self) {
+    pub(crate) fn retention_step(&mut self) {
         let settings = self.executor.settings.clone();
         let rules = |db: Db| settings.namespaces.iter().find(|namespace| namespace.db >= db && !namespace.retention.is_empty());
         if settings.origin.is_some() || self.executor.journal.refuses_all() {

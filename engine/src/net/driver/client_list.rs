@@ -69,7 +69,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn unblock_client(&mut self, client_id: u64, ending: UnblockReason) -> ShardResponse {
         let id = self.clients.iter().find(|conn| conn.client_id == client_id).map(|conn| conn.id);
         match id.map(|id| self.end_early(id, ending)) {
-            Some(Ended::AskedOf(at, ticket)) => ShardResponse::Waits(at, ticket),
+            Some(Ended::DelegatedTo(at, handle)) => ShardResponse::Waits(at, handle),
             Some(Ended::Decided(ended)) => ShardResponse::Count(u64::from(ended)),
             None => ShardResponse::Count(0),
         }
@@ -81,7 +81,7 @@ impl<K: Kernel> Core<K> {
         let now = self.now.monotonic;
         let seconds = |since: MonotonicNs| Duration::from_nanos(now.since(since)).as_secs();
         let names = conn.names.as_deref();
-        let listens = |space| conn.ear.as_ref().map_or(0, |ear| ear.names(space).len());
+        let listens = |space| conn.ear.as_ref().map_or(0, |subscriber| subscriber.names(space).len());
         let understood = conn.partial.as_ref().map_or(0, |partial| partial.understood_bytes(conn.input.as_slice()));
         let output = conn.output_bytes() + conn.pending_bytes;
         let command = conn.last_command.map_or("NULL", |number| COMMANDS_BY_NUMBER[usize::from(number)].full_name);

@@ -58,15 +58,15 @@ impl<K: Kernel> Core<K> {
         if is_over || is_full {
             return self.reject_connection(id, modes, b"-ERR max number of clients reached\r\n");
         }
-        if self.is_shut_to(id) {
+        if self.protected_mode_rejects(id) {
             return self.reject_connection(id, modes, PROTECTED);
         }
         // Per-core ports accept TLS, and also plaintext if the main port does.
         let settings = &self.executor.settings;
-        let (is_own_port, is_sealed) = (modes.has(Modes::CLUSTER_PORT), modes.has(Modes::TLS));
+        let (is_own_port, detect_tls) = (modes.has(Modes::CLUSTER_PORT), modes.has(Modes::TLS));
         let may_be_plain = is_own_port && settings.has_plain_port();
-        let tls = if is_sealed || is_own_port { Session::accept(&settings.tls, may_be_plain) } else { None };
-        if tls.is_none() && (is_sealed || (is_own_port && !may_be_plain)) {
+        let tls = if detect_tls || is_own_port { Session::accept(&settings.tls, may_be_plain) } else { None };
+        if tls.is_none() && (detect_tls || (is_own_port && !may_be_plain)) {
             return self.reject_connection(id, modes, b"");
         }
 
@@ -75,11 +75,11 @@ impl<K: Kernel> Core<K> {
         conn.tls = tls.map(Box::new);
         conn.modes = modes;
         conn.modes.set(Modes::UNCOUNTED, conn.is_client());
-        conn.belong_to_anybody(self.auth.users().default_user().clone());
+        conn.reset_to_default_user(self.auth.users().default_user().clone());
         self.keep_connection(conn);
         if let Err(error) = self.admit(id) {
             // A TLS client could not read a plaintext error.
-            if !is_sealed {
+            if !detect_tls {
                 let _ = self.kernel.send(id, format!("-{error}\r\n").as_bytes());
             }
             self.close(id);
@@ -132,15 +132,15 @@ impl<K: Kernel> Core<K> {
         conn.totals.bytes_in += bytes.len() as u64;
         self.executor.metrics.bytes_in += bytes.len() as u64;
         self.executor.metrics.reads_total += 1;
-        if conn.is_sealed(bytes) {
+        if conn.detect_tls(bytes) {
             self.receive_tls(id, buffer);
         } else if conn.modes.has(Modes::CLOSE_AFTER_REPLY) {
             self.kernel.release(buffer);
         } else if conn.input.is_empty() && !conn.queued && !conn.stalls.any() && later.first().and_then(continuation).is_none() {
             conn.queued = true;
-            self.batch.take_buffer(id, conn.db, buffer, self.turn_ns);
+            self.batch.take_buffer(id, conn.db, buffer, self.iteration_start_ns);
         } else {
-            conn.input.came(self.turn_ns);
+            conn.input.came(self.iteration_start_ns);
             // A large request arrives in many buffers at once. Allocate for all of them, and check the limits after the last.
             if conn.input.spare_capacity() < bytes.len() {
                 let later_bytes: usize = later.iter().map_while(continuation).map(|buffer| self.kernel.bytes(buffer).len()).sum();
@@ -160,7 +160,7 @@ impl<K: Kernel> Core<K> {
         let user = self.auth.users().get(name.as_bytes()).filter(|user| user.is_on).cloned();
         let Some((user, conn)) = user.zip(self.connection(id)) else { return };
         conn.authenticated = true;
-        conn.belong_to(user);
+        conn.assign_user(user);
         if self.shared.audit.is_on() {
             self.audit_event(id, vec!["login".to_owned(), name, "by certificate".to_owned()], b"+OK");
         }
@@ -181,7 +181,7 @@ impl<K: Kernel> Core<K> {
         let has_output = tls.wants_write();
         let accepts_input = !conn.modes.has(Modes::CLOSE_AFTER_REPLY);
         if accepts_input && !plain.is_empty() {
-            conn.input.came(self.turn_ns);
+            conn.input.came(self.iteration_start_ns);
             conn.input.extend(&plain);
         }
         if has_output {
@@ -250,15 +250,15 @@ impl<K: Kernel> Core<K> {
             self.close(id);
             return;
         }
-        let piled = conn.input.len() > conn.input_bytes_piled_max() && !conn.paused;
-        conn.paused |= piled;
-        if piled {
+        let is_backlogged = conn.input.len() > conn.input_bytes_piled_max() && !conn.paused;
+        conn.paused |= is_backlogged;
+        if is_backlogged {
             conn.input.shrink();
         }
         if !conn.stalls.any() && !conn.queued {
             self.clients.mark_ready(id);
         }
-        if piled {
+        if is_backlogged {
             self.kernel.pause_receive(id);
         }
         self.account_client(id);
@@ -352,7 +352,7 @@ impl<K: Kernel> Core<K> {
 
     /// Sends the connection's output followed by `more`, and buffers what the socket does not accept.
     pub(crate) fn flush(&mut self, id: ConnId, more: &mut Vec<u8>) {
-        if self.tracking.has_news() {
+        if self.tracking.has_pending_broadcasts() {
             // Invalidations must be on their way before the write is acknowledged.
             self.broadcast_invalidations();
         }
@@ -426,7 +426,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Sends the remainder asynchronously. The connection stalls until that completes or [`Core::let_ahead`] resumes it.
+    /// Sends the remainder asynchronously. The connection stalls until that completes or [`Core::resume_stalled_writers`] resumes it.
     pub(crate) fn send_rest(&mut self, id: ConnId, rest: Vec<u8>, from: usize) {
         let now = self.now.monotonic;
         let Some(conn) = self.connection(id) else { return };
@@ -492,7 +492,7 @@ impl<K: Kernel> Core<K> {
 
     /// Resumes clients that have not read their replies for a while, within a memory budget. Many clients write a whole pipeline
     /// before reading, and would otherwise deadlock.
-    pub(crate) fn let_ahead(&mut self) {
+    pub(crate) fn resume_stalled_writers(&mut self) {
         let share_bytes = self.executor.settings.memory_bytes_max / AHEAD_SHARE / u64::from(self.placement.core_count());
         let limit = Limit::per_tenant((share_bytes as usize / (2 * AHEAD_BYTES_MAX)).max(AHEAD_CLIENTS_MIN));
         let (mut ahead, mut waiting) = (BTreeMap::<Vec<u8>, usize>::new(), Vec::new());

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 impl<K: Kernel> Core<K> {
     /// Advances the new server's takeover on each periodic tick.
     pub(crate) fn poll_hot_restart(&mut self) {
-        if matches!(self.listeners.state(), AcceptState::Aside) && self.transfer.is_at_hand() {
+        if matches!(self.listeners.state(), AcceptState::Aside) && self.transfer.is_available() {
             super::stores::adopt_stores(&mut context!(self));
         }
         match self.listeners.state() {
@@ -35,8 +35,8 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Adopts the unrestricted in-process connections.
-    pub(crate) fn take_callers(&mut self) {
-        for caller in std::mem::take(&mut *lock(&self.shared.clone().succession.callers)) {
+    pub(crate) fn adopt_internal_connections(&mut self) {
+        for caller in std::mem::take(&mut *lock(&self.shared.clone().succession.internal_connections)) {
             if let Some(conn) = self.adopt_socket(caller.into()) {
                 self.keep_connection(Connection { authenticated: true, ..conn });
             }
@@ -54,10 +54,10 @@ impl<K: Kernel> Core<K> {
                 continue;
             }
             let Some(mut conn) = self.adopt_socket(socket) else { continue };
-            conn.belong_to_anybody(self.auth.users().default_user().clone());
+            conn.reset_to_default_user(self.auth.users().default_user().clone());
             if let Some(user) = user.flatten() {
                 conn.authenticated = true;
-                conn.belong_to(user);
+                conn.assign_user(user);
             }
             conn.token.clone_from(&client.token);
             client.describe(&mut conn);
@@ -72,7 +72,7 @@ impl<K: Kernel> Core<K> {
     /// Transfers idle clients to the new server, if any. Returns whether more may be ready after another iteration.
     pub(crate) fn transfer_clients(&mut self) -> bool {
         let shared = self.shared.clone();
-        let Some(heir) = shared.succession.heir() else { return false };
+        let Some(successor) = shared.succession.heir() else { return false };
         let mut is_any_left = false;
         let mut transferred: Vec<(ConnId, TransferredClient)> = Vec::new();
         for conn in self.clients.iter().filter(|conn| conn.is_plain()) {
@@ -91,7 +91,7 @@ impl<K: Kernel> Core<K> {
                 is_any_left = true;
                 continue;
             };
-            if let Err(error) = RestartMessage::Guest(client).say(heir, Some(socket.as_fd())) {
+            if let Err(error) = RestartMessage::Guest(client).say(successor, Some(socket.as_fd())) {
                 tracing::warn!(%error, "cannot transfer a client to the new process; connection closed");
             }
             // The socket is already detached, so this only frees the connection's state.

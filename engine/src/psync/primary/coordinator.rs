@@ -3,7 +3,7 @@
 //! Writes are ordered per core. A command on the whole keyspace is a barrier: it is emitted once every core has executed its part. The
 //! [`Backlog`] allows partial resynchronization. Outgoing messages are queued per core, up to each replica's output limit.
 
-use super::effects::{Chunk, Piece, put_words};
+use super::effects::{Chunk, Piece, put_array};
 use super::{PsyncMessage, ReplicaId, SyncRequest};
 use base::request::{ReplyHandle, TxnId};
 use base::slot_map::CoreId;
@@ -119,7 +119,7 @@ struct Sync {
 #[derive(Debug)]
 struct Waiter {
     client_core: CoreId,
-    ticket: ReplyHandle,
+    handle: ReplyHandle,
     /// Cores whose [`Piece::Mark`] has not arrived.
     unmarked: u16,
     /// The required number of replicas, once known.
@@ -233,12 +233,12 @@ impl Coordinator {
     /// The number of online replicas that acknowledged within `lag_max_s` seconds.
     pub(super) fn following(&self, now: MonotonicNs, lag_max_s: u32) -> usize {
         let lag_max_ns = (u64::from(lag_max_s) + 1) * 1_000_000_000;
-        let follows = |follower: &&ReplicaStatus| follower.stage == Stage::Online && now.since(follower.acked_at) < lag_max_ns;
-        self.followers.iter().filter(follows).count()
+        let is_in_sync = |follower: &&ReplicaStatus| follower.stage == Stage::Online && now.since(follower.acked_at) < lag_max_ns;
+        self.followers.iter().filter(is_in_sync).count()
     }
 
     /// The replication status.
-    pub(super) fn standing(&self) -> PrimaryStatus {
+    pub(super) fn status(&self) -> PrimaryStatus {
         PrimaryStatus {
             id: self.id.clone(),
             offset: self.end_offset(),
@@ -323,20 +323,20 @@ impl Coordinator {
     }
 
     /// Registers a `WAIT`.
-    pub(super) fn on_wait(&mut self, client_core: CoreId, ticket: ReplyHandle, replicas: u64) {
-        self.waiter(client_core, ticket).wanted = Some(replicas);
+    pub(super) fn on_wait(&mut self, client_core: CoreId, handle: ReplyHandle, replicas: u64) {
+        self.waiter(client_core, handle).wanted = Some(replicas);
         self.answer_waiters();
     }
 
     /// Cancels a `WAIT`.
-    pub(super) fn on_unwait(&mut self, client_core: CoreId, ticket: ReplyHandle) {
-        self.waiters.retain(|waiter| (waiter.client_core, waiter.ticket) != (client_core, ticket));
+    pub(super) fn on_unwait(&mut self, client_core: CoreId, handle: ReplyHandle) {
+        self.waiters.retain(|waiter| (waiter.client_core, waiter.handle) != (client_core, handle));
     }
 
-    fn waiter(&mut self, client_core: CoreId, ticket: ReplyHandle) -> &mut Waiter {
-        let found = self.waiters.iter().position(|waiter| (waiter.client_core, waiter.ticket) == (client_core, ticket));
+    fn waiter(&mut self, client_core: CoreId, handle: ReplyHandle) -> &mut Waiter {
+        let found = self.waiters.iter().position(|waiter| (waiter.client_core, waiter.handle) == (client_core, handle));
         let index = found.unwrap_or_else(|| {
-            self.waiters.push(Waiter { client_core, ticket, unmarked: self.core_count, wanted: None, reported: 0, offset: 0 });
+            self.waiters.push(Waiter { client_core, handle, unmarked: self.core_count, wanted: None, reported: 0, offset: 0 });
             self.waiters.len() - 1
         });
         &mut self.waiters[index]
@@ -364,8 +364,8 @@ impl Coordinator {
             match piece {
                 Piece::Commands(chunk) => self.append(&chunk),
                 Piece::Everywhere { joint: None, swaps, chunk } => self.append_global(swaps, &chunk),
-                Piece::Everywhere { joint: Some(joint), swaps, chunk } => self.reach_barrier(index, joint, swaps, &chunk),
-                Piece::Mark(client_core, ticket) => self.mark(client_core, ticket),
+                Piece::Everywhere { joint: Some(txn), swaps, chunk } => self.reach_barrier(index, txn, swaps, &chunk),
+                Piece::Mark(client_core, handle) => self.mark(client_core, handle),
                 Piece::Prepared(number) => self.note_prepared(number),
                 Piece::Walked(number) => self.note_scanned(number),
                 Piece::Failed(number, why) => self.fail_sync(number, why),
@@ -376,15 +376,15 @@ impl Coordinator {
     }
 
     /// Records that a core has reached a barrier. The last core releases it.
-    fn reach_barrier(&mut self, index: usize, joint: TxnId, swaps: bool, chunk: &Chunk) {
-        self.inboxes[index].behind = Some(joint);
-        let arrived = self.arrived.entry(joint).or_default();
+    fn reach_barrier(&mut self, index: usize, txn: TxnId, swaps: bool, chunk: &Chunk) {
+        self.inboxes[index].behind = Some(txn);
+        let arrived = self.arrived.entry(txn).or_default();
         *arrived += 1;
         if *arrived < self.core_count {
             return;
         }
-        self.arrived.remove(&joint);
-        self.inboxes.iter_mut().filter(|inbox| inbox.behind == Some(joint)).for_each(|inbox| inbox.behind = None);
+        self.arrived.remove(&txn);
+        self.inboxes.iter_mut().filter(|inbox| inbox.behind == Some(txn)).for_each(|inbox| inbox.behind = None);
         self.append_global(swaps, chunk);
     }
 
@@ -400,7 +400,7 @@ impl Coordinator {
             return;
         }
         if self.db != Some(chunk.first) {
-            put_words(&[b"SELECT", Digits::of_u64(chunk.first.0.into()).as_bytes()], &mut self.unflushed);
+            put_array(&[b"SELECT", Digits::of_u64(chunk.first.0.into()).as_bytes()], &mut self.unflushed);
         }
         self.unflushed.extend_from_slice(&chunk.bytes);
         self.db = Some(chunk.last);
@@ -410,9 +410,9 @@ impl Coordinator {
         self.offset + self.unflushed.len() as u64
     }
 
-    fn mark(&mut self, client_core: CoreId, ticket: ReplyHandle) {
+    fn mark(&mut self, client_core: CoreId, handle: ReplyHandle) {
         let end_offset = self.end_offset();
-        let waiter = self.waiter(client_core, ticket);
+        let waiter = self.waiter(client_core, handle);
         waiter.unmarked = waiter.unmarked.saturating_sub(1);
         if waiter.unmarked == 0 {
             waiter.offset = end_offset;
@@ -431,7 +431,7 @@ impl Coordinator {
             let is_enough = replicas >= wanted;
             if is_enough || replicas != waiter.reported {
                 waiter.reported = replicas;
-                outbox[usize::from(waiter.client_core.0)].push_back(PsyncMessage::Reached { ticket: waiter.ticket, replicas, is_enough });
+                outbox[usize::from(waiter.client_core.0)].push_back(PsyncMessage::Reached { ticket: waiter.handle, replicas, is_enough });
             }
             !is_enough
         });
@@ -506,11 +506,11 @@ impl Coordinator {
 
     /// Handles a gap in the stream: every replica must do a full sync.
     fn abort_stream(&mut self, why: &'static str) {
-        let (kept, gone): (Vec<ReplicaStatus>, Vec<ReplicaStatus>) = self.followers.drain(..).partition(|follower| follower.keys_only);
+        let (kept, dropped): (Vec<ReplicaStatus>, Vec<ReplicaStatus>) = self.followers.drain(..).partition(|follower| follower.keys_only);
         self.followers = kept;
         self.turn_off();
-        gone.iter().for_each(|ReplicaStatus { id, .. }| self.send(id.home, PsyncMessage::Drop { conn: id.conn, why }));
-        if self.sync.as_ref().is_some_and(|sync| gone.iter().any(|follower| follower.id == sync.to)) {
+        dropped.iter().for_each(|ReplicaStatus { id, .. }| self.send(id.home, PsyncMessage::Drop { conn: id.conn, why }));
+        if self.sync.as_ref().is_some_and(|sync| dropped.iter().any(|follower| follower.id == sync.to)) {
             self.end_sync();
         }
     }
@@ -551,10 +551,10 @@ impl Coordinator {
     }
 
     /// Runs once per event-loop iteration.
-    pub(super) fn turn(&mut self, now: MonotonicNs) {
+    pub(super) fn poll(&mut self, now: MonotonicNs) {
         self.now = now;
         if std::mem::take(&mut self.needs_getack) && self.has_streaming_replicas() && !self.waiters.is_empty() {
-            put_words(&[b"REPLCONF", b"GETACK", b"*"], &mut self.unflushed);
+            put_array(&[b"REPLCONF", b"GETACK", b"*"], &mut self.unflushed);
         }
         self.flush();
     }
@@ -565,7 +565,7 @@ impl Coordinator {
         let after_s = |since: MonotonicNs, s: u32| now.since(since) >= u64::from(s) * 1_000_000_000;
         if self.has_streaming_replicas() && after_s(self.pinged_at, self.limits.ping_s) {
             self.pinged_at = now;
-            put_words(&[b"PING"], &mut self.unflushed);
+            put_array(&[b"PING"], &mut self.unflushed);
         }
         if self.followers.iter().any(|follower| !follower.keys_only) {
             self.last_replica_at = now;

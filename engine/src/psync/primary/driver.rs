@@ -26,7 +26,7 @@ impl<K: Kernel> Core<K> {
             self.send_psync(to, message);
         }
         if let Some(coordinator) = &mut self.replication.coordinator {
-            coordinator.turn(self.now.monotonic);
+            coordinator.poll(self.now.monotonic);
             self.empty_outbox();
         }
         self.feed_replicas();
@@ -60,8 +60,8 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Call at shutdown, after the last write. Returns whether the event loop must keep running to flush the stream to replicas.
-    pub(crate) fn owes_replicas(&mut self) -> bool {
-        if !self.executor.effects.is_heard() {
+    pub(crate) fn must_flush_to_replicas(&mut self) -> bool {
+        if !self.executor.effects.is_recording() {
             return false;
         }
         let all_sent = self.executor.effects.is_empty() && self.replication.uncommitted.is_empty() && self.shared.publish_said(self.id);
@@ -70,7 +70,7 @@ impl<K: Kernel> Core<K> {
             ShutdownPhase::Sent => match &self.replication.coordinator {
                 Some(coordinator) if coordinator.has_work() => ShutdownPhase::Sent,
                 Some(coordinator) => {
-                    self.shared.pass_on(coordinator.standing().offset);
+                    self.shared.pass_on(coordinator.status().offset);
                     ShutdownPhase::Forwarded
                 }
                 None if self.shared.is_passed_on() => ShutdownPhase::Forwarded,
@@ -115,8 +115,8 @@ impl<K: Kernel> Core<K> {
 
     /// Handles a replication message from any core, including this one.
     pub(crate) fn on_psync(&mut self, from: CoreId, message: PsyncMessage) {
-        if self.transfer.is_out() {
-            return self.transfer.note_later(from, message);
+        if self.transfer.is_transferred() {
+            return self.transfer.defer_psync_message(from, message);
         }
         match message {
             PsyncMessage::Prepare(number) => {
@@ -153,9 +153,9 @@ impl<K: Kernel> Core<K> {
                 self.on_fragment(conn, Sent { from, number, bytes, is_open }, is_last);
             }
             PsyncMessage::Taken(number, bytes) => self.on_fragment_written(number, bytes),
-            PsyncMessage::Mark(ticket) => self.executor.effects.push(Piece::Mark(from, ticket)),
-            PsyncMessage::Reached { ticket, replicas, is_enough } => {
-                self.set_timeout_reply(ticket, format!(":{replicas}\r\n").into_bytes(), is_enough);
+            PsyncMessage::Mark(handle) => self.executor.effects.push(Piece::Mark(from, handle)),
+            PsyncMessage::Reached { ticket: handle, replicas, is_enough } => {
+                self.set_timeout_reply(handle, format!(":{replicas}\r\n").into_bytes(), is_enough);
             }
             for_coordinator => self.on_psync_as_coordinator(from, for_coordinator),
         }
@@ -172,31 +172,31 @@ impl<K: Kernel> Core<K> {
             PsyncMessage::Acked(id, offset) => coordinator.on_ack(id, offset),
             PsyncMessage::Gone(id) => coordinator.on_disconnect(id),
             PsyncMessage::Effects(pieces) => coordinator.on_pieces(from, pieces),
-            PsyncMessage::Wait(ticket, replicas) => coordinator.on_wait(from, ticket, replicas),
-            PsyncMessage::Unwait(ticket) => coordinator.on_unwait(from, ticket),
+            PsyncMessage::Wait(handle, replicas) => coordinator.on_wait(from, handle, replicas),
+            PsyncMessage::Unwait(handle) => coordinator.on_unwait(from, handle),
             other => unreachable!("not a coordinator message: {other:?}"),
         }
     }
 
     /// Completes a `WAIT` through [`Core::set_timeout_reply`] once `replicas` replicas have all earlier writes of all cores.
-    pub(crate) fn wait_for_replicas(&mut self, ticket: ReplyHandle, replicas: u64) {
-        self.replication.waiting.push(ticket);
+    pub(crate) fn wait_for_replicas(&mut self, handle: ReplyHandle, replicas: u64) {
+        self.replication.waiting.push(handle);
         for core in self.placement.cores() {
-            self.send_psync(core, PsyncMessage::Mark(ticket));
+            self.send_psync(core, PsyncMessage::Mark(handle));
         }
-        self.send_psync(COORDINATOR_CORE, PsyncMessage::Wait(ticket, replicas));
+        self.send_psync(COORDINATOR_CORE, PsyncMessage::Wait(handle, replicas));
     }
 
     /// Cancels the coordinator's waiters whose clients no longer wait.
     fn forget_waits(&mut self) {
         let mut waiting = std::mem::take(&mut self.replication.waiting);
-        let over: Vec<ReplyHandle> = waiting.extract_if(.., |ticket| !self.commands.is_gathering(ticket)).collect();
+        let over: Vec<ReplyHandle> = waiting.extract_if(.., |handle| !self.commands.is_gathering(handle)).collect();
         self.replication.waiting = waiting;
-        over.into_iter().for_each(|ticket| self.send_psync(COORDINATOR_CORE, PsyncMessage::Unwait(ticket)));
+        over.into_iter().for_each(|handle| self.send_psync(COORDINATOR_CORE, PsyncMessage::Unwait(handle)));
     }
 
     /// Forwards a replica's sync request to the coordinator.
-    pub(crate) fn wish(&mut self, request: SyncRequest) {
+    pub(crate) fn request_sync(&mut self, request: SyncRequest) {
         self.send_psync(COORDINATOR_CORE, PsyncMessage::Wish(request));
     }
 

@@ -134,13 +134,13 @@ pub struct Effects {
     /// Field expiry times to propagate after the group.
     deferred: Vec<DeferredExpiry>,
     /// Keys that expired or were evicted during the group. They stay deleted even if it is rolled back.
-    gone: Vec<DbKey>,
+    removed_keys: Vec<DbKey>,
     /// The chunk's length and selected database at the start of the group.
     group_from: (usize, Db),
     /// A write may need recording. The only flag that the fast path checks.
     active: bool,
     /// The running keyspace-wide command, and its number of participating cores.
-    joint: Option<(TxnId, usize)>,
+    txn: Option<(TxnId, usize)>,
     pieces: Vec<Piece>,
     chunk: Chunk,
     /// The total size of the closed chunks.
@@ -158,10 +158,10 @@ impl Default for Effects {
             muted: false,
             group: None,
             deferred: Vec::new(),
-            gone: Vec::new(),
+            removed_keys: Vec::new(),
             group_from: (0, Db(0)),
             active: false,
-            joint: None,
+            txn: None,
             pieces: Vec::new(),
             chunk: Chunk::default(),
             closed_bytes: 0,
@@ -184,13 +184,13 @@ impl Effects {
     }
 
     /// Marks the start or end of this core's part of a keyspace-wide command.
-    pub fn set_joint(&mut self, joint: Option<(TxnId, usize)>) {
-        self.joint = joint;
+    pub fn set_joint(&mut self, txn: Option<(TxnId, usize)>) {
+        self.txn = txn;
         self.update_active();
     }
 
     fn update_active(&mut self) {
-        self.active = (self.on && !self.muted) || self.joint.is_some();
+        self.active = (self.on && !self.muted) || self.txn.is_some();
     }
 
     /// Starts recording for a full sync, with every partition unscanned.
@@ -250,7 +250,7 @@ impl Effects {
     }
 
     /// Whether writes are recorded for replicas.
-    pub(crate) fn is_heard(&self) -> bool {
+    pub(crate) fn is_recording(&self) -> bool {
         self.on
     }
 
@@ -400,13 +400,13 @@ impl Effects {
         if self.may_emit() {
             self.emit(db, &[b"DEL", key]);
             if self.group.is_some() {
-                self.gone.push((db, key.into()));
+                self.removed_keys.push((db, key.into()));
             }
         }
     }
 
     fn record_everywhere(&mut self, job: &Job<'_>, command: &Command) {
-        if let Some((_, 1)) = self.joint {
+        if let Some((_, 1)) = self.txn {
             // No command expresses flushing a single shard.
             if self.on {
                 self.abort_stream("one shard was flushed through its cluster port");
@@ -417,7 +417,7 @@ impl Effects {
         self.close_multi();
         let mut chunk = Chunk { first: job.db, last: job.db, bytes: Vec::new() };
         put_args(job.args, &mut chunk.bytes);
-        self.push(Piece::Everywhere { joint: self.joint.map(|(joint, _)| joint), swaps: command.name == "swapdb", chunk });
+        self.push(Piece::Everywhere { joint: self.txn.map(|(txn, _)| txn), swaps: command.name == "swapdb", chunk });
     }
 
     /// Whether recording is enabled. Aborts the stream if the buffer has overflowed.
@@ -475,19 +475,19 @@ impl Effects {
 
     fn emit(&mut self, db: Db, words: &[&[u8]]) {
         self.select(db);
-        put_words(words, &mut self.chunk.bytes);
+        put_array(words, &mut self.chunk.bytes);
     }
 
     fn select(&mut self, db: Db) {
         if self.chunk.bytes.is_empty() {
             self.chunk.first = db;
         } else if self.chunk.last != db {
-            put_words(&[b"SELECT", Digits::of_u64(db.0.into()).as_bytes()], &mut self.chunk.bytes);
+            put_array(&[b"SELECT", Digits::of_u64(db.0.into()).as_bytes()], &mut self.chunk.bytes);
         }
         self.chunk.last = db;
         if self.group == Some(false) {
             self.group = Some(true);
-            put_words(&[b"MULTI"], &mut self.chunk.bytes);
+            put_array(&[b"MULTI"], &mut self.chunk.bytes);
         }
     }
 
@@ -501,7 +501,7 @@ impl Effects {
     pub(crate) fn end_group(&mut self, shard: &Shard, now: u64) {
         self.close_multi();
         self.group = None;
-        self.gone.clear();
+        self.removed_keys.clear();
         let mut deferred = std::mem::take(&mut self.deferred);
         deferred.sort_unstable();
         deferred.dedup();
@@ -541,13 +541,13 @@ impl Effects {
             // Some values may have been propagated only in this group.
             scan.known.clear();
         }
-        std::mem::take(&mut self.gone)
+        std::mem::take(&mut self.removed_keys)
     }
 
     /// Emits `EXEC` if the group has emitted `MULTI`.
     fn close_multi(&mut self) {
         if self.group == Some(true) {
-            put_words(&[b"EXEC"], &mut self.chunk.bytes);
+            put_array(&[b"EXEC"], &mut self.chunk.bytes);
             self.group = Some(false);
         }
     }
@@ -567,17 +567,17 @@ fn is_long(shard: &Shard, db: Db, key: &Key<'_>, now: u64) -> bool {
 }
 
 /// Appends a command as a RESP array.
-pub(super) fn put_words(words: &[&[u8]], out: &mut Vec<u8>) {
+pub(super) fn put_array(words: &[&[u8]], out: &mut Vec<u8>) {
     put_head(b'*', words.len(), out);
-    words.iter().for_each(|word| put_word(word, out));
+    words.iter().for_each(|word| put_bulk(word, out));
 }
 
 fn put_args(args: Args<'_>, out: &mut Vec<u8>) {
     put_head(b'*', args.len(), out);
-    args.iter_from(0).for_each(|word| put_word(word, out));
+    args.iter_from(0).for_each(|word| put_bulk(word, out));
 }
 
-fn put_word(word: &[u8], out: &mut Vec<u8>) {
+fn put_bulk(word: &[u8], out: &mut Vec<u8>) {
     put_head(b'$', word.len(), out);
     out.extend_from_slice(word);
     out.extend_from_slice(b"\r\n");

@@ -198,12 +198,12 @@ impl Replication {
 
     /// Forces earlier replicas into a full sync, because the stream lacks the writes of other leaders.
     pub(crate) fn invalidate_backlog(&mut self) {
-        self.resume_offset_min = self.standing().map_or(0, |status| status.offset + 1);
+        self.resume_offset_min = self.status().map_or(0, |status| status.offset + 1);
     }
 
     /// The replication status, if this core runs the coordinator.
-    pub(crate) fn standing(&self) -> Option<PrimaryStatus> {
-        self.coordinator.as_ref().map(|coordinator| coordinator.standing())
+    pub(crate) fn status(&self) -> Option<PrimaryStatus> {
+        self.coordinator.as_ref().map(|coordinator| coordinator.status())
     }
 
     /// Applies changed settings.

@@ -326,7 +326,7 @@ impl Link {
         let following = &self.shared.following;
         stream.requests.input().get_ref().set_read_timeout(Some(WAIT)).map_err(UpstreamError::step("replication socket"))?;
         stream.acknowledge()?;
-        let (mut heard, mut processed) = (Instant::now(), 0u32);
+        let (mut last_received, mut processed) = (Instant::now(), 0u32);
         loop {
             let mut next = stream.requests.next_here()?;
             if next == Next::Quiet {
@@ -337,7 +337,7 @@ impl Link {
             match next {
                 Next::Command => {
                     stream.take()?;
-                    heard = Instant::now();
+                    last_received = Instant::now();
                     processed += 1;
                     if !processed.is_multiple_of(CHECK_EVERY) && stream.acknowledged.elapsed() < ACKNOWLEDGE_EVERY {
                         continue;
@@ -347,7 +347,7 @@ impl Link {
                 Next::End(_) if config.origin.is_before() => return Ok(()),
                 Next::End(_) => return Err(UpstreamError::new("the primary closed the connection")),
             }
-            if heard.elapsed() > following.repl_timeout() {
+            if last_received.elapsed() > following.repl_timeout() {
                 return Err(UpstreamError::new("no data from the primary within repl-timeout"));
             }
             if !following.is_current(config.number) {
@@ -356,7 +356,7 @@ impl Link {
             if stream.acknowledged.elapsed() >= ACKNOWLEDGE_EVERY {
                 stream.acknowledge()?;
             }
-            let (offset, heard_ms) = (stream.track.position.offset, now_ms() - heard.elapsed().as_millis() as u64);
+            let (offset, heard_ms) = (stream.track.position.offset, now_ms() - last_received.elapsed().as_millis() as u64);
             following.update_report(|report| (report.offset, report.heard_ms) = (offset, heard_ms));
         }
     }

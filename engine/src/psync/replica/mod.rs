@@ -195,7 +195,7 @@ impl ReplicaControl {
     }
 
     /// Replicates from the previous process of a hot restart over this socket, which is the only connection to it.
-    pub(crate) fn be_given(&self, socket: OwnedFd) {
+    pub(crate) fn replicate_from_socket(&self, socket: OwnedFd) {
         // `TcpStream` works for any stream socket, because only generic socket calls are made.
         self.lock().handoff = Some(TcpStream::from(socket));
         self.changed.notify_all();
@@ -206,7 +206,7 @@ impl ReplicaControl {
     }
 
     /// Whether the previous process has exited and its stream has been applied as far as possible.
-    pub(crate) fn is_heard_out(&self) -> bool {
+    pub(crate) fn is_handover_drained(&self) -> bool {
         let state = self.lock();
         state.handoff.is_none() && state.report.stage == Stage::Waiting
     }

@@ -29,20 +29,20 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Marks a forwarded or waiting request as a tracked read.
-    pub(crate) fn mark_tracked(&mut self, to: CoreId, ticket: ReplyHandle) {
-        self.send_message(to, Channel::Ask, MeshMessage::Tracked(ticket));
+    pub(crate) fn mark_tracked(&mut self, to: CoreId, handle: ReplyHandle) {
+        self.send_message(to, Channel::Ask, MeshMessage::Tracked(handle));
     }
 
     /// Records that a request from any core is a tracked read.
-    pub(crate) fn take_tracked(&mut self, from: CoreId, ticket: ReplyHandle) {
-        self.tracking.mark(from, ticket);
+    pub(crate) fn take_tracked(&mut self, from: CoreId, handle: ReplyHandle) {
+        self.tracking.mark(from, handle);
     }
 
     /// Call after a request has run. Tracks its keys if it was marked.
     #[inline]
-    pub(crate) fn end_tracked(&mut self, from: CoreId, ticket: ReplyHandle, request: impl FnOnce() -> Vec<Box<[u8]>>) {
-        if self.tracking.take_mark(from, ticket) {
-            self.remember_keys(TrackingClient { core: from, conn: ticket.conn }, &request());
+    pub(crate) fn end_tracked(&mut self, from: CoreId, handle: ReplyHandle, request: impl FnOnce() -> Vec<Box<[u8]>>) {
+        if self.tracking.take_mark(from, handle) {
+            self.remember_keys(TrackingClient { core: from, conn: handle.conn }, &request());
         }
     }
 
@@ -71,7 +71,7 @@ impl<K: Kernel> Core<K> {
     /// Sends the pending broadcast invalidations.
     #[inline]
     pub(crate) fn broadcast_invalidations(&mut self) {
-        if self.tracking.has_news() {
+        if self.tracking.has_pending_broadcasts() {
             let broadcasts = self.tracking.take_broadcasts();
             self.send_broadcasts(broadcasts);
         }
@@ -85,7 +85,7 @@ impl<K: Kernel> Core<K> {
 
     /// Tracks a local transaction's reads, before its invalidations are sent. A key that it read and then wrote is invalidated; a key that
     /// it only wrote before reading is not.
-    pub(crate) fn remember_ran(&mut self, id: ConnId, requests: &[Request]) {
+    pub(crate) fn track_local_reads(&mut self, id: ConnId, requests: &[Request]) {
         let client = TrackingClient { core: self.id, conn: id };
         let Some(caching) = self.connection(id).and_then(|conn| conn.caching.as_ref()) else { return };
         let [early, late] = split_read(requests, |command| caching.counts(command));
@@ -97,7 +97,7 @@ impl<K: Kernel> Core<K> {
 
     /// Tracks the deferred reads. Call after the invalidations have been sent.
     #[inline]
-    pub(crate) fn remember_late(&mut self) {
+    pub(crate) fn track_deferred_reads(&mut self) {
         while let Some((client, keys)) = self.tracking.late.pop() {
             self.remember_keys(client, &keys);
         }
@@ -151,7 +151,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Call before a tracking client's forwarded transaction runs. Returns the keys to track after its own invalidations.
-    pub(crate) fn remember_early(&mut self, client: TrackingClient, requests: &[Request]) -> KeysRead {
+    pub(crate) fn track_forwarded_reads(&mut self, client: TrackingClient, requests: &[Request]) -> KeysRead {
         let [early, late] = split_read(requests, is_tracked_read);
         self.remember_keys(client, &early);
         (client, late)

@@ -110,14 +110,14 @@ impl TrackingTable {
     }
 
     /// Marks a pending request as a tracked read.
-    pub(super) fn mark(&mut self, from: CoreId, ticket: ReplyHandle) {
-        self.marks.insert((from, ticket));
+    pub(super) fn mark(&mut self, from: CoreId, handle: ReplyHandle) {
+        self.marks.insert((from, handle));
     }
 
     /// Removes a request's mark and returns whether it had one. Call once, when it runs.
     #[inline]
-    pub(crate) fn take_mark(&mut self, from: CoreId, ticket: ReplyHandle) -> bool {
-        !self.marks.is_empty() && self.marks.remove(&(from, ticket))
+    pub(crate) fn take_mark(&mut self, from: CoreId, handle: ReplyHandle) -> bool {
+        !self.marks.is_empty() && self.marks.remove(&(from, handle))
     }
 
     /// Tracks a transaction's reads once its own writes have been invalidated.
@@ -219,7 +219,7 @@ impl TrackingTable {
     }
 
     /// Whether broadcast invalidations are pending.
-    pub(crate) fn has_news(&self) -> bool {
+    pub(crate) fn has_pending_broadcasts(&self) -> bool {
         !self.broadcasts.0.is_empty()
     }
 
@@ -280,7 +280,7 @@ mod tests {
         let batches: Vec<(u32, bool, usize)> =
             table.take_broadcasts().0.iter().map(|(hit, keys)| (hit.client.conn.index, hit.is_own, keys.len())).collect();
         assert_eq!((batches, table.prefix_count()), (vec![(1, false, 2), (2, false, 4), (1, false, 1), (1, true, 1)], 3));
-        assert!(!table.has_news());
+        assert!(!table.has_pending_broadcasts());
         table.remove_broadcast_client(client(2));
         assert_eq!(table.prefix_count(), 2);
     }

@@ -22,7 +22,7 @@ impl<K: Kernel> Core<K> {
     /// Runs in every iteration. A follower's clock only hides keys from reads, so it may return to a system clock that was corrected.
     pub(super) fn guard_clock(&mut self) {
         self.limit_clock(self.raft().clock_ceiling_ms());
-        let is_passive = matches!(self.member.role, Role::Unloaded | Role::CatchingUp | Role::Follower) && self.transfer.is_at_hand();
+        let is_passive = matches!(self.member.role, Role::Unloaded | Role::CatchingUp | Role::Follower) && self.transfer.is_available();
         if is_passive && self.clock_lead_ms() > self.raft().clock_skew_ms() {
             self.rewind_clock();
             self.executor.shard.rewind_expiry();
@@ -46,7 +46,7 @@ impl<K: Kernel> Core<K> {
         if self.clock_lead_ms() < RESET_LEAD_MS_MIN {
             return;
         }
-        if self.shared.snapshots.is_making() || self.shared.groups.view().is_some_and(|view| view.map.is_moving()) {
+        if self.shared.snapshots.is_in_progress() || self.shared.groups.view().is_some_and(|view| view.map.is_moving()) {
             return self.raft().refuse_clock_reset();
         }
         let now_ms = self.now.wall.0;

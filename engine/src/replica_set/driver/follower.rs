@@ -49,7 +49,7 @@ impl<K: Kernel> Core<K> {
 
     /// Loads the next slice. Returns whether the task has ended.
     pub(super) fn step_load(&mut self, task: &mut Task<Result<Option<Manifest>, RecoveryError>>) -> bool {
-        match self.change_shard(|core| task.step(&mut core.kernel, &mut core.executor.shard_state(), core.now.wall.0)) {
+        match self.apply_as_leader(|core| task.step(&mut core.kernel, &mut core.executor.shard_state(), core.now.wall.0)) {
             None => return false,
             Some(Ok(manifest)) => {
                 let log = self.wal.replicated_mut();
@@ -92,12 +92,12 @@ impl<K: Kernel> Core<K> {
 
     /// Applies offered batches until `total` have been applied.
     pub(crate) fn apply_batches(&mut self, total: u64) {
-        if total <= self.member.batches_applied || !self.transfer.is_at_hand() {
+        if total <= self.member.batches_applied || !self.transfer.is_available() {
             return;
         }
         let (partitions, slots) = (self.placement.partitions_of(self.id), self.placement.slots_of(self.id));
         while let Some(Event::Apply(batch)) = self.member.events.front().filter(|_| self.member.batches_applied < total).cloned() {
-            let applied = self.change_shard(|core| {
+            let applied = self.apply_as_leader(|core| {
                 let positions = &mut core.wal.replicated_mut().positions.borrow_mut().applied;
                 let (shard, limits) = (&mut core.executor.shard, core.executor.settings.pack_limits);
                 apply(&batch, shard, limits, &partitions, positions, &mut core.member.changed)
@@ -130,7 +130,7 @@ impl<K: Kernel> Core<K> {
         }
         self.release_committed();
         self.abort_scripts_if_elected();
-        if self.member.role == Role::Unloaded || !self.transfer.is_at_hand() {
+        if self.member.role == Role::Unloaded || !self.transfer.is_available() {
             self.member.has_expiry_work &= self.member.role != Role::Unloaded;
             return;
         }
@@ -153,7 +153,7 @@ impl<K: Kernel> Core<K> {
         let (clock_ms, _) = self.replayed_clocks();
         let expired = |core: &Core<K>| core.executor.shard.counts().expired + core.executor.shard.counts().expired_fields;
         let before = (expired(self), self.executor.shard.backlog());
-        self.change_shard(|core| core.executor.shard.tick(clock_ms, EXPIRY_BUDGET));
+        self.apply_as_leader(|core| core.executor.shard.tick(clock_ms, EXPIRY_BUDGET));
         let shard = &self.executor.shard;
         self.member.has_expiry_work = (expired(self), shard.backlog()) != before || shard.next_deadline().is_some();
     }
@@ -167,7 +167,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Runs `change` with the shard behaving as the leader's did, then notifies the observers of changed keys.
-    fn change_shard<R>(&mut self, change: impl FnOnce(&mut Core<K>) -> R) -> R {
+    fn apply_as_leader<R>(&mut self, change: impl FnOnce(&mut Core<K>) -> R) -> R {
         self.executor.shard.set_passive(false);
         self.executor.shard.heed_retold(false);
         let result = change(self);
@@ -215,7 +215,7 @@ impl<K: Kernel> Core<K> {
     /// Adopts the users, namespaces and settings that core 0 has published.
     pub(super) fn adopt_definitions(&mut self) {
         let version = self.shared.replica_set.definitions_version.load(SeqCst);
-        if version != self.member.definitions_version && self.transfer.is_at_hand() && self.knows_users() {
+        if version != self.member.definitions_version && self.transfer.is_available() && self.knows_users() {
             self.member.definitions_version = version;
             self.reapply_settings();
         }

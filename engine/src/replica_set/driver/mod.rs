@@ -45,7 +45,7 @@ impl<K: Kernel> Core<K> {
         if self.member.is_following() && !self.member.is_demoting() {
             self.poll_follower();
         }
-        if self.member.has_digest_work && self.transfer.is_at_hand() {
+        if self.member.has_digest_work && self.transfer.is_available() {
             super::digest::step(&mut self.executor.shard).into_iter().for_each(|answer| self.send_to_raft(answer));
             self.member.has_digest_work = self.executor.shard.digests_in_progress() > 0;
         }

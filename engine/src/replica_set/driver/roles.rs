@@ -75,7 +75,7 @@ impl<K: Kernel> Core<K> {
     }
 
     fn promote(&mut self, round: u8) -> Round {
-        if !self.transfer.is_at_hand() {
+        if !self.transfer.is_available() {
             if round == 0 {
                 self.txn.abort_scripts();
             }
@@ -138,7 +138,7 @@ impl<K: Kernel> Core<K> {
 
     /// No core of a leader resumes until all have begun, or its writes could reach a core that has not seen the request yet.
     fn begin_digest(&mut self, index: u64, time_ms: u64) -> Round {
-        if !(self.transfer.is_at_hand() && digest::begin(&mut self.executor.shard, index, time_ms)) {
+        if !(self.transfer.is_available() && digest::begin(&mut self.executor.shard, index, time_ms)) {
             return Round::Pending;
         }
         self.member.has_digest_work = true;
@@ -151,7 +151,7 @@ impl<K: Kernel> Core<K> {
 
     /// Lets the commands in progress finish and commit, so that a demotion closes no connection and needs no reload.
     fn drain_writes(&mut self, round: u8) -> Round {
-        if self.transfer.is_at_hand() {
+        if self.transfer.is_available() {
             self.executor.tell_removed(self.now.wall.0);
             self.executor.journal.log_expiry_clock();
         }
@@ -183,7 +183,7 @@ impl<K: Kernel> Core<K> {
     }
 
     fn end_demotion(&mut self, round: u8) -> Round {
-        if !self.transfer.is_at_hand() {
+        if !self.transfer.is_available() {
             return Round::Pending;
         }
         let dirty_transition = &self.shared.replica_set.dirty_transition;
@@ -240,13 +240,13 @@ impl<K: Kernel> Core<K> {
     }
 
     fn quiesce(&mut self) -> Round {
-        let has_snapshot = self.member.role == Role::Unloaded && self.shared.snapshots.is_making();
+        let has_snapshot = self.member.role == Role::Unloaded && self.shared.snapshots.is_in_progress();
         if self.is_idle() && !has_snapshot { Round::Finished } else { Round::Pending }
     }
 
     /// Whether this core has no part in any command.
     fn is_idle(&mut self) -> bool {
-        self.transfer.is_at_hand()
+        self.transfer.is_available()
             && !self.txn.is_coordinating()
             && !self.txn.has_suspended()
             && self.executor.holds.is_empty()

@@ -1,6 +1,6 @@
 //! Applies and logs changes to the function libraries.
 
-use super::{Change, LIBRARIAN, MEMORY_PART, Sources};
+use super::{Change, LIBRARY_CORE, MEMORY_PART, Sources};
 use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::OUT_OF_MEMORY;
 use crate::mesh::scatter_gather::ShardResponse;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 impl<K: Kernel> Core<K> {
     /// Changes the libraries on behalf of a client of any core. The reply waits for the commit.
     pub(crate) fn change_libraries(&mut self, request: &Request) -> ShardResponse {
-        assert_eq!(self.id, LIBRARIAN, "only the owner changes libraries");
+        assert_eq!(self.id, LIBRARY_CORE, "only the owner changes libraries");
         let mut bytes = Vec::new();
         let mut reply = Reply::new(&mut bytes, request.proto);
         let now = self.now_ms();
@@ -93,11 +93,11 @@ impl<K: Kernel> Core<K> {
             encode_functions(shard.libraries().iter().map(|(_, code)| &code[..]), &mut payload);
             payload
         });
-        self.functions.edition += 1;
-        let edition = self.functions.edition;
+        self.functions.library_version += 1;
+        let library_version = self.functions.library_version;
         match journal.park_until(journal.ladder().strongest(), self.functions.newest) {
-            Lsn(0) => self.shared.scripts.put_libraries(edition, steps),
-            until => self.after_commit(until, CommitWaiter::Libraries(edition, steps)),
+            Lsn(0) => self.shared.scripts.put_libraries(library_version, steps),
+            until => self.after_commit(until, CommitWaiter::Libraries(library_version, steps)),
         }
     }
 
@@ -114,10 +114,10 @@ impl<K: Kernel> Core<K> {
                 tracing::error!("skipping function library {}, which this version cannot load: {why}", String::from_utf8_lossy(name));
             }
         }
-        self.functions.edition += 1;
+        self.functions.library_version += 1;
         let previous = self.functions.runtime.iter().flat_map(Runtime::libraries).map(|(name, _)| (name.into(), None));
         let sources = previous.chain(runtime.libraries().map(|(name, library)| (name.into(), Some(library.code().into())))).collect();
-        self.shared.scripts.put_libraries(self.functions.edition, sources);
+        self.shared.scripts.put_libraries(self.functions.library_version, sources);
         self.functions.runtime = Some(runtime);
     }
 }

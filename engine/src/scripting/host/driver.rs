@@ -3,16 +3,16 @@
 mod queries;
 
 use super::{Named, REQUEST_BYTES_KEPT, SLICE_NS, SLICE_PULSES, ScriptScope, is_server_report, log};
-use crate::commands::{debug_in_script, tell_time};
+use crate::commands::{debug_in_script, write_time};
 use crate::exec::audit::record_script_call;
 use crate::exec::executor::{MAY_ALLOCATE, OUT_OF_MEMORY};
 use crate::psync::replica::state::READ_ONLY;
 use crate::pubsub::Publication;
 use crate::runtime::core::Core;
-use crate::txn::multi::{Pause, Progress, counters, reaches_far, visible_shards};
+use crate::txn::multi::{Pause, Progress, counters, may_read_undeclared_keys, visible_shards};
 use crate::txn::shard_transfer::TransferredShard;
 use auth::Caller;
-use auth::audit::is_told;
+use auth::audit::is_audited_command;
 use base::request::Request;
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel, Now, WallMs};
@@ -114,13 +114,13 @@ impl<K: Kernel> Core<K> {
         (!self.executor.has_room(now)).then_some(OUT_OF_MEMORY)
     }
 
-    /// Loads the libraries that have changed since this core's edition.
+    /// Loads the libraries that have changed since this core's version.
     fn refresh_libraries(&mut self, runtime: &mut Runtime) {
         let cache = &self.shared.scripts;
-        if cache.edition.load(Ordering::Acquire) != self.scripts.edition {
+        if cache.library_version.load(Ordering::Acquire) != self.scripts.library_version {
             let libraries = cache.libraries.lock().expect("the lock is not poisoned");
-            match libraries.update(runtime, self.scripts.edition) {
-                Ok(edition) => self.scripts.edition = edition,
+            match libraries.update(runtime, self.scripts.library_version) {
+                Ok(library_version) => self.scripts.library_version = library_version,
                 // A running script may hold the memory. The next call retries.
                 Err(error) => tracing::warn!("cannot load function libraries on this core yet: {error}"),
             }
@@ -148,13 +148,13 @@ impl<K: Kernel> Core<K> {
     fn run_script_with(&mut self, runtime: &mut Runtime, progress: &mut Progress, request: &Request) -> Pause {
         let args = request.args();
         let name = COMMANDS_BY_NUMBER[usize::from(request.command)].name;
-        let Progress { transaction, replies, now, until, loans, scope, run, .. } = progress;
+        let Progress { transaction, replies, now, until, transferred_shards, scope, run, .. } = progress;
         scope.db.get_or_insert(request.db);
         let (run, scope_flags) = (run.take(), scope.flags);
         let mut host = ScriptHost {
             core: self,
             caller: transaction.caller.as_deref(),
-            loans,
+            transferred_shards,
             node: transaction.node,
             scope,
             now: *now,
@@ -194,7 +194,7 @@ impl<K: Kernel> Core<K> {
         };
         let ns = host.core.kernel.stamp_ns().saturating_sub(host.begun_ns);
         replies.script_ns += ns;
-        if scope.roams {
+        if scope.used_undeclared_shards {
             return Pause::Roams;
         }
         if let Step::Suspended(run) = step {
@@ -244,7 +244,7 @@ struct ScriptHost<'a, K: Kernel> {
     /// The user for ACL checks; `None` if unrestricted.
     caller: Option<&'a Caller>,
     /// The transferred shards; empty when running directly on the local shard.
-    loans: &'a mut Vec<(CoreId, Box<TransferredShard>)>,
+    transferred_shards: &'a mut Vec<(CoreId, Box<TransferredShard>)>,
     /// See [`crate::txn::multi::Transaction::node`].
     node: Option<CoreId>,
     scope: &'a mut ScriptScope,
@@ -290,7 +290,7 @@ impl<K: Kernel> Host for ScriptHost<'_, K> {
             undo.note_counted(&self.core.executor.metrics, command, before, &reply[from..]);
         }
         // A script that must be rerun is audited during the rerun.
-        if self.core.shared.audit.is_on() && matches!(answer, Answer::Done) && is_told(request.command) {
+        if self.core.shared.audit.is_on() && matches!(answer, Answer::Done) && is_audited_command(request.command) {
             record_script_call(&self.core.shared, self.core.now_ms(), self.caller, &request, &reply[from..]);
         }
         self.core.scripts.request = Some(request).filter(|request| request.bytes.capacity() <= REQUEST_BYTES_KEPT);
@@ -301,7 +301,7 @@ impl<K: Kernel> Host for ScriptHost<'_, K> {
         let db = self.scope.db.expect("a script is running");
         let request = Request::of(0, db, Proto::Resp2, words.iter().copied());
         let Resolved::Command(command) = resolve(request.args()) else { return None };
-        Some(self.caller.is_none_or(|caller| self.core.judge(&caller.user, command, request.args(), db).is_ok()))
+        Some(self.caller.is_none_or(|caller| self.core.check_user_permissions(&caller.user, command, request.args(), db).is_ok()))
     }
 
     fn log(&mut self, level: Level, text: &[u8]) {
@@ -385,10 +385,12 @@ impl<K: Kernel> ScriptHost<'_, K> {
             }
             return Answer::Done;
         }
-        if self.scope.undo.is_some() && !(self.is_local(request) && self.core.prepare_undo(self.scope, self.loans, request, self.now)) {
+        if self.scope.undo.is_some()
+            && !(self.is_local(request) && self.core.prepare_undo(self.scope, self.transferred_shards, request, self.now))
+        {
             return self.restart();
         }
-        if let Some(why) = self.core.executor.refusal_of_size(command, request.args(), request.db, self.now) {
+        if let Some(why) = self.core.executor.size_limit_error(command, request.args(), request.db, self.now) {
             reply.extend_from_slice(why);
             self.scope.error = why.to_vec();
             return Answer::Done;
@@ -396,7 +398,7 @@ impl<K: Kernel> ScriptHost<'_, K> {
         // A script that has written is not left half done for lack of memory, unless it exhausts the reserve too.
         let granted = self.scope.flags.allow_oom || self.scope.has_written;
         if command.flags.has_any(if granted { MAY_ALLOCATE } else { Flags::MAY_GROW })
-            && let Some(why) = self.core.reserve_error(request, self.loans, self.now)
+            && let Some(why) = self.core.reserve_error(request, self.transferred_shards, self.now)
         {
             reply.extend_from_slice(why);
             self.scope.error = why.to_vec();
@@ -406,14 +408,14 @@ impl<K: Kernel> ScriptHost<'_, K> {
             reads.record_read(request);
             reads.record_write(request);
         }
-        if self.loans.is_empty() {
+        if self.transferred_shards.is_empty() {
             let Core { executor, kernel, .. } = &mut *self.core;
             executor.granted = granted;
             executor.run_request(request, self.now, reply, kernel.stamp_ns(), || kernel.stamp_ns());
             executor.granted = false;
             *self.until = (*self.until).max(executor.take_depends());
         } else {
-            self.core.run_on_transferred(request, visible_shards(self.node, request, self.loans), self.now, granted, reply);
+            self.core.run_on_transferred(request, visible_shards(self.node, request, self.transferred_shards), self.now, granted, reply);
         }
         let has_failed = reply.get(from) == Some(&b'-');
         if has_failed {
@@ -430,12 +432,14 @@ impl<K: Kernel> ScriptHost<'_, K> {
         let args: Args<'_> = request.args();
         let mut owners = keys_of(command, args).map(|index| placement.core_of(Slot::of(args.get(index)))).peekable();
         self.scope.first_owner = self.scope.first_owner.or(owners.peek().copied());
-        (command.spread != Spread::Everywhere || self.node.is_some()) && !reaches_far(request) && owners.all(|owner| owner == self.core.id)
+        (command.spread != Spread::Everywhere || self.node.is_some())
+            && !may_read_undeclared_keys(request)
+            && owners.all(|owner| owner == self.core.id)
     }
 
     /// Aborts the script, so that it is rolled back and rerun with the shards that it needs.
     fn restart(&mut self) -> Answer {
-        self.scope.roams = true;
+        self.scope.used_undeclared_shards = true;
         Answer::Kill
     }
 
@@ -466,7 +470,7 @@ impl<K: Kernel> ScriptHost<'_, K> {
             "ping" | "echo" | "wait" | "waitaof" => self.core.serve_script(request, out),
             "cluster|keyslot" if self.node.is_some() => reply.integer(Slot::of(args.get(2)).0.into()),
             _ if name.starts_with("cluster|") && self.node.is_none() => self.core.serve_script(request, out),
-            "time" => tell_time(self.frozen_time(), &mut reply),
+            "time" => write_time(self.frozen_time(), &mut reply),
             "select" => {
                 let settings = &self.core.executor.settings;
                 match settings.db_meant(args.get(1)) {
@@ -482,7 +486,7 @@ impl<K: Kernel> ScriptHost<'_, K> {
             "publish" | "spublish" => {
                 let publication = Publication::new(name == "spublish", args.get(1), args.get(2));
                 reply.integer(self.core.count_subscribers(&publication) as i64);
-                self.scope.said.push(publication);
+                self.scope.publications.push(publication);
             }
             _ if is_server_report(name) => return self.report(request, out),
             _ => reply.error("ERR This Redis command is not allowed from script"),

@@ -6,7 +6,7 @@
 
 mod participant;
 
-use crate::exec::blocking::{is_nothing, may_wait};
+use crate::exec::blocking::{is_null_reply, may_wait};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
 use crate::namespaces::rules::adds_to;
@@ -17,7 +17,7 @@ use crate::pubsub::tracking::{KeysRead, TrackingClient};
 use crate::runtime::core::Core;
 use crate::txn::dependent::{Decision, Excerpts, db_keys, keys_by_core};
 use crate::txn::locks::{Commit, KeyView, LockOutcome, LockReply, LockRequest, LockScope, ReadKind, Work};
-use crate::txn::multi::{CUT_OFF, Outcome, Replies, Transaction};
+use crate::txn::multi::{ABORTED_BY_SHUTDOWN, Outcome, Replies, Transaction};
 use crate::txn::shard_transfer::{BUSY, TransferredShard};
 use crate::txn::split::SplitPlan;
 use base::request::{ReplyHandle, Request, TxnId};
@@ -121,8 +121,8 @@ impl<K: Kernel> Core<K> {
                 keys_by_core(keys, self.placement).into_iter().map(|(core, keys)| (core, LockScope::Keys(keys))).collect()
             }
         };
-        let (joint, now, pending) = (TxnId { core: self.id, number: self.txn.next_number() }, self.now_ms(), scopes.len());
-        let (room, write, patient) = (transaction.needs_room(), transaction.writes(), self.has_looked(handle));
+        let (txn, now, pending) = (TxnId { core: self.id, number: self.txn.next_number() }, self.now_ms(), scopes.len());
+        let (room, write, patient) = (transaction.may_need_memory(), transaction.writes(), self.has_attempted(handle));
         for (core, extent) in scopes {
             let look = match strategy {
                 Strategy::Split(_) => ReadKind::Admission(handle.conn, transaction.clone()),
@@ -132,12 +132,12 @@ impl<K: Kernel> Core<K> {
             };
             let adds = |request: &Request| adds_to(COMMANDS_BY_NUMBER[usize::from(request.command)], request.args(), extent.keys());
             let adds = if matches!(strategy, Strategy::Dependent) { transaction.requests.iter().any(adds) } else { write };
-            let lock = LockRequest { joint, extent, wait: true, room, adds, write, patient, look, now };
+            let lock = LockRequest { joint: txn, extent, wait: true, room, adds, write, patient, look, now };
             self.mesh.put(core, Channel::Ask, MeshMessage::Hold(Box::new(lock)));
         }
         let (locked, excerpts, decision, outcome, events) = Default::default();
         let op = CrossShardOp { handle, transaction, is_command, strategy, now, pending, locked, excerpts, decision, outcome, events };
-        self.txn.operations.insert(joint.number, op);
+        self.txn.operations.insert(txn.number, op);
     }
 
     /// Registers a tracking client's reads with the keys' owners. A transaction's reads that follow its writes wait for the second round.
@@ -187,7 +187,7 @@ impl<K: Kernel> Core<K> {
         op.decision = match op.strategy.clone() {
             Strategy::Transfer(_) => return self.execute_transferred(number, op),
             Strategy::Broadcast(cores) => Decision::run(cores, &requests[0]),
-            Strategy::Split(plan) => Decision::split(plan, !op.is_command, self.has_looked(handle)),
+            Strategy::Split(plan) => Decision::split(plan, !op.is_command, self.has_attempted(handle)),
             Strategy::Dependent if op.excerpts.iter().flat_map(|(_, excerpt)| excerpt).any(Excerpt::needs_shard) => {
                 let cores = op.locked.keys().copied().collect();
                 self.unlock_all(number, &mut op);
@@ -198,7 +198,7 @@ impl<K: Kernel> Core<K> {
                 let now = op.now.max(self.mesh.latest_time_ms());
                 // A script that is suspended on this core may have unpublished events.
                 let suspended = self.executor.notices.take();
-                let is_retry = self.has_looked(handle);
+                let is_retry = self.has_attempted(handle);
                 self.executor.may_wait = may_block;
                 let decision = self.decide(&requests[0], &std::mem::take(&mut op.excerpts), 0, now);
                 self.executor.may_wait = false;
@@ -226,7 +226,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn return_shards(&mut self, number: u64, shards: Vec<(CoreId, Box<TransferredShard>)>, replies: Option<Replies>) {
         let mut op = self.txn.operations.remove(&number).expect("the operation is in progress");
         let is_logged = self.executor.journal.is_on() && shards.iter().any(|(_, shard)| shard.was_changed());
-        op.outcome = Some(replies.map_or(Outcome::Refused(CUT_OFF), Outcome::Done));
+        op.outcome = Some(replies.map_or(Outcome::Refused(ABORTED_BY_SHUTDOWN), Outcome::Done));
         op.events = self.executor.notices.take();
         op.locked = shards.into_iter().map(|(core, shard)| (core, Some(shard))).collect();
         self.send_work(number, op, is_logged);
@@ -234,9 +234,9 @@ impl<K: Kernel> Core<K> {
 
     /// Releases the locks without executing anything.
     fn unlock_all(&mut self, number: u64, op: &mut CrossShardOp) {
-        let joint = TxnId { core: self.id, number };
-        for (core, loan) in std::mem::take(&mut op.locked) {
-            let commit = Commit { joint, work: Work::Nothing, cores: 0, part: None, now: op.now, loan, read: None };
+        let txn = TxnId { core: self.id, number };
+        for (core, transferred_shard) in std::mem::take(&mut op.locked) {
+            let commit = Commit { joint: txn, work: Work::Nothing, cores: 0, part: None, now: op.now, loan: transferred_shard, read: None };
             self.send_message(core, Channel::Ask, MeshMessage::Settle(Box::new(commit)));
         }
     }
@@ -248,19 +248,20 @@ impl<K: Kernel> Core<K> {
             self.unlock_all(number, &mut op);
             return self.finish(op);
         }
-        let (joint, now) = (TxnId { core: self.id, number }, op.now);
+        let (txn, now) = (TxnId { core: self.id, number }, op.now);
         let (locked, mut works) = (std::mem::take(&mut op.locked), std::mem::take(&mut op.decision.work));
         let cores: Vec<CoreId> = locked.keys().copied().collect();
-        let part = if is_logged { self.part_tag(joint, &cores) } else { None };
+        let part = if is_logged { self.part_tag(txn, &cores) } else { None };
         let mut read = self.tracked_keys(&op, &cores);
         let is_grouped = cores.len() > 1 && self.may_cause_pushes(|| op.transaction.writes() || op.transaction.has_script());
         let pushes = is_grouped.then(|| PushGroup::new(cores.len(), None, std::mem::take(&mut op.decision.write_order)));
         let has_key_locks = matches!(op.strategy, Strategy::Split(_) | Strategy::Dependent);
         op.pending = cores.len();
         self.txn.operations.insert(number, op);
-        for (core, loan) in locked {
+        for (core, transferred_shard) in locked {
             let work = works.remove(&core).unwrap_or(Work::Store(Vec::new()));
-            let commit = Commit { joint, work, cores: cores.len(), part: part.clone(), now, loan, read: read.remove(&core) };
+            let commit =
+                Commit { joint: txn, work, cores: cores.len(), part: part.clone(), now, loan: transferred_shard, read: read.remove(&core) };
             let message = MeshMessage::Apply(Box::new(commit), pushes.clone());
             // The work runs at the timestamp of its publication, on this shard too.
             if has_key_locks { self.mesh.put(core, Channel::Ask, message) } else { self.send_message(core, Channel::Ask, message) }
@@ -290,14 +291,14 @@ impl<K: Kernel> Core<K> {
         if op.pending == 0 {
             let op = self.txn.operations.remove(&id.number).expect("found above");
             if matches!(&op.strategy, Strategy::Broadcast(cores) if cores.len() == 1) {
-                self.tell_others_emptied(&op.transaction.requests[0]);
+                self.invalidate_other_cores(&op.transaction.requests[0]);
             }
             self.finish(op);
         }
     }
 
     /// After a flush through a per-core port, invalidates the tracking clients of the other cores.
-    pub(crate) fn tell_others_emptied(&mut self, request: &Request) {
+    pub(crate) fn invalidate_other_cores(&mut self, request: &Request) {
         if request.empties() {
             self.mesh.others().for_each(|core| self.mesh.put(core, Channel::Ask, MeshMessage::Emptied));
         }
@@ -311,7 +312,7 @@ impl<K: Kernel> Core<K> {
             for (index, request) in transaction.requests.iter().enumerate() {
                 replies.push(|out| decision.write_reply(index, out));
                 let blocks = is_command
-                    && is_nothing(replies.get(index))
+                    && is_null_reply(replies.get(index))
                     && may_wait(COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
                 if !blocks {
                     self.executor.defer_if_slow(&mut replies.slow, request.command, request.args(), decision.duration_ns(index), now);
@@ -326,7 +327,7 @@ impl<K: Kernel> Core<K> {
             }
             self.log_slow_commands(handle.conn, &outcome);
             self.unstall(handle.conn, Stalls::JOINT);
-            if !self.goes_on_waiting(handle, outcome.standalone_reply()) {
+            if !self.continue_waiting(handle, outcome.standalone_reply()) {
                 self.complete_reply(handle, outcome.standalone_reply());
             }
         } else {

@@ -35,7 +35,7 @@ impl<K: Kernel> Core<K> {
             self.executor.holds.mark_writer(lock.joint);
         }
         LockOutcome::Granted(match &lock.look {
-            ReadKind::Loan(_) => KeyView::Loan(self.lend()),
+            ReadKind::Loan(_) => KeyView::Loan(self.transfer_shard()),
             ReadKind::Excerpts(_, command) => KeyView::Excerpts(self.executor.excerpts(&command.requests[0], lock.extent.keys(), now)),
             _ => KeyView::Nothing,
         })
@@ -52,7 +52,7 @@ impl<K: Kernel> Core<K> {
         let (ReadKind::Admission(_, transaction) | ReadKind::Excerpts(_, transaction) | ReadKind::Loan(transaction)) = &lock.look else {
             return error.map(LockOutcome::NoRoom);
         };
-        let error = error.or_else(|| lock.adds.then(|| self.executor.refusal_of_requests(&transaction.requests, is_mine, now))?);
+        let error = error.or_else(|| lock.adds.then(|| self.executor.transaction_limit_error(&transaction.requests, is_mine, now))?);
         // Eviction may have removed a watched key.
         self.run_key_hooks();
         let is_changed = || transaction.has_changed_watch(&self.executor, &self.watches, is_mine, now).then_some(LockOutcome::Changed);
@@ -61,20 +61,20 @@ impl<K: Kernel> Core<K> {
 
     /// Executes this shard's work and unlocks. Acknowledges once everything that the operation wrote or read here is committed.
     pub(crate) fn on_commit(&mut self, commit: Commit, pushes: Option<Arc<PushGroup>>) {
-        let Commit { joint, work, cores, part, now, loan, read } = commit;
-        let (merged, was_transferred) = (self.merge_clock(now), loan.is_some());
+        let Commit { joint: txn, work, cores, part, now, loan: transferred_shard, read } = commit;
+        let (merged, was_transferred) = (self.merge_clock(now), transferred_shard.is_some());
         // Commands on a transferred shard have already run, at the coordinator's time.
         let now = if was_transferred { now } else { merged };
         let is_tagged = part.map(|tag| self.begin_part(tag, now)).is_some();
-        if let Some(shard) = loan {
-            self.take_back(*shard);
+        if let Some(shard) = transferred_shard {
+            self.reinstall_shard(*shard);
         }
-        let (output, written) = self.apply_granted(joint, cores, &work, now);
+        let (output, written) = self.apply_granted(txn, cores, &work, now);
         if is_tagged {
             self.executor.journal.end_part(now);
         }
-        let keys = self.executor.holds.unlock(joint);
-        let until = written.max(if was_transferred { self.seen_until() } else { self.reply_lsn(&keys) });
+        let keys = self.executor.holds.unlock(txn);
+        let until = written.max(if was_transferred { self.read_barrier_lsn() } else { self.reply_lsn(&keys) });
         if until > Lsn(0) && self.executor.notices.is_on() && matches!(work, Work::Store(_) | Work::Edit(_)) {
             // The coordinator publishes these events, which must not overtake those of earlier transactions.
             self.after_commit(until, CommitWaiter::HeldPushes(keys));
@@ -87,17 +87,17 @@ impl<K: Kernel> Core<K> {
         if let Some(client) = author {
             // The client's own writes must not invalidate what it read after them.
             self.run_key_hooks_for(client.core, client.conn);
-            self.remember_late();
+            self.track_deferred_reads();
         }
         if was_transferred {
-            self.take_late();
+            self.run_deferred_work();
         }
         self.run_key_hooks();
         self.resume_blocked();
         match (work, until) {
             (Work::Nothing, _) => {}
-            (_, Lsn(0)) => self.send_message(joint.core, Channel::Answer, MeshMessage::Settled { joint, reply: output, late: false }),
-            _ => self.after_commit(until, CommitWaiter::Settled(joint, output)),
+            (_, Lsn(0)) => self.send_message(txn.core, Channel::Answer, MeshMessage::Settled { joint: txn, reply: output, late: false }),
+            _ => self.after_commit(until, CommitWaiter::Settled(txn, output)),
         }
     }
 
@@ -128,7 +128,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// The LSN that a reply must wait for if it may reveal any key of this shard.
-    pub(crate) fn seen_until(&mut self) -> Lsn {
+    pub(crate) fn read_barrier_lsn(&mut self) -> Lsn {
         let now = self.now_ms();
         let Executor { shard, journal, .. } = &mut self.executor;
         journal.observe_all(shard, now);

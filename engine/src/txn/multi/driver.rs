@@ -15,7 +15,7 @@ use shards::wal::Lsn;
 
 impl<K: Kernel> Core<K> {
     /// Runs a transaction if it needs only this shard and need not wait. Otherwise the caller must send it.
-    pub(crate) fn run_if_own(&mut self, id: ConnId, transaction: &Transaction, tracker: Option<TrackingClient>) -> Option<Ran> {
+    pub(crate) fn run_if_local(&mut self, id: ConnId, transaction: &Transaction, tracker: Option<TrackingClient>) -> Option<Ran> {
         let is_elsewhere = |transaction: &Transaction| transaction.cores(self).iter().any(|core| *core != self.id);
         let locks = &self.executor.holds;
         if !self.runs_directly(id)
@@ -53,26 +53,26 @@ impl<K: Kernel> Core<K> {
         if self.txn.interrupted.must_return(from, handle.conn, transaction.start) {
             return self.send_outcome(from, handle, Outcome::RerunOn(self.id), Lsn(0));
         }
-        let late = tracker.map(|tracker| self.remember_early(tracker, &transaction.requests));
+        let late = tracker.map(|tracker| self.track_forwarded_reads(tracker, &transaction.requests));
         let ran = self.run_transaction(transaction, tracker);
         self.tracking.defer_reads(late.filter(|_| !matches!(&ran, Ran::Through(outcome, _) if outcome.needs_rerun())));
         match ran {
             Ran::Through(outcome, until) => self.send_outcome(from, handle, outcome, until),
-            Ran::Partly(suspended) => self.keep_suspended(*suspended, ReplyTarget::Home(from, handle)),
+            Ran::Partly(suspended) => self.keep_suspended(*suspended, ReplyTarget::Connection(from, handle)),
         }
 
         self.run_key_hooks_for(from, handle.conn);
 
-        self.remember_late();
+        self.track_deferred_reads();
     }
 
     /// Sends a transaction's outcome to its connection's core once `until` is committed.
-    pub(crate) fn send_outcome(&mut self, home: CoreId, handle: ReplyHandle, outcome: Outcome, until: Lsn) {
-        self.txn.interrupted.note(home, handle.conn, &outcome);
+    pub(crate) fn send_outcome(&mut self, conn_core: CoreId, handle: ReplyHandle, outcome: Outcome, until: Lsn) {
+        self.txn.interrupted.note(conn_core, handle.conn, &outcome);
         if until > Lsn(0) {
-            return self.after_commit(until, CommitWaiter::Outcome(home, handle, Box::new(outcome)));
+            return self.after_commit(until, CommitWaiter::Outcome(conn_core, handle, Box::new(outcome)));
         }
-        self.send_message(home, Channel::Answer, MeshMessage::Outcome(handle, Box::new(outcome)));
+        self.send_message(conn_core, Channel::Answer, MeshMessage::Outcome(handle, Box::new(outcome)));
     }
 
     /// Runs a transaction on this core's shard. It must not conflict with a lock.

@@ -11,7 +11,7 @@ mod progress;
 pub(crate) mod session;
 mod undo;
 
-pub(crate) use progress::{CUT_OFF, Pause, Progress, ReplyTarget, Suspended};
+pub(crate) use progress::{ABORTED_BY_SHUTDOWN, Pause, Progress, ReplyTarget, Suspended};
 pub(crate) use undo::{Undo, counters};
 
 use crate::exec::executor::{Executor, OUT_OF_MEMORY};
@@ -163,7 +163,7 @@ impl Transaction {
     }
 
     /// Whether it may need memory.
-    pub(crate) fn needs_room(&self) -> bool {
+    pub(crate) fn may_need_memory(&self) -> bool {
         self.has(Flags::DENYOOM)
     }
 
@@ -190,7 +190,7 @@ impl Transaction {
         for request in &*self.requests {
             let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
             match self.node {
-                _ if reaches_far(request) => return placement.cores().collect(),
+                _ if may_read_undeclared_keys(request) => return placement.cores().collect(),
                 Some(node) if command.spread == Spread::Everywhere => cores.push(node),
                 None if command.spread == Spread::Everywhere => return placement.cores().collect(),
                 _ => {}
@@ -209,7 +209,7 @@ impl Transaction {
 }
 
 /// Whether a request may read undeclared keys on any core.
-pub(crate) fn reaches_far(request: &Request) -> bool {
+pub(crate) fn may_read_undeclared_keys(request: &Request) -> bool {
     let flags = COMMANDS_BY_NUMBER[usize::from(request.command)].flags;
     flags.has(Flags::TOUCHES_ARBITRARY_KEYS) && sort::names_by_pattern(request.args())
 }
@@ -218,12 +218,12 @@ pub(crate) fn reaches_far(request: &Request) -> bool {
 pub(crate) fn visible_shards<'l>(
     node: Option<CoreId>,
     request: &Request,
-    loans: &'l mut [(CoreId, Box<TransferredShard>)],
+    transferred_shards: &'l mut [(CoreId, Box<TransferredShard>)],
 ) -> &'l mut [(CoreId, Box<TransferredShard>)] {
     let is_everywhere = COMMANDS_BY_NUMBER[usize::from(request.command)].spread == Spread::Everywhere;
-    match node.filter(|_| is_everywhere).and_then(|node| loans.iter().position(|(core, _)| *core == node)) {
-        Some(at) => &mut loans[at..=at],
-        None => loans,
+    match node.filter(|_| is_everywhere).and_then(|node| transferred_shards.iter().position(|(core, _)| *core == node)) {
+        Some(at) => &mut transferred_shards[at..=at],
+        None => transferred_shards,
     }
 }
 
@@ -255,12 +255,12 @@ impl Executor {
         if !transaction.writes() {
             return None;
         }
-        let has_room = !transaction.needs_room() || {
+        let has_room = !transaction.may_need_memory() || {
             let has_room = self.shard.make_room(now);
             self.tell_removed(now);
             has_room
         };
-        if has_room { self.refusal_of_requests(&transaction.requests, |_| true, now) } else { Some(OUT_OF_MEMORY) }
+        if has_room { self.transaction_limit_error(&transaction.requests, |_| true, now) } else { Some(OUT_OF_MEMORY) }
     }
 
     /// Makes the commands until [`Executor::end_group`] atomic in the WAL and on replicas.

@@ -16,7 +16,7 @@ use scripts::Run;
 use shards::wal::Lsn;
 
 /// The error for a script aborted by shutdown.
-pub(crate) const CUT_OFF: &[u8] = b"-ERR the server is stopping: the script was aborted and its writes were discarded\r\n";
+pub(crate) const ABORTED_BY_SHUTDOWN: &[u8] = b"-ERR the server is stopping: the script was aborted and its writes were discarded\r\n";
 
 /// The execution state of a transaction.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(crate) struct Progress {
     /// The LSN that the reply must wait for.
     pub(crate) until: Lsn,
     /// The transferred shards; empty when running directly on the local shard.
-    pub(crate) loans: Vec<(CoreId, Box<TransferredShard>)>,
+    pub(crate) transferred_shards: Vec<(CoreId, Box<TransferredShard>)>,
     /// The current script's state.
     pub(crate) scope: ScriptScope,
     /// The suspended script.
@@ -63,15 +63,20 @@ pub(crate) struct Suspended {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReplyTarget {
     /// The connection's core.
-    Home(CoreId, ReplyHandle),
+    Connection(CoreId, ReplyHandle),
     /// The cross-shard operation with this number.
-    Joint(u64),
+    CrossShard(u64),
 }
 
 impl Progress {
-    pub(crate) fn new(transaction: Transaction, now: u64, loans: Vec<(CoreId, Box<TransferredShard>)>, is_tracked: bool) -> Progress {
+    pub(crate) fn new(
+        transaction: Transaction,
+        now: u64,
+        transferred_shards: Vec<(CoreId, Box<TransferredShard>)>,
+        is_tracked: bool,
+    ) -> Progress {
         let mut scope = ScriptScope::default();
         scope.reads = is_tracked.then(ScriptReads::default);
-        Progress { transaction, replies: Replies::default(), now, until: Lsn(0), loans, scope, run: None }
+        Progress { transaction, replies: Replies::default(), now, until: Lsn(0), transferred_shards, scope, run: None }
     }
 }

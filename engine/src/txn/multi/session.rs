@@ -69,7 +69,7 @@ struct Rest {
 
 impl RunningExec {
     /// A standalone command that runs as its own transaction.
-    pub(crate) fn alone(transaction: Transaction) -> RunningExec {
+    pub(crate) fn standalone(transaction: Transaction) -> RunningExec {
         RunningExec { transaction, steps: None }
     }
 }

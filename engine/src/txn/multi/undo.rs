@@ -3,7 +3,7 @@
 //! It cannot simply wait for that shard: two scripts that have each written their own shard and then read the other's have no
 //! serial order. The data is restored from a [`Savepoint`]; statistics and `MONITOR` output show only the final run.
 
-use crate::exec::executor::{Executor, first_word_of_error};
+use crate::exec::executor::{Executor, error_prefix};
 use base::request::{DbKey, Request};
 use persistence::wal::buffer::WalBuffer;
 use shards::Shard;
@@ -67,7 +67,7 @@ impl Undo {
     /// Records what a command has added to the statistics, given its [`counters`] from before.
     pub(crate) fn note_counted(&mut self, metrics: &Metrics, command: u16, before: [u64; 3], reply: &[u8]) {
         let after = counters(metrics, command);
-        let new = Counted { command, added: std::array::from_fn(|index| after[index] - before[index]), error: first_word_of_error(reply) };
+        let new = Counted { command, added: std::array::from_fn(|index| after[index] - before[index]), error: error_prefix(reply) };
         match self.counted.iter_mut().find(|(known, _)| *known == new) {
             Some((_, times)) => *times += 1,
             None => self.counted.push((new, 1)),

@@ -1,13 +1,13 @@
 //! Transfers shards between cores, and runs commands on the transferred shards.
 
 use super::{TransferredShard, shard_of};
-use crate::commands::keyspace::{core_of_cursor, join_everywhere, pass_cursor_on};
+use crate::commands::keyspace::{core_of_cursor, merge_core_replies, pass_cursor_on};
 use crate::exec::executor::{Executor, OUT_OF_MEMORY};
 use crate::mesh::scatter_gather::ShardResponse;
 use crate::runtime::core::Core;
 use crate::txn::dependent::{Decision, Excerpts, db_keys, keys_by_core};
 use crate::txn::locks::Work;
-use crate::txn::multi::reaches_far;
+use crate::txn::multi::may_read_undeclared_keys;
 use crate::txn::scheduler::named_keys;
 use base::request::{DbKey, Request, TxnId};
 use base::slot_map::CoreId;
@@ -23,22 +23,22 @@ const TOO_LONG: &[u8] = b"-ERR a collection larger than 768 MiB cannot be copied
 
 impl<K: Kernel> Core<K> {
     /// Transfers this core's shard. The caller holds the whole-shard lock.
-    pub(crate) fn lend(&mut self) -> Box<TransferredShard> {
+    pub(crate) fn transfer_shard(&mut self) -> Box<TransferredShard> {
         let transcript = self.executor.journal.transcript();
-        self.lend_with(transcript)
+        self.transfer_shard_with(transcript)
     }
 
-    /// Like [`Core::lend`], inside an atomic group, which moves with the shard.
-    pub(crate) fn lend_in_group(&mut self) -> Box<TransferredShard> {
-        let transcript = self.executor.journal.set_group_apart();
-        self.lend_with(transcript)
+    /// Like [`Core::transfer_shard`], inside an atomic group, which moves with the shard.
+    pub(crate) fn transfer_shard_in_group(&mut self) -> Box<TransferredShard> {
+        let transcript = self.executor.journal.detach_group();
+        self.transfer_shard_with(transcript)
     }
 
-    fn lend_with(&mut self, transcript: WalBuffer) -> Box<TransferredShard> {
+    fn transfer_shard_with(&mut self, transcript: WalBuffer) -> Box<TransferredShard> {
         let config =
             ShardConfig { key_seed: KeySeed::new(self.shared.key_seed), chance_seed: 0, db_count: self.executor.settings.db_count };
         let placeholder_shard = self.transfer.placeholder_shard.take().unwrap_or_else(|| Shard::new(config));
-        assert!(!std::mem::replace(&mut self.transfer.is_out, true), "the whole-shard lock is exclusive");
+        assert!(!std::mem::replace(&mut self.transfer.is_transferred, true), "the whole-shard lock is exclusive");
         self.executor.metrics.shard_transfers += 1;
         self.transfer.since = self.now.monotonic;
         Box::new(TransferredShard {
@@ -52,21 +52,21 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Reinstalls the returned shard and logs its changes.
-    pub(crate) fn take_back(&mut self, lent: TransferredShard) {
-        let transcript = self.take_shard_back(lent);
-        self.executor.journal.take_in(&self.executor.shard, transcript);
+    pub(crate) fn reinstall_shard(&mut self, transferred: TransferredShard) {
+        let transcript = self.swap_shard_in(transferred);
+        self.executor.journal.append_transcript(&self.executor.shard, transcript);
     }
 
     /// Reinstalls the shard for a rollback. Returns its WAL entries and the keys evicted or expired in the group, without logging or
     /// propagating them.
-    pub(crate) fn take_back_for_rollback(&mut self, mut lent: TransferredShard) -> (WalBuffer, Vec<DbKey>) {
-        let gone = lent.effects.forget_group();
-        (self.take_shard_back(lent), gone)
+    pub(crate) fn reinstall_for_rollback(&mut self, mut transferred: TransferredShard) -> (WalBuffer, Vec<DbKey>) {
+        let removed_keys = transferred.effects.forget_group();
+        (self.swap_shard_in(transferred), removed_keys)
     }
 
-    fn take_shard_back(&mut self, lent: TransferredShard) -> WalBuffer {
-        let TransferredShard { shard, transcript, effects, is_poisoned, has_moved, .. } = lent;
-        assert!(std::mem::take(&mut self.transfer.is_out), "only a transferred shard can be returned");
+    fn swap_shard_in(&mut self, transferred: TransferredShard) -> WalBuffer {
+        let TransferredShard { shard, transcript, effects, is_poisoned, has_moved, .. } = transferred;
+        assert!(std::mem::take(&mut self.transfer.is_transferred), "only a transferred shard can be returned");
         self.transfer.is_busy = false;
         self.transfer.placeholder_shard = Some(std::mem::replace(&mut self.executor.shard, shard.expect("no command is running")));
         self.executor.effects = effects;
@@ -82,9 +82,9 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Once a script has had this core's shard for too long, fails the waiting requests and all later ones with `BUSY`.
-    pub(crate) fn look_at_loan(&mut self) {
+    pub(crate) fn check_transfer_timeout(&mut self) {
         let limit_ns = u64::from(self.executor.settings.busy_ms) * 1_000_000;
-        if !self.transfer.is_out || self.transfer.is_busy || self.now.monotonic.since(self.transfer.since) < limit_ns {
+        if !self.transfer.is_transferred || self.transfer.is_busy || self.now.monotonic.since(self.transfer.since) < limit_ns {
             return;
         }
         self.transfer.is_busy = true;
@@ -93,7 +93,7 @@ impl<K: Kernel> Core<K> {
 
     fn refuse_waiters(&mut self) {
         let (refused, waiting): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.transfer.queries).into_iter().partition(|(_, _, query)| query.only_looks());
+            std::mem::take(&mut self.transfer.queries).into_iter().partition(|(_, _, query)| query.is_read_only());
         self.transfer.queries = waiting;
         for (from, handle, _) in refused {
             self.send_response(from, handle, Box::new(ShardResponse::Busy), Lsn(0));
@@ -102,7 +102,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Runs the work deferred during a transfer. Call before the next transfer, or back-to-back transfers would starve it.
-    pub(crate) fn take_late(&mut self) {
+    pub(crate) fn run_deferred_work(&mut self) {
         if std::mem::take(&mut self.transfer.is_behind) {
             self.use_shard();
         }
@@ -118,14 +118,14 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn run_on_transferred(
         &mut self,
         request: &Request,
-        loans: &mut [(CoreId, Box<TransferredShard>)],
+        transferred_shards: &mut [(CoreId, Box<TransferredShard>)],
         now: u64,
         granted: bool,
         out: &mut Vec<u8>,
     ) {
         let (started_ns, rank) = (self.kernel.stamp_ns(), self.txn.next_number());
         self.executor.granted = granted;
-        self.run_on_shards(request, rank, loans, now, out);
+        self.run_on_shards(request, rank, transferred_shards, now, out);
         self.executor.granted = false;
         let ns = self.kernel.stamp_ns().saturating_sub(started_ns);
         if self.executor.is_slow(ns) {
@@ -133,54 +133,61 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    fn run_on_shards(&mut self, request: &Request, rank: u64, loans: &mut [(CoreId, Box<TransferredShard>)], now: u64, out: &mut Vec<u8>) {
+    fn run_on_shards(
+        &mut self,
+        request: &Request,
+        rank: u64,
+        transferred_shards: &mut [(CoreId, Box<TransferredShard>)],
+        now: u64,
+        out: &mut Vec<u8>,
+    ) {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         if command.spread == Spread::Everywhere {
-            return self.run_on_all(request, loans, now, out);
+            return self.run_on_all(request, transferred_shards, now, out);
         }
         let slots = self.placement;
         let mut owners = named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key)));
-        let first = owners.next().unwrap_or(loans[0].0);
-        if owners.all(|owner| owner == first) && (slots.core_count() == 1 || !reaches_far(request)) {
-            let lent = shard_of(loans, first);
-            self.run_on_one(request, true, lent, now, out);
-            return lent.shard().rank_touched(|_| (rank, 0));
+        let first = owners.next().unwrap_or(transferred_shards[0].0);
+        if owners.all(|owner| owner == first) && (slots.core_count() == 1 || !may_read_undeclared_keys(request)) {
+            let transferred = shard_of(transferred_shards, first);
+            self.run_on_one(request, true, transferred, now, out);
+            return transferred.shard().rank_touched(|_| (rank, 0));
         }
         let mut keys = db_keys(request, self.executor.settings.db_count);
         if !self.executor.granted
-            && let Some(error) = self.admit_on_shards(request, &keys, loans, now)
+            && let Some(error) = self.admit_on_shards(request, &keys, transferred_shards, now)
         {
             self.executor.metrics.count_error(error);
             return out.extend_from_slice(error);
         }
-        if reaches_far(request) {
-            let named = sort::keys_by_pattern(shard_of(loans, first).shard(), request.args(), request.db, now);
+        if may_read_undeclared_keys(request) {
+            let named = sort::keys_by_pattern(shard_of(transferred_shards, first).shard(), request.args(), request.db, now);
             keys.extend(named.into_iter().map(|key| (request.db, key.into())));
         }
         self.executor.granted = true;
         let mut decision = match self.split_plan(slice::from_ref(request), rank) {
             Some(plan) => Decision::split(plan, false, false),
-            None => self.decide_on_shards(request, rank, keys, loans, now),
+            None => self.decide_on_shards(request, rank, keys, transferred_shards, now),
         };
         let events_from = self.executor.notices.pending();
         for (core, work) in std::mem::take(&mut decision.work) {
-            let lent = shard_of(loans, core);
-            lent.has_moved |= matches!(work, Work::Store(_));
-            lent.swap(&mut self.executor);
+            let transferred = shard_of(transferred_shards, core);
+            transferred.has_moved |= matches!(work, Work::Store(_));
+            transferred.swap(&mut self.executor);
             decision.add_output(core, &self.apply_work(core, &work, now).0);
             self.executor.rank_touched(|key| (rank, decision.write_order.get(key).copied().unwrap_or(0)));
-            lent.swap(&mut self.executor);
+            transferred.swap(&mut self.executor);
         }
         self.executor.notices.sort_from(events_from);
         decision.write_reply(0, out);
     }
 
     /// Why a command of an admitted transaction is refused after all: one of its shards has used up a
-    /// [reserve](crate::memory::reserve). Without `loans`, it runs on this core's shard.
+    /// [reserve](crate::memory::reserve). Without `transferred_shards`, it runs on this core's shard.
     pub(crate) fn reserve_error(
         &mut self,
         request: &Request,
-        loans: &mut [(CoreId, Box<TransferredShard>)],
+        transferred_shards: &mut [(CoreId, Box<TransferredShard>)],
         now: u64,
     ) -> Option<&'static [u8]> {
         let (command, slots) = (COMMANDS_BY_NUMBER[usize::from(request.command)], self.placement);
@@ -189,13 +196,15 @@ impl<K: Kernel> Core<K> {
             let is_owned = |key: &[u8]| owner.is_none_or(|core| slots.core_of(Slot::of(key)) == core);
             executor.reserve_error(db, owner, now).or_else(|| executor.key_reserve_error(request, owner, is_owned, now))
         };
-        let error = if loans.is_empty() {
+        let error = if transferred_shards.is_empty() {
             check(&mut self.executor, None)
         } else {
             let mut owners: Vec<_> = named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key))).collect();
             owners.sort_unstable();
             owners.dedup();
-            owners.into_iter().find_map(|core| shard_of(loans, core).with(&mut self.executor, |executor| check(executor, Some(core))))
+            owners
+                .into_iter()
+                .find_map(|core| shard_of(transferred_shards, core).with(&mut self.executor, |executor| check(executor, Some(core))))
         }?;
         self.executor.metrics.commands[usize::from(request.command)].rejected += 1;
         self.executor.metrics.count_error(error);
@@ -207,18 +216,18 @@ impl<K: Kernel> Core<K> {
         &mut self,
         request: &Request,
         keys: &[DbKey],
-        loans: &mut [(CoreId, Box<TransferredShard>)],
+        transferred_shards: &mut [(CoreId, Box<TransferredShard>)],
         now: u64,
     ) -> Option<&'static [u8]> {
         let (slots, flags) = (self.placement, COMMANDS_BY_NUMBER[usize::from(request.command)].flags);
         keys_by_core(keys.to_vec(), slots).into_keys().find_map(|core| {
-            shard_of(loans, core).with(&mut self.executor, |executor| {
+            shard_of(transferred_shards, core).with(&mut self.executor, |executor| {
                 if flags.has(Flags::WRITE) && executor.logs(request.db) && executor.journal.refuses_all() {
                     Some(executor.journal.write_error())
                 } else if flags.has(Flags::DENYOOM) && !executor.has_room(now) {
                     Some(OUT_OF_MEMORY)
                 } else {
-                    executor.refusal_of_requests(slice::from_ref(request), |key| slots.core_of(Slot::of(key)) == core, now)
+                    executor.transaction_limit_error(slice::from_ref(request), |key| slots.core_of(Slot::of(key)) == core, now)
                 }
             })
         })
@@ -230,25 +239,27 @@ impl<K: Kernel> Core<K> {
         request: &Request,
         rank: u64,
         keys: Vec<DbKey>,
-        loans: &mut [(CoreId, Box<TransferredShard>)],
+        transferred_shards: &mut [(CoreId, Box<TransferredShard>)],
         now: u64,
     ) -> Decision {
-        let (mut excerpts, mut guests) = (Vec::new(), Vec::new());
+        let (mut excerpts, mut foreign_cores) = (Vec::new(), Vec::new());
         for (core, keys) in keys_by_core(keys, self.placement) {
-            let found = shard_of(loans, core).with(&mut self.executor, |executor| executor.excerpts(request, &keys, now));
-            guests.extend(found.iter().flat_map(|(_, excerpt)| excerpt).any(Excerpt::needs_shard).then_some(core));
+            let found = shard_of(transferred_shards, core).with(&mut self.executor, |executor| executor.excerpts(request, &keys, now));
+            foreign_cores.extend(found.iter().flat_map(|(_, excerpt)| excerpt).any(Excerpt::needs_shard).then_some(core));
             excerpts.extend(found);
         }
         if excerpts.iter().flat_map(|(_, excerpt)| excerpt).any(Excerpt::is_deferred) {
-            return self.carry_large_value(request, &excerpts, loans, now);
+            return self.carry_large_value(request, &excerpts, transferred_shards, now);
         }
-        let shards = guests.iter().filter_map(|core| shard_of(loans, *core).shard.take());
+        let shards = foreign_cores.iter().filter_map(|core| shard_of(transferred_shards, *core).shard.take());
         self.txn.scratch.get(&self.executor, self.shared.key_seed).guests_mut().extend(shards);
         let decision = self.decide(request, &excerpts, rank, now);
-        for (core, shard) in guests.into_iter().zip(self.txn.scratch.get(&self.executor, self.shared.key_seed).guests_mut().drain(..)) {
-            shard_of(loans, core).shard = Some(shard);
+        for (core, shard) in
+            foreign_cores.into_iter().zip(self.txn.scratch.get(&self.executor, self.shared.key_seed).guests_mut().drain(..))
+        {
+            shard_of(transferred_shards, core).shard = Some(shard);
         }
-        self.txn.scratch.flush_counts(Some(loans[0].1.shard()));
+        self.txn.scratch.flush_counts(Some(transferred_shards[0].1.shard()));
         decision
     }
 
@@ -257,74 +268,74 @@ impl<K: Kernel> Core<K> {
         &mut self,
         request: &Request,
         excerpts: &Excerpts,
-        loans: &mut [(CoreId, Box<TransferredShard>)],
+        transferred_shards: &mut [(CoreId, Box<TransferredShard>)],
         now: u64,
     ) -> Decision {
         let [from, to] = [1, 2].map(|index| self.executor.shard.key(request.args().get(index)));
         let [source_core, target_core] = [from, to].map(|key| self.placement.core_of(key.slot));
-        if !shard_of(loans, source_core).shard().is_portable(request.db, &from, now) {
+        if !shard_of(transferred_shards, source_core).shard().is_portable(request.db, &from, now) {
             self.executor.metrics.count_error(TOO_LONG);
             return Decision::reply(TOO_LONG.to_vec());
         }
         let mut decision = self.decide(request, excerpts, 0, now);
-        self.txn.scratch.flush_counts(Some(loans[0].1.shard()));
+        self.txn.scratch.flush_counts(Some(transferred_shards[0].1.shard()));
         let is_move = decision.work.contains_key(&source_core);
         if let Some(Work::Store(records)) = decision.work.get_mut(&target_core)
             && let Some(mut target) = records.pop()
         {
-            let mut source = shard_of(loans, source_core).shard.take().expect("no command is running");
-            shard_of(loans, target_core).with(&mut self.executor, |executor| {
+            let mut source = shard_of(transferred_shards, source_core).shard.take().expect("no command is running");
+            shard_of(transferred_shards, target_core).with(&mut self.executor, |executor| {
                 let placeholder = target.record.take().expect("the target was written");
                 let copied = executor.shard.carry_from(&mut source, [(request.db, from), (target.db, to)], &placeholder, is_move, now);
                 executor.metrics.cross_shard_bytes += copied as u64;
                 target.record = executor.logs(target.db).then(|| executor.shard.export(target.db, &to, now)).flatten();
                 executor.propagate_records(&[target], now);
             });
-            shard_of(loans, source_core).shard = Some(source);
+            shard_of(transferred_shards, source_core).shard = Some(source);
         }
         decision
     }
 
-    fn run_on_one(&mut self, request: &Request, is_counted: bool, lent: &mut TransferredShard, now: u64, out: &mut Vec<u8>) {
-        lent.swap(&mut self.executor);
+    fn run_on_one(&mut self, request: &Request, is_counted: bool, transferred: &mut TransferredShard, now: u64, out: &mut Vec<u8>) {
+        transferred.swap(&mut self.executor);
         self.run_timed_part(request, is_counted, now, out);
         // The owner determines the LSN that the reply waits for.
         self.executor.take_depends();
-        lent.swap(&mut self.executor);
+        transferred.swap(&mut self.executor);
     }
 
     /// Runs a whole-keyspace command on the transferred shards.
-    fn run_on_all(&mut self, request: &Request, loans: &mut [(CoreId, Box<TransferredShard>)], now: u64, out: &mut Vec<u8>) {
+    fn run_on_all(&mut self, request: &Request, transferred_shards: &mut [(CoreId, Box<TransferredShard>)], now: u64, out: &mut Vec<u8>) {
         let name = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name;
-        let (joint, count) = (TxnId { core: self.id, number: self.txn.next_number() }, loans.len());
+        let (txn, count) = (TxnId { core: self.id, number: self.txn.next_number() }, transferred_shards.len());
         let core_count = usize::from(self.placement.core_count());
-        if let [(_, lent)] = loans
+        if let [(_, transferred)] = transferred_shards
             && core_count > 1
         {
             // A per-core port's client sees only this core's keys.
-            lent.effects.set_joint(Some((joint, 1)));
-            self.run_on_one(request, true, lent, now, out);
-            lent.effects.set_joint(None);
-            return self.tell_others_emptied(request);
+            transferred.effects.set_joint(Some((txn, 1)));
+            self.run_on_one(request, true, transferred, now, out);
+            transferred.effects.set_joint(None);
+            return self.invalidate_other_cores(request);
         }
         if name == "scan" {
             let cursor = number::parse_u64(request.args().get(1)).unwrap_or(0);
             let owner = core_of_cursor(self.placement, cursor);
             let mut part = Vec::new();
-            self.run_on_one(request, true, shard_of(loans, owner), now, &mut part);
+            self.run_on_one(request, true, shard_of(transferred_shards, owner), now, &mut part);
             return pass_cursor_on(self.placement, owner, &part, &mut Reply::new(out, request.proto));
         }
         // Replicas see one command, of which each core has a part if there are several.
-        let part = (count > 1).then_some((joint, count));
+        let part = (count > 1).then_some((txn, count));
         let mut parts = Vec::with_capacity(count);
-        for (_, lent) in loans {
-            lent.effects.set_joint(part);
+        for (_, transferred) in transferred_shards {
+            transferred.effects.set_joint(part);
             let mut part = Vec::new();
-            self.run_on_one(request, parts.is_empty(), lent, now, &mut part);
-            lent.effects.set_joint(None);
-            parts.push((part, lent.shard().len(request.db) as u64));
+            self.run_on_one(request, parts.is_empty(), transferred, now, &mut part);
+            transferred.effects.set_joint(None);
+            parts.push((part, transferred.shard().len(request.db) as u64));
         }
-        let chance = self.kernel.entropy();
-        join_everywhere(name, parts, request.proto, chance, &mut Reply::new(out, request.proto));
+        let random = self.kernel.entropy();
+        merge_core_replies(name, parts, request.proto, random, &mut Reply::new(out, request.proto));
     }
 }

@@ -22,14 +22,14 @@ use std::ops::ControlFlow;
 
 /// Whether to include consumers' seen and active times, which change without counting as a modification.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Moments {
-    Told,
-    Left,
+pub(crate) enum ConsumerTimes {
+    Included,
+    Omitted,
 }
 
 impl Stream {
     /// Packs the whole stream. O(n).
-    pub(crate) fn pack(&self, times: Moments) -> Vec<u8> {
+    pub(crate) fn pack(&self, times: ConsumerTimes) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.entries.bytes() + 64);
         varint::put(self.entries.len() as u64, &mut out);
         put_id(self.last, &mut out);
@@ -105,13 +105,13 @@ impl Stream {
     }
 }
 
-fn put_group(group: &Group, times: Moments, out: &mut Vec<u8>) {
+fn put_group(group: &Group, times: ConsumerTimes, out: &mut Vec<u8>) {
     put_id(group.last, out);
     varint::put(group.read.map_or(0, |read| read + 1), out);
     varint::put(group.consumers().len() as u64, out);
     let mut numbers = Vec::new();
     for (number, (id, consumer)) in group.consumers().enumerate() {
-        let (seen_ms, active_ms) = if times == Moments::Told { (consumer.seen_ms, consumer.active_ms) } else { (0, None) };
+        let (seen_ms, active_ms) = if times == ConsumerTimes::Included { (consumer.seen_ms, consumer.active_ms) } else { (0, None) };
         put_element(consumer.name(), out);
         varint::put(seen_ms, out);
         varint::put(active_ms.map_or(0, |at| at + 1), out);

@@ -3,7 +3,7 @@
 //! Each part is a self-contained packed stream, which the reader merges with [`Stream::append_part`].
 
 use super::group::{Remaining, SavedGroup};
-use super::{EntryId, Group, Moments, Stream};
+use super::{ConsumerTimes, EntryId, Group, Stream};
 use crate::collection::snapshot_cursor::Budget;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -191,7 +191,7 @@ impl Stream {
             rest = StreamRest { groups: rest.groups - 1, consumers: remaining.consumers as u64, pending: remaining.pending as u64, ..rest };
         }
         let len = part.weight() + part.groups.values().map(|group| group.consumers().len()).sum::<usize>();
-        Some(Part { packed: part.pack(Moments::Told), len, rest })
+        Some(Part { packed: part.pack(ConsumerTimes::Included), len, rest })
     }
 
     /// Emits part of the next group, with the counts of what remains of it.

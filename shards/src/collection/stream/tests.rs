@@ -155,10 +155,10 @@ proptest! {
             prop_assert!(found.fields.eq(pairs(field_pairs)));
         }
         // The packed form does not depend on node boundaries.
-        let packed = stream.pack(Moments::Told);
+        let packed = stream.pack(ConsumerTimes::Included);
         let again = Stream::unpack(&packed, NodeLimits::default()).expect("the stream was just packed");
         again.check();
-        prop_assert_eq!(again.pack(Moments::Told), packed);
+        prop_assert_eq!(again.pack(ConsumerTimes::Included), packed);
         while stream.free_some(50) > 0 {
             stream.check();
         }
@@ -174,7 +174,7 @@ proptest! {
         let (mut stream, mut model) = (Stream::default(), Model::new());
         first.into_iter().for_each(|step| apply(&mut stream, &mut model, limits, step));
         if stream.is_longer_than(0, 0) {
-            let expected = stream.pack(Moments::Told);
+            let expected = stream.pack(ConsumerTimes::Included);
             stream.begin_snapshot();
             let (mut left, mut rest, mut changes) = (Stream::default(), None, then.into_iter());
             while rest.is_none_or(|rest: StreamRest| !rest.is_over()) {
@@ -199,7 +199,7 @@ proptest! {
                 }
             }
             if rest.is_some_and(|rest| rest.is_over()) {
-                prop_assert_eq!(left.pack(Moments::Told), expected);
+                prop_assert_eq!(left.pack(ConsumerTimes::Included), expected);
             }
             let mut garbage = stream.end_snapshot().expect("a snapshot was in progress");
             while garbage.free_some(20) > 0 {}
@@ -213,7 +213,7 @@ proptest! {
     fn malformed_bytes_are_rejected(steps in prop::collection::vec(step(), 1..6), at: usize, bit in 0..8u32) {
         let (mut stream, mut model) = (Stream::default(), Model::new());
         steps.into_iter().for_each(|step| apply(&mut stream, &mut model, NodeLimits::default(), step));
-        let packed = stream.pack(Moments::Told);
+        let packed = stream.pack(ConsumerTimes::Included);
         prop_assert!(Stream::unpack(&packed[..at % packed.len()], NodeLimits::default()).is_none(), "truncated");
         prop_assert!(Stream::unpack(&[&packed[..], b"\0"].concat(), NodeLimits::default()).is_none(), "trailing bytes");
         let mut other = packed.clone();
@@ -221,7 +221,7 @@ proptest! {
         // Anything that still decodes is canonical.
         if let Some(stream) = Stream::unpack(&other, NodeLimits::default()) {
             stream.check();
-            prop_assert_eq!(stream.pack(Moments::Told), other);
+            prop_assert_eq!(stream.pack(ConsumerTimes::Included), other);
         }
     }
 }
@@ -240,7 +240,7 @@ fn packed_layout_is_stable() {
         group.give(EntryId { ms: 5, seq: 1 }, Pending { consumer, count: 2, at_ms: 8 });
     });
     assert_eq!(
-        stream.pack(Moments::Told),
+        stream.pack(ConsumerTimes::Included),
         b"\x02\x07\x03\x03\x05\x02\x05\x01\x01\x01f\x01x\x02\x03\x00\x01z\x01\x01g\x05\x01\x02\x01\x01c\x09\x00\x01\x05\x01\x00\x08\x02"
     );
 }

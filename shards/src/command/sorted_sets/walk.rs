@@ -36,7 +36,7 @@ pub fn zrandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
         return set.into_iter().for_each(|set| set.visit_all(&mut |member, score| call.member(member, score, with_scores)));
     }
     let distinct = if count < 0 { Vec::new() } else { sample_distinct(shard, len, wanted) };
-    let (mut rng, limit) = (shard.chance.clone(), ReplyLimit::new(shard, call.db, &call.reply));
+    let (mut rng, limit) = (shard.rng.clone(), ReplyLimit::new(shard, call.db, &call.reply));
     let Ok(Some(view)) = shard.peek_view(call.db, &call.key, Kind::SortedSet, call.now) else { return call.reply.array(0) };
     let set = SortedSet::of(view);
     call.begin_members(wanted, with_scores);
@@ -47,13 +47,13 @@ pub fn zrandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
         let (member, score) = set.at(distinct.get(index).copied().unwrap_or_else(|| rng.below(len)));
         call.member(member, score, with_scores);
     }
-    shard.chance = rng;
+    shard.rng = rng;
 }
 
 fn reply_random_member(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Ok(set) = call.sorted_set(shard) else { return };
     let Some(len) = set.map(|set| set.len()) else { return call.reply.null() };
-    let rank = shard.chance.below(len);
+    let rank = shard.rng.below(len);
     match shard.peek_view(call.db, &call.key, Kind::SortedSet, call.now) {
         Ok(Some(view)) => call.reply.bulk(SortedSet::of(view).at(rank).0),
         _ => call.reply.null(),
@@ -64,7 +64,7 @@ fn reply_random_member(shard: &mut Shard, call: &mut Call<'_, '_>) {
 fn sample_distinct(shard: &mut Shard, len: usize, wanted: usize) -> Vec<usize> {
     let mut chosen = BTreeSet::new();
     for last in len - wanted..len {
-        let rank = shard.chance.below(last + 1);
+        let rank = shard.rng.below(last + 1);
         chosen.insert(if chosen.contains(&rank) { last } else { rank });
     }
     chosen.into_iter().collect()

@@ -83,9 +83,9 @@ impl Target<'_> {
         if index < consistent_at {
             return Err(unusable("the node had not finished catching up when it was backed up; use another backup"));
         }
-        let opening = wal.finish().map_err(io_error)?;
+        let generation_manifest = wal.finish().map_err(io_error)?;
         fs::remove_dir_all(root.join(LOG_DIR)).map_err(io_error)?;
-        self.finish_as(&opening, &node.to_bytes()).map_err(TrialError::Environment)?;
+        self.finish_as(&generation_manifest, &node.to_bytes()).map_err(TrialError::Environment)?;
         Ok(index)
     }
 

@@ -128,7 +128,7 @@ fn write_directory(root: &Path) {
 
 fn write_directory_in(root: &Path, mode: PartMode) {
     fs::write(root.join("node"), header(SegmentKind::Node, stream(0, 0), 0).to_bytes()).unwrap();
-    write_opening(root, 1, &[]);
+    write_generation_manifest(root, 1, &[]);
     let both = Some((7, &[0, 1][..]));
     let alone: [Write<'_>; 5] = [&[("a", None), ("b", None)], &[("c", None)], &[("d", both)], &[("e", None), ("f", None)], &[]];
     let [first, second, shared, last, mark] = alone.map(Some);
@@ -136,9 +136,9 @@ fn write_directory_in(root: &Path, mode: PartMode) {
     write_stream(root, stream(1, 1), mode, &[Some(&[("g", None)]), Some(&[("h", both), ("i", None)]), Some(&[])]);
 }
 
-fn write_opening(root: &Path, generation: u64, ends: &[(StreamId, Lsn)]) {
+fn write_generation_manifest(root: &Path, generation: u64, ends: &[(StreamId, Lsn)]) {
     let plan = Plan { ends: ends.to_vec(), dropped: Vec::new() };
-    let opening = GenerationManifest {
+    let manifest = GenerationManifest {
         node: NODE,
         generation: Generation(generation),
         core_count: 2,
@@ -146,7 +146,7 @@ fn write_opening(root: &Path, generation: u64, ends: &[(StreamId, Lsn)]) {
         clock_ms: CLOCK_MS,
         created_ms: CLOCK_MS,
     };
-    fs::write(root.join("log").join(opening_name(Generation(generation))), opening.to_bytes()).unwrap();
+    fs::write(root.join("log").join(opening_name(Generation(generation))), manifest.to_bytes()).unwrap();
 }
 
 /// The verdict and the end LSN of each WAL.
@@ -370,7 +370,7 @@ fn a_wal_without_any_segment_is_reported() {
 fn repair_can_truncate_an_older_generation() {
     let scratch = Scratch::new();
     write_directory(scratch.path());
-    write_opening(scratch.path(), 2, &[(stream(1, 0), Lsn(7)), (stream(1, 1), Lsn(4))]);
+    write_generation_manifest(scratch.path(), 2, &[(stream(1, 0), Lsn(7)), (stream(1, 1), Lsn(4))]);
     write_stream(scratch.path(), stream(2, 0), PartMode::Cut, &[Some(&[("j", None)]), Some(&[])]);
     write_stream(scratch.path(), stream(2, 1), PartMode::Cut, &[Some(&[])]);
     assert_eq!(verdict_and_ends(scratch.path()), (Verdict::Clean, vec![7, 4, 2, 1]));

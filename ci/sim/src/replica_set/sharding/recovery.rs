@@ -18,7 +18,7 @@ pub fn run_replacement(seed: u64, route: [u16; 2], victim: u16, step: Step, repo
         let ([from, to], partitions) = (route, cluster.partitions.clone());
         cluster.complete_move(from, &partitions)?;
         for tag in workload::TAGS {
-            cluster.ask_leader(from, &format!("SET {{{tag}}} kept"), "+OK")?;
+            cluster.retry_on_leader(from, &format!("SET {{{tag}}} kept"), "+OK")?;
         }
         // Lets followers receive the writes at any durability level.
         cluster.run_for(50 * MS)?;
@@ -45,16 +45,16 @@ pub fn run_clock_reset(seed: u64, report: &mut Report) -> Result<(), String> {
         for error_ms in [HOUR_MS, 0] {
             cluster.members(0).into_iter().for_each(|node| cluster.world.set_clock_error(node, error_ms));
             cluster.run_for(2000 * MS)?;
-            cluster.ask_leader(0, &format!("SET {key} kept"), "+OK")?;
+            cluster.retry_on_leader(0, &format!("SET {key} kept"), "+OK")?;
         }
         if !cluster.complete_move(1, &partitions).is_err_and(|error| error.contains("ahead of the target's")) {
             return Err("the move was not refused".to_owned());
         }
-        cluster.ask_leader(0, "REPLICASET RESET-CLOCK", "\"")?;
+        cluster.retry_on_leader(0, "REPLICASET RESET-CLOCK", "\"")?;
         cluster.plan(1, &partitions);
         cluster.wait_for("the new plan", |cluster| cluster.map().is_some_and(|map| map.error.is_none()))?;
         cluster.complete_move(1, &partitions)?;
-        cluster.ask_leader(1, &format!("GET {key}"), "\"kept\"")?;
+        cluster.retry_on_leader(1, &format!("GET {key}"), "\"kept\"")?;
         let (leader, _) = cluster.leader(1).ok_or("no leader")?;
         cluster.world.check_expiry(leader, &format!("{{{key}}}"))?;
         (0..3).try_for_each(|group| cluster.verify(group))
@@ -76,7 +76,7 @@ impl Cluster {
     }
 
     /// Repeats a command until the reply of the node that `choose` returns begins with `expected`.
-    fn ask_until(&mut self, choose: impl Fn(&Cluster) -> Option<usize>, line: &str, expected: &str) -> Result<(), String> {
+    fn retry_until(&mut self, choose: impl Fn(&Cluster) -> Option<usize>, line: &str, expected: &str) -> Result<(), String> {
         let (until_ns, mut reply) = (self.now_ns() + RECOVERY_NS_MAX, None);
         while self.now_ns() < until_ns {
             reply = choose(self).map(|node| self.world.ask(node, line).unwrap_or_else(|error| error));
@@ -88,8 +88,8 @@ impl Cluster {
         Err(format!("the last reply to {line} was {reply:?}"))
     }
 
-    fn ask_leader(&mut self, group: u16, line: &str, expected: &str) -> Result<(), String> {
-        self.ask_until(|cluster| cluster.leader(group).map(|(node, _)| node), line, expected)
+    fn retry_on_leader(&mut self, group: u16, line: &str, expected: &str) -> Result<(), String> {
+        self.retry_until(|cluster| cluster.leader(group).map(|(node, _)| node), line, expected)
     }
 
     fn lose(&mut self, group: u16) -> Vec<usize> {
@@ -109,7 +109,7 @@ impl Cluster {
         (discovery.sources, discovery.join_only, discovery.group) = (seeds, true, Some(name.to_owned()));
         self.run_for(200 * MS)?;
         let id = self.world.statuses().nth(node).unwrap_or_default().id;
-        self.ask_until(|_| Some(node), &format!("REPLICASET FORCE-RECOVER {id}"), "\"{")?;
+        self.retry_until(|_| Some(node), &format!("REPLICASET FORCE-RECOVER {id}"), "\"{")?;
         if self.world.rng.one_in(2) {
             let delay_ns = self.world.rng.below(300 * MS);
             self.run_for(delay_ns)?;
@@ -142,7 +142,7 @@ impl Cluster {
                 } else {
                     "\"kept\""
                 };
-                self.ask_leader(group, &format!("GET {{{tag}}}"), expected)?;
+                self.retry_on_leader(group, &format!("GET {{{tag}}}"), expected)?;
             }
         }
         // The cluster can move partitions again.

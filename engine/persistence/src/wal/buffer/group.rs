@@ -53,7 +53,7 @@ impl WalBuffer {
     /// A buffer for changes to this core's keys made on another core. It has the same policy and one group, and never waits for I/O.
     pub fn transcript(&self) -> WalBuffer {
         let mut transcript = WalBuffer { refuses: self.refuses, group: Some(Group::default()), ..WalBuffer::default() };
-        transcript.ladder = self.ladder.clone();
+        transcript.policy = self.policy.clone();
         transcript.mixed = self.mixed;
         transcript.is_replicated = self.is_replicated;
         transcript.open = self.open;
@@ -64,7 +64,7 @@ impl WalBuffer {
     }
 
     /// Moves the open group out of this buffer into a transcript, which continues it.
-    pub fn set_group_apart(&mut self) -> WalBuffer {
+    pub fn detach_group(&mut self) -> WalBuffer {
         let group = self.group.take().expect("a group is open");
         let mut transcript = self.transcript();
         let (bytes_before, count_before) = group.from;
@@ -105,7 +105,7 @@ impl WalBuffer {
     }
 
     /// Appends a transcript's entries to this core's WAL.
-    pub fn take_in(&mut self, shard: &Shard, transcript: WalBuffer) {
+    pub fn append_transcript(&mut self, shard: &Shard, transcript: WalBuffer) {
         self.adopt_expiry(&transcript);
         let Payload { bytes, count, clock_ms, .. } = transcript.filling;
         let (mut keys, mut is_everything) = (Vec::<DbKey>::new(), false);

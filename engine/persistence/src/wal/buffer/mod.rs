@@ -82,7 +82,7 @@ pub struct WalBuffer {
     on: bool,
     muted: bool,
     open: bool,
-    ladder: DurabilityPolicy,
+    policy: DurabilityPolicy,
     gaps: Gaps,
     /// Only some namespaces are logged or replayable, so an entry must not span namespaces.
     mixed: bool,
@@ -128,7 +128,7 @@ impl Default for WalBuffer {
             on: false,
             muted: false,
             open: false,
-            ladder: DurabilityPolicy::default(),
+            policy: DurabilityPolicy::default(),
             gaps: Gaps::default(),
             mixed: false,
             parks_reads: false,
@@ -193,9 +193,9 @@ impl WalBuffer {
     }
 
     /// Sets the durability policy.
-    pub fn set_ladder(&mut self, ladder: DurabilityPolicy) {
-        self.parks_reads = ladder.parks_reads();
-        self.ladder = ladder;
+    pub fn set_ladder(&mut self, policy: DurabilityPolicy) {
+        self.parks_reads = policy.parks_reads();
+        self.policy = policy;
         if self.parks_reads && self.fresh.is_empty() {
             self.fresh = vec![self.last; LAST_WRITE_SLOTS].into();
         } else if !self.parks_reads {
@@ -218,13 +218,13 @@ impl WalBuffer {
     }
 
     fn decide(&mut self) {
-        self.on = self.open && !self.muted && self.ladder.logs();
-        self.mixed = self.ladder.is_mixed() || !self.gaps.of.is_empty();
+        self.on = self.open && !self.muted && self.policy.logs();
+        self.mixed = self.policy.is_mixed() || !self.gaps.of.is_empty();
     }
 
     /// The durability policy.
     pub fn ladder(&self) -> &DurabilityPolicy {
-        &self.ladder
+        &self.policy
     }
 
     /// Sets the append time for the entries of this event-loop iteration.
@@ -302,7 +302,7 @@ impl WalBuffer {
         if self.is_admitted() {
             return None;
         }
-        let logs = self.ladder.level(db) != Level::None;
+        let logs = self.policy.level(db) != Level::None;
         if self.refuses && self.part.is_none() && (logs || (self.mixed && other_db(command, args).is_some())) {
             return Some(self.write_error());
         }
@@ -334,8 +334,8 @@ impl WalBuffer {
     /// Logs a command that has just changed data.
     #[inline(never)]
     pub fn record(&mut self, shard: &Shard, job: &Job<'_>, command: &Command) {
-        if let Some(retold) = shard.retold() {
-            return self.record_rewritten(shard, job, retold);
+        if let Some(rewritten) = shard.retold() {
+            return self.record_rewritten(shard, job, rewritten);
         }
         let plain = !self.mixed && self.part.is_none() && self.group.is_none();
         if plain && command.spread == Spread::Single && command.keys != Keys::None {
@@ -355,7 +355,7 @@ impl WalBuffer {
         let other = if self.mixed { other_db(command, job.args) } else { None };
         match command.spread {
             _ if other.is_some() => self.record_effects(shard, job, command, other),
-            _ if self.ladder.level(job.db) == Level::None => {}
+            _ if self.policy.level(job.db) == Level::None => {}
             // It may have read keys of other partitions, which are replayed independently.
             _ if command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS) => self.record_effects(shard, job, command, other),
             _ if together => self.append_whole(shard, job, command, first),
@@ -381,12 +381,12 @@ impl WalBuffer {
     }
 
     /// Logs the commands that a command was rewritten to for propagation, as one group.
-    fn record_rewritten(&mut self, shard: &Shard, job: &Job<'_>, retold: &Propagation) {
-        if self.ladder.level(job.db) == Level::None {
+    fn record_rewritten(&mut self, shard: &Shard, job: &Job<'_>, rewritten: &Propagation) {
+        if self.policy.level(job.db) == Level::None {
             return;
         }
         let mut words = std::mem::take(&mut self.words);
-        let commands = retold.commands();
+        let commands = rewritten.commands();
         let count = commands.len();
         for (nth, args) in commands.enumerate() {
             let key = shard.key(key_of(args));
@@ -425,7 +425,7 @@ impl WalBuffer {
     fn record_effects(&mut self, shard: &Shard, job: &Job<'_>, command: &Command, other: Option<Db>) {
         let mut effects: Vec<(Db, Key<'_>)> =
             written(command, job.args, job.db, other).into_iter().map(|(db, key)| (db, shard.key(key))).collect();
-        effects.retain(|(db, _)| self.ladder.level(*db) != Level::None);
+        effects.retain(|(db, _)| self.policy.level(*db) != Level::None);
         let count = effects.len();
         for (nth, (db, key)) in effects.into_iter().enumerate() {
             let record = shard.export(db, &key, job.now);
@@ -452,7 +452,7 @@ impl WalBuffer {
 
     /// Logs an eviction.
     pub fn evict(&mut self, db: Db, key: &Key<'_>, now: u64) {
-        if self.ladder.level(db) != Level::None {
+        if self.policy.level(db) != Level::None {
             // Recovery truncates at the first entry of a part, which must not be inside a group.
             let part = self.part.take_if(|_| self.group.is_none());
             self.append(key.partition().0, db, now, Body::Evict { key: key.bytes }, false);
@@ -576,7 +576,7 @@ impl WalBuffer {
             // Backpressure: the reply waits until the disk has caught up.
             return self.last;
         }
-        let level = if wrote && self.mixed { self.ladder.strongest() } else { self.ladder.level(job.db) };
+        let level = if wrote && self.mixed { self.policy.strongest() } else { self.policy.level(job.db) };
         if matches!(level, Level::None) || (!wrote && !self.parks_reads) || (!wrote && planted(Bug::ReadNotParked)) {
             return Lsn(0);
         }
@@ -626,7 +626,7 @@ impl WalBuffer {
     pub fn sync_due(&self) -> Option<MonotonicNs> {
         let (_, oldest) = self.ages.front()?;
         let unsynced = self.last.0 - self.synced.0;
-        let within = self.ladder.levels().filter_map(|level| match level {
+        let within = self.policy.levels().filter_map(|level| match level {
             Level::None => None,
             Level::Batch => Some(0),
             Level::Every { n } if unsynced >= u64::from(n) => Some(0),

@@ -107,7 +107,7 @@ impl WalBuffer {
     /// When the durability policy requires the next barrier; `None` if no part needs one.
     pub fn line_due(&self) -> Option<MonotonicNs> {
         let (_, since) = self.cuts.uncovered?;
-        let delay_ns = if self.cuts.framing.is_some() { 0 } else { barrier_delay_ns(self.ladder.levels()) };
+        let delay_ns = if self.cuts.framing.is_some() { 0 } else { barrier_delay_ns(self.policy.levels()) };
         Some(MonotonicNs(since.0 + delay_ns))
     }
 

@@ -87,11 +87,11 @@ fn stream_starts_once_every_core_has_prepared() {
     coordinator.on_sync_request(sync_request(1, None), "id1".to_owned());
     assert_eq!(drain(&mut coordinator).0, "0:prepare1 1:prepare1");
     coordinator.on_pieces(CoreId(0), vec![Piece::Prepared(1), Piece::Commands(chunk(0, "early"))]);
-    coordinator.turn(MonotonicNs(1));
+    coordinator.poll(MonotonicNs(1));
     assert_eq!(drain(&mut coordinator), (String::new(), String::new()));
     coordinator.on_pieces(CoreId(1), vec![Piece::Prepared(1), Piece::Commands(chunk(0, "late "))]);
     coordinator.on_pieces(CoreId(0), writes(3, "db3 "));
-    coordinator.turn(MonotonicNs(2));
+    coordinator.poll(MonotonicNs(2));
     // `SELECT 0` and five bytes precede the replica's start offset.
     assert_eq!(drain(&mut coordinator), ("begin1:id1@28 0:go1 1:go1".to_owned(), "@0 late @3 db3 ".to_owned()));
     // The next replica waits until every core has finished its scan.
@@ -100,7 +100,7 @@ fn stream_starts_once_every_core_has_prepared() {
     assert_eq!(drain(&mut coordinator).0, "");
     coordinator.on_pieces(CoreId(1), vec![Piece::Walked(1)]);
     assert_eq!(drain(&mut coordinator).0, "0:prepare2 1:prepare2");
-    assert_eq!(coordinator.standing().id, "id1", "the second replica joins the existing stream");
+    assert_eq!(coordinator.status().id, "id1", "the second replica joins the existing stream");
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn unflushed_writes_precede_the_full_sync_offset() {
     coordinator.on_sync_request(sync_request(1, None), "id1".to_owned());
     coordinator.on_pieces(CoreId(0), vec![Piece::Prepared(1), Piece::Commands(chunk(0, "early"))]);
     coordinator.on_pieces(CoreId(1), vec![Piece::Prepared(1), Piece::Commands(chunk(0, "late "))]);
-    coordinator.turn(MonotonicNs(1));
+    coordinator.poll(MonotonicNs(1));
     assert_eq!(drain(&mut coordinator), ("0:prepare1 begin1:id1@28 0:go1 1:prepare1 1:go1".to_owned(), "@0 late ".to_owned()));
 }
 
@@ -127,7 +127,7 @@ fn keyspace_wide_command_is_a_barrier_across_cores() {
     coordinator.on_pieces(CoreId(2), everywhere(2, false));
     coordinator.on_pieces(CoreId(0), writes(0, "0between "));
     coordinator.on_pieces(CoreId(0), everywhere(2, false));
-    coordinator.turn(MonotonicNs(1));
+    coordinator.poll(MonotonicNs(1));
     assert_eq!(drain(&mut coordinator).1, "@0 1before 0before 2before ALL 1after 0between ALL ");
 }
 
@@ -136,10 +136,10 @@ fn partial_resync_succeeds_only_within_the_backlog() {
     let mut coordinator = with_online_replica(1);
     for number in 0..10 {
         coordinator.on_pieces(CoreId(0), writes(0, &format!("number{number} ")));
-        coordinator.turn(MonotonicNs(1));
+        coordinator.poll(MonotonicNs(1));
     }
     let (_, stream) = drain(&mut coordinator);
-    let end = coordinator.standing().offset;
+    let end = coordinator.status().offset;
     coordinator.on_disconnect(replica(1));
     coordinator.on_sync_request(sync_request(1, Some(("id1", end - 12))), "id2".to_owned());
     assert_eq!(drain(&mut coordinator).0, format!("continue1:{}", &stream[stream.len() - 12..]));
@@ -149,52 +149,52 @@ fn partial_resync_succeeds_only_within_the_backlog() {
     coordinator.on_sync_request(sync_request(3, Some(("other", end))), "id2".to_owned());
     assert_eq!(drain(&mut coordinator).0, "0:prepare2");
     coordinator.on_sync_request(sync_request(5, Some(("id1", end + 1))), "id2".to_owned());
-    assert_eq!((drain(&mut coordinator).0.as_str(), coordinator.standing().counts.partial_refused), ("", 2));
+    assert_eq!((drain(&mut coordinator).0.as_str(), coordinator.status().counts.partial_refused), ("", 2));
     for _ in 0..100 {
         coordinator.on_pieces(CoreId(0), writes(0, "more than is kept "));
-        coordinator.turn(MonotonicNs(1));
+        coordinator.poll(MonotonicNs(1));
         drain(&mut coordinator);
     }
     assert!(coordinator.memory_bytes() < 2 * LIMITS.backlog_bytes);
     coordinator.on_sync_request(sync_request(4, Some(("id1", end))), "id2".to_owned());
-    assert_eq!(coordinator.standing().counts.partial_refused, 3);
+    assert_eq!(coordinator.status().counts.partial_refused, 3);
 }
 
 #[test]
 fn wait_completes_when_replicas_acknowledge_earlier_writes() {
     let mut coordinator = with_online_replica(2);
-    let ticket = ReplyHandle { conn: ConnId { index: 9, generation: 0 }, sequence: 0 };
-    coordinator.on_pieces(CoreId(0), vec![Piece::Commands(chunk(0, "written ")), Piece::Mark(CoreId(1), ticket)]);
-    coordinator.on_wait(CoreId(1), ticket, 1);
+    let handle = ReplyHandle { conn: ConnId { index: 9, generation: 0 }, sequence: 0 };
+    coordinator.on_pieces(CoreId(0), vec![Piece::Commands(chunk(0, "written ")), Piece::Mark(CoreId(1), handle)]);
+    coordinator.on_wait(CoreId(1), handle, 1);
     coordinator.on_ack(replica(1), 1000);
     assert_eq!(drain(&mut coordinator).0, "", "the other core's mark has not arrived");
-    coordinator.on_pieces(CoreId(1), vec![Piece::Mark(CoreId(1), ticket)]);
-    coordinator.turn(MonotonicNs(1));
+    coordinator.on_pieces(CoreId(1), vec![Piece::Mark(CoreId(1), handle)]);
+    coordinator.poll(MonotonicNs(1));
     let (words, stream) = drain(&mut coordinator);
     assert_eq!(words, "1:reached1!", "an acknowledged offset is capped at the stream's end: {stream}");
-    coordinator.on_wait(CoreId(1), ticket, 2);
+    coordinator.on_wait(CoreId(1), handle, 2);
     coordinator.on_pieces(CoreId(0), writes(0, "more "));
     for core in 0..2 {
-        coordinator.on_pieces(CoreId(core), vec![Piece::Mark(CoreId(1), ticket)]);
+        coordinator.on_pieces(CoreId(core), vec![Piece::Mark(CoreId(1), handle)]);
     }
-    coordinator.turn(MonotonicNs(1));
+    coordinator.poll(MonotonicNs(1));
     let (words, stream) = drain(&mut coordinator);
     assert!(words.is_empty() && stream.ends_with("GETACK $1 * "), "{words} {stream}");
-    coordinator.on_ack(replica(1), coordinator.standing().offset);
+    coordinator.on_ack(replica(1), coordinator.status().offset);
     assert_eq!(drain(&mut coordinator).0, "1:reached1");
-    coordinator.on_unwait(CoreId(1), ticket);
+    coordinator.on_unwait(CoreId(1), handle);
     assert!(coordinator.waiters.is_empty());
 }
 
 #[test]
 fn gap_drops_replicas_and_changes_the_replication_id() {
     let mut coordinator = with_online_replica(2);
-    let offset = coordinator.standing().offset;
+    let offset = coordinator.status().offset;
     coordinator.on_pieces(CoreId(1), vec![Piece::Broken("a test")]);
     assert_eq!(drain(&mut coordinator).0, "0:off drop1 1:off");
     coordinator.on_sync_request(sync_request(1, Some(("id1", offset))), "id2".to_owned());
     assert_eq!(drain(&mut coordinator).0, "0:prepare2 1:prepare2");
-    assert_eq!(coordinator.standing().id, "id2");
+    assert_eq!(coordinator.status().id, "id2");
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn swapdb_aborts_a_full_sync_but_keeps_online_replicas() {
     coordinator.on_pieces(CoreId(0), vec![Piece::Prepared(2)]);
     drain(&mut coordinator);
     coordinator.on_pieces(CoreId(0), everywhere(1, true));
-    coordinator.turn(MonotonicNs(1));
+    coordinator.poll(MonotonicNs(1));
     let (words, stream) = drain(&mut coordinator);
     assert_eq!((words.as_str(), stream.as_str()), ("drop2 0:cancel2", "@0 ALL "));
 }
@@ -214,12 +214,12 @@ fn slow_replica_is_dropped_and_idle_backlog_expires() {
     let mut coordinator = with_online_replica(1);
     for _ in 0..4 {
         coordinator.on_pieces(CoreId(0), writes(0, &"x".repeat(150)));
-        coordinator.turn(MonotonicNs(1));
+        coordinator.poll(MonotonicNs(1));
     }
     assert!(drain(&mut coordinator).0.contains("drop1"));
     coordinator.round(MonotonicNs(59_000_000_000));
     assert_eq!(drain(&mut coordinator).0, "");
     coordinator.round(MonotonicNs(61_000_000_000));
     assert_eq!(drain(&mut coordinator).0, "0:off");
-    assert!(!coordinator.standing().is_kept);
+    assert!(!coordinator.status().is_kept);
 }

@@ -12,7 +12,7 @@ use shards::{Db, PartitionId};
 impl<K: Kernel> Core<K> {
     /// Advances this core's part of a full sync, if any.
     pub(crate) fn step_full_sync(&mut self) {
-        if !self.transfer.is_at_hand() {
+        if !self.transfer.is_available() {
             return;
         }
         let Some(mut full_sync) = self.replication.full_sync.take() else { return };

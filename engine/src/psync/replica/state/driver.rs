@@ -69,22 +69,22 @@ impl<K: Kernel> Core<K> {
         if self.promotions.is_empty() {
             return;
         }
-        for (ticket, release) in std::mem::take(&mut self.promotions.0) {
+        for (handle, release) in std::mem::take(&mut self.promotions.0) {
             let Some(released) = release.get() else {
-                self.promotions.add(ticket, release);
+                self.promotions.add(handle, release);
                 continue;
             };
-            if self.connection(ticket.conn).is_none() {
+            if self.connection(handle.conn).is_none() {
                 // The client disconnected before the reply, so the promotion is cancelled.
                 self.shared.following.resume();
             } else if let Err(why) = released {
                 self.shared.following.resume();
-                self.complete_reply(ticket, format!("-ERR {why}\r\n").as_bytes());
-                self.end_gather_stall(ticket.conn);
+                self.complete_reply(handle, format!("-ERR {why}\r\n").as_bytes());
+                self.end_gather_stall(handle.conn);
             } else {
                 // Complete the reserved reply as empty; the scatter-gather sends the real one after it.
-                self.complete_reply(ticket, b"");
-                self.lead(ticket.conn);
+                self.complete_reply(handle, b"");
+                self.lead(handle.conn);
             }
         }
     }
@@ -92,11 +92,11 @@ impl<K: Kernel> Core<K> {
     /// Makes every core accept client writes, then replies.
     pub(crate) fn lead(&mut self, id: ConnId) {
         tracing::info!("promoted to primary");
-        self.lead_by(id, None);
+        self.set_primary(id, None);
     }
 
     /// Sets or clears the primary on every core, then replies.
-    pub(crate) fn lead_by(&mut self, id: ConnId, origin: Option<Origin>) {
+    pub(crate) fn set_primary(&mut self, id: ConnId, origin: Option<Origin>) {
         let change = |now: &Arc<Settings>| Ok::<_, Infallible>(Arc::new(Settings { origin, ..Settings::clone(now) }));
         let Ok(settings) = self.shared.settings.change(&self.executor.settings, change);
         self.scatter(id, ShardQuery::Settings(settings), Box::new(|_, _, _, reply| reply.ok()));

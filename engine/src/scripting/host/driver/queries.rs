@@ -22,9 +22,9 @@ impl<K: Kernel> ScriptHost<'_, K> {
             }
             for response in responses {
                 if let ShardResponse::Stats(stats) = response
-                    && let Some((_, lent)) = self.loans.iter_mut().find(|(core, _)| *core == stats.core)
+                    && let Some((_, transferred)) = self.transferred_shards.iter_mut().find(|(core, _)| *core == stats.core)
                 {
-                    lent.with(executor, |executor| fill_in_shard(stats, &executor.shard, self.now));
+                    transferred.with(executor, |executor| fill_in_shard(stats, &executor.shard, self.now));
                 }
             }
         }
@@ -55,7 +55,7 @@ impl<K: Kernel> Core<K> {
                 cores.map(|core| ShardResponse::Counts(interest.counts(core, *space, names))).collect()
             }
             (ShardQuery::Stats | ShardQuery::Slowlog { .. } | ShardQuery::SlowlogLen, _)
-                if self.placement.core_count() > 1 || self.transfer.is_out() =>
+                if self.placement.core_count() > 1 || self.transfer.is_transferred() =>
             {
                 self.scripts.query = ScriptQuery::Wanted(Box::new(query.clone()));
                 return None;

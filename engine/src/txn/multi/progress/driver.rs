@@ -1,6 +1,6 @@
 //! Runs a transaction step by step, and resumes suspended scripts.
 
-use super::{CUT_OFF, Pause, Progress, ReplyTarget, Suspended};
+use super::{ABORTED_BY_SHUTDOWN, Pause, Progress, ReplyTarget, Suspended};
 use crate::pubsub::tracking::TrackingClient;
 use crate::runtime::core::Core;
 use crate::scripting::host::{ScriptScope, log_restart};
@@ -31,15 +31,21 @@ impl<K: Kernel> Core<K> {
                 Ran::Through(Outcome::Done(progress.replies), progress.until)
             }
             Pause::Roams => {
-                let transcript = self.executor.journal.set_group_apart();
-                let gone = self.executor.effects.forget_group();
-                Ran::Through(self.roll_back(&progress.transaction, progress.scope, &transcript, &gone, now), Lsn(0))
+                let transcript = self.executor.journal.detach_group();
+                let removed_keys = self.executor.effects.forget_group();
+                Ran::Through(self.roll_back(&progress.transaction, progress.scope, &transcript, &removed_keys, now), Lsn(0))
             }
             Pause::Suspended => {
                 let hold = TxnId { core: self.id, number: self.txn.next_number() };
                 self.executor.holds.hold(hold, &LockScope::Whole).expect("the caller checked for conflicting locks");
-                progress.loans.push((self.id, self.lend_in_group()));
-                Ran::Partly(Box::new(Suspended { progress, hold: Some(hold), target: ReplyTarget::Joint(0), yielded: None, busy: None }))
+                progress.transferred_shards.push((self.id, self.transfer_shard_in_group()));
+                Ran::Partly(Box::new(Suspended {
+                    progress,
+                    hold: Some(hold),
+                    target: ReplyTarget::CrossShard(0),
+                    yielded: None,
+                    busy: None,
+                }))
             }
         }
     }
@@ -50,12 +56,12 @@ impl<K: Kernel> Core<K> {
         number: u64,
         conn: ConnId,
         transaction: Transaction,
-        loans: Vec<(CoreId, Box<TransferredShard>)>,
+        transferred_shards: Vec<(CoreId, Box<TransferredShard>)>,
         now: u64,
     ) {
-        let mut progress = Progress::new(transaction, now, loans, self.read_tracker(conn).is_some());
-        progress.loans.iter_mut().for_each(|(_, lent)| lent.begin_group());
-        self.resume(Suspended { progress, hold: None, target: ReplyTarget::Joint(number), yielded: None, busy: None });
+        let mut progress = Progress::new(transaction, now, transferred_shards, self.read_tracker(conn).is_some());
+        progress.transferred_shards.iter_mut().for_each(|(_, transferred)| transferred.begin_group());
+        self.resume(Suspended { progress, hold: None, target: ReplyTarget::CrossShard(number), yielded: None, busy: None });
     }
 
     /// Queues a suspended script to resume in the next iteration.
@@ -92,39 +98,41 @@ impl<K: Kernel> Core<K> {
             return self.keep_suspended(suspended, target);
         }
         let Suspended { progress, hold, target, .. } = suspended;
-        let Progress { transaction, replies, now, until, mut loans, scope, .. } = progress;
+        let Progress { transaction, replies, now, until, mut transferred_shards, scope, .. } = progress;
         if is_aborted {
-            loans.iter_mut().for_each(|(_, lent)| lent.forget_group());
+            transferred_shards.iter_mut().for_each(|(_, transferred)| transferred.forget_group());
         }
         let Some(hold) = hold else {
-            let ReplyTarget::Joint(number) = target else { unreachable!("a cross-shard operation holds the locks") };
-            loans.iter_mut().for_each(|(_, lent)| lent.end_group(now));
-            return self.return_shards(number, loans, (!is_aborted).then_some(replies));
+            let ReplyTarget::CrossShard(number) = target else { unreachable!("a cross-shard operation holds the locks") };
+            transferred_shards.iter_mut().for_each(|(_, transferred)| transferred.end_group(now));
+            return self.return_shards(number, transferred_shards, (!is_aborted).then_some(replies));
         };
-        let ReplyTarget::Home(home, handle) = target else { unreachable!("the reply target is set when the script is suspended") };
-        let (_, mut lent) = loans.pop().expect("a suspended transaction holds the local shard");
+        let ReplyTarget::Connection(conn_core, handle) = target else {
+            unreachable!("the reply target is set when the script is suspended")
+        };
+        let (_, mut transferred) = transferred_shards.pop().expect("a suspended transaction holds the local shard");
         let (outcome, until) = if is_aborted {
-            lent.end_group(now);
-            self.take_back(*lent);
-            (Outcome::Refused(CUT_OFF), Lsn(0))
+            transferred.end_group(now);
+            self.reinstall_shard(*transferred);
+            (Outcome::Refused(ABORTED_BY_SHUTDOWN), Lsn(0))
         } else if pause == Pause::Done {
-            lent.end_group(now);
-            self.take_back(*lent);
-            (Outcome::Done(replies), until.max(self.seen_until()))
+            transferred.end_group(now);
+            self.reinstall_shard(*transferred);
+            (Outcome::Done(replies), until.max(self.read_barrier_lsn()))
         } else {
-            let (transcript, gone) = self.take_back_for_rollback(*lent);
-            (self.roll_back(&transaction, scope, &transcript, &gone, now), Lsn(0))
+            let (transcript, removed_keys) = self.reinstall_for_rollback(*transferred);
+            (self.roll_back(&transaction, scope, &transcript, &removed_keys, now), Lsn(0))
         };
         if let Outcome::Done(replies) = &outcome {
-            self.remember_script_reads(TrackingClient { core: home, conn: handle.conn }, replies);
-            self.run_key_hooks_for(home, handle.conn);
-            self.remember_late();
+            self.remember_script_reads(TrackingClient { core: conn_core, conn: handle.conn }, replies);
+            self.run_key_hooks_for(conn_core, handle.conn);
+            self.track_deferred_reads();
         }
         // Record the outcome before the scripts that wait for this shard run.
-        self.txn.interrupted.note(home, handle.conn, &outcome);
-        self.take_late();
+        self.txn.interrupted.note(conn_core, handle.conn, &outcome);
+        self.run_deferred_work();
         self.wake_waiters(hold);
-        self.send_outcome(home, handle, outcome, until);
+        self.send_outcome(conn_core, handle, outcome, until);
     }
 
     /// Runs the rest of a transaction until it finishes, is suspended or needs other shards.
@@ -139,9 +147,11 @@ impl<K: Kernel> Core<K> {
         let requests = progress.transaction.requests.clone();
         let mut stamp_ns = self.kernel.stamp_ns();
         while let Some(request) = requests.get(progress.replies.count()) {
-            let bytes_max = match &mut progress.loans[..] {
+            let bytes_max = match &mut progress.transferred_shards[..] {
                 [] => self.executor.shard.reply_bytes_max(request.db),
-                loans => loans.iter_mut().map(|(_, lent)| lent.shard().reply_bytes_max(request.db)).sum(),
+                transferred_shards => {
+                    transferred_shards.iter_mut().map(|(_, transferred)| transferred.shard().reply_bytes_max(request.db)).sum()
+                }
             };
             progress.replies.limit.get_or_insert_default().raise(bytes_max);
             if let Some(reads) = &mut progress.scope.reads {
@@ -154,33 +164,33 @@ impl<K: Kernel> Core<K> {
                 }
                 continue;
             }
-            if !self.prepare_undo(&mut progress.scope, &mut progress.loans, request, progress.now) {
+            if !self.prepare_undo(&mut progress.scope, &mut progress.transferred_shards, request, progress.now) {
                 return Pause::Roams;
             }
             let (before, index) = (counters(&self.executor.metrics, request.command), progress.replies.count());
-            if progress.loans.is_empty() {
+            if progress.transferred_shards.is_empty() {
                 let Core { executor, kernel, .. } = self;
                 executor.granted = true;
                 stamp_ns = progress.replies.push(|out| executor.run_request(request, progress.now, out, stamp_ns, || kernel.stamp_ns()));
                 executor.granted = false;
                 progress.until = progress.until.max(executor.take_depends());
             } else if COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::AMPLIFIES)
-                && let Some(why) = self.reserve_error(request, &mut progress.loans, progress.now)
+                && let Some(why) = self.reserve_error(request, &mut progress.transferred_shards, progress.now)
             {
                 progress.replies.push(|out| out.extend_from_slice(why));
             } else {
-                let loans = visible_shards(progress.transaction.node, request, &mut progress.loans);
-                progress.replies.push(|out| self.run_on_transferred(request, loans, progress.now, true, out));
+                let transferred_shards = visible_shards(progress.transaction.node, request, &mut progress.transferred_shards);
+                progress.replies.push(|out| self.run_on_transferred(request, transferred_shards, progress.now, true, out));
             }
             if let Some(undo) = &mut progress.scope.undo {
                 undo.note_counted(&self.executor.metrics, request.command, before, progress.replies.get(index));
             }
         }
         if let Some(undo) = progress.scope.undo.take() {
-            let monitored = self.with_own_shard(&mut progress.loans, |shard| undo.commit(shard));
+            let monitored = self.with_own_shard(&mut progress.transferred_shards, |shard| undo.commit(shard));
             monitored.iter().for_each(|request| self.monitors.record(self.now, "lua", request));
         }
-        for publication in std::mem::take(&mut progress.scope.said) {
+        for publication in std::mem::take(&mut progress.scope.publications) {
             self.publish_after(progress.until, publication);
         }
         progress.replies.script_reads = progress.scope.reads.take().unwrap_or_default();
@@ -191,18 +201,18 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn prepare_undo(
         &mut self,
         scope: &mut ScriptScope,
-        loans: &mut [(CoreId, Box<TransferredShard>)],
+        transferred_shards: &mut [(CoreId, Box<TransferredShard>)],
         request: &Request,
         now: u64,
     ) -> bool {
-        scope.undo.as_mut().is_none_or(|undo| self.with_own_shard(loans, |shard| undo.prepare(shard, request, now)))
+        scope.undo.as_mut().is_none_or(|undo| self.with_own_shard(transferred_shards, |shard| undo.prepare(shard, request, now)))
     }
 
-    /// Accesses the shard of a single-shard transaction, which is in `loans` if the transaction was suspended.
-    fn with_own_shard<R>(&mut self, loans: &mut [(CoreId, Box<TransferredShard>)], access: impl FnOnce(&mut Shard) -> R) -> R {
-        match loans.first_mut() {
+    /// Accesses the shard of a single-shard transaction, which is in `transferred_shards` if the transaction was suspended.
+    fn with_own_shard<R>(&mut self, transferred_shards: &mut [(CoreId, Box<TransferredShard>)], access: impl FnOnce(&mut Shard) -> R) -> R {
+        match transferred_shards.first_mut() {
             None => access(&mut self.executor.shard),
-            Some((_, lent)) => lent.with(&mut self.executor, |executor| access(&mut executor.shard)),
+            Some((_, transferred)) => transferred.with(&mut self.executor, |executor| access(&mut executor.shard)),
         }
     }
 

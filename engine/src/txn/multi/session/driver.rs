@@ -38,7 +38,7 @@ impl<K: Kernel> Core<K> {
         let mut requests = Vec::with_capacity(queued.len());
         let mut steps = Vec::with_capacity(queued.len());
         for request in queued {
-            if let Some(why) = self.denial_late(id, &request) {
+            if let Some(why) = self.denial_at_exec(id, &request) {
                 steps.push(Step::Denied(why));
             } else if COMMANDS_BY_NUMBER[usize::from(request.command)].full_name == "script|load" {
                 // Its reply is built with the engine commands, after all scripts have run. Load it now, because later commands may call it.
@@ -61,10 +61,10 @@ impl<K: Kernel> Core<K> {
     /// Runs a connection's transaction and replies into `out`, or forwards it to its shards.
     pub(crate) fn begin_transaction(&mut self, id: ConnId, running: RunningExec, out: &mut Vec<u8>) {
         if self.connection(id).and_then(|conn| conn.multi.as_ref()).is_some_and(|multi| multi.scripts.owner.is_some()) {
-            return self.send_follower(id, running.transaction);
+            return self.send_pipelined_script(id, running.transaction);
         }
         let tracker = self.read_tracker(id);
-        let ran = self.run_if_own(id, &running.transaction, tracker);
+        let ran = self.run_if_local(id, &running.transaction, tracker);
         let requests = &running.transaction.requests;
         let is_plain = running.steps.as_ref().is_some_and(|steps| steps.len() == requests.len()) && running.transaction.watched.is_empty();
         if ran.is_none() && is_plain && self.try_one_hop(id, requests, true) {
@@ -72,7 +72,7 @@ impl<K: Kernel> Core<K> {
         }
         let has_run = matches!(&ran, Some(Ran::Through(outcome, _)) if !outcome.needs_rerun());
         if has_run {
-            self.remember_ran(id, requests);
+            self.track_local_reads(id, requests);
         } else if matches!(ran, Some(Ran::Partly(_))) {
             self.remember_held(id, requests);
         }
@@ -90,15 +90,15 @@ impl<K: Kernel> Core<K> {
         (multi.running, multi.scripts.owner) = (Some(running), owner);
         self.clients.stall(id, Stalls::JOINT);
         match ran {
-            Some(Ran::Partly(suspended)) => self.keep_suspended(*suspended, ReplyTarget::Home(self.id, handle)),
+            Some(Ran::Partly(suspended)) => self.keep_suspended(*suspended, ReplyTarget::Connection(self.id, handle)),
             Some(Ran::Through(outcome, _)) => self.on_outcome(handle, outcome),
             None => self.send_transaction(handle, transaction),
         }
     }
 
     /// Runs a command whose keys are known only during execution, as its own transaction on all shards.
-    pub(crate) fn begin_far_reaching(&mut self, id: ConnId, request: Request, out: &mut Vec<u8>) {
-        self.begin_transaction(id, RunningExec::alone(Transaction { requests: [request].into(), ..Transaction::default() }), out);
+    pub(crate) fn begin_with_undeclared_keys(&mut self, id: ConnId, request: Request, out: &mut Vec<u8>) {
+        self.begin_transaction(id, RunningExec::standalone(Transaction { requests: [request].into(), ..Transaction::default() }), out);
     }
 
     /// Queues a command and replies, if the connection is inside `MULTI`. Returns whether the command was queued or rejected.
@@ -153,14 +153,14 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Makes the connection's open transaction, if any, abort at `EXEC`. Call when a command is rejected.
-    pub(crate) fn spoil_multi(&mut self, id: ConnId) {
+    pub(crate) fn mark_multi_aborted(&mut self, id: ConnId) {
         if let Some(multi) = self.connection(id).and_then(|conn| conn.multi.as_mut()) {
             multi.is_aborted |= multi.is_open;
         }
     }
 
     /// Call when `MULTI` itself is rejected. The commands up to `EXEC` are then discarded too.
-    pub(crate) fn begin_spoiled_multi(&mut self, id: ConnId) {
+    pub(crate) fn begin_aborted_multi(&mut self, id: ConnId) {
         let Some(conn) = self.connection(id) else { return };
         let multi = conn.multi.get_or_insert_default();
         (multi.is_open, multi.is_aborted) = (true, true);
@@ -222,7 +222,7 @@ impl<K: Kernel> Core<K> {
         // Complete the reserved slot with no bytes. The reply is queued behind it.
         self.complete_reply(handle, b"");
         self.reply_to_exec(id, running, outcome, Lsn(0), None);
-        self.end_answer(id);
+        self.end_reply(id);
         self.clients.mark_dirty(id);
         if self.connection(id).is_some_and(|conn| conn.multi.is_none()) {
             self.unstall(id, Stalls::JOINT);
@@ -276,7 +276,7 @@ impl<K: Kernel> Core<K> {
                 }
                 Step::Engine(request) => {
                     // The user may have been changed or deleted by now.
-                    if let Some(why) = self.denial_late(id, &request) {
+                    if let Some(why) = self.denial_at_exec(id, &request) {
                         Reply::new(&mut bytes, proto).error(&why);
                         continue;
                     }
@@ -302,16 +302,16 @@ impl<K: Kernel> Core<K> {
         let Some(rest) = conn.multi.as_mut().and_then(|multi| multi.rest.take()) else { return false };
         conn.multi = None;
         self.reply_to_steps(id, rest);
-        self.end_answer(id);
+        self.end_reply(id);
         self.clients.mark_dirty(id);
         self.connection(id).is_some_and(|conn| conn.multi.is_some())
     }
 
     /// Releases the push messages held back during a reply, unless part of the reply is still to come.
-    pub(crate) fn end_answer(&mut self, id: ConnId) {
+    pub(crate) fn end_reply(&mut self, id: ConnId) {
         let Some(conn) = self.connection(id) else { return };
         if conn.multi.as_ref().is_none_or(|multi| !multi.is_running()) {
-            conn.end_answer();
+            conn.end_reply();
         }
     }
 
@@ -320,7 +320,7 @@ impl<K: Kernel> Core<K> {
         let Some(rest) = self.connection(id).and_then(|conn| conn.multi.as_mut()).and_then(|multi| multi.rest.take()) else { return };
         for step in rest.steps {
             if let Step::Engine(request) = step
-                && self.denial_late(id, &request).is_none()
+                && self.denial_at_exec(id, &request).is_none()
             {
                 self.serve(id, without_blocking(request), &mut Vec::new());
                 self.executor.take_depends();
@@ -347,7 +347,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Watches keys of this core.
-    pub(crate) fn watch_own(&mut self, keys: &[DbKey]) -> Vec<Watched> {
+    pub(crate) fn watch_local_keys(&mut self, keys: &[DbKey]) -> Vec<Watched> {
         let now = self.now_ms();
         let Core { watches, executor, .. } = self;
         let watched = keys.iter().map(|key| watches.watch(&executor.shard, key.clone(), now)).collect();
@@ -364,7 +364,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Removes one watcher from each of these local keys, and releases the locks held for those watches.
-    pub(crate) fn leave_watched(&mut self, watched: &[Watched]) {
+    pub(crate) fn release_watches(&mut self, watched: &[Watched]) {
         watched.iter().for_each(|watched| self.watches.leave(watched));
         self.update_key_hooks();
         watched.iter().filter_map(|watched| watched.hold).for_each(|hold| self.wake_waiters(hold));

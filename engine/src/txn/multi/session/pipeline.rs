@@ -35,16 +35,16 @@ struct Follower {
 pub(crate) struct InterruptedPipelines(HashSet<(CoreId, u32)>);
 
 impl InterruptedPipelines {
-    pub(crate) fn note(&mut self, home: CoreId, conn: ConnId, outcome: &Outcome) {
+    pub(crate) fn note(&mut self, conn_core: CoreId, conn: ConnId, outcome: &Outcome) {
         if outcome.needs_rerun() {
-            self.0.insert((home, conn.index));
+            self.0.insert((conn_core, conn.index));
         }
     }
 
     /// Whether a transaction must be returned unexecuted, because it would overtake such a rerun.
-    pub(crate) fn must_return(&mut self, home: CoreId, conn: ConnId, start: Start) -> bool {
+    pub(crate) fn must_return(&mut self, conn_core: CoreId, conn: ConnId, start: Start) -> bool {
         // Returning it inserts the connection again.
-        !self.0.is_empty() && self.0.remove(&(home, conn.index)) && start == Start::Pipelined
+        !self.0.is_empty() && self.0.remove(&(conn_core, conn.index)) && start == Start::Pipelined
     }
 }
 
@@ -68,7 +68,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Sends a script behind the connection's running one.
-    pub(super) fn send_follower(&mut self, id: ConnId, transaction: Transaction) {
+    pub(super) fn send_pipelined_script(&mut self, id: ConnId, transaction: Transaction) {
         let Some(conn) = self.connection(id) else { return };
         let handle = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
         let sent = Transaction { start: Start::Pipelined, ..transaction.clone() };
@@ -97,11 +97,11 @@ impl<K: Kernel> Core<K> {
         let multi = self.connection(id)?.multi.as_mut()?;
         let Some(Follower { handle, transaction, outcome }) = multi.scripts.followers.pop_front() else {
             multi.scripts = ScriptPipeline::default();
-            self.end_answer(id);
+            self.end_reply(id);
             self.unstall(id, Stalls::JOINT);
             return None;
         };
-        multi.running = Some(RunningExec::alone(transaction));
+        multi.running = Some(RunningExec::standalone(transaction));
         Some((handle, outcome?))
     }
 }
