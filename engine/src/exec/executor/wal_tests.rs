@@ -146,10 +146,10 @@ fn a_command_on_several_partitions_is_one_group() {
     );
 }
 
-/// The command size limit is 3 MiB in tests.
 #[test]
 fn oversized_writes_are_rejected_before_execution() {
     let mut executor = executor("batch");
+    executor.journal.limit_command_bytes(3 << 20);
     run(&mut executor, 0, &format!("SET {{a}}1 {}", "x".repeat(2 << 20)), CLOCK);
     run(&mut executor, 0, &format!("SADD {{a}}s {}", "x".repeat(2 << 20)), CLOCK);
     run(&mut executor, 0, &format!("SADD {{c}}s {}", "y".repeat(2 << 20)), CLOCK);

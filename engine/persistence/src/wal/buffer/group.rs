@@ -56,6 +56,7 @@ impl WalBuffer {
         transcript.policy = self.policy.clone();
         transcript.mixed = self.mixed;
         transcript.is_replicated = self.is_replicated;
+        transcript.command_bytes_max = self.command_bytes_max;
         transcript.open = self.open;
         // The other core must not use a timestamp earlier than the last one logged, or replay could give a different result.
         transcript.clock_ms = self.clock_ms;

@@ -34,7 +34,7 @@ pub const FRAME_BYTES_TARGET: usize = 256 * 1024;
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The largest command that can be logged. With its framing, it must fit in one file write.
-pub const COMMAND_BYTES_MAX: usize = if cfg!(test) { 3 << 20 } else { netio::file::FILE_TRANSFER_BYTES_MAX / 4 * 3 };
+pub const COMMAND_BYTES_MAX: usize = netio::file::FILE_TRANSFER_BYTES_MAX / 4 * 3;
 
 /// Slots in the table of last-write LSNs by key hash.
 const LAST_WRITE_SLOTS: usize = 4096;
@@ -90,6 +90,7 @@ pub struct WalBuffer {
     refuses: bool,
     /// This node belongs to a replica set, where only its role makes it refuse writes.
     is_replicated: bool,
+    command_bytes_max: usize,
     /// Closed frames, oldest first, and the one that is being filled.
     closed: VecDeque<Payload>,
     filling: Payload,
@@ -134,6 +135,7 @@ impl Default for WalBuffer {
             parks_reads: false,
             refuses: false,
             is_replicated: false,
+            command_bytes_max: COMMAND_BYTES_MAX,
             closed: VecDeque::new(),
             filling: Payload::default(),
             spare: Vec::new(),
@@ -186,6 +188,11 @@ impl CommitLog for WalBuffer {
 }
 
 impl WalBuffer {
+    /// Lowers the limit of [`COMMAND_BYTES_MAX`], so that a test can reach it.
+    pub fn limit_command_bytes(&mut self, bytes: usize) {
+        self.command_bytes_max = bytes.min(COMMAND_BYTES_MAX);
+    }
+
     /// Whether commands are logged. This is the only check on the fast path.
     #[inline]
     pub fn is_on(&self) -> bool {
@@ -310,11 +317,11 @@ impl WalBuffer {
             return Some(SWAP_BETWEEN_LEVELS);
         }
         let bytes = || carried_bytes + args.iter_from(0).map(<[u8]>::len).sum::<usize>();
-        if self.group.is_some() && self.filling.bytes.len() + bytes() > COMMAND_BYTES_MAX {
+        if self.group.is_some() && self.filling.bytes.len() + bytes() > self.command_bytes_max {
             return Some(TRANSACTION_TOO_LARGE);
         }
         // Two arguments of the largest size still fit.
-        if (args.len() > 3 || carried_bytes > 0) && bytes() > COMMAND_BYTES_MAX {
+        if (args.len() > 3 || carried_bytes > 0) && bytes() > self.command_bytes_max {
             return Some(TOO_LARGE);
         }
         None
