@@ -28,6 +28,11 @@ fn moves_complete_after_random_faults() {
     check(1, |_| Faults::Random);
 }
 
+#[test]
+fn a_blocking_pop_does_not_time_out_behind_a_slow_offer() {
+    run(23, Faults::Random, &mut Report::default()).unwrap();
+}
+
 /// Any 144 consecutive seeds cover every route, victim and step that a successful move takes.
 #[test]
 fn a_group_that_is_lost_during_a_move_is_replaced() {

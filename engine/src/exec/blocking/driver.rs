@@ -40,9 +40,8 @@ impl<K: Kernel> Core<K> {
             return self.attempt_on_store(client, request, slot);
         }
         let keys = awaited(command, request.args());
-        if !self.blocked.list.has_pending_retry(request.db, &keys)
-            && let Some((reply, until)) = self.try_once(&request, hash, slot)
-        {
+        let is_unattempted = self.blocked.list.has_pending_retry(request.db, &keys);
+        if !is_unattempted && let Some((reply, until)) = self.try_once(&request, hash, slot) {
             self.reply_with_data(client, &request, &reply, until);
             return self.run_key_hooks_after(conn_core, handle);
         }
@@ -61,6 +60,7 @@ impl<K: Kernel> Core<K> {
             scope: WaitScope::Whole(request, hash, slot),
             is_time_dependent,
             until,
+            is_unattempted,
         });
         self.update_key_hooks();
     }
@@ -190,7 +190,16 @@ impl<K: Kernel> Core<K> {
             WaitStep::Join(joining) => {
                 let WaitRegistration { handle, db, keys, wait_spec, is_time_dependent } = *joining;
                 let client = Client { conn_core: from, handle };
-                self.blocked.list.join(Waiter { client, db, keys, wait_spec, scope: WaitScope::Part, is_time_dependent, until: None });
+                self.blocked.list.join(Waiter {
+                    client,
+                    db,
+                    keys,
+                    wait_spec,
+                    scope: WaitScope::Part,
+                    is_time_dependent,
+                    until: None,
+                    is_unattempted: false,
+                });
                 self.update_key_hooks();
             }
             WaitStep::Pass(handle) => self.blocked.list.pass(Client { conn_core: from, handle }),

@@ -12,7 +12,7 @@
 //!   mesh queues are FIFO, so no change is missed. Offers received during an attempt cause one more attempt.
 //!
 //! In the first case no command can run between a push and the blocked pop. In the second, a plain `LPOP` can take the offered
-//! element, and the client stays blocked. New blocking commands queue behind the offer.
+//! element, and the client stays blocked. New blocking commands queue behind the offer, and do not time out before their turn.
 //!
 //! Waiters on a locked key (see [`crate::txn::locks`]) are served when the lock is released.
 

@@ -15,6 +15,9 @@ use shards::shard::Kind;
 use shards::{Db, Slot};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
+/// How far a timeout moves while its command still waits for a first attempt.
+const TIMEOUT_EXTENSION_NS: u64 = 1_000_000;
+
 /// A connection, and the reply that it waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Client {
@@ -37,6 +40,8 @@ pub(crate) struct Waiter {
     pub(crate) is_time_dependent: bool,
     /// The timeout. Set only if all keys are local.
     pub(crate) until: Option<MonotonicNs>,
+    /// It queued behind a pending retry or offer, and its command has not run yet.
+    pub(crate) is_unattempted: bool,
 }
 
 /// How many of a client's keys are here.
@@ -136,6 +141,12 @@ impl Waitlist {
         }
         if waiter.is_time_dependent {
             self.time_dependent.insert(number);
+        }
+        // Its other keys may already have data, which no later change would reveal.
+        for key in waiter.keys.iter().filter(|_| waiter.is_unattempted) {
+            if !self.has_pending_retry(waiter.db, &[key]) {
+                self.note_key(waiter.db, key);
+            }
         }
         let before = self.numbers.insert(waiter.client, number);
         assert!(before.is_none(), "a connection waits once");
@@ -244,6 +255,9 @@ impl Waitlist {
     /// Records a retry that left the client blocked.
     pub(crate) fn record_retry(&mut self, client: Client, key: &[u8]) {
         self.with_queue(client, key, |queue, number| queue.next_waiter = number + 1);
+        if let Some(waiter) = self.numbers.get(&client).and_then(|number| self.waiters.get_mut(number)) {
+            waiter.is_unattempted = false;
+        }
     }
 
     /// Records an offer to the client's home core and suspends the queue.
@@ -278,9 +292,19 @@ impl Waitlist {
         self.due.first().map(|(due, _)| *due)
     }
 
-    /// A client whose timeout has expired.
-    pub(crate) fn overdue(&self, now: MonotonicNs) -> Option<Client> {
-        self.due.first().filter(|(due, _)| *due <= now).map(|(_, number)| self.waiters[number].client)
+    /// A client whose timeout has expired. One that still awaits its first attempt keeps waiting, since there may be data for it.
+    pub(crate) fn overdue(&mut self, now: MonotonicNs) -> Option<Client> {
+        loop {
+            let (_, number) = *self.due.first().filter(|(due, _)| *due <= now)?;
+            let waiter = &self.waiters[&number];
+            if !waiter.is_unattempted || !waiter.keys.iter().any(|key| self.has_pending_retry(waiter.db, &[key])) {
+                return Some(waiter.client);
+            }
+            let until = MonotonicNs(now.0 + TIMEOUT_EXTENSION_NS);
+            self.due.pop_first();
+            self.due.insert((until, number));
+            self.waiters.entry(number).and_modify(|waiter| waiter.until = Some(until));
+        }
     }
 }
 
@@ -311,6 +335,7 @@ mod tests {
             scope: WaitScope::Part,
             is_time_dependent: false,
             until: until.map(MonotonicNs),
+            is_unattempted: false,
         }
     }
 
@@ -386,5 +411,21 @@ mod tests {
         assert_eq!((next_waiter(&list, "a", None), next_waiter(&list, "b", None)), (Some(2), Some(3)));
         // A value of another type replaced the key.
         assert_eq!((next_waiter(&list, "b", Some(Kind::String)), next_waiter(&list, "a", Some(Kind::List))), (Some(3), Some(1)));
+    }
+
+    #[test]
+    fn a_client_behind_an_offer_neither_times_out_nor_misses_its_other_keys() {
+        let mut list = Waitlist::default();
+        list.join(waiter(1, &["a"], Kind::List, None));
+        list.offer(client(1), b"a");
+        list.join(Waiter { is_unattempted: true, ..waiter(2, &["a", "b"], Kind::List, Some(5)) });
+        assert_eq!([list.next_ready(), list.next_ready()], [Some((Db(0), b"b"[..].into())), None]);
+        list.end_retries(Db(0), b"b");
+        assert_eq!(list.overdue(MonotonicNs(5)), None);
+        list.leave(client(1));
+        list.end_retries(Db(0), b"a");
+        assert_eq!(list.overdue(MonotonicNs(5 + TIMEOUT_EXTENSION_NS)), Some(client(2)));
+        list.leave(client(2));
+        assert_eq!(list.due(), None);
     }
 }
