@@ -63,7 +63,12 @@ impl Node {
         // Commits also pause while a voter of the majority catches up. A change of leader would only restart that.
         let synced = |id| self.peers.observed(id).map_or(u64::MAX, |seen| seen.progress.synced_index.max(self.leadership.matched(id)));
         let is_healthy = |id| self.is_storing(id) && synced(id) >= commit;
-        if self.membership().quorum(|id| is_healthy(id).into()) == 0 || !candidates.iter().any(|&id| is_healthy(id)) {
+        let can_succeed = || self.membership().quorum(|id| is_healthy(id).into()) > 0 && candidates.iter().any(|&id| is_healthy(id));
+        if wanted.is_some() && !can_succeed() {
+            // A named successor need not be in the majority that committed the newest entries.
+            timeout(self.config.timeouts.election / 2, self.changed.wait_until(&can_succeed)).await;
+        }
+        if !can_succeed() {
             return refuse("no majority of the voters is healthy and up to date");
         }
         if self.active_term() != Some(term) {

@@ -114,7 +114,7 @@ impl World {
         let (asked, target) = ((sick + 1) % 3, (sick + 2) % 3);
         let id = self.statuses().nth(target).unwrap_or_default().id;
         let reply = self.ask(asked, &format!("REPLICASET TRANSFER-LEADER {id} FORCE"))?;
-        let successor = self.await_successor(sick, SUPERVISION_STALL_NS / 2)?;
+        let successor = self.await_successor(sick, SUPERVISION_STALL_NS / 2).map_err(|why| format!("{why} after {reply}"))?;
         if successor == target && reply.contains(&id.to_string()) { Ok(()) } else { Err(format!("node {successor} leads after {reply}")) }
     }
 

@@ -34,6 +34,11 @@ fn a_transfer_can_be_forced() {
 }
 
 #[test]
+fn a_forced_transfer_waits_for_a_successor_that_lags() {
+    run(347, Case::ForcedTransfer, &mut Report::default()).unwrap();
+}
+
+#[test]
 fn a_shifted_clock_can_be_reset() {
     check(&[Case::ShiftedClock]);
 }
