@@ -11,8 +11,9 @@ pub(super) const EXPIRY_DB: u16 = 2;
 pub(super) const OPAQUE_DB: u16 = 3;
 const READ_ALL: &str = "MGET a b c d";
 const READ_GROUP: &str = "MGET p q r s";
-/// Errors that promise that nothing ran. `BUSY` follows when a core is paused for long in the middle of a script.
-const REFUSALS: [&str; 4] = ["READONLY", "CLUSTERDOWN", "LOADING", "BUSY"];
+/// Errors that promise that nothing ran. `BUSY` follows when a core is paused for long in the middle of a script, and `MISCONF`
+/// when a leader's log has no space.
+const REFUSALS: [&str; 5] = ["READONLY", "CLUSTERDOWN", "LOADING", "BUSY", "MISCONF"];
 const SHARDED_REFUSALS: [&str; 4] = ["MOVED", "CROSSSLOT", "TRYAGAIN", "non local key"];
 
 /// What a client sends.
