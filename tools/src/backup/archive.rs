@@ -225,7 +225,7 @@ impl ArchiveBackup {
     }
 
     fn scope(&self) -> Scope {
-        Scope { kept: true, known: self.known.clone(), snapshot: self.snapshot }
+        Scope { kept: true, known: self.known.clone(), snapshot: self.snapshot, ..Scope::default() }
     }
 
     /// Uploads new and grown files, and deletes the objects that they replace.

@@ -59,6 +59,8 @@ pub(crate) struct Scope {
     pub(crate) known: BTreeSet<String>,
     /// The snapshot that the caller already has.
     pub(crate) snapshot: Option<u64>,
+    /// How long to wait for another capture of the directory, such as an archiving server's.
+    pub(crate) lock_wait: Duration,
 }
 
 /// A captured file and its valid length.
@@ -81,7 +83,7 @@ impl Capture {
     pub(crate) fn of(root: &Path, scope: &Scope) -> Result<Capture, ToolError> {
         let directory = DataDir::new(root);
         let node = read_node(&directory.node())?;
-        let lock = super::dir_store::lock(&root.join(LOCK), "another backup of this directory is in progress")?;
+        let lock = super::dir_store::lock(&root.join(LOCK), "another backup of this directory is in progress", scope.lock_wait)?;
         let links = root.join(LINKS);
         let unlogged = read_present(&directory.unlogged())?.and_then(|bytes| Unlogged::parse(&bytes));
         // With the WAL off, an unchanged directory does not mean unchanged data.

@@ -6,6 +6,7 @@ use persistence::data_dir::{create_private, create_private_dir};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 /// The suffix of an object that is still being written.
 const UNFINISHED: &str = ".tmp";
@@ -36,7 +37,7 @@ impl DirStore {
 
     /// Locks the store until the returned file is dropped.
     pub(crate) fn lock(&self) -> Result<File, ToolError> {
-        lock(&self.root.join(LOCK), "another backup or prune is running in this store")
+        lock(&self.root.join(LOCK), "another backup or prune is running in this store", Duration::ZERO)
     }
 
     /// Whether another process holds the lock.
@@ -148,14 +149,18 @@ pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// Locks a file exclusively, creating it if necessary. `taken` is the error message if it is already locked.
-pub(crate) fn lock(path: &Path, taken: &str) -> Result<File, ToolError> {
+/// Locks a file exclusively, creating it if necessary. `taken` is the error message if it is still locked after `wait`.
+pub(crate) fn lock(path: &Path, taken: &str, wait: Duration) -> Result<File, ToolError> {
     let to_error = || ToolError::step(format!("cannot lock {}", path.display()));
     let file = create_private(path).map_err(to_error())?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(ToolError::new(format!("{}: {taken}", path.display()))),
-        Err(TryLockError::Error(error)) => Err(to_error()(error)),
+    let deadline = Instant::now() + wait;
+    loop {
+        match file.try_lock() {
+            Ok(()) => return Ok(file),
+            Err(TryLockError::WouldBlock) if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(20)),
+            Err(TryLockError::WouldBlock) => return Err(ToolError::new(format!("{}: {taken}", path.display()))),
+            Err(TryLockError::Error(error)) => return Err(to_error()(error)),
+        }
     }
 }
 
@@ -172,6 +177,19 @@ mod tests {
 
     fn put(store: &DirStore, name: &str) {
         store.write(name, |file| file.write_all(b"x").map_err(ToolError::step("write"))).unwrap();
+    }
+
+    #[test]
+    fn a_waiting_lock_outlasts_its_holder() {
+        let scratch = Scratch::new("waiting-lock");
+        let path = scratch.path().join(LOCK);
+        let held = lock(&path, "taken", Duration::ZERO).unwrap();
+        assert!(lock(&path, "taken", Duration::from_millis(1)).unwrap_err().to_string().ends_with("taken"));
+        std::thread::spawn(move || {
+            std::thread::sleep(Duration::from_millis(50));
+            drop(held);
+        });
+        lock(&path, "taken", Duration::from_secs(60)).unwrap();
     }
 
     #[test]

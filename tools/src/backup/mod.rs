@@ -133,7 +133,7 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
     let lock = store.wait_for_lock()?;
     let known = catalogs(&store)?;
     remove(&store, &unneeded(&store, &known)?)?;
-    let capture = Capture::of(dir, &Scope::default())?;
+    let capture = Capture::of(dir, &Scope { lock_wait: store::LOCK_WAIT, ..Scope::default() })?;
     let node = node_text(capture.node);
     // Creation times of a directory's backups must increase, even if the wall clock goes back.
     let newest = known.iter().filter(|catalog| catalog.node == node).map(|catalog| catalog.created_ms).max();
