@@ -36,13 +36,8 @@ impl DirStore {
     }
 
     /// Locks the store until the returned file is dropped.
-    pub(crate) fn lock(&self) -> Result<File, ToolError> {
-        lock(&self.root.join(LOCK), "another backup or prune is running in this store", Duration::ZERO)
-    }
-
-    /// Whether another process holds the lock.
-    pub(crate) fn is_locked(&self) -> bool {
-        File::open(self.root.join(LOCK)).is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
+    pub(crate) fn lock(&self, wait: Duration) -> Result<File, ToolError> {
+        lock(&self.root.join(LOCK), "another backup or prune is running in this store", wait)
     }
 
     /// Lists all complete objects.
@@ -215,10 +210,10 @@ mod tests {
     fn store_lock_is_exclusive() {
         let folder = Scratch::new("lock");
         let store = DirStore::make(folder.text()).unwrap();
-        let held = store.lock().unwrap();
-        assert!(store.lock().unwrap_err().to_string().contains("another backup"));
+        let held = store.lock(Duration::ZERO).unwrap();
+        assert!(store.lock(Duration::ZERO).unwrap_err().to_string().contains("another backup"));
         drop(held);
-        assert!(store.lock().is_ok());
+        assert!(store.lock(Duration::ZERO).is_ok());
         assert_eq!(names(&store), [""; 0]);
     }
 }

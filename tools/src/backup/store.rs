@@ -4,7 +4,7 @@ use super::dir_store::DirStore;
 use crate::ToolError;
 use std::fs::File;
 use std::io::{Read, Write};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub(super) const LOCK_WAIT: Duration = Duration::from_secs(60);
 
@@ -88,8 +88,17 @@ impl Store {
 
     /// Locks the store until the returned value is dropped.
     pub(crate) fn lock(&self) -> Result<Lock, ToolError> {
+        self.lock_within(Duration::ZERO)
+    }
+
+    /// Like [`Store::lock`], but outlasts an archiving server's upload. A bucket's lock always waits.
+    pub(crate) fn wait_for_lock(&self) -> Result<Lock, ToolError> {
+        self.lock_within(LOCK_WAIT)
+    }
+
+    fn lock_within(&self, wait: Duration) -> Result<Lock, ToolError> {
         match &self.place {
-            Place::Folder(folder) => Ok(Lock::Folder { _file: folder.lock()? }),
+            Place::Folder(folder) => Ok(Lock::Folder { _file: folder.lock(wait)? }),
             #[cfg(feature = "s3")]
             Place::Bucket(bucket) => {
                 let waits = || eprintln!("{}/{LOCK}: another backup or prune holds the lock; waiting in case it is stale", self.address);
@@ -103,15 +112,6 @@ impl Store {
                 Ok(Lock::Bucket(lease))
             }
         }
-    }
-
-    /// Like [`Store::lock`], but outlasts an archiving server's upload. A bucket's lock always waits.
-    pub(crate) fn wait_for_lock(&self) -> Result<Lock, ToolError> {
-        let deadline = Instant::now() + LOCK_WAIT;
-        while matches!(&self.place, Place::Folder(folder) if folder.is_locked()) && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        self.lock()
     }
 
     /// An object's full address, for messages.
