@@ -62,9 +62,10 @@ impl TransferredShard {
         self.clock_ms
     }
 
-    /// Makes the changes until [`TransferredShard::end_group`] atomic for replicas. The WAL transcript is always one group.
-    pub(crate) fn begin_group(&mut self) {
-        self.effects.begin_group();
+    /// Makes the changes until each [`TransferredShard::end_group`] atomic for replicas. A WAL transcript is always one group.
+    pub(crate) fn begin_groups(shards: &mut [(CoreId, Box<TransferredShard>)]) {
+        shards.iter_mut().for_each(|(_, transferred)| transferred.effects.begin_group());
+        WalBuffer::share_refusal(shards.iter_mut().map(|(_, transferred)| &mut transferred.transcript).collect());
     }
 
     /// Ends the atomic group.

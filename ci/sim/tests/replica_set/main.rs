@@ -24,6 +24,12 @@ fn histories_are_linearizable_and_replicas_converge() {
     assert!(count < 50 || !coverage.contains(&0) && report.replies > 20 * count, "the seeds exercise too little");
 }
 
+/// In this seed, only some cores of the leader know that its log is full when a script starts on all of them.
+#[test]
+fn a_full_log_does_not_split_a_script() {
+    run(5599, Scenario::Random, None, &mut Report::default()).unwrap();
+}
+
 #[test]
 fn digests_are_equal_under_load() {
     let (first, count, mut report) = (number("COREWHEEL_SIM_SEED", 1), number("COREWHEEL_SIM_SEEDS", 40).div_ceil(10), Report::default());

@@ -64,6 +64,14 @@ impl WalBuffer {
         transcript
     }
 
+    /// Makes all transcripts of one transaction refuse writes if one does. Cores learn of a full disk at different times, and a script
+    /// must not be refused on one shard after it has written to another.
+    pub fn share_refusal(mut transcripts: Vec<&mut WalBuffer>) {
+        if let Some(is_replicated) = transcripts.iter().find(|transcript| transcript.refuses).map(|transcript| transcript.is_replicated) {
+            transcripts.iter_mut().for_each(|transcript| (transcript.refuses, transcript.is_replicated) = (true, is_replicated));
+        }
+    }
+
     /// Moves the open group out of this buffer into a transcript, which continues it.
     pub fn detach_group(&mut self) -> WalBuffer {
         let group = self.group.take().expect("a group is open");

@@ -60,7 +60,7 @@ impl<K: Kernel> Core<K> {
         now: u64,
     ) {
         let mut progress = Progress::new(transaction, now, transferred_shards, self.read_tracker(conn).is_some());
-        progress.transferred_shards.iter_mut().for_each(|(_, transferred)| transferred.begin_group());
+        TransferredShard::begin_groups(&mut progress.transferred_shards);
         self.resume(Suspended { progress, hold: None, target: ReplyTarget::CrossShard(number), yielded: None, busy: None });
     }
 
