@@ -37,6 +37,12 @@ impl ReplyLimit {
         reply.position() > self.end
     }
 
+    /// Writes an element, or beyond the limit an error in its place. For writes, whose effect must not depend on the limit.
+    #[inline]
+    pub(super) fn write(self, reply: &mut Reply<'_>, element: impl FnOnce(&mut Reply<'_>)) {
+        if self.is_reached(reply) { reply.error("ERR reply too large") } else { element(reply) }
+    }
+
     /// Call before each element. Beyond the limit, replaces the whole reply with an error and returns `true`.
     #[inline]
     pub(super) fn refuses(self, reply: &mut Reply<'_>) -> bool {

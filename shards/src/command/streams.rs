@@ -15,6 +15,7 @@ pub(crate) use read::group_name;
 pub(crate) use read::keys_at;
 pub use read::{claims, cut_at_refused, first_rejected, floats, pinned, xread, xreadgroup};
 
+use super::reply_limit::ReplyLimit;
 use super::{Call, errors};
 use crate::collection::WrongKind;
 use crate::collection::stream::{Entry, EntryId, FoundStream, Keep, Row, Toward, Trim};
@@ -211,10 +212,11 @@ fn range(shard: &mut Shard, call: &mut Call<'_, '_>, start: usize, end: usize, d
         let Some(number) = call.integer_at(index + 1) else { return };
         count = Some(usize::try_from(number).unwrap_or(0));
     }
+    let limit = ReplyLimit::new(shard, call.db, &call.reply);
     match shard.read_stream(call.db, &call.key, call.now) {
         Ok(None) => call.reply.array(0),
         Ok(Some(_)) if count == Some(0) => call.reply.null_array(),
-        Ok(Some(stream)) => write_range(&mut call.reply, stream.entries(), (from, to), direction, count.unwrap_or(usize::MAX)),
+        Ok(Some(stream)) => _ = write_range(&mut call.reply, stream.entries(), (from, to), direction, count.unwrap_or(usize::MAX), limit),
         Err(WrongKind) => call.reply.error(errors::WRONG_TYPE),
     }
 }
@@ -253,17 +255,19 @@ fn bound_at(call: &mut Call<'_, '_>, index: usize, seq_missing: u64) -> Option<(
     bound
 }
 
-/// Replies with up to `count` entries in an inclusive range of IDs.
-fn write_range(reply: &mut Reply<'_>, entries: &Row, (from, to): (EntryId, EntryId), direction: Toward, count: usize) {
+/// Writes up to `count` entries of an inclusive range as an array. Entries share their field names in memory, so the reply can be much
+/// larger than the stream. Returns `false` if `limit` has replaced the whole reply with an error.
+fn write_range(reply: &mut Reply<'_>, entries: &Row, range: (EntryId, EntryId), direction: Toward, count: usize, limit: ReplyLimit) -> bool {
     reply.counted(Reply::array, |reply| {
         let mut written = 0;
-        entries.visit(from, to, direction, &mut |entry| {
+        entries.visit(range.0, range.1, direction, &mut |entry| {
             write_entry(reply, &entry);
             written += 1;
-            if written < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if written < count && !limit.is_reached(reply) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         written
     });
+    !limit.refuses(reply)
 }
 
 #[inline]

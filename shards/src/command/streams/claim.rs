@@ -5,6 +5,7 @@
 use super::{id_at, reply_no_group, start_at, write_entry};
 use crate::collection::WrongKind;
 use crate::collection::stream::{ConsumerId, EntryId, FoundStream, Group, Pending, Row};
+use crate::command::reply_limit::ReplyLimit;
 use crate::command::{Call, errors};
 use crate::modified_keys::Fate;
 use crate::number::Digits;
@@ -109,7 +110,7 @@ pub fn xclaim(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let ids: Vec<EntryId> = call.args.iter_from(5).map_while(|arg| EntryId::parse(arg, 0)).collect();
     let Some(claim) = Claim::parse(call, idle_ms_min, 5 + ids.len()) else { return };
     let (group, consumer, now) = (call.args.get(2), call.args.get(3), call.now);
-    let mut claimed = Claimed::default();
+    let (mut claimed, limit) = (Claimed::default(), ReplyLimit::new(shard, call.db, &call.reply));
     let last_id_changed = shard.edit_stream(call.db, &call.key, found, |stream| {
         stream.edit_group(group, |group, reading| {
             let last_id_changed = claim.last > group.last;
@@ -124,7 +125,7 @@ pub fn xclaim(shard: &mut Shard, call: &mut Call<'_, '_>) {
                             claimed.ids.push(id);
                         }
                     } else if claim.take(group, consumer, id, now) {
-                        write_claimed(reply, reading.entries, id, claim.ids_only);
+                        limit.write(reply, |reply| write_claimed(reply, reading.entries, id, claim.ids_only));
                         claimed.ids.push(id);
                         taken += 1;
                     }
@@ -171,7 +172,7 @@ pub fn xautoclaim(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(found) = find_group(shard, call) else { return };
     let claim = Claim { idle_ms_min, at_ms: call.now, count: None, force: false, ids_only, last: EntryId::MIN };
     let (group, consumer, now) = (call.args.get(2), call.args.get(3), call.now);
-    let mut claimed = Claimed::default();
+    let (mut claimed, limit) = (Claimed::default(), ReplyLimit::new(shard, call.db, &call.reply));
     shard.edit_stream(call.db, &call.key, found, |stream| {
         stream.edit_group(group, |group, reading| {
             let (consumer, is_new_consumer) = consumer_of(group, consumer, now);
@@ -194,7 +195,7 @@ pub fn xautoclaim(shard: &mut Shard, call: &mut Call<'_, '_>) {
             reply.array(3);
             reply.bulk(next.unwrap_or_default().text().as_bytes());
             reply.array(taken.len());
-            taken.into_iter().for_each(|id| write_claimed(reply, reading.entries, id, ids_only));
+            taken.into_iter().for_each(|id| limit.write(reply, |reply| write_claimed(reply, reading.entries, id, ids_only)));
             reply.array(deleted.len());
             deleted.into_iter().for_each(|id| reply.bulk(id.text().as_bytes()));
         });

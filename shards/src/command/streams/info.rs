@@ -4,6 +4,7 @@ use super::{reply_no_group, reply_subcommand_error, write_entry, write_range};
 use crate::collection::WrongKind;
 use crate::collection::stream::{EntryId, Group, Stream, Toward};
 use crate::command::{Call, errors};
+use crate::command::reply_limit::ReplyLimit;
 use crate::shard::Shard;
 use crate::wire::Reply;
 
@@ -23,6 +24,7 @@ const DEFAULT_COUNT: usize = 10;
 
 /// `XINFO STREAM key [FULL [COUNT count]]`
 pub fn xinfo_stream(shard: &mut Shard, call: &mut Call<'_, '_>) {
+    let limit = ReplyLimit::new(shard, call.db, &call.reply);
     let Some(stream) = read(shard, call) else { return };
     let mut full_count = None;
     if call.args.len() > 3 {
@@ -52,7 +54,9 @@ pub fn xinfo_stream(shard: &mut Shard, call: &mut Call<'_, '_>) {
     write_id(reply, "recorded-first-entry-id", entries.first().map_or(EntryId::MIN, |entry| entry.id));
     if let Some(count) = full_count {
         reply.bulk(b"entries");
-        write_range(reply, entries, (EntryId::MIN, EntryId::MAX), Toward::Newer, count);
+        if !write_range(reply, entries, (EntryId::MIN, EntryId::MAX), Toward::Newer, count, limit) {
+            return;
+        }
         reply.bulk(b"groups");
         reply.array(stream.groups().len());
         return stream.groups().for_each(|(name, group)| write_full_group(reply, stream, name, group, count));

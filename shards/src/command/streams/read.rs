@@ -268,11 +268,10 @@ pub fn xread(shard: &mut Shard, call: &mut Call<'_, '_>) {
         // As in Redis, every stream is looked up again, so a missing key is reported twice.
         let stream = shard.read_stream(call.db, &key, call.now).ok().flatten();
         if let (Some(stream), Some(from)) = (stream, from) {
-            if limit.refuses(&mut call.reply) {
+            write_key(&mut call.reply, key.bytes);
+            if !write_range(&mut call.reply, stream.entries(), (from, EntryId::MAX), Toward::Newer, options.count, limit) {
                 return;
             }
-            write_key(&mut call.reply, key.bytes);
-            write_range(&mut call.reply, stream.entries(), (from, EntryId::MAX), Toward::Newer, options.count);
         }
     }
 }
@@ -324,9 +323,10 @@ pub fn xreadgroup(shard: &mut Shard, call: &mut Call<'_, '_>) {
             if limit.is_reached(reply) {
                 break;
             }
+            let stream_limit = ReplyLimit::new(shard, db, reply);
             let outcome = shard.edit_stream(db, &key, stream, |stream| {
                 stream.edit_group(name, |group, entries| {
-                    let consumer = ConsumerRead::begin(group, args.get(names_at + 1), now);
+                    let consumer = ConsumerRead::begin(group, args.get(names_at + 1), now, stream_limit);
                     consumer.serve(group, entries, after, &options, reply, key.bytes)
                 })
             });
@@ -353,6 +353,7 @@ struct ConsumerRead {
     consumer: ConsumerId,
     is_new: bool,
     now: u64,
+    limit: ReplyLimit,
 }
 
 /// The result of a [`ConsumerRead`].
@@ -366,11 +367,11 @@ struct Outcome {
 }
 
 impl ConsumerRead {
-    fn begin(group: &mut Group, name: &[u8], now: u64) -> ConsumerRead {
+    fn begin(group: &mut Group, name: &[u8], now: u64, limit: ReplyLimit) -> ConsumerRead {
         let found = group.find(name);
         let consumer = found.unwrap_or_else(|| group.add(name, now));
         group.consumer_mut(consumer).seen_ms = now;
-        ConsumerRead { consumer, is_new: found.is_none(), now }
+        ConsumerRead { consumer, is_new: found.is_none(), now, limit }
     }
 
     fn serve(
@@ -424,7 +425,7 @@ impl ConsumerRead {
     /// Claims a pending entry for this consumer and writes it to the reply.
     fn claim(&self, group: &mut Group, reading: Reading<'_>, id: EntryId, before: Pending, reply: &mut Reply<'_>) {
         let entry = reading.entries.get(id).expect("the caller checked that the entry exists");
-        write_entry_with_delivery_info(reply, &entry, self.idle_ms(&before), before.count);
+        self.limit.write(reply, |reply| write_entry_with_delivery_info(reply, &entry, self.idle_ms(&before), before.count));
         group.give(id, Pending { consumer: self.consumer, count: before.count.saturating_add(1), at_ms: self.now });
         group.consumer_mut(self.consumer).active_ms = Some(self.now);
     }
@@ -435,10 +436,10 @@ impl ConsumerRead {
         let from = group.last.next().unwrap_or(EntryId::MAX);
         reading.entries.visit(from, EntryId::MAX, Toward::Newer, &mut |entry| {
             reading.advance(group, entry.id);
-            match options.claims_after_ms {
+            self.limit.write(reply, |reply| match options.claims_after_ms {
                 None => write_entry(reply, &entry),
                 Some(_) => write_entry_with_delivery_info(reply, &entry, 0, 0),
-            }
+            });
             if !options.no_ack {
                 group.give(entry.id, Pending { consumer: self.consumer, count: 1, at_ms: self.now });
                 group.consumer_mut(self.consumer).active_ms = Some(self.now);
@@ -461,7 +462,7 @@ impl ConsumerRead {
                 reply.null_array();
                 continue;
             };
-            write_entry(reply, &entry);
+            self.limit.write(reply, |reply| write_entry(reply, &entry));
             let before = group.pending(id).map_or(0, |pending| pending.count);
             group.give(id, Pending { consumer: self.consumer, count: before.saturating_add(1), at_ms: self.now });
             redelivered += 1;
