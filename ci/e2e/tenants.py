@@ -173,6 +173,23 @@ class Tenants(unittest.TestCase):
         self.assertRegex(a.call("SCRIPT", "LOAD", "--" + "x" * MIB), "^LIMIT share of script-bytes")
         self.assertEqual(len(b.call("SCRIPT", "LOAD", "--" + "x" * MIB)), 40)
 
+    def test_unfinished_requests_are_bounded_by_the_users_quota(self) -> None:
+        self.configure("NAMESPACE", "CONFIG", 1, "max-memory", "8mb")
+        self.configure("ACL", "SETUSER", "a", "db=1")
+
+        def begin_request(user: str) -> socket.socket:
+            sock = self.connect(self.server.port)
+            sock.sendall(f"AUTH {user} pw\r\n".encode())
+            self.assertEqual(sock.recv(5), b"+OK\r\n")
+            sock.sendall(b"*2\r\n$4\r\nECHO\r\n$%d\r\n" % (7 * MIB) + bytes(6 * MIB))
+            return sock
+
+        unconfined, confined = ([begin_request(user) for _ in range(20)] for user in "ba")
+        # Each of the two cores keeps at most 40 MiB.
+        wait_for("the excess to be closed", lambda: len(select.select(confined, [], [], 0)[0]) >= 8)
+        self.assertLessEqual(len(select.select(confined, [], [], 0)[0]), 14)
+        self.assertEqual(select.select(unconfined, [], [], 0)[0], [])
+
     def test_http_bodies(self) -> None:
         for _ in range(6):
             self.start("a", "PUT /v1/keys//a/k", **{"Content-Length": str(64 * MIB)})

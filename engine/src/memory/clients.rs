@@ -4,6 +4,7 @@
 //! publishes its total and its largest client, so that the cores agree on the victim.
 
 mod driver;
+mod quota;
 
 /// Memory used by one core's clients.
 #[derive(Debug, Default)]

@@ -304,6 +304,8 @@ impl<K: Kernel> Core<K> {
         self.monitors.set_active(self.shared.monitor_count() > 0);
         self.resume_stalled_writers();
         self.clients.sweep(&mut context!(self)).into_iter().for_each(|id| self.close(id));
+        // Before memory is measured, so that the excess evicts no keys.
+        self.evict_clients_over_quota();
         self.blocked.note_time();
         self.wal_tick();
         self.poll_cluster();

@@ -1,6 +1,7 @@
 //! Measures this core's clients and evicts the largest.
 
 use super::ClientMemory;
+use super::quota::over_quota;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
 use crate::net::connection::Modes;
@@ -31,6 +32,16 @@ impl<K: Kernel> Core<K> {
         let all: Vec<ConnId> = self.clients.iter().map(|conn| conn.id).collect();
         all.into_iter().for_each(|id| self.account_client(id));
         self.evict_clients();
+    }
+
+    /// Closes the clients of users whose buffered requests exceed their [quota](super::quota).
+    pub(crate) fn evict_clients_over_quota(&mut self) {
+        if self.executor.quotas.rule_writes() {
+            for id in over_quota(&self.clients, &self.executor.settings) {
+                self.executor.metrics.closed_for_memory += 1;
+                self.close(id);
+            }
+        }
     }
 
     /// While clients exceed the limit, closes the largest one, or asks the core that owns it to do so.
