@@ -18,6 +18,8 @@ const MARGIN_DIVISOR: usize = 16;
 const HISTORY_MIN_DIVISOR: usize = 64;
 /// Without free memory, timers may add this fraction of a limit. One namespace gets half of what the others leave of the server's.
 const OVERDRAFT_DIVISOR: usize = 32;
+/// A store's unlogged state, such as SQL's row locks, may take this fraction of a limit. It is not charged, so that deletes can run.
+const CACHE_DIVISOR: usize = 4;
 /// A scope counts as full this close to its limit, so that the state does not flap with the size of buffers.
 const FULL_DIVISOR: usize = 256;
 const FULL_BYTES_MAX: usize = 256 << 10;
@@ -135,7 +137,9 @@ impl State {
         let allowances = self.totals.iter().map(|(scope, usage)| {
             let own = limit_of(*scope, settings).map_or(Allowance::UNLIMITED, |limit| usage.allowance(limit, history_percent));
             let of_server = if scope.is_some() { server.timer_bytes.saturating_sub(usage.overdraft_bytes) } else { usize::MAX };
-            (*scope, Allowance::new(own.history_bytes, own.timer_bytes.min(of_server) / parts, own.free_bytes / parts))
+            let mut allowance = Allowance::new(own.history_bytes, own.timer_bytes.min(of_server) / parts, own.free_bytes / parts);
+            allowance.cache_bytes = limit_of(*scope, settings).map_or(usize::MAX, |limit| limit / CACHE_DIVISOR);
+            (*scope, allowance)
         });
         self.allowances = allowances.collect();
         for scope in self.allowances.keys().copied().collect::<Vec<_>>() {

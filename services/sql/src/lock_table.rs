@@ -10,8 +10,10 @@ use std::sync::Arc;
 use store::{Error, Result};
 
 pub(crate) const TRANSACTIONS_MAX: usize = 65_536;
-const BYTES_MAX: usize = if cfg!(test) { 16 << 20 } else { 1 << 30 };
-/// What a transaction may lock even when others have reached [`BYTES_MAX`].
+const BYTES_MAX: usize = 1 << 30;
+/// A memory limit lowers [`BYTES_MAX`] no further than this.
+const BYTES_MIN: usize = 16 << 20;
+/// What a transaction may lock even when others have reached the limit.
 const GUARANTEED_BYTES: usize = 256 << 10;
 /// Estimated memory of a lock beside its key.
 const LOCK_BYTES: usize = 192;
@@ -93,8 +95,8 @@ impl LockTable {
         !self.waiters.is_empty()
     }
 
-    /// Grants the lock if nothing is in its way. The transaction must be registered.
-    pub(crate) fn try_acquire(&mut self, claim: Claim<'_>, savepoint: u64) -> Result<bool> {
+    /// Grants the lock if nothing is in its way. The transaction must be registered. `bytes_max` is what the memory limits allow.
+    pub(crate) fn try_acquire(&mut self, claim: Claim<'_>, savepoint: u64, bytes_max: usize) -> Result<bool> {
         let held = self.holders(claim.key).filter(|(id, _)| *id == claim.id).map(|(_, mode)| mode).max();
         if held >= Some(claim.mode) {
             return Ok(true);
@@ -105,8 +107,9 @@ impl LockTable {
             return Ok(false);
         }
         let groups = self.transactions.get_mut(&claim.id).expect("the transaction is registered");
-        if self.bytes >= BYTES_MAX && groups.iter().map(|group| group.bytes).sum::<usize>() >= GUARANTEED_BYTES {
-            return Err(Error::too_large("row locks exceed 1 GiB; change fewer rows in one transaction"));
+        let bytes_max = bytes_max.clamp(BYTES_MIN, BYTES_MAX);
+        if self.bytes >= bytes_max && groups.iter().map(|group| group.bytes).sum::<usize>() >= GUARANTEED_BYTES {
+            return Err(Error::too_large(format!("row locks exceed {} MiB; change fewer rows in one transaction", bytes_max >> 20)));
         }
         if groups.last().is_none_or(|group| group.savepoint < savepoint) {
             self.last_group += 1;

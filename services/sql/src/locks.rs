@@ -33,10 +33,10 @@ pub(crate) fn lock(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> 
     if applying(ctx).is_some_and(|(id, _)| !state(ctx).locks.contains(id)) {
         return crate::commit::wait_until_applied(ctx, timeout_ms);
     }
-    let mut granted = Vec::with_capacity(wanted.len());
+    let (mut granted, bytes_max) = (Vec::with_capacity(wanted.len()), ctx.cache_bytes_max());
     for &(mode, policy, key) in &wanted {
         let claim = Claim { id: request.id, key, mode, now: ctx.now() };
-        match (state(ctx).locks.try_acquire(claim, savepoint)?, policy) {
+        match (state(ctx).locks.try_acquire(claim, savepoint, bytes_max)?, policy) {
             (false, Policy::Fail) => return Err(Error::new("NOWAIT", "could not obtain lock")),
             (false, Policy::Wait | Policy::Guard) => {
                 state(ctx).locks.wait(claim)?;

@@ -65,11 +65,12 @@ fn lock_modes_conflict_as_in_postgresql() {
 #[test]
 fn a_transaction_that_exhausts_the_lock_memory_does_not_stop_small_ones() {
     let mut db = Database::new();
+    db.0.limit_caches(20 << 20);
     let mut locks_granted = |node: u64| {
         let padding = "x".repeat(8000);
         (0..).find(|number| db.lock(node, &format!("UPDATE WAIT {node}:{number}:{padding}")) == "TOOLARGE").unwrap()
     };
-    assert!(locks_granted(1) > 2000);
+    assert!((2500..2600).contains(&locks_granted(1)));
     assert_eq!(locks_granted(2), 32);
     assert_eq!(db.lock(3, "UPDATE WAIT a"), "[[1 0]]");
 }

@@ -64,6 +64,7 @@ pub struct Context<'a> {
     pub(crate) is_writable: bool,
     pub(crate) attempt: &'a Attempt,
     pub(crate) cache: &'a mut Cache,
+    pub(crate) cache_bytes_max: usize,
     pub(crate) renewals: &'a mut Renewals,
     /// The encoded operations so far.
     pub(crate) ops: Vec<u8>,
@@ -220,6 +221,12 @@ impl<'a> Context<'a> {
     pub fn cache<T: Any + Default + Send>(&mut self) -> &mut T {
         self.cache.take_if(|cache| !cache.is::<T>());
         self.cache.get_or_insert_with(|| Box::new(T::default())).downcast_mut().expect("the type was checked")
+    }
+
+    /// The most that the memory limits allow [`Context::cache`] to hold. It differs between nodes, so no logged result may depend on it.
+    #[doc(hidden)]
+    pub fn cache_bytes_max(&self) -> usize {
+        self.cache_bytes_max
     }
 
     fn check_size(&self, key: &[u8], key_bytes_max: usize, value: &[u8]) -> Result<()> {

@@ -390,6 +390,7 @@ impl Stores {
             is_writable,
             attempt,
             cache,
+            cache_bytes_max: self.accounts.allowance(id.db).cache_bytes,
             renewals: &mut slot.renewals,
             ops: Vec::new(),
             wait: None,

@@ -1,5 +1,6 @@
 //! An in-memory host for testing a service without the engine.
 
+use crate::stores::memory::Allowance;
 use crate::{Attempt, Command, Error, Outcome, Result, Service, StoreId, Stores, Value, Waiters};
 use std::collections::BTreeMap;
 
@@ -40,6 +41,12 @@ impl Harness {
     /// The leader's stores.
     pub fn stores(&self) -> &Stores {
         &self.leader
+    }
+
+    /// Sets what [`crate::Context::cache_bytes_max`] returns.
+    #[doc(hidden)]
+    pub fn limit_caches(&mut self, cache_bytes: usize) {
+        self.leader.set_allowances(Allowance { cache_bytes, ..Allowance::UNLIMITED }, BTreeMap::new(), 0);
     }
 
     /// Runs space-separated arguments, where `""` is an empty one. Returns the reply as [`Value`] displays it, or `CODE message`.

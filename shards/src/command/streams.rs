@@ -257,7 +257,14 @@ fn bound_at(call: &mut Call<'_, '_>, index: usize, seq_missing: u64) -> Option<(
 
 /// Writes up to `count` entries of an inclusive range as an array. Entries share their field names in memory, so the reply can be much
 /// larger than the stream. Returns `false` if `limit` has replaced the whole reply with an error.
-fn write_range(reply: &mut Reply<'_>, entries: &Row, range: (EntryId, EntryId), direction: Toward, count: usize, limit: ReplyLimit) -> bool {
+fn write_range(
+    reply: &mut Reply<'_>,
+    entries: &Row,
+    range: (EntryId, EntryId),
+    direction: Toward,
+    count: usize,
+    limit: ReplyLimit,
+) -> bool {
     reply.counted(Reply::array, |reply| {
         let mut written = 0;
         entries.visit(range.0, range.1, direction, &mut |entry| {

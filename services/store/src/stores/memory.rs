@@ -26,15 +26,17 @@ pub struct Allowance {
     pub timer_bytes: usize,
     /// Free memory, against which overdraft becomes charged.
     pub free_bytes: usize,
+    /// The unlogged state of each store; see [`crate::Context::cache_bytes_max`].
+    pub cache_bytes: usize,
 }
 
 impl Allowance {
     /// No limit.
     pub const UNLIMITED: Allowance = Allowance::new(usize::MAX, usize::MAX, usize::MAX);
 
-    /// The fields, in order.
+    /// The first three fields, in order. Caches are not limited.
     pub const fn new(history_bytes: usize, timer_bytes: usize, free_bytes: usize) -> Allowance {
-        Allowance { history_bytes, timer_bytes, free_bytes }
+        Allowance { history_bytes, timer_bytes, free_bytes, cache_bytes: usize::MAX }
     }
 }
 
@@ -91,6 +93,7 @@ impl Accounts {
             history_bytes: own.history_bytes.min(self.shard.history_bytes),
             timer_bytes: own.timer_bytes.min(self.shard.timer_bytes),
             free_bytes: own.free_bytes.min(self.shard.free_bytes),
+            cache_bytes: own.cache_bytes.min(self.shard.cache_bytes),
         }
     }
 

@@ -3,8 +3,8 @@
 use super::{reply_no_group, reply_subcommand_error, write_entry, write_range};
 use crate::collection::WrongKind;
 use crate::collection::stream::{EntryId, Group, Stream, Toward};
-use crate::command::{Call, errors};
 use crate::command::reply_limit::ReplyLimit;
+use crate::command::{Call, errors};
 use crate::shard::Shard;
 use crate::wire::Reply;
 
