@@ -1,0 +1,119 @@
+//! Runs a handler and passes what it changed to the WAL, replicas and keyspace notifications.
+
+use super::Executor;
+use base::request::{DbKey, Job};
+use config::durability::Level;
+use shards::command::{Call, Command, Flags, keys_of};
+use shards::wire::Reply;
+use shards::{Db, Shard};
+
+impl Executor {
+    /// Calls the handler and passes its effects to the WAL, replicas and keyspace notifications.
+    #[inline]
+    pub(crate) fn perform(&mut self, job: &Job<'_>, command: &Command, handler: fn(&mut Shard, &mut Call<'_, '_>), out: &mut Vec<u8>) {
+        let changes_before = self.shard.changes();
+        self.shard.heed_retold(self.journal.is_on() || self.effects.is_on());
+        let mut call = Call { args: job.args, key: job.key, db: job.db, now: job.now, reply: Reply::new(out, job.proto) };
+        if job.no_touch {
+            self.shard.set_no_touch(true);
+        }
+        handler(&mut self.shard, &mut call);
+        if job.no_touch {
+            self.shard.set_no_touch(false);
+        }
+        if self.journal.is_on() {
+            self.log(job, command, changes_before);
+        }
+        if self.effects.is_on() {
+            self.propagate(job, command, changes_before);
+        }
+        if self.notices.is_on() {
+            self.name_events(Some((command, job.args)));
+        }
+    }
+
+    /// Revives keys that a replicated command needs and that have expired by the local clock but not by the primary's.
+    #[cold]
+    pub(super) fn revive_keys(&mut self, job: &Job<'_>, command: &Command) {
+        // These commands overwrite or delete the key anyway.
+        if !matches!(command.name, "del" | "unlink" | "mset" | "restore") {
+            for index in keys_of(command, job.args) {
+                self.revive(job.db, job.args.get(index), job.now);
+            }
+        }
+        // WAL replay would not find an overdue field that this command renews or builds on.
+        if command.group == "hash"
+            && !matches!(command.name, "hdel" | "hgetdel" | "hset" | "hmset")
+            && self.shard.revive_fields(job.db, &job.key, job.args.iter_from(2), job.now)
+        {
+            self.record_revival(job.db, job.key.bytes, job.now);
+        }
+    }
+
+    /// Revives one key. It is also logged and propagated, because replay and replicas would consider it expired.
+    pub(crate) fn revive(&mut self, db: Db, key: &[u8], now: u64) {
+        if self.shard.revive(db, &self.shard.key(key), now) {
+            self.record_revival(db, key, now);
+        }
+    }
+
+    fn record_revival(&mut self, db: Db, key: &[u8], now: u64) {
+        let Executor { shard, journal, effects, .. } = self;
+        let hashed = shard.key(key);
+        if journal.is_on() && journal.ladder().level(db) != Level::None {
+            journal.store(db, &hashed, shard.export(db, &hashed, now).as_deref(), now, false);
+        }
+        if effects.is_on() {
+            effects.record_keys(shard, &[(db, key)], now);
+        }
+    }
+
+    /// Logs the request's changes and records the LSN its reply depends on. Not inlined, as it only runs with a WAL.
+    #[inline(never)]
+    fn log(&mut self, job: &Job<'_>, command: &Command, changes_before: u64) {
+        self.propagate_removals(job.now, false);
+        if self.shard.changes() != changes_before {
+            self.journal.record(&self.shard, job, command);
+        }
+        self.depends = self.journal.depends(&self.shard, job, command);
+    }
+
+    /// Propagates the request's changes. Not inlined, as it only runs with replicas.
+    #[inline(never)]
+    fn propagate(&mut self, job: &Job<'_>, command: &Command, changes_before: u64) {
+        self.propagate_removals(job.now, false);
+        if self.shard.changes() != changes_before && !command.flags.has(Flags::SERVICE) {
+            self.effects.record(&self.shard, job, command);
+        }
+    }
+
+    /// Logs evictions, and propagates evictions and expirations to replicas.
+    pub fn tell_removed(&mut self, now: u64) {
+        self.propagate_removals(now, true);
+    }
+
+    /// See [`Executor::tell_removed`]. `is_settled` is false if an executed command has yet to be propagated.
+    fn propagate_removals(&mut self, now: u64, is_settled: bool) {
+        let mut victims: Vec<DbKey> = Vec::new();
+        let mut expired: Vec<DbKey> = Vec::new();
+        self.shard.drain_victims(&mut |db, key| victims.push((db, key.into())));
+        self.shard.drain_expired(&mut |db, key| expired.push((db, key.into())));
+        let mut fields: Vec<(DbKey, Box<[u8]>)> = Vec::new();
+        let is_recording = self.effects.is_recording();
+        let mut hashes: Vec<Box<[u8]>> = Vec::new();
+        self.shard.drain_expired_fields(&mut |field| {
+            if hashes.last().is_none_or(|last| **last != *field.key) {
+                hashes.push(field.key.into());
+            }
+            if is_recording {
+                fields.push(((field.db, field.key.into()), field.name.into()));
+            }
+        });
+        self.effects.record_field_removals(&self.shard, &fields, now, is_settled);
+        if self.journal.is_on() {
+            expired.iter().map(|(_, key)| key).chain(&hashes).for_each(|key| self.journal.note_expired(&self.shard.key(key), now));
+            victims.iter().for_each(|(db, key)| self.journal.evict(*db, &self.shard.key(key), now));
+        }
+        expired.iter().chain(&victims).for_each(|(db, key)| self.effects.record_removal(*db, key));
+    }
+}
