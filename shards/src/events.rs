@@ -1,9 +1,10 @@
 //! Keyspace notification events, with the names that Redis uses.
 //!
-//! Commands do not emit events themselves. Events are derived from the modified keys (see [`crate::modified_keys`]) and the command's
-//! arguments, so they are named in one place and cost nothing when notifications are off.
+//! Commands do not emit events themselves. Events are derived from the modified keys (see [`crate::modified_keys`]) and the `Events` in
+//! the command's table row, so they cost nothing when notifications are off.
 
-use crate::command::{Command, keys_of};
+use crate::command::properties::Transfer;
+use crate::command::{Command, Spread, keys_of};
 use crate::key::Db;
 use crate::modified_keys::{Fate, Touch};
 use crate::wire::Args;
@@ -108,6 +109,69 @@ pub struct Event<'a> {
     pub key: &'a [u8],
 }
 
+/// The events that a command emits for each key that it changes. `new`, `del` and `xtrim` are added for all commands, and so is `hdel`
+/// if an expiry time in the past deleted hash fields.
+#[derive(Clone, Copy)]
+pub(crate) enum Events {
+    /// The command only deletes keys, or changes internal state such as a consumer group's read position.
+    None,
+    /// This event, unless the command deleted the key.
+    Write(Classes, &'static str),
+    /// This event, also if the command removed the last element and so deleted the key.
+    Shrink(Classes, &'static str),
+    /// Generic events for the key that loses its value, in place of `del`, and for the key that receives it.
+    Move { from: &'static str, to: &'static str },
+    /// The events depend on the arguments or the key.
+    Custom(fn(&mut KeyChange<'_>)),
+}
+
+/// A command's change to one key, for which it emits events.
+pub(crate) struct KeyChange<'a> {
+    command: &'a Command,
+    pub(crate) args: Args<'a>,
+    pub(crate) key: &'a [u8],
+    pub(crate) fate: Fate,
+    /// An expiry time in the past deleted hash fields.
+    pub(crate) has_ended_fields: bool,
+    sink: &'a mut dyn FnMut(Classes, &'static str),
+}
+
+impl KeyChange<'_> {
+    /// Emits an event for the key.
+    pub(crate) fn emit(&mut self, class: Classes, name: &'static str) {
+        (self.sink)(class, name);
+    }
+
+    /// Emits an event, unless the command turned out to delete the key or its fields.
+    pub(crate) fn emit_if_written(&mut self, class: Classes, name: &'static str) {
+        if self.fate != Fate::Removed && !self.has_ended_fields {
+            self.emit(class, name);
+        }
+    }
+
+    /// The index of the argument after the command's last key.
+    pub(crate) fn keys_end(&self) -> usize {
+        keys_of(self.command, self.args).last().map_or(0, |last| last + 1)
+    }
+
+    fn emit_all(&mut self, events: Events) {
+        let is_removed = self.fate == Fate::Removed;
+        match events {
+            Events::None => {}
+            Events::Write(class, name) => self.emit_if_written(class, name),
+            Events::Shrink(class, name) => self.emit(class, name),
+            Events::Move { from, to } => return self.emit(Classes::GENERIC, if is_removed { from } else { to }),
+            Events::Custom(emit) => emit(self),
+        }
+        if self.has_ended_fields {
+            self.emit(Classes::HASH, "hdel");
+        }
+        if is_removed {
+            self.emit(Classes::GENERIC, "del");
+        }
+    }
+}
+
 /// The combined effect of a command on one key.
 struct Outcome<'a> {
     db: Db,
@@ -151,172 +215,26 @@ pub fn name_touches<'a>(by: Option<(&Command, Args<'a>)>, touches: impl Iterator
         }
     }
     let Some((command, args)) = by else { return };
-    if matches!(command.name, "rename" | "renamenx" | "move" | "smove") && outcomes.len() > 1 {
+    let properties = command.properties();
+    match properties.transfer {
         // Emit the source before the destination, whichever changed first.
-        let is_source =
-            |outcome: &Outcome<'_>| if command.name == "move" { outcome.fate == Some(Fate::Removed) } else { outcome.key == args.get(1) };
-        outcomes.sort_by_key(|outcome| !is_source(outcome));
-    }
-    if matches!(command.name, "blmove" | "brpoplpush" | "lmove" | "rpoplpush") {
+        Transfer::Rename | Transfer::Member => outcomes.sort_by_key(|outcome| outcome.key != args.get(1)),
+        Transfer::ToDatabase => outcomes.sort_by_key(|outcome| outcome.fate != Some(Fate::Removed)),
         // As in Redis, emit the push before the pop.
-        outcomes.sort_by_key(|outcome| outcome.key != args.get(2));
+        _ if command.spread == Spread::Move => outcomes.sort_by_key(|outcome| outcome.key != args.get(2)),
+        _ => {}
     }
     for Outcome { db, key, is_new, fate, is_trimmed, has_ended_fields } in outcomes {
         let mut event = |class, name| emit(Event { class, name, db, key });
         if is_new {
             event(Classes::NEW, "new");
         }
-        match fate {
-            Some(fate) if has_ended_fields => name_ended_fields(command, fate, &mut event),
-            Some(Fate::Removed) => name_removed(command, args, key, &mut event),
-            // Only pending lists changed.
-            Some(Fate::Kept) if matches!(command.name, "xackdel" | "xdelex") => {}
-            Some(_) => name_written(command, args, key, &mut event),
-            None => {}
+        if let Some(fate) = fate {
+            KeyChange { command, args, key, fate, has_ended_fields, sink: &mut event }.emit_all(properties.events);
         }
         if is_trimmed {
             event(Classes::STREAM, "xtrim");
         }
-    }
-}
-
-/// An expiry time in the past deletes fields, whichever command set it.
-fn name_ended_fields(command: &Command, fate: Fate, event: &mut impl FnMut(Classes, &'static str)) {
-    if command.name == "hsetex" {
-        event(Classes::HASH, "hset");
-    }
-    event(Classes::HASH, "hdel");
-    if fate == Fate::Removed {
-        event(Classes::GENERIC, "del");
-    }
-}
-
-fn name_removed(command: &Command, args: Args<'_>, key: &[u8], event: &mut impl FnMut(Classes, &'static str)) {
-    match command.name {
-        "rename" | "renamenx" => return event(Classes::GENERIC, "rename_from"),
-        "move" => return event(Classes::GENERIC, "move_from"),
-        // A command that removes the last element emits its own event and then `del`.
-        "blmove" | "blmpop" | "blpop" | "brpop" | "brpoplpush" | "bzmpop" | "bzpopmax" | "bzpopmin" | "hdel" | "hgetdel" | "lmove"
-        | "lmpop" | "lpop" | "lrem" | "ltrim" | "rpop" | "rpoplpush" | "smove" | "spop" | "srem" | "zmpop" | "zpopmax" | "zpopmin"
-        | "zrem" | "zremrangebylex" | "zremrangebyrank" | "zremrangebyscore" => name_written(command, args, key, event),
-        _ => {}
-    }
-    event(Classes::GENERIC, "del");
-}
-
-fn name_written(command: &Command, args: Args<'_>, key: &[u8], event: &mut impl FnMut(Classes, &'static str)) {
-    use Classes as C;
-    let has_option = |from: usize, names: &[&str]| {
-        args.len() > from && args.iter_from(from).any(|arg| names.iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes())))
-    };
-    // The argument after the last key selects the end to pop from.
-    let side = || keys_of(command, args).last().map_or(&b""[..], |last| if last + 1 < args.len() { args.get(last + 1) } else { &b""[..] });
-    let popped = |left: bool| if left { "lpop" } else { "rpop" };
-    let pushed = |left: bool| if left { "lpush" } else { "rpush" };
-    let is_left = |word: &[u8]| word.eq_ignore_ascii_case(b"left");
-    let (class, name) = match command.full_name {
-        "bitop" | "getset" | "mset" | "msetex" | "msetnx" | "psetex" | "set" | "setex" | "setnx" => (C::STRING, "set"),
-        "append" => (C::STRING, "append"),
-        "bitfield" | "setbit" => (C::STRING, "setbit"),
-        "decr" | "decrby" | "incr" | "incrby" => (C::STRING, "incrby"),
-        "incrbyfloat" => (C::STRING, "incrbyfloat"),
-        "pfadd" | "pfmerge" => (C::STRING, "pfadd"),
-        "setrange" => (C::STRING, "setrange"),
-        "copy" => (C::GENERIC, "copy_to"),
-        "expire" | "expireat" | "pexpire" | "pexpireat" => (C::GENERIC, "expire"),
-        "getex" => (C::GENERIC, if has_option(2, &["persist"]) { "persist" } else { "expire" }),
-        "move" => (C::GENERIC, "move_to"),
-        "persist" => (C::GENERIC, "persist"),
-        "rename" | "renamenx" => (C::GENERIC, "rename_to"),
-        "restore" | "restore-asking" => (C::GENERIC, "restore"),
-        "blmove" | "lmove" => {
-            if key == args.get(2) {
-                event(C::LIST, pushed(is_left(args.get(4))));
-            }
-            if key != args.get(1) {
-                return;
-            }
-            (C::LIST, popped(is_left(args.get(3))))
-        }
-        "brpoplpush" | "rpoplpush" => {
-            if key == args.get(2) {
-                event(C::LIST, "lpush");
-            }
-            if key != args.get(1) {
-                return;
-            }
-            (C::LIST, "rpop")
-        }
-        "blmpop" | "lmpop" => (C::LIST, popped(is_left(side()))),
-        "blpop" | "lpop" => (C::LIST, "lpop"),
-        "brpop" | "rpop" => (C::LIST, "rpop"),
-        "linsert" => (C::LIST, "linsert"),
-        "lpush" | "lpushx" => (C::LIST, "lpush"),
-        "lrem" => (C::LIST, "lrem"),
-        "lset" => (C::LIST, "lset"),
-        "ltrim" => (C::LIST, "ltrim"),
-        "rpush" | "rpushx" => (C::LIST, "rpush"),
-        "sort" => (C::LIST, "sortstore"),
-        "sadd" => (C::SET, "sadd"),
-        "sdiffstore" => (C::SET, "sdiffstore"),
-        "sinterstore" => (C::SET, "sinterstore"),
-        "smove" => (C::SET, if key == args.get(1) { "srem" } else { "sadd" }),
-        "spop" => (C::SET, "spop"),
-        "srem" => (C::SET, "srem"),
-        "sunionstore" => (C::SET, "sunionstore"),
-        "hdel" | "hgetdel" => (C::HASH, "hdel"),
-        "hexpire" | "hexpireat" | "hpexpire" | "hpexpireat" => (C::HASH, "hexpire"),
-        "hgetex" => (C::HASH, if args.get(2).eq_ignore_ascii_case(b"persist") { "hpersist" } else { "hexpire" }),
-        "hincrby" => (C::HASH, "hincrby"),
-        "hincrbyfloat" => (C::HASH, "hincrbyfloat"),
-        "hmset" | "hset" | "hsetex" | "hsetnx" => (C::HASH, "hset"),
-        "hpersist" => (C::HASH, "hpersist"),
-        "bzmpop" | "zmpop" => (C::SORTED_SET, if side().eq_ignore_ascii_case(b"min") { "zpopmin" } else { "zpopmax" }),
-        "bzpopmax" | "zpopmax" => (C::SORTED_SET, "zpopmax"),
-        "bzpopmin" | "zpopmin" => (C::SORTED_SET, "zpopmin"),
-        "geoadd" => (C::SORTED_SET, "zadd"),
-        "georadius" | "georadiusbymember" => (C::SORTED_SET, "georadiusstore"),
-        "geosearchstore" => (C::SORTED_SET, "geosearchstore"),
-        "zadd" => {
-            // Options end where the first score begins.
-            let is_option =
-                |arg: &&[u8]| ["nx", "xx", "gt", "lt", "ch", "incr"].iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes()));
-            let is_increment = args.iter_from(2).take_while(is_option).any(|arg| arg.eq_ignore_ascii_case(b"incr"));
-            (C::SORTED_SET, if is_increment { "zincr" } else { "zadd" })
-        }
-        "zdiffstore" => (C::SORTED_SET, "zdiffstore"),
-        "zincrby" => (C::SORTED_SET, "zincr"),
-        "zinterstore" => (C::SORTED_SET, "zinterstore"),
-        "zrangestore" => (C::SORTED_SET, "zrangestore"),
-        "zrem" => (C::SORTED_SET, "zrem"),
-        "zremrangebylex" => (C::SORTED_SET, "zremrangebylex"),
-        "zremrangebyrank" => (C::SORTED_SET, "zremrangebyrank"),
-        "zremrangebyscore" => (C::SORTED_SET, "zremrangebyscore"),
-        "zunionstore" => (C::SORTED_SET, "zunionstore"),
-        "xadd" => (C::STREAM, "xadd"),
-        "xackdel" | "xdel" | "xdelex" => (C::STREAM, "xdel"),
-        "xgroup|create" => (C::STREAM, "xgroup-create"),
-        "xgroup|createconsumer" => (C::STREAM, "xgroup-createconsumer"),
-        "xgroup|delconsumer" => (C::STREAM, "xgroup-delconsumer"),
-        "xgroup|destroy" => (C::STREAM, "xgroup-destroy"),
-        "xgroup|setid" => (C::STREAM, "xgroup-setid"),
-        "xsetid" => (C::STREAM, "xsetid"),
-        "xtrim" => (C::STREAM, "xtrim"),
-        // Other commands change only internal state, such as a consumer group's read position.
-        _ => return,
-    };
-    const TIMES: [&str; 4] = ["ex", "px", "exat", "pxat"];
-    if command.name == "msetex" && has_option(keys_of(command, args).last().map_or(0, |last| last + 2), &TIMES) {
-        event(C::GENERIC, "expire");
-    }
-    event(class, name);
-    if matches!(command.name, "setex" | "psetex") || (command.name == "set" && has_option(3, &TIMES)) {
-        event(C::GENERIC, "expire");
-    }
-    // Fields and values follow the options and may look like one.
-    let options = || args.iter_from(2).take_while(|arg| !arg.eq_ignore_ascii_case(b"fields"));
-    if command.name == "hsetex" && options().any(|arg| TIMES.iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes()))) {
-        event(C::HASH, "hexpire");
     }
 }
 

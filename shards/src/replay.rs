@@ -7,6 +7,7 @@ mod skew;
 
 pub use skew::{Divergence, Resolution, StreamReplay};
 
+use crate::command::properties::{Action, KeyspaceAction};
 use crate::collection::LargeId;
 use crate::command::{COMMANDS_BY_NUMBER, Call, Command, Handler, Resolved, keys_of, resolve};
 use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
@@ -138,17 +139,17 @@ impl Shard {
         let mut spans = Vec::new();
         let args = words.spans(&mut spans);
         let (command, _) = command_of(args)?;
-        match command.full_name {
-            "flushdb" => self.clear_partitions(entry.db, partitions),
-            "flushall" => (0..self.db_count()).for_each(|db| self.clear_partitions(Db(db), partitions)),
-            "swapdb" => {
+        match command.properties().action {
+            Action::Keyspace(KeyspaceAction::Flush) => self.clear_partitions(entry.db, partitions),
+            Action::Keyspace(KeyspaceAction::FlushAll) => (0..self.db_count()).for_each(|db| self.clear_partitions(Db(db), partitions)),
+            Action::Keyspace(KeyspaceAction::Swap) => {
                 let [first, second] = [1, 2].map(|index| std::str::from_utf8(args.get(index)).ok().and_then(|text| text.parse().ok()));
                 match (first.and_then(|db| Call::db_of(self, db)), second.and_then(|db| Call::db_of(self, db))) {
                     (Some(first), Some(second)) => self.swap_partitions(first, second, partitions),
                     _ => return Err(refused("swapdb names a database that does not exist")),
                 }
             }
-            other => return Err(refused(format!("{other} does not apply to all partitions"))),
+            _ => return Err(refused(format!("{} does not apply to all partitions", command.full_name))),
         }
         Ok(())
     }

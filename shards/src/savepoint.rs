@@ -8,7 +8,6 @@ use crate::collection::LargeId;
 use crate::command::{Command, Flags, Spread, keys_of, validate};
 use crate::key::Db;
 use crate::modified_keys::{Fate, Touch};
-use crate::number;
 use crate::shard::{Deadline, Expiry, Kind, Shard};
 use crate::storage::record::Record;
 use crate::wire::Args;
@@ -17,8 +16,6 @@ use std::ops::Range;
 
 /// Strings up to this length are always copied whole.
 const COPIED_STRING_BYTES_MAX: usize = 4096;
-/// The most bytes that one `SETBIT` or `BITFIELD` operation spans.
-const BIT_FIELD_BYTES_MAX: usize = 9;
 
 type DbKey = (Db, Box<[u8]>);
 
@@ -77,7 +74,7 @@ impl Savepoint {
         }
         let record = shard.live_record(key.0, &shard.key(&key.1), now);
         if let Some(record) = record.filter(|record| record.kind() == Kind::String && record.value().len() > COPIED_STRING_BYTES_MAX)
-            && let Some(ranges) = overwritten_ranges(command, args)
+            && let Some(ranges) = (command.properties().overwritten_ranges)(args)
         {
             let (value, len) = (record.value(), record.value().len());
             let parts =
@@ -129,28 +126,4 @@ impl Savepoint {
         (shard.counts.hits, shard.counts.misses) = (self.hits, self.misses);
         self.release(shard);
     }
-}
-
-/// The bytes of a string that a command may overwrite, besides growing it or changing its TTL. `None` if it may replace the string.
-fn overwritten_ranges(command: &Command, args: Args<'_>) -> Option<Vec<Range<usize>>> {
-    let parse = |text: &[u8]| usize::try_from(number::parse_i64(text)?).ok();
-    let field_at = |bit: usize| bit / 8..bit / 8 + BIT_FIELD_BYTES_MAX;
-    let mut ranges = Vec::new();
-    match command.name {
-        "append" | "persist" => {}
-        "expire" | "pexpire" if parse(args.get(2))? > 0 => {}
-        "setbit" => ranges.push(field_at(parse(args.get(2))?)),
-        "setrange" => ranges.push(parse(args.get(2)).map(|start| start..start + args.get(3).len())?),
-        "bitfield" => {
-            let writes = |at: &usize| args.get(*at).eq_ignore_ascii_case(b"set") || args.get(*at).eq_ignore_ascii_case(b"incrby");
-            for at in (2..args.len() - 2).filter(writes) {
-                ranges.push(field_at(match args.get(at + 2) {
-                    [b'#', index @ ..] => parse(index)?.checked_mul(parse(args.get(at + 1).get(1..)?)?)?,
-                    offset => parse(offset)?,
-                }));
-            }
-        }
-        _ => return None,
-    }
-    Some(ranges)
 }

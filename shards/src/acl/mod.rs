@@ -9,9 +9,10 @@ mod ordered;
 mod reach;
 mod selector;
 
+use crate::command::properties::{Action, NamespaceAction, properties_of};
 use crate::Db;
 use crate::command::table::find_full;
-use crate::command::{COMMANDS_BY_NUMBER, Command};
+use crate::command::{COMMANDS_BY_NUMBER, Command, Flags, Keys};
 use crate::wire::Args;
 #[doc(hidden)]
 pub use databases::DbGrant;
@@ -126,9 +127,10 @@ impl Permissions {
 
     /// Command-specific checks that selectors do not cover.
     fn check_special_cases(&self, command: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Result<(), Denial> {
-        match COMMANDS_BY_NUMBER[usize::from(command)].full_name {
-            "sort" | "sort_ro" => self.check_lookups(command, args, db, find),
-            "config|set" => self.check_settings(args, db, find),
+        let spec = COMMANDS_BY_NUMBER[usize::from(command)];
+        match properties_of(command).action {
+            Action::SetConfig => self.check_settings(args, db, find),
+            _ if spec.flags.has(Flags::TOUCHES_ARBITRARY_KEYS) && spec.keys != Keys::None => self.check_lookups(command, args, db, find),
             _ => Ok(()),
         }
     }
@@ -340,17 +342,16 @@ fn lookup_of(args: Args<'_>) -> Option<&'static str> {
 /// Locates a command's channel arguments: the first index, whether there is only one, and whether they are patterns. Unsubscribing needs no
 /// permission.
 fn channels_of(command: &Command) -> Option<(usize, bool, bool)> {
-    match command.name {
-        "publish" | "spublish" => Some((1, true, false)),
-        "subscribe" | "ssubscribe" => Some((1, false, false)),
-        "psubscribe" => Some((1, false, true)),
+    match command.properties().action {
+        Action::Publish { .. } => Some((1, true, false)),
+        Action::Subscribe { to_patterns } => Some((1, false, to_patterns)),
         _ => None,
     }
 }
 
 /// The argument index of the key prefix, for a command that deletes keys by prefix.
 fn prefix_of(command: &Command) -> Option<usize> {
-    (command.full_name == "namespace|erase").then_some(3)
+    (command.properties().action == Action::Namespace(NamespaceAction::Erase)).then_some(3)
 }
 
 #[cfg(test)]

@@ -142,36 +142,13 @@ pub fn keys_with_access<'a>(command: &'static Command, args: Args<'a>) -> impl I
     keys.map(move |index| (index, access_at(command, args, index))).filter(|(_, access)| !access.has(KeyAccess::NotKey))
 }
 
-/// The access flags of the key at `index`. For `SET` and `BITFIELD` they depend on the arguments.
+/// The access flags of the key at `index`.
 fn access_at(command: &Command, args: Args<'_>, index: usize) -> KeyAccesses {
-    use KeyAccess::{Access, OW, RO, RW, Update};
-    let any_is =
-        |words: &[&str], from: usize| args.iter_from(from).any(|arg| words.iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes())));
-    match command.name {
-        "set" if any_is(&["get"], 3) => KeyAccesses::of(&[RW, Access, Update]),
-        "set" => KeyAccesses::of(&[OW, Update]),
-        "bitfield" if bitfield_reads_only(args) => KeyAccesses::of(&[RO, Access]),
-        "bitfield" => KeyAccesses::of(&[RW, Access, Update]),
-        _ => {
-            let mut specs = command.key_specs.iter().flatten();
-            let covering = specs.rfind(|spec| spec.first as usize <= index);
-            covering.map(|spec| spec.access).unwrap_or_default()
-        }
+    if let Some(key_access) = command.properties().key_access {
+        return key_access(args);
     }
-}
-
-/// Whether every operation of a `BITFIELD` is a complete `GET`. Anything unrecognized counts as a write.
-fn bitfield_reads_only(args: Args<'_>) -> bool {
-    let mut index = 2;
-    while index < args.len() {
-        let is = |word: &[u8]| args.get(index).eq_ignore_ascii_case(word);
-        index += match args.len() - index {
-            3.. if is(b"GET") => 3,
-            2.. if is(b"OVERFLOW") => 2,
-            _ => return false,
-        };
-    }
-    true
+    let covering = command.key_specs.iter().flatten().rfind(|spec| spec.first as usize <= index);
+    covering.map(|spec| spec.access).unwrap_or_default()
 }
 
 /// The ten fields of `COMMAND INFO`.

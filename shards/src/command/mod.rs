@@ -22,6 +22,8 @@ pub mod keys;
 pub mod lcs;
 pub mod lists;
 pub mod object;
+#[doc(hidden)]
+pub mod properties;
 mod reply_limit;
 pub mod scan;
 pub mod sets;

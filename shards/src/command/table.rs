@@ -3,6 +3,7 @@
 //! The table is built at compile time, so startup needs no computation or locks. A command's number is its index in [`COMMANDS_BY_NUMBER`].
 //! It is stable for the life of the process, so per-command statistics can use a plain array.
 
+mod arguments;
 mod bits;
 mod cluster;
 mod connection;
@@ -14,6 +15,7 @@ mod lists;
 mod namespaces;
 mod pubsub;
 mod replica_set;
+mod row;
 mod scripting;
 mod search;
 mod sentinel;
@@ -25,12 +27,14 @@ mod streams;
 mod strings;
 mod transactions;
 
+use super::properties::Properties;
 use super::spec::{Command, Handler, Keys};
 use crate::number;
 use crate::wire::{Args, Reply};
+use row::Row;
 
 /// Every group's commands.
-const GROUPS: &[&[Command]] = &[
+const GROUPS: &[&[Row]] = &[
     bits::COMMANDS,
     cluster::COMMANDS,
     connection::COMMANDS,
@@ -75,24 +79,86 @@ pub const COMMAND_COUNT: usize = {
 };
 const _: () = assert!(COMMAND_COUNT < u16::MAX as usize);
 
-static COMMANDS_ORDERED: [Command; TOP_COUNT] = {
-    let mut all = [Command::new("", 0, Handler::Container); TOP_COUNT];
+/// The number of subcommands.
+const SUBCOMMAND_COUNT: usize = {
+    let (mut count, mut index) = (0, 0);
+    while index < TOP_COUNT {
+        count += ROWS[index].subcommands.len();
+        index += 1;
+    }
+    count
+};
+
+/// The rows of the top-level commands, by number. Only the compiler reads them.
+static ROWS: [Row; TOP_COUNT] = {
+    let mut all = [Row::new("", 0, Handler::Container); TOP_COUNT];
     let (mut count, mut group) = (0, 0);
     while group < GROUPS.len() {
         let mut index = 0;
         while index < GROUPS[group].len() {
             // Insertion sort by name.
-            let command = GROUPS[group][index];
+            let row = GROUPS[group][index];
             let mut position = count;
-            while position > 0 && is_before(command.name, all[position - 1].name) {
+            while position > 0 && is_before(row.command.name, all[position - 1].command.name) {
                 all[position] = all[position - 1];
                 position -= 1;
             }
-            all[position] = command;
+            all[position] = row;
             count += 1;
             index += 1;
         }
         group += 1;
+    }
+    all
+};
+
+/// The rows of all commands and subcommands, by number, with inherited attributes. Only the compiler reads them.
+static ROWS_BY_NUMBER: [Row; TOP_COUNT + SUBCOMMAND_COUNT] = {
+    let mut all = [ROWS[0]; TOP_COUNT + SUBCOMMAND_COUNT];
+    let mut index = 0;
+    while index < TOP_COUNT {
+        all[index] = ROWS[index];
+        let mut sub = 0;
+        while sub < ROWS[index].subcommands.len() {
+            let row = &mut all[FIRST_SUBCOMMAND[index] as usize + sub];
+            *row = ROWS[index].subcommands[sub];
+            row.properties.attributes |= ROWS[index].properties.attributes;
+            sub += 1;
+        }
+        index += 1;
+    }
+    all
+};
+
+static COMMANDS_ORDERED: [Command; TOP_COUNT] = {
+    let mut all = [ROWS[0].command; TOP_COUNT];
+    let mut index = 0;
+    while index < TOP_COUNT {
+        let (_, rest) = SUBCOMMANDS.split_at(FIRST_SUBCOMMAND[index] as usize - TOP_COUNT);
+        all[index] = ROWS[index].command.subcommands(rest.split_at(ROWS[index].subcommands.len()).0);
+        index += 1;
+    }
+    all
+};
+
+static SUBCOMMANDS: [Command; SUBCOMMAND_COUNT] = {
+    let mut all = [ROWS[0].command; SUBCOMMAND_COUNT];
+    let mut index = 0;
+    while index < SUBCOMMAND_COUNT {
+        all[index] = ROWS_BY_NUMBER[TOP_COUNT + index].command;
+        index += 1;
+    }
+    all
+};
+
+/// By command number. They are kept apart from [`Command`], which is a released type and cannot gain fields.
+static PROPERTIES: [Properties; COMMAND_COUNT] = {
+    let mut all = [Properties::DEFAULT; COMMAND_COUNT];
+    let mut number = 0;
+    while number < COMMAND_COUNT {
+        ROWS_BY_NUMBER[number].check();
+        all[number] = ROWS_BY_NUMBER[number].properties;
+        number += 1;
     }
     all
 };
@@ -103,17 +169,10 @@ pub static COMMANDS: &[Command] = &COMMANDS_ORDERED;
 /// Every command and subcommand by its number.
 pub static COMMANDS_BY_NUMBER: [&Command; COMMAND_COUNT] = {
     let mut all = [&COMMANDS_ORDERED[0]; COMMAND_COUNT];
-    let (mut number, mut index) = (TOP_COUNT, 0);
-    while index < TOP_COUNT {
-        all[index] = &COMMANDS_ORDERED[index];
-        let subcommands = COMMANDS_ORDERED[index].subcommands;
-        let mut sub = 0;
-        while sub < subcommands.len() {
-            all[number] = &subcommands[sub];
-            number += 1;
-            sub += 1;
-        }
-        index += 1;
+    let mut number = 0;
+    while number < COMMAND_COUNT {
+        all[number] = if number < TOP_COUNT { &COMMANDS_ORDERED[number] } else { &SUBCOMMANDS[number - TOP_COUNT] };
+        number += 1;
     }
     all
 };
@@ -124,11 +183,42 @@ static FIRST_SUBCOMMAND: [u16; TOP_COUNT] = {
     let (mut number, mut index) = (TOP_COUNT, 0);
     while index < TOP_COUNT {
         all[index] = number as u16;
-        number += COMMANDS_ORDERED[index].subcommands.len();
+        number += ROWS[index].subcommands.len();
         index += 1;
     }
     all
 };
+
+/// The properties of the command with this number.
+#[doc(hidden)]
+#[inline]
+pub fn properties_of(number: u16) -> &'static Properties {
+    &PROPERTIES[usize::from(number)]
+}
+
+impl Command {
+    /// The properties that its table row declares. O(1) for a reference into the table; a copy is looked up by name.
+    #[doc(hidden)]
+    #[inline]
+    pub fn properties(&self) -> &'static Properties {
+        self.index_in(&COMMANDS_ORDERED).map_or_else(|| self.find_properties(), |number| &PROPERTIES[number])
+    }
+
+    #[inline(never)]
+    fn find_properties(&self) -> &'static Properties {
+        match self.index_in(&SUBCOMMANDS) {
+            Some(index) => &PROPERTIES[TOP_COUNT + index],
+            None => find_full(self.full_name.as_bytes()).map_or(&Properties::DEFAULT, |(number, _)| properties_of(number)),
+        }
+    }
+
+    /// Its index, if this reference points into `table`.
+    #[inline]
+    fn index_in(&self, table: &[Command]) -> Option<usize> {
+        let offset = std::ptr::from_ref(self).addr().wrapping_sub(table.as_ptr().addr());
+        (offset < size_of_val(table)).then(|| offset / size_of::<Command>())
+    }
+}
 
 /// The result of resolving a request's command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -450,6 +540,7 @@ const fn is_before(left: &str, right: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::properties::Attribute;
     use crate::command::spec::{Category, Flags, Handler, Spread};
     use crate::wire::{Limits, Parsed, Proto, parse, split_words};
 
@@ -577,6 +668,23 @@ mod tests {
     }
 
     #[test]
+    fn a_reference_a_copy_and_a_number_give_the_same_properties() {
+        for (number, command) in (0..).zip(COMMANDS_BY_NUMBER) {
+            let copy = *command;
+            assert!(std::ptr::eq(command.properties(), properties_of(number)), "{}", command.full_name);
+            assert!(std::ptr::eq(copy.properties(), properties_of(number)), "{}", command.full_name);
+        }
+        assert!(!Command::new("unknown", 1, Handler::Engine).properties().has(Attribute::Audited));
+    }
+
+    #[test]
+    fn subcommands_inherit_attributes() {
+        let has = |name: &str, attribute| find_full(name.as_bytes()).unwrap().1.properties().has(attribute);
+        assert!(has("client|list", Attribute::PauseExempt) && has("client|reply", Attribute::PauseExempt));
+        assert!(has("client|reply", Attribute::Pipelined) && !has("client|list", Attribute::Pipelined));
+    }
+
+    #[test]
     fn near_miss_names_are_not_found() {
         for command in COMMANDS {
             let name = command.name.as_bytes();
@@ -625,6 +733,7 @@ mod tests {
                     Keys::None | Keys::Listed { .. } => panic!("{name} has no keys to split across shards"),
                 }
             }
+            assert!(command.name != "help" || command.properties().has(Attribute::Report), "{name}");
             let categories = command.categories_all();
             assert!(categories.has(Category::Fast) != categories.has(Category::Slow), "{name}");
         }

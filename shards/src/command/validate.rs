@@ -4,7 +4,8 @@
 //! before the handler runs, to split a command across shards, save undo records and apply namespace rules. Handlers and those callers
 //! share the parsers below, so a request means the same and fails alike when it is sent directly, in `MULTI` or from a script.
 
-use super::{Command, errors};
+use super::properties::{Action, ScriptSource, Transfer};
+use super::{Command, Spread, errors};
 use crate::key::Db;
 use crate::number;
 use crate::wire::Args;
@@ -15,8 +16,8 @@ use crate::wire::Args;
 /// # Errors
 /// The text of the error reply.
 pub fn check(command: &Command, args: Args<'_>, db_count: u16) -> Result<(), &'static str> {
-    match command.full_name {
-        "mset" => mset_pairs(args),
+    match command.spread {
+        Spread::Each => mset_pairs(args),
         _ => target_db(command, args, db_count).map(drop),
     }
 }
@@ -26,9 +27,9 @@ pub fn check(command: &Command, args: Args<'_>, db_count: u16) -> Result<(), &'s
 /// # Errors
 /// If the options are malformed or the database does not exist.
 pub fn target_db(command: &Command, args: Args<'_>, db_count: u16) -> Result<Option<Db>, &'static str> {
-    match command.full_name {
-        "move" => db_index(args.get(2), db_count).map(Some),
-        "copy" => CopyOptions::parse(args, db_count).map(|options| options.db),
+    match command.properties().transfer {
+        Transfer::ToDatabase => db_index(args.get(2), db_count).map(Some),
+        Transfer::Copy => CopyOptions::parse(args, db_count).map(|options| options.db),
         _ => Ok(None),
     }
 }
@@ -38,7 +39,8 @@ pub fn target_db(command: &Command, args: Args<'_>, db_count: u16) -> Result<Opt
 /// # Errors
 /// If it is not an integer, is negative, or exceeds the number of remaining arguments.
 pub fn script_key_count(command: &Command, args: Args<'_>) -> Result<usize, &'static str> {
-    let not_integer = if command.name.starts_with("fcall") { "ERR Bad number of keys provided" } else { errors::NOT_INTEGER };
+    let is_function = command.properties().action == Action::RunScript(ScriptSource::Function);
+    let not_integer = if is_function { "ERR Bad number of keys provided" } else { errors::NOT_INTEGER };
     match usize::try_from(number::parse_i64(args.get(2)).ok_or(not_integer)?) {
         Err(_) => Err("ERR Number of keys can't be negative"),
         Ok(count) if count > args.len() - 3 => Err("ERR Number of keys can't be greater than number of args"),

@@ -117,7 +117,7 @@ impl StreamReplay {
         let LoggedCommand { command, args, db, .. } = *logged;
         // A timestamp that was logged too late is always that of the previous entry.
         let is_exact = self.clock_ms.is_some_and(|previous| previous != now);
-        if is_exact || shard.len_with_deadline(db) + shard.len_with_field_deadlines(db) == 0 || ignores_old_value(logged) {
+        if is_exact || shard.len_with_deadline(db) + shard.len_with_field_deadlines(db) == 0 || (command.properties().ignores_old_value)(args) {
             return Vec::new();
         }
         let candidate = |index| {
@@ -138,19 +138,6 @@ impl StreamReplay {
     }
 }
 
-fn has_option(logged: &LoggedCommand<'_>, option: &[u8]) -> bool {
-    logged.args.iter_from(3).any(|arg| arg.eq_ignore_ascii_case(option))
-}
-
-/// Whether the command leaves the same state whether or not its keys had expired.
-fn ignores_old_value(logged: &LoggedCommand<'_>) -> bool {
-    match logged.command.full_name {
-        "del" | "unlink" | "getdel" | "hdel" | "mset" | "msetnx" | "setnx" | "setex" | "psetex" | "getset" | "restore" => true,
-        "set" => ![&b"xx"[..], b"keepttl", b"ifeq"].iter().any(|option| has_option(logged, option)),
-        _ => false,
-    }
-}
-
 fn retry_before_expiry(shard: &mut Shard, logged: &mut LoggedCommand<'_>, candidates: &[Candidate<'_>]) -> bool {
     candidates.iter().any(|Candidate { key, alive_ms, record }| {
         shard.import(logged.db, key, record, *alive_ms).expect("the shard exported this record");
@@ -160,11 +147,8 @@ fn retry_before_expiry(shard: &mut Shard, logged: &mut LoggedCommand<'_>, candid
 
 /// Retries a command that can only have succeeded if its key, which is about to expire, was already gone.
 fn retry_after_expiry(shard: &mut Shard, logged: &mut LoggedCommand<'_>, now: u64) -> bool {
-    let needs_absence = match logged.command.full_name {
-        "setnx" => true,
-        "set" => has_option(logged, b"nx"),
-        _ => logged.reply.starts_with(b"-WRONGTYPE") && keys_of(logged.command, logged.args).count() == 1,
-    };
+    let needs_absence = (logged.command.properties().requires_absence)(logged.args)
+        || (logged.reply.starts_with(b"-WRONGTYPE") && keys_of(logged.command, logged.args).count() == 1);
     let expires_soon =
         shard.peek(logged.db, &logged.key, now).and_then(|found| found.ends_at).is_some_and(|end| end.0 - now <= SKEW_MS_MAX);
     needs_absence && expires_soon && shard.delete(logged.db, &logged.key, now) && logged.run(shard, now) == Ok(true)

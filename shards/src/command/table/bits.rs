@@ -1,60 +1,115 @@
 //! Command table: bitmaps.
 
+use std::ops::Range;
+use crate::wire::Args;
+use crate::events::{Classes, Events};
+use super::arguments::{is_any, is_word, offset_of, unsigned};
+use super::row::Row;
+use crate::command::properties::{ByteRanges, Form};
 use crate::command::bits;
 use crate::command::spec::Handler::Shard;
-use crate::command::spec::{Category, Command, Flags, KeyAccess, Spread};
+use crate::command::spec::{Category, Flags, KeyAccess, KeyAccesses, Spread};
 
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Command] = &[
-    Command::new("bitcount", -2, Shard(bits::bitcount))
+pub(super) const COMMANDS: &[Row] = &[
+    Row::new("bitcount", -2, Shard(bits::bitcount))
         .about("bitmap", "2.6.0", "O(n) in the bytes examined")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Bitmap])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key [start end [BYTE | BIT]]", "Counts the set bits in a string or a range of it."),
-    Command::new("bitfield", -2, Shard(bits::bitfield))
+    Row::new("bitfield", -2, Shard(bits::bitfield))
         .about("bitmap", "3.2.0", "O(1) for each operation")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Bitmap])
         .key(1, &[KeyAccess::RW, KeyAccess::Update, KeyAccess::Access, KeyAccess::VariableFlags])
+        .writes(Form::Change, Events::Write(Classes::STRING, "setbit"))
+        .key_access(bitfield_access)
+        .overwritten_ranges(bitfield_ranges)
+        .padded_bytes(bitfield_end)
         .says(
             "key [GET encoding offset | [OVERFLOW (WRAP | SAT | FAIL)] (SET encoding offset value:integer \
              | INCRBY encoding offset increment)]...",
             "Reads and writes integers of a given bit width inside a string.",
         ),
-    Command::new("bitfield_ro", -2, Shard(bits::bitfield_ro))
+    Row::new("bitfield_ro", -2, Shard(bits::bitfield_ro))
         .about("bitmap", "6.0.0", "O(1) for each operation")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Bitmap])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key [GET encoding offset]...", "Reads integers of a given bit width from a string."),
-    Command::new("bitop", -4, Shard(bits::bitop))
+    Row::new("bitop", -4, Shard(bits::bitop))
         .about("bitmap", "2.6.0", "O(n) in the longest string")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Bitmap])
         .key(2, &[KeyAccess::OW, KeyAccess::Update])
         .keys(3, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
+        .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
         .says(
             "(AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE) destkey:key key...",
             "Combines strings with a bitwise operator and stores the result.",
         ),
-    Command::new("bitpos", -3, Shard(bits::bitpos))
+    Row::new("bitpos", -3, Shard(bits::bitpos))
         .about("bitmap", "2.8.7", "O(n) in the bytes examined")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Bitmap])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key bit [start [end [BYTE | BIT]]]", "Returns the position of the first 1 or 0 bit in a string."),
-    Command::new("getbit", 3, Shard(bits::getbit))
+    Row::new("getbit", 3, Shard(bits::getbit))
         .about("bitmap", "2.2.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Bitmap])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key offset", "Reads one bit of a string."),
-    Command::new("setbit", 4, Shard(bits::setbit))
+    Row::new("setbit", 4, Shard(bits::setbit))
         .about("bitmap", "2.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Bitmap])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
+        .writes(Form::Change, Events::Write(Classes::STRING, "setbit"))
+        .overwritten_ranges(|args| Some(vec![field_at(offset_of(args.get(2))?)]))
+        .padded_bytes(|args| unsigned(args.get(2)) / 8 + 1)
         .says("key offset value:integer", "Writes one bit of a string and returns its previous value."),
 ];
+
+/// The bytes that one `SETBIT` or `BITFIELD` operation can span.
+fn field_at(bit: usize) -> Range<usize> {
+    const FIELD_BYTES_MAX: usize = 9;
+    bit / 8..bit / 8 + FIELD_BYTES_MAX
+}
+
+/// A `BITFIELD` only reads if every operation is a complete `GET`. Anything unrecognized counts as a write.
+fn bitfield_access(args: Args<'_>) -> KeyAccesses {
+    let mut index = 2;
+    while index < args.len() {
+        index += match args.len() - index {
+            3.. if is_word(args, index, "get") => 3,
+            2.. if is_word(args, index, "overflow") => 2,
+            _ => return KeyAccesses::of(&[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update]),
+        };
+    }
+    KeyAccesses::of(&[KeyAccess::RO, KeyAccess::Access])
+}
+
+/// The width and the offset of each field that a `BITFIELD` writes, unparsed.
+fn written_fields(args: Args<'_>) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let operations = (2..args.len().saturating_sub(2)).filter(move |index| is_any(args.get(*index), &["set", "incrby"]));
+    operations.map(move |index| (args.get(index + 1).get(1..).unwrap_or_default(), args.get(index + 2)))
+}
+
+fn bitfield_ranges(args: Args<'_>) -> Option<ByteRanges> {
+    let first_bit = |(bits, offset): (&[u8], &[u8])| match offset {
+        [b'#', nth @ ..] => offset_of(nth)?.checked_mul(offset_of(bits)?),
+        _ => offset_of(offset),
+    };
+    written_fields(args).map(|field| first_bit(field).map(field_at)).collect()
+}
+
+fn bitfield_end(args: Args<'_>) -> u64 {
+    let end = |(bits, offset): (&[u8], &[u8])| {
+        let bits = unsigned(bits);
+        offset.strip_prefix(b"#").map_or(unsigned(offset), |nth| unsigned(nth).saturating_mul(bits)).saturating_add(bits).div_ceil(8)
+    };
+    written_fields(args).map(end).max().unwrap_or(0)
+}

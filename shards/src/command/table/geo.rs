@@ -1,51 +1,56 @@
 //! Command table: geospatial indexes.
 
+use crate::events::{Classes, Events};
+use super::row::Row;
+use crate::command::properties::Form;
 use crate::command::geo;
 use crate::command::spec::Handler::Shard;
-use crate::command::spec::{Category, Command, Flags, KeyAccess, Spread};
+use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Command] = &[
-    Command::new("geoadd", -5, Shard(geo::geoadd))
+pub(super) const COMMANDS: &[Row] = &[
+    Row::new("geoadd", -5, Shard(geo::geoadd))
         .about("geo", "3.2.0", "O(log n) for each member")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zadd"))
         .says(
             "key [NX | XX] [CH] (longitude:double latitude:double member)...",
             "Stores members with their coordinates in a geospatial index.",
         ),
-    Command::new("geodist", -4, Shard(geo::geodist))
+    Row::new("geodist", -4, Shard(geo::geodist))
         .about("geo", "3.2.0", "O(1)")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key member1 member2 [M | KM | FT | MI]", "Computes the distance between two members."),
-    Command::new("geohash", -2, Shard(geo::geohash))
+    Row::new("geohash", -2, Shard(geo::geohash))
         .about("geo", "3.2.0", "O(n) in the members requested")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key [member...]", "Returns the geohashes of members."),
-    Command::new("geopos", -2, Shard(geo::geopos))
+    Row::new("geopos", -2, Shard(geo::geopos))
         .about("geo", "3.2.0", "O(n) in the members requested")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key [member...]", "Returns the coordinates of members."),
-    Command::new("georadius", -6, Shard(geo::search::georadius))
+    Row::new("georadius", -6, Shard(geo::search::georadius))
         .about("geo", "3.2.0", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .announced(&["STORE", "STOREDIST"], &[], 6, &[KeyAccess::OW, KeyAccess::Update])
         .spread(Spread::Borrow)
+        .writes(Form::Change, Events::Write(Classes::SORTED_SET, "georadiusstore"))
         .says(
             "key longitude:double latitude:double radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT \
              count [ANY]] [ASC | DESC] [STORE storekey:key | STOREDIST storedistkey:key]",
             "Returns or stores the members within a radius of a point. Superseded by GEOSEARCH.",
         ),
-    Command::new("georadius_ro", -6, Shard(geo::search::georadius_ro))
+    Row::new("georadius_ro", -6, Shard(geo::search::georadius_ro))
         .about("geo", "3.2.10", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Geo])
@@ -55,19 +60,20 @@ pub(super) const COMMANDS: &[Command] = &[
              count [ANY]] [ASC | DESC]",
             "Returns the members within a radius of a point. Superseded by GEOSEARCH.",
         ),
-    Command::new("georadiusbymember", -5, Shard(geo::search::georadiusbymember))
+    Row::new("georadiusbymember", -5, Shard(geo::search::georadiusbymember))
         .about("geo", "3.2.0", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .announced(&["STORE", "STOREDIST"], &[], 5, &[KeyAccess::OW, KeyAccess::Update])
         .spread(Spread::Borrow)
+        .writes(Form::Change, Events::Write(Classes::SORTED_SET, "georadiusstore"))
         .says(
             "key member radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC] \
              [STORE storekey:key | STOREDIST storedistkey:key]",
             "Returns or stores the members within a radius of another member. Superseded by GEOSEARCH.",
         ),
-    Command::new("georadiusbymember_ro", -5, Shard(geo::search::georadiusbymember_ro))
+    Row::new("georadiusbymember_ro", -5, Shard(geo::search::georadiusbymember_ro))
         .about("geo", "3.2.10", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Geo])
@@ -76,7 +82,7 @@ pub(super) const COMMANDS: &[Command] = &[
             "key member radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
             "Returns the members within a radius of another member. Superseded by GEOSEARCH.",
         ),
-    Command::new("geosearch", -7, Shard(geo::search::geosearch))
+    Row::new("geosearch", -7, Shard(geo::search::geosearch))
         .about("geo", "6.2.0", "O(n + log m) in the members near the shape and in the index")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Geo])
@@ -87,13 +93,14 @@ pub(super) const COMMANDS: &[Command] = &[
              [WITHDIST] [WITHHASH]",
             "Returns the members in a circle or box around a point or member.",
         ),
-    Command::new("geosearchstore", -8, Shard(geo::search::geosearchstore))
+    Row::new("geosearchstore", -8, Shard(geo::search::geosearchstore))
         .about("geo", "6.2.0", "O(n + log m) in the members near the shape and in the index")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .key(2, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
+        .writes(Form::Change, Events::Write(Classes::SORTED_SET, "geosearchstore"))
         .says(
             "destination:key source:key (FROMMEMBER member | FROMLONLAT longitude:double latitude:double) (BYRADIUS \
              radius:double (M | KM | FT | MI) | BYBOX width:double height:double (M | KM | FT | MI)) [ASC | DESC] [COUNT \

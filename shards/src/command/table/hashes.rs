@@ -1,188 +1,211 @@
 //! Command table: hashes.
 
+use crate::events::{Classes, Events, KeyChange};
+use super::arguments::{EXPIRY_OPTIONS, is_any, is_word};
+use super::row::Row;
+use crate::command::properties::{Attribute, Form};
 use crate::command::spec::Handler::Shard;
-use crate::command::spec::{Category, Command, Flags, KeyAccess};
+use crate::command::spec::{Category, Flags, KeyAccess};
 use crate::command::{hash_expire, hashes, scan};
 
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Command] = &[
-    Command::new("hdel", -3, Shard(hashes::hdel))
+pub(super) const COMMANDS: &[Row] = &[
+    Row::new("hdel", -3, Shard(hashes::hdel))
         .about("hash", "2.0.0", "O(n) in the fields removed")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .element(2)
+        .attributes(&[Attribute::OverwritesFields])
+        .writes(Form::Change, Events::Shrink(Classes::HASH, "hdel"))
+        .ignores_old_value(|_| true)
         .says("key field...", "Deletes hash fields, and the key if none remain."),
-    Command::new("hexists", 3, Shard(hashes::hexists))
+    Row::new("hexists", 3, Shard(hashes::hexists))
         .about("hash", "2.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO])
         .element(2)
         .says("key field", "Checks whether a hash has a field."),
-    Command::new("hexpire", -6, Shard(hash_expire::hexpire))
+    Row::new("hexpire", -6, Shard(hash_expire::hexpire))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .writes(Form::Change, Events::Write(Classes::HASH, "hexpire"))
         .says("key seconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the TTL of hash fields, in seconds."),
-    Command::new("hexpireat", -6, Shard(hash_expire::hexpireat))
+    Row::new("hexpireat", -6, Shard(hash_expire::hexpireat))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .writes(Form::Change, Events::Write(Classes::HASH, "hexpire"))
         .says("key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the expiry time of hash fields, in Unix seconds."),
-    Command::new("hexpiretime", -5, Shard(hash_expire::hexpiretime))
+    Row::new("hexpiretime", -5, Shard(hash_expire::hexpiretime))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key FIELDS numfields:integer field...", "Returns the expiry time of hash fields, in Unix seconds."),
-    Command::new("hget", 3, Shard(hashes::hget))
+    Row::new("hget", 3, Shard(hashes::hget))
         .about("hash", "2.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .element(2)
         .says("key field", "Reads one hash field."),
-    Command::new("hgetall", 2, Shard(hashes::hgetall))
+    Row::new("hgetall", 2, Shard(hashes::hgetall))
         .about("hash", "2.0.0", "O(n) in the fields of the hash")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output_order"])
         .says("key", "Lists all fields of a hash and their values."),
-    Command::new("hgetdel", -5, Shard(hash_expire::hgetdel))
+    Row::new("hgetdel", -5, Shard(hash_expire::hgetdel))
         .about("hash", "8.0.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .attributes(&[Attribute::OverwritesFields])
+        .writes(Form::Change, Events::Shrink(Classes::HASH, "hdel"))
         .says("key FIELDS numfields:integer field...", "Reads fields of a hash and removes them."),
-    Command::new("hgetex", -5, Shard(hash_expire::hgetex))
+    Row::new("hgetex", -5, Shard(hash_expire::hgetex))
         .about("hash", "8.0.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
+        .writes(Form::Change, Events::Custom(hgetex_events))
         .says("key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] FIELDS numfields:integer field...", "Reads hash fields and optionally changes their TTL."),
-    Command::new("hincrby", 4, Shard(hashes::hincrby))
+    Row::new("hincrby", 4, Shard(hashes::hincrby))
         .about("hash", "2.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .element(2)
+        .writes(Form::Change, Events::Write(Classes::HASH, "hincrby"))
         .says("key field increment", "Adds an integer to a hash field; a missing field counts as 0."),
-    Command::new("hincrbyfloat", 4, Shard(hashes::hincrbyfloat))
+    Row::new("hincrbyfloat", 4, Shard(hashes::hincrbyfloat))
         .about("hash", "2.6.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .element(2)
+        .writes(Form::Change, Events::Write(Classes::HASH, "hincrbyfloat"))
         .says("key field increment:double", "Adds a floating-point number to a hash field; a missing field counts as 0."),
-    Command::new("hkeys", 2, Shard(hashes::hkeys))
+    Row::new("hkeys", 2, Shard(hashes::hkeys))
         .about("hash", "2.0.0", "O(n) in the fields of the hash")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output_order"])
         .says("key", "Lists all fields of a hash."),
-    Command::new("hlen", 2, Shard(hashes::hlen))
+    Row::new("hlen", 2, Shard(hashes::hlen))
         .about("hash", "2.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO])
         .says("key", "Counts the fields of a hash."),
-    Command::new("hmget", -3, Shard(hashes::hmget))
+    Row::new("hmget", -3, Shard(hashes::hmget))
         .about("hash", "2.0.0", "O(n) in the fields")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .element(2)
         .says("key field...", "Reads several hash fields; missing fields are nil."),
-    Command::new("hmset", -4, Shard(hashes::hmset))
+    Row::new("hmset", -4, Shard(hashes::hmset))
         .about("hash", "2.0.0", "O(n) in the pairs")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .element(2)
+        .attributes(&[Attribute::OverwritesFields])
+        .writes(Form::Change, Events::Write(Classes::HASH, "hset"))
         .says("key (field value)...", "Legacy form of HSET that replies OK."),
-    Command::new("hpersist", -5, Shard(hash_expire::hpersist))
+    Row::new("hpersist", -5, Shard(hash_expire::hpersist))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .writes(Form::Fields, Events::Write(Classes::HASH, "hpersist"))
         .says("key FIELDS numfields:integer field...", "Clears the TTL of hash fields."),
-    Command::new("hpexpire", -6, Shard(hash_expire::hpexpire))
+    Row::new("hpexpire", -6, Shard(hash_expire::hpexpire))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .writes(Form::Change, Events::Write(Classes::HASH, "hexpire"))
         .says("key milliseconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the TTL of hash fields, in milliseconds."),
-    Command::new("hpexpireat", -6, Shard(hash_expire::hpexpireat))
+    Row::new("hpexpireat", -6, Shard(hash_expire::hpexpireat))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .writes(Form::Change, Events::Write(Classes::HASH, "hexpire"))
         .says("key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the expiry time of hash fields, in Unix milliseconds."),
-    Command::new("hpexpiretime", -5, Shard(hash_expire::hpexpiretime))
+    Row::new("hpexpiretime", -5, Shard(hash_expire::hpexpiretime))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key FIELDS numfields:integer field...", "Returns the expiry time of hash fields, in Unix milliseconds."),
-    Command::new("hpttl", -5, Shard(hash_expire::hpttl))
+    Row::new("hpttl", -5, Shard(hash_expire::hpttl))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key FIELDS numfields:integer field...", "Returns the remaining TTL of hash fields, in milliseconds."),
-    Command::new("hrandfield", -2, Shard(hashes::hrandfield))
+    Row::new("hrandfield", -2, Shard(hashes::hrandfield))
         .about("hash", "6.2.0", "O(n) in the fields returned")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
         .says("key [count [WITHVALUES]]", "Returns random fields of a hash."),
-    Command::new("hscan", -3, Shard(scan::hscan))
+    Row::new("hscan", -3, Shard(scan::hscan))
         .about("hash", "2.8.0", "O(1) for each call, O(n) for a full scan")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
         .says("key cursor [MATCH pattern] [COUNT count] [NOVALUES]", "Scans the fields of a hash with a cursor."),
-    Command::new("hset", -4, Shard(hashes::hset))
+    Row::new("hset", -4, Shard(hashes::hset))
         .about("hash", "2.0.0", "O(n) in the pairs")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .element(2)
+        .attributes(&[Attribute::OverwritesFields])
+        .writes(Form::Change, Events::Write(Classes::HASH, "hset"))
         .says("key (field value)...", "Sets hash fields, creating the hash if needed."),
-    Command::new("hsetex", -6, Shard(hash_expire::hsetex))
+    Row::new("hsetex", -6, Shard(hash_expire::hsetex))
         .about("hash", "8.0.0", "O(n) in the pairs")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .writes(Form::Change, Events::Custom(hsetex_events))
         .says("key [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL] FIELDS numfields:integer (field value)...", "Sets hash fields together with their TTL."),
-    Command::new("hsetnx", 4, Shard(hashes::hsetnx))
+    Row::new("hsetnx", 4, Shard(hashes::hsetnx))
         .about("hash", "2.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Insert])
         .element(2)
+        .writes(Form::Change, Events::Write(Classes::HASH, "hset"))
         .says("key field value", "Sets a hash field unless it exists."),
-    Command::new("hstrlen", 3, Shard(hashes::hstrlen))
+    Row::new("hstrlen", 3, Shard(hashes::hstrlen))
         .about("hash", "3.2.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO])
         .element(2)
         .says("key field", "Returns the length of a hash field's value, in bytes."),
-    Command::new("httl", -5, Shard(hash_expire::httl))
+    Row::new("httl", -5, Shard(hash_expire::httl))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key FIELDS numfields:integer field...", "Returns the remaining TTL of hash fields, in seconds."),
-    Command::new("hvals", 2, Shard(hashes::hvals))
+    Row::new("hvals", 2, Shard(hashes::hvals))
         .about("hash", "2.0.0", "O(n) in the fields of the hash")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Hash])
@@ -190,3 +213,19 @@ pub(super) const COMMANDS: &[Command] = &[
         .tips(&["nondeterministic_output_order"])
         .says("key", "Lists the values of all fields of a hash."),
 ];
+
+fn hgetex_events(change: &mut KeyChange<'_>) {
+    change.emit_if_written(Classes::HASH, if is_word(change.args, 2, "persist") { "hpersist" } else { "hexpire" });
+}
+
+fn hsetex_events(change: &mut KeyChange<'_>) {
+    if change.has_ended_fields {
+        return change.emit(Classes::HASH, "hset");
+    }
+    change.emit_if_written(Classes::HASH, "hset");
+    // Fields and values follow the options and may look like one.
+    let args = change.args;
+    if args.iter_from(2).take_while(|arg| !is_any(arg, &["fields"])).any(|arg| is_any(arg, EXPIRY_OPTIONS)) {
+        change.emit_if_written(Classes::HASH, "hexpire");
+    }
+}

@@ -1,39 +1,46 @@
 //! Command table: HyperLogLog.
 
+use crate::events::{Classes, Events};
+use super::row::Row;
+use crate::command::properties::Form;
 use crate::command::hyperloglog;
 use crate::command::spec::Handler::{Engine, Shard};
-use crate::command::spec::{Category, Command, Flags, KeyAccess, Spread};
+use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Command] = &[
-    Command::new("pfadd", -2, Shard(hyperloglog::pfadd))
+pub(super) const COMMANDS: &[Row] = &[
+    Row::new("pfadd", -2, Shard(hyperloglog::pfadd))
         .about("hyperloglog", "2.8.9", "O(1) for each element")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hyperloglog])
         .key(1, &[KeyAccess::RW, KeyAccess::Insert])
+        .writes(Form::Change, Events::Write(Classes::STRING, "pfadd"))
         .says("key [element...]", "Adds elements to a HyperLogLog and reports whether it changed."),
-    Command::new("pfcount", -2, Shard(hyperloglog::pfcount))
+    Row::new("pfcount", -2, Shard(hyperloglog::pfcount))
         .about("hyperloglog", "2.8.9", "O(1) for one key, O(n) in the keys for more, with a large constant")
         .flags(&[Flags::READONLY, Flags::MAY_REPLICATE])
         .categories(&[Category::Hyperloglog])
         .keys(1, -1, 1, &[KeyAccess::RW, KeyAccess::Access])
         .spread(Spread::Borrow)
+        .writes(Form::Change, Events::None)
         .says("key...", "Estimates the number of distinct elements in the union of HyperLogLogs."),
-    Command::new("pfdebug", 3, Shard(hyperloglog::pfdebug))
+    Row::new("pfdebug", 3, Shard(hyperloglog::pfdebug))
         .about("hyperloglog", "2.8.9", "O(1), with a large constant")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::ADMIN])
         .categories(&[Category::Hyperloglog])
         .key(2, &[KeyAccess::RW, KeyAccess::Access])
+        .writes(Form::Change, Events::None)
         .says("(GETREG | DECODE | ENCODING | TODENSE) key", "Shows the internal representation of a HyperLogLog, for testing."),
-    Command::new("pfmerge", -2, Shard(hyperloglog::pfmerge))
+    Row::new("pfmerge", -2, Shard(hyperloglog::pfmerge))
         .about("hyperloglog", "2.8.9", "O(n) in the keys, with a large constant")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Hyperloglog])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Insert])
         .keys(2, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
+        .writes(Form::Change, Events::Write(Classes::STRING, "pfadd"))
         .says("destkey:key [sourcekey:key...]", "Stores the union of HyperLogLogs in a destination key."),
-    Command::new("pfselftest", 1, Engine)
+    Row::new("pfselftest", 1, Engine)
         .about("hyperloglog", "2.8.9", "Tens of milliseconds")
         .flags(&[Flags::ADMIN])
         .categories(&[Category::Hyperloglog])

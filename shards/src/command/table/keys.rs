@@ -1,35 +1,48 @@
 //! Command table: generic key commands.
 
+use crate::key::Db;
+use crate::wire::Args;
+use crate::acl::Reach;
+use crate::events::{Classes, Events};
+use super::arguments::{is_word, offset_of};
+use super::row::Row;
+use crate::command::properties::{Action, Attribute, Form, KeyspaceAction, Transfer};
 use crate::command::spec::Handler::{Container, Engine, Shard};
-use crate::command::spec::{Category, Command, Flags, KeyAccess, Spread};
+use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::command::{dump, expire, keys, object, scan, sort};
 
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Command] = &[
-    Command::new("copy", -3, Shard(keys::copy))
+pub(super) const COMMANDS: &[Row] = &[
+    Row::new("copy", -3, Shard(keys::copy))
         .about("generic", "6.2.0", "O(n) in the size of the value")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .key(2, &[KeyAccess::OW, KeyAccess::Update])
         .spread(Spread::Borrow)
+        .transfer(Transfer::Copy)
+        .writes(Form::Outcome, Events::Write(Classes::GENERIC, "copy_to"))
+        .databases(copy_databases)
         .says("source:key destination:key [DB destination-db] [REPLACE]", "Copies a value and its TTL to another key."),
-    Command::new("del", -2, Shard(keys::del))
+    Row::new("del", -2, Shard(keys::del))
         .about("generic", "1.0.0", "O(n) in the keys")
         .flags(&[Flags::WRITE])
         .categories(&[Category::Keyspace])
         .keys(1, -1, 1, &[KeyAccess::RM, KeyAccess::Delete])
         .spread(Spread::Sum)
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
+        .attributes(&[Attribute::OverwritesKeys])
+        .writes(Form::Verbatim, Events::None)
+        .ignores_old_value(|_| true)
         .says("key...", "Removes keys."),
-    Command::new("dump", 2, Shard(dump::dump))
+    Row::new("dump", 2, Shard(dump::dump))
         .about("generic", "2.6.0", "O(n) in the size of the value")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
         .says("key", "Serializes a value in the Redis format that RESTORE accepts."),
-    Command::new("exists", -2, Shard(keys::exists))
+    Row::new("exists", -2, Shard(keys::exists))
         .about("generic", "1.0.0", "O(n) in the keys")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Keyspace])
@@ -37,133 +50,157 @@ pub(super) const COMMANDS: &[Command] = &[
         .spread(Spread::Sum)
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
         .says("key...", "Counts how many of the given keys exist, including repeats."),
-    Command::new("expire", -3, Shard(expire::expire))
+    Row::new("expire", -3, Shard(expire::expire))
         .about("generic", "1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .writes(Form::Deadline, Events::Write(Classes::GENERIC, "expire"))
+        .overwritten_ranges(|args| (offset_of(args.get(2))? > 0).then(Vec::new))
         .says("key seconds [NX | XX | GT | LT]", "Sets a key's TTL, in seconds."),
-    Command::new("expireat", -3, Shard(expire::expireat))
+    Row::new("expireat", -3, Shard(expire::expireat))
         .about("generic", "1.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .writes(Form::Deadline, Events::Write(Classes::GENERIC, "expire"))
         .says("key unix-time-seconds [NX | XX | GT | LT]", "Sets a key's expiry time, in Unix seconds."),
-    Command::new("expiretime", 2, Shard(expire::expiretime))
+    Row::new("expiretime", 2, Shard(expire::expiretime))
         .about("generic", "7.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key", "Returns a key's expiry time, in Unix seconds."),
-    Command::new("keys", 2, Shard(scan::keys))
+    Row::new("keys", 2, Shard(scan::keys))
         .about("generic", "1.0.0", "O(n) in all keys of the database")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .spread(Spread::Everywhere)
         .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
         .says("pattern", "Lists every key that matches a pattern, in a single reply."),
-    Command::new("migrate", -6, Engine)
+    Row::new("migrate", -6, Engine)
         .about("generic", "2.6.0", "O(n) in the size of the values, most of it in the network")
         .flags(&[Flags::NOSCRIPT, Flags::WRITE, Flags::NO_MULTI])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .key(3, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .listed("KEYS", &[("AUTH", 1), ("AUTH2", 2)], 6, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete, KeyAccess::Incomplete])
         .tips(&["nondeterministic_output"])
+        .attributes(&[Attribute::Audited])
+        .is_secret(is_migrate_secret)
         .says(
             "host port key destination-db:integer timeout:integer [COPY] [REPLACE] [AUTH password | AUTH2 username password] \
              [KEYS key...]",
             "Moves keys to another server, or copies them.",
         ),
-    Command::new("move", 3, Shard(keys::r#move))
+    Row::new("move", 3, Shard(keys::r#move))
         .about("generic", "1.0.0", "O(n) in the size of the value")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
+        .transfer(Transfer::ToDatabase)
+        .writes(Form::Outcome, Events::Move { from: "move_from", to: "move_to" })
+        .databases(|_, db| vec![Reach::Current(db), Reach::Named(2)])
         .says("key db", "Moves a key to another database."),
-    Command::new("object", -2, Container)
+    Row::new("object", -2, Container)
         .about("generic", "2.2.3", "Depends on the subcommand")
         .subcommands(OBJECT)
         .says("", "Inspects a key's encoding and access statistics."),
-    Command::new("persist", 2, Shard(expire::persist))
+    Row::new("persist", 2, Shard(expire::persist))
         .about("generic", "2.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .attributes(&[Attribute::Persists])
+        .writes(Form::Deadline, Events::Write(Classes::GENERIC, "persist"))
+        .overwritten_ranges(|_| Some(Vec::new()))
         .says("key", "Clears a key's TTL."),
-    Command::new("pexpire", -3, Shard(expire::pexpire))
+    Row::new("pexpire", -3, Shard(expire::pexpire))
         .about("generic", "2.6.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .writes(Form::Deadline, Events::Write(Classes::GENERIC, "expire"))
+        .overwritten_ranges(|args| (offset_of(args.get(2))? > 0).then(Vec::new))
         .says("key milliseconds [NX | XX | GT | LT]", "Sets a key's TTL, in milliseconds."),
-    Command::new("pexpireat", -3, Shard(expire::pexpireat))
+    Row::new("pexpireat", -3, Shard(expire::pexpireat))
         .about("generic", "2.6.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .writes(Form::Deadline, Events::Write(Classes::GENERIC, "expire"))
         .says("key unix-time-milliseconds [NX | XX | GT | LT]", "Sets a key's expiry time, in Unix milliseconds."),
-    Command::new("pexpiretime", 2, Shard(expire::pexpiretime))
+    Row::new("pexpiretime", 2, Shard(expire::pexpiretime))
         .about("generic", "7.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key", "Returns a key's expiry time, in Unix milliseconds."),
-    Command::new("pttl", 2, Shard(expire::pttl))
+    Row::new("pttl", 2, Shard(expire::pttl))
         .about("generic", "2.6.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
         .says("key", "Returns a key's remaining TTL, in milliseconds."),
-    Command::new("randomkey", 1, Shard(keys::randomkey))
+    Row::new("randomkey", 1, Shard(keys::randomkey))
         .about("generic", "1.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::TOUCHES_ARBITRARY_KEYS])
         .categories(&[Category::Keyspace])
         .spread(Spread::Everywhere)
         .tips(&["request_policy:all_shards", "response_policy:special", "nondeterministic_output"])
+        .action(Action::Keyspace(KeyspaceAction::Sample))
         .says("", "Returns a random key."),
-    Command::new("rename", 3, Shard(keys::rename))
+    Row::new("rename", 3, Shard(keys::rename))
         .about("generic", "1.0.0", "O(1) on one core, O(n) in the size of the value between cores")
         .flags(&[Flags::WRITE, Flags::MAY_GROW])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .key(2, &[KeyAccess::OW, KeyAccess::Update])
         .spread(Spread::Borrow)
+        .transfer(Transfer::Rename)
+        .writes(Form::Outcome, Events::Move { from: "rename_from", to: "rename_to" })
         .says("key newkey:key", "Renames a key, replacing any key with the new name."),
-    Command::new("renamenx", 3, Shard(keys::renamenx))
+    Row::new("renamenx", 3, Shard(keys::renamenx))
         .about("generic", "1.0.0", "O(1) on one core, O(n) in the size of the value between cores")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .key(2, &[KeyAccess::OW, KeyAccess::Insert])
         .spread(Spread::Borrow)
+        .transfer(Transfer::Rename)
+        .writes(Form::Outcome, Events::Move { from: "rename_from", to: "rename_to" })
         .says("key newkey:key", "Renames a key unless the new name exists."),
-    Command::new("restore", -4, Shard(dump::restore))
+    Row::new("restore", -4, Shard(dump::restore))
         .about("generic", "2.6.0", "O(n) in the size of the value")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
+        .attributes(&[Attribute::OverwritesKeys])
+        .writes(Form::Outcome, Events::Write(Classes::GENERIC, "restore"))
+        .ignores_old_value(|_| true)
         .says("key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]", "Creates a key from a DUMP payload."),
-    Command::new("scan", -2, Shard(scan::scan))
+    Row::new("scan", -2, Shard(scan::scan))
         .about("generic", "2.8.0", "O(1) per call, O(n) for a whole scan")
         .flags(&[Flags::READONLY, Flags::TOUCHES_ARBITRARY_KEYS])
         .categories(&[Category::Keyspace])
         .spread(Spread::Everywhere)
         .tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"])
+        .action(Action::Keyspace(KeyspaceAction::Scan))
         .says("cursor [MATCH pattern] [COUNT count] [TYPE type]", "Scans the keys of the database with a cursor."),
-    Command::new("sort", -2, Shard(sort::sort))
+    Row::new("sort", -2, Shard(sort::sort))
         .about("generic", "1.0.0", "O(n + m log m) in all elements and those that are returned")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::TOUCHES_ARBITRARY_KEYS, Flags::AMPLIFIES])
         .categories(&[Category::Set, Category::Sortedset, Category::List, Category::Dangerous])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .announced(&["STORE"], SORT_SKIPPED_OPTIONS, 2, &[KeyAccess::OW, KeyAccess::Update])
         .spread(Spread::Borrow)
+        .writes(Form::Outcome, Events::Write(Classes::LIST, "sortstore"))
         .says(
             "key [BY by-pattern:pattern] [LIMIT offset count] [GET get-pattern:pattern]... [ASC | DESC] [ALPHA] [STORE \
              destination:key]",
             "Sorts a list, set or sorted set and returns or stores the result.",
         ),
-    Command::new("sort_ro", -2, Shard(sort::sort_ro))
+    Row::new("sort_ro", -2, Shard(sort::sort_ro))
         .about("generic", "7.0.0", "O(n + m log m) in all elements and those that are returned")
         .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS, Flags::TOUCHES_ARBITRARY_KEYS])
         .categories(&[Category::Set, Category::Sortedset, Category::List, Category::Dangerous])
@@ -172,7 +209,7 @@ pub(super) const COMMANDS: &[Command] = &[
             "key [BY by-pattern:pattern] [LIMIT offset count] [GET get-pattern:pattern]... [ASC | DESC] [ALPHA]",
             "Sorts a list, set or sorted set and returns the result.",
         ),
-    Command::new("touch", -2, Shard(keys::touch))
+    Row::new("touch", -2, Shard(keys::touch))
         .about("generic", "3.2.1", "O(n) in the keys")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Keyspace])
@@ -180,72 +217,80 @@ pub(super) const COMMANDS: &[Command] = &[
         .spread(Spread::Sum)
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
         .says("key...", "Updates the access time of keys and counts those that exist."),
-    Command::new("ttl", 2, Shard(expire::ttl))
+    Row::new("ttl", 2, Shard(expire::ttl))
         .about("generic", "1.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
         .says("key", "Returns a key's remaining TTL, in seconds."),
-    Command::new("type", 2, Shard(keys::r#type))
+    Row::new("type", 2, Shard(keys::r#type))
         .about("generic", "1.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RO])
         .says("key", "Returns the data type of a key."),
-    Command::new("unlink", -2, Shard(keys::del))
+    Row::new("unlink", -2, Shard(keys::del))
         .about("generic", "4.0.0", "O(n) in the keys, memory is freed later")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Keyspace])
         .keys(1, -1, 1, &[KeyAccess::RM, KeyAccess::Delete])
         .spread(Spread::Sum)
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
+        .attributes(&[Attribute::OverwritesKeys])
+        .writes(Form::Verbatim, Events::None)
+        .ignores_old_value(|_| true)
         .says("key...", "Removes keys at once and frees their memory in the background."),
-    Command::new("wait", 3, Engine)
+    Row::new("wait", 3, Engine)
         .about("generic", "3.0.0", "O(1)")
         .flags(&[Flags::BLOCKING])
         .categories(&[Category::Connection])
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
+        .attributes(&[Attribute::NeedsLeader, Attribute::Immediate])
+        .action(Action::Wait)
         .says("numreplicas timeout", "Waits until a given number of replicas have acknowledged this client's writes."),
-    Command::new("waitaof", 4, Engine)
+    Row::new("waitaof", 4, Engine)
         .about("generic", "7.2.0", "O(1)")
         .flags(&[Flags::BLOCKING])
         .categories(&[Category::Connection])
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
+        .attributes(&[Attribute::NeedsLeader, Attribute::Immediate])
+        .action(Action::Wait)
         .says("numlocal numreplicas timeout", "Waits until this client's writes are synced to disk."),
 ];
 
 /// The `SORT` options whose values may look like keywords, with the number of values each takes.
 const SORT_SKIPPED_OPTIONS: &[(&str, u8)] = &[("LIMIT", 2), ("BY", 1), ("GET", 1)];
 
-const OBJECT: &[Command] = &[
-    Command::new("object|encoding", 3, Shard(object::encoding))
+const OBJECT: &[Row] = &[
+    Row::new("object|encoding", 3, Shard(object::encoding))
         .about("generic", "2.2.3", "O(1)")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Keyspace])
         .key(2, &[KeyAccess::RO])
         .tips(&["nondeterministic_output"])
         .says("key", "Returns the encoding that Redis would use for the value."),
-    Command::new("object|freq", 3, Shard(object::freq))
+    Row::new("object|freq", 3, Shard(object::freq))
         .about("generic", "4.0.0", "O(1)")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Keyspace])
         .key(2, &[KeyAccess::RO])
         .tips(&["nondeterministic_output"])
         .says("key", "Returns a key's LFU counter, which grows logarithmically."),
-    Command::new("object|help", 2, Engine)
+    Row::new("object|help", 2, Engine)
         .about("generic", "6.2.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
         .categories(&[Category::Keyspace])
+        .attributes(&[Attribute::Report])
         .says("", "Lists the subcommands."),
-    Command::new("object|idletime", 3, Shard(object::idletime))
+    Row::new("object|idletime", 3, Shard(object::idletime))
         .about("generic", "2.2.3", "O(1)")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Keyspace])
         .key(2, &[KeyAccess::RO])
         .tips(&["nondeterministic_output"])
         .says("key", "Returns the seconds since a key was last accessed."),
-    Command::new("object|refcount", 3, Shard(object::refcount))
+    Row::new("object|refcount", 3, Shard(object::refcount))
         .about("generic", "2.2.3", "O(1)")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Keyspace])
@@ -253,3 +298,17 @@ const OBJECT: &[Command] = &[
         .tips(&["nondeterministic_output"])
         .says("key", "Returns a value's reference count, which is always 1."),
 ];
+
+fn copy_databases(args: Args<'_>, db: Db) -> Vec<Reach> {
+    let named = (4..args.len()).filter(|index| is_word(args, index - 1, "db")).map(Reach::Named);
+    std::iter::once(Reach::Current(db)).chain(named).collect()
+}
+
+/// One argument after `AUTH` and two after `AUTH2`. After `KEYS`, these words are key names.
+fn is_migrate_secret(args: Args<'_>, index: usize) -> bool {
+    let mut option = 6;
+    while option < index && !is_word(args, option, "keys") {
+        option += 1 + usize::from(is_word(args, option, "auth")) + 2 * usize::from(is_word(args, option, "auth2"));
+    }
+    index >= 6 && option > index
+}

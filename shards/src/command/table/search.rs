@@ -1,38 +1,52 @@
 //! Rows for the `FT.*` commands. They name no keys; their handlers apply ACL key patterns.
 
+use crate::acl::Reach;
+use super::row::Row;
+use crate::command::properties::{Attribute, Databases};
 use crate::command::spec::Handler::Engine;
-use crate::command::spec::{Category, Command, Flags};
+use crate::command::spec::{Category, Flags};
 
 const READS: &[Flags] = &[Flags::READONLY, Flags::NOSCRIPT];
+const SELECTED_DATABASE: Databases = |_, db| vec![Reach::Current(db)];
 
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Command] = &[
-    Command::new("ft._list", 1, Engine)
+pub(super) const COMMANDS: &[Row] = &[
+    Row::new("ft._list", 1, Engine)
         .about("search", "7.4.0", "O(n) in the indexes")
         .flags(READS)
+        .databases(SELECTED_DATABASE)
         .says("", "Lists the search indexes of the selected namespace."),
-    Command::new("ft.aggregate", -3, Engine).about("search", "7.4.0", "O(n) in the candidate documents, in slices").flags(READS).says(
+    Row::new("ft.aggregate", -3, Engine).about("search", "7.4.0", "O(n) in the candidate documents, in slices").flags(READS)
+        .attributes(&[Attribute::ReadsIndex])
+        .databases(SELECTED_DATABASE).says(
         "name query [LOAD count field...] [GROUPBY count field...] [REDUCE function count [field] [AS alias]] [SORTBY count field...] \
          [LIMIT offset count] [PARAMS count parameter...] [TIMEOUT milliseconds]",
         "Groups, reduces and sorts the hashes that match a query.",
     ),
-    Command::new("ft.create", -5, Engine)
+    Row::new("ft.create", -5, Engine)
         .about("search", "7.4.0", "O(1); existing keys are indexed in the background")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::NOSCRIPT, Flags::NO_MULTI])
+        .attributes(&[Attribute::Audited])
+        .databases(SELECTED_DATABASE)
         .says(
             "name [PREFIX count prefix...] SCHEMA field (TAG | TEXT | NUMERIC | VECTOR) [argument...]",
             "Creates a search index over hashes.",
         ),
-    Command::new("ft.dropindex", -2, Engine)
+    Row::new("ft.dropindex", -2, Engine)
         .about("search", "7.4.0", "O(1), or O(n) in the documents with DD")
         .flags(&[Flags::WRITE, Flags::NOSCRIPT, Flags::NO_MULTI])
         .categories(&[Category::Dangerous])
+        .attributes(&[Attribute::Audited, Attribute::ReadsIndex])
+        .databases(SELECTED_DATABASE)
         .says("name [DD]", "Deletes a search index, and with DD also its hashes."),
-    Command::new("ft.info", -2, Engine)
+    Row::new("ft.info", -2, Engine)
         .about("search", "7.4.0", "O(n) in the fields")
         .flags(READS)
+        .databases(SELECTED_DATABASE)
         .says("name [_PARTIAL partitions]", "Returns the definition, size and progress of a search index. The option is internal."),
-    Command::new("ft.search", -3, Engine).about("search", "7.4.0", "O(n) in the candidate documents, in slices").flags(READS).says(
+    Row::new("ft.search", -3, Engine).about("search", "7.4.0", "O(n) in the candidate documents, in slices").flags(READS)
+        .attributes(&[Attribute::ReadsIndex])
+        .databases(SELECTED_DATABASE).says(
         "name query [NOCONTENT] [RETURN count field...] [SORTBY field [ASC | DESC]] [LIMIT offset count] [PARAMS count parameter...] \
          [TIMEOUT milliseconds]",
         "Returns the hashes that match a query or are nearest to a vector.",

@@ -3,22 +3,26 @@
 //! In Redis only a Sentinel has these commands, and clients rarely authenticate to one. Subcommands that tell a client where to connect
 //! therefore need no authentication. Those that list the replicas do.
 
+use super::row::Row;
+use crate::command::properties::Attribute;
 use crate::command::spec::Handler::{Container, Engine};
-use crate::command::spec::{Category, Command, Flags};
+use crate::command::spec::{Category, Flags};
 
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Command] = &[Command::new("sentinel", -2, Container)
+pub(super) const COMMANDS: &[Row] = &[Row::new("sentinel", -2, Container)
     .about("sentinel", "2.8.4", "Depends on the subcommand")
     .subcommands(SENTINEL)
+        .attributes(&[Attribute::Discovery, Attribute::Leadership])
     .says("", "Emulates Sentinel for clients that use it to discover the primary.")];
 
 const UNAUTHENTICATED: &[Flags] = &[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::NO_AUTH];
 const AUTHENTICATED: &[Flags] = &[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE];
 
-const SENTINEL: &[Command] = &[
+const SENTINEL: &[Row] = &[
     subcommand("sentinel|ckquorum", 3, UNAUTHENTICATED, "master-name", "Checks whether a failover quorum is reachable."),
     subcommand("sentinel|get-master-addr-by-name", 3, UNAUTHENTICATED, "master-name", "Returns the address of the primary."),
-    subcommand("sentinel|help", 2, UNAUTHENTICATED, "", "Lists the subcommands."),
+    subcommand("sentinel|help", 2, UNAUTHENTICATED, "", "Lists the subcommands.")
+        .attributes(&[Attribute::Report]),
     subcommand(
         "sentinel|is-master-down-by-addr",
         6,
@@ -34,8 +38,8 @@ const SENTINEL: &[Command] = &[
     subcommand("sentinel|slaves", 3, AUTHENTICATED, "master-name", "Legacy alias of SENTINEL REPLICAS."),
 ];
 
-const fn subcommand(name: &'static str, arity: i16, flags: &[Flags], syntax: &'static str, summary: &'static str) -> Command {
-    Command::new(name, arity, Engine)
+const fn subcommand(name: &'static str, arity: i16, flags: &[Flags], syntax: &'static str, summary: &'static str) -> Row {
+    Row::new(name, arity, Engine)
         .about("sentinel", "2.8.4", "O(n) in the replicas")
         .flags(flags)
         .categories(&[Category::Connection])

@@ -2,12 +2,17 @@
 //!
 //! They have no key specifications, because their keys are not in the keyspace. [`crate::stores`] routes and authorizes them.
 
-use crate::command::spec::{Category, Command, Flags, Handler, Spread};
+use super::row::Row;
+use crate::command::properties::Attribute;
+use crate::command::spec::{Category, Flags, Handler, Spread};
 use services::SERVICES;
 use store::Scope;
 
 /// The `@dangerous` commands: they destroy a whole queue or database, or history, or change how long history is kept.
 const DANGEROUS: &[&str] = &["job.drop", "job.purge", "kv.compact", "kv.retention", "sm.compact", "sm.config", "sm.flush", "sql.destroy"];
+
+/// The commands that the audit log records.
+const AUDITED: &[&str] = &["job.drop", "job.purge", "kv.compact", "kv.retention", "sm.compact", "sm.config", "sm.define", "sm.flush"];
 
 const COUNT: usize = {
     let (mut count, mut service) = (0, 0);
@@ -18,8 +23,8 @@ const COUNT: usize = {
     count
 };
 
-pub(super) const COMMANDS: &[Command] = &{
-    let mut rows = [Command::new("", 0, Handler::Container); COUNT];
+pub(super) const COMMANDS: &[Row] = &{
+    let mut rows = [Row::new("", 0, Handler::Container); COUNT];
     let (mut count, mut service) = (0, 0);
     while service < SERVICES.len() {
         let mut index = 0;
@@ -32,7 +37,7 @@ pub(super) const COMMANDS: &[Command] = &{
     rows
 };
 
-const fn row(group: &'static str, command: &store::Command) -> Command {
+const fn row(group: &'static str, command: &store::Command) -> Row {
     let access = match (command.writes, command.allows_oom) {
         (true, false) => Flags::WRITE.and(Flags::DENYOOM),
         (true, true) if command.has_varying_allocation() => Flags::WRITE.and(Flags::MAY_GROW),
@@ -41,18 +46,19 @@ const fn row(group: &'static str, command: &store::Command) -> Command {
     };
     let blocking = if command.blocks { Flags::BLOCKING } else { Flags(0) };
     let hidden = if command.is_internal { Flags::SKIP_MONITOR.and(Flags::SKIP_SLOWLOG) } else { Flags(0) };
-    Command::new(command.name, command.arity, Handler::Shard(crate::stores::execute))
+    Row::new(command.name, command.arity, Handler::Shard(crate::stores::execute))
         .flags(&[Flags::SERVICE, Flags::NOSCRIPT, Flags::NO_MULTI, access, blocking, hidden])
-        .categories(if is_dangerous(command.name) { &[Category::Dangerous] } else { &[] })
+        .categories(if contains(DANGEROUS, command.name) { &[Category::Dangerous] } else { &[] })
         .spread(if matches!(command.scope, Scope::Each) { Spread::Everywhere } else { Spread::Single })
+        .attributes(if contains(AUDITED, command.name) { &[Attribute::Audited] } else { &[] })
         .about(group, "7.4.0", command.complexity)
         .says(command.syntax, command.summary)
 }
 
-const fn is_dangerous(name: &str) -> bool {
+const fn contains(names: &[&str], name: &str) -> bool {
     let mut index = 0;
-    while index < DANGEROUS.len() && !DANGEROUS[index].as_bytes().eq_ignore_ascii_case(name.as_bytes()) {
+    while index < names.len() && !names[index].as_bytes().eq_ignore_ascii_case(name.as_bytes()) {
         index += 1;
     }
-    index < DANGEROUS.len()
+    index < names.len()
 }

@@ -1,82 +1,92 @@
 //! Command table: sorted sets.
 
+use crate::events::{Classes, Events, KeyChange};
+use super::arguments::{is_any, is_word};
+use super::row::Row;
+use crate::command::properties::{Form, Transfer};
 use crate::command::blocking::Limit;
 use crate::command::sorted_sets::{self, algebra, pop, range, walk};
 use crate::command::spec::Handler::Shard;
-use crate::command::spec::{Category, Command, Flags, KeyAccess, Spread};
+use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::shard::Kind;
 
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Command] = &[
-    Command::new("bzmpop", -5, Shard(pop::bzmpop))
+pub(super) const COMMANDS: &[Row] = &[
+    Row::new("bzmpop", -5, Shard(pop::bzmpop))
         .about("sorted-set", "7.0.0", "O(k) + O(m log n) in the number of keys, the members popped and the set size")
         .flags(&[Flags::WRITE, Flags::MOVABLE_KEYS])
         .waits(Kind::SortedSet, Limit::Seconds(1))
         .categories(&[Category::Sortedset])
         .counted(2, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .spread(Spread::First)
+        .writes(Form::Change, Events::Custom(zmpop_events))
         .says("timeout:double numkeys:integer key... (MIN | MAX) [COUNT count]", "Like ZMPOP, but blocks while all sorted sets are empty."),
-    Command::new("bzpopmax", -3, Shard(pop::bzpopmax))
+    Row::new("bzpopmax", -3, Shard(pop::bzpopmax))
         .about("sorted-set", "5.0.0", "O(k) + O(log n) in the number of keys and of members")
         .flags(&[Flags::WRITE, Flags::FAST])
         .waits(Kind::SortedSet, Limit::Seconds(-1))
         .categories(&[Category::Sortedset])
         .keys(1, -2, 1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .spread(Spread::First)
+        .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zpopmax"))
         .says("key... timeout:double", "Pops the highest-scored member of the first non-empty sorted set; blocks while all are empty."),
-    Command::new("bzpopmin", -3, Shard(pop::bzpopmin))
+    Row::new("bzpopmin", -3, Shard(pop::bzpopmin))
         .about("sorted-set", "5.0.0", "O(k) + O(log n) in the number of keys and of members")
         .flags(&[Flags::WRITE, Flags::FAST])
         .waits(Kind::SortedSet, Limit::Seconds(-1))
         .categories(&[Category::Sortedset])
         .keys(1, -2, 1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .spread(Spread::First)
+        .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zpopmin"))
         .says("key... timeout:double", "Pops the lowest-scored member of the first non-empty sorted set; blocks while all are empty."),
-    Command::new("zadd", -4, Shard(sorted_sets::zadd))
+    Row::new("zadd", -4, Shard(sorted_sets::zadd))
         .about("sorted-set", "1.2.0", "O(log n) for each member")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .element(3)
+        .writes(Form::Change, Events::Custom(zadd_events))
         .says(
             "key [NX | XX] [GT | LT] [CH] [INCR] (score:double member)...",
             "Adds sorted set members or updates their scores, with optional conditions.",
         ),
-    Command::new("zcard", 2, Shard(sorted_sets::zcard))
+    Row::new("zcard", 2, Shard(sorted_sets::zcard))
         .about("sorted-set", "1.2.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO])
         .says("key", "Counts the members of a sorted set."),
-    Command::new("zcount", 4, Shard(range::zcount))
+    Row::new("zcount", 4, Shard(range::zcount))
         .about("sorted-set", "2.0.0", "O(log n)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key min:double max:double", "Counts the members whose scores lie in a range."),
-    Command::new("zdiff", -3, Shard(algebra::zdiff))
+    Row::new("zdiff", -3, Shard(algebra::zdiff))
         .about("sorted-set", "6.2.0", "O(n*k) in the members of the first and the number of keys")
         .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS])
         .categories(&[Category::Sortedset])
         .counted(1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .says("numkeys:integer key... [WITHSCORES]", "Returns the members of the first sorted set that are in none of the others."),
-    Command::new("zdiffstore", -4, Shard(algebra::zdiffstore))
+    Row::new("zdiffstore", -4, Shard(algebra::zdiffstore))
         .about("sorted-set", "6.2.0", "O(n*k) in the members of the first and the number of keys")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .counted(2, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
+        .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zdiffstore"))
         .says("destination:key numkeys:integer key...", "Stores the result of a ZDIFF in another key."),
-    Command::new("zincrby", 4, Shard(sorted_sets::zincrby))
+    Row::new("zincrby", 4, Shard(sorted_sets::zincrby))
         .about("sorted-set", "1.2.0", "O(log n)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .element(3)
+        .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zincr"))
         .says("key increment member", "Adds to a member's score; a missing member counts as 0."),
-    Command::new("zinter", -3, Shard(algebra::zinter))
+    Row::new("zinter", -3, Shard(algebra::zinter))
         .about("sorted-set", "6.2.0", "O(n*k) + O(m log m) in the members of the smallest, the number of keys and the members returned")
         .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS])
         .categories(&[Category::Sortedset])
@@ -86,7 +96,7 @@ pub(super) const COMMANDS: &[Command] = &[
             "numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | MIN | MAX)] [WITHSCORES]",
             "Returns the members common to all given sorted sets.",
         ),
-    Command::new("zintercard", -3, Shard(algebra::zintercard))
+    Row::new("zintercard", -3, Shard(algebra::zintercard))
         .about("sorted-set", "7.0.0", "O(n*k) in the members of the smallest and the number of keys")
         .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS])
         .categories(&[Category::Sortedset])
@@ -96,60 +106,64 @@ pub(super) const COMMANDS: &[Command] = &[
             "numkeys:integer key... [LIMIT limit:integer]",
             "Counts the members common to all given sorted sets, up to an optional limit.",
         ),
-    Command::new("zinterstore", -4, Shard(algebra::zinterstore))
+    Row::new("zinterstore", -4, Shard(algebra::zinterstore))
         .about("sorted-set", "2.0.0", "O(n*k) + O(m log m) in the members of the smallest, the number of keys and the members stored")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .counted(2, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
+        .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zinterstore"))
         .says(
             "destination:key numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | MIN | MAX)]",
             "Stores the result of a ZINTER in another key.",
         ),
-    Command::new("zlexcount", 4, Shard(range::zlexcount))
+    Row::new("zlexcount", 4, Shard(range::zlexcount))
         .about("sorted-set", "2.8.9", "O(log n)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key min max", "Counts the members in a lexicographic range; all scores must be equal."),
-    Command::new("zmpop", -4, Shard(pop::zmpop))
+    Row::new("zmpop", -4, Shard(pop::zmpop))
         .about("sorted-set", "7.0.0", "O(k) + O(m log n) in the number of keys, the members popped and the set size")
         .flags(&[Flags::WRITE, Flags::MOVABLE_KEYS])
         .categories(&[Category::Sortedset])
         .counted(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .spread(Spread::First)
+        .writes(Form::Change, Events::Custom(zmpop_events))
         .says(
             "numkeys:integer key... (MIN | MAX) [COUNT count]",
             "Pops the lowest- or highest-scored members of the first non-empty sorted set.",
         ),
-    Command::new("zmscore", -3, Shard(sorted_sets::zmscore))
+    Row::new("zmscore", -3, Shard(sorted_sets::zmscore))
         .about("sorted-set", "6.2.0", "O(n) in the members requested")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .element(2)
         .says("key member...", "Returns the scores of several members."),
-    Command::new("zpopmax", -2, Shard(pop::zpopmax))
+    Row::new("zpopmax", -2, Shard(pop::zpopmax))
         .about("sorted-set", "5.0.0", "O(m log n) in the members popped and the set size")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zpopmax"))
         .says("key [count]", "Pops the members with the highest scores."),
-    Command::new("zpopmin", -2, Shard(pop::zpopmin))
+    Row::new("zpopmin", -2, Shard(pop::zpopmin))
         .about("sorted-set", "5.0.0", "O(m log n) in the members popped and the set size")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zpopmin"))
         .says("key [count]", "Pops the members with the lowest scores."),
-    Command::new("zrandmember", -2, Shard(walk::zrandmember))
+    Row::new("zrandmember", -2, Shard(walk::zrandmember))
         .about("sorted-set", "6.2.0", "O(m log n) in the members returned")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
         .says("key [count [WITHSCORES]]", "Returns random members of a sorted set."),
-    Command::new("zrange", -4, Shard(range::zrange))
+    Row::new("zrange", -4, Shard(range::zrange))
         .about("sorted-set", "1.2.0", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Sortedset])
@@ -158,74 +172,79 @@ pub(super) const COMMANDS: &[Command] = &[
             "key start:string stop:string [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
             "Returns the members in a rank, score or lexicographic range.",
         ),
-    Command::new("zrangebylex", -4, Shard(range::zrangebylex))
+    Row::new("zrangebylex", -4, Shard(range::zrangebylex))
         .about("sorted-set", "2.8.9", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key min max [LIMIT offset count]", "Returns the members in a lexicographic range; all scores must be equal."),
-    Command::new("zrangebyscore", -4, Shard(range::zrangebyscore))
+    Row::new("zrangebyscore", -4, Shard(range::zrangebyscore))
         .about("sorted-set", "1.0.5", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key min:double max:double [WITHSCORES] [LIMIT offset count]", "Returns the members whose scores lie in a range."),
-    Command::new("zrangestore", -5, Shard(range::zrangestore))
+    Row::new("zrangestore", -5, Shard(range::zrangestore))
         .about("sorted-set", "6.2.0", "O(log n + m) in the members stored")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .key(2, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
+        .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zrangestore"))
         .says(
             "dst:key src:key min:string max:string [BYSCORE | BYLEX] [REV] [LIMIT offset count]",
             "Stores the result of a ZRANGE in another key.",
         ),
-    Command::new("zrank", -3, Shard(sorted_sets::zrank))
+    Row::new("zrank", -3, Shard(sorted_sets::zrank))
         .about("sorted-set", "2.0.0", "O(log n)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .element(2)
         .says("key member [WITHSCORE]", "Returns a member's rank, counted from the lowest score."),
-    Command::new("zrem", -3, Shard(sorted_sets::zrem))
+    Row::new("zrem", -3, Shard(sorted_sets::zrem))
         .about("sorted-set", "1.2.0", "O(m log n) in the members removed and the set size")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .element(2)
+        .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zrem"))
         .says("key member...", "Removes members from a sorted set, and the key if none remain."),
-    Command::new("zremrangebylex", 4, Shard(range::zremrangebylex))
+    Row::new("zremrangebylex", 4, Shard(range::zremrangebylex))
         .about("sorted-set", "2.8.9", "O(m log n) in the members removed and the set size")
         .flags(&[Flags::WRITE])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zremrangebylex"))
         .says("key min max", "Removes the members in a lexicographic range; all scores must be equal."),
-    Command::new("zremrangebyrank", 4, Shard(range::zremrangebyrank))
+    Row::new("zremrangebyrank", 4, Shard(range::zremrangebyrank))
         .about("sorted-set", "2.0.0", "O(m log n) in the members removed and the set size")
         .flags(&[Flags::WRITE])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zremrangebyrank"))
         .says("key start stop:integer", "Removes the members in a rank range."),
-    Command::new("zremrangebyscore", 4, Shard(range::zremrangebyscore))
+    Row::new("zremrangebyscore", 4, Shard(range::zremrangebyscore))
         .about("sorted-set", "1.2.0", "O(m log n) in the members removed and the set size")
         .flags(&[Flags::WRITE])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zremrangebyscore"))
         .says("key min:double max:double", "Removes the members whose scores lie in a range."),
-    Command::new("zrevrange", -4, Shard(range::zrevrange))
+    Row::new("zrevrange", -4, Shard(range::zrevrange))
         .about("sorted-set", "1.2.0", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key start stop:integer [WITHSCORES]", "Returns the members in a rank range, counted from the highest score."),
-    Command::new("zrevrangebylex", -4, Shard(range::zrevrangebylex))
+    Row::new("zrevrangebylex", -4, Shard(range::zrevrangebylex))
         .about("sorted-set", "2.8.9", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key max min [LIMIT offset count]", "Returns the members in a lexicographic range, in descending order."),
-    Command::new("zrevrangebyscore", -4, Shard(range::zrevrangebyscore))
+    Row::new("zrevrangebyscore", -4, Shard(range::zrevrangebyscore))
         .about("sorted-set", "2.2.0", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Sortedset])
@@ -234,28 +253,28 @@ pub(super) const COMMANDS: &[Command] = &[
             "key max:double min:double [WITHSCORES] [LIMIT offset count]",
             "Returns the members whose scores lie in a range, in descending order.",
         ),
-    Command::new("zrevrank", -3, Shard(sorted_sets::zrevrank))
+    Row::new("zrevrank", -3, Shard(sorted_sets::zrevrank))
         .about("sorted-set", "2.0.0", "O(log n)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .element(2)
         .says("key member [WITHSCORE]", "Returns a member's rank, counted from the highest score."),
-    Command::new("zscan", -3, Shard(walk::zscan))
+    Row::new("zscan", -3, Shard(walk::zscan))
         .about("sorted-set", "2.8.0", "O(1) for each call, O(n) for a full scan")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
         .says("key cursor [MATCH pattern] [COUNT count]", "Scans the members and scores of a sorted set with a cursor."),
-    Command::new("zscore", 3, Shard(sorted_sets::zscore))
+    Row::new("zscore", 3, Shard(sorted_sets::zscore))
         .about("sorted-set", "1.2.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .element(2)
         .says("key member", "Returns the score of a member."),
-    Command::new("zunion", -3, Shard(algebra::zunion))
+    Row::new("zunion", -3, Shard(algebra::zunion))
         .about("sorted-set", "6.2.0", "O(n log n) in the members of all inputs")
         .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS])
         .categories(&[Category::Sortedset])
@@ -265,15 +284,28 @@ pub(super) const COMMANDS: &[Command] = &[
             "numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | MIN | MAX)] [WITHSCORES]",
             "Returns the members that are in any of the given sorted sets.",
         ),
-    Command::new("zunionstore", -4, Shard(algebra::zunionstore))
+    Row::new("zunionstore", -4, Shard(algebra::zunionstore))
         .about("sorted-set", "2.0.0", "O(n log n) in the members of all inputs")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .counted(2, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
+        .transfer(Transfer::Union)
+        .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zunionstore"))
         .says(
             "destination:key numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | MIN | MAX)]",
             "Stores the result of a ZUNION in another key.",
         ),
 ];
+
+fn zadd_events(change: &mut KeyChange<'_>) {
+    // Options end where the first score begins.
+    let args = change.args;
+    let mut options = args.iter_from(2).take_while(|arg| is_any(arg, &["nx", "xx", "gt", "lt", "ch", "incr"]));
+    change.emit_if_written(Classes::SORTED_SET, if options.any(|arg| is_any(arg, &["incr"])) { "zincr" } else { "zadd" });
+}
+
+fn zmpop_events(change: &mut KeyChange<'_>) {
+    change.emit(Classes::SORTED_SET, if is_word(change.args, change.keys_end(), "min") { "zpopmin" } else { "zpopmax" });
+}

@@ -1,89 +1,100 @@
 //! Command table: streams.
 
+use crate::modified_keys::Fate;
+use crate::events::{Classes, Events, KeyChange};
+use super::row::Row;
+use crate::command::properties::{Attribute, Form};
 use crate::command::blocking::Limit;
 use crate::command::spec::Handler::{Container, Engine, Shard};
-use crate::command::spec::{Category, Command, Flags, KeyAccess, Spread};
+use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::command::streams;
 use crate::storage::record::Kind;
 
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Command] = &[
-    Command::new("xack", -4, Shard(streams::xack))
+pub(super) const COMMANDS: &[Row] = &[
+    Row::new("xack", -4, Shard(streams::xack))
         .about("stream", "5.0.0", "O(log n) for each entry")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .writes(Form::Change, Events::None)
         .says("key group id...", "Acknowledges entries in a consumer group and counts those that were pending."),
-    Command::new("xackdel", -6, Shard(streams::xackdel))
+    Row::new("xackdel", -6, Shard(streams::xackdel))
         .about("stream", "8.2.0", "O(log n) for each entry and group")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Update, KeyAccess::Delete])
+        .writes(Form::Change, Events::Custom(xdelex_events))
         .says(
             "key group [KEEPREF | DELREF | ACKED] IDS numids:integer id...",
             "Acknowledges pending entries in a group and deletes them from the stream.",
         ),
-    Command::new("xadd", -5, Shard(streams::xadd))
+    Row::new("xadd", -5, Shard(streams::xadd))
         .about("stream", "5.0.0", "O(1), and O(n) in the entries trimmed")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .tips(&["nondeterministic_output"])
+        .writes(Form::Change, Events::Write(Classes::STREAM, "xadd"))
         .says(
             "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [(MAXLEN | MINID) [= | ~] threshold [LIMIT count]] (* | id) (field value)...",
             "Appends an entry to a stream, creating it if needed, and optionally trims it.",
         ),
-    Command::new("xautoclaim", -6, Shard(streams::xautoclaim))
+    Row::new("xautoclaim", -6, Shard(streams::xautoclaim))
         .about("stream", "6.2.0", "O(log n) for each entry examined, of which there are ten times COUNT at most")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .tips(&["nondeterministic_output"])
+        .writes(Form::Change, Events::None)
         .says(
             "key group consumer min-idle-time start:string [COUNT count] [JUSTID]",
             "Scans for idle pending entries and transfers them to a consumer.",
         ),
-    Command::new("xclaim", -6, Shard(streams::xclaim))
+    Row::new("xclaim", -6, Shard(streams::xclaim))
         .about("stream", "5.0.0", "O(log n) for each entry")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .tips(&["nondeterministic_output"])
+        .writes(Form::Change, Events::None)
         .says(
             "key group consumer min-idle-time id... [IDLE ms:integer] [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] \
              [LASTID lastid]",
             "Transfers the given pending entries to a consumer.",
         ),
-    Command::new("xdel", -3, Shard(streams::xdel))
+    Row::new("xdel", -3, Shard(streams::xdel))
         .about("stream", "5.0.0", "O(log n) for each entry")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .writes(Form::Change, Events::Write(Classes::STREAM, "xdel"))
         .says("key id...", "Deletes stream entries and counts those that existed."),
-    Command::new("xdelex", -5, Shard(streams::xdelex))
+    Row::new("xdelex", -5, Shard(streams::xdelex))
         .about("stream", "8.2.0", "O(log n) for each entry and group")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .writes(Form::Change, Events::Custom(xdelex_events))
         .says(
             "key [KEEPREF | DELREF | ACKED] IDS numids:integer id...",
             "Deletes stream entries, with a policy for entries that consumer groups still reference.",
         ),
-    Command::new("xgroup", -2, Container)
+    Row::new("xgroup", -2, Container)
         .about("stream", "5.0.0", "Depends on the subcommand")
         .says("", "Manages consumer groups.")
         .subcommands(XGROUP),
-    Command::new("xinfo", -2, Container)
+    Row::new("xinfo", -2, Container)
         .about("stream", "5.0.0", "Depends on the subcommand")
         .says("", "Describes streams, consumer groups and consumers.")
         .subcommands(XINFO),
-    Command::new("xlen", 2, Shard(streams::xlen))
+    Row::new("xlen", 2, Shard(streams::xlen))
         .about("stream", "5.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RO])
         .says("key", "Counts the entries of a stream."),
-    Command::new("xpending", -3, Shard(streams::xpending))
+    Row::new("xpending", -3, Shard(streams::xpending))
         .about("stream", "5.0.0", "O(n) in the entries returned, or in the consumers without a range")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Stream])
@@ -93,13 +104,13 @@ pub(super) const COMMANDS: &[Command] = &[
             "key group [[IDLE min-idle-time] start:string end:string count [consumer]]",
             "Lists or summarizes a group's delivered but unacknowledged entries.",
         ),
-    Command::new("xrange", -4, Shard(streams::xrange))
+    Row::new("xrange", -4, Shard(streams::xrange))
         .about("stream", "5.0.0", "O(log n) to find the first, O(n) in the entries returned")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key start:string end:string [COUNT count]", "Reads the stream entries in an ID range."),
-    Command::new("xread", -4, Shard(streams::xread))
+    Row::new("xread", -4, Shard(streams::xread))
         .about("stream", "5.0.0", "O(log n) for each stream, O(n) in the entries returned")
         .flags(&[Flags::READONLY])
         .waits(Kind::Stream, Limit::Block)
@@ -107,7 +118,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .streams(1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Read)
         .says("[COUNT count] [BLOCK milliseconds] STREAMS key... id...", "Reads stream entries after the given IDs, optionally blocking."),
-    Command::new("xreadgroup", -7, Shard(streams::xreadgroup))
+    Row::new("xreadgroup", -7, Shard(streams::xreadgroup))
         .about("stream", "5.0.0", "O(log n) for each stream and each entry returned")
         .flags(&[Flags::WRITE, Flags::MAY_GROW])
         .waits(Kind::Stream, Limit::Block)
@@ -115,98 +126,115 @@ pub(super) const COMMANDS: &[Command] = &[
         .categories(&[Category::Stream])
         .streams(4, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
+        .writes(Form::Change, Events::None)
         .says(
             "GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time:integer] [NOACK] STREAMS key... id...",
             "Delivers new entries to a group's consumer, optionally blocking, or rereads its pending entries.",
         ),
-    Command::new("xrevrange", -4, Shard(streams::xrevrange))
+    Row::new("xrevrange", -4, Shard(streams::xrevrange))
         .about("stream", "5.0.0", "O(log n) to find the last, O(n) in the entries returned")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key end:string start:string [COUNT count]", "Reads the stream entries in an ID range, newest first."),
-    Command::new("xsetid", -3, Shard(streams::xsetid))
+    Row::new("xsetid", -3, Shard(streams::xsetid))
         .about("stream", "5.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .writes(Form::Change, Events::Write(Classes::STREAM, "xsetid"))
         .says(
             "key last-id [ENTRIESADDED entries-added:integer] [MAXDELETEDID max-deleted-id]",
             "Sets a stream's last ID and counters; used for replication.",
         ),
-    Command::new("xtrim", -4, Shard(streams::xtrim))
+    Row::new("xtrim", -4, Shard(streams::xtrim))
         .about("stream", "5.0.0", "O(n) in the nodes of entries removed")
         .flags(&[Flags::WRITE])
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .tips(&["nondeterministic_output"])
+        .writes(Form::Change, Events::Write(Classes::STREAM, "xtrim"))
         .says(
             "key (MAXLEN | MINID) [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]",
             "Removes the oldest entries of a stream, by maximum length or minimum ID.",
         ),
 ];
 
-const XGROUP: &[Command] = &[
-    Command::new("xgroup|create", -5, Shard(streams::xgroup_create))
+const XGROUP: &[Row] = &[
+    Row::new("xgroup|create", -5, Shard(streams::xgroup_create))
         .about("stream", "5.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RW, KeyAccess::Insert])
+        .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-create"))
         .says("key group (id | $) [MKSTREAM] [ENTRIESREAD entries-read:integer]", "Creates a consumer group that starts after a given ID."),
-    Command::new("xgroup|createconsumer", 5, Shard(streams::xgroup_createconsumer))
+    Row::new("xgroup|createconsumer", 5, Shard(streams::xgroup_createconsumer))
         .about("stream", "6.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RW, KeyAccess::Insert])
+        .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-createconsumer"))
         .says("key group consumer", "Adds a consumer to a group."),
-    Command::new("xgroup|delconsumer", 5, Shard(streams::xgroup_delconsumer))
+    Row::new("xgroup|delconsumer", 5, Shard(streams::xgroup_delconsumer))
         .about("stream", "5.0.0", "O(n) in the consumer's pending entries")
         .flags(&[Flags::WRITE])
         .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RW, KeyAccess::Delete])
+        .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-delconsumer"))
         .says("key group consumer", "Deletes a consumer and its pending entries, and counts those entries."),
-    Command::new("xgroup|destroy", 4, Shard(streams::xgroup_destroy))
+    Row::new("xgroup|destroy", 4, Shard(streams::xgroup_destroy))
         .about("stream", "5.0.0", "O(1); its pending entries are freed later")
         .flags(&[Flags::WRITE])
         .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RW, KeyAccess::Delete])
+        .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-destroy"))
         .says("key group", "Deletes a consumer group."),
-    Command::new("xgroup|help", 2, Engine)
+    Row::new("xgroup|help", 2, Engine)
         .about("stream", "5.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
         .categories(&[Category::Stream])
+        .attributes(&[Attribute::Report])
         .says("", "Lists the subcommands."),
-    Command::new("xgroup|setid", -5, Shard(streams::xgroup_setid))
+    Row::new("xgroup|setid", -5, Shard(streams::xgroup_setid))
         .about("stream", "5.0.0", "O(1)")
         .flags(&[Flags::WRITE])
         .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RW, KeyAccess::Update])
+        .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-setid"))
         .says("key group (id | $) [ENTRIESREAD entries-read:integer]", "Moves a consumer group's read position."),
 ];
 
-const XINFO: &[Command] = &[
-    Command::new("xinfo|consumers", 4, Shard(streams::xinfo_consumers))
+const XINFO: &[Row] = &[
+    Row::new("xinfo|consumers", 4, Shard(streams::xinfo_consumers))
         .about("stream", "5.0.0", "O(n) in the consumers")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
         .says("key group", "Describes the consumers of a group."),
-    Command::new("xinfo|groups", 3, Shard(streams::xinfo_groups))
+    Row::new("xinfo|groups", 3, Shard(streams::xinfo_groups))
         .about("stream", "5.0.0", "O(n) in the groups")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RO, KeyAccess::Access])
         .says("key", "Describes the groups that read a stream."),
-    Command::new("xinfo|help", 2, Engine)
+    Row::new("xinfo|help", 2, Engine)
         .about("stream", "5.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
         .categories(&[Category::Stream])
+        .attributes(&[Attribute::Report])
         .says("", "Lists the subcommands."),
-    Command::new("xinfo|stream", -3, Shard(streams::xinfo_stream))
+    Row::new("xinfo|stream", -3, Shard(streams::xinfo_stream))
         .about("stream", "5.0.0", "O(1); O(n) in what FULL shows")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RO, KeyAccess::Access])
         .says("key [FULL [COUNT count]]", "Describes a stream; FULL adds its entries, groups and consumers."),
 ];
+
+/// There is no event if only pending lists changed.
+fn xdelex_events(change: &mut KeyChange<'_>) {
+    if change.fate != Fate::Kept {
+        change.emit_if_written(Classes::STREAM, "xdel");
+    }
+}

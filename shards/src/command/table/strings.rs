@@ -1,102 +1,122 @@
 //! Command table: strings.
 
+use crate::wire::Args;
+use crate::events::{Classes, Events, KeyChange};
+use super::arguments::{EXPIRY_OPTIONS, has_option, offset_of, unsigned};
+use super::row::Row;
+use crate::command::properties::{Attribute, Form};
 use crate::command::spec::Handler::Shard;
-use crate::command::spec::{Category, Command, Flags, KeyAccess, Spread};
+use crate::command::spec::{Category, Flags, KeyAccess, KeyAccesses, Spread};
 use crate::command::{counters, lcs, strings};
 
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Command] = &[
-    Command::new("append", 3, Shard(strings::append))
+pub(super) const COMMANDS: &[Row] = &[
+    Row::new("append", 3, Shard(strings::append))
         .about("string", "2.0.0", "O(1), amortised over growth")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Insert])
+        .attributes(&[Attribute::Appends])
+        .writes(Form::Change, Events::Write(Classes::STRING, "append"))
+        .overwritten_ranges(|_| Some(Vec::new()))
         .says("key value", "Appends bytes to a string, creating it if needed."),
-    Command::new("decr", 2, Shard(counters::decr))
+    Row::new("decr", 2, Shard(counters::decr))
         .about("string", "1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
+        .writes(Form::Change, Events::Write(Classes::STRING, "incrby"))
         .says("key", "Subtracts 1 from an integer; a missing key counts as 0."),
-    Command::new("decrby", 3, Shard(counters::decrby))
+    Row::new("decrby", 3, Shard(counters::decrby))
         .about("string", "1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
+        .writes(Form::Change, Events::Write(Classes::STRING, "incrby"))
         .says("key decrement", "Subtracts an amount from an integer; a missing key counts as 0."),
-    Command::new("delex", -2, Shard(strings::delex))
+    Row::new("delex", -2, Shard(strings::delex))
         .about("string", "8.4.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .writes(Form::Outcome, Events::None)
         .says(
             "key [IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest]",
             "Deletes a key if its value or digest meets a condition.",
         ),
-    Command::new("delifeq", 3, Shard(strings::delifeq))
+    Row::new("delifeq", 3, Shard(strings::delifeq))
         .about("string", "9.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .writes(Form::Outcome, Events::None)
         .says("key value", "Deletes a key only if it holds the given string, for example to release a lock."),
-    Command::new("digest", 2, Shard(strings::digest))
+    Row::new("digest", 2, Shard(strings::digest))
         .about("string", "8.4.0", "O(n) in the length of the string")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key", "Returns the XXH3 digest of a string, for conditions of SET and DELEX."),
-    Command::new("get", 2, Shard(strings::get))
+    Row::new("get", 2, Shard(strings::get))
         .about("string", "1.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key", "Reads a string."),
-    Command::new("getdel", 2, Shard(strings::getdel))
+    Row::new("getdel", 2, Shard(strings::getdel))
         .about("string", "6.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .writes(Form::Outcome, Events::None)
+        .ignores_old_value(|_| true)
         .says("key", "Reads a string and removes its key."),
-    Command::new("getex", -2, Shard(strings::getex))
+    Row::new("getex", -2, Shard(strings::getex))
         .about("string", "6.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
+        .writes(Form::Deadline, Events::Custom(getex_events))
         .says(
             "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST]",
             "Reads a string and optionally changes its TTL.",
         ),
-    Command::new("getrange", 4, Shard(strings::getrange))
+    Row::new("getrange", 4, Shard(strings::getrange))
         .about("string", "2.4.0", "O(n) in the bytes returned")
         .flags(&[Flags::READONLY])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key start end", "Reads an inclusive byte range of a string."),
-    Command::new("getset", 3, Shard(strings::getset))
+    Row::new("getset", 3, Shard(strings::getset))
         .about("string", "1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
+        .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
+        .ignores_old_value(|_| true)
         .says("key value", "Sets a string and returns the old value. Superseded by SET with GET."),
-    Command::new("incr", 2, Shard(counters::incr))
+    Row::new("incr", 2, Shard(counters::incr))
         .about("string", "1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
+        .writes(Form::Change, Events::Write(Classes::STRING, "incrby"))
         .says("key", "Adds 1 to an integer; a missing key counts as 0."),
-    Command::new("incrby", 3, Shard(counters::incrby))
+    Row::new("incrby", 3, Shard(counters::incrby))
         .about("string", "1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
+        .writes(Form::Change, Events::Write(Classes::STRING, "incrby"))
         .says("key increment", "Adds an amount to an integer; a missing key counts as 0."),
-    Command::new("incrbyfloat", 3, Shard(counters::incrbyfloat))
+    Row::new("incrbyfloat", 3, Shard(counters::incrbyfloat))
         .about("string", "2.6.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
+        .writes(Form::Outcome, Events::Write(Classes::STRING, "incrbyfloat"))
         .says("key increment:double", "Adds a floating-point amount to a number; a missing key counts as 0."),
-    Command::new("lcs", -3, Shard(lcs::lcs))
+    Row::new("lcs", -3, Shard(lcs::lcs))
         .about("string", "7.0.0", "O(n*m) in the lengths of both strings")
         .flags(&[Flags::READONLY])
         .categories(&[Category::String])
@@ -106,7 +126,7 @@ pub(super) const COMMANDS: &[Command] = &[
             "key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]",
             "Computes the longest common subsequence of two strings.",
         ),
-    Command::new("mget", -2, Shard(strings::mget))
+    Row::new("mget", -2, Shard(strings::mget))
         .about("string", "1.0.0", "O(n) in the keys")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::String])
@@ -114,77 +134,126 @@ pub(super) const COMMANDS: &[Command] = &[
         .spread(Spread::Gather)
         .tips(&["request_policy:multi_shard"])
         .says("key...", "Reads several strings atomically; missing keys and other types are nil."),
-    Command::new("mset", -3, Shard(strings::mset))
+    Row::new("mset", -3, Shard(strings::mset))
         .about("string", "1.0.1", "O(n) in the keys")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .categories(&[Category::String])
         .keys(1, -1, 2, &[KeyAccess::OW, KeyAccess::Update])
         .spread(Spread::Each)
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
+        .attributes(&[Attribute::OverwritesKeys])
+        .writes(Form::Verbatim, Events::Write(Classes::STRING, "set"))
+        .ignores_old_value(|_| true)
         .says("(key value)...", "Sets several strings atomically."),
-    Command::new("msetex", -4, Shard(strings::msetex))
+    Row::new("msetex", -4, Shard(strings::msetex))
         .about("string", "8.4.0", "O(n) in the keys")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .categories(&[Category::String])
         .counted_pairs(1, &[KeyAccess::OW, KeyAccess::Update])
         .spread(Spread::Borrow)
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
+        .writes(Form::Outcome, Events::Custom(msetex_events))
         .says(
             "numkeys:integer (key value)... [NX | XX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
              unix-time-milliseconds | KEEPTTL]",
             "Sets several strings with a shared TTL, with an optional condition on all keys.",
         ),
-    Command::new("msetnx", -3, Shard(strings::msetnx))
+    Row::new("msetnx", -3, Shard(strings::msetnx))
         .about("string", "1.0.1", "O(n) in the keys")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .categories(&[Category::String])
         .keys(1, -1, 2, &[KeyAccess::OW, KeyAccess::Insert])
         .spread(Spread::Borrow)
+        .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
+        .ignores_old_value(|_| true)
         .says("(key value)...", "Sets several strings, or none if any of the keys exists."),
-    Command::new("psetex", 4, Shard(strings::psetex))
+    Row::new("psetex", 4, Shard(strings::psetex))
         .about("string", "2.6.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
+        .writes(Form::Outcome, Events::Custom(setex_events))
+        .ignores_old_value(|_| true)
         .says("key milliseconds value", "Sets a string with a TTL in milliseconds."),
-    Command::new("set", -3, Shard(strings::set))
+    Row::new("set", -3, Shard(strings::set))
         .about("string", "1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update, KeyAccess::VariableFlags])
+        .writes(Form::Outcome, Events::Custom(set_events))
+        .ignores_old_value(|args| !has_option(args, 3, &["xx", "keepttl", "ifeq"]))
+        .requires_absence(|args| has_option(args, 3, &["nx"]))
+        .key_access(set_access)
         .says(
             "key value [NX | XX | IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest] [GET] \
              [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
             "Sets a key to a string, with an optional condition and TTL.",
         ),
-    Command::new("setex", 4, Shard(strings::setex))
+    Row::new("setex", 4, Shard(strings::setex))
         .about("string", "2.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
+        .writes(Form::Outcome, Events::Custom(setex_events))
+        .ignores_old_value(|_| true)
         .says("key seconds value", "Sets a string with a TTL in seconds."),
-    Command::new("setnx", 3, Shard(strings::setnx))
+    Row::new("setnx", 3, Shard(strings::setnx))
         .about("string", "1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::OW, KeyAccess::Insert])
+        .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
+        .ignores_old_value(|_| true)
+        .requires_absence(|_| true)
         .says("key value", "Sets a string unless the key exists."),
-    Command::new("setrange", 4, Shard(strings::setrange))
+    Row::new("setrange", 4, Shard(strings::setrange))
         .about("string", "2.2.0", "O(n) in the bytes written")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .writes(Form::Change, Events::Write(Classes::STRING, "setrange"))
+        .overwritten_ranges(|args| Some(vec![offset_of(args.get(2)).map(|start| start..start + args.get(3).len())?]))
+        .padded_bytes(|args| unsigned(args.get(2)).saturating_add(args.get(3).len() as u64))
         .says("key offset value", "Overwrites a string from an offset, padding with zeros if needed."),
-    Command::new("strlen", 2, Shard(strings::strlen))
+    Row::new("strlen", 2, Shard(strings::strlen))
         .about("string", "2.2.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RO])
         .says("key", "Returns the length of a string, in bytes."),
-    Command::new("substr", 4, Shard(strings::getrange))
+    Row::new("substr", 4, Shard(strings::getrange))
         .about("string", "1.0.0", "O(n) in the bytes returned")
         .flags(&[Flags::READONLY])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key start end", "Legacy alias of GETRANGE."),
 ];
+
+/// `SET` reads its key only with `GET`.
+fn set_access(args: Args<'_>) -> KeyAccesses {
+    use KeyAccess::{Access, OW, RW, Update};
+    KeyAccesses::of(if has_option(args, 3, &["get"]) { &[RW, Access, Update] } else { &[OW, Update] })
+}
+
+fn set_events(change: &mut KeyChange<'_>) {
+    change.emit_if_written(Classes::STRING, "set");
+    if has_option(change.args, 3, EXPIRY_OPTIONS) {
+        change.emit_if_written(Classes::GENERIC, "expire");
+    }
+}
+
+fn setex_events(change: &mut KeyChange<'_>) {
+    change.emit_if_written(Classes::STRING, "set");
+    change.emit_if_written(Classes::GENERIC, "expire");
+}
+
+fn msetex_events(change: &mut KeyChange<'_>) {
+    if has_option(change.args, change.keys_end() + 1, EXPIRY_OPTIONS) {
+        change.emit_if_written(Classes::GENERIC, "expire");
+    }
+    change.emit_if_written(Classes::STRING, "set");
+}
+
+fn getex_events(change: &mut KeyChange<'_>) {
+    change.emit_if_written(Classes::GENERIC, if has_option(change.args, 2, &["persist"]) { "persist" } else { "expire" });
+}

@@ -1,0 +1,268 @@
+//! The static properties of a command that `COMMAND INFO` does not report. Unstable: this module may change in any release.
+//!
+//! A command's table row declares them. Code outside the table and the handlers reads them instead of comparing names.
+
+use super::spec::KeyAccesses;
+pub use super::table::properties_of;
+use crate::acl::Reach;
+use crate::events::Events;
+use crate::key::Db;
+use crate::wire::Args;
+use std::ops::Range;
+
+/// What other subsystems need to know of a command. The defaults suit a command that only reads its keys.
+#[derive(Clone, Copy)]
+#[non_exhaustive]
+pub struct Properties {
+    /// Its part in a protocol that the server implements outside the handler.
+    pub action: Action,
+    /// The data that it takes from one key to another.
+    pub transfer: Transfer,
+    /// How replicas receive its write, unless the handler rewrites it.
+    pub form: Form,
+    /// A bit set of [`Attribute`].
+    pub(super) attributes: u32,
+    /// Its keyspace notifications.
+    pub(crate) events: Events,
+    /// The databases that a request accesses, if not just the selected one through its keys.
+    pub(crate) databases: Option<Databases>,
+    /// The access to its key, if that depends on the arguments.
+    pub(crate) key_access: Option<fn(Args<'_>) -> KeyAccesses>,
+    /// The bytes of a string that a request may overwrite, besides growing it or changing its TTL. `None` if it may replace the string.
+    pub(crate) overwritten_ranges: fn(Args<'_>) -> Option<ByteRanges>,
+    /// Whether a request leaves the same state whether or not its keys had expired.
+    pub(crate) ignores_old_value: Condition,
+    /// Whether a request writes only if its key does not exist.
+    pub(crate) requires_absence: Condition,
+    pub(super) padded_bytes: fn(Args<'_>) -> u64,
+    pub(super) is_secret: fn(Args<'_>, usize) -> bool,
+}
+
+/// A test of a request's arguments.
+pub(crate) type Condition = fn(Args<'_>) -> bool;
+
+/// Lists the databases that a request accesses, given the selected one.
+pub(crate) type Databases = fn(Args<'_>, Db) -> Vec<Reach>;
+
+/// Parts of a string.
+pub(crate) type ByteRanges = Vec<Range<usize>>;
+
+impl Properties {
+    pub(super) const DEFAULT: Properties = Properties {
+        action: Action::None,
+        transfer: Transfer::None,
+        form: Form::Outcome,
+        attributes: 0,
+        events: Events::None,
+        databases: None,
+        key_access: None,
+        overwritten_ranges: |_| None,
+        ignores_old_value: |_| false,
+        requires_absence: |_| false,
+        padded_bytes: |_| 0,
+        is_secret: |_, _| false,
+    };
+
+    /// Whether the command, or its container, has `attribute`.
+    #[inline]
+    pub const fn has(&self, attribute: Attribute) -> bool {
+        self.attributes & (1 << attribute as u32) != 0
+    }
+
+    /// The length to which a write at an offset pads its string, or zero for other commands.
+    pub fn padded_bytes(&self, args: Args<'_>) -> u64 {
+        (self.padded_bytes)(args)
+    }
+
+    /// Whether the argument at `index` is a credential, which no log may show.
+    pub fn is_secret(&self, args: Args<'_>, index: usize) -> bool {
+        (self.is_secret)(args, index)
+    }
+}
+
+/// A yes-or-no property. Subcommands inherit those of their container.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Attribute {
+    /// An engine command that may run while earlier requests are in flight, because it uses only the connection.
+    Pipelined,
+    /// Allowed to a RESP2 subscriber.
+    ForSubscribers,
+    /// Runs immediately inside `MULTI`.
+    NeverQueued,
+    /// Runs during `CLIENT PAUSE ALL`, as administrative commands do.
+    PauseExempt,
+    /// Does not use up the choice of `CLIENT CACHING`.
+    KeepsCachingChoice,
+    /// Belongs to the internal protocol between the gateway and the engine.
+    Gateway,
+    /// Exists only in cluster mode.
+    ClusterOnly,
+    /// Clients send it to the main port to discover the server or its topology.
+    Discovery,
+    /// Inspects or changes the leadership of a replica set, so its client is of use without a majority.
+    Leadership,
+    /// May need the leader of a replica set, although it is not a write.
+    NeedsLeader,
+    /// Reads replicated state, although it is not a read-only data command.
+    ReadsReplicatedState,
+    /// Changes users, namespaces or functions, which all groups of a sharded cluster share.
+    ChangesDefinitions,
+    /// An engine command whose regular handler can answer a script at once.
+    Immediate,
+    /// Only reports on the server, and does not depend on its client. Scripts may call it.
+    Report,
+    /// Recorded in the audit log. Logins are recorded separately.
+    Audited,
+    /// Its arguments are the name of a user or role, and ACL rules.
+    TakesAclRules,
+    /// Accesses the keys of the search index that its first argument names.
+    ReadsIndex,
+    /// Replaces or deletes its keys, so a replica need not revive those that have expired by its own clock.
+    OverwritesKeys,
+    /// Like [`Attribute::OverwritesKeys`], for the hash fields that it names.
+    OverwritesFields,
+    /// Appends its second argument to a string.
+    Appends,
+    /// Its purpose is to remove a TTL, so a namespace's default TTL does not apply.
+    Persists,
+}
+
+/// The part that a command plays in a protocol that spans subsystems, such as transactions or replication. Aliases share an action.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Action {
+    /// Only its handler interprets the command. This holds for most commands.
+    None,
+    /// Begins a transaction.
+    Multi,
+    /// Runs the queued commands.
+    Exec,
+    /// Selects a database.
+    Select,
+    /// Lets the next command use a slot that is being imported.
+    Asking,
+    /// Checks that the server responds.
+    Ping,
+    /// Pauses other clients.
+    Pause,
+    /// Waits for earlier writes to become durable. The last argument is the timeout.
+    Wait,
+    /// Stops the server without a reply.
+    Shutdown,
+    /// Reads the clock, which is frozen in a script.
+    Time,
+    /// Computes a key's slot.
+    KeySlot,
+    /// Runs a debugging aid, some of which write.
+    Debug,
+    /// Changes settings.
+    SetConfig,
+    /// Publishes a message to the channel in its first argument.
+    Publish { is_sharded: bool },
+    /// Subscribes to the channels or patterns in its arguments.
+    Subscribe { to_patterns: bool },
+    /// Runs a script or function.
+    RunScript(ScriptSource),
+    /// Adds a script to the cache.
+    LoadScript,
+    /// Changes the function libraries.
+    Library(LibraryAction),
+    /// Changes a namespace.
+    Namespace(NamespaceAction),
+    /// Works on whole databases.
+    Keyspace(KeyspaceAction),
+    /// Authenticates a gateway's connection.
+    GatewayLogin,
+    /// Sets the client for which the gateway acts.
+    GatewayIdentity,
+    /// Reads or changes settings for the user who started the server.
+    GatewayConfig,
+    /// Makes its connection a replica's.
+    Sync,
+    /// Carries a replica's options and acknowledgments.
+    ReplicaConfig,
+    /// Sets or removes this server's primary.
+    ReplicaOf,
+}
+
+/// How the first argument identifies the code to run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ScriptSource {
+    Text,
+    Digest,
+    Function,
+}
+
+/// A change of the function libraries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LibraryAction {
+    Load,
+    Delete,
+    Flush,
+    Restore,
+}
+
+/// A change of a namespace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum NamespaceAction {
+    Create,
+    Configure,
+    Drop,
+    /// Deletes everything under the key prefix in its last argument.
+    Erase,
+}
+
+/// An operation on whole databases, of which each shard runs a part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KeyspaceAction {
+    /// Counts the keys.
+    Count,
+    /// Picks a random key.
+    Sample,
+    /// Visits the shards in order, with a cursor.
+    Scan,
+    /// Empties the selected database.
+    Flush,
+    /// Empties every database.
+    FlushAll,
+    /// Exchanges two databases.
+    Swap,
+}
+
+/// The data that a command takes unchanged from one key to another. [`Spread::Move`](super::Spread::Move) covers list elements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Transfer {
+    None,
+    /// Copies the first key's value to the second key, which may be in another database.
+    Copy,
+    /// Moves the first key's value to the second key.
+    Rename,
+    /// Moves its key to the database in its second argument.
+    ToDatabase,
+    /// Moves the set member in its third argument from the first key to the second.
+    Member,
+    /// Stores all elements of its source keys.
+    Union,
+}
+
+/// How a write is propagated to replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Form {
+    /// Verbatim: the result does not depend on the previous value, or on its type.
+    Verbatim,
+    /// Verbatim, if the replica has the previous value.
+    Change,
+    /// As the key's current expiry time.
+    Deadline,
+    /// Verbatim, but never inside a transaction: it changes the expiry times of hash fields.
+    Fields,
+    /// As the keys' current values. This is always correct, but may be longer.
+    Outcome,
+}

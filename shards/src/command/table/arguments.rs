@@ -1,0 +1,37 @@
+//! Argument tests for the properties in table rows. They run before the handler has validated the request, so they accept anything.
+
+use crate::number;
+use crate::wire::Args;
+
+/// The options that set an expiry time.
+pub(super) const EXPIRY_OPTIONS: &[&str] = &["ex", "px", "exat", "pxat"];
+
+/// Whether `arg` is one of `words`, ignoring case.
+pub(super) fn is_any(arg: &[u8], words: &[&str]) -> bool {
+    words.iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes()))
+}
+
+/// Whether there is an argument at `index` and it is `word`, ignoring case.
+pub(super) fn is_word(args: Args<'_>, index: usize, word: &str) -> bool {
+    index < args.len() && is_any(args.get(index), &[word])
+}
+
+/// Whether an argument at or after `from` is one of `words`, ignoring case.
+pub(super) fn has_option(args: Args<'_>, from: usize, words: &[&str]) -> bool {
+    (from..args.len()).any(|index| is_any(args.get(index), words))
+}
+
+/// Parses a signed integer that must not be negative.
+pub(super) fn offset_of(arg: &[u8]) -> Option<usize> {
+    usize::try_from(number::parse_i64(arg)?).ok()
+}
+
+/// Parses an unsigned integer; zero if it is malformed.
+pub(super) fn unsigned(arg: &[u8]) -> u64 {
+    number::parse_u64(arg).unwrap_or(0)
+}
+
+/// Whether the argument at `index` is the value of a credential setting. Names and values alternate from argument `first` on.
+pub(super) fn is_secret_setting(args: Args<'_>, first: usize, index: usize) -> bool {
+    index > first && (index - first) % 2 == 1 && is_any(args.get(index - 1), &["requirepass", "masterauth", "masteruser"])
+}

@@ -1,0 +1,112 @@
+//! A row of the command table: a [`Command`] and its [`Properties`].
+
+use crate::acl::Reach;
+use crate::command::blocking::Limit;
+use crate::command::properties::{Action, Attribute, ByteRanges, Condition, Databases, Form, Properties, Transfer};
+use crate::command::spec::{Category, Command, Flags, Handler, KeyAccess, KeyAccesses, Keys, Spread};
+use crate::events::Events;
+use crate::shard::Kind;
+use crate::wire::Args;
+
+/// The declaration of one command or subcommand.
+#[derive(Clone, Copy)]
+pub(super) struct Row {
+    pub(super) command: Command,
+    pub(super) properties: Properties,
+    pub(super) subcommands: &'static [Row],
+    declares_writes: bool,
+}
+
+/// For a command that exposes or modifies keys of every database.
+pub(super) const ALL_DATABASES: Databases = |_, _| vec![Reach::All];
+
+/// Defines builder methods that call those of [`Command`].
+macro_rules! forward {
+    ($($method:ident($($arg:ident: $type:ty),*);)*) => {
+        $(pub(super) const fn $method(self, $($arg: $type),*) -> Row {
+            Row { command: self.command.$method($($arg),*), ..self }
+        })*
+    };
+}
+
+/// Defines builder methods that set the field of [`Properties`] with the same name.
+macro_rules! setters {
+    ($($field:ident: $type:ty;)*) => {
+        $(pub(super) const fn $field(mut self, $field: $type) -> Row {
+            self.properties.$field = $field;
+            self
+        })*
+    };
+}
+
+impl Row {
+    /// See [`Command::new`].
+    pub(super) const fn new(full_name: &'static str, arity: i16, handler: Handler) -> Row {
+        Row { command: Command::new(full_name, arity, handler), properties: Properties::DEFAULT, subcommands: &[], declares_writes: false }
+    }
+
+    forward! {
+        about(group: &'static str, since: &'static str, complexity: &'static str);
+        flags(flags: &[Flags]);
+        categories(categories: &[Category]);
+        key(first: i8, access: &[KeyAccess]);
+        keys(first: i8, last: i8, step: i8, access: &[KeyAccess]);
+        element(index: u8);
+        counted(count: i8, access: &[KeyAccess]);
+        counted_pairs(count: i8, access: &[KeyAccess]);
+        streams(from: i8, access: &[KeyAccess]);
+        announced(words: &'static [&'static str], passed: &'static [(&'static str, u8)], from: i8, access: &[KeyAccess]);
+        listed(word: &'static str, passed: &'static [(&'static str, u8)], from: i8, access: &[KeyAccess]);
+        waits(kind: Kind, limit: Limit);
+        minds_removal();
+        spread(spread: Spread);
+        tips(tips: &'static [&'static str]);
+        says(syntax: &'static str, summary: &'static str);
+    }
+
+    setters! {
+        action: Action;
+        transfer: Transfer;
+        overwritten_ranges: fn(Args<'_>) -> Option<ByteRanges>;
+        ignores_old_value: Condition;
+        requires_absence: Condition;
+        padded_bytes: fn(Args<'_>) -> u64;
+        is_secret: fn(Args<'_>, usize) -> bool;
+    }
+
+    pub(super) const fn subcommands(self, subcommands: &'static [Row]) -> Row {
+        Row { subcommands, ..self }
+    }
+
+    pub(super) const fn attributes(mut self, attributes: &[Attribute]) -> Row {
+        let mut index = 0;
+        while index < attributes.len() {
+            self.properties.attributes |= 1 << attributes[index] as u32;
+            index += 1;
+        }
+        self
+    }
+
+    /// Declares how replicas and subscribers learn of the command's changes. Every data command that writes a key must do so.
+    pub(super) const fn writes(mut self, form: Form, events: Events) -> Row {
+        (self.properties.form, self.properties.events, self.declares_writes) = (form, events, true);
+        self
+    }
+
+    pub(super) const fn databases(mut self, databases: Databases) -> Row {
+        self.properties.databases = Some(databases);
+        self
+    }
+
+    pub(super) const fn key_access(mut self, key_access: fn(Args<'_>) -> KeyAccesses) -> Row {
+        self.properties.key_access = Some(key_access);
+        self
+    }
+
+    /// Fails the build if the row is incomplete.
+    pub(super) const fn check(&self) {
+        let Command { handler, keys, flags, .. } = self.command;
+        let writes_keys = matches!(handler, Handler::Shard(_)) && !matches!(keys, Keys::None) && flags.has(Flags::WRITE);
+        assert!(self.declares_writes || !writes_keys, "the row of a command that writes keys must call `writes`");
+    }
+}
