@@ -7,8 +7,8 @@ mod skew;
 
 pub use skew::{Divergence, Resolution, StreamReplay};
 
-use crate::command::properties::{Action, KeyspaceAction};
 use crate::collection::LargeId;
+use crate::command::properties::{Action, KeyspaceAction};
 use crate::command::{COMMANDS_BY_NUMBER, Call, Command, Handler, Resolved, keys_of, resolve};
 use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
 use crate::keyspace::Keyspace;

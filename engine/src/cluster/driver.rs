@@ -7,7 +7,7 @@ use base::slot_map::CoreId;
 use config::replica_set::topology::Address;
 use netio::{ConnId, Kernel};
 use replication::{Member, Status};
-use shards::command::COMMANDS_BY_NUMBER;
+use shards::command::properties::{Attribute, properties_of};
 
 /// How long a former leader waits to learn of a successor. A transfer takes far less.
 const ISOLATED_NS: u64 = 1_000_000_000;
@@ -85,6 +85,5 @@ fn expects_leader(conn: &Connection) -> bool {
 /// False for connections that are new, accept stale data, or administer the replica set.
 fn needs_majority(conn: &Connection) -> bool {
     let is_exempt = conn.modes.has(Modes::READONLY) || conn.modes.has(Modes::DOOR);
-    let last_command = conn.last_command.and_then(|command| COMMANDS_BY_NUMBER[usize::from(command)].full_name.split('|').next());
-    !is_exempt && !matches!(last_command, None | Some("sentinel" | "replicaset" | "failover"))
+    !is_exempt && conn.last_command.is_some_and(|command| !properties_of(command).has(Attribute::Leadership))
 }

@@ -14,6 +14,7 @@ use config::replica_set::group_name::check_name;
 use netio::Kernel;
 use replication::{CallError, GroupId, MemberId, Network};
 use shards::command::errors;
+use shards::command::properties::Action;
 use shards::wire::{Proto, Reply};
 use shards::{Slot, number};
 use std::sync::Arc;
@@ -101,7 +102,7 @@ impl<K: Kernel> CommandContext<'_, K> {
             let args: Vec<&[u8]> = request.args().iter_from(0).collect();
             let lists = client.run_everywhere(&network, &shared, proto, &args).await?;
             let mut out = Vec::new();
-            merge_core_replies("", lists.into_iter().map(|list| (list, 0)).collect(), proto, 0, &mut Reply::new(&mut out, proto));
+            merge_core_replies(Action::None, lists.into_iter().map(|list| (list, 0)).collect(), proto, 0, &mut Reply::new(&mut out, proto));
             Ok(out)
         });
     }

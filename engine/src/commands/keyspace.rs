@@ -6,6 +6,7 @@ use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use base::request::Request;
 use base::slot_map::{CoreId, SlotMap};
 use netio::Kernel;
+use shards::command::properties::{Action, KeyspaceAction, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wire::{Args, Proto, Reply};
 use shards::{PartitionId, number};
@@ -16,8 +17,8 @@ impl<K: Kernel> CommandContext<'_, K> {
         if COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::SERVICE) && self.spans_groups() {
             return self.list_stores_of_groups(request);
         }
-        let name = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name;
-        if name == "scan" {
+        let action = properties_of(request.command).action;
+        if action == Action::Keyspace(KeyspaceAction::Scan) {
             return self.start_scan(request);
         }
         let proto = request.proto;
@@ -33,7 +34,7 @@ impl<K: Kernel> CommandContext<'_, K> {
                     .collect();
                 ctx.report_gathered(&request, durations.iter().sum(), parts.iter().any(|(bytes, _)| bytes.starts_with(b"-")));
                 let random = ctx.entropy();
-                merge_core_replies(name, parts, proto, random, reply);
+                merge_core_replies(action, parts, proto, random, reply);
             }),
         );
     }
@@ -151,18 +152,18 @@ pub(crate) fn pass_cursor_on(placement: SlotMap, core: CoreId, bytes: &[u8], rep
 type Part = (Vec<u8>, u64);
 
 /// Merges the replies of all cores.
-pub(crate) fn merge_core_replies(name: &str, parts: Vec<Part>, proto: Proto, random: u64, reply: &mut Reply<'_>) {
+pub(crate) fn merge_core_replies(action: Action, parts: Vec<Part>, proto: Proto, random: u64, reply: &mut Reply<'_>) {
     if let Some(error) = parts.iter().find(|(bytes, _)| bytes.first() == Some(&b'-')) {
         return reply.raw(&error.0);
     }
-    match name {
-        "dbsize" => reply.integer(parts.iter().map(|(bytes, _)| integer_of(bytes)).sum()),
+    match action {
+        Action::Keyspace(KeyspaceAction::Count) => reply.integer(parts.iter().map(|(bytes, _)| integer_of(bytes)).sum()),
         // `KEYS`, and service commands that list stores.
         _ if parts[0].0.first() == Some(&b'*') => {
             reply.array(parts.iter().map(|(bytes, _)| integer_of(bytes) as usize).sum());
             parts.iter().for_each(|(bytes, _)| reply.raw(&bytes[line_bytes(bytes)..]));
         }
-        "randomkey" => pick(parts, proto, random, reply),
+        Action::Keyspace(KeyspaceAction::Sample) => pick(parts, proto, random, reply),
         // Write commands return the same reply on every core.
         _ => reply.raw(&parts[0].0),
     }

@@ -8,6 +8,7 @@ use crate::pubsub::{ChannelKind, Publication};
 use base::request::{ReplyHandle, Request};
 use netio::Kernel;
 use shards::command::COMMANDS_BY_NUMBER;
+use shards::command::properties::{Action, properties_of};
 use shards::wal::Lsn;
 use shards::wire::Reply;
 use std::collections::BTreeSet;
@@ -71,7 +72,7 @@ fn write_confirmation(command_name: &str, name: Option<&[u8]>, count: usize, rep
 /// `PUBLISH channel message`, `SPUBLISH shardchannel message`: returns the number of receivers.
 pub(super) fn publish<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
-    let is_shard = COMMANDS_BY_NUMBER[usize::from(request.command)].name == "spublish";
+    let is_shard = properties_of(request.command).action == Action::Publish { is_sharded: true };
     let (channel, message) = (args.get(1), args.get(2));
     let publication = Publication::new(is_shard, channel, message);
     if ctx.connection().is_some_and(|conn| conn.awaits_effects()) {

@@ -9,6 +9,7 @@ use auth::audit::{WORDS_MAX, cut, is_audited_command};
 use base::request::{ReplyHandle, Request};
 use config::settings::Settings;
 use netio::{ConnId, Kernel};
+use shards::command::properties::{Action, Attribute, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, keys_of};
 use shards::stores::{Access, KeyRange, ServiceCommand};
 use telemetry::redaction::{audited, without_tokens};
@@ -76,7 +77,7 @@ impl AuditEvents {
     /// Call after the request ran. `reply` is empty if it comes later, or never.
     pub(crate) fn executed<K>(&mut self, cx: &WorkerContext<'_, K>, conn: &Connection, command: u16, reply: &[u8]) {
         // A deferred reply has reserved its sequence number by now. SHUTDOWN gets no reply.
-        let is_last = COMMANDS_BY_NUMBER[usize::from(command)].full_name == "shutdown";
+        let is_last = properties_of(command).action == Action::Shutdown;
         let Some(handle) = self.pending.iter().rev().map(|event| event.handle).find(|handle| handle.conn == conn.id) else { return };
         if !reply.is_empty() || is_last || conn.sequence_next() == handle.sequence {
             self.finish(cx, |event| event.handle == handle, reply);
@@ -136,7 +137,7 @@ fn logged_keys(settings: &Settings, shared: &SharedState, request: &Request) -> 
     let keys = keys_of(command, args).map(|index| args.get(index));
     let keys = keys.filter(|key| settings.access_prefixes.cover(key));
     let mut ranges = ServiceCommand::of(command).map(|service| service.accesses(args)).unwrap_or_default();
-    if matches!(command.name, "ft.aggregate" | "ft.dropindex" | "ft.search")
+    if command.properties().has(Attribute::ReadsIndex)
         && let Some(schema) = shared.catalog.get().get(request.db, args.get(1))
     {
         ranges.extend(schema.prefixes().iter().map(|prefix| (KeyRange::prefix(prefix), Access::Read)));
@@ -162,13 +163,13 @@ fn pattern_range(pattern: &[u8]) -> KeyRange {
 
 /// The arguments to log, or none if the request is not audited. For `EXEC`, the names of the audited commands.
 fn audited_args(conn: &Connection, request: &Request) -> Vec<String> {
-    let name = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name;
+    let action = properties_of(request.command).action;
     // A configuration reload first reads the current settings.
-    let is_read = name == "gateway|config" && request.args().get(2).eq_ignore_ascii_case(b"get");
+    let is_read = action == Action::GatewayConfig && request.args().get(2).eq_ignore_ascii_case(b"get");
     if is_audited_command(request.command) && !is_read {
         return words(request).collect();
     }
-    if name != "exec" {
+    if action != Action::Exec {
         return Vec::new();
     }
     let queued = conn.multi.as_ref().map_or(&[][..], |multi| multi.queued());

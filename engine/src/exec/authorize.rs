@@ -10,6 +10,7 @@ use base::request::{ReplyHandle, Request};
 use netio::{ConnId, Kernel};
 use shards::Db;
 use shards::acl::Denial;
+use shards::command::properties::{Action, NamespaceAction, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wire::Args;
 use std::net::SocketAddr;
@@ -169,7 +170,7 @@ impl<K: Kernel> Core<K> {
         let denial = conn.check(command, args, db, &|word| settings.db_meant(word)).err()?;
         // A cluster-wide drop revokes the caller's access before it empties the groups. The node that forwards it has authorized it.
         if matches!(denial, Denial::Database(_))
-            && COMMANDS_BY_NUMBER[usize::from(command)].full_name == "namespace|drop"
+            && properties_of(command).action == Action::Namespace(NamespaceAction::Drop)
             && conn.origin().is_some_and(|origin| origin.starts_with(FORWARDED))
             && settings.db_meant(args.get(2)).is_some_and(|db| settings.namespaces.get(db).is_none())
         {

@@ -19,6 +19,7 @@ use base::request::{Departure, ForwardedRequest, Job, ReplyHandle, Request};
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use persistence::commit::CommitLog;
+use shards::command::properties::{Action, Attribute, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Resolved, resolve};
 use shards::wal::Lsn;
 use shards::wire::{Args, Malformed, Proto, Reply};
@@ -27,10 +28,6 @@ use telemetry::request_trace::{Times, TraceSample};
 
 /// Messages whose keys are prefetched together.
 const PREFETCH_STRIDE: usize = 16;
-
-/// Commands allowed to a RESP2 subscriber.
-const SUBSCRIBER_COMMANDS: &[&str] =
-    &["ping", "psubscribe", "punsubscribe", "quit", "reset", "ssubscribe", "subscribe", "sunsubscribe", "unsubscribe"];
 
 /// The caller's trace span for a request.
 struct Span {
@@ -82,14 +79,14 @@ impl<K: Kernel> Core<K> {
             }
             self.executor.metrics.count_error(&reply);
             self.mark_multi_aborted(id);
-            match rejected.map(|command| COMMANDS_BY_NUMBER[usize::from(command)].full_name) {
+            match rejected.map(|command| properties_of(command).action) {
                 // Cluster clients look for these errors at the start of the reply.
-                Some("exec") if self.moves.is_restricted() && (reply.starts_with(b"-MOVED") || reply.starts_with(b"-TRYAGAIN")) => {
+                Some(Action::Exec) if self.moves.is_restricted() && (reply.starts_with(b"-MOVED") || reply.starts_with(b"-TRYAGAIN")) => {
                     self.forget_multi(id)
                 }
-                Some("exec") => self.abort_multi(id, &mut reply),
+                Some(Action::Exec) => self.abort_multi(id, &mut reply),
                 // The gateway has already sent the remaining commands, and they must not run outside the transaction.
-                Some("multi") if self.connection(id).is_some_and(|conn| conn.is_gateway()) => self.begin_aborted_multi(id),
+                Some(Action::Multi) if self.connection(id).is_some_and(|conn| conn.is_gateway()) => self.begin_aborted_multi(id),
                 _ => {}
             }
         } else if self.queue_in_multi(id, &request, &mut Reply::new(&mut reply, request.proto)) {
@@ -135,7 +132,7 @@ impl<K: Kernel> Core<K> {
         if skip_before {
             conn.modes.set(Modes::REPLY_SKIP, false);
         }
-        if COMMANDS_BY_NUMBER[usize::from(command)].name != "asking" {
+        if properties_of(command).action != Action::Asking {
             conn.modes.set(Modes::ASKING, false);
         }
         if conn.modes.has(Modes::REPLY_SKIP_NEXT) {
@@ -168,7 +165,7 @@ impl<K: Kernel> Core<K> {
     fn begin_span(&mut self, id: ConnId, command: u16) -> Option<Span> {
         let conn = self.connection(id).filter(|conn| conn.modes.has(Modes::TRACED))?;
         let parent = conn.names.as_ref().map(|names| names.trace.clone())?;
-        if COMMANDS_BY_NUMBER[usize::from(command)].full_name.starts_with("gateway|") {
+        if properties_of(command).has(Attribute::Gateway) {
             return None;
         }
         self.executor.notice_next();
@@ -208,7 +205,7 @@ impl<K: Kernel> Core<K> {
     /// Whether a replica sent anything but `REPLCONF`. A reply would corrupt its replication stream.
     fn is_invalid_from_replica(&mut self, id: ConnId, route: Route, command: u16) -> bool {
         let is_replica = self.connection(id).is_some_and(|conn| conn.modes.has(Modes::REPLICA));
-        let is_odd = is_replica && (route == Route::Unresolved || COMMANDS_BY_NUMBER[usize::from(command)].full_name != "replconf");
+        let is_odd = is_replica && (route == Route::Unresolved || properties_of(command).action != Action::ReplicaConfig);
         if is_odd {
             tracing::warn!("a replica sent a command other than REPLCONF; connection closed");
         }
@@ -231,9 +228,9 @@ impl<K: Kernel> Core<K> {
         if route == Route::Unresolved {
             return resolve(request.args()).refuse(request.args(), reply);
         }
-        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let (command, properties) = (COMMANDS_BY_NUMBER[usize::from(request.command)], properties_of(request.command));
         let awaits_gateway_secret = self.connection(id).is_some_and(|conn| conn.awaits_gateway_secret());
-        if (!authenticated && !command.flags.has(Flags::NO_AUTH)) || (awaits_gateway_secret && command.full_name != "gateway|open") {
+        if (!authenticated && !command.flags.has(Flags::NO_AUTH)) || (awaits_gateway_secret && properties.action != Action::GatewayLogin) {
             return reply.error("NOAUTH Authentication required.");
         }
         if let Some(why) = self.denial(id, request.command, request.args()) {
@@ -252,7 +249,7 @@ impl<K: Kernel> Core<K> {
         if self.is_loading() && !command.flags.has(Flags::LOADING) {
             return reply.error("LOADING Corewheel is loading the dataset in memory");
         }
-        if self.connection(id).is_some_and(|conn| conn.modes.has(Modes::CONFINED)) && !SUBSCRIBER_COMMANDS.contains(&command.full_name) {
+        if self.connection(id).is_some_and(|conn| conn.modes.has(Modes::CONFINED)) && !properties.has(Attribute::ForSubscribers) {
             return reply.error(&format!(
                 "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
                 command.full_name

@@ -7,6 +7,7 @@ use crate::runtime::core::Core;
 use crate::txn::multi::is_script;
 use base::request::Request;
 use netio::{ConnId, Kernel};
+use shards::command::properties::{Action, Attribute, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wire::Reply;
 
@@ -17,7 +18,7 @@ impl<K: Kernel> Core<K> {
         if self.connection(id).is_none_or(|conn| !conn.authenticated || conn.modes.has(Modes::SOURCE)) {
             return false;
         }
-        if COMMANDS_BY_NUMBER[usize::from(request.command)].full_name == "exec" {
+        if properties_of(request.command).action == Action::Exec {
             let queued = self.queued_by(id, request);
             return !queued.is_empty() && (!writes_only || queued.iter().any(|queued| self.may_write(queued)));
         }
@@ -28,7 +29,7 @@ impl<K: Kernel> Core<K> {
     #[inline]
     pub(super) fn waits_for_scripts(&mut self, id: ConnId, command: u16) -> bool {
         self.shared.suspended_scripts.is_held()
-            && COMMANDS_BY_NUMBER[usize::from(command)].full_name == "ping"
+            && properties_of(command).action == Action::Ping
             && self.connection(id).is_some_and(|conn| !conn.modes.has(Modes::SOURCE))
     }
 
@@ -51,10 +52,6 @@ impl<K: Kernel> Core<K> {
 
 /// Whether a command is exempt from `CLIENT PAUSE ALL`.
 fn is_pause_exempt(request: &Request) -> bool {
-    let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
-    let flags = command.flags;
-    if command.full_name == "client|pause" {
-        return false;
-    }
-    flags.has(Flags::ADMIN) || flags.has(Flags::NO_AUTH) || command.full_name == "info" || command.full_name.starts_with("client|")
+    let (flags, properties) = (COMMANDS_BY_NUMBER[usize::from(request.command)].flags, properties_of(request.command));
+    properties.action != Action::Pause && (flags.has(Flags::ADMIN) || flags.has(Flags::NO_AUTH) || properties.has(Attribute::PauseExempt))
 }

@@ -5,7 +5,7 @@ use crate::runtime::core::Core;
 use auth::{LoginToken, Users};
 use netio::{ConnId, Kernel};
 use shards::Db;
-use shards::command::COMMANDS_BY_NUMBER;
+use shards::command::properties::{Action, NamespaceAction, properties_of};
 use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
@@ -151,7 +151,8 @@ impl<K: Kernel> Core<K> {
 impl Connection {
     /// Whether its own command is creating or dropping a namespace.
     fn is_changing_namespaces(&self) -> bool {
-        let name = self.last_command.map_or("", |command| COMMANDS_BY_NUMBER[usize::from(command)].full_name);
-        self.stalls.has(Stalls::JOINT) && matches!(name, "config|set" | "namespace|config" | "namespace|create" | "namespace|drop")
+        use NamespaceAction::{Configure, Create, Drop};
+        let action = self.last_command.map(|command| properties_of(command).action);
+        self.stalls.has(Stalls::JOINT) && matches!(action, Some(Action::SetConfig | Action::Namespace(Configure | Create | Drop)))
     }
 }

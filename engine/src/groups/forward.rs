@@ -9,7 +9,7 @@ use config::settings::Settings;
 use futures_util::future::join_all;
 use replication::{CallError, GroupId, Network};
 use shards::Db;
-use shards::command::COMMANDS_BY_NUMBER;
+use shards::command::properties::{Action, Attribute, LibraryAction, NamespaceAction, properties_of};
 use shards::share::{Limit, Tenant};
 use shards::wire::{Proto, Reply, Value, put_request};
 use std::collections::BTreeSet;
@@ -22,12 +22,7 @@ const CALLS: Limit = Limit::with_reserve(48, 12);
 
 /// Whether a command must start in the first group, because it changes what the others copy from there.
 pub(crate) fn changes_definitions(request: &Request) -> bool {
-    match COMMANDS_BY_NUMBER[usize::from(request.command)].full_name.split_once('|') {
-        Some(("acl", name)) => ["addtoken", "delrole", "deltoken", "deluser", "load", "setrole", "setuser"].contains(&name),
-        Some(("function", name)) => ["delete", "flush", "load", "restore"].contains(&name),
-        Some(("namespace", name)) => ["config", "create", "drop", "erase"].contains(&name),
-        _ => false,
-    }
+    properties_of(request.command).has(Attribute::ChangesDefinitions)
 }
 
 /// The client on whose behalf commands run.
@@ -71,12 +66,12 @@ impl Client {
     pub(crate) async fn change(&self, network: &Network, shared: &SharedState, settings: &Settings, request: &Request) -> Outcome {
         let args: Vec<&[u8]> = request.args().iter_from(0).collect();
         let named_db = args.get(2).and_then(|name| settings.db_meant(name));
-        match (COMMANDS_BY_NUMBER[usize::from(request.command)].full_name, named_db) {
-            ("namespace|create", _) if !args.get(3).is_some_and(|arg| arg.eq_ignore_ascii_case(b"db")) => {
+        match (properties_of(request.command).action, named_db) {
+            (Action::Namespace(NamespaceAction::Create), _) if !args.get(3).is_some_and(|arg| arg.eq_ignore_ascii_case(b"db")) => {
                 let db = self.free_database(network, shared, settings.db_count).await?.to_string();
                 self.define(network, request.proto, &[&args[..3], &[b"DB", db.as_bytes()], &args[3..]].concat()).await
             }
-            ("namespace|drop", Some(Db(db))) => {
+            (Action::Namespace(NamespaceAction::Drop), Some(Db(db))) => {
                 let epoch = settled_epoch(network, shared).await?;
                 let reply = self.define(network, request.proto, &args).await?;
                 if !reply.starts_with(b"-") {
@@ -85,11 +80,13 @@ impl Client {
                 }
                 Ok(reply)
             }
-            ("namespace|erase", Some(_)) => {
+            (Action::Namespace(NamespaceAction::Erase), Some(_)) => {
                 let reports = self.delete(network, shared, settled_epoch(network, shared).await?, &args).await?;
                 Ok(merge_erasures(&reports, request.proto))
             }
-            ("function|load" | "function|delete", _) if self.is_cluster_client => self.change_library(network, request.proto, &args).await,
+            (Action::Library(LibraryAction::Load | LibraryAction::Delete), _) if self.is_cluster_client => {
+                self.change_library(network, request.proto, &args).await
+            }
             _ => self.define(network, request.proto, &args).await,
         }
     }

@@ -9,10 +9,10 @@ use crate::exec::executor::{Executor, OUT_OF_MEMORY};
 use base::request::Job;
 use base::slot_map::CoreId;
 use config::namespaces::Namespace;
+use shards::Db;
 use shards::command::{Command, Flags, STRING_BYTES_MAX};
 use shards::stores::{Allocation, ServiceCommand};
 use shards::wire::Args;
-use shards::{Db, number};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
@@ -69,28 +69,11 @@ pub(crate) fn write_bytes_max(namespace: &Namespace) -> u64 {
     if namespace.bytes_max == 0 { u64::MAX } else { namespace.bytes_max.max(NAMESPACE_WRITE_BYTES_MIN) }
 }
 
-/// The length to which a write at an offset pads its string, or zero for other commands.
-pub(crate) fn padded_bytes(command: &Command, args: Args<'_>) -> u64 {
-    let number = |text: &[u8]| number::parse_u64(text).unwrap_or(0);
-    let field_end = |index: usize| {
-        let bits = number(args.get(index + 1).get(1..).unwrap_or_default());
-        let offset = args.get(index + 2);
-        offset.strip_prefix(b"#").map_or(number(offset), |nth| number(nth).saturating_mul(bits)).saturating_add(bits).div_ceil(8)
-    };
-    let writes_field = |index: &usize| ["set", "incrby"].iter().any(|name| args.get(*index).eq_ignore_ascii_case(name.as_bytes()));
-    match command.name {
-        "setrange" => number(args.get(2)).saturating_add(args.get(3).len() as u64),
-        "setbit" => number(args.get(2)) / 8 + 1,
-        "bitfield" => (2..args.len().saturating_sub(2)).filter(writes_field).map(field_end).max().unwrap_or(0),
-        _ => 0,
-    }
-}
-
 impl Executor {
     /// Whether a request pads a string beyond `maxmemory`. A longer one than any string gets the handler's error instead.
     #[cold]
     pub(crate) fn pads_beyond_maxmemory(&self, job: &Job<'_>, command: &Command) -> bool {
-        let (limit, bytes) = (self.settings.memory_bytes_max, padded_bytes(command, job.args));
+        let (limit, bytes) = (self.settings.memory_bytes_max, command.properties().padded_bytes(job.args));
         limit > 0 && bytes > limit.max(SERVER_WRITE_BYTES_MIN) && bytes <= STRING_BYTES_MAX as u64 && self.settings.origin.is_none()
     }
 

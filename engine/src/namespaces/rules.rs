@@ -1,12 +1,13 @@
 //! Namespace rules for writes: quota checks before a command runs, and expiry times afterwards.
 
 use crate::exec::executor::Executor;
-use crate::memory::reserve::{allocation_of, padded_bytes, reserve_keys, write_bytes_max};
+use crate::memory::reserve::{allocation_of, reserve_keys, write_bytes_max};
 use base::request::{DbKey, Job, Request};
 use base::slot_map::CoreId;
 use config::namespaces::Namespace;
 use config::namespaces::ttl::Before;
 use persistence::wal::buffer::{other_db, written};
+use shards::command::properties::{Attribute, Transfer};
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, find, keys_of};
 use shards::stores::Allocation;
 use shards::wire::{Args, Proto, Span};
@@ -19,12 +20,18 @@ const TOO_LARGE: &[u8] = b"-ERR value is larger than the 'max-value-size' of its
 
 /// Whether a command may grow its own namespace or another.
 fn adds(command: &Command) -> bool {
-    command.flags.has(Flags::DENYOOM) || matches!(command.name, "move" | "smove")
+    command.flags.has(Flags::DENYOOM) || moves_data(command)
+}
+
+/// Whether a command adds to one key or namespace only what it takes from another.
+fn moves_data(command: &Command) -> bool {
+    matches!(command.properties().transfer, Transfer::ToDatabase | Transfer::Member)
 }
 
 /// Like [`adds`], for a core that holds only these of the command's keys.
 pub(crate) fn adds_to(command: &Command, args: Args<'_>, keys: &[DbKey]) -> bool {
-    (adds(command) || command.flags.has(Flags::MAY_GROW)) && (command.name != "smove" || keys.iter().any(|(_, key)| **key == *args.get(2)))
+    (adds(command) || command.flags.has(Flags::MAY_GROW))
+        && (command.properties().transfer != Transfer::Member || keys.iter().any(|(_, key)| **key == *args.get(2)))
 }
 
 /// A database and a key borrowed from a request.
@@ -34,9 +41,9 @@ type KeyAt<'a> = (Db, &'a [u8]);
 fn created_keys<'a>(command: &Command, args: Args<'a>, db: Db) -> Vec<KeyAt<'a>> {
     let mut keys = written(command, args, db, other_db(command, args));
     // `SMOVE` never creates its source.
-    keys.retain(|(_, key)| command.name != "smove" || *key == args.get(2));
+    keys.retain(|(_, key)| command.properties().transfer != Transfer::Member || *key == args.get(2));
     // `MOVE` only takes from its own namespace.
-    keys.retain(|(of, _)| command.name != "move" || *of != db);
+    keys.retain(|(of, _)| command.properties().transfer != Transfer::ToDatabase || *of != db);
     keys
 }
 
@@ -71,7 +78,7 @@ impl Executor {
             let large_bytes_after = self.large_bytes_named(job, command);
             self.shard.note_large_change(job.db, large_bytes, large_bytes_after);
             if !ruled.is_empty() {
-                self.apply_ttl_rules(&ruled, job, command.name == "persist");
+                self.apply_ttl_rules(&ruled, job, command.properties().has(Attribute::Persists));
             }
         }
         ended_ns
@@ -141,7 +148,7 @@ impl Executor {
         }
         match allocation_of(command, args) {
             Allocation::None => return None,
-            Allocation::Reserve if !matches!(command.name, "move" | "smove") => return self.namespace_reserve_error(db, None, now),
+            Allocation::Reserve if !moves_data(command) => return self.namespace_reserve_error(db, None, now),
             _ => {}
         }
         self.key_limit_error(other_db(command, args).unwrap_or(db), created_keys(command, args, db).into_iter(), now)
@@ -166,7 +173,7 @@ impl Executor {
         let mut renamed: HashMap<KeyAt<'_>, Vec<KeyAt<'_>>> = HashMap::new();
         for request in requests {
             let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
-            if matches!(command.name, "rename" | "renamenx") {
+            if command.properties().transfer == Transfer::Rename {
                 renamed.entry((request.db, args.get(1))).or_default().push((request.db, args.get(2)));
             }
             // Scripts are checked per command.
@@ -199,7 +206,7 @@ impl Executor {
         if namespace.value_bytes_max > 0 && self.writes_more_than(namespace.value_bytes_max, command, args, db, now) {
             return Some(self.refuse(namespace, TOO_LARGE));
         }
-        let bytes = padded_bytes(command, args).max(args.size_bytes() as u64);
+        let bytes = command.properties().padded_bytes(args).max(args.size_bytes() as u64);
         (bytes > write_bytes_max(namespace) && allocation_of(command, args) == Allocation::Full)
             .then(|| self.refuse(namespace, TOO_MUCH_MEMORY))
     }
@@ -237,9 +244,10 @@ impl Executor {
             return true;
         }
         // A string can grow beyond the size of the arguments.
-        let bytes = match command.name {
-            "append" => self.shard.value_bytes(db, &self.shard.key(args.get(1)), now) as u64 + args.get(2).len() as u64,
-            _ => padded_bytes(command, args),
+        let bytes = if command.properties().has(Attribute::Appends) {
+            self.shard.value_bytes(db, &self.shard.key(args.get(1)), now) as u64 + args.get(2).len() as u64
+        } else {
+            command.properties().padded_bytes(args)
         };
         bytes > bytes_max
     }

@@ -5,7 +5,7 @@ mod driver;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use base::request::Request;
 use base::slot_map::CoreId;
-use shards::command::COMMANDS_BY_NUMBER;
+use shards::command::properties::{Action, NamespaceAction, properties_of};
 use shards::command::table::find_full;
 use shards::shard::Cursor;
 use shards::wire::Proto;
@@ -39,10 +39,8 @@ pub(crate) struct StoreErasure<'a> {
 }
 
 impl StoreErasure<'_> {
-    const COMMAND: &'static str = "namespace|erase";
-
     pub(crate) fn to_query(&self) -> ShardQuery {
-        let (command, _) = find_full(Self::COMMAND.as_bytes()).expect("the command exists");
+        let (command, _) = find_full(b"namespace|erase").expect("the command exists");
         let args = [self.prefix, &[u8::from(self.may_write_all_keys)][..], self.position];
         ShardQuery::Run(Request::of(command, self.db, Proto::Resp2, args.into_iter()), 0)
     }
@@ -51,7 +49,7 @@ impl StoreErasure<'_> {
         let args = request.args();
         let erasure =
             || StoreErasure { db: request.db, prefix: args.get(0), may_write_all_keys: args.get(1) == [1], position: args.get(2) };
-        (COMMANDS_BY_NUMBER[usize::from(request.command)].full_name == Self::COMMAND).then(erasure)
+        (properties_of(request.command).action == Action::Namespace(NamespaceAction::Erase)).then(erasure)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Which commands a member may run in which role.
 
 use base::request::Request;
+use shards::command::properties::{Action, Attribute, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler};
 
 /// Settings that are stored in system records.
@@ -22,9 +23,9 @@ pub(super) enum Access {
 impl Access {
     pub(super) fn of(request: &Request) -> Access {
         let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
-        let writes = match command.full_name {
-            "config|set" | "gateway|config" => sets_replicated_setting(request),
-            "debug" => args.len() > 1 && is_any(args.get(1), &["loadaof", "populate", "reload"]),
+        let writes = match command.properties().action {
+            Action::SetConfig | Action::GatewayConfig => sets_replicated_setting(request),
+            Action::Debug => args.len() > 1 && is_any(args.get(1), &["loadaof", "populate", "reload"]),
             _ => return Access::at_most(command),
         };
         if writes { Access::Write } else { Access::Local }
@@ -32,15 +33,16 @@ impl Access {
 
     /// The most that a command needs with any arguments.
     pub(super) fn at_most(command: &Command) -> Access {
-        match command.full_name {
-            _ if command.flags.has(Flags::WRITE) => Access::Write,
-            "acl|addtoken" | "acl|delrole" | "acl|deltoken" | "acl|deluser" | "acl|load" | "acl|setrole" | "acl|setuser"
-            | "namespace|config" | "namespace|create" | "namespace|drop" | "namespace|erase" | "config|set" | "gateway|config"
-            | "debug" | "exec" | "psync" | "sync" | "wait" | "waitaof" => Access::Write,
-            "eval" | "evalsha" | "fcall" | "pfcount" => Access::MayWrite,
-            "eval_ro" | "evalsha_ro" | "fcall_ro" | "function|dump" | "function|list" | "watch" => Access::Read,
-            _ if matches!(command.handler, Handler::Shard(_)) || command.flags.has(Flags::READONLY) => Access::Read,
-            _ => Access::Local,
+        let (flags, properties) = (command.flags, command.properties());
+        let uses_data = matches!(command.handler, Handler::Shard(_)) || matches!(properties.action, Action::RunScript(_));
+        if flags.has(Flags::WRITE) || properties.has(Attribute::ChangesDefinitions) || properties.has(Attribute::NeedsLeader) {
+            Access::Write
+        } else if uses_data && flags.has(Flags::MAY_REPLICATE) {
+            Access::MayWrite
+        } else if uses_data || flags.has(Flags::READONLY) || properties.has(Attribute::ReadsReplicatedState) {
+            Access::Read
+        } else {
+            Access::Local
         }
     }
 }
@@ -49,9 +51,9 @@ impl Access {
 pub(crate) fn sets_replicated_setting(request: &Request) -> bool {
     let args = request.args();
     let names_one = |first| args.iter_from(first).step_by(2).any(|name| is_any(name, &REPLICATED_SETTINGS));
-    match COMMANDS_BY_NUMBER[usize::from(request.command)].full_name {
-        "config|set" => names_one(2),
-        "gateway|config" => args.len() > 3 && is_any(args.get(2), &["set"]) && names_one(3),
+    match properties_of(request.command).action {
+        Action::SetConfig => names_one(2),
+        Action::GatewayConfig => args.len() > 3 && is_any(args.get(2), &["set"]) && names_one(3),
         _ => false,
     }
 }

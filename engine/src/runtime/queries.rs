@@ -9,7 +9,8 @@ use crate::runtime::core::{Core, context};
 use base::request::Request;
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel, MonotonicNs};
-use shards::command::{COMMANDS_BY_NUMBER, find, object};
+use shards::command::properties::{Action, properties_of};
+use shards::command::{find, object};
 use shards::wire::{Args, Proto, Reply};
 use shards::{Db, Slot};
 use std::time::Duration;
@@ -260,7 +261,7 @@ impl<K: Kernel> Core<K> {
 
     /// Runs `DEBUG OBJECT` on this core's shard.
     fn run_debug_object(&mut self, request: &Request, now: u64) -> ShardResponse {
-        debug_assert_eq!(COMMANDS_BY_NUMBER[usize::from(request.command)].full_name, "debug");
+        debug_assert_eq!(properties_of(request.command).action, Action::Debug);
         let now = self.merge_clock(now);
         let mut bytes = Vec::new();
         let args: Args<'_> = request.args();

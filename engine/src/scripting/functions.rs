@@ -11,7 +11,7 @@ use base::request::Request;
 use base::slot_map::CoreId;
 use persistence::wal::buffer::{COMMAND_BYTES_MAX, TOO_LARGE};
 use scripts::{Restore, Runtime};
-use shards::command::COMMANDS_BY_NUMBER;
+use shards::command::properties::{Action, LibraryAction, properties_of};
 use shards::rdb::decode_functions;
 use shards::wal::Lsn;
 use std::collections::BTreeSet;
@@ -69,16 +69,16 @@ impl Change<'_> {
     pub(crate) fn of(request: &Request) -> Result<Change<'_>, Vec<u8>> {
         let args = request.args();
         let usage = |word: &[u8]| [b"ERR unknown subcommand or wrong number of arguments for '", word, b"'. Try FUNCTION HELP."].concat();
-        match COMMANDS_BY_NUMBER[usize::from(request.command)].full_name {
-            "function|load" => {
+        match properties_of(request.command).action {
+            Action::Library(LibraryAction::Load) => {
                 let (options, last) = (2..args.len() - 1, args.len() - 1);
                 if let Some(unknown) = options.clone().find(|index| !args.get(*index).eq_ignore_ascii_case(b"replace")) {
                     return Err([b"ERR Unknown option given: ", args.get(unknown)].concat());
                 }
                 Ok(Change::Load { code: args.get(last), replaces: !options.is_empty() })
             }
-            "function|delete" => Ok(Change::Delete { name: args.get(2) }),
-            "function|flush" => {
+            Action::Library(LibraryAction::Delete) => Ok(Change::Delete { name: args.get(2) }),
+            Action::Library(LibraryAction::Flush) => {
                 let is_known = |word: &[u8]| word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync");
                 if args.len() > 3 {
                     return Err(usage(args.get(1)));
@@ -88,7 +88,7 @@ impl Change<'_> {
                 }
                 Ok(Change::Flush)
             }
-            "function|restore" => {
+            Action::Library(LibraryAction::Restore) => {
                 let restore = match args.iter_from(3).map(<[u8]>::to_ascii_lowercase).collect::<Vec<_>>().as_slice() {
                     [] => Restore::Append,
                     [word] if word == b"append" => Restore::Append,
@@ -103,7 +103,7 @@ impl Change<'_> {
                 }
                 Ok(Change::Restore { codes, restore })
             }
-            other => unreachable!("{other} changes no library"),
+            other => unreachable!("{other:?} changes no library"),
         }
     }
 

@@ -15,7 +15,7 @@ use base::request::Request;
 use base::slot_map::CoreId;
 use scripts::{Answer, Digest, Function, Host, Level, Pulse, Runtime, Script};
 use shards::Db;
-use shards::command::COMMANDS_BY_NUMBER;
+use shards::command::properties::{Action, ScriptSource, properties_of};
 use shards::share::Permit;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -198,8 +198,9 @@ pub(crate) fn log_restart(request: &Request) {
 
 fn digest_of_request(request: &Request) -> Digest {
     let args = request.args();
+    let is_by_digest = properties_of(request.command).action == Action::RunScript(ScriptSource::Digest);
     match Digest::try_from(args.get(1)) {
-        Ok(digest) if args.get(0).to_ascii_lowercase().starts_with(b"evalsha") => digest.map(|digit| digit.to_ascii_lowercase()),
+        Ok(digest) if is_by_digest => digest.map(|digit| digit.to_ascii_lowercase()),
         _ => scripts::digest_of(args.get(1)),
     }
 }
@@ -269,14 +270,6 @@ impl Host for Listener {
     }
 }
 
-/// Whether a command only reports on the server, and does not depend on its client.
-fn is_server_report(name: &str) -> bool {
-    let (container, subcommand) = name.split_once('|').unwrap_or((name, ""));
-    subcommand == "help"
-        || matches!(container, "command" | "info" | "lastsave" | "lolwut" | "pubsub")
-        || matches!(name, "memory|doctor" | "memory|malloc-stats" | "memory|stats" | "slowlog|get" | "slowlog|len")
-}
-
 /// Logs a line from a script.
 fn log(level: Level, text: &[u8]) {
     let text = String::from_utf8_lossy(text);
@@ -289,5 +282,5 @@ fn log(level: Level, text: &[u8]) {
 
 /// Whether a request calls a function.
 pub(crate) fn is_function(request: &Request) -> bool {
-    COMMANDS_BY_NUMBER[usize::from(request.command)].name.starts_with("fcall")
+    properties_of(request.command).action == Action::RunScript(ScriptSource::Function)
 }

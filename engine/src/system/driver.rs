@@ -11,6 +11,7 @@ use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use persistence::commit::CommitLog;
 use persistence::counter_floor;
+use shards::command::properties::{Action, Attribute};
 use shards::command::{Command, Flags};
 use shards::system::SYSTEM_DB;
 use shards::wal::FeatureLevel;
@@ -117,10 +118,11 @@ impl<K: Kernel> Core<K> {
     /// gateway's health checks. Those share connections with HTTP requests, which therefore wait only if recovery `is_short`.
     pub(crate) fn waits_for_users(&mut self, id: ConnId, command: &Command, is_short: bool) -> bool {
         let is_gateway = self.connection(id).is_some_and(|conn| conn.is_gateway());
-        match command.full_name {
-            "gateway|config" => true,
-            "gateway|as" => is_short,
-            name if name.starts_with("gateway|") => false,
+        let properties = command.properties();
+        match properties.action {
+            Action::GatewayConfig => true,
+            Action::GatewayIdentity => is_short,
+            _ if properties.has(Attribute::Gateway) => false,
             _ if is_gateway => command.flags.has(Flags::NO_AUTH),
             _ => is_short || command.flags.has(Flags::LOADING),
         }

@@ -15,6 +15,7 @@ use config::durability::Level;
 use netio::Kernel;
 use persistence::wal::buffer::{COMMAND_BYTES_MAX, TOO_LARGE};
 use shards::command::lists::MoveApart;
+use shards::command::properties::Transfer;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Keys, Spread, find, streams, validate};
 use shards::wal::Lsn;
 use shards::{Db, Excerpt, Slot};
@@ -110,7 +111,7 @@ pub(super) fn keys_by_core(mut keys: Vec<DbKey>, slots: SlotMap) -> BTreeMap<Cor
 fn element_edit(request: &Request, key: &[u8], reply: &[u8]) -> Option<Request> {
     let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
     let is_source = key == args.get(1);
-    if command.name == "smove" {
+    if command.properties().transfer == Transfer::Member {
         return Some(replaced_by(request, &[if is_source { b"SREM" } else { b"SADD" }, key, args.get(3)]));
     }
     let halves = if command.spread == Spread::Move { MoveApart::of(args)? } else { return None };

@@ -1,7 +1,7 @@
 //! Redacts secrets and truncates arguments for `MONITOR`, the slow log and the audit log.
 
 use shards::acl::Permissions;
-use shards::command::COMMANDS_BY_NUMBER;
+use shards::command::properties::{Attribute, properties_of};
 use shards::wire::Args;
 use shards::wire::tokens::{REDACTED, redact_prefix, redact_tokens};
 use std::borrow::Cow;
@@ -13,10 +13,11 @@ const ARGS_MAX: usize = 1024;
 
 /// The arguments of a request as they may be shown.
 pub fn shown<'a>(command: u16, args: Args<'a>) -> Vec<Cow<'a, [u8]>> {
-    let name = COMMANDS_BY_NUMBER[usize::from(command)].full_name;
+    let properties = properties_of(command);
     let kept = args.len().min(ARGS_MAX);
-    let mut words: Vec<Cow<'a, [u8]>> =
-        (0..kept).map(|index| if is_secret(name, args, index) { Cow::Borrowed(REDACTED) } else { shortened(args.get(index)) }).collect();
+    let mut words: Vec<Cow<'a, [u8]>> = (0..kept)
+        .map(|index| if properties.is_secret(args, index) { Cow::Borrowed(REDACTED) } else { shortened(args.get(index)) })
+        .collect();
     if kept < args.len() {
         words.push(Cow::Owned(format!("... ({} more arguments)", args.len() - kept).into_bytes()));
     }
@@ -26,7 +27,7 @@ pub fn shown<'a>(command: u16, args: Args<'a>) -> Vec<Cow<'a, [u8]>> {
 /// Like [`shown`], but the audit log also gets the name and rules of an ACL change, except rules that could be passwords.
 pub fn audited<'a>(command: u16, args: Args<'a>) -> Vec<Cow<'a, [u8]>> {
     let mut words = shown(command, args);
-    if matches!(COMMANDS_BY_NUMBER[usize::from(command)].full_name, "acl|setuser" | "acl|setrole") {
+    if properties_of(command).has(Attribute::TakesAclRules) {
         for (index, word) in words.iter_mut().enumerate().take(args.len()).skip(2) {
             if index == 2 || is_plain_rule(args.get(index)) {
                 *word = shortened(args.get(index));
@@ -41,33 +42,6 @@ fn is_plain_rule(rule: &[u8]) -> bool {
     const WORDS: [&[u8]; 6] = [b"on", b"off", b"nopass", b"resetpass", b"reset", b"resetroles"];
     let is_word = WORDS.iter().any(|word| rule.eq_ignore_ascii_case(word)) || rule.starts_with(b"role=");
     is_word || Permissions::none(false).apply(rule, false).is_ok()
-}
-
-fn is_secret(name: &str, args: Args<'_>, index: usize) -> bool {
-    let is = |index: usize, word: &str| args.get(index).eq_ignore_ascii_case(word.as_bytes());
-    match name {
-        "auth" => index > 0,
-        "acl|setrole" | "acl|setuser" | "gateway|open" => index > 1,
-        "gateway|as" => index > 4,
-        "gateway|sql" => index > 3 && is(2, "revoked"),
-        // The two arguments after AUTH.
-        "hello" => (1..=2).any(|back| index >= 2 + back && is(index - back, "auth")),
-        // One argument after AUTH and two after AUTH2. After KEYS, these words are key names.
-        "migrate" => {
-            let mut option = 6;
-            while option < index && !is(option, "keys") {
-                option += 1 + usize::from(is(option, "auth")) + 2 * usize::from(is(option, "auth2"));
-            }
-            index >= 6 && option > index
-        }
-        // Names and values alternate, from the third or fourth argument on.
-        "config|set" | "gateway|config" => {
-            let first = if name == "config|set" { 2 } else { 3 };
-            let is_value = index > first && (index - first) % 2 == 1;
-            is_value && ["requirepass", "masterauth", "masteruser"].iter().any(|secret| is(index - 1, secret))
-        }
-        _ => false,
-    }
 }
 
 fn shortened(arg: &[u8]) -> Cow<'_, [u8]> {

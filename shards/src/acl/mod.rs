@@ -9,8 +9,8 @@ mod ordered;
 mod reach;
 mod selector;
 
-use crate::command::properties::{Action, NamespaceAction, properties_of};
 use crate::Db;
+use crate::command::properties::{Action, NamespaceAction, properties_of};
 use crate::command::table::find_full;
 use crate::command::{COMMANDS_BY_NUMBER, Command, Flags, Keys};
 use crate::wire::Args;

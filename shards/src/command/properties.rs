@@ -122,6 +122,8 @@ pub enum Attribute {
     OverwritesKeys,
     /// Like [`Attribute::OverwritesKeys`], for the hash fields that it names.
     OverwritesFields,
+    /// Handlers propagate the expiry times of hash fields as this command. Redis before 7.4 rejects it.
+    SetsFieldExpiry,
     /// Appends its second argument to a string.
     Appends,
     /// Its purpose is to remove a TTL, so a namespace's default TTL does not apply.

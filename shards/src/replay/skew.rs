@@ -117,7 +117,10 @@ impl StreamReplay {
         let LoggedCommand { command, args, db, .. } = *logged;
         // A timestamp that was logged too late is always that of the previous entry.
         let is_exact = self.clock_ms.is_some_and(|previous| previous != now);
-        if is_exact || shard.len_with_deadline(db) + shard.len_with_field_deadlines(db) == 0 || (command.properties().ignores_old_value)(args) {
+        if is_exact
+            || shard.len_with_deadline(db) + shard.len_with_field_deadlines(db) == 0
+            || (command.properties().ignores_old_value)(args)
+        {
             return Vec::new();
         }
         let candidate = |index| {

@@ -11,14 +11,14 @@ pub mod key_filter;
 use base::clock::timestamp;
 use flume::{Receiver, Sender, TrySendError};
 use serde::Serialize;
-use shards::command::COMMANDS_BY_NUMBER;
+use shards::command::properties::{Attribute, properties_of};
 use shards::wire::tokens::redact_prefix;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{LazyLock, OnceLock};
 use std::time::{Duration, SystemTime};
 use telemetry::logging::UserData;
 
@@ -33,85 +33,6 @@ const END_WITHIN: Duration = Duration::from_secs(5);
 
 /// The number of rotated files to retain.
 const FILES_KEPT: u32 = 8;
-
-/// Audited commands, including all their subcommands. Logins are recorded separately.
-const AUDITED_COMMANDS: &[&str] = &[
-    "bgrewriteaof",
-    "bgsave",
-    "debug",
-    "failover",
-    "flushall",
-    "flushdb",
-    "ft.create",
-    "ft.dropindex",
-    "job.drop",
-    "job.purge",
-    "kv.compact",
-    "kv.retention",
-    "migrate",
-    "monitor",
-    "psync",
-    "replicaof",
-    "save",
-    "shutdown",
-    "slaveof",
-    "sm.compact",
-    "sm.config",
-    "sm.define",
-    "sm.flush",
-    "swapdb",
-    "sync",
-];
-
-/// Audited subcommands.
-const AUDITED_SUBCOMMANDS: &[&str] = &[
-    "acl|addtoken",
-    "acl|delrole",
-    "acl|deltoken",
-    "acl|deluser",
-    "acl|getuser",
-    "acl|list",
-    "acl|load",
-    "acl|log",
-    "acl|save",
-    "acl|setrole",
-    "acl|setuser",
-    "client|kill",
-    "client|pause",
-    "client|unpause",
-    "cluster|failover",
-    "config|resetstat",
-    "config|rewrite",
-    "config|set",
-    "function|delete",
-    "function|flush",
-    "function|kill",
-    "function|load",
-    "function|restore",
-    "gateway|config",
-    "latency|reset",
-    "module|load",
-    "module|loadex",
-    "module|unload",
-    "namespace|config",
-    "namespace|create",
-    "namespace|drop",
-    "namespace|erase",
-    "replicaset|backup",
-    "replicaset|cancel",
-    "replicaset|drain",
-    "replicaset|finalize-upgrade",
-    "replicaset|force-recover",
-    "replicaset|promote",
-    "replicaset|rebalance",
-    "replicaset|remove",
-    "replicaset|reset-clock",
-    "replicaset|transfer-leader",
-    "replicaset|verify",
-    "script|flush",
-    "script|kill",
-    "slowlog|reset",
-];
 
 /// One completed or attempted action.
 #[derive(Debug, Serialize)]
@@ -168,11 +89,7 @@ pub fn cut(word: &[u8]) -> String {
 
 /// Whether a command is audited.
 pub fn is_audited_command(command: u16) -> bool {
-    static BY_NUMBER: LazyLock<Vec<bool>> = LazyLock::new(|| {
-        let is_named = |name: &str| AUDITED_COMMANDS.contains(&name) || AUDITED_SUBCOMMANDS.contains(&name);
-        COMMANDS_BY_NUMBER.iter().map(|command| is_named(command.full_name)).collect()
-    });
-    BY_NUMBER[usize::from(command)]
+    properties_of(command).has(Attribute::Audited)
 }
 
 impl Audit {
@@ -348,12 +265,5 @@ mod tests {
         assert_eq!((audit.missing(), missing_of_next()), (2, 0));
         enqueue();
         assert_eq!((audit.missing(), missing_of_next()), (0, 2));
-    }
-
-    #[test]
-    fn audited_commands_exist() {
-        for name in AUDITED_COMMANDS.iter().chain(AUDITED_SUBCOMMANDS) {
-            assert!(COMMANDS_BY_NUMBER.iter().any(|command| command.full_name == *name), "{name}");
-        }
     }
 }

@@ -3,7 +3,8 @@
 use super::Executor;
 use base::request::{DbKey, Job};
 use config::durability::Level;
-use shards::command::{Call, Command, Flags, keys_of};
+use shards::command::properties::Attribute;
+use shards::command::{Call, Category, Command, Flags, keys_of};
 use shards::wire::Reply;
 use shards::{Db, Shard};
 
@@ -35,15 +36,15 @@ impl Executor {
     /// Revives keys that a replicated command needs and that have expired by the local clock but not by the primary's.
     #[cold]
     pub(super) fn revive_keys(&mut self, job: &Job<'_>, command: &Command) {
-        // These commands overwrite or delete the key anyway.
-        if !matches!(command.name, "del" | "unlink" | "mset" | "restore") {
+        let properties = command.properties();
+        if !properties.has(Attribute::OverwritesKeys) {
             for index in keys_of(command, job.args) {
                 self.revive(job.db, job.args.get(index), job.now);
             }
         }
         // WAL replay would not find an overdue field that this command renews or builds on.
-        if command.group == "hash"
-            && !matches!(command.name, "hdel" | "hgetdel" | "hset" | "hmset")
+        if command.categories_own.has(Category::Hash)
+            && !properties.has(Attribute::OverwritesFields)
             && self.shard.revive_fields(job.db, &job.key, job.args.iter_from(2), job.now)
         {
             self.record_revival(job.db, job.key.bytes, job.now);

@@ -10,7 +10,8 @@ use crate::mesh::channels::Mesh;
 use crate::net::connection::{Connection, Modes, Stalls};
 use base::slot_map::CoreId;
 use netio::Wake;
-use shards::command::{COMMANDS_BY_NUMBER, Flags, Keys};
+use shards::command::properties::{Action, Attribute, properties_of};
+use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wire::Args;
 
 impl Connection {
@@ -53,9 +54,6 @@ impl ParsedRequest {
 
 /// Whether an engine command may run while earlier requests are in flight: it uses only the connection, or is ordered like them.
 fn is_pipelined(command: u16) -> bool {
-    let command = COMMANDS_BY_NUMBER[usize::from(command)];
-    matches!(command.full_name, "multi" | "select" | "ping" | "echo" | "asking" | "client|caching" | "client|reply")
-        || command.full_name.starts_with("gateway|")
-        // Scripts and functions.
-        || matches!(command.keys, Keys::Counted { .. })
+    let properties = properties_of(command);
+    properties.has(Attribute::Pipelined) || matches!(properties.action, Action::RunScript(_))
 }

@@ -12,6 +12,7 @@ use replication::{CallError, GroupId, GroupRequest, Health};
 use serde_json::Value;
 use shards::Eviction;
 use shards::command::COMMANDS_BY_NUMBER;
+use shards::command::properties::Attribute;
 use shards::key::PARTITION_COUNT;
 use shards::stores::ServiceCommand;
 use shards::wal::FeatureLevel;
@@ -122,8 +123,7 @@ impl<K: Kernel> Core<K> {
 /// client sends its data commands to the per-core ports.
 fn may_ignore_redirects(conn: &Connection) -> bool {
     let is_exempt = [Modes::CLUSTER_PORT, Modes::DOOR, Modes::REPLICA, Modes::LISTENER].into_iter().any(|mode| conn.modes.has(mode));
-    conn.last_command.map(|number| COMMANDS_BY_NUMBER[usize::from(number)]).is_some_and(|command| {
-        let is_discovery = matches!(command.full_name.split('|').next(), Some("cluster" | "command" | "info" | "replicaset" | "sentinel"));
-        !is_exempt && !is_discovery && ServiceCommand::of(command).is_none()
-    })
+    conn.last_command
+        .map(|number| COMMANDS_BY_NUMBER[usize::from(number)])
+        .is_some_and(|command| !is_exempt && !command.properties().has(Attribute::Discovery) && ServiceCommand::of(command).is_none())
 }

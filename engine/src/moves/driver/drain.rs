@@ -11,6 +11,7 @@ use crate::runtime::core::Core;
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use netio::Kernel;
+use shards::command::properties::{Action, NamespaceAction, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Handler, Keys};
 
 pub(super) struct Drain {
@@ -53,7 +54,8 @@ fn pending_replies(conn: &Connection) -> impl Iterator<Item = ReplyHandle> {
 fn is_idle_wait(conn: &Connection, sequence: u32) -> bool {
     let uses_no_keys = |number: u16| {
         let command = COMMANDS_BY_NUMBER[usize::from(number)];
-        !matches!(command.handler, Handler::Shard(_)) && command.keys == Keys::None && !matches!(command.name, "exec" | "migrate" | "erase")
+        let has_indirect_keys = matches!(properties_of(number).action, Action::Exec | Action::Namespace(NamespaceAction::Erase));
+        !matches!(command.handler, Handler::Shard(_)) && command.keys == Keys::None && !has_indirect_keys
     };
     // Such a command stalls its connection, so no reply is reserved after it.
     (conn.stalls.has(Stalls::WAIT) || (conn.stalls.has(Stalls::JOINT) && conn.last_command.is_some_and(uses_no_keys)))

@@ -12,6 +12,7 @@ use crate::txn::scheduler::named_keys;
 use base::request::Request;
 use netio::{ConnId, Kernel, MonotonicNs};
 use replication::GroupId;
+use shards::command::properties::{Action, NamespaceAction, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, sort};
 use shards::key::PARTITION_COUNT;
 use shards::stores::ServiceCommand;
@@ -63,7 +64,7 @@ impl Gate {
             return Err(SORT_PATTERN);
         }
         let writes_everywhere = (command.spread == Spread::Everywhere && command.flags.has(Flags::WRITE))
-            || matches!(command.full_name, "namespace|drop" | "namespace|erase");
+            || matches!(properties_of(number).action, Action::Namespace(NamespaceAction::Drop | NamespaceAction::Erase));
         if writes_everywhere && self.table.contains(&Admission::Hold) { Err(TRY_AGAIN) } else { Ok(()) }
     }
 }
@@ -203,7 +204,7 @@ impl<K: Kernel> Core<K> {
         let gate = &self.moves.gate;
         let Some(conn) = self.clients.get(id).filter(|conn| self.moves.is_restricted() && conn.authenticated) else { return Ok(None) };
         // Queued commands also count for one that cannot be queued, to tell CROSSSLOT from MOVED.
-        let is_exec = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name == "exec";
+        let is_exec = properties_of(request.command).action == Action::Exec;
         let multi = conn.multi.as_ref().filter(|multi| multi.may_execute() && (is_exec || !self.moves.admits(request)));
         let requests = || multi.iter().flat_map(|multi| multi.queued()).chain([request]);
         requests().try_for_each(|request| gate.check_reach(request.command, request.args()))?;

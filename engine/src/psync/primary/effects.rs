@@ -9,14 +9,14 @@
 use base::request::{DbKey, Job, ReplyHandle, TxnId};
 use base::slot_map::CoreId;
 use persistence::wal::buffer::{other_db, written};
-use shards::command::{COMMANDS_BY_NUMBER, Command, Keys, Spread};
+use shards::command::properties::{Action, Attribute, Form, KeyspaceAction};
+use shards::command::{Command, Keys, Spread, find};
 use shards::number::Digits;
 use shards::propagation::{Propagation, key_of};
 use shards::shard::Kind;
 use shards::wire::Args;
 use shards::{Db, Key, Shard};
 use std::collections::HashSet;
-use std::sync::LazyLock;
 
 /// Maximum bytes buffered for the coordinator. One command may exceed it.
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -74,36 +74,6 @@ pub struct Chunk {
     pub(super) bytes: Vec<u8>,
 }
 
-/// How a command is propagated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
-    /// Verbatim: the result does not depend on the previous value.
-    Verbatim,
-    /// Verbatim, if the replica has the previous value.
-    Change,
-    /// As the key's current expiry time.
-    Deadline,
-    /// Verbatim, but never inside a transaction.
-    Fields,
-    /// As the keys' current values.
-    Outcome,
-}
-
-impl Form {
-    /// Unlisted commands use [`Form::Outcome`], which is always correct but may be longer.
-    fn of(command: &Command) -> Form {
-        match command.full_name {
-            "mset" | "del" | "unlink" => Form::Verbatim,
-            // Even the idempotent ones among these depend on the key's type.
-            "append" | "incr" | "incrby" | "decr" | "decrby" | "bitfield" | "setbit" | "setrange" => Form::Change,
-            "hpersist" => Form::Fields,
-            _ if matches!(command.group, "list" | "hash" | "set" | "sorted-set" | "geo" | "stream" | "hyperloglog") => Form::Change,
-            "expire" | "expireat" | "pexpire" | "pexpireat" | "persist" | "getex" => Form::Deadline,
-            _ => Form::Outcome,
-        }
-    }
-}
-
 /// The state of a full sync that is still scanning this core.
 #[derive(Debug)]
 struct ScanProgress {
@@ -147,9 +117,6 @@ pub struct Effects {
     closed_bytes: usize,
     scan: Option<ScanProgress>,
 }
-
-/// Indexed by command number.
-static FORMS: LazyLock<Box<[Form]>> = LazyLock::new(|| COMMANDS_BY_NUMBER.iter().map(|command| Form::of(command)).collect());
 
 impl Default for Effects {
     fn default() -> Effects {
@@ -275,16 +242,15 @@ impl Effects {
         if !self.may_emit() {
             return;
         }
-        let form = FORMS[usize::from(job.command)];
         if let Some(rewritten) = shard.retold() {
             return self.record_rewritten(shard, job, rewritten);
         }
-        match form {
+        match command.properties().form {
             Form::Verbatim => self.emit_job(job),
             Form::Change if command.spread == Spread::Single && self.note_known(shard, job.db, &job.key, job.now) => self.emit_job(job),
             Form::Fields if self.note_known(shard, job.db, &job.key, job.now) => self.emit_field_expiry(job.db, job.args),
             Form::Deadline => self.emit_expiry(shard, job.db, &job.key, job.now),
-            Form::Change | Form::Fields | Form::Outcome => {
+            _ => {
                 let keys = written(command, job.args, job.db, other_db(command, job.args));
                 self.record_keys(shard, &keys, job.now);
             }
@@ -298,7 +264,8 @@ impl Effects {
             keys.dedup();
             return self.record_keys(shard, &keys, job.now);
         }
-        let is_deferred = |args: &Args<'_>| matches!(args.get(0), b"HPEXPIREAT" | b"HPERSIST");
+        let is_deferred =
+            |args: &Args<'_>| find(args.get(0)).is_some_and(|(_, command)| command.properties().has(Attribute::SetsFieldExpiry));
         let is_group = self.group.is_none() && rewritten.commands().filter(|args| !is_deferred(args)).count() > 1;
         if is_group {
             self.begin_group();
@@ -417,7 +384,11 @@ impl Effects {
         self.close_multi();
         let mut chunk = Chunk { first: job.db, last: job.db, bytes: Vec::new() };
         put_args(job.args, &mut chunk.bytes);
-        self.push(Piece::Everywhere { joint: self.txn.map(|(txn, _)| txn), swaps: command.name == "swapdb", chunk });
+        self.push(Piece::Everywhere {
+            joint: self.txn.map(|(txn, _)| txn),
+            swaps: command.properties().action == Action::Keyspace(KeyspaceAction::Swap),
+            chunk,
+        });
     }
 
     /// Whether recording is enabled. Aborts the stream if the buffer has overflowed.

@@ -2,6 +2,8 @@
 //!
 //! A full socket applies backpressure to the primary. Memory is bounded by one batch plus the largest request.
 
+use shards::command::find;
+use shards::command::properties::{Action, KeyspaceAction};
 use shards::wire::put_request;
 use std::collections::{HashSet, VecDeque};
 use std::io::{self, Write};
@@ -166,7 +168,9 @@ impl Applier {
                 let name = String::from_utf8_lossy(name.split(|byte| *byte == 0).next().unwrap_or_default()).to_ascii_uppercase();
                 let code = why.split(' ').next().unwrap_or_default();
                 let why = format!("{code} {}", UserData(why[code.len()..].trim_start()));
-                if FATAL_ERRORS.contains(&code) || ["SELECT", "SWAPDB"].contains(&name.as_str()) {
+                let action = find(name.as_bytes()).map(|(_, command)| command.properties().action);
+                let changes_databases = matches!(action, Some(Action::Select | Action::Keyspace(KeyspaceAction::Swap)));
+                if FATAL_ERRORS.contains(&code) || changes_databases {
                     return Err(UpstreamError::new(format!("cannot apply {name}: {why}")));
                 }
                 self.log_skipped(&name, &why);

@@ -4,6 +4,7 @@ mod driver;
 
 use super::Release;
 use base::request::ReplyHandle;
+use shards::command::properties::Action;
 use shards::command::{Command, Flags};
 
 /// The error for a write on a read-only replica.
@@ -31,7 +32,7 @@ impl ReadRestriction {
     /// Whether the restriction rejects a command. `REPLICAOF` stays available, so that the operator can lift it.
     pub(crate) fn hides(self, command: &Command) -> bool {
         match self {
-            ReadRestriction::Half => !command.flags.has(Flags::LOADING) && !matches!(command.name, "replicaof" | "slaveof"),
+            ReadRestriction::Half => !command.flags.has(Flags::LOADING) && command.properties().action != Action::ReplicaOf,
             ReadRestriction::Stale => !command.flags.has(Flags::STALE),
             ReadRestriction::Gated => false,
         }

@@ -17,6 +17,7 @@ use crate::pubsub::Name;
 use crate::shared_state::Condition;
 use crate::txn::multi::is_script;
 use base::request::Request;
+use shards::command::properties::Attribute;
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, Spread, keys_of};
 use shards::wire::Reply;
 use std::collections::HashSet;
@@ -97,7 +98,7 @@ impl TrackingOptions {
 
     /// Call when a command starts. A `CLIENT CACHING` choice lasts for one command, or until `EXEC` in a transaction.
     pub(crate) fn begin(&mut self, command: &Command, in_multi: bool) {
-        if !in_multi && !command.full_name.starts_with("client|") {
+        if !in_multi && !command.properties().has(Attribute::KeepsCachingChoice) {
             self.now = self.next.take();
         }
     }

@@ -12,6 +12,7 @@ use base::request::{ReplyHandle, Request};
 use config::replica_set::topology::moved_address;
 use netio::{ConnId, Kernel};
 use shards::Slot;
+use shards::command::properties::{Action, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, keys_of};
 use std::borrow::Cow;
 
@@ -73,7 +74,7 @@ impl<K: Kernel> Core<K> {
         match (self.member.gate, self.access_of(id, request)) {
             (_, Access::Local) | (Gate::HoldWrites, Access::Read) => false,
             (Gate::Confirm, _) => {
-                if !matches!(COMMANDS_BY_NUMBER[usize::from(request.command)].name, "psync" | "sync") {
+                if properties_of(request.command).action != Action::Sync {
                     self.hold_replies(id);
                 }
                 false
@@ -118,7 +119,7 @@ impl<K: Kernel> Core<K> {
 
     /// The error for a request that this member may not run.
     pub(crate) fn member_error(&mut self, id: ConnId, request: &Request) -> Option<Cow<'static, str>> {
-        if matches!(COMMANDS_BY_NUMBER[usize::from(request.command)].name, "replicaof" | "slaveof") {
+        if properties_of(request.command).action == Action::ReplicaOf {
             return Some(NO_REPLICAOF.into());
         }
         if self.member.gate != Gate::Follower {
@@ -148,7 +149,7 @@ impl<K: Kernel> Core<K> {
     }
 
     fn access_of(&mut self, id: ConnId, request: &Request) -> Access {
-        if COMMANDS_BY_NUMBER[usize::from(request.command)].full_name != "exec" {
+        if properties_of(request.command).action != Action::Exec {
             return Access::of(request);
         }
         let watches = self.connection(id).and_then(|conn| conn.multi.as_ref()).is_some_and(|multi| multi.watched_count() > 0);

@@ -2,7 +2,7 @@
 
 mod queries;
 
-use super::{Named, REQUEST_BYTES_KEPT, SLICE_NS, SLICE_PULSES, ScriptScope, is_server_report, log};
+use super::{Named, REQUEST_BYTES_KEPT, SLICE_NS, SLICE_PULSES, ScriptScope, is_function, log};
 use crate::commands::{debug_in_script, write_time};
 use crate::exec::audit::record_script_call;
 use crate::exec::executor::{MAY_ALLOCATE, OUT_OF_MEMORY};
@@ -17,6 +17,7 @@ use base::request::Request;
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel, Now, WallMs};
 use scripts::{Answer, Call, Digest, Host, Level, Library, Pulse, Runtime, Script, Step};
+use shards::command::properties::{Action, Attribute, ScriptSource, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Resolved, Spread, keys_of, resolve, validate};
 use shards::share::Limit;
 use shards::wal::Lsn;
@@ -83,17 +84,17 @@ impl<K: Kernel> Core<K> {
 
     /// The declared flags of a request's script; the defaults if it does not exist.
     pub(crate) fn script_flags(&mut self, request: &Request) -> scripts::Flags {
-        let (command, named) = (COMMANDS_BY_NUMBER[usize::from(request.command)].name, request.args().get(1));
-        let flags = if command.starts_with("fcall") {
+        let (command, named) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args().get(1));
+        let flags = if is_function(request) {
             self.function_flags(named).unwrap_or_default()
-        } else if command.starts_with("evalsha") {
+        } else if command.properties().action == Action::RunScript(ScriptSource::Digest) {
             // Try this core's scripts first, because the shared cache takes a lock.
             let known = self.scripts.runtime.as_mut().and_then(|runtime| runtime.find(named)).map(|script| script.flags());
             known.or_else(|| self.shared.scripts.get(named).map(|text| scripts::Flags::of(&text))).unwrap_or_default()
         } else {
             scripts::Flags::of(named)
         };
-        scripts::Flags { no_writes: flags.no_writes || command.ends_with("_ro"), ..flags }
+        scripts::Flags { no_writes: flags.no_writes || command.flags.has(Flags::READONLY), ..flags }
     }
 
     /// The error reply if a script with these declared flags cannot start.
@@ -147,7 +148,7 @@ impl<K: Kernel> Core<K> {
 
     fn run_script_with(&mut self, runtime: &mut Runtime, progress: &mut Progress, request: &Request) -> Pause {
         let args = request.args();
-        let name = COMMANDS_BY_NUMBER[usize::from(request.command)].name;
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         let Progress { transaction, replies, now, until, transferred_shards, scope, run, .. } = progress;
         scope.db.get_or_insert(request.db);
         let (run, scope_flags) = (run.take(), scope.flags);
@@ -160,7 +161,7 @@ impl<K: Kernel> Core<K> {
             now: *now,
             until,
             proto_is_3: request.proto == Proto::Resp3,
-            is_read_only: name.ends_with("_ro") || scope_flags.no_writes,
+            is_read_only: command.flags.has(Flags::READONLY) || scope_flags.no_writes,
             begun_ns: 0,
             pulses: 0,
         };
@@ -215,17 +216,17 @@ impl<K: Kernel> Core<K> {
     fn resolve_script(&mut self, runtime: &mut Runtime, request: &Request) -> Result<(Named, usize), String> {
         let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
         let (name, key_count) = (args.get(1), validate::script_key_count(command, args));
-        if command.name.starts_with("fcall") {
+        if is_function(request) {
             self.refresh_libraries(runtime);
             let function = runtime.function(name).ok_or("ERR Function not found")?;
             let key_count = key_count?;
-            if command.name.ends_with("_ro") && !function.flags().no_writes {
+            if command.flags.has(Flags::READONLY) && !function.flags().no_writes {
                 return Err("ERR Can not execute a script with write flag using *_ro command.".to_owned());
             }
             return Ok((Named::Function(function), key_count));
         }
         let key_count = key_count?;
-        let script = if command.name.starts_with("evalsha") {
+        let script = if command.properties().action == Action::RunScript(ScriptSource::Digest) {
             self.scripts.apply_flushes(runtime, &self.shared.scripts);
             match runtime.find(name) {
                 Some(script) => script,
@@ -342,7 +343,7 @@ impl<K: Kernel> ScriptHost<'_, K> {
         }
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         let flags = command.flags;
-        if flags.has(Flags::NOSCRIPT) && !(command.name == "debug" && self.core.scripts.may_debug) {
+        if flags.has(Flags::NOSCRIPT) && !(command.properties().action == Action::Debug && self.core.scripts.may_debug) {
             return Err("ERR This Redis command is not allowed from script".into());
         }
         if self.is_read_only && (flags.has(Flags::WRITE) || flags.has(Flags::MAY_REPLICATE)) {
@@ -373,7 +374,7 @@ impl<K: Kernel> ScriptHost<'_, K> {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         let from = reply.len();
         if !matches!(command.handler, Handler::Shard(_)) {
-            let answer = self.run_engine_command(command.full_name, request, reply);
+            let answer = self.run_engine_command(request, reply);
             if answer != Answer::Done {
                 return answer;
             }
@@ -463,15 +464,15 @@ impl<K: Kernel> ScriptHost<'_, K> {
     }
 
     /// Runs the engine commands that scripts may use.
-    fn run_engine_command(&mut self, name: &str, request: &Request, out: &mut Vec<u8>) -> Answer {
-        let args = request.args();
+    fn run_engine_command(&mut self, request: &Request, out: &mut Vec<u8>) -> Answer {
+        let (properties, args) = (properties_of(request.command), request.args());
         let mut reply = Reply::new(out, request.proto);
-        match name {
-            "ping" | "echo" | "wait" | "waitaof" => self.core.serve_script(request, out),
-            "cluster|keyslot" if self.node.is_some() => reply.integer(Slot::of(args.get(2)).0.into()),
-            _ if name.starts_with("cluster|") && self.node.is_none() => self.core.serve_script(request, out),
-            "time" => write_time(self.frozen_time(), &mut reply),
-            "select" => {
+        match properties.action {
+            _ if properties.has(Attribute::Immediate) => self.core.serve_script(request, out),
+            Action::KeySlot if self.node.is_some() => reply.integer(Slot::of(args.get(2)).0.into()),
+            _ if properties.has(Attribute::ClusterOnly) && self.node.is_none() => self.core.serve_script(request, out),
+            Action::Time => write_time(self.frozen_time(), &mut reply),
+            Action::Select => {
                 let settings = &self.core.executor.settings;
                 match settings.db_meant(args.get(1)) {
                     // The regular handler reports the error.
@@ -482,13 +483,13 @@ impl<K: Kernel> ScriptHost<'_, K> {
                     }
                 }
             }
-            "debug" => debug_in_script(args, &mut reply),
-            "publish" | "spublish" => {
-                let publication = Publication::new(name == "spublish", args.get(1), args.get(2));
+            Action::Debug => debug_in_script(args, &mut reply),
+            Action::Publish { is_sharded } => {
+                let publication = Publication::new(is_sharded, args.get(1), args.get(2));
                 reply.integer(self.core.count_subscribers(&publication) as i64);
                 self.scope.publications.push(publication);
             }
-            _ if is_server_report(name) => return self.report(request, out),
+            _ if properties.has(Attribute::Report) => return self.report(request, out),
             _ => reply.error("ERR This Redis command is not allowed from script"),
         }
         Answer::Done

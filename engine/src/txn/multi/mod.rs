@@ -24,7 +24,8 @@ use auth::Caller;
 use base::request::{Job, Request};
 use base::slot_map::{CoreId, SlotMap};
 use shards::Slot;
-use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Keys, Spread, keys_of, sort};
+use shards::command::properties::{Action, properties_of};
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, keys_of, sort};
 use shards::wal::Lsn;
 use shards::wire::Reply;
 use std::sync::Arc;
@@ -234,8 +235,7 @@ pub(crate) fn exec_abort(error: &[u8], reply: &mut Reply<'_>) {
 
 /// Whether a request runs a script.
 pub(crate) fn is_script(request: &Request) -> bool {
-    let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
-    matches!(command.handler, Handler::Engine) && matches!(command.keys, Keys::Counted { .. })
+    matches!(properties_of(request.command).action, Action::RunScript(_))
 }
 
 /// The result of running a transaction on one core.

@@ -13,7 +13,7 @@ use crate::mesh::scatter_gather::ShardResponse;
 use crate::shared_state::Condition;
 use crate::txn::watch::Watched;
 use base::request::Request;
-use shards::command::COMMANDS_BY_NUMBER;
+use shards::command::properties::{Action, properties_of};
 use shards::wal::Lsn;
 use shards::{Db, number};
 
@@ -134,13 +134,10 @@ impl Multi {
     }
 }
 
-/// Commands that run immediately inside `MULTI`.
-const NEVER_QUEUED: [&str; 6] = ["discard", "exec", "multi", "quit", "reset", "watch"];
-
 /// Inside a transaction, `WAIT` and `WAITAOF` must not block. Sets their timeout to 1 ms, so that they report the current state.
 fn without_blocking(request: Request) -> Request {
     let (args, last) = (request.args(), request.args().len() - 1);
-    let waits = matches!(COMMANDS_BY_NUMBER[usize::from(request.command)].full_name, "wait" | "waitaof");
+    let waits = properties_of(request.command).action == Action::Wait;
     if !waits || number::parse_i64(args.get(last)).is_none_or(|ms| ms < 0) {
         return request;
     }

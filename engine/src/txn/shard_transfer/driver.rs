@@ -13,6 +13,7 @@ use base::request::{DbKey, Request, TxnId};
 use base::slot_map::CoreId;
 use netio::Kernel;
 use persistence::wal::buffer::{WalBuffer, other_db};
+use shards::command::properties::{Action, KeyspaceAction, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, sort};
 use shards::wal::Lsn;
 use shards::wire::Reply;
@@ -306,7 +307,7 @@ impl<K: Kernel> Core<K> {
 
     /// Runs a whole-keyspace command on the transferred shards.
     fn run_on_all(&mut self, request: &Request, transferred_shards: &mut [(CoreId, Box<TransferredShard>)], now: u64, out: &mut Vec<u8>) {
-        let name = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name;
+        let action = properties_of(request.command).action;
         let (txn, count) = (TxnId { core: self.id, number: self.txn.next_number() }, transferred_shards.len());
         let core_count = usize::from(self.placement.core_count());
         if let [(_, transferred)] = transferred_shards
@@ -318,7 +319,7 @@ impl<K: Kernel> Core<K> {
             transferred.effects.set_joint(None);
             return self.invalidate_other_cores(request);
         }
-        if name == "scan" {
+        if action == Action::Keyspace(KeyspaceAction::Scan) {
             let cursor = number::parse_u64(request.args().get(1)).unwrap_or(0);
             let owner = core_of_cursor(self.placement, cursor);
             let mut part = Vec::new();
@@ -336,6 +337,6 @@ impl<K: Kernel> Core<K> {
             parts.push((part, transferred.shard().len(request.db) as u64));
         }
         let random = self.kernel.entropy();
-        merge_core_replies(name, parts, request.proto, random, &mut Reply::new(out, request.proto));
+        merge_core_replies(action, parts, request.proto, random, &mut Reply::new(out, request.proto));
     }
 }

@@ -1,14 +1,14 @@
 //! Command table: bitmaps.
 
-use std::ops::Range;
-use crate::wire::Args;
-use crate::events::{Classes, Events};
 use super::arguments::{is_any, is_word, offset_of, unsigned};
 use super::row::Row;
-use crate::command::properties::{ByteRanges, Form};
 use crate::command::bits;
+use crate::command::properties::{ByteRanges, Form};
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, KeyAccess, KeyAccesses, Spread};
+use crate::events::{Classes, Events};
+use crate::wire::Args;
+use std::ops::Range;
 
 /// In alphabetical order.
 pub(super) const COMMANDS: &[Row] = &[

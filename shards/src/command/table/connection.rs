@@ -1,8 +1,8 @@
 //! Command table: connection management.
 
-use crate::acl::Reach;
 use super::arguments::{has_option, is_secret_setting, is_word};
 use super::row::Row;
+use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute};
 use crate::command::spec::Handler::{Container, Engine};
 use crate::command::spec::{Category, Flags};

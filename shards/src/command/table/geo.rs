@@ -1,11 +1,11 @@
 //! Command table: geospatial indexes.
 
-use crate::events::{Classes, Events};
 use super::row::Row;
-use crate::command::properties::Form;
 use crate::command::geo;
+use crate::command::properties::Form;
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
+use crate::events::{Classes, Events};
 
 /// In alphabetical order.
 pub(super) const COMMANDS: &[Row] = &[

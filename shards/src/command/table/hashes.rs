@@ -1,12 +1,12 @@
 //! Command table: hashes.
 
-use crate::events::{Classes, Events, KeyChange};
 use super::arguments::{EXPIRY_OPTIONS, is_any, is_word};
 use super::row::Row;
 use crate::command::properties::{Attribute, Form};
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, KeyAccess};
 use crate::command::{hash_expire, hashes, scan};
+use crate::events::{Classes, Events, KeyChange};
 
 /// In alphabetical order.
 pub(super) const COMMANDS: &[Row] = &[
@@ -126,6 +126,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .attributes(&[Attribute::SetsFieldExpiry])
         .writes(Form::Fields, Events::Write(Classes::HASH, "hpersist"))
         .says("key FIELDS numfields:integer field...", "Clears the TTL of hash fields."),
     Row::new("hpexpire", -6, Shard(hash_expire::hpexpire))
@@ -140,6 +141,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .attributes(&[Attribute::SetsFieldExpiry])
         .writes(Form::Change, Events::Write(Classes::HASH, "hexpire"))
         .says("key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the expiry time of hash fields, in Unix milliseconds."),
     Row::new("hpexpiretime", -5, Shard(hash_expire::hpexpiretime))

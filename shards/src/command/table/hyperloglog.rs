@@ -1,11 +1,11 @@
 //! Command table: HyperLogLog.
 
-use crate::events::{Classes, Events};
 use super::row::Row;
-use crate::command::properties::Form;
 use crate::command::hyperloglog;
+use crate::command::properties::Form;
 use crate::command::spec::Handler::{Engine, Shard};
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
+use crate::events::{Classes, Events};
 
 /// In alphabetical order.
 pub(super) const COMMANDS: &[Row] = &[

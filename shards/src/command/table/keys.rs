@@ -1,15 +1,15 @@
 //! Command table: generic key commands.
 
-use crate::key::Db;
-use crate::wire::Args;
-use crate::acl::Reach;
-use crate::events::{Classes, Events};
 use super::arguments::{is_word, offset_of};
 use super::row::Row;
+use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute, Form, KeyspaceAction, Transfer};
 use crate::command::spec::Handler::{Container, Engine, Shard};
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::command::{dump, expire, keys, object, scan, sort};
+use crate::events::{Classes, Events};
+use crate::key::Db;
+use crate::wire::Args;
 
 /// In alphabetical order.
 pub(super) const COMMANDS: &[Row] = &[

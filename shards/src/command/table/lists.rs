@@ -1,15 +1,15 @@
 //! Command table: lists.
 
-use crate::wire::Args;
-use crate::events::{Classes, Events, KeyChange};
 use super::arguments::is_word;
 use super::row::Row;
-use crate::command::properties::Form;
 use crate::command::blocking::Limit;
 use crate::command::lists;
+use crate::command::properties::Form;
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
+use crate::events::{Classes, Events, KeyChange};
 use crate::shard::Kind;
+use crate::wire::Args;
 
 /// In alphabetical order.
 pub(super) const COMMANDS: &[Row] = &[

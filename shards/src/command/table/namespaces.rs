@@ -1,11 +1,11 @@
 //! Command table: namespace administration.
 
-use crate::acl::Reach;
 use super::arguments::is_word;
 use super::row::{ALL_DATABASES, Row};
+use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute, NamespaceAction};
-use crate::command::spec::Handler::{Container, Engine};
 use crate::command::spec::Flags;
+use crate::command::spec::Handler::{Container, Engine};
 
 /// In alphabetical order.
 pub(super) const COMMANDS: &[Row] = &[Row::new("namespace", -2, Container)

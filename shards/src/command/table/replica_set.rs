@@ -2,13 +2,13 @@
 
 use super::row::Row;
 use crate::command::properties::Attribute;
-use crate::command::spec::Handler::{Container, Engine};
 use crate::command::spec::Flags;
+use crate::command::spec::Handler::{Container, Engine};
 
 pub(super) const COMMANDS: &[Row] = &[Row::new("replicaset", -2, Container)
     .about("server", "7.4.0", "Depends on the subcommand")
     .subcommands(SUBCOMMANDS)
-        .attributes(&[Attribute::Discovery, Attribute::Leadership])
+    .attributes(&[Attribute::Discovery, Attribute::Leadership])
     .says("", "Inspects and changes the replica set. Any node accepts these commands.")];
 
 const INSPECT: &[Flags] = &[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE];
@@ -16,14 +16,10 @@ const CHANGE: &[Flags] = &[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags:
 
 /// In alphabetical order.
 const SUBCOMMANDS: &[Row] = &[
-    subcommand("replicaset|backup", 2, CHANGE, "", "Backs up all groups of a sharded cluster.").about(
-        "server",
-        "7.4.0",
-        "O(n) in the data",
-    )
+    subcommand("replicaset|backup", 2, CHANGE, "", "Backs up all groups of a sharded cluster.")
+        .about("server", "7.4.0", "O(n) in the data")
         .attributes(&[Attribute::Audited]),
-    subcommand("replicaset|cancel", 2, CHANGE, "", "Cancels the partition moves that have not started.")
-        .attributes(&[Attribute::Audited]),
+    subcommand("replicaset|cancel", 2, CHANGE, "", "Cancels the partition moves that have not started.").attributes(&[Attribute::Audited]),
     subcommand(
         "replicaset|drain",
         -3,
@@ -31,7 +27,7 @@ const SUBCOMMANDS: &[Row] = &[
         "group [DRYRUN] [RATE bytes]",
         "Starts to move all partitions out of a group, and remove it.",
     )
-        .attributes(&[Attribute::Audited]),
+    .attributes(&[Attribute::Audited]),
     subcommand(
         "replicaset|finalize-upgrade",
         -2,
@@ -39,7 +35,7 @@ const SUBCOMMANDS: &[Row] = &[
         "[DRYRUN]",
         "Raises the feature level once every member supports it, which rules out a rollback. Returns a report as JSON.",
     )
-        .attributes(&[Attribute::Audited]),
+    .attributes(&[Attribute::Audited]),
     subcommand(
         "replicaset|force-recover",
         -2,
@@ -47,22 +43,16 @@ const SUBCOMMANDS: &[Row] = &[
         "[node-id]",
         "Reports what a forced recovery may lose. Given this node's ID, restarts it as the only member.",
     )
-        .attributes(&[Attribute::Audited]),
+    .attributes(&[Attribute::Audited]),
     subcommand("replicaset|groups", 2, CHANGE, "", "Returns the groups, the partition map and the progress of moves, as JSON."),
-    subcommand("replicaset|help", 2, &[Flags::LOADING, Flags::STALE], "", "Lists the subcommands.")
-        .attributes(&[Attribute::Report]),
+    subcommand("replicaset|help", 2, &[Flags::LOADING, Flags::STALE], "", "Lists the subcommands.").attributes(&[Attribute::Report]),
     subcommand("replicaset|history", 2, INSPECT, "", "Returns the recent terms and their leaders, as JSON."),
-    subcommand("replicaset|promote", 3, CHANGE, "member", "Makes a learner a voter.")
-        .attributes(&[Attribute::Audited]),
+    subcommand("replicaset|promote", 3, CHANGE, "member", "Makes a learner a voter.").attributes(&[Attribute::Audited]),
     subcommand("replicaset|rebalance", -2, CHANGE, "[DRYRUN] [RATE bytes]", "Starts to spread the partitions evenly over the groups.")
         .attributes(&[Attribute::Audited]),
-    subcommand("replicaset|remove", 3, CHANGE, "member", "Removes a member.")
-        .attributes(&[Attribute::Audited]),
-    subcommand("replicaset|reset-clock", 2, CHANGE, "", "Sets the clock that decides expiry back to the leader's system clock.").about(
-        "server",
-        "7.4.0",
-        "O(n) in the keys",
-    )
+    subcommand("replicaset|remove", 3, CHANGE, "member", "Removes a member.").attributes(&[Attribute::Audited]),
+    subcommand("replicaset|reset-clock", 2, CHANGE, "", "Sets the clock that decides expiry back to the leader's system clock.")
+        .about("server", "7.4.0", "O(n) in the keys")
         .attributes(&[Attribute::Audited]),
     subcommand("replicaset|status", 2, INSPECT, "", "Returns this node's view of the replica set, as JSON."),
     subcommand(
@@ -72,12 +62,9 @@ const SUBCOMMANDS: &[Row] = &[
         "[member] [FORCE]",
         "Transfers leadership to this voter, or to the most suitable one. FORCE does not wait for running commands.",
     )
-        .attributes(&[Attribute::Audited]),
-    subcommand("replicaset|verify", 2, CHANGE, "", "Compares the members' data digests, and returns them as JSON.").about(
-        "server",
-        "7.4.0",
-        "O(n) in the data",
-    )
+    .attributes(&[Attribute::Audited]),
+    subcommand("replicaset|verify", 2, CHANGE, "", "Compares the members' data digests, and returns them as JSON.")
+        .about("server", "7.4.0", "O(n) in the data")
         .attributes(&[Attribute::Audited]),
 ];
 

@@ -1,7 +1,7 @@
 //! Rows for the `FT.*` commands. They name no keys; their handlers apply ACL key patterns.
 
-use crate::acl::Reach;
 use super::row::Row;
+use crate::acl::Reach;
 use crate::command::properties::{Attribute, Databases};
 use crate::command::spec::Handler::Engine;
 use crate::command::spec::{Category, Flags};
@@ -16,13 +16,16 @@ pub(super) const COMMANDS: &[Row] = &[
         .flags(READS)
         .databases(SELECTED_DATABASE)
         .says("", "Lists the search indexes of the selected namespace."),
-    Row::new("ft.aggregate", -3, Engine).about("search", "7.4.0", "O(n) in the candidate documents, in slices").flags(READS)
+    Row::new("ft.aggregate", -3, Engine)
+        .about("search", "7.4.0", "O(n) in the candidate documents, in slices")
+        .flags(READS)
         .attributes(&[Attribute::ReadsIndex])
-        .databases(SELECTED_DATABASE).says(
-        "name query [LOAD count field...] [GROUPBY count field...] [REDUCE function count [field] [AS alias]] [SORTBY count field...] \
+        .databases(SELECTED_DATABASE)
+        .says(
+            "name query [LOAD count field...] [GROUPBY count field...] [REDUCE function count [field] [AS alias]] [SORTBY count field...] \
          [LIMIT offset count] [PARAMS count parameter...] [TIMEOUT milliseconds]",
-        "Groups, reduces and sorts the hashes that match a query.",
-    ),
+            "Groups, reduces and sorts the hashes that match a query.",
+        ),
     Row::new("ft.create", -5, Engine)
         .about("search", "7.4.0", "O(1); existing keys are indexed in the background")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::NOSCRIPT, Flags::NO_MULTI])
@@ -44,11 +47,14 @@ pub(super) const COMMANDS: &[Row] = &[
         .flags(READS)
         .databases(SELECTED_DATABASE)
         .says("name [_PARTIAL partitions]", "Returns the definition, size and progress of a search index. The option is internal."),
-    Row::new("ft.search", -3, Engine).about("search", "7.4.0", "O(n) in the candidate documents, in slices").flags(READS)
+    Row::new("ft.search", -3, Engine)
+        .about("search", "7.4.0", "O(n) in the candidate documents, in slices")
+        .flags(READS)
         .attributes(&[Attribute::ReadsIndex])
-        .databases(SELECTED_DATABASE).says(
-        "name query [NOCONTENT] [RETURN count field...] [SORTBY field [ASC | DESC]] [LIMIT offset count] [PARAMS count parameter...] \
+        .databases(SELECTED_DATABASE)
+        .says(
+            "name query [NOCONTENT] [RETURN count field...] [SORTBY field [ASC | DESC]] [LIMIT offset count] [PARAMS count parameter...] \
          [TIMEOUT milliseconds]",
-        "Returns the hashes that match a query or are nearest to a vector.",
-    ),
+            "Returns the hashes that match a query or are nearest to a vector.",
+        ),
 ];

@@ -12,7 +12,7 @@ use crate::command::spec::{Category, Flags};
 pub(super) const COMMANDS: &[Row] = &[Row::new("sentinel", -2, Container)
     .about("sentinel", "2.8.4", "Depends on the subcommand")
     .subcommands(SENTINEL)
-        .attributes(&[Attribute::Discovery, Attribute::Leadership])
+    .attributes(&[Attribute::Discovery, Attribute::Leadership])
     .says("", "Emulates Sentinel for clients that use it to discover the primary.")];
 
 const UNAUTHENTICATED: &[Flags] = &[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::NO_AUTH];
@@ -21,8 +21,7 @@ const AUTHENTICATED: &[Flags] = &[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE]
 const SENTINEL: &[Row] = &[
     subcommand("sentinel|ckquorum", 3, UNAUTHENTICATED, "master-name", "Checks whether a failover quorum is reachable."),
     subcommand("sentinel|get-master-addr-by-name", 3, UNAUTHENTICATED, "master-name", "Returns the address of the primary."),
-    subcommand("sentinel|help", 2, UNAUTHENTICATED, "", "Lists the subcommands.")
-        .attributes(&[Attribute::Report]),
+    subcommand("sentinel|help", 2, UNAUTHENTICATED, "", "Lists the subcommands.").attributes(&[Attribute::Report]),
     subcommand(
         "sentinel|is-master-down-by-addr",
         6,

@@ -1,15 +1,15 @@
 //! Command table: server administration.
 
-use crate::key::Db;
-use crate::wire::Args;
-use crate::acl::Reach;
-use crate::events::{Classes, Events};
 use super::arguments::{is_secret_setting, is_word};
 use super::row::{ALL_DATABASES, Row};
+use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute, Form, KeyspaceAction};
 use crate::command::spec::Handler::{Container, Engine, Shard};
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::command::{dump, keys, object};
+use crate::events::{Classes, Events};
+use crate::key::Db;
+use crate::wire::Args;
 
 /// In alphabetical order.
 pub(super) const COMMANDS: &[Row] = &[

@@ -1,11 +1,11 @@
 //! Command table: sets.
 
-use crate::events::{Classes, Events, KeyChange};
 use super::row::Row;
 use crate::command::properties::{Form, Transfer};
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::command::{scan, sets};
+use crate::events::{Classes, Events, KeyChange};
 
 /// In alphabetical order.
 pub(super) const COMMANDS: &[Row] = &[

@@ -1,13 +1,13 @@
 //! Command table: sorted sets.
 
-use crate::events::{Classes, Events, KeyChange};
 use super::arguments::{is_any, is_word};
 use super::row::Row;
-use crate::command::properties::{Form, Transfer};
 use crate::command::blocking::Limit;
+use crate::command::properties::{Form, Transfer};
 use crate::command::sorted_sets::{self, algebra, pop, range, walk};
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
+use crate::events::{Classes, Events, KeyChange};
 use crate::shard::Kind;
 
 /// In alphabetical order.

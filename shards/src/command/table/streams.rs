@@ -1,13 +1,13 @@
 //! Command table: streams.
 
-use crate::modified_keys::Fate;
-use crate::events::{Classes, Events, KeyChange};
 use super::row::Row;
-use crate::command::properties::{Attribute, Form};
 use crate::command::blocking::Limit;
+use crate::command::properties::{Attribute, Form};
 use crate::command::spec::Handler::{Container, Engine, Shard};
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::command::streams;
+use crate::events::{Classes, Events, KeyChange};
+use crate::modified_keys::Fate;
 use crate::storage::record::Kind;
 
 /// In alphabetical order.

@@ -1,13 +1,13 @@
 //! Command table: strings.
 
-use crate::wire::Args;
-use crate::events::{Classes, Events, KeyChange};
 use super::arguments::{EXPIRY_OPTIONS, has_option, offset_of, unsigned};
 use super::row::Row;
 use crate::command::properties::{Attribute, Form};
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, KeyAccess, KeyAccesses, Spread};
 use crate::command::{counters, lcs, strings};
+use crate::events::{Classes, Events, KeyChange};
+use crate::wire::Args;
 
 /// In alphabetical order.
 pub(super) const COMMANDS: &[Row] = &[

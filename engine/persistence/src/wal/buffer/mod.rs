@@ -19,6 +19,7 @@ use expiry::Expiry;
 use group::Group;
 use netio::MonotonicNs;
 use parts::Cuts;
+use shards::command::properties::{Action, KeyspaceAction, Transfer};
 use shards::command::spec::{KeyAccess, KeySpec};
 use shards::command::{Command, Flags, Keys, Spread, keys_of};
 use shards::propagation::{Propagation, key_of};
@@ -288,7 +289,7 @@ impl WalBuffer {
 
     /// The size of the existing values that a command adds to the WAL by copying them unchanged to another partition or namespace. O(keys).
     pub fn carried_bytes(&self, shard: &Shard, job: &Job<'_>, command: &Command) -> usize {
-        let carries = matches!(command.full_name, "copy" | "move" | "rename" | "renamenx" | "sunionstore" | "zunionstore");
+        let carries = matches!(command.properties().transfer, Transfer::Copy | Transfer::Rename | Transfer::ToDatabase | Transfer::Union);
         if !carries || self.is_admitted() {
             return 0;
         }
@@ -313,7 +314,7 @@ impl WalBuffer {
         if self.refuses && self.part.is_none() && (logs || (self.mixed && other_db(command, args).is_some())) {
             return Some(self.write_error());
         }
-        if self.mixed && command.name == "swapdb" {
+        if self.mixed && command.properties().action == Action::Keyspace(KeyspaceAction::Swap) {
             return Some(SWAP_BETWEEN_LEVELS);
         }
         let bytes = || carried_bytes + args.iter_from(0).map(<[u8]>::len).sum::<usize>();
@@ -711,7 +712,7 @@ pub fn written<'a>(command: &Command, args: Args<'a>, db: Db, other: Option<Db>)
         let last = if spec.last < 0 { args.len() - usize::from(spec.last.unsigned_abs()) } else { first + spec.last as usize };
         (first..=last.min(args.len() - 1)).step_by(spec.step as usize)
     });
-    let leaves = command.name == "move";
+    let leaves = command.properties().transfer == Transfer::ToDatabase;
     let mut keys: Vec<(Db, &[u8])> = indices.chain(found).map(|index| (other.filter(|_| !leaves).unwrap_or(db), args.get(index))).collect();
     if let Some(other) = other.filter(|_| leaves) {
         keys.push((other, args.get(1)));

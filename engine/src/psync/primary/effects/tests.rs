@@ -7,7 +7,7 @@ use base::slot_map::CoreId;
 use config::settings::Settings;
 use persistence::scan_lock::ScanLock;
 use persistence::wal::buffer::WalBuffer;
-use shards::command::{Resolved, keys_of, resolve};
+use shards::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
 use shards::wal::Lsn;
 use shards::wire::{Proto, Span, split_words};
 use shards::{KeySeed, PartitionId, ShardConfig, Slot};

@@ -1,6 +1,6 @@
 //! Queues a connection's commands, starts `EXEC` and assembles its reply.
 
-use super::{Multi, NEVER_QUEUED, Rest, RunningExec, Step, without_blocking};
+use super::{Multi, Rest, RunningExec, Step, without_blocking};
 use crate::exec::executor::OUT_OF_MEMORY;
 use crate::memory::reserve::{reserve_bytes, write_bytes_max};
 use crate::mesh::channels::Channel;
@@ -13,6 +13,7 @@ use crate::txn::watch::Watched;
 use base::request::{DbKey, ReplyHandle, Request};
 use netio::{ConnId, Kernel};
 use shards::Slot;
+use shards::command::properties::{Action, Attribute, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler};
 use shards::wal::Lsn;
 use shards::wire::Reply;
@@ -40,7 +41,7 @@ impl<K: Kernel> Core<K> {
         for request in queued {
             if let Some(why) = self.denial_at_exec(id, &request) {
                 steps.push(Step::Denied(why));
-            } else if COMMANDS_BY_NUMBER[usize::from(request.command)].full_name == "script|load" {
+            } else if properties_of(request.command).action == Action::LoadScript {
                 // Its reply is built with the engine commands, after all scripts have run. Load it now, because later commands may call it.
                 let _ = self.load_script(id, request.args().get(2));
                 steps.push(Step::Engine(request));
@@ -104,7 +105,7 @@ impl<K: Kernel> Core<K> {
     /// Queues a command and replies, if the connection is inside `MULTI`. Returns whether the command was queued or rejected.
     pub(crate) fn queue_in_multi(&mut self, id: ConnId, request: &Request, reply: &mut Reply<'_>) -> bool {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
-        if NEVER_QUEUED.contains(&command.full_name) || self.connection(id).is_none_or(|conn| !conn.modes.has(Modes::MULTI)) {
+        if command.properties().has(Attribute::NeverQueued) || self.connection(id).is_none_or(|conn| !conn.modes.has(Modes::MULTI)) {
             return false;
         }
         let settings = self.executor.settings.clone();
@@ -136,7 +137,7 @@ impl<K: Kernel> Core<K> {
         if !multi.is_aborted {
             multi.queued.push(Request { db: multi.db, ..request.clone() });
         }
-        if command.name == "select"
+        if command.properties().action == Action::Select
             && let Some(db) = settings.db_meant(request.args().get(1))
         {
             multi.db = db;
@@ -147,7 +148,7 @@ impl<K: Kernel> Core<K> {
 
     /// The queued commands that `request` is about to run: all of them for `EXEC`, otherwise none.
     pub(crate) fn queued_by(&mut self, id: ConnId, request: &Request) -> Vec<Request> {
-        let is_exec = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name == "exec";
+        let is_exec = properties_of(request.command).action == Action::Exec;
         let multi = self.connection(id).and_then(|conn| conn.multi.as_ref()).filter(|multi| is_exec && !multi.is_aborted);
         multi.map(|multi| multi.queued.clone()).unwrap_or_default()
     }
@@ -258,7 +259,7 @@ impl<K: Kernel> Core<K> {
             return self.emit_reply(id, &bytes, until, out);
         }
         self.emit_reply(id, &bytes, until, None);
-        let pauses = |step: &Step| matches!(step, Step::Engine(request) if COMMANDS_BY_NUMBER[usize::from(request.command)].full_name == "client|pause");
+        let pauses = |step: &Step| matches!(step, Step::Engine(request) if properties_of(request.command).action == Action::Pause);
         let pending_pause = steps.iter().any(pauses).then(|| self.shared.pending_pauses.clone());
         self.reply_to_steps(id, Rest { steps: steps.into_iter(), replies, emitted: 0, until, _pending_pause: pending_pause });
     }
