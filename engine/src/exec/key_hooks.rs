@@ -78,7 +78,7 @@ impl<K: Kernel> Core<K> {
     fn deliver_changes(&mut self, author: Option<TrackingClient>, held: Option<&mut Vec<KeyPush>>) -> Vec<KeyspaceEvent> {
         if self.executor.notices.is_on() {
             // Changes not made by a command: expiry and eviction.
-            self.executor.name_events(None);
+            self.executor.name_events();
         }
         let (events, touched, now) = (self.executor.notices.take(), self.executor.shard.take_touched(), self.now_ms());
         for touch in touched.iter() {

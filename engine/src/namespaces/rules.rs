@@ -6,7 +6,7 @@ use base::request::{DbKey, Job, Request};
 use base::slot_map::CoreId;
 use config::namespaces::Namespace;
 use config::namespaces::ttl::Before;
-use persistence::wal::buffer::{other_db, written};
+use shards::command::changes::{created_keys, other_db, written_keys};
 use shards::command::properties::{Attribute, Transfer};
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, find, keys_of};
 use shards::stores::Allocation;
@@ -36,16 +36,6 @@ pub(crate) fn adds_to(command: &Command, args: Args<'_>, keys: &[DbKey]) -> bool
 
 /// A database and a key borrowed from a request.
 type KeyAt<'a> = (Db, &'a [u8]);
-
-/// The keys that a command may create.
-fn created_keys<'a>(command: &Command, args: Args<'a>, db: Db) -> Vec<KeyAt<'a>> {
-    let mut keys = written(command, args, db, other_db(command, args));
-    // `SMOVE` never creates its source.
-    keys.retain(|(_, key)| command.properties().transfer != Transfer::Member || *key == args.get(2));
-    // `MOVE` only takes from its own namespace.
-    keys.retain(|(of, _)| command.properties().transfer != Transfer::ToDatabase || *of != db);
-    keys
-}
 
 /// A key subject to TTL rules, with its state before the write.
 struct TtlRuleKey {
@@ -264,7 +254,7 @@ impl Executor {
             Some(found) if found.deadline.is_some() => Before::Volatile,
             Some(_) => Before::Persistent,
         };
-        let keys = written(command, job.args, job.db, other).into_iter();
+        let keys = written_keys(command, job.args, job.db).into_iter().filter(|(db, _)| db.0 < self.shard.db_count());
         keys.map(|(db, key)| TtlRuleKey { key: (db, key.into()), before: before(db, key) }).collect()
     }
 

@@ -8,10 +8,8 @@ mod driver;
 
 use crate::exec::executor::Executor;
 use shards::Db;
-use shards::command::Command;
-use shards::events::{Classes, name_touches};
+use shards::events::{Classes, Event, name_touches};
 use shards::modified_keys::{Rank, Touch};
-use shards::wire::Args;
 
 /// The enabled event classes and the pending events.
 #[derive(Debug, Default)]
@@ -44,6 +42,13 @@ impl KeyspaceEvents {
     #[inline]
     pub(crate) fn is_on(&self) -> bool {
         self.classes.tells()
+    }
+
+    /// Queues an event if its class is enabled.
+    pub(crate) fn push(&mut self, event: Event<'_>) {
+        if self.classes.has(event.class) {
+            self.pending.push(KeyspaceEvent { name: event.name, db: event.db, key: event.key.into(), rank: Rank::default() });
+        }
     }
 
     /// The number of pending events.
@@ -79,15 +84,9 @@ impl Executor {
         self.shard.rank_touched(|touch| if let Touch::Key(_, key, _) = touch { rank(key) } else { Rank::default() });
     }
 
-    /// Creates events for the keys touched since the last call, by the command `by` or by the server itself.
+    /// Creates events for the keys that the server itself has touched since the last command.
     #[inline(never)]
-    pub(crate) fn name_events(&mut self, by: Option<(&Command, Args<'_>)>) {
-        let Executor { shard, notices, .. } = self;
-        let KeyspaceEvents { classes, pending } = notices;
-        name_touches(by, shard.touched_lately(), |event| {
-            if classes.has(event.class) {
-                pending.push(KeyspaceEvent { name: event.name, db: event.db, key: event.key.into(), rank: Rank::default() });
-            }
-        });
+    pub(crate) fn name_events(&mut self) {
+        name_touches(None, self.shard.touched_lately(), |event| self.notices.push(event));
     }
 }

@@ -3,7 +3,7 @@
 use crate::pubsub::Name;
 use crate::pubsub::tracking::Invalidation;
 use base::request::Request;
-use persistence::wal::buffer::written;
+use shards::command::changes::written_keys;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, keys_of};
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ impl ScriptReads {
         if self.keys.is_empty() || !command.flags.has(Flags::WRITE) {
             return;
         }
-        for (_, key) in written(command, request.args(), request.db, None) {
+        for (_, key) in written_keys(command, request.args(), request.db) {
             if let Some(is_stale) = self.keys.get_mut(key) {
                 *is_stale = true;
             }

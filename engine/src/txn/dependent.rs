@@ -190,7 +190,7 @@ impl<K: Kernel> Core<K> {
             }
         }
         if self.executor.notices.is_on() {
-            self.executor.name_events(None);
+            self.executor.name_events();
         }
         (output, until)
     }

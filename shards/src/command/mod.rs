@@ -8,6 +8,8 @@
 
 pub mod bits;
 pub mod blocking;
+#[doc(hidden)]
+pub mod changes;
 pub mod counters;
 pub mod dump;
 pub mod errors;

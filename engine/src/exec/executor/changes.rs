@@ -3,8 +3,9 @@
 use super::Executor;
 use base::request::{DbKey, Job};
 use config::durability::Level;
+use shards::command::changes::ChangeRecord;
 use shards::command::properties::Attribute;
-use shards::command::{Call, Category, Command, Flags, keys_of};
+use shards::command::{Call, Category, Command, keys_of};
 use shards::wire::Reply;
 use shards::{Db, Shard};
 
@@ -22,14 +23,29 @@ impl Executor {
         if job.no_touch {
             self.shard.set_no_touch(false);
         }
+        if self.journal.is_on() || self.effects.is_on() || self.notices.is_on() {
+            self.publish_change(job, command, changes_before);
+        }
+    }
+
+    /// Passes the request's change record to its consumers, and notes the LSN that its reply depends on. Not inlined, as a plain cache
+    /// has no consumers.
+    #[inline(never)]
+    fn publish_change(&mut self, job: &Job<'_>, command: &Command, changes_before: u64) {
+        if self.journal.is_on() || self.effects.is_on() {
+            self.propagate_removals(job.now, false);
+        }
+        let has_changed = self.shard.changes() != changes_before;
+        let change = ChangeRecord::new(&self.shard, command, job.args, job.key, job.db, job.now, has_changed);
         if self.journal.is_on() {
-            self.log(job, command, changes_before);
+            self.journal.record_change(&self.shard, &change);
+            self.depends = self.journal.depends(&self.shard, job, command);
         }
         if self.effects.is_on() {
-            self.propagate(job, command, changes_before);
+            self.effects.record_change(&self.shard, &change);
         }
         if self.notices.is_on() {
-            self.name_events(Some((command, job.args)));
+            change.events(&mut self.shard, |event| self.notices.push(event));
         }
     }
 
@@ -66,25 +82,6 @@ impl Executor {
         }
         if effects.is_on() {
             effects.record_keys(shard, &[(db, key)], now);
-        }
-    }
-
-    /// Logs the request's changes and records the LSN its reply depends on. Not inlined, as it only runs with a WAL.
-    #[inline(never)]
-    fn log(&mut self, job: &Job<'_>, command: &Command, changes_before: u64) {
-        self.propagate_removals(job.now, false);
-        if self.shard.changes() != changes_before {
-            self.journal.record(&self.shard, job, command);
-        }
-        self.depends = self.journal.depends(&self.shard, job, command);
-    }
-
-    /// Propagates the request's changes. Not inlined, as it only runs with replicas.
-    #[inline(never)]
-    fn propagate(&mut self, job: &Job<'_>, command: &Command, changes_before: u64) {
-        self.propagate_removals(job.now, false);
-        if self.shard.changes() != changes_before && !command.flags.has(Flags::SERVICE) {
-            self.effects.record(&self.shard, job, command);
         }
     }
 

@@ -8,11 +8,11 @@
 
 use base::request::{DbKey, Job, ReplyHandle, TxnId};
 use base::slot_map::CoreId;
-use persistence::wal::buffer::{other_db, written};
+use shards::command::changes::{ChangeRecord, Effect};
 use shards::command::properties::{Action, Attribute, Form, KeyspaceAction};
-use shards::command::{Command, Keys, Spread, find};
+use shards::command::{Command, Spread, find};
 use shards::number::Digits;
-use shards::propagation::{Propagation, key_of};
+use shards::propagation::key_of;
 use shards::shard::Kind;
 use shards::wire::Args;
 use shards::{Db, Key, Shard};
@@ -234,35 +234,42 @@ impl Effects {
     }
 
     /// Records a command that has just changed data.
-    #[inline(never)]
     pub fn record(&mut self, shard: &Shard, job: &Job<'_>, command: &Command) {
-        if command.keys == Keys::None {
-            return self.record_everywhere(job, command);
+        self.record_change(shard, &ChangeRecord::new(shard, command, job.args, job.key, job.db, job.now, true));
+    }
+
+    /// Records what a command has just changed. The stream has no form for versioned stores.
+    #[inline(never)]
+    pub(crate) fn record_change(&mut self, shard: &Shard, change: &ChangeRecord<'_>) {
+        match change.effect {
+            Effect::None | Effect::Stores => {}
+            Effect::Databases => self.record_everywhere(change),
+            _ if !self.may_emit() => {}
+            Effect::Rewritten => self.record_rewritten(shard, change),
+            Effect::Keys => self.record_in_form(shard, change),
+            other => unreachable!("the stream has no form for {other:?}"),
         }
-        if !self.may_emit() {
-            return;
-        }
-        if let Some(rewritten) = shard.retold() {
-            return self.record_rewritten(shard, job, rewritten);
-        }
+    }
+
+    /// Records a command in the form that its table row gives, or as its keys' current values if the replica may lack their previous ones.
+    fn record_in_form(&mut self, shard: &Shard, change: &ChangeRecord<'_>) {
+        let ChangeRecord { command, args, key, db, now, .. } = *change;
         match command.properties().form {
-            Form::Verbatim => self.emit_job(job),
-            Form::Change if command.spread == Spread::Single && self.note_known(shard, job.db, &job.key, job.now) => self.emit_job(job),
-            Form::Fields if self.note_known(shard, job.db, &job.key, job.now) => self.emit_field_expiry(job.db, job.args),
-            Form::Deadline => self.emit_expiry(shard, job.db, &job.key, job.now),
-            _ => {
-                let keys = written(command, job.args, job.db, other_db(command, job.args));
-                self.record_keys(shard, &keys, job.now);
-            }
+            Form::Verbatim => self.emit_verbatim(change),
+            Form::Change if command.spread == Spread::Single && self.note_known(shard, db, &key, now) => self.emit_verbatim(change),
+            Form::Fields if self.note_known(shard, db, &key, now) => self.emit_field_expiry(db, args),
+            Form::Deadline => self.emit_expiry(shard, db, &key, now),
+            _ => self.record_keys(shard, &change.written_keys(), now),
         }
     }
 
     /// Records a command's rewritten form, or its keys' current values if the replica may lack their previous ones.
-    fn record_rewritten(&mut self, shard: &Shard, job: &Job<'_>, rewritten: &Propagation) {
-        let mut keys: Vec<(Db, &[u8])> = rewritten.commands().map(|args| (job.db, key_of(args))).collect();
-        if !keys.iter().all(|(db, key)| self.note_known(shard, *db, &shard.key(key), job.now)) {
+    fn record_rewritten(&mut self, shard: &Shard, change: &ChangeRecord<'_>) {
+        let rewritten = change.rewritten(shard);
+        let mut keys: Vec<(Db, &[u8])> = rewritten.commands().map(|args| (change.db, key_of(args))).collect();
+        if !keys.iter().all(|(db, key)| self.note_known(shard, *db, &shard.key(key), change.now)) {
             keys.dedup();
-            return self.record_keys(shard, &keys, job.now);
+            return self.record_keys(shard, &keys, change.now);
         }
         let is_deferred =
             |args: &Args<'_>| find(args.get(0)).is_some_and(|(_, command)| command.properties().has(Attribute::SetsFieldExpiry));
@@ -271,13 +278,13 @@ impl Effects {
             self.begin_group();
         }
         for args in rewritten.commands().filter(|args| !is_deferred(args)) {
-            self.select(job.db);
+            self.select(change.db);
             put_args(args, &mut self.chunk.bytes);
         }
         if is_group {
-            self.end_group(shard, job.now);
+            self.end_group(shard, change.now);
         }
-        rewritten.commands().filter(is_deferred).for_each(|args| self.emit_field_expiry(job.db, args));
+        rewritten.commands().filter(is_deferred).for_each(|args| self.emit_field_expiry(change.db, args));
     }
 
     /// Records the current values of these keys atomically.
@@ -372,7 +379,7 @@ impl Effects {
         }
     }
 
-    fn record_everywhere(&mut self, job: &Job<'_>, command: &Command) {
+    fn record_everywhere(&mut self, change: &ChangeRecord<'_>) {
         if let Some((_, 1)) = self.txn {
             // No command expresses flushing a single shard.
             if self.on {
@@ -382,11 +389,11 @@ impl Effects {
         }
         // The command is emitted once every core has run its part, so it cannot be inside `MULTI`.
         self.close_multi();
-        let mut chunk = Chunk { first: job.db, last: job.db, bytes: Vec::new() };
-        put_args(job.args, &mut chunk.bytes);
+        let mut chunk = Chunk { first: change.db, last: change.db, bytes: Vec::new() };
+        put_args(change.args, &mut chunk.bytes);
         self.push(Piece::Everywhere {
             joint: self.txn.map(|(txn, _)| txn),
-            swaps: command.properties().action == Action::Keyspace(KeyspaceAction::Swap),
+            swaps: change.command.properties().action == Action::Keyspace(KeyspaceAction::Swap),
             chunk,
         });
     }
@@ -439,9 +446,9 @@ impl Effects {
         }
     }
 
-    fn emit_job(&mut self, job: &Job<'_>) {
-        self.select(job.db);
-        put_args(job.args, &mut self.chunk.bytes);
+    fn emit_verbatim(&mut self, change: &ChangeRecord<'_>) {
+        self.select(change.db);
+        put_args(change.args, &mut self.chunk.bytes);
     }
 
     fn emit(&mut self, db: Db, words: &[&[u8]]) {

@@ -19,10 +19,10 @@ use expiry::Expiry;
 use group::Group;
 use netio::MonotonicNs;
 use parts::Cuts;
+use shards::command::changes::{ChangeRecord, Effect, other_db};
 use shards::command::properties::{Action, KeyspaceAction, Transfer};
-use shards::command::spec::{KeyAccess, KeySpec};
 use shards::command::{Command, Flags, Keys, Spread, keys_of};
-use shards::propagation::{Propagation, key_of};
+use shards::propagation::key_of;
 use shards::wal::{Body, Cores, Entry, Lsn, PARTITION_ALL, Part, Words, encode, encode_command, gap, gap_filled, gap_of};
 use shards::wire::{Args, Span};
 use shards::{Db, Key, LIBRARIES, LIBRARIES_AT, PartitionId, Shard};
@@ -340,65 +340,76 @@ impl WalBuffer {
     }
 
     /// Logs a command that has just changed data.
-    #[inline(never)]
     pub fn record(&mut self, shard: &Shard, job: &Job<'_>, command: &Command) {
-        if let Some(rewritten) = shard.retold() {
-            return self.record_rewritten(shard, job, rewritten);
+        self.record_change(shard, &ChangeRecord::new(shard, command, job.args, job.key, job.db, job.now, true));
+    }
+
+    /// Logs what a command has just changed.
+    #[doc(hidden)]
+    #[inline]
+    pub fn record_change(&mut self, shard: &Shard, change: &ChangeRecord<'_>) {
+        match change.effect {
+            Effect::None => {}
+            Effect::Keys => self.record_keys(shard, change),
+            Effect::Rewritten => self.record_rewritten(shard, change),
+            Effect::Databases => self.record_databases(change),
+            Effect::Stores => self.record_stores(shard, change.now),
+            other => unreachable!("the WAL has no entry for {other:?}"),
         }
-        let plain = !self.mixed && self.part.is_none() && self.group.is_none();
-        if plain && command.spread == Spread::Single && command.keys != Keys::None {
-            return self.append_command(job, job.key.partition());
+    }
+
+    #[inline(never)]
+    fn record_keys(&mut self, shard: &Shard, change: &ChangeRecord<'_>) {
+        let (command, args, first) = (change.command, change.args, change.key.partition());
+        if !self.mixed && self.part.is_none() && self.group.is_none() && command.spread == Spread::Single {
+            return self.append_command(change, first);
         }
-        if command.flags.has(Flags::SERVICE) {
-            return self.record_stores(shard, job.now);
-        }
-        if command.keys == Keys::None {
-            self.append(PARTITION_ALL, job.db, job.now, Body::Command(Words::write(job.args, &mut Vec::new())), false);
-            self.fresh_all = self.last;
-            return self.close_if_large();
-        }
-        let first = job.key.partition();
         let together = command.spread == Spread::Single
-            || keys_of(command, job.args).all(|index| PartitionId::of(shards::Slot::of(job.args.get(index))) == first);
-        let other = if self.mixed { other_db(command, job.args) } else { None };
+            || keys_of(command, args).all(|index| PartitionId::of(shards::Slot::of(args.get(index))) == first);
         match command.spread {
-            _ if other.is_some() => self.record_effects(shard, job, command, other),
-            _ if self.policy.level(job.db) == Level::None => {}
+            _ if self.mixed && other_db(command, args).is_some() => self.record_effects(shard, change),
+            _ if self.policy.level(change.db) == Level::None => {}
             // It may have read keys of other partitions, which are replayed independently.
-            _ if command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS) => self.record_effects(shard, job, command, other),
-            _ if together => self.append_whole(shard, job, command, first),
-            Spread::Sum | Spread::Each | Spread::Gather => self.record_split(shard, job, command),
-            _ => self.record_effects(shard, job, command, other_db(command, job.args)),
+            _ if command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS) => self.record_effects(shard, change),
+            _ if together => self.append_whole(shard, change, first),
+            Spread::Sum | Spread::Each | Spread::Gather => self.record_split(shard, change),
+            _ => self.record_effects(shard, change),
         }
+        self.close_if_large();
+    }
+
+    fn record_databases(&mut self, change: &ChangeRecord<'_>) {
+        self.append(PARTITION_ALL, change.db, change.now, Body::Command(Words::write(change.args, &mut Vec::new())), false);
+        self.fresh_all = self.last;
         self.close_if_large();
     }
 
     /// The fast path: one key, and no cross-shard write.
-    fn append_command(&mut self, job: &Job<'_>, partition: PartitionId) {
-        let clock_ms = self.next_entry(job.now);
-        encode_command(partition.0, job.db, clock_ms, self.filling.clock_ms, job.args, &mut self.filling.bytes);
-        self.note_key(&job.key);
+    fn append_command(&mut self, change: &ChangeRecord<'_>, partition: PartitionId) {
+        let clock_ms = self.next_entry(change.now);
+        encode_command(partition.0, change.db, clock_ms, self.filling.clock_ms, change.args, &mut self.filling.bytes);
+        self.note_key(&change.key);
         self.close_if_large();
     }
 
-    fn append_whole(&mut self, shard: &Shard, job: &Job<'_>, command: &Command, partition: PartitionId) {
+    fn append_whole(&mut self, shard: &Shard, change: &ChangeRecord<'_>, partition: PartitionId) {
         let mut words = std::mem::take(&mut self.words);
-        self.append(partition.0, job.db, job.now, Body::Command(Words::write(job.args, &mut words)), false);
+        self.append(partition.0, change.db, change.now, Body::Command(Words::write(change.args, &mut words)), false);
         self.words = words;
-        self.note_keys(shard, job.args, command);
+        self.note_keys(shard, change.args, change.command);
     }
 
     /// Logs the commands that a command was rewritten to for propagation, as one group.
-    fn record_rewritten(&mut self, shard: &Shard, job: &Job<'_>, rewritten: &Propagation) {
-        if self.policy.level(job.db) == Level::None {
+    fn record_rewritten(&mut self, shard: &Shard, change: &ChangeRecord<'_>) {
+        if self.policy.level(change.db) == Level::None {
             return;
         }
         let mut words = std::mem::take(&mut self.words);
-        let commands = rewritten.commands();
+        let commands = change.rewritten(shard).commands();
         let count = commands.len();
         for (nth, args) in commands.enumerate() {
             let key = shard.key(key_of(args));
-            self.append(key.partition().0, job.db, job.now, Body::Command(Words::write(args, &mut words)), nth + 1 < count);
+            self.append(key.partition().0, change.db, change.now, Body::Command(Words::write(args, &mut words)), nth + 1 < count);
             self.note_key(&key);
         }
         self.words = words;
@@ -406,9 +417,9 @@ impl WalBuffer {
     }
 
     /// Logs one command per partition, with that partition's keys, as one group.
-    fn record_split(&mut self, shard: &Shard, job: &Job<'_>, command: &Command) {
+    fn record_split(&mut self, shard: &Shard, change: &ChangeRecord<'_>) {
         let mut keys: Vec<(PartitionId, usize)> =
-            keys_of(command, job.args).map(|index| (PartitionId::of(shards::Slot::of(job.args.get(index))), index)).collect();
+            keys_of(change.command, change.args).map(|index| (PartitionId::of(shards::Slot::of(change.args.get(index))), index)).collect();
         let step = keys[1].1 - keys[0].1;
         // The sort is stable, so each partition's keys keep their order.
         keys.sort_by_key(|(partition, _)| *partition);
@@ -417,28 +428,27 @@ impl WalBuffer {
         while let Some(own) = groups.next() {
             let (mut bytes, mut spans) = (Vec::new(), Vec::new());
             for arg in std::iter::once(0).chain(own.iter().flat_map(|(_, index)| *index..index + step)) {
-                let arg = job.args.get(arg);
+                let arg = change.args.get(arg);
                 spans.push(Span { start: bytes.len() as u32, len: arg.len() as u32 });
                 bytes.extend_from_slice(arg);
             }
             let body = Body::Command(Words::write(Args::new(&bytes, &spans), &mut words));
-            self.append(own[0].0.0, job.db, job.now, body, groups.peek().is_some());
+            self.append(own[0].0.0, change.db, change.now, body, groups.peek().is_some());
         }
         self.words = words;
-        self.note_keys(shard, job.args, command);
+        self.note_keys(shard, change.args, change.command);
     }
 
     /// Logs the current values of the keys that a command may have written, as one group. Used for commands that cannot be replayed within
     /// one partition or namespace.
-    fn record_effects(&mut self, shard: &Shard, job: &Job<'_>, command: &Command, other: Option<Db>) {
-        let mut effects: Vec<(Db, Key<'_>)> =
-            written(command, job.args, job.db, other).into_iter().map(|(db, key)| (db, shard.key(key))).collect();
+    fn record_effects(&mut self, shard: &Shard, change: &ChangeRecord<'_>) {
+        let mut effects: Vec<(Db, Key<'_>)> = change.written_keys().into_iter().map(|(db, key)| (db, shard.key(key))).collect();
         effects.retain(|(db, _)| self.policy.level(*db) != Level::None);
         let count = effects.len();
         for (nth, (db, key)) in effects.into_iter().enumerate() {
-            let record = shard.export(db, &key, job.now);
+            let record = shard.export(db, &key, change.now);
             let body = Body::Store { key: key.bytes, record: record.as_deref() };
-            self.append(key.partition().0, db, job.now, body, nth + 1 < count);
+            self.append(key.partition().0, db, change.now, body, nth + 1 < count);
             self.note_key(&key);
         }
     }
@@ -694,28 +704,3 @@ const SWAP_BETWEEN_LEVELS: &[u8] =
     b"-ERR namespaces cannot be swapped while only some of them are logged, or while a base snapshot is pending; see CONFIG GET durability\r\n";
 const TRANSACTION_TOO_LARGE: &[u8] = b"-ERR a transaction that writes more than 768 MiB cannot be logged\r\n";
 pub const TOO_LARGE: &[u8] = b"-ERR a command that writes more than 768 MiB cannot be logged\r\n";
-
-/// The second namespace that a command accesses, if any.
-pub fn other_db(command: &Command, args: Args<'_>) -> Option<Db> {
-    shards::command::validate::target_db(command, args, u16::MAX).ok().flatten()
-}
-
-/// The keys that a command may have written, each with its namespace. `other` is the result of [`other_db`].
-pub fn written<'a>(command: &Command, args: Args<'a>, db: Db, other: Option<Db>) -> Vec<(Db, &'a [u8])> {
-    let specs = command.key_specs.iter().flatten().filter(|spec| !spec.access.has(KeyAccess::RO));
-    // Keys that follow a keyword or a count can only be located by parsing the arguments.
-    let is_fixed = |spec: &&KeySpec| spec.keyword.is_none() && !spec.is_counted;
-    let found = if specs.clone().all(|spec| is_fixed(&spec)) { 0 } else { usize::MAX };
-    let found = keys_of(command, args).skip(usize::from(matches!(command.keys, Keys::Announced { .. }))).take(found);
-    let indices = specs.filter(is_fixed).flat_map(|spec| {
-        let first = spec.first as usize;
-        let last = if spec.last < 0 { args.len() - usize::from(spec.last.unsigned_abs()) } else { first + spec.last as usize };
-        (first..=last.min(args.len() - 1)).step_by(spec.step as usize)
-    });
-    let leaves = command.properties().transfer == Transfer::ToDatabase;
-    let mut keys: Vec<(Db, &[u8])> = indices.chain(found).map(|index| (other.filter(|_| !leaves).unwrap_or(db), args.get(index))).collect();
-    if let Some(other) = other.filter(|_| leaves) {
-        keys.push((other, args.get(1)));
-    }
-    keys
-}
