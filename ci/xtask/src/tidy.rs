@@ -2,7 +2,8 @@
 //!
 //! Pure from [`findings`] down: files in, findings out, so that every rule is tested on a file that breaks it.
 //! The rules of who may name whom are in [`edges`]; what a crate may not touch is in [`purity`]; [`shape`] holds
-//! what is true of any file; [`api`] keeps the released Rust API; [`budgets`] limits the engine's size and coupling.
+//! what is true of any file; [`api`] keeps the released Rust API; [`budgets`] limits the engine's size and coupling;
+//! [`command_names`] keeps decisions by a command's name in the command table.
 
 use std::fmt;
 use std::fs;
@@ -10,6 +11,7 @@ use std::path::Path;
 
 pub(crate) mod api;
 mod budgets;
+mod command_names;
 mod edges;
 mod layers;
 mod purity;
@@ -72,6 +74,7 @@ pub(crate) fn findings(files: &[File]) -> Vec<Finding> {
 fn file_findings(files: &[File]) -> Vec<Finding> {
     let mut found = Vec::new();
     for file in files {
+        command_names::check(file, &mut found);
         edges::check(file, &mut found);
         layers::check(file, &mut found);
         purity::check(file, &mut found);
