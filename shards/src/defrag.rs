@@ -15,6 +15,7 @@ use crate::key::{Key, PartitionId};
 use crate::shard::Shard;
 use crate::storage::heap::{Handle, Relocation};
 use crate::storage::record::{self, Record};
+use crate::value::{LargeValue, with_large};
 use crate::wheel::BATCH;
 
 /// Defragmentation counters since the last `CONFIG RESETSTAT`.
@@ -162,7 +163,8 @@ impl Shard {
                 Position::Keys { db, partition: partition + u16::from(next.is_none()), hash: next.unwrap_or(0) }
             }
             Position::Collections { index, cursor } => {
-                let next = self.larges.slot_mut(index)?.as_mut().and_then(|large| large.defrag(&mut self.heap, pass, cursor));
+                let large = self.larges.slot_mut(index)?.as_mut();
+                let next = large.and_then(|large| with_large!(large, large => large.defrag(&mut self.heap, pass, cursor)));
                 Position::Collections { index: index + usize::from(next.is_none()), cursor: next.unwrap_or(0) }
             }
         })

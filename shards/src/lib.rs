@@ -37,6 +37,7 @@ pub mod snapshot;
 mod storage;
 pub mod stores;
 pub mod system;
+mod value;
 pub mod wal;
 pub mod wheel;
 pub mod wire;

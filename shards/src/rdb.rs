@@ -8,7 +8,7 @@ mod collection;
 mod crc64;
 mod dialect;
 mod functions;
-mod intset;
+pub(crate) mod intset;
 pub(crate) mod listpack;
 mod lzf;
 mod pieces;
@@ -17,16 +17,18 @@ mod source;
 pub(crate) mod stream;
 mod structure;
 mod writer;
-mod ziplist;
-mod zipmap;
+pub(crate) mod ziplist;
+pub(crate) mod zipmap;
 
-use crate::collection::field_ttl;
 use crate::collection::pack::Pack;
 use crate::number::{self, Digits};
-use crate::storage::record::{Kind, Tag};
+use crate::storage::record::Kind;
+use crate::value::{Type, ValueType, with_type};
+use listpack::BackLength;
 use std::borrow::Cow;
 
 pub use collection::Collection;
+pub(crate) use collection::{Form, Since};
 pub use crc64::{crc64, crc64_append};
 pub use dialect::Dialect;
 pub use functions::{decode_functions, encode_functions};
@@ -34,7 +36,7 @@ pub use pieces::{Binding, Leaf};
 pub use reader::{Entry, Item, Position, Reader, Value};
 pub use source::ReadError;
 pub use stream::without_active_times;
-use structure::Family;
+pub(crate) use structure::Family;
 pub use structure::OtherKind;
 pub use writer::Writer;
 
@@ -93,28 +95,22 @@ impl RdbError {
 }
 
 /// The RDB version in the footers that we write. The string encoding has not changed since, so old servers can restore them.
-const VERSION_WRITTEN: u16 = 9;
-/// Redis 7.4, which introduced hash field expiry.
-const VERSION_TIMED_HASH: u16 = 12;
+pub(crate) const VERSION_WRITTEN: u16 = 9;
 /// Redis 8.8.
 const VERSION_REDIS_MAX: u16 = 14;
 /// Valkey 9, whose RDB version numbers diverge from those of Redis.
-const VERSION_VALKEY: u16 = 80;
+pub(crate) const VERSION_VALKEY: u16 = 80;
 /// A version and a checksum.
 const FOOTER_BYTES: usize = 2 + 8;
 
 /// The overhead of a payload: the type byte and the footer.
 pub const FRAME_BYTES: usize = 1 + FOOTER_BYTES;
 
-const TYPE_STRING: u8 = 0;
-// The plain encodings, which every version reads.
-const TYPE_LIST: u8 = 1;
-const TYPE_SET: u8 = 2;
-const TYPE_HASH: u8 = 4;
-const TYPE_SORTED_SET: u8 = 5;
-/// A hash with field expiry, since Redis 7.4.
-const TYPE_TIMED_HASH: u8 = 24;
-const TYPE_TIMED_HASH_VALKEY: u8 = 22;
+pub(crate) const TYPE_STRING: u8 = 0;
+/// A module's value: its ID, then items that each start with an opcode.
+pub(crate) const TYPE_MODULE: u8 = 7;
+const MODULE_OPCODE_END: usize = 0;
+const MODULE_OPCODE_STRING: usize = 5;
 
 // Length encodings, selected by the top two bits of the first byte.
 const LEN_6_BIT: u8 = 0;
@@ -133,79 +129,79 @@ pub const STRING_BYTES_MAX: usize = crate::wire::Limits::OPEN.bulk_bytes_max;
 /// Shorter strings are not compressed, as in Redis.
 const COMPRESS_BYTES_MIN: usize = 21;
 
-/// The RDB type byte that is written for a value.
-fn type_of(dialect: Dialect, tag: Tag) -> u8 {
-    match tag.kind() {
-        Kind::Hash if tag.is_timed() && dialect.is_valkey() => TYPE_TIMED_HASH_VALKEY,
-        Kind::Hash if tag.is_timed() => TYPE_TIMED_HASH,
-        Kind::String => TYPE_STRING,
-        Kind::List => TYPE_LIST,
-        Kind::Set => TYPE_SET,
-        Kind::SortedSet => TYPE_SORTED_SET,
-        Kind::Hash => TYPE_HASH,
-        Kind::Stream => stream::TYPE_WRITTEN,
+/// Appends values in RDB encodings.
+pub(crate) struct Encoder<'o> {
+    pub(crate) dialect: Dialect,
+    back: BackLength,
+    /// Encodes a string, with or without compression.
+    text: fn(&[u8], &mut Vec<u8>),
+    out: &'o mut Vec<u8>,
+}
+
+impl Encoder<'_> {
+    fn new(dialect: Dialect, out: &mut Vec<u8>) -> Encoder<'_> {
+        Encoder { dialect, back: dialect.back_length(), text: encode_text, out }
+    }
+
+    /// Appends what follows a value's type byte and key.
+    fn value(&mut self, value_type: Type, packed: &[u8]) {
+        let module = with_type!(value_type, T => T::RDB_MODULE);
+        if let Some(id) = module {
+            self.length(id as usize);
+            self.length(MODULE_OPCODE_STRING);
+        }
+        with_type!(value_type, T => T::encode_rdb(packed, self));
+        if module.is_some() {
+            self.length(MODULE_OPCODE_END);
+        }
+    }
+
+    /// Appends the elements of one part of a collection.
+    fn elements(&mut self, value_type: Type, packed: &[u8]) {
+        with_type!(value_type, T => T::encode_rdb_elements(&Pack::trusted(packed), self));
+    }
+
+    /// Appends a collection in its plain encoding, which every version reads: a count, then the elements.
+    pub(crate) fn collection<T: ValueType>(&mut self, packed: &[u8]) {
+        let pack = Pack::trusted(packed);
+        self.length(pack.len());
+        T::encode_rdb_elements(&pack, self);
+    }
+
+    pub(crate) fn string(&mut self, bytes: &[u8]) {
+        (self.text)(bytes, self.out);
+    }
+
+    pub(crate) fn length(&mut self, length: usize) {
+        encode_length(length, self.out);
+    }
+
+    pub(crate) fn raw(&mut self, bytes: &[u8]) {
+        self.out.extend_from_slice(bytes);
     }
 }
 
-/// Appends a value: a string's bytes, or a collection's packed elements.
-fn encode_value(dialect: Dialect, tag: Tag, value: &[u8], text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
-    if tag.kind() == Kind::String {
-        return text(value, out);
-    }
-    if tag.kind() == Kind::Stream {
-        return stream::encode(value, dialect.back_length(), text, out);
-    }
-    let pack = Pack::trusted(value);
-    if tag.is_timed() && dialect.is_valkey() {
-        encode_length(pack.len(), out);
-        return field_ttl::fields(&pack).for_each(|field| {
-            text(field.name, out);
-            text(field.value, out);
-            out.extend_from_slice(&field.deadline.map_or(-1, |deadline| deadline.0 as i64).to_le_bytes());
-        });
-    }
-    // Expiry times are stored relative to the earliest one to keep them short. Zero means no expiry.
-    let first = if tag.is_timed() { field_ttl::ends_of(&pack).first.map_or(0, |first| first.0) } else { 0 };
-    if tag.is_timed() {
-        out.extend_from_slice(&first.to_le_bytes());
-    }
-    encode_length(pack.len(), out);
-    encode_elements(tag, &pack, first, text, out);
-}
-
-/// Appends a collection's elements, without the count that precedes them. Field expiry times are relative to `first`.
-fn encode_elements(tag: Tag, pack: &Pack<'_>, first: u64, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
-    match tag.kind() {
-        Kind::Hash if tag.is_timed() => field_ttl::fields(pack).for_each(|field| {
-            encode_length(field.deadline.map_or(0, |deadline| (deadline.0 - first + 1) as usize), out);
-            text(field.name, out);
-            text(field.value, out);
-        }),
-        Kind::SortedSet => pack.scored().for_each(|(member, score)| {
-            text(member, out);
-            out.extend_from_slice(&score.to_le_bytes());
-        }),
-        _ => pack.iter().for_each(|element| text(element, out)),
-    }
+/// See [`ValueType::rdb_format`].
+fn format_of(dialect: Dialect, value_type: Type) -> (u8, u16) {
+    with_type!(value_type, T => T::rdb_format(dialect))
 }
 
 /// Appends the `DUMP` payload of a string.
 pub fn encode_string(value: &[u8], out: &mut Vec<u8>) {
-    encode(Tag::of(Kind::String), value, out);
+    encode(Type::String, value, out);
 }
 
-/// Appends the `DUMP` payload of a string or packed collection: the encoded value, the version and the checksum.
-pub(crate) fn encode(tag: Tag, value: &[u8], out: &mut Vec<u8>) {
-    encode_for(Dialect::default(), tag, value, out);
+/// Appends the `DUMP` payload of a packed value: the encoded value, the version and the checksum.
+pub(crate) fn encode(value_type: Type, packed: &[u8], out: &mut Vec<u8>) {
+    encode_for(Dialect::default(), value_type, packed, out);
 }
 
-fn encode_for(dialect: Dialect, tag: Tag, value: &[u8], out: &mut Vec<u8>) {
-    let from = out.len();
-    out.reserve(value.len() + 16 + FOOTER_BYTES);
-    out.push(type_of(dialect, tag));
-    encode_value(dialect, tag, value, encode_text, out);
-    let timed_version = if dialect.is_valkey() { VERSION_VALKEY } else { VERSION_TIMED_HASH };
-    append_footer(if tag.is_timed() { timed_version } else { VERSION_WRITTEN }, from, out);
+fn encode_for(dialect: Dialect, value_type: Type, packed: &[u8], out: &mut Vec<u8>) {
+    let (from, (number, version)) = (out.len(), format_of(dialect, value_type));
+    out.reserve(packed.len() + 16 + FOOTER_BYTES);
+    out.push(number);
+    Encoder::new(dialect, out).value(value_type, packed);
+    append_footer(version, from, out);
 }
 
 /// Completes the payload that starts at `out[from]`.
@@ -231,6 +227,16 @@ fn open(payload: &[u8]) -> Result<(&[u8], u16), RdbError> {
 
 /// Decodes a `DUMP` payload.
 pub fn decode(payload: &[u8]) -> Result<Decoded<'_>, RdbError> {
+    match decode_packed(payload)? {
+        (Type::String, text) => Ok(Decoded::String(text)),
+        (Type::TimedHash, packed) => Ok(Decoded::TimedHash(packed.into_owned())),
+        (value_type, _) if value_type.tag().is_extension() => Err(RdbError::Format),
+        (value_type, packed) => Ok(Decoded::Collection { kind: value_type.tag().kind(), packed: packed.into_owned() }),
+    }
+}
+
+/// Like [`decode`], including the extension types, which [`Decoded`] cannot hold.
+pub(crate) fn decode_packed(payload: &[u8]) -> Result<(Type, Cow<'_, [u8]>), RdbError> {
     let (mut body, version) = open(payload)?;
     if let [structure::OPCODE_KEY_METADATA, rest @ ..] = body {
         let mut source = source::Source::new(rest, 0, 0);
@@ -238,21 +244,33 @@ pub fn decode(payload: &[u8]) -> Result<Decoded<'_>, RdbError> {
         body = source.input;
     }
     let (kind, encoded) = body.split_first().ok_or(RdbError::Format)?;
-    match *kind {
-        TYPE_STRING => Ok(Decoded::String(decode_text(encoded)?)),
+    let (value_type, packed) = match *kind {
+        TYPE_STRING => return Ok((Type::String, decode_text(encoded)?)),
+        TYPE_MODULE => decode_module(encoded),
         number => decode_collection(number, if version == VERSION_VALKEY { Family::Valkey } else { Family::Redis }, encoded),
     }
+    .ok_or(RdbError::Format)?;
+    Ok((value_type, packed.into()))
 }
 
 /// Decodes a collection, which must consume all of `encoded`.
-fn decode_collection(number: u8, family: Family, encoded: &[u8]) -> Result<Decoded<'static>, RdbError> {
-    let (kind, form) = collection::form_of(number, family).ok_or(RdbError::Format)?;
+fn decode_collection(number: u8, family: Family, encoded: &[u8]) -> Option<(Type, Vec<u8>)> {
+    let (kind, form) = collection::form_of(number, family)?;
     let mut source = source::Source::new(encoded, 0, 0);
     match collection::read(&mut source, kind, form, &mut Vec::new()) {
-        Ok(collection::Read::Packed(packed)) if source.input.is_empty() => Ok(Decoded::Collection { kind, packed }),
-        Ok(collection::Read::Timed(packed)) if source.input.is_empty() => Ok(Decoded::TimedHash(packed)),
-        _ => Err(RdbError::Format),
+        Ok(collection::Read::Packed(packed)) if source.input.is_empty() => Some((Type::of_kind(kind), packed)),
+        Ok(collection::Read::Timed(packed)) if source.input.is_empty() => Some((Type::TimedHash, packed)),
+        _ => None,
     }
+}
+
+/// Decodes the module value of an extension type, which must consume all of `encoded`.
+fn decode_module(mut encoded: &[u8]) -> Option<(Type, Vec<u8>)> {
+    let id = decode_length(&mut encoded).ok()? as u64;
+    let value_type = *Type::ALL.iter().find(|value_type| with_type!(value_type, T => T::RDB_MODULE) == Some(id))?;
+    let data = encoded.strip_prefix(&[MODULE_OPCODE_STRING as u8])?.strip_suffix(&[MODULE_OPCODE_END as u8])?;
+    let data = decode_text(data).ok()?.into_owned();
+    Some((value_type, with_type!(value_type, T => T::decode_rdb_module(data))?))
 }
 
 fn encode_text(value: &[u8], out: &mut Vec<u8>) {

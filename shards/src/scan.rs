@@ -3,13 +3,12 @@
 //! Scans advance by partition and hash, never by memory address, so a table may grow, split or shrink between steps. A record that exists
 //! throughout is visited exactly once.
 
-use crate::collection::stream::ConsumerTimes;
-use crate::collection::{Large, View};
 use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
 use crate::shard::{Cursor, Found, Shard};
 use crate::slot::Slot;
-use crate::storage::record::{Deadline, Kind};
+use crate::storage::record::{Deadline, Record};
 use crate::storage::table::TableStats;
+use crate::value::{Stored, ValueType, with_type};
 use std::hash::Hasher;
 
 /// Records that [`Shard::random_key`] tries before it treats the database as empty. Expired ones are removed along the way, so a second
@@ -26,20 +25,20 @@ impl Shard {
     /// Visits about `count` live records in hash order from `cursor`. A full scan visits each record that exists throughout exactly once.
     /// Returns the next cursor, or zero at the end.
     pub fn scan(&self, db: Db, cursor: Cursor, count: usize, now: u64, visit: &mut dyn FnMut(&Found<'_>)) -> Cursor {
-        self.scan_with_expired(db, cursor, count, &mut |found| {
-            if !found.is_over(now) {
-                visit(found);
+        self.scan_with_expired(db, cursor, count, &mut |record| {
+            if !record.is_over(now) {
+                visit(&Found::new(record));
             }
         })
     }
 
     /// Like [`Shard::scan`], including expired records that have not been removed.
-    pub(crate) fn scan_with_expired(&self, db: Db, cursor: Cursor, count: usize, visit: &mut dyn FnMut(&Found<'_>)) -> Cursor {
+    pub(crate) fn scan_with_expired(&self, db: Db, cursor: Cursor, count: usize, visit: &mut dyn FnMut(Record<'_>)) -> Cursor {
         let mut left = count.max(1);
         let mut ranges = left.saturating_mul(RANGES_PER_COUNT);
-        self.scan_ranges(db, cursor, PARTITION_COUNT, &mut |found| {
-            if let Some(found) = found {
-                visit(found);
+        self.scan_ranges(db, cursor, PARTITION_COUNT, &mut |record| {
+            if let Some(record) = record {
+                visit(record);
                 left = left.saturating_sub(1);
             } else {
                 ranges -= 1;
@@ -62,13 +61,13 @@ impl Shard {
     pub fn visit_slot(&self, slot: Slot, now: u64, visit: &mut dyn FnMut(&Found<'_>) -> bool) {
         let partition = PartitionId::of(slot).0;
         let mut continues = true;
-        self.scan_ranges(Db(0), Cursor::at(partition, 0), partition + 1, &mut |found| {
-            if let Some(found) = found
+        self.scan_ranges(Db(0), Cursor::at(partition, 0), partition + 1, &mut |record| {
+            if let Some(found) = record.map(Found::new)
                 && continues
                 && Slot::of(found.key) == slot
                 && !found.is_over(now)
             {
-                continues = visit(found);
+                continues = visit(&found);
             }
             continues
         });
@@ -105,12 +104,9 @@ impl Shard {
     /// version. Reads every record.
     pub fn digest(&self, db: Db, now: u64) -> u64 {
         let mut digest = 0;
-        self.scan_ranges(db, Cursor::default(), PARTITION_COUNT, &mut |found| {
-            if let Some(found) = found.filter(|found| !found.is_over(now)) {
-                digest ^= match found.kind {
-                    Kind::String => digest_of(found),
-                    _ => self.digest_of_collection(db, found, found.key, now),
-                };
+        self.scan_ranges(db, Cursor::default(), PARTITION_COUNT, &mut |record| {
+            if let Some(record) = record.filter(|record| !record.is_over(now)) {
+                digest ^= Stored { shard: self, record, now }.digest(record.key());
             }
             true
         });
@@ -119,39 +115,7 @@ impl Shard {
 
     /// A digest of one value that ignores its key's name, or zero if the key does not exist.
     pub fn digest_of_value(&self, db: Db, key: &Key<'_>, now: u64) -> u64 {
-        match self.peek(db, key, now) {
-            None => 0,
-            Some(found) if found.kind == Kind::String => digest_of(&Found { key: b"", ..found }),
-            Some(found) => self.digest_of_collection(db, &found, b"", now),
-        }
-    }
-
-    /// Independent of the collection's encoding and of the order in which its members are stored.
-    fn digest_of_collection(&self, db: Db, found: &Found<'_>, name: &[u8], now: u64) -> u64 {
-        let view = self.peek_view(db, &self.key(found.key), found.kind, now).ok().flatten().expect("the key was just found");
-        if let View::Large(Large::Stream(stream), _) = view {
-            let packed = stream.pack(ConsumerTimes::Omitted);
-            let mut digest = RecordDigest::new(name, packed.len());
-            digest.value(&packed);
-            return digest.finish(found.deadline);
-        }
-        let mut digest = RecordDigest::new(name, view.len());
-        let mut members = 0;
-        let of_parts_until = |parts: &[&[u8]], deadline| {
-            let mut digest = RecordDigest::new(parts[0], parts.len());
-            parts[1..].iter().for_each(|part| digest.value(part));
-            digest.finish(deadline)
-        };
-        let of_parts = |parts: &[&[u8]]| of_parts_until(parts, None);
-        match found.kind {
-            Kind::String | Kind::List => view.visit(&mut |element| digest.value(&of_parts(&[element]).to_le_bytes())),
-            Kind::Stream => unreachable!("a stream is never packed in its record"),
-            Kind::Set => view.visit(&mut |member| members ^= of_parts(&[member])),
-            Kind::Hash => view.visit_fields(&mut |field| members ^= of_parts_until(&[field.name, field.value], field.deadline)),
-            Kind::SortedSet => view.visit_scored(&mut |member, score| members ^= of_parts(&[member, &score.to_le_bytes()])),
-        }
-        digest.value(&u64::to_le_bytes(members));
-        digest.finish(found.deadline)
+        self.stored(db, key, now).map_or(0, |value| value.digest(b""))
     }
 
     /// Statistics of a database's tables.
@@ -168,7 +132,7 @@ impl Shard {
 
     /// Scans one home bucket at a time up to partition `end`. `visit` gets each record, then `None` at the end of a bucket's range, which
     /// is the only point where the scan can stop. Returns the next cursor, or zero at the end.
-    fn scan_ranges(&self, db: Db, from: Cursor, end: u16, visit: &mut dyn FnMut(Option<&Found<'_>>) -> bool) -> Cursor {
+    fn scan_ranges(&self, db: Db, from: Cursor, end: u16, visit: &mut dyn FnMut(Option<Record<'_>>) -> bool) -> Cursor {
         let keyspace = &self.dbs[usize::from(db.0)];
         let (mut partition, mut hash) = from.parts();
         while partition < end {
@@ -178,7 +142,7 @@ impl Shard {
             }
             let table = keyspace.table(PartitionId(partition)).expect("a partition with keys has a table");
             let next = table.visit_range(hash, &mut |entry| {
-                visit(Some(&Found::new(self.record(entry.handle))));
+                visit(Some(self.record(entry.handle)));
             });
             match next {
                 Some(next) => hash = next,
@@ -203,10 +167,15 @@ impl Cursor {
     }
 }
 
+impl Stored<'_> {
+    /// The digest of `name`, the value and its expiry time.
+    fn digest(self, name: &[u8]) -> u64 {
+        with_type!(self.value_type(), T => T::digest(self, name)).finish(self.record.deadline())
+    }
+}
+
 pub(crate) fn digest_of(found: &Found<'_>) -> u64 {
-    let mut digest = RecordDigest::new(found.key, found.value.len());
-    digest.value(found.value);
-    digest.finish(found.deadline)
+    RecordDigest::of(found.key, found.value).finish(found.deadline)
 }
 
 /// An incremental digest of one record.
@@ -221,6 +190,27 @@ impl RecordDigest {
         hasher.write(key);
         hasher.write_u64(value_bytes as u64);
         RecordDigest(hasher)
+    }
+
+    #[inline]
+    pub(crate) fn of(key: &[u8], value: &[u8]) -> RecordDigest {
+        let mut digest = RecordDigest::new(key, value.len());
+        digest.value(value);
+        digest
+    }
+
+    /// The digest of a collection of `len` elements whose order does not matter. `elements` is the XOR of their digests.
+    pub(crate) fn of_unordered(key: &[u8], len: usize, elements: u64) -> RecordDigest {
+        let mut digest = RecordDigest::new(key, len);
+        digest.value(&elements.to_le_bytes());
+        digest
+    }
+
+    /// The finished digest of one element of a collection: its name, then any value or score.
+    pub(crate) fn of_element(parts: &[&[u8]], deadline: Option<Deadline>) -> u64 {
+        let mut digest = RecordDigest::new(parts[0], parts.len());
+        parts[1..].iter().for_each(|part| digest.value(part));
+        digest.finish(deadline)
     }
 
     #[inline]

@@ -20,7 +20,7 @@ use crate::slot::Slot;
 use crate::snapshot::{NOT_WALKING, Walk};
 use crate::storage::arena::Prefaulter;
 use crate::storage::heap::{Handle, Heap, RECORD_BYTES_MAX};
-use crate::storage::record::{self, FIELD_ENDS_BYTES, FieldEnds, Record, Shape, Tag, earlier};
+use crate::storage::record::{self, FieldEnds, Record, Shape, Tag, earlier};
 use crate::storage::table::Place;
 use crate::wheel::Wheel;
 
@@ -56,7 +56,7 @@ pub struct ShardConfig {
 pub struct Found<'a> {
     /// The key's bytes.
     pub key: &'a [u8],
-    /// The value's type.
+    /// The value's type. A type that [`Kind`] has no variant for is reported as [`Kind::Stream`].
     pub kind: Kind,
     /// The value's bytes: the packed elements of a small collection, and empty for a large one.
     pub value: &'a [u8],
@@ -439,30 +439,10 @@ impl Shard {
         self.put_packed_as(db, key, Tag::of(kind), value, expiry, now);
     }
 
-    /// Like [`Shard::put_packed`], but also accepts a hash with field TTLs.
+    /// Like [`Shard::put_packed`], for any type. `value` includes the type's prefix.
     pub(crate) fn put_packed_as(&mut self, db: Db, key: &Key<'_>, tag: Tag, value: &[u8], expiry: Expiry, now: u64) {
-        let large = self.unpacked_if_collection(tag, value);
-        self.put_either(db, key, tag, value, large, expiry, now);
-    }
-
-    fn unpacked_if_collection(&mut self, tag: Tag, value: &[u8]) -> Option<LargeId> {
-        match tag.kind() {
-            Kind::String => None,
-            Kind::Hash if tag.is_timed() => self.unpacked_timed(&value[FIELD_ENDS_BYTES..]),
-            kind => self.unpacked(kind, value),
-        }
-    }
-
-    #[expect(clippy::too_many_arguments, reason = "the arguments of `put`, plus the large form")]
-    fn put_either(&mut self, db: Db, key: &Key<'_>, tag: Tag, value: &[u8], large: Option<LargeId>, expiry: Expiry, now: u64) {
-        match large {
-            Some(id) if tag.is_timed() => {
-                let value = [&value[..FIELD_ENDS_BYTES], &id.bytes()].concat();
-                self.put_tagged(db, key, tag.with_large(true), &value, expiry, now);
-            }
-            Some(id) => self.put_tagged(db, key, tag.with_large(true), &id.bytes(), expiry, now),
-            None => self.put_tagged(db, key, tag, value, expiry, now),
-        }
+        let large = self.unpack_if_large(tag, value);
+        self.put_tagged(db, key, tag.with_large(large.is_some()), large.as_deref().unwrap_or(value), expiry, now);
     }
 
     /// Resizes the value to `value_bytes`, zero-filling new bytes, and returns it for writing. Creates a string if the key is absent, and

@@ -99,6 +99,9 @@ impl Shard {
             (_, Kind::List) if command.spread == Spread::Move => self.list_ends(db, key, now)?,
             (name, _) if name == "smove" || command.spread == Spread::Move => Content::Opaque,
             (_, Kind::String) if is_on_strings || command.group == "generic" => Content::Record(self.export(db, key, now)?),
+            (_, Kind::Stream) if !is_on_strings && self.live_record(db, key, now)?.tag().is_extension() => {
+                Content::Record(self.export(db, key, now)?)
+            }
             (_, kind) if is_on_strings || matches!(kind, Kind::String | Kind::Stream) => Content::Opaque,
             (_, kind) if found.is_large => Content::InPlace(kind),
             _ => Content::Record(self.export(db, key, now)?),

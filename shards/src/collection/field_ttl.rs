@@ -9,24 +9,17 @@
 use super::members::{Index, Members};
 use super::order::{Direction, Entry, Order};
 use super::pack::{Pack, Packer};
+use super::snapshot_cursor::Budget;
+use super::undo::OldMember;
 use crate::key::KeySeed;
 use crate::rng::Rng;
 use crate::storage::heap::{Heap, Relocation};
-use crate::storage::record::{DEADLINE_BYTES, Deadline, FieldEnds, Kind, Record, put_field_deadline, take_field_deadline};
+use crate::storage::record::{DEADLINE_BYTES, Deadline, FieldEnds, Record, put_field_deadline, take_field_deadline};
+use crate::value::{Large, LargeValue};
 
 /// Random draws before falling back to a scan for a live field. They all fail only while most of a large hash has expired but is not yet
 /// freed.
 const DRAWS_MAX: usize = 256;
-
-/// Whether a record's value is a valid hash in this encoding.
-pub(crate) fn check(value: &[u8]) -> bool {
-    let Some((ends, packed)) = FieldEnds::take(value) else { return false };
-    Pack::check(Kind::Hash, packed)
-        && Pack::trusted(packed)
-            .pairs()
-            .all(|(_, stored)| take_field_deadline(stored).is_some_and(|(at, _)| at.is_none_or(|at| at <= Deadline::MAX)))
-        && ends == ends_of(&Pack::trusted(packed))
-}
 
 /// Iterates over packed fields with their expiry times and values.
 #[inline]
@@ -260,64 +253,11 @@ impl TimedMembers {
         count
     }
 
-    /// See [`Large::defrag`](crate::collection::Large::defrag).
-    pub(super) fn defrag(&mut self, heap: &mut Heap, pass: &mut Relocation, cursor: u64) -> Option<u64> {
-        self.members.reattach_if_small(heap, pass, Some(Index { order: &mut self.order, breaks_ties_by_handle: true }));
-        let next = self.members.defrag(heap, pass, cursor, |store, heap, old, handle| {
-            let Some(deadline) = store.record(heap, handle).deadline() else { return };
-            // Handles break ties, so the entry's position changes.
-            let (score, before) = (deadline.0 as f64, self.order.bytes());
-            self.order.remove_scored(score, |other| other.bits() <= old.bits());
-            self.order.insert_scored(Entry { score, handle }, |other| other.bits() < handle.bits());
-            heap.note_directory(before, self.order.bytes());
-        });
-        next.or_else(|| self.order.defrag(pass, cursor))
-    }
-
     /// All fields, packed. O(n).
     pub(crate) fn pack(&self, heap: &Heap) -> Packer {
         let mut packer = Packer::default();
         self.members.visit_records(heap, |record| packer.push_pair(record.key(), &stored(record.value(), record.deadline())));
         packer
-    }
-
-    /// Memory used by the fields, their table and the expiry index.
-    pub(crate) fn bytes(&self, heap: &Heap) -> usize {
-        self.members.bytes(heap) + self.order.bytes()
-    }
-
-    /// The part of that memory that is outside the heap.
-    pub(crate) fn directory_bytes(&self) -> usize {
-        self.members.directory_bytes() + self.order.bytes()
-    }
-
-    /// Frees about `budget` allocations. Returns the number freed, or zero when nothing is left.
-    pub(crate) fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
-        let mut freed = 0;
-        // Free the index first, or its handles would dangle.
-        while freed < budget.max(1) {
-            if !self.change_order(heap, Order::free_leaf) {
-                return freed + self.members.free_some(heap, budget - freed);
-            }
-            freed += 1;
-        }
-        freed
-    }
-
-    /// Asserts that the expiry index holds exactly the fields with a TTL.
-    ///
-    /// # Panics
-    /// If it does not.
-    pub(crate) fn check(&self, heap: &Heap) {
-        self.members.check(heap);
-        self.order.check(&mut |left, right| key_of(left) < key_of(right));
-        let mut timed = 0;
-        self.members.visit_records(heap, |record| timed += usize::from(record.deadline().is_some()));
-        assert_eq!(timed, self.order.len(), "number of fields with a TTL");
-        self.order.visit(0..timed, Direction::Up, &mut |entry| {
-            let deadline = self.members.store.record(heap, entry.handle).deadline().map(|deadline| deadline.0 as f64);
-            assert_eq!(deadline, Some(entry.score), "the index and the record disagree on an expiry time");
-        });
     }
 
     /// Removes a field from the expiry index before its record changes.
@@ -340,6 +280,96 @@ impl TimedMembers {
         let result = change(&mut self.order);
         heap.note_directory(before, self.order.bytes());
         result
+    }
+}
+
+impl LargeValue for TimedMembers {
+    #[inline]
+    fn len(&self) -> usize {
+        self.members.len()
+    }
+
+    fn element_bytes(&self) -> usize {
+        self.members.element_bytes()
+    }
+
+    fn directory_bytes(&self) -> usize {
+        self.members.directory_bytes() + self.order.bytes()
+    }
+
+    fn bytes(&self, heap: &Heap) -> usize {
+        self.members.bytes(heap) + self.order.bytes()
+    }
+
+    #[inline]
+    fn table(&self) -> Option<&Members> {
+        Some(&self.members)
+    }
+
+    fn check(&self, heap: &Heap) {
+        self.members.check(heap);
+        self.order.check(&mut |left, right| key_of(left) < key_of(right));
+        let mut timed = 0;
+        self.members.visit_records(heap, |record| timed += usize::from(record.deadline().is_some()));
+        assert_eq!(timed, self.order.len(), "number of fields with a TTL");
+        self.order.visit(0..timed, Direction::Up, &mut |entry| {
+            let deadline = self.members.store.record(heap, entry.handle).deadline().map(|deadline| deadline.0 as f64);
+            assert_eq!(deadline, Some(entry.score), "the index and the record disagree on an expiry time");
+        });
+    }
+
+    fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
+        let mut freed = 0;
+        // Free the index first, or its handles would dangle.
+        while freed < budget.max(1) {
+            if !self.change_order(heap, Order::free_leaf) {
+                return freed + self.members.free_some(heap, budget - freed);
+            }
+            freed += 1;
+        }
+        freed
+    }
+
+    fn defrag(&mut self, heap: &mut Heap, pass: &mut Relocation, cursor: u64) -> Option<u64> {
+        self.members.reattach_if_small(heap, pass, Some(Index { order: &mut self.order, breaks_ties_by_handle: true }));
+        let next = self.members.defrag_with(heap, pass, cursor, |store, heap, old, handle| {
+            let Some(deadline) = store.record(heap, handle).deadline() else { return };
+            // Handles break ties, so the entry's position changes.
+            let (score, before) = (deadline.0 as f64, self.order.bytes());
+            self.order.remove_scored(score, |other| other.bits() <= old.bits());
+            self.order.insert_scored(Entry { score, handle }, |other| other.bits() < handle.bits());
+            heap.note_directory(before, self.order.bytes());
+        });
+        next.or_else(|| self.order.defrag(pass, cursor))
+    }
+
+    fn set_undo_active(&mut self, is_active: bool) {
+        self.members.set_undo_active(is_active);
+    }
+
+    fn is_undo_active(&self) -> bool {
+        self.members.is_undo_active()
+    }
+
+    fn undo(&mut self, heap: &mut Heap) {
+        for OldMember { name, value } in self.members.undo.take() {
+            match value {
+                Some((value, deadline)) => self.set(heap, &name, &value, deadline),
+                None => self.remove(heap, &name),
+            };
+        }
+    }
+
+    fn emit_next(&mut self, heap: &mut Heap, budget: Budget, out: &mut Packer) -> bool {
+        self.members.emit_next(heap, budget, out)
+    }
+
+    fn snapshot_saved_bytes(&self) -> Option<usize> {
+        self.members.snapshot_saved_bytes()
+    }
+
+    fn end_snapshot(&mut self) -> Option<Large> {
+        self.members.end_snapshot()
     }
 }
 

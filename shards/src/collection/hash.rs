@@ -1,5 +1,9 @@
 //! Hashes: fields with values and optional per-field TTLs.
 
+mod value;
+
+pub(crate) use value::{HashType, TimedHashType};
+
 use super::PackLimits;
 use super::WrongKind;
 use super::elements::{Editor, Elements};

@@ -10,12 +10,15 @@ mod snapshot_cursor;
 #[cfg(test)]
 mod tests;
 mod undo;
+mod value;
 
 pub(crate) use edit::EditedList;
+pub(crate) use value::ListType;
 
 use super::undo::UndoLog;
 use super::{Large, View};
-use crate::storage::heap::{Heap, Relocation};
+use crate::storage::heap::Heap;
+use crate::value::LargeValue;
 use node::Node;
 use snapshot_cursor::SnapshotCursor;
 use std::collections::{VecDeque, vec_deque};
@@ -71,11 +74,6 @@ impl List {
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.len
-    }
-
-    /// See [`Large::defrag`](crate::collection::Large::defrag).
-    pub(super) fn defrag(&mut self, pass: &mut Relocation, cursor: u64) -> Option<u64> {
-        pass.reallocate_node(&mut self.nodes, cursor, Node::reallocate)
     }
 
     /// Memory used by the nodes and the deque, all outside the heap.
@@ -268,35 +266,6 @@ impl List {
         }
         cut.free_some(heap, usize::MAX);
         None
-    }
-
-    /// Frees nodes holding about `budget` elements. Returns the number of elements freed, or zero when nothing is left.
-    pub(crate) fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
-        let mut freed = 0;
-        self.account(heap, |list| {
-            while freed < budget.max(1)
-                && let Some(node) = list.nodes.pop_back()
-            {
-                freed += node.len();
-                list.buffer_bytes -= node.buffer_bytes();
-            }
-            list.len -= freed;
-            if list.nodes.is_empty() {
-                list.nodes = VecDeque::new();
-            }
-        });
-        freed
-    }
-
-    /// Asserts that the totals are correct and the nodes are valid.
-    ///
-    /// # Panics
-    /// If an invariant is violated.
-    pub(crate) fn check(&self) {
-        self.nodes.iter().for_each(Node::check);
-        assert!(self.nodes.iter().all(|node| node.len() > 0), "an empty node");
-        assert_eq!(self.nodes.iter().map(Node::len).sum::<usize>(), self.len);
-        assert_eq!(self.nodes.iter().map(Node::buffer_bytes).sum::<usize>(), self.buffer_bytes);
     }
 
     #[inline]

@@ -13,6 +13,7 @@ use crate::shard::Shard;
 use crate::storage::heap::{ElementStore, Handle, Heap, LINE_BYTES, Relocation};
 use crate::storage::record::{self, Deadline, Kind, Record, Shape, Tag};
 use crate::storage::table::{Entry, Place, Table};
+use crate::value::{Large, LargeValue};
 
 /// A collection with this many elements or bytes is detached; see [`ElementStore`]. A smaller one is copied if it changes shards.
 const DETACHED_LEN_MIN: usize = 1024;
@@ -293,39 +294,6 @@ impl Members {
         self.snapshot = Some(Box::new(SnapshotCursor { format, from: Some(0), early: Early::default() }));
     }
 
-    /// Ends the snapshot, finished or not.
-    pub(crate) fn end_snapshot(&mut self) {
-        self.snapshot = None;
-    }
-
-    /// Memory saved for the snapshot, or `None` if there is none in progress.
-    pub(crate) fn snapshot_saved_bytes(&self) -> Option<usize> {
-        self.snapshot.as_ref().map(|snapshot| snapshot.early.bytes())
-    }
-
-    /// Emits the next elements. Returns whether the snapshot is complete.
-    pub(crate) fn emit_next(&mut self, heap: &mut Heap, budget: Budget, out: &mut Packer) -> bool {
-        let Some(mut snapshot) = self.snapshot.take() else { return true };
-        if !snapshot.early.pop_into(out) {
-            let (mut entries, mut seen) = (Vec::new(), 0);
-            while let Some(from) = snapshot.from.filter(|_| seen < budget.len && !budget.is_spent(out)) {
-                entries.clear();
-                let next = self.table.visit_range(from, &mut |entry| entries.push(entry));
-                if let Some(next) = next {
-                    self.table.visit_range(next, &mut |entry| self.store.prefetch(heap, entry.handle));
-                }
-                if !emit_range(&mut self.store, heap, &entries, self.mark, snapshot.format, budget, out) {
-                    break;
-                }
-                snapshot.from = next;
-                seen += entries.len().max(1);
-            }
-        }
-        let is_done = snapshot.from.is_none() && snapshot.early.is_empty();
-        self.snapshot = Some(snapshot);
-        is_done
-    }
-
     /// Call before an element is changed, removed or added. Emits its old record unless the snapshot already has it. Returns the mark for
     /// the new record.
     #[cold]
@@ -337,9 +305,8 @@ impl Members {
         self.mark
     }
 
-    /// See [`Large::defrag`](crate::collection::Large::defrag).
-    /// `moved` gets the old and the new handle while both are readable.
-    pub(super) fn defrag(
+    /// Like [`LargeValue::defrag`]. `moved` gets the old and the new handle while both are readable.
+    pub(super) fn defrag_with(
         &mut self,
         heap: &mut Heap,
         pass: &mut Relocation,
@@ -392,27 +359,45 @@ impl Members {
         }
     }
 
-    /// The table's memory outside the heap.
-    pub(crate) fn directory_bytes(&self) -> usize {
-        self.table.directory_bytes()
+    fn free_record(&mut self, heap: &mut Heap, handle: Handle) {
+        self.record_bytes -= self.store.bytes_of(heap, handle);
+        self.store.free(heap, handle);
     }
 
-    /// Memory used by the elements' records.
-    pub(crate) fn record_bytes(&self) -> usize {
+    /// Modifies the table and accounts for its change in size.
+    fn change_table(&mut self, heap: &mut Heap, change: impl FnOnce(&mut Table, &mut Heap)) {
+        let (before, blocks_before) = (self.table.directory_bytes(), heap.bytes_blocks());
+        change(&mut self.table, heap);
+        self.store.note_blocks(blocks_before, heap.bytes_blocks());
+        heap.note_directory(before, self.table.directory_bytes());
+    }
+}
+
+impl LargeValue for Members {
+    #[inline]
+    fn len(&self) -> usize {
+        Members::len(self)
+    }
+
+    fn element_bytes(&self) -> usize {
         self.record_bytes
     }
 
-    /// Memory used by the elements and the table.
-    pub(crate) fn bytes(&self, _heap: &Heap) -> usize {
+    fn directory_bytes(&self) -> usize {
+        self.table.directory_bytes()
+    }
+
+    fn bytes(&self, _heap: &Heap) -> usize {
         let stats = self.table.stats();
         self.record_bytes + stats.buckets * LINE_BYTES + stats.directory_bytes
     }
 
-    /// Asserts the internal invariants.
-    ///
-    /// # Panics
-    /// If an invariant is violated.
-    pub(crate) fn check(&self, heap: &Heap) {
+    #[inline]
+    fn table(&self) -> Option<&Members> {
+        Some(self)
+    }
+
+    fn check(&self, heap: &Heap) {
         self.table.check();
         let mut record_bytes = 0;
         self.table.visit(&mut |entry| {
@@ -427,9 +412,7 @@ impl Members {
         self.store.check(record_bytes, self.table.stats().buckets * LINE_BYTES);
     }
 
-    /// Frees about `budget` elements, a table segment at a time. Returns the number freed, counting an empty segment as one, or zero when
-    /// nothing is left.
-    pub(crate) fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
+    fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
         let (mut handles, mut freed) = (Vec::new(), 0);
         while freed < budget.max(1) {
             let mut more = false;
@@ -447,17 +430,57 @@ impl Members {
         freed
     }
 
-    fn free_record(&mut self, heap: &mut Heap, handle: Handle) {
-        self.record_bytes -= self.store.bytes_of(heap, handle);
-        self.store.free(heap, handle);
+    fn defrag(&mut self, heap: &mut Heap, pass: &mut Relocation, cursor: u64) -> Option<u64> {
+        self.reattach_if_small(heap, pass, None);
+        self.defrag_with(heap, pass, cursor, |_, _, _, _| {})
     }
 
-    /// Modifies the table and accounts for its change in size.
-    fn change_table(&mut self, heap: &mut Heap, change: impl FnOnce(&mut Table, &mut Heap)) {
-        let (before, blocks_before) = (self.table.directory_bytes(), heap.bytes_blocks());
-        change(&mut self.table, heap);
-        self.store.note_blocks(blocks_before, heap.bytes_blocks());
-        heap.note_directory(before, self.table.directory_bytes());
+    fn set_undo_active(&mut self, is_active: bool) {
+        self.undo.set_active(is_active);
+    }
+
+    fn is_undo_active(&self) -> bool {
+        self.undo.is_active()
+    }
+
+    fn undo(&mut self, heap: &mut Heap) {
+        for OldMember { name, value } in self.undo.take() {
+            match value {
+                Some((value, _)) => self.set(heap, &name, &value),
+                None => self.remove(heap, &name),
+            };
+        }
+    }
+
+    fn emit_next(&mut self, heap: &mut Heap, budget: Budget, out: &mut Packer) -> bool {
+        let Some(mut snapshot) = self.snapshot.take() else { return true };
+        if !snapshot.early.pop_into(out) {
+            let (mut entries, mut seen) = (Vec::new(), 0);
+            while let Some(from) = snapshot.from.filter(|_| seen < budget.len && !budget.is_spent(out)) {
+                entries.clear();
+                let next = self.table.visit_range(from, &mut |entry| entries.push(entry));
+                if let Some(next) = next {
+                    self.table.visit_range(next, &mut |entry| self.store.prefetch(heap, entry.handle));
+                }
+                if !emit_range(&mut self.store, heap, &entries, self.mark, snapshot.format, budget, out) {
+                    break;
+                }
+                snapshot.from = next;
+                seen += entries.len().max(1);
+            }
+        }
+        let is_done = snapshot.from.is_none() && snapshot.early.is_empty();
+        self.snapshot = Some(snapshot);
+        is_done
+    }
+
+    fn snapshot_saved_bytes(&self) -> Option<usize> {
+        self.snapshot.as_ref().map(|snapshot| snapshot.early.bytes())
+    }
+
+    fn end_snapshot(&mut self) -> Option<Large> {
+        self.snapshot = None;
+        None
     }
 }
 

@@ -4,7 +4,7 @@
 //! stays fast at any size, and never converts back. Its record then holds only its ID. Streams are always large ([`stream`]).
 //!
 //! A command reads a collection with [`Shard::view`] and modifies one between [`Shard::open`] and [`Shard::close`]. A deleted large
-//! collection is freed incrementally by later ticks.
+//! collection is freed incrementally by later ticks. What differs between types is behind the traits in [`crate::value`].
 
 pub(crate) mod elements;
 pub(crate) mod excerpt;
@@ -17,26 +17,28 @@ pub(crate) mod order;
 pub(crate) mod pack;
 pub(crate) mod prefetch;
 pub(crate) mod ranked;
-mod rewrite;
+pub(crate) mod rewrite;
 pub(crate) mod set;
 pub(crate) mod snapshot_cursor;
 pub(crate) mod sorted_set;
 pub(crate) mod stream;
-mod undo;
+pub(crate) mod undo;
+
+pub(crate) use crate::value::Large;
 
 use crate::hyperloglog::SPARSE_BYTES_DEFAULT;
 use crate::key::{Db, Key};
 use crate::modified_keys::Fate;
 use crate::shard::{Expiry, Shard};
-use crate::storage::heap::{Handle, Heap, Relocation};
+use crate::storage::heap::{Handle, Heap};
 use crate::storage::record::{FieldEnds, Kind, Record, Tag};
-use field_ttl::{Field, Timed, TimedMembers};
-use list::{End, List};
+use crate::value::{LargeValue, Stored, Type, ValueType, with_large, with_type};
+use field_ttl::{Field, Timed};
+use list::End;
 use members::Members;
 use order::Direction;
-use pack::{Pack, Packer};
-use ranked::Ranked;
-use stream::{ConsumerTimes, NodeLimits, Stream};
+use pack::Pack;
+use stream::{NodeLimits, Stream};
 
 /// The largest collection, in element bytes, that can be packed for export. It must fit in one WAL entry, and a frame is at most 1 GiB.
 const PORTABLE_BYTES_MAX: usize = if cfg!(test) { 4 << 20 } else { 768 << 20 };
@@ -76,17 +78,6 @@ impl Default for PackLimits {
             hyperloglog: SPARSE_BYTES_DEFAULT,
         }
     }
-}
-
-/// A collection that is not packed.
-pub(crate) enum Large {
-    Set(Members),
-    Hash(Members),
-    /// A hash with field TTLs.
-    TimedHash(TimedMembers),
-    List(List),
-    SortedSet(Ranked),
-    Stream(Box<Stream>),
 }
 
 /// Identifies a large collection within a shard.
@@ -156,6 +147,12 @@ impl Larges {
         self.free.push(id.0);
     }
 
+    /// Schedules state that no key refers to, and whose memory is not charged to the heap yet, to be freed.
+    fn adopt_and_free_later(&mut self, heap: &mut Heap, saved: Option<Large>) {
+        heap.note_directory(0, saved.as_ref().map_or(0, Large::directory_bytes));
+        self.pending_free.extend(saved);
+    }
+
     /// The slot with this index, or `None` past the last.
     pub(crate) fn slot_mut(&mut self, index: usize) -> Option<&mut Option<Large>> {
         self.slots.get_mut(index)
@@ -207,7 +204,7 @@ impl Larges {
     /// # Panics
     /// If an invariant is violated.
     pub(crate) fn check(&self, heap: &Heap) {
-        self.slots.iter().flatten().for_each(|large| large.check(heap));
+        self.slots.iter().flatten().for_each(|large| with_large!(large, large => LargeValue::check(large, heap)));
         assert_eq!(self.slots.iter().filter(|slot| slot.is_none()).count(), self.free.len(), "number of free IDs");
     }
 
@@ -243,78 +240,6 @@ impl Larges {
 }
 
 impl Large {
-    /// The number of elements, of a hash's pairs, or of a stream's entries plus pending entries.
-    #[inline]
-    pub(crate) fn len(&self) -> usize {
-        match self {
-            Large::Set(members) | Large::Hash(members) => members.len(),
-            Large::TimedHash(members) => members.len(),
-            Large::List(list) => list.len(),
-            Large::SortedSet(ranked) => ranked.len(),
-            Large::Stream(stream) => stream.weight(),
-        }
-    }
-
-    /// Packs the whole collection. O(n).
-    pub(crate) fn pack(&self, heap: &Heap) -> Vec<u8> {
-        let mut packer = Packer::default();
-        match self {
-            Large::Set(members) => members.visit(heap, &mut |member, _| packer.push(member)),
-            Large::Hash(members) => members.visit(heap, &mut |field, value| packer.push_pair(field, value)),
-            Large::TimedHash(members) => return members.pack(heap).finish(),
-            Large::List(list) => list.walk(0, End::Tail).for_each(|element| packer.push(element)),
-            Large::SortedSet(ranked) => {
-                ranked.visit(heap, 0..ranked.len(), Direction::Up, &mut |member, score| packer.push_scored(member, score));
-            }
-            Large::Stream(stream) => return stream.pack(ConsumerTimes::Included),
-        }
-        packer.finish()
-    }
-
-    /// The memory that deleting it would free.
-    pub(crate) fn bytes(&self, heap: &Heap) -> usize {
-        match self {
-            Large::Set(members) | Large::Hash(members) => members.bytes(heap),
-            Large::TimedHash(members) => members.bytes(heap),
-            Large::List(list) => list.bytes(),
-            Large::SortedSet(ranked) => ranked.bytes(heap),
-            Large::Stream(stream) => stream.bytes(),
-        }
-    }
-
-    /// The part of that memory used by elements. O(1).
-    pub(crate) fn element_bytes(&self) -> usize {
-        match self {
-            Large::Set(members) | Large::Hash(members) => members.record_bytes(),
-            Large::TimedHash(timed) => timed.members().record_bytes(),
-            Large::List(list) => list.bytes(),
-            Large::SortedSet(ranked) => ranked.record_bytes(),
-            Large::Stream(stream) => stream.bytes(),
-        }
-    }
-
-    /// The part of that memory outside the heap.
-    fn directory_bytes(&self) -> usize {
-        match self {
-            Large::Set(members) | Large::Hash(members) => members.directory_bytes(),
-            Large::TimedHash(members) => members.directory_bytes(),
-            Large::List(list) => list.bytes(),
-            Large::SortedSet(ranked) => ranked.directory_bytes(),
-            Large::Stream(stream) => stream.bytes(),
-        }
-    }
-
-    /// Asserts the internal invariants.
-    fn check(&self, heap: &Heap) {
-        match self {
-            Large::Set(members) | Large::Hash(members) => members.check(heap),
-            Large::TimedHash(members) => members.check(heap),
-            Large::List(list) => list.check(),
-            Large::SortedSet(ranked) => ranked.check(heap),
-            Large::Stream(stream) => stream.check(),
-        }
-    }
-
     /// The elements of a set or a hash.
     #[inline]
     pub(crate) fn members(&self) -> &Members {
@@ -330,55 +255,6 @@ impl Large {
         match self {
             Large::Set(members) | Large::Hash(members) => members,
             _ => unreachable!("only sets and hashes have members"),
-        }
-    }
-
-    /// The fields of a hash with field TTLs, converting a plain hash if needed.
-    pub(crate) fn timed_mut(&mut self) -> &mut TimedMembers {
-        if let Large::Hash(members) = self {
-            // The empty placeholder is only a few machine words.
-            let members = std::mem::replace(members, Members::new(&members.seed()));
-            *self = Large::TimedHash(TimedMembers::of(members));
-        }
-        match self {
-            Large::TimedHash(members) => members,
-            _ => unreachable!("only hashes have field TTLs"),
-        }
-    }
-
-    /// Defragments a few elements and returns the next cursor, or `None` at the end. The first cursor is zero; any value is safe.
-    pub(crate) fn defrag(&mut self, heap: &mut Heap, pass: &mut Relocation, cursor: u64) -> Option<u64> {
-        match self {
-            Large::Set(members) | Large::Hash(members) => {
-                members.reattach_if_small(heap, pass, None);
-                members.defrag(heap, pass, cursor, |_, _, _, _| {})
-            }
-            Large::TimedHash(members) => members.defrag(heap, pass, cursor),
-            Large::List(list) => list.defrag(pass, cursor),
-            Large::SortedSet(ranked) => ranked.defrag(heap, pass, cursor),
-            Large::Stream(stream) => {
-                if cursor == 0 && pass.reallocates(size_of::<Stream>()) {
-                    let copy = Box::new(std::mem::take(&mut **stream));
-                    *stream = copy;
-                }
-                stream.defrag(pass, cursor)
-            }
-        }
-    }
-
-    /// Frees about `budget` elements. Returns the number freed, or zero when nothing is left.
-    fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
-        match self {
-            Large::Set(members) | Large::Hash(members) => members.free_some(heap, budget),
-            Large::TimedHash(members) => members.free_some(heap, budget),
-            Large::List(list) => list.free_some(heap, budget),
-            Large::SortedSet(ranked) => ranked.free_some(heap, budget),
-            Large::Stream(stream) => {
-                let before = stream.bytes();
-                let freed = stream.free_some(budget);
-                heap.note_directory(before, stream.bytes());
-                freed
-            }
         }
     }
 }
@@ -603,70 +479,31 @@ impl Shard {
         if record.tag().is_large() { self.larges.get(LargeId::of(record)).element_bytes() } else { record.value().len() }
     }
 
-    /// The packed value of a record's large collection, or `None` if it has none.
+    /// The value that a large value's record would have if it were packed, or `None` if it already is.
     pub(crate) fn flattened(&self, record: Record<'_>) -> Option<Vec<u8>> {
-        let packed = record.tag().is_large().then(|| self.larges.get(LargeId::of(record)).pack(&self.heap))?;
-        Some(if record.tag().is_timed() { field_ttl::value_of(&packed) } else { packed })
+        let value = Stored { shard: self, record, now: 0 };
+        record.tag().is_large().then(|| value.value_type().with_prefix(value.packed()).into_owned())
     }
 
-    /// Builds a large hash from validated packed fields with TTLs, if they exceed the pack limits.
-    pub(crate) fn unpacked_timed(&mut self, packed: &[u8]) -> Option<LargeId> {
-        let pack = Pack::trusted(packed);
-        let (count_max, bytes_max) = self.pack_limits.hash;
-        if pack.len() <= count_max && field_ttl::fields(&pack).all(|field| field.name.len().max(field.value.len()) <= bytes_max) {
-            return None;
-        }
-        let members = TimedMembers::of_fields(field_ttl::fields(&pack), &self.config.key_seed, &mut self.heap);
-        Some(self.larges.insert(Large::TimedHash(members)))
+    /// Like [`Shard::unpack`], but only if the value exceeds the pack limits.
+    pub(crate) fn unpack_if_large(&mut self, tag: Tag, value: &[u8]) -> Option<Vec<u8>> {
+        let value_type = Type::identify(tag, value).expect("the caller validated the value");
+        let fits = with_type!(value_type, T => T::fits(value_type.split(value).1, &self.pack_limits));
+        (!fits).then(|| self.unpack(value_type, value))
     }
 
-    /// Builds a large collection from validated packed elements, if they exceed the pack limits.
-    pub(crate) fn unpacked(&mut self, kind: Kind, packed: &[u8]) -> Option<LargeId> {
-        if kind == Kind::Stream {
-            let stream = Box::new(Stream::unpack(packed, self.pack_limits.stream).expect("the caller validated the bytes"));
-            self.heap.note_directory(0, stream.bytes());
-            return Some(self.larges.insert(Large::Stream(stream)));
-        }
-        let pack = Pack::trusted(packed);
-        let fits = match kind {
-            Kind::String | Kind::Stream => true,
-            Kind::Set => self.pack_limits.fits_set(&pack),
-            Kind::Hash => self.pack_limits.fits_hash(&pack),
-            Kind::List => self.pack_limits.fits_list(pack.len(), packed.len()),
-            Kind::SortedSet => self.pack_limits.fits_sorted_set(&pack),
-        };
-        if fits {
-            return None;
-        }
-        let large = self.large_of(kind, &pack);
-        Some(self.larges.insert(large))
-    }
-
-    fn large_of(&mut self, kind: Kind, pack: &Pack<'_>) -> Large {
-        match kind {
-            Kind::String | Kind::Stream => unreachable!("strings and streams have no packed elements"),
-            Kind::Set => Large::Set(Members::of(pack.iter().map(|member| (member, &b""[..])), self)),
-            Kind::Hash => Large::Hash(Members::of(pack.pairs(), self)),
-            Kind::List => Large::List(List::of(pack.iter(), &mut self.heap)),
-            Kind::SortedSet => Large::SortedSet(Ranked::of(pack.scored(), self)),
-        }
+    /// Builds the large form of a record's validated value. Returns the value of a record that refers to it.
+    fn unpack(&mut self, value_type: Type, value: &[u8]) -> Vec<u8> {
+        let (prefix, packed) = value_type.split(value);
+        let large = value_type.unpack(packed, self);
+        [prefix, &self.larges.insert(large).bytes()].concat()
     }
 
     /// Stores the first part of a multi-part collection, replacing any existing value.
     pub(crate) fn import_part(&mut self, db: Db, key: &Key<'_>, part: Record<'_>, now: u64) {
         let expiry = part.deadline().map_or(Expiry::Never, Expiry::At);
-        if part.kind() == Kind::Stream {
-            self.put_packed(db, key, Kind::Stream, part.value(), expiry, now);
-        } else if let Some((ends, packed)) = FieldEnds::take(part.value()).filter(|_| part.tag().is_timed()) {
-            let fields = field_ttl::fields(&Pack::trusted(packed));
-            let members = TimedMembers::of_fields(fields, &self.config.key_seed, &mut self.heap);
-            let id = self.larges.insert(Large::TimedHash(members));
-            self.put_tagged(db, key, Tag::TIMED_HASH.with_large(true), &[&ends.bytes()[..], &id.bytes()].concat(), expiry, now);
-        } else {
-            let large = self.large_of(part.kind(), &Pack::trusted(part.value()));
-            let id = self.larges.insert(large);
-            self.put_tagged(db, key, Tag::large(part.kind()), &id.bytes(), expiry, now);
-        }
+        let value = self.unpack(Type::of(part), part.value());
+        self.put_tagged(db, key, part.tag().with_large(true), &value, expiry, now);
         self.set_access(db, key, part.access());
     }
 
@@ -675,35 +512,19 @@ impl Shard {
     pub(crate) fn import_more(&mut self, db: Db, key: &Key<'_>, part: Record<'_>, now: u64) -> bool {
         self.indexing.note_key(db, key.bytes);
         let Some(record) = self.live_record(db, key, 0).filter(|record| record.tag() == part.tag().with_large(true)) else { return false };
-        let (id, pack, limits) = (LargeId::of(record), part.elements(), self.pack_limits.stream);
+        let (id, (_, packed), limits) = (LargeId::of(record), Type::of(part).split(part.value()), self.pack_limits);
         let (large, heap) = self.large_mut(id);
-        match large {
-            Large::Set(members) => pack.iter().all(|member| members.set(heap, member, b"")),
-            Large::Hash(members) => pack.pairs().all(|(field, value)| members.set(heap, field, value)),
-            Large::TimedHash(members) => {
-                let are_new = field_ttl::fields(&pack).all(|field| members.set(heap, field.name, field.value, field.deadline));
-                let found = self.locate(db, key).expect("the key was just found");
-                self.update_field_ends(db, key.partition(), found, id, now);
-                are_new
-            }
-            Large::Stream(stream) => {
-                let before = stream.bytes();
-                let is_next = stream.append_part(part.value(), limits).is_some();
-                heap.note_directory(before, stream.bytes());
-                is_next
-            }
-            Large::SortedSet(ranked) => pack.scored().all(|(member, score)| ranked.append(heap, member, score)),
-            Large::List(list) => {
-                pack.iter().for_each(|element| list.push(heap, End::Tail, element));
-                true
-            }
+        let is_next = with_large!(large, large: T => T::append_part(large, packed, heap, &limits));
+        if part.tag().is_timed() {
+            let found = self.locate(db, key).expect("the key was just found");
+            self.update_field_ends(db, key.partition(), found, id, now);
         }
+        is_next
     }
 
     /// Schedules an unreachable part of a stream to be freed.
     pub(crate) fn doom_stream_part(&mut self, part: Stream) {
-        self.heap.note_directory(0, part.bytes());
-        self.free_part_later(Large::Stream(Box::new(part)));
+        self.larges.adopt_and_free_later(&mut self.heap, Some(Large::Stream(Box::new(part))));
     }
 
     /// Schedules an unreachable part of a large collection to be freed.
@@ -716,7 +537,7 @@ impl Shard {
         let mut done = 0;
         while done < budget {
             let Some(large) = self.larges.pending_free.last_mut() else { break };
-            match large.free_some(&mut self.heap, budget - done) {
+            match with_large!(large, large => LargeValue::free_some(large, &mut self.heap, budget - done)) {
                 0 => {
                     // An empty table may still hold memory.
                     let left = large.directory_bytes();
@@ -731,18 +552,6 @@ impl Shard {
 }
 
 impl PackLimits {
-    /// Whether a hash stays packed.
-    pub(crate) fn fits_hash(&self, pack: &Pack<'_>) -> bool {
-        let (count_max, bytes_max) = self.hash;
-        pack.len() <= count_max && pack.iter().all(|element| element.len() <= bytes_max)
-    }
-
-    /// Whether a set stays packed.
-    pub(crate) fn fits_set(&self, pack: &Pack<'_>) -> bool {
-        let (count_max, bytes_max) = self.set;
-        (pack.len() <= count_max && pack.iter().all(|member| member.len() <= bytes_max)) || self.fits_int_set(pack)
-    }
-
     /// Whether a list of `count` elements and `bytes` packed bytes stays packed.
     pub(crate) fn fits_list(&self, count: usize, bytes: usize) -> bool {
         /// Byte limit for a list that is limited by count, since its elements may be long.
@@ -751,12 +560,6 @@ impl PackLimits {
             Ok(count_max) => count <= count_max.max(1) && bytes <= BYTES_MAX,
             Err(_) => bytes <= 2048 << self.list.clamp(-5, -1).unsigned_abs(),
         }
-    }
-
-    /// Whether a sorted set stays packed.
-    pub(crate) fn fits_sorted_set(&self, pack: &Pack<'_>) -> bool {
-        let (count_max, bytes_max) = self.sorted_set;
-        pack.len() <= count_max && pack.scored().all(|(member, _)| member.len() <= bytes_max)
     }
 
     /// Whether a set is a small set of integers.

@@ -13,8 +13,8 @@
 //!
 //! Streams have their own encoding, which also starts with a count; see [`super::stream`].
 
-use super::stream::{NodeLimits, Stream};
 use crate::storage::record::Kind;
+use crate::value::Type;
 use crate::wal::varint;
 
 /// The size of a score: a little-endian double that is never NaN.
@@ -44,43 +44,21 @@ impl<'a> Pack<'a> {
 
     /// Whether `bytes` are a complete, canonical collection of this kind. O(n log n).
     pub(crate) fn check(kind: Kind, bytes: &[u8]) -> bool {
-        Pack::try_check(kind, bytes).is_some()
+        Type::of_kind(kind).is_valid(bytes)
     }
 
-    fn try_check(kind: Kind, bytes: &[u8]) -> Option<()> {
-        if kind == Kind::Stream {
-            return Stream::unpack(bytes, NodeLimits::default()).map(drop);
-        }
-        let mut rest = bytes;
-        let count = usize::try_from(varint::take(&mut rest)?).ok()?;
-        // Each element takes at least one byte, so a bogus count cannot cause a large allocation.
-        if count == 0 || count > rest.len() {
-            return None;
-        }
-        let mut seen: Vec<&[u8]> = Vec::new();
-        let mut last: Option<(f64, &[u8])> = None;
-        for _ in 0..count {
-            let element = take_element(&mut rest)?;
-            match kind {
-                Kind::String | Kind::Stream => return None,
-                Kind::List => continue,
-                Kind::Set => {}
-                Kind::Hash => {
-                    take_element(&mut rest)?;
-                }
-                Kind::SortedSet => {
-                    let score = take_score(&mut rest)?;
-                    if score.is_nan() || last.is_some_and(|(before, member)| (before, member) >= (score, element)) {
-                        return None;
-                    }
-                    last = Some((score, element));
-                }
-            }
-            seen.push(element);
-        }
+    /// Whether `bytes` are a count and that many elements, at least one. `check` gets each element, and must take whatever follows it.
+    pub(crate) fn check_each(mut bytes: &'a [u8], mut check: impl FnMut(&'a [u8], &mut &'a [u8]) -> Option<()>) -> bool {
+        let Some(count @ 1..) = varint::take(&mut bytes) else { return false };
+        (0..count).try_for_each(|_| check(take_element(&mut bytes)?, &mut bytes)).is_some() && bytes.is_empty()
+    }
+
+    /// Like [`Pack::check_each`], for elements that must be distinct. O(n log n).
+    pub(crate) fn check_unique(bytes: &'a [u8], mut check: impl FnMut(&'a [u8], &mut &'a [u8]) -> Option<()>) -> bool {
+        let mut seen = Vec::new();
+        let is_valid = Pack::check_each(bytes, |element, rest| check(element, rest).map(|()| seen.push(element)));
         seen.sort_unstable();
-        let is_unique = seen.windows(2).all(|pair| pair[0] != pair[1]);
-        (rest.is_empty() && is_unique).then_some(())
+        is_valid && seen.windows(2).all(|pair| pair[0] != pair[1])
     }
 
     /// The number of elements, or of a hash's pairs.
@@ -154,8 +132,9 @@ pub(crate) fn take_element<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(element)
 }
 
+/// Takes a score from the front of packed bytes.
 #[inline]
-fn take_score(rest: &mut &[u8]) -> Option<f64> {
+pub(crate) fn take_score(rest: &mut &[u8]) -> Option<f64> {
     let (score, after) = rest.split_first_chunk::<SCORE_BYTES>()?;
     *rest = after;
     Some(f64::from_le_bytes(*score))
@@ -169,6 +148,13 @@ pub(crate) struct Packer {
 }
 
 impl Packer {
+    /// Packs the elements that `fill` pushes.
+    pub(crate) fn build(fill: impl FnOnce(&mut Packer)) -> Vec<u8> {
+        let mut packer = Packer::default();
+        fill(&mut packer);
+        packer.finish()
+    }
+
     /// Appends an element of a list or a set.
     #[inline]
     pub(crate) fn push(&mut self, element: &[u8]) {

@@ -5,10 +5,11 @@
 //! harmless if the collection changes or is deleted in between.
 
 use super::members::Members;
-use super::{Large, LargeId, Larges};
+use super::{LargeId, Larges};
 use crate::key::{Db, PartitionId};
 use crate::shard::Shard;
 use crate::slot::Slot;
+use crate::value::{LargeValue, with_large};
 
 /// Identifies a large collection for prefetching. It remains safe to use after the collection changes or is deleted.
 #[derive(Clone, Copy, Debug)]
@@ -50,12 +51,7 @@ impl Larges {
     /// A collection's hash table, or `None` if it has none or was freed.
     #[inline]
     pub(super) fn members(&self, id: LargeId) -> Option<&Members> {
-        match self.slots.get(id.0 as usize)?.as_ref()? {
-            Large::Set(members) | Large::Hash(members) => Some(members),
-            Large::TimedHash(timed) => Some(timed.members()),
-            Large::SortedSet(ranked) => Some(ranked.members()),
-            Large::List(_) | Large::Stream(_) => None,
-        }
+        with_large!(self.slots.get(id.0 as usize)?.as_ref()?, large => large.table())
     }
 }
 

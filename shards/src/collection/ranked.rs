@@ -8,11 +8,12 @@ use super::order::{Direction, Entry, Order};
 use super::pack::{Packer, SCORE_BYTES};
 use super::snapshot_cursor::{Budget, Early, MARK_MAX};
 use super::sorted_set::Point;
-use super::undo::{OldMember, UndoLog};
+use super::undo::OldMember;
 use crate::key::KeySeed;
 use crate::shard::Shard;
 use crate::storage::heap::{Heap, Relocation};
 use crate::storage::record;
+use crate::value::{Large, LargeValue};
 use std::ops::Range;
 
 /// A large sorted set.
@@ -78,16 +79,6 @@ impl Ranked {
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.members.len()
-    }
-
-    /// The member table.
-    #[inline]
-    pub(super) fn members(&self) -> &Members {
-        &self.members
-    }
-
-    pub(super) fn undo_log(&mut self) -> &mut UndoLog<OldMember> {
-        &mut self.members.undo
     }
 
     /// The score of a member.
@@ -195,10 +186,82 @@ impl Ranked {
         self.members.scan(heap, cursor, &mut |member, score| visit(member, score_of(score)))
     }
 
-    /// See [`Large::defrag`](crate::collection::Large::defrag).
-    pub(super) fn defrag(&mut self, heap: &mut Heap, pass: &mut Relocation, cursor: u64) -> Option<u64> {
+    /// Starts a snapshot of the current contents; see [`super::snapshot_cursor`]. O(1).
+    pub(crate) fn begin_snapshot(&mut self) {
+        self.mark = self.mark % MARK_MAX + 1;
+        self.snapshot = Some(Box::new(SnapshotCursor { next: Next::Start, early: Early::default() }));
+    }
+
+    /// Call before a member is changed or removed. Emits its old state unless the snapshot already has it.
+    #[inline]
+    fn emit_early(&mut self, heap: &Heap, entry: Entry) {
+        let Some(snapshot) = &mut self.snapshot else { return };
+        let record = self.members.store.record(heap, entry.handle);
+        if record.access() != self.mark && snapshot.next.covers(entry.score, record.key()) {
+            snapshot.early.pack().push_scored(record.key(), entry.score);
+        }
+    }
+
+    /// Modifies the score index and accounts for its change in size.
+    fn change_order<T>(&mut self, heap: &mut Heap, change: impl FnOnce(&mut Order) -> T) -> T {
+        let before = self.order.bytes();
+        let result = change(&mut self.order);
+        heap.note_directory(before, self.order.bytes());
+        result
+    }
+}
+
+impl LargeValue for Ranked {
+    #[inline]
+    fn len(&self) -> usize {
+        self.members.len()
+    }
+
+    fn element_bytes(&self) -> usize {
+        self.members.element_bytes()
+    }
+
+    fn directory_bytes(&self) -> usize {
+        self.members.directory_bytes() + self.order.bytes()
+    }
+
+    fn bytes(&self, heap: &Heap) -> usize {
+        self.members.bytes(heap) + self.order.bytes()
+    }
+
+    #[inline]
+    fn table(&self) -> Option<&Members> {
+        Some(&self.members)
+    }
+
+    fn check(&self, heap: &Heap) {
+        self.members.check(heap);
+        let mut count = 0;
+        let key = |entry: Entry| (entry.score, self.members.name(heap, entry.handle));
+        self.order.check(&mut |left, right| key(left) < key(right));
+        self.order.visit(0..self.len(), Direction::Up, &mut |entry| {
+            let score = self.score(heap, self.members.name(heap, entry.handle)).map(f64::to_bits);
+            assert_eq!(score, Some(entry.score.to_bits()), "the index and the record disagree on a score");
+            count += 1;
+        });
+        assert_eq!(count, self.len());
+    }
+
+    fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
+        let mut freed = 0;
+        // Free the index first, or its handles would dangle.
+        while freed < budget.max(1) {
+            if !self.change_order(heap, |order| order.free_leaf()) {
+                return freed + self.members.free_some(heap, budget - freed);
+            }
+            freed += 1;
+        }
+        freed
+    }
+
+    fn defrag(&mut self, heap: &mut Heap, pass: &mut Relocation, cursor: u64) -> Option<u64> {
         self.members.reattach_if_small(heap, pass, Some(Index { order: &mut self.order, breaks_ties_by_handle: false }));
-        let next = self.members.defrag(heap, pass, cursor, |store, heap, _, handle| {
+        let next = self.members.defrag_with(heap, pass, cursor, |store, heap, _, handle| {
             let record = store.record(heap, handle);
             self.order
                 .replace_scored(Entry { score: score_of(record.value()), handle }, |other| store.record(heap, other).key() <= record.key());
@@ -206,24 +269,25 @@ impl Ranked {
         next.or_else(|| self.order.defrag(pass, cursor))
     }
 
-    /// Starts a snapshot of the current contents; see [`super::snapshot_cursor`]. O(1).
-    pub(crate) fn begin_snapshot(&mut self) {
-        self.mark = self.mark % MARK_MAX + 1;
-        self.snapshot = Some(Box::new(SnapshotCursor { next: Next::Start, early: Early::default() }));
+    fn set_undo_active(&mut self, is_active: bool) {
+        self.members.set_undo_active(is_active);
     }
 
-    /// Ends the snapshot, finished or not.
-    pub(crate) fn end_snapshot(&mut self) {
-        self.snapshot = None;
+    fn is_undo_active(&self) -> bool {
+        self.members.is_undo_active()
     }
 
-    /// Memory saved for the snapshot, or `None` if there is none in progress.
-    pub(crate) fn snapshot_saved_bytes(&self) -> Option<usize> {
-        self.snapshot.as_ref().map(|snapshot| snapshot.early.bytes())
+    fn undo(&mut self, heap: &mut Heap) {
+        for OldMember { name, value } in self.members.undo.take() {
+            if let Some((score, _)) = value {
+                self.set(heap, &name, score_of(&score));
+            } else {
+                self.remove(heap, &name);
+            }
+        }
     }
 
-    /// Emits the next members. Returns whether the snapshot is complete.
-    pub(crate) fn emit_next(&mut self, heap: &mut Heap, budget: Budget, out: &mut Packer) -> bool {
+    fn emit_next(&mut self, heap: &mut Heap, budget: Budget, out: &mut Packer) -> bool {
         let Some(mut snapshot) = self.snapshot.take() else { return true };
         if snapshot.early.pop_into(out) {
             *out = in_order(out);
@@ -265,67 +329,13 @@ impl Ranked {
         is_done
     }
 
-    /// Call before a member is changed or removed. Emits its old state unless the snapshot already has it.
-    #[inline]
-    fn emit_early(&mut self, heap: &Heap, entry: Entry) {
-        let Some(snapshot) = &mut self.snapshot else { return };
-        let record = self.members.store.record(heap, entry.handle);
-        if record.access() != self.mark && snapshot.next.covers(entry.score, record.key()) {
-            snapshot.early.pack().push_scored(record.key(), entry.score);
-        }
+    fn snapshot_saved_bytes(&self) -> Option<usize> {
+        self.snapshot.as_ref().map(|snapshot| snapshot.early.bytes())
     }
 
-    /// Memory used by the members' records.
-    pub(crate) fn record_bytes(&self) -> usize {
-        self.members.record_bytes()
-    }
-
-    /// Memory used by the members, their table and the score index.
-    pub(crate) fn bytes(&self, heap: &Heap) -> usize {
-        self.members.bytes(heap) + self.order.bytes()
-    }
-
-    /// The part of that memory that is outside the heap.
-    pub(crate) fn directory_bytes(&self) -> usize {
-        self.members.directory_bytes() + self.order.bytes()
-    }
-
-    /// Frees about `budget` allocations. Returns the number freed, or zero when nothing is left.
-    pub(crate) fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
-        let mut freed = 0;
-        // Free the index first, or its handles would dangle.
-        while freed < budget.max(1) {
-            if !self.change_order(heap, |order| order.free_leaf()) {
-                return freed + self.members.free_some(heap, budget - freed);
-            }
-            freed += 1;
-        }
-        freed
-    }
-
-    /// Asserts that the member table and the score index agree.
-    ///
-    /// # Panics
-    /// If they do not.
-    pub(crate) fn check(&self, heap: &Heap) {
-        self.members.check(heap);
-        let mut count = 0;
-        let key = |entry: Entry| (entry.score, self.members.name(heap, entry.handle));
-        self.order.check(&mut |left, right| key(left) < key(right));
-        self.order.visit(0..self.len(), Direction::Up, &mut |entry| {
-            let score = self.score(heap, self.members.name(heap, entry.handle)).map(f64::to_bits);
-            assert_eq!(score, Some(entry.score.to_bits()), "the index and the record disagree on a score");
-            count += 1;
-        });
-        assert_eq!(count, self.len());
-    }
-
-    /// Modifies the score index and accounts for its change in size.
-    fn change_order<T>(&mut self, heap: &mut Heap, change: impl FnOnce(&mut Order) -> T) -> T {
-        let before = self.order.bytes();
-        let result = change(&mut self.order);
-        heap.note_directory(before, self.order.bytes());
-        result
+    fn end_snapshot(&mut self) -> Option<Large> {
+        self.snapshot = None;
+        None
     }
 }
 
@@ -339,7 +349,7 @@ fn in_order(packer: &Packer) -> Packer {
 }
 
 #[inline]
-pub(super) fn score_of(value: &[u8]) -> f64 {
+fn score_of(value: &[u8]) -> f64 {
     let bytes: [u8; SCORE_BYTES] = value.try_into().expect("the value of a member is its score");
     f64::from_le_bytes(bytes)
 }

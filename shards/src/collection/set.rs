@@ -1,12 +1,16 @@
 //! Sets: unordered collections of unique members.
 
+mod value;
+
+pub(crate) use value::SetType;
+
 use super::elements::{Editor, Elements};
 use super::pack::{Pack, Packer};
 use super::{PackLimits, WrongKind, is_integer};
 use crate::key::{Db, Key};
 use crate::number::I64_BYTES_MAX;
 use crate::shard::{Expiry, Shard};
-use crate::storage::record::{Kind, Tag};
+use crate::storage::record::Kind;
 use std::collections::HashSet;
 
 impl Shard {
@@ -38,12 +42,8 @@ impl Shard {
     pub(crate) fn put_set(&mut self, db: Db, key: &Key<'_>, members: Packer, now: u64) {
         if members.len() == 0 {
             self.delete(db, key, now);
-            return;
-        }
-        let packed = members.finish();
-        match self.unpacked(Kind::Set, &packed) {
-            Some(id) => self.put_tagged(db, key, Tag::large(Kind::Set), &id.bytes(), Expiry::Never, now),
-            None => self.put(db, key, Kind::Set, &packed, Expiry::Never, now),
+        } else {
+            self.put_packed(db, key, Kind::Set, &members.finish(), Expiry::Never, now);
         }
     }
 }

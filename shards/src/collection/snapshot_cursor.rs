@@ -10,19 +10,18 @@
 //!
 //! Streams are serialized like lists, followed by their consumer groups ([`super::stream`]).
 
-use super::members::Elements;
 use super::pack::Packer;
-use super::stream::{Part, Stream};
-use super::{Large, LargeId, Larges};
+use super::{LargeId, Larges};
 use crate::storage::heap::Heap;
+use crate::value::{LargeValue, ValueType, with_large};
 use std::collections::VecDeque;
 
 /// Marks range from 1 to this value, because they have 24 bits.
 pub(crate) const MARK_MAX: u32 = (1 << 24) - 1;
 
 /// A collection with more elements or bytes than this is emitted in parts.
-const WHOLE_LEN_MAX: usize = 256;
-const WHOLE_BYTES_MAX: usize = 64 * 1024;
+pub(crate) const WHOLE_LEN_MAX: usize = 256;
+pub(crate) const WHOLE_BYTES_MAX: usize = 64 * 1024;
 
 /// Elements emitted early start a new pack after this many bytes.
 const EARLY_PACK_BYTES: usize = 32 * 1024;
@@ -81,113 +80,35 @@ impl Early {
     }
 }
 
-impl Large {
-    /// Whether the collection is too big to pack in one step.
-    fn needs_parts(&self) -> bool {
-        match self {
-            Large::Stream(stream) => stream.is_longer_than(WHOLE_LEN_MAX, WHOLE_BYTES_MAX),
-            _ => self.len() > WHOLE_LEN_MAX || self.element_bytes() > WHOLE_BYTES_MAX,
-        }
-    }
-
-    fn begin_snapshot(&mut self) {
-        match self {
-            Large::Set(members) => members.begin_snapshot(Elements::Members),
-            Large::Hash(members) => members.begin_snapshot(Elements::Pairs),
-            Large::TimedHash(timed) => timed.members_mut().begin_snapshot(Elements::Timed),
-            Large::Stream(stream) => stream.begin_snapshot(),
-            Large::List(list) => list.begin_snapshot(),
-            Large::SortedSet(ranked) => ranked.begin_snapshot(),
-        }
-    }
-
-    /// Ends the snapshot. Returns a stream's saved state, which is no longer needed.
-    fn end_snapshot(&mut self) -> Option<Box<Stream>> {
-        match self {
-            Large::Set(members) | Large::Hash(members) => members.end_snapshot(),
-            Large::TimedHash(timed) => timed.members_mut().end_snapshot(),
-            Large::Stream(stream) => return stream.end_snapshot(),
-            Large::List(list) => list.end_snapshot(),
-            Large::SortedSet(ranked) => ranked.end_snapshot(),
-        }
-        None
-    }
-
-    /// Memory saved for the snapshot, or `None` if there is none in progress.
-    fn snapshot_saved_bytes(&self) -> Option<usize> {
-        match self {
-            Large::Set(members) | Large::Hash(members) => members.snapshot_saved_bytes(),
-            Large::TimedHash(timed) => timed.members().snapshot_saved_bytes(),
-            Large::Stream(stream) => stream.snapshot_saved_bytes(),
-            Large::List(list) => list.snapshot_saved_bytes(),
-            Large::SortedSet(ranked) => ranked.snapshot_saved_bytes(),
-        }
-    }
-
-    /// Emits the next elements: a list's in order, others in any order. Returns whether the snapshot is complete.
-    fn emit_next(&mut self, heap: &mut Heap, budget: Budget, out: &mut Packer) -> bool {
-        match self {
-            Large::Set(members) | Large::Hash(members) => members.emit_next(heap, budget, out),
-            Large::TimedHash(timed) => timed.members_mut().emit_next(heap, budget, out),
-            Large::Stream(_) => unreachable!("streams are emitted by emit_stream_part"),
-            Large::List(list) => list.emit_next(budget, out),
-            Large::SortedSet(ranked) => ranked.emit_next(heap, budget, out),
-        }
-    }
-}
-
 impl Larges {
     /// Starts an incremental snapshot of a collection, isolated from later changes until [`Larges::end_snapshot`]. Returns the number of
-    /// elements or stream entries, or `None` without starting if it is small enough to pack at once. O(1).
+    /// elements or stream entries, or `None` without starting if it must be packed at once. O(1).
     pub(crate) fn begin_snapshot(&mut self, id: LargeId) -> Option<usize> {
-        let large = self.get_mut(id);
-        large.needs_parts().then(|| {
-            large.begin_snapshot();
-            match large {
-                Large::Stream(stream) => stream.entries().len(),
-                _ => large.len(),
-            }
-        })
+        with_large!(self.get_mut(id), large: T => if large.needs_parts() { T::begin_snapshot(large) } else { None })
     }
 
     /// Emits the next part of a collection other than a stream. Returns whether it was the last.
     pub(crate) fn emit_next(&mut self, heap: &mut Heap, id: LargeId, budget: Budget, out: &mut Packer) -> bool {
-        self.get_mut(id).emit_next(heap, budget, out)
-    }
-
-    /// Emits the next part of a stream. `None` does not imply that the snapshot is complete.
-    pub(crate) fn emit_stream_part(&mut self, heap: &mut Heap, id: LargeId, budget: Budget) -> Option<Part> {
-        let Large::Stream(stream) = self.get_mut(id) else { unreachable!("the record is tagged as a stream") };
-        let (part, garbage) = (stream.emit_next(budget), stream.take_garbage());
-        self.free_stream_later(heap, garbage);
-        part
+        with_large!(self.get_mut(id), large => LargeValue::emit_next(large, heap, budget, out))
     }
 
     /// Ends the snapshot, finished or not. A collection that was deleted meanwhile can now be freed.
     pub(crate) fn end_snapshot(&mut self, heap: &mut Heap, id: LargeId) {
-        let garbage = self.get_mut(id).end_snapshot();
-        self.free_stream_later(heap, garbage);
+        let garbage = with_large!(self.get_mut(id), large => LargeValue::end_snapshot(large));
+        self.adopt_and_free_later(heap, garbage);
         if let Some(index) = self.held.iter().position(|held| *held == id) {
             self.held.swap_remove(index);
             self.free_later(id);
         }
     }
 
-    /// Schedules a stream's saved snapshot state to be freed.
-    fn free_stream_later(&mut self, heap: &mut Heap, garbage: Option<Box<Stream>>) {
-        if let Some(garbage) = garbage {
-            heap.note_directory(0, garbage.bytes());
-            self.pending_free.push(Large::Stream(garbage));
-        }
-    }
-
     /// Whether a snapshot of the collection is in progress.
     pub(crate) fn is_in_snapshot(&self, id: LargeId) -> bool {
-        self.get(id).snapshot_saved_bytes().is_some()
+        with_large!(self.get(id), large => LargeValue::snapshot_saved_bytes(large)).is_some()
     }
 
-    /// See [`Large::snapshot_saved_bytes`].
+    /// See [`LargeValue::snapshot_saved_bytes`].
     pub(crate) fn snapshot_saved_bytes(&self, id: LargeId) -> usize {
-        self.get(id).snapshot_saved_bytes().unwrap_or(0)
+        with_large!(self.get(id), large => LargeValue::snapshot_saved_bytes(large)).unwrap_or(0)
     }
 }

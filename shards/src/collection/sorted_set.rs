@@ -3,6 +3,10 @@
 //! All order queries use ranks: a [`Point`] lies between two ranks, and a range is the ranks between two points. Packed sets are searched
 //! linearly, large ones through their score index.
 
+mod value;
+
+pub(crate) use value::SortedSetType;
+
 use super::order::Direction;
 use super::pack::{Pack, Packer, SCORE_BYTES};
 use super::ranked::{Ranked, ScoredLookup};

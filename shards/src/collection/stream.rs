@@ -12,6 +12,7 @@ mod snapshot_cursor;
 #[cfg(test)]
 mod tests;
 mod undo;
+mod value;
 
 pub(crate) use group::{ConsumerId, Group, Pending};
 pub(crate) use id::EntryId;
@@ -20,14 +21,15 @@ pub(crate) use packed::ConsumerTimes;
 pub(crate) use row::{Keep, NodeLimits, Row, Toward, Trim};
 pub(crate) use snapshot_cursor::Part;
 pub use snapshot_cursor::StreamRest;
+pub(crate) use value::StreamType;
 
 use super::undo::UndoLog;
 use super::{Large, LargeId, WrongKind};
 use crate::key::{Db, Key};
 use crate::modified_keys::Fate;
 use crate::shard::Shard;
-use crate::storage::heap::{Handle, Relocation};
-use crate::storage::record::Kind;
+use crate::storage::heap::{Handle, Heap};
+use crate::storage::record::{Kind, Tag};
 use snapshot_cursor::SnapshotCursor;
 use std::collections::BTreeMap;
 use undo::Undo;
@@ -208,9 +210,13 @@ impl Stream {
         assert_eq!(self.groups.iter().map(|(name, group)| group.bytes() + name.len()).sum::<usize>(), self.group_bytes);
     }
 
-    /// See [`Large::defrag`](crate::collection::Large::defrag).
-    pub(super) fn defrag(&mut self, pass: &mut Relocation, cursor: u64) -> Option<u64> {
-        self.entries.defrag(pass, cursor)
+    /// Modifies the stream and accounts for its change in size.
+    #[inline]
+    fn account<T>(&mut self, heap: &mut Heap, change: impl FnOnce(&mut Stream) -> T) -> T {
+        let before = self.bytes();
+        let result = change(self);
+        heap.note_directory(before, self.bytes());
+        result
     }
 }
 
@@ -301,7 +307,7 @@ impl Shard {
 
     fn stream_at(&self, handle: Handle) -> Result<FoundStream, WrongKind> {
         let record = self.record(handle);
-        if record.kind() == Kind::Stream { Ok(FoundStream { handle, id: LargeId::of(record) }) } else { Err(WrongKind) }
+        if record.tag() == Tag::large(Kind::Stream) { Ok(FoundStream { handle, id: LargeId::of(record) }) } else { Err(WrongKind) }
     }
 
     /// The stream behind a lookup result.
@@ -342,10 +348,7 @@ impl Shard {
     pub(crate) fn edit_stream<T>(&mut self, db: Db, key: &Key<'_>, found: FoundStream, edit: impl FnOnce(&mut Stream) -> T) -> T {
         self.before_change(db, key);
         let (Large::Stream(stream), heap) = self.large_mut(found.id) else { unreachable!("the record is tagged as a stream") };
-        let before = stream.bytes();
-        let result = edit(stream);
-        heap.note_directory(before, stream.bytes());
-        result
+        stream.account(heap, edit)
     }
 
     /// Reports a change to a stream.

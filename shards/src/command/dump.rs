@@ -1,12 +1,10 @@
 //! `DUMP` and `RESTORE`, using the serialization format of Redis and Valkey.
 
 use super::{Call, errors};
-use crate::collection::field_ttl;
 use crate::key::{Db, Key};
-use crate::rdb::{self, Decoded};
-use crate::shard::{Cursor, Deadline, Expiry, Kind, Shard, Usage};
-use crate::storage::record::{FieldEnds, Tag};
-use std::borrow::Cow;
+use crate::rdb;
+use crate::shard::{Cursor, Deadline, Expiry, Shard, Usage};
+use crate::value::{ValueType, with_type};
 
 /// `DUMP key`
 pub fn dump(shard: &mut Shard, call: &mut Call<'_, '_>) {
@@ -39,7 +37,7 @@ pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
         Some(ttl) if options.absolute => Expiry::At(Deadline(ttl as u64)),
         Some(ttl) => Expiry::At(Deadline((ttl as u64).saturating_add(call.now).min(i64::MAX as u64))),
     };
-    let value = match rdb::decode(call.args.get(3)) {
+    let value = match rdb::decode_packed(call.args.get(3)) {
         Ok(value) => value,
         Err(error) => return call.reply.error_static(error.text()),
     };
@@ -48,7 +46,7 @@ pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
             shard.delete(call.db, &call.key, call.now);
         }
         _ => {
-            shard.put_decoded(call.db, &call.key, value, expiry, call.now);
+            shard.put_value(call.db, &call.key, value, expiry, call.now);
             if let Some(usage) = options.usage {
                 shard.set_usage(call.db, &call.key, usage, call.now);
             }
@@ -71,32 +69,16 @@ impl Shard {
                 let key = self.key(&key);
                 payload.clear();
                 self.encode_value(db, &key, now, &mut payload);
-                self.put_decoded(db, &key, rdb::decode(&payload)?, Expiry::Keep, now);
+                self.put_value(db, &key, rdb::decode_packed(&payload)?, Expiry::Keep, now);
             }
         }
         Ok(())
     }
 
-    fn put_decoded(&mut self, db: Db, key: &Key<'_>, value: Decoded<'_>, expiry: Expiry, now: u64) {
-        let (tag, value): (Tag, Cow<'_, [u8]>) = match value {
-            Decoded::String(text) => (Tag::of(Kind::String), text),
-            Decoded::Collection { kind, packed } => (Tag::of(kind), packed.into()),
-            Decoded::TimedHash(packed) => (Tag::TIMED_HASH, field_ttl::value_of(&packed).into()),
-        };
-        self.put_packed_as(db, key, tag, &value, expiry, now);
-    }
-
     /// Appends the `DUMP` payload of a live key to `out`.
     pub(crate) fn encode_value(&self, db: Db, key: &Key<'_>, now: u64, out: &mut Vec<u8>) {
-        let Some(record) = self.live_record(db, key, now) else { return };
-        let flattened = self.flattened(record);
-        let value = flattened.as_deref().unwrap_or(record.value());
-        match FieldEnds::take(value).filter(|_| record.tag().is_timed()) {
-            None => rdb::encode(Tag::of(record.kind()), value, out),
-            // No field has a TTL any more, so encode a plain hash.
-            Some((ends, packed)) if ends.first.is_none() => rdb::encode(Tag::of(Kind::Hash), &field_ttl::without_deadlines(packed), out),
-            Some((_, packed)) => rdb::encode(Tag::TIMED_HASH, packed, out),
-        }
+        let Some(value) = self.stored(db, key, now) else { return };
+        with_type!(value.value_type(), T => T::dump(value, out));
     }
 }
 

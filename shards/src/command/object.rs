@@ -4,40 +4,22 @@
 //! subcommands.
 
 use super::{Call, errors};
-use crate::collection::pack::Pack;
-use crate::hyperloglog::Sketch;
 use crate::key::Key;
-use crate::number;
 use crate::rdb;
-use crate::shard::{Found, Inspected, Kind, Shard, Usage};
-
-/// The maximum length of a string with Redis's `embstr` encoding.
-const EMBEDDED_BYTES_MAX: usize = 44;
+use crate::shard::{Inspected, Shard, Usage};
+use crate::value::{Stored, ValueType, with_type};
 
 /// `OBJECT ENCODING key`
 pub fn encoding(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let key = call.key_at(shard, 2);
-    match shard.peek(call.db, &key, call.now) {
-        Some(found) => call.reply.bulk(encoding_of(shard, &found).as_bytes()),
+    match shard.stored(call.db, &key, call.now) {
+        Some(value) => call.reply.bulk(encoding_of(value).as_bytes()),
         None => call.reply.null(),
     }
 }
 
-/// The encoding that Redis would report for this value. Tools group keys by it; the server does not depend on it.
-fn encoding_of(shard: &Shard, found: &Found<'_>) -> &'static str {
-    match found.kind {
-        Kind::String if number::parse_i64(found.value).is_some() => "int",
-        // Redis reports a HyperLogLog as `raw`, however short it is.
-        Kind::String if found.value.len() <= EMBEDDED_BYTES_MAX && Sketch::check(found.value).is_err() => "embstr",
-        Kind::String => "raw",
-        Kind::List if found.is_large => "quicklist",
-        Kind::SortedSet if found.is_large => "skiplist",
-        Kind::Stream => "stream",
-        Kind::Set | Kind::Hash if found.is_large => "hashtable",
-        Kind::Hash if found.is_timed => "listpackex",
-        Kind::Set if shard.pack_limits.fits_int_set(&Pack::trusted(found.value)) => "intset",
-        _ => "listpack",
-    }
+fn encoding_of(value: Stored<'_>) -> &'static str {
+    with_type!(value.value_type(), T => T::encoding(value))
 }
 
 /// `OBJECT REFCOUNT key`: values are never shared.
@@ -109,10 +91,10 @@ pub fn debug_object(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 fn debug_line(shard: &Shard, call: &Call<'_, '_>, key: &Key<'_>) -> Option<String> {
     let inspected = shard.inspect(call.db, key, call.now)?;
-    let found = shard.peek(call.db, key, call.now)?;
+    let value = shard.stored(call.db, key, call.now)?;
     let mut payload = Vec::new();
     shard.encode_value(call.db, key, call.now, &mut payload);
-    let (encoding, serialized_bytes) = (encoding_of(shard, &found), payload.len() - rdb::FRAME_BYTES);
+    let (encoding, serialized_bytes) = (encoding_of(value), payload.len() - rdb::FRAME_BYTES);
     let (idle_seconds, used_seconds) = match inspected.usage {
         Usage::IdleMs(idle_ms) => (idle_ms / 1000, call.now.saturating_sub(idle_ms) / 1000),
         Usage::Frequency(_) => (0, call.now / 1000),

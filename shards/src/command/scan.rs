@@ -9,8 +9,9 @@ use crate::collection::WrongKind;
 use crate::collection::elements::Elements;
 use crate::glob;
 use crate::key::Db;
-use crate::shard::{Cursor, Found, Kind, Shard};
+use crate::shard::{Cursor, Kind, Shard};
 use crate::slot::Slot;
+use crate::value::Type;
 use crate::wire::{Proto, Reply};
 
 /// The maximum number of keys that one `SCAN` call visits, regardless of `COUNT`. Bounds the delay for other clients.
@@ -54,22 +55,23 @@ impl<'a> Filter<'a> {
 
     /// Parses the options of `SCAN`, starting at argument `index`. Replies with an error and returns `None` if one is invalid.
     pub fn parse(call: &mut Call<'a, '_>, index: usize) -> Option<Filter<'a>> {
-        Filter::parse_of(call, index, Scanned::Keys)
+        Filter::parse_of(call, index, Scanned::Keys).map(|(filter, _)| filter)
     }
 
     /// Like [`Filter::parse`], for the elements of a collection. Rejects `TYPE`.
     pub(crate) fn parse_for_elements(call: &mut Call<'a, '_>, index: usize) -> Option<Filter<'a>> {
-        Filter::parse_of(call, index, Scanned::Others)
+        Filter::parse_of(call, index, Scanned::Others).map(|(filter, _)| filter)
     }
 
-    pub(super) fn parse_of(call: &mut Call<'a, '_>, mut index: usize, scanned: Scanned) -> Option<Filter<'a>> {
-        let mut filter = Filter::ALL;
+    /// Also returns the argument of `TYPE`, because [`KindFilter`] cannot name an extension type.
+    fn parse_of(call: &mut Call<'a, '_>, mut index: usize, scanned: Scanned) -> Option<(Filter<'a>, Option<&'a [u8]>)> {
+        let (mut filter, mut type_name) = (Filter::ALL, None);
         while index < call.args.len() {
             let has_value = index + 1 < call.args.len();
             if has_value && call.arg_is(index, "MATCH") {
                 filter.pattern = pattern(call.args.get(index + 1));
             } else if has_value && scanned == Scanned::Keys && call.arg_is(index, "TYPE") {
-                filter.kind = KindFilter::named(call.args.get(index + 1));
+                filter.kind = KindFilter::named(type_name.insert(call.args.get(index + 1)));
             } else if has_value && call.arg_is(index, "COUNT") {
                 let count = call.integer_at(index + 1)?;
                 if count < 1 {
@@ -90,21 +92,12 @@ impl<'a> Filter<'a> {
             }
             index += 2;
         }
-        Some(filter)
+        Some((filter, type_name))
     }
 
     /// Whether `element` matches the pattern.
     pub(crate) fn matches_pattern(&self, element: &[u8]) -> bool {
         self.pattern.is_none_or(|pattern| glob::matches(pattern, element))
-    }
-
-    fn matches(&self, found: &Found<'_>) -> bool {
-        let kind_matches = match self.kind {
-            KindFilter::Any => true,
-            KindFilter::Only(kind) => found.kind == kind,
-            KindFilter::Unknown => false,
-        };
-        kind_matches && self.matches_pattern(found.key)
     }
 }
 
@@ -137,7 +130,7 @@ fn scan_step(
     shard: &Shard,
     db: Db,
     cursor: Cursor,
-    filter: &Filter<'_>,
+    (filter, type_name): (&Filter<'_>, Option<&[u8]>),
     now: u64,
     out: &mut Vec<u8>,
     expired: &mut dyn FnMut(&[u8]),
@@ -145,13 +138,14 @@ fn scan_step(
     // Bulk strings are the same in RESP2 and RESP3.
     let mut bulks = Reply::new(out, Proto::Resp2);
     let mut keys = 0;
-    let next = shard.scan_with_expired(db, cursor, filter.count, &mut |found| {
-        if found.is_over(now) {
-            if filter.matches_pattern(found.key) {
-                expired(found.key);
+    let next = shard.scan_with_expired(db, cursor, filter.count, &mut |record| {
+        let has_type = |name: &[u8]| Type::of(record).name().as_bytes().eq_ignore_ascii_case(name);
+        if record.is_over(now) {
+            if filter.matches_pattern(record.key()) {
+                expired(record.key());
             }
-        } else if filter.matches(found) {
-            bulks.bulk(found.key);
+        } else if type_name.is_none_or(has_type) && filter.matches_pattern(record.key()) {
+            bulks.bulk(record.key());
             keys += 1;
         }
     });
@@ -215,7 +209,7 @@ fn scan_elements(shard: &mut Shard, call: &mut Call<'_, '_>, kind: Kind) {
         Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
     };
     let scanned = if kind == Kind::Hash { Scanned::Hash } else { Scanned::Others };
-    let Some(filter) = Filter::parse_of(call, 3, scanned) else { return };
+    let Some((filter, _)) = Filter::parse_of(call, 3, scanned) else { return };
     let with_values = kind == Kind::Hash && filter.with_values;
     let (mut bytes, mut count) = (Vec::new(), 0);
     // A small set of integers that is scanned in one call is returned in sorted order.
@@ -244,9 +238,9 @@ fn scan_elements(shard: &mut Shard, call: &mut Call<'_, '_>, kind: Kind) {
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`, for this shard only.
 pub fn scan(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(cursor) = cursor_at(call, 1) else { return };
-    let Some(filter) = Filter::parse(call, 2) else { return };
+    let Some((filter, type_name)) = Filter::parse_of(call, 2, Scanned::Keys) else { return };
     let (mut bulks, mut expired) = (Vec::new(), Vec::new());
-    let step = scan_step(shard, call.db, cursor, &filter, call.now, &mut bulks, &mut |key| expired.push(key.to_vec()));
+    let step = scan_step(shard, call.db, cursor, (&filter, type_name), call.now, &mut bulks, &mut |key| expired.push(key.to_vec()));
     // As in Redis, a scan removes the expired keys that it visits.
     for key in expired {
         let key = shard.key(&key);
@@ -271,7 +265,7 @@ pub fn keys(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let mut bulks = Vec::new();
     let (mut cursor, mut found) = (Cursor::default(), 0);
     loop {
-        let step = scan_step(shard, call.db, cursor, &filter, call.now, &mut bulks, &mut |_| {});
+        let step = scan_step(shard, call.db, cursor, (&filter, None), call.now, &mut bulks, &mut |_| {});
         (cursor, found) = (step.next, found + step.keys);
         if cursor == Cursor::default() {
             break;

@@ -15,12 +15,13 @@
 
 use super::source::{ReadError, Source};
 use super::structure::Family;
-use super::{Decoded, STRING_BYTES_MAX, encode, intset, listpack, stream, ziplist, zipmap};
+use super::{Decoded, STRING_BYTES_MAX, encode, listpack, stream, ziplist};
 use crate::collection::field_ttl;
 use crate::collection::pack::{Pack, Packer};
 use crate::collection::stream::{EntryId, NodeLimits, Stream, Toward};
 use crate::number;
-use crate::storage::record::{DEADLINE_BYTES, Deadline, Kind, Tag};
+use crate::storage::record::{DEADLINE_BYTES, Deadline, Kind};
+use crate::value::{Type, ValueType, with_type};
 use std::io::BufRead;
 use std::ops::ControlFlow;
 
@@ -140,12 +141,11 @@ impl<'a> Collection<'a> {
 
     /// Appends the payload that `RESTORE` takes.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode(self.tag(), self.packed, out);
+        encode(self.value_type(), self.packed, out);
     }
 
-    /// The record tag that describes the packed elements.
-    pub(super) fn tag(&self) -> Tag {
-        if self.is_timed { Tag::TIMED_HASH } else { Tag::of(self.kind) }
+    pub(super) fn value_type(&self) -> Type {
+        if self.is_timed { Type::TimedHash } else { Type::of_kind(self.kind) }
     }
 
     /// The packed elements.
@@ -195,7 +195,7 @@ pub(super) enum Read {
 
 /// An RDB encoding of a collection.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Form {
+pub(crate) enum Form {
     /// A count followed by that many elements, or field-value pairs for a hash.
     Plain,
     ScoresInText,
@@ -218,7 +218,7 @@ pub(super) enum Form {
 
 /// The base of encoded field expiry times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Since {
+pub(crate) enum Since {
     /// The Unix epoch.
     Epoch,
     /// The earliest expiry time, which precedes the fields.
@@ -230,31 +230,7 @@ type Visit = fn(&[u8], &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()>;
 
 /// The value type and encoding of an RDB type byte. `None` unless it is a supported collection.
 pub(super) fn form_of(number: u8, family: Family) -> Option<(Kind, Form)> {
-    Some(match number {
-        1 => (Kind::List, Form::Plain),
-        2 => (Kind::Set, Form::Plain),
-        3 => (Kind::SortedSet, Form::ScoresInText),
-        4 => (Kind::Hash, Form::Plain),
-        5 => (Kind::SortedSet, Form::ScoresInDoubles),
-        9 => (Kind::Hash, Form::Blob(zipmap::visit)),
-        10 => (Kind::List, Form::Blob(ziplist::visit)),
-        11 => (Kind::Set, Form::Blob(intset::visit)),
-        12 => (Kind::SortedSet, Form::Blob(ziplist::visit)),
-        13 => (Kind::Hash, Form::Blob(ziplist::visit)),
-        14 => (Kind::List, Form::Nodes),
-        16 => (Kind::Hash, Form::Blob(listpack::visit)),
-        17 => (Kind::SortedSet, Form::Blob(listpack::visit)),
-        18 => (Kind::List, Form::MarkedNodes),
-        20 => (Kind::Set, Form::Blob(listpack::visit)),
-        15 | 19 | 21 => (Kind::Stream, Form::Stream(number)),
-        26 | 27 if family == Family::Redis => (Kind::Stream, Form::Stream(number)),
-        22 if family == Family::Valkey => (Kind::Hash, Form::TimedValkey),
-        22 if family == Family::Redis => (Kind::Hash, Form::Timed(Since::Epoch)),
-        23 if family == Family::Redis => (Kind::Hash, Form::TimedBlob(Since::Epoch)),
-        24 if family == Family::Redis => (Kind::Hash, Form::Timed(Since::First)),
-        25 if family == Family::Redis => (Kind::Hash, Form::TimedBlob(Since::First)),
-        _ => return None,
-    })
+    Type::ALL.iter().find_map(|value_type| with_type!(value_type, T => T::rdb_form(number, family).map(|form| (T::TAG.kind(), form))))
 }
 
 /// The overhead charged per element while reading. It bounds the number of tiny elements, and keeps a re-encoded collection within the

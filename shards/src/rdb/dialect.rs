@@ -6,8 +6,10 @@
 //! - Hashes with field expiry are type 24 in Redis and type 22 in Valkey.
 
 use super::listpack::BackLength;
-use super::{Collection, TYPE_TIMED_HASH, decode, stream};
+use super::{Collection, decode, stream};
+use crate::collection::hash::TimedHashType;
 use crate::storage::record::Kind;
+use crate::value::{Type, ValueType};
 
 /// The server that will read an RDB file or a `DUMP` payload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,11 +42,11 @@ impl Dialect {
 
     /// Whether a payload from our `DUMP` is encoded differently in some dialect.
     pub fn matters_for(payload: &[u8]) -> bool {
-        matches!(payload.first(), Some(&(TYPE_TIMED_HASH | stream::TYPE_WRITTEN | stream::TYPE_WITH_ACTIVE_TIMES)))
+        matches!(payload.first(), Some(&(TimedHashType::RDB_TYPE | stream::TYPE_WRITTEN | stream::TYPE_WITH_ACTIVE_TIMES)))
             && decode(payload).is_ok_and(|value| value.collection().is_some_and(|value| value.depends_on_dialect()))
     }
 
-    pub(super) fn is_valkey(self) -> bool {
+    pub(crate) fn is_valkey(self) -> bool {
         matches!(self, Dialect::Valkey9_0 | Dialect::Valkey9_1)
     }
 
@@ -56,12 +58,12 @@ impl Dialect {
 impl Collection<'_> {
     /// Whether no single encoding of this value is readable by every server.
     pub fn depends_on_dialect(&self) -> bool {
-        self.tag().is_timed() || (self.kind() == Kind::Stream && stream::is_ambiguous(self.packed()))
+        self.value_type() == Type::TimedHash || (self.kind() == Kind::Stream && stream::is_ambiguous(self.packed()))
     }
 
     /// Appends a `RESTORE` payload in the given dialect.
     pub fn encode_for(&self, dialect: Dialect, out: &mut Vec<u8>) {
-        super::encode_for(dialect, self.tag(), self.packed(), out);
+        super::encode_for(dialect, self.value_type(), self.packed(), out);
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::number::Digits;
 
 /// Passes each member to `take` as text. `None` if the encoding is malformed or `take` fails.
-pub(super) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
+pub(crate) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
     let (width, rest) = bytes.split_first_chunk::<4>()?;
     let (count, rest) = rest.split_first_chunk::<4>()?;
     let width = match u32::from_le_bytes(*width) {

@@ -11,7 +11,7 @@ const COUNT_UNKNOWN: u16 = u16::MAX;
 const END: u8 = 0xFF;
 
 /// Passes each entry to `take`, with integers as text. `None` if the encoding is malformed or `take` fails.
-pub(super) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
+pub(crate) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
     let (head, mut rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
     let [total @ .., count_low, count_high] = head;
     if u32::from_le_bytes(*total) as usize != bytes.len() {

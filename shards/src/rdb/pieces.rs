@@ -7,12 +7,11 @@ use super::chunks::Chunks;
 use super::functions::OPCODE_FUNCTION;
 use super::listpack::BackLength;
 use super::writer::{OPCODE_AUX, OPCODE_END, OPCODE_EXPIRE_MS, OPCODE_SELECT_DB};
-use super::{Dialect, VERSION_WRITTEN, crc64_append, encode_elements, encode_length, encode_text_plain, encode_value, stream, type_of};
+use super::{Dialect, Encoder, VERSION_WRITTEN, crc64_append, encode_length, encode_text_plain, format_of, stream};
 use crate::collection::field_ttl;
-use crate::collection::pack::Pack;
 use crate::key::Db;
 use crate::snapshot::{Assembly, Extent, SnapshotItem};
-use crate::storage::record::{FieldEnds, Kind, Tag};
+use crate::value::Type;
 use crate::wal::LogError;
 
 /// Encodes one shard's keys as RDB fragments. Large collections span fragments (see [`Leaf::is_open`]); other large records are
@@ -69,11 +68,11 @@ impl Leaf {
 
     fn add_item(&mut self, assembly: &mut Assembly, item: &SnapshotItem<'_>) -> Result<(), LogError> {
         let Some((db, record, extent)) = assembly.add(item)? else { return Ok(()) };
+        let (value_type, value) = (Type::of(record), Type::of(record).split(record.value()).1);
         // Field expiry times are omitted, because servers before Redis 7.4 would reject the whole file.
-        let without_deadlines =
-            FieldEnds::take(record.value()).filter(|_| record.tag().is_timed()).map(|(_, packed)| field_ttl::without_deadlines(packed));
-        let (tag, value) = (Tag::of(record.kind()), without_deadlines.as_deref().unwrap_or(record.value()));
-        if self.back == BackLength::Placeholder && tag.kind() == Kind::Stream && stream::is_ambiguous(value) {
+        let without_deadlines = record.tag().is_timed().then(|| field_ttl::without_deadlines(value));
+        let (value_type, value) = without_deadlines.as_deref().map_or((value_type, value), |value| (Type::Hash, value));
+        if self.back == BackLength::Placeholder && value_type == Type::Stream && stream::is_ambiguous(value) {
             let key = (db, record.key().into());
             if self.deferred.last() != Some(&key) {
                 self.deferred.push(key);
@@ -82,7 +81,7 @@ impl Leaf {
         if extent == Extent::Next {
             match *item {
                 SnapshotItem::StreamPart { rest, .. } => self.stream.add(value, rest, self.back, encode_text_plain, &mut self.out),
-                _ => encode_elements(tag, &Pack::trusted(value), 0, encode_text_plain, self.out.end()),
+                _ => encoder(self.back, self.out.end()).elements(value_type, value),
             }
             return Ok(());
         }
@@ -99,18 +98,16 @@ impl Leaf {
             out.push(OPCODE_EXPIRE_MS);
             out.extend_from_slice(&deadline.0.to_le_bytes());
         }
-        out.push(type_of(Dialect::default(), tag));
+        out.push(format_of(Dialect::default(), value_type).0);
         encode_text_plain(record.key(), out);
         if let SnapshotItem::StreamPart { rest, .. } = *item {
             self.stream = stream::Parts::default();
             self.stream.add(value, rest, self.back, encode_text_plain, &mut self.out);
         } else if let Extent::First(total) = extent {
             encode_length(total as usize, out);
-            encode_elements(tag, &Pack::trusted(value), 0, encode_text_plain, out);
-        } else if tag.kind() == Kind::Stream {
-            stream::encode(value, self.back, encode_text_plain, out);
+            encoder(self.back, out).elements(value_type, value);
         } else {
-            encode_value(Dialect::default(), tag, value, encode_text_plain, out);
+            encoder(self.back, out).value(value_type, value);
         }
         Ok(())
     }
@@ -157,6 +154,10 @@ impl Leaf {
     }
 }
 
+fn encoder(back: BackLength, out: &mut Vec<u8>) -> Encoder<'_> {
+    Encoder { dialect: Dialect::default(), back, text: encode_text_plain, out }
+}
+
 /// Writes the header, terminator and checksum around the fragments.
 #[derive(Debug)]
 pub struct Binding {
@@ -195,7 +196,7 @@ mod tests {
     use crate::collection::stream::{ConsumerTimes, EntryId, Group, NodeLimits, Pending, Stream, Toward};
     use crate::key::{KeySeed, PartitionId};
     use crate::rdb::{Entry, Item, Reader, Value};
-    use crate::shard::{Deadline, Expiry, Shard, ShardConfig};
+    use crate::shard::{Deadline, Expiry, Kind, Shard, ShardConfig};
     use crate::snapshot::Step;
     use std::collections::BTreeMap;
 

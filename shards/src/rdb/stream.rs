@@ -16,7 +16,7 @@ mod parts;
 use super::collection::{INVALID_ENCODING, Read};
 use super::listpack::{self, BackLength, Listpack};
 use super::source::{ReadError, Source};
-use super::{Decoded, STRING_BYTES_MAX, VERSION_WRITTEN, append_footer, encode_length, encode_text};
+use super::{Decoded, Encoder, STRING_BYTES_MAX, VERSION_WRITTEN, append_footer, encode_length, encode_text};
 use crate::collection::stream::{ConsumerTimes, Entry, EntryId, Group, NodeLimits, Pending, Stream, Toward};
 use crate::number::{self, Digits};
 use crate::storage::record::Kind;
@@ -27,7 +27,7 @@ use std::ops::ControlFlow;
 pub(super) use parts::Parts;
 
 /// The type that we write, which every server with the same stream features can read.
-pub(super) const TYPE_WRITTEN: u8 = 19;
+pub(crate) const TYPE_WRITTEN: u8 = 19;
 
 /// The type and RDB version of Redis 7.2. Only `DUMP` writes them.
 pub(super) const TYPE_WITH_ACTIVE_TIMES: u8 = 21;
@@ -43,10 +43,10 @@ const FLAG_SAME_FIELDS: i64 = 2;
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
 
-/// Appends the encoding of a packed stream. `text` encodes strings.
-pub(super) fn encode(packed: &[u8], back: BackLength, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
+/// Appends the encoding of a packed stream.
+pub(crate) fn encode(packed: &[u8], encoder: &mut Encoder<'_>) {
     let stream = Stream::unpack(packed, NodeLimits::default()).expect("a stream that we packed is valid");
-    encode_stream(&stream, false, back, text, out);
+    encode_stream(&stream, false, encoder.back, encoder.text, encoder.out);
 }
 
 /// The `DUMP` payload of a stream whose consumers' active times would be lost in type 19. `None` for other streams.

@@ -39,7 +39,7 @@ impl OtherKind {
 
 /// Which server wrote the file. Type numbers diverge after RDB 11.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Family {
+pub(crate) enum Family {
     Redis,
     Valkey,
 }
@@ -63,7 +63,7 @@ const DOUBLE_BYTES: u64 = 8;
 /// Skips a value whose type byte `kind` has been read. Not for the types that [`super::collection::form_of`] knows.
 pub(super) fn skip_value<R: BufRead>(source: &mut Source<R>, kind: u8, family: Family) -> Result<OtherKind, ReadError> {
     match kind {
-        7 => {
+        super::TYPE_MODULE => {
             source.length()?;
             skip_module_data(source).map(|()| OtherKind::Module)
         }

@@ -4,8 +4,8 @@
 
 use super::collection::Collection;
 use super::functions::OPCODE_FUNCTION;
-use super::{Dialect, VERSION_VALKEY, VERSION_WRITTEN, crc64_append, encode_length, encode_text, encode_value, type_of};
-use crate::storage::record::{Kind, Tag};
+use super::{Dialect, Encoder, VERSION_VALKEY, VERSION_WRITTEN, crc64_append, encode_length, encode_text, format_of};
+use crate::value::Type;
 use std::io::{self, Write};
 
 pub(super) const OPCODE_AUX: u8 = 250;
@@ -67,22 +67,22 @@ impl<W: Write> Writer<W> {
 
     /// Writes a string key, with an optional expiry time in Unix milliseconds.
     pub fn string(&mut self, key: &[u8], value: &[u8], expires_at_ms: Option<u64>) -> io::Result<()> {
-        self.key(Tag::of(Kind::String), key, value, expires_at_ms)
+        self.key(Type::String, key, value, expires_at_ms)
     }
 
     /// Writes a collection key.
     pub fn collection(&mut self, key: &[u8], value: &Collection<'_>, expires_at_ms: Option<u64>) -> io::Result<()> {
-        self.key(value.tag(), key, value.packed(), expires_at_ms)
+        self.key(value.value_type(), key, value.packed(), expires_at_ms)
     }
 
-    fn key(&mut self, tag: Tag, key: &[u8], value: &[u8], expires_at_ms: Option<u64>) -> io::Result<()> {
+    fn key(&mut self, value_type: Type, key: &[u8], value: &[u8], expires_at_ms: Option<u64>) -> io::Result<()> {
         if let Some(at_ms) = expires_at_ms {
             self.buffer.push(OPCODE_EXPIRE_MS);
             self.buffer.extend_from_slice(&at_ms.to_le_bytes());
         }
-        self.buffer.push(type_of(self.dialect, tag));
+        self.buffer.push(format_of(self.dialect, value_type).0);
         encode_text(key, &mut self.buffer);
-        encode_value(self.dialect, tag, value, encode_text, &mut self.buffer);
+        Encoder::new(self.dialect, &mut self.buffer).value(value_type, value);
         self.flush_if_full()
     }
 

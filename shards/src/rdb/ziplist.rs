@@ -13,7 +13,7 @@ const END: u8 = 0xFF;
 const LONG_PREV_LEN: u8 = 0xFE;
 
 /// Passes each entry to `take`, with integers as text. `None` if the encoding is malformed or `take` fails.
-pub(super) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
+pub(crate) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
     let (head, mut rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
     let word = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]) as usize;
     if word(0) != bytes.len() {

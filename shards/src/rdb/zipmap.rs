@@ -9,7 +9,7 @@ const LONG: u8 = 0xFE;
 const END: u8 = 0xFF;
 
 /// Passes alternating fields and values to `take`. `None` if the encoding is malformed or `take` fails.
-pub(super) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
+pub(crate) fn visit(bytes: &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
     let (count, mut rest) = bytes.split_first()?;
     let mut seen = 0usize;
     while *rest.first()? != END {

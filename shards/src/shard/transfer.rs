@@ -20,7 +20,7 @@ impl Shard {
     /// the bytes are not a valid record.
     pub fn import(&mut self, db: Db, key: &Key<'_>, record: &[u8], now: u64) -> Result<(), MalformedRecord> {
         let record = Record::check(record)?;
-        let large = self.unpacked_if_collection(record.tag(), record.value());
+        let large = self.unpack_if_large(record.tag(), record.value());
         if large.is_none() && self.locate(db, key).is_none() && record.key() == key.bytes {
             // The layout is canonical, so the bytes can be copied unchanged.
             self.changes += 1;
@@ -41,7 +41,7 @@ impl Shard {
             return Ok(());
         }
         let expiry = record.deadline().map_or(Expiry::Never, Expiry::At);
-        self.put_either(db, key, record.tag(), record.value(), large, expiry, now);
+        self.put_tagged(db, key, record.tag().with_large(large.is_some()), large.as_deref().unwrap_or(record.value()), expiry, now);
         self.set_access(db, key, record.access());
         Ok(())
     }

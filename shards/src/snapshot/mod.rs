@@ -395,7 +395,7 @@ impl Assembly {
     fn add_stream_part(&mut self, db: Db, rest: StreamRest, record: Record<'_>) -> Result<Extent, LogError> {
         let head = (record.tag(), record.deadline(), record.key().into());
         let extent = match &self.parts {
-            _ if record.kind() != Kind::Stream => return Err(LogError::new(0, PART_OUT_OF_SEQUENCE)),
+            _ if record.tag() != Tag::of(Kind::Stream) => return Err(LogError::new(0, PART_OUT_OF_SEQUENCE)),
             None => Extent::FirstOfStream,
             Some(parts) if rest < parts.rest && (parts.db, &parts.head) == (db, &head) => Extent::Next,
             Some(_) => return Err(LogError::new(0, PART_OUT_OF_SEQUENCE)),

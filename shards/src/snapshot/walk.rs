@@ -396,7 +396,7 @@ impl Shard {
             }
             let record = self.record(*handle);
             let whole = self.whole(record);
-            // A large collection that is not emitted in parts is short.
+            // Slices are read from the record, which does not hold a large value.
             if whole.len() <= RECORD_BYTES_WHOLE_MAX || record.tag().is_large() {
                 walk.emit(*db, Record::trusted(&whole));
             } else {

@@ -9,8 +9,8 @@
 //! 16-byte key with a 16-byte value takes 38 bytes, or 44 with an expiry time. Records in the shard's heap are trusted; all others
 //! must first pass [`Record::check`], which validates the layout and lengths.
 
-use crate::collection::field_ttl;
 use crate::collection::pack::Pack;
+use crate::value::Type;
 use rkyv::Portable;
 use rkyv::bytecheck::CheckBytes;
 use rkyv::rancor;
@@ -60,15 +60,24 @@ impl Tag {
     /// The tag of a packed hash with field TTLs.
     pub(crate) const TIMED_HASH: Tag = Tag(Kind::Hash as u8 | FLAG_EXTENDED);
 
+    /// The tag of every type that has no [`Kind`]. The value starts with the type's extension code, as a varint.
+    pub(crate) const EXTENSION: Tag = Tag(KIND_EXTENSION);
+
     /// This tag with the large flag set or cleared.
     #[inline]
     pub(crate) fn with_large(self, is_large: bool) -> Tag {
         Tag(if is_large { self.0 | KIND_LARGE } else { self.0 & !KIND_LARGE })
     }
 
+    /// An extension type counts as a stream, so that the commands of all other types reject it. Stream commands compare the whole tag.
     #[inline]
     pub(crate) fn kind(self) -> Kind {
-        Kind::ALL[usize::from(self.0 & KIND_MASK & !KIND_LARGE)]
+        const KINDS: [Kind; 7] = [Kind::String, Kind::List, Kind::Set, Kind::SortedSet, Kind::Hash, Kind::Stream, Kind::Stream];
+        KINDS[usize::from(self.0 & KIND_MASK & !KIND_LARGE)]
+    }
+
+    pub(crate) fn is_extension(self) -> bool {
+        self.with_large(false) == Tag::EXTENSION
     }
 
     /// Whether it is a hash with field TTLs, whose value is prefixed with [`FieldEnds`].
@@ -199,6 +208,8 @@ pub(crate) const DEADLINE_BYTES: usize = 6;
 const _: () = assert!(HEAD_BYTES == 6 && LONG_BYTES == 8 && align_of::<Head>() == 1 && align_of::<LongLengths>() == 1);
 
 const KIND_MASK: u8 = 0x0F;
+/// The last usable type code: 7 with [`KIND_LARGE`] would be [`KIND_DEAD`].
+const KIND_EXTENSION: u8 = 0x06;
 /// The value is a large collection's ID.
 const KIND_LARGE: u8 = 0x08;
 /// A deleted record's slot, reserved until the wheel drops its handle.
@@ -272,9 +283,7 @@ impl<'a> Record<'a> {
     pub(crate) fn check(bytes: &'a [u8]) -> Result<Record<'a>, MalformedRecord> {
         let head = bytes.get(..HEAD_BYTES).ok_or(MalformedRecord)?;
         let head = rkyv::access::<Head, rancor::Failure>(head).map_err(|_| MalformedRecord)?;
-        let Some(kind) = Kind::ALL.get(usize::from(head.kind_flags & KIND_MASK)) else { return Err(MalformedRecord) };
-        let is_timed = head.kind_flags & FLAG_EXTENDED != 0;
-        if head.kind_flags & FLAG_ARMED != 0 || (is_timed && *kind != Kind::Hash) {
+        if head.kind_flags & (FLAG_ARMED | KIND_LARGE) != 0 {
             return Err(MalformedRecord);
         }
         let record = Record(bytes);
@@ -283,11 +292,7 @@ impl<'a> Record<'a> {
         }
         let is_long = head.kind_flags & FLAG_LONG != 0;
         let blank = head.key_bytes == 0 && head.value_bytes == 0;
-        let is_valid = match kind {
-            Kind::String => true,
-            _ if is_timed => field_ttl::check(record.value()),
-            _ => Pack::check(*kind, record.value()),
-        };
+        let is_valid = Type::identify(record.tag(), record.value()).is_some_and(|value_type| value_type.is_valid(record.value()));
         if is_long != record.shape().is_long() || (is_long && !blank && !record.deadline().is_some_and(Deadline::is_wide)) || !is_valid {
             return Err(MalformedRecord);
         }
@@ -579,7 +584,8 @@ mod tests {
             assert!(Record::check(&good[..len]).is_err(), "truncated to {len}");
         }
         for (flags, why) in [
-            (0x16, "unknown kind"),
+            (0x16, "unknown extension code"),
+            (0x17, "unknown kind"),
             (0x11, "not a list"),
             (0x18, "large"),
             (0x1F, "dead"),

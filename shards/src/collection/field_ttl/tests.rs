@@ -3,6 +3,7 @@
 use super::*;
 use crate::key::{Db, KeySeed};
 use crate::shard::{Deadline, Shard, ShardConfig};
+use crate::value::Type;
 
 const DB: Db = Db(0);
 const NOW: u64 = 2_000_000_000_000;
@@ -97,14 +98,14 @@ fn malformed_bytes_are_rejected() {
     let mut packer = Packer::default();
     fields.iter().for_each(|(name, deadline)| packer.push_pair(name, &stored(b"v", *deadline)));
     let good = value_of(&packer.finish());
-    assert!(check(&good));
-    assert!((0..good.len()).all(|length| !check(&good[..length])));
+    assert!(Type::TimedHash.is_valid(&good));
+    assert!((0..good.len()).all(|length| !Type::TimedHash.is_valid(&good[..length])));
     for place in [0, 6] {
         let mut bad = good.clone();
         bad[place] = 9;
-        assert!(!check(&bad), "expiry bounds that do not match the fields");
+        assert!(!Type::TimedHash.is_valid(&bad), "expiry bounds that do not match the fields");
     }
     let mut packer = Packer::default();
     packer.push_pair(b"a", b"short");
-    assert!(!check(&[&[0; 12][..], &packer.finish()].concat()), "a value without an expiry prefix");
+    assert!(!Type::TimedHash.is_valid(&[&[0; 12][..], &packer.finish()].concat()), "a value without an expiry prefix");
 }

@@ -57,11 +57,6 @@ impl List {
         self.snapshot = Some(Box::default());
     }
 
-    /// Ends the snapshot, finished or not.
-    pub(crate) fn end_snapshot(&mut self) {
-        self.snapshot = None;
-    }
-
     /// Memory saved for the snapshot, or `None` if there is none in progress.
     pub(crate) fn snapshot_saved_bytes(&self) -> Option<usize> {
         self.snapshot.as_ref().map(|snapshot| snapshot.saved_bytes)

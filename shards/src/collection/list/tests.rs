@@ -83,7 +83,7 @@ fn apply(list: &mut List, heap: &mut Heap, model: &mut VecDeque<Vec<u8>>, step: 
             let (start, stop) = (head.min(model.len()), model.len().saturating_sub(tail));
             let keep = start..stop.max(start);
             if let Some(mut cut) = list.trim(heap, keep.clone()) {
-                cut.check();
+                cut.check(heap);
                 while cut.free_some(heap, 100) > 0 {}
             }
             model.truncate(keep.end);
@@ -100,7 +100,7 @@ proptest! {
         let (mut heap, mut list, mut model) = (Heap::new(), List::default(), VecDeque::new());
         for step in steps {
             apply(&mut list, &mut heap, &mut model, step);
-            list.check();
+            list.check(&heap);
             prop_assert_eq!(list.len(), model.len());
             prop_assert_eq!(list.bytes(), heap.bytes_directories());
             for probe in &probes {
@@ -122,7 +122,7 @@ fn bytes_of(count: usize, bytes: usize, make: impl Fn(&mut List, &mut Heap, &[u8
     for _ in 0..count {
         make(&mut list, &mut heap, &vec![b'x'; bytes]);
     }
-    list.check();
+    list.check(&heap);
     assert_eq!(list.len(), count);
     list.bytes()
 }
@@ -154,7 +154,7 @@ fn middle_edits_leave_no_small_nodes() {
         list.push(&mut heap, End::Tail, &[b'a' + u8::from(number % 50 > 0)]);
     }
     assert_eq!(list.remove_equal(&mut heap, b"b", usize::MAX, End::Head), 98_000);
-    list.check();
+    list.check(&heap);
     assert!(list.nodes.len() < 10, "{} nodes", list.nodes.len());
     assert!(list.bytes() < 2000 * 3 * 4, "{} bytes", list.bytes());
 }
@@ -174,7 +174,7 @@ fn push_and_pop_do_not_leak_memory() {
         }
         assert!(list.bytes() <= full + 2 * NODE_BYTES, "{} after {full}", list.bytes());
         while list.pop(&mut heap, pop, |_| {}) {}
-        list.check();
+        list.check(&heap);
         assert!(list.bytes() <= NODE_BYTES, "an empty list uses {} bytes", list.bytes());
     }
 }

@@ -16,15 +16,7 @@ pub(super) enum Undo {
 }
 
 impl List {
-    pub(in crate::collection) fn set_undo_active(&mut self, is_active: bool) {
-        self.undo.set_active(is_active);
-    }
-
-    pub(in crate::collection) fn is_undo_active(&self) -> bool {
-        self.undo.is_active()
-    }
-
-    pub(in crate::collection) fn undo(&mut self, heap: &mut Heap) {
+    pub(super) fn undo(&mut self, heap: &mut Heap) {
         for entry in self.undo.take() {
             match entry {
                 Undo::Pop(end) => assert!(self.pop(heap, end, |_| {}), "the pushed element is there"),

@@ -330,7 +330,7 @@ impl Row {
         assert_eq!(self.nodes.iter().map(Node::buffer_bytes).sum::<usize>(), self.buffer_bytes);
     }
 
-    /// See [`Large::defrag`](crate::collection::Large::defrag).
+    /// See [`LargeValue::defrag`](crate::value::LargeValue::defrag).
     pub(super) fn defrag(&mut self, pass: &mut Relocation, cursor: u64) -> Option<u64> {
         pass.reallocate_node(&mut self.nodes, cursor, Node::reallocate)
     }

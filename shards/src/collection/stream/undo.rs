@@ -17,17 +17,13 @@ pub(super) enum Undo {
 }
 
 impl Stream {
-    pub(in crate::collection) fn set_undo_active(&mut self, is_active: bool) {
+    pub(super) fn set_undo_active(&mut self, is_active: bool) {
         self.entries.set_undo_active(is_active);
         self.undo.set_active(is_active);
         self.undo.record(|| Undo::Metadata { last: self.last, last_removed: self.last_removed, added: self.added });
     }
 
-    pub(in crate::collection) fn is_undo_active(&self) -> bool {
-        self.undo.is_active()
-    }
-
-    pub(in crate::collection) fn undo(&mut self) {
+    pub(super) fn undo(&mut self) {
         self.entries.undo();
         for entry in self.undo.take() {
             match entry {

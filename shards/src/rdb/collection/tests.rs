@@ -1,7 +1,7 @@
 //! Decoding tests for every collection encoding, with valid and corrupt input.
 
 use super::*;
-use crate::rdb::{Decoded, RdbError, crc64, decode, encode_length, encode_text};
+use crate::rdb::{Decoded, RdbError, crc64, decode, encode_length, encode_text, intset, zipmap};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
@@ -410,7 +410,7 @@ proptest! {
         // The encoder writes the first of these forms.
         if let Decoded::TimedHash(packed) = &expected {
             let mut written = Vec::new();
-            encode(Tag::TIMED_HASH, packed, &mut written);
+            encode(Type::TimedHash, packed, &mut written);
             prop_assert_eq!(&written, &forms[0]);
         }
     }
@@ -466,7 +466,7 @@ proptest! {
             }
             let packed = packer.finish();
             let mut payload = Vec::new();
-            encode(Tag::of(kind), &packed, &mut payload);
+            encode(Type::of_kind(kind), &packed, &mut payload);
             prop_assert_eq!(decode(&payload), Ok(Decoded::Collection { kind, packed }));
         }
     }
