@@ -6,6 +6,8 @@
 //!
 //! Dispatch is static: `with_type!` and `with_large!` expand to a `match`. Handlers that know their type use neither.
 
+#[cfg(test)]
+pub(crate) mod samples;
 pub(crate) mod string;
 
 use crate::collection::members::Members;
@@ -86,6 +88,7 @@ value_types! { $
     SortedSet => crate::collection::sorted_set::SortedSetType,
     Stream => crate::collection::stream::StreamType,
     String => crate::value::string::StringType,
+    #[cfg(test)] Samples => crate::value::samples::SamplesType,
 }
 
 /// Receives the arguments of one command at a time.
