@@ -57,7 +57,7 @@ pub(super) fn auth<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
 
 /// Authenticates the connection, and charges it to its new user. Returns `None` while verification continues in the background.
 fn log_in<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, user: Option<&[u8]>, secret: &[u8]) -> Option<Result<(), String>> {
-    Some(ctx.log_in(request, user, secret)?.and_then(|()| ctx.admit().map_err(|error| error.to_string())))
+    Some(ctx.log_in(request, user, secret)?.and_then(|()| ctx.admit_connection().map_err(|error| error.to_string())))
 }
 
 /// `HELLO [protover [AUTH username password] [SETNAME clientname]]`
@@ -194,7 +194,7 @@ pub(super) fn reset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
     if let Some(names) = &mut conn.names {
         **names = Names { name: String::new(), ..std::mem::take(&mut **names) };
     }
-    match ctx.admit() {
+    match ctx.admit_connection() {
         Ok(()) => Reply::new(out, Proto::Resp2).status("RESET"),
         Err(error) => Reply::new(out, Proto::Resp2).error(&error.to_string()),
     }

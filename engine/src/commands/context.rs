@@ -4,6 +4,7 @@
 //! shard, other connections or a subsystem's state, so this file is the complete interface between commands and the engine.
 
 use super::GatherCallback;
+use crate::exec::admission::{Admission, Source};
 use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::engine_commands::OnGathered;
 use crate::mesh::scatter_gather::ShardQuery;
@@ -211,7 +212,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         fn migrate(&mut self, plan: Plan, keys: Vec<DbKey>, reply: &mut Reply<'_>);
         fn enter_namespace(&mut self, db: Db) -> bool;
         fn leave_namespace(&mut self);
-        fn admit(&mut self) -> Result<(), AdmissionError>;
+        fn admit_connection(&mut self) -> Result<(), AdmissionError>;
         fn charge_connection(&mut self) -> Result<(), Refusal>;
         fn load_script(&mut self, text: &[u8]) -> Result<Digest, String>;
         fn client_line(&self) -> Option<String>;
@@ -251,7 +252,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         fn flush_monitor_feed(&mut self);
         fn with_libraries(&mut self, show: impl FnOnce(&[(&[u8], &Library)]));
         fn check_script(&mut self, request: &Request) -> Result<scripts::Flags, String>;
-        fn script_error(&mut self, flags: scripts::Flags) -> Option<&'static [u8]>;
+        fn admit(&mut self, source: Source<'_>, request: &Request) -> Admission;
         fn watch_local_keys(&mut self, keys: &[DbKey]) -> Vec<Watched>;
         fn send_unwatch(&mut self, watched: Vec<Watched>);
     });

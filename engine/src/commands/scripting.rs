@@ -1,6 +1,7 @@
 //! `EVAL`, `EVALSHA` and `SCRIPT`. Scripts run in [`crate::scripting::host`].
 
 use crate::commands::CommandContext;
+use crate::exec::admission::{Admission, Source};
 use crate::mesh::scatter_gather::{Killed, ShardQuery, ShardResponse};
 use crate::txn::multi::Transaction;
 use crate::txn::multi::session::RunningExec;
@@ -20,8 +21,8 @@ pub(super) fn eval<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
         Ok(flags) => flags,
         Err(error) => return reply.error(&error),
     };
-    if let Some(why) = ctx.script_error(flags) {
-        return reply.raw(why);
+    if let Admission::Reject(error) = ctx.admit(Source::ScriptStart(flags), request) {
+        return reply.raw(&error);
     }
     let node = ctx.sees_cluster().then_some(ctx.core_id());
     if node.is_some() {

@@ -1,9 +1,10 @@
 //! The general request path and the handlers for mesh messages. [`crate::exec::pipeline`] has the fast path.
 
 use crate::commands::CommandContext;
+use crate::exec::admission::{Admission, Source};
 use crate::exec::blocking::may_wait;
 use crate::exec::commit_queue::CommitWaiter;
-use crate::exec::executor::{Executor, OUT_OF_MEMORY, TOO_FEW_REPLICAS, error_prefix, first_key};
+use crate::exec::executor::{error_prefix, first_key};
 use crate::exec::pipeline::Route;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, MessageBatch};
@@ -37,38 +38,51 @@ struct Span {
 }
 
 impl<K: Kernel> Core<K> {
-    /// Executes or forwards one request. An immediate reply is appended to `output`.
-    pub(crate) fn dispatch(&mut self, id: ConnId, route: Route, request: Request, hash: u32, slot: Slot, output: &mut Vec<u8>) {
+    /// Executes, forwards or rejects one request, or returns why it must wait. An immediate reply is appended to `output`.
+    pub(crate) fn dispatch(
+        &mut self,
+        id: ConnId,
+        route: Route,
+        request: Request,
+        key: (u32, Slot),
+        output: &mut Vec<u8>,
+    ) -> Option<Stalls> {
+        if self.is_invalid_from_replica(id, route, request.command) {
+            self.close(id);
+            return None;
+        }
+        if route != Route::Unresolved {
+            self.connection(id)?.last_command = Some(request.command);
+        }
+        let error = match self.admit(Source::Client { conn: id, route, slot: key.1 }, &request) {
+            Admission::Run => Vec::new(),
+            Admission::Wait(reason) => return Some(reason),
+            Admission::Reject(error) => error,
+        };
+        self.answer_request(id, route, request, key, error, output);
+        None
+    }
+
+    /// `reply` holds the error if the request was rejected, and is empty otherwise.
+    fn answer_request(&mut self, id: ConnId, route: Route, request: Request, key: (u32, Slot), mut reply: Vec<u8>, output: &mut Vec<u8>) {
         let Some(conn) = self.connection(id) else { return };
         conn.totals.commands += 1;
-        let authenticated = conn.authenticated;
-        if route != Route::Unresolved {
-            conn.last_command = Some(request.command);
-            let in_multi = conn.modes.has(Modes::MULTI);
-            if let Some(caching) = conn.caching.as_deref_mut() {
-                caching.begin(COMMANDS_BY_NUMBER[usize::from(request.command)], in_multi);
-            }
+        let ((hash, slot), command, in_multi) = (key, request.command, conn.modes.has(Modes::MULTI));
+        if let Some(caching) = conn.caching.as_deref_mut().filter(|_| route != Route::Unresolved) {
+            caching.begin(COMMANDS_BY_NUMBER[usize::from(command)], in_multi);
         }
         if matches!(route, Route::Engine | Route::Everywhere | Route::CrossShard | Route::Wait(_)) {
             // These routes may complete synchronously, so earlier replies must already be in the connection's output.
             conn.output.append(output);
         }
+        conn.modes.set(Modes::ANSWERING, true);
         self.executor.metrics.count_requests(request.db, 1);
-        let command = request.command;
-        if self.is_invalid_from_replica(id, route, command) {
-            return self.close(id);
-        }
-        if let Some(conn) = self.connection(id) {
-            conn.modes.set(Modes::ANSWERING, true);
-        }
         let span = self.begin_span(id, command);
         self.executor.noticed = None;
         let is_audited_command =
             route != Route::Unresolved && self.clients.get(id).is_some_and(|conn| self.audit.begin(&context!(self), conn, &request));
         let skip_before = self.connection(id).is_some_and(|conn| conn.modes.has(Modes::REPLY_SKIP));
-        let mut reply = Vec::new();
         let mut until = Lsn(0);
-        self.refuse(id, route, &request, slot, authenticated, &mut Reply::new(&mut reply, request.proto));
         if !reply.is_empty() {
             let rejected = match resolve(request.args()) {
                 Resolved::Command(command) | Resolved::WrongArity { command } => Some(command),
@@ -113,7 +127,7 @@ impl<K: Kernel> Core<K> {
                     self.serve(id, request, &mut reply);
                     until = self.executor.take_depends();
                 }
-                Route::Unresolved | Route::Moved | Route::CrossSlot => unreachable!("refused above"),
+                Route::Unresolved | Route::Moved | Route::CrossSlot => unreachable!("these routes are not admitted"),
             }
         }
         // The flag is still set if the request was forwarded or rejected.
@@ -210,82 +224,6 @@ impl<K: Kernel> Core<K> {
             tracing::warn!("a replica sent a command other than REPLCONF; connection closed");
         }
         is_odd
-    }
-
-    /// The error reply for client writes, while a failed snapshot or a lack of replicas prevents them.
-    #[inline]
-    pub(crate) fn write_error(&self) -> Option<&'static [u8]> {
-        const SNAPSHOT_FAILED: &[u8] =
-            b"-MISCONF the last snapshot failed: writes are rejected until one succeeds (stop-writes-on-bgsave-error); see the log\r\n";
-        if self.shared.snapshots.blocks_writes(&self.executor.settings) {
-            return Some(SNAPSHOT_FAILED);
-        }
-        self.lacks_replicas().then_some(TOO_FEW_REPLICAS)
-    }
-
-    /// Writes an error to `reply` if the request must be rejected.
-    fn refuse(&mut self, id: ConnId, route: Route, request: &Request, slot: Slot, authenticated: bool, reply: &mut Reply<'_>) {
-        if route == Route::Unresolved {
-            return resolve(request.args()).refuse(request.args(), reply);
-        }
-        let (command, properties) = (COMMANDS_BY_NUMBER[usize::from(request.command)], properties_of(request.command));
-        let awaits_gateway_secret = self.connection(id).is_some_and(|conn| conn.awaits_gateway_secret());
-        if (!authenticated && !command.flags.has(Flags::NO_AUTH)) || (awaits_gateway_secret && properties.action != Action::GatewayLogin) {
-            return reply.error("NOAUTH Authentication required.");
-        }
-        if let Some(why) = self.denial(id, request.command, request.args()) {
-            return reply.error_bytes(&why);
-        }
-        if route != Route::CrossSlot
-            && let Some(why) = self.partition_error(id, request)
-        {
-            return reply.error(&why);
-        }
-        if !self.connection(id).is_some_and(|conn| conn.modes.has(Modes::SOURCE))
-            && let Some(why) = self.replica_error(id, request)
-        {
-            return reply.error(&why);
-        }
-        if self.is_loading() && !command.flags.has(Flags::LOADING) {
-            return reply.error("LOADING Corewheel is loading the dataset in memory");
-        }
-        if self.connection(id).is_some_and(|conn| conn.modes.has(Modes::CONFINED)) && !properties.has(Attribute::ForSubscribers) {
-            return reply.error(&format!(
-                "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
-                command.full_name
-            ));
-        }
-        let is_any_busy = self.shared.busy_scripts.is_held() && !command.flags.has(Flags::ALLOW_BUSY);
-        let is_ours = matches!(route, Route::Own | Route::Everywhere) || route == Route::Wait(Some(self.id));
-        if is_any_busy || (self.transfer.is_busy() && is_ours) {
-            return reply.raw(BUSY);
-        }
-        let is_write = |request: &Request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::WRITE);
-        if let Some(error) = self.write_error()
-            && (is_write(request) || self.queued_by(id, request).iter().any(is_write))
-            && !self.connection(id).is_some_and(|conn| conn.modes.has(Modes::SOURCE))
-        {
-            return reply.raw(error);
-        }
-        match route {
-            Route::CrossSlot => reply.error("CROSSSLOT Keys in request don't hash to the same slot"),
-            Route::Moved => {
-                let owner = self.placement.core_of(slot);
-                let (host, port) = self.node_address(id, owner);
-                reply.error(&format!("MOVED {} {host}:{port}", slot.0));
-            }
-            Route::Engine if command.flags.has(Flags::DENYOOM) && !self.executor.has_room(self.now.wall.0) => reply.raw(OUT_OF_MEMORY),
-            Route::CrossShard | Route::Wait(None) if command.flags.has(Flags::WRITE) => {
-                // Check now: once started, a cross-shard write must succeed on every core.
-                let Executor { journal, .. } = &self.executor;
-                let unlogged = if journal.is_on() { journal.refusal(command, request.args(), request.db, 0) } else { None };
-                let now = self.now.wall.0;
-                if let Some(why) = unlogged.or_else(|| self.executor.size_limit_error(command, request.args(), request.db, now)) {
-                    reply.raw(why);
-                }
-            }
-            _ => {}
-        }
     }
 
     /// Reports a protocol error and closes the connection.

@@ -4,6 +4,7 @@
 
 mod changes;
 
+use crate::exec::admission::shard::{Demand, NEEDS_ADMISSION};
 use crate::exec::blocking::is_null_reply;
 use crate::namespaces::quota::Quotas;
 use crate::psync::primary::Effects;
@@ -17,7 +18,7 @@ use config::settings::Settings;
 use persistence::scan_lock::ScanLock;
 use persistence::server::ShardState;
 use persistence::wal::buffer::WalBuffer;
-use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, keys_of};
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, keys_of};
 use shards::wal::Lsn;
 use shards::wire::Args;
 use shards::{Db, Key, KeySeed, Shard, ShardConfig, Slot};
@@ -89,9 +90,6 @@ pub struct TimingBatch {
 /// The lowest slow threshold that allows batched timing.
 const TIMING_BATCH_SLOW_NS_MIN: u64 = 1_000_000;
 
-/// A command with one of these flags checks the memory limit.
-pub(crate) const MAY_ALLOCATE: Flags = Flags::DENYOOM.and(Flags::MAY_GROW);
-
 /// The error for a command that may allocate when memory is exhausted.
 pub const OUT_OF_MEMORY: &[u8] = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";
 
@@ -140,37 +138,25 @@ impl Executor {
     /// If the command is not a shard command.
     #[inline]
     pub fn run(&mut self, job: &Job<'_>, out: &mut Vec<u8>, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
-        if self.quotas.rule_writes() {
-            self.run_with_rules(job, out, started_ns, clock)
-        } else {
-            self.run_without_rules(job, out, started_ns, clock)
-        }
-    }
-
-    /// Like [`Executor::run`], without checking namespace write rules.
-    #[inline]
-    pub(crate) fn run_without_rules(&mut self, job: &Job<'_>, out: &mut Vec<u8>, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
         let command = COMMANDS_BY_NUMBER[usize::from(job.command)];
         let Handler::Shard(handler) = command.handler else { unreachable!("{} does not run on a shard", command.name) };
         let reply_from = out.len();
         let evicted_before = self.shard.counts().evicted;
-        let logs = self.journal.is_on();
-        if logs && let Some(refusal) = self.refusal(job, command) {
-            return self.reject(job, refusal, out, started_ns, clock);
-        }
-        if command.flags.has_any(MAY_ALLOCATE)
-            && ((command.flags.has(Flags::AMPLIFIES) && self.pads_beyond_maxmemory(job, command))
-                || (!self.shard.make_room(job.now) && self.is_refused_when_full(job, command)))
-        {
-            if logs || self.effects.is_on() {
-                self.tell_removed(job.now);
+        let mut has_rules = false;
+        if command.flags.has_any(NEEDS_ADMISSION) {
+            if let Err(error) = self.admit(Demand::Command(job, command), job.now) {
+                return self.reject(job, error, out, started_ns, clock);
             }
-            return self.reject(job, OUT_OF_MEMORY, out, started_ns, clock);
+            if self.shard.keeps_expired() && command.flags.has(Flags::WRITE) {
+                self.revive_keys(job, command);
+            }
+            has_rules = self.quotas.rule_writes() && command.flags.has(Flags::WRITE);
         }
-        if self.shard.keeps_expired() && command.flags.has(Flags::WRITE) {
-            self.revive_keys(job, command);
+        if has_rules {
+            self.perform_with_rules(job, command, handler, out);
+        } else {
+            self.perform(job, command, handler, out);
         }
-        self.perform(job, command, handler, out);
         debug_assert!(out.len() > reply_from, "{} answered nothing", command.name);
         if self.may_wait && is_null_reply(&out[reply_from..]) {
             return clock();
@@ -243,27 +229,10 @@ impl Executor {
         self.heat.look_soon();
     }
 
-    /// The error, if the WAL cannot accept this write.
-    #[inline(never)]
-    fn refusal(&self, job: &Job<'_>, command: &Command) -> Option<&'static [u8]> {
-        if !command.flags.has(Flags::WRITE) {
-            return None;
-        }
-        self.journal.refusal(command, job.args, job.db, self.journal.carried_bytes(&self.shard, job, command))
-    }
-
     #[cold]
-    pub(crate) fn reject(
-        &mut self,
-        job: &Job<'_>,
-        why: &'static [u8],
-        out: &mut Vec<u8>,
-        started_ns: u64,
-        clock: impl FnOnce() -> u64,
-    ) -> u64 {
-        out.extend_from_slice(why);
-        self.metrics.commands[usize::from(job.command)].rejected += 1;
-        self.metrics.count_error(why);
+    fn reject(&mut self, job: &Job<'_>, error: &[u8], out: &mut Vec<u8>, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
+        out.extend_from_slice(error);
+        self.count_rejection(job.command, error);
         let ended_ns = clock();
         self.end_timing_batch(job.command, started_ns, || ended_ns);
         ended_ns

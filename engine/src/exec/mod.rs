@@ -1,5 +1,6 @@
 //! The request path: parsing, routing and execution on a shard.
 
+pub(crate) mod admission;
 pub(crate) mod audit;
 mod authorize;
 pub(crate) mod blocking;

@@ -1,5 +1,6 @@
-//! Decides which engine commands wait during `CLIENT PAUSE` or a long script.
+//! Decides which commands wait during `CLIENT PAUSE` or a long script.
 
+use crate::exec::pipeline::Route;
 use crate::mesh::scatter_gather::ShardQuery;
 use crate::net::clients::Pause;
 use crate::net::connection::Modes;
@@ -12,17 +13,18 @@ use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wire::Reply;
 
 impl<K: Kernel> Core<K> {
-    /// Whether an engine command must wait for the pause to end. A write pause only delays commands that may write or propagate.
-    pub(crate) fn waits_for_pause(&mut self, id: ConnId, request: &Request) -> bool {
+    /// Whether a request must wait for the pause to end. A write pause only delays commands that may write or propagate.
+    pub(crate) fn waits_for_pause(&mut self, id: ConnId, route: Route, request: &Request) -> bool {
         let Some(Pause { writes_only, .. }) = self.clients.pause() else { return false };
-        if self.connection(id).is_none_or(|conn| !conn.authenticated || conn.modes.has(Modes::SOURCE)) {
+        let is_rejected = matches!(route, Route::Unresolved | Route::Moved | Route::CrossSlot);
+        if is_rejected || self.connection(id).is_none_or(|conn| !conn.authenticated || conn.modes.has(Modes::SOURCE)) {
             return false;
         }
         if properties_of(request.command).action == Action::Exec {
             let queued = self.queued_by(id, request);
             return !queued.is_empty() && (!writes_only || queued.iter().any(|queued| self.may_write(queued)));
         }
-        if writes_only { self.may_write(request) } else { !is_pause_exempt(request) }
+        if writes_only { self.may_write(request) } else { route != Route::Engine || !is_pause_exempt(request) }
     }
 
     /// Whether the command is a `PING` that must wait until the running scripts end or count as busy.

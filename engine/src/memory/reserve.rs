@@ -5,11 +5,9 @@
 //! has been full, so it is also available after a limit was lowered.
 
 use super::pressure::Scope;
-use crate::exec::executor::{Executor, OUT_OF_MEMORY};
+use crate::exec::executor::Executor;
 use base::request::Job;
-use base::slot_map::CoreId;
 use config::namespaces::Namespace;
-use shards::Db;
 use shards::command::{Command, Flags, STRING_BYTES_MAX};
 use shards::stores::{Allocation, ServiceCommand};
 use shards::wire::Args;
@@ -91,12 +89,9 @@ impl Executor {
         }
     }
 
-    /// Why a write that may use the reserves is refused. `owner` is the shard's core, if it has been transferred.
-    pub(crate) fn reserve_error(&mut self, db: Db, owner: Option<CoreId>, now: u64) -> Option<&'static [u8]> {
-        if self.shard.is_over_budget() && !self.has_room(now) && self.is_reserve_exhausted() {
-            return Some(OUT_OF_MEMORY);
-        }
-        self.namespace_reserve_error(db, owner, now)
+    /// Whether the server is full and has used up its reserve.
+    pub(crate) fn lacks_reserve(&mut self, now: u64) -> bool {
+        self.shard.is_over_budget() && !self.has_room(now) && self.is_reserve_exhausted()
     }
 
     fn is_reserve_exhausted(&self) -> bool {

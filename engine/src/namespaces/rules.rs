@@ -8,10 +8,10 @@ use config::namespaces::Namespace;
 use config::namespaces::ttl::Before;
 use shards::command::changes::{created_keys, other_db, written_keys};
 use shards::command::properties::{Attribute, Transfer};
-use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, find, keys_of};
+use shards::command::{COMMANDS_BY_NUMBER, Call, Command, Flags, Handler, find, keys_of};
 use shards::stores::Allocation;
 use shards::wire::{Args, Proto, Span};
-use shards::{Db, Deadline, Full};
+use shards::{Db, Deadline, Full, Shard};
 use std::collections::HashMap;
 
 const TOO_MANY_KEYS: &[u8] = b"-OOM command not allowed when the namespace has reached 'max-keys'.\r\n";
@@ -44,26 +44,18 @@ struct TtlRuleKey {
 }
 
 impl Executor {
-    /// Runs a request where namespaces have rules; see [`Executor::run`].
+    /// [`Executor::perform`] for a write, where namespaces have rules.
     #[inline(never)]
-    pub(crate) fn run_with_rules(&mut self, job: &Job<'_>, out: &mut Vec<u8>, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
-        let command = COMMANDS_BY_NUMBER[usize::from(job.command)];
-        if !command.flags.has(Flags::WRITE) {
-            return self.run_without_rules(job, out, started_ns, clock);
-        }
-        let refusal = match self.granted {
-            false => self.namespace_error(command, job.args, job.db, job.now),
-            true if command.flags.has(Flags::AMPLIFIES) => {
-                self.namespace_reserve_error(other_db(command, job.args).unwrap_or(job.db), None, job.now)
-            }
-            true => None,
-        };
-        if let Some(why) = refusal {
-            return self.reject(job, why, out, started_ns, clock);
-        }
+    pub(crate) fn perform_with_rules(
+        &mut self,
+        job: &Job<'_>,
+        command: &Command,
+        handler: fn(&mut Shard, &mut Call<'_, '_>),
+        out: &mut Vec<u8>,
+    ) {
         let (ruled, changes_before) = (self.keys_with_ttl_rules(job, command), self.shard.changes());
         let large_bytes = self.large_bytes_named(job, command);
-        let ended_ns = self.run_without_rules(job, out, started_ns, clock);
+        self.perform(job, command, handler, out);
         if self.shard.changes() != changes_before {
             let large_bytes_after = self.large_bytes_named(job, command);
             self.shard.note_large_change(job.db, large_bytes, large_bytes_after);
@@ -71,7 +63,6 @@ impl Executor {
                 self.apply_ttl_rules(&ruled, job, command.properties().has(Attribute::Persists));
             }
         }
-        ended_ns
     }
 
     /// The memory of the large collections that a command names in its own namespace, if that has a memory quota.
@@ -110,7 +101,7 @@ impl Executor {
         now: u64,
     ) -> Option<&'static [u8]> {
         let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
-        if !self.quotas.rule_writes() || !adds(command) {
+        if !adds(command) {
             return None;
         }
         let (db, settings) = (other_db(command, args).unwrap_or(request.db), self.settings.clone());
@@ -130,9 +121,6 @@ impl Executor {
 
     /// Checks a command against its namespace's limits, evicting first if allowed. Returns the error reply, if any.
     pub(crate) fn namespace_error(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) -> Option<&'static [u8]> {
-        if !self.quotas.rule_writes() {
-            return None;
-        }
         if let Some(why) = self.size_limit_error(command, args, db, now) {
             return Some(why);
         }
@@ -151,13 +139,6 @@ impl Executor {
         mine: impl Fn(&[u8]) -> bool,
         now: u64,
     ) -> Option<&'static [u8]> {
-        let mut growing = requests.iter().filter(|request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::MAY_GROW));
-        if let Some(why) = growing.find_map(|request| self.reserve_error(request.db, None, now)) {
-            return Some(why);
-        }
-        if !self.quotas.rule_writes() {
-            return None;
-        }
         let mut keys: Vec<(Db, &[u8])> = Vec::new();
         // Rename targets by source key. A rename adds no key, but recreating the source afterwards does.
         let mut renamed: HashMap<KeyAt<'_>, Vec<KeyAt<'_>>> = HashMap::new();
@@ -180,7 +161,7 @@ impl Executor {
     }
 
     /// Checks the key and memory limits for keys of several namespaces.
-    pub(crate) fn key_limits_error(&mut self, mut keys: Vec<(Db, &[u8])>, now: u64) -> Option<&'static [u8]> {
+    fn key_limits_error(&mut self, mut keys: Vec<(Db, &[u8])>, now: u64) -> Option<&'static [u8]> {
         keys.sort_unstable();
         keys.dedup();
         keys.chunk_by(|(one, _), (other, _)| one == other).find_map(|keys| self.key_limit_error(keys[0].0, keys.iter().copied(), now))
@@ -188,7 +169,7 @@ impl Executor {
 
     /// Checks a command against `max-value-size`, and refuses one that exceeds `max-memory` by itself.
     pub(crate) fn size_limit_error(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) -> Option<&'static [u8]> {
-        if !self.quotas.rule_writes() || !adds(command) {
+        if !adds(command) {
             return None;
         }
         let settings = self.settings.clone();
@@ -203,9 +184,6 @@ impl Executor {
 
     /// Checks the key and memory limits for a write to these keys of one namespace.
     fn key_limit_error<'k>(&mut self, db: Db, keys: impl Iterator<Item = (Db, &'k [u8])>, now: u64) -> Option<&'static [u8]> {
-        if !self.quotas.rule_writes() {
-            return None;
-        }
         let settings = self.settings.clone();
         let namespace = settings.namespaces.get(db).filter(|namespace| namespace.keys_max > 0 || namespace.bytes_max > 0)?;
         let keys_new = keys.filter(|(of, key)| *of == db && self.shard.peek(db, &self.shard.key(key), now).is_none()).count();

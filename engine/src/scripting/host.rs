@@ -167,6 +167,11 @@ impl LocalScripts {
         self.may_debug = allowed;
     }
 
+    /// Whether scripts may call `DEBUG`.
+    pub(crate) fn may_debug(&self) -> bool {
+        self.may_debug
+    }
+
     /// Whether the last script's error is already in the error statistics. Resets the flag.
     pub(crate) fn take_error_counted(&mut self) -> bool {
         std::mem::take(&mut self.error_is_counted)

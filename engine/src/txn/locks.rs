@@ -106,7 +106,7 @@ pub enum LockOutcome {
     Busy,
     /// A memory limit or quota rejects the write.
     NoRoom(&'static [u8]),
-    /// The WAL's disk is full.
+    /// No longer sent: [`LockOutcome::NoRoom`] also reports a full disk.
     NoDisk,
     /// A value is too large to copy between shards.
     TooLong,

@@ -6,6 +6,7 @@
 //! No participant can veto a write, because others may have applied theirs. A core that would reject writes therefore announces it in
 //! [`WriteAdmission`], and until that ends, writes go through [`crate::txn::coordinator`], which asks first.
 
+use crate::exec::admission::shard::Demand;
 use crate::exec::commit_queue::CommitWaiter;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
@@ -179,9 +180,9 @@ impl<K: Kernel> Core<K> {
             return true;
         }
         let may_fail =
-            self.executor.quotas.rule_writes() || self.rejects_writes() || self.shared.write_admission.0.load(Ordering::Acquire) > 0;
+            self.executor.may_refuse_writes() || self.rejects_writes() || self.shared.write_admission.0.load(Ordering::Acquire) > 0;
         let may_allocate = plan.has(Flags::DENYOOM) || plan.has(Flags::MAY_GROW);
-        !may_fail && (!may_allocate || (!self.transfer.is_transferred() && self.executor.has_room(self.now.wall.0)))
+        !may_fail && (!may_allocate || (!self.transfer.is_transferred() && self.executor.admit(Demand::Memory, self.now.wall.0).is_ok()))
     }
 
     fn rejects_writes(&self) -> bool {

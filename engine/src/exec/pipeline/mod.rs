@@ -4,18 +4,15 @@
 //! requests are prefetched across all connections, so that cache misses overlap.
 
 use crate::mesh::channels::Channel;
-use crate::net::connection::{Connection, Modes, OUTPUT_BURST_BYTES, Stalls};
+use crate::net::connection::{Modes, OUTPUT_BURST_BYTES, Stalls};
 use crate::net::read_buffer::ReadBuffer;
 use crate::runtime::core::Core;
-use auth::audit::is_audited_command;
-use auth::audit::key_filter::KeyFilter;
 use base::request::{ForwardedRequest, Job, ReplyHandle, Request};
 use base::slot_map::CoreId;
 use netio::{BufferId, ConnId, Kernel};
 use prefetch::{PrefetchedKey, Prefetcher};
 use router::{RoutePrefix, Router};
-use shards::acl::by_number;
-use shards::command::{COMMANDS_BY_NUMBER, Flags, keys_of};
+use shards::command::COMMANDS_BY_NUMBER;
 use shards::wal::Lsn;
 use shards::wire::{Args, Limits, Malformed, Parsed, Partial, Span, parse, parse_rest};
 use shards::{Db, Key, Shard, Slot};
@@ -364,15 +361,11 @@ impl Batch {
                 Pause::Engine => {
                     let request = self.request(core, &run, next);
                     let ParsedRequest { route, hash, slot, .. } = self.requests[next];
-                    if (route == Route::Engine && core.waits_for_pause(id, &request))
-                        || core.waits_for_load(id, &request)
-                        || (route != Route::Unresolved && core.waits_for_move(id, &request))
-                    {
-                        core.clients.stall(id, Stalls::PAUSE);
+                    if let Some(reason) = core.dispatch(id, route, request, (hash, slot), &mut output) {
+                        core.clients.stall(id, reason);
                         break;
                     }
                     next += 1;
-                    core.dispatch(id, route, request, hash, slot, &mut output);
                     self.pipeline_scripts(core, &run, &mut next, &mut output);
                     if let Some(conn) = core.connection(id).filter(|conn| conn.told_bytes() > 0) {
                         // Messages that the command sent to its own client go between this reply and the next.
@@ -416,9 +409,9 @@ impl Batch {
             && let request = self.request(core, run, *next)
             && core.script_owner(&request) == Some(owner)
             && core.moves.admits(&request)
+            && core.dispatch(run.conn, Route::Engine, request, (hash, slot), output).is_none()
         {
             *next += 1;
-            core.dispatch(run.conn, Route::Engine, request, hash, slot, output);
         }
     }
 
@@ -475,13 +468,7 @@ impl Batch {
         stamp_ns: &mut u64,
     ) -> Pause {
         let now = core.now.wall.0;
-        // In these states, every request takes the general path.
-        let mut observed = core.monitors.is_active() || core.is_loading() || core.transfer.is_busy() || core.write_error().is_some();
-        observed |= core.shared.busy_scripts.is_held();
-        let (mut is_read_only, is_veiled) = (core.is_read_only(), core.read_restriction().is_some());
-        let is_audited = core.shared.audit.is_on();
-        let audits_key_access = core.shared.accesses.is_on();
-        let pause = core.clients.pause();
+        let restrictions = core.restrictions(run.conn);
         let Core { clients, kernel, executor, mesh, commit_queue, traces, arrival, id, .. } = core;
         executor.noticed = None;
         let Some(conn) = clients.get_mut(run.conn) else { return Pause::Done };
@@ -489,13 +476,6 @@ impl Batch {
             Source::Buffer(buffer) => kernel.bytes(*buffer),
             Source::Input(input) => input.as_slice(),
         };
-        let mut pause = pause.as_ref();
-        if conn.modes.has(Modes::SOURCE) {
-            (is_read_only, pause) = (false, None);
-        } else {
-            observed |= is_veiled;
-        }
-        let plain = conn.authenticated && !observed && !is_read_only && pause.is_none() && !conn.modes.has(Modes::LOOKED_AT);
         let first = *next;
         // Whether a local request may have to queue behind other work.
         let mut may_queue = conn.in_flight > 0 || mesh.has_backlog() || !executor.holds.is_empty();
@@ -516,28 +496,12 @@ impl Batch {
                     Err(reason) => break Pause::Stall(reason),
                 }
             }
-            if !plain || !matches!(route, Route::Own | Route::Hop(_)) {
-                // The full checks, which most connections skip.
-                match conn.gate(request.route, request.command, args, pause, observed || (is_read_only && request.writes())) {
-                    Gate::Engine => break Pause::Engine,
-                    Gate::Stall(reason) => break Pause::Stall(reason),
-                    Gate::Open => {}
-                }
-            }
-            if is_audited && request.key_index == 0 && is_audited_command(request.command) {
+            if !matches!(route, Route::Own | Route::Hop(_)) || restrictions.apply_to(conn, request.command, args, &executor.settings) {
                 break Pause::Engine;
-            }
-            let bytes_of_key = if request.key_index == 0 { b"" } else { args.get(usize::from(request.key_index)) };
-            if audits_key_access {
-                let prefixes = &executor.settings.access_prefixes;
-                let keys_unknown =
-                    request.key_index == 0 || COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::TOUCHES_ARBITRARY_KEYS);
-                if keys_unknown || prefixes.cover(bytes_of_key) || (request.has_more_keys && request.touches(args, prefixes)) {
-                    break Pause::Engine;
-                }
             }
             match route {
                 Route::Own => {
+                    let bytes_of_key = if request.key_index == 0 { b"" } else { args.get(usize::from(request.key_index)) };
                     let key = Key { bytes: bytes_of_key, hash: request.hash, slot: request.slot };
                     let no_touch = conn.modes.has(Modes::NO_TOUCH);
                     let job = Job { command: request.command, args, key, db: conn.db, proto: conn.proto, now, no_touch };
@@ -575,7 +539,7 @@ impl Batch {
                         spans,
                     });
                 }
-                _ => unreachable!("the gate sends everything else to the caller"),
+                _ => unreachable!("other routes take the general path"),
             }
             *next += 1;
             let owed = (conn.pending_bytes >= OUTPUT_BURST_BYTES || disk_is_behind).then_some(Stalls::LANE);
@@ -620,16 +584,6 @@ impl Batch {
 }
 
 impl ParsedRequest {
-    fn writes(&self) -> bool {
-        COMMANDS_BY_NUMBER[usize::from(self.command)].flags.has(Flags::WRITE)
-    }
-
-    /// Whether any of the request's keys matches a prefix.
-    #[inline(never)]
-    fn touches(&self, args: Args<'_>, prefixes: &KeyFilter) -> bool {
-        keys_of(COMMANDS_BY_NUMBER[usize::from(self.command)], args).any(|index| prefixes.cover(args.get(index)))
-    }
-
     /// An unrouted request of `length` bytes at `start`.
     #[inline]
     fn new(start: usize, length: usize, spans: Range<usize>, db: Db) -> ParsedRequest {
@@ -678,32 +632,5 @@ impl Run {
             }
         }
         (at > 0).then_some((at, requests))
-    }
-}
-
-/// Whether a request may take the fast path.
-enum Gate {
-    Open,
-    Engine,
-    Stall(Stalls),
-}
-
-impl Connection {
-    fn gate(&self, route: Route, command: u16, args: Args<'_>, pause: Option<&crate::net::clients::Pause>, observed: bool) -> Gate {
-        let flags = COMMANDS_BY_NUMBER[usize::from(command)].flags;
-        if route == Route::Engine && flags.has(Flags::PUBSUB | Flags::MAY_REPLICATE) && self.awaits_effects() {
-            return Gate::Stall(Stalls::ORDER);
-        }
-        if matches!(route, Route::Engine | Route::Unresolved | Route::Moved | Route::CrossSlot) || !self.authenticated {
-            return Gate::Engine;
-        }
-        if let Some(pause) = pause
-            && (!pause.writes_only || flags.has(Flags::WRITE) || flags.has(Flags::MAY_REPLICATE))
-        {
-            return Gate::Stall(Stalls::PAUSE);
-        }
-        let is_plain = !observed && !self.modes.has(Modes::PER_REQUEST) && matches!(route, Route::Own | Route::Hop(_));
-        // Denials take the general path, which records them and resolves namespace names.
-        if !is_plain || self.check(command, args, self.db, &by_number).is_err() { Gate::Engine } else { Gate::Open }
     }
 }

@@ -22,7 +22,7 @@ pub(crate) enum AdmissionError {
 impl<K: Kernel> Core<K> {
     /// Charges a client connection to its current identity. Call whenever that changes. After an error, the connection runs no
     /// further request, and closes once its replies are sent.
-    pub(crate) fn admit(&mut self, id: ConnId) -> Result<(), AdmissionError> {
+    pub(crate) fn admit_connection(&mut self, id: ConnId) -> Result<(), AdmissionError> {
         if !self.clients.get(id).is_some_and(Connection::is_client) {
             return Ok(());
         }
@@ -36,9 +36,9 @@ impl<K: Kernel> Core<K> {
         result
     }
 
-    /// Like [`Core::admit`], where no command is waiting for the result.
+    /// Like [`Core::admit_connection`], where no command is waiting for the result.
     pub(crate) fn admit_or_close(&mut self, id: ConnId) {
-        if let Err(error) = self.admit(id)
+        if let Err(error) = self.admit_connection(id)
             && let Some(conn) = self.clients.get_mut(id)
         {
             if conn.pending.is_empty() {

@@ -77,7 +77,7 @@ impl<K: Kernel> Core<K> {
         conn.modes.set(Modes::UNCOUNTED, conn.is_client());
         conn.reset_to_default_user(self.auth.users().default_user().clone());
         self.keep_connection(conn);
-        if let Err(error) = self.admit(id) {
+        if let Err(error) = self.admit_connection(id) {
             // A TLS client could not read a plaintext error.
             if !detect_tls {
                 let _ = self.kernel.send(id, format!("-{error}\r\n").as_bytes());

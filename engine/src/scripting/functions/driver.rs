@@ -1,12 +1,12 @@
 //! Applies and logs changes to the function libraries.
 
 use super::{Change, LIBRARY_CORE, MEMORY_PART, Sources};
+use crate::exec::admission::shard::Demand;
 use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::OUT_OF_MEMORY;
 use crate::mesh::scatter_gather::ShardResponse;
 use crate::runtime::core::Core;
 use crate::scripting::host::Listener;
-use crate::txn::multi::Transaction;
 use base::request::Request;
 use netio::Kernel;
 use scripts::Runtime;
@@ -23,8 +23,7 @@ impl<K: Kernel> Core<K> {
         let mut bytes = Vec::new();
         let mut reply = Reply::new(&mut bytes, request.proto);
         let now = self.now_ms();
-        let alone = Transaction { requests: [request.clone()].into(), ..Transaction::default() };
-        if let Some(why) = self.executor.admission_error(&alone, now) {
+        if let Err(why) = self.executor.admit(Demand::part(std::slice::from_ref(request), None), now) {
             reply.raw(why);
             return ShardResponse::Reply { bytes, keys: 0 };
         }

@@ -4,9 +4,9 @@ mod queries;
 
 use super::{Named, REQUEST_BYTES_KEPT, SLICE_NS, SLICE_PULSES, ScriptScope, is_function, log};
 use crate::commands::{debug_in_script, write_time};
+use crate::exec::admission::shard::{Demand, MAY_ALLOCATE, NEEDS_ADMISSION};
+use crate::exec::admission::{Admission, Source};
 use crate::exec::audit::record_script_call;
-use crate::exec::executor::{MAY_ALLOCATE, OUT_OF_MEMORY};
-use crate::psync::replica::state::READ_ONLY;
 use crate::pubsub::Publication;
 use crate::runtime::core::Core;
 use crate::txn::multi::{Pause, Progress, counters, may_read_undeclared_keys, visible_shards};
@@ -23,7 +23,6 @@ use shards::share::Limit;
 use shards::wal::Lsn;
 use shards::wire::{Args, Proto, Reply};
 use shards::{Db, Slot};
-use std::borrow::Cow;
 use std::sync::atomic::Ordering;
 
 /// The scripts that a tenant may keep with `SCRIPT LOAD`.
@@ -95,24 +94,6 @@ impl<K: Kernel> Core<K> {
             scripts::Flags::of(named)
         };
         scripts::Flags { no_writes: flags.no_writes || command.flags.has(Flags::READONLY), ..flags }
-    }
-
-    /// The error reply if a script with these declared flags cannot start.
-    pub(crate) fn script_error(&mut self, flags: scripts::Flags) -> Option<&'static [u8]> {
-        if !flags.declared || flags.no_writes {
-            return None;
-        }
-        if self.is_read_only() {
-            return Some(b"-READONLY Can not run script with write flag on readonly replica.\r\n");
-        }
-        if let Some(error) = self.write_error() {
-            return Some(error);
-        }
-        if flags.allow_oom {
-            return None;
-        }
-        let now = self.now_ms();
-        (!self.executor.has_room(now)).then_some(OUT_OF_MEMORY)
     }
 
     /// Loads the libraries that have changed since this core's version.
@@ -265,7 +246,7 @@ impl<K: Kernel> Host for ScriptHost<'_, K> {
         request.fill(words);
         (request.db, request.proto) = (db, proto);
         let from = reply.len();
-        let admitted = self.refusal(&mut request);
+        let admitted = self.admit(&mut request);
         let command = match admitted.is_err().then(|| resolve(request.args())) {
             Some(Resolved::WrongArity { command }) => command,
             _ => request.command,
@@ -276,14 +257,14 @@ impl<K: Kernel> Host for ScriptHost<'_, K> {
                 Answer::Done if self.core.monitors.is_active() => self.monitor(&request),
                 answer => answer,
             },
-            Err(why) => {
-                Reply::new(reply, proto).error(&why);
+            Err(error) => {
+                reply.extend_from_slice(&error);
                 let metrics = &mut self.core.executor.metrics;
                 metrics.count_error(&reply[from..]);
                 if let Resolved::Command(command) | Resolved::WrongArity { command } = resolve(request.args()) {
                     metrics.commands[usize::from(command)].rejected += 1;
                 }
-                self.scope.error = reply[from..].to_vec();
+                self.scope.error = error;
                 Answer::Done
             }
         };
@@ -334,40 +315,15 @@ impl<K: Kernel> ScriptHost<'_, K> {
         self.is_read_only |= flags.no_writes;
     }
 
-    /// Resolves the command, and returns an error if the script may not run it.
-    fn refusal(&mut self, request: &mut Request) -> Result<(), Cow<'static, str>> {
+    /// Resolves the command, and returns the error reply if the script may not run it.
+    fn admit(&mut self, request: &mut Request) -> Result<(), Vec<u8>> {
         match resolve(request.args()) {
             Resolved::Command(number) => request.command = number,
-            Resolved::WrongArity { .. } => return Err("ERR Wrong number of args calling Redis command from script".into()),
-            _ => return Err("ERR Unknown Redis command called from script".into()),
+            Resolved::WrongArity { .. } => return Err(b"-ERR Wrong number of args calling Redis command from script\r\n".to_vec()),
+            _ => return Err(b"-ERR Unknown Redis command called from script\r\n".to_vec()),
         }
-        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
-        let flags = command.flags;
-        if flags.has(Flags::NOSCRIPT) && !(command.properties().action == Action::Debug && self.core.scripts.may_debug) {
-            return Err("ERR This Redis command is not allowed from script".into());
-        }
-        if self.is_read_only && (flags.has(Flags::WRITE) || flags.has(Flags::MAY_REPLICATE)) {
-            return Err("ERR Write commands are not allowed from read-only scripts.".into());
-        }
-        if flags.has(Flags::WRITE) && self.core.is_read_only() {
-            return Err(READ_ONLY.into());
-        }
-        if let Some(restriction) = self.core.read_restriction().filter(|restriction| restriction.hides(command)) {
-            return Err(restriction.text().into());
-        }
-        // A script that has already written is allowed to finish.
-        if flags.has(Flags::WRITE)
-            && !self.scope.has_written
-            && let Some(error) = self.core.write_error()
-        {
-            return Err(String::from_utf8_lossy(&error[1..]).trim_end().to_owned().into());
-        }
-        if let Some(caller) = self.caller
-            && let Some(why) = self.core.denial_in_script(caller, request)
-        {
-            return Err(why.into());
-        }
-        self.core.script_partition_error(request).map_or(Ok(()), |why| Err(why.into()))
+        let source = Source::Script { caller: self.caller, is_read_only: self.is_read_only, has_written: self.scope.has_written };
+        if let Admission::Reject(error) = self.core.admit(source, request) { Err(error) } else { Ok(()) }
     }
 
     fn run(&mut self, request: &Request, reply: &mut Vec<u8>) -> Answer {
@@ -391,15 +347,12 @@ impl<K: Kernel> ScriptHost<'_, K> {
         {
             return self.restart();
         }
-        if let Some(why) = self.core.executor.size_limit_error(command, request.args(), request.db, self.now) {
-            reply.extend_from_slice(why);
-            self.scope.error = why.to_vec();
-            return Answer::Done;
-        }
         // A script that has written is not left half done for lack of memory, unless it exhausts the reserve too.
         let granted = self.scope.flags.allow_oom || self.scope.has_written;
-        if command.flags.has_any(if granted { MAY_ALLOCATE } else { Flags::MAY_GROW })
-            && let Some(why) = self.core.reserve_error(request, self.transferred_shards, self.now)
+        let uses_reserve = command.flags.has_any(if granted { MAY_ALLOCATE } else { Flags::MAY_GROW });
+        let demand = |request, owner| if uses_reserve { Demand::Reserve(request, owner) } else { Demand::Size(request) };
+        if command.flags.has_any(NEEDS_ADMISSION)
+            && let Err(why) = self.core.admit_on_shards(request, demand, self.transferred_shards, self.now)
         {
             reply.extend_from_slice(why);
             self.scope.error = why.to_vec();

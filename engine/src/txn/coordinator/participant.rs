@@ -1,7 +1,8 @@
 //! A shard's side of a cross-shard operation under locks.
 
+use crate::exec::admission::shard::Demand;
 use crate::exec::commit_queue::CommitWaiter;
-use crate::exec::executor::{Executor, OUT_OF_MEMORY};
+use crate::exec::executor::Executor;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
 use crate::pubsub::group::PushGroup;
@@ -43,20 +44,19 @@ impl<K: Kernel> Core<K> {
 
     /// Why this shard cannot execute the operation. After the grant, it must.
     fn rejection(&mut self, lock: &LockRequest, now: u64) -> Option<LockOutcome> {
-        if lock.write && self.executor.journal.is_on() && self.executor.journal.refuses_all() {
-            return Some(LockOutcome::NoDisk);
-        }
-        let (slots, id) = (self.placement, self.id);
-        let is_mine = |key: &[u8]| slots.core_of(Slot::of(key)) == id;
-        let error = if lock.room && !self.executor.has_room(now) { Some(OUT_OF_MEMORY) } else { None };
-        let (ReadKind::Admission(_, transaction) | ReadKind::Excerpts(_, transaction) | ReadKind::Loan(transaction)) = &lock.look else {
-            return error.map(LockOutcome::NoRoom);
+        let transaction = match &lock.look {
+            ReadKind::Admission(_, transaction) | ReadKind::Excerpts(_, transaction) | ReadKind::Loan(transaction) => Some(transaction),
+            _ => None,
         };
-        let error = error.or_else(|| lock.adds.then(|| self.executor.transaction_limit_error(&transaction.requests, is_mine, now))?);
+        let (slots, id) = (self.placement, self.id);
+        let requests = transaction.filter(|_| lock.adds).map_or(&[][..], |transaction| &transaction.requests);
+        let demand = Demand::Part { requests, owner: Some((slots, id)), writes: lock.write, needs_memory: lock.room };
+        let rejection = self.executor.admit(demand, now).err().map(LockOutcome::NoRoom);
+        let Some(transaction) = transaction else { return rejection };
         // Eviction may have removed a watched key.
         self.run_key_hooks();
-        let is_changed = || transaction.has_changed_watch(&self.executor, &self.watches, is_mine, now).then_some(LockOutcome::Changed);
-        error.map(LockOutcome::NoRoom).or_else(is_changed)
+        let is_mine = |key: &[u8]| slots.core_of(Slot::of(key)) == id;
+        rejection.or_else(|| transaction.has_changed_watch(&self.executor, &self.watches, is_mine, now).then_some(LockOutcome::Changed))
     }
 
     /// Executes this shard's work and unlocks. Acknowledges once everything that the operation wrote or read here is committed.

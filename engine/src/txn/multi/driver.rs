@@ -2,6 +2,7 @@
 
 use super::progress::ReplyTarget;
 use super::{Outcome, Ran, Transaction};
+use crate::exec::admission::shard::Demand;
 use crate::exec::commit_queue::CommitWaiter;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
@@ -85,7 +86,7 @@ impl<K: Kernel> Core<K> {
         if transaction.has_changed_watch(executor, watches, |_| true, now) {
             return Ran::Through(Outcome::Changed, Lsn(0));
         }
-        if let Some(why) = executor.admission_error(transaction, now) {
+        if let Err(why) = executor.admit(Demand::part(&transaction.requests, None), now) {
             return Ran::Through(Outcome::Refused(why), Lsn(0));
         }
         executor.begin_group();

@@ -14,7 +14,7 @@ mod undo;
 pub(crate) use progress::{ABORTED_BY_SHUTDOWN, Pause, Progress, ReplyTarget, Suspended};
 pub(crate) use undo::{Undo, counters};
 
-use crate::exec::executor::{Executor, OUT_OF_MEMORY};
+use crate::exec::executor::Executor;
 use crate::scripting::reads::ScriptReads;
 use crate::txn::reply_limit::RepliesLimit;
 use crate::txn::scratch_shard::first_key_hashed;
@@ -247,22 +247,6 @@ pub(crate) enum Ran {
 }
 
 impl Executor {
-    /// The error reply if there is no disk space, memory or quota for the transaction's writes.
-    pub(crate) fn admission_error(&mut self, transaction: &Transaction, now: u64) -> Option<&'static [u8]> {
-        if self.journal.is_on() && self.journal.refuses_all() && transaction.writes() {
-            return Some(self.journal.write_error());
-        }
-        if !transaction.writes() {
-            return None;
-        }
-        let has_room = !transaction.may_need_memory() || {
-            let has_room = self.shard.make_room(now);
-            self.tell_removed(now);
-            has_room
-        };
-        if has_room { self.transaction_limit_error(&transaction.requests, |_| true, now) } else { Some(OUT_OF_MEMORY) }
-    }
-
     /// Makes the commands until [`Executor::end_group`] atomic in the WAL and on replicas.
     pub(crate) fn begin_group(&mut self) {
         self.journal.begin_group();

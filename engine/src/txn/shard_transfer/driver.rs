@@ -2,7 +2,7 @@
 
 use super::{TransferredShard, shard_of};
 use crate::commands::keyspace::{core_of_cursor, merge_core_replies, pass_cursor_on};
-use crate::exec::executor::{Executor, OUT_OF_MEMORY};
+use crate::exec::admission::shard::{Demand, Owner};
 use crate::mesh::scatter_gather::ShardResponse;
 use crate::runtime::core::Core;
 use crate::txn::dependent::{Decision, Excerpts, db_keys, keys_by_core};
@@ -13,12 +13,12 @@ use base::request::{DbKey, Request, TxnId};
 use base::slot_map::CoreId;
 use netio::Kernel;
 use persistence::wal::buffer::WalBuffer;
-use shards::command::changes::other_db;
 use shards::command::properties::{Action, KeyspaceAction, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, sort};
 use shards::wal::Lsn;
 use shards::wire::Reply;
 use shards::{Excerpt, KeySeed, Shard, ShardConfig, Slot, number};
+use std::collections::BTreeSet;
 use std::slice;
 
 const TOO_LONG: &[u8] = b"-ERR a collection larger than 768 MiB cannot be copied between shards\r\n";
@@ -155,13 +155,15 @@ impl<K: Kernel> Core<K> {
             self.run_on_one(request, true, transferred, now, out);
             return transferred.shard().rank_touched(|_| (rank, 0));
         }
-        let mut keys = db_keys(request, self.executor.settings.db_count);
-        if !self.executor.granted
-            && let Some(error) = self.admit_on_shards(request, &keys, transferred_shards, now)
-        {
-            self.executor.metrics.count_error(error);
-            return out.extend_from_slice(error);
+        if !self.executor.granted {
+            let writes = command.flags.has(Flags::WRITE) && self.executor.logs(request.db);
+            let needs_memory = command.flags.has(Flags::DENYOOM);
+            let part = |request, owner| Demand::Part { requests: slice::from_ref(request), owner, writes, needs_memory };
+            if let Err(error) = self.admit_on_shards(request, part, transferred_shards, now) {
+                return out.extend_from_slice(error);
+            }
         }
+        let mut keys = db_keys(request, self.executor.settings.db_count);
         if may_read_undeclared_keys(request) {
             let named = sort::keys_by_pattern(shard_of(transferred_shards, first).shard(), request.args(), request.db, now);
             keys.extend(named.into_iter().map(|key| (request.db, key.into())));
@@ -184,55 +186,25 @@ impl<K: Kernel> Core<K> {
         decision.write_reply(0, out);
     }
 
-    /// Why a command of an admitted transaction is refused after all: one of its shards has used up a
-    /// [reserve](crate::memory::reserve). Without `transferred_shards`, it runs on this core's shard.
-    pub(crate) fn reserve_error(
+    /// Asks the shards of a request's keys to admit it within a running transaction. Without `transferred_shards`, that is this core's.
+    pub(crate) fn admit_on_shards<'r>(
         &mut self,
-        request: &Request,
+        request: &'r Request,
+        demand: impl Fn(&'r Request, Owner) -> Demand<'r>,
         transferred_shards: &mut [(CoreId, Box<TransferredShard>)],
         now: u64,
-    ) -> Option<&'static [u8]> {
-        let (command, slots) = (COMMANDS_BY_NUMBER[usize::from(request.command)], self.placement);
-        let db = other_db(command, request.args()).unwrap_or(request.db);
-        let check = |executor: &mut Executor, owner: Option<CoreId>| {
-            let is_owned = |key: &[u8]| owner.is_none_or(|core| slots.core_of(Slot::of(key)) == core);
-            executor.reserve_error(db, owner, now).or_else(|| executor.key_reserve_error(request, owner, is_owned, now))
-        };
-        let error = if transferred_shards.is_empty() {
-            check(&mut self.executor, None)
+    ) -> Result<(), &'static [u8]> {
+        let admitted = if transferred_shards.is_empty() {
+            self.executor.admit(demand(request, None), now)
         } else {
-            let mut owners: Vec<_> = named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key))).collect();
-            owners.sort_unstable();
-            owners.dedup();
-            owners
-                .into_iter()
-                .find_map(|core| shard_of(transferred_shards, core).with(&mut self.executor, |executor| check(executor, Some(core))))
-        }?;
-        self.executor.metrics.commands[usize::from(request.command)].rejected += 1;
-        self.executor.metrics.count_error(error);
-        Some(error)
-    }
-
-    /// Why one of the keys' shards rejects a script's command.
-    fn admit_on_shards(
-        &mut self,
-        request: &Request,
-        keys: &[DbKey],
-        transferred_shards: &mut [(CoreId, Box<TransferredShard>)],
-        now: u64,
-    ) -> Option<&'static [u8]> {
-        let (slots, flags) = (self.placement, COMMANDS_BY_NUMBER[usize::from(request.command)].flags);
-        keys_by_core(keys.to_vec(), slots).into_keys().find_map(|core| {
-            shard_of(transferred_shards, core).with(&mut self.executor, |executor| {
-                if flags.has(Flags::WRITE) && executor.logs(request.db) && executor.journal.refuses_all() {
-                    Some(executor.journal.write_error())
-                } else if flags.has(Flags::DENYOOM) && !executor.has_room(now) {
-                    Some(OUT_OF_MEMORY)
-                } else {
-                    executor.transaction_limit_error(slice::from_ref(request), |key| slots.core_of(Slot::of(key)) == core, now)
-                }
+            let slots = self.placement;
+            let owners: BTreeSet<_> = named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key))).collect();
+            owners.into_iter().try_for_each(|core| {
+                shard_of(transferred_shards, core)
+                    .with(&mut self.executor, |executor| executor.admit(demand(request, Some((slots, core))), now))
             })
-        })
+        };
+        admitted.inspect_err(|error| self.executor.count_rejection(request.command, error))
     }
 
     /// [`Core::decide`], with access to the large values that excerpts leave out.

@@ -1,6 +1,7 @@
 //! Runs a transaction step by step, and resumes suspended scripts.
 
 use super::{ABORTED_BY_SHUTDOWN, Pause, Progress, ReplyTarget, Suspended};
+use crate::exec::admission::shard::Demand;
 use crate::pubsub::tracking::TrackingClient;
 use crate::runtime::core::Core;
 use crate::scripting::host::{ScriptScope, log_restart};
@@ -175,7 +176,7 @@ impl<K: Kernel> Core<K> {
                 executor.granted = false;
                 progress.until = progress.until.max(executor.take_depends());
             } else if COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::AMPLIFIES)
-                && let Some(why) = self.reserve_error(request, &mut progress.transferred_shards, progress.now)
+                && let Err(why) = self.admit_on_shards(request, Demand::Reserve, &mut progress.transferred_shards, progress.now)
             {
                 progress.replies.push(|out| out.extend_from_slice(why));
             } else {

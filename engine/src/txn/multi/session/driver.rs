@@ -1,6 +1,7 @@
 //! Queues a connection's commands, starts `EXEC` and assembles its reply.
 
 use super::{Multi, Rest, RunningExec, Step, without_blocking};
+use crate::exec::admission::shard::Demand;
 use crate::exec::executor::OUT_OF_MEMORY;
 use crate::memory::reserve::{reserve_bytes, write_bytes_max};
 use crate::mesh::channels::Channel;
@@ -110,7 +111,7 @@ impl<K: Kernel> Core<K> {
         }
         let settings = self.executor.settings.clone();
         let now = self.now_ms();
-        let (has_room, has_quotas) = (self.executor.has_room(now), self.executor.quotas.rule_writes());
+        let (has_room, has_quotas) = (self.executor.admit(Demand::Memory, now).is_ok(), self.executor.quotas.rule_writes());
         let Some(conn) = self.connection(id) else { return false };
         let multi = conn.multi.as_mut().expect("MULTI mode implies MULTI state");
         if command.flags.has(Flags::NO_MULTI) {
@@ -147,9 +148,9 @@ impl<K: Kernel> Core<K> {
     }
 
     /// The queued commands that `request` is about to run: all of them for `EXEC`, otherwise none.
-    pub(crate) fn queued_by(&mut self, id: ConnId, request: &Request) -> Vec<Request> {
+    pub(crate) fn queued_by(&self, id: ConnId, request: &Request) -> Vec<Request> {
         let is_exec = properties_of(request.command).action == Action::Exec;
-        let multi = self.connection(id).and_then(|conn| conn.multi.as_ref()).filter(|multi| is_exec && !multi.is_aborted);
+        let multi = self.clients.get(id).and_then(|conn| conn.multi.as_ref()).filter(|multi| is_exec && !multi.is_aborted);
         multi.map(|multi| multi.queued.clone()).unwrap_or_default()
     }
 
