@@ -6,7 +6,8 @@
 use super::list::{End, List};
 use super::pack::Packer;
 use super::{Large, LargeId, Larges, View};
-use crate::command::{Command, Keys, Spread, keys_of, sort, streams};
+use crate::command::properties::{Inputs, Properties, Transfer};
+use crate::command::{Category, Command, Keys, Spread, keys_of, sort, streams};
 use crate::key::{Db, Key};
 use crate::shard::{Deadline, Expiry, Kind, Shard};
 use crate::storage::record::Record;
@@ -56,13 +57,13 @@ impl Excerpt {
 /// Whether the command uses the key's value, as opposed to replacing it or testing its existence.
 fn reads_value(command: &Command, args: Args<'_>, key: &[u8]) -> bool {
     let mut keys = keys_of(command, args).map(|index| args.get(index));
-    match command.name {
+    match command.properties().inputs {
         _ if command.spread == Spread::First => false,
-        "msetex" | "msetnx" | "xreadgroup" => false,
-        "sort" | "sort_ro" => key == args.get(1) || sort::names_by_pattern(args),
-        "copy" | "georadius" | "georadiusbymember" | "rename" | "renamenx" => key == args.get(1),
-        name if name == "bitop" || name.ends_with("store") => keys.next() != Some(key) || keys.any(|source| source == key),
-        _ => true,
+        Inputs::All => true,
+        Inputs::None => false,
+        Inputs::First => key == args.get(1),
+        Inputs::AfterFirst => keys.next() != Some(key) || keys.any(|source| source == key),
+        Inputs::FirstAndPatterns => key == args.get(1) || sort::names_by_pattern(args),
     }
 }
 
@@ -85,11 +86,14 @@ impl Shard {
         if command.keys == Keys::Streams {
             self.stream(self.find_stream(db, key, now).ok()??).group(streams::group_name(args)?)?;
         }
-        let is_on_strings = matches!(command.group, "string" | "bitmap" | "hyperloglog");
-        let content = match (command.name, found.kind) {
+        let is_on_strings =
+            [Category::String, Category::Bitmap, Category::Hyperloglog].into_iter().any(|of| command.categories_own.has(of));
+        let Properties { transfer, inputs, .. } = *command.properties();
+        let takes_any_type = matches!(transfer, Transfer::Copy | Transfer::Rename) || inputs == Inputs::FirstAndPatterns;
+        let content = match (transfer, found.kind) {
             _ if !reads_value(command, args, key.bytes) => Content::Opaque,
-            ("copy" | "rename" | "renamenx", _) if found.is_large || found.value.len() > EAGER_COPY_BYTES_MAX => Content::Deferred,
-            ("smove", Kind::Set) => {
+            (Transfer::Copy | Transfer::Rename, _) if found.is_large || found.value.len() > EAGER_COPY_BYTES_MAX => Content::Deferred,
+            (Transfer::Member, Kind::Set) => {
                 let (set, member) = (self.peek_set(db, key, now).ok()??, args.get(3));
                 // One filler stands for all other members, so that the excerpt becomes empty only if the set does.
                 let (has_member, filler): (_, &[u8]) = (set.contains(member), if member == b"a" { b"b" } else { b"a" });
@@ -97,8 +101,8 @@ impl Shard {
                 elements(Kind::Set, members.into_iter().flatten())
             }
             (_, Kind::List) if command.spread == Spread::Move => self.list_ends(db, key, now)?,
-            (name, _) if name == "smove" || command.spread == Spread::Move => Content::Opaque,
-            (_, Kind::String) if is_on_strings || command.group == "generic" => Content::Record(self.export(db, key, now)?),
+            _ if transfer == Transfer::Member || command.spread == Spread::Move => Content::Opaque,
+            (_, Kind::String) if is_on_strings || takes_any_type => Content::Record(self.export(db, key, now)?),
             (_, Kind::Stream) if !is_on_strings && self.live_record(db, key, now)?.tag().is_extension() => {
                 Content::Record(self.export(db, key, now)?)
             }

@@ -20,6 +20,8 @@ pub struct Properties {
     pub transfer: Transfer,
     /// How replicas receive its write, unless the handler rewrites it.
     pub form: Form,
+    /// The keys whose values it uses.
+    pub(crate) inputs: Inputs,
     /// A bit set of [`Attribute`].
     pub(super) attributes: u32,
     /// Its keyspace notifications.
@@ -52,6 +54,7 @@ impl Properties {
         action: Action::None,
         transfer: Transfer::None,
         form: Form::Outcome,
+        inputs: Inputs::All,
         attributes: 0,
         events: Events::None,
         databases: None,
@@ -251,6 +254,18 @@ pub enum Transfer {
     Member,
     /// Stores all elements of its source keys.
     Union,
+}
+
+/// The keys whose values a multi-key command uses. It replaces the others or tests their existence, so they are not sent between shards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Inputs {
+    All,
+    None,
+    First,
+    /// The first key is the destination.
+    AfterFirst,
+    /// The first key, and any key if the request has a `BY` or `GET` pattern.
+    FirstAndPatterns,
 }
 
 /// How a write is propagated to replicas.

@@ -20,8 +20,6 @@ const EXEMPT: &[&str] = &[
     "engine/upstream/",
     // Handles no commands, and separates the values of a setting with bars.
     "engine/config/",
-    // Still decides by name what a cross-shard command reads of each key.
-    "shards/src/collection/excerpt.rs",
 ];
 
 /// Methods that return the name in another form.

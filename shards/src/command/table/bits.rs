@@ -3,7 +3,7 @@
 use super::arguments::{is_any, is_word, offset_of, unsigned};
 use super::row::Row;
 use crate::command::bits;
-use crate::command::properties::{ByteRanges, Form};
+use crate::command::properties::{ByteRanges, Form, Inputs};
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, KeyAccess, KeyAccesses, Spread};
 use crate::events::{Classes, Events};
@@ -46,6 +46,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .keys(3, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
+        .inputs(Inputs::AfterFirst)
         .says(
             "(AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE) destkey:key key...",
             "Combines strings with a bitwise operator and stores the result.",

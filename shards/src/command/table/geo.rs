@@ -2,7 +2,7 @@
 
 use super::row::Row;
 use crate::command::geo;
-use crate::command::properties::Form;
+use crate::command::properties::{Form, Inputs};
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::events::{Classes, Events};
@@ -45,6 +45,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .announced(&["STORE", "STOREDIST"], &[], 6, &[KeyAccess::OW, KeyAccess::Update])
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "georadiusstore"))
+        .inputs(Inputs::First)
         .says(
             "key longitude:double latitude:double radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT \
              count [ANY]] [ASC | DESC] [STORE storekey:key | STOREDIST storedistkey:key]",
@@ -68,6 +69,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .announced(&["STORE", "STOREDIST"], &[], 5, &[KeyAccess::OW, KeyAccess::Update])
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "georadiusstore"))
+        .inputs(Inputs::First)
         .says(
             "key member radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC] \
              [STORE storekey:key | STOREDIST storedistkey:key]",
@@ -101,6 +103,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .key(2, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "geosearchstore"))
+        .inputs(Inputs::AfterFirst)
         .says(
             "destination:key source:key (FROMMEMBER member | FROMLONLAT longitude:double latitude:double) (BYRADIUS \
              radius:double (M | KM | FT | MI) | BYBOX width:double height:double (M | KM | FT | MI)) [ASC | DESC] [COUNT \

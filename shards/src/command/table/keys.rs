@@ -3,7 +3,7 @@
 use super::arguments::{is_word, offset_of};
 use super::row::Row;
 use crate::acl::Reach;
-use crate::command::properties::{Action, Attribute, Form, KeyspaceAction, Transfer};
+use crate::command::properties::{Action, Attribute, Form, Inputs, KeyspaceAction, Transfer};
 use crate::command::spec::Handler::{Container, Engine, Shard};
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::command::{dump, expire, keys, object, scan, sort};
@@ -23,6 +23,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .transfer(Transfer::Copy)
         .writes(Form::Outcome, Events::Write(Classes::GENERIC, "copy_to"))
         .databases(copy_databases)
+        .inputs(Inputs::First)
         .says("source:key destination:key [DB destination-db] [REPLACE]", "Copies a value and its TTL to another key."),
     Row::new("del", -2, Shard(keys::del))
         .about("generic", "1.0.0", "O(n) in the keys")
@@ -159,6 +160,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .spread(Spread::Borrow)
         .transfer(Transfer::Rename)
         .writes(Form::Outcome, Events::Move { from: "rename_from", to: "rename_to" })
+        .inputs(Inputs::First)
         .says("key newkey:key", "Renames a key, replacing any key with the new name."),
     Row::new("renamenx", 3, Shard(keys::renamenx))
         .about("generic", "1.0.0", "O(1) on one core, O(n) in the size of the value between cores")
@@ -169,6 +171,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .spread(Spread::Borrow)
         .transfer(Transfer::Rename)
         .writes(Form::Outcome, Events::Move { from: "rename_from", to: "rename_to" })
+        .inputs(Inputs::First)
         .says("key newkey:key", "Renames a key unless the new name exists."),
     Row::new("restore", -4, Shard(dump::restore))
         .about("generic", "2.6.0", "O(n) in the size of the value")
@@ -195,6 +198,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .announced(&["STORE"], SORT_SKIPPED_OPTIONS, 2, &[KeyAccess::OW, KeyAccess::Update])
         .spread(Spread::Borrow)
         .writes(Form::Outcome, Events::Write(Classes::LIST, "sortstore"))
+        .inputs(Inputs::FirstAndPatterns)
         .says(
             "key [BY by-pattern:pattern] [LIMIT offset count] [GET get-pattern:pattern]... [ASC | DESC] [ALPHA] [STORE \
              destination:key]",
@@ -205,6 +209,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS, Flags::TOUCHES_ARBITRARY_KEYS])
         .categories(&[Category::Set, Category::Sortedset, Category::List, Category::Dangerous])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .inputs(Inputs::FirstAndPatterns)
         .says(
             "key [BY by-pattern:pattern] [LIMIT offset count] [GET get-pattern:pattern]... [ASC | DESC] [ALPHA]",
             "Sorts a list, set or sorted set and returns the result.",

@@ -2,7 +2,7 @@
 
 use crate::acl::Reach;
 use crate::command::blocking::Limit;
-use crate::command::properties::{Action, Attribute, ByteRanges, Condition, Databases, Form, Properties, Transfer};
+use crate::command::properties::{Action, Attribute, ByteRanges, Condition, Databases, Form, Inputs, Properties, Transfer};
 use crate::command::spec::{Category, Command, Flags, Handler, KeyAccess, KeyAccesses, Keys, Spread};
 use crate::events::Events;
 use crate::shard::Kind;
@@ -67,6 +67,7 @@ impl Row {
     setters! {
         action: Action;
         transfer: Transfer;
+        inputs: Inputs;
         overwritten_ranges: fn(Args<'_>) -> Option<ByteRanges>;
         ignores_old_value: Condition;
         requires_absence: Condition;

@@ -1,7 +1,7 @@
 //! Command table: sets.
 
 use super::row::Row;
-use crate::command::properties::{Form, Transfer};
+use crate::command::properties::{Form, Inputs, Transfer};
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::command::{scan, sets};
@@ -39,6 +39,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .keys(2, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::SET, "sdiffstore"))
+        .inputs(Inputs::AfterFirst)
         .says("destination:key key...", "Stores the result of an SDIFF in another key."),
     Row::new("sinter", -2, Shard(sets::sinter))
         .about("set", "1.0.0", "O(n*m) in the members of the smallest set and the sets")
@@ -63,6 +64,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .keys(2, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::SET, "sinterstore"))
+        .inputs(Inputs::AfterFirst)
         .says("destination:key key...", "Stores the result of an SINTER in another key."),
     Row::new("sismember", 3, Shard(sets::sismember))
         .about("set", "1.0.0", "O(1)")
@@ -142,6 +144,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .spread(Spread::Borrow)
         .transfer(Transfer::Union)
         .writes(Form::Change, Events::Write(Classes::SET, "sunionstore"))
+        .inputs(Inputs::AfterFirst)
         .says("destination:key key...", "Stores the result of an SUNION in another key."),
 ];
 

@@ -3,7 +3,7 @@
 use super::arguments::{is_any, is_word};
 use super::row::Row;
 use crate::command::blocking::Limit;
-use crate::command::properties::{Form, Transfer};
+use crate::command::properties::{Form, Inputs, Transfer};
 use crate::command::sorted_sets::{self, algebra, pop, range, walk};
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
@@ -77,6 +77,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .counted(2, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zdiffstore"))
+        .inputs(Inputs::AfterFirst)
         .says("destination:key numkeys:integer key...", "Stores the result of a ZDIFF in another key."),
     Row::new("zincrby", 4, Shard(sorted_sets::zincrby))
         .about("sorted-set", "1.2.0", "O(log n)")
@@ -114,6 +115,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .counted(2, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zinterstore"))
+        .inputs(Inputs::AfterFirst)
         .says(
             "destination:key numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | MIN | MAX)]",
             "Stores the result of a ZINTER in another key.",
@@ -192,6 +194,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .key(2, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zrangestore"))
+        .inputs(Inputs::AfterFirst)
         .says(
             "dst:key src:key min:string max:string [BYSCORE | BYLEX] [REV] [LIMIT offset count]",
             "Stores the result of a ZRANGE in another key.",
@@ -293,6 +296,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .spread(Spread::Borrow)
         .transfer(Transfer::Union)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zunionstore"))
+        .inputs(Inputs::AfterFirst)
         .says(
             "destination:key numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | MIN | MAX)]",
             "Stores the result of a ZUNION in another key.",

@@ -2,7 +2,7 @@
 
 use super::row::Row;
 use crate::command::blocking::Limit;
-use crate::command::properties::{Attribute, Form};
+use crate::command::properties::{Attribute, Form, Inputs};
 use crate::command::spec::Handler::{Container, Engine, Shard};
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::command::streams;
@@ -127,6 +127,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .streams(4, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::None)
+        .inputs(Inputs::None)
         .says(
             "GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time:integer] [NOACK] STREAMS key... id...",
             "Delivers new entries to a group's consumer, optionally blocking, or rereads its pending entries.",

@@ -2,7 +2,7 @@
 
 use super::arguments::{EXPIRY_OPTIONS, has_option, offset_of, unsigned};
 use super::row::Row;
-use crate::command::properties::{Attribute, Form};
+use crate::command::properties::{Attribute, Form, Inputs};
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, KeyAccess, KeyAccesses, Spread};
 use crate::command::{counters, lcs, strings};
@@ -153,6 +153,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .spread(Spread::Borrow)
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
         .writes(Form::Outcome, Events::Custom(msetex_events))
+        .inputs(Inputs::None)
         .says(
             "numkeys:integer (key value)... [NX | XX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
              unix-time-milliseconds | KEEPTTL]",
@@ -166,6 +167,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .spread(Spread::Borrow)
         .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
         .ignores_old_value(|_| true)
+        .inputs(Inputs::None)
         .says("(key value)...", "Sets several strings, or none if any of the keys exists."),
     Row::new("psetex", 4, Shard(strings::psetex))
         .about("string", "2.6.0", "O(1)")
