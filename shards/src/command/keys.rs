@@ -4,6 +4,7 @@ use super::validate::CopyOptions;
 use super::{Call, errors};
 use crate::key::{Db, Key};
 use crate::shard::{Kind, Shard};
+use crate::value::Type;
 
 /// `DEL key [key ...]` and `UNLINK`. They are identical here, because a shard always frees large values incrementally.
 pub fn del(shard: &mut Shard, call: &mut Call<'_, '_>) {
@@ -31,21 +32,18 @@ fn count_keys(shard: &mut Shard, call: &mut Call<'_, '_>, mut counts: impl FnMut
 
 /// `TYPE key`
 pub fn r#type(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let name = shard.look(call.db, &call.key, call.now).map_or("none", |found| found.kind.name());
+    let name = match shard.look(call.db, &call.key, call.now).map(|found| found.kind) {
+        // Extension types are reported as this kind too.
+        Some(Kind::Stream) => shard.stored(call.db, &call.key, call.now).map_or("none", |value| value.value_type().name()),
+        kind => kind.map_or("none", Kind::name),
+    };
     call.reply.status(name);
 }
 
 impl Kind {
     /// The name that `TYPE` reports.
     pub fn name(self) -> &'static str {
-        match self {
-            Kind::String => "string",
-            Kind::List => "list",
-            Kind::Set => "set",
-            Kind::SortedSet => "zset",
-            Kind::Hash => "hash",
-            Kind::Stream => "stream",
-        }
+        Type::of_kind(self).name()
     }
 }
 

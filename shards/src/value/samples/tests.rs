@@ -5,7 +5,7 @@ use crate::command::{COMMANDS_BY_NUMBER, Call, Command, Handler, Resolved, keys_
 use crate::key::KeySeed;
 use crate::rdb::{self, Binding, Entry, Item, Leaf, OtherKind, Reader, Value};
 use crate::savepoint::Savepoint;
-use crate::shard::{Deadline, Kind, ShardConfig};
+use crate::shard::{Deadline, ShardConfig};
 use crate::snapshot::{SnapshotItem, Step, Tally};
 use crate::wire::{Args, Proto, Reply, Span};
 
@@ -83,7 +83,6 @@ fn every_type_has_its_own_codes() {
         assert_eq!((code.is_some(), module(value_type).is_some()), (tag.is_extension(), tag.is_extension()), "{value_type:?}");
         assert!(code.is_none() || Type::ALL.iter().filter(|other| module(other) == module(value_type)).count() == 1, "{value_type:?}");
     }
-    assert_eq!(Kind::ALL.map(|kind| Type::of_kind(kind).name()), Kind::ALL.map(Kind::name));
 }
 
 #[test]
@@ -109,7 +108,7 @@ fn type_encoding_and_size_are_reported() {
     for (values, encoding) in VALUES.into_iter().zip(["$6 packed", "$6 vector"]) {
         let mut shard = shard_with(values);
         run(&mut shard, "xadd s 1 f v");
-        assert_eq!(Type::of(shard.live_record(DB, &shard.key(b"k"), NOW).unwrap()).name(), "samples");
+        assert_eq!(["type k", "type s"].map(|line| run(&mut shard, line)), ["+samples", "+stream"]);
         assert_eq!(run(&mut shard, "scan 0 count 1000 type SAMPLES"), "*2 $1 0 *1 $1 k");
         assert_eq!(run(&mut shard, "scan 0 count 1000 type stream"), "*2 $1 0 *1 $1 s");
         assert_eq!(run(&mut shard, "object encoding k"), encoding);
