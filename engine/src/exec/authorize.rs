@@ -15,10 +15,21 @@ use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wire::Args;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use telemetry::metrics::Metrics;
 
 /// The error for a locked-out client, whose credentials are not checked.
 fn locked_out(wait_s: u64) -> String {
     format!("LOCKED too many failed logins, try again in {wait_s} seconds")
+}
+
+fn count_denial(metrics: &mut Metrics, reason: &str) {
+    match reason {
+        "auth" => metrics.auth_failures += 1,
+        "command" => metrics.denied_commands += 1,
+        "database" => metrics.denied_databases += 1,
+        "key" => metrics.denied_keys += 1,
+        _ => metrics.denied_channels += 1,
+    }
 }
 
 impl<K: Kernel> Core<K> {
@@ -203,7 +214,7 @@ impl<K: Kernel> Core<K> {
         let args = request.args();
         let denial = self.check_user_permissions(&caller.user, request.command, args, request.db).err()?;
         let spec = COMMANDS_BY_NUMBER[usize::from(request.command)];
-        self.count_denial(denial.reason());
+        count_denial(&mut self.executor.metrics, denial.reason());
         let refusal = AclDenial {
             reason: denial.reason(),
             context: Context::Lua,
@@ -218,20 +229,9 @@ impl<K: Kernel> Core<K> {
         Some(format!("ERR ACL failure in script: {why}"))
     }
 
-    fn count_denial(&mut self, reason: &str) {
-        let metrics = &mut self.executor.metrics;
-        match reason {
-            "auth" => metrics.auth_failures += 1,
-            "command" => metrics.denied_commands += 1,
-            "database" => metrics.denied_databases += 1,
-            "key" => metrics.denied_keys += 1,
-            _ => metrics.denied_channels += 1,
-        }
-    }
-
     /// Counts a denial and records it in `ACL LOG`.
     pub(crate) fn record_denial(&mut self, id: ConnId, reason: &'static str, context: Context, object: &[u8], user: &[u8]) {
-        self.count_denial(reason);
+        count_denial(&mut self.executor.metrics, reason);
         let client = self.client_line(id).unwrap_or_default().trim_end().to_owned();
         let (object, user, last_ms) = (object.to_vec(), user.to_vec(), self.now_ms());
         let refusal = AclDenial { reason, context, object, user, client, last_ms };

@@ -47,13 +47,14 @@ impl<K: Kernel> Core<K> {
         key: (u32, Slot),
         output: &mut Vec<u8>,
     ) -> Option<Stalls> {
-        if self.is_invalid_from_replica(id, route, request.command) {
+        let (conn, command) = (self.connection(id)?, Some(request.command).filter(|_| route != Route::Unresolved));
+        // A reply would corrupt a replica's stream.
+        if conn.modes.has(Modes::REPLICA) && command.is_none_or(|command| properties_of(command).action != Action::ReplicaConfig) {
+            tracing::warn!("a replica sent a command other than REPLCONF; connection closed");
             self.close(id);
             return None;
         }
-        if route != Route::Unresolved {
-            self.connection(id)?.last_command = Some(request.command);
-        }
+        conn.last_command = command.or(conn.last_command);
         let error = match self.admit(Source::Client { conn: id, route, slot: key.1 }, &request) {
             Admission::Run => Vec::new(),
             Admission::Wait(reason) => return Some(reason),
@@ -214,16 +215,6 @@ impl<K: Kernel> Core<K> {
             Box::new(TraceSample { command, db: conn.db, error, times, ended_ns, ..TraceSample::default() })
         });
         follow(parent, TraceSample { is_traced: true, ..sample.arrived(*arrival) });
-    }
-
-    /// Whether a replica sent anything but `REPLCONF`. A reply would corrupt its replication stream.
-    fn is_invalid_from_replica(&mut self, id: ConnId, route: Route, command: u16) -> bool {
-        let is_replica = self.connection(id).is_some_and(|conn| conn.modes.has(Modes::REPLICA));
-        let is_odd = is_replica && (route == Route::Unresolved || properties_of(command).action != Action::ReplicaConfig);
-        if is_odd {
-            tracing::warn!("a replica sent a command other than REPLCONF; connection closed");
-        }
-        is_odd
     }
 
     /// Reports a protocol error and closes the connection.
