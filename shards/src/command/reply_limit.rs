@@ -54,3 +54,52 @@ impl ReplyLimit {
         is_reached
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, keys_of, resolve};
+    use crate::key::KeySeed;
+    use crate::shard::ShardConfig;
+    use crate::wire::{Args, Proto, Span};
+
+    const ENTRIES: usize = 80_000;
+    const CUT: &[u8] = b"-ERR reply too large\r\n";
+
+    fn run(shard: &mut Shard, line: &str) -> Vec<u8> {
+        let mut out = Vec::new();
+        let span = |word: &str| Span { start: (word.as_ptr().addr() - line.as_ptr().addr()) as u32, len: word.len() as u32 };
+        let spans: Vec<_> = line.split(' ').map(span).collect();
+        let args = Args::new(line.as_bytes(), &spans);
+        let Resolved::Command(number) = resolve(args) else { panic!("no command: {line:.40}") };
+        let command = COMMANDS_BY_NUMBER[usize::from(number)];
+        let Handler::Shard(handler) = command.handler else { panic!("not a shard command: {line:.40}") };
+        let key = shard.key(args.get(keys_of(command, args).next().unwrap()));
+        handler(shard, &mut Call { args, key, db: Db(0), now: 1000, reply: Reply::new(&mut out, Proto::Resp2) });
+        out
+    }
+
+    #[test]
+    fn stream_replies_cannot_repeat_entries_or_field_names_without_limit() {
+        let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 1 });
+        // The entries of a node share one copy of this name.
+        let name = "n".repeat(1500);
+        (1..=ENTRIES).for_each(|id| _ = run(&mut shard, &format!("XADD s {id} {name} v")));
+        for line in ["XRANGE s - +", "XREVRANGE s + -", "XREAD STREAMS s 0", "XINFO STREAM s FULL COUNT 0"] {
+            assert!(run(&mut shard, line) == format!("-{TOO_LARGE}\r\n").as_bytes(), "{line}");
+        }
+        assert!(run(&mut shard, "XRANGE s - + COUNT 100").starts_with(b"*100\r\n"));
+
+        run(&mut shard, "XGROUP CREATE s g 0");
+        for (line, end) in [
+            ("XREADGROUP GROUP g c STREAMS s >".to_owned(), ""),
+            ("XREADGROUP GROUP g c STREAMS s 0".to_owned(), ""),
+            (format!("XAUTOCLAIM s g other 0 0 COUNT {ENTRIES}"), "*0\r\n"),
+            (format!("XCLAIM s g other 0{}", " 1".repeat(ENTRIES)), ""),
+        ] {
+            let reply = run(&mut shard, &line);
+            assert!(reply.len() > BASE_BYTES && reply.ends_with(&[CUT, end.as_bytes()].concat()), "{line:.40}");
+        }
+        assert!(run(&mut shard, "XPENDING s g").ends_with(format!("other\r\n$5\r\n{ENTRIES}\r\n").as_bytes()));
+    }
+}

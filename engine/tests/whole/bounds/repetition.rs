@@ -61,35 +61,6 @@ fn a_command_cannot_repeat_data_without_limit() {
 }
 
 #[test]
-fn stream_replies_cannot_repeat_entries_or_field_names_without_limit() {
-    let (mut world, mut client) = start(1);
-    // The entries of a node share one copy of this name.
-    let add = format!("for i = 1, 60000 do redis.call('XADD', KEYS[1], i, '{}', '') end", "n".repeat(2000));
-    client.send_words(&[b"EVAL", add.as_bytes(), b"1", b"names"]);
-    assert!(!matches!(world.reply(&mut client), Value::Error(_)));
-    for line in ["XRANGE names - +", "XREVRANGE names + -", "XREAD STREAMS names 0", "XINFO STREAM names FULL COUNT 0"] {
-        assert!(is_error(&world.ask(&mut client, line), "the result is larger than 64 MiB"), "{line}");
-    }
-    assert_eq!(world.ask(&mut client, "XRANGE names - + COUNT 100").parts().len(), 100);
-
-    let assert_cut = |entries: &Value, count: usize| {
-        let entries = entries.parts();
-        assert_eq!(entries.len(), count);
-        assert!(!matches!(entries[0], Value::Error(_)) && is_error(&entries[count - 1], "reply too large"));
-    };
-    for key in ["names", "{k}x"] {
-        world.ask(&mut client, &format!("XGROUP CREATE {key} g 0"));
-    }
-    for line in ["XREADGROUP GROUP g c STREAMS names >", "XREADGROUP GROUP g c STREAMS names 0"] {
-        assert_cut(&world.ask(&mut client, line).parts()[0].parts()[1], 60_000);
-    }
-    assert_cut(&world.ask(&mut client, "XAUTOCLAIM names g other 0 0 COUNT 60000").parts()[1], 60_000);
-    assert_eq!(world.ask(&mut client, "XPENDING names g").parts()[0].integer(), 60_000);
-    call(&mut world, &mut client, &format!("XADD {{k}}x 9999999999999-2 f {}", "v".repeat(VALUE_BYTES)));
-    assert_cut(&call(&mut world, &mut client, &format!("XCLAIM {{k}}x g c 0 {} FORCE", "9999999999999-2 ".repeat(TIMES))), TIMES);
-}
-
-#[test]
 fn a_value_larger_than_a_memory_limit_is_refused_before_it_is_allocated() {
     for (cores, limit) in [(1, "CONFIG SET maxmemory 32mb"), (3, "CONFIG SET maxmemory 32mb"), (3, "NAMESPACE CONFIG 0 max-memory 32mb")] {
         let mut world = World::new(Recipe::new(1, cores));
