@@ -284,6 +284,13 @@ impl Shard {
         self.victims = Victims::noted(noted);
     }
 
+    /// Whether any evicted key, expired key or expired field has yet to be drained.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_removals(&self) -> bool {
+        [&self.victims, &self.expired, &self.expired_fields].iter().any(|removed| !removed.lens.is_empty())
+    }
+
     /// Reports each evicted key once, in order. Evictions must be logged because they depend on reads, which are not.
     #[inline]
     pub fn drain_victims(&mut self, take: &mut dyn FnMut(Db, &[u8])) {

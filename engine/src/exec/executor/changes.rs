@@ -32,7 +32,7 @@ impl Executor {
     /// has no consumers.
     #[inline(never)]
     fn publish_change(&mut self, job: &Job<'_>, command: &Command, changes_before: u64) {
-        if self.journal.is_on() || self.effects.is_on() {
+        if (self.journal.is_on() || self.effects.is_on()) && self.shard.has_removals() {
             self.propagate_removals(job.now, false);
         }
         let has_changed = self.shard.changes() != changes_before;
@@ -86,8 +86,11 @@ impl Executor {
     }
 
     /// Logs evictions, and propagates evictions and expirations to replicas.
+    #[inline]
     pub fn tell_removed(&mut self, now: u64) {
-        self.propagate_removals(now, true);
+        if self.shard.has_removals() {
+            self.propagate_removals(now, true);
+        }
     }
 
     /// See [`Executor::tell_removed`]. `is_settled` is false if an executed command has yet to be propagated.
