@@ -132,7 +132,17 @@ def files(connection: Connection) -> None:
         assert path.read_text() == "1\n"
 
 
+def row_locks() -> None:
+    """A transaction's locks are limited to a quarter of maxmemory."""
+    with SqlServer("--maxmemory", "96mb") as server, server.wait_ready() as connection:
+        connection.execute("create table locked (k text primary key)")
+        insert = "insert into locked select repeat('x', 1000) || g from generate_series(1, {}) g"
+        assert outcome(connection, insert.format(30_000)) == "54000"
+        assert outcome(connection, insert.format(1000)) == "INSERT 0 1000"
+
+
 def main() -> None:
+    row_locks()
     with (
         SqlServer("--sql-query-memory-mb", "32") as server,
         server.wait_ready() as connection,
