@@ -50,7 +50,8 @@ impl Restrictions {
 }
 
 impl<K: Kernel> Core<K> {
-    /// Every state in which [`Core::admit`] can stop a single-shard request must show here.
+    /// Every state in which [`Core::admit`] can stop a single-shard request must show here. Only partitions that are not served do
+    /// not: the parser changes the route of their requests.
     ///
     /// Other cores change some of these states without a message, so the word is computed for each run of a connection's input.
     #[inline]
