@@ -6,6 +6,7 @@
 pub mod cluster;
 mod commands;
 mod compat;
+mod condition;
 pub mod exec;
 pub mod groups;
 pub mod indexes;

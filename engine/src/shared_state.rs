@@ -4,6 +4,7 @@
 //! path does not read the counters.
 
 use crate::cluster::ClusterState;
+use crate::condition::Condition;
 use crate::exec::blocking::Sockets;
 use crate::groups::Groups;
 use crate::memory::DefragSignals;
@@ -147,17 +148,6 @@ struct CoreCounters {
     log_bytes: AtomicU64,
     changes_unsaved: AtomicU64,
     replicas_following: AtomicU64,
-}
-
-/// A server-wide condition that is true while any clone of it exists.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Condition(Arc<()>);
-
-impl Condition {
-    #[inline]
-    pub(crate) fn is_held(&self) -> bool {
-        Arc::strong_count(&self.0) > 1
-    }
 }
 
 /// The sum of a per-core counter, on its own cache line.

@@ -3,7 +3,6 @@
 pub(crate) mod allocator;
 #[doc(hidden)]
 pub mod capacity_forecast;
-pub(crate) mod clients;
 mod defrag;
 mod driver;
 pub(crate) mod prefault;

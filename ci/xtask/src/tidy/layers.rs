@@ -5,7 +5,7 @@ use super::scan::word_positions;
 use super::{File, Finding};
 
 /// Subsystems that the event loop calls and that never call back.
-const FOUNDATION: &[&str] = &["mesh", "shared_state", "shares"];
+const FOUNDATION: &[&str] = &["condition", "mesh", "shared_state", "shares"];
 
 /// Subsystems whose `driver` modules, and only those, may use the event loop's `Core`.
 const FEATURES: &[&str] = &[

@@ -2,4 +2,5 @@
 
 pub(crate) mod admission;
 pub(crate) mod client_list;
+mod eviction;
 pub(crate) mod sockets;

@@ -13,8 +13,8 @@ pub(crate) use registry::TrackingRegistry;
 pub(crate) use table::{Broadcasts, PrefixMatch, TrackingTable};
 pub use table::{KeysRead, TrackingClient};
 
+use crate::condition::Condition;
 use crate::pubsub::Name;
-use crate::shared_state::Condition;
 use crate::txn::multi::is_script;
 use base::request::Request;
 use shards::command::properties::Attribute;

@@ -1,7 +1,7 @@
 //! The tracking state that all cores share.
 
 use super::{Filter, TrackingClient};
-use crate::shared_state::Condition;
+use crate::condition::Condition;
 use base::slot_map::CoreId;
 use netio::ConnId;
 use std::collections::HashMap;

@@ -6,9 +6,9 @@
 mod driver;
 
 use super::{Replies, Transaction};
+use crate::condition::Condition;
 use crate::scripting::host::ScriptScope;
 use crate::scripting::reads::ScriptReads;
-use crate::shared_state::Condition;
 use crate::txn::shard_transfer::TransferredShard;
 use base::request::{ReplyHandle, TxnId};
 use base::slot_map::CoreId;

@@ -9,8 +9,8 @@ mod pipeline;
 pub(crate) use pipeline::InterruptedPipelines;
 
 use super::{Replies, Transaction};
+use crate::condition::Condition;
 use crate::mesh::scatter_gather::ShardResponse;
-use crate::shared_state::Condition;
 use crate::txn::watch::Watched;
 use base::request::Request;
 use shards::command::properties::{Action, properties_of};

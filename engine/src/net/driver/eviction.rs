@@ -1,10 +1,10 @@
 //! Measures this core's clients and evicts the largest.
 
-use super::ClientMemory;
-use super::quota::over_quota;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
 use crate::net::connection::Modes;
+use crate::net::eviction::ClientMemory;
+use crate::net::quota::over_quota;
 use crate::runtime::core::Core;
 use netio::{ConnId, Kernel};
 
@@ -34,7 +34,7 @@ impl<K: Kernel> Core<K> {
         self.evict_clients();
     }
 
-    /// Closes the clients of users whose buffered requests exceed their [quota](super::quota).
+    /// Closes the clients of users whose buffered requests exceed their [quota](crate::net::quota).
     pub(crate) fn evict_clients_over_quota(&mut self) {
         if self.executor.quotas.rule_writes() {
             for id in over_quota(&self.clients, &self.executor.settings) {

@@ -3,19 +3,16 @@
 //! If a limit is set, a client is measured when output is sent or input accumulates. Each core closes its own clients, and
 //! publishes its total and its largest client, so that the cores agree on the victim.
 
-mod driver;
-mod quota;
-
 /// Memory used by one core's clients.
 #[derive(Debug, Default)]
 pub(crate) struct ClientMemory {
     /// The last measurement, by connection index.
-    weights: Vec<usize>,
-    sum: usize,
+    pub(super) weights: Vec<usize>,
+    pub(super) sum: usize,
 }
 
 impl ClientMemory {
-    fn set(&mut self, place: usize, bytes: usize) {
+    pub(super) fn set(&mut self, place: usize, bytes: usize) {
         if place >= self.weights.len() {
             self.weights.resize(place + 1, 0);
         }
