@@ -6,6 +6,7 @@ mod commit;
 pub mod core;
 mod event_loop;
 pub(crate) mod fatal;
+mod features;
 mod persistence;
 mod queries;
 mod replication_shard;

@@ -1,0 +1,1 @@
+//! Connects the client view of a replica set to the event loop.

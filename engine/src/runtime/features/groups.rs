@@ -1,0 +1,1 @@
+//! Connects the control plane of a sharded cluster to the event loop.

@@ -1,0 +1,1 @@
+//! Connects search indexes to the event loop.

@@ -1,0 +1,1 @@
+//! Connects the memory limit and defragmentation to the event loop.

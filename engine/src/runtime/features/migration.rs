@@ -1,0 +1,1 @@
+//! Connects `MIGRATE` to the event loop.

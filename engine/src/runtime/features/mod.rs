@@ -1,0 +1,14 @@
+//! Connects each feature to the event loop: lends it a context, and carries out the actions that it returns.
+
+mod cluster;
+mod groups;
+mod indexes;
+mod memory;
+mod migration;
+mod moves;
+mod namespaces;
+mod psync;
+mod pubsub;
+mod replica_set;
+mod scripting;
+mod system;

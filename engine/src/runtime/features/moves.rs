@@ -1,0 +1,1 @@
+//! Connects partition moves to the event loop.

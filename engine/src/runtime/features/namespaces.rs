@@ -1,0 +1,1 @@
+//! Connects quotas and retention to the event loop.

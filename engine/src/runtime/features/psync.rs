@@ -1,0 +1,1 @@
+//! Connects Redis-protocol replication to the event loop.

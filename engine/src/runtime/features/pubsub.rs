@@ -1,0 +1,1 @@
+//! Connects pub/sub, keyspace notifications and client tracking to the event loop.

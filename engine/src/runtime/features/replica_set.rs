@@ -1,0 +1,1 @@
+//! Connects a replica set member's roles to the event loop.

@@ -1,0 +1,1 @@
+//! Connects scripts and function libraries to the event loop.

@@ -1,0 +1,1 @@
+//! Connects system records to the event loop.
