@@ -262,6 +262,8 @@ impl<K: Kernel> Core<K> {
             self.kernel.pause_receive(id);
         }
         self.account_client(id);
+        // Before the request runs, which would free its buffer.
+        self.evict_clients();
     }
 
     fn end(&mut self, id: ConnId, failed: bool) {
