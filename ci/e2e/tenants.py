@@ -5,6 +5,7 @@ import contextlib
 import http.client
 import json
 import os
+import re
 import resource
 import select
 import socket
@@ -28,6 +29,10 @@ MIB = 1 << 20
 
 def basic(user: str) -> str:
     return "Basic " + base64.b64encode(f"{user}:pw".encode()).decode()
+
+
+def command(*args: bytes) -> bytes:
+    return b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in args)
 
 
 def h2_frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
@@ -57,8 +62,8 @@ class Tenants(unittest.TestCase):
             self.tokens[user] = self.admin.call("ACL", "ADDTOKEN", user, "test").decode()
             self.assertEqual(self.call(user, f"GET /v1/keys//{user}/k")[0], 404)
 
-    def configure(self, *command: object) -> None:
-        self.assertEqual(self.admin.call(*command), b"OK")
+    def configure(self, *args: object) -> None:
+        self.assertEqual(self.admin.call(*args), b"OK")
 
     def connect(self, port: int, source: str = LOOPBACK) -> socket.socket:
         return self.enterContext(socket.create_connection((LOOPBACK, port), TIMEOUT_S, (source, 0)))
@@ -173,22 +178,75 @@ class Tenants(unittest.TestCase):
         self.assertRegex(a.call("SCRIPT", "LOAD", "--" + "x" * MIB), "^LIMIT share of script-bytes")
         self.assertEqual(len(b.call("SCRIPT", "LOAD", "--" + "x" * MIB)), 40)
 
-    def test_unfinished_requests_are_bounded_by_the_users_quota(self) -> None:
+    def hold_memory(self, user: str, requests: bytes) -> list[socket.socket]:
+        """Sends the requests on 20 connections, which read nothing."""
+        socks = []
+        for number in range(20):
+            sock = self.enterContext(socket.socket())
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+            sock.settimeout(TIMEOUT_S)
+            sock.connect((LOOPBACK, self.server.port))
+            sock.sendall(f"AUTH {user} pw\r\nSELECT 1\r\n".encode())
+            self.assertEqual(sock.recv(10, socket.MSG_WAITALL), b"+OK\r\n" * 2)
+            with contextlib.suppress(ConnectionError):
+                sock.sendall(requests.replace(b"##", b"%02d" % number))
+            socks.append(sock)
+        return socks
+
+    def evicted(self) -> int:
+        return int(self.admin.call("INFO", "stats").split(b"evicted_clients:")[1].split()[0])
+
+    def confine(self, user: str) -> None:
         self.configure("NAMESPACE", "CONFIG", 1, "max-memory", "8mb")
-        self.configure("ACL", "SETUSER", "a", "db=1")
+        self.configure("ACL", "SETUSER", user, "db=1", "allchannels")
 
-        def begin_request(user: str) -> socket.socket:
-            sock = self.connect(self.server.port)
-            sock.sendall(f"AUTH {user} pw\r\n".encode())
-            self.assertEqual(sock.recv(5), b"+OK\r\n")
-            sock.sendall(b"*2\r\n$4\r\nECHO\r\n$%d\r\n" % (7 * MIB) + bytes(6 * MIB))
-            return sock
+    def test_connection_memory_is_bounded_by_the_users_quota(self) -> None:
+        self.confine("a")
+        self.configure("ACL", "SETUSER", "b", "allchannels", "allkeys")
+        self.configure("ACL", "SETUSER", "a", "allkeys")
+        self.configure("SELECT", 1)
+        self.configure("SET", "large", bytes(7 * MIB))
+        kinds = {
+            "unfinished request": command(b"ECHO", bytes(7 * MIB))[:-MIB],
+            "MULTI queue": command(b"MULTI") + command(b"GET", bytes(MIB)) * 6,
+            "unread reply": command(b"MGET", b"large", b"large"),
+            "subscriptions": command(b"CLIENT", b"REPLY", b"OFF") + command(b"SUBSCRIBE", b"##" + bytes(6 * MIB)),
+            "tracking prefixes": command(b"CLIENT", b"TRACKING", b"ON", b"BCAST", b"PREFIX", b"##" + bytes(2 * MIB)),
+            "client name": command(b"CLIENT", b"SETNAME", b"x" * 6 * MIB),
+        }
+        for kind, requests in kinds.items():
+            with self.subTest(kind):
+                before = self.evicted()
+                socks = self.hold_memory("b", requests) + self.hold_memory("a", requests)
+                # Each of the two cores keeps at most 40 MiB.
+                wait_for("the excess to be closed", lambda before=before: self.evicted() >= before + 8)
+                self.assertEqual(self.admin.call("CLIENT", "KILL", "USER", "b"), 20)
+                self.assertIn(self.admin.call("CLIENT", "KILL", "USER", "a"), range(1, 13))
+                for sock in socks:
+                    sock.close()
 
-        unconfined, confined = ([begin_request(user) for _ in range(20)] for user in "ba")
-        # Each of the two cores keeps at most 40 MiB.
-        wait_for("the excess to be closed", lambda: len(select.select(confined, [], [], 0)[0]) >= 8)
-        self.assertLessEqual(len(select.select(confined, [], [], 0)[0]), 14)
-        self.assertEqual(select.select(unconfined, [], [], 0)[0], [])
+    def test_unsent_messages_are_divided_among_their_recipients(self) -> None:
+        self.confine("a")
+        self.configure("CONFIG", "SET", "client-output-buffer-limit", "pubsub 0 0 0")
+        self.hold_memory("a", command(b"SUBSCRIBE", b"all", b"own##"))
+        wait_for("the subscriptions", lambda: self.admin.call("PUBSUB", "NUMSUB", "all") == [b"all", 20])
+        for _ in range(256):
+            self.assertEqual(self.admin.call("PUBLISH", "all", bytes(MIB // 16)), 20)
+        # Several checks pass while each client waits for 16 MiB.
+        self.admin.call("BLPOP", "nothing", 0.3)
+        self.assertEqual(self.evicted(), 0)
+        for number in range(20 * 96):
+            self.admin.call("PUBLISH", f"own{number % 20:02}", bytes(MIB // 16))
+        wait_for("the excess to be closed", lambda: self.evicted() >= 4)
+
+    def test_no_evict_exempts_a_client_from_the_users_quota(self) -> None:
+        self.confine("a")
+        queue = command(b"MULTI") + command(b"GET", b"/a/" + bytes(MIB)) * 6
+        self.hold_memory("a", command(b"CLIENT", b"NO-EVICT", b"ON") + queue)
+        self.hold_memory("a", queue)
+        wait_for("the excess to be closed", lambda: self.evicted() >= 8)
+        exempt = [line for line in self.admin.call("CLIENT", "LIST").splitlines() if re.search(rb" flags=\w*e\w* .* user=a ", line)]
+        self.assertEqual(len(exempt), 20)
 
     def test_http_bodies(self) -> None:
         for _ in range(6):

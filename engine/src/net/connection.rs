@@ -620,16 +620,21 @@ impl Connection {
         self.memory_bytes() + self.told_bytes()
     }
 
+    /// The part of [`Connection::memory_bytes`] that does not depend on what the client does.
+    pub(crate) fn fixed_bytes(&self) -> usize {
+        size_of::<Connection>() + self.tls.as_ref().map_or(0, |_| TLS_BYTES)
+    }
+
     /// Bytes of memory this connection holds.
     pub fn memory_bytes(&self) -> usize {
-        size_of::<Connection>()
+        self.fixed_bytes()
             + self.input.capacity()
             + self.output.capacity()
             + self.sending_bytes
-            + self.tls.as_ref().map_or(0, |_| TLS_BYTES)
             + self.pending_bytes
             + self.pending.capacity() * size_of::<Pending>()
             + self.partial.as_ref().map_or(0, |partial| partial.spans.capacity() * 8)
+            + self.names.as_ref().map_or(0, |names| names.name.len() + names.lib_name.len() + names.lib_version.len())
             + self.ear.as_ref().map_or(0, |subscriber| subscriber.memory_bytes())
             + self.multi.as_ref().map_or(0, |multi| multi.memory_bytes())
             + self.caching.as_ref().map_or(0, |caching| caching.memory_bytes())

@@ -1,4 +1,4 @@
-//! Bounds the requests that a tenant keeps in the server's memory: incomplete and stalled input, and `MULTI` queues.
+//! Bounds the memory that a tenant's connections hold: buffers, `MULTI` queues, subscriptions, unsent messages and tracking prefixes.
 //!
 //! That memory counts toward `maxmemory` but toward no namespace, so it would otherwise evict the keys of other tenants. The bound
 //! applies to users that are confined to namespaces with a `max-memory`; any other user can fill the server with keys anyway.
@@ -15,36 +15,48 @@ use std::collections::BTreeMap;
 const BASE_BYTES: usize = 32 << 20;
 
 /// The connections to close, largest first for each user that holds too much.
-pub(super) fn over_quota(clients: &Clients, settings: &Settings) -> Vec<ConnId> {
-    if clients.iter().map(request_bytes).sum::<usize>() <= BASE_BYTES {
+pub(super) fn over_quota(clients: &Clients, settings: &Settings, core_count: u16) -> Vec<ConnId> {
+    // Quick to compute, since it charges a message in full to each recipient.
+    let upper_bound = |conn: &Connection| own_bytes(conn, core_count) + conn.told_bytes();
+    let charged = || clients.iter().filter(|conn| is_charged(conn));
+    if charged().map(upper_bound).sum::<usize>() <= BASE_BYTES {
         return Vec::new();
     }
     let mut by_user: BTreeMap<&[u8], Vec<&Connection>> = BTreeMap::new();
-    clients.iter().for_each(|conn| by_user.entry(conn.user_name()).or_default().push(conn));
+    charged().for_each(|conn| by_user.entry(conn.user_name()).or_default().push(conn));
     let mut victims = Vec::new();
-    for (name, mut conns) in by_user {
-        let mut bytes: usize = conns.iter().copied().map(request_bytes).sum();
-        let user = conns[0].user.as_deref().filter(|_| bytes > BASE_BYTES);
-        let Some(bytes_max) = user.and_then(|user| bytes_max(user, settings)).filter(|bytes_max| bytes > *bytes_max) else { continue };
-        let user = String::from_utf8_lossy(name);
-        tracing::warn!(%user, bytes, bytes_max, "a user's buffered requests exceed its namespaces' max-memory; closing its largest clients");
-        conns.sort_by_key(|conn| request_bytes(conn));
-        while let Some(conn) = conns.pop().filter(|_| bytes > bytes_max) {
-            bytes -= request_bytes(conn);
-            victims.push(conn.id);
+    for (name, conns) in by_user {
+        let bound: usize = conns.iter().copied().map(upper_bound).sum();
+        let user = conns[0].user.as_deref().filter(|_| bound > BASE_BYTES);
+        let Some(bytes_max) = user.and_then(|user| bytes_max(user, settings)).filter(|bytes_max| bound > *bytes_max) else { continue };
+        let message_bytes = |conn: &Connection| conn.ear.as_ref().map_or(0, |subscriber| subscriber.shared_message_bytes());
+        let mut sizes: Vec<_> = conns.into_iter().map(|conn| (own_bytes(conn, core_count) + message_bytes(conn), conn.id)).collect();
+        let mut bytes: usize = sizes.iter().map(|(bytes, _)| bytes).sum();
+        if bytes > bytes_max {
+            let user = String::from_utf8_lossy(name);
+            tracing::warn!(%user, bytes, bytes_max, "a user's connections exceed its namespaces' max-memory; closing the largest");
+        }
+        sizes.sort_by_key(|(bytes, _)| *bytes);
+        while let Some((size, id)) = sizes.pop().filter(|_| bytes > bytes_max) {
+            bytes -= size;
+            victims.push(id);
         }
     }
     victims
 }
 
-fn request_bytes(conn: &Connection) -> usize {
-    // The gateway has its own shares.
-    if conn.is_gateway() || conn.modes.has(Modes::UNWEIGHED) || conn.modes.has(Modes::NO_EVICT) {
-        return 0;
-    }
-    // Clients that are served without reading their replies have a share too.
-    let shared_bytes = if conn.modes.has(Modes::AHEAD) { AHEAD_BYTES_MAX } else { 0 };
-    conn.input.len().saturating_sub(shared_bytes) + conn.multi.as_ref().map_or(0, |multi| multi.memory_bytes())
+/// The gateway has its own shares.
+fn is_charged(conn: &Connection) -> bool {
+    !(conn.is_gateway() || conn.modes.has(Modes::UNWEIGHED) || conn.modes.has(Modes::NO_EVICT))
+}
+
+/// What a connection holds beyond its fixed cost, without the messages that it shares with others.
+fn own_bytes(conn: &Connection, core_count: u16) -> usize {
+    // Every core has a copy of the tracking prefixes.
+    let copies = conn.caching.as_ref().map_or(0, |tracking| tracking.memory_bytes() * usize::from(core_count));
+    // Clients that are served without reading their replies have a share for their input and their output.
+    let shared_bytes = if conn.modes.has(Modes::AHEAD) { 2 * AHEAD_BYTES_MAX } else { 0 };
+    (conn.memory_bytes() + copies - conn.fixed_bytes() - conn.input.spare_capacity()).saturating_sub(shared_bytes)
 }
 
 /// `None` if the user may use a namespace that has no memory quota.

@@ -274,7 +274,7 @@ impl<K: Kernel> Core<K> {
         let subscriber = conn.ear.get_or_insert_default();
         if !subscriber.names(kind).contains(name) {
             let name = pubsub.table.write().join(kind, &executor.shard.key(name), id, &shared.interest, *me);
-            subscriber.names_mut(kind).insert(name);
+            subscriber.add(kind, name);
         }
         let count = subscriber.count(kind);
         conn.mark_listener();
@@ -286,7 +286,7 @@ impl<K: Kernel> Core<K> {
         let Core { clients, pubsub, shared, executor, id: me, .. } = self;
         let conn = clients.get_mut(id).expect("the requesting connection exists");
         let Some(subscriber) = conn.ear.as_deref_mut() else { return 0 };
-        if subscriber.names_mut(kind).remove(name) {
+        if subscriber.remove(kind, name) {
             pubsub.table.write().leave(kind, &executor.shard.key(name), id, &shared.interest, *me);
         }
         let count = subscriber.count(kind);

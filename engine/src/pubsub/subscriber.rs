@@ -12,6 +12,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// The limit for coalescing messages into one send. Larger messages are sent alone.
 const BURST_BYTES: usize = 64 * 1024;
 
+/// What one subscription costs besides its name: its entries in the client's set and in the core's table.
+const SUBSCRIPTION_BYTES: usize = 192;
+
 /// An encoded message, shared by its recipients.
 pub(crate) struct Message {
     bytes: Vec<u8>,
@@ -43,6 +46,8 @@ pub struct Subscriber {
     channels: BTreeSet<Name>,
     patterns: BTreeSet<Name>,
     shards: BTreeSet<Name>,
+    /// The memory of the subscriptions. A name counts for each of its subscribers.
+    subscription_bytes: usize,
     queue: VecDeque<Arc<Message>>,
     told_bytes: usize,
     /// The client is scheduled for a flush.
@@ -60,7 +65,22 @@ impl Subscriber {
         }
     }
 
-    pub(super) fn names_mut(&mut self, kind: ChannelKind) -> &mut BTreeSet<Name> {
+    /// Records a subscription that the client does not have yet.
+    pub(super) fn add(&mut self, kind: ChannelKind, name: Name) {
+        self.subscription_bytes += SUBSCRIPTION_BYTES + name.len();
+        self.names_mut(kind).insert(name);
+    }
+
+    /// Returns whether the client had the subscription.
+    pub(super) fn remove(&mut self, kind: ChannelKind, name: &[u8]) -> bool {
+        let was_subscribed = self.names_mut(kind).remove(name);
+        if was_subscribed {
+            self.subscription_bytes -= SUBSCRIPTION_BYTES + name.len();
+        }
+        was_subscribed
+    }
+
+    fn names_mut(&mut self, kind: ChannelKind) -> &mut BTreeSet<Name> {
         match kind {
             ChannelKind::Channel => &mut self.channels,
             ChannelKind::Pattern => &mut self.patterns,
@@ -89,10 +109,14 @@ impl Subscriber {
         self.told_bytes
     }
 
-    /// Memory used by the queue and the subscription sets. The core accounts for the messages and names themselves.
+    /// The size of the queued messages, each divided among those that hold it. O(n) in the messages.
+    pub(crate) fn shared_message_bytes(&self) -> usize {
+        self.queue.iter().map(|message| message.bytes.len() / Arc::strong_count(message)).sum()
+    }
+
+    /// Memory used by the queue and the subscriptions. The core accounts for the messages themselves.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let names = self.count(ChannelKind::Channel) + self.count(ChannelKind::Shard);
-        size_of::<Subscriber>() + self.attached.bytes() + (self.queue.capacity() + 2 * names) * size_of::<Name>()
+        size_of::<Subscriber>() + self.attached.bytes() + self.queue.capacity() * size_of::<Arc<Message>>() + self.subscription_bytes
     }
 
     /// The next bytes to send, if any. Several messages are coalesced in `buffer`.

@@ -34,10 +34,10 @@ impl<K: Kernel> Core<K> {
         self.evict_clients();
     }
 
-    /// Closes the clients of users whose buffered requests exceed their [quota](crate::net::quota).
+    /// Closes the clients of users whose connections exceed their [quota](crate::net::quota).
     pub(crate) fn evict_clients_over_quota(&mut self) {
         if self.executor.quotas.rule_writes() {
-            for id in over_quota(&self.clients, &self.executor.settings) {
+            for id in over_quota(&self.clients, &self.executor.settings, self.placement.core_count()) {
                 self.executor.metrics.closed_for_memory += 1;
                 self.close(id);
             }
