@@ -188,6 +188,8 @@ pub(crate) mod in_namespaces {
 
 /// Re-exported by [`crate::net`].
 pub(crate) mod in_net {
+    pub mod driver {}
+
     pub mod gateway_socket {
         pub use ::config::gateway_socket::{GatewayConfig, GatewayPort, GatewaySocket};
     }

@@ -2,7 +2,6 @@
 
 pub(crate) mod admission;
 pub(crate) mod audit;
-mod authorize;
 pub(crate) mod blocking;
 pub(crate) mod commit_queue;
 pub(crate) mod context;
@@ -14,6 +13,5 @@ pub(crate) mod key_hooks;
 pub(crate) mod monitor;
 mod pause;
 pub(crate) mod pipeline;
-mod revocation;
 mod stores;
 pub(crate) mod traces;

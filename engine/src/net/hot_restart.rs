@@ -7,7 +7,7 @@
 //!
 //! Until it has the data, the new server only listens on its gateway socket, and client input waits in the kernel.
 
-mod driver;
+mod clients;
 mod stores;
 
 pub(crate) use stores::release_stores;

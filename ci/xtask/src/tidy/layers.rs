@@ -16,7 +16,6 @@ const FEATURES: &[&str] = &[
     "migration",
     "moves",
     "namespaces",
-    "net",
     "psync",
     "pubsub",
     "replica_set",
@@ -25,7 +24,7 @@ const FEATURES: &[&str] = &[
 ];
 
 /// The event loop, the request path and the crate's roots.
-const UNRESTRICTED: &[&str] = &["bin", "compat", "exec", "lib", "runtime", "txn"];
+const UNRESTRICTED: &[&str] = &["bin", "compat", "exec", "lib", "net", "runtime", "txn"];
 
 pub(super) fn check(file: &File, found: &mut Vec<Finding>) {
     let Some(module) = file.path.strip_prefix("engine/src/").and_then(|path| path.strip_suffix(".rs")) else { return };
