@@ -322,7 +322,7 @@ pub(super) fn dryrun<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
         wrong @ Resolved::WrongArity { .. } => return wrong.refuse(command_args, &mut reply),
         _ => return reply.error_bytes(&[b"ERR Command '", command_args.get(0), b"' not found"].concat()),
     };
-    match ctx.check_user_permissions(user, command, command_args, request.db) {
+    match user.rights.check(command, command_args, request.db, &|word| ctx.settings().db_meant(word)) {
         Ok(()) => reply.ok(),
         Err(denial) => reply.bulk(&denial.explained(&user.name, COMMANDS_BY_NUMBER[usize::from(command)], command_args)),
     }

@@ -19,7 +19,7 @@ use crate::runtime::core::Core;
 use crate::shared_state::SharedState;
 use crate::txn::multi::session::RunningExec;
 use crate::txn::watch::Watched;
-use auth::{Caller, User, Users};
+use auth::{Caller, Users};
 use base::request::{DbKey, ReplyHandle, Request};
 use base::slot_map::{CoreId, SlotMap};
 use config::settings::{Origin, Settings};
@@ -28,7 +28,6 @@ use persistence::snapshot::AfterSave;
 use persistence::wal::buffer::WalBuffer;
 use scripts::{Digest, Library};
 use shards::Db;
-use shards::acl::Denial;
 use shards::share::Refusal;
 use shards::wal::Lsn;
 use shards::wire::{Args, Reply};
@@ -40,20 +39,21 @@ pub(crate) struct CommandContext<'a, K: Kernel> {
     conn: ConnId,
 }
 
-/// Exposes the [`Core`] methods of the same names. With `conn`, the calling connection is passed as their first argument.
+/// Exposes the methods of the same names that [`Core`] has, or its part at the path in brackets. With `conn`, the calling connection
+/// is passed as their first argument.
 macro_rules! forward {
-    ($($conn:ident)? {}) => {};
-    ($($conn:ident)? { fn $name:ident(&self $(, $arg:ident: $ty:ty)*) $(-> $result:ty)?; $($rest:tt)* }) => {
+    ([$($part:tt)*] $($conn:ident)? {}) => {};
+    ([$($part:tt)*] $($conn:ident)? { fn $name:ident(&self $(, $arg:ident: $ty:ty)*) $(-> $result:ty)?; $($rest:tt)* }) => {
         pub(crate) fn $name(&self $(, $arg: $ty)*) $(-> $result)? {
-            self.core.$name($(self.$conn,)? $($arg),*)
+            self.core$($part)*.$name($(self.$conn,)? $($arg),*)
         }
-        forward!($($conn)? { $($rest)* });
+        forward!([$($part)*] $($conn)? { $($rest)* });
     };
-    ($($conn:ident)? { fn $name:ident$(<$generic:ident>)?(&mut self $(, $arg:ident: $ty:ty)*) $(-> $result:ty)?; $($rest:tt)* }) => {
-        pub(crate) fn $name$(<$generic>)?(&mut self $(, $arg: $ty)*) $(-> $result)? {
-            self.core.$name($(self.$conn,)? $($arg),*)
+    ([$($part:tt)*] $($conn:ident)? { fn $name:ident(&mut self $(, $arg:ident: $ty:ty)*) $(-> $result:ty)?; $($rest:tt)* }) => {
+        pub(crate) fn $name(&mut self $(, $arg: $ty)*) $(-> $result)? {
+            self.core$($part)*.$name($(self.$conn,)? $($arg),*)
         }
-        forward!($($conn)? { $($rest)* });
+        forward!([$($part)*] $($conn)? { $($rest)* });
     };
 }
 
@@ -149,7 +149,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
 
     /// The LSN that must commit before all earlier writes of this core may be revealed; zero if they may now.
     pub(super) fn take_uncommitted_lsn(&mut self) -> Lsn {
-        self.core.depend_on_all();
+        self.core.executor.depend_on_all();
         self.core.executor.take_depends()
     }
 
@@ -196,26 +196,16 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
     }
 
     // Operations on behalf of the calling connection.
-    forward!(conn {
+    forward!([] conn {
         fn report_gathered(&mut self, request: &Request, ns: u64, has_failed: bool);
         fn take_replica_ack(&mut self, offset: u64);
         fn admit_replica(&mut self, introduction: Handshake);
-        fn log_in(&mut self, request: &Request, name: Option<&[u8]>, word: &[u8]) -> Option<Result<(), String>>;
-        fn forget_caller(&mut self);
-        fn count_deferred(&mut self, request: &Request, ns: u64, has_failed: bool);
-        fn denial(&mut self, command: u16, args: Args<'_>) -> Option<Vec<u8>>;
-        fn caller(&mut self) -> Option<Arc<Caller>>;
-        fn set_gather_timeout(&mut self, until: MonotonicNs, reply: Vec<u8>);
         fn wait_for_timeout(&mut self, until: MonotonicNs, reply: Vec<u8>);
         fn wait_for_members(&mut self, target: crate::replica_set::WaitTarget, until: MonotonicNs);
-        fn gather_of(&self) -> Option<ReplyHandle>;
         fn migrate(&mut self, plan: Plan, keys: Vec<DbKey>, reply: &mut Reply<'_>);
         fn enter_namespace(&mut self, db: Db) -> bool;
         fn leave_namespace(&mut self);
-        fn admit_connection(&mut self) -> Result<(), AdmissionError>;
-        fn charge_connection(&mut self) -> Result<(), Refusal>;
         fn load_script(&mut self, text: &[u8]) -> Result<Digest, String>;
-        fn client_line(&self) -> Option<String>;
         fn set_primary(&mut self, origin: Option<Origin>);
         fn subscribe(&mut self, space: ChannelKind, name: &[u8]) -> usize;
         fn unsubscribe(&mut self, space: ChannelKind, name: &[u8]) -> usize;
@@ -223,20 +213,35 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         fn stop_tracking(&mut self);
         fn start_tracking(&mut self, caching: TrackingOptions);
         fn connection(&mut self) -> Option<&mut Connection>;
-        fn node_address(&mut self, core: CoreId) -> (String, u16);
-        fn audit_event(&mut self, what: Vec<String>, reply: &[u8]);
         fn begin_cross_shard(&mut self, request: Request);
         fn exec(&mut self, request: &Request, out: &mut Vec<u8>);
         fn begin_transaction(&mut self, under_way: RunningExec, out: &mut Vec<u8>);
         fn forget_multi(&mut self);
         fn note_watched(&mut self, watched: Vec<Watched>);
     });
+    forward!([.sessions()] conn {
+        fn log_in(&mut self, request: &Request, name: Option<&[u8]>, word: &[u8]) -> Option<Result<(), String>>;
+        fn forget_caller(&mut self);
+        fn count_deferred(&mut self, request: &Request, ns: u64, has_failed: bool);
+        fn denial(&mut self, command: u16, args: Args<'_>) -> Option<Vec<u8>>;
+        fn caller(&mut self) -> Option<Arc<Caller>>;
+        fn admit_connection(&mut self) -> Result<(), AdmissionError>;
+        fn charge_connection(&mut self) -> Result<(), Refusal>;
+        fn client_line(&mut self) -> Option<String>;
+        fn node_address(&mut self, core: CoreId) -> (String, u16);
+        fn audit_event(&mut self, what: Vec<String>, reply: &[u8]);
+    });
+    forward!([.commands] conn {
+        fn set_gather_timeout(&mut self, until: MonotonicNs, reply: Vec<u8>);
+        fn gather_of(&self) -> Option<ReplyHandle>;
+    });
 
     // Operations on this core.
-    forward!({
-        fn is_token(&self, word: &[u8]) -> bool;
-        fn protected_mode_rejects_origin(&self, origin: &str) -> bool;
-        fn check_user_permissions(&self, user: &User, command: u16, args: Args<'_>, db: Db) -> Result<(), Denial>;
+    forward!([.sessions()] {
+        fn is_token(&mut self, word: &[u8]) -> bool;
+        fn protected_mode_rejects_origin(&mut self, origin: &str) -> bool;
+    });
+    forward!([] {
         fn wait_for_replicas(&mut self, handle: ReplyHandle, replicas: u64);
         fn request_sync(&mut self, request: SyncRequest);
         fn publish(&mut self, publication: Publication, handle: Option<ReplyHandle>) -> u64;

@@ -4,7 +4,7 @@ use crate::cluster::report;
 use crate::commands::{CommandContext, config, metrics, stats_of};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::net::connection::Modes;
-use crate::net::session::{PROTECTED, WRONG_PASS};
+use crate::net::login::{PROTECTED, WRONG_PASS};
 use crate::shares::ShareReport;
 use ::config::settings::SETTINGS;
 use base::request::Request;

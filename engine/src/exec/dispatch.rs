@@ -4,12 +4,13 @@ use crate::commands::CommandContext;
 use crate::exec::admission::{Admission, Source};
 use crate::exec::blocking::may_wait;
 use crate::exec::commit_queue::CommitWaiter;
-use crate::exec::executor::{error_prefix, first_key};
+use crate::exec::executor::first_key;
 use crate::exec::pipeline::Route;
+use crate::exec::traces::{Span, Traced};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, MessageBatch};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::net::connection::{Modes, Stalls};
+use crate::net::connection::{Connection, Modes, Stalls};
 use crate::pubsub::tracking::{TrackingClient, keys_read};
 use crate::runtime::core::{Core, context};
 use crate::txn::locks::Waiter;
@@ -20,22 +21,16 @@ use base::request::{Departure, ForwardedRequest, Job, ReplyHandle, Request};
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use persistence::commit::CommitLog;
-use shards::command::properties::{Action, Attribute, properties_of};
+use shards::command::properties::{Action, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Resolved, resolve};
 use shards::wal::Lsn;
 use shards::wire::{Args, Malformed, Proto, Reply};
 use shards::{Db, Shard, Slot};
-use telemetry::request_trace::{Times, TraceSample};
+use telemetry::metrics::Metrics;
+use telemetry::request_trace::TraceSample;
 
 /// Messages whose keys are prefetched together.
 const PREFETCH_STRIDE: usize = 16;
-
-/// The caller's trace span for a request.
-struct Span {
-    /// W3C's `traceparent`.
-    parent: String,
-    began_ns: u64,
-}
 
 impl<K: Kernel> Core<K> {
     /// Executes, forwards or rejects one request, or returns why it must wait. An immediate reply is appended to `output`.
@@ -78,7 +73,7 @@ impl<K: Kernel> Core<K> {
         }
         conn.modes.set(Modes::ANSWERING, true);
         self.executor.metrics.count_requests(request.db, 1);
-        let span = self.begin_span(id, command);
+        let span = self.clients.get(id).and_then(|conn| Span::begin(conn, command, &mut self.executor, &self.kernel));
         self.executor.noticed = None;
         let is_audited_command =
             route != Route::Unresolved && self.clients.get(id).is_some_and(|conn| self.audit.begin(&context!(self), conn, &request));
@@ -107,9 +102,12 @@ impl<K: Kernel> Core<K> {
         } else if self.queue_in_multi(id, &request, &mut Reply::new(&mut reply, request.proto)) {
             // It runs with `EXEC`.
         } else {
-            if self.monitors.is_active() {
-                self.queued_by(id, &request).iter().for_each(|queued| self.feed_monitors(id, queued));
-                self.feed_monitors(id, &request);
+            if self.monitors.is_active()
+                && let Some(conn) = self.clients.get(id)
+            {
+                for shown in self.queued_by(id, &request).iter().chain([&request]) {
+                    self.monitors.record_client(&context!(self), conn, shown);
+                }
             }
             match route {
                 Route::Own => until = self.run_own_request(id, request, hash, slot, &mut reply),
@@ -163,8 +161,10 @@ impl<K: Kernel> Core<K> {
             self.park_connection(id);
         }
         self.end_reply(id);
-        if self.executor.noticed.is_some() || span.is_some() {
-            self.trace_request(id, command, until, span.as_ref(), &reply);
+        if (self.executor.noticed.is_some() || span.is_some())
+            && let Some(conn) = self.clients.get(id)
+        {
+            self.traces.trace_request(&mut context!(self), conn, Traced { command, until, span, arrival: self.arrival }, &reply);
         }
         if self.executor.shard.has_touched() {
             // Notifications for this client must follow its reply.
@@ -174,67 +174,6 @@ impl<K: Kernel> Core<K> {
             self.run_key_hooks_for(self.id, id);
         }
         self.track_deferred_reads();
-    }
-
-    /// Starts a span if the gateway requested tracing. `GATEWAY` commands themselves are not traced.
-    fn begin_span(&mut self, id: ConnId, command: u16) -> Option<Span> {
-        let conn = self.connection(id).filter(|conn| conn.modes.has(Modes::TRACED))?;
-        let parent = conn.names.as_ref().map(|names| names.trace.clone())?;
-        if properties_of(command).has(Attribute::Gateway) {
-            return None;
-        }
-        self.executor.notice_next();
-        Some(Span { parent, began_ns: self.kernel.stamp_ns() })
-    }
-
-    /// Traces the request just executed or started, whose reply is the connection's newest unsent one.
-    #[cold]
-    fn trace_request(&mut self, id: ConnId, command: u16, until: Lsn, span: Option<&Span>, reply: &[u8]) {
-        let Core { clients, kernel, executor, traces, arrival, .. } = self;
-        let Some(conn) = clients.get(id) else { return };
-        let sample = executor.noticed.take();
-        // An empty reply can also mean that it was already delivered or is suppressed.
-        let is_away = reply.is_empty() && conn.newest_reply().is_some_and(|sequence| conn.owes(sequence));
-        let mut follow = |parent: &str, sample: TraceSample| {
-            if is_away { traces.begin_remote_trace(conn, parent, sample) } else { traces.follow(conn, until, parent, sample) }
-        };
-        let Some(Span { parent, began_ns }) = span else {
-            if let Some(sample) = sample {
-                follow("", sample.arrived(*arrival));
-            }
-            return;
-        };
-        // Queued commands are traced as part of `EXEC`.
-        if reply == b"+QUEUED\r\n" {
-            return;
-        }
-        let sample = sample.filter(|sample| sample.command == command).unwrap_or_else(|| {
-            let ended_ns = kernel.stamp_ns();
-            let apply_ns = if is_away { 0 } else { ended_ns.saturating_sub(*began_ns) };
-            let (error, times) = (error_prefix(reply), Times { apply_ns, ..Times::default() });
-            Box::new(TraceSample { command, db: conn.db, error, times, ended_ns, ..TraceSample::default() })
-        });
-        follow(parent, TraceSample { is_traced: true, ..sample.arrived(*arrival) });
-    }
-
-    /// Reports a protocol error and closes the connection.
-    pub(crate) fn hang_up(&mut self, id: ConnId, reason: Malformed, output: &mut Vec<u8>) {
-        let Some(conn) = self.connection(id) else { return };
-        conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
-        let mut reply = Vec::new();
-        if let Some(text) = reason.text() {
-            Reply::new(&mut reply, Proto::Resp2).error(&text);
-        } else {
-            tracing::warn!("possible cross-protocol attack: HTTP request on the Redis port; connection closed");
-        }
-        if conn.pending.is_empty() {
-            output.extend_from_slice(&reply);
-        } else {
-            conn.queue_ready(&reply);
-        }
-        if !reply.is_empty() {
-            self.executor.metrics.count_error(&reply);
-        }
     }
 
     /// Runs a local request or queues it behind earlier work. Returns the LSN that the reply must wait for.
@@ -338,10 +277,10 @@ impl<K: Kernel> Core<K> {
         }
         let mut items = batch.take_items();
         let mut rest = items.drain(..);
-        self.prefetch_keys(rest.as_slice(), 0, Shard::prefetch_bucket);
+        prefetch_keys(&self.executor.shard, self.id, rest.as_slice(), 0, Shard::prefetch_bucket);
         while rest.len() > 0 {
-            self.prefetch_keys(rest.as_slice(), PREFETCH_STRIDE, Shard::prefetch_bucket);
-            self.prefetch_keys(rest.as_slice(), 0, Shard::prefetch_record);
+            prefetch_keys(&self.executor.shard, self.id, rest.as_slice(), PREFETCH_STRIDE, Shard::prefetch_bucket);
+            prefetch_keys(&self.executor.shard, self.id, rest.as_slice(), 0, Shard::prefetch_record);
             // One request's end time is the next one's start time.
             let mut stamp_ns = None;
             for item in rest.by_ref().take(PREFETCH_STRIDE) {
@@ -357,16 +296,6 @@ impl<K: Kernel> Core<K> {
         self.mesh.recycle(batch, items);
     }
 
-    fn prefetch_keys(&self, items: &[MeshMessage], from: usize, prefetch: impl Fn(&Shard, Db, Slot, u32)) {
-        for item in items.iter().skip(from).take(PREFETCH_STRIDE) {
-            match item {
-                MeshMessage::Ask(request) => prefetch(&self.executor.shard, request.db, request.slot, request.hash),
-                MeshMessage::Part(txn) => txn.plan.prefetch(self.id, |db, slot, hash| prefetch(&self.executor.shard, db, slot, hash)),
-                _ => {}
-            }
-        }
-    }
-
     /// Sends a message to a core, or handles it directly if that is this core.
     pub(crate) fn send_message(&mut self, to: CoreId, way: Channel, item: MeshMessage) {
         if to == self.id { self.on_message(to, item, None) } else { self.mesh.put(to, way, item) }
@@ -376,10 +305,14 @@ impl<K: Kernel> Core<K> {
         match item {
             MeshMessage::Ask(request) => _ = self.on_request(from, request, batch.expect("requests travel in batches"), None),
             MeshMessage::Answer { ticket: handle, reply } => {
-                self.complete_reply(handle, batch.expect("replies travel in parcels").bytes(&reply))
+                self.complete_reply(handle, batch.expect("replies travel in batches").bytes(&reply))
             }
             MeshMessage::Notice => self.executor.notice_next(),
-            MeshMessage::Noticed(handle, sample) => self.on_trace_sample(handle, *sample),
+            MeshMessage::Noticed(handle, sample) => {
+                if let Some(conn) = self.clients.get(handle.conn) {
+                    self.traces.hear(conn, handle.sequence, *sample, self.kernel.stamp_ns());
+                }
+            }
             MeshMessage::Fate(fate) => self.executor.slowlog.complete(*fate),
             MeshMessage::Hold(hold) => self.schedule(Waiter::Hold(hold)),
             MeshMessage::Held(held) => self.on_lock_reply(*held),
@@ -402,7 +335,7 @@ impl<K: Kernel> Core<K> {
             MeshMessage::Question(handle, query) if query.is_ordered() => self.schedule(Waiter::Query(from, handle, query)),
             MeshMessage::Question(handle, shard_query) => self.on_query(from, handle, &shard_query),
             MeshMessage::Finding(handle, shard_response) => self.on_response(handle, *shard_response),
-            MeshMessage::Feed(lines) => self.on_monitor_feed(&lines),
+            MeshMessage::Feed(lines) => self.monitors.deliver(&lines, &mut self.clients, &self.pubsub),
             MeshMessage::Replica(note) => self.on_psync(from, *note),
             MeshMessage::Publication(handle, publication) => self.on_publication(from, handle, &publication),
             MeshMessage::Heard(handle, receivers) => self.on_receiver_count(handle, receivers),
@@ -546,6 +479,37 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn resume_ordered(&mut self, id: ConnId) {
         if self.connection(id).is_some_and(|conn| conn.stalls.has(Stalls::ORDER) && !conn.awaits_effects()) {
             self.unstall(id, Stalls::ORDER);
+        }
+    }
+}
+
+fn prefetch_keys(shard: &Shard, core: CoreId, items: &[MeshMessage], from: usize, prefetch: impl Fn(&Shard, Db, Slot, u32)) {
+    for item in items.iter().skip(from).take(PREFETCH_STRIDE) {
+        match item {
+            MeshMessage::Ask(request) => prefetch(shard, request.db, request.slot, request.hash),
+            MeshMessage::Part(txn) => txn.plan.prefetch(core, |db, slot, hash| prefetch(shard, db, slot, hash)),
+            _ => {}
+        }
+    }
+}
+
+impl Connection {
+    /// Reports a protocol error and closes the connection once that is sent.
+    pub(crate) fn hang_up(&mut self, reason: Malformed, output: &mut Vec<u8>, metrics: &mut Metrics) {
+        self.modes.set(Modes::CLOSE_AFTER_REPLY, true);
+        let mut reply = Vec::new();
+        if let Some(text) = reason.text() {
+            Reply::new(&mut reply, Proto::Resp2).error(&text);
+        } else {
+            tracing::warn!("possible cross-protocol attack: HTTP request on the Redis port; connection closed");
+        }
+        if self.pending.is_empty() {
+            output.extend_from_slice(&reply);
+        } else {
+            self.queue_ready(&reply);
+        }
+        if !reply.is_empty() {
+            metrics.count_error(&reply);
         }
     }
 }

@@ -6,8 +6,8 @@ use crate::mesh::message::MeshMessage;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::net::connection::Stalls;
 use crate::runtime::core::Core;
+use crate::txn::multi::is_script;
 use crate::txn::multi::session::watched_of;
-use crate::txn::multi::{Replies, is_script};
 use crate::txn::shard_transfer::BUSY;
 use base::clock::NEVER;
 use base::request::{ReplyHandle, Request};
@@ -15,8 +15,6 @@ use base::slot_map::CoreId;
 use netio::{ConnId, Kernel, MonotonicNs};
 use shards::wire::{Proto, Reply};
 use std::collections::HashMap;
-use telemetry::redaction;
-use telemetry::request_trace::{Times, TraceSample};
 
 /// The handler table and this core's pending scatter-gather queries.
 pub(crate) struct EngineCommands<K: Kernel> {
@@ -44,6 +42,32 @@ impl<K: Kernel> EngineCommands<K> {
     /// Whether the query that will complete `handle` is still pending.
     pub(crate) fn is_gathering(&self, handle: &ReplyHandle) -> bool {
         self.gathers.contains_key(handle)
+    }
+
+    /// Makes the connection's pending query time out with `reply` at `until`, or earlier if the client disconnects.
+    pub(crate) fn set_gather_timeout(&mut self, id: ConnId, until: MonotonicNs, reply: Vec<u8>) {
+        if let Some(gather) = self.gather_of(id).and_then(|handle| self.gathers.get_mut(&handle)) {
+            gather.timeout = Some((until, reply));
+            self.timeout_next = self.timeout_next.min(until);
+        }
+    }
+
+    /// Replaces the timeout reply of a pending query. With `at_once`, it times out immediately.
+    pub(crate) fn set_timeout_reply(&mut self, handle: ReplyHandle, reply: Vec<u8>, at_once: bool) {
+        let Some(gather) = self.gathers.get_mut(&handle).filter(|gather| gather.timeout.is_some()) else { return };
+        if let Some((until, last)) = &mut gather.timeout {
+            *last = reply;
+            if at_once {
+                *until = MonotonicNs(0);
+                self.timeout_next = MonotonicNs(0);
+            }
+        }
+    }
+
+    /// The connection's pending query; the newest, if a transaction started several.
+    pub(crate) fn gather_of(&self, id: ConnId) -> Option<ReplyHandle> {
+        let waiting = self.gathers.iter().filter(|(handle, gather)| handle.conn == id && gather.then.is_some());
+        waiting.map(|(handle, _)| *handle).max_by_key(|handle| handle.sequence)
     }
 }
 
@@ -76,26 +100,7 @@ impl<K: Kernel> Core<K> {
             }
         }
         if self.executor.is_slow(ns) && !(reply.is_empty() && is_script(&request)) {
-            self.note_slow(id, &request, ns);
-        }
-    }
-
-    /// Completes the metrics of a script that finished after its handler had returned.
-    pub(crate) fn count_deferred_script(&mut self, id: ConnId, request: &Request, replies: &Replies) {
-        let has_failed = replies.bytes().first() == Some(&b'-');
-        if has_failed && !replies.error_is_counted {
-            self.executor.metrics.count_error(replies.bytes());
-        }
-        self.count_deferred(id, request, replies.script_ns, has_failed);
-    }
-
-    /// Adds the time that a command ran after its handler had returned to its metrics and the slow log.
-    pub(crate) fn count_deferred(&mut self, id: ConnId, request: &Request, ns: u64, has_failed: bool) {
-        let count = &mut self.executor.metrics.commands[usize::from(request.command)];
-        (count.ns, count.ns_max) = (count.ns + ns, count.ns_max.max(ns));
-        count.failed += u64::from(has_failed);
-        if self.executor.is_slow(ns) {
-            self.note_slow(id, request, ns);
+            self.sessions().note_slow(id, &request, ns);
         }
     }
 
@@ -107,23 +112,6 @@ impl<K: Kernel> Core<K> {
         if let Some((_, script_output)) = self.commands.script_reply.take() {
             reply.extend_from_slice(&script_output);
         }
-    }
-
-    /// Records a slow engine command with its secrets redacted.
-    #[cold]
-    fn note_slow(&mut self, id: ConnId, request: &Request, ns: u64) {
-        let words = redaction::shown(request.command, request.args());
-        let shown = Request::of(request.command, request.db, request.proto, words.iter().map(|word| &**word));
-        let now = self.now_ms();
-        let addr = self.clients.get(id).map_or_else(String::new, |conn| conn.peer_text(&self.kernel, &self.executor.settings));
-        let name = self.connection(id).and_then(|conn| conn.names.as_ref()).map_or_else(String::new, |names| names.name.clone());
-        let Some(kept) = self.executor.note_slow(request.command, shown.args(), ns, now) else { return };
-        if let Some(slow) = self.executor.slowlog.newest() {
-            (slow.client_addr, slow.client_name) = (addr, name);
-        }
-        let (times, ended_ns) = (Times { apply_ns: ns, ..Times::default() }, self.kernel.stamp_ns());
-        let sample = TraceSample { slow: Some(kept), command: request.command, db: request.db, times, ended_ns, ..TraceSample::default() };
-        self.executor.noticed = Some(Box::new(sample));
     }
 
     /// Calls the handler of an engine command, without counting or timing it.
@@ -168,45 +156,19 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Makes the connection's pending query time out with `reply` at `until`, or earlier if the client disconnects.
-    pub(crate) fn set_gather_timeout(&mut self, id: ConnId, until: MonotonicNs, reply: Vec<u8>) {
-        if let Some(gather) = self.gather_of(id).and_then(|handle| self.commands.gathers.get_mut(&handle)) {
-            gather.timeout = Some((until, reply));
-            self.commands.timeout_next = self.commands.timeout_next.min(until);
-        }
-    }
-
     /// Stalls the connection until `until`, then sends `reply`.
     pub(crate) fn wait_for_timeout(&mut self, id: ConnId, until: MonotonicNs, reply: Vec<u8>) {
         if let Some((_, script_reply)) = &mut self.commands.script_reply {
             // A script cannot block, so its timeout expires immediately.
             return script_reply.extend(reply);
         }
-        self.scatter_to(id, &[], ShardQuery::Sync, Box::new(|_, _, _, _| unreachable!("nobody was asked")));
-        self.set_gather_timeout(id, until, reply);
-    }
-
-    /// Replaces the timeout reply of a pending query. With `at_once`, it times out immediately.
-    pub(crate) fn set_timeout_reply(&mut self, handle: ReplyHandle, reply: Vec<u8>, at_once: bool) {
-        let Some(gather) = self.commands.gathers.get_mut(&handle).filter(|gather| gather.timeout.is_some()) else { return };
-        if let Some((until, last)) = &mut gather.timeout {
-            *last = reply;
-            if at_once {
-                *until = MonotonicNs(0);
-                self.commands.timeout_next = MonotonicNs(0);
-            }
-        }
-    }
-
-    /// The connection's pending query; the newest, if a transaction started several.
-    pub(crate) fn gather_of(&self, id: ConnId) -> Option<ReplyHandle> {
-        let waiting = self.commands.gathers.iter().filter(|(handle, gather)| handle.conn == id && gather.then.is_some());
-        waiting.map(|(handle, _)| *handle).max_by_key(|handle| handle.sequence)
+        self.scatter_to(id, &[], ShardQuery::Sync, Box::new(|_, _, _, _| unreachable!("no core was queried")));
+        self.commands.set_gather_timeout(id, until, reply);
     }
 
     /// Resumes the connection unless it has another pending query.
     pub(crate) fn end_gather_stall(&mut self, id: ConnId) {
-        if self.gather_of(id).is_none() {
+        if self.commands.gather_of(id).is_none() {
             self.unstall(id, Stalls::JOINT);
         }
     }
@@ -215,11 +177,12 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn expire_gathers(&mut self) {
         let now = if self.is_draining() { NEVER } else { self.now.monotonic };
         let waiting = self.commands.gathers.iter().filter_map(|(handle, gather)| Some((*handle, gather.timeout.as_ref()?.0)));
-        let (ended, lasting): (Vec<_>, Vec<_>) = waiting.partition(|(handle, until)| *until <= now || !self.listens(handle.conn));
+        let is_gone = |id| self.clients.get(id).is_none_or(|conn| conn.ended);
+        let (ended, lasting): (Vec<_>, Vec<_>) = waiting.partition(|(handle, until)| *until <= now || is_gone(handle.conn));
         self.commands.timeout_next = lasting.iter().map(|(_, until)| *until).min().unwrap_or(NEVER);
         for (handle, _) in ended {
-            let gather = self.commands.gathers.get_mut(&handle).expect("it was seen a moment ago");
-            let (_, reply) = gather.timeout.take().expect("it was seen a moment ago");
+            let gather = self.commands.gathers.get_mut(&handle).expect("it was just listed");
+            let (_, reply) = gather.timeout.take().expect("it was just listed");
             gather.then = None;
             if gather.waiting == 0 {
                 self.commands.gathers.remove(&handle);
@@ -229,20 +192,15 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Whether the connection is there, and its client has not closed its side.
-    fn listens(&self, id: ConnId) -> bool {
-        self.clients.get(id).is_some_and(|conn| conn.id == id && !conn.ended)
-    }
-
     /// Collects one core's response, and replies after the last one.
     pub(crate) fn on_response(&mut self, handle: ReplyHandle, response: ShardResponse) {
-        let gather = self.commands.gathers.get_mut(&handle).expect("a gather ends with its last finding");
+        let gather = self.commands.gathers.get_mut(&handle).expect("a query is pending until its last response");
         gather.responses.push(response);
         gather.waiting -= 1;
         if gather.waiting > 0 {
             return;
         }
-        let Gather { responses, then, .. } = self.commands.gathers.remove(&handle).expect("just seen");
+        let Gather { responses, then, .. } = self.commands.gathers.remove(&handle).expect("it was just found");
         let Some(then) = then else { return };
         let Some(conn) = self.connection(handle.conn) else { return self.send_unwatch(watched_of(responses)) };
         let proto = conn.proto;

@@ -15,6 +15,7 @@ use crate::txn::locks::KeyLocks;
 pub use base::request::Job;
 use base::slot_map::{CoreId, SlotMap};
 use config::settings::Settings;
+use persistence::commit::CommitLog;
 use persistence::scan_lock::ScanLock;
 use persistence::server::ShardState;
 use persistence::wal::buffer::WalBuffer;
@@ -257,6 +258,14 @@ impl Executor {
     #[inline]
     pub fn is_slow(&self, ns: u64) -> bool {
         ns >= self.slow_ns
+    }
+
+    /// Makes the next reply wait until everything logged so far is durable.
+    pub(crate) fn depend_on_all(&mut self) {
+        let journal = &self.journal;
+        if journal.appended() > journal.committed() {
+            self.depends = journal.appended();
+        }
     }
 
     /// Records a slow request. Returns its slow log entry, if one was added.

@@ -13,5 +13,6 @@ pub(crate) mod key_hooks;
 pub(crate) mod monitor;
 mod pause;
 pub(crate) mod pipeline;
+mod slow_commands;
 mod stores;
 pub(crate) mod traces;

@@ -3,13 +3,17 @@
 //! A core collects lines during one event-loop iteration and sends them in one message to each core that has a monitor. Lines beyond
 //! the size limit, or for a congested core, are dropped and counted. A monitor that does not read is closed by its output limit.
 
+use crate::exec::context::WorkerContext;
 use crate::mesh::channels::{Channel, Mesh};
 use crate::mesh::message::MeshMessage;
+use crate::net::clients::Clients;
+use crate::net::connection::{Connection, Modes};
+use crate::pubsub::Pubsub;
 use crate::shared_state::SharedState;
 use crate::txn::multi::is_script;
 use base::request::Request;
 use base::slot_map::CoreId;
-use netio::{ConnId, Now, Wake};
+use netio::{ConnId, Kernel, Now, Wake};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use std::io::Write;
 use std::sync::Arc;
@@ -62,6 +66,16 @@ impl Monitors {
         }
     }
 
+    /// Adds a client's request to the feed.
+    #[cold]
+    pub(super) fn record_client<K: Kernel>(&mut self, cx: &WorkerContext<'_, K>, conn: &Connection, request: &Request) {
+        let addr = match &cx.executor.settings.unix_socket {
+            Some(path) if conn.modes.has(Modes::UNIX) => format!("unix:{}", path.display()),
+            _ => conn.peer_text(cx.kernel, &cx.executor.settings),
+        };
+        self.record(cx.now, &addr, request);
+    }
+
     /// Adds a request from `addr` to the feed.
     #[cold]
     pub(crate) fn record(&mut self, now: Now, addr: &str, request: &Request) {
@@ -98,5 +112,20 @@ impl Monitors {
             }
         }
         Some(feed)
+    }
+
+    /// Delivers lines to this core's monitors.
+    pub(crate) fn deliver(&self, feed: &[u8], clients: &mut Clients, pubsub: &Pubsub) {
+        for id in self.connections.iter().copied() {
+            // A client still awaiting the reply to `MONITOR` would mistake the first line for it.
+            let Some(conn) = clients.get_mut(id).filter(|conn| conn.modes.has(Modes::MONITOR)) else { continue };
+            if conn.modes.has(Modes::ANSWERING) {
+                // A line must not split a multi-part reply.
+                conn.hear(&pubsub.message(feed.to_vec()));
+                continue;
+            }
+            conn.output.extend_from_slice(feed);
+            clients.mark_dirty(id);
+        }
     }
 }

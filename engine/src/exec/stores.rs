@@ -1,5 +1,6 @@
 //! Background work of the versioned stores: deadlines, compaction and freeing memory.
 
+use crate::exec::executor::Executor;
 use crate::runtime::core::Core;
 use base::clock::NEVER;
 use netio::{Kernel, MonotonicNs};
@@ -45,13 +46,13 @@ impl<K: Kernel> Core<K> {
         let wal_is_blocked = journal.refuses_all() || journal.is_full() || self.wal.is_closing();
         self.is_leading() && !(wal_is_blocked || self.is_read_only() || self.is_draining() || self.clients.pause().is_some())
     }
+}
 
+impl Executor {
     /// Removes a namespace's stores from this shard. The response waits for the commit.
-    pub(crate) fn drop_stores(&mut self, db: Db) {
-        let now = self.now_ms();
-        let executor = &mut self.executor;
-        executor.shard.change_stores(|stores| stores.drop_namespace(db.0, now));
-        executor.journal.record_stores(&executor.shard, now);
-        executor.depends = executor.journal.park_until(executor.journal.ladder().level(db), executor.journal.last());
+    pub(crate) fn drop_stores(&mut self, db: Db, now: u64) {
+        self.shard.change_stores(|stores| stores.drop_namespace(db.0, now));
+        self.journal.record_stores(&self.shard, now);
+        self.depends = self.journal.park_until(self.journal.ladder().level(db), self.journal.last());
     }
 }

@@ -4,13 +4,14 @@
 //! executing core sends its sample after the response. Untraced requests cost one check.
 
 use crate::exec::context::WorkerContext;
-use crate::exec::executor::error_prefix;
-use crate::net::connection::Connection;
-use base::request::ReplyHandle;
+use crate::exec::executor::{Executor, error_prefix};
+use crate::net::connection::{Connection, Modes};
+use base::request::{Arrival, ReplyHandle};
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
+use shards::command::properties::{Attribute, properties_of};
 use shards::wal::Lsn;
-use telemetry::request_trace::{Trace, TraceCompletion, TraceSample};
+use telemetry::request_trace::{Times, Trace, TraceCompletion, TraceSample};
 
 /// Maximum active traces per core. Beyond it, only execution time is recorded.
 const ACTIVE_MAX: usize = 256;
@@ -39,6 +40,32 @@ enum Stage {
     Sending,
 }
 
+/// The caller's trace span for a request.
+pub(super) struct Span {
+    /// W3C's `traceparent`.
+    parent: String,
+    began_ns: u64,
+}
+
+impl Span {
+    /// Starts a span if the gateway requested tracing. `GATEWAY` commands themselves are not traced.
+    #[inline]
+    pub(super) fn begin(conn: &Connection, command: u16, executor: &mut Executor, kernel: &impl Kernel) -> Option<Span> {
+        let names = conn.names.as_ref().filter(|_| conn.modes.has(Modes::TRACED) && !properties_of(command).has(Attribute::Gateway))?;
+        executor.notice_next();
+        Some(Span { parent: names.trace.clone(), began_ns: kernel.stamp_ns() })
+    }
+}
+
+/// A request that is slow, sampled or in a span.
+pub(super) struct Traced {
+    pub(super) command: u16,
+    /// The LSN that its reply waits for.
+    pub(super) until: Lsn,
+    pub(super) span: Option<Span>,
+    pub(super) arrival: Arrival,
+}
+
 /// One core's active and finished traces.
 #[derive(Default)]
 pub(crate) struct ActiveTraces {
@@ -51,6 +78,35 @@ impl ActiveTraces {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.active.is_empty()
+    }
+
+    /// Traces the request just executed or started, whose reply is the connection's newest unsent one.
+    #[cold]
+    pub(super) fn trace_request<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>, conn: &Connection, request: Traced, reply: &[u8]) {
+        let Traced { command, until, span, arrival } = request;
+        let sample = cx.executor.noticed.take();
+        // An empty reply can also mean that it was already delivered or is suppressed.
+        let is_away = reply.is_empty() && conn.newest_reply().is_some_and(|sequence| conn.owes(sequence));
+        let mut follow = |parent: &str, sample: TraceSample| {
+            if is_away { self.begin_remote_trace(conn, parent, sample) } else { self.follow(conn, until, parent, sample) }
+        };
+        let Some(Span { parent, began_ns }) = span else {
+            if let Some(sample) = sample {
+                follow("", sample.arrived(arrival));
+            }
+            return;
+        };
+        // Queued commands are traced as part of `EXEC`.
+        if reply == b"+QUEUED\r\n" {
+            return;
+        }
+        let sample = sample.filter(|sample| sample.command == command).unwrap_or_else(|| {
+            let ended_ns = cx.kernel.stamp_ns();
+            let apply_ns = if is_away { 0 } else { ended_ns.saturating_sub(began_ns) };
+            let (error, times) = (error_prefix(reply), Times { apply_ns, ..Times::default() });
+            Box::new(TraceSample { command, db: conn.db, error, times, ended_ns, ..TraceSample::default() })
+        });
+        follow(&parent, TraceSample { is_traced: true, ..sample.arrived(arrival) });
     }
 
     /// Starts tracing a connection's newest reply, for a local request that needs the WAL to be durable up to `until`.

@@ -4,7 +4,7 @@
 //! authenticated as a user who may use that namespace.
 
 use crate::net::connection::{Connection, Modes};
-use crate::runtime::core::Core;
+use crate::net::sessions::Sessions;
 use core::net::SocketAddr;
 use netio::{ConnId, Kernel};
 use shards::Db;
@@ -19,7 +19,7 @@ pub(crate) enum AdmissionError {
     Namespace(u16),
 }
 
-impl<K: Kernel> Core<K> {
+impl<K: Kernel> Sessions<'_, K> {
     /// Charges a client connection to its current identity. Call whenever that changes. After an error, the connection runs no
     /// further request, and closes once its replies are sent.
     pub(crate) fn admit_connection(&mut self, id: ConnId) -> Result<(), AdmissionError> {
@@ -36,7 +36,7 @@ impl<K: Kernel> Core<K> {
         result
     }
 
-    /// Like [`Core::admit_connection`], where no command is waiting for the result.
+    /// Like [`Sessions::admit_connection`], where no command is waiting for the result.
     pub(crate) fn admit_or_close(&mut self, id: ConnId) {
         if let Err(error) = self.admit_connection(id)
             && let Some(conn) = self.clients.get_mut(id)
@@ -50,8 +50,7 @@ impl<K: Kernel> Core<K> {
 
     /// Admits the connections that a change of users has let into their namespace.
     pub(crate) fn admit_newly_permitted(&mut self) {
-        let outside = self.clients.iter().filter(|conn| conn.modes.has(Modes::UNCOUNTED) && conn.may_use(conn.db));
-        for id in outside.map(|conn| conn.id).collect::<Vec<_>>() {
+        for id in self.clients.ids_where(|conn| conn.modes.has(Modes::UNCOUNTED) && conn.may_use(conn.db)) {
             self.admit_or_close(id);
         }
     }

@@ -2,10 +2,10 @@
 
 use crate::groups::forward::FORWARDED;
 use crate::net::connection::{Modes, Stalls};
-use crate::net::session::WRONG_PASS;
-use crate::runtime::core::{Core, context};
+use crate::net::login::WRONG_PASS;
+use crate::net::sessions::Sessions;
 use auth::audit::cut;
-use auth::{AclDenial, Caller, Context, LoginToken, Origin, User, read_token};
+use auth::{AclDenial, Caller, Context, LoginToken, Origin, read_token};
 use base::request::{ReplyHandle, Request};
 use netio::{ConnId, Kernel};
 use shards::Db;
@@ -32,12 +32,12 @@ fn count_denial(metrics: &mut Metrics, reason: &str) {
     }
 }
 
-impl<K: Kernel> Core<K> {
+impl<K: Kernel> Sessions<'_, K> {
     /// Authenticates as `name` with the password or token `word`; without a name, as the token's owner. Failures go to `ACL LOG`.
     /// Returns `None` if verification continues in the background. The request then runs again, so it must have had no effect
     /// yet.
     pub(crate) fn log_in(&mut self, id: ConnId, request: &Request, name: Option<&[u8]>, word: &[u8]) -> Option<Result<(), String>> {
-        let (limits, now_ms, origin) = (self.executor.settings.login_limits, self.now_ms(), self.place_of(id));
+        let (limits, now_ms, origin) = (self.executor.settings.login_limits, self.now.wall.0, self.place_of(id));
         let tried = name.unwrap_or_default();
         let found = match self.auth.take_verified() {
             Some(found) => found,
@@ -46,10 +46,10 @@ impl<K: Kernel> Core<K> {
                     self.executor.metrics.auth_failures += 1;
                     return Some(Err(locked_out(wait_s)));
                 }
-                match self.auth.verify_credential(&context!(self), origin, name, word) {
+                match self.verify_credential(origin, name, word) {
                     Ok(found) => found,
                     Err(verdict) => {
-                        let handle = ReplyHandle { conn: id, sequence: self.connection(id)?.reserve_reply() };
+                        let handle = ReplyHandle { conn: id, sequence: self.clients.get_mut(id)?.reserve_reply() };
                         self.clients.stall(id, Stalls::JOINT);
                         self.auth.defer(handle, request.clone(), verdict);
                         return None;
@@ -75,7 +75,7 @@ impl<K: Kernel> Core<K> {
             // Only a token has an expiry time, so this is no password.
             None => until_s.map(|_| LoginToken::Jwt(String::from_utf8_lossy(word).into_owned())),
         };
-        let conn = self.connection(id)?;
+        let conn = self.clients.get_mut(id)?;
         conn.authenticated = true;
         conn.modes.set(Modes::GUEST, false);
         conn.assign_user(user);
@@ -102,15 +102,15 @@ impl<K: Kernel> Core<K> {
     /// Resets a gateway connection to unauthenticated.
     pub(crate) fn forget_caller(&mut self, id: ConnId) {
         let default = self.auth.users().default_user().clone();
-        if let Some(conn) = self.connection(id) {
+        if let Some(conn) = self.clients.get_mut(id) {
             conn.log_out(default);
             conn.dropped_db = None;
         }
     }
 
     /// The client's origin for login lockouts. For the gateway, this is the proxied client.
-    pub(crate) fn place_of(&mut self, id: ConnId) -> Origin {
-        let origin_addr = self.connection(id).and_then(|conn| conn.origin()?.parse::<SocketAddr>().ok());
+    fn place_of(&self, id: ConnId) -> Origin {
+        let origin_addr = self.clients.get(id).and_then(|conn| conn.origin()?.parse::<SocketAddr>().ok());
         Origin::new(origin_addr.or_else(|| self.kernel.peer_addr(id)).map(|peer| peer.ip()))
     }
 
@@ -127,40 +127,21 @@ impl<K: Kernel> Core<K> {
             && self.kernel.peer_addr(id).is_some_and(|peer| !peer.ip().to_canonical().is_loopback())
     }
 
-    /// Reruns the logins whose background verification has finished.
-    pub(crate) fn poll_logins(&mut self) {
-        if !self.auth.is_verifying() {
-            return;
-        }
-        self.finish_token_rechecks();
-        while let Some((handle, request)) = self.auth.next_verified() {
-            if self.connection(handle.conn).is_none() {
-                continue;
-            }
-            let mut reply = Vec::new();
-            self.call_handler(handle.conn, &request, &mut reply);
-            // The verdict must not reach a login that runs when the connection resumes.
-            self.auth.take_verified();
-            self.complete_reply(handle, &reply);
-            self.unstall(handle.conn, Stalls::JOINT);
-        }
-    }
-
     /// Returns the ACL error for this command, if any, and records it in `ACL LOG`. Call before running or queuing any command.
     pub(crate) fn denial(&mut self, id: ConnId, command: u16, args: Args<'_>) -> Option<Vec<u8>> {
-        let conn = self.connection(id)?;
+        let conn = self.clients.get_mut(id)?;
         let (context, db) = match conn.multi.as_ref().and_then(|multi| multi.db_next()) {
             Some(db) => (Context::Multi, db),
             None => (Context::TopLevel, conn.db),
         };
         let denial = self.denied(id, command, args, db, context)?;
-        Some(denial.error(self.connection(id)?.user_name(), COMMANDS_BY_NUMBER[usize::from(command)]))
+        Some(denial.error(self.clients.get_mut(id)?.user_name(), COMMANDS_BY_NUMBER[usize::from(command)]))
     }
 
     /// Rechecks a queued command at `EXEC`, since permissions may have changed.
     pub(crate) fn denial_at_exec(&mut self, id: ConnId, request: &Request) -> Option<String> {
         let is_no_auth = COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::NO_AUTH);
-        if !is_no_auth && !self.connection(id)?.authenticated {
+        if !is_no_auth && !self.clients.get_mut(id)?.authenticated {
             return Some("NOAUTH Authentication required.".to_owned());
         }
         let reason = match self.denied(id, request.command, request.args(), request.db, Context::Multi)? {
@@ -194,17 +175,11 @@ impl<K: Kernel> Core<K> {
         Some(denial)
     }
 
-    /// Checks a user's permissions without a connection.
-    pub(crate) fn check_user_permissions(&self, user: &User, command: u16, args: Args<'_>, db: Db) -> Result<(), Denial> {
-        let settings = &self.executor.settings;
-        user.rights.check(command, args, db, &|word| settings.db_meant(word))
-    }
-
     /// Captures the connection's identity for checks made later or on another core. `None` if it is unrestricted and auditing is
     /// off.
     pub(crate) fn caller(&mut self, id: ConnId) -> Option<Arc<Caller>> {
         let is_audited = self.shared.audit.is_on();
-        let user = self.connection(id).filter(|conn| is_audited || conn.modes.has(Modes::CHECKED))?.user.clone()?;
+        let user = self.clients.get_mut(id).filter(|conn| is_audited || conn.modes.has(Modes::CHECKED))?.user.clone()?;
         let client = self.client_line(id)?.trim_end().to_owned();
         Some(Arc::new(Caller { user, client }))
     }
@@ -212,7 +187,7 @@ impl<K: Kernel> Core<K> {
     /// The ACL error, if any, for a command that a script calls on behalf of `caller`.
     pub(crate) fn denial_in_script(&mut self, caller: &Caller, request: &Request) -> Option<String> {
         let args = request.args();
-        let denial = self.check_user_permissions(&caller.user, request.command, args, request.db).err()?;
+        let denial = caller.user.rights.check(request.command, args, request.db, &|word| self.executor.settings.db_meant(word)).err()?;
         let spec = COMMANDS_BY_NUMBER[usize::from(request.command)];
         count_denial(&mut self.executor.metrics, denial.reason());
         let refusal = AclDenial {
@@ -221,7 +196,7 @@ impl<K: Kernel> Core<K> {
             object: denial.object(spec, args).to_vec(),
             user: caller.user.name.to_vec(),
             client: caller.client.clone(),
-            last_ms: self.now_ms(),
+            last_ms: self.now.wall.0,
         };
         self.shared.access.refusals().note(refusal, self.executor.settings.refusals_max);
         let error = String::from_utf8_lossy(&denial.error(&caller.user.name, spec)).into_owned();
@@ -230,10 +205,10 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Counts a denial and records it in `ACL LOG`.
-    pub(crate) fn record_denial(&mut self, id: ConnId, reason: &'static str, context: Context, object: &[u8], user: &[u8]) {
+    fn record_denial(&mut self, id: ConnId, reason: &'static str, context: Context, object: &[u8], user: &[u8]) {
         count_denial(&mut self.executor.metrics, reason);
         let client = self.client_line(id).unwrap_or_default().trim_end().to_owned();
-        let (object, user, last_ms) = (object.to_vec(), user.to_vec(), self.now_ms());
+        let (object, user, last_ms) = (object.to_vec(), user.to_vec(), self.now.wall.0);
         let refusal = AclDenial { reason, context, object, user, client, last_ms };
         self.shared.access.refusals().note(refusal, self.executor.settings.refusals_max);
     }

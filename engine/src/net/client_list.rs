@@ -3,6 +3,7 @@
 use crate::exec::blocking::{Ended, UnblockReason};
 use crate::mesh::scatter_gather::{ClientFilter, ClientKind, ShardResponse};
 use crate::net::connection::{Connection, Modes, Stalls};
+use crate::net::sessions::Sessions;
 use crate::pubsub::ChannelKind;
 use crate::pubsub::tracking::redirect_of;
 use crate::runtime::core::Core;
@@ -13,22 +14,11 @@ use std::fmt::Write;
 use std::time::Duration;
 
 impl<K: Kernel> Core<K> {
-    /// The IDs and `CLIENT LIST` lines of the matching clients.
-    pub(crate) fn client_lines(&mut self, filter: &ClientFilter) -> Vec<(u64, String)> {
-        let ids = self.matching_clients(filter);
-        ids.into_iter()
-            .filter_map(|id| {
-                let client_id = self.connection(id)?.client_id;
-                Some((client_id, self.client_line(id)?))
-            })
-            .collect()
-    }
-
     /// Closes the matching clients. A client in a cross-shard command (such as the caller) gets its reply first, as does a
     /// blocked client that was already served. Gateway connections are skipped because many clients share them.
     pub(crate) fn close_clients(&mut self, filter: &ClientFilter, connected_by: MonotonicNs) -> u64 {
         let mut closed = 0;
-        for id in self.matching_clients(filter) {
+        for id in self.sessions().matching_clients(filter) {
             let Some(conn) = self.connection(id).filter(|conn| conn.since <= connected_by && !conn.is_gateway()) else { continue };
             closed += 1;
             if conn.modes.has(Modes::SOURCE) {
@@ -46,6 +36,23 @@ impl<K: Kernel> Core<K> {
         closed
     }
 
+    /// Unblocks a local client, or returns the core that owns its wait.
+    pub(crate) fn unblock_client(&mut self, client_id: u64, ending: UnblockReason) -> ShardResponse {
+        let id = self.clients.iter().find(|conn| conn.client_id == client_id).map(|conn| conn.id);
+        match id.map(|id| self.end_early(id, ending)) {
+            Some(Ended::DelegatedTo(at, handle)) => ShardResponse::Waits(at, handle),
+            Some(Ended::Decided(ended)) => ShardResponse::Count(u64::from(ended)),
+            None => ShardResponse::Count(0),
+        }
+    }
+}
+
+impl<K: Kernel> Sessions<'_, K> {
+    /// The IDs and `CLIENT LIST` lines of the matching clients.
+    pub(crate) fn client_lines(&self, filter: &ClientFilter) -> Vec<(u64, String)> {
+        self.matching_clients(filter).into_iter().filter_map(|id| Some((self.clients.get(id)?.client_id, self.client_line(id)?))).collect()
+    }
+
     /// Excludes blocked clients that have disconnected, even if the key's owner does not know yet.
     fn matching_clients(&self, filter: &ClientFilter) -> Vec<ConnId> {
         let now = self.now.monotonic;
@@ -58,21 +65,11 @@ impl<K: Kernel> Core<K> {
                     && filter.kind.is_none_or(|kind| kind == kind_of(conn))
                     && filter.user.as_ref().is_none_or(|user| user == conn.user_name())
                     && filter.age_s_min.is_none_or(|age| now.since(conn.since) / 1_000_000_000 >= age)
-                    && filter.addr.as_ref().is_none_or(|addr| *addr == conn.peer_text(&self.kernel, &self.executor.settings))
-                    && filter.laddr.as_ref().is_none_or(|laddr| *laddr == conn.local_text(&self.kernel, &self.executor.settings))
+                    && filter.addr.as_ref().is_none_or(|addr| *addr == conn.peer_text(self.kernel, &self.executor.settings))
+                    && filter.laddr.as_ref().is_none_or(|laddr| *laddr == conn.local_text(self.kernel, &self.executor.settings))
             })
             .map(|conn| conn.id)
             .collect()
-    }
-
-    /// Unblocks a local client, or returns the core that owns its wait.
-    pub(crate) fn unblock_client(&mut self, client_id: u64, ending: UnblockReason) -> ShardResponse {
-        let id = self.clients.iter().find(|conn| conn.client_id == client_id).map(|conn| conn.id);
-        match id.map(|id| self.end_early(id, ending)) {
-            Some(Ended::DelegatedTo(at, handle)) => ShardResponse::Waits(at, handle),
-            Some(Ended::Decided(ended)) => ShardResponse::Count(u64::from(ended)),
-            None => ShardResponse::Count(0),
-        }
     }
 
     /// One line of `CLIENT LIST`, including the newline.
@@ -92,8 +89,8 @@ impl<K: Kernel> Core<K> {
              argv-mem=0 multi-mem=0 rbs={} rbp=0 obl={} oll={} omem={} tot-mem={} events={} cmd={} user={} redir={} resp={} lib-name={} \
              lib-ver={} durability={}",
             conn.client_id,
-            conn.peer_text(&self.kernel, &self.executor.settings),
-            conn.local_text(&self.kernel, &self.executor.settings),
+            conn.peer_text(self.kernel, &self.executor.settings),
+            conn.local_text(self.kernel, &self.executor.settings),
             self.kernel.descriptor(id),
             names.map_or("", |names| &names.name),
             seconds(conn.since),

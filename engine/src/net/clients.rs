@@ -1,9 +1,19 @@
 //! One core's connection table, and the queues of connections that the event loop has to visit.
 
 use crate::exec::context::WorkerContext;
-use crate::net::connection::{Connection, Modes, Stalls};
+use crate::net::connection::{AHEAD_BYTES_MAX, Connection, Modes, Stalls};
 use base::slot_map::CoreId;
+use config::settings::ClientClass;
 use netio::{ConnId, Kernel, MonotonicNs};
+use shards::share::Limit;
+use std::collections::BTreeMap;
+
+/// How long a send must be stalled before the client enters [`Modes::AHEAD`].
+const AHEAD_AFTER_NS: u64 = 50_000_000;
+
+/// Such clients may buffer `maxmemory / AHEAD_SHARE` in total, but each core allows a user at least `AHEAD_CLIENTS_MIN`.
+const AHEAD_SHARE: u64 = 16;
+const AHEAD_CLIENTS_MIN: usize = 2;
 
 /// `CLIENT PAUSE`.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +60,11 @@ impl Clients {
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
         self.slots.iter_mut().filter_map(Option::as_deref_mut)
+    }
+
+    /// The connections that `select` accepts, for a caller that goes on to change or close them.
+    pub(crate) fn ids_where(&self, select: impl Fn(&Connection) -> bool) -> Vec<ConnId> {
+        self.iter().filter(|conn| select(conn)).map(|conn| conn.id).collect()
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -164,8 +179,7 @@ impl Clients {
     /// Ends the pause and resumes the connections that waited for it.
     pub(crate) fn end_pause(&mut self) {
         self.pause = None;
-        let waiting: Vec<ConnId> = self.iter().filter(|conn| conn.stalls.has(Stalls::PAUSE)).map(|conn| conn.id).collect();
-        waiting.into_iter().for_each(|id| self.unstall(id, Stalls::PAUSE));
+        self.ids_where(|conn| conn.stalls.has(Stalls::PAUSE)).into_iter().for_each(|id| self.unstall(id, Stalls::PAUSE));
     }
 
     /// Checks a tenth of the connections, and returns those to close: stuck, idle, over the soft output limit, or with an expired token.
@@ -206,5 +220,45 @@ impl Clients {
         cx.executor.metrics.closed_idle += idle.len() as u64;
         cx.executor.metrics.closed_output_over_limit += over.len() as u64;
         [stuck, idle, over, outdated].concat()
+    }
+
+    /// Resumes clients that have not read their replies for a while, within a memory budget. Many clients write a whole pipeline
+    /// before reading, and would otherwise deadlock.
+    pub(crate) fn resume_stalled_writers<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) {
+        let share_bytes = cx.executor.settings.memory_bytes_max / AHEAD_SHARE / u64::from(cx.placement.core_count());
+        let limit = Limit::per_tenant((share_bytes as usize / (2 * AHEAD_BYTES_MAX)).max(AHEAD_CLIENTS_MIN));
+        let (mut ahead, mut waiting) = (BTreeMap::<Vec<u8>, usize>::new(), Vec::new());
+        for conn in self.iter_mut() {
+            if conn.modes.has(Modes::AHEAD) {
+                let is_done = !conn.sending && conn.output.is_empty();
+                conn.modes.set(Modes::AHEAD, !is_done);
+                *ahead.entry(conn.user_name().into()).or_default() += usize::from(!is_done);
+            } else if conn.stalls.has(Stalls::OUTPUT)
+                && cx.now.monotonic.since(conn.progress) > AHEAD_AFTER_NS
+                && conn.is_known()
+                && conn.class() == ClientClass::Normal
+            {
+                waiting.push(conn.id);
+            }
+        }
+        let mut used = ahead.values().sum();
+        for id in waiting {
+            let Some(conn) = self.get_mut(id) else { continue };
+            let held = ahead.entry(conn.user_name().into()).or_default();
+            if !limit.admits(*held, used, 1) {
+                continue;
+            }
+            (*held, used) = (*held + 1, used + 1);
+            conn.modes.set(Modes::AHEAD, true);
+            let (has_room, resumes_input) =
+                (conn.output_bytes() < AHEAD_BYTES_MAX, conn.paused && conn.input.len() <= conn.input_bytes_piled_max());
+            conn.paused &= !resumes_input;
+            if resumes_input {
+                cx.kernel.resume_receive(id);
+            }
+            if has_room {
+                self.unstall(id, Stalls::OUTPUT);
+            }
+        }
     }
 }

@@ -1,19 +1,20 @@
 //! Client connections, listeners and TLS.
 
+mod accept;
 pub(crate) mod admission;
 mod authorize;
 mod client_list;
 pub(crate) mod clients;
 pub mod connection;
-mod evict;
 pub(crate) mod eviction;
 mod gateway_client;
 pub mod hot_restart;
 pub(crate) mod listeners;
+pub(crate) mod login;
 mod quota;
 pub mod read_buffer;
 mod revocation;
-pub(crate) mod session;
+pub(crate) mod sessions;
 mod sockets;
 pub mod tls;
 

@@ -5,6 +5,7 @@
 
 use crate::net::clients::Clients;
 use crate::net::connection::{AHEAD_BYTES_MAX, Connection, Modes};
+use crate::net::sessions::Sessions;
 use auth::User;
 use config::settings::Settings;
 use netio::ConnId;
@@ -14,8 +15,20 @@ use std::collections::BTreeMap;
 /// What a user may hold on one core in addition to the quotas of its namespaces.
 const BASE_BYTES: usize = 32 << 20;
 
-/// The connections to close, largest first for each user that holds too much.
-pub(super) fn over_quota(clients: &Clients, settings: &Settings, core_count: u16) -> Vec<ConnId> {
+impl<K> Sessions<'_, K> {
+    /// Counts and returns the connections to close.
+    pub(crate) fn over_quota(&mut self) -> Vec<ConnId> {
+        if !self.executor.quotas.rule_writes() {
+            return Vec::new();
+        }
+        let victims = over_quota(self.clients, &self.executor.settings, self.placement.core_count());
+        self.executor.metrics.closed_for_memory += victims.len() as u64;
+        victims
+    }
+}
+
+/// The largest connections of each user that holds too much.
+fn over_quota(clients: &Clients, settings: &Settings, core_count: u16) -> Vec<ConnId> {
     // Quick to compute, since it charges a message in full to each recipient.
     let upper_bound = |conn: &Connection| own_bytes(conn, core_count) + conn.told_bytes();
     let charged = || clients.iter().filter(|conn| is_charged(conn));

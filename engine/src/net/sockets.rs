@@ -1,32 +1,17 @@
-//! Socket I/O: accepting, receiving, sending and closing.
+//! Socket I/O: receiving, sending and closing.
 //!
 //! A stalled connection buffers input up to a limit, and is scheduled again when its last stall reason clears. Connections that
 //! stop reading or stay idle for too long are closed.
 
 use crate::exec::blocking::UnblockReason;
-use crate::net::connection::{AHEAD_BYTES_MAX, Connection, Modes, Stalls};
+use crate::net::connection::{AHEAD_BYTES_MAX, Modes, Stalls};
 use crate::net::read_buffer::ReadBuffer;
-use crate::net::session::PROTECTED;
-use crate::net::tls::{Opened, Session};
-use crate::runtime::core::{Core, Stop, context};
-use config::settings::ClientClass;
+use crate::net::tls::Opened;
+use crate::runtime::core::{Core, context};
 use netio::{BufferId, ConnId, Event, Kernel, ListenerId};
-use shards::share::Limit;
-use std::collections::BTreeMap;
-use std::os::fd::OwnedFd;
-
-/// Connections allowed on the gateway socket beyond `maxclients`. Each active user of the gateway needs at least one.
-const GATEWAY_CLIENTS_MAX: u64 = 256;
 
 /// Capacity reserved for TLS record overhead.
 const TLS_OVERHEAD_BYTES: usize = 64;
-
-/// How long a send must be stalled before the client enters [`Modes::AHEAD`].
-const AHEAD_AFTER_NS: u64 = 50_000_000;
-
-/// Such clients may buffer `maxmemory / AHEAD_SHARE` in total, but each core allows a user at least `AHEAD_CLIENTS_MIN`.
-const AHEAD_SHARE: u64 = 16;
-const AHEAD_CLIENTS_MIN: usize = 2;
 
 /// The largest send buffer kept for reuse.
 const OUTPUT_BYTES_KEPT: usize = 64 * 1024;
@@ -47,73 +32,13 @@ impl<K: Kernel> Core<K> {
         }
     }
 
+    #[inline(never)]
     fn accept(&mut self, listener: ListenerId, id: ConnId) {
         let Some(modes) = self.listeners.modes_from(listener) else { return self.kernel.close(id) };
-        self.executor.metrics.connections_total += 1;
-        // Operators must be able to connect when the server is full.
-        let more = if modes.has(Modes::DOOR) { GATEWAY_CLIENTS_MAX } else { 0 };
-        let is_full = self.shared.client_count() >= u64::from(self.executor.settings.clients_max) + more;
-        // During a hot restart, late clients are accepted and transferred.
-        let is_over = self.stop != Stop::Running && self.shared.succession.heir().is_none();
-        if is_over || is_full {
-            return self.reject_connection(id, modes, b"-ERR max number of clients reached\r\n");
-        }
-        if self.protected_mode_rejects(id) {
-            return self.reject_connection(id, modes, PROTECTED);
-        }
-        // Per-core ports accept TLS, and also plaintext if the main port does.
-        let settings = &self.executor.settings;
-        let (is_own_port, detect_tls) = (modes.has(Modes::CLUSTER_PORT), modes.has(Modes::TLS));
-        let may_be_plain = is_own_port && settings.has_plain_port();
-        let tls = if detect_tls || is_own_port { Session::accept(&settings.tls, may_be_plain) } else { None };
-        if tls.is_none() && (detect_tls || (is_own_port && !may_be_plain)) {
-            return self.reject_connection(id, modes, b"");
-        }
-
-        let client_id = self.clients.next_id(self.id, self.placement.core_count());
-        let mut conn = Connection::new(id, client_id, listener, self.now.monotonic);
-        conn.tls = tls.map(Box::new);
-        conn.modes = modes;
-        conn.modes.set(Modes::UNCOUNTED, conn.is_client());
-        conn.reset_to_default_user(self.auth.users().default_user().clone());
-        self.keep_connection(conn);
-        if let Err(error) = self.admit_connection(id) {
-            // A TLS client could not read a plaintext error.
-            if !detect_tls {
-                let _ = self.kernel.send(id, format!("-{error}\r\n").as_bytes());
-            }
+        let is_stopping = self.is_draining();
+        if let Some(id) = self.sessions().accept(listener, modes, id, is_stopping) {
             self.close(id);
         }
-    }
-
-    /// Adopts the unrestricted connection that carries the primary's stream, if one is waiting.
-    pub(crate) fn adopt_source(&mut self) {
-        let Some(mut conn) = self.shared.following.take_caller().and_then(|socket| self.adopt_socket(socket.into())) else { return };
-        conn.authenticated = true;
-        conn.modes.set(Modes::SOURCE, true);
-        self.keep_connection(conn);
-    }
-
-    /// Creates a connection from an existing socket.
-    pub(crate) fn adopt_socket(&mut self, socket: OwnedFd) -> Option<Connection> {
-        let id = self.kernel.adopt(socket)?;
-        let client_id = self.clients.next_id(self.id, self.placement.core_count());
-        Some(Connection::new(id, client_id, ListenerId(u32::MAX), self.now.monotonic))
-    }
-
-    pub(crate) fn keep_connection(&mut self, conn: Connection) {
-        self.clients.insert(conn);
-        self.shared.publish_clients(self.id, self.clients.count());
-    }
-
-    fn reject_connection(&mut self, id: ConnId, modes: Modes, why: &[u8]) {
-        self.executor.metrics.connections_rejected += 1;
-        // A TLS client could not read a plaintext error.
-        if !modes.has(Modes::TLS) {
-            // Best effort; the socket buffer is empty, so the error should fit.
-            let _ = self.kernel.send(id, why);
-        }
-        self.kernel.close(id);
     }
 
     /// `later` holds the remaining events of this iteration.
@@ -154,19 +79,6 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Authenticates a TLS client as the user its certificate names, once. Without such a user the client can still use `AUTH`.
-    pub(crate) fn log_in_by_certificate(&mut self, id: ConnId) {
-        let Some(name) = self.connection(id).and_then(|conn| conn.tls.as_deref_mut()?.take_user_name()) else { return };
-        let user = self.auth.users().get(name.as_bytes()).filter(|user| user.is_on).cloned();
-        let Some((user, conn)) = user.zip(self.connection(id)) else { return };
-        conn.authenticated = true;
-        conn.assign_user(user);
-        if self.shared.audit.is_on() {
-            self.audit_event(id, vec!["login".to_owned(), name, "by certificate".to_owned()], b"+OK");
-        }
-        self.admit_or_close(id);
-    }
-
     /// Decrypts TLS input and buffers the plaintext.
     fn receive_tls(&mut self, id: ConnId, buffer: BufferId) {
         let mut plain = std::mem::take(&mut self.tls_buffer);
@@ -192,7 +104,7 @@ impl<K: Kernel> Core<K> {
         plain.shrink_to(OUTPUT_BYTES_KEPT);
         self.tls_buffer = plain;
         if self.knows_users() {
-            self.log_in_by_certificate(id);
+            self.sessions().log_in_by_certificate(id);
         }
         match opened {
             Opened::Broken => {
@@ -428,7 +340,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Sends the remainder asynchronously. The connection stalls until that completes or [`Core::resume_stalled_writers`] resumes it.
+    /// Sends the remainder asynchronously. The connection stalls until that completes or `Clients::resume_stalled_writers` resumes it.
     pub(crate) fn send_rest(&mut self, id: ConnId, rest: Vec<u8>, from: usize) {
         let now = self.now.monotonic;
         let Some(conn) = self.connection(id) else { return };
@@ -489,46 +401,6 @@ impl<K: Kernel> Core<K> {
         self.forget_replica(id);
         if let Some(multi) = closed.and_then(|conn| conn.multi) {
             self.drop_multi(*multi);
-        }
-    }
-
-    /// Resumes clients that have not read their replies for a while, within a memory budget. Many clients write a whole pipeline
-    /// before reading, and would otherwise deadlock.
-    pub(crate) fn resume_stalled_writers(&mut self) {
-        let share_bytes = self.executor.settings.memory_bytes_max / AHEAD_SHARE / u64::from(self.placement.core_count());
-        let limit = Limit::per_tenant((share_bytes as usize / (2 * AHEAD_BYTES_MAX)).max(AHEAD_CLIENTS_MIN));
-        let (mut ahead, mut waiting) = (BTreeMap::<Vec<u8>, usize>::new(), Vec::new());
-        for conn in self.clients.iter_mut() {
-            if conn.modes.has(Modes::AHEAD) {
-                let is_done = !conn.sending && conn.output.is_empty();
-                conn.modes.set(Modes::AHEAD, !is_done);
-                *ahead.entry(conn.user_name().into()).or_default() += usize::from(!is_done);
-            } else if conn.stalls.has(Stalls::OUTPUT)
-                && self.now.monotonic.since(conn.progress) > AHEAD_AFTER_NS
-                && conn.is_known()
-                && conn.class() == ClientClass::Normal
-            {
-                waiting.push(conn.id);
-            }
-        }
-        let mut used = ahead.values().sum();
-        for id in waiting {
-            let Some(conn) = self.connection(id) else { continue };
-            let held = ahead.entry(conn.user_name().into()).or_default();
-            if !limit.admits(*held, used, 1) {
-                continue;
-            }
-            (*held, used) = (*held + 1, used + 1);
-            conn.modes.set(Modes::AHEAD, true);
-            let (has_room, resumes_input) =
-                (conn.output_bytes() < AHEAD_BYTES_MAX, conn.paused && conn.input.len() <= conn.input_bytes_piled_max());
-            conn.paused &= !resumes_input;
-            if resumes_input {
-                self.kernel.resume_receive(id);
-            }
-            if has_room {
-                self.unstall(id, Stalls::OUTPUT);
-            }
         }
     }
 }

@@ -38,14 +38,6 @@ impl<K: Kernel> Core<K> {
         self.commit_queue.is_full() || self.executor.journal.is_backlogged()
     }
 
-    /// Makes the next reply wait until everything logged so far is durable.
-    pub(crate) fn depend_on_all(&mut self) {
-        let journal = &self.executor.journal;
-        if journal.appended() > journal.committed() {
-            self.executor.depends = journal.appended();
-        }
-    }
-
     /// Delivers the waiters whose LSN is committed.
     pub(crate) fn release_committed(&mut self) {
         let safe = self.executor.journal.committed();

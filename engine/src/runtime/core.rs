@@ -21,7 +21,8 @@ use crate::net::clients::Clients;
 use crate::net::connection::{Connection, Modes};
 use crate::net::eviction::ClientMemory;
 use crate::net::listeners::Listeners;
-use crate::net::session::Auth;
+use crate::net::login::Auth;
+use crate::net::sessions::Sessions;
 use crate::psync::primary::Replication;
 use crate::psync::replica::state::Promotions;
 use crate::pubsub::Pubsub;
@@ -272,6 +273,13 @@ impl<K: Kernel> Core<K> {
         self.clients.get_mut(id)
     }
 
+    /// Borrows the connections and their logins.
+    #[inline]
+    pub(crate) fn sessions(&mut self) -> Sessions<'_, K> {
+        let Core { id, placement, kernel, executor, shared, now, clients, auth, .. } = self;
+        Sessions { id: *id, placement: *placement, kernel, executor, shared, now: *now, clients, auth }
+    }
+
     /// Applies new settings.
     pub(crate) fn apply_settings(&mut self, settings: Arc<Settings>) {
         self.executor.watch_slow(&settings);
@@ -306,21 +314,20 @@ impl<K: Kernel> Core<K> {
     }
 
     pub(super) fn drain(&mut self, until: MonotonicNs) {
-        let is_passing_on = self.transfer_clients();
+        let (transferred, is_passing_on) = self.sessions().transfer_clients();
+        // Their sockets are already detached, so this only frees their state.
+        transferred.into_iter().for_each(|id| self.close(id));
         let is_busy = |conn: &Connection| conn.sending || !conn.output.is_empty() || !conn.pending.is_empty();
-        let is_client = |conn: &&Connection| !conn.modes.has(Modes::REPLICA);
-        let conns = || self.clients.iter();
-        if (is_passing_on || conns().filter(is_client).any(is_busy)) && self.now.monotonic < until {
+        let is_client = |conn: &Connection| !conn.modes.has(Modes::REPLICA);
+        if (is_passing_on || self.clients.iter().any(|conn| is_client(conn) && is_busy(conn))) && self.now.monotonic < until {
             return;
         }
-        let clients: Vec<ConnId> = conns().filter(is_client).map(|conn| conn.id).collect();
-        clients.into_iter().for_each(|id| self.close(id));
+        self.clients.ids_where(is_client).into_iter().for_each(|id| self.close(id));
         // Clients are done. Now send replicas the rest of the stream.
         if self.must_flush_to_replicas() && self.now.monotonic < until {
             return;
         }
-        let replicas: Vec<ConnId> = self.clients.iter().map(|conn| conn.id).collect();
-        replicas.into_iter().for_each(|id| self.close(id));
+        self.clients.ids_where(|_| true).into_iter().for_each(|id| self.close(id));
         // No timeout: cross-shard writes already in other WALs must finish. After a core has failed, that is impossible.
         if self.shared.has_failed() || self.end_log() {
             self.stop = Stop::Stopped;

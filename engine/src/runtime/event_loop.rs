@@ -1,12 +1,13 @@
 //! The event loop: the order in which one iteration visits the subsystems, and how long it may sleep.
 
+use crate::exec::context::WorkerContext;
 use crate::exec::executor::Executor;
 use crate::net::hot_restart::release_stores;
 use crate::runtime::core::{Core, Stop, context};
 use crate::runtime::fatal::FatalError;
 use base::request::Arrival;
 use base::slot_map::CoreId;
-use netio::{Kernel, MonotonicNs, Wait};
+use netio::{Kernel, MonotonicNs, Now, Wait};
 use persistence::recovery::Recovery;
 use persistence::snapshot::Snapshotter;
 use std::time::Duration;
@@ -40,6 +41,24 @@ pub(super) struct Timers {
 impl Timers {
     pub(super) fn new(now: MonotonicNs) -> Timers {
         Timers { tick_next: now, tick_last: now, decay_next: now, history_last: Box::default(), worked_at: now }
+    }
+
+    /// Adds this core's share to the metrics history. `overhead_bytes` is its memory outside the shard.
+    fn record_history<K>(&mut self, cx: &WorkerContext<'_, K>, overhead_bytes: u64) {
+        let Executor { metrics, shard, .. } = &*cx.executor;
+        let memory_bytes = shard.memory().used() as u64 + overhead_bytes;
+        let reading = Reading::new(cx.now.wall.0, metrics, (shard.counts().hits, shard.counts().misses), memory_bytes);
+        cx.shared.history.record(cx.id.0, &self.history_last, &reading);
+        *self.history_last = reading;
+    }
+
+    /// Advances the big-key scan and decays the hot-key counters.
+    fn key_stats_tick(&mut self, executor: &mut Executor, now: Now) {
+        executor.heat.stroll(&mut executor.shard, now.wall.0);
+        if now.monotonic >= self.decay_next {
+            executor.heat.cool();
+            self.decay_next = MonotonicNs(now.monotonic.0 + 1_000_000_000);
+        }
     }
 }
 
@@ -87,7 +106,10 @@ impl<K: Kernel> Core<K> {
         self.tick();
         if worked {
             self.timers.worked_at = self.now.monotonic;
-            self.count_iteration();
+            let (ns, metrics) = (self.kernel.stamp_ns().saturating_sub(self.iteration_start_ns), &mut self.executor.metrics);
+            metrics.turns += 1;
+            metrics.busy_ns += ns;
+            metrics.turn_ns_max = metrics.turn_ns_max.max(ns);
         }
         Ok(())
     }
@@ -302,10 +324,10 @@ impl<K: Kernel> Core<K> {
         metrics.rate_out.sample(metrics.bytes_out, elapsed_ns);
         metrics.rate_busy.sample(metrics.busy_ns, elapsed_ns);
         self.monitors.set_active(self.shared.monitor_count() > 0);
-        self.resume_stalled_writers();
+        self.clients.resume_stalled_writers(&mut context!(self));
         self.clients.sweep(&mut context!(self)).into_iter().for_each(|id| self.close(id));
         // Before memory is measured, so that the excess evicts no keys.
-        self.evict_clients_over_quota();
+        self.sessions().over_quota().into_iter().for_each(|id| self.close(id));
         self.blocked.note_time();
         self.wal_tick();
         self.poll_cluster();
@@ -316,8 +338,11 @@ impl<K: Kernel> Core<K> {
             self.share_memory();
             self.share_quotas(elapsed_ns);
             self.update_memory_pressure(false);
-            self.key_stats_tick();
-            self.history_tick();
+            self.timers.key_stats_tick(&mut self.executor, self.now);
+            if self.timers.history_last.is_outdated(self.now_ms()) {
+                let overhead_bytes = self.memory_usage().limited();
+                self.timers.record_history(&context!(self), overhead_bytes);
+            }
             self.snapshot_tick();
             self.replica_tick();
         }
@@ -331,8 +356,8 @@ impl<K: Kernel> Core<K> {
             self.clients.end_pause();
         }
         if self.id == CoreId(0) && self.recovery.is_none() && self.stop == Stop::Running {
-            self.adopt_source();
-            self.adopt_internal_connections();
+            self.sessions().adopt_source();
+            self.sessions().adopt_internal_connections();
             self.shared.migrations.close_idle(self.now.monotonic);
         }
         if self.stop == Stop::Running {
@@ -341,35 +366,5 @@ impl<K: Kernel> Core<K> {
                 self.begin_stop();
             }
         }
-    }
-
-    /// Adds this core's share to the metrics history, once per interval.
-    fn history_tick(&mut self) {
-        if self.timers.history_last.is_outdated(self.now_ms()) {
-            let Executor { metrics, shard, .. } = &self.executor;
-            let memory_bytes = shard.memory().used() as u64 + self.memory_usage().limited();
-            let reading = Reading::new(self.now_ms(), metrics, (shard.counts().hits, shard.counts().misses), memory_bytes);
-            self.shared.history.record(self.id.0, &self.timers.history_last, &reading);
-            *self.timers.history_last = reading;
-        }
-    }
-
-    /// Advances the big-key scan and decays the hot-key counters.
-    fn key_stats_tick(&mut self) {
-        let now = self.now_ms();
-        let Executor { heat: key_stats, shard, .. } = &mut self.executor;
-        key_stats.stroll(shard, now);
-        if self.now.monotonic >= self.timers.decay_next {
-            key_stats.cool();
-            self.timers.decay_next = MonotonicNs(self.now.monotonic.0 + 1_000_000_000);
-        }
-    }
-
-    fn count_iteration(&mut self) {
-        let ns = self.kernel.stamp_ns().saturating_sub(self.iteration_start_ns);
-        let metrics = &mut self.executor.metrics;
-        metrics.turns += 1;
-        metrics.busy_ns += ns;
-        metrics.turn_ns_max = metrics.turn_ns_max.max(ns);
     }
 }

@@ -4,15 +4,15 @@ use crate::exec::executor::Executor;
 use crate::mesh::scatter_gather::{CoreStats, DbStats, Population, ShardQuery, ShardResponse};
 use crate::namespaces::sweep::StoreErasure;
 use crate::net::connection::{Modes, Stalls};
+use crate::net::eviction::ClientMemory;
 use crate::pubsub::ChannelKind;
 use crate::runtime::core::{Core, context};
 use base::request::Request;
-use base::slot_map::CoreId;
-use netio::{ConnId, Kernel, MonotonicNs};
+use netio::{Kernel, MonotonicNs};
 use shards::command::properties::{Action, properties_of};
 use shards::command::{find, object};
 use shards::wire::{Args, Proto, Reply};
-use shards::{Db, Slot};
+use shards::{Db, Shard, Slot};
 use std::time::Duration;
 
 impl<K: Kernel> Core<K> {
@@ -30,7 +30,7 @@ impl<K: Kernel> Core<K> {
                 self.executor.shard.reset_counts();
                 self.memory.defrag.reset_stats();
             }
-            ShardQuery::Clients(filter) => return ShardResponse::Clients(self.client_lines(filter)),
+            ShardQuery::Clients(filter) => return ShardResponse::Clients(self.sessions().client_lines(filter)),
             ShardQuery::Kill(filter, connected_by) => return ShardResponse::Killed(self.close_clients(filter, *connected_by)),
             ShardQuery::Unblock(client_id, ending) => return self.unblock_client(*client_id, *ending),
             ShardQuery::EndWait { home: conn_core, ticket: handle, ending } => {
@@ -49,7 +49,7 @@ impl<K: Kernel> Core<K> {
             ShardQuery::SlowlogReset => self.executor.slowlog.clear(),
             ShardQuery::Latency => return ShardResponse::Latency(self.executor.latency.events().to_vec()),
             ShardQuery::LatencyReset(names) => return ShardResponse::Count(self.executor.latency.reset(names) as u64),
-            ShardQuery::Sync => self.depend_on_all(),
+            ShardQuery::Sync => self.executor.depend_on_all(),
             ShardQuery::OpenListeners(settings) => {
                 if let Err(error) = self.listeners.open_all(&mut context!(self), settings) {
                     return ShardResponse::Failed(error.to_string());
@@ -61,11 +61,13 @@ impl<K: Kernel> Core<K> {
                 let settings = self.shared.settings.get(sent);
                 // Acknowledge a durability change only once earlier writes are durable too.
                 if settings.ladder() != *self.executor.journal.ladder() {
-                    self.depend_on_all();
+                    self.executor.depend_on_all();
                 }
                 self.apply_settings(settings);
                 self.listeners.sync(&mut context!(self));
-                self.account_all_clients();
+                let bytes_max = self.executor.settings.client_bytes_max();
+                self.client_memory = ClientMemory::measure_all(&self.clients, bytes_max, self.id, &self.shared);
+                self.evict_clients();
             }
             ShardQuery::Users => self.refresh_users(),
             ShardQuery::Ping => {}
@@ -101,7 +103,7 @@ impl<K: Kernel> Core<K> {
                 let mine = keys.iter().filter(|(_, key)| placement.core_of(Slot::of(key)) == id).cloned();
                 return ShardResponse::Watched(self.watch_local_keys(&mine.collect::<Vec<_>>()));
             }
-            ShardQuery::Digest => return ShardResponse::Count(self.digest()),
+            ShardQuery::Digest => return ShardResponse::Count(digest(&self.executor.shard, self.now.wall.0)),
             ShardQuery::DigestValues(db, keys) => {
                 let now = self.now_ms();
                 let shard = &self.executor.shard;
@@ -115,20 +117,25 @@ impl<K: Kernel> Core<K> {
             }
             ShardQuery::Populate(population) => {
                 self.populate(population);
-                self.depend_on_all();
+                self.executor.depend_on_all();
             }
             ShardQuery::Index(_) => unreachable!("index queries run in slices"),
             ShardQuery::Standing => return ShardResponse::Standing(self.replication.status().map(Box::new)),
-            ShardQuery::DropStores(db) => self.drop_stores(*db),
+            ShardQuery::DropStores(db) => self.executor.drop_stores(*db, self.now.wall.0),
             ShardQuery::Erase { db, prefix, places } => {
                 let (_, from) = places.iter().find(|(core, _)| *core == self.id).expect("every queried core has a cursor");
                 return ShardResponse::Erased(Box::new(self.erase_step(*db, prefix, *from)));
             }
-            ShardQuery::KeysInSlot { slot, count_max } => return ShardResponse::Keys(self.keys_in_slot(*slot, *count_max)),
+            ShardQuery::KeysInSlot { slot, count_max } => {
+                return ShardResponse::Keys(keys_in_slot(&mut self.executor.shard, *slot, *count_max, self.now.wall.0));
+            }
             ShardQuery::Sleep { ns } => std::thread::sleep(Duration::from_nanos(*ns)),
             ShardQuery::ActiveExpire(on) => self.active_expire = *on,
             ShardQuery::DebugInScripts(on) => self.scripts.allow_debug(*on),
-            ShardQuery::DebugObject(request, now) => return self.run_debug_object(request, *now),
+            ShardQuery::DebugObject(request, now) => {
+                let now = self.merge_clock(*now);
+                return run_debug_object(&mut self.executor.shard, request, now);
+            }
             ShardQuery::FindClient(client_id) => {
                 let found = self.clients.iter().find(|conn| conn.client_id == *client_id);
                 return ShardResponse::Client(found.map(|conn| conn.id));
@@ -203,35 +210,6 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Up to `count_max` keys of a slot in database 0. Empty if another core owns the slot.
-    fn keys_in_slot(&mut self, slot: Slot, count_max: usize) -> Vec<Vec<u8>> {
-        let now = self.now_ms();
-        let mut keys = Vec::new();
-        if count_max > 0 {
-            self.executor.shard.visit_slot(slot, now, &mut |found| {
-                keys.push(found.key.to_vec());
-                keys.len() < count_max
-            });
-        }
-        keys
-    }
-
-    /// A digest of all databases on this shard.
-    fn digest(&self) -> u64 {
-        let now = self.now.wall.0;
-        let shard = &self.executor.shard;
-        // Rotate by the database number, so that moving a key changes the digest.
-        (0..shard.db_count()).fold(0, |all, db| all ^ shard.digest(Db(db), now).rotate_left(u32::from(db)))
-    }
-
-    /// The address at which this connection's client reaches a core.
-    pub(crate) fn node_address(&mut self, id: ConnId, core: CoreId) -> (String, u16) {
-        let host = self.kernel.local_addr(id).map_or_else(|| "127.0.0.1".to_owned(), |addr| addr.ip().to_string());
-        let settings = &self.executor.settings;
-        let port = settings.cluster_port_first.map_or(settings.port, |first| first + core.0);
-        (host, port)
-    }
-
     /// Runs this shard's part of a whole-keyspace request.
     fn run_everywhere(&mut self, request: &Request, now: u64) -> ShardResponse {
         let (mut bytes, now) = (Vec::new(), self.merge_clock(now));
@@ -258,17 +236,33 @@ impl<K: Kernel> Core<K> {
             reply.clear();
         }
     }
+}
 
-    /// Runs `DEBUG OBJECT` on this core's shard.
-    fn run_debug_object(&mut self, request: &Request, now: u64) -> ShardResponse {
-        debug_assert_eq!(properties_of(request.command).action, Action::Debug);
-        let now = self.merge_clock(now);
-        let mut bytes = Vec::new();
-        let args: Args<'_> = request.args();
-        let shard = &mut self.executor.shard;
-        let key = shard.key(args.get(2));
-        let reply = Reply::new(&mut bytes, request.proto);
-        object::debug_object(shard, &mut shards::command::Call { args, key, db: request.db, now, reply });
-        ShardResponse::Reply { bytes, keys: 0 }
+/// Up to `count_max` keys of a slot in database 0. Empty if another core owns the slot.
+fn keys_in_slot(shard: &mut Shard, slot: Slot, count_max: usize, now: u64) -> Vec<Vec<u8>> {
+    let mut keys = Vec::new();
+    if count_max > 0 {
+        shard.visit_slot(slot, now, &mut |found| {
+            keys.push(found.key.to_vec());
+            keys.len() < count_max
+        });
     }
+    keys
+}
+
+/// A digest of all databases on this shard.
+fn digest(shard: &Shard, now: u64) -> u64 {
+    // Rotate by the database number, so that moving a key changes the digest.
+    (0..shard.db_count()).fold(0, |all, db| all ^ shard.digest(Db(db), now).rotate_left(u32::from(db)))
+}
+
+/// Runs `DEBUG OBJECT` on this core's shard.
+fn run_debug_object(shard: &mut Shard, request: &Request, now: u64) -> ShardResponse {
+    debug_assert_eq!(properties_of(request.command).action, Action::Debug);
+    let mut bytes = Vec::new();
+    let args: Args<'_> = request.args();
+    let key = shard.key(args.get(2));
+    let reply = Reply::new(&mut bytes, request.proto);
+    object::debug_object(shard, &mut shards::command::Call { args, key, db: request.db, now, reply });
+    ShardResponse::Reply { bytes, keys: 0 }
 }

@@ -105,7 +105,10 @@ impl<K: Kernel> Rules<'_, K> {
                 if (!conn.authenticated && !flags.has(Flags::NO_AUTH)) || (conn.awaits_gateway_secret() && action != Action::GatewayLogin) {
                     return error("NOAUTH Authentication required.");
                 }
-                self.core.denial(id, self.request.command, args).map(|text| reply(|reply| reply.error_bytes(&text)))
+                conn.modes
+                    .has(Modes::CHECKED)
+                    .then(|| self.core.sessions().denial(id, self.request.command, args))?
+                    .map(|text| reply(|reply| reply.error_bytes(&text)))
             }
             Source::ScriptStart(_) => None,
             Source::Script { .. } if flags.has(Flags::NOSCRIPT) && !(action == Action::Debug && self.core.scripts.may_debug()) => {
@@ -114,7 +117,7 @@ impl<K: Kernel> Rules<'_, K> {
             Source::Script { is_read_only: true, .. } if flags.has_any(Flags::WRITE | Flags::MAY_REPLICATE) => {
                 error("ERR Write commands are not allowed from read-only scripts.")
             }
-            Source::Script { caller, .. } => error(&self.core.denial_in_script(caller?, self.request)?),
+            Source::Script { caller, .. } => error(&self.core.sessions().denial_in_script(caller?, self.request)?),
         }
     }
 
@@ -172,7 +175,8 @@ impl<K: Kernel> Rules<'_, K> {
         match self.source {
             Source::Client { route: Route::CrossSlot, .. } => error("CROSSSLOT Keys in request don't hash to the same slot"),
             Source::Client { route: Route::Moved, conn, slot } => {
-                let (host, port) = self.core.node_address(conn, self.core.placement.core_of(slot));
+                let owner = self.core.placement.core_of(slot);
+                let (host, port) = self.core.sessions().node_address(conn, owner);
                 error(&format!("MOVED {} {host}:{port}", slot.0))
             }
             _ => None,

@@ -383,8 +383,9 @@ impl Batch {
         if next == run.requests.end
             && !blocked
             && let Some(reason) = run.malformed
+            && let Some(conn) = core.clients.get_mut(id)
         {
-            core.hang_up(id, reason, &mut output);
+            conn.hang_up(reason, &mut output, &mut core.executor.metrics);
         }
         let from = if next == run.requests.end { run.whole_bytes } else { self.requests[next].start };
         let all_ran = next == run.requests.end;

@@ -2,6 +2,7 @@
 
 use super::{AcceptState, RestartMessage, TransferredClient, lock};
 use crate::net::connection::{Connection, Modes};
+use crate::net::sessions::Sessions;
 use crate::runtime::core::{Core, context};
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
@@ -22,7 +23,7 @@ impl<K: Kernel> Core<K> {
             AcceptState::Aside => {
                 self.listeners.set_state(AcceptState::Opened);
                 self.listeners.sync(&mut context!(self));
-                self.adopt_clients();
+                self.sessions().adopt_clients().into_iter().for_each(|id| self.revoke(id));
             }
             AcceptState::Opened => {
                 self.listeners.set_state(AcceptState::Open);
@@ -33,20 +34,23 @@ impl<K: Kernel> Core<K> {
             }
         }
     }
+}
 
+impl<K: Kernel> Sessions<'_, K> {
     /// Adopts the unrestricted in-process connections.
     pub(crate) fn adopt_internal_connections(&mut self) {
-        for caller in std::mem::take(&mut *lock(&self.shared.clone().succession.internal_connections)) {
+        for caller in std::mem::take(&mut *lock(&self.shared.succession.internal_connections)) {
             if let Some(conn) = self.adopt_socket(caller.into()) {
                 self.keep_connection(Connection { authenticated: true, ..conn });
             }
         }
     }
 
-    fn adopt_clients(&mut self) {
-        let shared = self.shared.clone();
+    /// Returns the clients whose token is no longer valid.
+    fn adopt_clients(&mut self) -> Vec<ConnId> {
+        let mut revoked = Vec::new();
         let is_mine = |(client, _): &mut (TransferredClient, OwnedFd)| client.core % self.placement.core_count() == self.id.0;
-        let transferred: Vec<_> = lock(&shared.succession.transferred).extract_if(.., is_mine).collect();
+        let transferred: Vec<_> = lock(&self.shared.succession.transferred).extract_if(.., is_mine).collect();
         for (client, socket) in transferred {
             // A client whose user no longer exists is closed and must reconnect.
             let user = client.user.as_ref().map(|name| self.auth.users().get(name.as_bytes()).filter(|user| user.is_on).cloned());
@@ -65,14 +69,14 @@ impl<K: Kernel> Core<K> {
             let id = conn.id;
             self.keep_connection(conn);
             self.admit_or_close(id);
-            self.recheck_token(id);
+            revoked.extend(self.recheck_token(id));
         }
+        revoked
     }
 
-    /// Transfers idle clients to the new server, if any. Returns whether more may be ready after another iteration.
-    pub(crate) fn transfer_clients(&mut self) -> bool {
-        let shared = self.shared.clone();
-        let Some(successor) = shared.succession.heir() else { return false };
+    /// Transfers idle clients to the new server, if any. Returns them, and whether more may be ready after another iteration.
+    pub(crate) fn transfer_clients(&mut self) -> (Vec<ConnId>, bool) {
+        let Some(successor) = self.shared.succession.heir() else { return (Vec::new(), false) };
         let mut is_any_left = false;
         let mut transferred: Vec<(ConnId, TransferredClient)> = Vec::new();
         for conn in self.clients.iter().filter(|conn| conn.is_plain()) {
@@ -86,6 +90,7 @@ impl<K: Kernel> Core<K> {
                 None => {}
             }
         }
+        let mut detached = Vec::new();
         for (id, client) in transferred {
             let Some(socket) = self.kernel.detach(id) else {
                 is_any_left = true;
@@ -94,10 +99,9 @@ impl<K: Kernel> Core<K> {
             if let Err(error) = RestartMessage::Guest(client).say(successor, Some(socket.as_fd())) {
                 tracing::warn!(%error, "cannot transfer a client to the new process; connection closed");
             }
-            // The socket is already detached, so this only frees the connection's state.
-            self.close(id);
+            detached.push(id);
         }
-        is_any_left
+        (detached, is_any_left)
     }
 
     /// The client's session state, or `None` if it is not idle.

@@ -1,7 +1,7 @@
 //! Per-core authentication state, and the user that a connection is logged in as.
 
-use crate::exec::context::WorkerContext;
 use crate::net::connection::{Connection, Modes};
+use crate::net::sessions::Sessions;
 use crate::pubsub::ChannelKind;
 use auth::{LoginToken, Origin, User, Users, Verdict, VerifiedIdentity};
 use base::request::{ReplyHandle, Request};
@@ -89,23 +89,19 @@ impl Auth {
     pub(crate) fn take_verified(&mut self) -> Option<Option<VerifiedIdentity>> {
         self.verified.take()
     }
+}
 
+impl<K> Sessions<'_, K> {
     /// The identity that a password or token proves. `Err` is the pending verdict of a slow check on the verifier thread.
-    pub(crate) fn verify_credential<K>(
-        &self,
-        cx: &WorkerContext<'_, K>,
-        origin: Origin,
-        name: Option<&[u8]>,
-        word: &[u8],
-    ) -> Result<Option<VerifiedIdentity>, Verdict> {
-        let (users, verifier, now_s) = (&self.users, &cx.shared.access.verifier, cx.now.wall.0 / 1000);
+    pub(super) fn verify_credential(&self, origin: Origin, name: Option<&[u8]>, word: &[u8]) -> Result<Option<VerifiedIdentity>, Verdict> {
+        let (users, verifier, now_s) = (&self.auth.users, &self.shared.access.verifier, self.now.wall.0 / 1000);
         if let Some(user) = name.and_then(|name| users.log_in(name, word)) {
             return Ok(Some(VerifiedIdentity { user: user.name.clone(), until_s: None }));
         }
         if let Some(proven) = users.by_token(word, now_s) {
             return Ok(Some(proven));
         }
-        if let Some(trust) = cx.executor.settings.jwt.trust(word) {
+        if let Some(trust) = self.executor.settings.jwt.trust(word) {
             return verifier
                 .recall_token(trust, word, now_s)
                 .map(Some)
