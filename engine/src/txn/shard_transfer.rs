@@ -6,7 +6,7 @@
 //! Meanwhile the owner's event loop still sends replies and writes its WAL, but grants no locks. Requests wait for the lock, and
 //! shard queries wait here. Scans and expiry are suspended.
 
-mod driver;
+mod commands;
 
 use crate::exec::executor::Executor;
 use crate::mesh::scatter_gather::ShardQuery;

@@ -6,8 +6,8 @@
 //! If a single-shard script accesses an undeclared key on another shard, it is rolled back ([`undo`]) and rerun with all shards.
 //! Long scripts yield to the event loop ([`progress`]).
 
-mod driver;
 mod progress;
+mod routing;
 pub(crate) mod session;
 mod undo;
 

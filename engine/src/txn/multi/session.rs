@@ -3,7 +3,7 @@
 //! Commands on keys run atomically. Engine commands (`PING`, `CONFIG`, …) change nothing that a transaction protects: they run
 //! afterwards, one at a time, and their replies take their places in the array.
 
-mod driver;
+mod exec;
 mod pipeline;
 
 pub(crate) use pipeline::InterruptedPipelines;
