@@ -2,15 +2,15 @@
 
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
-use crate::runtime::core::{Core, Stop};
+use crate::runtime::core::Core;
 use crate::txn::locks::Waiter;
 use base::fault_injection::{Bug, planted};
 use base::request::TxnId;
 use base::slot_map::CoreId;
 use netio::{Kernel, MonotonicNs};
 use persistence::commit::CommitLog;
-use persistence::wal::barrier::BarrierStep;
-use persistence::wal::buffer::PartTag;
+use persistence::wal::barrier::{BarrierProgress, BarrierStep};
+use persistence::wal::buffer::{PartTag, WalBuffer};
 use shards::wal::{Lsn, PartMode};
 use std::sync::Arc;
 
@@ -24,35 +24,52 @@ pub(crate) struct Barriers {
     has_written: bool,
 }
 
-impl<K: Kernel> Core<K> {
+impl Barriers {
     /// The tag that links a write's parts in these cores' WALs; `None` if there is only one part.
-    pub(super) fn part_tag(&mut self, txn: TxnId, participants: &[CoreId]) -> Option<PartTag> {
+    pub(super) fn part_tag(&mut self, wal: &WalBuffer, txn: TxnId, participants: &[CoreId]) -> Option<PartTag> {
         if participants.len() < 2 {
             return None;
         }
-        self.txn.barriers.has_written = true;
+        self.has_written = true;
         let mode = if planted(Bug::HoldsReleasedEarly) { PartMode::Held } else { PartMode::Cut };
-        Some(PartTag { joint: txn, mode, participants: Arc::from(participants), line: self.executor.journal.last_barrier().0 })
-    }
-
-    /// Starts this core's part of a cross-shard write.
-    pub(super) fn begin_part(&mut self, tag: PartTag, now: u64) {
-        if !planted(Bug::ClocksNotMerged) {
-            // Recovery recognizes a WAL with unreliable timestamps by a part that advances the clock itself.
-            self.executor.journal.log_clock(now);
-        }
-        self.executor.journal.begin_part(tag);
+        Some(PartTag { joint: txn, mode, participants: Arc::from(participants), line: wal.last_barrier().0 })
     }
 
     /// Whether this core neither needs a barrier nor has one to finish.
-    pub(crate) fn barriers_are_settled(&self) -> bool {
-        !self.executor.journal.has_open_cut() && !self.needs_final_barrier() && !self.shared.barrier.is_running()
+    pub(crate) fn are_settled(&self, wal: &WalBuffer, shared: &BarrierProgress, is_draining: bool) -> bool {
+        !(wal.has_open_cut() || (is_draining && self.has_written) || shared.is_running())
     }
 
-    fn needs_final_barrier(&self) -> bool {
-        self.stop != Stop::Running && self.txn.barriers.has_written
+    /// When [`Core::poll_barriers`] has work; `None` if a message or a sync must come first.
+    #[inline]
+    pub(crate) fn due(&self, wal: &WalBuffer, shared: &BarrierProgress, is_draining: bool) -> Option<MonotonicNs> {
+        if let Some(lsn) = self.unsynced {
+            return (lsn <= wal.synced()).then_some(MonotonicNs(0));
+        }
+        let is_awaited = wal.needs_barrier_from().is_some_and(|from| from <= wal.requested() || is_draining);
+        let due = if is_awaited || (is_draining && self.has_written) { Some(MonotonicNs(0)) } else { wal.line_due() };
+        due.filter(|_| !shared.is_running())
     }
 
+    /// Call when all earlier cross-shard writes, and no later ones, have executed on this shard.
+    pub(super) fn place(&mut self, wal: &mut WalBuffer, shared: &BarrierProgress) {
+        let lsn = wal.draw_line().unwrap_or_default();
+        wal.request_commit(lsn);
+        self.unsynced = Some(lsn);
+        shared.note_placed();
+    }
+}
+
+/// Starts this core's part of a cross-shard write.
+pub(super) fn begin_part(wal: &mut WalBuffer, tag: PartTag, now: u64) {
+    if !planted(Bug::ClocksNotMerged) {
+        // Recovery recognizes a WAL with unreliable timestamps by a part that advances the clock itself.
+        wal.log_clock(now);
+    }
+    wal.begin_part(tag);
+}
+
+impl<K: Kernel> Core<K> {
     /// Reports this core's sync, and starts a barrier if one is due.
     pub(crate) fn poll_barriers(&mut self) {
         let synced = self.executor.journal.synced();
@@ -60,46 +77,23 @@ impl<K: Kernel> Core<K> {
             let step = BarrierStep::Safe(self.executor.journal.last_barrier().0);
             self.placement.cores().for_each(|core| self.send_message(core, Channel::Answer, MeshMessage::Line(step)));
         }
-        if self.barrier_due().is_some_and(|at| at <= self.now.monotonic) && self.shared.barrier.try_start(self.placement.core_count()) {
+        let due = self.txn.barriers.due(&self.executor.journal, &self.shared.barrier, self.is_draining());
+        if due.is_some_and(|at| at <= self.now.monotonic) && self.shared.barrier.try_start(self.placement.core_count()) {
             self.txn.barriers.has_written = false;
             let step = BarrierStep::Draw(self.executor.journal.last_barrier().0 + 1);
             self.placement.cores().for_each(|core| self.mesh.put(core, Channel::Ask, MeshMessage::Line(step)));
         }
     }
 
-    /// When [`Core::poll_barriers`] has work; `None` if a message or a sync must come first.
-    pub(crate) fn barrier_due(&self) -> Option<MonotonicNs> {
-        let wal = &self.executor.journal;
-        if let Some(lsn) = self.txn.barriers.unsynced {
-            return (lsn <= wal.synced()).then_some(MonotonicNs(0));
-        }
-        let is_awaited = wal.needs_barrier_from().is_some_and(|from| from <= wal.requested() || self.stop != Stop::Running);
-        let due = if is_awaited || self.needs_final_barrier() { Some(MonotonicNs(0)) } else { wal.line_due() };
-        due.filter(|_| !self.shared.barrier.is_running())
-    }
-
     pub(crate) fn on_barrier_step(&mut self, step: BarrierStep) {
-        match step {
-            BarrierStep::Draw(_) => {
-                // The previous barrier is complete, but its `Safe` may still be on the other channel.
-                self.complete_barrier();
-                self.schedule(Waiter::Barrier);
-            }
-            BarrierStep::Safe(number) if number == self.executor.journal.last_barrier().0 => self.complete_barrier(),
-            _ => {}
+        let is_draw = matches!(step, BarrierStep::Draw(_));
+        // At a `Draw`, the previous barrier is complete, but its `Safe` may still be on the other channel.
+        if is_draw || matches!(step, BarrierStep::Safe(number) if number == self.executor.journal.last_barrier().0) {
+            self.executor.journal.pass_line();
+            self.release_committed();
         }
-    }
-
-    /// Call when all earlier cross-shard writes, and no later ones, have executed on this shard.
-    pub(super) fn place_barrier(&mut self) {
-        let lsn = self.executor.journal.draw_line().unwrap_or_default();
-        self.executor.journal.request_commit(lsn);
-        self.txn.barriers.unsynced = Some(lsn);
-        self.shared.barrier.note_placed();
-    }
-
-    fn complete_barrier(&mut self) {
-        self.executor.journal.pass_line();
-        self.release_committed();
+        if is_draw {
+            self.schedule(Waiter::Barrier);
+        }
     }
 }

@@ -1,12 +1,12 @@
 //! Commands whose effect on one shard depends on the data of another, such as `RENAME`, `SINTERSTORE` and `LMOVE`.
 //!
-//! Each shard provides [`Excerpt`]s of its keys, [`Core::decide`] turns them into work for the shards, and [`Core::apply_work`]
+//! Each shard provides [`Excerpt`]s of its keys, [`Runner::decide`] turns them into work for the shards, and [`Runner::apply_work`]
 //! executes it. The steps are the same under key locks and on transferred shards.
 
 use crate::exec::executor::Executor;
 use crate::pubsub::group::WriteOrder;
-use crate::runtime::core::Core;
 use crate::txn::locks::{Replacement, Work};
+use crate::txn::runner::Runner;
 use crate::txn::scheduler::named_keys;
 use crate::txn::split::{SplitPlan, SplitReplies, bulk_of, frame_at, framed};
 use base::request::{DbKey, Request};
@@ -14,6 +14,7 @@ use base::slot_map::{CoreId, SlotMap};
 use config::durability::Level;
 use netio::Kernel;
 use persistence::wal::buffer::{COMMAND_BYTES_MAX, TOO_LARGE};
+use shards::command::changes::other_db;
 use shards::command::lists::MoveApart;
 use shards::command::properties::Transfer;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Keys, Spread, find, streams, validate};
@@ -54,7 +55,7 @@ impl Decision {
         Decision { work, split: Some((plan, SplitReplies::default())), ..Decision::default() }
     }
 
-    /// Adds the output of [`Core::apply_work`].
+    /// Adds the output of [`Runner::apply_work`].
     pub(super) fn add_output(&mut self, core: CoreId, output: &[u8]) {
         if let Some((plan, replies)) = &mut self.split {
             return replies.add(plan, core, output);
@@ -118,7 +119,7 @@ fn element_edit(request: &Request, key: &[u8], reply: &[u8]) -> Option<Request> 
     Some(replaced_by(request, &if is_source { halves.take() } else { halves.put(bulk_of(reply)) }))
 }
 
-impl<K: Kernel> Core<K> {
+impl<K: Kernel> Runner<'_, K> {
     /// Determines the effects of a command from the excerpts of all its keys. `rank` is its place in the transaction.
     pub(super) fn decide(&mut self, request: &Request, excerpts: &Excerpts, rank: u64, now: u64) -> Decision {
         let (command, args, slots) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args(), self.placement);
@@ -145,7 +146,7 @@ impl<K: Kernel> Core<K> {
             return Decision::reply(TOO_LARGE.to_vec());
         }
         let mut decision = Decision { ns: self.kernel.stamp_ns().saturating_sub(started_ns), ..Decision::reply(reply) };
-        if self.may_cause_pushes(|| true) {
+        if self.may_cause_pushes {
             decision.write_order = changed.iter().map(|change| change.key.clone()).zip(0..).collect();
         }
         for change in changed {
@@ -181,7 +182,7 @@ impl<K: Kernel> Core<K> {
                 until = self.executor.take_depends();
             }
             Work::Split { plan, as_group, is_retry } => {
-                let Core { executor, kernel, txn, .. } = self;
+                let Runner { executor, kernel, txn, .. } = self;
                 let paused = is_retry.then(|| executor.shard.pause_lookup_counts());
                 until = executor.grouped(*as_group, now, |executor| {
                     plan.run(core, executor, &mut txn.discarded_counts, now, &mut output, || kernel.stamp_ns())
@@ -241,6 +242,16 @@ impl Executor {
             self.effects.record_keys(&self.shard, &keys, now);
         }
         until
+    }
+
+    /// Whether the requests may write to a logged namespace.
+    pub(super) fn may_log(&self, requests: &[Request]) -> bool {
+        let is_logged = |request: &Request| {
+            let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+            command.flags.has(Flags::WRITE)
+                && (self.logs(request.db) || command.spread == Spread::Everywhere || other_db(command, request.args()).is_some())
+        };
+        self.journal.is_on() && requests.iter().any(is_logged)
     }
 
     pub(super) fn logs(&self, db: Db) -> bool {

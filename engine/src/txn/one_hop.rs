@@ -8,15 +8,18 @@
 
 use crate::exec::admission::shard::Demand;
 use crate::exec::commit_queue::CommitWaiter;
+use crate::exec::executor::Executor;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
 use crate::net::connection::Modes;
 use crate::pubsub::group::{PushGroup, WriteOrder};
 use crate::runtime::core::Core;
-use crate::txn::lock_table::Footprint;
+use crate::txn::Transactions;
+use crate::txn::barrier::begin_part;
+use crate::txn::lock_table::{Footprint, KeyLocks};
 use crate::txn::locks::Waiter;
 use crate::txn::multi::exec_abort;
-use crate::txn::shard_transfer::BUSY;
+use crate::txn::shard_transfer::{BUSY, ShardTransfer};
 use crate::txn::split::{SplitPlan, SplitReplies};
 use base::request::{ReplyHandle, Request, TxnId};
 use base::slot_map::CoreId;
@@ -94,6 +97,31 @@ impl OneHop {
         })
     }
 
+    /// Writes the reply of a transaction that all participants have answered, collects its slow commands and frees its slot.
+    fn finish(&mut self, slot: usize, executor: &mut Executor, slow: &mut Deferred, reply: &mut Vec<u8>) -> ReplyHandle {
+        let InFlight { txn, replies, error, .. } = &mut self.slots[slot];
+        let OneHopTxn { ref plan, handle, is_multi, now, .. } = **txn.as_ref().expect("the slot is in use");
+        match error.take() {
+            Some(BUSY) if is_multi => exec_abort(BUSY, &mut Reply::new(reply, Proto::Resp2)),
+            Some(error) => {
+                executor.metrics.count_error(error);
+                reply.extend_from_slice(error);
+            }
+            None => {
+                if is_multi {
+                    Reply::new(reply, Proto::Resp2).array(plan.command_count());
+                }
+                for index in 0..plan.command_count() {
+                    let (command, args) = plan.command(index);
+                    executor.defer_if_slow(slow, command, args, replies.duration_ns(plan, index), now);
+                    replies.merge(plan, index, reply);
+                }
+            }
+        }
+        self.release(slot);
+        handle
+    }
+
     fn release(&mut self, slot: usize) {
         let InFlight { txn, replies, .. } = &mut self.slots[slot];
         if replies.clear() + txn.as_ref().map_or(0, |txn| txn.plan.request_bytes()) > REUSED_BYTES_MAX || slot >= REUSED_SLOTS_MAX {
@@ -125,6 +153,12 @@ impl OneHopTxn {
         }
     }
 
+    /// The part that has arrived on `core` at `now`, ready to be scheduled.
+    pub(crate) fn arrive(self: Arc<Self>, core: CoreId, now: u64) -> Waiter {
+        self.ordered_ms.get_or_init(|| now.max(self.now));
+        Waiter::Part(core, self)
+    }
+
     pub(super) fn footprint(&self, core: CoreId) -> Footprint<'_> {
         let (keys, client) = (self.plan.keys_on(core).collect(), Some((self.conn_core, self.handle.conn)));
         Footprint { keys, client, logs_part: self.tag.is_some(), ..Footprint::default() }
@@ -136,22 +170,63 @@ impl OneHopTxn {
     }
 }
 
+impl Transactions {
+    /// Whether no participant is expected to reject the plan. `maxmemory` is one limit, so any shard can check it.
+    fn admits(&self, plan: &SplitPlan, executor: &mut Executor, transfer: &ShardTransfer, shared: &WriteAdmission, now: u64) -> bool {
+        if !plan.has(Flags::WRITE) {
+            return true;
+        }
+        let may_fail = executor.may_refuse_writes() || self.rejects_writes(executor, transfer) || shared.0.load(Ordering::Acquire) > 0;
+        let may_allocate = plan.has(Flags::DENYOOM) || plan.has(Flags::MAY_GROW);
+        !may_fail && (!may_allocate || (!transfer.is_transferred() && executor.admit(Demand::Memory, now).is_ok()))
+    }
+
+    fn rejects_writes(&self, executor: &Executor, transfer: &ShardTransfer) -> bool {
+        let is_full = self.one_hop.cannot_evict && executor.shard.is_over_budget();
+        is_full || executor.journal.refuses_all() || self.has_suspended() || transfer.is_busy()
+    }
+
+    /// Tells the other cores whether this one may reject writes. Call before this iteration's messages are sent.
+    #[inline]
+    pub(crate) fn publish_write_admission(&mut self, executor: &Executor, transfer: &ShardTransfer, shared: &WriteAdmission) {
+        let rejects = self.rejects_writes(executor, transfer);
+        self.one_hop.cannot_evict &= rejects;
+        match (std::mem::replace(&mut self.one_hop.rejects_writes, rejects), rejects) {
+            (false, true) => _ = shared.0.fetch_add(1, Ordering::Release),
+            (true, false) => _ = shared.0.fetch_sub(1, Ordering::Release),
+            _ => {}
+        }
+    }
+}
+
+impl KeyLocks {
+    /// The time up to which active expiry may free keys. A part that waits for a lock reads them as of its timestamp.
+    #[inline]
+    pub(crate) fn expiry_clock_ms(&self, now: u64) -> u64 {
+        let oldest = self.queued().find_map(|waiter| if let Waiter::Part(_, txn) = waiter { txn.ordered_ms.get() } else { None });
+        oldest.map_or(now, |oldest_ms| now.min(*oldest_ms))
+    }
+}
+
 impl<K: Kernel> Core<K> {
     /// Starts a command, or the commands of an `EXEC`, in one hop. Returns `false`, having done nothing, if they need locks.
-    pub(crate) fn try_one_hop(&mut self, id: ConnId, requests: &[Request], is_multi: bool) -> bool {
+    pub(super) fn try_one_hop(&mut self, id: ConnId, requests: &[Request], is_multi: bool) -> bool {
         // A tracking client's reads are registered while the keys are locked.
         let Some(conn) = self.clients.get(id).filter(|conn| !conn.modes.has(Modes::CACHES) && !requests.is_empty()) else { return false };
         let (handle, slot) = (ReplyHandle { conn: id, sequence: conn.sequence_next() }, self.txn.one_hop.allocate());
         let mut shared = self.txn.one_hop.slots[slot].txn.take().unwrap_or_else(|| Arc::new(OneHopTxn::empty(self.id, handle, slot)));
         let txn = Arc::get_mut(&mut shared).expect("participants drop a transaction before they reply");
-        if !txn.plan.build(requests, self.placement, &self.executor.shard) || !self.admits(&txn.plan) {
+        if !txn.plan.build(requests, self.placement, &self.executor.shard)
+            || !self.txn.admits(&txn.plan, &mut self.executor, &self.transfer, &self.shared.write_admission, self.now.wall.0)
+        {
             self.txn.one_hop.release(slot);
             return false;
         }
         txn.writers.clear();
         txn.writers.extend(txn.plan.cores().iter().filter(|core| txn.plan.writes_on(**core)));
         let txn_id = TxnId { core: self.id, number: self.txn.next_number() };
-        txn.tag = if self.may_log(requests) { self.part_tag(txn_id, &txn.writers) } else { None };
+        txn.tag =
+            if self.executor.may_log(requests) { self.txn.barriers.part_tag(&self.executor.journal, txn_id, &txn.writers) } else { None };
         (txn.handle, txn.is_multi, txn.now, txn.barrier) = (handle, is_multi, self.now_ms(), OnceLock::new());
         txn.ordered_ms = OnceLock::new();
 
@@ -174,47 +249,6 @@ impl<K: Kernel> Core<K> {
         true
     }
 
-    /// Whether no participant is expected to reject the plan. `maxmemory` is one limit, so any shard can check it.
-    fn admits(&mut self, plan: &SplitPlan) -> bool {
-        if !plan.has(Flags::WRITE) {
-            return true;
-        }
-        let may_fail =
-            self.executor.may_refuse_writes() || self.rejects_writes() || self.shared.write_admission.0.load(Ordering::Acquire) > 0;
-        let may_allocate = plan.has(Flags::DENYOOM) || plan.has(Flags::MAY_GROW);
-        !may_fail && (!may_allocate || (!self.transfer.is_transferred() && self.executor.admit(Demand::Memory, self.now.wall.0).is_ok()))
-    }
-
-    fn rejects_writes(&self) -> bool {
-        let is_full = self.txn.one_hop.cannot_evict && self.executor.shard.is_over_budget();
-        is_full || self.executor.journal.refuses_all() || self.txn.has_suspended() || self.transfer.is_busy()
-    }
-
-    /// Tells the other cores whether this one may reject writes. Call before this iteration's messages are sent.
-    pub(crate) fn publish_write_admission(&mut self) {
-        let rejects = self.rejects_writes();
-        self.txn.one_hop.cannot_evict &= rejects;
-        match (std::mem::replace(&mut self.txn.one_hop.rejects_writes, rejects), rejects) {
-            (false, true) => _ = self.shared.write_admission.0.fetch_add(1, Ordering::Release),
-            (true, false) => _ = self.shared.write_admission.0.fetch_sub(1, Ordering::Release),
-            _ => {}
-        }
-    }
-
-    /// Runs or queues a part that has arrived.
-    pub(crate) fn on_part(&mut self, txn: Arc<OneHopTxn>) {
-        txn.ordered_ms.get_or_init(|| self.now_ms().max(txn.now));
-        self.schedule(Waiter::Part(self.id, txn));
-    }
-
-    /// The time up to which active expiry may free keys. A part that waits for a lock reads them as of its timestamp.
-    #[inline]
-    pub(crate) fn expiry_clock_ms(&self) -> u64 {
-        let oldest =
-            self.executor.holds.queued().find_map(|waiter| if let Waiter::Part(_, txn) = waiter { txn.ordered_ms.get() } else { None });
-        oldest.map_or(self.now_ms(), |oldest_ms| self.now_ms().min(*oldest_ms))
-    }
-
     /// Executes this shard's part, and replies once it is committed.
     pub(super) fn run_part(&mut self, txn: Arc<OneHopTxn>) {
         let OneHopTxn { conn_core, handle, slot, .. } = *txn;
@@ -235,7 +269,7 @@ impl<K: Kernel> Core<K> {
         if self.executor.shard.is_over_budget() && txn.plan.has(Flags::DENYOOM) {
             self.txn.one_hop.cannot_evict = !self.executor.has_room(now);
         }
-        let is_tagged = tag.map(|tag| self.begin_part(tag, now)).is_some();
+        let is_tagged = tag.map(|tag| begin_part(&mut self.executor.journal, tag, now)).is_some();
         if cfg!(feature = "planted") && is_tagged {
             let (barrier, _) = self.executor.journal.last_barrier();
             assert_eq!(*txn.barrier.get_or_init(|| barrier), barrier, "a barrier splits a transaction");
@@ -279,34 +313,11 @@ impl<K: Kernel> Core<K> {
         }
         *pending -= 1;
         if *pending == 0 {
-            self.finish_one_hop(slot);
+            let (mut reply, mut slow) = (self.txn.take_buffer(), Deferred::new());
+            let handle = self.txn.one_hop.finish(slot, &mut self.executor, &mut slow, &mut reply);
+            self.executor.log_deferred(&self.kernel, &self.clients, handle.conn, &slow);
+            self.complete_reply(handle, &reply);
+            self.txn.recycle_buffer(reply);
         }
-    }
-
-    fn finish_one_hop(&mut self, slot: usize) {
-        let (mut reply, mut slow) = (self.txn.take_buffer(), Deferred::new());
-        let InFlight { txn, replies, error, .. } = &mut self.txn.one_hop.slots[slot];
-        let OneHopTxn { ref plan, handle, is_multi, now, .. } = **txn.as_ref().expect("the slot is in use");
-        match error.take() {
-            Some(BUSY) if is_multi => exec_abort(BUSY, &mut Reply::new(&mut reply, Proto::Resp2)),
-            Some(error) => {
-                self.executor.metrics.count_error(error);
-                reply.extend_from_slice(error);
-            }
-            None => {
-                if is_multi {
-                    Reply::new(&mut reply, Proto::Resp2).array(plan.command_count());
-                }
-                for index in 0..plan.command_count() {
-                    let (command, args) = plan.command(index);
-                    self.executor.defer_if_slow(&mut slow, command, args, replies.duration_ns(plan, index), now);
-                    replies.merge(plan, index, &mut reply);
-                }
-            }
-        }
-        self.txn.one_hop.release(slot);
-        self.log_deferred(handle.conn, &slow);
-        self.complete_reply(handle, &reply);
-        self.txn.recycle_buffer(reply);
     }
 }

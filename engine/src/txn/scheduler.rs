@@ -4,6 +4,7 @@ use crate::runtime::core::Core;
 use crate::txn::lock_table::{Footprint, Reach};
 use crate::txn::locks::{LockScope, ReadKind, Waiter};
 use crate::txn::multi::{Transaction, is_script, may_read_undeclared_keys};
+use crate::txn::shard_transfer::ShardTransfer;
 use base::request::{ForwardedRequest, Request, TxnId};
 use netio::{ConnId, Kernel};
 use shards::command::{COMMANDS_BY_NUMBER, Spread, keys_of};
@@ -36,6 +37,18 @@ impl Transaction {
 }
 
 impl Waiter {
+    /// Whether it gets `BUSY` instead of waiting for a long-running script.
+    fn fails_as_busy(&self, transfer: &ShardTransfer, is_draining: bool) -> bool {
+        transfer.is_busy()
+            && match self {
+                Waiter::Barrier | Waiter::Replay(_) | Waiter::Fence(_) => false,
+                _ if !transfer.is_transferred() => true,
+                Waiter::Hold(lock) => !lock.patient || is_draining,
+                Waiter::Part(core, txn) => txn.may_fail_on(*core),
+                _ => true,
+            }
+    }
+
     pub(crate) fn footprint(&self) -> Footprint<'_> {
         let none = Footprint::default();
         match self {
@@ -73,25 +86,9 @@ impl<K: Kernel> Core<K> {
     /// Runs `work` now, or after the locks and earlier waiters that it conflicts with.
     pub(crate) fn schedule(&mut self, work: Waiter) {
         let locks = &self.executor.holds;
-        if !locks.is_empty() && !self.fails_as_busy(&work) && locks.conflicts(&work.footprint()) {
+        if !locks.is_empty() && !work.fails_as_busy(&self.transfer, self.is_draining()) && locks.conflicts(&work.footprint()) {
             return self.executor.holds.enqueue(work);
         }
-        self.run_waiter(work);
-    }
-
-    /// Whether `work` gets `BUSY` instead of waiting for a long-running script.
-    fn fails_as_busy(&self, work: &Waiter) -> bool {
-        self.transfer.is_busy()
-            && match work {
-                Waiter::Barrier | Waiter::Replay(_) | Waiter::Fence(_) => false,
-                _ if !self.transfer.is_transferred() => true,
-                Waiter::Hold(lock) => !lock.patient || self.is_draining(),
-                Waiter::Part(core, txn) => txn.may_fail_on(*core),
-                _ => true,
-            }
-    }
-
-    fn run_waiter(&mut self, work: Waiter) {
         match work {
             Waiter::Own(reply_handle, hash, slot, request) => {
                 let Request { command, proto, db, no_touch, .. } = request;
@@ -106,7 +103,7 @@ impl<K: Kernel> Core<K> {
             Waiter::Part(_, txn) => self.run_part(txn),
             Waiter::Transaction(from, handle, transaction) => self.on_transaction(from, handle, &transaction),
             Waiter::Query(from, handle, query) => self.on_query(from, handle, &query),
-            Waiter::Barrier => self.place_barrier(),
+            Waiter::Barrier => self.txn.barriers.place(&mut self.executor.journal, &self.shared.barrier),
             Waiter::Replay(total) => self.apply_batches(total),
             Waiter::Fence(token) => self.on_fence(token),
         }

@@ -1,9 +1,9 @@
 //! A temporary shard on which a command's ordinary handler runs against the excerpts of its keys. See [`crate::txn::dependent`].
 
 use crate::exec::executor::Executor;
-use crate::runtime::core::Core;
 use crate::txn::dependent::Excerpts;
 use crate::txn::locks::Replacement;
+use crate::txn::runner::Runner;
 use crate::txn::split::drop_repeats;
 use base::request::Request;
 use netio::Kernel;
@@ -19,8 +19,7 @@ pub(crate) struct ScratchShard(Option<Shard>);
 
 impl ScratchShard {
     pub(super) fn get(&mut self, executor: &Executor, key_seed: u64) -> &mut Shard {
-        let db_count = executor.settings.db_count;
-        self.0.get_or_insert_with(|| Shard::new(ShardConfig { key_seed: KeySeed::new(key_seed), chance_seed: 0, db_count }))
+        self.0.get_or_insert_with(|| empty_shard(executor, key_seed))
     }
 
     /// Adds the keyspace hits and misses to a real shard's, or discards them.
@@ -33,11 +32,11 @@ impl ScratchShard {
     }
 }
 
-impl<K: Kernel> Core<K> {
+impl<K: Kernel> Runner<'_, K> {
     /// Returns the reply and the records written, in order. That includes unchanged values, since `WATCH` must notice the write.
     pub(super) fn run_on_scratch(&mut self, request: &Request, excerpts: &Excerpts, now: u64) -> (Vec<u8>, Vec<Replacement>) {
-        let Core { executor, kernel, txn, shared, .. } = self;
-        let scratch = txn.scratch.get(executor, shared.key_seed);
+        let Runner { executor, kernel, txn, key_seed, .. } = self;
+        let scratch = txn.scratch.get(executor, *key_seed);
         scratch.set_pack_limits(executor.settings.pack_limits);
         for ((db, key), excerpt) in excerpts {
             excerpt.iter().for_each(|excerpt| scratch.put_excerpt(*db, &scratch.key(key), excerpt, now));
@@ -77,6 +76,11 @@ impl<K: Kernel> Core<K> {
         scratch.tick(now, usize::MAX);
         (reply, changed)
     }
+}
+
+/// An empty shard that hashes keys as the real ones do.
+pub(super) fn empty_shard(executor: &Executor, key_seed: u64) -> Shard {
+    Shard::new(ShardConfig { key_seed: KeySeed::new(key_seed), chance_seed: 0, db_count: executor.settings.db_count })
 }
 
 /// The first key of a request, hashed.

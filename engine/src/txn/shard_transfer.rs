@@ -9,13 +9,16 @@
 mod commands;
 
 use crate::exec::executor::Executor;
-use crate::mesh::scatter_gather::ShardQuery;
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::psync::primary::{Effects, PsyncMessage};
-use base::request::ReplyHandle;
+use crate::runtime::core::Core;
+use crate::txn::scratch_shard::empty_shard;
+use base::request::{DbKey, ReplyHandle};
 use base::slot_map::CoreId;
-use netio::MonotonicNs;
+use netio::{Kernel, MonotonicNs, Now};
 use persistence::wal::buffer::WalBuffer;
 use shards::Shard;
+use shards::wal::Lsn;
 use std::fmt;
 
 /// The error while a long-running script has the shard.
@@ -81,6 +84,11 @@ impl TransferredShard {
         self.effects.begin_group();
     }
 
+    /// Discards the group's replication effects for a rollback. Returns the keys that were evicted or expired in the group.
+    pub(super) fn forget_effects(&mut self) -> Vec<DbKey> {
+        self.effects.forget_group()
+    }
+
     /// Runs `access` with this shard swapped into the executor.
     pub(crate) fn with<R>(&mut self, executor: &mut Executor, access: impl FnOnce(&mut Executor) -> R) -> R {
         self.swap(executor);
@@ -119,6 +127,22 @@ pub(crate) struct ShardTransfer {
 }
 
 impl ShardTransfer {
+    /// Takes the executor's shard. `transcript` receives its WAL entries meanwhile. The caller holds the whole-shard lock.
+    pub(super) fn begin(&mut self, executor: &mut Executor, transcript: WalBuffer, key_seed: u64, now: Now) -> Box<TransferredShard> {
+        let placeholder_shard = self.placeholder_shard.take().unwrap_or_else(|| empty_shard(executor, key_seed));
+        assert!(!std::mem::replace(&mut self.is_transferred, true), "the whole-shard lock is exclusive");
+        executor.metrics.shard_transfers += 1;
+        self.since = now.monotonic;
+        Box::new(TransferredShard {
+            shard: Some(std::mem::replace(&mut executor.shard, placeholder_shard)),
+            transcript,
+            effects: std::mem::take(&mut executor.effects),
+            is_poisoned: false,
+            has_moved: false,
+            clock_ms: now.wall.0,
+        })
+    }
+
     /// Whether the shard is transferred.
     #[inline]
     pub(crate) fn is_transferred(&self) -> bool {
@@ -158,6 +182,61 @@ impl ShardTransfer {
     }
 }
 
-fn shard_of(transferred_shards: &mut [(CoreId, Box<TransferredShard>)], owner: CoreId) -> &mut TransferredShard {
-    &mut transferred_shards.iter_mut().find(|(core, _)| *core == owner).expect("every participant has transferred its shard").1
+impl<K: Kernel> Core<K> {
+    /// Reinstalls the returned shard and logs its changes.
+    pub(super) fn reinstall_shard(&mut self, transferred: TransferredShard) {
+        let transcript = self.swap_shard_in(transferred);
+        self.executor.journal.append_transcript(&self.executor.shard, transcript);
+    }
+
+    /// Reinstalls the returned shard, and returns its WAL entries without logging them.
+    pub(super) fn swap_shard_in(&mut self, transferred: TransferredShard) -> WalBuffer {
+        let TransferredShard { shard, transcript, effects, is_poisoned, has_moved, .. } = transferred;
+        assert!(std::mem::take(&mut self.transfer.is_transferred), "only a transferred shard can be returned");
+        self.transfer.is_busy = false;
+        self.transfer.placeholder_shard = Some(std::mem::replace(&mut self.executor.shard, shard.expect("no command is running")));
+        self.executor.effects = effects;
+        if is_poisoned {
+            self.transfer.is_poisoned = true;
+            self.refuse_waiters();
+        }
+        if has_moved {
+            self.executor.quotas.note_moved(&self.executor.shard, |_| true);
+        }
+        self.update_key_hooks();
+        transcript
+    }
+
+    /// Once a script has had this core's shard for too long, fails the waiting requests and all later ones with `BUSY`.
+    pub(crate) fn check_transfer_timeout(&mut self) {
+        let limit_ns = u64::from(self.executor.settings.busy_ms) * 1_000_000;
+        if !self.transfer.is_transferred || self.transfer.is_busy || self.now.monotonic.since(self.transfer.since) < limit_ns {
+            return;
+        }
+        self.transfer.is_busy = true;
+        self.refuse_waiters();
+    }
+
+    fn refuse_waiters(&mut self) {
+        let (refused, waiting): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.transfer.queries).into_iter().partition(|(_, _, query)| query.is_read_only());
+        self.transfer.queries = waiting;
+        for (from, handle, _) in refused {
+            self.send_response(from, handle, Box::new(ShardResponse::Busy), Lsn(0));
+        }
+        self.executor.holds.request_retry();
+    }
+
+    /// Runs the work deferred during a transfer. Call before the next transfer, or back-to-back transfers would starve it.
+    pub(super) fn run_deferred_work(&mut self) {
+        if std::mem::take(&mut self.transfer.is_behind) {
+            self.use_shard();
+        }
+        for (from, note) in std::mem::take(&mut self.transfer.notes) {
+            self.on_psync(from, note);
+        }
+        for (from, handle, query) in std::mem::take(&mut self.transfer.queries) {
+            self.on_query(from, handle, &query);
+        }
+    }
 }

@@ -2,9 +2,11 @@
 //!
 //! Shards only measure their parts. The connection's core logs the sum, with the client.
 
+use crate::exec::context::WorkerContext;
 use crate::exec::executor::Executor;
-use crate::runtime::core::Core;
+use crate::net::clients::Clients;
 use crate::txn::multi::Outcome;
+use crate::txn::runner::Runner;
 use base::request::Request;
 use netio::{ConnId, Kernel};
 use shards::wire::Args;
@@ -47,12 +49,31 @@ impl Executor {
             self.slowlog.end_deferring(entries);
         }
     }
+
+    /// Logs the slow commands of a local client's transaction.
+    #[inline]
+    pub(super) fn log_slow_commands(&mut self, kernel: &impl Kernel, clients: &Clients, id: ConnId, outcome: &Outcome) {
+        if let Outcome::Done(replies) = outcome {
+            self.log_deferred(kernel, clients, id, &replies.slow);
+        }
+    }
+
+    /// Adds a local client's entries to the slow log.
+    #[inline]
+    pub(super) fn log_deferred(&mut self, kernel: &impl Kernel, clients: &Clients, id: ConnId, entries: &Deferred) {
+        if entries.is_empty() {
+            return;
+        }
+        let conn = clients.get(id);
+        let addr = conn.map_or_else(String::new, |conn| conn.peer_text(kernel, &self.settings));
+        self.slowlog.adopt(entries, &addr, conn.and_then(|conn| conn.names.as_ref()).map_or("", |names| &names.name));
+    }
 }
 
-impl<K: Kernel> Core<K> {
+impl<K: Kernel> Runner<'_, K> {
     /// Runs `request` as one shard's part of a command, and returns its duration. At most one part may count the call and its error.
     pub(crate) fn run_timed_part(&mut self, request: &Request, is_counted: bool, now: u64, out: &mut Vec<u8>) -> u64 {
-        let Core { executor, kernel, txn, .. } = self;
+        let Runner { executor, kernel, txn, .. } = self;
         let started_ns = kernel.stamp_ns();
         let mut run = |executor: &mut Executor| {
             executor
@@ -67,31 +88,15 @@ impl<K: Kernel> Core<K> {
         (executor.metrics.errors_total, executor.metrics.errors) = errors;
         ns
     }
+}
 
+impl<K: Kernel> WorkerContext<'_, K> {
     /// Counts and logs a whole-keyspace read whose parts took `ns` in total.
-    pub(crate) fn report_gathered(&mut self, id: ConnId, request: &Request, ns: u64, has_failed: bool) {
+    pub(crate) fn report_gathered(&mut self, clients: &Clients, id: ConnId, request: &Request, ns: u64, has_failed: bool) {
         self.executor.metrics.count_run(request.command, ns, self.executor.settings.latency_tracking);
         self.executor.metrics.commands[usize::from(request.command)].failed += u64::from(has_failed);
         let mut entries = Deferred::new();
         self.executor.defer_if_slow(&mut entries, request.command, request.args(), ns, self.now.wall.0);
-        self.log_deferred(id, &entries);
-    }
-
-    /// Logs the slow commands of a local client's transaction.
-    pub(super) fn log_slow_commands(&mut self, id: ConnId, outcome: &Outcome) {
-        if let Outcome::Done(replies) = outcome {
-            self.log_deferred(id, &replies.slow);
-        }
-    }
-
-    /// Adds a local client's entries to the slow log.
-    #[inline]
-    pub(super) fn log_deferred(&mut self, id: ConnId, entries: &Deferred) {
-        if entries.is_empty() {
-            return;
-        }
-        let conn = self.clients.get(id);
-        let addr = conn.map_or_else(String::new, |conn| conn.peer_text(&self.kernel, &self.executor.settings));
-        self.executor.slowlog.adopt(entries, &addr, conn.and_then(|conn| conn.names.as_ref()).map_or("", |names| &names.name));
+        self.executor.log_deferred(self.kernel, clients, id, &entries);
     }
 }

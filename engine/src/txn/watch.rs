@@ -3,9 +3,13 @@
 //! A key's owner keeps its watcher count and version. The connection stores the version it saw and sends it with the transaction,
 //! which compares the two when it runs.
 
+use crate::mesh::channels::Channel;
+use crate::mesh::message::MeshMessage;
+use crate::runtime::core::Core;
 use base::request::{DbKey, TxnId};
-use shards::Shard;
+use netio::Kernel;
 use shards::modified_keys::{Fate, Touch};
+use shards::{Shard, Slot};
 use std::collections::HashMap;
 
 /// The watched keys of one core.
@@ -104,6 +108,37 @@ impl Watches {
         let Some(watch) = self.keys.get(&watched.key) else { return true };
         // The key may have expired without being removed yet.
         watch.touched != watched.touched || (watched.existed && !exists(shard, &watched.key, now))
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Watches keys of this core.
+    pub(crate) fn watch_local_keys(&mut self, keys: &[DbKey]) -> Vec<Watched> {
+        let now = self.now_ms();
+        let Core { watches, executor, .. } = self;
+        let watched = keys.iter().map(|key| watches.watch(&executor.shard, key.clone(), now)).collect();
+        self.update_key_hooks();
+        watched
+    }
+
+    /// Removes one watcher from each of these local keys, and releases the locks held for those watches.
+    pub(crate) fn release_watches(&mut self, watched: &[Watched]) {
+        watched.iter().for_each(|watched| self.watches.leave(watched));
+        self.update_key_hooks();
+        watched.iter().filter_map(|watched| watched.hold).for_each(|hold| self.wake_waiters(hold));
+    }
+
+    /// Asks the owners of these keys to remove one watcher from each.
+    pub(crate) fn send_unwatch(&mut self, mut watched: Vec<Watched>) {
+        let placement = self.placement;
+        let owner = |watched: &Watched| placement.core_of(Slot::of(&watched.key.1));
+        watched.sort_by_key(owner);
+        while let Some(last) = watched.last() {
+            let core = owner(last);
+            let from = watched.partition_point(|watched| owner(watched) < core);
+            let owned = watched.split_off(from);
+            self.send_message(core, Channel::Ask, MeshMessage::Unwatch(owned));
+        }
     }
 }
 

@@ -17,17 +17,17 @@ use crate::pubsub::tracking::{KeysRead, TrackingClient};
 use crate::runtime::core::Core;
 use crate::txn::dependent::{Decision, Excerpts, db_keys, keys_by_core};
 use crate::txn::locks::{Commit, KeyView, LockOutcome, LockReply, LockRequest, LockScope, ReadKind, Work};
-use crate::txn::multi::{ABORTED_BY_SHUTDOWN, Outcome, Replies, Transaction};
+use crate::txn::multi::{ABORTED_BY_SHUTDOWN, Outcome, Replies, Suspended, Transaction};
 use crate::txn::shard_transfer::{BUSY, TransferredShard};
 use crate::txn::split::SplitPlan;
 use base::request::{ReplyHandle, Request, TxnId};
-use base::slot_map::CoreId;
+use base::slot_map::{CoreId, SlotMap};
 use netio::{ConnId, Kernel};
 use persistence::wal::buffer::TOO_LARGE;
-use shards::command::changes::other_db;
-use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread};
+use shards::command::{COMMANDS_BY_NUMBER, Spread};
 use shards::{Excerpt, Slot};
 use std::collections::{BTreeMap, HashMap};
+use std::slice;
 use std::sync::Arc;
 
 /// The null reply for a blocking command whose client is no longer blocked.
@@ -65,10 +65,22 @@ enum Strategy {
     Transfer(Vec<CoreId>),
 }
 
+impl CrossShardOp {
+    /// The keys that a tracking client has read on each participant: `late`, and those that its scripts read.
+    fn tracked_keys(&self, client: TrackingClient, late: Vec<Box<[u8]>>, slots: SlotMap) -> HashMap<CoreId, KeysRead> {
+        let script_reads = if let Some(Outcome::Done(replies)) = &self.outcome { replies.script_reads.keys() } else { Vec::new() };
+        let mut read = HashMap::new();
+        for key in late.into_iter().chain(script_reads) {
+            read.entry(slots.core_of(Slot::of(&key))).or_insert((client, Vec::new())).1.push(key);
+        }
+        read
+    }
+}
+
 impl<K: Kernel> Core<K> {
     /// Starts a command whose keys are on several shards.
     pub(crate) fn begin_cross_shard(&mut self, id: ConnId, request: Request) {
-        if self.try_one_hop(id, std::slice::from_ref(&request), false) {
+        if self.try_one_hop(id, slice::from_ref(&request), false) {
             return;
         }
         let Some(conn) = self.connection(id) else { return };
@@ -83,31 +95,22 @@ impl<K: Kernel> Core<K> {
             // A cluster client treats each core as a node and sends the command to all of them itself.
             Spread::Everywhere if conn.modes.has(Modes::CLUSTER_PORT) => Strategy::Broadcast(vec![self.id]),
             Spread::Everywhere => Strategy::Broadcast(self.placement.cores().collect()),
-            _ => self.split_plan(std::slice::from_ref(&request), 0).map_or(Strategy::Dependent, Strategy::Split),
+            _ => SplitPlan::of(slice::from_ref(&request), 0, self.placement, &self.executor.shard)
+                .map_or(Strategy::Dependent, Strategy::Split),
         };
         self.clients.stall(handle.conn, Stalls::JOINT);
         self.request_locks(handle, Transaction { requests: [request].into(), ..Transaction::default() }, true, strategy);
     }
 
-    /// Starts a transaction on these cores, of which there is at least one. Its connection is already stalled.
-    pub(crate) fn begin_cross_shard_multi(&mut self, handle: ReplyHandle, cores: Vec<CoreId>, transaction: Transaction) {
-        let strategy = self.split_plan(&transaction.requests, 0).map_or(Strategy::Transfer(cores), Strategy::Split);
-        self.request_locks(handle, transaction, false, strategy);
-    }
-
-    pub(super) fn split_plan(&self, requests: &[Request], first_rank: u64) -> Option<Arc<SplitPlan>> {
-        let mut plan = SplitPlan::ranked(first_rank);
-        plan.build(requests, self.placement, &self.executor.shard).then(|| Arc::new(plan))
-    }
-
-    /// Whether the requests may write to a logged namespace.
-    pub(super) fn may_log(&self, requests: &[Request]) -> bool {
-        let is_logged = |request: &Request| {
-            let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
-            command.flags.has(Flags::WRITE)
-                && (self.executor.logs(request.db) || command.spread == Spread::Everywhere || other_db(command, request.args()).is_some())
+    /// Starts a transaction that may use several shards. Its connection is already stalled.
+    pub(super) fn begin_cross_shard_multi(&mut self, handle: ReplyHandle, transaction: Transaction) {
+        let slots = self.placement;
+        let strategy = match SplitPlan::of(&transaction.requests, 0, slots, &self.executor.shard) {
+            Some(plan) => Strategy::Split(plan),
+            None if transaction.has_script() => Strategy::Transfer(slots.cores().collect()),
+            None => Strategy::Transfer(transaction.cores(slots)),
         };
-        self.executor.journal.is_on() && requests.iter().any(is_logged)
+        self.request_locks(handle, transaction, false, strategy);
     }
 
     fn request_locks(&mut self, handle: ReplyHandle, transaction: Transaction, is_command: bool, strategy: Strategy) {
@@ -201,14 +204,14 @@ impl<K: Kernel> Core<K> {
                 let suspended = self.executor.notices.take();
                 let is_retry = self.has_attempted(handle);
                 self.executor.may_wait = may_block;
-                let decision = self.decide(&requests[0], &std::mem::take(&mut op.excerpts), 0, now);
+                let decision = self.runner().decide(&requests[0], &std::mem::take(&mut op.excerpts), 0, now);
                 self.executor.may_wait = false;
                 op.events = self.executor.notices.replace(suspended);
                 self.txn.scratch.flush_counts((!is_retry).then_some(&mut self.executor.shard));
                 decision
             }
         };
-        let is_logged = !op.decision.work.is_empty() && self.may_log(&requests);
+        let is_logged = !op.decision.work.is_empty() && self.executor.may_log(&requests);
         self.send_work(number, op, is_logged);
     }
 
@@ -220,11 +223,12 @@ impl<K: Kernel> Core<K> {
         if shards.iter().any(|(core, _)| *core == self.id) {
             self.merge_clock(now);
         }
-        self.begin_on_transferred(number, conn, transaction, shards, now);
+        let is_tracked = self.read_tracker(conn).is_some();
+        self.resume(Suspended::on_transferred(number, transaction, shards, now, is_tracked));
     }
 
     /// Returns the shards after a transaction has run on them. `replies` is `None` if a shutdown aborted it.
-    pub(crate) fn return_shards(&mut self, number: u64, shards: Vec<(CoreId, Box<TransferredShard>)>, replies: Option<Replies>) {
+    pub(super) fn return_shards(&mut self, number: u64, shards: Vec<(CoreId, Box<TransferredShard>)>, replies: Option<Replies>) {
         let mut op = self.txn.operations.remove(&number).expect("the operation is in progress");
         let is_logged = self.executor.journal.is_on() && shards.iter().any(|(_, shard)| shard.was_changed());
         op.outcome = Some(replies.map_or(Outcome::Refused(ABORTED_BY_SHUTDOWN), Outcome::Done));
@@ -252,8 +256,14 @@ impl<K: Kernel> Core<K> {
         let (txn, now) = (TxnId { core: self.id, number }, op.now);
         let (locked, mut works) = (std::mem::take(&mut op.locked), std::mem::take(&mut op.decision.work));
         let cores: Vec<CoreId> = locked.keys().copied().collect();
-        let part = if is_logged { self.part_tag(txn, &cores) } else { None };
-        let mut read = self.tracked_keys(&op, &cores);
+        let part = if is_logged { self.txn.barriers.part_tag(&self.executor.journal, txn, &cores) } else { None };
+        let client = TrackingClient { core: self.id, conn: op.handle.conn };
+        let [_, late] = self.tracked_reads(client.conn, &op.transaction.requests);
+        let mut read = op.tracked_keys(client, late, self.placement);
+        if self.connection(client.conn).is_some_and(|conn| conn.modes.has(Modes::CACHES)) {
+            // `NOLOOP` needs the author of writes too.
+            cores.iter().for_each(|core| _ = read.entry(*core).or_insert((client, Vec::new())));
+        }
         let is_grouped = cores.len() > 1 && self.may_cause_pushes(|| op.transaction.writes() || op.transaction.has_script());
         let pushes = is_grouped.then(|| PushGroup::new(cores.len(), None, std::mem::take(&mut op.decision.write_order)));
         let has_key_locks = matches!(op.strategy, Strategy::Split(_) | Strategy::Dependent);
@@ -269,21 +279,6 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// For a tracking client, the keys that it has read on each participant.
-    fn tracked_keys(&mut self, op: &CrossShardOp, cores: &[CoreId]) -> HashMap<CoreId, KeysRead> {
-        let (client, mut read) = (TrackingClient { core: self.id, conn: op.handle.conn }, HashMap::new());
-        let script_reads = if let Some(Outcome::Done(replies)) = &op.outcome { replies.script_reads.keys() } else { Vec::new() };
-        let [_, late] = self.tracked_reads(client.conn, &op.transaction.requests);
-        for key in late.into_iter().chain(script_reads) {
-            read.entry(self.placement.core_of(Slot::of(&key))).or_insert((client, Vec::new())).1.push(key);
-        }
-        if self.connection(client.conn).is_some_and(|conn| conn.modes.has(Modes::CACHES)) {
-            // `NOLOOP` needs the author of writes too.
-            cores.iter().for_each(|core| _ = read.entry(*core).or_insert((client, Vec::new())));
-        }
-        read
-    }
-
     /// A participant's work is committed.
     pub(crate) fn on_committed(&mut self, id: TxnId, from: CoreId, output: Vec<u8>) {
         let op = self.txn.operations.get_mut(&id.number).expect("an operation outlives its parts");
@@ -292,16 +287,9 @@ impl<K: Kernel> Core<K> {
         if op.pending == 0 {
             let op = self.txn.operations.remove(&id.number).expect("found above");
             if matches!(&op.strategy, Strategy::Broadcast(cores) if cores.len() == 1) {
-                self.invalidate_other_cores(&op.transaction.requests[0]);
+                self.runner().invalidate_other_cores(&op.transaction.requests[0]);
             }
             self.finish(op);
-        }
-    }
-
-    /// After a flush through a per-core port, invalidates the tracking clients of the other cores.
-    pub(crate) fn invalidate_other_cores(&mut self, request: &Request) {
-        if request.empties() {
-            self.mesh.others().for_each(|core| self.mesh.put(core, Channel::Ask, MeshMessage::Emptied));
         }
     }
 
@@ -326,7 +314,7 @@ impl<K: Kernel> Core<K> {
                 self.executor.metrics.commands[usize::from(transaction.requests[0].command)].rejected += 1;
                 self.executor.metrics.count_error(error);
             }
-            self.log_slow_commands(handle.conn, &outcome);
+            self.executor.log_slow_commands(&self.kernel, &self.clients, handle.conn, &outcome);
             self.unstall(handle.conn, Stalls::JOINT);
             if !self.continue_waiting(handle, outcome.standalone_reply()) {
                 self.complete_reply(handle, outcome.standalone_reply());

@@ -7,7 +7,9 @@ use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
 use crate::pubsub::group::PushGroup;
 use crate::runtime::core::Core;
+use crate::txn::barrier::begin_part;
 use crate::txn::locks::{Commit, KeyView, LockOutcome, LockReply, LockRequest, ReadKind, Work};
+use crate::txn::runner::Runner;
 use crate::txn::split::framed;
 use base::request::{DbKey, TxnId};
 use netio::Kernel;
@@ -18,7 +20,7 @@ use std::sync::Arc;
 impl<K: Kernel> Core<K> {
     /// Answers a lock request that conflicts with nothing. The answer never waits for a commit, because a barrier may be waiting for
     /// this operation.
-    pub(crate) fn grant(&mut self, lock: &LockRequest) {
+    pub(in crate::txn) fn grant(&mut self, lock: &LockRequest) {
         self.merge_clock(lock.now);
         let outcome = if self.transfer.is_busy() { LockOutcome::InScript } else { self.lock_and_read(lock) };
         let reply = LockReply { joint: lock.joint, core: self.id, outcome };
@@ -36,7 +38,10 @@ impl<K: Kernel> Core<K> {
             self.executor.holds.mark_writer(lock.joint);
         }
         LockOutcome::Granted(match &lock.look {
-            ReadKind::Loan(_) => KeyView::Loan(self.transfer_shard()),
+            ReadKind::Loan(_) => {
+                let transcript = self.executor.journal.transcript();
+                KeyView::Loan(self.transfer.begin(&mut self.executor, transcript, self.shared.key_seed, self.now))
+            }
             ReadKind::Excerpts(_, command) => KeyView::Excerpts(self.executor.excerpts(&command.requests[0], lock.extent.keys(), now)),
             _ => KeyView::Nothing,
         })
@@ -65,16 +70,18 @@ impl<K: Kernel> Core<K> {
         let (merged, was_transferred) = (self.merge_clock(now), transferred_shard.is_some());
         // Commands on a transferred shard have already run, at the coordinator's time.
         let now = if was_transferred { now } else { merged };
-        let is_tagged = part.map(|tag| self.begin_part(tag, now)).is_some();
+        let is_tagged = part.map(|tag| begin_part(&mut self.executor.journal, tag, now)).is_some();
         if let Some(shard) = transferred_shard {
             self.reinstall_shard(*shard);
         }
-        let (output, written) = self.apply_granted(txn, cores, &work, now);
+        let (output, written) = self.runner().apply_granted(txn, cores, &work, now);
         if is_tagged {
             self.executor.journal.end_part(now);
         }
         let keys = self.executor.holds.unlock(txn);
-        let until = written.max(if was_transferred { self.read_barrier_lsn() } else { self.reply_lsn(&keys) });
+        let clock_ms = self.now_ms();
+        let until =
+            written.max(if was_transferred { self.executor.read_barrier_lsn(clock_ms) } else { self.executor.reply_lsn(&keys, clock_ms) });
         if until > Lsn(0) && self.executor.notices.is_on() && matches!(work, Work::Store(_) | Work::Edit(_)) {
             // The coordinator publishes these events, which must not overtake those of earlier transactions.
             self.after_commit(until, CommitWaiter::HeldPushes(keys));
@@ -100,7 +107,9 @@ impl<K: Kernel> Core<K> {
             _ => self.after_commit(until, CommitWaiter::Settled(txn, output)),
         }
     }
+}
 
+impl<K: Kernel> Runner<'_, K> {
     fn apply_granted(&mut self, txn: TxnId, core_count: usize, work: &Work, now: u64) -> (Vec<u8>, Lsn) {
         self.executor.granted = true;
         let result = match work {
@@ -117,20 +126,20 @@ impl<K: Kernel> Core<K> {
         self.executor.granted = false;
         result
     }
+}
 
+impl Executor {
     /// The LSN that a reply must wait for if it reveals these keys.
-    pub(crate) fn reply_lsn(&mut self, keys: &[DbKey]) -> Lsn {
-        let now = self.now_ms();
-        let Executor { shard, journal, .. } = &mut self.executor;
+    pub(crate) fn reply_lsn(&mut self, keys: &[DbKey], now: u64) -> Lsn {
+        let Executor { shard, journal, .. } = self;
         keys.iter().for_each(|(db, key)| journal.observe_key(shard, *db, &shard.key(key), now));
         let fresh = |(db, key): &DbKey| journal.park_until(journal.ladder().level(*db), journal.fresh_of(&shard.key(key)));
         keys.iter().map(fresh).max().unwrap_or_default()
     }
 
     /// The LSN that a reply must wait for if it may reveal any key of this shard.
-    pub(crate) fn read_barrier_lsn(&mut self) -> Lsn {
-        let now = self.now_ms();
-        let Executor { shard, journal, .. } = &mut self.executor;
+    pub(crate) fn read_barrier_lsn(&mut self, now: u64) -> Lsn {
+        let Executor { shard, journal, .. } = self;
         journal.observe_all(shard, now);
         if journal.is_on() { journal.park_until(journal.ladder().strongest(), journal.last()) } else { Lsn(0) }
     }

@@ -6,16 +6,28 @@
 mod exec;
 mod pipeline;
 
-pub(crate) use pipeline::InterruptedPipelines;
+pub(crate) use pipeline::{InterruptedPipelines, script_owner};
 
 use super::{Replies, Transaction};
 use crate::condition::Condition;
+use crate::exec::admission::shard::Demand;
+use crate::exec::executor::{Executor, OUT_OF_MEMORY};
+use crate::memory::reserve::{reserve_bytes, write_bytes_max};
 use crate::mesh::scatter_gather::ShardResponse;
+use crate::namespaces::rules::TOO_MUCH_MEMORY;
+use crate::net::clients::Clients;
+use crate::net::connection::{Connection, Modes};
+use crate::runtime::core::Core;
 use crate::txn::watch::Watched;
 use base::request::Request;
-use shards::command::properties::{Action, properties_of};
+use netio::{ConnId, Kernel};
+use shards::Db;
+use shards::command::properties::{Action, Attribute, properties_of};
+use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wal::Lsn;
-use shards::{Db, number};
+use shards::wire::Reply;
+
+const TOO_LARGE: &[u8] = b"-ERR the transaction is larger than client-query-buffer-limit\r\n";
 
 /// A connection's queued commands and watched keys.
 #[derive(Debug, Default)]
@@ -68,6 +80,11 @@ struct Rest {
 }
 
 impl RunningExec {
+    /// A command whose keys are known only during execution. It runs as its own transaction on all shards.
+    pub(crate) fn with_undeclared_keys(request: Request) -> RunningExec {
+        RunningExec::standalone(Transaction { requests: [request].into(), ..Transaction::default() })
+    }
+
     /// A standalone command that runs as its own transaction.
     pub(crate) fn standalone(transaction: Transaction) -> RunningExec {
         RunningExec { transaction, steps: None }
@@ -134,14 +151,120 @@ impl Multi {
     }
 }
 
-/// Inside a transaction, `WAIT` and `WAITAOF` must not block. Sets their timeout to 1 ms, so that they report the current state.
-fn without_blocking(request: Request) -> Request {
-    let (args, last) = (request.args(), request.args().len() - 1);
-    let waits = properties_of(request.command).action == Action::Wait;
-    if !waits || number::parse_i64(args.get(last)).is_none_or(|ms| ms < 0) {
-        return request;
+impl Clients {
+    /// Queues a command and replies, if the connection is inside `MULTI`. Returns whether the command was queued or rejected.
+    pub(crate) fn queue_in_multi(
+        &mut self,
+        id: ConnId,
+        executor: &mut Executor,
+        request: &Request,
+        now: u64,
+        reply: &mut Reply<'_>,
+    ) -> bool {
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let is_queued = |conn: &&mut Connection| conn.modes.has(Modes::MULTI) && !command.properties().has(Attribute::NeverQueued);
+        let Some(conn) = self.get_mut(id).filter(is_queued) else { return false };
+        let (has_room, has_quotas) = (executor.admit(Demand::Memory, now).is_ok(), executor.quotas.rule_writes());
+        let settings = &executor.settings;
+        let multi = conn.multi.as_mut().expect("MULTI mode implies MULTI state");
+        if command.flags.has(Flags::NO_MULTI) {
+            multi.is_aborted = true;
+            reply.error("ERR Command not allowed inside a transaction");
+            return true;
+        }
+        multi.queued_bytes += request.bytes.len() + request.spans.len() * size_of::<shards::wire::Span>();
+        let (bytes, adds_data) = (multi.queued_bytes, command.flags.has(Flags::DENYOOM));
+        let refusal = if !has_room && (adds_data || bytes > reserve_bytes(None, settings.memory_bytes_max as usize)) {
+            // Reads and deletions are still queued when memory is full, but the queue itself takes memory.
+            Some(OUT_OF_MEMORY)
+        } else if has_quotas && adds_data && settings.namespaces.get(multi.db).is_some_and(|of| bytes as u64 > write_bytes_max(of)) {
+            // Once it has started, a transaction adds all its data.
+            Some(TOO_MUCH_MEMORY)
+        } else {
+            (bytes > settings.query_bytes_max).then_some(TOO_LARGE)
+        };
+        if let Some(error) = refusal {
+            (multi.is_aborted, multi.queued, multi.queued_bytes) = (true, Vec::new(), 0);
+            reply.raw(error);
+            return true;
+        }
+        if !multi.is_aborted {
+            multi.queued.push(Request { db: multi.db, ..request.clone() });
+        }
+        if command.properties().action == Action::Select
+            && let Some(db) = settings.db_meant(request.args().get(1))
+        {
+            multi.db = db;
+        }
+        reply.status("QUEUED");
+        true
     }
-    Request::of(request.command, request.db, request.proto, args.iter_from(0).take(last).chain([&b"1"[..]]))
+
+    /// The queued commands that `request` is about to run: all of them for `EXEC`, otherwise none.
+    pub(crate) fn queued_by(&self, id: ConnId, request: &Request) -> Vec<Request> {
+        let is_exec = properties_of(request.command).action == Action::Exec;
+        let multi = self.get(id).and_then(|conn| conn.multi.as_ref()).filter(|multi| is_exec && !multi.is_aborted);
+        multi.map(|multi| multi.queued.clone()).unwrap_or_default()
+    }
+
+    /// Makes the connection's open transaction, if any, abort at `EXEC`. Call when a command is rejected.
+    pub(crate) fn mark_multi_aborted(&mut self, id: ConnId) {
+        if let Some(multi) = self.get_mut(id).and_then(|conn| conn.multi.as_mut()) {
+            multi.is_aborted |= multi.is_open;
+        }
+    }
+
+    /// Call when `MULTI` itself is rejected. The commands up to `EXEC` are then discarded too.
+    pub(crate) fn begin_aborted_multi(&mut self, id: ConnId) {
+        let Some(conn) = self.get_mut(id) else { return };
+        let multi = conn.multi.get_or_insert_default();
+        (multi.is_open, multi.is_aborted) = (true, true);
+        conn.modes.set(Modes::MULTI, true);
+    }
+
+    /// Releases the push messages held back during a reply, unless part of the reply is still to come.
+    pub(crate) fn end_reply(&mut self, id: ConnId) {
+        let Some(conn) = self.get_mut(id) else { return };
+        if conn.multi.as_ref().is_none_or(|multi| !multi.is_running()) {
+            conn.end_reply();
+        }
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Call when `EXEC` itself is rejected. Discards the transaction, and wraps the error in `reply` in an `EXECABORT`.
+    pub(crate) fn abort_multi(&mut self, id: ConnId, reply: &mut Vec<u8>) {
+        self.forget_multi(id);
+        let why = std::mem::take(reply);
+        reply.extend_from_slice(b"-EXECABORT Transaction discarded because of: ");
+        // Omit the `ERR` prefix, as Redis does: it adds that only at a later stage.
+        reply.extend_from_slice(why.strip_prefix(b"-ERR ").unwrap_or(&why[1..]));
+    }
+
+    /// Discards the connection's queued commands and unwatches its keys.
+    pub(crate) fn forget_multi(&mut self, id: ConnId) {
+        let Some(conn) = self.connection(id) else { return };
+        conn.modes.set(Modes::MULTI, false);
+        if let Some(multi) = conn.multi.take() {
+            self.drop_multi(*multi);
+        }
+    }
+
+    /// Unwatches the keys of a discarded `MULTI` state.
+    pub(crate) fn drop_multi(&mut self, multi: Multi) {
+        self.send_unwatch(multi.watched);
+        if let Some(running) = multi.running {
+            self.send_unwatch(running.transaction.watched.to_vec());
+        }
+    }
+
+    /// Adds keys to those that a connection watches.
+    pub(crate) fn note_watched(&mut self, id: ConnId, watched: Vec<Watched>) {
+        match self.connection(id) {
+            Some(conn) => conn.multi.get_or_insert_default().watched.extend(watched),
+            None => self.send_unwatch(watched),
+        }
+    }
 }
 
 /// Collects the watched keys from the cores' responses.

@@ -1,121 +1,54 @@
-//! Transfers shards between cores, and runs commands on the transferred shards.
+//! Runs commands on transferred shards.
 
-use super::{TransferredShard, shard_of};
+use super::TransferredShard;
 use crate::commands::keyspace::{core_of_cursor, merge_core_replies, pass_cursor_on};
 use crate::exec::admission::shard::{Demand, Owner};
-use crate::mesh::scatter_gather::ShardResponse;
-use crate::runtime::core::Core;
+use crate::exec::executor::Executor;
 use crate::txn::dependent::{Decision, Excerpts, db_keys, keys_by_core};
 use crate::txn::locks::Work;
 use crate::txn::multi::may_read_undeclared_keys;
+use crate::txn::runner::Runner;
 use crate::txn::scheduler::named_keys;
+use crate::txn::split::SplitPlan;
 use base::request::{DbKey, Request, TxnId};
-use base::slot_map::CoreId;
+use base::slot_map::{CoreId, SlotMap};
 use netio::Kernel;
-use persistence::wal::buffer::WalBuffer;
 use shards::command::properties::{Action, KeyspaceAction, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, sort};
-use shards::wal::Lsn;
 use shards::wire::Reply;
-use shards::{Excerpt, KeySeed, Shard, ShardConfig, Slot, number};
+use shards::{Excerpt, Slot, number};
 use std::collections::BTreeSet;
 use std::slice;
 
 const TOO_LONG: &[u8] = b"-ERR a collection larger than 768 MiB cannot be copied between shards\r\n";
 
-impl<K: Kernel> Core<K> {
-    /// Transfers this core's shard. The caller holds the whole-shard lock.
-    pub(crate) fn transfer_shard(&mut self) -> Box<TransferredShard> {
-        let transcript = self.executor.journal.transcript();
-        self.transfer_shard_with(transcript)
-    }
+fn shard_of(transferred_shards: &mut [(CoreId, Box<TransferredShard>)], owner: CoreId) -> &mut TransferredShard {
+    &mut transferred_shards.iter_mut().find(|(core, _)| *core == owner).expect("every participant has transferred its shard").1
+}
 
-    /// Like [`Core::transfer_shard`], inside an atomic group, which moves with the shard.
-    pub(crate) fn transfer_shard_in_group(&mut self) -> Box<TransferredShard> {
-        let transcript = self.executor.journal.detach_group();
-        self.transfer_shard_with(transcript)
+impl Executor {
+    /// Asks the shards of a request's keys to admit it within a running transaction. Without `transferred_shards`, that is this core's.
+    pub(crate) fn admit_on_shards<'r>(
+        &mut self,
+        slots: SlotMap,
+        request: &'r Request,
+        demand: impl Fn(&'r Request, Owner) -> Demand<'r>,
+        transferred_shards: &mut [(CoreId, Box<TransferredShard>)],
+        now: u64,
+    ) -> Result<(), &'static [u8]> {
+        let admitted = if transferred_shards.is_empty() {
+            self.admit(demand(request, None), now)
+        } else {
+            let owners: BTreeSet<_> = named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key))).collect();
+            owners.into_iter().try_for_each(|core| {
+                shard_of(transferred_shards, core).with(self, |executor| executor.admit(demand(request, Some((slots, core))), now))
+            })
+        };
+        admitted.inspect_err(|error| self.count_rejection(request.command, error))
     }
+}
 
-    fn transfer_shard_with(&mut self, transcript: WalBuffer) -> Box<TransferredShard> {
-        let config =
-            ShardConfig { key_seed: KeySeed::new(self.shared.key_seed), chance_seed: 0, db_count: self.executor.settings.db_count };
-        let placeholder_shard = self.transfer.placeholder_shard.take().unwrap_or_else(|| Shard::new(config));
-        assert!(!std::mem::replace(&mut self.transfer.is_transferred, true), "the whole-shard lock is exclusive");
-        self.executor.metrics.shard_transfers += 1;
-        self.transfer.since = self.now.monotonic;
-        Box::new(TransferredShard {
-            shard: Some(std::mem::replace(&mut self.executor.shard, placeholder_shard)),
-            transcript,
-            effects: std::mem::take(&mut self.executor.effects),
-            is_poisoned: false,
-            has_moved: false,
-            clock_ms: self.now_ms(),
-        })
-    }
-
-    /// Reinstalls the returned shard and logs its changes.
-    pub(crate) fn reinstall_shard(&mut self, transferred: TransferredShard) {
-        let transcript = self.swap_shard_in(transferred);
-        self.executor.journal.append_transcript(&self.executor.shard, transcript);
-    }
-
-    /// Reinstalls the shard for a rollback. Returns its WAL entries and the keys evicted or expired in the group, without logging or
-    /// propagating them.
-    pub(crate) fn reinstall_for_rollback(&mut self, mut transferred: TransferredShard) -> (WalBuffer, Vec<DbKey>) {
-        let removed_keys = transferred.effects.forget_group();
-        (self.swap_shard_in(transferred), removed_keys)
-    }
-
-    fn swap_shard_in(&mut self, transferred: TransferredShard) -> WalBuffer {
-        let TransferredShard { shard, transcript, effects, is_poisoned, has_moved, .. } = transferred;
-        assert!(std::mem::take(&mut self.transfer.is_transferred), "only a transferred shard can be returned");
-        self.transfer.is_busy = false;
-        self.transfer.placeholder_shard = Some(std::mem::replace(&mut self.executor.shard, shard.expect("no command is running")));
-        self.executor.effects = effects;
-        if is_poisoned {
-            self.transfer.is_poisoned = true;
-            self.refuse_waiters();
-        }
-        if has_moved {
-            self.executor.quotas.note_moved(&self.executor.shard, |_| true);
-        }
-        self.update_key_hooks();
-        transcript
-    }
-
-    /// Once a script has had this core's shard for too long, fails the waiting requests and all later ones with `BUSY`.
-    pub(crate) fn check_transfer_timeout(&mut self) {
-        let limit_ns = u64::from(self.executor.settings.busy_ms) * 1_000_000;
-        if !self.transfer.is_transferred || self.transfer.is_busy || self.now.monotonic.since(self.transfer.since) < limit_ns {
-            return;
-        }
-        self.transfer.is_busy = true;
-        self.refuse_waiters();
-    }
-
-    fn refuse_waiters(&mut self) {
-        let (refused, waiting): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.transfer.queries).into_iter().partition(|(_, _, query)| query.is_read_only());
-        self.transfer.queries = waiting;
-        for (from, handle, _) in refused {
-            self.send_response(from, handle, Box::new(ShardResponse::Busy), Lsn(0));
-        }
-        self.executor.holds.request_retry();
-    }
-
-    /// Runs the work deferred during a transfer. Call before the next transfer, or back-to-back transfers would starve it.
-    pub(crate) fn run_deferred_work(&mut self) {
-        if std::mem::take(&mut self.transfer.is_behind) {
-            self.use_shard();
-        }
-        for (from, note) in std::mem::take(&mut self.transfer.notes) {
-            self.on_psync(from, note);
-        }
-        for (from, handle, query) in std::mem::take(&mut self.transfer.queries) {
-            self.on_query(from, handle, &query);
-        }
-    }
-
+impl<K: Kernel> Runner<'_, K> {
     /// Runs one request on the transferred shards that own its keys. `granted` means that its writes have already been admitted.
     pub(crate) fn run_on_transferred(
         &mut self,
@@ -159,7 +92,7 @@ impl<K: Kernel> Core<K> {
             let writes = command.flags.has(Flags::WRITE) && self.executor.logs(request.db);
             let needs_memory = command.flags.has(Flags::DENYOOM);
             let part = |request, owner| Demand::Part { requests: slice::from_ref(request), owner, writes, needs_memory };
-            if let Err(error) = self.admit_on_shards(request, part, transferred_shards, now) {
+            if let Err(error) = self.executor.admit_on_shards(slots, request, part, transferred_shards, now) {
                 return out.extend_from_slice(error);
             }
         }
@@ -169,7 +102,7 @@ impl<K: Kernel> Core<K> {
             keys.extend(named.into_iter().map(|key| (request.db, key.into())));
         }
         self.executor.granted = true;
-        let mut decision = match self.split_plan(slice::from_ref(request), rank) {
+        let mut decision = match SplitPlan::of(slice::from_ref(request), rank, slots, &self.executor.shard) {
             Some(plan) => Decision::split(plan, false, false),
             None => self.decide_on_shards(request, rank, keys, transferred_shards, now),
         };
@@ -177,37 +110,16 @@ impl<K: Kernel> Core<K> {
         for (core, work) in std::mem::take(&mut decision.work) {
             let transferred = shard_of(transferred_shards, core);
             transferred.has_moved |= matches!(work, Work::Store(_));
-            transferred.swap(&mut self.executor);
+            transferred.swap(self.executor);
             decision.add_output(core, &self.apply_work(core, &work, now).0);
             self.executor.rank_touched(|key| (rank, decision.write_order.get(key).copied().unwrap_or(0)));
-            transferred.swap(&mut self.executor);
+            transferred.swap(self.executor);
         }
         self.executor.notices.sort_from(events_from);
         decision.write_reply(0, out);
     }
 
-    /// Asks the shards of a request's keys to admit it within a running transaction. Without `transferred_shards`, that is this core's.
-    pub(crate) fn admit_on_shards<'r>(
-        &mut self,
-        request: &'r Request,
-        demand: impl Fn(&'r Request, Owner) -> Demand<'r>,
-        transferred_shards: &mut [(CoreId, Box<TransferredShard>)],
-        now: u64,
-    ) -> Result<(), &'static [u8]> {
-        let admitted = if transferred_shards.is_empty() {
-            self.executor.admit(demand(request, None), now)
-        } else {
-            let slots = self.placement;
-            let owners: BTreeSet<_> = named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key))).collect();
-            owners.into_iter().try_for_each(|core| {
-                shard_of(transferred_shards, core)
-                    .with(&mut self.executor, |executor| executor.admit(demand(request, Some((slots, core))), now))
-            })
-        };
-        admitted.inspect_err(|error| self.executor.count_rejection(request.command, error))
-    }
-
-    /// [`Core::decide`], with access to the large values that excerpts leave out.
+    /// [`Runner::decide`], with access to the large values that excerpts leave out.
     fn decide_on_shards(
         &mut self,
         request: &Request,
@@ -218,7 +130,7 @@ impl<K: Kernel> Core<K> {
     ) -> Decision {
         let (mut excerpts, mut foreign_cores) = (Vec::new(), Vec::new());
         for (core, keys) in keys_by_core(keys, self.placement) {
-            let found = shard_of(transferred_shards, core).with(&mut self.executor, |executor| executor.excerpts(request, &keys, now));
+            let found = shard_of(transferred_shards, core).with(self.executor, |executor| executor.excerpts(request, &keys, now));
             foreign_cores.extend(found.iter().flat_map(|(_, excerpt)| excerpt).any(Excerpt::needs_shard).then_some(core));
             excerpts.extend(found);
         }
@@ -226,11 +138,9 @@ impl<K: Kernel> Core<K> {
             return self.carry_large_value(request, &excerpts, transferred_shards, now);
         }
         let shards = foreign_cores.iter().filter_map(|core| shard_of(transferred_shards, *core).shard.take());
-        self.txn.scratch.get(&self.executor, self.shared.key_seed).guests_mut().extend(shards);
+        self.txn.scratch.get(self.executor, self.key_seed).guests_mut().extend(shards);
         let decision = self.decide(request, &excerpts, rank, now);
-        for (core, shard) in
-            foreign_cores.into_iter().zip(self.txn.scratch.get(&self.executor, self.shared.key_seed).guests_mut().drain(..))
-        {
+        for (core, shard) in foreign_cores.into_iter().zip(self.txn.scratch.get(self.executor, self.key_seed).guests_mut().drain(..)) {
             shard_of(transferred_shards, core).shard = Some(shard);
         }
         self.txn.scratch.flush_counts(Some(transferred_shards[0].1.shard()));
@@ -258,7 +168,7 @@ impl<K: Kernel> Core<K> {
             && let Some(mut target) = records.pop()
         {
             let mut source = shard_of(transferred_shards, source_core).shard.take().expect("no command is running");
-            shard_of(transferred_shards, target_core).with(&mut self.executor, |executor| {
+            shard_of(transferred_shards, target_core).with(self.executor, |executor| {
                 let placeholder = target.record.take().expect("the target was written");
                 let copied = executor.shard.carry_from(&mut source, [(request.db, from), (target.db, to)], &placeholder, is_move, now);
                 executor.metrics.cross_shard_bytes += copied as u64;
@@ -271,11 +181,11 @@ impl<K: Kernel> Core<K> {
     }
 
     fn run_on_one(&mut self, request: &Request, is_counted: bool, transferred: &mut TransferredShard, now: u64, out: &mut Vec<u8>) {
-        transferred.swap(&mut self.executor);
+        transferred.swap(self.executor);
         self.run_timed_part(request, is_counted, now, out);
         // The owner determines the LSN that the reply waits for.
         self.executor.take_depends();
-        transferred.swap(&mut self.executor);
+        transferred.swap(self.executor);
     }
 
     /// Runs a whole-keyspace command on the transferred shards.

@@ -20,6 +20,7 @@ use shards::{Db, Key, Shard, Slot};
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 use std::ops::Range;
+use std::sync::Arc;
 use telemetry::metrics::CommandCount;
 
 /// Commands and their subcommands.
@@ -81,8 +82,14 @@ fn is_splittable(command: &Command) -> bool {
 
 impl SplitPlan {
     /// An empty plan.
-    pub(super) fn ranked(first_rank: u64) -> SplitPlan {
+    fn ranked(first_rank: u64) -> SplitPlan {
         SplitPlan { first_rank, ..SplitPlan::default() }
+    }
+
+    /// A new plan for `requests`; see [`SplitPlan::build`].
+    pub(super) fn of(requests: &[Request], first_rank: u64, slots: SlotMap, shard: &Shard) -> Option<Arc<SplitPlan>> {
+        let mut plan = SplitPlan::ranked(first_rank);
+        plan.build(requests, slots, shard).then(|| Arc::new(plan))
     }
 
     /// Plans `requests`, replacing the previous plan. Returns `false` if one of them needs several shards at once. `shard` only

@@ -1,25 +1,16 @@
-//! Queues a connection's commands, starts `EXEC` and assembles its reply.
+//! Starts `EXEC` and assembles its reply.
 
-use super::{Multi, Rest, RunningExec, Step, without_blocking};
-use crate::exec::admission::shard::Demand;
-use crate::exec::executor::OUT_OF_MEMORY;
-use crate::memory::reserve::{reserve_bytes, write_bytes_max};
-use crate::mesh::channels::Channel;
-use crate::mesh::message::MeshMessage;
-use crate::namespaces::rules::TOO_MUCH_MEMORY;
+use super::{Rest, RunningExec, Step, script_owner};
 use crate::net::connection::{Modes, Stalls};
 use crate::runtime::core::{Core, context};
 use crate::txn::multi::{Outcome, Ran, Replies, ReplyTarget, Start, Transaction, exec_abort, is_script};
-use crate::txn::watch::Watched;
-use base::request::{DbKey, ReplyHandle, Request};
+use base::request::{ReplyHandle, Request};
 use netio::{ConnId, Kernel};
-use shards::Slot;
-use shards::command::properties::{Action, Attribute, properties_of};
-use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler};
+use shards::command::properties::{Action, properties_of};
+use shards::command::{COMMANDS_BY_NUMBER, Handler};
+use shards::number;
 use shards::wal::Lsn;
 use shards::wire::Reply;
-
-const TOO_LARGE: &[u8] = b"-ERR the transaction is larger than client-query-buffer-limit\r\n";
 
 impl<K: Kernel> Core<K> {
     /// Runs the commands that a connection has queued since `MULTI`.
@@ -62,11 +53,14 @@ impl<K: Kernel> Core<K> {
 
     /// Runs a connection's transaction and replies into `out`, or forwards it to its shards.
     pub(crate) fn begin_transaction(&mut self, id: ConnId, running: RunningExec, out: &mut Vec<u8>) {
-        if self.connection(id).and_then(|conn| conn.multi.as_ref()).is_some_and(|multi| multi.scripts.owner.is_some()) {
-            return self.send_pipelined_script(id, running.transaction);
+        if let Some(conn) = self.connection(id).filter(|conn| conn.multi.as_ref().is_some_and(|multi| multi.scripts.owner.is_some())) {
+            let handle = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
+            let sent = conn.multi.get_or_insert_default().scripts.push(handle, running.transaction);
+            return self.send_transaction(handle, sent);
         }
         let tracker = self.read_tracker(id);
-        let ran = self.run_if_local(id, &running.transaction, tracker);
+        let is_local = self.runs_directly(id) && running.transaction.is_local(self.id, self.placement, &self.executor.holds);
+        let ran = if is_local { Some(self.run_transaction(&running.transaction, tracker)) } else { None };
         let requests = &running.transaction.requests;
         let is_plain = running.steps.as_ref().is_some_and(|steps| steps.len() == requests.len()) && running.transaction.watched.is_empty();
         if ran.is_none() && is_plain && self.try_one_hop(id, requests, true) {
@@ -81,10 +75,10 @@ impl<K: Kernel> Core<K> {
 
         if has_run && let Some(Ran::Through(outcome, until)) = ran {
             self.invalidate_script_reads(id, &outcome);
-            self.log_slow_commands(id, &outcome);
+            self.executor.log_slow_commands(&self.kernel, &self.clients, id, &outcome);
             return self.reply_to_exec(id, running, outcome, until, Some(out));
         }
-        let owner = if ran.is_none() && running.steps.is_none() { self.script_owner(&requests[0]) } else { None };
+        let owner = if ran.is_none() && running.steps.is_none() { script_owner(&requests[0], self.placement) } else { None };
         let Some(conn) = self.connection(id) else { return };
         let handle = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
         let transaction = running.transaction.clone();
@@ -92,106 +86,9 @@ impl<K: Kernel> Core<K> {
         (multi.running, multi.scripts.owner) = (Some(running), owner);
         self.clients.stall(id, Stalls::JOINT);
         match ran {
-            Some(Ran::Partly(suspended)) => self.keep_suspended(*suspended, ReplyTarget::Connection(self.id, handle)),
+            Some(Ran::Partly(suspended)) => self.txn.keep_suspended(*suspended, ReplyTarget::Connection(self.id, handle), &self.shared),
             Some(Ran::Through(outcome, _)) => self.on_outcome(handle, outcome),
             None => self.send_transaction(handle, transaction),
-        }
-    }
-
-    /// Runs a command whose keys are known only during execution, as its own transaction on all shards.
-    pub(crate) fn begin_with_undeclared_keys(&mut self, id: ConnId, request: Request, out: &mut Vec<u8>) {
-        self.begin_transaction(id, RunningExec::standalone(Transaction { requests: [request].into(), ..Transaction::default() }), out);
-    }
-
-    /// Queues a command and replies, if the connection is inside `MULTI`. Returns whether the command was queued or rejected.
-    pub(crate) fn queue_in_multi(&mut self, id: ConnId, request: &Request, reply: &mut Reply<'_>) -> bool {
-        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
-        if command.properties().has(Attribute::NeverQueued) || self.connection(id).is_none_or(|conn| !conn.modes.has(Modes::MULTI)) {
-            return false;
-        }
-        let settings = self.executor.settings.clone();
-        let now = self.now_ms();
-        let (has_room, has_quotas) = (self.executor.admit(Demand::Memory, now).is_ok(), self.executor.quotas.rule_writes());
-        let Some(conn) = self.connection(id) else { return false };
-        let multi = conn.multi.as_mut().expect("MULTI mode implies MULTI state");
-        if command.flags.has(Flags::NO_MULTI) {
-            multi.is_aborted = true;
-            reply.error("ERR Command not allowed inside a transaction");
-            return true;
-        }
-        multi.queued_bytes += request.bytes.len() + request.spans.len() * size_of::<shards::wire::Span>();
-        let (bytes, adds_data) = (multi.queued_bytes, command.flags.has(Flags::DENYOOM));
-        let refusal = if !has_room && (adds_data || bytes > reserve_bytes(None, settings.memory_bytes_max as usize)) {
-            // Reads and deletions are still queued when memory is full, but the queue itself takes memory.
-            Some(OUT_OF_MEMORY)
-        } else if has_quotas && adds_data && settings.namespaces.get(multi.db).is_some_and(|of| bytes as u64 > write_bytes_max(of)) {
-            // Once it has started, a transaction adds all its data.
-            Some(TOO_MUCH_MEMORY)
-        } else {
-            (bytes > settings.query_bytes_max).then_some(TOO_LARGE)
-        };
-        if let Some(error) = refusal {
-            (multi.is_aborted, multi.queued, multi.queued_bytes) = (true, Vec::new(), 0);
-            reply.raw(error);
-            return true;
-        }
-        if !multi.is_aborted {
-            multi.queued.push(Request { db: multi.db, ..request.clone() });
-        }
-        if command.properties().action == Action::Select
-            && let Some(db) = settings.db_meant(request.args().get(1))
-        {
-            multi.db = db;
-        }
-        reply.status("QUEUED");
-        true
-    }
-
-    /// The queued commands that `request` is about to run: all of them for `EXEC`, otherwise none.
-    pub(crate) fn queued_by(&self, id: ConnId, request: &Request) -> Vec<Request> {
-        let is_exec = properties_of(request.command).action == Action::Exec;
-        let multi = self.clients.get(id).and_then(|conn| conn.multi.as_ref()).filter(|multi| is_exec && !multi.is_aborted);
-        multi.map(|multi| multi.queued.clone()).unwrap_or_default()
-    }
-
-    /// Makes the connection's open transaction, if any, abort at `EXEC`. Call when a command is rejected.
-    pub(crate) fn mark_multi_aborted(&mut self, id: ConnId) {
-        if let Some(multi) = self.connection(id).and_then(|conn| conn.multi.as_mut()) {
-            multi.is_aborted |= multi.is_open;
-        }
-    }
-
-    /// Call when `MULTI` itself is rejected. The commands up to `EXEC` are then discarded too.
-    pub(crate) fn begin_aborted_multi(&mut self, id: ConnId) {
-        let Some(conn) = self.connection(id) else { return };
-        let multi = conn.multi.get_or_insert_default();
-        (multi.is_open, multi.is_aborted) = (true, true);
-        conn.modes.set(Modes::MULTI, true);
-    }
-
-    /// Call when `EXEC` itself is rejected. Discards the transaction, and wraps the error in `reply` in an `EXECABORT`.
-    pub(crate) fn abort_multi(&mut self, id: ConnId, reply: &mut Vec<u8>) {
-        self.forget_multi(id);
-        let why = std::mem::take(reply);
-        reply.extend_from_slice(b"-EXECABORT Transaction discarded because of: ");
-        // Omit the `ERR` prefix, as Redis does: it adds that only at a later stage.
-        reply.extend_from_slice(why.strip_prefix(b"-ERR ").unwrap_or(&why[1..]));
-    }
-
-    /// Discards the connection's queued commands and unwatches its keys.
-    pub(crate) fn forget_multi(&mut self, id: ConnId) {
-        let Some(conn) = self.connection(id) else { return };
-        conn.modes.set(Modes::MULTI, false);
-        if let Some(multi) = conn.multi.take() {
-            self.drop_multi(*multi);
-        }
-    }
-
-    /// Unwatches the keys of a discarded `MULTI` state.
-    pub(crate) fn drop_multi(&mut self, multi: Multi) {
-        self.send_unwatch(multi.watched);
-        if let Some(running) = multi.running {
-            self.send_unwatch(running.transaction.watched.to_vec());
         }
     }
 
@@ -204,7 +101,7 @@ impl<K: Kernel> Core<K> {
             let transaction = multi.running.as_ref().expect("an outcome belongs to a running transaction").transaction.clone();
             match outcome {
                 Outcome::RerunOn(core) => self.send_transaction(handle, Transaction { start: Start::On(core), ..transaction }),
-                _ => self.send_cross_shard_multi(handle, transaction),
+                _ => self.begin_cross_shard_multi(handle, transaction),
             }
             return None;
         }
@@ -224,7 +121,7 @@ impl<K: Kernel> Core<K> {
         // Complete the reserved slot with no bytes. The reply is queued behind it.
         self.complete_reply(handle, b"");
         self.reply_to_exec(id, running, outcome, Lsn(0), None);
-        self.end_reply(id);
+        self.clients.end_reply(id);
         self.clients.mark_dirty(id);
         if self.connection(id).is_some_and(|conn| conn.multi.is_none()) {
             self.unstall(id, Stalls::JOINT);
@@ -304,17 +201,9 @@ impl<K: Kernel> Core<K> {
         let Some(rest) = conn.multi.as_mut().and_then(|multi| multi.rest.take()) else { return false };
         conn.multi = None;
         self.reply_to_steps(id, rest);
-        self.end_reply(id);
+        self.clients.end_reply(id);
         self.clients.mark_dirty(id);
         self.connection(id).is_some_and(|conn| conn.multi.is_some())
-    }
-
-    /// Releases the push messages held back during a reply, unless part of the reply is still to come.
-    pub(crate) fn end_reply(&mut self, id: ConnId) {
-        let Some(conn) = self.connection(id) else { return };
-        if conn.multi.as_ref().is_none_or(|multi| !multi.is_running()) {
-            conn.end_reply();
-        }
     }
 
     /// Runs the rest of a closing connection's `EXEC`. All its commands take effect, although their replies are discarded.
@@ -347,41 +236,14 @@ impl<K: Kernel> Core<K> {
         conn.queue_reply(until, bytes, taken);
         self.park_connection(id);
     }
+}
 
-    /// Watches keys of this core.
-    pub(crate) fn watch_local_keys(&mut self, keys: &[DbKey]) -> Vec<Watched> {
-        let now = self.now_ms();
-        let Core { watches, executor, .. } = self;
-        let watched = keys.iter().map(|key| watches.watch(&executor.shard, key.clone(), now)).collect();
-        self.update_key_hooks();
-        watched
+/// Inside a transaction, `WAIT` and `WAITAOF` must not block. Sets their timeout to 1 ms, so that they report the current state.
+fn without_blocking(request: Request) -> Request {
+    let (args, last) = (request.args(), request.args().len() - 1);
+    let waits = properties_of(request.command).action == Action::Wait;
+    if !waits || number::parse_i64(args.get(last)).is_none_or(|ms| ms < 0) {
+        return request;
     }
-
-    /// Adds keys to those that a connection watches.
-    pub(crate) fn note_watched(&mut self, id: ConnId, watched: Vec<Watched>) {
-        match self.connection(id) {
-            Some(conn) => conn.multi.get_or_insert_default().watched.extend(watched),
-            None => self.send_unwatch(watched),
-        }
-    }
-
-    /// Removes one watcher from each of these local keys, and releases the locks held for those watches.
-    pub(crate) fn release_watches(&mut self, watched: &[Watched]) {
-        watched.iter().for_each(|watched| self.watches.leave(watched));
-        self.update_key_hooks();
-        watched.iter().filter_map(|watched| watched.hold).for_each(|hold| self.wake_waiters(hold));
-    }
-
-    /// Asks the owners of these keys to remove one watcher from each.
-    pub(crate) fn send_unwatch(&mut self, mut watched: Vec<Watched>) {
-        let placement = self.placement;
-        let owner = |watched: &Watched| placement.core_of(Slot::of(&watched.key.1));
-        watched.sort_by_key(owner);
-        while let Some(last) = watched.last() {
-            let core = owner(last);
-            let from = watched.partition_point(|watched| owner(watched) < core);
-            let owned = watched.split_off(from);
-            self.send_message(core, Channel::Ask, MeshMessage::Unwatch(owned));
-        }
-    }
+    Request::of(request.command, request.db, request.proto, args.iter_from(0).take(last).chain([&b"1"[..]]))
 }

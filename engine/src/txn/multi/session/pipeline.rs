@@ -4,11 +4,12 @@
 //! rerun, the shard returns those behind it unexecuted, and the connection's core resends them one at a time.
 
 use super::RunningExec;
+use crate::net::clients::Clients;
 use crate::net::connection::{Modes, Stalls};
 use crate::runtime::core::Core;
 use crate::txn::multi::{Outcome, Start, Transaction, is_script};
 use base::request::{ReplyHandle, Request};
-use base::slot_map::CoreId;
+use base::slot_map::{CoreId, SlotMap};
 use netio::{ConnId, Kernel};
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, keys_of};
@@ -20,6 +21,15 @@ pub(super) struct ScriptPipeline {
     /// The core to which the running script was sent.
     pub(super) owner: Option<CoreId>,
     followers: VecDeque<Follower>,
+}
+
+impl ScriptPipeline {
+    /// Adds a script behind the connection's running one. Returns the transaction to send.
+    pub(super) fn push(&mut self, handle: ReplyHandle, transaction: Transaction) -> Transaction {
+        let sent = Transaction { start: Start::Pipelined, ..transaction.clone() };
+        self.followers.push_back(Follower { handle, transaction, outcome: None });
+        sent
+    }
 }
 
 #[derive(Debug)]
@@ -48,37 +58,30 @@ impl InterruptedPipelines {
     }
 }
 
-impl<K: Kernel> Core<K> {
-    /// The core that owns all of a script's declared keys. `None` if there is no such core or this is no script.
-    pub(crate) fn script_owner(&self, request: &Request) -> Option<CoreId> {
-        let args = is_script(request).then(|| request.args())?;
-        let keys = keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args);
-        let mut owners = keys.map(|index| self.placement.core_of(Slot::of(args.get(index))));
-        owners.next().filter(|first| owners.all(|owner| owner == *first))
-    }
+/// The core that owns all of a script's declared keys. `None` if there is no such core or this is no script.
+pub(crate) fn script_owner(request: &Request, placement: SlotMap) -> Option<CoreId> {
+    let args = is_script(request).then(|| request.args())?;
+    let keys = keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args);
+    let mut owners = keys.map(|index| placement.core_of(Slot::of(args.get(index))));
+    owners.next().filter(|first| owners.all(|owner| owner == *first))
+}
 
+impl Clients {
     /// If the connection waits only for forwarded scripts and may send another, the core that runs them.
     pub(crate) fn script_pipeline(&self, id: ConnId) -> Option<CoreId> {
-        let conn = self.clients.get(id)?;
+        let conn = self.get(id)?;
         let owner = conn.multi.as_ref()?.scripts.owner?;
         // Pushes are held back until the last reply, so clients that receive them send one script at a time.
         let is_plain = ![Modes::PER_REQUEST, Modes::LISTENS, Modes::CLOSE_AFTER_REPLY].into_iter().any(|modes| conn.modes.has(modes));
-        let is_open = is_plain && conn.stalls == Stalls::JOINT && conn.window_is_open() && self.clients.pause().is_none();
+        let is_open = is_plain && conn.stalls == Stalls::JOINT && conn.window_is_open() && self.pause().is_none();
         is_open.then_some(owner)
     }
+}
 
-    /// Sends a script behind the connection's running one.
-    pub(super) fn send_pipelined_script(&mut self, id: ConnId, transaction: Transaction) {
-        let Some(conn) = self.connection(id) else { return };
-        let handle = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
-        let sent = Transaction { start: Start::Pipelined, ..transaction.clone() };
-        conn.multi.get_or_insert_default().scripts.followers.push_back(Follower { handle, transaction, outcome: None });
-        self.send_transaction(handle, sent);
-    }
-
+impl<K: Kernel> Core<K> {
     /// Handles the result of a transaction that did not finish immediately. Results take effect in request order.
     pub(crate) fn on_outcome(&mut self, handle: ReplyHandle, outcome: Outcome) {
-        self.log_slow_commands(handle.conn, &outcome);
+        self.executor.log_slow_commands(&self.kernel, &self.clients, handle.conn, &outcome);
         let Some(multi) = self.connection(handle.conn).and_then(|conn| conn.multi.as_mut()) else { return };
         multi.scripts.owner = None;
         let followers = &mut multi.scripts.followers;
@@ -97,7 +100,7 @@ impl<K: Kernel> Core<K> {
         let multi = self.connection(id)?.multi.as_mut()?;
         let Some(Follower { handle, transaction, outcome }) = multi.scripts.followers.pop_front() else {
             multi.scripts = ScriptPipeline::default();
-            self.end_reply(id);
+            self.clients.end_reply(id);
             self.unstall(id, Stalls::JOINT);
             return None;
         };

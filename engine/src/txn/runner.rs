@@ -1,0 +1,41 @@
+//! The context in which cross-shard commands execute. Nothing that runs in it can re-enter the event loop.
+
+use crate::exec::executor::Executor;
+use crate::mesh::channels::{Channel, Mesh};
+use crate::mesh::message::MeshMessage;
+use crate::runtime::core::Core;
+use crate::txn::Transactions;
+use base::request::Request;
+use base::slot_map::{CoreId, SlotMap};
+use netio::Kernel;
+
+/// Runs commands, or their parts, on this core's shard, on transferred shards and on the scratch shard.
+pub(crate) struct Runner<'a, K: Kernel> {
+    pub(super) id: CoreId,
+    pub(super) placement: SlotMap,
+    pub(super) kernel: &'a mut K,
+    pub(super) executor: &'a mut Executor,
+    pub(super) txn: &'a mut Transactions,
+    pub(super) key_seed: u64,
+    /// A write may cause keyspace notifications or invalidations.
+    pub(super) may_cause_pushes: bool,
+    mesh: &'a mut Mesh<K::Waker>,
+}
+
+impl<K: Kernel> Runner<'_, K> {
+    /// After a flush through a per-core port, invalidates the tracking clients of the other cores.
+    pub(super) fn invalidate_other_cores(&mut self, request: &Request) {
+        if request.empties() {
+            self.mesh.others().for_each(|core| self.mesh.put(core, Channel::Ask, MeshMessage::Emptied));
+        }
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    #[inline]
+    pub(crate) fn runner(&mut self) -> Runner<'_, K> {
+        let may_cause_pushes = self.may_cause_pushes(|| true);
+        let Core { id, placement, kernel, executor, txn, shared, mesh, .. } = self;
+        Runner { id: *id, placement: *placement, kernel, executor, txn, key_seed: shared.key_seed, may_cause_pushes, mesh }
+    }
+}
