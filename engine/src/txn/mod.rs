@@ -29,7 +29,7 @@ use coordinator::CrossShardOp;
 use multi::session::{RunningExec, script_owner};
 use netio::{ConnId, Kernel, MonotonicNs};
 use one_hop::{OneHop, OneHopTxn};
-use shard_transfer::TransferredShard;
+use shard_transfer::CoreShard;
 use shards::wal::Lsn;
 use shards::wire::Reply;
 use std::collections::HashMap;
@@ -153,14 +153,7 @@ impl<K: Kernel> Core<K> {
         context!(self).report_gathered(&self.clients, id, request, ns, has_failed);
     }
 
-    pub(crate) fn run_on_transferred(
-        &mut self,
-        request: &Request,
-        shards: &mut [(CoreId, Box<TransferredShard>)],
-        now: u64,
-        granted: bool,
-        out: &mut Vec<u8>,
-    ) {
+    pub(crate) fn run_on_transferred(&mut self, request: &Request, shards: &mut [CoreShard], now: u64, granted: bool, out: &mut Vec<u8>) {
         self.runner().run_on_transferred(request, shards, now, granted, out);
     }
 
@@ -168,19 +161,13 @@ impl<K: Kernel> Core<K> {
         &mut self,
         request: &'r Request,
         demand: impl Fn(&'r Request, Owner) -> Demand<'r>,
-        shards: &mut [(CoreId, Box<TransferredShard>)],
+        shards: &mut [CoreShard],
         now: u64,
     ) -> Result<(), &'static [u8]> {
         self.executor.admit_on_shards(self.placement, request, demand, shards, now)
     }
 
-    pub(crate) fn prepare_undo(
-        &mut self,
-        scope: &mut ScriptScope,
-        shards: &mut [(CoreId, Box<TransferredShard>)],
-        request: &Request,
-        now: u64,
-    ) -> bool {
+    pub(crate) fn prepare_undo(&mut self, scope: &mut ScriptScope, shards: &mut [CoreShard], request: &Request, now: u64) -> bool {
         self.executor.prepare_undo(&mut scope.undo, shards, request, now)
     }
 

@@ -44,6 +44,9 @@ pub struct TransferredShard {
     clock_ms: u64,
 }
 
+/// A transferred shard and the core that owns it.
+pub(crate) type CoreShard = (CoreId, Box<TransferredShard>);
+
 impl fmt::Debug for TransferredShard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Lent").finish_non_exhaustive()
@@ -66,7 +69,7 @@ impl TransferredShard {
     }
 
     /// Makes the changes until each [`TransferredShard::end_group`] atomic for replicas. A WAL transcript is always one group.
-    pub(crate) fn begin_groups(shards: &mut [(CoreId, Box<TransferredShard>)]) {
+    pub(crate) fn begin_groups(shards: &mut [CoreShard]) {
         shards.iter_mut().for_each(|(_, transferred)| transferred.effects.begin_group());
         WalBuffer::share_refusal(shards.iter_mut().map(|(_, transferred)| &mut transferred.transcript).collect());
     }

@@ -18,7 +18,7 @@ use crate::runtime::core::Core;
 use crate::txn::dependent::{Decision, Excerpts, db_keys, keys_by_core};
 use crate::txn::locks::{Commit, KeyView, LockOutcome, LockReply, LockRequest, LockScope, ReadKind, Work};
 use crate::txn::multi::{ABORTED_BY_SHUTDOWN, Outcome, Replies, Suspended, Transaction};
-use crate::txn::shard_transfer::{BUSY, TransferredShard};
+use crate::txn::shard_transfer::{BUSY, CoreShard, TransferredShard};
 use crate::txn::split::SplitPlan;
 use base::request::{ReplyHandle, Request, TxnId};
 use base::slot_map::{CoreId, SlotMap};
@@ -228,7 +228,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Returns the shards after a transaction has run on them. `replies` is `None` if a shutdown aborted it.
-    pub(super) fn return_shards(&mut self, number: u64, shards: Vec<(CoreId, Box<TransferredShard>)>, replies: Option<Replies>) {
+    pub(super) fn return_shards(&mut self, number: u64, shards: Vec<CoreShard>, replies: Option<Replies>) {
         let mut op = self.txn.operations.remove(&number).expect("the operation is in progress");
         let is_logged = self.executor.journal.is_on() && shards.iter().any(|(_, shard)| shard.was_changed());
         op.outcome = Some(replies.map_or(Outcome::Refused(ABORTED_BY_SHUTDOWN), Outcome::Done));

@@ -18,7 +18,7 @@ use crate::exec::executor::Executor;
 use crate::scripting::reads::ScriptReads;
 use crate::txn::reply_limit::RepliesLimit;
 use crate::txn::scratch_shard::first_key_hashed;
-use crate::txn::shard_transfer::TransferredShard;
+use crate::txn::shard_transfer::CoreShard;
 use crate::txn::watch::{Watched, Watches};
 use auth::Caller;
 use base::request::{Job, Request};
@@ -216,15 +216,11 @@ pub(crate) fn may_read_undeclared_keys(request: &Request) -> bool {
 }
 
 /// The shards that a request applies to. A whole-keyspace command from a per-core port sees only the shard of `node`.
-pub(crate) fn visible_shards<'l>(
-    node: Option<CoreId>,
-    request: &Request,
-    transferred_shards: &'l mut [(CoreId, Box<TransferredShard>)],
-) -> &'l mut [(CoreId, Box<TransferredShard>)] {
+pub(crate) fn visible_shards<'l>(node: Option<CoreId>, request: &Request, shards: &'l mut [CoreShard]) -> &'l mut [CoreShard] {
     let is_everywhere = COMMANDS_BY_NUMBER[usize::from(request.command)].spread == Spread::Everywhere;
-    match node.filter(|_| is_everywhere).and_then(|node| transferred_shards.iter().position(|(core, _)| *core == node)) {
-        Some(at) => &mut transferred_shards[at..=at],
-        None => transferred_shards,
+    match node.filter(|_| is_everywhere).and_then(|node| shards.iter().position(|(core, _)| *core == node)) {
+        Some(at) => &mut shards[at..=at],
+        None => shards,
     }
 }
 

@@ -14,7 +14,7 @@ use crate::scripting::reads::ScriptReads;
 use crate::shared_state::SharedState;
 use crate::txn::Transactions;
 use crate::txn::locks::LockScope;
-use crate::txn::shard_transfer::{BUSY, TransferredShard};
+use crate::txn::shard_transfer::{BUSY, CoreShard, TransferredShard};
 use base::request::{DbKey, ReplyHandle, Request, TxnId};
 use base::slot_map::CoreId;
 use netio::Kernel;
@@ -37,7 +37,7 @@ pub(crate) struct Progress {
     /// The LSN that the reply must wait for.
     pub(crate) until: Lsn,
     /// The transferred shards; empty when running directly on the local shard.
-    pub(crate) transferred_shards: Vec<(CoreId, Box<TransferredShard>)>,
+    pub(crate) transferred_shards: Vec<CoreShard>,
     /// The current script's state.
     pub(crate) scope: ScriptScope,
     /// The suspended script.
@@ -78,7 +78,7 @@ pub(crate) enum ReplyTarget {
 }
 
 impl Progress {
-    fn new(transaction: Transaction, now: u64, transferred_shards: Vec<(CoreId, Box<TransferredShard>)>, is_tracked: bool) -> Progress {
+    fn new(transaction: Transaction, now: u64, transferred_shards: Vec<CoreShard>, is_tracked: bool) -> Progress {
         let mut scope = ScriptScope::default();
         scope.reads = is_tracked.then(ScriptReads::default);
         Progress { transaction, replies: Replies::default(), now, until: Lsn(0), transferred_shards, scope, run: None }
@@ -86,17 +86,20 @@ impl Progress {
 }
 
 impl Suspended {
+    fn new(progress: Progress, hold: Option<TxnId>, target: ReplyTarget) -> Suspended {
+        Suspended { progress, hold, target, yielded: None, busy: None }
+    }
+
     /// A transaction that has yet to start on transferred shards. Its result goes to the cross-shard operation `number`.
     pub(crate) fn on_transferred(
         number: u64,
         transaction: Transaction,
-        mut shards: Vec<(CoreId, Box<TransferredShard>)>,
+        mut shards: Vec<CoreShard>,
         now: u64,
         is_tracked: bool,
     ) -> Suspended {
         TransferredShard::begin_groups(&mut shards);
-        let progress = Progress::new(transaction, now, shards, is_tracked);
-        Suspended { progress, hold: None, target: ReplyTarget::CrossShard(number), yielded: None, busy: None }
+        Suspended::new(Progress::new(transaction, now, shards, is_tracked), None, ReplyTarget::CrossShard(number))
     }
 }
 
@@ -111,18 +114,12 @@ impl Transactions {
 
 impl Executor {
     /// See [`Undo::prepare`]. Always true for a transaction that is never rolled back.
-    pub(crate) fn prepare_undo(
-        &mut self,
-        undo: &mut Option<Undo>,
-        shards: &mut [(CoreId, Box<TransferredShard>)],
-        request: &Request,
-        now: u64,
-    ) -> bool {
+    pub(crate) fn prepare_undo(&mut self, undo: &mut Option<Undo>, shards: &mut [CoreShard], request: &Request, now: u64) -> bool {
         undo.as_mut().is_none_or(|undo| self.with_own_shard(shards, |shard| undo.prepare(shard, request, now)))
     }
 
     /// Accesses the shard of a single-shard transaction, which is in `transferred_shards` if the transaction was suspended.
-    fn with_own_shard<R>(&mut self, transferred_shards: &mut [(CoreId, Box<TransferredShard>)], access: impl FnOnce(&mut Shard) -> R) -> R {
+    fn with_own_shard<R>(&mut self, transferred_shards: &mut [CoreShard], access: impl FnOnce(&mut Shard) -> R) -> R {
         match transferred_shards.first_mut() {
             None => access(&mut self.shard),
             Some((_, transferred)) => transferred.with(self, |executor| access(&mut executor.shard)),
@@ -168,13 +165,7 @@ impl<K: Kernel> Core<K> {
                 let transcript = self.executor.journal.detach_group();
                 let transferred = self.transfer.begin(&mut self.executor, transcript, self.shared.key_seed, self.now);
                 progress.transferred_shards.push((self.id, transferred));
-                Ran::Partly(Box::new(Suspended {
-                    progress,
-                    hold: Some(hold),
-                    target: ReplyTarget::CrossShard(0),
-                    yielded: None,
-                    busy: None,
-                }))
+                Ran::Partly(Box::new(Suspended::new(progress, Some(hold), ReplyTarget::CrossShard(0))))
             }
         }
     }
@@ -259,9 +250,7 @@ impl<K: Kernel> Core<K> {
         while let Some(request) = requests.get(progress.replies.count()) {
             let bytes_max = match &mut progress.transferred_shards[..] {
                 [] => self.executor.shard.reply_bytes_max(request.db),
-                transferred_shards => {
-                    transferred_shards.iter_mut().map(|(_, transferred)| transferred.shard().reply_bytes_max(request.db)).sum()
-                }
+                shards => shards.iter_mut().map(|(_, transferred)| transferred.shard().reply_bytes_max(request.db)).sum(),
             };
             progress.replies.limit.get_or_insert_default().raise(bytes_max);
             if let Some(reads) = &mut progress.scope.reads {

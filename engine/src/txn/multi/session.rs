@@ -1,4 +1,4 @@
-//! A connection's `MULTI` state, and the assembly of the `EXEC` reply.
+//! A connection's `MULTI` state: its queued commands and watched keys.
 //!
 //! Commands on keys run atomically. Engine commands (`PING`, `CONFIG`, …) change nothing that a transaction protects: they run
 //! afterwards, one at a time, and their replies take their places in the array.
