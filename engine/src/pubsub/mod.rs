@@ -8,7 +8,7 @@
 //! Each event-loop iteration flushes a limited number of subscribers, so that a large fan-out does not delay other clients.
 //! Messages that accumulate meanwhile are sent together.
 
-mod driver;
+mod delivery;
 pub(crate) mod group;
 mod interest;
 pub mod keyspace_events;

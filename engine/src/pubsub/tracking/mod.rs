@@ -5,7 +5,7 @@
 //!
 //! Clients in broadcast mode are registered on every core.
 
-mod driver;
+mod invalidation;
 mod registry;
 mod table;
 
