@@ -3,9 +3,13 @@
 //! Channels hash to buckets with one bit per core. False positives are possible, false negatives are not. A core changes only its
 //! own bits, and only for a bucket's first or last subscription, so the bitmap usually stays in every core's cache.
 
-use super::subscriptions::{ChannelKind, SharedSubscriptions};
+use super::Publication;
+use super::keyspace_events::KeyspaceEvents;
+use super::subscriptions::{ChannelKind, SharedSubscriptions, bucket_of};
 use super::tracking::TrackingRegistry;
 use base::slot_map::CoreId;
+use shards::Shard;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -47,6 +51,29 @@ impl Interest {
     pub(crate) fn counts(&self, core: CoreId, kind: ChannelKind, names: &[Vec<u8>]) -> Vec<u64> {
         let table = self.subscriptions(core).read();
         names.iter().map(|name| table.of(kind, name).map_or(0, |subscribers| subscribers.len() as u64)).collect()
+    }
+
+    /// Whether cores other than `me` may have subscribers to this channel.
+    pub(crate) fn has_remote_subscribers(&self, me: CoreId, shard: &Shard, is_shard: bool, channel: &[u8]) -> bool {
+        let kind = if is_shard { ChannelKind::Shard } else { ChannelKind::Channel };
+        self.cores(me, bucket_of(kind, &shard.key(channel)), !is_shard).next().is_some()
+    }
+
+    /// The number of subscriptions on all cores that a publication would reach.
+    pub(crate) fn count_subscribers(&self, me: CoreId, shard: &Shard, publication: &Publication) -> usize {
+        let (channel, matches_patterns) = (publication.channel(), !publication.is_shard);
+        let count_on = |core| {
+            let table = self.subscriptions(core).read();
+            let by_pattern = if matches_patterns { table.matching(channel).map(|(_, subscribers)| subscribers.len()).sum() } else { 0 };
+            table.of(publication.kind(), channel).map_or(0, BTreeSet::len) + by_pattern
+        };
+        self.cores(me, bucket_of(publication.kind(), &shard.key(channel)), matches_patterns).chain([me]).map(count_on).sum()
+    }
+
+    /// Whether a transaction can cause pushes on any core.
+    #[inline]
+    pub(crate) fn may_cause_pushes(&self, events: &KeyspaceEvents, writes: impl FnOnce() -> bool) -> bool {
+        events.is_on() || (self.tracking.in_use.is_held() && writes())
     }
 
     pub(super) fn subscriptions(&self, core: CoreId) -> &Arc<SharedSubscriptions> {

@@ -4,12 +4,17 @@
 //! after all parts are applied. Like replies, they wait for the namespace's durability level. There is no cost while
 //! `notify-keyspace-events` is empty.
 
-mod driver;
-
-use crate::exec::executor::Executor;
-use shards::Db;
-use shards::events::{Classes, Event, name_touches};
-use shards::modified_keys::{Rank, Touch};
+use super::group::{Content, KeyPush, PushGroup, Stage};
+use super::{Action, Context, Envelope, Publication};
+use config::settings::Settings;
+use config::settings::extended::KEYSPACE_SCOPE;
+use netio::Kernel;
+use persistence::commit::CommitLog;
+use shards::events::{Classes, Event};
+use shards::modified_keys::Rank;
+use shards::wal::Lsn;
+use shards::{Db, Slot};
+use std::sync::Arc;
 
 /// The enabled event classes and the pending events.
 #[derive(Debug, Default)]
@@ -78,15 +83,64 @@ impl KeyspaceEvents {
     }
 }
 
-impl Executor {
-    /// Ranks the shard's new key changes by their keys.
-    pub(crate) fn rank_touched(&mut self, rank: impl Fn(&[u8]) -> Rank) {
-        self.shard.rank_touched(|touch| if let Touch::Key(_, key, _) = touch { rank(key) } else { Rank::default() });
+impl<K: Kernel, M: Envelope> Context<'_, K, M> {
+    /// Publishes an event once its key's last write is committed. Each event needs its own step, since it may queue local pushes.
+    pub(crate) fn publish_event(&mut self, event: KeyspaceEvent) {
+        let mut pushes = Vec::new();
+        match self.add_notifications(event, &mut pushes) {
+            Some(until) => self.actions.push(Action::NotifyAfter(until, None, pushes)),
+            None => self.send_notifications(pushes),
+        }
     }
 
-    /// Creates events for the keys that the server itself has touched since the last command.
-    #[inline(never)]
-    pub(crate) fn name_events(&mut self) {
-        name_touches(None, self.shard.touched_lately(), |event| self.notices.push(event));
+    /// Makes this core's deposits for a cross-shard transaction, given its invalidations and events.
+    pub(crate) fn deposit_part(&mut self, group: Arc<PushGroup>, mut applied: Vec<KeyPush>, events: Vec<KeyspaceEvent>) {
+        let mut notifications = Vec::new();
+        if let Some(until) = events.into_iter().filter_map(|event| self.add_notifications(event, &mut notifications)).max() {
+            self.actions.push(Action::NotifyAfter(until, Some(group.clone()), notifications));
+        } else {
+            applied.append(&mut notifications);
+            self.deposit_pushes(&group, Stage::Committed, Vec::new());
+        }
+        self.deposit_pushes(&group, Stage::Applied, applied);
+    }
+
+    /// Appends an event's messages that may have subscribers. Returns the LSN that they must wait for, if any.
+    fn add_notifications(&mut self, event: KeyspaceEvent, pushes: &mut Vec<KeyPush>) -> Option<Lsn> {
+        let (KeyspaceEvent { name, db, key, rank }, classes, from) = (event, self.event_classes, pushes.len());
+        let mut add = |channel: &[u8], message: &[u8]| {
+            if self.has_subscribers(channel) && !self.is_demoting {
+                pushes.push(KeyPush {
+                    key: (*key).into(),
+                    rank,
+                    content: Content::Notification(Publication::new(false, channel, message)),
+                });
+            }
+        };
+        if classes.has(Classes::BY_KEY) {
+            add(&[format!("__keyspace@{}__:", db.0).as_bytes(), &key].concat(), name.as_bytes());
+        }
+        if classes.has(Classes::BY_EVENT) {
+            add(format!("__keyevent@{}__:{name}", db.0).as_bytes(), &key);
+        }
+        // Keys of other cores are durable by now.
+        let key = self.wal.is_on().then(|| self.shard.key(&key))?;
+        self.wal.observe_key(self.shard, db, &key, self.now.wall.0);
+        let until = self.wal.park_until(self.wal.ladder().level(db), self.wal.fresh_of(&key));
+        (pushes.len() > from && until > self.wal.committed()).then_some(until)
+    }
+}
+
+impl Publication {
+    /// The slot of an event's key under `notify-keyspace-scope primary`, where a subscriber gets only the events of keys that its
+    /// port serves. Events are filtered on delivery, so the setting concerns one node and needs no agreement between the groups.
+    pub(super) fn scoped_slot(&self, settings: &Settings) -> Option<Slot> {
+        let (kind, rest) = self.channel().strip_prefix(b"__key").filter(|_| !self.is_shard)?.split_at_checked(6)?;
+        let key = match kind {
+            b"space@" => rest.splitn(2, |byte| *byte == b':').nth(1)?,
+            b"event@" => self.message(),
+            _ => return None,
+        };
+        (KEYSPACE_SCOPE.text(settings) == "primary").then(|| Slot::of(key))
     }
 }

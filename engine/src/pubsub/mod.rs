@@ -1,4 +1,4 @@
-//! Pub/sub delivery across cores. The commands are in [`crate::commands`].
+//! Pub/sub delivery across cores. The commands are in `commands::pubsub`.
 //!
 //! Subscriptions live on the connection's core. A message is delivered locally at once, and sent as one shared allocation to the
 //! cores that may have subscribers. Push queues are FIFO, so a subscriber gets each publisher's messages once and in order. A
@@ -8,6 +8,7 @@
 //! Each event-loop iteration flushes a limited number of subscribers, so that a large fan-out does not delay other clients.
 //! Messages that accumulate meanwhile are sent together.
 
+mod context;
 mod delivery;
 pub(crate) mod group;
 mod interest;
@@ -17,6 +18,7 @@ mod subscriber;
 mod subscriptions;
 pub mod tracking;
 
+pub(crate) use context::{Action, Context, Envelope, PubsubMessage};
 pub use interest::Interest;
 pub(crate) use subscriber::Message;
 pub use subscriber::Subscriber;
@@ -25,7 +27,7 @@ pub(crate) use subscriptions::{ChannelKind, Name};
 
 #[doc(hidden)]
 pub use crate::compat::in_pubsub::*;
-use crate::mesh::scatter_gather::LISTENED_MAX;
+use crate::net::clients::Clients;
 use crate::net::connection::{Connection, Modes};
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
@@ -38,7 +40,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Subscribers flushed per iteration. A send takes several microseconds, mostly in the kernel.
-const FLUSHES_PER_ITERATION: usize = 64;
+pub(crate) const FLUSHES_PER_ITERATION: usize = 64;
+
+/// The limit of [`Pubsub::subscribed_hashes`].
+pub(crate) const NAME_HASHES_MAX: usize = 4096;
 
 /// Deliveries per iteration after which publishers wait for the next.
 const DELIVERIES_PER_ITERATION_MAX: usize = 16 * 1024;
@@ -116,25 +121,27 @@ impl Publication {
 /// A message, encoded lazily for each protocol version.
 struct EncodedMessage<'a> {
     words: &'a [&'a [u8]],
-    total: &'a Arc<AtomicUsize>,
     encodings: [Option<Arc<Message>>; 2],
 }
 
-impl<'a> EncodedMessage<'a> {
-    fn new(words: &'a [&'a [u8]], total: &'a Arc<AtomicUsize>) -> EncodedMessage<'a> {
-        EncodedMessage { words, total, encodings: [None, None] }
-    }
-
-    fn for_protocol(&mut self, proto: Proto) -> &Arc<Message> {
+impl EncodedMessage<'_> {
+    fn for_protocol(&mut self, proto: Proto, total: &Arc<AtomicUsize>) -> &Arc<Message> {
         self.encodings[usize::from(proto == Proto::Resp3)].get_or_insert_with(|| {
             const FRAME_BYTES_MAX: usize = 32;
             let mut bytes = Vec::with_capacity(self.words.iter().map(|word| word.len() + FRAME_BYTES_MAX).sum());
             let mut reply = Reply::new(&mut bytes, proto);
             reply.push(self.words.len());
             self.words.iter().for_each(|word| reply.bulk(word));
-            Message::new(bytes, self.total)
+            Message::new(bytes, total)
         })
     }
+}
+
+/// The reply to `PUBLISH`.
+fn count_reply(receivers: u64) -> Vec<u8> {
+    let mut reply = Vec::new();
+    Reply::new(&mut reply, Proto::Resp2).integer(receivers as i64);
+    reply
 }
 
 impl Pubsub {
@@ -160,11 +167,12 @@ impl Pubsub {
     }
 
     /// The request that causes the current pushes, if its connection is on `core`.
-    fn cause_on(&self, core: CoreId) -> Option<ReplyHandle> {
+    pub(crate) fn cause_on(&self, core: CoreId) -> Option<ReplyHandle> {
         self.cause.filter(|(conn_core, _)| *conn_core == core).map(|(_, handle)| handle)
     }
 
     /// Whether a [`group::PushGroup`] may hold pushes about this core's keys.
+    #[inline]
     pub(crate) fn has_held_pushes(&self) -> bool {
         !self.held.is_empty()
     }
@@ -184,7 +192,7 @@ impl Pubsub {
         let table = self.table.read();
         let names = || table.names(kind);
         let count = names().count();
-        let hashes = if count > LISTENED_MAX { Vec::new() } else { names().map(|name| shard.key(name).hash).collect() };
+        let hashes = if count > NAME_HASHES_MAX { Vec::new() } else { names().map(|name| shard.key(name).hash).collect() };
         (hashes, count as u64)
     }
 
@@ -201,6 +209,36 @@ impl Pubsub {
     /// Whether any subscriber awaits a flush.
     pub(crate) fn has_work(&self) -> bool {
         !self.subscribers.is_empty()
+    }
+
+    /// Renews the delivery budget. Call once per iteration.
+    #[inline]
+    pub(crate) fn renew_delivery_budget(&mut self) {
+        self.deliveries = 0;
+    }
+
+    /// Takes the next subscriber that awaits a flush. It may have been closed or flushed since it was queued.
+    #[inline]
+    pub(crate) fn next_subscriber(&mut self) -> Option<ConnId> {
+        self.subscribers.pop_front()
+    }
+
+    /// Adds another core's receiver count for a publication. After the last one, returns the publisher's reply.
+    pub(crate) fn add_receivers(&mut self, handle: ReplyHandle, receivers: u64) -> Option<Vec<u8>> {
+        let count = self.receiver_counts.get_mut(&handle).expect("a receiver count exists until its last core replies");
+        count.receivers += receivers;
+        count.waiting -= 1;
+        if count.waiting > 0 { None } else { self.receiver_counts.remove(&handle).map(|count| count_reply(count.receivers)) }
+    }
+
+    /// Sends the pushes that were held for a blocking request, because it stays blocked.
+    pub(crate) fn release_pushes(&mut self, clients: &mut Clients, handle: ReplyHandle) {
+        if let Some(conn) = clients.get_mut(handle.conn)
+            && let Some(pushes) = conn.ear.as_deref_mut().and_then(|subscriber| subscriber.attached.take(handle.sequence))
+        {
+            // They were checked against the output limit when they were held.
+            self.enqueue(conn, &self.message(pushes), PushKind::Publication, 0);
+        }
     }
 
     /// Queues a message for a client. Returns `false` if the client now exceeds its output limit.

@@ -6,6 +6,7 @@
 //! Clients in broadcast mode are registered on every core.
 
 mod invalidation;
+mod reads;
 mod registry;
 mod table;
 
@@ -15,9 +16,8 @@ pub use table::{KeysRead, TrackingClient};
 
 use crate::condition::Condition;
 use crate::pubsub::Name;
-use crate::txn::multi::is_script;
 use base::request::Request;
-use shards::command::properties::Attribute;
+use shards::command::properties::{Action, Attribute};
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, Spread, keys_of};
 use shards::wire::Reply;
 use std::collections::HashSet;
@@ -135,7 +135,7 @@ fn split_read(requests: &[Request], counts: impl Fn(&Command) -> bool) -> [Vec<B
             }
         }
         let writes = command.flags.has(Flags::WRITE);
-        is_all_changed |= is_script(request) || writes && command.spread == Spread::Everywhere;
+        is_all_changed |= matches!(command.properties().action, Action::RunScript(_)) || writes && command.spread == Spread::Everywhere;
         if writes {
             changed.extend(keys());
         }

@@ -110,7 +110,7 @@ impl TrackingTable {
     }
 
     /// Marks a pending request as a tracked read.
-    pub(super) fn mark(&mut self, from: CoreId, handle: ReplyHandle) {
+    pub(crate) fn mark(&mut self, from: CoreId, handle: ReplyHandle) {
         self.marks.insert((from, handle));
     }
 
@@ -123,6 +123,18 @@ impl TrackingTable {
     /// Tracks a transaction's reads once its own writes have been invalidated.
     pub(crate) fn defer_reads(&mut self, reads: Option<KeysRead>) {
         self.late.extend(reads);
+    }
+
+    /// Whether any reads are deferred.
+    #[inline]
+    pub(crate) fn has_deferred_reads(&self) -> bool {
+        !self.late.is_empty()
+    }
+
+    /// Whether this table has keys, or had some when it last updated the server's total.
+    #[inline]
+    pub(crate) fn needs_accounting(&self) -> bool {
+        !self.keys.is_empty() || self.counted > 0
     }
 
     /// Records that a client has read this key.
