@@ -3,8 +3,8 @@
 //! Only definitions are persisted. A core builds its indexes by scanning its shard, and updates them from the shard's change feed
 //! once per iteration and before each query slice.
 
-mod driver;
 pub(crate) mod fanout;
+mod queries;
 
 use base::request::{ReplyHandle, Request};
 use base::slot_map::CoreId;

@@ -5,8 +5,9 @@
 //! replica that exceeds its buffer limit is disconnected. Without replicas, a write pays for one branch.
 
 mod connection;
+mod context;
 mod coordinator;
-mod driver;
+
 mod effects;
 mod full_sync;
 
