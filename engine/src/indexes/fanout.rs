@@ -3,8 +3,8 @@
 //! Each group reports which partitions it searched. Groups answer at different times, so a moving partition may be in two results
 //! or in none. A result that overlaps the others is discarded, and the missing partitions are requested again.
 
+use crate::groups::Groups;
 use crate::groups::forward::Client;
-use crate::shared_state::SharedState;
 use futures_util::future::join_all;
 use replication::{CallError, GroupId, Network};
 use search::{Partial, Partitions, Plan, Verb};
@@ -15,6 +15,11 @@ use std::time::Duration;
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 /// Merging more than this lets Raft run in between.
 const YIELD_BYTES: usize = 256 << 10;
+
+/// The server, as a fan-out task sees it.
+pub(crate) trait Server {
+    fn groups(&self) -> &Groups;
+}
 
 /// Why a fan-out failed. The text is the client's error reply.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +37,7 @@ pub(crate) enum FanoutError {
 /// The merged result of all partitions. `args` is the client's request.
 pub(crate) async fn collect(
     network: &Network,
-    shared: &SharedState,
+    server: &impl Server,
     client: &Client,
     plan: &Plan,
     args: &[&[u8]],
@@ -41,7 +46,8 @@ pub(crate) async fn collect(
     loop {
         let missing = !merged.partitions;
         let args = [args, &[Plan::PARTIAL.as_bytes(), &missing.0]].concat();
-        let replies = join_all(groups_with_data(shared).into_iter().map(|group| client.run(network, group, Proto::Resp2, &args))).await;
+        let replies =
+            join_all(groups_with_data(server.groups()).into_iter().map(|group| client.run(network, group, Proto::Resp2, &args))).await;
         let mut failure = None;
         for reply in replies {
             let is_large = reply.as_ref().is_ok_and(|bytes| bytes.len() > YIELD_BYTES);
@@ -65,8 +71,8 @@ pub(crate) async fn collect(
 }
 
 /// Includes the targets of moves, because the local map lags behind them.
-fn groups_with_data(shared: &SharedState) -> BTreeSet<GroupId> {
-    let Some(view) = shared.groups.view() else { return BTreeSet::new() };
+fn groups_with_data(groups: &Groups) -> BTreeSet<GroupId> {
+    let Some(view) = groups.view() else { return BTreeSet::new() };
     let targets = view.map.active.iter().map(|active| active.to).chain(view.map.pending.iter().map(|planned| planned.to));
     view.map.owners.iter().copied().chain(targets).collect()
 }

@@ -6,10 +6,13 @@
 pub(crate) mod fanout;
 mod queries;
 
+pub(crate) use queries::{Context, Response, Slice};
+
 use base::request::{ReplyHandle, Request};
 use base::slot_map::CoreId;
+use config::settings::Settings;
 use netio::MonotonicNs;
-use persistence::records::catalog::Catalog;
+use persistence::records::catalog::{Catalog, SharedCatalog};
 use search::{Execution, Index, KeyFilter, Plan};
 use shards::indexing::HashView;
 use shards::modified_keys::Touch;
@@ -19,6 +22,8 @@ use std::sync::Arc;
 
 /// Allocations of dropped indexes that one iteration frees.
 const FREES_PER_ITERATION: usize = 4096;
+/// A backfill may exceed a memory limit by one part in this many, so that a full server can rebuild its indexes after a restart.
+const BACKFILL_MARGIN_DIVISOR: u64 = 10;
 
 /// A request that every core runs on its part of an index.
 pub struct IndexQuery {
@@ -61,7 +66,7 @@ struct LocalIndex {
 }
 
 /// The engine's side of a running query.
-struct Pending {
+pub(crate) struct Pending {
     query: Arc<IndexQuery>,
     from: CoreId,
     handle: ReplyHandle,
@@ -72,6 +77,49 @@ struct Pending {
 }
 
 impl Indexes {
+    /// Whether the event loop should poll the indexes again without sleeping.
+    pub(crate) fn has_work(&self, shard: &Shard) -> bool {
+        shard.has_indexed_changes() || !self.garbage.is_empty() || self.next_busy().is_some()
+    }
+
+    /// Adopts new definitions and applies changed keys. Returns the queries of dropped indexes. A core that is loading keeps no
+    /// indexes, and rebuilds them afterwards.
+    pub(crate) fn sync(
+        &mut self,
+        catalog: &SharedCatalog,
+        is_loading: bool,
+        shard: &mut Shard,
+        seed: u64,
+        now: u64,
+    ) -> Vec<Execution<Pending>> {
+        let version = if is_loading { 0 } else { catalog.version() };
+        self.apply_moves(shard);
+        let mut orphans = Vec::new();
+        if std::mem::replace(&mut self.version, version) != version {
+            let catalog = if version == 0 { Arc::default() } else { catalog.get() };
+            orphans = self.adopt(&catalog, shard, seed);
+        }
+        if shard.has_indexed_changes() {
+            self.apply_changes(shard, seed, now);
+        }
+        orphans
+    }
+
+    /// Pauses the backfills that exceed a memory limit, and resumes the others. `used_bytes` measures the server's memory, and
+    /// `excess_bytes` a database's excess over its quota.
+    pub(crate) fn limit_backfills(&mut self, settings: &Settings, used_bytes: impl Fn() -> u64, excess_bytes: impl Fn(Db) -> usize) {
+        let exceeded_limit = |db| {
+            let (max, quota) = (settings.memory_bytes_max, settings.namespaces.get(db).map_or(0, |namespace| namespace.bytes_max));
+            if max > 0 && used_bytes().saturating_sub(max) > max / BACKFILL_MARGIN_DIVISOR {
+                return Some("maxmemory");
+            }
+            (excess_bytes(db) as u64 > quota / BACKFILL_MARGIN_DIVISOR).then_some("max-memory")
+        };
+        for local in &mut self.local {
+            local.paused_by = local.index.is_backfilling().then(|| exceeded_limit(local.db)).flatten();
+        }
+    }
+
     /// Creates and drops indexes to match `catalog`. Returns the queries of the dropped ones.
     fn adopt(&mut self, catalog: &Catalog, shard: &mut Shard, seed: u64) -> Vec<Execution<Pending>> {
         let (mut previous, mut prefixes) = (std::mem::take(&mut self.local), Vec::new());
@@ -143,7 +191,7 @@ impl Indexes {
         self.local[at].paused_by.is_some()
     }
 
-    fn free_garbage(&mut self) {
+    pub(crate) fn free_garbage(&mut self) {
         self.garbage.pop_if(|garbage| garbage.nth(FREES_PER_ITERATION).is_none());
     }
 }

@@ -4,11 +4,9 @@
 //! watched from when it is serialized, and deleted only if unchanged. A changed key is sent again under a key lock, so that a
 //! continuous writer cannot prevent completion. No write is lost, and a key always exists on at least one server.
 
-mod driver;
 mod pool;
 mod sender;
 
-use crate::mesh::scatter_gather::ShardResponse;
 use crate::txn::watch::Watched;
 use base::request::{DbKey, ReplyHandle};
 use sender::Outcome;
@@ -19,7 +17,7 @@ use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
 
 pub use pool::Idle;
-pub(crate) use sender::Target;
+pub(crate) use sender::{Server, Target};
 
 /// Maximum concurrent migrations per core. Each uses a thread.
 const IN_PROGRESS_MAX: usize = 16;
@@ -43,8 +41,18 @@ impl Plan {
         Plan { target: target.into(), copies, replaces, sent: HashSet::new(), refusal: None }
     }
 
+    /// Whether keys are locked when they are serialized: after the first transfer, only keys that were locked or changed remain.
+    pub(crate) fn locks_keys(&self) -> bool {
+        !self.sent.is_empty()
+    }
+
+    /// The step after the shards have serialized keys, or have deleted them and so `packed` is empty. `left` are the keys to retry.
+    pub(crate) fn send_or_finish(self, packed: Vec<Packed>, left: Vec<DbKey>) -> Step {
+        if packed.is_empty() && left.is_empty() { Step::Finish(self) } else { Step::Send { plan: self, packed, left } }
+    }
+
     /// Writes the final reply.
-    fn answer(&self, reply: &mut Reply<'_>) {
+    pub(crate) fn answer(&self, reply: &mut Reply<'_>) {
         match &self.refusal {
             Some(why) => reply.error(&format!("ERR Target instance replied with error: {why}")),
             None if self.sent.is_empty() => reply.status("NOKEY"),
@@ -58,23 +66,65 @@ impl Plan {
 pub struct Packed {
     pub(crate) watched: Watched,
     /// The `DUMP` payload.
-    payload: Vec<u8>,
+    pub(crate) payload: Vec<u8>,
     /// The remaining TTL; zero if none.
-    ttl_ms: u64,
+    pub(crate) ttl_ms: u64,
 }
 
-/// A migration in progress.
-struct Migration {
-    handle: ReplyHandle,
-    plan: Plan,
+/// What a migration does next. `left` are keys to retry afterwards.
+pub(crate) enum Step {
+    /// Ask the keys' owners to serialize them.
+    Pack { plan: Plan, keys: Vec<DbKey> },
+    /// Reserve a reply and call [`Migrations::send`].
+    Send { plan: Plan, packed: Vec<Packed>, left: Vec<DbKey> },
+    /// Delete the transferred keys, unless they have changed meanwhile.
+    Delete { plan: Plan, arrived: Vec<Watched>, left: Vec<DbKey> },
+    /// Reply with [`Plan::answer`].
+    Finish(Plan),
+    /// Reply with this encoded error.
+    Fail(String),
+}
+
+/// A migration that waits for its transfer.
+pub(crate) struct Migration {
+    pub(crate) handle: ReplyHandle,
+    pub(crate) plan: Plan,
+    /// The keys of the transfer; after [`Migration::poll`], those that the target has stored.
+    pub(crate) watched: Vec<Watched>,
     /// Keys still to send.
     left: Vec<DbKey>,
-    sending: Option<Sending>,
+    outcome: Arc<OnceLock<Outcome>>,
 }
 
-struct Sending {
-    watched: Vec<Watched>,
-    outcome: Arc<OnceLock<Outcome>>,
+impl Migration {
+    /// `None` during the transfer. Then returns the keys that the target is not known to have stored, which must be unwatched.
+    pub(crate) fn poll(&mut self) -> Option<Vec<Watched>> {
+        let outcome = self.outcome.get()?;
+        let watched = std::mem::take(&mut self.watched);
+        let Ok(errors) = outcome else { return Some(watched) };
+        let mut refused = Vec::new();
+        for (watched, refusal) in watched.into_iter().zip(errors) {
+            if let Some(why) = refusal {
+                self.plan.refusal.get_or_insert_with(|| why.clone());
+                refused.push(watched);
+            } else {
+                self.plan.sent.insert(watched.key.clone());
+                self.watched.push(watched);
+            }
+        }
+        Some(refused)
+    }
+
+    /// The step after the transfer. It deletes the keys that are still in `watched`.
+    pub(crate) fn next_step(self) -> Step {
+        let Migration { plan, watched, left, outcome, .. } = self;
+        match outcome.get() {
+            Some(Err(why)) => Step::Fail(why.clone()),
+            _ if !watched.is_empty() => Step::Delete { plan, arrived: watched, left },
+            _ if !left.is_empty() => Step::Pack { plan, keys: left },
+            _ => Step::Finish(plan),
+        }
+    }
 }
 
 /// This core's `MIGRATE` commands in progress.
@@ -86,22 +136,34 @@ impl Migrations {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
-}
 
-/// The first error among the shards' responses.
-fn failure_in(responses: &[ShardResponse]) -> Option<&str> {
-    responses.iter().find_map(|response| if let ShardResponse::Failed(why) = response { Some(&**why) } else { None })
-}
+    /// The first step of a new migration.
+    pub(crate) fn first_step(&self, plan: Plan, keys: Vec<DbKey>) -> Step {
+        if self.0.len() >= IN_PROGRESS_MAX {
+            return Step::Fail("-ERR too many concurrent MIGRATE commands on this core\r\n".to_owned());
+        }
+        if keys.is_empty() { Step::Finish(plan) } else { Step::Pack { plan, keys } }
+    }
 
-/// The text of an error reply.
-fn text_of(error: &[u8]) -> String {
-    String::from_utf8_lossy(error).trim_end().to_owned()
-}
+    /// Starts a transfer. Without `packed` keys, it ends at the next poll.
+    pub(crate) fn send(&mut self, server: &Arc<impl Server>, handle: ReplyHandle, plan: Plan, packed: Vec<Packed>, left: Vec<DbKey>) {
+        let outcome = if packed.is_empty() {
+            Arc::new(OnceLock::from(Ok(Vec::new())))
+        } else {
+            let requests = requests_of(&packed, |key| plan.replaces || plan.sent.contains(key));
+            sender::send(server.clone(), plan.target.clone(), requests, packed.len())
+        };
+        self.push(Migration { handle, plan, watched: packed.into_iter().map(|packed| packed.watched).collect(), left, outcome });
+    }
 
-/// The bytes of a bulk reply, if it is one.
-fn bulk_of(reply: &[u8]) -> Option<&[u8]> {
-    let end = reply.iter().position(|byte| *byte == b'\n')?;
-    if reply.first() != Some(&b'$') || reply.get(1) == Some(&b'-') { None } else { reply[end + 1..].strip_suffix(b"\r\n") }
+    /// Takes all migrations to poll them. Those that still wait must be pushed again.
+    pub(crate) fn take(&mut self) -> Vec<Migration> {
+        std::mem::take(&mut self.0)
+    }
+
+    pub(crate) fn push(&mut self, migration: Migration) {
+        self.0.push(migration);
+    }
 }
 
 /// One `RESTORE` for each key.

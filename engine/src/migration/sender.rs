@@ -3,7 +3,6 @@
 mod dialect;
 
 use super::pool::Idle;
-use crate::shared_state::SharedState;
 use client::{Connection, Connector, Endpoint, Error, TlsConfig};
 use shards::number::Digits;
 use shards::wire::{Value, put_request};
@@ -19,6 +18,11 @@ const REPLY_BYTES_MAX: usize = 64 * 1024;
 const CONNECTING: &str = "connecting to the client";
 const WRITING: &str = "writing to target instance";
 const READING: &str = "reading to target instance";
+
+/// The server, as a sender thread sees it.
+pub(crate) trait Server: Send + Sync + 'static {
+    fn pool(&self) -> &Idle;
+}
 
 /// The destination of a migration.
 pub(crate) struct Target {
@@ -42,10 +46,10 @@ impl std::fmt::Debug for Target {
 pub(super) type Outcome = Result<Vec<Option<String>>, String>;
 
 /// Starts a thread that sends `requests`, one per key, and stores the outcome.
-pub(super) fn send(shared: Arc<SharedState>, target: Arc<Target>, requests: Vec<u8>, keys: usize) -> Arc<OnceLock<Outcome>> {
+pub(super) fn send(server: Arc<impl Server>, target: Arc<Target>, requests: Vec<u8>, keys: usize) -> Arc<OnceLock<Outcome>> {
     let outcome = Arc::new(OnceLock::new());
     let result = outcome.clone();
-    let work = move || drop(result.set(transfer(&shared.migrations, &target, &requests, keys)));
+    let work = move || drop(result.set(transfer(server.pool(), &target, &requests, keys)));
     if thread::Builder::new().name("migrate".into()).spawn(work).is_err() {
         let _ = outcome.set(Err("-IOERR cannot start a thread for MIGRATE\r\n".to_owned()));
     }

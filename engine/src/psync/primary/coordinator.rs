@@ -230,6 +230,16 @@ impl Coordinator {
         !self.unflushed.is_empty() || self.needs_getack || self.outbox.iter().any(|messages| !messages.is_empty())
     }
 
+    /// Whether [`Coordinator::poll`] has work. If not, this only advances the clock.
+    #[inline]
+    pub(super) fn needs_poll(&mut self, now: MonotonicNs) -> bool {
+        let has_work = self.has_work();
+        if !has_work {
+            self.now = now;
+        }
+        has_work
+    }
+
     /// The number of online replicas that acknowledged within `lag_max_s` seconds.
     pub(super) fn following(&self, now: MonotonicNs, lag_max_s: u32) -> usize {
         let lag_max_ns = (u64::from(lag_max_s) + 1) * 1_000_000_000;

@@ -11,16 +11,20 @@ mod coordinator;
 mod effects;
 mod full_sync;
 
+pub(crate) use connection::{Connections, Handshake, Socket};
+pub(crate) use context::{Action, Context, Queues};
 pub use coordinator::{PrimaryStatus, ReplicaStatus, Stage, SyncCounts};
 pub use effects::{Chunk, Effects, Piece};
 
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use config::settings::{ClientClass, Settings};
-pub(crate) use connection::{Handshake, Replica};
+use connection::Replica;
 use coordinator::{Coordinator, Limits};
 use full_sync::FullSync;
 use netio::{ConnId, MonotonicNs};
+use persistence::commit::CommitLog;
+use persistence::wal::buffer::WalBuffer;
 use shards::wal::Lsn;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -173,7 +177,81 @@ enum ShutdownPhase {
     Forwarded,
 }
 
+/// The part of that progress that all cores share.
+pub(crate) trait SharedShutdown {
+    /// Reports that `core` has sent its last writes. Returns whether all cores have.
+    fn publish_sent(&self, core: CoreId) -> bool;
+    /// Reports that the coordinator has forwarded them, up to stream offset `offset`.
+    fn publish_forwarded(&self, offset: u64);
+    fn is_forwarded(&self) -> bool;
+}
+
 impl Replication {
+    /// Whether [`Context::poll`] must run in this iteration. If not, this advances the coordinator's clock in its place.
+    #[inline]
+    pub(crate) fn needs_poll(&mut self, effects: &Effects, now: MonotonicNs) -> bool {
+        !effects.is_empty()
+            || self.full_sync.is_some()
+            || !self.uncommitted.is_empty()
+            || !self.replicas.is_empty()
+            || self.coordinator.as_mut().is_some_and(|coordinator| coordinator.needs_poll(now))
+    }
+
+    /// Whether the next iteration has replication work.
+    #[inline]
+    pub(crate) fn has_work(&self, effects: &Effects, wal: &WalBuffer) -> bool {
+        !effects.is_empty()
+            || self.has_committed_message(wal)
+            || self.full_sync.as_ref().is_some_and(FullSync::has_work)
+            || self.coordinator.as_ref().is_some_and(|coordinator| coordinator.has_work())
+    }
+
+    #[inline]
+    fn has_committed_message(&self, wal: &WalBuffer) -> bool {
+        self.uncommitted.front().is_some_and(|(until, ..)| *until <= wal.committed())
+    }
+
+    /// Runs the coordinator's periodic tick, if it is on this core. Returns the number of replicas that are in sync.
+    pub(crate) fn tick(&mut self, now: MonotonicNs, settings: &Settings) -> Option<usize> {
+        let coordinator = self.coordinator.as_mut()?;
+        coordinator.round(now);
+        Some(coordinator.following(now, settings.replicas_lag_max_s))
+    }
+
+    /// Removes the clients in `WAIT` that `has_ended` selects. Each needs a [`Context::cancel_wait`].
+    pub(crate) fn take_waits(&mut self, has_ended: impl Fn(&ReplyHandle) -> bool) -> Vec<ReplyHandle> {
+        self.waiting.extract_if(.., |handle| has_ended(handle)).collect()
+    }
+
+    /// Call at shutdown, after the last write. Returns whether the event loop must keep running to flush the stream to replicas.
+    pub(crate) fn must_flush(
+        &mut self,
+        id: CoreId,
+        effects: &Effects,
+        clients: &mut impl Connections,
+        shared: &impl SharedShutdown,
+    ) -> bool {
+        if !effects.is_recording() {
+            return false;
+        }
+        let all_sent = effects.is_empty() && self.uncommitted.is_empty() && shared.publish_sent(id);
+        self.shutdown_phase = match self.shutdown_phase {
+            ShutdownPhase::Sending if all_sent => ShutdownPhase::Sent,
+            ShutdownPhase::Sent => match &self.coordinator {
+                Some(coordinator) if coordinator.has_work() => ShutdownPhase::Sent,
+                Some(coordinator) => {
+                    shared.publish_forwarded(coordinator.status().offset);
+                    ShutdownPhase::Forwarded
+                }
+                None if shared.is_forwarded() => ShutdownPhase::Forwarded,
+                None => ShutdownPhase::Sent,
+            },
+            ShutdownPhase::Forwarded => return !self.replicas.iter().all(|replica| replica.is_flushed(clients)),
+            shutdown_phase => shutdown_phase,
+        };
+        true
+    }
+
     /// What a connection has announced with `REPLCONF`.
     pub(crate) fn handshake(&self, id: ConnId) -> Handshake {
         self.handshakes.get(&id).cloned().unwrap_or_default()

@@ -5,8 +5,7 @@
 use super::applier::Applier;
 use super::offset::{Action, Backoff, OffsetTracker, StreamPosition, SyncStart};
 use super::read_ahead::ReadAhead;
-use super::{Config, Stage, now_ms};
-use crate::shared_state::SharedState;
+use super::{Config, Server, Stage, now_ms};
 use persistence::replica_state::StateFile;
 use shards::rdb::{Entry, Item, ReadError, Reader, Value};
 use shards::wire::put_request;
@@ -33,10 +32,10 @@ const SYNC_DELAY_MAX: Duration = Duration::from_secs(300);
 const CORES_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Starts the link thread. `port` is this server's listening port and `dir` its data directory.
-pub(crate) fn start(shared: &Arc<SharedState>, port: u16, dir: Option<PathBuf>) -> io::Result<()> {
-    shared.following.register_thread(dir.clone());
+pub(crate) fn start(server: &Arc<impl Server>, port: u16, dir: Option<PathBuf>) -> io::Result<()> {
+    server.control().register_thread(dir.clone());
     let link = Link {
-        shared: shared.clone(),
+        server: server.clone(),
         port,
         dir,
         position: None,
@@ -50,7 +49,7 @@ pub(crate) fn start(shared: &Arc<SharedState>, port: u16, dir: Option<PathBuf>) 
 }
 
 struct Link {
-    shared: Arc<SharedState>,
+    server: Arc<dyn Server>,
     port: u16,
     dir: Option<PathBuf>,
     /// The applied position, if known.
@@ -70,24 +69,24 @@ struct Link {
 impl Link {
     fn run(mut self) {
         let (mut backoff, mut pause, mut last_logged) = (Backoff::default(), Duration::ZERO, String::new());
-        while !self.shared.is_stopping() {
-            let config = self.shared.following.next(pause);
+        while !self.server.is_stopping() {
+            let config = self.server.control().next(pause);
             pause = Duration::ZERO;
             let followed = self.follow(&config);
-            let was_up = self.shared.following.is_up();
-            self.shared.following.disengage();
-            self.shared.following.update_report(|report| {
+            let was_up = self.server.control().is_up();
+            self.server.control().disengage();
+            self.server.control().update_report(|report| {
                 report.down_ms = if was_up { now_ms() } else { report.down_ms };
                 report.stage = Stage::Waiting;
             });
-            if !self.shared.following.is_current(config.number) || self.shared.is_stopping() {
+            if !self.server.control().is_current(config.number) || self.server.is_stopping() {
                 continue;
             }
             if was_up {
                 (backoff, last_logged) = (Backoff::default(), String::new());
             }
             if let Err(error) = followed {
-                self.shared.following.update_report(|report| report.trouble.clone_from(&error.text));
+                self.server.control().update_report(|report| report.trouble.clone_from(&error.text));
                 // Log each error once, not on every retry.
                 if last_logged != error.text {
                     tracing::warn!("replicating from {}: {error}", config.origin);
@@ -115,8 +114,8 @@ impl Link {
             self.sync_delay = Duration::ZERO;
             self.become_replica(config)?;
         }
-        let shared = self.shared.clone();
-        let following = &shared.following;
+        let server = self.server.clone();
+        let following = server.control();
         following.update_report(|report| report.stage = Stage::Connecting);
         let mut master = self.connect(config)?;
         if !following.register_stream(
@@ -167,8 +166,8 @@ impl Link {
 
     /// Waits until all cores have recovered and become replicas, then writes the state file.
     fn become_replica(&mut self, config: &Config) -> Result<(), UpstreamError> {
-        while !self.shared.all_follow() {
-            if !self.shared.following.is_current(config.number) || self.shared.is_stopping() {
+        while !self.server.all_follow() {
+            if !self.server.control().is_current(config.number) || self.server.is_stopping() {
                 return Ok(());
             }
             thread::sleep(CORES_POLL_INTERVAL);
@@ -177,10 +176,10 @@ impl Link {
         // Chained replicas reconnect, and must wait until this server has synced.
         applier.put_command(&[b"CLIENT", b"KILL", b"TYPE", b"replica"])?;
         applier.drain()?;
-        self.save_state(config, self.shared.following.is_half())?;
+        self.save_state(config, self.server.control().is_half())?;
         self.saved_config = Some(config.number);
         drop(applier);
-        self.shared.following.disengage();
+        self.server.control().disengage();
         Ok(())
     }
 
@@ -190,14 +189,14 @@ impl Link {
     }
 
     fn applier(&self, config: &Config) -> Result<Option<Applier>, UpstreamError> {
-        let socket = self.shared.following.engage(config.number).map_err(UpstreamError::step("cannot create a socket pair"))?;
+        let socket = self.server.control().engage(config.number).map_err(UpstreamError::step("cannot create a socket pair"))?;
         Ok(socket.map(Applier::new))
     }
 
     /// Connects and performs the handshake.
     fn connect(&self, config: &Config) -> Result<Peer, UpstreamError> {
         let mut master = if config.origin.is_before() {
-            let handoff = self.shared.following.take_handoff().ok_or_else(|| UpstreamError::new("the previous process has exited"))?;
+            let handoff = self.server.control().take_handoff().ok_or_else(|| UpstreamError::new("the previous process has exited"))?;
             Peer::over(client::Stream::plain(handoff), "previous process")
         } else {
             let user = Some(config.user.clone()).filter(|user| !user.is_empty());
@@ -241,14 +240,14 @@ impl Link {
                 Err(error) => return Err(unreadable(describe(&reader, &error))),
             }
             let synced_bytes = reader.position().at;
-            self.shared.following.update_report(|report| (report.synced_bytes, report.heard_ms) = (synced_bytes, now_ms()));
+            self.server.control().update_report(|report| (report.synced_bytes, report.heard_ms) = (synced_bytes, now_ms()));
         }
     }
 
     /// Replaces the dataset with the primary's snapshot. Returns false if the sync was cancelled.
     fn load_rdb(&mut self, config: &Config, master: &mut Peer, applier: &mut Applier, start_db: &mut u32) -> Result<bool, UpstreamError> {
-        let shared = self.shared.clone();
-        let following = &shared.following;
+        let server = self.server.clone();
+        let following = server.control();
         let head = master.spoken_line()?;
         let mut input = ReadAhead::new(&mut master.input, READ_AHEAD_BYTES);
         if !following.is_half() && applier.has_keys()? {
@@ -323,7 +322,7 @@ impl Link {
 
     /// Applies the command stream until the connection breaks or is no longer needed.
     fn apply_stream(&self, config: &Config, stream: &mut Stream) -> Result<(), UpstreamError> {
-        let following = &self.shared.following;
+        let following = self.server.control();
         stream.requests.input().get_ref().set_read_timeout(Some(WAIT)).map_err(UpstreamError::step("replication socket"))?;
         stream.acknowledge()?;
         let (mut last_received, mut processed) = (Instant::now(), 0u32);

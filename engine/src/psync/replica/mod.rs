@@ -16,7 +16,6 @@ pub(crate) use link::start;
 #[doc(hidden)]
 pub use persistence::replica_state::{SavedState, StateFile};
 
-use crate::shared_state::SharedState;
 use config::settings::{Origin, Secret, Settings};
 use std::net::{IpAddr, Shutdown, TcpStream};
 use std::os::fd::OwnedFd;
@@ -91,6 +90,14 @@ struct Config {
     number: u64,
     /// Changes if this server has been a primary meanwhile, and so may have accepted writes.
     primary_epoch: u64,
+}
+
+/// The server, as the link and promotion threads see it.
+pub(crate) trait Server: Send + Sync + 'static {
+    fn control(&self) -> &ReplicaControl;
+    fn is_stopping(&self) -> bool;
+    /// Whether all cores act as replicas.
+    fn all_follow(&self) -> bool;
 }
 
 /// State shared between the cores and the link thread.
@@ -217,9 +224,9 @@ impl ReplicaControl {
     }
 
     /// Stops replication on a background thread: received commands are applied or dropped, and an incomplete dataset is deleted.
-    pub(crate) fn release(shared: &Arc<SharedState>) -> Release {
+    pub(crate) fn release(server: &Arc<impl Server>) -> Release {
         let release = Release::default();
-        let following = &shared.following;
+        let following = server.control();
         let mut state = following.lock();
         state.is_released = true;
         state.cut();
@@ -228,8 +235,8 @@ impl ReplicaControl {
             let _ = release.set(Ok(()));
             return release;
         }
-        let (result, known) = (release.clone(), shared.clone());
-        let work = move || drop(result.set(known.following.stop_link()));
+        let (result, server) = (release.clone(), server.clone());
+        let work = move || drop(result.set(server.control().stop_link()));
         if let Err(error) = thread::Builder::new().name("promote".into()).spawn(work) {
             let _ = release.set(Err(format!("cannot start a thread: {error}")));
         }

@@ -1,9 +1,8 @@
-//! A core's behavior as a replica: restrictions on clients, expiry and promotion.
+//! A core's behavior as a replica: restrictions on clients, and pending promotions.
 
-mod driver;
-
-use super::Release;
+use super::{Release, ReplicaControl};
 use base::request::ReplyHandle;
+use config::settings::Settings;
 use shards::command::properties::Action;
 use shards::command::{Command, Flags};
 
@@ -22,6 +21,18 @@ pub(crate) enum ReadRestriction {
 }
 
 impl ReadRestriction {
+    /// Why client reads are restricted, if they are. `is_gated` means that a replica set member checks each read.
+    #[inline]
+    pub(crate) fn of(settings: &Settings, link: &ReplicaControl, is_gated: bool) -> Option<ReadRestriction> {
+        if settings.origin.is_none() {
+            is_gated.then_some(ReadRestriction::Gated)
+        } else if link.is_half() {
+            Some(ReadRestriction::Half)
+        } else {
+            (!settings.replica_serves_stale && !link.is_up()).then_some(ReadRestriction::Stale)
+        }
+    }
+
     pub(crate) fn text(self) -> &'static str {
         match self {
             ReadRestriction::Half | ReadRestriction::Gated => "LOADING Corewheel is loading the dataset in memory",
@@ -46,6 +57,10 @@ pub(crate) struct Promotions(Vec<(ReplyHandle, Release)>);
 impl Promotions {
     pub(crate) fn add(&mut self, handle: ReplyHandle, release: Release) {
         self.0.push((handle, release));
+    }
+
+    pub(crate) fn take(&mut self) -> Vec<(ReplyHandle, Release)> {
+        std::mem::take(&mut self.0)
     }
 
     #[inline]

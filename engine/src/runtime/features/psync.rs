@@ -1,1 +1,274 @@
 //! Connects Redis-protocol replication to the event loop.
+
+use crate::commands::REDIS_VERSION;
+use crate::exec::blocking::UnblockReason;
+use crate::mesh::channels::{Channel, Mesh};
+use crate::mesh::message::MeshMessage;
+use crate::mesh::scatter_gather::ShardQuery;
+use crate::net::clients::Clients;
+use crate::net::connection::Modes;
+use crate::psync::primary::{Action, Connections, Context, Handshake, PsyncMessage, Queues, SharedShutdown, Socket, SyncRequest};
+use crate::psync::replica::state::{READ_ONLY, ReadRestriction};
+use crate::psync::replica::{ReplicaControl, Server};
+use crate::runtime::core::Core;
+use crate::shared_state::SharedState;
+use base::request::{ReplyHandle, Request};
+use base::slot_map::CoreId;
+use config::settings::{Origin, Settings};
+use netio::{ConnId, Kernel, Wake};
+use shards::command::{COMMANDS_BY_NUMBER, Flags};
+use std::borrow::Cow;
+use std::convert::Infallible;
+use std::sync::Arc;
+
+impl<K: Kernel> Core<K> {
+    /// Runs a step of the primary side, and then its actions.
+    #[inline(never)]
+    pub(crate) fn with_psync(&mut self, step: impl FnOnce(&mut Context<'_, K, Clients>)) {
+        let mut context = Context {
+            state: &mut self.replication,
+            id: self.id,
+            placement: self.placement,
+            now: self.now,
+            kernel: &mut self.kernel,
+            clients: &mut self.clients,
+            queues: &mut self.mesh,
+            shard: &mut self.executor.shard,
+            effects: &mut self.executor.effects,
+            wal: &mut self.executor.journal,
+            scan_lock: &mut self.executor.turnstile,
+            metrics: &mut self.executor.metrics,
+            settings: &self.executor.settings,
+            redis_version: REDIS_VERSION,
+            has_wal: self.wal.exists(),
+            is_shard_transferred: self.transfer.is_transferred(),
+            is_shard_available: self.transfer.is_available(),
+            actions: Vec::new(),
+        };
+        step(&mut context);
+        for action in context.actions {
+            match action {
+                Action::Close(conn) => self.close(conn),
+                Action::Defer(from, message) => self.transfer.defer_psync_message(from, message),
+                Action::ReportReplicas { handle, replicas, is_enough } => {
+                    self.set_timeout_reply(handle, format!(":{replicas}\r\n").into_bytes(), is_enough);
+                }
+            }
+        }
+    }
+
+    /// The periodic replication tick, ten times per second.
+    pub(crate) fn replica_tick(&mut self) {
+        if let Some(in_sync) = self.replication.tick(self.now.monotonic, &self.executor.settings) {
+            self.shared.publish_replicas(self.id, in_sync + self.responsive_members());
+        }
+        self.with_psync(|psync| psync.check_replicas());
+        for handle in self.replication.take_waits(|handle| !self.commands.is_gathering(handle)) {
+            self.with_psync(|psync| psync.cancel_wait(handle));
+        }
+    }
+
+    /// Whether only the primary may write.
+    #[inline]
+    pub(crate) fn is_read_only(&self) -> bool {
+        let settings = &self.executor.settings;
+        (settings.origin.is_some() && settings.replica_read_only) || self.member.is_following()
+    }
+
+    /// The error for a request that this server rejects as a replica.
+    pub(crate) fn replica_error(&mut self, id: ConnId, request: &Request) -> Option<Cow<'static, str>> {
+        if self.member.is_member() {
+            return self.member_error(id, request);
+        }
+        self.executor.settings.origin.as_ref()?;
+        let writes = |request: &Request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::WRITE);
+        if self.is_read_only() && (writes(request) || self.queued_by(id, request).iter().any(writes)) {
+            return Some(READ_ONLY.into());
+        }
+        let restriction = self.read_restriction()?;
+        let hides = |request: &Request| restriction.hides(COMMANDS_BY_NUMBER[usize::from(request.command)]);
+        (hides(request) || self.queued_by(id, request).iter().any(hides)).then(|| restriction.text().into())
+    }
+
+    /// Applies a change of primary. Call before `settings` take effect.
+    pub(crate) fn follow(&mut self, settings: &Settings) {
+        let begins = settings.origin.is_some() && self.executor.settings.origin.is_none();
+        // A read-only replica leaves expiry to its primary. A writable one must expire keys that the primary does not know.
+        self.executor.shard.keep_expired(settings.origin.is_some() && settings.replica_read_only);
+        self.configure_member(settings);
+        if begins {
+            self.leave_all_waits(UnblockReason::Follows);
+        }
+        self.shared.publish_follows(self.id, settings.origin.is_some());
+        if self.id == CoreId(0) {
+            self.shared.following.apply(settings, self.now.wall.0);
+        }
+    }
+
+    /// Completes pending promotions once nothing more can arrive from the former primary.
+    #[inline(never)]
+    pub(crate) fn finish_promotions(&mut self) {
+        for (handle, release) in self.promotions.take() {
+            let Some(released) = release.get() else {
+                self.promotions.add(handle, release);
+                continue;
+            };
+            if self.connection(handle.conn).is_none() {
+                // The client disconnected before the reply, so the promotion is cancelled.
+                self.shared.following.resume();
+            } else if let Err(why) = released {
+                self.shared.following.resume();
+                self.complete_reply(handle, format!("-ERR {why}\r\n").as_bytes());
+                self.end_gather_stall(handle.conn);
+            } else {
+                // Complete the reserved reply as empty; the scatter-gather sends the real one after it.
+                self.complete_reply(handle, b"");
+                tracing::info!("promoted to primary");
+                self.set_primary(handle.conn, None);
+            }
+        }
+    }
+
+    /// Sets or clears the primary on every core, then replies.
+    pub(crate) fn set_primary(&mut self, id: ConnId, origin: Option<Origin>) {
+        let change = |now: &Arc<Settings>| Ok::<_, Infallible>(Arc::new(Settings { origin, ..Settings::clone(now) }));
+        let Ok(settings) = self.shared.settings.change(&self.executor.settings, change);
+        self.scatter(id, ShardQuery::Settings(settings), Box::new(|_, _, _, reply| reply.ok()));
+    }
+}
+
+impl Connections for Clients {
+    fn socket(&mut self, conn: ConnId) -> Option<Socket<'_>> {
+        let conn = self.get_mut(conn)?;
+        let queued_bytes = conn.output_bytes() - conn.output.len();
+        Some(Socket {
+            output: &mut conn.output,
+            queued_bytes,
+            is_sending: conn.sending,
+            active_at: conn.active,
+            progress_at: conn.progress,
+        })
+    }
+
+    fn mark_dirty(&mut self, conn: ConnId) {
+        Clients::mark_dirty(self, conn);
+    }
+
+    fn set_replica(&mut self, conn: ConnId) {
+        if let Some(conn) = self.get_mut(conn) {
+            conn.modes.set(Modes::REPLICA, true);
+        }
+    }
+
+    fn set_close_after_reply(&mut self, conn: ConnId, closes: bool) {
+        if let Some(conn) = self.get_mut(conn) {
+            conn.modes.set(Modes::CLOSE_AFTER_REPLY, closes);
+        }
+    }
+
+    fn peer_text(&self, conn: ConnId, kernel: &impl Kernel, settings: &Settings) -> String {
+        self.get(conn).map_or_else(String::new, |conn| conn.peer_text(kernel, settings))
+    }
+}
+
+impl<W: Wake> Queues for Mesh<W> {
+    fn has_capacity(&mut self, to: CoreId) -> bool {
+        self.has_room(to)
+    }
+
+    fn send(&mut self, to: CoreId, message: PsyncMessage) {
+        self.put(to, Channel::Ask, MeshMessage::Replica(Box::new(message)));
+    }
+}
+
+impl SharedShutdown for SharedState {
+    fn publish_sent(&self, core: CoreId) -> bool {
+        self.publish_said(core)
+    }
+
+    fn publish_forwarded(&self, offset: u64) {
+        self.pass_on(offset);
+    }
+
+    fn is_forwarded(&self) -> bool {
+        self.is_passed_on()
+    }
+}
+
+impl Server for SharedState {
+    fn control(&self) -> &ReplicaControl {
+        &self.following
+    }
+
+    fn is_stopping(&self) -> bool {
+        SharedState::is_stopping(self)
+    }
+
+    fn all_follow(&self) -> bool {
+        SharedState::all_follow(self)
+    }
+}
+
+// FORWARDERS
+impl<K: Kernel> Core<K> {
+    #[inline]
+    pub(crate) fn replicate(&mut self) {
+        if self.replication.needs_poll(&self.executor.effects, self.now.monotonic) {
+            self.with_psync(|psync| psync.poll());
+        }
+    }
+
+    #[inline]
+    pub(crate) fn poll_promotions(&mut self) {
+        if !self.promotions.is_empty() {
+            self.finish_promotions();
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_replica_work(&self) -> bool {
+        self.replication.has_work(&self.executor.effects, &self.executor.journal)
+    }
+
+    #[inline]
+    pub(crate) fn lacks_replicas(&self) -> bool {
+        self.executor.settings.replicas_min > 0 && self.shared.replicas_following() < u64::from(self.executor.settings.replicas_min)
+    }
+
+    #[inline]
+    pub(crate) fn read_restriction(&self) -> Option<ReadRestriction> {
+        ReadRestriction::of(&self.executor.settings, &self.shared.following, self.member.is_gated())
+    }
+
+    pub(crate) fn must_flush_to_replicas(&mut self) -> bool {
+        self.replication.must_flush(self.id, &self.executor.effects, &mut self.clients, &*self.shared)
+    }
+
+    pub(crate) fn on_psync(&mut self, from: CoreId, message: PsyncMessage) {
+        self.with_psync(|psync| psync.on_message(from, message));
+    }
+
+    pub(crate) fn wait_for_replicas(&mut self, handle: ReplyHandle, replicas: u64) {
+        self.with_psync(|psync| psync.wait_for_replicas(handle, replicas));
+    }
+
+    pub(crate) fn request_sync(&mut self, request: SyncRequest) {
+        self.with_psync(|psync| psync.request_sync(request));
+    }
+
+    pub(crate) fn admit_replica(&mut self, conn: ConnId, handshake: Handshake) {
+        self.with_psync(|psync| psync.admit_replica(conn, handshake));
+    }
+
+    pub(crate) fn take_replica_ack(&mut self, conn: ConnId, offset: u64) {
+        self.with_psync(|psync| psync.on_ack(conn, offset));
+    }
+
+    pub(crate) fn forget_replica(&mut self, conn: ConnId) {
+        self.with_psync(|psync| psync.forget(conn));
+    }
+
+    pub(crate) fn cancel_share(&mut self) {
+        self.with_psync(|psync| psync.cancel_full_sync());
+    }
+}
