@@ -123,7 +123,7 @@ impl<K: Kernel> Core<K> {
             } else {
                 // Complete the reserved reply as empty; the scatter-gather sends the real one after it.
                 self.complete_reply(handle, b"");
-                tracing::info!("promoted to primary");
+                tracing::info!(target: "engine::psync::replica::state", "promoted to primary");
                 self.set_primary(handle.conn, None);
             }
         }
