@@ -4,8 +4,7 @@ use super::control::{Control, Usage};
 use super::operations::{Operation, Profile};
 use super::report::summary;
 use super::weights::Weights;
-use super::{plan, read_map, update_map};
-use crate::shared_state::SharedState;
+use super::{Node, plan, read_map, update_map};
 use config::args::human_bytes;
 use futures_util::future::{join, join_all};
 use persistence::records::cluster_map::{ClusterMap, Group, GroupState, Planned};
@@ -35,12 +34,12 @@ type Profiles = BTreeMap<GroupId, Vec<Profile>>;
 type Usages = BTreeMap<GroupId, Result<Usage, CallError>>;
 
 /// The [`summary`] of the first group's map, or of this node's copy while that group is down, with the leaders' memory use.
-pub(crate) async fn groups(network: &Network, shared: &SharedState) -> Result<Value, CallError> {
+pub(crate) async fn groups(network: &Network, node: &dyn Node) -> Result<Value, CallError> {
     let (map, is_current) = match read_map(network).await {
         Ok(map) => (map, true),
-        Err(error) => (shared.groups.view().ok_or(error)?.map.clone(), false),
+        Err(error) => (node.groups().view().ok_or(error)?.map.clone(), false),
     };
-    let mut report = summary(shared, &map);
+    let mut report = summary(node, &map);
     report["is_current"] = is_current.into();
     for (index, usage) in usages(network, &map).await.into_values().enumerate() {
         let (row, usage) = (&mut report["groups"][index], usage.as_ref().ok());

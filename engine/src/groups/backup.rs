@@ -5,8 +5,7 @@
 
 use super::control::Control;
 use super::operations::Operation;
-use super::{read_map, restore_point};
-use crate::shared_state::SharedState;
+use super::{Node, read_map, restore_point};
 use futures_util::future::join_all;
 use persistence::restore_point::RestorePoint;
 use replication::{CallError, GroupId, Network};
@@ -108,14 +107,14 @@ impl Backups {
 }
 
 /// Backs up all groups. `job` is a random number.
-pub(crate) async fn create(network: &Network, shared: &SharedState, job: u64) -> Result<Value, CallError> {
+pub(crate) async fn create(network: &Network, node: &dyn Node, job: u64) -> Result<Value, CallError> {
     // A replica set that is the only group fails here.
     read_map(network).await?;
     Control::AwaitCopies.send::<()>(network, GroupId::FIRST).await?;
-    if shared.feature_level() < FeatureLevel::V4 {
+    if node.feature_level() < FeatureLevel::V4 {
         return create_without_point(network, job).await;
     }
-    let (point, groups) = create_point(network, shared).await?;
+    let (point, groups) = create_point(network, node).await?;
     let backups = groups.iter().zip(&point.markers).map(|(group, (name, marker))| {
         let request = Operation::Backup { job, term: marker.term, step: Step::Group(name.clone()) };
         async move {
@@ -131,14 +130,14 @@ pub(crate) async fn create(network: &Network, shared: &SharedState, job: u64) ->
     Ok(report(&id, &backups, Some(point.time_ms())))
 }
 
-async fn create_point(network: &Network, shared: &SharedState) -> Result<(RestorePoint, Vec<GroupId>), CallError> {
+async fn create_point(network: &Network, node: &dyn Node) -> Result<(RestorePoint, Vec<GroupId>), CallError> {
     for _ in 1..POINT_ATTEMPTS {
-        match restore_point::create(network, shared, true).await {
+        match restore_point::create(network, node, true).await {
             Err(CallError::Unavailable(_)) => network.sleep(POINT_RETRY).await,
             outcome => return outcome,
         }
     }
-    restore_point::create(network, shared, true).await
+    restore_point::create(network, node, true).await
 }
 
 async fn create_without_point(network: &Network, job: u64) -> Result<Value, CallError> {

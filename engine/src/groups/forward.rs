@@ -1,8 +1,7 @@
 //! Runs a client's command on the leaders of other groups. Each of them authorizes and audits it again, as that client's user.
 
 use super::control::Control;
-use super::read_map;
-use crate::shared_state::SharedState;
+use super::{Node, read_map};
 use crate::shares::GroupCalls;
 use base::request::Request;
 use config::settings::Settings;
@@ -54,34 +53,34 @@ impl Client {
     pub(crate) async fn run_everywhere(
         &self,
         network: &Network,
-        shared: &SharedState,
+        node: &dyn Node,
         proto: Proto,
         args: &[&[u8]],
     ) -> Result<Vec<Vec<u8>>, CallError> {
-        let groups: Vec<GroupId> = shared.groups.view().iter().flat_map(|view| view.map.joined_groups()).map(|group| group.id).collect();
+        let groups: Vec<GroupId> = node.groups().view().iter().flat_map(|view| view.map.joined_groups()).map(|group| group.id).collect();
         join_all(groups.into_iter().map(|group| self.run(network, group, proto, args))).await.into_iter().collect()
     }
 
     /// Runs a command for which [`changes_definitions`] holds.
-    pub(crate) async fn change(&self, network: &Network, shared: &SharedState, settings: &Settings, request: &Request) -> Outcome {
+    pub(crate) async fn change(&self, network: &Network, node: &dyn Node, settings: &Settings, request: &Request) -> Outcome {
         let args: Vec<&[u8]> = request.args().iter_from(0).collect();
         let named_db = args.get(2).and_then(|name| settings.db_meant(name));
         match (properties_of(request.command).action, named_db) {
             (Action::Namespace(NamespaceAction::Create), _) if !args.get(3).is_some_and(|arg| arg.eq_ignore_ascii_case(b"db")) => {
-                let db = self.free_database(network, shared, settings.db_count).await?.to_string();
+                let db = self.free_database(network, node, settings.db_count).await?.to_string();
                 self.define(network, request.proto, &[&args[..3], &[b"DB", db.as_bytes()], &args[3..]].concat()).await
             }
             (Action::Namespace(NamespaceAction::Drop), Some(Db(db))) => {
-                let epoch = settled_epoch(network, shared).await?;
+                let epoch = settled_epoch(network, node).await?;
                 let reply = self.define(network, request.proto, &args).await?;
                 if !reply.starts_with(b"-") {
-                    let emptied = self.delete(network, shared, epoch, &[args[0], args[1], db.to_string().as_bytes()]).await;
+                    let emptied = self.delete(network, node, epoch, &[args[0], args[1], db.to_string().as_bytes()]).await;
                     emptied.map_err(|error| CallError::Refused(format!("some keys may remain ({error}); run NAMESPACE DROP {db}")))?;
                 }
                 Ok(reply)
             }
             (Action::Namespace(NamespaceAction::Erase), Some(_)) => {
-                let reports = self.delete(network, shared, settled_epoch(network, shared).await?, &args).await?;
+                let reports = self.delete(network, node, settled_epoch(network, node).await?, &args).await?;
                 Ok(merge_erasures(&reports, request.proto))
             }
             (Action::Library(LibraryAction::Load | LibraryAction::Delete), _) if self.is_cluster_client => {
@@ -119,14 +118,14 @@ impl Client {
     }
 
     /// Deletes keys in all groups. Keys can escape this if their partition moves, so the map must remain at `epoch`.
-    async fn delete(&self, network: &Network, shared: &SharedState, epoch: u64, args: &[&[u8]]) -> Result<Vec<Value>, CallError> {
-        let replies = parse(&self.run_everywhere(network, shared, Proto::Resp2, args).await?)?;
+    async fn delete(&self, network: &Network, node: &dyn Node, epoch: u64, args: &[&[u8]]) -> Result<Vec<Value>, CallError> {
+        let replies = parse(&self.run_everywhere(network, node, Proto::Resp2, args).await?)?;
         if read_map(network).await?.epoch == epoch { Ok(replies) } else { Err(CallError::Unknown("the cluster changed meanwhile".into())) }
     }
 
     /// A database that has neither a definition nor data in any group.
-    async fn free_database(&self, network: &Network, shared: &SharedState, db_count: u16) -> Result<u16, CallError> {
-        let lists = parse(&self.run_everywhere(network, shared, Proto::Resp2, &[b"NAMESPACE", b"LIST"]).await?)?;
+    async fn free_database(&self, network: &Network, node: &dyn Node, db_count: u16) -> Result<u16, CallError> {
+        let lists = parse(&self.run_everywhere(network, node, Proto::Resp2, &[b"NAMESPACE", b"LIST"]).await?)?;
         let used: BTreeSet<i64> = lists.iter().flat_map(items).filter_map(|namespace| field(namespace, b"number")).collect();
         let free = (1..db_count).find(|db| !used.contains(&i64::from(*db)));
         free.ok_or_else(|| CallError::Refused("every database is in use; choose one with the DB option".to_owned()))
@@ -134,10 +133,10 @@ impl Client {
 }
 
 /// The map's epoch, provided that nothing moves and every group has a leader.
-async fn settled_epoch(network: &Network, shared: &SharedState) -> Result<u64, CallError> {
+async fn settled_epoch(network: &Network, node: &dyn Node) -> Result<u64, CallError> {
     let map = read_map(network).await?;
-    let is_known = |id| shared.groups.view().is_some_and(|view| view.map.joined_groups().any(|group| group.id == id));
-    match map.joined_groups().find(|group| !is_known(group.id) || !shared.group_topology(group.id).is_available) {
+    let is_known = |id| node.groups().view().is_some_and(|view| view.map.joined_groups().any(|group| group.id == id));
+    match map.joined_groups().find(|group| !is_known(group.id) || !node.topology(group.id).is_available) {
         Some(group) => Err(CallError::Unavailable(format!("group '{}' has no reachable leader", group.name))),
         None if map.is_moving() => Err(CallError::Refused("partitions are moving; wait until they have, or cancel the plan".to_owned())),
         None => Ok(map.epoch),

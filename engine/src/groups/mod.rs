@@ -6,15 +6,15 @@
 pub(crate) mod admin;
 pub mod backup;
 mod control;
-mod driver;
 pub(crate) mod forward;
 mod operations;
 mod plan;
 pub(crate) mod replace;
 pub(crate) mod replace_first;
 pub(crate) mod report;
+mod requests;
 mod restore_point;
-mod tasks;
+pub(crate) mod tasks;
 #[cfg(test)]
 mod tests;
 pub(crate) mod upgrade;
@@ -23,16 +23,19 @@ mod weights;
 #[doc(hidden)]
 pub use crate::compat::moved::in_groups::*;
 pub use control::{read_map, update_map};
-pub(crate) use driver::GroupRequests;
+pub(crate) use operations::{CoreReply, Profile};
+pub(crate) use requests::{Action, Context, GroupRequests, encoded, publish_stored_view};
 
-use crate::shared_state::SharedState;
+use crate::replica_set::ReplicaSet;
 use base::slot_map::CoreId;
 use config::replica_set::topology;
 use config::replica_set::topology::Address;
+use config::settings::Settings;
 use netio::ConnId;
 use persistence::records::cluster_map::View;
-use replication::{GroupId, Topology};
+use replication::{GroupId, Handle, Topology};
 use shards::Slot;
+use shards::wal::FeatureLevel;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -99,11 +102,32 @@ impl Groups {
     }
 }
 
-impl SharedState {
+/// The process-wide state that the control plane needs, on the cores and in its tasks.
+pub(crate) trait Node: Send + Sync + 'static {
+    fn groups(&self) -> &Groups;
+
+    fn replica_set(&self) -> &ReplicaSet;
+
+    /// The newest settings, or `known` if they have never changed.
+    fn latest_settings(&self, known: &Arc<Settings>) -> Arc<Settings>;
+
+    /// Whether this node archives its WAL.
+    fn is_archiving(&self) -> bool;
+
+    /// The replication shard of a member.
+    fn handle(&self) -> &Handle {
+        self.replica_set().handle().expect("only members run the control plane")
+    }
+
+    /// The feature level of a member.
+    fn feature_level(&self) -> FeatureLevel {
+        self.handle().feature_level().get()
+    }
+
     /// The members of any group, including this node's. Empty if the group has never answered.
-    pub(crate) fn group_topology(&self, group: GroupId) -> Arc<Topology> {
-        let Some(handle) = self.replica_set.handle() else { return Arc::default() };
-        if group == self.groups.view().map_or(GroupId::FIRST, |view| view.own) {
+    fn topology(&self, group: GroupId) -> Arc<Topology> {
+        let Some(handle) = self.replica_set().handle() else { return Arc::default() };
+        if group == self.groups().view().map_or(GroupId::FIRST, |view| view.own) {
             Arc::new(Topology::of(&handle.status()))
         } else {
             handle.topology(group).unwrap_or_default()
@@ -111,8 +135,8 @@ impl SharedState {
     }
 
     /// The host and port at which the last known leader of `group` serves `slot`.
-    pub fn group_address(&self, group: GroupId, slot: Slot, per_core_port: bool, is_tls: bool) -> Option<(String, u16)> {
-        let members = self.group_topology(group);
+    fn leader_address(&self, group: GroupId, slot: Slot, per_core_port: bool, is_tls: bool) -> Option<(String, u16)> {
+        let members = self.topology(group);
         let leader = members.last_leader()?;
         let Address { host, port } = if per_core_port {
             Address::of_core(leader, topology::slot_map(leader).core_of(slot))
@@ -120,5 +144,23 @@ impl SharedState {
             Address::of_member(leader, is_tls)
         };
         Some((host, port))
+    }
+}
+
+impl<T: Node> Node for Arc<T> {
+    fn groups(&self) -> &Groups {
+        T::groups(self)
+    }
+
+    fn replica_set(&self) -> &ReplicaSet {
+        T::replica_set(self)
+    }
+
+    fn latest_settings(&self, known: &Arc<Settings>) -> Arc<Settings> {
+        T::latest_settings(self, known)
+    }
+
+    fn is_archiving(&self) -> bool {
+        T::is_archiving(self)
     }
 }

@@ -39,24 +39,30 @@ pub(super) enum Operation {
 
 /// What a plan needs to know about one core, apart from its memory.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Profile {
+pub(crate) struct Profile {
     /// Whether `maxmemory-policy` frees memory.
-    pub(super) evicts: bool,
+    pub(crate) evicts: bool,
     /// Estimated requests per second, for all partitions.
-    pub(super) loads: Vec<f32>,
+    pub(crate) loads: Vec<f32>,
     /// The number of samples behind these estimates.
-    pub(super) samples: f32,
+    pub(crate) samples: f32,
     /// The clients that may not follow `MOVED`, and the addresses of a few.
-    pub(super) plain_clients: u64,
-    pub(super) addresses: Vec<String>,
+    pub(crate) plain_clients: u64,
+    pub(crate) addresses: Vec<String>,
 }
 
 /// One core's reply to a request for every core.
 #[derive(Serialize, Deserialize)]
-pub(super) struct CoreReply<T> {
+pub(crate) struct CoreReply<T> {
     /// The first partition of the next core.
-    pub(super) next: u16,
-    pub(super) value: T,
+    next: u16,
+    value: T,
+}
+
+impl<T: Serialize> CoreReply<T> {
+    pub(crate) fn encode(next: u16, value: T) -> Vec<u8> {
+        encode(&CoreReply { next, value })
+    }
 }
 
 impl Operation {

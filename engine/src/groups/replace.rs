@@ -4,8 +4,7 @@
 //! the map, and no call for the replacement can reach it. The first group needs [`replace_first`].
 
 use super::operations::{self, Operation};
-use super::{read_map, replace_first};
-use crate::shared_state::SharedState;
+use super::{Node, read_map, replace_first};
 use futures_util::future::select;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use persistence::records::cluster_map::{ClusterMap, Group, GroupState, View};
@@ -114,14 +113,14 @@ pub(super) async fn claim_partitions(network: &Network, own: GroupId, term: u64)
 /// Runs once in each process, which does not serve as the leader meanwhile. Asks the other groups whether this one was removed while
 /// the node was down. If none answers, the group serves, because it must not depend on them. A first group that was replaced learns
 /// of it from the replication shard, before these calls can end.
-pub(super) async fn check_membership(network: Network, shared: Arc<SharedState>, view: Arc<View>) {
+pub(super) async fn check_membership(network: Network, node: impl Node, view: Arc<View>) {
     let (network, own) = (&network, view.own);
     let query = |group| async move { (group, Operation::WasRemoved(own).send::<bool>(network, group).await) };
     let check = async {
         let mut answers: FuturesUnordered<_> = view.map.joined_groups().map(|group| group.id).filter(|id| *id != own).map(query).collect();
         while let Some(answer) = answers.next().await {
             match answer {
-                (_, Ok(true)) => return shared.groups.was_removed.store(true, SeqCst),
+                (_, Ok(true)) => return node.groups().was_removed.store(true, SeqCst),
                 (GroupId::FIRST, Ok(false)) => return,
                 _ => {}
             }
@@ -135,6 +134,6 @@ pub(super) async fn check_membership(network: Network, shared: Arc<SharedState>,
         check.await;
     };
     select(pin!(check), pin!(network.sleep(CHECK_TIMEOUT))).await;
-    shared.groups.is_checked.store(true, SeqCst);
-    shared.groups.version.fetch_add(1, SeqCst);
+    node.groups().is_checked.store(true, SeqCst);
+    node.groups().version.fetch_add(1, SeqCst);
 }

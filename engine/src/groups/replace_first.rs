@@ -3,10 +3,10 @@
 //! The first group's number is fixed, so the cluster gets a new identity instead, which cuts the lost group off. Once one surviving
 //! group has logged that identity and the founder, the founder leads and completes the rest, also after a restart.
 
+use super::Node;
 use super::control::{self, Control, Update};
 use super::operations::{self, Operation, SERVICE};
 use super::replace::Replacement;
-use crate::shared_state::SharedState;
 use persistence::records::cluster_map::{ClusterMap, Group, GroupState, Move};
 use replication::{CallError, Directory, GroupId, Network};
 use serde::de::DeserializeOwned;
@@ -115,13 +115,13 @@ pub(super) async fn request(network: &Network, replacement: &Replacement) -> Res
 }
 
 /// On the leader of a group that has no current map, logs one if this is the replacement of the first group.
-pub(super) async fn rebuild(network: &Network, shared: &SharedState, term: u64) {
+pub(super) async fn rebuild(network: &Network, node: &dyn Node, term: u64) {
     let mut last_error = None;
-    while shared.groups.view().is_none_or(|view| view.map.id == 0) {
-        match network.directory().zip(shared.cluster_status()) {
-            Some((directory, _)) if directory.own != GroupId::FIRST => return,
-            Some((directory, status)) => {
-                let error = install(network, &directory, status.id.0, term).await.err();
+    while node.groups().view().is_none_or(|view| view.map.id == 0) {
+        match network.directory() {
+            Some(directory) if directory.own != GroupId::FIRST => return,
+            Some(directory) => {
+                let error = install(network, &directory, node.handle().status().id.0, term).await.err();
                 if let Some(error) = error.as_ref().filter(|_| error != last_error) {
                     tracing::warn!("cannot take over as the first group yet: {error}");
                 }

@@ -1,6 +1,6 @@
 //! Formats the cluster map as JSON, `INFO` fields and metrics.
 
-use crate::shared_state::SharedState;
+use super::Node;
 use persistence::records::cluster_map::{ClusterMap, Group};
 use replication::{GroupId, Member};
 use serde_json::{Value, json};
@@ -8,10 +8,10 @@ use std::io::Write;
 use telemetry::prometheus::{Sample, Scrape, catalog};
 
 /// Describes `map` with what this node knows about the members.
-pub(crate) fn summary(shared: &SharedState, map: &ClusterMap) -> Value {
+pub(crate) fn summary(node: &dyn Node, map: &ClusterMap) -> Value {
     let member = |Member { id, info, role, health, .. }: &Member| json!({ "id": id, "client_address": info.client_address, "peer_address": info.peer_address, "role": role, "health": health });
     let group = |group: &Group| {
-        let topology = shared.group_topology(group.id);
+        let topology = node.topology(group.id);
         json!({
             "id": group.id,
             "name": group.name,
@@ -22,7 +22,7 @@ pub(crate) fn summary(shared: &SharedState, map: &ClusterMap) -> Value {
         })
     };
     json!({
-        "own": shared.groups.view().map(|view| view.own),
+        "own": node.groups().view().map(|view| view.own),
         "epoch": map.epoch,
         "groups": map.groups.iter().map(group).collect::<Value>(),
         "owners": map.owners,
@@ -35,21 +35,21 @@ pub(crate) fn summary(shared: &SharedState, map: &ClusterMap) -> Value {
     })
 }
 
-pub(crate) fn info(shared: &SharedState, text: &mut Vec<u8>) {
-    let Some(view) = shared.groups.view() else { return };
-    let is_removed = u8::from(shared.groups.has_left(&view));
+pub(crate) fn info(node: &dyn Node, text: &mut Vec<u8>) {
+    let Some(view) = node.groups().view() else { return };
+    let is_removed = u8::from(node.groups().has_left(&view));
     let _ = write!(text, "sharding_own_group:{}\r\nsharding_own_group_removed:{is_removed}\r\n", view.map.name(view.own));
     for (index, Group { id, name, .. }) in view.map.groups.iter().enumerate() {
-        let (up, partitions) = (u8::from(shared.group_topology(*id).is_available), view.map.partitions_of(*id).count());
+        let (up, partitions) = (u8::from(node.topology(*id).is_available), view.map.partitions_of(*id).count());
         let _ = write!(text, "sharding_group{index}:name={name},up={up},partitions={partitions}\r\n");
     }
 }
 
-pub(crate) fn metrics(shared: &SharedState, out: &mut Scrape) {
-    let Some(view) = shared.groups.view() else { return };
+pub(crate) fn metrics(node: &dyn Node, out: &mut Scrape) {
+    let Some(view) = node.groups().view() else { return };
     let series =
         |sample: &dyn Fn(GroupId) -> Sample| view.map.groups.iter().map(|group| (vec![group.name.clone()], sample(group.id))).collect();
-    out.add_series(catalog::GROUP_UP, series(&|group| shared.group_topology(group).is_available.into()));
+    out.add_series(catalog::GROUP_UP, series(&|group| node.topology(group).is_available.into()));
     out.add_series(catalog::GROUP_PARTITIONS, series(&|group| (view.map.partitions_of(group).count() as u64).into()));
     out.add(catalog::PARTITION_MOVES_REMAINING, (view.map.pending.len() + view.map.active.len()) as u64);
 }

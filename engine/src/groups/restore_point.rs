@@ -3,8 +3,7 @@
 //! Every group pauses, and only then does each log a marker and resume. A write before any marker therefore cannot depend on a write
 //! after another. The first group finally logs the list of markers, so a point that was not completed leaves no trace there.
 
-use super::read_map;
-use crate::shared_state::SharedState;
+use super::{Node, read_map};
 use config::settings::Settings;
 use config::settings::extended::RESTORE_POINT_EVERY_S;
 use futures_util::future::{join_all, try_join_all};
@@ -19,14 +18,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Creates a point, and returns it with the groups in the order of its markers. With `is_for_backup`, each
 /// leader keeps the files that lead up to its marker for [`replication::offline::Marker::RETENTION`].
-pub(super) async fn create(
-    network: &Network,
-    shared: &SharedState,
-    is_for_backup: bool,
-) -> Result<(RestorePoint, Vec<GroupId>), CallError> {
+pub(super) async fn create(network: &Network, node: &dyn Node, is_for_backup: bool) -> Result<(RestorePoint, Vec<GroupId>), CallError> {
     let map = read_map(network).await?;
-    if let Some(group) = map.groups.iter().find(|group| group.state != GroupState::Serving || !shared.group_topology(group.id).is_available)
-    {
+    if let Some(group) = map.groups.iter().find(|group| group.state != GroupState::Serving || !node.topology(group.id).is_available) {
         return Err(CallError::Unavailable(format!("group '{}' has no reachable leader, or has not finished joining", group.name)));
     }
     let (groups, id) = (group_ids(&map), network.random());
@@ -51,20 +45,20 @@ fn group_ids(map: &ClusterMap) -> Vec<GroupId> {
 }
 
 /// The task of the first group's leader. It does nothing unless that node backs up or archives.
-pub(super) async fn create_periodically(network: &Network, shared: &SharedState, mut settings: Arc<Settings>) {
+pub(super) async fn create_periodically(network: &Network, node: &dyn Node, mut settings: Arc<Settings>) {
     let (mut waited_s, mut last_error) = (0, None);
-    while shared.groups.view().is_some_and(|view| view.own == GroupId::FIRST) {
+    while node.groups().view().is_some_and(|view| view.own == GroupId::FIRST) {
         network.sleep(POLL_INTERVAL).await;
-        settings = shared.settings.get(&settings);
+        settings = node.latest_settings(&settings);
         waited_s += 1;
-        let is_backed_up = shared.groups.backups.is_enabled() || shared.archive.stats().is_some();
+        let is_backed_up = node.groups().backups.is_enabled() || node.is_archiving();
         if !is_backed_up
             || !(1..=waited_s).contains(&RESTORE_POINT_EVERY_S.get::<u64>(&settings))
-            || shared.feature_level() < FeatureLevel::V4
+            || node.feature_level() < FeatureLevel::V4
         {
             continue;
         }
-        let error = create(network, shared, false).await.err();
+        let error = create(network, node, false).await.err();
         if let Some(error) = error.as_ref().filter(|_| error != last_error) {
             tracing::warn!("cannot create a restore point: {error}");
         }

@@ -1,8 +1,7 @@
 //! The background work of a group's leader. It ends with the term.
 
 use super::control::{Control, Update, Version};
-use super::{replace, replace_first, restore_point, update_map};
-use crate::shared_state::SharedState;
+use super::{Node, replace, replace_first, restore_point, update_map};
 use config::settings::Settings;
 use futures_util::future::{LocalBoxFuture, join_all};
 use persistence::records::cluster_map::GroupState;
@@ -12,16 +11,16 @@ use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Runs once per term, from the moment that the leader has a map or waits for one.
-pub(super) async fn start(network: Network, shared: Arc<SharedState>, settings: Arc<Settings>, term: u64) {
+/// Runs once per term, from the moment that the leader has a map or waits for one. `coordinator` carries out the planned moves.
+pub(crate) async fn run(network: &Network, node: &dyn Node, settings: Arc<Settings>, term: u64, coordinator: impl Future<Output = ()>) {
     if settings.joins_cluster() {
-        network.during_term(term, replace_first::rebuild(&network, &shared, term)).await;
+        network.during_term(term, replace_first::rebuild(network, node, term)).await;
     }
     let tasks: [LocalBoxFuture<'_, ()>; _] = [
-        Box::pin(copy_definitions(&network, term)),
-        Box::pin(maintain_map(&network, &shared, term)),
-        Box::pin(restore_point::create_periodically(&network, &shared, settings)),
-        Box::pin(crate::moves::coordinator::run(&network, &shared)),
+        Box::pin(copy_definitions(network, term)),
+        Box::pin(maintain_map(network, node, term)),
+        Box::pin(restore_point::create_periodically(network, node, settings)),
+        Box::pin(coordinator),
     ];
     network.during_term(term, async { drop(join_all(tasks).await) }).await;
 }
@@ -62,12 +61,12 @@ async fn copy_next(network: &Network, term: u64, known: Version) -> Result<Versi
 }
 
 /// Keeps this group's entry current. The first group also removes drained groups.
-async fn maintain_map(network: &Network, shared: &SharedState, term: u64) {
+async fn maintain_map(network: &Network, node: &dyn Node, term: u64) {
     let mut has_claimed = false;
     loop {
         network.next_tick().await;
-        let Some((view, status)) = shared.groups.view().zip(shared.cluster_status()) else { continue };
-        let (is_first, peers) = (view.own == GroupId::FIRST, peers(&status));
+        let Some(view) = node.groups().view() else { continue };
+        let (is_first, peers) = (view.own == GroupId::FIRST, peers(&node.handle().status()));
         let has_joined = view.own == network.group().unwrap_or(GroupId::FIRST) && (is_first || view.map.id != 0);
         let is_outdated = view.map.group(view.own).is_some_and(|group| group.state != GroupState::Serving || group.peers != peers);
         let has_drained = is_first && !view.map.is_moving() && view.map.groups.iter().any(|group| group.is_draining);
@@ -91,6 +90,6 @@ async fn maintain_map(network: &Network, shared: &SharedState, term: u64) {
     }
 }
 
-pub(crate) fn peers(status: &Status) -> Vec<String> {
+pub(super) fn peers(status: &Status) -> Vec<String> {
     status.members.iter().map(|member| member.info.peer_address.clone()).collect()
 }

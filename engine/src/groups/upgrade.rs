@@ -1,8 +1,7 @@
 //! Raises the feature level of a replica set or sharded cluster, once every member supports it. See `docs/internals/upgrades.md`.
 
 use super::control::{Control, decode};
-use super::read_map;
-use crate::shared_state::SharedState;
+use super::{Node, read_map};
 use futures_util::future::try_join_all;
 use replication::{CallError, Encoding, GroupId, Handle, Member, Network};
 use rkyv::{Archive, Deserialize, Serialize};
@@ -72,8 +71,8 @@ async fn query_support(network: &Network, group: GroupId, name: &str) -> Result<
 }
 
 /// Reports the level in use and what each member supports. Unless it is a dry run, raises the level to this node's highest.
-pub(crate) async fn finalize(network: &Network, shared: &SharedState, is_dry_run: bool) -> Result<Value, CallError> {
-    let map = if shared.groups.view().is_some() { Some(read_map(network).await?) } else { None };
+pub(crate) async fn finalize(network: &Network, node: &dyn Node, is_dry_run: bool) -> Result<Value, CallError> {
+    let map = if node.groups().view().is_some() { Some(read_map(network).await?) } else { None };
     let groups: Vec<(GroupId, String)> = match &map {
         Some(map) => map.groups.iter().map(|group| (group.id, format!("group '{}'", group.name))).collect(),
         None => vec![(GroupId::FIRST, "the replica set".to_owned())],

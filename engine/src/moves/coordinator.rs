@@ -1,8 +1,7 @@
 //! The task on the first group's leader that runs the planned moves, one at a time. All its state is in the cluster map.
 
 use super::protocol::{Call, Endpoint, Outcome};
-use crate::groups::{read_map, update_map};
-use crate::shared_state::SharedState;
+use crate::groups::{Groups, read_map, update_map};
 use persistence::records::cluster_map::{ClusterMap, Move, Planned};
 use replication::{CallError, GroupId, Network};
 use std::time::Duration;
@@ -10,9 +9,9 @@ use std::time::Duration;
 /// The pause after an aborted move. Each attempt changes the map twice.
 const BACKOFF: Duration = Duration::from_millis(500);
 
-pub(crate) async fn run(network: &Network, shared: &SharedState) {
+pub(crate) async fn run(network: &Network, groups: &Groups) {
     loop {
-        let has_work = shared.groups.view().is_some_and(|view| view.own == GroupId::FIRST && view.map.is_moving());
+        let has_work = groups.view().is_some_and(|view| view.own == GroupId::FIRST && view.map.is_moving());
         if has_work && let Err(error) = run_plan(network).await {
             tracing::debug!("the rebalance is waiting: {error}");
         }

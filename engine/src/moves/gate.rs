@@ -3,17 +3,13 @@
 //! Each core has a table of the partitions that it may admit requests for. The table changes only between batches, and is empty while
 //! the group serves everything.
 
-use super::Moves;
-use crate::moves::Status;
-use crate::net::connection::{Modes, Stalls};
-use crate::runtime::core::Core;
-use crate::txn::multi::may_read_undeclared_keys;
-use crate::txn::scheduler::named_keys;
+use super::{Moves, SharedMoves, Status};
+use crate::groups::{Groups, Node};
 use base::request::Request;
-use netio::{ConnId, Kernel, MonotonicNs};
+use netio::{ConnId, MonotonicNs};
 use replication::GroupId;
 use shards::command::properties::{Action, NamespaceAction, properties_of};
-use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, sort};
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, keys_of, sort};
 use shards::key::PARTITION_COUNT;
 use shards::stores::ServiceCommand;
 use shards::wire::Args;
@@ -51,6 +47,30 @@ pub(super) struct Gate {
     held_clients: Vec<ConnId>,
 }
 
+/// What changed when the gate was brought up to date.
+#[derive(Default)]
+pub(crate) struct GateChange {
+    /// The group has just stopped serving all partitions, whatever its ownership records say.
+    pub(crate) is_newly_fenced: bool,
+    /// Some partition went from being served, held or redirected to another of these.
+    pub(crate) affects_admission: bool,
+}
+
+/// What the gate needs to know about a connection.
+pub(crate) struct Session<'a, W> {
+    pub(crate) is_authenticated: bool,
+    pub(crate) is_gateway: bool,
+    pub(crate) uses_per_core_port: bool,
+    pub(crate) is_tls: bool,
+    /// The queued commands of a transaction that may still execute, and the slots of its watched keys.
+    pub(crate) transaction: Option<(&'a [Request], W)>,
+}
+
+/// A core's connections. Admission looks one up only while some partition is not served here.
+pub(crate) trait Sessions {
+    fn session(&self, id: ConnId) -> Option<Session<'_, impl Iterator<Item = Slot>>>;
+}
+
 impl Gate {
     #[inline]
     fn admission(&self, slot: Slot) -> Admission {
@@ -60,7 +80,7 @@ impl Gate {
     /// Checks a command that uses keys which it does not name.
     fn check_reach(&self, number: u16, args: Args<'_>) -> Result<(), &'static str> {
         let command = COMMANDS_BY_NUMBER[usize::from(number)];
-        if command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS) && sort::names_by_pattern(args) {
+        if sorts_by_pattern(number, args) {
             return Err(SORT_PATTERN);
         }
         let writes_everywhere = (command.spread == Spread::Everywhere && command.flags.has(Flags::WRITE))
@@ -94,46 +114,39 @@ impl Moves {
     pub(crate) fn on_map_changed(&mut self) {
         self.gate.version = None;
     }
-}
 
-/// The slots of a command's keys, or of its store.
-fn slots(number: u16, args: Args<'_>) -> impl Iterator<Item = Slot> {
-    let command = COMMANDS_BY_NUMBER[usize::from(number)];
-    let store = ServiceCommand::of(command).filter(|_| command.spread != Spread::Everywhere).map(|service| service.slot(args));
-    named_keys(number, args).map(Slot::of).chain(store)
-}
-
-impl<K: Kernel> Core<K> {
-    /// Whether this core admits requests for a partition while its node leads.
-    pub fn serves_partition(&self, partition: PartitionId) -> bool {
-        let gate = &self.moves.gate;
-        let is_current = !self.groups.awaits_map() && gate.version.is_some();
-        is_current && gate.table.get(usize::from(partition.0)).is_none_or(|admission| *admission == Admission::Serve)
+    /// Whether the gate is up to date with the cluster map, and admits requests for a partition.
+    pub(crate) fn serves_partition(&self, partition: PartitionId) -> bool {
+        self.gate.version.is_some() && self.gate.table.get(usize::from(partition.0)).is_none_or(|admission| *admission == Admission::Serve)
     }
 
-    pub(super) fn poll_partition_gate(&mut self) {
-        let version = Some(self.shared.moves.version.load(SeqCst));
-        if std::mem::replace(&mut self.moves.gate.version, version) != version {
-            self.rebuild_partition_gate();
-        } else if self.moves.gate.hold_until.take_if(|until| *until <= self.now.monotonic).is_none() {
-            return;
+    /// Brings the gate up to date. After any result, the caller must resume [`Moves::take_held_clients`].
+    #[inline]
+    pub(crate) fn poll_gate(&mut self, shared: &SharedMoves, groups: &Groups, now: MonotonicNs) -> Option<GateChange> {
+        let version = Some(shared.version.load(SeqCst));
+        if std::mem::replace(&mut self.gate.version, version) != version {
+            return Some(self.rebuild_gate(shared, groups, now));
         }
-        std::mem::take(&mut self.moves.gate.held_clients).into_iter().for_each(|id| self.unstall(id, Stalls::PAUSE));
+        self.gate.hold_until.take_if(|until| *until <= now).map(|_| GateChange::default())
+    }
+
+    pub(crate) fn take_held_clients(&mut self) -> Vec<ConnId> {
+        std::mem::take(&mut self.gate.held_clients)
     }
 
     #[cold]
-    fn rebuild_partition_gate(&mut self) {
-        let Some(view) = self.shared.groups.view() else { return };
-        let gate = &mut self.moves.gate;
+    fn rebuild_gate(&mut self, shared: &SharedMoves, groups: &Groups, now: MonotonicNs) -> GateChange {
+        let Some(view) = groups.view() else { return GateChange::default() };
+        let gate = &mut self.gate;
         gate.is_first_group = view.own == GroupId::FIRST;
-        let has_left = self.shared.groups.has_left(&view);
+        let has_left = groups.has_left(&view);
         let was_fenced = std::mem::replace(&mut gate.is_fenced, has_left || view.map.is_joining(view.own));
         let is_newly_fenced = gate.is_fenced && !was_fenced;
         gate.table.resize(usize::from(PARTITION_COUNT), Admission::Serve);
-        let mut has_changed = false;
+        let mut affects_admission = false;
         for (admission, partition) in gate.table.iter_mut().zip((0..).map(PartitionId)) {
             let mapped = view.map.owners[usize::from(partition.0)];
-            let new = match self.shared.moves.status(partition) {
+            let new = match shared.status(partition) {
                 _ if gate.is_fenced && mapped != view.own => Admission::Redirect(mapped),
                 // The view is outdated, and the first group knows the new owner.
                 _ if has_left => Admission::Redirect(GroupId::FIRST),
@@ -145,72 +158,68 @@ impl<K: Kernel> Core<K> {
             };
             let old = std::mem::replace(admission, new);
             if new == Admission::Hold && old != new {
-                gate.hold_until = Some(MonotonicNs(self.now.monotonic.0 + HOLD_NS_MAX));
+                gate.hold_until = Some(MonotonicNs(now.0 + HOLD_NS_MAX));
             }
-            has_changed |= old != new && !matches!((old, new), (Admission::Redirect(_), Admission::Redirect(_)));
+            affects_admission |= old != new && !matches!((old, new), (Admission::Redirect(_), Admission::Redirect(_)));
         }
         if gate.table.iter().all(|admission| *admission == Admission::Serve) {
             gate.table.clear();
         }
-        if is_newly_fenced {
-            self.invalidate_all();
-        }
-        if has_changed {
-            self.retry_unserved_waits();
-            // The PSYNC stream cannot express a move, so its replicas need a full sync.
-            self.replication.invalidate_backlog();
-            let replicas: Vec<ConnId> = self.clients.iter().filter(|conn| conn.modes.has(Modes::REPLICA)).map(|conn| conn.id).collect();
-            replicas.into_iter().for_each(|id| self.close(id));
-        }
-    }
-
-    /// Sends the blocked clients that the gate would not admit through it again. Returns whether there were any.
-    pub(super) fn retry_unserved_waits(&mut self) -> bool {
-        let unserved = self.blocked.clients_where(|request| !self.moves.admits(request));
-        unserved.iter().for_each(|id| self.retry_wait(*id));
-        !unserved.is_empty()
+        GateChange { is_newly_fenced, affects_admission }
     }
 
     /// Whether a resolved request must wait for a move. The caller then stalls the connection.
-    pub(crate) fn waits_for_move(&mut self, id: ConnId, request: &Request) -> bool {
-        let waits = self.moves.gate.hold_until.is_some() && self.check_partitions(id, request) == Err(TRY_AGAIN);
-        self.moves.gate.held_clients.extend(waits.then_some(id));
+    #[inline]
+    pub(crate) fn holds(&mut self, clients: &impl Sessions, id: ConnId, request: &Request) -> bool {
+        let waits = self.gate.hold_until.is_some() && self.is_restricted() && self.check_partitions(clients, id, request) == Err(TRY_AGAIN);
+        if waits {
+            self.gate.held_clients.push(id);
+        }
         waits
     }
 
     /// The error for a request that uses a partition which is not served here.
-    pub(crate) fn partition_error(&self, id: ConnId, request: &Request) -> Option<Cow<'static, str>> {
-        match self.check_partitions(id, request) {
-            Ok(redirect) => redirect.map(|(group, slot)| self.moved_error(id, group, slot)),
+    #[inline]
+    pub(crate) fn partition_error(
+        &self,
+        node: &dyn Node,
+        clients: &impl Sessions,
+        id: ConnId,
+        request: &Request,
+    ) -> Option<Cow<'static, str>> {
+        if !self.is_restricted() {
+            return None;
+        }
+        match self.check_partitions(clients, id, request).transpose()? {
+            Ok((group, slot)) => Some(moved_error(node, &clients.session(id)?, group, slot)),
             Err(error) => Some(error.into()),
         }
     }
 
     /// In a sharded cluster, a follower's redirection to its leader. The gateway finds the leader by itself.
-    pub(crate) fn leader_redirect(&self, id: ConnId, request: &Request) -> Option<Cow<'static, str>> {
-        self.clients.get(id).filter(|conn| self.moves.is_restricted() && !conn.is_gateway())?;
-        Some(self.moved_error(id, self.shared.groups.view()?.own, slots(request.command, request.args()).next()?))
-    }
-
-    fn moved_error(&self, id: ConnId, group: GroupId, slot: Slot) -> Cow<'static, str> {
-        let conn = self.clients.get(id);
-        let (is_per_core, is_tls) = conn.map(|conn| (conn.modes.has(Modes::CLUSTER_PORT), conn.tls.is_some())).unwrap_or_default();
-        let address = self.shared.group_address(group, slot, is_per_core, is_tls);
-        address.map_or(NO_ADDRESS.into(), |(host, port)| format!("MOVED {} {host}:{port}", slot.0).into())
+    pub(crate) fn leader_redirect(
+        &self,
+        node: &dyn Node,
+        clients: &impl Sessions,
+        id: ConnId,
+        request: &Request,
+    ) -> Option<Cow<'static, str>> {
+        let session = self.is_restricted().then(|| clients.session(id))?.filter(|session| !session.is_gateway)?;
+        Some(moved_error(node, &session, node.groups().view()?.own, slots(request.command, request.args()).next()?))
     }
 
     /// Returns the group to redirect to, with the request's first slot.
-    fn check_partitions(&self, id: ConnId, request: &Request) -> Result<Option<(GroupId, Slot)>, &'static str> {
-        let gate = &self.moves.gate;
-        let Some(conn) = self.clients.get(id).filter(|conn| self.moves.is_restricted() && conn.authenticated) else { return Ok(None) };
+    #[inline(never)]
+    fn check_partitions(&self, clients: &impl Sessions, id: ConnId, request: &Request) -> Result<Option<(GroupId, Slot)>, &'static str> {
+        let gate = &self.gate;
+        let Some(session) = clients.session(id).filter(|session| session.is_authenticated) else { return Ok(None) };
         // Queued commands also count for one that cannot be queued, to tell CROSSSLOT from MOVED.
         let is_exec = properties_of(request.command).action == Action::Exec;
-        let multi = conn.multi.as_ref().filter(|multi| multi.may_execute() && (is_exec || !self.moves.admits(request)));
-        let requests = || multi.iter().flat_map(|multi| multi.queued()).chain([request]);
+        let (queued, watched) = session.transaction.filter(|_| is_exec || !self.admits(request)).unzip();
+        let requests = || queued.unwrap_or_default().iter().chain([request]);
         requests().try_for_each(|request| gate.check_reach(request.command, request.args()))?;
-        let watched = multi.iter().flat_map(|multi| multi.watched()).map(|watched| Slot::of(&watched.key.1));
         let (mut first, mut is_mixed) = (None, false);
-        for slot in requests().flat_map(|request| slots(request.command, request.args())).chain(watched) {
+        for slot in requests().flat_map(|request| slots(request.command, request.args())).chain(watched.into_iter().flatten()) {
             match gate.admission(slot) {
                 Admission::Hold => return Err(TRY_AGAIN),
                 admission => is_mixed |= first.get_or_insert((admission, slot)).0 != admission,
@@ -225,19 +234,38 @@ impl<K: Kernel> Core<K> {
 
     /// The error for a script's command. Its keys may be undeclared, so this checks their current status. The script has their shard
     /// when the command runs, which keeps them from being frozen before it ends.
-    pub(crate) fn script_partition_error(&self, request: &Request) -> Option<&'static str> {
-        if !self.moves.is_restricted() {
-            return None;
-        }
-        let status = |partition| self.shared.moves.status(partition);
+    #[inline]
+    pub(crate) fn script_error(&self, shared: &SharedMoves, request: &Request) -> Option<&'static str> {
+        (self.is_restricted() && self.uses_foreign_keys(shared, request)).then_some(FOREIGN_KEY)
+    }
+
+    #[inline(never)]
+    fn uses_foreign_keys(&self, shared: &SharedMoves, request: &Request) -> bool {
+        let status = |partition| shared.status(partition);
         let is_foreign = |slot| match status(PartitionId::of(slot)) {
-            _ if self.moves.gate.is_fenced => true,
-            Status::Initial => !self.moves.gate.is_first_group,
+            _ if self.gate.is_fenced => true,
+            Status::Initial => !self.gate.is_first_group,
             Status::Owned | Status::Draining => false,
             Status::Frozen | Status::Moved { .. } => true,
         };
         let misses_frozen = request.empties() && (0..PARTITION_COUNT).any(|partition| status(PartitionId(partition)) == Status::Frozen);
-        (misses_frozen || may_read_undeclared_keys(request) || slots(request.command, request.args()).any(is_foreign))
-            .then_some(FOREIGN_KEY)
+        misses_frozen || sorts_by_pattern(request.command, request.args()) || slots(request.command, request.args()).any(is_foreign)
     }
+}
+
+/// The slots of a command's keys, or of its store.
+fn slots(number: u16, args: Args<'_>) -> impl Iterator<Item = Slot> {
+    let command = COMMANDS_BY_NUMBER[usize::from(number)];
+    let store = ServiceCommand::of(command).filter(|_| command.spread != Spread::Everywhere).map(|service| service.slot(args));
+    keys_of(command, args).map(move |index| Slot::of(args.get(index))).chain(store)
+}
+
+fn sorts_by_pattern(number: u16, args: Args<'_>) -> bool {
+    COMMANDS_BY_NUMBER[usize::from(number)].flags.has(Flags::TOUCHES_ARBITRARY_KEYS) && sort::names_by_pattern(args)
+}
+
+#[inline(never)]
+fn moved_error<W>(node: &dyn Node, session: &Session<'_, W>, group: GroupId, slot: Slot) -> Cow<'static, str> {
+    let address = node.leader_address(group, slot, session.uses_per_core_port, session.is_tls);
+    address.map_or(NO_ADDRESS.into(), |(host, port)| format!("MOVED {} {host}:{port}", slot.0).into())
 }

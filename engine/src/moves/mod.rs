@@ -1,15 +1,21 @@
 //! The data plane of a sharded cluster: serving only this group's partitions, and moving them between groups.
 //!
 //! The `coordinator` and the `sender` are tasks on the replication shard. They keep no state that matters after a crash, and call the
-//! cores, which log every step in `driver`. See `docs/internals/sharding.md`.
+//! cores, which log every step as `source` or `target`. See `docs/internals/sharding.md`.
 
+mod assign;
 pub(crate) mod coordinator;
-mod driver;
+mod drain;
+mod gate;
 mod protocol;
 mod sender;
+mod source;
+mod target;
+mod worker;
 
-pub(crate) use driver::Moves;
+pub(crate) use gate::{Session, Sessions};
 pub(crate) use protocol::SERVICE;
+pub(crate) use worker::{Action, Context, Moves};
 
 use persistence::records::cluster_map::{ClusterMap, View};
 use replication::GroupId;

@@ -1,15 +1,15 @@
 //! The task on the source's leader that carries one partition to its target. It never needs the first group.
 
 use super::protocol::{Call, Chunk, Endpoint, Outcome, decode};
-use crate::shared_state::SharedState;
+use crate::groups::Groups;
 use base::fault_injection::{Bug, planted};
 use replication::{CallError, GroupId, Network};
-use std::sync::{Arc, Weak};
+use std::sync::Weak;
 use std::time::Duration;
 
 const RETRY: Duration = Duration::from_millis(20);
 
-pub(super) struct Sender {
+pub(crate) struct Sender {
     pub(super) partition: u16,
     pub(super) from: GroupId,
     pub(super) to: GroupId,
@@ -18,11 +18,10 @@ pub(super) struct Sender {
     pub(super) token: Weak<u64>,
     /// The [`Call::Begin`] for the target. `None` if an earlier leader froze the partition.
     pub(super) begin: Option<Call>,
-    pub(super) shared: Arc<SharedState>,
 }
 
 impl Sender {
-    pub(super) async fn run(self, network: Network) {
+    pub(crate) async fn run(self, network: Network, groups: &Groups) {
         let Some(token) = self.token.upgrade().map(|token| *token) else { return };
         let [source, target] = [self.from, self.to].map(|group| Endpoint { network: &network, group, partition: self.partition });
         let mut is_in_doubt = self.begin.is_none();
@@ -32,7 +31,7 @@ impl Sender {
         };
         if is_in_doubt && !planted(Bug::MoveAbortedInDoubt) {
             // A target that was declared lost will never serve the partition.
-            let is_lost = || self.shared.groups.view().is_some_and(|view| view.map.was_removed(self.to));
+            let is_lost = || groups.view().is_some_and(|view| view.map.was_removed(self.to));
             let resolve = async || if is_lost() { Ok(false) } else { target.call(&Call::Resolve { epoch: self.epoch }).await };
             match self.retry(&network, resolve).await {
                 Some(true) => outcome = Outcome::Moved,

@@ -1,10 +1,9 @@
 //! The source's steps: reading the partition, freezing it, and releasing or keeping it.
 
-use super::{Response, attempt_is_over};
-use crate::moves::protocol::{Call, Chunk, Outcome, encode};
-use crate::moves::sender::Sender;
-use crate::moves::{MoveMessage, Step};
-use crate::runtime::core::Core;
+use super::protocol::{Call, Chunk, Outcome, encode};
+use super::sender::Sender;
+use super::worker::{Action, Context, Moves, Response, attempt_is_over};
+use super::{MoveMessage, Step};
 use netio::{Kernel, MonotonicNs};
 use persistence::records::cluster_map::Move;
 use persistence::scan_lock::Scanner;
@@ -67,11 +66,20 @@ fn attempt(outgoing: &mut Option<Box<Outgoing>>, token: u64) -> Result<&mut Outg
     outgoing.as_deref_mut().filter(|outgoing| *outgoing.token == token).ok_or_else(attempt_is_over)
 }
 
-impl<K: Kernel> Core<K> {
+impl Moves {
+    /// Counts a core's fence, after everything before it in the request order has executed here. Returns whether the move awaited it.
+    pub(crate) fn count_fence(&mut self, token: u64) -> bool {
+        let Ok(Outgoing { phase: Phase::Draining { missing_fences, .. }, .. }) = attempt(&mut self.outgoing, token) else { return false };
+        *missing_fences -= 1;
+        true
+    }
+}
+
+impl<K: Kernel> Context<'_, K> {
     /// The logged ownership, or the initial one.
     pub(super) fn ownership(&self, partition: PartitionId) -> Ownership {
-        self.executor.shard.partitions().ownership(partition).unwrap_or_else(|| {
-            let is_first = self.shared.groups.view().is_none_or(|view| view.own == GroupId::FIRST);
+        self.shard.partitions().ownership(partition).unwrap_or_else(|| {
+            let is_first = self.groups.view().is_none_or(|view| view.own == GroupId::FIRST);
             Ownership { epoch: 0, state: if is_first { State::Owned } else { State::Moved(GroupId::FIRST.0) } }
         })
     }
@@ -89,7 +97,7 @@ impl<K: Kernel> Core<K> {
             (State::Moved(_), true) => Some(Outcome::Moved),
             (State::Moved(_), false) => Some(Outcome::Refused("the source does not own it".into())),
             (State::Owned, true) => {
-                let last = self.moves.last_outcome.clone().filter(|(last, outcome)| *last == epoch && *outcome != Outcome::Moved);
+                let last = self.state.last_outcome.clone().filter(|(last, outcome)| *last == epoch && *outcome != Outcome::Moved);
                 Some(last.map_or_else(|| attempt_is_over().into(), |(_, outcome)| outcome))
             }
             (State::Owned, false) | (State::Frozen(_), _) => None,
@@ -97,34 +105,33 @@ impl<K: Kernel> Core<K> {
         if outcome.is_some() {
             return Ok(Response::AfterCommit(encode(&outcome, &[])));
         }
-        if self.moves.outgoing.is_none() && ownership.state == State::Owned {
+        if self.state.outgoing.is_none() && ownership.state == State::Owned {
             self.begin_outgoing(partition, to, epoch, Phase::Copying);
-            self.shared.moves.record(Step::Start);
+            self.shared.record(Step::Start);
         }
-        let outgoing = self.moves.outgoing.as_mut().filter(|outgoing| (outgoing.partition, outgoing.epoch) == (partition, epoch));
+        let outgoing = self.state.outgoing.as_mut().filter(|outgoing| (outgoing.partition, outgoing.epoch) == (partition, epoch));
         let outgoing = outgoing.ok_or_else(|| CallError::Unavailable("another move is in progress".into()))?;
         (outgoing.bytes_per_second, outgoing.caller) = (bytes_per_second, Some((responder.clone(), self.now.monotonic)));
         Ok(Response::Deferred)
     }
 
     fn begin_outgoing(&mut self, partition: PartitionId, to: GroupId, epoch: u64, phase: Phase) {
-        let (Some(view), Some(handle)) = (self.shared.groups.view(), self.shared.replica_set.handle()) else { return };
-        let (token, shard) = (Arc::new(self.kernel.entropy()), &self.executor.shard);
+        let Some(view) = self.groups.view() else { return };
+        let (token, shard) = (Arc::new(self.kernel.entropy()), &*self.shard);
         let begin = Call::Begin { epoch, bytes: shard.partition_usage(partition).bytes, databases: shard.db_count() };
         let begin = matches!(phase, Phase::Copying).then_some(begin);
-        let sender =
-            Sender { partition: partition.0, from: view.own, to, epoch, token: Arc::downgrade(&token), begin, shared: self.shared.clone() };
-        handle.spawn(move |network| sender.run(network));
+        let sender = Sender { partition: partition.0, from: view.own, to, epoch, token: Arc::downgrade(&token), begin };
+        self.actions.push(Action::Spawn(sender));
         let outgoing = Outgoing { partition, to, epoch, token, bytes_per_second: 0, phase, export: None, held_since: None, caller: None };
-        self.moves.outgoing = Some(Box::new(outgoing));
+        self.state.outgoing = Some(Box::new(outgoing));
     }
 
     pub(super) fn read_chunk(&mut self, token: u64) -> Result<Response, CallError> {
-        let (outgoing, executor, clock_ms) = (attempt(&mut self.moves.outgoing, token)?, &mut self.executor, self.now.wall.0);
+        let (outgoing, clock_ms) = (attempt(&mut self.state.outgoing, token)?, self.now.wall.0);
         let log = self.wal.replicated_mut();
-        if outgoing.export.is_none() && matches!(outgoing.phase, Phase::Copying) && executor.turnstile.enter(Scanner::Move) {
-            outgoing.export = Some(Export::begin(&mut executor.shard, outgoing.partition, clock_ms));
-            log.begin_tail(outgoing.partition, &executor.journal);
+        if outgoing.export.is_none() && matches!(outgoing.phase, Phase::Copying) && self.scan_lock.enter(Scanner::Move) {
+            outgoing.export = Some(Export::begin(self.shard, outgoing.partition, clock_ms));
+            log.begin_tail(outgoing.partition, self.journal);
         }
         let Some((export, tail)) = outgoing.export.as_mut().zip(log.tail()) else {
             return Ok(Response::Now(encode(&Chunk { clock_ms, is_caught_up: false, duration_ns: SCAN_RETRY_NS }, &[])));
@@ -141,46 +148,36 @@ impl<K: Kernel> Core<K> {
             0 => (0, SNAPSHOT_CHUNK_BYTES as usize),
             rate => (rate, (rate / 10).clamp(1, SNAPSHOT_CHUNK_BYTES) as usize),
         };
-        let bytes = export.read(&mut executor.shard, bytes_max);
+        let bytes = export.read(self.shard, bytes_max);
         if !export.is_scanning() {
-            executor.turnstile.leave(Scanner::Move);
+            self.scan_lock.leave(Scanner::Move);
         }
         let bytes = bytes.map_err(|_| CallError::Unavailable("a database was flushed or swapped during the copy".into()))?;
-        self.shared.moves.record(Step::Read);
-        self.shared.moves.sent_bytes.fetch_add(bytes.len() as u64, Relaxed);
+        self.shared.record(Step::Read);
+        self.shared.sent_bytes.fetch_add(bytes.len() as u64, Relaxed);
         let duration_ns = (bytes.len() as u64 * 1_000_000_000).checked_div(rate).unwrap_or(0);
         Ok(Response::Now(encode(&Chunk { clock_ms, is_caught_up: export.is_caught_up(), duration_ns }, &bytes)))
     }
 
     pub(super) fn begin_freeze(&mut self, token: u64, responder: &Responder) -> Result<Response, CallError> {
-        let outgoing = attempt(&mut self.moves.outgoing, token)?;
+        let outgoing = attempt(&mut self.state.outgoing, token)?;
         if !matches!(outgoing.phase, Phase::Copying) {
             return Err(attempt_is_over());
         }
         outgoing.phase = Phase::Draining { missing_fences: self.placement.core_count(), responder: responder.clone() };
         outgoing.held_since = Some(self.now.monotonic);
-        self.executor.shard.suspend_stores(outgoing.partition);
+        self.shard.suspend_stores(outgoing.partition);
         self.publish_ownership();
-        self.send_to_all_cores(MoveMessage::Drain(token));
-        self.shared.moves.record(Step::Drain);
+        self.actions.push(Action::Broadcast(MoveMessage::Drain(token)));
+        self.shared.record(Step::Drain);
         Ok(Response::Deferred)
     }
 
-    /// Counts a core's fence, after everything before it in the request order has executed here.
-    pub(crate) fn on_fence(&mut self, token: u64) {
-        if let Ok(Outgoing { phase: Phase::Draining { missing_fences, .. }, .. }) = attempt(&mut self.moves.outgoing, token) {
-            *missing_fences -= 1;
-            if self.transfer.is_available() {
-                self.advance_moves();
-            }
-        }
-    }
-
     pub(super) fn advance_outgoing(&mut self) {
-        if self.moves.needs_recovery {
+        if self.state.needs_recovery {
             self.resume_frozen();
         }
-        let (Some(outgoing), now) = (&mut self.moves.outgoing, self.now.monotonic) else { return };
+        let (Some(outgoing), now) = (&mut self.state.outgoing, self.now.monotonic) else { return };
         if let Some((responder, _)) = outgoing.caller.take_if(|(_, since)| now.since(*since) >= POLL_NS) {
             responder.send(Ok(encode(&None::<Outcome>, &[])));
         }
@@ -195,12 +192,12 @@ impl<K: Kernel> Core<K> {
             Phase::Draining { missing_fences: 0, responder } => {
                 let (responder, Outgoing { partition, to, epoch, .. }) = (responder.clone(), &**outgoing);
                 let (partition, frozen) = (*partition, Ownership { epoch: *epoch, state: State::Frozen(to.0) });
-                outgoing.phase = Phase::Frozen { stores_digest: Some(self.executor.shard.stores_digest(partition)) };
+                outgoing.phase = Phase::Frozen { stores_digest: Some(self.shard.stores_digest(partition)) };
                 // Eviction may still change this copy, but no client can see that unless the move is aborted.
-                self.wal.replicated_mut().end_tail(&self.executor.journal);
+                self.wal.replicated_mut().end_tail(self.journal);
                 self.log_step(partition, Change::Set(frozen));
-                self.shared.moves.record(Step::Freeze);
-                self.respond_when_committed(responder, Ok(encode(&(), &[])));
+                self.shared.record(Step::Freeze);
+                self.actions.push(Action::RespondWhenCommitted(responder, encode(&(), &[])));
             }
             Phase::Draining { .. } if outgoing.held_since.is_some_and(|since| now.since(since) >= DRAIN_NS_MAX) => {
                 self.end_outgoing(Outcome::Interrupted("a slow command delayed the freeze".into()));
@@ -212,18 +209,18 @@ impl<K: Kernel> Core<K> {
     /// Asks the target about a partition that an earlier leader froze.
     fn resume_frozen(&mut self) {
         let frozen = self.placement.partitions_of(self.id).map(PartitionId).find_map(|partition| {
-            let Ownership { epoch, state: State::Frozen(to) } = self.executor.shard.partitions().ownership(partition)? else { return None };
+            let Ownership { epoch, state: State::Frozen(to) } = self.shard.partitions().ownership(partition)? else { return None };
             Some((partition, GroupId(to), epoch))
         });
         if let Some((partition, to, epoch)) = frozen {
             self.begin_outgoing(partition, to, epoch, Phase::Frozen { stores_digest: None });
-            self.executor.shard.suspend_stores(partition);
+            self.shard.suspend_stores(partition);
         }
-        self.moves.needs_recovery = frozen.is_some() && self.moves.outgoing.is_none();
+        self.state.needs_recovery = frozen.is_some() && self.state.outgoing.is_none();
     }
 
     pub(super) fn finish_move(&mut self, token: u64, outcome: Outcome) -> Result<Response, CallError> {
-        attempt(&mut self.moves.outgoing, token)?;
+        attempt(&mut self.state.outgoing, token)?;
         self.end_outgoing(outcome);
         Ok(Response::Now(encode(&(), &[])))
     }
@@ -240,30 +237,30 @@ impl<K: Kernel> Core<K> {
         };
         self.log_step(partition, Change::Set(Ownership { epoch, state }));
         self.publish_ownership();
-        let (stats, held_ns) = (&self.shared.moves, held_since.map_or(0, |since| self.kernel.precise_now().monotonic.since(since)));
+        let (stats, held_ns) = (self.shared, held_since.map_or(0, |since| self.kernel.precise_now().monotonic.since(since)));
         stats.record(step);
         stats.frozen_ns_total.fetch_add(held_ns, Relaxed);
         stats.frozen_ns_max.fetch_max(held_ns, Relaxed);
         if let Some((responder, _)) = caller {
-            self.respond_when_committed(responder, Ok(encode(&Some(&outcome), &[])));
+            self.actions.push(Action::RespondWhenCommitted(responder, encode(&Some(&outcome), &[])));
         }
-        self.moves.last_outcome = Some((epoch, outcome));
+        self.state.last_outcome = Some((epoch, outcome));
     }
 
     pub(super) fn cancel_outgoing(&mut self, partition: PartitionId) {
-        if self.moves.outgoing.as_ref().is_some_and(|outgoing| outgoing.partition == partition) {
+        if self.state.outgoing.as_ref().is_some_and(|outgoing| outgoing.partition == partition) {
             self.take_outgoing();
         }
     }
 
     /// Ends the attempt without logging anything.
     pub(super) fn take_outgoing(&mut self) -> Option<Outgoing> {
-        let outgoing = *self.moves.outgoing.take()?;
+        let outgoing = *self.state.outgoing.take()?;
         if outgoing.export.as_ref().is_some_and(Export::is_scanning) {
-            self.executor.shard.snapshot_abort();
+            self.shard.snapshot_abort();
         }
-        self.executor.shard.change_stores(Stores::end_suspension);
-        self.executor.turnstile.leave(Scanner::Move);
+        self.shard.change_stores(Stores::end_suspension);
+        self.scan_lock.leave(Scanner::Move);
         self.wal.replicated_mut().drop_tail();
         Some(outgoing)
     }

@@ -1,24 +1,23 @@
 //! A core's part in moves: answering calls, logging steps, and publishing the status of its partitions.
 
-mod assign;
-mod drain;
-mod gate;
-mod source;
-mod target;
-
+use super::drain::Drain;
+use super::gate::Gate;
 use super::protocol::{Call, Outcome, decode};
-use super::{MoveMessage, Status};
-use crate::mesh::channels::Channel;
-use crate::mesh::message::MeshMessage;
-use crate::runtime::core::Core;
-use crate::txn::locks::Waiter;
-use base::slot_map::CoreId;
-use netio::Kernel;
+use super::sender::Sender;
+use super::source::Outgoing;
+use super::target::{Import, Incoming};
+use super::{MoveMessage, SharedMoves, Status};
+use crate::groups::Groups;
+use base::slot_map::{CoreId, SlotMap};
+use netio::{Kernel, Now};
 use persistence::commit::CommitLog;
-use replication::{CallError, GroupRequest};
+use persistence::scan_lock::ScanLock;
+use persistence::wal::Wal;
+use persistence::wal::buffer::WalBuffer;
+use replication::{CallError, Responder};
 use shards::partitions::Change;
 use shards::wal::Lsn;
-use shards::{PartitionId, Slot};
+use shards::{PartitionId, Shard};
 
 /// The polling interval while a partition's requests wait for this core.
 const POLL_NS: u64 = 250_000;
@@ -26,18 +25,18 @@ const POLL_NS: u64 = 250_000;
 /// One core's state for moves. Only what the shard has logged survives a change of leader.
 #[derive(Default)]
 pub(crate) struct Moves {
-    gate: gate::Gate,
-    drain: Option<drain::Drain>,
-    outgoing: Option<Box<source::Outgoing>>,
-    incoming: Option<target::Incoming>,
+    pub(super) gate: Gate,
+    pub(super) drain: Option<Drain>,
+    pub(super) outgoing: Option<Box<Outgoing>>,
+    pub(super) incoming: Option<Incoming>,
     /// A partition that is served once its adoption, at this LSN, has committed.
-    adopting: Option<(PartitionId, Lsn)>,
+    pub(super) adopting: Option<(PartitionId, Lsn)>,
     /// The epoch and outcome of the last outgoing move.
-    last_outcome: Option<(u64, Outcome)>,
+    pub(super) last_outcome: Option<(u64, Outcome)>,
     /// The shard's ownership version that the other cores can see.
     published_version: u64,
     /// The previous leader may have left a move unfinished.
-    needs_recovery: bool,
+    pub(super) needs_recovery: bool,
 }
 
 impl Moves {
@@ -45,134 +44,152 @@ impl Moves {
     pub(crate) fn wait_ns(&self) -> u64 {
         if self.drain.is_some() || self.adopting.is_some() { POLL_NS } else { u64::MAX }
     }
+
+    /// Whether [`Context::advance`] has anything to do.
+    #[inline]
+    pub(crate) fn has_work(&self, shard: &Shard) -> bool {
+        self.is_moving() || self.published_version != shard.partitions().version()
+    }
+
+    #[inline]
+    fn is_moving(&self) -> bool {
+        self.outgoing.is_some() || self.incoming.is_some() || self.adopting.is_some() || self.needs_recovery
+    }
+}
+
+/// What the event loop lends to the steps of a move for one call.
+pub(crate) struct Context<'a, K> {
+    pub(crate) state: &'a mut Moves,
+    pub(crate) shared: &'a SharedMoves,
+    pub(crate) groups: &'a Groups,
+    pub(crate) id: CoreId,
+    pub(crate) placement: SlotMap,
+    pub(crate) kernel: &'a mut K,
+    pub(crate) shard: &'a mut Shard,
+    pub(crate) journal: &'a mut WalBuffer,
+    pub(crate) scan_lock: &'a mut ScanLock,
+    pub(crate) wal: &'a mut Wal,
+    pub(crate) now: Now,
+    pub(crate) is_following: bool,
+    pub(crate) is_stopping: bool,
+    /// Whether the node leads, and neither it nor its WAL is shutting down.
+    pub(crate) may_log: bool,
+    pub(crate) actions: Vec<Action>,
+}
+
+/// What the event loop must do right after a call, in order.
+pub(crate) enum Action {
+    /// Send this reply once everything logged so far is committed. A step logs nothing after it.
+    RespondWhenCommitted(Responder, Vec<u8>),
+    /// Invalidate the watched and tracked keys of a partition, because this node will not see the next write to them.
+    Invalidate(PartitionId),
+    /// Send this to all cores, including this one, in the request order.
+    Broadcast(MoveMessage),
+    /// Run this task on the replication shard.
+    Spawn(Sender),
 }
 
 /// When a call is answered.
-enum Response {
+pub(super) enum Response {
     Now(Vec<u8>),
     AfterCommit(Vec<u8>),
-    /// The handler has kept the responder.
+    /// A later step responds.
     Deferred,
 }
 
-impl<K: Kernel> Core<K> {
-    /// Runs on members in each iteration, before new requests are parsed.
-    #[inline(never)]
-    pub(crate) fn poll_moves(&mut self) {
-        if self.transfer.is_available() {
-            self.advance_moves();
-        }
-        self.poll_partition_gate();
-        self.poll_drain();
-    }
-
-    /// The part of [`Core::poll_moves`] that needs the shard.
-    pub(crate) fn advance_moves(&mut self) {
-        let moves = &self.moves;
-        if moves.outgoing.is_some() || moves.incoming.is_some() || moves.adopting.is_some() || moves.needs_recovery {
-            if self.member.is_following() {
-                self.reset_moves(false);
-            } else if self.may_log_moves() {
+impl<K: Kernel> Context<'_, K> {
+    /// Takes the steps that are due, and publishes changes of ownership. The shard must be on this core.
+    pub(crate) fn advance(&mut self) {
+        if self.state.is_moving() {
+            if self.is_following {
+                self.reset(false);
+            } else if self.may_log {
                 self.advance_incoming();
                 self.advance_outgoing();
             }
         }
-        if self.moves.published_version != self.executor.shard.partitions().version() {
+        if self.state.published_version != self.shard.partitions().version() {
             self.publish_ownership();
         }
     }
 
     /// Forgets the moves of an earlier term.
-    pub(crate) fn reset_moves(&mut self, is_promoted: bool) {
+    pub(crate) fn reset(&mut self, is_promoted: bool) {
         self.take_outgoing();
-        (self.moves.incoming, self.moves.adopting, self.moves.needs_recovery) = (None, None, is_promoted);
+        (self.state.incoming, self.state.adopting, self.state.needs_recovery) = (None, None, is_promoted);
         self.publish_ownership();
     }
 
-    pub(crate) fn on_move_request(&mut self, request: GroupRequest) {
-        match self.handle_move_request(&request) {
-            Ok(Response::Now(reply)) => request.responder.send(Ok(reply)),
-            Ok(Response::AfterCommit(reply)) => self.respond_when_committed(request.responder, Ok(reply)),
-            Ok(Response::Deferred) => {}
-            Err(error) => request.responder.send(Err(error)),
-        }
-    }
-
-    fn handle_move_request(&mut self, request: &GroupRequest) -> Result<Response, CallError> {
-        let (partition, (call, chunk)) = (PartitionId(request.partition), decode(&request.body)?);
-        if !self.may_log_moves() || self.moves.needs_recovery || self.shared.groups.view().is_none() {
-            return Err(CallError::Unavailable("the leader is starting or stopping".into()));
-        }
-        match call {
-            Call::Move { to, epoch, bytes_per_second } => self.start_move(partition, to, epoch, bytes_per_second, &request.responder),
+    /// Handles a call, or returns it if it needs memory first.
+    pub(crate) fn on_call<'r>(&mut self, partition: PartitionId, body: &'r [u8], responder: &Responder) -> Option<Import<'r>> {
+        let mut import = None;
+        let mut defer = |checked| {
+            import = Some(checked);
+            Response::Deferred
+        };
+        let response = decode(body).and_then(|(call, chunk)| match call {
+            _ if !self.may_log || self.state.needs_recovery || self.groups.view().is_none() => {
+                Err(CallError::Unavailable("the leader is starting or stopping".into()))
+            }
+            Call::Move { to, epoch, bytes_per_second } => self.start_move(partition, to, epoch, bytes_per_second, responder),
             Call::Read { token } => self.read_chunk(token),
-            Call::Freeze { token } => self.begin_freeze(token, &request.responder),
+            Call::Freeze { token } => self.begin_freeze(token, responder),
             Call::Finish { token, outcome } => self.finish_move(token, outcome),
-            Call::Begin { epoch, bytes, databases } => self.begin_import(partition, epoch, bytes, databases),
-            Call::Append { token, clock_ms, is_last } => self.append_chunk(token, clock_ms, is_last, chunk),
+            Call::Begin { epoch, bytes, databases } => self.check_begin(partition, epoch, bytes, databases).map(&mut defer),
+            Call::Append { token, clock_ms, is_last } => self.check_append(token, clock_ms, is_last, chunk).map(&mut defer),
             Call::Resolve { epoch } => Ok(self.resolve_move(partition, epoch)),
-        }
+        });
+        self.respond(responder.clone(), response);
+        import
     }
 
-    pub(crate) fn on_move_message(&mut self, from: CoreId, message: MoveMessage) {
-        match message {
-            MoveMessage::Wake => {}
-            MoveMessage::Drain(token) => self.moves.drain = Some(drain::Drain::new(from, token)),
-            MoveMessage::Fence(token) => self.schedule(Waiter::Fence(token)),
+    pub(super) fn respond(&mut self, responder: Responder, response: Result<Response, CallError>) {
+        match response {
+            Ok(Response::Now(reply)) => responder.send(Ok(reply)),
+            Ok(Response::AfterCommit(reply)) => self.actions.push(Action::RespondWhenCommitted(responder, reply)),
+            Ok(Response::Deferred) => {}
+            Err(error) => responder.send(Err(error)),
         }
-    }
-
-    fn may_log_moves(&self) -> bool {
-        self.is_leading() && !self.is_draining() && !self.wal.is_closing()
     }
 
     /// Applies and logs a step that does not depend on the source's data.
-    fn log_step(&mut self, partition: PartitionId, change: Change<'_>) {
+    pub(super) fn log_step(&mut self, partition: PartitionId, change: Change<'_>) {
         self.try_log_step(partition, change).expect("only appending and adopting can fail");
     }
 
-    fn try_log_step(&mut self, partition: PartitionId, change: Change<'_>) -> Result<(), CallError> {
-        let applied = self.executor.shard.change_partition(partition, change);
+    pub(super) fn try_log_step(&mut self, partition: PartitionId, change: Change<'_>) -> Result<(), CallError> {
+        let applied = self.shard.change_partition(partition, change);
         applied.map_err(|error| CallError::Refused(error.why.into_owned()))?;
-        let journal = &mut self.executor.journal;
-        journal.record_partition_change(partition, change, self.now.wall.0);
+        self.journal.record_partition_change(partition, change, self.now.wall.0);
         if matches!(change, Change::Set(_)) {
-            journal.request_commit(journal.last());
+            self.journal.request_commit(self.journal.last());
         }
         Ok(())
     }
 
-    fn publish_ownership(&mut self) {
-        self.moves.published_version = self.executor.shard.partitions().version();
-        let draining = self.moves.outgoing.as_ref().and_then(|outgoing| outgoing.draining());
+    pub(super) fn publish_ownership(&mut self) {
+        self.state.published_version = self.shard.partitions().version();
+        let draining = self.state.outgoing.as_ref().and_then(|outgoing| outgoing.draining());
         let mut has_changed = false;
         for partition in self.placement.partitions_of(self.id).map(PartitionId) {
-            let status = match self.moves.adopting {
+            let status = match self.state.adopting {
                 Some((adopting, _)) if adopting == partition => Status::Frozen,
                 _ if draining == Some(partition) => Status::Draining,
-                _ => Status::of(self.executor.shard.partitions().ownership(partition)),
+                _ => Status::of(self.shard.partitions().ownership(partition)),
             };
-            if self.shared.moves.publish(partition, status) {
+            if self.shared.publish(partition, status) {
                 has_changed = true;
                 if matches!(status, Status::Frozen | Status::Moved { .. }) {
-                    // This node will not see the next write to these keys.
-                    let is_affected = |key: &[u8]| PartitionId::of(Slot::of(key)) == partition;
-                    self.watches.invalidate(is_affected);
-                    self.invalidate_matching(is_affected);
-                    self.invalidate_broadcast_clients();
+                    self.actions.push(Action::Invalidate(partition));
                 }
             }
         }
-        if has_changed && !self.is_draining() {
-            self.send_to_all_cores(MoveMessage::Wake);
+        if has_changed && !self.is_stopping {
+            self.actions.push(Action::Broadcast(MoveMessage::Wake));
         }
-    }
-
-    fn send_to_all_cores(&mut self, message: MoveMessage) {
-        self.placement.cores().for_each(|core| self.mesh.put(core, Channel::Ask, MeshMessage::Move(message)));
     }
 }
 
-fn attempt_is_over() -> CallError {
+pub(super) fn attempt_is_over() -> CallError {
     CallError::Unavailable("the attempt timed out, or a leader changed".into())
 }

@@ -1,9 +1,8 @@
 //! Core 0's part: in the first group it changes the map and serves copies, and in the others it logs them.
 
-use super::{Effect, encoded};
+use super::{Action, Context, Effect, encoded};
 use crate::groups::control::{Pairs, Update, Version};
 use crate::groups::tasks::peers;
-use crate::runtime::core::Core;
 use netio::{Kernel, MonotonicNs};
 use persistence::counter_floor;
 use persistence::records::cluster_map::{ClusterMap, GroupState, RECORDS, View};
@@ -40,17 +39,17 @@ impl Copies {
     }
 }
 
-impl<K: Kernel> Core<K> {
+impl<K: Kernel> Context<'_, K> {
     pub(super) fn stored_view(&self) -> Result<Option<View>, CallError> {
-        View::read(self.executor.shard.system_records()).map_err(|error| CallError::Refused(error.to_string()))
+        View::read(self.shard.system_records()).map_err(|error| CallError::Refused(error.to_string()))
     }
 
     /// The first group's map, including uncommitted changes.
     pub(super) fn authoritative_map(&self) -> Result<ClusterMap, CallError> {
         match self.stored_view()? {
             // With `--join`, restored data replaces a lost first group, and its map is outdated.
-            Some(View { own: GroupId::FIRST, map }) if map.id != 0 || !self.groups.joins_cluster => Ok(map),
-            None if !self.groups.joins_cluster => {
+            Some(View { own: GroupId::FIRST, map }) if map.id != 0 || !self.state.joins_cluster => Ok(map),
+            None if !self.state.joins_cluster => {
                 Err(CallError::Refused("this replica set is the only group; start a node with --join and --group to add one".to_owned()))
             }
             _ => Err(CallError::Unavailable("this group has not joined its cluster yet".to_owned())),
@@ -64,9 +63,9 @@ impl<K: Kernel> Core<K> {
         {
             return Ok(Admission { directory: map.directory(GroupId::FIRST), is_founder: true });
         }
-        let is_new = self.stored_view()?.is_none() && !self.groups.joins_cluster && self.owns_system_records();
+        let is_new = self.stored_view()?.is_none() && !self.state.joins_cluster && self.owns_system_records;
         let before = match is_new {
-            true => ClusterMap::new(self.kernel.entropy().max(1), self.executor.settings.group_name(), peers(&self.raft().status())),
+            true => ClusterMap::new(self.kernel.entropy().max(1), self.settings.group_name(), peers(&self.node.handle().status())),
             false => self.authoritative_map()?,
         };
         if before.id == 0 {
@@ -94,59 +93,58 @@ impl<K: Kernel> Core<K> {
     }
 
     pub(super) fn store_view(&mut self, view: View) {
-        self.executor.journal.begin_group();
-        self.groups.copies.map_changes += self.replace_records(view.records(), is_cluster_record);
-        self.executor.journal.end_group();
+        self.journal.begin_group();
+        self.state.copies.map_changes += self.replace_records(view.records(), is_cluster_record);
+        self.journal.end_group();
         self.when_committed(Effect::Publish(view));
     }
 
     /// Replaces the system records whose names are selected, and returns the number of changes.
     fn replace_records(&mut self, records: Records, is_selected: fn(&[u8]) -> bool) -> u64 {
-        let (mut changes, now) = (crate::system::difference(self.executor.shard.system_records(), records), self.now_ms());
+        let (stored, now) = (self.shard.system_records(), self.now.wall.0);
+        let mut changes: Vec<_> = stored.keys().filter(|name| !records.contains_key(*name)).map(|name| (name.clone(), None)).collect();
+        let written = records.into_iter().filter(|(name, value)| stored.get(name) != Some(value));
+        changes.extend(written.map(|(name, value)| (name, Some(value))));
         changes.retain(|(name, _)| is_selected(name));
         for (name, value) in &changes {
-            self.executor.shard.store_system_record(name, value.as_deref());
-            self.executor.journal.store_system_record(name, value.as_deref(), now);
+            self.shard.store_system_record(name, value.as_deref());
+            self.journal.store_system_record(name, value.as_deref(), now);
         }
         changes.len() as u64
     }
 
     fn copy_version(&self) -> Version {
-        let (shard, map) = (&self.executor.shard, self.groups.copies.map_changes);
-        Version {
-            term: self.member.term(),
-            map,
-            records: shard.changes() - shard.data_changes() - map,
-            libraries: self.functions.library_version(),
-        }
+        let (shard, map) = (&*self.shard, self.state.copies.map_changes);
+        Version { term: self.term, map, records: shard.changes() - shard.data_changes() - map, libraries: self.library_version }
     }
 
     pub(super) fn queue_fetch(&mut self, group: GroupId, known: Version, responder: Responder) {
-        self.groups.copies.committed.insert(group, known);
-        self.groups.copies.fetches.push(Waiter { version: known, since: self.now.monotonic, responder });
+        self.state.copies.committed.insert(group, known);
+        self.state.copies.fetches.push(Waiter { version: known, since: self.now.monotonic, responder });
     }
 
     pub(super) fn await_copies(&mut self, responder: Responder) {
         let waiter = Waiter { version: self.copy_version(), since: self.now.monotonic, responder };
-        self.groups.copies.barriers.push(waiter);
+        self.state.copies.barriers.push(waiter);
     }
 
-    pub(super) fn serve_copies(&mut self) {
+    /// Answers the fetches and barriers that are due.
+    pub(crate) fn serve_copies(&mut self) {
         let (current, now) = (self.copy_version(), self.now.monotonic);
         let has_expired = |waiter: &Waiter| now.since(waiter.since) >= WAIT_NS;
         let is_due = |fetch: &Waiter| fetch.version != current || has_expired(fetch);
-        while let Some(position) = self.groups.copies.fetches.iter().position(is_due) {
-            let Waiter { version, responder, .. } = self.groups.copies.fetches.swap_remove(position);
+        while let Some(position) = self.state.copies.fetches.iter().position(is_due) {
+            let Waiter { version, responder, .. } = self.state.copies.fetches.swap_remove(position);
             self.respond_when_committed(responder, encoded(self.authoritative_map().map(|map| self.update_since(version, map))));
         }
-        while let Some(position) = self.groups.copies.barriers.iter().position(|each| has_expired(each) || self.is_copied(each.version)) {
-            self.groups.copies.barriers.swap_remove(position).responder.send(encoded(Ok(())));
+        while let Some(position) = self.state.copies.barriers.iter().position(|each| has_expired(each) || self.is_copied(each.version)) {
+            self.state.copies.barriers.swap_remove(position).responder.send(encoded(Ok(())));
         }
     }
 
     fn is_copied(&self, version: Version) -> bool {
-        let is_behind = |id| self.groups.copies.committed.get(&id) < Some(&version) && self.shared.group_topology(id).is_available;
-        self.shared.groups.view().is_none_or(|view| view.map.groups.iter().all(|group| group.id == view.own || !is_behind(group.id)))
+        let is_behind = |id| self.state.copies.committed.get(&id) < Some(&version) && self.node.topology(id).is_available;
+        self.node.groups().view().is_none_or(|view| view.map.groups.iter().all(|group| group.id == view.own || !is_behind(group.id)))
     }
 
     pub(super) fn whole_update(&self, map: ClusterMap) -> Update {
@@ -155,7 +153,7 @@ impl<K: Kernel> Core<K> {
 
     fn update_since(&self, known: Version, map: ClusterMap) -> Update {
         let version = self.copy_version();
-        let (shard, is_new_term) = (&self.executor.shard, known.term != version.term);
+        let (shard, is_new_term) = (&*self.shard, known.term != version.term);
         let records = || shard.system_records().clone().into_iter().filter(|(name, _)| !is_cluster_record(name)).collect();
         let libraries = || shard.libraries().iter().map(|(name, code)| (name.to_vec(), code.to_vec())).collect();
         Update {
@@ -167,24 +165,22 @@ impl<K: Kernel> Core<K> {
     }
 
     /// The update takes effect before it commits here, since the first group has committed it.
-    pub(super) fn install_update(&mut self, term: u64, own: GroupId, update: Update) -> Result<(), CallError> {
+    pub(super) fn install_update(&mut self, term: u64, own: GroupId, update: Update) -> Result<Action, CallError> {
         let (Update { map, records, libraries, .. }, stored) = (update, self.stored_view()?);
         map.validate().map_err(CallError::Refused)?;
-        if term != self.member.term() {
+        if term != self.term {
             return Err(CallError::Unavailable("the term has ended".to_owned()));
         }
         if !self.may_install(stored.as_ref(), own, &map) {
             return Err(CallError::Refused(format!("this directory does not hold the restored data of group '{}'", map.name(own))));
         }
-        self.executor.journal.begin_group();
+        self.journal.begin_group();
         self.replace_records(View { own, map }.records(), is_cluster_record);
-        let records =
-            records.map(|records| counter_floor::keep_higher(self.executor.shard.system_records(), records.into_iter().collect()));
+        let records = records.map(|records| counter_floor::keep_higher(self.shard.system_records(), records.into_iter().collect()));
         let changes = records.map_or(0, |records| self.replace_records(records, |name| !is_cluster_record(name)));
         let libraries = libraries.is_some_and(|libraries| self.replace_libraries(&libraries));
-        self.executor.journal.end_group();
-        self.publish_copied(changes > 0, libraries);
-        Ok(())
+        self.journal.end_group();
+        Ok(Action::PublishCopied { system_records: changes > 0, libraries })
     }
 
     /// Whether this directory's data can be that of group `own` in `map`.
@@ -196,17 +192,17 @@ impl<K: Kernel> Core<K> {
             // The backup of a lost group, in its replacement.
             Some(stored) if state == Some(GroupState::Joining) => stored.map.name(stored.own) == map.name(own),
             // The stored map may have lagged at the restore point, but the ownership records cannot have.
-            Some(stored) => stored.own == own && self.shared.moves.agrees_with(map, own),
+            Some(stored) => stored.own == own && (self.ownership_agrees)(map, own),
         }
     }
 
     /// Returns whether any library changed.
     fn replace_libraries(&mut self, libraries: &Pairs) -> bool {
         let wanted = libraries.iter().map(|(name, code)| (name.as_slice(), code.as_slice())).collect();
-        let (steps, now) = (self.executor.shard.libraries().steps_to(&wanted), self.now_ms());
+        let (steps, now) = (self.shard.libraries().steps_to(&wanted), self.now.wall.0);
         for (name, code) in &steps {
-            self.executor.shard.store_library(name, *code);
-            self.executor.journal.store_library(name, *code, now);
+            self.shard.store_library(name, *code);
+            self.journal.store_library(name, *code, now);
         }
         !steps.is_empty()
     }

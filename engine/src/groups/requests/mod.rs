@@ -5,23 +5,25 @@ mod operations;
 
 use super::control::{self, Control, Usage};
 use super::upgrade::{self, Support, Upgrade};
-use super::{replace, tasks};
-use crate::runtime::core::Core;
+use super::{Node, replace};
+use base::slot_map::{CoreId, SlotMap};
 use config::settings::Settings;
-use netio::Kernel;
+use netio::{Kernel, Now};
 use persistence::commit::CommitLog;
-use persistence::records::cluster_map::View;
-use replication::{CallError, Encoding, GroupRequest, REGISTRATION_SERVICE, Responder};
-use shards::PartitionId;
+use persistence::records::cluster_map::{ClusterMap, View};
+use persistence::wal::buffer::WalBuffer;
+use replication::{CallError, Encoding, GroupId, GroupRequest, REGISTRATION_SERVICE, Responder};
 use shards::key::PARTITION_COUNT;
 use shards::wal::{FeatureLevel, Lsn};
+use shards::{PartitionId, Shard};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::SeqCst;
 
 /// The polling interval while a request waits for the shard or the lease.
 const POLL_NS: u64 = 500_000;
 
-type Outcome = Result<Vec<u8>, CallError>;
+/// An encoded reply.
+pub(crate) type Outcome = Result<Vec<u8>, CallError>;
 
 /// One core's requests from control tasks. The replication shard limits the calls in flight.
 #[derive(Default)]
@@ -47,6 +49,47 @@ enum Effect {
     UseLevel(FeatureLevel),
 }
 
+/// What the event loop lends to the control plane for one call.
+pub(crate) struct Context<'a, K> {
+    pub(crate) state: &'a mut GroupRequests,
+    pub(crate) node: &'a dyn Node,
+    pub(crate) id: CoreId,
+    pub(crate) placement: SlotMap,
+    pub(crate) kernel: &'a mut K,
+    pub(crate) shard: &'a mut Shard,
+    pub(crate) journal: &'a mut WalBuffer,
+    pub(crate) settings: &'a Settings,
+    pub(crate) now: Now,
+    pub(crate) term: u64,
+    pub(crate) library_version: u64,
+    pub(crate) is_following: bool,
+    pub(crate) owns_system_records: bool,
+    /// Whether this node's ownership records give the group the same partitions as the map.
+    pub(crate) ownership_agrees: &'a dyn Fn(&ClusterMap, GroupId) -> bool,
+}
+
+/// The part of a request that involves other subsystems. The event loop carries it out, and then responds.
+pub(crate) enum Action {
+    /// Reply with this core's [`Profile`](super::Profile), without waiting for a commit.
+    Profile,
+    /// Make this core's ownership records agree with `owners`.
+    Assign { epoch: u64, owners: Vec<GroupId> },
+    /// Reply with this core's [`Holdings`](super::replace_first::Holdings).
+    Holdings,
+    /// Log this feature level, and call [`Context::finish_upgrade`].
+    LogLevel(FeatureLevel),
+    /// Put the copied map in force, with the definitions that have changed.
+    PublishCopied { system_records: bool, libraries: bool },
+}
+
+/// When a request is answered.
+enum Response {
+    AfterCommit(Vec<u8>),
+    After(Action),
+    /// The handler has kept or used the responder.
+    Handled,
+}
+
 impl GroupRequests {
     pub(crate) fn new(settings: &Settings) -> GroupRequests {
         GroupRequests { joins_cluster: settings.joins_cluster(), ..GroupRequests::default() }
@@ -70,103 +113,125 @@ impl GroupRequests {
     pub(crate) fn awaits_map(&self) -> bool {
         (self.joins_cluster && self.view_version == 0) || self.is_view_unconfirmed
     }
+
+    /// Whether this group is in a sharded cluster, or waits to join one.
+    pub(crate) fn is_in_cluster(&self) -> bool {
+        self.view_version > 0 || self.joins_cluster
+    }
+
+    pub(crate) fn has_queued(&self) -> bool {
+        !self.queued.is_empty()
+    }
+
+    pub(crate) fn take_queued(&mut self) -> VecDeque<GroupRequest> {
+        std::mem::take(&mut self.queued)
+    }
+
+    /// Returns whether the tasks of `term` must be started.
+    pub(crate) fn begin_term(&mut self, term: u64) -> bool {
+        std::mem::replace(&mut self.tasks_term, term) != term
+    }
+
+    /// Gives up all requests, because the node does not lead.
+    pub(crate) fn abandon(&mut self) {
+        self.uncommitted.clear();
+        self.copies.abandon();
+        for request in self.queued.drain(..) {
+            request.responder.send(Err(CallError::Unavailable("the node no longer leads its group".to_owned())));
+        }
+    }
+
+    /// Carries out the effects whose LSN is committed.
+    pub(crate) fn release(&mut self, journal: &WalBuffer, node: &dyn Node, placement: SlotMap) {
+        while self.uncommitted.front().is_some_and(|(lsn, _)| *lsn <= journal.committed())
+            && let Some((_, effect)) = self.uncommitted.pop_front()
+        {
+            match effect {
+                Effect::Respond(responder, outcome) => responder.send(outcome),
+                Effect::Publish(view) => publish_view(node, placement, view),
+                Effect::UseLevel(level) => node.handle().feature_level().set(level),
+            }
+        }
+    }
+
+    /// Catches up with the shared view. Returns whether it has changed.
+    #[inline]
+    pub(crate) fn adopt_view(&mut self, node: &(impl Node + Clone), owns_system_records: bool) -> bool {
+        let version = node.groups().version.load(SeqCst);
+        let has_changed = version != self.view_version;
+        if has_changed {
+            self.view_version = version;
+            self.on_view_changed(node.clone(), owns_system_records);
+        }
+        has_changed
+    }
+
+    #[cold]
+    fn on_view_changed(&mut self, node: impl Node + Clone, owns_system_records: bool) {
+        let Some(view) = node.groups().view() else { return };
+        let needs_check = view.map.id != 0 && !node.groups().is_checked.load(SeqCst);
+        self.is_view_unconfirmed = needs_check || (self.joins_cluster && view.map.id == 0);
+        if needs_check && owns_system_records && !std::mem::replace(&mut self.has_queried_groups, true) {
+            node.clone().handle().spawn(move |network| replace::check_membership(network, node, view));
+        }
+    }
 }
 
-impl<K: Kernel> Core<K> {
-    /// Runs on a member before each iteration's commands.
-    pub(crate) fn poll_groups(&mut self) {
-        if self.member.is_following() {
-            self.groups.uncommitted.clear();
-            self.groups.copies.abandon();
-            for request in self.groups.queued.drain(..) {
-                request.responder.send(Err(CallError::Unavailable("the node no longer leads its group".to_owned())));
-            }
-        }
-        self.release_group_effects();
-        self.adopt_view();
-        if self.is_leading() && self.transfer.is_available() && !self.is_loading() && !self.wal.is_closing() {
-            if !self.groups.queued.is_empty() && self.has_lease() {
-                std::mem::take(&mut self.groups.queued).into_iter().for_each(|request| self.on_group_request(request));
-                self.adopt_view();
-            }
-            if (self.groups.view_version > 0 || self.groups.joins_cluster) && self.owns_system_records() {
-                self.start_group_tasks();
-                self.serve_copies();
-            }
-        }
-    }
-
-    fn adopt_view(&mut self) {
-        let version = self.shared.groups.version.load(SeqCst);
-        if version != self.groups.view_version {
-            self.on_view_changed(version);
-        }
-    }
-
-    fn on_view_changed(&mut self, version: u64) {
-        self.groups.view_version = version;
-        self.moves.on_map_changed();
-        let Some(view) = self.shared.groups.view() else { return };
-        let needs_check = view.map.id != 0 && !self.shared.groups.is_checked.load(SeqCst);
-        self.groups.is_view_unconfirmed = needs_check || (self.groups.joins_cluster && view.map.id == 0);
-        if needs_check && self.owns_system_records() && !std::mem::replace(&mut self.groups.has_queried_groups, true) {
-            let shared = self.shared.clone();
-            self.raft().spawn(move |network| replace::check_membership(network, shared, view));
-        }
-    }
-
-    fn start_group_tasks(&mut self) {
-        let term = self.member.term();
-        if std::mem::replace(&mut self.groups.tasks_term, term) != term {
-            let (shared, settings) = (self.shared.clone(), self.executor.settings.clone());
-            self.raft().spawn(move |network| tasks::start(network, shared, settings, term));
-        }
-    }
-
-    fn on_group_request(&mut self, request: GroupRequest) {
-        match request.service {
-            _ if request.responder.is_abandoned() => {}
-            control::SERVICE => self.on_control(request),
-            crate::moves::SERVICE => self.on_move_request(request),
-            super::operations::SERVICE => self.on_operation(request),
-            upgrade::SERVICE => {
-                let outcome = control::decode(&request.body).and_then(|upgrade| self.on_upgrade(upgrade));
-                self.respond_when_committed(request.responder, outcome);
-            }
+impl<K: Kernel> Context<'_, K> {
+    /// Handles a request, and returns what remains to be done for it. `memory_bytes` is the memory use of all cores.
+    pub(crate) fn on_request(&mut self, request: GroupRequest, memory_bytes: u64) -> Option<(Action, Responder)> {
+        let body = &request.body;
+        let response = match request.service {
+            control::SERVICE => control::decode(body).and_then(|control| self.on_control(control, &request, memory_bytes)),
+            super::operations::SERVICE => super::operations::decode(body).and_then(|operation| self.on_operation(operation)),
+            upgrade::SERVICE => control::decode(body).and_then(|upgrade| self.on_upgrade(upgrade)),
             REGISTRATION_SERVICE => {
-                let outcome = encoded(control::decode(&request.body).and_then(|registration| self.register_node(&registration)));
-                self.respond_when_committed(request.responder, outcome);
+                encoded(control::decode(body).and_then(|registration| self.register_node(&registration))).map(Response::AfterCommit)
             }
-            unknown => request.responder.send(Err(CallError::Refused(format!("unknown service {unknown}")))),
-        }
-    }
-
-    fn on_control(&mut self, GroupRequest { partition, body, responder, .. }: GroupRequest) {
-        let outcome = match control::decode(&body) {
-            Err(error) => Err(error),
-            Ok(Control::Usage) => return responder.send(encoded(Ok(self.usage_from(partition)))),
-            Ok(_) if !self.owns_system_records() => Err(CallError::Refused("this request is for core 0".to_owned())),
-            Ok(Control::ReadMap) => encoded(self.authoritative_map()),
-            Ok(Control::SwapMap(map)) => encoded(self.swap_map(map)),
-            Ok(Control::Fetch { group, known }) => return self.queue_fetch(group, known, responder),
-            Ok(Control::AwaitCopies) => return self.await_copies(responder),
-            Ok(Control::Install { term, group, update }) => encoded(self.install_update(term, group, update)),
-            Ok(Control::Backup { epoch, .. }) if self.shared.groups.view().is_none_or(|view| view.map.epoch != epoch) => {
-                Err(CallError::Refused("the cluster map changed during the backup; try again".to_owned()))
+            unknown => {
+                request.responder.send(Err(CallError::Refused(format!("unknown service {unknown}"))));
+                return None;
             }
-            Ok(Control::Backup { job, step, .. }) => encoded(self.shared.groups.backups.poll(job, step.into()).map_err(CallError::Refused)),
         };
-        self.respond_when_committed(responder, outcome);
+        match response {
+            Ok(Response::AfterCommit(reply)) => self.respond_when_committed(request.responder, Ok(reply)),
+            Ok(Response::After(action)) => return Some((action, request.responder)),
+            Ok(Response::Handled) => {}
+            Err(error) => self.respond_when_committed(request.responder, Err(error)),
+        }
+        None
     }
 
-    fn on_upgrade(&mut self, request: Upgrade) -> Outcome {
-        let support = Support::of(self.raft());
-        let Upgrade::Raise(level) = request else { return encoded(Ok(support)) };
-        let level = FeatureLevel(level).max(self.shared.feature_level());
-        if let Some(obstacle) = support.obstacles(level).next() {
-            return Err(CallError::Refused(obstacle));
+    fn on_control(&mut self, control: Control, request: &GroupRequest, memory_bytes: u64) -> Result<Response, CallError> {
+        let responder = request.responder.clone();
+        match control {
+            Control::Usage => responder.send(encoded(Ok(self.usage_from(request.partition, memory_bytes)))),
+            _ if !self.owns_system_records => return Err(CallError::Refused("this request is for core 0".to_owned())),
+            Control::ReadMap => return encoded(self.authoritative_map()).map(Response::AfterCommit),
+            Control::SwapMap(map) => return encoded(self.swap_map(map)).map(Response::AfterCommit),
+            Control::Fetch { group, known } => self.queue_fetch(group, known, responder),
+            Control::AwaitCopies => self.await_copies(responder),
+            Control::Install { term, group, update } => return self.install_update(term, group, update).map(Response::After),
+            Control::Backup { epoch, .. } if self.node.groups().view().is_none_or(|view| view.map.epoch != epoch) => {
+                return Err(CallError::Refused("the cluster map changed during the backup; try again".to_owned()));
+            }
+            Control::Backup { job, step, .. } => {
+                return encoded(self.node.groups().backups.poll(job, step.into()).map_err(CallError::Refused)).map(Response::AfterCommit);
+            }
         }
-        if !self.owns_system_records() || !self.log_feature_level(level) {
+        Ok(Response::Handled)
+    }
+
+    fn on_upgrade(&self, request: Upgrade) -> Result<Response, CallError> {
+        let support = Support::of(self.node.handle());
+        let Upgrade::Raise(level) = request else { return encoded(Ok(support)).map(Response::AfterCommit) };
+        let level = FeatureLevel(level).max(self.node.feature_level());
+        support.obstacles(level).next().map_or(Ok(Response::After(Action::LogLevel(level))), |obstacle| Err(CallError::Refused(obstacle)))
+    }
+
+    /// Puts `level` in force once it is committed, if it was logged.
+    pub(crate) fn finish_upgrade(&mut self, level: FeatureLevel, is_logged: bool) -> Outcome {
+        if !is_logged {
             return Err(CallError::Unavailable("the leader cannot log the feature level now".to_owned()));
         }
         tracing::info!("raising the feature level to {level}");
@@ -174,10 +239,10 @@ impl<K: Kernel> Core<K> {
         encoded(Ok(()))
     }
 
-    fn usage_from(&self, first: u16) -> Usage {
-        let usages = (first..self.placement.partitions_of(self.id).end).map(|each| self.executor.shard.partition_usage(PartitionId(each)));
+    fn usage_from(&self, first: u16, used_bytes: u64) -> Usage {
+        let usages = (first..self.placement.partitions_of(self.id).end).map(|each| self.shard.partition_usage(PartitionId(each)));
         let partitions = usages.map(|usage| (usage.keys, usage.bytes)).collect();
-        Usage { used_bytes: self.shared.memory_bytes(), bytes_max: self.executor.settings.memory_bytes_max, partitions }
+        Usage { used_bytes, bytes_max: self.settings.memory_bytes_max, partitions }
     }
 
     /// Responds once everything that this core has logged is committed. After a demotion, the outcome is reported as unknown.
@@ -186,48 +251,35 @@ impl<K: Kernel> Core<K> {
     }
 
     fn when_committed(&mut self, effect: Effect) {
-        if !self.member.is_following() {
-            let lsn = self.executor.journal.last();
-            self.executor.journal.request_commit(lsn);
-            self.groups.uncommitted.push_back((lsn, effect));
-            self.release_group_effects();
-        }
-    }
-
-    fn release_group_effects(&mut self) {
-        while self.groups.uncommitted.front().is_some_and(|(lsn, _)| *lsn <= self.executor.journal.committed())
-            && let Some((_, effect)) = self.groups.uncommitted.pop_front()
-        {
-            match effect {
-                Effect::Respond(responder, outcome) => responder.send(outcome),
-                Effect::Publish(view) => self.publish_view(view),
-                Effect::UseLevel(level) => self.shared.shared_level().set(level),
-            }
-        }
-    }
-
-    /// Publishes the map in the shard's system records, which must be committed in the first group.
-    pub(crate) fn publish_stored_view(&mut self) {
-        match View::read(self.executor.shard.system_records()) {
-            Ok(Some(view)) => self.publish_view(view),
-            Ok(None) => {}
-            Err(error) => self.wal.fail(error.to_string()),
-        }
-    }
-
-    fn publish_view(&self, view: View) {
-        let directory = view.map.directory(view.own);
-        let previous = self.shared.groups.publish(view).map(|view| view.map.directory(view.own));
-        if directory.cluster != 0 && previous.as_ref() != Some(&directory) {
-            if directory.groups.iter().all(|group| group.id != directory.own) {
-                tracing::warn!("this group was removed from the cluster; its nodes can be stopped");
-            }
-            let cores = (0..PARTITION_COUNT).map(|partition| self.placement.core_of_partition(PartitionId(partition)).0);
-            self.raft().set_directory(directory, cores.collect());
+        if !self.is_following {
+            let lsn = self.journal.last();
+            self.journal.request_commit(lsn);
+            self.state.uncommitted.push_back((lsn, effect));
+            self.state.release(self.journal, self.node, self.placement);
         }
     }
 }
 
-fn encoded(result: Result<impl Encoding, CallError>) -> Outcome {
+/// Publishes the map in the shard's system records, which must be committed in the first group.
+pub(crate) fn publish_stored_view(node: &dyn Node, placement: SlotMap, shard: &Shard) -> Result<(), String> {
+    if let Some(view) = View::read(shard.system_records()).map_err(|error| error.to_string())? {
+        publish_view(node, placement, view);
+    }
+    Ok(())
+}
+
+fn publish_view(node: &dyn Node, placement: SlotMap, view: View) {
+    let directory = view.map.directory(view.own);
+    let previous = node.groups().publish(view).map(|view| view.map.directory(view.own));
+    if directory.cluster != 0 && previous.as_ref() != Some(&directory) {
+        if directory.groups.iter().all(|group| group.id != directory.own) {
+            tracing::warn!("this group was removed from the cluster; its nodes can be stopped");
+        }
+        let cores = (0..PARTITION_COUNT).map(|partition| placement.core_of_partition(PartitionId(partition)).0);
+        node.handle().set_directory(directory, cores.collect());
+    }
+}
+
+pub(crate) fn encoded(result: Result<impl Encoding, CallError>) -> Outcome {
     result.map(|reply| reply.encode(Vec::new()))
 }
