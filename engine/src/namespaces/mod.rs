@@ -5,6 +5,7 @@
 
 mod driver;
 pub mod quota;
+#[path = "../exec/namespace_limits.rs"]
 pub(crate) mod rules;
 pub mod sweep;
 

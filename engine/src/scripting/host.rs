@@ -3,6 +3,7 @@
 //! A script's commands run on its transaction's shards (see [`crate::txn::multi`]). They are logged and propagated as one atomic
 //! group, so recovery and replicas never rerun the script. All cores share the cache, so `EVALSHA` works on any core.
 
+#[path = "../exec/script/host.rs"]
 mod driver;
 
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};

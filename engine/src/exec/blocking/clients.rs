@@ -1,5 +1,6 @@
 //! Tracks this core's blocked connections, and retries those whose keys span several cores.
 
+#[path = "lifecycle.rs"]
 mod driver;
 
 use super::{Blocked, UnblockReason};

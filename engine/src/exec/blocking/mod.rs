@@ -17,7 +17,7 @@
 //! Waiters on a locked key (see [`crate::txn::locks`]) are served when the lock is released.
 
 mod clients;
-mod driver;
+mod serve;
 mod sockets;
 mod stores;
 mod waitlist;
