@@ -2,37 +2,18 @@
 
 use crate::exec::executor::Executor;
 use crate::memory::reserve::{allocation_of, reserve_keys, write_bytes_max};
+use crate::namespaces::rules::{TOO_LARGE, TOO_MANY_KEYS, TOO_MUCH_MEMORY, adds, moves_data};
 use base::request::{DbKey, Job, Request};
 use base::slot_map::CoreId;
 use config::namespaces::Namespace;
 use config::namespaces::ttl::Before;
 use shards::command::changes::{created_keys, other_db, written_keys};
 use shards::command::properties::{Attribute, Transfer};
-use shards::command::{COMMANDS_BY_NUMBER, Call, Command, Flags, Handler, find, keys_of};
+use shards::command::{COMMANDS_BY_NUMBER, Call, Command, Handler, find, keys_of};
 use shards::stores::Allocation;
 use shards::wire::{Args, Proto, Span};
 use shards::{Db, Deadline, Full, Shard};
 use std::collections::HashMap;
-
-const TOO_MANY_KEYS: &[u8] = b"-OOM command not allowed when the namespace has reached 'max-keys'.\r\n";
-pub(crate) const TOO_MUCH_MEMORY: &[u8] = b"-OOM command not allowed when the namespace's used memory > 'max-memory'.\r\n";
-const TOO_LARGE: &[u8] = b"-ERR value is larger than the 'max-value-size' of its namespace\r\n";
-
-/// Whether a command may grow its own namespace or another.
-fn adds(command: &Command) -> bool {
-    command.flags.has(Flags::DENYOOM) || moves_data(command)
-}
-
-/// Whether a command adds to one key or namespace only what it takes from another.
-fn moves_data(command: &Command) -> bool {
-    matches!(command.properties().transfer, Transfer::ToDatabase | Transfer::Member)
-}
-
-/// Like [`adds`], for a core that holds only these of the command's keys.
-pub(crate) fn adds_to(command: &Command, args: Args<'_>, keys: &[DbKey]) -> bool {
-    (adds(command) || command.flags.has(Flags::MAY_GROW))
-        && (command.properties().transfer != Transfer::Member || keys.iter().any(|(_, key)| **key == *args.get(2)))
-}
 
 /// A database and a key borrowed from a request.
 type KeyAt<'a> = (Db, &'a [u8]);

@@ -2,7 +2,7 @@
 //!
 //! mimalloc purges only from inside allocation calls, so an idle server would otherwise keep freed memory indefinitely.
 
-use crate::shared_state::SharedState;
+use super::Server;
 use base::host_memory::{available_bytes, resident_bytes};
 use mimalloc as _;
 use std::sync::Arc;
@@ -25,18 +25,18 @@ unsafe extern "C" {
 }
 
 /// Starts the thread. It ends when the server's state is dropped.
-pub(crate) fn start(shared: &Arc<SharedState>) -> io::Result<()> {
+pub(crate) fn start(shared: &Arc<impl Server>) -> io::Result<()> {
     let shared = Arc::downgrade(shared);
     let run = move || {
         let (mut samples, available) = ([0; SAMPLE_COUNT], available_bytes());
         while let Some(shared) = shared.upgrade() {
             // A forced purge also takes pages that were about to be reused, so it only follows defragmentation.
-            mi_collect(shared.defrag.take_purge());
+            mi_collect(shared.defrag().take_purge());
             samples.rotate_right(1);
             let resident = resident_bytes();
-            samples[0] = resident.saturating_sub(shared.memory_bytes());
+            samples[0] = resident.saturating_sub(shared.used_bytes());
             let is_urgent = resident > available / 100 * URGENT_PERCENT;
-            shared.defrag.publish_sample(if is_urgent { samples[0] } else { samples.into_iter().min().unwrap_or(0) }, is_urgent);
+            shared.defrag().publish_sample(if is_urgent { samples[0] } else { samples.into_iter().min().unwrap_or(0) }, is_urgent);
             drop(shared);
             thread::sleep(if resident > available / 100 * FAST_SAMPLE_PERCENT { FAST_SAMPLE_INTERVAL } else { SAMPLE_INTERVAL });
         }

@@ -2,7 +2,11 @@
 //!
 //! A background thread takes the samples, because a core must not block on an unresponsive disk.
 
-use crate::shared_state::SharedState;
+#[path = "../compat/memory.rs"]
+mod compat;
+
+use super::Server;
+pub use compat::watch;
 use config::settings::Settings;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -49,21 +53,18 @@ fn full_in_s(growth: f64, available_bytes: u64) -> Option<u64> {
 }
 
 /// Starts the sampling thread, which exits when the server stops.
-///
-/// # Errors
-/// If the thread cannot be started.
-pub fn watch(shared: Arc<SharedState>, settings: &Settings) -> std::io::Result<()> {
+pub(crate) fn start(shared: Arc<impl Server>, settings: &Settings) -> std::io::Result<()> {
     let dir = settings.dir.clone();
     std::thread::Builder::new().name("outlook".to_owned()).spawn(move || {
         let (mut memory, mut disk, began) = (Trend::default(), Trend::default(), Instant::now());
-        while !shared.is_stopping() {
+        while shared.is_running() {
             let at_s = began.elapsed().as_secs_f64();
-            memory.record(at_s, shared.memory_bytes() as f64);
-            shared.outlook.memory_growth.store(memory.growth().to_bits(), Ordering::Relaxed);
+            memory.record(at_s, shared.used_bytes() as f64);
+            shared.forecast().memory_growth.store(memory.growth().to_bits(), Ordering::Relaxed);
             if let Some(space) = dir.as_deref().and_then(|dir| netio::disk_space(dir).ok()) {
                 disk.record(at_s, -(space.free_bytes as f64));
-                shared.outlook.disk_free_bytes.store(space.free_bytes, Ordering::Relaxed);
-                shared.outlook.disk_growth.store(disk.growth().to_bits(), Ordering::Relaxed);
+                shared.forecast().disk_free_bytes.store(space.free_bytes, Ordering::Relaxed);
+                shared.forecast().disk_growth.store(disk.growth().to_bits(), Ordering::Relaxed);
             }
             std::thread::sleep(SAMPLE_INTERVAL);
         }

@@ -5,7 +5,7 @@
 
 use super::allocator;
 use config::settings::DefragSettings;
-use netio::MonotonicNs;
+use netio::{Kernel, MonotonicNs};
 use shards::{DefragCounts, Shard};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -85,7 +85,7 @@ struct Cycle {
 
 impl Defragmenter {
     /// Starts, stops or speeds up a cycle. `used_bytes` is the whole server's.
-    pub(super) fn plan(
+    pub(crate) fn plan(
         &mut self,
         shard: &mut Shard,
         settings: &DefragSettings,
@@ -131,8 +131,24 @@ impl Defragmenter {
         self.cycle.as_ref().map(|cycle| cycle.step_next)
     }
 
-    /// Schedules what follows a step that began at `now`.
-    pub(super) fn after_step(&mut self, has_more: bool, step_ns: u64, signals: &DefragSignals, now: MonotonicNs) {
+    #[inline]
+    pub(crate) fn is_due(&self, now: MonotonicNs) -> bool {
+        self.due().is_some_and(|due| due <= now)
+    }
+
+    /// Runs a step, and schedules the next one or ends the cycle.
+    #[inline(never)]
+    pub(crate) fn step(
+        &mut self,
+        shard: &mut Shard,
+        settings: &DefragSettings,
+        signals: &DefragSignals,
+        kernel: &impl Kernel,
+        now: MonotonicNs,
+    ) {
+        let started_ns = kernel.stamp_ns();
+        let has_more = shard.defrag_step(settings.step_len);
+        let step_ns = kernel.stamp_ns().saturating_sub(started_ns);
         if has_more && let Some(cycle) = &mut self.cycle {
             cycle.step_next = MonotonicNs(now.0 + (step_ns * 100 / cycle.cpu_percent.max(1)).min(step_ns + PAUSE_NS_MAX));
         } else {

@@ -4,7 +4,6 @@ pub(crate) mod allocator;
 #[doc(hidden)]
 pub mod capacity_forecast;
 mod defrag;
-mod driver;
 pub(crate) mod prefault;
 pub(crate) mod pressure;
 pub(crate) mod reserve;
@@ -16,9 +15,20 @@ pub use base::host_memory::{available_bytes, default_bytes_max, free_bytes, mach
 pub(crate) use defrag::DefragSignals;
 pub use defrag::DefragStats;
 use defrag::Defragmenter;
+use netio::MonotonicNs;
+use shards::Shard;
 
 /// Closing a client of this size updates the budget immediately. Smaller ones wait for the periodic tick.
 const CLIENT_BYTES_LARGE: usize = 16 * 1024;
+
+/// The process-wide state that the background threads read and update.
+pub(crate) trait Server: Send + Sync + 'static {
+    /// The memory of all cores, as of their last periodic ticks.
+    fn used_bytes(&self) -> u64;
+    fn is_running(&self) -> bool;
+    fn defrag(&self) -> &DefragSignals;
+    fn forecast(&self) -> &capacity_forecast::CapacityForecast;
+}
 
 /// A core's memory use outside its shard, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -58,6 +68,29 @@ impl MemoryUsage {
 #[derive(Debug, Default)]
 pub(crate) struct MemoryBudget {
     /// Memory used outside the shard, as of the last periodic tick.
-    overhead_bytes: usize,
+    pub(crate) overhead_bytes: usize,
     pub(crate) defrag: Defragmenter,
+}
+
+impl MemoryBudget {
+    /// This core's current usage.
+    pub(crate) fn used_bytes(&self, shard: &Shard) -> u64 {
+        (shard.used_bytes() + self.overhead_bytes) as u64
+    }
+
+    /// Releases the memory of a closed client. Returns whether the budget changed.
+    pub(crate) fn release_client(&mut self, bytes: usize) -> bool {
+        let is_large = bytes >= CLIENT_BYTES_LARGE;
+        if is_large {
+            self.overhead_bytes = self.overhead_bytes.saturating_sub(bytes);
+        }
+        is_large
+    }
+
+    /// How long the event loop may sleep before eviction or defragmentation has work.
+    #[inline]
+    pub(crate) fn wait_ns(&self, shard: &Shard, now: MonotonicNs, may_reclaim: impl FnOnce() -> bool) -> u64 {
+        let due = if shard.has_ledger_work() { Some(now) } else { self.defrag.due() };
+        due.filter(|_| may_reclaim()).map_or(u64::MAX, |due| due.since(now))
+    }
 }

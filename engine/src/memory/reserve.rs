@@ -5,10 +5,8 @@
 //! has been full, so it is also available after a limit was lowered.
 
 use super::pressure::Scope;
-use crate::exec::executor::Executor;
-use base::request::Job;
 use config::namespaces::Namespace;
-use shards::command::{Command, Flags, STRING_BYTES_MAX};
+use shards::command::{Command, Flags};
 use shards::stores::{Allocation, ServiceCommand};
 use shards::wire::Args;
 use std::collections::BTreeMap;
@@ -20,7 +18,7 @@ const SERVER_RESERVE_BYTES_MIN: usize = 1 << 20;
 const NAMESPACE_RESERVE_BYTES_MIN: usize = 64 << 10;
 const RESERVE_KEYS_MIN: u64 = 1000;
 /// A write larger than a whole memory limit is refused, unless it is at most this large.
-const SERVER_WRITE_BYTES_MIN: u64 = 16 << 20;
+pub(crate) const SERVER_WRITE_BYTES_MIN: u64 = 16 << 20;
 const NAMESPACE_WRITE_BYTES_MIN: u64 = 1 << 20;
 
 /// The limit and the smallest excess of each scope that is over its limit. All cores share it.
@@ -65,37 +63,4 @@ pub(crate) fn allocation_of(command: &Command, args: Args<'_>) -> Allocation {
 /// The largest command or transaction that a namespace accepts under its `max-memory`, however empty it is.
 pub(crate) fn write_bytes_max(namespace: &Namespace) -> u64 {
     if namespace.bytes_max == 0 { u64::MAX } else { namespace.bytes_max.max(NAMESPACE_WRITE_BYTES_MIN) }
-}
-
-impl Executor {
-    /// Whether a request pads a string beyond `maxmemory`. A longer one than any string gets the handler's error instead.
-    #[cold]
-    pub(crate) fn pads_beyond_maxmemory(&self, job: &Job<'_>, command: &Command) -> bool {
-        let (limit, bytes) = (self.settings.memory_bytes_max, command.properties().padded_bytes(job.args));
-        limit > 0 && bytes > limit.max(SERVER_WRITE_BYTES_MIN) && bytes <= STRING_BYTES_MAX as u64 && self.settings.origin.is_none()
-    }
-
-    /// Whether a request is refused now that the server is full.
-    #[cold]
-    pub(crate) fn is_refused_when_full(&mut self, job: &Job<'_>, command: &Command) -> bool {
-        if self.granted {
-            // A transaction was admitted as a whole, by the size of its arguments.
-            return command.flags.has(Flags::AMPLIFIES) && self.is_reserve_exhausted();
-        }
-        match allocation_of(command, job.args) {
-            Allocation::None => false,
-            Allocation::Reserve => self.is_reserve_exhausted(),
-            _ => true,
-        }
-    }
-
-    /// Whether the server is full and has used up its reserve.
-    pub(crate) fn lacks_reserve(&mut self, now: u64) -> bool {
-        self.shard.is_over_budget() && !self.has_room(now) && self.is_reserve_exhausted()
-    }
-
-    fn is_reserve_exhausted(&self) -> bool {
-        let excess = self.shard.free_bytes_under_limit().map_or(0, |free| free.min(0).unsigned_abs());
-        self.quotas.reserves().is_exhausted(None, self.settings.memory_bytes_max as usize, excess)
-    }
 }

@@ -1,11 +1,9 @@
 //! Enforces the quotas and TTL rules of namespaces.
 //!
-//! [`shards::Bound`] and [`quota`] enforce the limits, `rules` applies them and the TTL rules to each write, and [`sweep`] applies
-//! retention to existing keys.
+//! [`shards::Bound`] and [`quota`] enforce the limits, `exec::namespace_limits` applies them and the TTL rules to each write, and
+//! [`sweep`] applies retention to existing keys.
 
-mod driver;
 pub mod quota;
-#[path = "../exec/namespace_limits.rs"]
 pub(crate) mod rules;
 pub mod sweep;
 

@@ -1,15 +1,10 @@
 //! Incremental scans of a namespace's existing keys, to erase a prefix or to apply retention rules.
 
-mod driver;
-
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use base::request::Request;
 use base::slot_map::CoreId;
-use shards::command::properties::{Action, NamespaceAction, properties_of};
-use shards::command::table::find_full;
+use config::namespaces::ttl::Before;
+use config::settings::Settings;
 use shards::shard::Cursor;
-use shards::wire::Proto;
-use shards::{Db, Kind};
+use shards::{Db, Deadline, Kind, Shard};
 
 /// Keys scanned per step. At about 100 ns each, a step takes 50 microseconds.
 const KEYS_PER_STEP: usize = 512;
@@ -29,28 +24,32 @@ pub struct Erased {
     pub held: u64,
 }
 
-/// One slice of erasing a worker's versioned stores. It travels as a [`ShardQuery::Run`], which no client's `NAMESPACE ERASE` does.
+impl Erased {
+    /// Scans the next slice of a namespace. Returns an empty result, and the keys with this prefix.
+    pub(crate) fn scan(core: CoreId, shard: &mut Shard, db: Db, prefix: &[u8], from: Cursor, now: u64) -> (Erased, Vec<(Vec<u8>, Kind)>) {
+        let mut found = Vec::new();
+        let next = shard.scan(db, from, KEYS_PER_STEP, now, &mut |record| {
+            if record.key.starts_with(prefix) {
+                found.push((record.key.to_vec(), record.kind));
+            }
+        });
+        (Erased { core, next, keys: [0; Kind::ALL.len()], bytes: 0, held: 0 }, found)
+    }
+
+    /// Counts a key that is about to be deleted.
+    pub(crate) fn count(&mut self, shard: &Shard, db: Db, key: &[u8], kind: Kind, now: u64) {
+        self.bytes += shard.inspect(db, &shard.key(key), now).map_or(0, |seen| seen.memory_bytes as u64);
+        self.keys[Kind::ALL.iter().position(|other| *other == kind).expect("Kind::ALL lists every kind")] += 1;
+    }
+}
+
+/// One slice of erasing a worker's versioned stores.
 pub(crate) struct StoreErasure<'a> {
     pub(crate) db: Db,
     pub(crate) prefix: &'a [u8],
     pub(crate) may_write_all_keys: bool,
     /// Empty at the start.
     pub(crate) position: &'a [u8],
-}
-
-impl StoreErasure<'_> {
-    pub(crate) fn to_query(&self) -> ShardQuery {
-        let (command, _) = find_full(b"namespace|erase").expect("the command exists");
-        let args = [self.prefix, &[u8::from(self.may_write_all_keys)][..], self.position];
-        ShardQuery::Run(Request::of(command, self.db, Proto::Resp2, args.into_iter()), 0)
-    }
-
-    pub(crate) fn of(request: &Request) -> Option<StoreErasure<'_>> {
-        let args = request.args();
-        let erasure =
-            || StoreErasure { db: request.db, prefix: args.get(0), may_write_all_keys: args.get(1) == [1], position: args.get(2) };
-        (properties_of(request.command).action == Action::Namespace(NamespaceAction::Erase)).then(erasure)
-    }
 }
 
 /// The response to a [`StoreErasure`].
@@ -61,20 +60,26 @@ pub(crate) struct StoresErased {
     pub(crate) counts: Vec<u64>,
 }
 
-impl StoresErased {
-    fn into_response(self) -> ShardResponse {
-        ShardResponse::Keys(vec![self.next, self.counts.iter().flat_map(|count| count.to_le_bytes()).collect()])
-    }
-
-    pub(crate) fn of(responses: &[ShardResponse]) -> StoresErased {
-        let [ShardResponse::Keys(parts)] = responses else { unreachable!("one worker was asked to erase") };
-        StoresErased { next: parts[0].clone(), counts: parts[1].as_chunks().0.iter().map(|count| u64::from_le_bytes(*count)).collect() }
-    }
-}
-
 /// The position of the continuous retention scan.
 #[derive(Debug, Default)]
 pub(crate) struct RetentionScan {
     db: Db,
     next: Cursor,
+}
+
+impl RetentionScan {
+    /// Scans the next slice of keys, which may predate a rule or have been written on another server. Returns the expiry times to set.
+    pub(crate) fn step(&mut self, shard: &mut Shard, settings: &Settings, now: u64) -> Vec<(Db, Vec<u8>, Deadline)> {
+        let rules = |db: Db| settings.namespaces.iter().find(|namespace| namespace.db >= db && !namespace.retention.is_empty());
+        let Some(namespace) = rules(self.db).or_else(|| rules(Db(0))) else { return Vec::new() };
+        let (db, mut found) = (namespace.db, Vec::new());
+        let from = if db == self.db { self.next } else { Cursor::default() };
+        self.next = shard.scan(db, from, KEYS_PER_STEP, now, &mut |record| {
+            // The key was not just written, so the default TTL does not apply.
+            let deadline = namespace.new_expiry(record.key, Before::Persistent, record.deadline, true, now);
+            found.extend(deadline.map(|deadline| (db, record.key.to_vec(), deadline)));
+        });
+        self.db = if self.next == Cursor::default() { Db(db.0 + 1) } else { db };
+        found
+    }
 }

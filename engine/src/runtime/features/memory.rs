@@ -1,1 +1,145 @@
 //! Connects the memory limit and defragmentation to the event loop.
+
+use crate::memory::capacity_forecast::CapacityForecast;
+use crate::memory::pressure::Scope;
+use crate::memory::{DefragSignals, MemoryUsage, Server};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::MeshMessage;
+use crate::net::connection::Modes;
+use crate::runtime::core::Core;
+use crate::shared_state::SharedState;
+use base::slot_map::CoreId;
+use netio::Kernel;
+
+impl Server for SharedState {
+    fn used_bytes(&self) -> u64 {
+        self.memory_bytes()
+    }
+
+    fn is_running(&self) -> bool {
+        !self.is_stopping()
+    }
+
+    fn defrag(&self) -> &DefragSignals {
+        &self.defrag
+    }
+
+    fn forecast(&self) -> &CapacityForecast {
+        &self.outlook
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Measures this core's overhead and applies the memory settings.
+    pub(crate) fn share_memory(&mut self) {
+        self.mesh.trim_spare();
+        self.memory.overhead_bytes = self.memory_usage().limited() as usize;
+        self.apply_memory_settings();
+    }
+
+    /// This core's memory use outside its shard.
+    pub(crate) fn memory_usage(&self) -> MemoryUsage {
+        let (mut connections, mut replicas) = (self.clients.table_bytes(), self.replication.waiting_bytes());
+        for conn in self.clients.iter() {
+            *if conn.modes.has(Modes::REPLICA) { &mut replicas } else { &mut connections } += conn.memory_bytes();
+        }
+        // Output that the I/O backend is still sending is counted with its client.
+        let sending_bytes: usize = self.clients.iter().map(|conn| conn.sending_bytes).sum();
+        MemoryUsage {
+            connections: (connections + self.pubsub.memory_bytes()) as u64,
+            kernel: self.kernel.memory_bytes().saturating_sub(sending_bytes) as u64,
+            lanes: self.mesh.memory_bytes() as u64,
+            log: (self.wal.memory_bytes(&self.executor.journal) + self.commit_queue.memory_bytes()) as u64,
+            backlog: (self.executor.effects.memory_bytes() + self.replication.backlog_bytes()) as u64,
+            replicas: replicas as u64,
+        }
+    }
+
+    /// Exchanges usage and eviction debt with the other cores.
+    fn balance_memory(&mut self) {
+        let now = self.now_ms();
+        self.executor.shard.sync_ledger(now);
+        if self.executor.shard.is_over_budget() && self.may_reclaim_memory() {
+            self.executor.has_room(now);
+            self.run_key_hooks();
+        }
+        while let Some(debtor) = self.executor.shard.take_new_debtor() {
+            self.mesh.put(CoreId(debtor as u16), Channel::Ask, MeshMessage::Relieve);
+        }
+    }
+
+    /// Whether background work may change the shard, and evictions can be logged.
+    fn may_reclaim_memory(&self) -> bool {
+        self.transfer.is_available()
+            && !self.is_loading()
+            && !self.wal.is_closing()
+            && self.clients.pause().is_none()
+            && !self.shared.pending_pauses.is_held()
+            && self.member.is_steady()
+    }
+
+    fn apply_memory_settings(&mut self) {
+        if !self.transfer.is_available() {
+            return;
+        }
+        let (now, overhead_bytes) = (self.now_ms(), self.memory.overhead_bytes);
+        // A replica keeps what its primary keeps, and never evicts.
+        let max = if self.is_replica() { 0 } else { self.executor.settings.memory_bytes_max };
+        let (total, shard) = (self.publish_memory_usage(), &mut self.executor.shard);
+        shard.share_limit(&self.shared.ledger, usize::from(self.id.0), (max > 0).then_some(max as usize), overhead_bytes, now);
+        if !self.is_loading() {
+            let shard = &mut self.executor.shard;
+            self.memory.defrag.plan(shard, &self.executor.settings.defrag, &self.shared.defrag, total, self.now.monotonic);
+        }
+    }
+}
+
+// FORWARDERS
+impl<K: Kernel> Core<K> {
+    pub(crate) fn update_memory_pressure(&mut self, is_urgent: bool) {
+        if self.transfer.is_available() {
+            self.executor.update_memory_pressure(self.id, &self.shared, &self.memory, self.now.monotonic, is_urgent);
+        }
+    }
+
+    pub(crate) fn is_memory_full(&self, scope: Scope) -> bool {
+        self.executor.is_memory_full(&self.shared, scope)
+    }
+
+    /// Runs before and after the requests of an iteration.
+    #[inline]
+    pub(crate) fn check_memory(&mut self) {
+        if self.placement.core_count() > 1 && self.transfer.is_available() {
+            self.balance_memory();
+        }
+    }
+
+    #[inline]
+    pub(crate) fn defragment(&mut self) {
+        if self.memory.defrag.is_due(self.now.monotonic) && self.may_reclaim_memory() {
+            self.memory.defrag.step(
+                &mut self.executor.shard,
+                &self.executor.settings.defrag,
+                &self.shared.defrag,
+                &self.kernel,
+                self.now.monotonic,
+            );
+        }
+    }
+
+    #[inline]
+    pub(crate) fn memory_wait_ns(&self) -> u64 {
+        self.memory.wait_ns(&self.executor.shard, self.now.monotonic, || self.may_reclaim_memory())
+    }
+
+    pub(crate) fn give_back(&mut self, bytes: usize) {
+        if self.memory.release_client(bytes) {
+            self.apply_memory_settings();
+        }
+    }
+
+    /// Publishes this core's current usage, and returns the server's.
+    pub(crate) fn publish_memory_usage(&self) -> u64 {
+        self.shared.publish_memory(self.id, self.memory.used_bytes(&self.executor.shard))
+    }
+}

@@ -1,1 +1,133 @@
 //! Connects quotas and retention to the event loop.
+
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::namespaces::sweep::{Erased, StoreErasure, StoresErased};
+use crate::net::connection::Stalls;
+use crate::runtime::core::Core;
+use base::request::Request;
+use netio::{ConnId, Kernel};
+use shards::Db;
+use shards::command::properties::{Action, NamespaceAction, properties_of};
+use shards::command::table::find_full;
+use shards::shard::Cursor;
+use shards::stores::{Erasure, Tally};
+use shards::wal::Lsn;
+use shards::wire::Proto;
+
+impl StoreErasure<'_> {
+    /// It travels as a [`ShardQuery::Run`], which no client's `NAMESPACE ERASE` does.
+    pub(crate) fn to_query(&self) -> ShardQuery {
+        let (command, _) = find_full(b"namespace|erase").expect("the command exists");
+        let args = [self.prefix, &[u8::from(self.may_write_all_keys)][..], self.position];
+        ShardQuery::Run(Request::of(command, self.db, Proto::Resp2, args.into_iter()), 0)
+    }
+
+    pub(crate) fn of(request: &Request) -> Option<StoreErasure<'_>> {
+        let args = request.args();
+        let erasure =
+            || StoreErasure { db: request.db, prefix: args.get(0), may_write_all_keys: args.get(1) == [1], position: args.get(2) };
+        (properties_of(request.command).action == Action::Namespace(NamespaceAction::Erase)).then(erasure)
+    }
+}
+
+impl StoresErased {
+    fn into_response(self) -> ShardResponse {
+        ShardResponse::Keys(vec![self.next, self.counts.iter().flat_map(|count| count.to_le_bytes()).collect()])
+    }
+
+    pub(crate) fn of(responses: &[ShardResponse]) -> StoresErased {
+        let [ShardResponse::Keys(parts)] = responses else { unreachable!("one worker was asked to erase") };
+        StoresErased { next: parts[0].clone(), counts: parts[1].as_chunks().0.iter().map(|count| u64::from_le_bytes(*count)).collect() }
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Applies the current namespace limits.
+    pub(crate) fn limit_namespaces(&mut self) {
+        let settings = self.executor.settings.clone();
+        let is_replica = self.is_replica();
+        let clients = |db: Db| self.clients.iter().filter(|conn| conn.db == db && conn.is_tenant()).count() as u64;
+        let free = self.executor.quotas.configure(&settings.namespaces.quotas(is_replica), clients);
+        self.executor.quotas.set_rules(!is_replica && settings.namespaces.iter().any(|namespace| namespace.rules_writes()));
+        free.into_iter().for_each(|id| self.unstall(id, Stalls::RATE));
+        self.share_quotas(0);
+        self.update_memory_pressure(true);
+    }
+
+    /// Scans the next slice of a namespace and deletes the keys with this prefix.
+    pub(crate) fn erase_step(&mut self, db: Db, prefix: &[u8], from: Cursor) -> Erased {
+        let (now, mut until) = (self.now_ms(), Lsn(0));
+        let (mut erased, found) = Erased::scan(self.id, &mut self.executor.shard, db, prefix, from, now);
+        for (key, kind) in found {
+            if self.executor.holds.is_held(db, &key) {
+                erased.held += 1;
+                continue;
+            }
+            erased.count(&self.executor.shard, db, &key, kind, now);
+            self.executor.run_internal(db, &[b"DEL", &key], now);
+            until = until.max(self.executor.take_depends());
+            self.run_key_hooks();
+        }
+        self.executor.depends = until;
+        erased
+    }
+
+    /// Erases a slice of a namespace's versioned stores. The response waits for the commit.
+    pub(crate) fn erase_stores(&mut self, step: &StoreErasure<'_>) -> ShardResponse {
+        let (mut erasure, mut next) = (Erasure::new(step.prefix, step.may_write_all_keys), Vec::new());
+        let has_stores = self.executor.shard.stores().bytes_of(step.db.0) > 0;
+        if self.may_write_stores() {
+            // Blocked watchers must see the previous slice's deletes before this one compacts them.
+            self.serve_store_waiters();
+            let now = self.now_ms();
+            let executor = &mut self.executor;
+            next = executor.shard.change_stores(|stores| stores.erase(step.db.0, &mut erasure, step.position, now));
+            executor.journal.record_stores(&executor.shard, now);
+            if has_stores {
+                executor.depends = executor.journal.park_until(executor.journal.ladder().level(step.db), executor.journal.last());
+            }
+        } else if has_stores {
+            erasure.count(Tally::Left, 1);
+        }
+        StoresErased { next, counts: erasure.counts().to_vec() }.into_response()
+    }
+
+    /// Applies retention rules to the next slice of keys.
+    pub(crate) fn retention_step(&mut self) {
+        if self.executor.settings.origin.is_some() || self.executor.journal.refuses_all() {
+            return;
+        }
+        let now = self.now_ms();
+        for (db, key, deadline) in self.retention.step(&mut self.executor.shard, &self.executor.settings, now) {
+            if !self.executor.holds.is_held(db, &key) {
+                self.executor.set_expiry(db, &key, deadline, now);
+                self.executor.take_depends();
+                self.run_key_hooks();
+            }
+        }
+    }
+}
+
+// FORWARDERS
+impl<K: Kernel> Core<K> {
+    pub(crate) fn share_quotas(&mut self, elapsed_ns: u64) {
+        self.executor.quotas.share(&mut self.executor.shard, elapsed_ns, self.now.wall.0);
+    }
+
+    /// Resumes throttled connections whose namespace has rate budget again.
+    pub(crate) fn resume_throttled(&mut self) {
+        if self.executor.quotas.due().is_some_and(|due| due <= self.now.monotonic) {
+            self.executor.quotas.call(self.now.monotonic).into_iter().for_each(|id| self.unstall(id, Stalls::RATE));
+        }
+    }
+
+    pub(crate) fn leave_namespace(&mut self, id: ConnId) {
+        if let Some(conn) = self.clients.get_mut(id) {
+            conn.leave_namespace(&mut self.executor.quotas);
+        }
+    }
+
+    pub(crate) fn enter_namespace(&mut self, id: ConnId, db: Db) -> bool {
+        self.clients.get_mut(id).is_some_and(|conn| conn.enter_namespace(&mut self.executor.quotas, db))
+    }
+}

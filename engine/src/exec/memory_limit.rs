@@ -1,0 +1,68 @@
+//! Applies `maxmemory` and its [reserve](crate::memory::reserve) to the requests of a shard.
+
+use crate::exec::executor::Executor;
+use crate::memory::MemoryBudget;
+use crate::memory::pressure::Scope;
+use crate::memory::reserve::{SERVER_WRITE_BYTES_MIN, allocation_of};
+use crate::shared_state::SharedState;
+use base::request::Job;
+use base::slot_map::CoreId;
+use netio::MonotonicNs;
+use shards::command::{Command, Flags, STRING_BYTES_MAX};
+use shards::stores::Allocation;
+
+impl Executor {
+    /// Whether a request pads a string beyond `maxmemory`. A longer one than any string gets the handler's error instead.
+    #[cold]
+    pub(crate) fn pads_beyond_maxmemory(&self, job: &Job<'_>, command: &Command) -> bool {
+        let (limit, bytes) = (self.settings.memory_bytes_max, command.properties().padded_bytes(job.args));
+        limit > 0 && bytes > limit.max(SERVER_WRITE_BYTES_MIN) && bytes <= STRING_BYTES_MAX as u64 && self.settings.origin.is_none()
+    }
+
+    /// Whether a request is refused now that the server is full.
+    #[cold]
+    pub(crate) fn is_refused_when_full(&mut self, job: &Job<'_>, command: &Command) -> bool {
+        if self.granted {
+            // A transaction was admitted as a whole, by the size of its arguments.
+            return command.flags.has(Flags::AMPLIFIES) && self.is_reserve_exhausted();
+        }
+        match allocation_of(command, job.args) {
+            Allocation::None => false,
+            Allocation::Reserve => self.is_reserve_exhausted(),
+            _ => true,
+        }
+    }
+
+    /// Whether the server is full and has used up its reserve.
+    pub(crate) fn lacks_reserve(&mut self, now: u64) -> bool {
+        self.shard.is_over_budget() && !self.has_room(now) && self.is_reserve_exhausted()
+    }
+
+    fn is_reserve_exhausted(&self) -> bool {
+        let excess = self.shard.free_bytes_under_limit().map_or(0, |free| free.min(0).unsigned_abs());
+        self.quotas.reserves().is_exhausted(None, self.settings.memory_bytes_max as usize, excess)
+    }
+
+    /// Publishes this core's usage and renews the allowances of its stores. `is_urgent` after a change of settings.
+    pub(crate) fn update_memory_pressure(
+        &mut self,
+        core: CoreId,
+        shared: &SharedState,
+        budget: &MemoryBudget,
+        now: MonotonicNs,
+        is_urgent: bool,
+    ) {
+        shared.memory_pressure.update(core, &mut self.shard, budget.overhead_bytes, &self.settings, now, is_urgent);
+        self.quotas.reserves().retain(|scope| self.free_bytes(scope).is_some_and(|free| free < 0));
+    }
+
+    /// Whether writes that need memory are refused in a scope. A follower reports what its leader would do with the same data.
+    pub(crate) fn is_memory_full(&self, shared: &SharedState, scope: Scope) -> bool {
+        shared.memory_pressure.is_full(scope, &self.settings, self.free_bytes(scope).map(|free| free.max(0) as usize))
+    }
+
+    /// The memory left in a scope on all cores, negative above its limit. `None` if this node enforces no limit on it.
+    fn free_bytes(&self, scope: Scope) -> Option<isize> {
+        scope.map_or_else(|| self.shard.free_bytes_under_limit(), |db| self.quotas.free_bytes(db))
+    }
+}
