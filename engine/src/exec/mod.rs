@@ -17,6 +17,7 @@ mod namespace_limits;
 mod pause;
 pub(crate) mod pipeline;
 mod revocation;
+pub(crate) mod script;
 mod stores;
 mod tenancy;
 pub(crate) mod traces;

@@ -4,17 +4,17 @@
 //! script cache (see [`crate::scripting::host`]), from which each core loads it. Clients therefore never see a function before it
 //! is committed.
 
-mod driver;
-
-use crate::scripting::host::Listener;
+use crate::scripting::host::{Listener, ScriptCache};
 use base::request::Request;
 use base::slot_map::CoreId;
-use persistence::wal::buffer::{COMMAND_BYTES_MAX, TOO_LARGE};
+use persistence::wal::buffer::{COMMAND_BYTES_MAX, TOO_LARGE, WalBuffer};
 use scripts::{Restore, Runtime};
+use shards::Shard;
 use shards::command::properties::{Action, LibraryAction, properties_of};
 use shards::rdb::decode_functions;
 use shards::wal::Lsn;
-use std::collections::BTreeSet;
+use shards::wire::Reply;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The owner of the libraries. [`shards::LIBRARIES_AT`] is the first partition, which always belongs to core 0.
@@ -50,6 +50,90 @@ impl FunctionRegistry {
     /// The number of registered functions.
     pub(crate) fn function_count(&self) -> u64 {
         self.runtime.iter().flat_map(Runtime::libraries).map(|(_, library)| library.functions().len() as u64).sum()
+    }
+
+    /// Whether the libraries stay within their part of `maxmemory` after a change.
+    pub(crate) fn has_capacity(&self, change: &Change<'_>, core_count: u16, memory_bytes_max: u64) -> bool {
+        // Every core has a copy, and the owner has two more.
+        let copies = u64::from(core_count) + 2;
+        let sources_bytes = self.runtime.as_ref().map_or(0, Runtime::libraries_bytes) + change.new_bytes();
+        let bytes_max = memory_bytes_max / MEMORY_PART;
+        change.new_bytes() == 0 || bytes_max == 0 || sources_bytes as u64 * copies <= bytes_max
+    }
+
+    /// Applies a change to the validation VM and writes the reply. Returns the changes for [`FunctionRegistry::store`].
+    pub(crate) fn apply(
+        &mut self,
+        change: &Change<'_>,
+        shard: &Shard,
+        new_runtime: impl FnOnce() -> Runtime,
+        reply: &mut Reply<'_>,
+    ) -> Sources {
+        let runtime = self.runtime.get_or_insert_with(new_runtime);
+        let changed = change.apply(runtime);
+        match &changed {
+            Ok(None) => reply.ok(),
+            Ok(Some(name)) => reply.bulk(name),
+            Err(why) => reply.error(why),
+        }
+        match (change, changed) {
+            (_, Err(_)) => Vec::new(),
+            (Change::Load { code, .. }, Ok(Some(name))) => vec![(name.into(), Some((*code).into()))],
+            (Change::Delete { name }, _) => vec![((*name).into(), None)],
+            _ => {
+                let wanted: BTreeMap<&[u8], &[u8]> = runtime.libraries().map(|(name, library)| (name, library.code())).collect();
+                let mut steps = shard.libraries().steps_to(&wanted);
+                // Only a flush deletes libraries that failed to load.
+                steps.retain(|(name, code)| code.is_some() || matches!(change, Change::Flush) || !self.unloadable.contains(name));
+                steps.into_iter().map(|(name, code)| (name, code.map(Arc::from))).collect()
+            }
+        }
+    }
+
+    /// Applies changes to the shard and the WAL. Returns their version, to be published once it is committed.
+    pub(crate) fn store(&mut self, steps: &Sources, shard: &mut Shard, wal: &mut WalBuffer, now: u64) -> u64 {
+        let logs = wal.is_on();
+        if logs {
+            wal.begin_group();
+        }
+        for (name, code) in steps {
+            self.unloadable.remove(name);
+            shard.store_library(name, code.as_deref());
+            if logs {
+                wal.store_library(name, code.as_deref(), now);
+            }
+        }
+        if logs {
+            wal.end_group();
+            self.newest = wal.last();
+        }
+        self.library_version += 1;
+        self.library_version
+    }
+
+    /// The LSN that must commit before the current libraries may be revealed; zero if they may now.
+    pub(crate) fn uncommitted_lsn(&self, wal: &WalBuffer) -> Lsn {
+        wal.park_until(wal.ladder().strongest(), self.newest)
+    }
+
+    /// Publishes the shard's libraries in place of the previous ones, after recovery or replay.
+    pub(crate) fn open(&mut self, shard: &Shard, cache: &ScriptCache, new_runtime: impl FnOnce() -> Runtime) {
+        if shard.libraries().iter().next().is_none() && self.runtime.is_none() {
+            return;
+        }
+        self.unloadable.clear();
+        let mut runtime = new_runtime();
+        for (name, code) in shard.libraries().iter() {
+            if let Err(why) = runtime.library_load(code, false, &mut Listener) {
+                self.unloadable.insert(name.into());
+                tracing::error!("skipping function library {}, which this version cannot load: {why}", String::from_utf8_lossy(name));
+            }
+        }
+        self.library_version += 1;
+        let previous = self.runtime.iter().flat_map(Runtime::libraries).map(|(name, _)| (name.into(), None));
+        let sources = previous.chain(runtime.libraries().map(|(name, library)| (name.into(), Some(library.code().into())))).collect();
+        cache.put_libraries(self.library_version, sources);
+        self.runtime = Some(runtime);
     }
 }
 

@@ -1,49 +1,36 @@
-//! The server interface that scripts call, and the script cache.
+//! The script cache, and what a Lua VM needs of its host apart from running commands.
 //!
-//! A script's commands run on its transaction's shards (see [`crate::txn::multi`]). They are logged and propagated as one atomic
-//! group, so recovery and replicas never rerun the script. All cores share the cache, so `EVALSHA` works on any core.
+//! All cores share the cache, so `EVALSHA` works on any core.
 
-#[path = "../exec/script/host.rs"]
-mod driver;
-
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::pubsub::Publication;
+pub(crate) use crate::exec::script::{LocalScripts, ScriptScope};
 use crate::scripting::functions::Sources;
 use crate::scripting::libraries::SharedLibraries;
-use crate::scripting::reads::ScriptReads;
-use crate::txn::multi::{Progress, Undo};
 use base::request::Request;
-use base::slot_map::CoreId;
-use scripts::{Answer, Digest, Function, Host, Level, Pulse, Runtime, Script};
-use shards::Db;
+use scripts::{Answer, Digest, Host, Level, Pulse};
 use shards::command::properties::{Action, ScriptSource, properties_of};
-use shards::share::Permit;
+use shards::share::{Limit, Permit, Shares, Tenant};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-/// How long a script runs before yielding to the event loop.
-const SLICE_NS: u64 = 5_000_000;
-
-/// The time slice in VM hook calls, in case the clock does not advance.
-const SLICE_PULSES: u32 = 100;
+/// The scripts that a tenant may keep with `SCRIPT LOAD`.
+const SCRIPT_BYTES: Limit = Limit::per_tenant(64 << 20);
+/// The approximate memory of a compiled script beyond its source.
+const SCRIPT_OVERHEAD_BYTES: usize = 512;
 
 /// Maximum cached `EVAL` scripts. Scripts from `SCRIPT LOAD` stay until `SCRIPT FLUSH`.
 const EVICTABLE_SCRIPTS_MAX: usize = 500;
-
-/// The largest request buffer kept between a script's commands.
-const REQUEST_BYTES_KEPT: usize = 64 * 1024;
 
 /// Script sources, shared by all cores. A core takes the lock only on its first use of a script.
 #[derive(Debug, Default)]
 pub struct ScriptCache {
     texts: Mutex<Texts>,
     /// The number of flushes.
-    flushes: AtomicU64,
+    pub(super) flushes: AtomicU64,
     /// The committed function libraries.
-    libraries: Mutex<SharedLibraries>,
+    pub(super) libraries: Mutex<SharedLibraries>,
     /// The libraries' current version; see [`crate::scripting::functions`].
-    library_version: AtomicU64,
+    pub(super) library_version: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -80,13 +67,20 @@ impl ScriptCache {
         self.put(scripts::digest_of(text), text, stays);
     }
 
+    /// Takes what `SCRIPT LOAD` costs a tenant, unless the script is already loaded. The error is a reply without its `-`.
+    pub(crate) fn permit(&self, shares: &Shares, tenant: Option<Tenant>, text: &[u8]) -> Result<Option<Permit>, String> {
+        let tenant = tenant.filter(|_| !self.is_pinned(&scripts::digest_of(text)));
+        let take = |tenant| shares.try_take(SCRIPT_BYTES, &tenant, text.len() + SCRIPT_OVERHEAD_BYTES);
+        tenant.map(take).transpose().map_err(|refusal| refusal.to_string())
+    }
+
     /// Whether `SCRIPT LOAD` has loaded this script.
     fn is_pinned(&self, digest: &Digest) -> bool {
         self.texts.lock().expect("the lock is not poisoned").by_digest.get(digest).is_some_and(|(_, stays)| *stays)
     }
 
     /// Keeps `permit` until the cache is flushed.
-    fn charge(&self, digest: Digest, permit: Permit) {
+    pub(super) fn charge(&self, digest: Digest, permit: Permit) {
         self.texts.lock().expect("the lock is not poisoned").charges.insert(digest, permit);
     }
 
@@ -126,73 +120,6 @@ impl ScriptCache {
     }
 }
 
-/// One core's scripts.
-#[derive(Default)]
-pub(crate) struct LocalScripts {
-    /// The Lua VM, created on first use.
-    runtime: Option<Runtime>,
-    /// The shared cache's flush count when last checked.
-    flushes: u64,
-    /// Which version of the libraries this core has.
-    library_version: u64,
-    /// A buffer reused for each command of a script.
-    request: Option<Request>,
-    /// The last script's error was already counted for the command that raised it.
-    error_is_counted: bool,
-    /// `DEBUG SET-DISABLE-DENY-SCRIPTS`: scripts may call `DEBUG`.
-    may_debug: bool,
-    /// The latest [`ScriptScope::time_us`].
-    last_time_us: u64,
-    query: ScriptQuery,
-}
-
-/// A server-wide query, such as `INFO`, made by a script. Such a script has all shards, so there is at most one.
-#[derive(Default)]
-enum ScriptQuery {
-    #[default]
-    None,
-    /// A handler needs the responses to this query, and must be called again with them.
-    Wanted(Box<ShardQuery>),
-    /// The responses so far.
-    Sent(Vec<ShardResponse>),
-}
-
-impl LocalScripts {
-    /// Collects one core's response to a script's query.
-    pub(crate) fn on_response(&mut self, response: ShardResponse) {
-        let ScriptQuery::Sent(responses) = &mut self.query else { unreachable!("the script waits for every response") };
-        responses.push(response);
-    }
-
-    pub(crate) fn allow_debug(&mut self, allowed: bool) {
-        self.may_debug = allowed;
-    }
-
-    /// Whether scripts may call `DEBUG`.
-    pub(crate) fn may_debug(&self) -> bool {
-        self.may_debug
-    }
-
-    /// Whether the last script's error is already in the error statistics. Resets the flag.
-    pub(crate) fn take_error_counted(&mut self) -> bool {
-        std::mem::take(&mut self.error_is_counted)
-    }
-
-    /// Drops this core's compiled scripts if the shared cache was flushed since the last check.
-    fn apply_flushes(&mut self, runtime: &mut Runtime, cache: &ScriptCache) {
-        let flushes = cache.flushes.load(Ordering::Acquire);
-        if self.flushes != flushes {
-            self.flushes = flushes;
-            runtime.flush();
-        }
-    }
-
-    /// Memory used by this core's Lua VM.
-    pub(crate) fn vm_bytes(&self) -> u64 {
-        self.runtime.as_ref().map_or(0, Runtime::memory_used_bytes) as u64
-    }
-}
-
 /// Explains why a script is slow.
 pub(crate) fn log_restart(request: &Request) {
     tracing::info!(
@@ -209,46 +136,6 @@ fn digest_of_request(request: &Request) -> Digest {
         Ok(digest) if is_by_digest => digest.map(|digit| digit.to_ascii_lowercase()),
         _ => scripts::digest_of(args.get(1)),
     }
-}
-
-/// The state of a running script.
-#[derive(Debug, Default)]
-pub(crate) struct ScriptScope {
-    /// The running script's selected database.
-    db: Option<Db>,
-    /// The script's declared flags.
-    flags: scripts::Flags,
-    /// The last command error, which has already been counted.
-    error: Vec<u8>,
-    /// The script has written, and can no longer be killed.
-    pub(crate) has_written: bool,
-    /// A kill was requested.
-    pub(crate) is_killed: bool,
-    /// The script accessed undeclared keys on other shards.
-    used_undeclared_shards: bool,
-    /// The owner of the first key that a script accessed.
-    pub(crate) first_owner: Option<CoreId>,
-    /// Present while the transaction has only one of several shards.
-    pub(crate) undo: Option<Undo>,
-    /// The keys read so far, if the client tracks them.
-    pub(crate) reads: Option<ScriptReads>,
-    /// Messages to publish when the transaction ends.
-    pub(crate) publications: Vec<Publication>,
-    /// The reply to `TIME`, which is the same throughout the transaction.
-    time_us: Option<u64>,
-}
-
-impl Progress {
-    /// The request whose script is suspended.
-    pub(crate) fn running(&self) -> Option<&Request> {
-        self.run.as_ref().and_then(|_| self.transaction.requests.get(self.replies.count()))
-    }
-}
-
-/// A script or function to run.
-enum Named {
-    Script(Script),
-    Function(Function),
 }
 
 /// The host while a library loads. It only supports logging.
@@ -277,7 +164,7 @@ impl Host for Listener {
 }
 
 /// Logs a line from a script.
-fn log(level: Level, text: &[u8]) {
+pub(crate) fn log(level: Level, text: &[u8]) {
     let text = String::from_utf8_lossy(text);
     match level {
         Level::Debug => tracing::debug!(target: "script", "{text}"),

@@ -4,3 +4,4 @@ pub(crate) mod functions;
 pub(crate) mod host;
 mod libraries;
 pub(crate) mod reads;
+pub(crate) mod vm;

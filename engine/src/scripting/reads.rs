@@ -1,11 +1,13 @@
 //! Keys that scripts read on behalf of a client with `CLIENT TRACKING` enabled.
 
-use crate::pubsub::Name;
-use crate::pubsub::tracking::Invalidation;
 use base::request::Request;
 use shards::command::changes::written_keys;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, keys_of};
 use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The keys to invalidate, or `None` for all.
+type Invalidation = Option<Arc<[Arc<[u8]>]>>;
 
 /// The memory limit for one transaction's keys. Beyond it, the client's whole cache is invalidated.
 const BYTES_MAX: usize = 16 << 20;
@@ -59,6 +61,6 @@ impl ScriptReads {
         if self.bytes > BYTES_MAX {
             return vec![None];
         }
-        self.keys.iter().filter(|(_, is_stale)| **is_stale).map(|(key, _)| Some([Name::from(&**key)].into())).collect()
+        self.keys.iter().filter(|(_, is_stale)| **is_stale).map(|(key, _)| Some([Arc::from(&**key)].into())).collect()
     }
 }

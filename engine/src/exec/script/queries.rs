@@ -1,21 +1,17 @@
 //! Gives scripts the whole server's view in `INFO`, `MEMORY`, `SLOWLOG` and `PUBSUB`.
 
-use super::ScriptHost;
-use crate::mesh::channels::Channel;
-use crate::mesh::message::MeshMessage;
-use crate::mesh::scatter_gather::{CoreStats, ShardQuery, ShardResponse};
-use crate::runtime::core::Core;
-use crate::scripting::host::ScriptQuery;
+use super::host::ScriptHost;
+use super::{Context, ScriptQuery, Server};
+use crate::exec::context::WorkerContext;
+use crate::mesh::scatter_gather::{CoreStats, ShardResponse};
 use base::request::Request;
-use base::slot_map::CoreId;
-use netio::Kernel;
 use scripts::Answer;
 use shards::{Db, Shard};
 
-impl<K: Kernel> ScriptHost<'_, K> {
+impl<S: Server> ScriptHost<'_, S> {
     /// Runs a command that reports on the server. If it needs other cores, the script is suspended until they have responded.
     pub(super) fn report(&mut self, request: &Request, out: &mut Vec<u8>) -> Answer {
-        let Core { scripts, executor, placement, .. } = &mut *self.core;
+        let Context { worker: WorkerContext { executor, placement, .. }, scripts, .. } = self.server.context();
         if let ScriptQuery::Sent(responses) = &mut scripts.query {
             if responses.len() < usize::from(placement.core_count()) {
                 return Answer::Later;
@@ -28,46 +24,16 @@ impl<K: Kernel> ScriptHost<'_, K> {
                 }
             }
         }
-        self.core.serve_script(request, out);
-        let ScriptQuery::Wanted(query) = std::mem::take(&mut self.core.scripts.query) else { return Answer::Done };
+        self.server.run_handler(request, out);
+        let ScriptQuery::Wanted(query) = std::mem::take(&mut self.server.context().scripts.query) else { return Answer::Done };
         if self.scope.undo.is_some() {
             return self.restart();
         }
-        self.core.scripts.query = ScriptQuery::Sent(Vec::new());
-        for core in self.core.placement.cores() {
-            // Cores always poll the response channel, even under backpressure.
-            self.core.send_message(core, Channel::Answer, MeshMessage::ScriptQuery(query.clone()));
+        self.server.context().scripts.query = ScriptQuery::Sent(Vec::new());
+        for core in placement.cores() {
+            self.server.send_script_query(core, query.clone());
         }
         Answer::Later
-    }
-}
-
-impl<K: Kernel> Core<K> {
-    /// The responses to a query made on behalf of a script, or `None` if they must be gathered first.
-    pub(crate) fn responses_for_script(&mut self, query: &ShardQuery) -> Option<Vec<ShardResponse>> {
-        let (cores, interest) = (self.placement.cores(), &self.shared.interest);
-        Some(match (query, std::mem::take(&mut self.scripts.query)) {
-            (_, ScriptQuery::Sent(responses)) => responses,
-            (ShardQuery::Listened { space, pattern }, _) => {
-                cores.map(|core| ShardResponse::Keys(interest.names(core, *space, pattern.as_deref()))).collect()
-            }
-            (ShardQuery::Listeners { space, names }, _) => {
-                cores.map(|core| ShardResponse::Counts(interest.counts(core, *space, names))).collect()
-            }
-            (ShardQuery::Stats | ShardQuery::Slowlog { .. } | ShardQuery::SlowlogLen, _)
-                if self.placement.core_count() > 1 || self.transfer.is_transferred() =>
-            {
-                self.scripts.query = ScriptQuery::Wanted(Box::new(query.clone()));
-                return None;
-            }
-            _ => vec![self.answer_query(query)],
-        })
-    }
-
-    /// Answers the script that has this core's shard.
-    pub(crate) fn on_script_query(&mut self, from: CoreId, query: &ShardQuery) {
-        let response = Box::new(self.answer_query(query));
-        self.send_message(from, Channel::Answer, MeshMessage::ScriptResponse(response));
     }
 }
 

@@ -1,1 +1,151 @@
 //! Connects scripts and function libraries to the event loop.
+
+use crate::exec::admission::shard::{Demand, Owner};
+use crate::exec::admission::{Admission, Source};
+use crate::exec::commit_queue::CommitWaiter;
+use crate::exec::executor::{Executor, OUT_OF_MEMORY};
+use crate::exec::script::{self, Context, ScriptQuery, ScriptScope, Server, Shards, new_runtime};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::MeshMessage;
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::pubsub::Publication;
+use crate::runtime::core::{Core, context};
+use crate::scripting::functions::{Change, LIBRARY_CORE};
+use crate::txn::multi::{Pause, Progress};
+use base::request::Request;
+use base::slot_map::CoreId;
+use netio::{ConnId, Kernel};
+use scripts::{Digest, Library};
+use shards::rdb::encode_functions;
+use shards::wal::Lsn;
+use shards::wire::Reply;
+
+impl<K: Kernel> Server for Core<K> {
+    type Kernel = K;
+
+    #[inline]
+    fn context(&mut self) -> Context<'_, K> {
+        Context { worker: context!(self), scripts: &mut self.scripts, monitors: &mut self.monitors }
+    }
+
+    fn admit_call(&mut self, source: Source<'_>, request: &Request) -> Admission {
+        self.admit(source, request)
+    }
+
+    fn admit_write<'r>(
+        &mut self,
+        request: &'r Request,
+        demand: impl Fn(&'r Request, Owner) -> Demand<'r>,
+        shards: &mut Shards,
+        now: u64,
+    ) -> Result<(), &'static [u8]> {
+        self.admit_on_shards(request, demand, shards, now)
+    }
+
+    fn save_for_undo(&mut self, scope: &mut ScriptScope, shards: &mut Shards, request: &Request, now: u64) -> bool {
+        self.prepare_undo(scope, shards, request, now)
+    }
+
+    fn run_transferred(&mut self, request: &Request, shards: &mut Shards, now: u64, granted: bool, out: &mut Vec<u8>) {
+        self.run_on_transferred(request, shards, now, granted, out);
+    }
+
+    fn run_handler(&mut self, request: &Request, out: &mut Vec<u8>) {
+        self.serve_script(request, out);
+    }
+
+    fn receivers(&self, publication: &Publication) -> usize {
+        self.count_subscribers(publication)
+    }
+
+    fn send_script_query(&mut self, to: CoreId, query: Box<ShardQuery>) {
+        // Cores always poll the response channel, even under backpressure.
+        self.send_message(to, Channel::Answer, MeshMessage::ScriptQuery(query));
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// The responses to a query made on behalf of a script, or `None` if they must be gathered first.
+    pub(crate) fn responses_for_script(&mut self, query: &ShardQuery) -> Option<Vec<ShardResponse>> {
+        let (cores, interest) = (self.placement.cores(), &self.shared.interest);
+        Some(match (query, std::mem::take(&mut self.scripts.query)) {
+            (_, ScriptQuery::Sent(responses)) => responses,
+            (ShardQuery::Listened { space, pattern }, _) => {
+                cores.map(|core| ShardResponse::Keys(interest.names(core, *space, pattern.as_deref()))).collect()
+            }
+            (ShardQuery::Listeners { space, names }, _) => {
+                cores.map(|core| ShardResponse::Counts(interest.counts(core, *space, names))).collect()
+            }
+            (ShardQuery::Stats | ShardQuery::Slowlog { .. } | ShardQuery::SlowlogLen, _)
+                if self.placement.core_count() > 1 || self.transfer.is_transferred() =>
+            {
+                self.scripts.query = ScriptQuery::Wanted(Box::new(query.clone()));
+                return None;
+            }
+            _ => vec![self.answer_query(query)],
+        })
+    }
+
+    /// Answers the script that has this core's shard.
+    pub(crate) fn on_script_query(&mut self, from: CoreId, query: &ShardQuery) {
+        let response = Box::new(self.answer_query(query));
+        self.send_message(from, Channel::Answer, MeshMessage::ScriptResponse(response));
+    }
+
+    /// Changes the libraries on behalf of a client of any core. The reply waits for the commit.
+    pub(crate) fn change_libraries(&mut self, request: &Request) -> ShardResponse {
+        assert_eq!(self.id, LIBRARY_CORE, "only the owner changes libraries");
+        let (now, mut bytes) = (self.now_ms(), Vec::new());
+        if let Err(why) = self.executor.admit(Demand::part(std::slice::from_ref(request), None), now) {
+            return ShardResponse::Reply { bytes: why.to_vec(), keys: 0 };
+        }
+        let Executor { shard, journal, effects, settings, .. } = &mut self.executor;
+        let change = Change::of(request).expect("the sender validated the request");
+        if !self.functions.has_capacity(&change, self.placement.core_count(), settings.memory_bytes_max) {
+            return ShardResponse::Reply { bytes: OUT_OF_MEMORY.to_vec(), keys: 0 };
+        }
+        let steps = self.functions.apply(&change, shard, || new_runtime(&self.shared, self.id), &mut Reply::new(&mut bytes, request.proto));
+        if !steps.is_empty() {
+            let library_version = self.functions.store(&steps, shard, journal, now);
+            effects.record_libraries(request.args(), || {
+                let mut payload = Vec::new();
+                encode_functions(shard.libraries().iter().map(|(_, code)| &code[..]), &mut payload);
+                payload
+            });
+            match self.functions.uncommitted_lsn(journal) {
+                Lsn(0) => self.shared.scripts.put_libraries(library_version, steps),
+                until => self.after_commit(until, CommitWaiter::Libraries(library_version, steps)),
+            }
+        }
+        // An error also reveals the current libraries, so it waits too.
+        self.executor.depends = self.functions.uncommitted_lsn(&self.executor.journal);
+        ShardResponse::Reply { bytes, keys: 0 }
+    }
+}
+
+// FORWARDERS
+impl<K: Kernel> Core<K> {
+    pub(crate) fn check_script(&mut self, request: &Request) -> Result<scripts::Flags, String> {
+        self.scripts.vm(&self.shared, self.id).check(&self.shared.scripts, request)
+    }
+
+    pub(crate) fn load_script(&mut self, id: ConnId, text: &[u8]) -> Result<Digest, String> {
+        self.scripts.load(&self.shared, self.id, self.tenant_of(id), text)
+    }
+
+    pub(crate) fn with_libraries(&mut self, show: impl FnOnce(&[(&[u8], &Library)])) {
+        show(&self.scripts.vm(&self.shared, self.id).libraries(&self.shared.scripts));
+    }
+
+    pub(crate) fn script_flags(&mut self, request: &Request) -> scripts::Flags {
+        self.scripts.flags(&self.shared, self.id, request)
+    }
+
+    pub(crate) fn run_script(&mut self, progress: &mut Progress, request: &Request) -> Pause {
+        script::run(self, progress, request)
+    }
+
+    pub(crate) fn open_libraries(&mut self) {
+        self.functions.open(&self.executor.shard, &self.shared.scripts, || new_runtime(&self.shared, self.id));
+    }
+}
