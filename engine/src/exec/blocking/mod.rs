@@ -15,25 +15,34 @@
 //! element, and the client stays blocked. New blocking commands queue behind the offer, and do not time out before their turn.
 //!
 //! Waiters on a locked key (see [`crate::txn::locks`]) are served when the lock is released.
+//!
+//! [`clients`], [`keys`] and [`stores`] decide what happens next. [`lifecycle`] (on the home core) and [`serve`] (on the owner) carry
+//! that out, since a reply or a local message can re-enter the event loop.
 
 mod clients;
+mod keys;
+mod lifecycle;
 mod serve;
 mod sockets;
 mod stores;
 mod waitlist;
 
+use crate::exec::context::WorkerContext;
+use crate::exec::executor::first_key;
 use crate::txn::split::drop_repeats;
 use base::clock::NEVER;
-use base::request::ReplyHandle;
+use base::request::{Job, ReplyHandle, Request};
 use clients::BlockedClient;
 pub(crate) use clients::Ended;
-use netio::{ConnId, MonotonicNs};
-use shards::Db;
+pub(crate) use keys::pin;
+use netio::{ConnId, Kernel, MonotonicNs};
 use shards::command::blocking::Patience;
 use shards::command::{Command, Flags, keys_of};
 use shards::modified_keys::Touch;
 use shards::stores::ServiceCommand;
+use shards::wal::Lsn;
 use shards::wire::{Args, Proto, Reply};
+use shards::{Db, Slot};
 pub(crate) use sockets::Sockets;
 use std::collections::{BTreeSet, HashMap};
 use waitlist::{Client, Waitlist};
@@ -47,7 +56,7 @@ pub(crate) struct Blocked {
     /// Clients blocked on this core's keys.
     list: Waitlist,
     /// Clients blocked on this core's versioned stores.
-    stores: stores::StoreWaits,
+    pub(crate) stores: stores::StoreWaits,
     /// Retries made in this iteration.
     retries: usize,
     /// Clients to unblock whose request has not run yet because it waits for a key lock.
@@ -169,6 +178,33 @@ impl UnblockReason {
         }
         out
     }
+}
+
+/// A reply that ends a wait.
+struct Answer {
+    client: Client,
+    reply: Vec<u8>,
+    /// The LSN that must commit first.
+    until: Lsn,
+    /// The request, if it found data in keys.
+    served: Option<Request>,
+}
+
+impl Answer {
+    /// A reply that reveals no write.
+    fn immediate(client: Client, reply: Vec<u8>) -> Answer {
+        Answer { client, reply, until: Lsn(0), served: None }
+    }
+}
+
+/// Runs a request that may block. Returns the reply and the LSN that it must wait for.
+fn execute(ctx: &mut WorkerContext<'_, impl Kernel>, request: &Request, hash: u32, slot: Slot) -> (Vec<u8>, Lsn) {
+    let (&Request { command, db, proto, no_touch, .. }, args, mut reply) = (request, request.args(), Vec::new());
+    let job = Job { command, args, key: first_key(command, args, hash, slot), db, proto, now: ctx.now.wall.0, no_touch };
+    ctx.executor.may_wait = true;
+    ctx.executor.run(&job, &mut reply, ctx.kernel.stamp_ns(), || ctx.kernel.stamp_ns());
+    ctx.executor.may_wait = false;
+    (reply, ctx.executor.take_depends())
 }
 
 /// Whether the request can block.

@@ -4,16 +4,16 @@
 //! Commands that check ACLs while they run take this path too, because it carries their caller to the store's core.
 
 use super::waitlist::Client;
-use super::{UnblockReason, deadline_after, is_null_reply};
-use crate::net::connection::Modes;
-use crate::runtime::core::Core;
+use super::{Answer, UnblockReason, deadline_after, execute, is_null_reply};
+use crate::exec::context::WorkerContext;
+use crate::net::connection::{Connection, Modes};
+use auth::Users;
 use base::clock::NEVER;
 use base::request::Request;
-use netio::{ConnId, Kernel, MonotonicNs};
+use netio::{Kernel, MonotonicNs};
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
-use shards::stores::{Attempt, Authorizer, Revision, ServiceCommand, StoreId, Waiters};
-use shards::wal::Lsn;
+use shards::stores::{Attempt, Authorizer, Revision, ServiceCommand, StoreId, Stores, Waiters};
 use std::collections::{BTreeSet, HashMap};
 
 /// The reply bytes of the reruns in one event-loop iteration, and the minimum that one rerun counts as.
@@ -22,7 +22,7 @@ const RERUN_BYTES_MIN: usize = 8 * 1024;
 
 /// The clients that are blocked on this core's stores, numbered in arrival order.
 #[derive(Default)]
-pub(super) struct StoreWaits {
+pub(crate) struct StoreWaits {
     waiters: Waiters,
     calls: HashMap<u64, (StoreId, Call)>,
     numbers: HashMap<Client, u64>,
@@ -62,93 +62,100 @@ impl StoreWaits {
         self.timeouts.remove(&(call.until.unwrap_or(NEVER), number));
         call
     }
-}
 
-fn needs_authorizer(request: &Request) -> bool {
-    ServiceCommand::of(COMMANDS_BY_NUMBER[usize::from(request.command)]).is_some_and(|service| service.checks_keys(request.args()))
-}
-
-impl<K: Kernel> Core<K> {
-    /// If the command needs its caller, appends one argument: `+` and the user's name, or nothing for an unrestricted connection.
-    pub(super) fn append_caller(&self, id: ConnId, request: Request) -> Request {
-        if !needs_authorizer(&request) {
-            return request;
-        }
-        let restricted = self.clients.get(id).filter(|conn| conn.modes.has(Modes::CHECKED));
-        let caller = restricted.map(|conn| [b"+", conn.user_name()].concat()).unwrap_or_default();
-        let args: Vec<&[u8]> = request.args().iter_from(0).chain([&caller[..]]).collect();
-        Request::of(request.command, request.db, request.proto, args.into_iter())
-    }
-
-    /// Runs a service command for the first time.
-    pub(super) fn attempt_on_store(&mut self, client: Client, mut request: Request, slot: Slot) {
+    /// Runs a service command for the first time. Returns `None` if it blocks.
+    pub(super) fn attempt(
+        &mut self,
+        ctx: &mut WorkerContext<'_, impl Kernel>,
+        users: &Users,
+        client: Client,
+        mut request: Request,
+        slot: Slot,
+    ) -> Option<Answer> {
         let mut user = None;
         if needs_authorizer(&request) {
             let args = request.args();
             user = args.get(args.len() - 1).get(1..).map(Box::from);
             request = Request::of(request.command, request.db, request.proto, args.iter_from(0).take(args.len() - 1));
         }
-        self.blocked.stores.next_number += 1;
-        self.run_store_call(self.blocked.stores.next_number, Call { client, request, slot, user, until: None, ending: None }, None);
+        self.next_number += 1;
+        self.run(ctx, users, self.next_number, Call { client, request, slot, user, until: None, ending: None }, None)
     }
 
-    /// When [`Core::serve_store_waiters`] next has work.
+    /// When [`StoreWaits::wake`] or [`StoreWaits::rerun`] next has work.
     #[inline]
-    pub(crate) fn store_waiters_due(&self) -> MonotonicNs {
-        let waits = &self.blocked.stores;
-        if waits.calls.is_empty() {
+    pub(crate) fn due(&self, stores: &Stores, may_write: impl FnOnce() -> bool) -> MonotonicNs {
+        if self.calls.is_empty() {
             NEVER
-        } else if waits.waiters.has_work(self.executor.shard.stores()) || (!waits.postponed.is_empty() && self.may_write_stores()) {
+        } else if self.waiters.has_work(stores) || (!self.postponed.is_empty() && may_write()) {
             MonotonicNs(0)
         } else {
-            waits.timeouts.first().map_or(NEVER, |(until, _)| *until)
+            self.timeouts.first().map_or(NEVER, |(until, _)| *until)
         }
     }
 
-    /// Reruns the commands that a change, a timeout or a disconnect has woken.
-    pub(crate) fn serve_store_waiters(&mut self) {
-        let may_write = self.may_write_stores();
-        let waits = &mut self.blocked.stores;
-        waits.waiters.poll(self.executor.shard.stores());
+    /// Wakes the calls whose store has changed or whose timeout has expired.
+    pub(super) fn wake(&mut self, stores: &Stores, may_write: bool, now: MonotonicNs) {
+        self.waiters.poll(stores);
         if may_write {
-            waits.postponed.drain(..).for_each(|woken| waits.waiters.push_ready(woken));
+            self.postponed.drain(..).for_each(|woken| self.waiters.push_ready(woken));
         }
-        while let Some(&(_, number)) = waits.timeouts.first().filter(|(until, _)| *until <= self.now.monotonic) {
-            waits.timeouts.pop_first();
-            waits.end_call(number, UnblockReason::Timeout);
+        while let Some(&(_, number)) = self.timeouts.first().filter(|(until, _)| *until <= now) {
+            self.timeouts.pop_first();
+            self.end_call(number, UnblockReason::Timeout);
         }
-        let mut bytes = 0;
-        while bytes < RERUN_BYTES_MAX
-            && let Some((number, quiet_through)) = self.blocked.stores.waiters.pop_ready()
+    }
+
+    /// Reruns woken calls until one has a reply. `bytes` is what this iteration's reruns have used of their budget.
+    pub(super) fn rerun(
+        &mut self,
+        ctx: &mut WorkerContext<'_, impl Kernel>,
+        users: &Users,
+        may_write: bool,
+        bytes: &mut usize,
+    ) -> Option<Answer> {
+        while *bytes < RERUN_BYTES_MAX
+            && let Some((number, quiet_through)) = self.waiters.pop_ready()
         {
-            let waits = &mut self.blocked.stores;
-            let (_, call) = &waits.calls[&number];
+            let (_, call) = &self.calls[&number];
             let writes = COMMANDS_BY_NUMBER[usize::from(call.request.command)].flags.has(Flags::WRITE);
             if may_write || !writes {
-                let mut call = waits.remove(number);
-                if writes && call.client.conn_core != self.id && self.shared.waiting_sockets.has_left(call.client) {
+                let mut call = self.remove(number);
+                if writes && call.client.conn_core != ctx.id && ctx.shared.waiting_sockets.has_left(call.client) {
                     call.ending = Some(UnblockReason::Gone);
                 }
-                bytes += self.run_store_call(number, call, Some(quiet_through)).max(RERUN_BYTES_MIN);
+                let answer = self.run(ctx, users, number, call, Some(quiet_through));
+                *bytes += answer.as_ref().map_or(0, |answer| answer.reply.len()).max(RERUN_BYTES_MIN);
+                if answer.is_some() {
+                    return answer;
+                }
             } else if let Some(ending) = call.ending {
                 // The handler cannot undo its earlier writes now, so this must not look like a normal timeout.
-                let call = waits.remove(number);
+                let call = self.remove(number);
                 let reply = match ending {
                     UnblockReason::Timeout => b"-TRYAGAIN timed out while writes are suspended; repeat the request\r\n".to_vec(),
                     _ => ending.reply(call.request.proto),
                 };
-                self.answer(call.client, &reply, Lsn(0));
+                return Some(Answer::immediate(call.client, reply));
             } else {
-                waits.postponed.push((number, quiet_through));
+                self.postponed.push((number, quiet_through));
             }
         }
+        None
     }
 
-    /// Runs a call, then replies or blocks it. Returns the size of the reply.
-    fn run_store_call(&mut self, number: u64, mut call: Call, quiet_through: Option<Revision>) -> usize {
+    /// Runs a call. Returns `None` if it blocks.
+    fn run(
+        &mut self,
+        ctx: &mut WorkerContext<'_, impl Kernel>,
+        users: &Users,
+        number: u64,
+        mut call: Call,
+        quiet_through: Option<Revision>,
+    ) -> Option<Answer> {
         let cancelled = call.ending.filter(|ending| *ending != UnblockReason::Timeout);
-        let authorizer = call.user.as_ref().map(|user| self.authorizer(user, &call.request));
-        self.executor.shard.begin_attempt(Attempt {
+        let authorizer = call.user.as_ref().map(|user| authorizer(users, user, &call.request));
+        ctx.executor.shard.begin_attempt(Attempt {
             can_wait: call.ending.is_none(),
             quiet_through,
             is_cancelled: cancelled.is_some(),
@@ -157,31 +164,42 @@ impl<K: Kernel> Core<K> {
         // A command that has taken its place in a queue has already passed the memory limit.
         let service = ServiceCommand::of(COMMANDS_BY_NUMBER[usize::from(call.request.command)]);
         let is_admitted = quiet_through.is_some() && service.is_some_and(ServiceCommand::needs_cancellation);
-        (self.executor.may_wait, self.executor.granted) = (true, is_admitted);
-        let mut reply = Vec::new();
-        let until = self.execute(&call.request, 0, call.slot, &mut reply);
-        (self.executor.may_wait, self.executor.granted) = (false, false);
-        let Some((id, wait)) = self.executor.shard.end_attempt() else {
+        ctx.executor.granted = is_admitted;
+        let (reply, until) = execute(ctx, &call.request, 0, call.slot);
+        ctx.executor.granted = false;
+        let Some((id, wait)) = ctx.executor.shard.end_attempt() else {
             if is_null_reply(&reply) {
-                self.executor.metrics.count_run(call.request.command, 0, self.executor.settings.latency_tracking);
+                ctx.executor.metrics.count_run(call.request.command, 0, ctx.executor.settings.latency_tracking);
             }
             let reply = cancelled.map_or(reply, |ending| ending.reply(call.request.proto));
-            self.answer(call.client, &reply, until);
-            return reply.len();
+            return Some(Answer { client: call.client, reply, until, served: None });
         };
         if quiet_through.is_none() {
-            call.until = deadline_after(self.now.monotonic, wait.timeout_ms);
+            call.until = deadline_after(ctx.now.monotonic, wait.timeout_ms);
         }
-        let waits = &mut self.blocked.stores;
-        waits.waiters.insert(self.executor.shard.stores(), number, id.clone(), wait);
-        waits.timeouts.extend(call.until.map(|until| (until, number)));
-        waits.numbers.insert(call.client, number);
-        waits.calls.insert(number, (id, call));
-        0
+        self.waiters.insert(ctx.executor.shard.stores(), number, id.clone(), wait);
+        self.timeouts.extend(call.until.map(|until| (until, number)));
+        self.numbers.insert(call.client, number);
+        self.calls.insert(number, (id, call));
+        None
     }
+}
 
-    fn authorizer(&self, name: &[u8], request: &Request) -> Authorizer {
-        let (user, command, db) = (self.auth.users().get(name).cloned(), request.command, request.db);
-        Box::new(move |key, access| user.as_ref().is_some_and(|user| user.rights.allows_store_key(command, db, key, access)))
+fn needs_authorizer(request: &Request) -> bool {
+    ServiceCommand::of(COMMANDS_BY_NUMBER[usize::from(request.command)]).is_some_and(|service| service.checks_keys(request.args()))
+}
+
+/// If the command needs its caller, appends one argument: `+` and the user's name, or nothing for an unrestricted connection.
+pub(super) fn append_caller(conn: &Connection, request: Request) -> Request {
+    if !needs_authorizer(&request) {
+        return request;
     }
+    let caller = if conn.modes.has(Modes::CHECKED) { [b"+", conn.user_name()].concat() } else { Vec::new() };
+    let args: Vec<&[u8]> = request.args().iter_from(0).chain([&caller[..]]).collect();
+    Request::of(request.command, request.db, request.proto, args.into_iter())
+}
+
+fn authorizer(users: &Users, name: &[u8], request: &Request) -> Authorizer {
+    let (user, command, db) = (users.get(name).cloned(), request.command, request.db);
+    Box::new(move |key, access| user.as_ref().is_some_and(|user| user.rights.allows_store_key(command, db, key, access)))
 }
