@@ -18,8 +18,8 @@ pub(crate) struct BlockedClient {
     place: WaitLocation,
     /// The error that the client gets instead of data, because it has lost a permission.
     pub(super) denial: Option<Box<[u8]>>,
-    /// Retained if it can block, since permissions may change, and always in a replica set, where its partition may move.
-    pub(super) request: Option<Request>,
+    /// Retained because permissions may change, and its partition may move.
+    pub(super) request: Request,
     /// The wait is being cancelled, and the request then starts again.
     pub(super) is_retrying: bool,
 }
@@ -80,23 +80,15 @@ pub(crate) struct Waits<'a> {
 }
 
 impl Blocked {
-    /// In a replica set, the connections that are blocked in a selected request.
+    /// The connections that are blocked in a selected request, in a deterministic order.
     pub(crate) fn clients_where(&self, select: impl Fn(&Request) -> bool) -> Vec<ConnId> {
-        let selected = self.connections.iter().filter(|(_, blocked)| blocked.request.as_ref().is_some_and(&select));
+        let selected = self.connections.iter().filter(|(_, blocked)| select(&blocked.request));
         let mut clients: Vec<ConnId> = selected.map(|(id, _)| *id).collect();
         clients.sort_unstable();
         clients
     }
 
-    /// All blocked connections, in a deterministic order.
-    pub(crate) fn all_clients(&self) -> Vec<ConnId> {
-        let mut clients: Vec<ConnId> = self.connections.keys().copied().collect();
-        clients.sort_unstable();
-        clients
-    }
-
-    pub(super) fn add(&mut self, handle: ReplyHandle, place: WaitLocation, request: &Request) {
-        let request = Some(request.clone());
+    pub(super) fn add(&mut self, handle: ReplyHandle, place: WaitLocation, request: Request) {
         self.connections.insert(handle.conn, BlockedClient { handle, place, denial: None, request, is_retrying: false });
     }
 
@@ -156,7 +148,7 @@ impl Waits<'_> {
             needs_retry: false,
             ending: None,
         };
-        self.blocked.add(handle, WaitLocation::Here(Box::new(search)), &request);
+        self.blocked.add(handle, WaitLocation::Here(Box::new(search)), request.clone());
         for (core, joining) in joining {
             self.actions.push(Action::Send(core, WaitStep::Join(Box::new(joining))));
         }
@@ -274,7 +266,7 @@ impl Waits<'_> {
     /// would have been served, as in Redis.
     pub(crate) fn recheck(&mut self, id: ConnId) {
         let (Some(conn), Some(blocked)) = (self.clients.get(id), self.blocked.connections.get_mut(&id)) else { return };
-        let Some(call) = blocked.request.as_ref() else { return };
+        let call = &blocked.request;
         let command = COMMANDS_BY_NUMBER[usize::from(call.command)];
         let error = if conn.authenticated {
             let denial = conn.check(call.command, call.args(), call.db, &|name| self.executor.settings.db_meant(name)).err();
@@ -293,8 +285,7 @@ impl Waits<'_> {
         if std::mem::replace(&mut blocked.denial, denial.clone()) != denial
             && let WaitLocation::Core(owner) = blocked.place
         {
-            let step = WaitStep::Deny(blocked.handle, denial);
-            self.actions.push(Action::Push(owner, step));
+            self.actions.push(Action::Push(owner, WaitStep::Deny(blocked.handle, denial)));
         }
     }
 }

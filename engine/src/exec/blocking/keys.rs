@@ -51,16 +51,8 @@ impl Blocked {
         let keys = keys.into_iter().map(Into::into).collect();
         let until = deadline_after(ctx.now.monotonic, ms);
         let (db, is_time_dependent) = (request.db, streams::claims(request.args()));
-        self.list.join(Waiter {
-            client,
-            db,
-            keys,
-            wait_spec,
-            scope: WaitScope::Whole(request, hash, slot),
-            is_time_dependent,
-            until,
-            is_unattempted,
-        });
+        let scope = WaitScope::Whole(request, hash, slot);
+        self.list.join(Waiter { client, db, keys, wait_spec, scope, is_time_dependent, until, is_unattempted });
         None
     }
 

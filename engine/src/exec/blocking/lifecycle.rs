@@ -61,7 +61,7 @@ impl<K: Kernel> Core<K> {
         let Some(conn) = self.clients.get_mut(id) else { return };
         let handle = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
         if let Some(to) = to {
-            self.blocked.add(handle, WaitLocation::Core(to), &request);
+            self.blocked.add(handle, WaitLocation::Core(to), request.clone());
             request = append_caller(conn, request);
         }
         self.clients.stall(id, Stalls::WAIT);
@@ -116,17 +116,19 @@ impl<K: Kernel> Core<K> {
 
     /// Unblocks the connection if `handle` is the reply it was waiting for.
     pub(crate) fn end_blocked(&mut self, handle: ReplyHandle, reply: &[u8]) {
-        let Some(blocked) = self.blocked.connections.get_mut(&handle.conn).filter(|blocked| blocked.handle == handle) else { return };
-        if let Some(request) = blocked.request.as_ref().filter(|_| blocked.is_retrying && reply.is_empty())
+        let Some(blocked) = self.blocked.connections.get(&handle.conn).filter(|blocked| blocked.handle == handle) else { return };
+        if blocked.is_retrying
+            && reply.is_empty()
             && let Some(conn) = self.clients.get_mut(handle.conn).filter(|conn| !conn.modes.has(Modes::CLOSE_AFTER_REPLY))
         {
             let mut input = Vec::new();
-            put_request(&mut input, &request.args().iter_from(0).collect::<Vec<_>>());
+            put_request(&mut input, &blocked.request.args().iter_from(0).collect::<Vec<_>>());
             input.extend_from_slice(conn.input.as_slice());
             (conn.input, conn.partial, conn.input_bytes_wanted) = (ReadBuffer::of(input), None, 0);
             conn.input.came_ns = self.iteration_start_ns;
         }
-        if let Some(call) = blocked.request.take_if(|_| blocked.denial.as_deref() == Some(reply)) {
+        if blocked.denial.as_deref() == Some(reply) {
+            let call = blocked.request.clone();
             // Records it in `ACL LOG`.
             self.denial(handle.conn, call.command, call.args());
             self.executor.metrics.commands[usize::from(call.command)].rejected += 1;
@@ -151,7 +153,7 @@ impl<K: Kernel> Core<K> {
     }
 
     pub(crate) fn end_forbidden_waits(&mut self) {
-        self.blocked.all_clients().into_iter().for_each(|id| self.with_waits(|waits| waits.recheck(id)));
+        self.blocked.clients_where(|_| true).into_iter().for_each(|id| self.with_waits(|waits| waits.recheck(id)));
     }
 
     pub(crate) fn has_attempted(&self, handle: ReplyHandle) -> bool {
@@ -180,6 +182,6 @@ impl<K: Kernel> Core<K> {
 
     /// Unblocks all of this core's connections. Waits owned by other cores end asynchronously.
     pub(crate) fn leave_all_waits(&mut self, ending: UnblockReason) {
-        self.blocked.all_clients().into_iter().for_each(|id| self.leave_wait(id, ending));
+        self.blocked.clients_where(|_| true).into_iter().for_each(|id| self.leave_wait(id, ending));
     }
 }

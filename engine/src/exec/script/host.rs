@@ -2,7 +2,7 @@
 
 use super::{Context, ScriptScope, Server, Shards, new_runtime};
 use crate::commands::{debug_in_script, write_time};
-use crate::exec::admission::shard::{Demand, MAY_ALLOCATE, NEEDS_ADMISSION};
+use crate::exec::admission::shard::{MAY_ALLOCATE, NEEDS_ADMISSION};
 use crate::exec::admission::{Admission, Source};
 use crate::exec::audit::record_script_call;
 use crate::exec::context::WorkerContext;
@@ -171,9 +171,8 @@ impl<S: Server> Host for ScriptHost<'_, S> {
         let request = Request::of(0, db, Proto::Resp2, words.iter().copied());
         let Resolved::Command(command) = resolve(request.args()) else { return None };
         let settings = &self.server.context().worker.executor.settings;
-        Some(
-            self.caller.is_none_or(|caller| caller.user.rights.check(command, request.args(), db, &|word| settings.db_meant(word)).is_ok()),
-        )
+        let db_meant = |word: &[u8]| settings.db_meant(word);
+        Some(self.caller.is_none_or(|caller| caller.user.rights.check(command, request.args(), db, &db_meant).is_ok()))
     }
 
     fn log(&mut self, level: Level, text: &[u8]) {
@@ -249,9 +248,8 @@ impl<S: Server> ScriptHost<'_, S> {
         // A script that has written is not left half done for lack of memory, unless it exhausts the reserve too.
         let granted = self.scope.flags.allow_oom || self.scope.has_written;
         let uses_reserve = command.flags.has_any(if granted { MAY_ALLOCATE } else { Flags::MAY_GROW });
-        let demand = |request, owner| if uses_reserve { Demand::Reserve(request, owner) } else { Demand::Size(request) };
         if command.flags.has_any(NEEDS_ADMISSION)
-            && let Err(why) = self.server.admit_write(request, demand, self.transferred_shards, self.now)
+            && let Err(why) = self.server.admit_write(request, uses_reserve, self.transferred_shards, self.now)
         {
             reply.extend_from_slice(why);
             self.scope.error = why.to_vec();

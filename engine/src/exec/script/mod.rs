@@ -7,7 +7,6 @@ mod host;
 mod queries;
 
 use crate::commands::REDIS_VERSION;
-use crate::exec::admission::shard::{Demand, Owner};
 use crate::exec::admission::{Admission, Source};
 use crate::exec::context::WorkerContext;
 use crate::exec::monitor::Monitors;
@@ -44,14 +43,8 @@ pub(crate) trait Server {
     fn context(&mut self) -> Context<'_, Self::Kernel>;
     /// Applies the rules of the node and the caller.
     fn admit_call(&mut self, source: Source<'_>, request: &Request) -> Admission;
-    /// Asks the owners of a request's keys to admit it.
-    fn admit_write<'r>(
-        &mut self,
-        request: &'r Request,
-        demand: impl Fn(&'r Request, Owner) -> Demand<'r>,
-        shards: &mut Shards,
-        now: u64,
-    ) -> Result<(), &'static [u8]>;
+    /// Asks the owners of a request's keys to admit it: to their reserves if `uses_reserve`, and otherwise only by its size.
+    fn admit_write(&mut self, request: &Request, uses_reserve: bool, shards: &mut Shards, now: u64) -> Result<(), &'static [u8]>;
     /// See [`Undo::prepare`].
     fn save_for_undo(&mut self, scope: &mut ScriptScope, shards: &mut Shards, request: &Request, now: u64) -> bool;
     /// Runs a data command on transferred shards. `granted` means that its writes have already been admitted.

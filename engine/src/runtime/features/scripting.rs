@@ -1,6 +1,6 @@
 //! Connects scripts and function libraries to the event loop.
 
-use crate::exec::admission::shard::{Demand, Owner};
+use crate::exec::admission::shard::Demand;
 use crate::exec::admission::{Admission, Source};
 use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::{Executor, OUT_OF_MEMORY};
@@ -32,13 +32,8 @@ impl<K: Kernel> Server for Core<K> {
         self.admit(source, request)
     }
 
-    fn admit_write<'r>(
-        &mut self,
-        request: &'r Request,
-        demand: impl Fn(&'r Request, Owner) -> Demand<'r>,
-        shards: &mut Shards,
-        now: u64,
-    ) -> Result<(), &'static [u8]> {
+    fn admit_write(&mut self, request: &Request, uses_reserve: bool, shards: &mut Shards, now: u64) -> Result<(), &'static [u8]> {
+        let demand = |request, owner| if uses_reserve { Demand::Reserve(request, owner) } else { Demand::Size(request) };
         self.admit_on_shards(request, demand, shards, now)
     }
 
