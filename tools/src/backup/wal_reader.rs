@@ -4,9 +4,10 @@ use super::restore_point::Point;
 use crate::ToolError;
 use config::keyring::Keyring;
 use persistence::codec::{DecodeError, Decoder};
+use persistence::wal::scanner::{Visitor, WalScanner, first_lsn_hint, frame_error, new_part};
 use shards::wal::{
-    FRAME_HEADER_BYTES, FoundPart, FrameHeader, FrameKind, LogError, Lsn, NodeId, SEGMENT_HEADER_BYTES, Scan, SegmentHeader, SegmentKind,
-    StreamId, Tail, entries, frame_bytes, segment_name, segment_of,
+    Entry, FRAME_HEADER_BYTES, FoundPart, FrameHeader, FrameKind, LogError, Lsn, NodeId, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind,
+    StreamId, Tail, frame_bytes, segment_name, segment_of,
 };
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -103,41 +104,30 @@ impl Stream {
 impl WalScan<'_> {
     /// Scans all segments.
     pub(crate) fn read(&self) -> Result<Stream, ToolError> {
-        let mut found = ScanState::of(self);
-        let mut scan: Option<Scan> = None;
         let from = match self.from {
             Some(from) => from,
             None => self.first_lsn(self.segments[0])?.unwrap_or(Lsn(1)),
         };
-        let mut buffer = vec![0; CHUNK_BYTES];
-        for seq in self.segments {
-            let (mut file, header, seed) = self.open(*seq)?;
-            let refused = |error: LogError| ToolError::new(format!("{} {error}", self.path(*seq).display()));
-            let mut scanned = match scan.take() {
-                None => Scan::begin(&header, seed, from),
-                Some(mut scan) => {
-                    scan.next_segment(&header, seed, &mut |header, payload| found.take(header, payload)).map_err(refused)?;
-                    scan
-                }
-            };
-            found.begin_segment(*seq, header.align_bytes);
-            found.decoder = self.decoder(&header)?;
-            loop {
-                let count =
-                    read_full(&mut file, &mut buffer).map_err(ToolError::step(format!("cannot read {}", self.path(*seq).display())))?;
-                scanned.feed(&buffer[..count], &mut |header, payload| found.take(header, payload)).map_err(refused)?;
-                if count < buffer.len() {
-                    break;
-                }
+        let (mut scanner, mut found) = (WalScanner::new(from), ScanState::of(self));
+        let refused = |seq: u64, error: LogError| ToolError::new(format!("{} {error}", self.path(seq).display()));
+        for &seq in self.segments {
+            let path = self.path(seq);
+            let (file, header, seed) = self.open(seq)?;
+            let decoder = Decoder::of(&header, self.keys.unwrap_or(&Keyring::default()));
+            let is_locked = decoder.is_none();
+            scanner.begin_segment(&header, seed, decoder, &mut found).map_err(|error| refused(seq, error))?;
+            if is_locked && let Some(keys) = self.keys {
+                return Err(ToolError::new(format!("{} is encrypted with key {}, and {}", path.display(), header.key_number, keys.said())));
             }
-            scan = Some(scanned);
+            found.segments.push((seq, SEGMENT_HEADER_BYTES as u64));
+            (found.align_bytes, found.is_locked) = (header.align_bytes, is_locked);
+            let fed = each_chunk(file, 0, &mut |bytes| scanner.feed(bytes, &mut found));
+            fed.map_err(ToolError::step(format!("cannot read {}", path.display())))?.map_err(|error| refused(seq, error))?;
         }
         let last = *self.segments.last().expect("a WAL has at least one segment");
-        let refused = |error: LogError| ToolError::new(format!("{} {error}", self.path(last).display()));
-        let scan = scan.expect("at least one segment was scanned");
-        let tail = scan.finish(&mut |header, payload| found.take(header, payload)).map_err(refused)?;
+        let tail = scanner.finish(Lsn(0), None, &mut found).tail.map_err(|error| refused(last, error))?;
         match found.error.take() {
-            Some(error) => Err(refused(error)),
+            Some(error) => Err(refused(last, error)),
             None => Ok(found.stream(tail)),
         }
     }
@@ -171,25 +161,13 @@ impl WalScan<'_> {
         Ok((file, header, seed))
     }
 
-    /// The decoder for a segment's frames; `None` if it is encrypted and no keyring was given.
-    fn decoder(&self, header: &SegmentHeader) -> Result<Option<Decoder>, ToolError> {
-        let Some(keys) = self.keys else { return Ok(Decoder::of(header, &Keyring::default())) };
-        let decoder = Decoder::of(header, keys);
-        let missing = || {
-            let file = self.path(header.seq);
-            ToolError::new(format!("{} is encrypted with key {}, and {}", file.display(), header.key_number, keys.said()))
-        };
-        decoder.map(Some).ok_or_else(missing)
-    }
-
     /// The LSN in a segment's first frame header. Only a hint, because the checksum is not verified.
     fn first_lsn(&self, seq: u64) -> Result<Option<Lsn>, ToolError> {
         let (mut file, ..) = self.open(seq)?;
         let mut front = [0; FRAME_HEADER_BYTES];
         let step = format!("cannot read {}", self.path(seq).display());
         let count = read_full(&mut file, &mut front).map_err(ToolError::step(step))?;
-        let lsn = u64::from_le_bytes(front[24..32].try_into().expect("eight bytes"));
-        Ok((count == FRAME_HEADER_BYTES && front.starts_with(b"CWFR") && lsn > 0).then_some(Lsn(lsn)))
+        Ok(first_lsn_hint(&front[..count]))
     }
 }
 
@@ -207,6 +185,24 @@ pub(crate) fn read_full(from: &mut impl Read, buffer: &mut [u8]) -> std::io::Res
     Ok(count)
 }
 
+/// Passes the rest of a file to `take` in chunks, without its first `skip` bytes, until the end or an error. Every read but the last
+/// fills the buffer, so chunk boundaries stay aligned.
+pub(crate) fn each_chunk<E>(
+    mut file: File,
+    mut skip: usize,
+    take: &mut impl FnMut(&[u8]) -> Result<(), E>,
+) -> std::io::Result<Result<(), E>> {
+    let mut buffer = vec![0; CHUNK_BYTES];
+    loop {
+        let filled = read_full(&mut file, &mut buffer)?;
+        let taken = take(&buffer[skip.min(filled)..filled]);
+        if taken.is_err() || filled < buffer.len() {
+            return Ok(taken);
+        }
+        skip = skip.saturating_sub(filled);
+    }
+}
+
 /// The state of a scan in progress.
 struct ScanState {
     stream: StreamId,
@@ -220,8 +216,8 @@ struct ScanState {
     last_clock_ms: Option<u64>,
     /// The previous entry's group continues with the next entry.
     in_group: bool,
-    /// The decoder for the current segment.
-    decoder: Option<Decoder>,
+    /// The current segment's key is not available.
+    is_locked: bool,
     error: Option<LogError>,
 }
 
@@ -238,58 +234,32 @@ impl ScanState {
             count: 0,
             last_clock_ms: None,
             in_group: false,
-            decoder: None,
+            is_locked: false,
             error: None,
         }
     }
 
-    fn begin_segment(&mut self, seq: u64, align_bytes: u32) {
-        self.segments.push((seq, SEGMENT_HEADER_BYTES as u64));
-        self.align_bytes = align_bytes;
+    fn stream(self, tail: Tail) -> Stream {
+        let ScanState { stream, segments, cut, parts, clock_ms, count, last_clock_ms, .. } = self;
+        Stream { id: stream, segments, tail, cut, parts, clock_ms, count, last_clock_ms }
     }
+}
 
-    fn take(&mut self, header: &FrameHeader, stored: &[u8]) {
+impl Visitor for ScanState {
+    fn frame(&mut self, frame: &FrameHeader) -> bool {
         let (_, bytes) = self.segments.last_mut().expect("frames are in a file");
-        *bytes = header.at + frame_bytes(stored.len(), self.align_bytes) as u64;
-        if header.kind() != Ok(FrameKind::Entries) {
-            return;
+        *bytes = frame.at + frame_bytes(frame.stored_bytes as usize, self.align_bytes) as u64;
+        let has_entries = frame.kind() == Ok(FrameKind::Entries);
+        if has_entries && self.is_locked {
+            self.clock_ms = self.clock_ms.max(frame.clock_ms);
         }
-        let Some(mut decoder) = self.decoder.take() else {
-            self.clock_ms = self.clock_ms.max(header.clock_ms);
-            return;
-        };
-        match decoder.open(header, stored) {
-            Ok(payload) => self.take_payload(header, payload),
-            Err(DecodeError::Damaged(error)) => _ = self.error.get_or_insert(error),
-            Err(DecodeError::WrongKey(number)) => {
-                let why = format!("key {number} is not the one it was encrypted with");
-                self.error.get_or_insert(LogError { place: header.at, why: why.into() });
-            }
-        }
-        self.decoder = Some(decoder);
+        has_entries
     }
 
-    fn take_payload(&mut self, header: &FrameHeader, payload: &[u8]) {
-        for entry in entries(payload, header) {
-            match entry {
-                Ok((lsn, entry)) => self.take_entry(lsn, &entry),
-                Err(error) => {
-                    let place = header.at + FRAME_HEADER_BYTES as u64 + error.place;
-                    self.error.get_or_insert(LogError { place, why: error.why });
-                    return;
-                }
-            }
-        }
-    }
-
-    fn take_entry(&mut self, lsn: Lsn, entry: &shards::wal::Entry<'_>) {
+    fn entry(&mut self, _: &FrameHeader, lsn: Lsn, entry: &Entry<'_>) -> Result<(), LogError> {
         let begins_group = !self.in_group;
         self.in_group = entry.in_group;
-        if let Some(part) = entry.part
-            && self.parts.last().is_none_or(|last| !last.is_of(&part))
-        {
-            self.parts.push(FoundPart::of(self.stream, lsn, &part));
-        }
+        self.parts.extend(new_part(&self.parts, self.stream, lsn, entry));
         if self.point.is_some_and(|point| point.last.is_some_and(|last| (last.stream, last.lsn) == (self.stream, lsn))) {
             self.last_clock_ms = Some(entry.clock_ms);
         }
@@ -301,11 +271,11 @@ impl ScanState {
             self.clock_ms = self.clock_ms.max(entry.clock_ms);
             self.count += 1;
         }
+        Ok(())
     }
 
-    fn stream(self, tail: Tail) -> Stream {
-        let ScanState { stream, segments, cut, parts, clock_ms, count, last_clock_ms, .. } = self;
-        Stream { id: stream, segments, tail, cut, parts, clock_ms, count, last_clock_ms }
+    fn error(&mut self, frame: &FrameHeader, error: DecodeError) {
+        self.error.get_or_insert_with(|| frame_error(frame, error));
     }
 }
 

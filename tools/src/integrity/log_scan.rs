@@ -2,21 +2,19 @@
 
 use persistence::codec::{DecodeError, Decoder};
 use persistence::recovery::{RequiredStream, cut_text};
+use persistence::wal::scanner::{self, Visitor, WalScanner, frame_error, new_part};
 
 use super::inventory::{Fault, Inventory, read_front};
+use crate::backup::wal_reader::each_chunk;
 use shards::Db;
 use shards::key::PARTITION_COUNT;
 use shards::snapshot::{SnapshotItem, Tally};
 use shards::wal::{
-    Blocks, FRAME_HEADER_BYTES, FoundPart, FrameHeader, FrameKind, LogError, Lsn, Manifest, SEGMENT_HEADER_BYTES, Scan, Section,
-    SegmentHeader, SegmentKind, StreamId, Tail, entries, frame_at,
+    Blocks, Entry, FoundPart, FrameHeader, FrameKind, LogError, Lsn, Manifest, SEGMENT_HEADER_BYTES, Section, SegmentHeader, SegmentKind,
+    StreamId, Tail, frame_at,
 };
 use std::fs::{self, File};
-use std::io::Read;
 use std::path::Path;
-
-/// The read buffer size.
-const CHUNK_BYTES: usize = 1 << 20;
 
 /// A summary of one segment.
 #[derive(Clone, Debug)]
@@ -108,33 +106,15 @@ impl LogScan {
 /// Scans a WAL as recovery would.
 pub(super) fn scan_wal(inventory: &Inventory, needed: &RequiredStream) -> LogScan {
     let segments = segments_from(inventory, needed);
-    let mut found = Found { id: needed.id, segments: Vec::new(), parts: Vec::new(), clock_ms: 0, decoder: None, locked: None, error: None };
-    let mut scan: Option<Scan> = None;
-    let mut stopped = None;
-    for seq in &segments {
-        stopped = read_segment(inventory, needed, *seq, &mut scan, &mut found).err();
-        if stopped.is_some() {
-            break;
-        }
-    }
-    let (mut end, mut stray_bytes, mut state) = (needed.from, 0, State::Whole);
-    if let Some(mut scan) = scan {
-        scan.note_durable(needed.durable);
-        let last = found.segments.last().map_or(0, |segment| segment.seq);
-        let ended = scan.end_segment(&mut |header, payload| found.take(header, payload));
-        (end, stray_bytes) = (scan.end(), scan.stray_bytes());
-        let tail = ended.and_then(|()| scan.finish(&mut |header, payload| found.take(header, payload)));
-        match tail.map(|tail| needed.decided.map_or(tail, |decided| tail.decided(decided))) {
-            Ok(tail) => (end, state) = (tail.end(), state_of(tail)),
-            Err(error) => state = foreign(last, &error),
-        }
-    }
+    let mut found = Found { id: needed.id, segments: Vec::new(), parts: Vec::new(), clock_ms: 0, locked: None, error: None };
+    let mut scanner = WalScanner::new(needed.from);
+    let stopped = segments.iter().try_for_each(|seq| read_segment(inventory, *seq, &mut scanner, &mut found)).err();
+    let end = scanner.finish(needed.durable, needed.decided, &mut found);
+    let Found { segments, parts, clock_ms, locked, error, .. } = found;
     let missing = || needed.missing.map(|segment| State::Headless { segment, at: 0, why: "the file is missing".into() });
-    if let Some(stopped) = found.error.take().map(|(seq, error)| foreign(seq, &error)).or(stopped).or_else(missing) {
-        state = stopped;
-    }
-    let Found { segments, parts, clock_ms, locked, .. } = found;
-    LogScan { needed: needed.clone(), segments, end, state, parts, clock_ms, stray_bytes, locked }
+    let last = segments.last().map_or(0, |segment| segment.seq);
+    let state = error.or(stopped).or_else(missing).unwrap_or_else(|| end.tail.map_or_else(|error| foreign(last, &error), state_of));
+    LogScan { needed: needed.clone(), segments, end: end.lsn, state, parts, clock_ms, stray_bytes: end.stray_bytes, locked }
 }
 
 fn state_of(tail: Tail) -> State {
@@ -150,65 +130,29 @@ fn foreign(segment: u64, error: &LogError) -> State {
     State::Foreign { segment, at: error.place, why: error.why.to_string() }
 }
 
-/// Feeds one segment to the scan.
-fn read_segment(inventory: &Inventory, needed: &RequiredStream, seq: u64, scan: &mut Option<Scan>, found: &mut Found) -> Result<(), State> {
-    let path = inventory.directory.segment(needed.id, seq);
+/// Feeds one segment to the scanner.
+fn read_segment(inventory: &Inventory, seq: u64, scanner: &mut WalScanner, found: &mut Found) -> Result<(), State> {
+    let path = inventory.directory.segment(found.id, seq);
     let failed = |error: std::io::Error| State::Foreign { segment: seq, at: 0, why: error.to_string() };
-    let (header, seed) = read_header(inventory, &path, needed.id, seq)?;
-    match scan {
-        None => *scan = Some(Scan::begin(&header, seed, needed.from)),
-        Some(scan) => {
-            scan.next_segment(&header, seed, &mut |header, payload| found.take(header, payload)).map_err(|error| foreign(seq, &error))?
-        }
-    }
+    let (header, seed) = read_header(inventory, &path, found.id, seq)?;
+    let decoder = Decoder::of(&header, &inventory.keys);
+    let locked = decoder.is_none().then_some((seq, header.key_number));
+    scanner.begin_segment(&header, seed, decoder, found).map_err(|error| foreign(seq, &error))?;
     found.segments.push(Segment { seq, entries: 0, first: None });
-    // Switch decoders only now: `next_segment` may still deliver frames of the previous segment.
-    found.decoder = Decoder::of(&header, &inventory.keys);
-    if found.decoder.is_none() {
-        found.locked.get_or_insert((seq, header.key_number));
-    }
-    let scan = scan.as_mut().expect("the scan was started above");
-    each_chunk(&path, SEGMENT_HEADER_BYTES, &mut |bytes| scan.feed(bytes, &mut |header, payload| found.take(header, payload)))
-        .map_err(failed)?
-        .map_err(|error| foreign(seq, &error))
+    found.locked = found.locked.or(locked);
+    each_body_chunk(&path, &mut |bytes| scanner.feed(bytes, found)).map_err(failed)?.map_err(|error| foreign(seq, &error))
 }
 
 /// Reads a segment's header, and checks that it matches the file name.
 pub(super) fn read_header(inventory: &Inventory, path: &Path, id: StreamId, seq: u64) -> Result<(SegmentHeader, u32), State> {
-    let headless = |at, why: &str| State::Headless { segment: seq, at, why: why.to_string() };
     let front = read_front(path).map_err(|error| State::Foreign { segment: seq, at: 0, why: error.to_string() })?;
-    match SegmentHeader::read(&front) {
-        Ok((header, _)) if inventory.is_foreign(header.node) => Err(headless(24, "it belongs to a different data directory")),
-        Ok((header, _)) if (header.kind, header.stream, header.seq) != (SegmentKind::Log, id, seq) => {
-            Err(headless(10, "the header does not match the file name"))
-        }
-        Ok(read) => Ok(read),
-        Err(error) => Err(headless(error.place, &error.why)),
-    }
+    let headless = |error: LogError| State::Headless { segment: seq, at: error.place, why: error.why.into() };
+    scanner::read_header(&front, inventory.node, id, seq).map_err(headless)
 }
 
-/// Passes a file to `take` in chunks, from offset `from` until the end or an error.
-pub(super) fn each_chunk<E>(path: &Path, from: usize, take: &mut dyn FnMut(&[u8]) -> Result<(), E>) -> std::io::Result<Result<(), E>> {
-    let mut file = File::open(path)?;
-    let (mut buffer, mut skip) = (vec![0; CHUNK_BYTES], from);
-    loop {
-        let mut filled = 0;
-        // Fill every chunk but the last, so that chunk boundaries stay aligned.
-        while filled < buffer.len() {
-            match file.read(&mut buffer[filled..])? {
-                0 => break,
-                read => filled += read,
-            }
-        }
-        let bytes = &buffer[skip.min(filled)..filled];
-        skip = skip.saturating_sub(filled);
-        if let Err(stop) = take(bytes) {
-            return Ok(Err(stop));
-        }
-        if filled < buffer.len() {
-            return Ok(Ok(()));
-        }
-    }
+/// Passes the bytes after a file's header to `take`; see [`each_chunk`].
+fn each_body_chunk<E>(path: &Path, take: &mut impl FnMut(&[u8]) -> Result<(), E>) -> std::io::Result<Result<(), E>> {
+    each_chunk(File::open(path)?, SEGMENT_HEADER_BYTES, take)
 }
 
 /// The segments from the one that holds the first required entry. Earlier ones are obsolete.
@@ -217,7 +161,7 @@ fn segments_from(inventory: &Inventory, needed: &RequiredStream) -> Vec<u64> {
         let path = inventory.directory.segment(needed.id, seq);
         let Ok((header, seed)) = read_header(inventory, &path, needed.id, seq) else { return false };
         let mut first = None;
-        let looked = each_chunk(&path, SEGMENT_HEADER_BYTES, &mut |bytes: &[u8]| -> Result<(), ()> {
+        let looked = each_body_chunk(&path, &mut |bytes: &[u8]| -> Result<(), ()> {
             first = frame_at(bytes, SEGMENT_HEADER_BYTES as u64, seed).map(|(header, _)| header.first_lsn);
             Err(())
         });
@@ -233,55 +177,32 @@ struct Found {
     segments: Vec<Segment>,
     parts: Vec<FoundPart>,
     clock_ms: u64,
-    /// The decoder for the current segment, if its key is available.
-    decoder: Option<Decoder>,
     locked: Option<(u64, u32)>,
-    error: Option<(u64, LogError)>,
+    /// The first frame that could not be decoded.
+    error: Option<State>,
 }
 
-impl Found {
-    fn take(&mut self, header: &FrameHeader, stored: &[u8]) {
-        self.clock_ms = self.clock_ms.max(header.clock_ms);
-        if header.kind() != Ok(FrameKind::Entries) {
-            return;
+impl Visitor for Found {
+    fn frame(&mut self, frame: &FrameHeader) -> bool {
+        self.clock_ms = self.clock_ms.max(frame.clock_ms);
+        if frame.kind() != Ok(FrameKind::Entries) {
+            return false;
         }
         let segment = self.segments.last_mut().expect("frames come from segments");
-        segment.first.get_or_insert(header.first_lsn);
-        segment.entries += u64::from(header.entry_count);
-        let Some(decoder) = &mut self.decoder else { return };
-        let payload = match decoder.open(header, stored) {
-            Ok(payload) => payload,
-            Err(error) => {
-                self.error.get_or_insert((segment.seq, decode_error(header, error)));
-                return;
-            }
-        };
-        for entry in entries(payload, header) {
-            match entry {
-                Ok((lsn, entry)) => {
-                    self.clock_ms = self.clock_ms.max(entry.clock_ms);
-                    if let Some(part) = entry.part
-                        && self.parts.last().is_none_or(|last| !last.is_of(&part))
-                    {
-                        self.parts.push(FoundPart::of(self.id, lsn, &part));
-                    }
-                }
-                Err(error) => {
-                    let place = header.at + FRAME_HEADER_BYTES as u64 + error.place;
-                    self.error.get_or_insert((segment.seq, LogError { place, why: error.why }));
-                    return;
-                }
-            }
-        }
+        segment.first.get_or_insert(frame.first_lsn);
+        segment.entries += u64::from(frame.entry_count);
+        true
     }
-}
 
-fn decode_error(header: &FrameHeader, error: DecodeError) -> LogError {
-    match error {
-        DecodeError::WrongKey(number) => {
-            LogError { place: header.at, why: format!("key {number} is not the one it was encrypted with").into() }
-        }
-        DecodeError::Damaged(error) => error,
+    fn entry(&mut self, _: &FrameHeader, lsn: Lsn, entry: &Entry<'_>) -> Result<(), LogError> {
+        self.clock_ms = self.clock_ms.max(entry.clock_ms);
+        self.parts.extend(new_part(&self.parts, self.id, lsn, entry));
+        Ok(())
+    }
+
+    fn error(&mut self, frame: &FrameHeader, error: DecodeError) {
+        let segment = self.segments.last().expect("frames come from segments");
+        self.error.get_or_insert_with(|| foreign(segment.seq, &frame_error(frame, error)));
     }
 }
 
@@ -325,9 +246,9 @@ fn read_snapshot_file(inventory: &Inventory, manifest: &Manifest, core: u16, byt
     let mut take = |header: &FrameHeader, stored: &[u8]| {
         // Without the key, only the checksum can be verified.
         let Some(decoder) = &mut decoder else { return Ok(()) };
-        sections.take(header.at, decoder.open(header, stored).map_err(|error| decode_error(header, error))?)
+        sections.take(header.at, decoder.open(header, stored).map_err(|error| frame_error(header, error))?)
     };
-    each_chunk(&path, SEGMENT_HEADER_BYTES, &mut |bytes| blocks.feed(bytes, &mut take))
+    each_body_chunk(&path, &mut |bytes| blocks.feed(bytes, &mut take))
         .map_err(failed)?
         .and_then(|()| blocks.finish())
         .map_err(|error| fault(error.place, error.why.into()))?;

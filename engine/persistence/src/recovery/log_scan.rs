@@ -6,12 +6,12 @@ use super::plan::RequiredStream;
 use crate::codec::{DecodeError, Decoder};
 use crate::data_dir::DataDir;
 use crate::task::{Open, TaskContext};
+use crate::wal::scanner::{Visitor, WalScanner, first_lsn_hint, new_part, read_header, wrong_key_text};
 use base::fault_injection::{Bug, planted};
 use config::keyring::Keyring;
 use netio::{Aligned, FileRequest};
 use shards::wal::{
-    FRAME_HEADER_BYTES, FoundPart, FrameHeader, FrameKind, LogError, Lsn, NodeId, SEGMENT_HEADER_BYTES, Scan, SegmentHeader, SegmentKind,
-    StreamId, Tail, entries,
+    Entry, FRAME_HEADER_BYTES, FoundPart, FrameHeader, LogError, Lsn, NodeId, SEGMENT_HEADER_BYTES, SegmentHeader, StreamId, Tail,
 };
 use std::ops::Range;
 
@@ -84,77 +84,50 @@ impl Reader {
         let mut chunks = Chunks::open(&self.ctx, &path, 0, false).await?;
         let first = chunks.next().await?;
         let bytes = first.as_deref().unwrap_or_default();
-        let refused = |at: u64, why: &str| Err(RecoveryError::damaged(self.directory.root(), path.clone(), at, why));
-        match SegmentHeader::read(bytes) {
-            Ok((header, _)) if header.node != self.node => refused(24, "it belongs to a different data directory"),
-            Ok((header, _)) if (header.kind, header.stream, header.seq) != (SegmentKind::Log, id, seq) => {
-                refused(10, "the header does not match the file name")
-            }
-            Ok((header, seed)) => {
-                let is_version_1 = SegmentHeader::is_version_1(bytes);
-                let rest = first.filter(|bytes| bytes.len() > SEGMENT_HEADER_BYTES).map(|bytes| (bytes, SEGMENT_HEADER_BYTES));
-                let Some(decoder) = Decoder::of(&header, &self.keys) else {
-                    let why = format!("it is encrypted with key {}, and {}", header.key_number, self.keys.said());
-                    return Err(RecoveryError::Key { file: path, why });
-                };
-                Ok(Reading { chunks, rest, header, seed, is_version_1, decoder: Some(decoder) })
-            }
-            Err(error) => refused(error.place, &error.why),
-        }
+        let (header, seed) = read_header(bytes, Some(self.node), id, seq).map_err(|error| self.refused(id, seq, &error))?;
+        let is_version_1 = SegmentHeader::is_version_1(bytes);
+        let rest = first.filter(|bytes| bytes.len() > SEGMENT_HEADER_BYTES).map(|bytes| (bytes, SEGMENT_HEADER_BYTES));
+        let Some(decoder) = Decoder::of(&header, &self.keys) else {
+            let why = format!("it is encrypted with key {}, and {}", header.key_number, self.keys.said());
+            return Err(RecoveryError::Key { file: path, why });
+        };
+        Ok(Reading { chunks, rest, header, seed, is_version_1, decoder: Some(decoder) })
     }
 
     /// Scans the required part of a WAL.
     pub(crate) async fn scan_wal(&self, needed: &RequiredStream) -> Result<ScanResult, RecoveryError> {
         let segments = self.segments_from(needed).await?;
-        let mut found = Found::of(needed);
-        let mut scan: Option<Scan> = None;
-        let mut partitions = 0..0;
+        let mut found = Found { needed, parts: Vec::new(), clock_ms: 0, bytes: 0, error: None };
+        let mut scanner = WalScanner::new(needed.from);
+        // Anything after a fixed end is ignored.
+        let is_over = |scanner: &WalScanner| needed.decided.is_some_and(|end| scanner.has_reached(end));
         let mut files = Vec::new();
         for segment in &segments {
             let mut reading = self.open(needed.id, *segment).await?;
             let refused = |at: LogError| self.refused(needed.id, *segment, &at);
-            let mut scanned = match scan.take() {
-                None => {
-                    partitions = reading.header.partitions.clone();
-                    Scan::begin(&reading.header, reading.seed, needed.from)
-                }
-                Some(mut scan) => {
-                    scan.next_segment(&reading.header, reading.seed, &mut |header, payload| found.take(header, payload))
-                        .map_err(refused)?;
-                    scan
-                }
-            };
-            // Switch decoders only now: starting a segment may still deliver frames of the previous one.
-            found.decoder = reading.decoder.take();
+            scanner.begin_segment(&reading.header, reading.seed, reading.decoder.take(), &mut found).map_err(refused)?;
             while let Some((bytes, from)) = reading.next().await? {
                 // Yield after each chunk, so that the scan does not block the event loop.
                 self.ctx.yield_now().await;
-                scanned.feed(&bytes[from..], &mut |header, payload| found.take(header, payload)).map_err(refused)?;
+                scanner.feed(&bytes[from..], &mut found).map_err(refused)?;
                 reading.chunks.recycle(bytes);
-                if needed.decided.is_some_and(|end| scanned.end() >= end) {
+                if is_over(&scanner) {
                     break;
                 }
             }
             if let Some(error) = found.error.take() {
                 return Err(self.unopened(needed.id, *segment, &error));
             }
-            // Anything after a fixed end is ignored.
-            let is_over = needed.decided.is_some_and(|end| scanned.end() >= end);
-            scan = Some(scanned);
             files.push(reading);
-            if is_over {
+            if is_over(&scanner) {
                 break;
             }
         }
-        let mut scan = scan.expect("a required WAL has a segment");
-        scan.note_durable(needed.durable);
-        let last = *segments.last().expect("a segment was scanned");
-        let refused = |at: LogError| self.refused(needed.id, last, &at);
-        let tail = scan.finish(&mut |header, payload| found.take(header, payload)).map_err(refused)?;
+        let last = *segments.last().expect("a required WAL has a segment");
+        let tail = scanner.finish(needed.durable, needed.decided, &mut found).tail.map_err(|at| self.refused(needed.id, last, &at))?;
         if let Some(error) = found.error.take() {
             return Err(self.unopened(needed.id, last, &error));
         }
-        let tail = needed.decided.map_or(tail, |end| tail.decided(end));
         let torn = match tail {
             Tail::Clean { .. } => None,
             Tail::Torn { segment, at, bytes, .. } => Some(Torn { seq: segment, at, bytes }),
@@ -170,7 +143,7 @@ impl Reader {
         }
         Ok(ScanResult {
             id: needed.id,
-            partitions,
+            partitions: files[0].header.partitions.clone(),
             segments,
             from: needed.from,
             end: tail.end(),
@@ -199,7 +172,7 @@ impl Reader {
         while first > 0 {
             let path = self.directory.segment(needed.id, needed.segments[first]);
             let front = read_front(&self.ctx, &path, 2 * SEGMENT_HEADER_BYTES).await?;
-            if first_lsn_of(&front).is_some_and(|lsn| lsn <= needed.from) {
+            if front.get(SEGMENT_HEADER_BYTES..).and_then(first_lsn_hint).is_some_and(|lsn| lsn <= needed.from) {
                 break;
             }
             first -= 1;
@@ -214,10 +187,7 @@ impl Reader {
     /// The recovery error for a frame that could not be decoded.
     pub(crate) fn unopened(&self, id: StreamId, seq: u64, error: &DecodeError) -> RecoveryError {
         match error {
-            DecodeError::WrongKey(number) => {
-                let why = format!("key {number} is not the one it was encrypted with");
-                RecoveryError::Key { file: self.directory.segment(id, seq), why }
-            }
+            DecodeError::WrongKey(number) => RecoveryError::Key { file: self.directory.segment(id, seq), why: wrong_key_text(*number) },
             DecodeError::Damaged(error) => self.refused(id, seq, error),
         }
     }
@@ -243,65 +213,31 @@ pub fn cut_text(room_bytes: u64) -> String {
     format!("the last segment is shorter than its preallocated {room_bytes} bytes: it was truncated, or a later segment is missing")
 }
 
-/// The first LSN in a segment's first frame header. It is only a hint: the scan that starts there verifies it.
-fn first_lsn_of(front: &[u8]) -> Option<Lsn> {
-    let header = front.get(SEGMENT_HEADER_BYTES..SEGMENT_HEADER_BYTES + FRAME_HEADER_BYTES)?;
-    let lsn = u64::from_le_bytes(header[24..32].try_into().expect("eight bytes"));
-    (header.starts_with(b"CWFR") && lsn > 0).then_some(Lsn(lsn))
-}
-
 /// State accumulated during a scan.
-struct Found {
-    id: StreamId,
-    /// The WAL's end, if a later generation has fixed it.
-    end: Option<Lsn>,
+struct Found<'a> {
+    needed: &'a RequiredStream,
     parts: Vec<FoundPart>,
     clock_ms: u64,
     bytes: u64,
-    /// The current segment's decoder.
-    decoder: Option<Decoder>,
     error: Option<DecodeError>,
 }
 
-impl Found {
-    fn of(needed: &RequiredStream) -> Found {
-        let RequiredStream { id, decided, .. } = *needed;
-        Found { id, end: decided, parts: Vec::new(), clock_ms: 0, bytes: 0, decoder: None, error: None }
+impl Visitor for Found<'_> {
+    fn frame(&mut self, frame: &FrameHeader) -> bool {
+        self.clock_ms = self.clock_ms.max(frame.clock_ms);
+        self.bytes += FRAME_HEADER_BYTES as u64 + u64::from(frame.stored_bytes);
+        true
     }
 
-    fn take(&mut self, header: &FrameHeader, stored: &[u8]) {
-        self.clock_ms = self.clock_ms.max(header.clock_ms);
-        self.bytes += (FRAME_HEADER_BYTES + stored.len()) as u64;
-        let payload = match self.decoder.as_mut().expect("a segment is being read").open(header, stored) {
-            Ok(payload) => payload,
-            Err(error) => {
-                self.error.get_or_insert(error);
-                return;
-            }
-        };
-        if header.kind() != Ok(FrameKind::Entries) {
-            return;
-        }
-        for entry in entries(payload, header) {
-            match entry {
-                Ok((lsn, entry)) => {
-                    self.clock_ms = self.clock_ms.max(entry.clock_ms);
-                    if let Some(part) = entry.part
-                        && self.parts.last().is_none_or(|last| !last.is_of(&part))
-                    {
-                        let part = FoundPart::of(self.id, lsn, &part);
-                        // If the WAL's end is already fixed, its cross-shard writes are not evaluated again.
-                        if self.end.is_none() || part.is_gap() {
-                            self.parts.push(part);
-                        }
-                    }
-                }
-                Err(error) => {
-                    let place = header.at + FRAME_HEADER_BYTES as u64 + error.place;
-                    self.error.get_or_insert(DecodeError::Damaged(LogError { place, why: error.why }));
-                    return;
-                }
-            }
-        }
+    fn entry(&mut self, _: &FrameHeader, lsn: Lsn, entry: &Entry<'_>) -> Result<(), LogError> {
+        self.clock_ms = self.clock_ms.max(entry.clock_ms);
+        let part = new_part(&self.parts, self.needed.id, lsn, entry);
+        // If the WAL's end is already fixed, its cross-shard writes are not evaluated again.
+        self.parts.extend(part.filter(|part| self.needed.decided.is_none() || part.is_gap()));
+        Ok(())
+    }
+
+    fn error(&mut self, _: &FrameHeader, error: DecodeError) {
+        self.error.get_or_insert(error);
     }
 }

@@ -2,17 +2,16 @@
 
 use super::coordination::{Decision, RecoveryState};
 use super::error::{Loss, RecoveryError};
-use super::log_scan::{Reader, Reading, ScanResult};
+use super::log_scan::{Reader, ScanResult};
 use super::report::FAILED_ENTRY_ADVICE;
-use crate::codec::{DecodeError, Decoder};
+use crate::codec::DecodeError;
+use crate::server::ShardState;
+use crate::wal::scanner::{Visitor, WalScanner};
 use base::fault_injection::{Bug, planted};
-use netio::Aligned;
 use shards::Shard;
 use shards::key::PARTITION_COUNT;
 use shards::replay::{Divergence, StreamReplay};
-use shards::wal::{
-    FRAME_HEADER_BYTES, FrameHeader, FrameKind, Generation, LogError, Lsn, Manifest, PARTITION_ALL, Scan, SegmentHeader, StreamId, entries,
-};
+use shards::wal::{Entry, FRAME_HEADER_BYTES, FrameHeader, Generation, LogError, Lsn, Manifest, PARTITION_ALL, StreamId};
 use std::ops::Range;
 use std::sync::Arc;
 use telemetry::logging::UserData;
@@ -37,14 +36,10 @@ struct Replayer {
     partitions: Range<u16>,
     as_of: Arc<[(Generation, Lsn)]>,
     decision: Arc<Decision>,
-    /// `None` once the input has ended.
-    scan: Option<Scan>,
     clock_ms: u64,
     /// Entries and frame bytes processed since the last progress report.
     applied: u64,
     bytes: u64,
-    /// The current segment's decoder.
-    decoder: Decoder,
     error: Option<DecodeError>,
     /// Present if entries may legitimately fail on replay. Otherwise a failure stops recovery.
     replay: Option<StreamReplay>,
@@ -77,23 +72,22 @@ impl ReplayScope {
         stream: &ScanResult,
         loading: &RecoveryState,
     ) -> Result<u64, RecoveryError> {
-        let mut applying: Option<Replayer> = None;
+        let mut applying: Option<(Replayer, WalScanner)> = None;
         for segment in &stream.segments {
             let mut reading = reader.open(stream.id, *segment).await?;
-            let decoder = reading.decoder.take().expect("a newly opened segment has its decoder");
-            let begun = match applying.take() {
-                None => self.begin(decision, stream, &reading, decoder),
-                Some(applying) => {
-                    let (header, seed) = (reading.header.clone(), reading.seed);
-                    reader.ctx.with_shard(move |state| applying.next_segment(&header, seed, decoder, state.shard)).await
+            let (header, seed, decoder) = (reading.header.clone(), reading.seed, reading.decoder.take());
+            let (mut current, mut scanner) = match applying.take() {
+                None => (self.begin(decision, stream, reading.is_version_1), WalScanner::starting_at(stream.from, &header, seed, decoder)),
+                Some((applying, mut scanner)) => {
+                    let step = move |applier: &mut Applier<'_>| (scanner.begin_segment(&header, seed, decoder, applier), scanner);
+                    applying.run(reader, step).await
                 }
             };
-            let mut current = begun;
-            while let Some((bytes, mut from)) = reading.next().await? {
-                let mut bytes = bytes;
+            while let Some((mut bytes, mut from)) = reading.next().await? {
                 while from < bytes.len() && current.wants_input() {
                     let to = (from + SLICE_BYTES).min(bytes.len());
-                    (current, bytes) = reader.ctx.with_shard(move |state| current.feed(bytes, from..to, state.shard)).await;
+                    let step = move |applier: &mut Applier<'_>| (scanner.feed(&bytes[from..to], applier), (scanner, bytes));
+                    (current, (scanner, bytes)) = current.run(reader, step).await;
                     current.publish(loading);
                     from = to;
                 }
@@ -106,13 +100,13 @@ impl ReplayScope {
                 return Err(reader.unopened(stream.id, *segment, &error));
             }
             let is_over = current.next >= current.end;
-            applying = Some(current);
+            applying = Some((current, scanner));
             if is_over {
                 break;
             }
         }
-        let Some(applying) = applying else { return Ok(0) };
-        let mut applying = reader.ctx.with_shard(move |state| applying.finish(state.shard)).await;
+        let Some((applying, scanner)) = applying else { return Ok(0) };
+        let (mut applying, ()) = applying.run(reader, move |applier| (scanner.finish(Lsn(0), None, applier).tail.map(drop), ())).await;
         applying.publish(loading);
         let last = stream.segments.last().expect("a required WAL has a segment");
         if let Some(error) = applying.error.take() {
@@ -126,9 +120,9 @@ impl ReplayScope {
         Ok(applying.clock_ms)
     }
 
-    fn begin(&self, decision: &Arc<Decision>, stream: &ScanResult, first: &Reading, decoder: Decoder) -> Replayer {
+    fn begin(&self, decision: &Arc<Decision>, stream: &ScanResult, is_version_1: bool) -> Replayer {
         // The injected bug writes WALs as format 1 did.
-        let is_lenient = first.is_version_1 || decision.is_repaired(stream.id) || planted(Bug::ClocksNotMerged);
+        let is_lenient = is_version_1 || decision.is_repaired(stream.id) || planted(Bug::ClocksNotMerged);
         Replayer {
             id: stream.id,
             end: decision.ends[&stream.id],
@@ -136,11 +130,9 @@ impl ReplayScope {
             partitions: self.partitions.start.max(stream.partitions.start)..self.partitions.end.min(stream.partitions.end),
             as_of: self.as_of.clone(),
             decision: decision.clone(),
-            scan: Some(Scan::begin(&first.header, first.seed, stream.from)),
             clock_ms: 0,
             applied: 0,
             bytes: 0,
-            decoder,
             error: None,
             replay: is_lenient.then(|| StreamReplay::new(decision.corrects(stream.id))),
             diverged: Vec::new(),
@@ -159,127 +151,69 @@ impl Replayer {
         self.error.is_none() && self.next < self.end
     }
 
-    /// Starts the next segment.
-    fn next_segment(mut self, header: &SegmentHeader, seed: u32, decoder: Decoder, shard: &mut Shard) -> Replayer {
-        self.scanned(|scan, take| scan.as_mut().map_or(Ok(()), |scan| scan.next_segment(header, seed, take)), shard);
-        // Switch decoders only now: starting a segment may still deliver frames of the previous one.
-        self.decoder = decoder;
-        self
-    }
-
-    /// Replays more bytes of the current segment.
-    fn feed(mut self, bytes: Aligned, at: Range<usize>, shard: &mut Shard) -> (Replayer, Aligned) {
-        self.scanned(|scan, take| scan.as_mut().map_or(Ok(()), |scan| scan.feed(&bytes[at], take)), shard);
-        (self, bytes)
-    }
-
-    fn finish(mut self, shard: &mut Shard) -> Replayer {
-        self.scanned(|scan, take| scan.take().map_or(Ok(()), |scan| scan.finish(take).map(|_| ())), shard);
-        self
-    }
-
-    fn scanned(
-        &mut self,
-        read: impl FnOnce(&mut Option<Scan>, &mut dyn FnMut(&FrameHeader, &[u8])) -> Result<(), LogError>,
-        shard: &mut Shard,
-    ) {
-        let Replayer { id, end, next, partitions, as_of, decision, scan, clock_ms, applied, bytes, decoder, error, replay, diverged } =
-            self;
-        let mut frame = Frame {
-            id: *id,
-            end: *end,
-            partitions,
-            as_of,
-            decision,
-            shard,
-            next,
-            clock_ms,
-            applied,
-            bytes,
-            decoder,
-            error,
-            replay,
-            diverged,
+    /// Runs one step of the scan on the event loop, which owns the shard. The step returns its result and the values that it took.
+    async fn run<T: 'static>(
+        mut self,
+        reader: &Reader,
+        step: impl FnOnce(&mut Applier<'_>) -> (Result<(), LogError>, T) + 'static,
+    ) -> (Replayer, T) {
+        let run = move |state: &mut ShardState<'_>| {
+            let (result, returned) = step(&mut Applier { replayer: &mut self, shard: state.shard });
+            if let Err(error) = result {
+                self.error.get_or_insert(DecodeError::Damaged(error));
+            }
+            (self, returned)
         };
-        let read = read(scan, &mut |header, payload| frame.take(header, payload));
-        if let Err(why) = read {
-            self.error.get_or_insert(DecodeError::Damaged(why));
-        }
+        reader.ctx.with_shard(run).await
     }
 }
 
-/// The state needed to replay one frame.
-struct Frame<'a> {
-    id: StreamId,
-    end: Lsn,
-    partitions: &'a Range<u16>,
-    as_of: &'a [(Generation, Lsn)],
-    decision: &'a Decision,
+/// Applies a WAL's entries to the shard.
+struct Applier<'a> {
+    replayer: &'a mut Replayer,
     shard: &'a mut Shard,
-    next: &'a mut Lsn,
-    clock_ms: &'a mut u64,
-    applied: &'a mut u64,
-    bytes: &'a mut u64,
-    decoder: &'a mut Decoder,
-    error: &'a mut Option<DecodeError>,
-    replay: &'a mut Option<StreamReplay>,
-    diverged: &'a mut Vec<(Lsn, Divergence)>,
 }
 
-impl Frame<'_> {
-    fn take(&mut self, header: &FrameHeader, stored: &[u8]) {
-        if self.error.is_some() || *self.next >= self.end {
-            return;
+impl Visitor for Applier<'_> {
+    fn frame(&mut self, frame: &FrameHeader) -> bool {
+        let replayer = &mut *self.replayer;
+        if !replayer.wants_input() {
+            return false;
         }
-        *self.next = Lsn(header.first_lsn.0 + u64::from(header.entry_count)).min(self.end);
-        *self.bytes += (FRAME_HEADER_BYTES + stored.len()) as u64;
-        *self.clock_ms = (*self.clock_ms).max(header.clock_ms);
-        let payload = match self.decoder.open(header, stored) {
-            Ok(payload) => payload,
-            Err(error) => {
-                *self.error = Some(error);
-                return;
+        replayer.next = Lsn(frame.first_lsn.0 + u64::from(frame.entry_count)).min(replayer.end);
+        replayer.bytes += FRAME_HEADER_BYTES as u64 + u64::from(frame.stored_bytes);
+        replayer.clock_ms = replayer.clock_ms.max(frame.clock_ms);
+        true
+    }
+
+    fn entry(&mut self, frame: &FrameHeader, lsn: Lsn, entry: &Entry<'_>) -> Result<(), LogError> {
+        let Replayer { id, end, partitions, as_of, decision, clock_ms, applied, replay, diverged, .. } = &mut *self.replayer;
+        if lsn >= *end {
+            return Ok(());
+        }
+        *clock_ms = (*clock_ms).max(entry.clock_ms);
+        let is_mine = entry.partition == PARTITION_ALL || partitions.contains(&entry.partition);
+        if !is_mine || decision.skips(*id, lsn, entry) {
+            if let Some(replay) = replay {
+                replay.skip(entry);
             }
+            return Ok(());
+        }
+        *applied += 1;
+        let is_wanted = |partition: u16| partitions.contains(&partition) && as_of[usize::from(partition)] <= (id.generation, lsn);
+        if planted(Bug::EntryReplayedTwice) && lsn.0 + 1 == frame.first_lsn.0 + u64::from(frame.entry_count) {
+            self.shard.replay(entry, &is_wanted)?;
+        }
+        let Some(replay) = replay else {
+            let failed = |why| LogError { place: 0, why: format!("entry {}: {}; {FAILED_ENTRY_ADVICE}", lsn.0, UserData(why)).into() };
+            return self.shard.try_replay(entry, &is_wanted)?.map_err(failed);
         };
-        if header.kind() != Ok(FrameKind::Entries) {
-            return;
-        }
-        for entry in entries(payload, header) {
-            let applied = entry.and_then(|(lsn, entry)| {
-                if lsn >= self.end {
-                    return Ok(());
-                }
-                *self.clock_ms = (*self.clock_ms).max(entry.clock_ms);
-                let is_mine = entry.partition == PARTITION_ALL || self.partitions.contains(&entry.partition);
-                if !is_mine || self.decision.skips(self.id, lsn, &entry) {
-                    if let Some(replay) = self.replay {
-                        replay.skip(&entry);
-                    }
-                    return Ok(());
-                }
-                *self.applied += 1;
-                let (partitions, as_of, at) = (self.partitions, self.as_of, (self.id.generation, lsn));
-                let is_wanted = |partition: u16| partitions.contains(&partition) && as_of[usize::from(partition)] <= at;
-                if planted(Bug::EntryReplayedTwice) && lsn.0 + 1 == header.first_lsn.0 + u64::from(header.entry_count) {
-                    self.shard.replay(&entry, &is_wanted)?;
-                }
-                let Some(replay) = self.replay else {
-                    return match self.shard.try_replay(&entry, &is_wanted)? {
-                        Ok(()) => Ok(()),
-                        Err(why) => {
-                            Err(LogError { place: 0, why: format!("entry {}: {}; {FAILED_ENTRY_ADVICE}", lsn.0, UserData(why)).into() })
-                        }
-                    };
-                };
-                let divergence = replay.apply(self.shard, &entry, &is_wanted)?;
-                self.diverged.extend(divergence.map(|divergence| (lsn, divergence)));
-                Ok(())
-            });
-            if let Err(error) = applied {
-                let place = header.at + FRAME_HEADER_BYTES as u64 + error.place;
-                *self.error = Some(DecodeError::Damaged(LogError { place, why: error.why }));
-                return;
-            }
-        }
+        let divergence = replay.apply(self.shard, entry, &is_wanted)?;
+        diverged.extend(divergence.map(|divergence| (lsn, divergence)));
+        Ok(())
+    }
+
+    fn error(&mut self, _: &FrameHeader, error: DecodeError) {
+        self.replayer.error = Some(error);
     }
 }

@@ -4,6 +4,7 @@ pub mod barrier;
 pub mod buffer;
 mod disk_space;
 pub mod replicated;
+pub mod scanner;
 mod worker;
 mod writer;
 
