@@ -6,6 +6,7 @@
 //!
 //! [`Timed`] reads the hash at a given time and hides expired fields, whether or not they have been freed.
 
+use super::indexed::indexed_members_methods;
 use super::members::{Index, Members};
 use super::order::{Direction, Entry, Order};
 use super::pack::{Pack, Packer};
@@ -227,7 +228,7 @@ impl TimedMembers {
         if let Some(deadline) = deadline {
             let entry = Entry { score: deadline.0 as f64, handle };
             let place = self.place(entry);
-            self.change_order(heap, |order| order.insert(place, entry));
+            self.order.change(heap, |order, _| order.insert(place, entry));
         }
         self.members.detach_if_big(heap, Some(Index { order: &mut self.order, breaks_ties_by_handle: true }));
         is_new
@@ -244,7 +245,7 @@ impl TimedMembers {
         let count = self.expired_len(now).min(limit);
         let mut name = Vec::new();
         for _ in 0..count {
-            let entry = self.change_order(heap, |order| order.remove(0));
+            let entry = self.order.change(heap, |order, _| order.remove(0));
             name.clear();
             name.extend_from_slice(self.members.store.record(heap, entry.handle).key());
             on_removed(&name);
@@ -265,7 +266,7 @@ impl TimedMembers {
         let Some(handle) = self.members.find(heap, name) else { return };
         if let Some(deadline) = self.members.store.record(heap, handle).deadline() {
             let place = self.place(Entry { score: deadline.0 as f64, handle });
-            self.change_order(heap, |order| order.remove(place));
+            self.order.change(heap, |order, _| order.remove(place));
         }
     }
 
@@ -273,38 +274,10 @@ impl TimedMembers {
     fn place(&self, entry: Entry) -> usize {
         self.order.place(|other| key_of(other) < key_of(entry))
     }
-
-    /// Modifies the expiry index and accounts for its change in size.
-    fn change_order<T>(&mut self, heap: &mut Heap, change: impl FnOnce(&mut Order) -> T) -> T {
-        let before = self.order.bytes();
-        let result = change(&mut self.order);
-        heap.note_directory(before, self.order.bytes());
-        result
-    }
 }
 
 impl LargeValue for TimedMembers {
-    #[inline]
-    fn len(&self) -> usize {
-        self.members.len()
-    }
-
-    fn element_bytes(&self) -> usize {
-        self.members.element_bytes()
-    }
-
-    fn directory_bytes(&self) -> usize {
-        self.members.directory_bytes() + self.order.bytes()
-    }
-
-    fn bytes(&self, heap: &Heap) -> usize {
-        self.members.bytes(heap) + self.order.bytes()
-    }
-
-    #[inline]
-    fn table(&self) -> Option<&Members> {
-        Some(&self.members)
-    }
+    indexed_members_methods!();
 
     fn check(&self, heap: &Heap) {
         self.members.check(heap);
@@ -318,18 +291,6 @@ impl LargeValue for TimedMembers {
         });
     }
 
-    fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
-        let mut freed = 0;
-        // Free the index first, or its handles would dangle.
-        while freed < budget.max(1) {
-            if !self.change_order(heap, Order::free_leaf) {
-                return freed + self.members.free_some(heap, budget - freed);
-            }
-            freed += 1;
-        }
-        freed
-    }
-
     fn defrag(&mut self, heap: &mut Heap, pass: &mut Relocation, cursor: u64) -> Option<u64> {
         self.members.reattach_if_small(heap, pass, Some(Index { order: &mut self.order, breaks_ties_by_handle: true }));
         let next = self.members.defrag_with(heap, pass, cursor, |store, heap, old, handle| {
@@ -341,14 +302,6 @@ impl LargeValue for TimedMembers {
             heap.note_directory(before, self.order.bytes());
         });
         next.or_else(|| self.order.defrag(pass, cursor))
-    }
-
-    fn set_undo_active(&mut self, is_active: bool) {
-        self.members.set_undo_active(is_active);
-    }
-
-    fn is_undo_active(&self) -> bool {
-        self.members.is_undo_active()
     }
 
     fn undo(&mut self, heap: &mut Heap) {

@@ -11,6 +11,7 @@ pub(crate) mod excerpt;
 pub(crate) mod field_ttl;
 pub(crate) mod field_ttl_editor;
 pub(crate) mod hash;
+mod indexed;
 pub(crate) mod list;
 pub(crate) mod members;
 pub(crate) mod order;

@@ -6,7 +6,7 @@
 //! Each node is a separate allocation, so growth never pauses. Nodes need not be half full: two neighbours merge when they fit well into
 //! one, and appending to a full node starts an empty one, which keeps an append-only set dense.
 
-use crate::storage::heap::{Handle, Relocation};
+use crate::storage::heap::{Handle, Heap, Relocation};
 use std::ops::Range;
 
 /// Maximum entries in a leaf, and maximum children of an inner node.
@@ -72,6 +72,14 @@ impl Order {
     /// Memory used by the nodes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Modifies the index and reports its change in size to `heap`.
+    pub(crate) fn change<T>(&mut self, heap: &mut Heap, change: impl FnOnce(&mut Order, &Heap) -> T) -> T {
+        let before = self.bytes;
+        let result = change(self, heap);
+        heap.note_directory(before, self.bytes);
+        result
     }
 
     /// The number of entries for which `before` holds. They must precede all others.

@@ -3,6 +3,7 @@
 //! Members are records whose value is their score ([`Members`]), and the [`Order`] holds their handles. The score is stored in both, so
 //! most search steps read no record.
 
+use super::indexed::indexed_members_methods;
 use super::members::{Index, Lookup, Members};
 use super::order::{Direction, Entry, Order};
 use super::pack::{Packer, SCORE_BYTES};
@@ -65,7 +66,7 @@ impl Ranked {
         let mut ranked = Ranked::new(&shard.config.key_seed);
         for (place, (member, score)) in scored.enumerate() {
             let handle = ranked.members.put(&mut shard.heap, member, &score.to_le_bytes()).1;
-            ranked.change_order(&mut shard.heap, |order| order.insert(place, Entry { score, handle }));
+            ranked.order.change(&mut shard.heap, |order, _| order.insert(place, Entry { score, handle }));
             ranked.detach_if_big(&mut shard.heap);
         }
         ranked
@@ -114,7 +115,7 @@ impl Ranked {
         if !is_last {
             self.set(heap, member, score);
         } else if let (true, handle) = self.members.put(heap, member, &score.to_le_bytes()) {
-            self.change_order(heap, |order| order.insert(len, Entry { score, handle }));
+            self.order.change(heap, |order, _| order.insert(len, Entry { score, handle }));
             self.detach_if_big(heap);
         }
         self.len() > len
@@ -142,9 +143,8 @@ impl Ranked {
         if self.snapshot.as_ref().is_some_and(|snapshot| snapshot.next.covers(score, member)) {
             record::set_access(self.members.store.bytes_mut(heap, handle), self.mark);
         }
-        let before = self.order.bytes();
-        self.order.insert_scored(Entry { score, handle }, |other| self.members.name(heap, other) < member);
-        heap.note_directory(before, self.order.bytes());
+        self.order
+            .change(heap, |order, heap| order.insert_scored(Entry { score, handle }, |other| self.members.name(heap, other) < member));
         self.detach_if_big(heap);
     }
 
@@ -161,16 +161,14 @@ impl Ranked {
 
     /// Removes an existing member from the score index before it is moved or deleted.
     fn unindex(&mut self, heap: &mut Heap, member: &[u8], score: f64) {
-        let before = self.order.bytes();
-        let entry = self.order.remove_scored(score, |other| self.members.name(heap, other) <= member);
-        heap.note_directory(before, self.order.bytes());
+        let entry = self.order.change(heap, |order, heap| order.remove_scored(score, |other| self.members.name(heap, other) <= member));
         debug_assert_eq!(self.members.name(heap, entry.handle), member, "the index entry belongs to another member");
         self.emit_early(heap, entry);
     }
 
     /// Removes the member at a rank, which must exist.
     pub(crate) fn remove_at(&mut self, heap: &mut Heap, place: usize) {
-        let entry = self.change_order(heap, |order| order.remove(place));
+        let entry = self.order.change(heap, |order, _| order.remove(place));
         self.emit_early(heap, entry);
         let member = self.members.name(heap, entry.handle).to_vec();
         self.members.remove(heap, &member);
@@ -201,38 +199,10 @@ impl Ranked {
             snapshot.early.pack().push_scored(record.key(), entry.score);
         }
     }
-
-    /// Modifies the score index and accounts for its change in size.
-    fn change_order<T>(&mut self, heap: &mut Heap, change: impl FnOnce(&mut Order) -> T) -> T {
-        let before = self.order.bytes();
-        let result = change(&mut self.order);
-        heap.note_directory(before, self.order.bytes());
-        result
-    }
 }
 
 impl LargeValue for Ranked {
-    #[inline]
-    fn len(&self) -> usize {
-        self.members.len()
-    }
-
-    fn element_bytes(&self) -> usize {
-        self.members.element_bytes()
-    }
-
-    fn directory_bytes(&self) -> usize {
-        self.members.directory_bytes() + self.order.bytes()
-    }
-
-    fn bytes(&self, heap: &Heap) -> usize {
-        self.members.bytes(heap) + self.order.bytes()
-    }
-
-    #[inline]
-    fn table(&self) -> Option<&Members> {
-        Some(&self.members)
-    }
+    indexed_members_methods!();
 
     fn check(&self, heap: &Heap) {
         self.members.check(heap);
@@ -247,18 +217,6 @@ impl LargeValue for Ranked {
         assert_eq!(count, self.len());
     }
 
-    fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
-        let mut freed = 0;
-        // Free the index first, or its handles would dangle.
-        while freed < budget.max(1) {
-            if !self.change_order(heap, |order| order.free_leaf()) {
-                return freed + self.members.free_some(heap, budget - freed);
-            }
-            freed += 1;
-        }
-        freed
-    }
-
     fn defrag(&mut self, heap: &mut Heap, pass: &mut Relocation, cursor: u64) -> Option<u64> {
         self.members.reattach_if_small(heap, pass, Some(Index { order: &mut self.order, breaks_ties_by_handle: false }));
         let next = self.members.defrag_with(heap, pass, cursor, |store, heap, _, handle| {
@@ -267,14 +225,6 @@ impl LargeValue for Ranked {
                 .replace_scored(Entry { score: score_of(record.value()), handle }, |other| store.record(heap, other).key() <= record.key());
         });
         next.or_else(|| self.order.defrag(pass, cursor))
-    }
-
-    fn set_undo_active(&mut self, is_active: bool) {
-        self.members.set_undo_active(is_active);
-    }
-
-    fn is_undo_active(&self) -> bool {
-        self.members.is_undo_active()
     }
 
     fn undo(&mut self, heap: &mut Heap) {
