@@ -2,8 +2,8 @@
 
 use super::Kind::{Bytes, Count, Switch};
 use super::Setting;
+use super::accessors::{keep, yes};
 use super::kind::{UNBOUNDED, put};
-use super::table::{keep, yes};
 
 /// When defragmentation runs and how fast. Waste is resident memory minus used memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

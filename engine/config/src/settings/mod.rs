@@ -2,6 +2,7 @@
 //!
 //! Every worker holds an `Arc<Settings>`. A change creates a new value and broadcasts it, so no worker sees a partial update.
 
+mod accessors;
 mod bind;
 mod defrag;
 pub mod extended;

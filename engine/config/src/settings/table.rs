@@ -1,11 +1,12 @@
 //! The table of settings.
 
+use super::accessors::{keep, parse_output_limits, path_of, reload_keys, shown_path, yes};
 use super::extended::{KEYSPACE_SCOPE, RESTORE_POINT_EVERY_S};
 use super::kind::{I32_MAX, U32_MAX, UNBOUNDED, put};
 use super::persistence::{appendfsync_of, set_appendfsync, set_appendonly, set_ladder, set_save};
 use super::{
-    ClientClass, HIDDEN, Kind, LOG_SEGMENT_BYTES_MAX, LOG_SEGMENT_BYTES_MIN, Origin, OutputLimit, Secret, Setting, Settings, bind_words,
-    defrag, number, parse_bytes, read_keys,
+    ClientClass, HIDDEN, Kind, LOG_SEGMENT_BYTES_MAX, LOG_SEGMENT_BYTES_MIN, Origin, OutputLimit, Secret, Setting, bind_words, defrag,
+    number,
 };
 use crate::settings::extended::HISTORY_PERCENT_MAX;
 use crate::tls::ClientCertificates;
@@ -13,14 +14,13 @@ use auth::audit::key_filter::KeyFilter;
 use netio::Listen;
 use shards::events::Classes;
 use shards::evict::Eviction;
-use std::path::PathBuf;
 
 use Kind::{Bytes, Count, Switch, Text, Word};
 
 pub(super) const DATABASES: Kind = Count(1, 1024, "");
 pub(super) const DEBUG_ACCESS: Kind = Word(&["no", "local", "yes"]);
 
-/// Every setting, in alphabetical order, except the inert parameters; see [`Settings::inert`].
+/// Every setting, in alphabetical order, except the inert parameters; see [`Settings::inert`](super::Settings::inert).
 pub static SETTINGS: &[Setting] = &[
     Setting {
         name: "access-log-prefixes",
@@ -851,51 +851,3 @@ pub static SETTINGS: &[Setting] = &[
         set: Some(|s, text| put(&mut s.pack_limits.sorted_set.1, text)),
     },
 ];
-
-pub(super) fn keep<T>(place: &mut T, value: T) -> Result<(), String> {
-    *place = value;
-    Ok(())
-}
-
-fn reload_keys(settings: &mut Settings) -> Result<(), String> {
-    let Some(path) = &settings.encryption_key_file else {
-        return Err("no key file to reload: the server was started without --encryption-key-file".into());
-    };
-    settings.keys = read_keys(path)?.follow(&settings.keys).map_err(|why| format!("{}: {why}", path.display()))?;
-    Ok(())
-}
-
-fn shown_path(path: Option<&PathBuf>) -> String {
-    path.map_or_else(String::new, |path| path.display().to_string())
-}
-
-fn path_of(text: &str) -> Option<PathBuf> {
-    (!text.is_empty()).then(|| text.into())
-}
-
-pub(super) fn yes(value: bool) -> String {
-    (if value { "yes" } else { "no" }).to_owned()
-}
-
-fn parse_output_limits(current: &[OutputLimit; 3], text: &str) -> Result<[OutputLimit; 3], String> {
-    let words: Vec<&str> = text.split_ascii_whitespace().collect();
-    if words.is_empty() || !words.len().is_multiple_of(4) {
-        return Err("Wrong number of arguments in buffer limit configuration.".into());
-    }
-    let mut limits = *current;
-    for group in words.chunks_exact(4) {
-        let class = match group[0].to_ascii_lowercase().as_str() {
-            "normal" => 0,
-            "slave" | "replica" => 1,
-            "pubsub" => 2,
-            _ => return Err("Invalid client class specified in buffer limit configuration.".into()),
-        };
-        let wrong = |_| "Error in hard, soft or soft_seconds setting in buffer limit configuration.".to_owned();
-        limits[class] = OutputLimit {
-            hard_bytes: parse_bytes(group[1]).map_err(wrong)? as usize,
-            soft_bytes: parse_bytes(group[2]).map_err(wrong)? as usize,
-            soft_s: group[3].parse().map_err(|_| wrong(String::new()))?,
-        };
-    }
-    Ok(limits)
-}
