@@ -1,7 +1,57 @@
-//! Helpers for the getters and setters in the table of settings.
+//! Getters and setters for the table of settings.
+//!
+//! The macros declare a setting that is stored in one field of [`Settings`]. Their expansions use names that the caller imports.
 
-use super::{OutputLimit, Settings, parse_bytes, read_keys};
+use super::{OutputLimit, Setting, Settings, parse_bytes, read_keys};
 use std::path::PathBuf;
+
+/// A setting whose field implements `Display` and `FromStr`.
+macro_rules! field {
+    ($name:literal, $($field:tt).+, $kind:expr) => {
+        Setting {
+            name: $name,
+            summary: "",
+            kind: $kind,
+            get: |s| s.$($field).+.to_string(),
+            set: Some(|s, text| put(&mut s.$($field).+, text)),
+        }
+    };
+}
+
+/// A setting whose field is a `bool`.
+macro_rules! switch {
+    ($name:literal, $($field:ident).+) => {
+        Setting {
+            name: $name,
+            summary: "",
+            kind: Switch,
+            get: |s| yes(s.$($field).+),
+            set: Some(|s, text| keep(&mut s.$($field).+, text == "yes")),
+        }
+    };
+}
+
+/// A setting whose field is an `Option<PathBuf>`. An empty value clears it.
+macro_rules! optional_path {
+    ($name:literal, $($field:ident).+) => {
+        Setting {
+            name: $name,
+            summary: "",
+            kind: Text("a path"),
+            get: |s| shown_path(s.$($field).+.as_ref()),
+            set: Some(|s, text| keep(&mut s.$($field).+, path_of(text))),
+        }
+    };
+}
+
+pub(super) use {field, optional_path, switch};
+
+impl Setting {
+    /// Completes a setting that a macro declared.
+    pub(super) const fn summary(self, summary: &'static str) -> Setting {
+        Setting { summary, ..self }
+    }
+}
 
 pub(super) fn keep<T>(place: &mut T, value: T) -> Result<(), String> {
     *place = value;

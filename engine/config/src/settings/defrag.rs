@@ -2,7 +2,7 @@
 
 use super::Kind::{Bytes, Count, Switch};
 use super::Setting;
-use super::accessors::{keep, yes};
+use super::accessors::{field, keep, switch, yes};
 use super::kind::{UNBOUNDED, put};
 
 /// When defragmentation runs and how fast. Waste is resident memory minus used memory.
@@ -38,58 +38,23 @@ impl Default for DefragSettings {
     }
 }
 
-pub(super) const ENABLED: Setting = Setting {
-    name: "activedefrag",
-    summary: "Compacts memory in the background and returns it to the operating system.",
-    kind: Switch,
-    get: |s| yes(s.defrag.is_enabled),
-    set: Some(|s, text| keep(&mut s.defrag.is_enabled, text == "yes")),
-};
+pub(super) const ENABLED: Setting =
+    switch!("activedefrag", defrag.is_enabled).summary("Compacts memory in the background and returns it to the operating system.");
 
-pub(super) const CYCLE_MAX: Setting = Setting {
-    name: "active-defrag-cycle-max",
-    summary: "CPU share of each core for defragmentation at the upper threshold.",
-    kind: Count(1, 99, "percent"),
-    get: |s| s.defrag.cpu_percent_max.to_string(),
-    set: Some(|s, text| put(&mut s.defrag.cpu_percent_max, text)),
-};
+pub(super) const CYCLE_MAX: Setting = field!("active-defrag-cycle-max", defrag.cpu_percent_max, Count(1, 99, "percent"))
+    .summary("CPU share of each core for defragmentation at the upper threshold.");
 
-pub(super) const CYCLE_MIN: Setting = Setting {
-    name: "active-defrag-cycle-min",
-    summary: "CPU share of each core for defragmentation at the lower threshold.",
-    kind: Count(1, 99, "percent"),
-    get: |s| s.defrag.cpu_percent_min.to_string(),
-    set: Some(|s, text| put(&mut s.defrag.cpu_percent_min, text)),
-};
+pub(super) const CYCLE_MIN: Setting = field!("active-defrag-cycle-min", defrag.cpu_percent_min, Count(1, 99, "percent"))
+    .summary("CPU share of each core for defragmentation at the lower threshold.");
 
-pub(super) const IGNORE_BYTES: Setting = Setting {
-    name: "active-defrag-ignore-bytes",
-    summary: "Wasted memory below which defragmentation does not start.",
-    kind: Bytes(0, u64::MAX),
-    get: |s| s.defrag.waste_bytes_ignored.to_string(),
-    set: Some(|s, text| put(&mut s.defrag.waste_bytes_ignored, text)),
-};
+pub(super) const IGNORE_BYTES: Setting = field!("active-defrag-ignore-bytes", defrag.waste_bytes_ignored, Bytes(0, u64::MAX))
+    .summary("Wasted memory below which defragmentation does not start.");
 
-pub(super) const MAX_SCAN_FIELDS: Setting = Setting {
-    name: "active-defrag-max-scan-fields",
-    summary: "Keys or collection elements that one defragmentation step visits.",
-    kind: Count(1, UNBOUNDED, ""),
-    get: |s| s.defrag.step_len.to_string(),
-    set: Some(|s, text| put(&mut s.defrag.step_len, text)),
-};
+pub(super) const MAX_SCAN_FIELDS: Setting = field!("active-defrag-max-scan-fields", defrag.step_len, Count(1, UNBOUNDED, ""))
+    .summary("Keys or collection elements that one defragmentation step visits.");
 
-pub(super) const THRESHOLD_LOWER: Setting = Setting {
-    name: "active-defrag-threshold-lower",
-    summary: "Wasted memory, relative to used memory, at which defragmentation starts.",
-    kind: Count(0, 1000, "percent"),
-    get: |s| s.defrag.waste_percent_lower.to_string(),
-    set: Some(|s, text| put(&mut s.defrag.waste_percent_lower, text)),
-};
+pub(super) const THRESHOLD_LOWER: Setting = field!("active-defrag-threshold-lower", defrag.waste_percent_lower, Count(0, 1000, "percent"))
+    .summary("Wasted memory, relative to used memory, at which defragmentation starts.");
 
-pub(super) const THRESHOLD_UPPER: Setting = Setting {
-    name: "active-defrag-threshold-upper",
-    summary: "Wasted memory, relative to used memory, at which defragmentation runs at full speed.",
-    kind: Count(0, 1000, "percent"),
-    get: |s| s.defrag.waste_percent_upper.to_string(),
-    set: Some(|s, text| put(&mut s.defrag.waste_percent_upper, text)),
-};
+pub(super) const THRESHOLD_UPPER: Setting = field!("active-defrag-threshold-upper", defrag.waste_percent_upper, Count(0, 1000, "percent"))
+    .summary("Wasted memory, relative to used memory, at which defragmentation runs at full speed.");

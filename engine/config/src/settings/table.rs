@@ -1,6 +1,6 @@
 //! The table of settings.
 
-use super::accessors::{keep, parse_output_limits, path_of, reload_keys, shown_path, yes};
+use super::accessors::{field, keep, optional_path, parse_output_limits, path_of, reload_keys, shown_path, switch, yes};
 use super::extended::{KEYSPACE_SCOPE, RESTORE_POINT_EVERY_S};
 use super::kind::{I32_MAX, U32_MAX, UNBOUNDED, put};
 use super::persistence::{appendfsync_of, set_appendfsync, set_appendonly, set_ladder, set_save};
@@ -47,16 +47,10 @@ pub static SETTINGS: &[Setting] = &[
         name: "aclfile",
         summary: "ACL file used by ACL LOAD and ACL SAVE.",
         kind: Text("a path"),
-        get: |s| s.acl_file.as_ref().map_or_else(String::new, |path| path.display().to_string()),
+        get: |s| shown_path(s.acl_file.as_ref()),
         set: None,
     },
-    Setting {
-        name: "acllog-max-len",
-        summary: "Maximum length of ACL LOG.",
-        kind: Count(0, 100_000, "entries"),
-        get: |s| s.refusals_max.to_string(),
-        set: Some(|s, text| put(&mut s.refusals_max, text)),
-    },
+    field!("acllog-max-len", refusals_max, Count(0, 100_000, "entries")).summary("Maximum length of ACL LOG."),
     defrag::CYCLE_MAX,
     defrag::CYCLE_MIN,
     defrag::IGNORE_BYTES,
@@ -100,13 +94,8 @@ pub static SETTINGS: &[Setting] = &[
             addr.map(|addr| s.origin_from = addr).map_err(|_| "argument must be an IP address".to_owned())
         }),
     },
-    Setting {
-        name: "busy-reply-threshold",
-        summary: "Script run time after which waiting clients receive a BUSY error.",
-        kind: Count(0, U32_MAX, "milliseconds"),
-        get: |s| s.busy_ms.to_string(),
-        set: Some(|s, text| put(&mut s.busy_ms, text)),
-    },
+    field!("busy-reply-threshold", busy_ms, Count(0, U32_MAX, "milliseconds"))
+        .summary("Script run time after which waiting clients receive a BUSY error."),
     Setting {
         name: "client-output-buffer-limit",
         summary: "Output buffer limits at which a client is disconnected, for the classes normal, replica and pubsub.",
@@ -120,13 +109,7 @@ pub static SETTINGS: &[Setting] = &[
         },
         set: Some(|s, text| parse_output_limits(&s.output_limits, text).map(|limits| s.output_limits = limits)),
     },
-    Setting {
-        name: "client-query-buffer-limit",
-        summary: "Maximum unprocessed input per client.",
-        kind: Bytes(1 << 20, UNBOUNDED as u64),
-        get: |s| s.query_bytes_max.to_string(),
-        set: Some(|s, text| put(&mut s.query_bytes_max, text)),
-    },
+    field!("client-query-buffer-limit", query_bytes_max, Bytes(1 << 20, UNBOUNDED as u64)).summary("Maximum unprocessed input per client."),
     Setting {
         name: "cluster-enabled",
         summary: "Reports whether the cores appear as cluster nodes; set with cluster-ports.",
@@ -142,13 +125,8 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| s.dir.clone().map_or_else(std::env::current_dir, Ok).map_or_else(|_| String::new(), |dir| dir.display().to_string()),
         set: None,
     },
-    Setting {
-        name: "drain-delay-s",
-        summary: "How long to keep serving after SIGTERM while /readyz reports the shutdown.",
-        kind: Count(0, 3600, "seconds"),
-        get: |s| s.drain_delay_s.to_string(),
-        set: Some(|s, text| put(&mut s.drain_delay_s, text)),
-    },
+    field!("drain-delay-s", drain_delay_s, Count(0, 3600, "seconds"))
+        .summary("How long to keep serving after SIGTERM while /readyz reports the shutdown."),
     Setting {
         name: "durability",
         summary: "When the WAL is synced. The level batch syncs before replying. NUMBER=LEVEL overrides a namespace.",
@@ -167,7 +145,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "encryption-key-file",
         summary: "Key file for encryption at rest.",
         kind: Text("a path"),
-        get: |s| s.encryption_key_file.as_ref().map_or_else(String::new, |path| path.display().to_string()),
+        get: |s| shown_path(s.encryption_key_file.as_ref()),
         set: None,
     },
     Setting {
@@ -177,20 +155,10 @@ pub static SETTINGS: &[Setting] = &[
         get: |_| yes(false),
         set: Some(|s, text| if text == "yes" { reload_keys(s) } else { Ok(()) }),
     },
-    Setting {
-        name: "hash-max-listpack-entries",
-        summary: "Maximum number of fields in a compactly encoded hash.",
-        kind: Count(0, UNBOUNDED, "fields"),
-        get: |s| s.pack_limits.hash.0.to_string(),
-        set: Some(|s, text| put(&mut s.pack_limits.hash.0, text)),
-    },
-    Setting {
-        name: "hash-max-listpack-value",
-        summary: "Maximum field or value size in a compactly encoded hash.",
-        kind: Count(0, UNBOUNDED, "bytes"),
-        get: |s| s.pack_limits.hash.1.to_string(),
-        set: Some(|s, text| put(&mut s.pack_limits.hash.1, text)),
-    },
+    field!("hash-max-listpack-entries", pack_limits.hash.0, Count(0, UNBOUNDED, "fields"))
+        .summary("Maximum number of fields in a compactly encoded hash."),
+    field!("hash-max-listpack-value", pack_limits.hash.1, Count(0, UNBOUNDED, "bytes"))
+        .summary("Maximum field or value size in a compactly encoded hash."),
     Setting {
         name: "hello-server",
         summary: "Server name in the HELLO reply. Some clients accept only redis.",
@@ -205,13 +173,7 @@ pub static SETTINGS: &[Setting] = &[
             }
         }),
     },
-    Setting {
-        name: "hide-user-data-from-log",
-        summary: "Redact keys and values from the server log.",
-        kind: Switch,
-        get: |s| yes(s.hides_user_data),
-        set: Some(|s, text| keep(&mut s.hides_user_data, text == "yes")),
-    },
+    switch!("hide-user-data-from-log", hides_user_data).summary("Redact keys and values from the server log."),
     Setting {
         name: "history-max-percent",
         summary: "Share of maxmemory, or of a namespace's quota, that the history of versioned keys and state machines may take.",
@@ -219,20 +181,9 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| HISTORY_PERCENT_MAX.text(s).to_owned(),
         set: Some(|s, text| HISTORY_PERCENT_MAX.store(s, text)),
     },
-    Setting {
-        name: "hll-sparse-max-bytes",
-        summary: "Maximum size of a sparse HyperLogLog.",
-        kind: Count(0, UNBOUNDED, "bytes"),
-        get: |s| s.pack_limits.hyperloglog.to_string(),
-        set: Some(|s, text| put(&mut s.pack_limits.hyperloglog, text)),
-    },
-    Setting {
-        name: "hotkeys-sample",
-        summary: "Sample one in this many requests for HOTKEYS, BIGKEYS and traces; 0 disables.",
-        kind: Count(0, 1_000_000, "requests"),
-        get: |s| s.heat_sample.to_string(),
-        set: Some(|s, text| put(&mut s.heat_sample, text)),
-    },
+    field!("hll-sparse-max-bytes", pack_limits.hyperloglog, Count(0, UNBOUNDED, "bytes")).summary("Maximum size of a sparse HyperLogLog."),
+    field!("hotkeys-sample", heat_sample, Count(0, 1_000_000, "requests"))
+        .summary("Sample one in this many requests for HOTKEYS, BIGKEYS and traces; 0 disables."),
     Setting {
         name: "io-threads",
         summary: "Reports the number of worker threads; set with cores.",
@@ -254,34 +205,11 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| s.jwt.issuers.join(" "),
         set: Some(|s, text| keep(&mut s.jwt.issuers, text.split_ascii_whitespace().map(str::to_owned).collect())),
     },
-    Setting {
-        name: "jwt-keys-file",
-        summary: "JWK Set used to verify JWTs. Setting it again reloads the file.",
-        kind: Text("a path"),
-        get: |s| shown_path(s.jwt.keys_file.as_ref()),
-        set: Some(|s, text| keep(&mut s.jwt.keys_file, path_of(text))),
-    },
-    Setting {
-        name: "jwt-user-claim",
-        summary: "The JWT claim that holds the username.",
-        kind: Text("the name of a claim"),
-        get: |s| s.jwt.user_claim.clone(),
-        set: Some(|s, text| put(&mut s.jwt.user_claim, text)),
-    },
-    Setting {
-        name: "latency-monitor-threshold",
-        summary: "Minimum duration of events recorded for LATENCY; 0 disables.",
-        kind: Count(0, UNBOUNDED, "milliseconds"),
-        get: |s| s.latency_threshold_ms.to_string(),
-        set: Some(|s, text| put(&mut s.latency_threshold_ms, text)),
-    },
-    Setting {
-        name: "latency-tracking",
-        summary: "Enables per-command latency histograms.",
-        kind: Switch,
-        get: |s| yes(s.latency_tracking),
-        set: Some(|s, text| keep(&mut s.latency_tracking, text == "yes")),
-    },
+    optional_path!("jwt-keys-file", jwt.keys_file).summary("JWK Set used to verify JWTs. Setting it again reloads the file."),
+    field!("jwt-user-claim", jwt.user_claim, Text("the name of a claim")).summary("The JWT claim that holds the username."),
+    field!("latency-monitor-threshold", latency_threshold_ms, Count(0, UNBOUNDED, "milliseconds"))
+        .summary("Minimum duration of events recorded for LATENCY; 0 disables."),
+    switch!("latency-tracking", latency_tracking).summary("Enables per-command latency histograms."),
     Setting {
         name: "latency-tracking-info-percentiles",
         summary: "Percentiles reported by INFO latencystats.",
@@ -297,34 +225,14 @@ pub static SETTINGS: &[Setting] = &[
             Ok(())
         }),
     },
-    Setting {
-        name: "lfu-decay-time",
-        summary: "Idle time per decrement of a key's LFU counter.",
-        kind: Count(0, u16::MAX as i64, "minutes"),
-        get: |s| s.lfu_decay_minutes.to_string(),
-        set: Some(|s, text| put(&mut s.lfu_decay_minutes, text)),
-    },
-    Setting {
-        name: "lfu-log-factor",
-        summary: "Logarithmic factor of the LFU counter. Higher values need more accesses per increment.",
-        kind: Count(0, u8::MAX as i64, ""),
-        get: |s| s.lfu_log_factor.to_string(),
-        set: Some(|s, text| put(&mut s.lfu_log_factor, text)),
-    },
-    Setting {
-        name: "list-max-listpack-size",
-        summary: "Maximum length of a compactly encoded list. -1 to -5 limit its size to 4, 8, 16, 32 or 64 KiB; lower values act as -5.",
-        kind: Count(i32::MIN as i64, I32_MAX, "elements"),
-        get: |s| s.pack_limits.list.to_string(),
-        set: Some(|s, text| put(&mut s.pack_limits.list, text)),
-    },
-    Setting {
-        name: "log-compression",
-        summary: "Compression of new WAL and snapshot data. Existing files are unchanged.",
-        kind: Word(&["none", "lz4", "zstd"]),
-        get: |s| s.log_compression.to_string(),
-        set: Some(|s, text| put(&mut s.log_compression, text)),
-    },
+    field!("lfu-decay-time", lfu_decay_minutes, Count(0, u16::MAX as i64, "minutes"))
+        .summary("Idle time per decrement of a key's LFU counter."),
+    field!("lfu-log-factor", lfu_log_factor, Count(0, u8::MAX as i64, ""))
+        .summary("Logarithmic factor of the LFU counter. Higher values need more accesses per increment."),
+    field!("list-max-listpack-size", pack_limits.list, Count(i32::MIN as i64, I32_MAX, "elements"))
+        .summary("Maximum length of a compactly encoded list. -1 to -5 limit its size to 4, 8, 16, 32 or 64 KiB; lower values act as -5."),
+    field!("log-compression", log_compression, Word(&["none", "lz4", "zstd"]))
+        .summary("Compression of new WAL and snapshot data. Existing files are unchanged."),
     Setting {
         name: "log-format",
         summary: "Format of the server log.",
@@ -332,34 +240,12 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| (if s.logging.is_json { "json" } else { "text" }).to_owned(),
         set: Some(|s, text| keep(&mut s.logging.is_json, text == "json")),
     },
-    Setting {
-        name: "log-levels",
-        summary: "Log level (trace, debug, info, warn, error or off), with optional per-module overrides.",
-        kind: Text("LEVEL[,MODULE=LEVEL...]"),
-        get: |s| s.logging.levels.to_string(),
-        set: Some(|s, text| put(&mut s.logging.levels, text)),
-    },
-    Setting {
-        name: "log-segment-bytes",
-        summary: "WAL segment size.",
-        kind: Bytes(LOG_SEGMENT_BYTES_MIN, LOG_SEGMENT_BYTES_MAX),
-        get: |s| s.log_segment_bytes.to_string(),
-        set: Some(|s, text| put(&mut s.log_segment_bytes, text)),
-    },
-    Setting {
-        name: "login-failures-max",
-        summary: "Consecutive failed logins per user and address before a lockout; 0 disables.",
-        kind: Count(0, 1_000_000, "logins"),
-        get: |s| s.login_limits.failures_max.to_string(),
-        set: Some(|s, text| put(&mut s.login_limits.failures_max, text)),
-    },
-    Setting {
-        name: "login-lockout",
-        summary: "Duration of a login lockout.",
-        kind: Count(1, 86_400, "seconds"),
-        get: |s| s.login_limits.lockout_s.to_string(),
-        set: Some(|s, text| put(&mut s.login_limits.lockout_s, text)),
-    },
+    field!("log-levels", logging.levels, Text("LEVEL[,MODULE=LEVEL...]"))
+        .summary("Log level (trace, debug, info, warn, error or off), with optional per-module overrides."),
+    field!("log-segment-bytes", log_segment_bytes, Bytes(LOG_SEGMENT_BYTES_MIN, LOG_SEGMENT_BYTES_MAX)).summary("WAL segment size."),
+    field!("login-failures-max", login_limits.failures_max, Count(0, 1_000_000, "logins"))
+        .summary("Consecutive failed logins per user and address before a lockout; 0 disables."),
+    field!("login-lockout", login_limits.lockout_s, Count(1, 86_400, "seconds")).summary("Duration of a login lockout."),
     Setting {
         name: "loglevel",
         summary: "Redis alias for log-levels: verbose and notice are info, warning is warn, nothing is off.",
@@ -390,20 +276,9 @@ pub static SETTINGS: &[Setting] = &[
             Ok(())
         }),
     },
-    Setting {
-        name: "masteruser",
-        summary: "Username for authenticating to the primary; empty for the default user.",
-        kind: Text("a username"),
-        get: |s| s.origin_user.clone(),
-        set: Some(|s, text| put(&mut s.origin_user, text)),
-    },
-    Setting {
-        name: "maxclients",
-        summary: "Maximum number of client connections across all cores.",
-        kind: Count(1, U32_MAX, "connections"),
-        get: |s| s.clients_max.to_string(),
-        set: Some(|s, text| put(&mut s.clients_max, text)),
-    },
+    field!("masteruser", origin_user, Text("a username"))
+        .summary("Username for authenticating to the primary; empty for the default user."),
+    field!("maxclients", clients_max, Count(1, U32_MAX, "connections")).summary("Maximum number of client connections across all cores."),
     Setting {
         name: "maxmemory",
         summary: "Memory limit for data, buffers and connections; 0 means 80% of the machine's or container's memory.",
@@ -416,13 +291,8 @@ pub static SETTINGS: &[Setting] = &[
             Ok(())
         }),
     },
-    Setting {
-        name: "maxmemory-clients",
-        summary: "Memory limit for all client buffers. Above it, the largest clients are disconnected; 0 disables.",
-        kind: Text("bytes, or a percentage of maxmemory such as 5%"),
-        get: |s| s.client_share.to_string(),
-        set: Some(|s, text| put(&mut s.client_share, text)),
-    },
+    field!("maxmemory-clients", client_share, Text("bytes, or a percentage of maxmemory such as 5%"))
+        .summary("Memory limit for all client buffers. Above it, the largest clients are disconnected; 0 disables."),
     Setting {
         name: "maxmemory-policy",
         summary: "Eviction policy when maxmemory is reached.",
@@ -430,27 +300,11 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| s.policy.name().to_owned(),
         set: Some(|s, text| keep(&mut s.policy, Eviction::named(text).expect("the name was validated"))),
     },
-    Setting {
-        name: "maxmemory-samples",
-        summary: "No effect: eviction samples whole buckets.",
-        kind: Count(1, 64, ""),
-        get: |s| s.maxmemory_samples.to_string(),
-        set: Some(|s, text| put(&mut s.maxmemory_samples, text)),
-    },
-    Setting {
-        name: "min-replicas-max-lag",
-        summary: "Maximum time since a replica's last acknowledgment for it to count toward min-replicas-to-write.",
-        kind: Count(0, I32_MAX, "seconds"),
-        get: |s| s.replicas_lag_max_s.to_string(),
-        set: Some(|s, text| put(&mut s.replicas_lag_max_s, text)),
-    },
-    Setting {
-        name: "min-replicas-to-write",
-        summary: "Reject writes when fewer replicas are connected; 0 disables.",
-        kind: Count(0, I32_MAX, "replicas"),
-        get: |s| s.replicas_min.to_string(),
-        set: Some(|s, text| put(&mut s.replicas_min, text)),
-    },
+    field!("maxmemory-samples", maxmemory_samples, Count(1, 64, "")).summary("No effect: eviction samples whole buckets."),
+    field!("min-replicas-max-lag", replicas_lag_max_s, Count(0, I32_MAX, "seconds"))
+        .summary("Maximum time since a replica's last acknowledgment for it to count toward min-replicas-to-write."),
+    field!("min-replicas-to-write", replicas_min, Count(0, I32_MAX, "replicas"))
+        .summary("Reject writes when fewer replicas are connected; 0 disables."),
     Setting {
         name: "namespaces",
         summary: "Namespace definitions, such as 1 name=shop max-keys=1000; see NAMESPACE.",
@@ -486,69 +340,20 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| s.port.to_string(),
         set: Some(|s, text| s.listen_at(s.bind.clone(), number(text, 0, u16::MAX)?)),
     },
-    Setting {
-        name: "protected-mode",
-        summary: "Reject remote clients while the default user has no password.",
-        kind: Switch,
-        get: |s| yes(s.protected_mode),
-        set: Some(|s, text| keep(&mut s.protected_mode, text == "yes")),
-    },
-    Setting {
-        name: "proto-max-bulk-len",
-        summary: "Maximum size of an argument, and therefore of a string value.",
-        kind: Bytes(1 << 20, 512 << 20),
-        get: |s| s.bulk_bytes_max.to_string(),
-        set: Some(|s, text| put(&mut s.bulk_bytes_max, text)),
-    },
-    Setting {
-        name: "repl-backlog-size",
-        summary: "Size of the replication backlog used for partial resynchronization. At least 16kb is kept.",
-        kind: Bytes(1, 64 << 30),
-        get: |s| s.backlog_bytes.to_string(),
-        set: Some(|s, text| put(&mut s.backlog_bytes, text)),
-    },
-    Setting {
-        name: "repl-backlog-ttl",
-        summary: "How long the backlog is retained after the last replica disconnects; 0 for no limit.",
-        kind: Count(0, U32_MAX, "seconds"),
-        get: |s| s.backlog_ttl_s.to_string(),
-        set: Some(|s, text| put(&mut s.backlog_ttl_s, text)),
-    },
-    Setting {
-        name: "repl-ping-replica-period",
-        summary: "Interval between pings to replicas.",
-        kind: Count(1, U32_MAX, "seconds"),
-        get: |s| s.replica_ping_s.to_string(),
-        set: Some(|s, text| put(&mut s.replica_ping_s, text)),
-    },
-    Setting {
-        name: "repl-timeout",
-        summary: "Disconnect a replica that has been silent for this long.",
-        kind: Count(1, U32_MAX, "seconds"),
-        get: |s| s.replica_timeout_s.to_string(),
-        set: Some(|s, text| put(&mut s.replica_timeout_s, text)),
-    },
-    Setting {
-        name: "replica-priority",
-        summary: "Sentinel promotion priority. Lower values are preferred; 0 prevents promotion.",
-        kind: Count(0, I32_MAX, ""),
-        get: |s| s.replica_priority.to_string(),
-        set: Some(|s, text| put(&mut s.replica_priority, text)),
-    },
-    Setting {
-        name: "replica-read-only",
-        summary: "Reject client writes on a replica.",
-        kind: Switch,
-        get: |s| yes(s.replica_read_only),
-        set: Some(|s, text| keep(&mut s.replica_read_only, text == "yes")),
-    },
-    Setting {
-        name: "replica-serve-stale-data",
-        summary: "Keep serving clients while the link to the primary is down.",
-        kind: Switch,
-        get: |s| yes(s.replica_serves_stale),
-        set: Some(|s, text| keep(&mut s.replica_serves_stale, text == "yes")),
-    },
+    switch!("protected-mode", protected_mode).summary("Reject remote clients while the default user has no password."),
+    field!("proto-max-bulk-len", bulk_bytes_max, Bytes(1 << 20, 512 << 20))
+        .summary("Maximum size of an argument, and therefore of a string value."),
+    field!("repl-backlog-size", backlog_bytes, Bytes(1, 64 << 30))
+        .summary("Size of the replication backlog used for partial resynchronization. At least 16kb is kept."),
+    field!("repl-backlog-ttl", backlog_ttl_s, Count(0, U32_MAX, "seconds"))
+        .summary("How long the backlog is retained after the last replica disconnects; 0 for no limit."),
+    field!("repl-ping-replica-period", replica_ping_s, Count(1, U32_MAX, "seconds")).summary("Interval between pings to replicas."),
+    field!("repl-timeout", replica_timeout_s, Count(1, U32_MAX, "seconds"))
+        .summary("Disconnect a replica that has been silent for this long."),
+    field!("replica-priority", replica_priority, Count(0, I32_MAX, ""))
+        .summary("Sentinel promotion priority. Lower values are preferred; 0 prevents promotion."),
+    switch!("replica-read-only", replica_read_only).summary("Reject client writes on a replica."),
+    switch!("replica-serve-stale-data", replica_serves_stale).summary("Keep serving clients while the link to the primary is down."),
     Setting {
         name: "replicaof",
         summary: "The primary to replicate from. At runtime, use the REPLICAOF command.",
@@ -600,111 +405,32 @@ pub static SETTINGS: &[Setting] = &[
             Ok(())
         }),
     },
-    Setting {
-        name: "set-max-intset-entries",
-        summary: "Maximum number of members in a compactly encoded set of integers.",
-        kind: Count(0, UNBOUNDED, "members"),
-        get: |s| s.pack_limits.int_set.to_string(),
-        set: Some(|s, text| put(&mut s.pack_limits.int_set, text)),
-    },
-    Setting {
-        name: "set-max-listpack-entries",
-        summary: "Maximum number of members in a compactly encoded set.",
-        kind: Count(0, UNBOUNDED, "members"),
-        get: |s| s.pack_limits.set.0.to_string(),
-        set: Some(|s, text| put(&mut s.pack_limits.set.0, text)),
-    },
-    Setting {
-        name: "set-max-listpack-value",
-        summary: "Maximum member size in a compactly encoded set.",
-        kind: Count(0, UNBOUNDED, "bytes"),
-        get: |s| s.pack_limits.set.1.to_string(),
-        set: Some(|s, text| put(&mut s.pack_limits.set.1, text)),
-    },
-    Setting {
-        name: "slowlog-log-slower-than",
-        summary: "Minimum execution time of commands recorded in the slow log; -1 disables.",
-        kind: Count(-1, UNBOUNDED, "microseconds"),
-        get: |s| s.slowlog_slower_than_us.to_string(),
-        set: Some(|s, text| put(&mut s.slowlog_slower_than_us, text)),
-    },
-    Setting {
-        name: "slowlog-max-len",
-        summary: "Maximum length of the slow log.",
-        kind: Count(0, 1_000_000, "entries"),
-        get: |s| s.slowlog_entries_max.to_string(),
-        set: Some(|s, text| put(&mut s.slowlog_entries_max, text)),
-    },
-    Setting {
-        name: "snapshot-interval-s",
-        summary: "Take a snapshot at this interval if data has changed; 0 disables.",
-        kind: Count(0, U32_MAX, "seconds"),
-        get: |s| s.snapshot_interval_s.to_string(),
-        set: Some(|s, text| put(&mut s.snapshot_interval_s, text)),
-    },
-    Setting {
-        name: "snapshot-keep",
-        summary: "Number of snapshots to retain.",
-        kind: Count(1, 1000, "snapshots"),
-        get: |s| s.snapshot_keep.to_string(),
-        set: Some(|s, text| put(&mut s.snapshot_keep, text)),
-    },
-    Setting {
-        name: "snapshot-log-bytes",
-        summary: "Take a snapshot after this much WAL growth; 0 disables.",
-        kind: Bytes(0, u64::MAX),
-        get: |s| s.snapshot_log_bytes.to_string(),
-        set: Some(|s, text| put(&mut s.snapshot_log_bytes, text)),
-    },
-    Setting {
-        name: "spin-us",
-        summary: "How long an idle worker busy-polls before it sleeps. Trades CPU time for latency.",
-        kind: Count(0, 1_000_000, "microseconds"),
-        get: |s| s.spin_us.to_string(),
-        set: Some(|s, text| put(&mut s.spin_us, text)),
-    },
-    Setting {
-        name: "stop-writes-on-bgsave-error",
-        summary: "Reject writes after a failed snapshot, if the data depends on snapshots. Defaults to yes with a redis.conf.",
-        kind: Switch,
-        get: |s| yes(s.stops_writes_on_save_error),
-        set: Some(|s, text| keep(&mut s.stops_writes_on_save_error, text == "yes")),
-    },
-    Setting {
-        name: "stream-node-max-bytes",
-        summary: "Maximum size of a stream node, the unit of approximate trimming; 0 for no limit.",
-        kind: Bytes(0, u64::MAX),
-        get: |s| s.pack_limits.stream.bytes.to_string(),
-        set: Some(|s, text| put(&mut s.pack_limits.stream.bytes, text)),
-    },
-    Setting {
-        name: "stream-node-max-entries",
-        summary: "Maximum number of entries in a stream node; 0 for no limit.",
-        kind: Count(0, UNBOUNDED, "entries"),
-        get: |s| s.pack_limits.stream.entries.to_string(),
-        set: Some(|s, text| put(&mut s.pack_limits.stream.entries, text)),
-    },
-    Setting {
-        name: "stuck-client-timeout",
-        summary: "Disconnect a client that reads none of its pending output for this long; 0 disables.",
-        kind: Count(0, U32_MAX, "seconds"),
-        get: |s| s.stuck_timeout_s.to_string(),
-        set: Some(|s, text| put(&mut s.stuck_timeout_s, text)),
-    },
-    Setting {
-        name: "tcp-keepalive",
-        summary: "No effect: the TCP keepalive interval is always 300 seconds.",
-        kind: Count(0, I32_MAX, "seconds"),
-        get: |s| s.tcp_keepalive_s.to_string(),
-        set: Some(|s, text| put(&mut s.tcp_keepalive_s, text)),
-    },
-    Setting {
-        name: "timeout",
-        summary: "Disconnect a client that is idle for this long; 0 disables.",
-        kind: Count(0, I32_MAX, "seconds"),
-        get: |s| s.idle_timeout_s.to_string(),
-        set: Some(|s, text| put(&mut s.idle_timeout_s, text)),
-    },
+    field!("set-max-intset-entries", pack_limits.int_set, Count(0, UNBOUNDED, "members"))
+        .summary("Maximum number of members in a compactly encoded set of integers."),
+    field!("set-max-listpack-entries", pack_limits.set.0, Count(0, UNBOUNDED, "members"))
+        .summary("Maximum number of members in a compactly encoded set."),
+    field!("set-max-listpack-value", pack_limits.set.1, Count(0, UNBOUNDED, "bytes"))
+        .summary("Maximum member size in a compactly encoded set."),
+    field!("slowlog-log-slower-than", slowlog_slower_than_us, Count(-1, UNBOUNDED, "microseconds"))
+        .summary("Minimum execution time of commands recorded in the slow log; -1 disables."),
+    field!("slowlog-max-len", slowlog_entries_max, Count(0, 1_000_000, "entries")).summary("Maximum length of the slow log."),
+    field!("snapshot-interval-s", snapshot_interval_s, Count(0, U32_MAX, "seconds"))
+        .summary("Take a snapshot at this interval if data has changed; 0 disables."),
+    field!("snapshot-keep", snapshot_keep, Count(1, 1000, "snapshots")).summary("Number of snapshots to retain."),
+    field!("snapshot-log-bytes", snapshot_log_bytes, Bytes(0, u64::MAX)).summary("Take a snapshot after this much WAL growth; 0 disables."),
+    field!("spin-us", spin_us, Count(0, 1_000_000, "microseconds"))
+        .summary("How long an idle worker busy-polls before it sleeps. Trades CPU time for latency."),
+    switch!("stop-writes-on-bgsave-error", stops_writes_on_save_error)
+        .summary("Reject writes after a failed snapshot, if the data depends on snapshots. Defaults to yes with a redis.conf."),
+    field!("stream-node-max-bytes", pack_limits.stream.bytes, Bytes(0, u64::MAX))
+        .summary("Maximum size of a stream node, the unit of approximate trimming; 0 for no limit."),
+    field!("stream-node-max-entries", pack_limits.stream.entries, Count(0, UNBOUNDED, "entries"))
+        .summary("Maximum number of entries in a stream node; 0 for no limit."),
+    field!("stuck-client-timeout", stuck_timeout_s, Count(0, U32_MAX, "seconds"))
+        .summary("Disconnect a client that reads none of its pending output for this long; 0 disables."),
+    field!("tcp-keepalive", tcp_keepalive_s, Count(0, I32_MAX, "seconds"))
+        .summary("No effect: the TCP keepalive interval is always 300 seconds."),
+    field!("timeout", idle_timeout_s, Count(0, I32_MAX, "seconds")).summary("Disconnect a client that is idle for this long; 0 disables."),
     Setting {
         name: "tls-auth-clients",
         summary: "Whether TLS clients must present a certificate. Defaults to yes when tls-ca-cert-file is set.",
@@ -730,48 +456,14 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| (if s.tls.names_user { "CN" } else { "off" }).to_owned(),
         set: Some(|s, text| keep(&mut s.tls.names_user, text == "CN")),
     },
-    Setting {
-        name: "tls-ca-cert-file",
-        summary: "Trusted CA certificates (PEM). Setting it again reloads the TLS files.",
-        kind: Text("a path"),
-        get: |s| shown_path(s.tls.ca_file.as_ref()),
-        set: Some(|s, text| keep(&mut s.tls.ca_file, path_of(text))),
-    },
-    Setting {
-        name: "tls-cert-file",
-        summary: "Server certificate chain (PEM). Setting it again reloads the TLS files without disconnecting clients.",
-        kind: Text("a path"),
-        get: |s| shown_path(s.tls.cert_file.as_ref()),
-        set: Some(|s, text| keep(&mut s.tls.cert_file, path_of(text))),
-    },
-    Setting {
-        name: "tls-client-cert-file",
-        summary: "Certificate chain for outgoing connections (PEM). Default: tls-cert-file.",
-        kind: Text("a path"),
-        get: |s| shown_path(s.tls.client_cert_file.as_ref()),
-        set: Some(|s, text| keep(&mut s.tls.client_cert_file, path_of(text))),
-    },
-    Setting {
-        name: "tls-client-key-file",
-        summary: "Private key of tls-client-cert-file (PEM).",
-        kind: Text("a path"),
-        get: |s| shown_path(s.tls.client_key_file.as_ref()),
-        set: Some(|s, text| keep(&mut s.tls.client_key_file, path_of(text))),
-    },
-    Setting {
-        name: "tls-cluster",
-        summary: "Use TLS for MIGRATE.",
-        kind: Switch,
-        get: |s| yes(s.tls.cluster),
-        set: Some(|s, text| keep(&mut s.tls.cluster, text == "yes")),
-    },
-    Setting {
-        name: "tls-key-file",
-        summary: "Private key of the server certificate (PEM).",
-        kind: Text("a path"),
-        get: |s| shown_path(s.tls.key_file.as_ref()),
-        set: Some(|s, text| keep(&mut s.tls.key_file, path_of(text))),
-    },
+    optional_path!("tls-ca-cert-file", tls.ca_file).summary("Trusted CA certificates (PEM). Setting it again reloads the TLS files."),
+    optional_path!("tls-cert-file", tls.cert_file)
+        .summary("Server certificate chain (PEM). Setting it again reloads the TLS files without disconnecting clients."),
+    optional_path!("tls-client-cert-file", tls.client_cert_file)
+        .summary("Certificate chain for outgoing connections (PEM). Default: tls-cert-file."),
+    optional_path!("tls-client-key-file", tls.client_key_file).summary("Private key of tls-client-cert-file (PEM)."),
+    switch!("tls-cluster", tls.cluster).summary("Use TLS for MIGRATE."),
+    optional_path!("tls-key-file", tls.key_file).summary("Private key of the server certificate (PEM)."),
     Setting {
         name: "tls-port",
         summary: "TLS port; 0 disables.",
@@ -794,13 +486,7 @@ pub static SETTINGS: &[Setting] = &[
             Ok(())
         }),
     },
-    Setting {
-        name: "tls-replication",
-        summary: "Use TLS to connect to the primary.",
-        kind: Switch,
-        get: |s| yes(s.tls.replication),
-        set: Some(|s, text| keep(&mut s.tls.replication, text == "yes")),
-    },
+    switch!("tls-replication", tls.replication).summary("Use TLS to connect to the primary."),
     Setting {
         name: "tls-verify-hostname",
         summary: "On outgoing connections, require the server's certificate to match its hostname.",
@@ -808,25 +494,15 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| yes(!s.tls.skips_hostname),
         set: Some(|s, text| keep(&mut s.tls.skips_hostname, text == "no")),
     },
-    Setting {
-        name: "trace-sample",
-        summary: "Trace about one in this many requests for --otlp-endpoint; 0 traces only requests with a traceparent header.",
-        kind: Count(0, U32_MAX, "requests"),
-        get: |s| s.trace_sample.to_string(),
-        set: Some(|s, text| put(&mut s.trace_sample, text)),
-    },
-    Setting {
-        name: "tracking-table-max-keys",
-        summary: "Maximum number of keys tracked for client-side caching; 0 for no limit.",
-        kind: Count(0, UNBOUNDED, "keys"),
-        get: |s| s.tracked_keys_max.to_string(),
-        set: Some(|s, text| put(&mut s.tracked_keys_max, text)),
-    },
+    field!("trace-sample", trace_sample, Count(0, U32_MAX, "requests"))
+        .summary("Trace about one in this many requests for --otlp-endpoint; 0 traces only requests with a traceparent header."),
+    field!("tracking-table-max-keys", tracked_keys_max, Count(0, UNBOUNDED, "keys"))
+        .summary("Maximum number of keys tracked for client-side caching; 0 for no limit."),
     Setting {
         name: "unixsocket",
         summary: "Path of the Unix socket.",
         kind: Text("a path"),
-        get: |s| s.unix_socket.as_ref().map_or_else(String::new, |p| p.display().to_string()),
+        get: |s| shown_path(s.unix_socket.as_ref()),
         set: None,
     },
     Setting {
@@ -836,18 +512,8 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| format!("{:o}", s.unix_socket_mode.unwrap_or(0)),
         set: None,
     },
-    Setting {
-        name: "zset-max-listpack-entries",
-        summary: "Maximum number of members in a compactly encoded sorted set.",
-        kind: Count(0, UNBOUNDED, "members"),
-        get: |s| s.pack_limits.sorted_set.0.to_string(),
-        set: Some(|s, text| put(&mut s.pack_limits.sorted_set.0, text)),
-    },
-    Setting {
-        name: "zset-max-listpack-value",
-        summary: "Maximum member size in a compactly encoded sorted set.",
-        kind: Count(0, UNBOUNDED, "bytes"),
-        get: |s| s.pack_limits.sorted_set.1.to_string(),
-        set: Some(|s, text| put(&mut s.pack_limits.sorted_set.1, text)),
-    },
+    field!("zset-max-listpack-entries", pack_limits.sorted_set.0, Count(0, UNBOUNDED, "members"))
+        .summary("Maximum number of members in a compactly encoded sorted set."),
+    field!("zset-max-listpack-value", pack_limits.sorted_set.1, Count(0, UNBOUNDED, "bytes"))
+        .summary("Maximum member size in a compactly encoded sorted set."),
 ];
