@@ -29,13 +29,7 @@ const FIELD_COUNT_INVALID: &str = "ERR Number of fields must be a positive integ
 
 /// Opens the hash at the call's key for changing TTLs. Replies with an error and returns `None` if the key has another type.
 fn edit<'s, 'k>(shard: &'s mut Shard, call: &mut Call<'k, '_>) -> Option<TimedEditor<'s, 'k>> {
-    match shard.edit_fields(call.db, call.key, call.now) {
-        Ok(hash) => Some(hash),
-        Err(WrongKind) => {
-            call.reply.error(errors::WRONG_TYPE);
-            None
-        }
-    }
+    shard.edit_fields(call.db, call.key, call.now).map_err(|WrongKind| call.reply.error(errors::WRONG_TYPE)).ok()
 }
 
 /// Whether the key is a hash or missing. Replies with an error if not. Redis checks this before the other arguments.

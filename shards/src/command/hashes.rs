@@ -12,24 +12,12 @@ use crate::wire::{Proto, Reply};
 
 /// Looks up the hash at the call's key. Replies with an error and returns `None` if the key has another type.
 fn read<'s>(shard: &'s mut Shard, call: &mut Call<'_, '_>) -> Option<Option<Elements<'s>>> {
-    match shard.view_hash(call.db, &call.key, call.now) {
-        Ok(hash) => Some(hash),
-        Err(WrongKind) => {
-            call.reply.error(errors::WRONG_TYPE);
-            None
-        }
-    }
+    shard.view_hash(call.db, &call.key, call.now).map_err(|WrongKind| call.reply.error(errors::WRONG_TYPE)).ok()
 }
 
 /// Like [`read`], but opens the hash for writing.
 fn edit<'s, 'k>(shard: &'s mut Shard, call: &mut Call<'k, '_>) -> Option<HashEditor<'s, 'k>> {
-    match shard.edit_hash(call.db, call.key, call.now) {
-        Ok(hash) => Some(hash),
-        Err(WrongKind) => {
-            call.reply.error(errors::WRONG_TYPE);
-            None
-        }
-    }
+    shard.edit_hash(call.db, call.key, call.now).map_err(|WrongKind| call.reply.error(errors::WRONG_TYPE)).ok()
 }
 
 /// `HSET key field value [field value ...]`

@@ -74,13 +74,7 @@ fn edit<'s, 'k>(shard: &'s mut Shard, call: &mut Call<'_, '_>, key: Key<'k>) -> 
 
 /// Like [`edit`], for a key that has already been looked up.
 fn edit_found<'s, 'k>(shard: &'s mut Shard, call: &mut Call<'_, '_>, key: Key<'k>, found: Option<Handle>) -> Option<EditedList<'s, 'k>> {
-    match shard.edit_list(call.db, key, found, call.now) {
-        Ok(list) => Some(list),
-        Err(WrongKind) => {
-            call.reply.error(errors::WRONG_TYPE);
-            None
-        }
-    }
+    shard.edit_list(call.db, key, found, call.now).map_err(|WrongKind| call.reply.error(errors::WRONG_TYPE)).ok()
 }
 
 /// `LPOP key [count]`

@@ -12,24 +12,12 @@ use crate::wire::Reply;
 
 /// Looks up the set at the call's key. Replies with an error and returns `None` if the key has another type.
 fn read<'s>(shard: &'s mut Shard, call: &mut Call<'_, '_>) -> Option<Option<Elements<'s>>> {
-    match shard.view_set(call.db, &call.key, call.now) {
-        Ok(set) => Some(set),
-        Err(WrongKind) => {
-            call.reply.error(errors::WRONG_TYPE);
-            None
-        }
-    }
+    shard.view_set(call.db, &call.key, call.now).map_err(|WrongKind| call.reply.error(errors::WRONG_TYPE)).ok()
 }
 
 /// Like [`read`], but opens the set for writing.
 fn edit<'s, 'k>(shard: &'s mut Shard, call: &mut Call<'k, '_>) -> Option<Editor<'s, 'k>> {
-    match shard.edit_set(call.db, call.key, call.now) {
-        Ok(set) => Some(set),
-        Err(WrongKind) => {
-            call.reply.error(errors::WRONG_TYPE);
-            None
-        }
-    }
+    shard.edit_set(call.db, call.key, call.now).map_err(|WrongKind| call.reply.error(errors::WRONG_TYPE)).ok()
 }
 
 /// `SADD key member [member ...]`
