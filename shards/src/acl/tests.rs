@@ -1,8 +1,9 @@
 //! Table-driven tests of ACL rule parsing, checking and formatting.
 
 use super::*;
-use crate::command::{Category, Resolved, resolve};
-use crate::wire::{Limits, Parsed, Span, parse, split_words};
+use crate::command::Category;
+use crate::command::test_support::{command_of, number_of, with_args};
+use crate::wire::Span;
 
 fn permissions(rules: &str) -> Permissions {
     let mut permissions = Permissions::none(false);
@@ -24,21 +25,6 @@ fn split_rules(rules: &str) -> Vec<String> {
     all
 }
 
-fn with_request<T>(line: &str, inspect: impl FnOnce(u16, Args<'_>) -> T) -> T {
-    let words = split_words(line.as_bytes()).unwrap();
-    let mut request = format!("*{}\r\n", words.len()).into_bytes();
-    for word in &words {
-        request.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-        request.extend_from_slice(word);
-        request.extend_from_slice(b"\r\n");
-    }
-    let mut spans = Vec::new();
-    assert_eq!(parse(&request, &Limits::OPEN, &mut spans), Parsed::Request { bytes: request.len() });
-    let args = Args::new(&request, &spans);
-    let Resolved::Command(number) = resolve(args) else { panic!("{line} is not a command") };
-    inspect(number, args)
-}
-
 /// Resolves a database, with database 2 named `shop`.
 fn find(word: &[u8]) -> Option<Db> {
     if word == b"shop" { Some(Db(2)) } else { by_number(word) }
@@ -48,10 +34,10 @@ fn find(word: &[u8]) -> Option<Db> {
 #[track_caller]
 fn check(rules: &str, line: &str, expected: &str) {
     let permissions = permissions(rules);
-    let actual = with_request(line, |number, args| match permissions.check(number, args, Db(0), &find) {
+    let actual = with_args(line, |args| match permissions.check(number_of(args), args, Db(0), &find) {
         Ok(()) => "ok".to_owned(),
         Err(denial) => {
-            let command = COMMANDS_BY_NUMBER[usize::from(number)];
+            let command = command_of(args);
             format!("{} {}", denial.reason(), String::from_utf8_lossy(&denial.object(command, args)))
         }
     });
@@ -238,7 +224,7 @@ fn database_rules_are_listed_only_when_restricted() {
 fn roles_add_permissions() {
     let mut user = permissions("+get ~a");
     user.set_roles(vec![(b"writer"[..].into(), Arc::new(permissions("+set ~b (+del ~c)")))]);
-    let check = |line: &str| with_request(line, |number, args| user.check(number, args, Db(0), &by_number).is_ok());
+    let check = |line: &str| with_args(line, |args| user.check(number_of(args), args, Db(0), &by_number).is_ok());
     assert!(check("get a") && check("set b 1") && check("del c") && !check("set a 1") && !check("get b"));
     assert_eq!(user.describe(), b"~a resetchannels -@all +get");
     user.set_roles(vec![(b"admin"[..].into(), Arc::new(Permissions::all()))]);
@@ -256,19 +242,7 @@ fn channel_rules_limit_subscriptions() {
 
 #[test]
 fn sort_lookups_require_reading_all_keys() {
-    let line = |words: &str| {
-        let words: Vec<&[u8]> = words.split(' ').map(str::as_bytes).collect();
-        let bytes = words.concat();
-        let mut at = 0;
-        let spans: Vec<crate::wire::Span> = words
-            .iter()
-            .map(|word| {
-                at += word.len() as u32;
-                crate::wire::Span { start: at - word.len() as u32, len: word.len() as u32 }
-            })
-            .collect();
-        lookup_of(Args::new(&bytes, &spans))
-    };
+    let line = |words: &str| with_args(words, lookup_of);
     assert_eq!(line("sort list by w_* get #"), Some("BY"));
     assert_eq!(line("sort list by nosort limit 0 1 get #"), Some("GET"));
     assert_eq!(line("sort list limit get 1 asc store by"), None);

@@ -112,21 +112,9 @@ pub fn created_keys<'a>(command: &Command, args: Args<'a>, db: Db) -> Vec<(Db, &
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, resolve};
+    use crate::command::test_support::{command_of, execute, with_args};
     use crate::key::KeySeed;
     use crate::shard::ShardConfig;
-    use crate::wire::{Proto, Reply, Span};
-
-    fn with_request<T>(line: &str, inspect: impl FnOnce(&Command, Args<'_>) -> T) -> T {
-        let (mut bytes, mut spans) = (Vec::new(), Vec::new());
-        for word in line.split(' ') {
-            spans.push(Span { start: bytes.len() as u32, len: word.len() as u32 });
-            bytes.extend_from_slice(word.as_bytes());
-        }
-        let args = Args::new(&bytes, &spans);
-        let Resolved::Command(number) = resolve(args) else { panic!("no command: {line}") };
-        inspect(COMMANDS_BY_NUMBER[usize::from(number)], args)
-    }
 
     #[test]
     fn the_record_classifies_each_effect() {
@@ -140,10 +128,10 @@ mod tests {
             ("kv.put k v", Effect::Stores),
             ("flushall", Effect::Databases),
         ] {
-            let effect = with_request(line, |command, args| {
-                let Handler::Shard(handler) = command.handler else { panic!("not a shard command: {line}") };
+            let effect = with_args(line, |args| {
+                let command = command_of(args);
                 let (key, before) = (shard.key(keys_of(command, args).next().map_or(b"", |index| args.get(index))), shard.changes());
-                handler(&mut shard, &mut Call { args, key, db: Db(0), now: 1000, reply: Reply::new(&mut Vec::new(), Proto::Resp2) });
+                execute(&mut shard, line, 1000);
                 ChangeRecord::new(&shard, command, args, key, Db(0), 1000, shard.changes() != before).effect
             });
             assert_eq!(effect, expected, "{line}");
@@ -163,7 +151,8 @@ mod tests {
             ("zunionstore d 2 a b", "0d", "0d"),
             ("sort a store d", "0d", "0d"),
         ] {
-            with_request(line, |command, args| {
+            with_args(line, |args| {
+                let command = command_of(args);
                 assert_eq!(text(written_keys(command, args, Db(0))), written, "{line}");
                 assert_eq!(text(created_keys(command, args, Db(0))), created, "{line}");
             });

@@ -312,26 +312,16 @@ fn write_arguments(arguments: &[Argument], specs: usize, keys_named: &mut usize,
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::COMMANDS_BY_NUMBER;
     use crate::command::help::help;
-    use crate::command::{COMMANDS_BY_NUMBER, Resolved, resolve};
-    use crate::wire::{Limits, Parsed, Proto, parse, split_words};
+    use crate::command::test_support::{command_of, number_of, with_args};
+    use crate::wire::Proto;
 
     /// Runs a command and returns its reply, with `|` for CRLF.
     fn run(line: &str, proto: Proto) -> String {
-        let words = split_words(line.as_bytes()).unwrap();
-        let mut request = format!("*{}\r\n", words.len()).into_bytes();
-        for word in &words {
-            request.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-            request.extend_from_slice(word);
-            request.extend_from_slice(b"\r\n");
-        }
-        let mut spans = Vec::new();
-        assert_eq!(parse(&request, &Limits::OPEN, &mut spans), Parsed::Request { bytes: request.len() });
-        let args = Args::new(&request, &spans);
-        let Resolved::Command(number) = resolve(args) else { panic!("{line} is not a command") };
         let mut out = Vec::new();
         let reply = &mut Reply::new(&mut out, proto);
-        match COMMANDS_BY_NUMBER[usize::from(number)].full_name {
+        with_args(line, |args| match command_of(args).full_name {
             "command" => command(args, reply),
             "command|count" => count(args, reply),
             "command|info" => info(args, reply),
@@ -339,8 +329,8 @@ mod tests {
             "command|list" => list(args, reply),
             "command|getkeys" => getkeys(args, reply),
             "command|getkeysandflags" => getkeysandflags(args, reply),
-            _ => help(table::container_of(number).unwrap(), reply),
-        }
+            _ => help(table::container_of(number_of(args)).unwrap(), reply),
+        });
         assert_eq!(replies_in(&out), (1, out.len()), "{line} must write exactly one reply");
         String::from_utf8(out).unwrap().replace("\r\n", "|")
     }

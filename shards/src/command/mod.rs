@@ -36,6 +36,8 @@ pub mod streams;
 pub mod strings;
 pub mod syntax;
 pub mod table;
+#[cfg(test)]
+pub(crate) mod test_support;
 pub mod validate;
 
 #[doc(hidden)]

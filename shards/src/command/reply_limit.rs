@@ -58,25 +58,15 @@ impl ReplyLimit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, keys_of, resolve};
+    use crate::command::test_support::execute;
     use crate::key::KeySeed;
     use crate::shard::ShardConfig;
-    use crate::wire::{Args, Proto, Span};
 
     const ENTRIES: usize = 80_000;
     const CUT: &[u8] = b"-ERR reply too large\r\n";
 
     fn run(shard: &mut Shard, line: &str) -> Vec<u8> {
-        let mut out = Vec::new();
-        let span = |word: &str| Span { start: (word.as_ptr().addr() - line.as_ptr().addr()) as u32, len: word.len() as u32 };
-        let spans: Vec<_> = line.split(' ').map(span).collect();
-        let args = Args::new(line.as_bytes(), &spans);
-        let Resolved::Command(number) = resolve(args) else { panic!("no command: {line:.40}") };
-        let command = COMMANDS_BY_NUMBER[usize::from(number)];
-        let Handler::Shard(handler) = command.handler else { panic!("not a shard command: {line:.40}") };
-        let key = shard.key(args.get(keys_of(command, args).next().unwrap()));
-        handler(shard, &mut Call { args, key, db: Db(0), now: 1000, reply: Reply::new(&mut out, Proto::Resp2) });
-        out
+        execute(shard, line, 1000)
     }
 
     #[test]

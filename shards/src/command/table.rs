@@ -542,20 +542,8 @@ mod tests {
     use super::*;
     use crate::command::properties::Attribute;
     use crate::command::spec::{Category, Flags, Handler, Spread};
-    use crate::wire::{Limits, Parsed, Proto, parse, split_words};
-
-    fn with_args<T>(line: &str, inspect: impl FnOnce(Args<'_>) -> T) -> T {
-        let words = split_words(line.as_bytes()).unwrap();
-        let mut request = format!("*{}\r\n", words.len()).into_bytes();
-        for word in &words {
-            request.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-            request.extend_from_slice(word);
-            request.extend_from_slice(b"\r\n");
-        }
-        let mut spans = Vec::new();
-        assert_eq!(parse(&request, &Limits::OPEN, &mut spans), Parsed::Request { bytes: request.len() });
-        inspect(Args::new(&request, &spans))
-    }
+    use crate::command::test_support::with_args;
+    use crate::wire::Proto;
 
     #[track_caller]
     fn check(line: &str, expected: &str) {

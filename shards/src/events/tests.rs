@@ -1,29 +1,18 @@
 //! Tests each command's events against those of redis-server 7.0.15, and the class letters.
 
 use super::*;
-use crate::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, resolve};
+use crate::command::test_support::{command_of, run, spans_of};
 use crate::key::KeySeed;
 use crate::shard::{Shard, ShardConfig};
-use crate::wire::{Proto, Reply, Span};
 
 /// Runs a command on a shard that records everything, and returns its events.
 fn events(shard: &mut Shard, line: &str) -> String {
-    let (mut bytes, mut spans) = (Vec::new(), Vec::new());
-    for word in line.split(' ') {
-        spans.push(Span { start: bytes.len() as u32, len: word.len() as u32 });
-        bytes.extend_from_slice(word.as_bytes());
-    }
-    let args = Args::new(&bytes, &spans);
-    let Resolved::Command(number) = resolve(args) else { panic!("no command: {line}") };
-    let command = COMMANDS_BY_NUMBER[usize::from(number)];
-    let Handler::Shard(handler) = command.handler else { panic!("not a shard command: {line}") };
-    let key = shard.key(keys_of(command, args).next().map_or(b"", |index| args.get(index)));
-    let mut reply = Vec::new();
-    handler(shard, &mut Call { args, key, db: Db(0), now: 1000, reply: Reply::new(&mut reply, Proto::Resp2) });
-    assert_ne!(reply.first(), Some(&b'-'), "{line}: {}", String::from_utf8_lossy(&reply));
+    run(shard, line, 1000);
+    let spans = spans_of(line);
+    let args = Args::new(line.as_bytes(), &spans);
     let mut events = Vec::new();
     let touched = shard.take_touched();
-    name_touches(Some((command, args)), touched.iter(), |event| {
+    name_touches(Some((command_of(args), args)), touched.iter(), |event| {
         let place = if event.db == Db(0) { String::new() } else { format!("{}:", event.db.0) };
         events.push(format!("{} {place}{}", event.name, String::from_utf8_lossy(event.key)));
     });

@@ -1,26 +1,9 @@
 //! Tests that each command reports exactly the keys it modifies, and nothing when there are no observers.
 
 use super::*;
-use crate::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, keys_of, resolve};
+use crate::command::test_support::run;
 use crate::key::KeySeed;
 use crate::shard::ShardConfig;
-use crate::wire::{Args, Proto, Reply, Span};
-
-fn run(shard: &mut Shard, line: &str, now: u64) {
-    let (mut bytes, mut spans) = (Vec::new(), Vec::new());
-    for word in line.split(' ') {
-        spans.push(Span { start: bytes.len() as u32, len: word.len() as u32 });
-        bytes.extend_from_slice(word.as_bytes());
-    }
-    let args = Args::new(&bytes, &spans);
-    let Resolved::Command(number) = resolve(args) else { panic!("no command: {line}") };
-    let command = COMMANDS_BY_NUMBER[usize::from(number)];
-    let Handler::Shard(handler) = command.handler else { panic!("not a shard command: {line}") };
-    let key = shard.key(keys_of(command, args).next().map_or(b"", |index| args.get(index)));
-    let mut reply = Vec::new();
-    handler(shard, &mut Call { args, key, db: Db(0), now, reply: Reply::new(&mut reply, Proto::Resp2) });
-    assert_ne!(reply.first(), Some(&b'-'), "{line}: {}", String::from_utf8_lossy(&reply));
-}
 
 fn events(shard: &mut Shard) -> String {
     let touched = shard.take_touched();

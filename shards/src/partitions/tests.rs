@@ -1,10 +1,11 @@
 //! Tests of copying a partition between shards.
 
 use super::*;
-use crate::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, resolve};
+use crate::command::test_support::{command_of, spans_of};
+use crate::command::{Call, Handler};
 use crate::rng::Rng;
 use crate::wal::{PARTITION_ALL, Words};
-use crate::wire::{Args, Proto, Reply, Span};
+use crate::wire::{Args, Proto, Reply};
 use crate::{KeySeed, ShardConfig, Slot};
 
 const NOW: u64 = 1_000_000;
@@ -20,11 +21,9 @@ fn shard(seed: u64) -> Shard {
 
 /// Runs a command in database 0, and logs it to `tail`.
 fn run(shard: &mut Shard, tail: &mut Tail, line: &str) {
-    let span = |word: &str| Span { start: (word.as_ptr().addr() - line.as_ptr().addr()) as u32, len: word.len() as u32 };
-    let spans: Vec<Span> = line.split(' ').map(span).collect();
+    let spans = spans_of(line);
     let (args, mut reply, mut words) = (Args::new(line.as_bytes(), &spans), Vec::new(), Vec::new());
-    let Resolved::Command(number) = resolve(args) else { panic!("{line}") };
-    let Handler::Shard(handler) = COMMANDS_BY_NUMBER[usize::from(number)].handler else { panic!("{line}") };
+    let Handler::Shard(handler) = command_of(args).handler else { panic!("{line}") };
     let key = shard.key(args.get(1));
     handler(shard, &mut Call { args, key, db: Db(0), now: NOW, reply: Reply::new(&mut reply, Proto::Resp2) });
     assert_ne!(reply[0], b'-', "{line}");

@@ -1,11 +1,10 @@
 //! A digest that commands interleave with must equal one of the data at its start.
 
 use super::*;
-use crate::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, resolve};
+use crate::command::test_support::execute;
 use crate::partitions::{Change, Ownership, State};
 use crate::rng::Rng;
 use crate::snapshot::Step;
-use crate::wire::{Args, Proto, Reply, Span};
 use crate::{KeySeed, ShardConfig, Slot};
 
 const NOW: u64 = 1_000_000;
@@ -17,20 +16,10 @@ const WRITES: &str = "SET @s# v#,SET @s# v PX 50,SET @s# v PX 150,APPEND @s# x,S
     HDEL @h% f#,HPEXPIRE @h% 150 FIELDS 1 f#,XADD @x% * f #,XGROUP CREATE @x% g# 0,XTRIM @x% MAXLEN 50,PFADD @p% #,SETBIT @b% # 1";
 const RARE_WRITES: &str = "DEL @l%,RENAME @z% @z9,MOVE @h% 1,COPY @t% @t9 REPLACE";
 
-fn run(shard: &mut Shard, line: &str, now: u64) {
-    let span = |word: &str| Span { start: (word.as_ptr().addr() - line.as_ptr().addr()) as u32, len: word.len() as u32 };
-    let spans: Vec<Span> = line.split(' ').map(span).collect();
-    let (args, mut reply) = (Args::new(line.as_bytes(), &spans), Vec::new());
-    let Resolved::Command(number) = resolve(args) else { panic!("{line}") };
-    let Handler::Shard(handler) = COMMANDS_BY_NUMBER[usize::from(number)].handler else { panic!("{line}") };
-    let key = shard.key(args.get(if line.starts_with("XGROUP") { 2 } else { 1 }));
-    handler(shard, &mut Call { args, key, db: Db(0), now, reply: Reply::new(&mut reply, Proto::Resp2) });
-}
-
 fn write(shard: &mut Shard, rng: &mut Rng, templates: &str, now: u64) {
     let template = templates.split(',').nth(rng.below(templates.split(',').count())).unwrap();
     let tag = ["{a}", "{b}", "{c}"][rng.below(3)];
-    run(shard, &template.replace('@', tag).replace('#', &rng.below(900).to_string()).replace('%', &rng.below(2).to_string()), now);
+    execute(shard, &template.replace('@', tag).replace('#', &rng.below(900).to_string()).replace('%', &rng.below(2).to_string()), now);
 }
 
 fn filled(rng: &mut Rng) -> Shard {
