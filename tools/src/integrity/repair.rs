@@ -6,6 +6,7 @@ use super::IntegrityError;
 use super::check::{View, examine};
 use super::inventory::{Fault, Inventory};
 use super::log_scan::{LogScan, State, read_header};
+use crate::now_ms;
 use persistence::codec::Decoder;
 use persistence::data_dir::{create_private, unfinished};
 use persistence::recovery::{FAILED_ENTRY_ADVICE, repair_marker};
@@ -20,7 +21,6 @@ use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The repair strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -306,10 +306,6 @@ fn write_generation_manifest(inventory: &Inventory, node: NodeId, view: &View, m
     write_file(&path, &manifest.to_bytes())?;
     let _ = writeln!(report, "{}: recorded the repair for the next start", path.display());
     Ok(())
-}
-
-fn now_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
 /// Preserves a file under a `.damaged` name, which it returns. With `is_moved`, also removes the original name.

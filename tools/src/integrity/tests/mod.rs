@@ -6,6 +6,7 @@ use super::check::{Verdict, examine};
 use super::inventory::Inventory;
 use super::log_scan::State;
 use super::repair::{Strategy, repair};
+use crate::tests::Folder;
 use config::keyring::Keyring;
 use persistence::recovery::repair_marker;
 use shards::key::PartitionId;
@@ -30,27 +31,20 @@ fn read(root: &Path) -> Result<Inventory, super::IntegrityError> {
     Inventory::read(root, Keyring::default())
 }
 
-/// A temporary directory, removed on drop.
-pub(super) struct Scratch(PathBuf);
+/// An empty temporary data directory, removed on drop.
+pub(super) struct Scratch(Folder);
 
 impl Scratch {
     pub(super) fn new() -> Scratch {
         static COUNT: AtomicU32 = AtomicU32::new(0);
-        let name = format!("corewheel-upkeep-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
-        let path = std::env::temp_dir().join(name);
-        fs::create_dir_all(path.join("log")).unwrap();
-        fs::create_dir_all(path.join("snap")).unwrap();
-        Scratch(path)
+        let folder = Folder::new(&format!("integrity-{}", COUNT.fetch_add(1, Ordering::Relaxed)));
+        fs::create_dir_all(folder.path().join("log")).unwrap();
+        fs::create_dir_all(folder.path().join("snap")).unwrap();
+        Scratch(folder)
     }
 
     pub(super) fn path(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
+        self.0.path()
     }
 }
 
