@@ -168,3 +168,8 @@ fn rewrite_saves_replicaof() {
     assert!(leads.rewritten(&written).expect("no multi-line values").contains("replicaof = \"\"\n"));
     assert!(set("replicaof", "leader").is_err() && set("replicaof", "leader 70000").is_err());
 }
+
+#[test]
+fn every_setting_has_a_summary() {
+    SETTINGS.iter().for_each(|setting| assert!(!setting.summary.is_empty(), "{}", setting.name));
+}
