@@ -1,6 +1,6 @@
 //! One core's state as a member of a replica set.
 
-use super::driver::Obstacle;
+use super::health::Obstacle;
 use base::request::ReplyHandle;
 use config::settings::Settings;
 use netio::MonotonicNs;

@@ -4,9 +4,15 @@
 //! committed batches. See `docs/internals/replica-data-path.md`.
 
 mod access;
+mod clock;
+mod context;
 mod digest;
-mod driver;
+mod follower;
+mod gate;
+mod health;
 mod member;
+mod roles;
+mod wait;
 
 pub(crate) use access::sets_replicated_setting;
 pub(crate) use member::{Member, WaitTarget};

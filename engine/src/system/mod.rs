@@ -7,8 +7,8 @@
 //! [`persistence::records`] describes their format.
 
 mod configuration;
-mod driver;
 mod level;
+mod log;
 mod replicated;
 
 use crate::shared_state::SharedState;

@@ -1,14 +1,5 @@
 //! Handles the replication shard's events on one core.
 
-mod clock;
-mod follower;
-mod gate;
-mod health;
-mod roles;
-mod wait;
-
-pub(super) use health::Obstacle;
-
 use super::member::{Role, Transition};
 use crate::runtime::core::Core;
 use base::slot_map::CoreId;
@@ -46,7 +37,7 @@ impl<K: Kernel> Core<K> {
             self.poll_follower();
         }
         if self.member.has_digest_work && self.transfer.is_available() {
-            super::digest::step(&mut self.executor.shard).into_iter().for_each(|answer| self.send_to_raft(answer));
+            crate::replica_set::digest::step(&mut self.executor.shard).into_iter().for_each(|answer| self.send_to_raft(answer));
             self.member.has_digest_work = self.executor.shard.digests_in_progress() > 0;
         }
         self.poll_groups();
@@ -153,7 +144,7 @@ impl<K: Kernel> Core<K> {
         pending.is_disconnected() || self.now.monotonic.since(since) >= RESIGN_NS_MAX
     }
 
-    fn set_role(&mut self, role: Role) {
+    pub(super) fn set_role(&mut self, role: Role) {
         self.member.role = role;
         let progress = self.shared.replica_set.progress(self.id);
         progress.is_leading.store(matches!(role, Role::Leader | Role::Draining), SeqCst);
@@ -162,7 +153,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    fn publish_index(&mut self) {
+    pub(super) fn publish_index(&mut self) {
         let next = self.raft_log().index + 1;
         self.shared.replica_set.progress(self.id).next_index.store(next, SeqCst);
     }
@@ -171,11 +162,11 @@ impl<K: Kernel> Core<K> {
         self.shared.replica_set.handle().expect("only members run this code")
     }
 
-    fn raft_log(&mut self) -> &mut ReplicatedLog {
+    pub(super) fn raft_log(&mut self) -> &mut ReplicatedLog {
         self.wal.replicated_mut()
     }
 
-    fn send_to_raft(&self, request: Request) {
+    pub(super) fn send_to_raft(&self, request: Request) {
         self.raft().send(self.id.0, request);
     }
 }
