@@ -7,7 +7,12 @@
 //! `<gateway socket>.route` does the same for any group of a sharded cluster. There, three bytes follow the handshake: `G` and a
 //! group's number, or `S` and a slot, as a big-endian `u16`.
 
-use crate::shared_state::SharedState;
+#[path = "../compat/cluster.rs"]
+mod compat;
+
+pub use compat::start;
+
+use super::Node;
 use config::gateway_socket::GatewaySocket;
 use replication::GroupId;
 use rustix::net::sockopt::socket_peercred;
@@ -16,7 +21,6 @@ use shards::{PartitionId, Slot};
 use std::io::{self, Read, Write};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
-use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -26,21 +30,14 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// Tells the gateway that this node leads.
 const LOCAL_LEADER_REPLY: &[u8] = b"+ME\r\n";
 
-/// Starts the threads that route the gateway's connections.
-///
-/// # Errors
-/// If a socket or a thread cannot be created.
-pub fn start(shared: &Arc<SharedState>, gateway: &GatewaySocket) -> io::Result<()> {
-    [false, true].into_iter().try_for_each(|is_routed| listen(shared.clone(), gateway.clone(), is_routed))
-}
-
-fn listen(shared: Arc<SharedState>, gateway: GatewaySocket, is_routed: bool) -> io::Result<()> {
+/// Starts the thread of the `.route` socket if `is_routed`, or else of the `.leader` socket.
+pub(crate) fn listen(node: impl Node + Send + 'static, gateway: GatewaySocket, is_routed: bool) -> io::Result<()> {
     let socket = format!("{}.{}", gateway.name(), if is_routed { "route" } else { "leader" });
     let listener = UnixListener::bind_addr(&SocketAddr::from_abstract_name(socket)?)?;
     let accept = move || {
         for stream in listener.incoming() {
             if let Err(error) =
-                stream.inspect_err(|_| thread::sleep(ACCEPT_BACKOFF)).and_then(|stream| route(stream, &shared, &gateway, is_routed))
+                stream.inspect_err(|_| thread::sleep(ACCEPT_BACKOFF)).and_then(|stream| route(stream, &node, &gateway, is_routed))
             {
                 tracing::debug!(%error, "cannot connect the gateway to the leader");
             }
@@ -49,7 +46,7 @@ fn listen(shared: Arc<SharedState>, gateway: GatewaySocket, is_routed: bool) -> 
     thread::Builder::new().name("forward".to_owned()).spawn(accept).map(drop)
 }
 
-fn route(mut stream: UnixStream, shared: &SharedState, gateway: &GatewaySocket, is_routed: bool) -> io::Result<()> {
+fn route(mut stream: UnixStream, node: &impl Node, gateway: &GatewaySocket, is_routed: bool) -> io::Result<()> {
     // Anyone can connect to an abstract socket. Other users must not even make this thread wait.
     if socket_peercred(&stream)?.uid != rustix::process::geteuid() {
         return Err(io::ErrorKind::PermissionDenied.into());
@@ -65,11 +62,11 @@ fn route(mut stream: UnixStream, shared: &SharedState, gateway: &GatewaySocket, 
     if !received.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().is_some_and(|secret| gateway.opens_to(secret)) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
-    let shard = shared.replica_set.handle().ok_or(io::ErrorKind::Unsupported)?;
-    if let Some(view) = shared.groups.view().filter(|_| is_routed) {
+    let shard = node.replica_set().handle().ok_or(io::ErrorKind::Unsupported)?;
+    if let Some(view) = node.view().filter(|_| is_routed) {
         let group = match (destination[0], u16::from_be_bytes([destination[1], destination[2]])) {
             (b'G', group) => GroupId(group),
-            (b'S', slot @ ..SLOT_COUNT) => shared.moves.owner(&view, PartitionId::of(Slot(slot))),
+            (b'S', slot @ ..SLOT_COUNT) => node.owner(&view, PartitionId::of(Slot(slot))),
             _ => return Err(io::ErrorKind::InvalidInput.into()),
         };
         if group != view.own {

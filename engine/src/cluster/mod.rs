@@ -8,15 +8,40 @@ pub(crate) mod report;
 
 #[doc(hidden)]
 pub use crate::compat::moved::in_cluster::*;
-use crate::shared_state::SharedState;
+pub(crate) use failover::switch_message;
+
+use crate::replica_set::ReplicaSet;
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use netio::MonotonicNs;
-use replication::{Diagnosis, Member, Problem, Role, Status};
+use persistence::records::cluster_map::View;
+use replication::{Diagnosis, GroupId, Member, Problem, Role, Status};
+use shards::PartitionId;
+use shards::wal::FeatureLevel;
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+
+/// What reports and the forwarding threads read from the rest of the server.
+pub(crate) trait Node {
+    fn replica_set(&self) -> &ReplicaSet;
+
+    /// The map of a sharded cluster.
+    fn view(&self) -> Option<Arc<View>>;
+
+    /// The group that serves a partition, as far as this node knows.
+    fn owner(&self, view: &View, partition: PartitionId) -> GroupId;
+
+    /// Whether this node's group has left the cluster.
+    fn is_removed(&self) -> bool;
+
+    /// The JSON description of a sharded cluster.
+    fn sharding_summary(&self) -> Option<serde_json::Value>;
+
+    /// Appends the `INFO` fields of a sharded cluster.
+    fn sharding_info(&self, text: &mut Vec<u8>);
+}
 
 /// State shared by the cores and the replication shard's callbacks.
 #[derive(Default)]
@@ -61,9 +86,19 @@ impl ClusterState {
 pub(crate) struct ClusterView {
     status: Arc<Status>,
     pub(crate) diagnosis: Arc<Diagnosis>,
+    feature_level: FeatureLevel,
 }
 
 impl ClusterView {
+    /// `None` on a standalone server. The role is `Leader` only once all cores serve.
+    pub(crate) fn of(set: &ReplicaSet) -> Option<ClusterView> {
+        let mut status = set.handle()?.status();
+        if status.role == Role::Leader && !set.is_leading() {
+            Arc::make_mut(&mut status).role = Role::Candidate;
+        }
+        Some(ClusterView { status, diagnosis: set.diagnosis()?, feature_level: set.raft().feature_level().get() })
+    }
+
     /// Whether this node leads and can complete writes.
     pub(crate) fn is_serving(&self) -> bool {
         self.role == Role::Leader && !self.diagnosis.problem.is_some_and(Problem::stops_writes)
@@ -75,16 +110,5 @@ impl Deref for ClusterView {
 
     fn deref(&self) -> &Status {
         &self.status
-    }
-}
-
-impl SharedState {
-    /// This node's view of its replica set, or `None` if it is standalone. The role is `Leader` only once all cores serve.
-    pub(crate) fn cluster_status(&self) -> Option<ClusterView> {
-        let mut status = self.replica_set.handle()?.status();
-        if status.role == Role::Leader && !self.replica_set.is_leading() {
-            Arc::make_mut(&mut status).role = Role::Candidate;
-        }
-        Some(ClusterView { status, diagnosis: self.replica_set.diagnosis()? })
     }
 }

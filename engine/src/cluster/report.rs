@@ -1,8 +1,6 @@
 //! Formats the replica set's status as JSON, `INFO` fields and metrics.
 
-use super::ClusterView;
-use crate::groups;
-use crate::shared_state::SharedState;
+use super::{ClusterView, Node};
 use config::replica_set::topology;
 use config::replica_set::topology::{Address, CORES_KEY, PORT_KEY};
 use replication::{Diagnosis, Digest, Health, Member, MemberId, Problem, Role, Status};
@@ -13,21 +11,21 @@ use std::io::Write;
 use telemetry::prometheus::{Sample, Scrape, catalog};
 
 /// Why the readiness probe should fail.
-pub(crate) fn not_ready(shared: &SharedState, view: &ClusterView) -> Option<&'static str> {
-    if shared.groups.is_removed() { Some("this group was removed from the cluster") } else { view.diagnosis.not_ready }
+pub(crate) fn not_ready(node: &impl Node, view: &ClusterView) -> Option<&'static str> {
+    if node.is_removed() { Some("this group was removed from the cluster") } else { view.diagnosis.not_ready }
 }
 
 /// The reply to `REPLICASET STATUS`.
-pub(crate) fn status(shared: &SharedState, status: &ClusterView) -> Value {
+pub(crate) fn status(node: &impl Node, status: &ClusterView) -> Value {
     let mut report = json!(**status);
     report["members"] = status.members.iter().map(|each| member(each, &status.diagnosis)).collect();
-    report["serving"] = (status.is_serving() && !shared.groups.is_removed()).into();
-    report["not_ready"] = not_ready(shared, status).into();
-    report["feature_level"] = shared.feature_level().0.into();
+    report["serving"] = (status.is_serving() && !node.is_removed()).into();
+    report["not_ready"] = not_ready(node, status).into();
+    report["feature_level"] = status.feature_level.0.into();
     report["highest_feature_level"] = FeatureLevel::LATEST.0.into();
     if let Some(fields) = report.as_object_mut() {
         fields.remove("history");
-        fields.extend(shared.groups.view().map(|view| ("sharding".to_owned(), groups::report::summary(shared, &view.map))));
+        fields.extend(node.sharding_summary().map(|summary| ("sharding".to_owned(), summary)));
     }
     report
 }
@@ -78,15 +76,15 @@ pub(crate) fn recovery(status: &Status, started: bool) -> Value {
 }
 
 /// A member's part of `INFO replication`. Offsets are log indexes.
-pub(crate) fn info(shared: &SharedState, status: &ClusterView, text: &mut Vec<u8>) {
+pub(crate) fn info(node: &impl Node, status: &ClusterView, text: &mut Vec<u8>) {
     if status.role == Role::Leader {
         text.extend(b"role:master\r\n");
     } else {
-        follower_info(status, shared.replica_set.is_loading(), text);
+        follower_info(status, node.replica_set().is_loading(), text);
     }
     raft_info(status, text);
-    let _ = write!(text, "replica_set_feature_level:{}\r\n", shared.feature_level());
-    groups::report::info(shared, text);
+    let _ = write!(text, "replica_set_feature_level:{}\r\n", status.feature_level);
+    node.sharding_info(text);
     for (index, follower) in topology::connected_followers(status).enumerate() {
         let Address { host, port } = Address::of_member(follower, false);
         let state = if follower.synced_index == 0 { "send_bulk" } else { "online" };

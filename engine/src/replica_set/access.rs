@@ -9,7 +9,7 @@ const REPLICATED_SETTINGS: [&str; 3] = ["requirepass", "namespaces", "hll-sparse
 
 /// What a command needs from the node, from least to most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Access {
+pub(crate) enum Access {
     /// It concerns only this node or connection.
     Local,
     /// It reads replicated data.
@@ -32,7 +32,7 @@ impl Access {
     }
 
     /// The most that a command needs with any arguments.
-    pub(super) fn at_most(command: &Command) -> Access {
+    pub(crate) fn at_most(command: &Command) -> Access {
         let (flags, properties) = (command.flags, command.properties());
         let uses_data = matches!(command.handler, Handler::Shard(_)) || matches!(properties.action, Action::RunScript(_));
         if flags.has(Flags::WRITE) || properties.has(Attribute::ChangesDefinitions) || properties.has(Attribute::NeedsLeader) {

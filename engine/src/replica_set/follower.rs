@@ -2,20 +2,20 @@
 //!
 //! Between these steps the shard is passive: reads hide what has expired by the local clock, but change nothing.
 
-use crate::mesh::channels::Channel;
-use crate::mesh::message::MeshMessage;
-use crate::replica_set::member::{Role, Transition};
-use crate::runtime::core::Core;
+use super::member::{Role, Transition};
+use super::{Context, Member, ReplicaSet};
 use base::slot_map::CoreId;
 use netio::Kernel;
 use persistence::data_dir::DataDir;
-use persistence::raft_log::{Changed, apply};
+use persistence::raft_log::{ApplyError, Changed, apply};
 use persistence::recovery::{RecoveryError, delete_superseded, load_snapshot};
+use persistence::server::{Server, ShardState};
 use persistence::task::Task;
 use persistence::wal::FileOwner;
 use persistence::wal::replicated::Position;
-use replication::{Event, Request, Snapshot};
+use replication::{Batch, Event, Request};
 use shards::wal::Manifest;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
 /// Batches are applied until they add up to this size, then the event loop continues.
@@ -26,202 +26,204 @@ const EXPIRY_BUDGET: usize = 8192;
 const STALLED_NS: u64 = 2_000_000_000;
 const REPLACE_ADVICE: &str = "to replace this node, empty its data directory and start it again";
 
-impl<K: Kernel> Core<K> {
-    pub(super) fn begin_load(&mut self, snapshot: Option<Snapshot>) -> Transition {
-        self.cancel_share();
-        self.raft_log().index = snapshot.as_ref().map_or(0, |snapshot| snapshot.start_index);
-        let directory = DataDir::new(self.executor.settings.dir.clone().expect("a member has a data directory"));
+/// How far a follower's shard has replayed the log that makes its snapshot consistent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Replay {
+    Behind,
+    /// It has been behind without progress for [`STALLED_NS`].
+    Stalled,
+    Consistent,
+}
+
+impl Context<'_> {
+    /// Turns an unload into the load of its snapshot.
+    pub(crate) fn begin_load(&mut self, server: Arc<impl Server>) {
+        let Some(Transition::Unload(snapshot)) = self.member.transition.take() else { unreachable!("a load follows an unload") };
+        self.wal.replicated_mut().index = snapshot.as_ref().map_or(0, |snapshot| snapshot.start_index);
+        let directory = DataDir::new(self.state.settings.dir.clone().expect("a member has a data directory"));
         let folder = snapshot.map(|snapshot| directory.root().join(snapshot.dir));
-        let (partitions, shared) = (self.placement.partitions_of(self.id), self.shared.clone());
+        let partitions = self.placement.partitions_of(self.id);
         // Later on, the replication shard may be sending an older snapshot, and deletes it itself.
         let cleans_up = folder.is_some() && !std::mem::replace(&mut self.member.has_loaded, true) && self.id == CoreId(0);
         let task = Task::new(FileOwner::Load, |task| async move {
-            let manifest = load_snapshot(&task, &directory, folder.as_deref(), partitions, &shared.loading).await?;
-            if let Some(folder) = folder.filter(|_| cleans_up && shared.snapshots.begun() == 0)
+            let manifest = load_snapshot(&task, &directory, folder.as_deref(), partitions, server.recovery()).await?;
+            if let Some(folder) = folder.filter(|_| cleans_up && server.snapshots().begun() == 0)
                 && let Err(error) = delete_superseded(&task, &directory, &folder).await
             {
                 tracing::warn!("cannot delete superseded files: {error}");
             }
             Ok(manifest)
         });
-        Transition::Load(task.numbered_from((self.member.transitions % (1 << 23) + 1) << 32))
+        self.member.transition = Some(Transition::Load(task.numbered_from((self.member.transitions % (1 << 23) + 1) << 32)));
     }
 
-    /// Loads the next slice. Returns whether the task has ended.
-    pub(super) fn step_load(&mut self, task: &mut Task<Result<Option<Manifest>, RecoveryError>>) -> bool {
-        match self.apply_as_leader(|core| task.step(&mut core.kernel, &mut core.executor.shard_state(), core.now.wall.0)) {
-            None => return false,
-            Some(Ok(manifest)) => {
+    /// Loads the next slice. Returns the result once the task has ended.
+    pub(crate) fn step_load(&mut self, kernel: &mut impl Kernel) -> Option<Result<Option<Manifest>, RecoveryError>> {
+        let Some(Transition::Load(task)) = &mut self.member.transition else { unreachable!("only a load has this step") };
+        as_leader(&mut self.state, |state| task.step(kernel, state, self.now.wall.0))
+    }
+
+    pub(crate) fn finish_load(&mut self, loaded: Result<Option<Manifest>, RecoveryError>) {
+        match loaded {
+            Ok(manifest) => {
                 let log = self.wal.replicated_mut();
                 log.positions.borrow_mut().applied = Position::all_after(manifest.as_ref());
-                self.shared.snapshots.note_loaded(log.index, manifest.map_or(0, |manifest| manifest.created_ms));
+                self.snapshots.note_loaded(log.index, manifest.map_or(0, |manifest| manifest.created_ms));
                 self.member.changed = Changed { system_records: true, cluster_map: true, libraries: true, databases: true, clock: false };
                 // The snapshot may be from after a reset of the clock.
-                self.executor.shard.rewind_expiry();
+                self.state.shard.rewind_expiry();
                 self.member.progress_at = self.now.monotonic;
                 self.set_role(Role::CatchingUp);
-                self.send_to_raft(Request::Loaded);
+                self.send(Request::Loaded);
             }
-            Some(Err(RecoveryError::Damaged(damage))) => {
+            Err(RecoveryError::Damaged(damage)) => {
                 self.wal.fail(format!("{} is damaged at byte {}: {}; {REPLACE_ADVICE}", damage.file.display(), damage.at, damage.why));
             }
-            Some(Err(error)) => self.wal.fail(error.to_string()),
+            Err(error) => self.wal.fail(error.to_string()),
         }
-        true
     }
 
-    /// Reports the batches at the front of the queue as ready. The last core to do so gives them a place in the global request
-    /// order, so that a read of several shards sees each batch on all of them or on none.
-    pub(super) fn offer_batches(&mut self) {
+    /// Reports the batches at the front of the queue as ready. The last core to do so gets their total, and must give them a place in
+    /// the global request order, so that a read of several shards sees each batch on all of them or on none.
+    pub(crate) fn offer_batches(&mut self) -> Option<u64> {
+        if self.member.transition.is_some() || self.member.events.is_empty() {
+            return None;
+        }
         let (mut offered, mut bytes) = (self.member.batches_applied, 0);
         let mut events = self.member.events.iter();
         while let Some(Event::Apply(batch)) = events.next().filter(|_| bytes < APPLY_BYTES) {
             bytes += batch.payloads.iter().map(|payload| payload.bytes.len()).sum::<usize>();
             offered += 1;
         }
-        if std::mem::replace(&mut self.member.batches_offered, offered) == offered || self.is_draining() {
-            return;
+        if std::mem::replace(&mut self.member.batches_offered, offered) == offered || self.is_stopping {
+            return None;
         }
-        let set = &self.shared.replica_set;
-        set.progress(self.id).batches_offered.store(offered, SeqCst);
-        let total = set.cores.iter().map(|core| core.batches_offered.load(SeqCst)).min().unwrap_or(0);
-        if set.batches_ordered.fetch_max(total, SeqCst) < total {
-            self.placement.cores().for_each(|core| self.mesh.put(core, Channel::Ask, MeshMessage::Replay(total)));
-        }
+        self.set.progress(self.id).batches_offered.store(offered, SeqCst);
+        let total = self.set.cores.iter().map(|core| core.batches_offered.load(SeqCst)).min().unwrap_or(0);
+        (self.set.batches_ordered.fetch_max(total, SeqCst) < total).then_some(total)
     }
 
-    /// Applies offered batches until `total` have been applied.
-    pub(crate) fn apply_batches(&mut self, total: u64) {
-        if total <= self.member.batches_applied || !self.transfer.is_available() {
-            return;
-        }
-        let (partitions, slots) = (self.placement.partitions_of(self.id), self.placement.slots_of(self.id));
-        while let Some(Event::Apply(batch)) = self.member.events.front().filter(|_| self.member.batches_applied < total).cloned() {
-            let applied = self.apply_as_leader(|core| {
-                let positions = &mut core.wal.replicated_mut().positions.borrow_mut().applied;
-                let (shard, limits) = (&mut core.executor.shard, core.executor.settings.pack_limits);
-                apply(&batch, shard, limits, &partitions, positions, &mut core.member.changed)
-            });
-            if let Err(error) = applied {
+    /// Whether fewer than `total` batches have been applied, and the shard is here to apply more.
+    pub(crate) fn has_batches_to_apply(&self, total: u64) -> bool {
+        self.member.batches_applied < total && self.has_shard
+    }
+
+    /// Applies the next offered batch, unless `total` have been applied.
+    pub(crate) fn apply_batch(&mut self, total: u64) -> Option<Result<Arc<Batch>, ApplyError>> {
+        let Event::Apply(batch) = self.member.events.front().filter(|_| self.member.batches_applied < total)? else { return None };
+        let (partitions, positions) =
+            (self.placement.partitions_of(self.id), &mut self.wal.replicated_mut().positions.borrow_mut().applied);
+        let applied = as_leader(&mut self.state, |state| {
+            apply(batch, state.shard, state.settings.pack_limits, &partitions, positions, &mut self.member.changed)
+        });
+        Some(applied.map(|()| batch.clone()))
+    }
+
+    /// Takes the result of [`Context::apply_batch`]. Returns whether replay may continue.
+    pub(crate) fn finish_batch(&mut self, applied: Result<Arc<Batch>, ApplyError>) -> bool {
+        let batch = match applied {
+            Ok(batch) => batch,
+            Err(error) => {
                 self.set_role(Role::Unloaded);
-                return self.wal.fail(format!("{error}; {REPLACE_ADVICE}"));
+                self.wal.fail(format!("{error}; {REPLACE_ADVICE}"));
+                return false;
             }
-            self.member.events.pop_front();
-            self.member.batches_applied += 1;
-            self.raft_log().index = batch.index;
-            for payload in batch.payloads.iter().filter(|payload| slots.contains(&payload.slots.start)) {
-                self.raft_log().count(payload);
-                if self.member.is_loading() {
-                    self.shared.loading.note_progress(payload.bytes.len() as u64, payload.last_lsn.0 + 1 - payload.first_lsn.0);
-                }
+        };
+        self.member.events.pop_front();
+        self.member.batches_applied += 1;
+        let (log, slots) = (self.wal.replicated_mut(), self.placement.slots_of(self.id));
+        log.index = batch.index;
+        for payload in batch.payloads.iter().filter(|payload| slots.contains(&payload.slots.start)) {
+            log.count(payload);
+            if self.member.is_loading() {
+                self.loading.note_progress(payload.bytes.len() as u64, payload.last_lsn.0 + 1 - payload.first_lsn.0);
             }
         }
+        true
+    }
+
+    /// Reports the applied batches to the replication shard.
+    pub(crate) fn report_applied(&mut self) {
         if self.member.role == Role::Unloaded {
             self.set_role(Role::CatchingUp);
         }
         (self.member.progress_at, self.member.has_expiry_work) = (self.now.monotonic, true);
-        let index = self.raft_log().index;
-        self.send_to_raft(Request::Applied(index));
+        let index = self.wal.replicated_mut().index;
+        self.send(Request::Applied(index));
     }
 
-    pub(super) fn poll_follower(&mut self) {
-        if self.wal.replicated_mut().discard(&mut self.executor.journal) {
-            return self.wal.fail("a follower executed a write; restart it to reload the replicated data".to_owned());
+    /// Drops what this follower has logged. Returns false if that included a write, which is fatal.
+    pub(crate) fn discard_log(&mut self) -> bool {
+        let had_writes = self.wal.replicated_mut().discard(self.state.wal_buffer);
+        if had_writes {
+            self.wal.fail("a follower executed a write; restart it to reload the replicated data".to_owned());
         }
-        self.release_committed();
-        self.abort_scripts_if_elected();
-        if self.member.role == Role::Unloaded || !self.transfer.is_available() {
+        !had_writes
+    }
+
+    /// `None` while the shard is unloaded or transferred.
+    pub(crate) fn poll_replay(&mut self) -> Option<Replay> {
+        if self.member.role == Role::Unloaded || !self.has_shard {
             self.member.has_expiry_work &= self.member.role != Role::Unloaded;
-            return;
-        }
-        if self.raft_log().index >= self.member.ready_index {
-            self.publish_changes();
-            self.publish_index();
-            if self.member.role == Role::CatchingUp && !self.shared.replica_set.is_loading() {
-                self.set_role(Role::Follower);
-            }
-        } else if self.now.monotonic.since(self.member.progress_at) >= STALLED_NS {
-            self.publish_changes();
-        }
-        if self.member.has_expiry_work {
-            self.free_expired();
+            None
+        } else if self.wal.replicated_mut().index >= self.member.ready_index {
+            Some(Replay::Consistent)
+        } else {
+            Some(if self.now.monotonic.since(self.member.progress_at) >= STALLED_NS { Replay::Stalled } else { Replay::Behind })
         }
     }
 
-    /// Frees what has expired by the leader's logged clock, and flushed databases.
-    fn free_expired(&mut self) {
+    /// Publishes the index of a consistent shard, and ends catching up once all cores have.
+    pub(crate) fn publish_consistent(&mut self) {
+        self.publish_index();
+        if self.member.role == Role::CatchingUp && !self.set.is_loading() {
+            self.set_role(Role::Follower);
+        }
+    }
+
+    /// Frees what has expired by the leader's logged clock, and flushed databases. Returns whether it ran.
+    pub(crate) fn free_expired(&mut self) -> bool {
+        if !self.member.has_expiry_work {
+            return false;
+        }
         let (clock_ms, _) = self.replayed_clocks();
-        let expired = |core: &Core<K>| core.executor.shard.counts().expired + core.executor.shard.counts().expired_fields;
-        let before = (expired(self), self.executor.shard.backlog());
-        self.apply_as_leader(|core| core.executor.shard.tick(clock_ms, EXPIRY_BUDGET));
-        let shard = &self.executor.shard;
-        self.member.has_expiry_work = (expired(self), shard.backlog()) != before || shard.next_deadline().is_some();
+        let before = (self.expired_count(), self.state.shard.backlog());
+        as_leader(&mut self.state, |state| state.shard.tick(clock_ms, EXPIRY_BUDGET));
+        let shard = &self.state.shard;
+        self.member.has_expiry_work = (self.expired_count(), shard.backlog()) != before || shard.next_deadline().is_some();
+        true
     }
 
     /// The earliest and latest logged clock of this core's partitions.
     pub(super) fn replayed_clocks(&mut self) -> (u64, u64) {
-        let partitions = self.placement.partitions_of(self.id);
-        let positions = self.raft_log().positions.borrow();
-        let clocks = partitions.map(|partition| positions.applied[usize::from(partition)].clock_ms);
+        let positions = self.wal.replicated_mut().positions.borrow();
+        let clocks = self.placement.partitions_of(self.id).map(|partition| positions.applied[usize::from(partition)].clock_ms);
         clocks.fold((u64::MAX, 0), |(earliest, latest), clock_ms| (earliest.min(clock_ms), latest.max(clock_ms)))
     }
+}
 
-    /// Runs `change` with the shard behaving as the leader's did, then notifies the observers of changed keys.
-    fn apply_as_leader<R>(&mut self, change: impl FnOnce(&mut Core<K>) -> R) -> R {
-        self.executor.shard.set_passive(false);
-        self.executor.shard.heed_retold(false);
-        let result = change(self);
-        let shard = &mut self.executor.shard;
-        shard.set_passive(true);
-        shard.drain_expired(&mut |_, _| {});
-        shard.drain_expired_fields(&mut |_| {});
-        self.run_key_hooks();
-        result
+impl ReplicaSet {
+    /// Announces that core 0 has published replicated users, namespaces or settings.
+    pub(crate) fn announce_definitions(&self) {
+        self.definitions_version.fetch_add(1, SeqCst);
     }
+}
 
-    /// Puts replayed users, namespaces, settings and functions in force.
-    pub(super) fn publish_changes(&mut self) {
-        let changed = std::mem::take(&mut self.member.changed);
-        if changed.databases {
-            self.invalidate_all();
-        }
-        if changed.clock {
-            self.shared.snapshots.request_compaction();
-        }
-        if changed.libraries {
-            self.open_libraries();
-        }
-        if changed.system_records && self.owns_system_records() {
-            persistence::counter_floor::adopt(&self.executor.shard);
-            let configured = self.member.startup_settings.as_ref().expect("a member keeps them");
-            if let Err(error) = self.shared.follow_system_records(self.executor.shard.system_records(), configured) {
-                self.wal.fail(error.to_string());
-            }
-            if !self.executor.shard.system_records().is_empty() {
-                self.shared.replica_set.definitions_version.fetch_add(1, SeqCst);
-            }
-        }
-        if changed.system_records || changed.cluster_map {
-            self.publish_stored_view();
-        }
+impl Member {
+    /// Whether definitions were announced since the last call. The caller must then apply the newest settings.
+    pub(crate) fn adopts_definitions(&mut self, set: &ReplicaSet) -> bool {
+        let version = set.definitions_version.load(SeqCst);
+        std::mem::replace(&mut self.definitions_version, version) != version
     }
+}
 
-    /// Puts the map and definitions in force that this leader has copied from another group.
-    pub(crate) fn publish_copied(&mut self, system_records: bool, libraries: bool) {
-        self.member.changed = Changed { system_records, cluster_map: true, libraries, ..Changed::default() };
-        self.publish_changes();
-    }
-
-    /// Adopts the users, namespaces and settings that core 0 has published.
-    pub(super) fn adopt_definitions(&mut self) {
-        let version = self.shared.replica_set.definitions_version.load(SeqCst);
-        if version != self.member.definitions_version && self.transfer.is_available() && self.knows_users() {
-            self.member.definitions_version = version;
-            self.reapply_settings();
-        }
-    }
-
-    pub(super) fn reapply_settings(&mut self) {
-        self.apply_settings(self.shared.settings.get(&self.executor.settings));
-    }
+/// Runs `change` with the shard behaving as the leader's did. The event loop must run the key hooks next.
+fn as_leader<R>(state: &mut ShardState<'_>, change: impl FnOnce(&mut ShardState<'_>) -> R) -> R {
+    state.shard.set_passive(false);
+    state.shard.heed_retold(false);
+    let result = change(state);
+    state.shard.set_passive(true);
+    state.shard.drain_expired(&mut |_, _| {});
+    state.shard.drain_expired_fields(&mut |_| {});
+    result
 }

@@ -1,13 +1,14 @@
 //! One core's state as a member of a replica set.
 
 use super::health::Obstacle;
+use super::wait::WaitTarget;
 use base::request::ReplyHandle;
 use config::settings::Settings;
 use netio::MonotonicNs;
 use persistence::raft_log::Changed;
 use persistence::recovery::RecoveryError;
 use persistence::task::{Outcome, Rest, Task};
-use replication::{Event, Snapshot, Synced};
+use replication::{Event, Snapshot};
 use shards::wal::Manifest;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -57,27 +58,6 @@ pub(super) enum Gate {
     Hold,
     /// They fail, except for reads of clients that accept stale data.
     Follower,
-}
-
-/// The copies that `WAIT` or `WAITAOF` asks for.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct WaitTarget {
-    /// Whether this node must have synced. `None` for `WAIT`.
-    pub(crate) local: Option<bool>,
-    pub(crate) replicas: usize,
-}
-
-impl WaitTarget {
-    pub(super) fn is_met(self, synced: Synced) -> bool {
-        synced.replicas >= self.replicas && (synced.local || self.local != Some(true))
-    }
-
-    pub(super) fn reply(self, Synced { local, replicas }: Synced) -> Vec<u8> {
-        match self.local {
-            Some(_) => format!("*2\r\n:{}\r\n:{replicas}\r\n", u8::from(local)).into_bytes(),
-            None => format!(":{replicas}\r\n").into_bytes(),
-        }
-    }
 }
 
 /// Leadership confirmations by a quorum (ReadIndex).
@@ -154,6 +134,22 @@ impl Member {
         self.role != Role::Standalone
     }
 
+    /// Whether background work may change data: on a standalone server, or on a leader that is not draining.
+    #[inline]
+    pub(crate) fn is_leading(&self) -> bool {
+        matches!(self.role, Role::Standalone | Role::Leader)
+    }
+
+    /// Whether another server decides which keys exist, so that this one must neither evict nor enforce quotas.
+    pub(crate) fn is_replica(&self, settings: &Settings) -> bool {
+        settings.origin.is_some() || self.is_following()
+    }
+
+    /// Whether the shard is passive: it follows the log, and no command of an earlier term is still finishing.
+    pub(crate) fn is_passive(&self) -> bool {
+        matches!(self.role, Role::Unloaded | Role::CatchingUp | Role::Follower)
+    }
+
     /// Whether only the log may change the shard.
     #[inline]
     pub(crate) fn is_following(&self) -> bool {
@@ -168,6 +164,16 @@ impl Member {
     /// The term of the last promotion.
     pub(crate) fn term(&self) -> u64 {
         self.term
+    }
+
+    /// The settings with which this node started.
+    pub(crate) fn startup_settings(&self) -> &Arc<Settings> {
+        self.startup_settings.as_ref().expect("a member keeps them")
+    }
+
+    /// Takes the replayed changes that have yet to be put in force.
+    pub(crate) fn take_changes(&mut self) -> Changed {
+        std::mem::take(&mut self.changed)
     }
 
     pub(crate) fn is_demoting(&self) -> bool {

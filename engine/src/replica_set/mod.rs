@@ -1,7 +1,8 @@
 //! The data path of a replica set member. The `replication` crate runs Raft; this module follows its events on every core.
 //!
 //! A leader executes commands as a standalone server does, and its replies wait for a quorum instead of an fsync. A follower replays
-//! committed batches. See `docs/internals/replica-data-path.md`.
+//! committed batches. `runtime::features::replica_set` runs the steps that involve other subsystems.
+//! See `docs/internals/replica-data-path.md`.
 
 mod access;
 mod clock;
@@ -14,10 +15,15 @@ mod member;
 mod roles;
 mod wait;
 
-pub(crate) use access::sets_replicated_setting;
-pub(crate) use member::{Member, WaitTarget};
+pub(crate) use access::{Access, sets_replicated_setting};
+pub(crate) use context::Context;
+pub(crate) use follower::Replay;
+pub(crate) use gate::{Client, Refusal};
+pub(crate) use member::Member;
 #[doc(hidden)]
 pub use persistence::raft_log::{ApplyError, LogCodec, StandaloneWal};
+pub(crate) use roles::{Clients, Step};
+pub(crate) use wait::WaitTarget;
 
 use base::slot_map::CoreId;
 use replication::{Diagnosis, Handle};
@@ -90,6 +96,11 @@ impl ReplicaSet {
         self.link.get().map(|(handle, _)| handle)
     }
 
+    /// The replication shard of a member.
+    pub(crate) fn raft(&self) -> &Handle {
+        self.handle().expect("only members run this code")
+    }
+
     /// Whether this server is configured as a member of a replica set.
     pub fn is_member(&self) -> bool {
         self.link.get().is_some()
@@ -133,13 +144,18 @@ impl ReplicaSet {
         self.link.get().map(|(handle, clock)| handle.diagnosis(clock.map(|now_ns| now_ns())))
     }
 
+    fn knows_other_leader(&self) -> bool {
+        let status = self.raft().status();
+        status.leader.is_some_and(|leader| leader != status.id)
+    }
+
     /// The latest timestamp in the log, once every core has begun its promotion.
-    fn logged_ms(&self) -> u64 {
+    pub(crate) fn logged_ms(&self) -> u64 {
         self.cores.iter().map(|core| core.logged_ms.load(SeqCst)).max().unwrap_or(0)
     }
 
     /// The highest log index that any core knows to be committed.
-    fn commit_index(&self) -> u64 {
+    pub(crate) fn commit_index(&self) -> u64 {
         self.cores.iter().map(|core| core.next_index.load(SeqCst)).max().unwrap_or(0).saturating_sub(1)
     }
 

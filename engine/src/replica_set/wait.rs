@@ -1,48 +1,54 @@
 //! `WAIT`, `WAITAOF` and `min-replicas-to-write` on a leader. Members acknowledge only after fsync, so both commands count the same
 //! replicas.
 
-use crate::mesh::scatter_gather::ShardQuery;
-use crate::replica_set::WaitTarget;
-use crate::runtime::core::Core;
-use base::clock::NEVER;
-use netio::{ConnId, Kernel, MonotonicNs};
-use replication::Synced;
-use shards::wire::Reply;
+use super::{Member, ReplicaSet};
+use base::request::ReplyHandle;
+use config::settings::Settings;
+use replication::{Handle, Synced};
 
-impl<K: Kernel> Core<K> {
-    /// Replies once `target` has every earlier write of any core, or at `until` with the copies that exist by then.
-    pub(crate) fn wait_for_members(&mut self, id: ConnId, target: WaitTarget, until: MonotonicNs) {
-        let none = move || target.reply(Synced { local: false, replicas: 0 });
-        if self.connection(id).is_none() {
-            // A script cannot block, and its writes are not logged before it ends.
-            return self.wait_for_timeout(id, NEVER, none());
+/// The copies that `WAIT` or `WAITAOF` asks for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WaitTarget {
+    /// Whether this node must have synced. `None` for `WAIT`.
+    pub(crate) local: Option<bool>,
+    pub(crate) replicas: usize,
+}
+
+impl WaitTarget {
+    pub(crate) fn is_met(self, synced: Synced) -> bool {
+        synced.replicas >= self.replicas && (synced.local || self.local != Some(true))
+    }
+
+    pub(crate) fn reply(self, Synced { local, replicas }: Synced) -> Vec<u8> {
+        match self.local {
+            Some(_) => format!("*2\r\n:{}\r\n:{replicas}\r\n", u8::from(local)).into_bytes(),
+            None => format!(":{replicas}\r\n").into_bytes(),
         }
-        let on_commit = move |core: &mut Core<K>, id, _, reply: &mut Reply<'_>| {
-            let index = core.shared.replica_set.commit_index();
-            let synced = core.raft().synced(index);
-            if target.is_met(synced) {
-                return reply.raw(&target.reply(synced));
-            }
-            core.wait_for_timeout(id, until, target.reply(synced));
-            let waiter = core.gather_of(id).map(|handle| (handle, index, target));
-            core.member.waits.extend(waiter);
+    }
+}
+
+impl Member {
+    /// Notes a client that waits until `target` has the log up to `index`.
+    pub(crate) fn add_wait(&mut self, handle: ReplyHandle, index: u64, target: WaitTarget) {
+        self.waits.push((handle, index, target));
+    }
+
+    /// Forgets the clients that no longer wait. Returns each other client's reply as of now, and whether its target is met.
+    pub(crate) fn poll_waits(&mut self, raft: &Handle, is_waiting: impl Fn(&ReplyHandle) -> bool) -> Vec<(ReplyHandle, Vec<u8>, bool)> {
+        self.waits.retain(|(handle, ..)| is_waiting(handle));
+        let progress = |&(handle, index, target): &(ReplyHandle, u64, WaitTarget)| {
+            let synced = raft.synced(index);
+            (handle, target.reply(synced), target.is_met(synced))
         };
-        self.scatter(id, ShardQuery::Sync, Box::new(on_commit));
-        self.set_gather_timeout(id, until, none());
+        self.waits.iter().map(progress).collect()
     }
+}
 
-    pub(super) fn poll_member_waits(&mut self) {
-        self.member.waits.retain(|(handle, ..)| self.commands.is_gathering(handle));
-        for (handle, index, target) in self.member.waits.clone() {
-            let synced = self.raft().synced(index);
-            self.set_timeout_reply(handle, target.reply(synced), target.is_met(synced));
-        }
-    }
-
+impl ReplicaSet {
     /// The other members that have answered within `min-replicas-max-lag`.
-    pub(crate) fn responsive_members(&self) -> usize {
-        let Some(status) = self.shared.replica_set.handle().map(replication::Handle::status) else { return 0 };
-        let lag_max_ms = u64::from(self.executor.settings.replicas_lag_max_s) * 1000;
+    pub(crate) fn responsive_members(&self, settings: &Settings) -> usize {
+        let Some(status) = self.handle().map(Handle::status) else { return 0 };
+        let lag_max_ms = u64::from(settings.replicas_lag_max_s) * 1000;
         status.members.iter().filter(|member| member.id != status.id && (lag_max_ms == 0 || member.silent_ms <= lag_max_ms)).count()
     }
 }

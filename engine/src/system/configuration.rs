@@ -2,7 +2,6 @@
 //! the difference for a new edit, and discard the changes made since.
 
 use super::SystemRecords;
-use crate::shared_state::SharedState;
 use auth::{DEFAULT_USER_RECORD, Users};
 use config::ConfigError;
 use config::args::{ServerArgs, ServerOptions};
@@ -28,31 +27,29 @@ impl SystemRecords {
     pub(crate) fn configured_users(&self) -> Records {
         self.lock().baseline.acl.clone()
     }
-}
 
-impl SharedState {
     /// Records the command line, so that `CONFIG REWRITE` knows which parts of the file it overrides.
-    pub fn set_arguments(&self, arguments: ServerArgs) {
-        self.system.arguments.get_or_init(|| arguments);
+    pub(crate) fn set_arguments(&self, arguments: ServerArgs) {
+        self.arguments.get_or_init(|| arguments);
     }
 
     /// Notes that the `requirepass` of the configuration `loaded` has been applied.
-    pub fn set_configured_password(&self, loaded: &Settings) {
+    pub(crate) fn set_configured_password(&self, loaded: &Settings) {
         let hash = loaded.password.as_ref().map(|password| password.hash(loaded.user_defaults));
-        Arc::make_mut(&mut self.system.lock().baseline).set_password(hash);
+        Arc::make_mut(&mut self.lock().baseline).set_password(hash);
     }
 
     /// Notes that the namespaces of the configuration `loaded` have been applied.
-    pub fn set_configured_namespaces(&self, loaded: &Settings) {
-        Arc::make_mut(&mut self.system.lock().baseline).namespaces = namespace_records(&loaded.namespaces);
+    pub(crate) fn set_configured_namespaces(&self, loaded: &Settings) {
+        Arc::make_mut(&mut self.lock().baseline).namespaces = namespace_records(&loaded.namespaces);
     }
 
     /// Sets the baseline to what the next start will read, now that `running` and `users` have been written to the file.
     pub(crate) fn note_config_rewrite(&self, running: &Settings, users: &Users) -> Result<(), RewriteError> {
         let file_only = || ServerOptions { dir: running.dir.clone(), ..ServerOptions::default() }.into();
-        let (next, sources) = self.system.arguments.get().cloned().unwrap_or_else(file_only).load_definitions(running)?;
+        let (next, sources) = self.arguments.get().cloned().unwrap_or_else(file_only).load_definitions(running)?;
         if running.acl_file.is_none() {
-            self.system.set_configured_users(next.users.as_deref().map(Users::declared_definitions).unwrap_or_default());
+            self.set_configured_users(next.users.as_deref().map(Users::declared_definitions).unwrap_or_default());
         }
         // A different password is either the one from startup, or an edit that has yet to be applied.
         if next.password == running.password {

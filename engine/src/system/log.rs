@@ -1,20 +1,19 @@
 //! The workers' side of system records: logging changes, and holding clients back until recovery has restored the users.
 
-use super::difference;
-use crate::exec::commit_queue::CommitWaiter;
-use crate::exec::executor::Executor;
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::net::connection::Modes;
-use crate::runtime::core::Core;
+use super::{SharedDefinitions, difference, replicated};
+use auth::Users;
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
-use netio::{ConnId, Kernel};
+use config::settings::Settings;
 use persistence::commit::CommitLog;
 use persistence::counter_floor;
-use shards::command::properties::{Action, Attribute};
+use persistence::server::ShardState;
+use replication::GroupId;
+use shards::command::properties::{self, Attribute};
 use shards::command::{Command, Flags};
 use shards::system::SYSTEM_DB;
-use shards::wal::FeatureLevel;
+use shards::wal::{FeatureLevel, Lsn};
+use std::sync::Arc;
 
 /// The first worker owns the system partition, whatever the number of workers.
 const OWNER: CoreId = CoreId(0);
@@ -22,32 +21,54 @@ const OWNER: CoreId = CoreId(0);
 /// A change larger than this is split into several WAL groups, because a group must fit in one frame.
 const GROUP_BYTES_MAX: usize = 128 << 20;
 
-impl<K: Kernel> Core<K> {
-    /// Whether this worker logs the system records.
-    pub(crate) fn owns_system_records(&self) -> bool {
-        self.id == OWNER && self.executor.settings.dir.is_some()
-    }
+/// Whether worker `id` logs the system records.
+pub(crate) fn is_owner(id: CoreId, settings: &Settings) -> bool {
+    id == OWNER && settings.dir.is_some()
+}
 
+/// What the event loop lends to the system records for one call.
+pub(crate) struct Context<'a> {
+    pub(crate) shared: SharedDefinitions<'a>,
+    pub(crate) state: ShardState<'a>,
+    pub(crate) id: CoreId,
+    pub(crate) now_ms: u64,
+    /// False while a transaction has transferred the shard to another core.
+    pub(crate) has_shard: bool,
+    /// Whether the WAL accepts entries. Recovery relies on no worker writing one before every worker has created its first segment.
+    pub(crate) is_wal_ready: bool,
+    /// Whether this member replays another's log.
+    pub(crate) is_follower: bool,
+    pub(crate) is_demoting: bool,
+    pub(crate) actions: Vec<Action>,
+}
+
+/// What the event loop does after the call, in order.
+pub(crate) enum Action {
+    /// Puts these users in force once the LSN is committed.
+    CommitUsers(Lsn, Arc<Users>),
+    /// Responds to a deferred query once everything logged is committed.
+    Respond(CoreId, ReplyHandle),
+}
+
+impl Context<'_> {
     /// Logs the definitions that changed since the last call. Returns whether an fsync is all they need to survive a crash.
     ///
     /// That is not so during recovery, nor after logging was switched on and before its base snapshot is complete.
-    fn log_system_records(&mut self) -> bool {
-        if self.member.is_following() && !self.member.is_demoting() {
+    pub(crate) fn log_changes(&mut self) -> bool {
+        if self.is_follower {
             // Commands that change definitions are refused here.
             return true;
         }
-        if self.transfer.is_available() && !self.member.is_demoting() {
-            self.shared.choose_first_level(self.executor.shard.system_records(), self.executor.settings.joins_cluster());
+        if self.has_shard && !self.is_demoting {
+            self.shared.choose_first_level(self.state.shard.system_records(), self.state.settings.joins_cluster());
         }
-        let (current, now) = (self.shared.definitions(&self.executor.settings), self.now_ms());
-        let mut state = self.shared.system.lock();
+        let (current, now) = (self.shared.current(self.state.settings), self.now_ms);
+        let mut state = self.shared.records.lock();
         let is_unchanged = state.seen.as_ref().is_none_or(|seen| seen.is_same(&current));
-        // Recovery relies on no worker writing an entry before every worker has created its first segment.
-        let can_log = self.shared.loading.is_over() && self.wal.exists() && !self.wal.is_closing() && !self.member.is_demoting();
-        if !can_log || !self.transfer.is_available() {
+        if !self.is_wal_ready || self.is_demoting || !self.has_shard {
             return is_unchanged && !state.is_after_gap;
         }
-        let Executor { shard, journal, .. } = &mut self.executor;
+        let ShardState { shard, wal_buffer, .. } = &mut self.state;
         let changes = match state.seen.as_ref().filter(|_| state.is_logged) {
             Some(_) if is_unchanged => Vec::new(),
             Some(seen) => difference(&seen.encode(Some(&current)), current.encode(Some(seen))),
@@ -58,22 +79,22 @@ impl<K: Kernel> Core<K> {
                 difference(shard.system_records(), records)
             }
         };
-        state.is_after_gap = journal.has_gap(SYSTEM_DB) && (state.is_after_gap || !changes.is_empty());
+        state.is_after_gap = wal_buffer.has_gap(SYSTEM_DB) && (state.is_after_gap || !changes.is_empty());
         let mut changes = changes.into_iter().peekable();
         while changes.peek().is_some() {
-            let limit = journal.waiting_bytes() + GROUP_BYTES_MAX;
-            journal.begin_group();
-            while let Some((name, value)) = changes.next_if(|_| journal.waiting_bytes() < limit) {
+            let limit = wal_buffer.waiting_bytes() + GROUP_BYTES_MAX;
+            wal_buffer.begin_group();
+            while let Some((name, value)) = changes.next_if(|_| wal_buffer.waiting_bytes() < limit) {
                 shard.store_system_record(&name, value.as_deref());
-                journal.store_system_record(&name, value.as_deref(), now);
+                wal_buffer.store_system_record(&name, value.as_deref(), now);
             }
-            journal.end_group();
-            state.lsn = journal.last();
-            journal.request_commit(state.lsn);
+            wal_buffer.end_group();
+            state.lsn = wal_buffer.last();
+            wal_buffer.request_commit(state.lsn);
         }
         if !is_unchanged {
-            if state.lsn > journal.committed() {
-                self.commit_queue.park(journal, state.lsn, CommitWaiter::Users(current.users.clone()));
+            if state.lsn > wal_buffer.committed() {
+                self.actions.push(Action::CommitUsers(state.lsn, current.users.clone()));
             } else {
                 state.committed_users = Some(current.users.clone());
             }
@@ -82,68 +103,51 @@ impl<K: Kernel> Core<K> {
         !state.is_after_gap
     }
 
-    /// Applies a query that announces new users or settings, and responds once the system records are durable.
-    pub(crate) fn apply_system_change(&mut self, from: CoreId, handle: ReplyHandle, query: &ShardQuery) {
-        // Log first: new settings may open a gap in the WAL.
-        let is_logged = self.log_system_records();
-        let response = self.answer_query(query);
-        let until = self.executor.take_depends();
-        if is_logged {
-            let until = until.max(self.shared.system.lock().lsn);
-            self.send_response(from, handle, Box::new(response), until);
-        } else {
-            self.shared.system.lock().deferred.push((from, handle));
-        }
-    }
-
     /// On a leader, logs a higher feature level. The caller puts it in force once it is committed. Returns whether it was logged.
     pub(crate) fn log_feature_level(&mut self, level: FeatureLevel) -> bool {
-        let mut state = self.shared.system.lock();
+        let mut state = self.shared.records.lock();
         state.level = state.level.max(Some(level));
         drop(state);
-        self.log_system_records()
+        self.log_changes()
     }
 
     /// Logs outstanding changes and releases the responses that were deferred for them.
-    pub(crate) fn flush_system_records(&mut self) {
-        if self.owns_system_records() && self.log_system_records() {
-            let deferred = std::mem::take(&mut self.shared.system.lock().deferred);
-            for (from, handle) in deferred {
-                self.send_response(from, handle, Box::new(ShardResponse::Done), self.executor.journal.last());
-            }
+    pub(crate) fn flush(&mut self) {
+        if is_owner(self.id, self.state.settings) && self.log_changes() {
+            let deferred = std::mem::take(&mut self.shared.records.lock().deferred);
+            self.actions.extend(deferred.into_iter().map(|(from, handle)| Action::Respond(from, handle)));
         }
     }
 
-    /// Whether `command` must wait while the stored users are unknown. Commands that do not wait are rejected, except for the
-    /// gateway's health checks. Those share connections with HTTP requests, which therefore wait only if recovery `is_short`.
-    pub(crate) fn waits_for_users(&mut self, id: ConnId, command: &Command, is_short: bool) -> bool {
-        let is_gateway = self.connection(id).is_some_and(|conn| conn.is_gateway());
-        let properties = command.properties();
-        match properties.action {
-            Action::GatewayConfig => true,
-            Action::GatewayIdentity => is_short,
-            _ if properties.has(Attribute::Gateway) => false,
-            _ if is_gateway => command.flags.has(Flags::NO_AUTH),
-            _ => is_short || command.flags.has(Flags::LOADING),
+    /// On a new leader of `group`, logs the user `rescue` if the startup settings declare it. Returns whether it did.
+    pub(crate) fn log_rescue_user(&mut self, configured: &Settings, group: Option<GroupId>) -> bool {
+        let ShardState { shard, wal_buffer, settings, .. } = &mut self.state;
+        if !is_owner(self.id, settings) {
+            return false;
         }
+        let records = replicated::rescue_records(shard.system_records(), configured, group);
+        if records.is_empty() {
+            return false;
+        }
+        wal_buffer.begin_group();
+        for (name, value) in &records {
+            shard.store_system_record(name, Some(value));
+            wal_buffer.store_system_record(name, Some(value), self.now_ms);
+        }
+        wal_buffer.end_group();
+        true
     }
+}
 
-    /// Puts the restored definitions in force on this worker, and re-admits the clients that connected earlier under them.
-    pub(crate) fn adopt_system_records(&mut self) {
-        self.apply_settings(self.shared.settings.get(&self.executor.settings));
-        let clients = self.clients.iter().filter(|conn| conn.user.is_some() && !conn.modes.has(Modes::DOOR));
-        let (clients, users): (Vec<ConnId>, _) = (clients.map(|conn| conn.id).collect(), self.auth.users().clone());
-        for id in clients {
-            if self.protected_mode_rejects(id) {
-                self.close(id);
-            } else if let Some(conn) = self.connection(id) {
-                conn.reset_to_default_user(users.default_user().clone());
-                self.log_in_by_certificate(id);
-                self.admit_or_close(id);
-            }
-        }
-        if self.clients.pause().is_none() {
-            self.clients.end_pause();
-        }
+/// Whether `command` must wait while the stored users are unknown. Commands that do not wait are rejected, except for the
+/// gateway's health checks. Those share connections with HTTP requests, which therefore wait only if recovery `is_short`.
+pub(crate) fn waits_for_users(command: &Command, is_gateway: bool, is_short: bool) -> bool {
+    let properties = command.properties();
+    match properties.action {
+        properties::Action::GatewayConfig => true,
+        properties::Action::GatewayIdentity => is_short,
+        _ if properties.has(Attribute::Gateway) => false,
+        _ if is_gateway => command.flags.has(Flags::NO_AUTH),
+        _ => is_short || command.flags.has(Flags::LOADING),
     }
 }

@@ -11,19 +11,22 @@ mod level;
 mod log;
 mod replicated;
 
-use crate::shared_state::SharedState;
-use auth::Users;
+pub(crate) use configuration::RewriteError;
+pub(crate) use log::{Action, Context, is_owner, waits_for_users};
+
+use auth::{Access, Users};
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use config::args::ServerArgs;
 use config::protection::Protection;
-use config::settings::Settings;
+use config::settings::{LatestSettings, Settings};
 use persistence::records;
 #[doc(hidden)]
 pub use persistence::records::SystemRecordError;
-use persistence::records::catalog::Catalog;
+use persistence::records::catalog::{Catalog, SharedCatalog};
 use persistence::records::merge::Baseline;
 use persistence::records::{CONFIGURED, FORMAT_VERSION, NAMESPACE, decode, merge, namespace_records};
+use replication::Handle;
 use shards::snapshot::SnapshotItem;
 use shards::system::Records;
 use shards::wal::{FeatureLevel, Lsn, SharedLevel};
@@ -60,6 +63,17 @@ struct State {
     is_after_gap: bool,
     /// Queries whose change cannot be made durable yet. At most one per connection.
     deferred: Vec<(CoreId, ReplyHandle)>,
+}
+
+/// The shared state that system records are made from and restored to.
+#[derive(Clone, Copy)]
+pub(crate) struct SharedDefinitions<'a> {
+    pub(crate) records: &'a SystemRecords,
+    pub(crate) access: &'a Access,
+    pub(crate) settings: &'a LatestSettings,
+    pub(crate) catalog: &'a SharedCatalog,
+    /// The replication shard of a member.
+    pub(crate) raft: Option<&'a Handle>,
 }
 
 /// Everything that is persisted, at one point in time.
@@ -130,29 +144,39 @@ impl SystemRecords {
         self.lock().committed_users = Some(users);
     }
 
+    /// The newest system record in worker 0's WAL.
+    pub(crate) fn last_lsn(&self) -> Lsn {
+        self.lock().lsn
+    }
+
+    /// Notes a query whose change cannot be made durable yet. [`Context::flush`] releases its response.
+    pub(crate) fn defer(&self, from: CoreId, handle: ReplyHandle) {
+        self.lock().deferred.push((from, handle));
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl SharedState {
+impl SharedDefinitions<'_> {
     /// The users to authorize with. A change takes effect only once no crash or failover can undo it.
     pub(crate) fn committed_users(&self, settings: &Settings) -> Arc<Users> {
-        let committed = self.system.lock().committed_users.clone();
+        let committed = self.records.lock().committed_users.clone();
         committed.unwrap_or_else(|| self.access.users(settings))
     }
 
-    fn definitions(&self, known: &Arc<Settings>) -> Definitions {
+    fn current(&self, known: &Arc<Settings>) -> Definitions {
         // Read first, so that it is never newer than the definitions it is logged with.
-        let baseline = self.system.lock().baseline.clone();
-        let level = self.system.lock().level;
+        let baseline = self.records.lock().baseline.clone();
+        let level = self.records.lock().level;
         // A namespace and the ACL rules that name it change together.
         let (users, settings) = self.settings.hold(known, |settings| (self.access.users(known), settings.clone()));
-        Definitions { users, catalog: self.catalog.get(), settings, baseline, level, is_replicated: self.replica_set.is_member() }
+        Definitions { users, catalog: self.catalog.get(), settings, baseline, level, is_replicated: self.raft.is_some() }
     }
 
     /// Merges `stored` with the startup configuration and publishes the result. Workers adopt it when they next apply settings.
-    pub(crate) fn restore_system_records(&self, stored: &Records, settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
+    pub(crate) fn restore(&self, stored: &Records, settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
         let (definitions, previous) = decode(stored)?;
         let (namespaces, acl) = definitions.into_iter().partition(|(name, _)| name.starts_with(NAMESPACE));
         let configured = self.access.users(settings);
@@ -171,36 +195,33 @@ impl SharedState {
         })?;
         self.catalog.replace(Catalog::from_records(stored)?);
         self.access.replace(settings, users);
-        self.system.lock().baseline = Arc::new(baseline);
-        self.system.lock().level = settings.dir.is_some().then(|| self.feature_level());
-        let restored = self.definitions(settings);
-        self.system.lock().committed_users = settings.dir.is_some().then(|| restored.users.clone());
-        self.system.lock().seen = Some(restored);
-        self.system.is_restored.store(true, Ordering::Release);
+        self.records.lock().baseline = Arc::new(baseline);
+        self.records.lock().level = settings.dir.is_some().then(|| self.feature_level());
+        let restored = self.current(settings);
+        self.records.lock().committed_users = settings.dir.is_some().then(|| restored.users.clone());
+        self.records.lock().seen = Some(restored);
+        self.records.is_restored.store(true, Ordering::Release);
         Ok(())
     }
 
-    /// Serializes the system records for a hot restart. `None` if the data directory carries them.
-    pub fn export_system_records(&self) -> Option<Vec<u8>> {
-        let settings = self.system.in_memory.get()?;
+    /// Serializes the records as snapshot items, unless the data directory carries them.
+    pub(crate) fn export(&self) -> Option<Vec<u8>> {
+        let settings = self.records.in_memory.get()?;
         let mut bytes = Vec::new();
-        for (name, value) in &self.definitions(settings).encode(None) {
+        for (name, value) in &self.current(settings).encode(None) {
             SnapshotItem::System { name, value }.encode(&mut bytes);
         }
         SnapshotItem::End { sections: 0 }.encode(&mut bytes);
         Some(bytes)
     }
 
-    /// Restores the output of [`SharedState::export_system_records`]. Call it before clients are admitted.
-    ///
-    /// # Errors
-    /// If the records are incomplete or invalid.
-    pub fn import_system_records(&self, mut bytes: &[u8], settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
+    /// Restores the output of [`SharedDefinitions::export`].
+    pub(crate) fn import(&self, mut bytes: &[u8], settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
         let mut records = Records::new();
         loop {
             match SnapshotItem::take(&mut bytes) {
                 Ok(Some(SnapshotItem::System { name, value })) => records.insert(name.to_vec(), value.to_vec()),
-                Ok(Some(SnapshotItem::End { .. })) => return self.restore_system_records(&records, settings),
+                Ok(Some(SnapshotItem::End { .. })) => return self.restore(&records, settings),
                 _ => return Err(SystemRecordError::Truncated),
             };
         }

@@ -1,11 +1,12 @@
 //! System records in a replica set. The first leader logs its configured definitions. From then on the records win over every
 //! node's configuration, so that a failover never changes who may do what. The one exception is the user `rescue`.
 
-use crate::shared_state::SharedState;
+use super::SharedDefinitions;
 use config::settings::Settings;
 use persistence::records::catalog::Catalog;
 use persistence::records::merge::Baseline;
 use persistence::records::{CONFIGURED, FORMAT_VERSION, NAMESPACE, SETTING, SystemRecordError, decode, merge, validate};
+use replication::GroupId;
 use shards::number::parse_u64;
 use shards::system::Records;
 use std::sync::Arc;
@@ -30,33 +31,33 @@ pub(super) fn has_had_leader(stored: &Records) -> bool {
     stored_setting(stored, DATABASES).is_some()
 }
 
-impl SharedState {
-    /// The records that a new leader must log because its configuration declares the user `rescue`. The baseline notes the
-    /// declaration, so that it takes effect once and the user stays deleted afterwards.
-    pub(crate) fn rescue_records(&self, stored: &Records, configured: &Settings) -> Records {
-        let is_copy = self.groups.view().map_or(configured.joins_cluster(), |view| view.own != replication::GroupId::FIRST);
-        let Some(users) = configured.users.as_deref().filter(|_| has_had_leader(stored) && !is_copy) else { return Records::new() };
-        let noted = [CONFIGURED, RESCUE_USER].concat();
-        let is_noted = |now: &[u8]| {
-            stored.get(&noted).and_then(|value| value.get(1..)).is_some_and(|before| users.is_same_definition(RESCUE_USER, before, now))
-        };
-        let Some(definition) = users.declared_definitions().remove(RESCUE_USER).filter(|now| !is_noted(now)) else { return Records::new() };
-        let value = [&[FORMAT_VERSION][..], &definition].concat();
-        let records = Records::from([(RESCUE_USER.to_vec(), value.clone()), (noted, value)]);
-        if let Err(error) = validate(&stored.clone().into_iter().chain(records.clone()).collect()) {
-            tracing::error!("cannot add the user 'rescue': {error}");
-            return Records::new();
-        }
-        tracing::warn!("adding the user 'rescue' from this node's configuration; delete it once access is restored");
-        records
+/// The records that a new leader must log because its configuration declares the user `rescue`. The baseline notes the
+/// declaration, so that it takes effect once and the user stays deleted afterwards.
+pub(super) fn rescue_records(stored: &Records, configured: &Settings, group: Option<GroupId>) -> Records {
+    let is_copy = group.map_or(configured.joins_cluster(), |group| group != GroupId::FIRST);
+    let Some(users) = configured.users.as_deref().filter(|_| has_had_leader(stored) && !is_copy) else { return Records::new() };
+    let noted = [CONFIGURED, RESCUE_USER].concat();
+    let is_noted = |now: &[u8]| {
+        stored.get(&noted).and_then(|value| value.get(1..)).is_some_and(|before| users.is_same_definition(RESCUE_USER, before, now))
+    };
+    let Some(definition) = users.declared_definitions().remove(RESCUE_USER).filter(|now| !is_noted(now)) else { return Records::new() };
+    let value = [&[FORMAT_VERSION][..], &definition].concat();
+    let records = Records::from([(RESCUE_USER.to_vec(), value.clone()), (noted, value)]);
+    if let Err(error) = validate(&stored.clone().into_iter().chain(records.clone()).collect()) {
+        tracing::error!("cannot add the user 'rescue': {error}");
+        return Records::new();
     }
+    tracing::warn!("adding the user 'rescue' from this node's configuration; delete it once access is restored");
+    records
+}
 
+impl SharedDefinitions<'_> {
     /// Publishes the replicated definitions. `configured` holds the startup settings.
-    pub(crate) fn follow_system_records(&self, stored: &Records, configured: &Arc<Settings>) -> Result<(), SystemRecordError> {
-        self.system.lock().is_logged = false;
+    pub(crate) fn follow(&self, stored: &Records, configured: &Arc<Settings>) -> Result<(), SystemRecordError> {
+        self.records.lock().is_logged = false;
         self.follow_level(stored)?;
         if stored.is_empty() {
-            return if self.system.is_restored() { Ok(()) } else { self.restore_system_records(stored, configured) };
+            return if self.records.is_restored() { Ok(()) } else { self.restore(stored, configured) };
         }
         let (definitions, baseline) = decode(stored)?;
         if let Some(count) = stored_setting(stored, DATABASES).filter(|count| *count != u64::from(configured.db_count)) {
@@ -76,18 +77,18 @@ impl SharedState {
             Ok(Arc::new(next))
         })?;
         let has_definitions = configured.users.is_some() || configured.password.is_some() || configured.namespaces.iter().next().is_some();
-        if has_definitions && !self.system.is_restored() {
+        if has_definitions && !self.records.is_restored() {
             tracing::warn!(
                 "the replica set's users, password and namespaces override the configured ones; change them on the leader, or see \"Lost password\" in the manual"
             );
         }
         self.catalog.replace(Catalog::from_records(stored)?);
         self.access.replace(configured, users);
-        self.system.lock().baseline = Arc::new(baseline);
-        let seen = self.definitions(configured);
-        self.system.commit_users(seen.users.clone());
-        self.system.lock().seen = Some(seen);
-        self.system.is_restored.store(true, Ordering::Release);
+        self.records.lock().baseline = Arc::new(baseline);
+        let seen = self.current(configured);
+        self.records.commit_users(seen.users.clone());
+        self.records.lock().seen = Some(seen);
+        self.records.is_restored.store(true, Ordering::Release);
         Ok(())
     }
 }

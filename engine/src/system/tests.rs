@@ -1,8 +1,6 @@
 //! The stored format of system records.
 
 use super::*;
-use base::slot_map::SlotMap;
-use netio::{MonotonicNs, WallMs};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
@@ -14,15 +12,29 @@ fn fixture() -> Records {
     pairs.map(|(name, value)| (name.into(), [&[1], value.as_bytes()].concat())).collect()
 }
 
-fn server() -> (SharedState, Arc<Settings>) {
-    (SharedState::new(SlotMap::new(1), WallMs(0), MonotonicNs(0), || 0), Arc::default())
+#[derive(Default)]
+struct Server {
+    system: SystemRecords,
+    access: Access,
+    settings: LatestSettings,
+    catalog: SharedCatalog,
+}
+
+impl Server {
+    fn definitions(&self) -> SharedDefinitions<'_> {
+        SharedDefinitions { records: &self.system, access: &self.access, settings: &self.settings, catalog: &self.catalog, raft: None }
+    }
+}
+
+fn server() -> (Server, Arc<Settings>) {
+    Default::default()
 }
 
 #[test]
 fn version_1_loads_and_is_written_back_unchanged() {
     let (shared, settings) = server();
-    shared.restore_system_records(&fixture(), &settings).unwrap();
-    let restored = shared.definitions(&settings);
+    shared.definitions().restore(&fixture(), &settings).unwrap();
+    let restored = shared.definitions().current(&settings);
     assert!(restored.users.log_in(b"app", b"secret").is_some() && !restored.users.default_user().is_open());
     assert_eq!(restored.settings.db_meant(b"shop"), Some(shards::Db(1)));
     assert_eq!(restored.encode(None), fixture());
@@ -36,7 +48,7 @@ fn unknown_versions_and_types_are_refused() {
         ("user/app", "\x01on +nosuchcommand", "'user/app': Unknown command"),
     ] {
         let (shared, settings) = server();
-        let error = shared.restore_system_records(&Records::from([(name.into(), value.into())]), &settings).unwrap_err();
+        let error = shared.definitions().restore(&Records::from([(name.into(), value.into())]), &settings).unwrap_err();
         assert!(error.to_string().contains(expected) && !shared.system.is_restored(), "{error}");
     }
 }
@@ -45,11 +57,11 @@ fn unknown_versions_and_types_are_refused() {
 fn a_truncated_handover_is_refused() {
     let ((old, settings), (new, _)) = (server(), server());
     old.system.start_in_memory(&settings, &Users::new(&settings));
-    old.restore_system_records(&fixture(), &settings).unwrap();
-    let bytes = old.export_system_records().unwrap();
-    assert!((0..bytes.len()).all(|length| new.import_system_records(&bytes[..length], &settings).is_err()));
-    new.import_system_records(&bytes, &settings).unwrap();
-    assert_eq!(new.definitions(&settings).encode(None), fixture());
+    old.definitions().restore(&fixture(), &settings).unwrap();
+    let bytes = old.definitions().export().unwrap();
+    assert!((0..bytes.len()).all(|length| new.definitions().import(&bytes[..length], &settings).is_err()));
+    new.definitions().import(&bytes, &settings).unwrap();
+    assert_eq!(new.definitions().current(&settings).encode(None), fixture());
 }
 
 const RULE: &str =
@@ -74,7 +86,7 @@ proptest! {
         let ((shared, settings), mut records) = (server(), fixture());
         let name = records.keys().nth(which.index(records.len())).unwrap().clone();
         *at.get_mut(records.get_mut(&name).unwrap()) = byte;
-        let result = shared.restore_system_records(&records, &settings);
+        let result = shared.definitions().restore(&records, &settings);
         prop_assert_eq!(result.is_ok(), shared.system.is_restored());
     }
 }

@@ -1,1 +1,155 @@
 //! Connects system records to the event loop.
+
+use crate::exec::commit_queue::CommitWaiter;
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::net::connection::Modes;
+use crate::runtime::core::Core;
+use crate::shared_state::SharedState;
+use crate::system::{self, Action, Context, RewriteError, SharedDefinitions, SystemRecordError};
+use auth::Users;
+use base::request::ReplyHandle;
+use base::slot_map::CoreId;
+use config::args::ServerArgs;
+use config::settings::Settings;
+use netio::{ConnId, Kernel};
+use shards::command::Command;
+use shards::system::Records;
+use shards::wal::{FeatureLevel, SharedLevel};
+use std::sync::Arc;
+
+impl<K: Kernel> Core<K> {
+    pub(crate) fn with_system<R>(&mut self, step: impl FnOnce(&mut Context<'_>) -> R) -> R {
+        let mut system = Context {
+            shared: self.shared.definitions(),
+            state: self.executor.shard_state(),
+            id: self.id,
+            now_ms: self.now.wall.0,
+            has_shard: self.transfer.is_available(),
+            is_wal_ready: self.shared.loading.is_over() && self.wal.exists() && !self.wal.is_closing(),
+            is_follower: self.member.is_passive(),
+            is_demoting: self.member.is_demoting(),
+            actions: Vec::new(),
+        };
+        let result = step(&mut system);
+        for action in system.actions {
+            match action {
+                Action::CommitUsers(lsn, users) => self.after_commit(lsn, CommitWaiter::Users(users)),
+                Action::Respond(to, handle) => self.send_response(to, handle, Box::new(ShardResponse::Done), self.executor.journal.last()),
+            }
+        }
+        result
+    }
+
+    /// Applies a query that announces new users or settings, and responds once the system records are durable.
+    pub(crate) fn apply_system_change(&mut self, from: CoreId, handle: ReplyHandle, query: &ShardQuery) {
+        // Log first: new settings may open a gap in the WAL.
+        let is_logged = self.with_system(|system| system.log_changes());
+        let response = self.answer_query(query);
+        let until = self.executor.take_depends();
+        if is_logged {
+            self.send_response(from, handle, Box::new(response), until.max(self.shared.system.last_lsn()));
+        } else {
+            self.shared.system.defer(from, handle);
+        }
+    }
+
+    /// Puts the restored definitions in force on this worker, and re-admits the clients that connected earlier under them.
+    pub(crate) fn adopt_system_records(&mut self) {
+        self.apply_settings(self.shared.settings.get(&self.executor.settings));
+        let clients = self.clients.iter().filter(|conn| conn.user.is_some() && !conn.modes.has(Modes::DOOR));
+        let (clients, users): (Vec<ConnId>, _) = (clients.map(|conn| conn.id).collect(), self.auth.users().clone());
+        for id in clients {
+            if self.protected_mode_rejects(id) {
+                self.close(id);
+            } else if let Some(conn) = self.connection(id) {
+                conn.reset_to_default_user(users.default_user().clone());
+                self.log_in_by_certificate(id);
+                self.admit_or_close(id);
+            }
+        }
+        if self.clients.pause().is_none() {
+            self.clients.end_pause();
+        }
+    }
+}
+
+impl SharedState {
+    #[inline]
+    pub(crate) fn definitions(&self) -> SharedDefinitions<'_> {
+        let SharedState { system: records, access, settings, catalog, .. } = self;
+        SharedDefinitions { records, access, settings, catalog, raft: self.replica_set.handle() }
+    }
+
+    /// Records the command line, so that `CONFIG REWRITE` knows which parts of the file it overrides.
+    pub fn set_arguments(&self, arguments: ServerArgs) {
+        self.system.set_arguments(arguments);
+    }
+
+    /// Notes that the `requirepass` of the configuration `loaded` has been applied.
+    pub fn set_configured_password(&self, loaded: &Settings) {
+        self.system.set_configured_password(loaded);
+    }
+
+    /// Notes that the namespaces of the configuration `loaded` have been applied.
+    pub fn set_configured_namespaces(&self, loaded: &Settings) {
+        self.system.set_configured_namespaces(loaded);
+    }
+
+    /// Serializes the system records for a hot restart. `None` if the data directory carries them.
+    pub fn export_system_records(&self) -> Option<Vec<u8>> {
+        self.definitions().export()
+    }
+
+    /// Restores the output of [`SharedState::export_system_records`]. Call it before clients are admitted.
+    ///
+    /// # Errors
+    /// If the records are incomplete or invalid.
+    pub fn import_system_records(&self, bytes: &[u8], settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
+        self.definitions().import(bytes, settings)
+    }
+}
+
+// FORWARDERS
+impl<K: Kernel> Core<K> {
+    pub(crate) fn owns_system_records(&self) -> bool {
+        system::is_owner(self.id, &self.executor.settings)
+    }
+
+    pub(crate) fn log_feature_level(&mut self, level: FeatureLevel) -> bool {
+        self.with_system(|system| system.log_feature_level(level))
+    }
+
+    pub(crate) fn flush_system_records(&mut self) {
+        self.with_system(|system| system.flush())
+    }
+
+    pub(crate) fn waits_for_users(&mut self, id: ConnId, command: &Command, is_short: bool) -> bool {
+        system::waits_for_users(command, self.clients.get(id).is_some_and(|conn| conn.is_gateway()), is_short)
+    }
+}
+
+impl SharedState {
+    pub(crate) fn feature_level(&self) -> FeatureLevel {
+        self.definitions().feature_level()
+    }
+
+    pub(crate) fn shared_level(&self) -> &SharedLevel {
+        self.definitions().shared_level()
+    }
+
+    pub(crate) fn committed_users(&self, settings: &Settings) -> Arc<Users> {
+        self.definitions().committed_users(settings)
+    }
+
+    pub(crate) fn restore_system_records(&self, stored: &Records, settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
+        self.definitions().restore(stored, settings)
+    }
+
+    pub(crate) fn follow_system_records(&self, stored: &Records, settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
+        self.definitions().follow(stored, settings)
+    }
+
+    pub(crate) fn note_config_rewrite(&self, running: &Settings, users: &Users) -> Result<(), RewriteError> {
+        self.system.note_config_rewrite(running, users)
+    }
+}
