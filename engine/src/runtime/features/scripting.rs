@@ -125,7 +125,8 @@ impl<K: Kernel> Core<K> {
     }
 
     pub(crate) fn load_script(&mut self, id: ConnId, text: &[u8]) -> Result<Digest, String> {
-        self.scripts.load(&self.shared, self.id, self.tenant_of(id), text)
+        let tenant = self.sessions().tenant_of(id);
+        self.scripts.load(&self.shared, self.id, tenant, text)
     }
 
     pub(crate) fn with_libraries(&mut self, show: impl FnOnce(&[(&[u8], &Library)])) {
