@@ -2,6 +2,8 @@
 
 #![allow(missing_docs)]
 
+pub(crate) mod in_capacity_forecast;
+pub(crate) mod in_forward;
 pub(crate) mod moved;
 
 pub use moved::{auth, clock, config, fault_injection, persistence, telemetry};

@@ -25,6 +25,7 @@ pub mod shared_state;
 mod shares;
 pub mod system;
 pub mod txn;
+mod watches;
 
 #[doc(hidden)]
 pub use compat::*;

@@ -7,12 +7,8 @@
 //! `<gateway socket>.route` does the same for any group of a sharded cluster. There, three bytes follow the handshake: `G` and a
 //! group's number, or `S` and a slot, as a big-endian `u16`.
 
-#[path = "../compat/cluster.rs"]
-mod compat;
-
-pub use compat::start;
-
 use super::Node;
+pub use crate::compat::in_forward::start;
 use config::gateway_socket::GatewaySocket;
 use replication::GroupId;
 use rustix::net::sockopt::socket_peercred;

@@ -15,10 +15,10 @@ use crate::psync::primary::{Handshake, SyncRequest};
 use crate::psync::replica::Release;
 use crate::pubsub::tracking::TrackingOptions;
 use crate::pubsub::{ChannelKind, Publication};
-use crate::runtime::core::Core;
+use crate::runtime::core::{Core, context};
 use crate::shared_state::SharedState;
 use crate::txn::multi::session::RunningExec;
-use crate::txn::watch::Watched;
+use crate::watches::Watched;
 use auth::{Caller, Users};
 use base::request::{DbKey, ReplyHandle, Request};
 use base::slot_map::{CoreId, SlotMap};
@@ -39,22 +39,24 @@ pub(crate) struct CommandContext<'a, K: Kernel> {
     conn: ConnId,
 }
 
-/// Exposes the methods of the same names that [`Core`] has, or its part at the path in brackets. With `conn`, the calling connection
-/// is passed as their first argument.
+/// Exposes the methods of the same names that [`Core`] has, or its part at the path in brackets, or the context that a `with_` method
+/// lends. With `conn`, the calling connection is passed as their first argument.
 macro_rules! forward {
-    ([$($part:tt)*] $($conn:ident)? {}) => {};
-    ([$($part:tt)*] $($conn:ident)? { fn $name:ident(&self $(, $arg:ident: $ty:ty)*) $(-> $result:ty)?; $($rest:tt)* }) => {
+    ($target:tt $($conn:ident)? {}) => {};
+    ($target:tt $($conn:ident)? { fn $name:ident(&self $(, $arg:ident: $ty:ty)*) $(-> $result:ty)?; $($rest:tt)* }) => {
         pub(crate) fn $name(&self $(, $arg: $ty)*) $(-> $result)? {
-            self.core$($part)*.$name($(self.$conn,)? $($arg),*)
+            forward!(@call self $target $name($(self.$conn,)? $($arg),*))
         }
-        forward!([$($part)*] $($conn)? { $($rest)* });
+        forward!($target $($conn)? { $($rest)* });
     };
-    ([$($part:tt)*] $($conn:ident)? { fn $name:ident(&mut self $(, $arg:ident: $ty:ty)*) $(-> $result:ty)?; $($rest:tt)* }) => {
+    ($target:tt $($conn:ident)? { fn $name:ident(&mut self $(, $arg:ident: $ty:ty)*) $(-> $result:ty)?; $($rest:tt)* }) => {
         pub(crate) fn $name(&mut self $(, $arg: $ty)*) $(-> $result)? {
-            self.core$($part)*.$name($(self.$conn,)? $($arg),*)
+            forward!(@call self $target $name($(self.$conn,)? $($arg),*))
         }
-        forward!([$($part)*] $($conn)? { $($rest)* });
+        forward!($target $($conn)? { $($rest)* });
     };
+    (@call $self:ident [$($part:tt)*] $name:ident $args:tt) => { $self.core$($part)*.$name $args };
+    (@call $self:ident $with:ident $name:ident $args:tt) => { $self.core.$with(|feature| feature.$name $args) };
 }
 
 impl<'a, K: Kernel> CommandContext<'a, K> {
@@ -133,7 +135,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
 
     /// Whether writes that need memory are refused in a namespace or, given `None`, in the whole server.
     pub(super) fn is_memory_full(&self, scope: Option<Db>) -> bool {
-        self.core.is_memory_full(scope)
+        self.core.executor.is_memory_full(&self.core.shared, scope)
     }
 
     /// The namespaces that refuse writes at their memory quota.
@@ -183,6 +185,42 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         self.core.promotions.add(handle, release);
     }
 
+    pub(super) fn has_remote_subscribers(&self, is_shard: bool, channel: &[u8]) -> bool {
+        self.core.shared.interest.has_remote_subscribers(self.core.id, &self.core.executor.shard, is_shard, channel)
+    }
+
+    /// Compiles the script or finds the function that `request` runs, and returns its flags.
+    pub(super) fn check_script(&mut self, request: &Request) -> Result<scripts::Flags, String> {
+        let Core { scripts, shared, id, .. } = self.core;
+        scripts.vm(shared, *id).check(&shared.scripts, request)
+    }
+
+    /// Shows the function libraries with their code.
+    pub(super) fn with_libraries(&mut self, show: impl FnOnce(&[(&[u8], &Library)])) {
+        let Core { scripts, shared, id, .. } = self.core;
+        show(&scripts.vm(shared, *id).libraries(&shared.scripts));
+    }
+
+    /// Moves the caller to `db`. Returns false if that namespace has its maximum of connections.
+    pub(super) fn enter_namespace(&mut self, db: Db) -> bool {
+        self.core.clients.get_mut(self.conn).is_some_and(|conn| conn.enter_namespace(&mut self.core.executor.quotas, db))
+    }
+
+    pub(super) fn leave_namespace(&mut self) {
+        if let Some(conn) = self.core.clients.get_mut(self.conn) {
+            conn.leave_namespace(&mut self.core.executor.quotas);
+        }
+    }
+
+    pub(super) fn migrate(&mut self, plan: Plan, keys: Vec<DbKey>, reply: &mut Reply<'_>) {
+        self.core.run_migration_step(self.conn, self.core.migrations.first_step(plan, keys), reply);
+    }
+
+    /// Records the time and the result of a command that ran on every shard.
+    pub(super) fn report_gathered(&mut self, request: &Request, ns: u64, has_failed: bool) {
+        context!(self.core).report_gathered(&self.core.clients, self.conn, request, ns, has_failed);
+    }
+
     /// Sends `query` to every core; `then` builds the reply. The connection runs nothing else meanwhile.
     pub(super) fn scatter(&mut self, query: ShardQuery, then: GatherCallback<K>) {
         let cores: Vec<CoreId> = self.slot_map().cores().collect();
@@ -197,21 +235,10 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
 
     // Operations on behalf of the calling connection.
     forward!([] conn {
-        fn report_gathered(&mut self, request: &Request, ns: u64, has_failed: bool);
-        fn take_replica_ack(&mut self, offset: u64);
-        fn admit_replica(&mut self, introduction: Handshake);
         fn wait_for_timeout(&mut self, until: MonotonicNs, reply: Vec<u8>);
         fn wait_for_members(&mut self, target: crate::replica_set::WaitTarget, until: MonotonicNs);
-        fn migrate(&mut self, plan: Plan, keys: Vec<DbKey>, reply: &mut Reply<'_>);
-        fn enter_namespace(&mut self, db: Db) -> bool;
-        fn leave_namespace(&mut self);
         fn load_script(&mut self, text: &[u8]) -> Result<Digest, String>;
         fn set_primary(&mut self, origin: Option<Origin>);
-        fn subscribe(&mut self, space: ChannelKind, name: &[u8]) -> usize;
-        fn unsubscribe(&mut self, space: ChannelKind, name: &[u8]) -> usize;
-        fn unsubscribe_all(&mut self);
-        fn stop_tracking(&mut self);
-        fn start_tracking(&mut self, caching: TrackingOptions);
         fn connection(&mut self) -> Option<&mut Connection>;
         fn begin_cross_shard(&mut self, request: Request);
         fn exec(&mut self, request: &Request, out: &mut Vec<u8>);
@@ -231,21 +258,35 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         fn node_address(&mut self, core: CoreId) -> (String, u16);
         fn audit_event(&mut self, what: Vec<String>, reply: &[u8]);
     });
+    forward!(with_pubsub conn {
+        fn subscribe(&mut self, space: ChannelKind, name: &[u8]) -> usize;
+        fn unsubscribe(&mut self, space: ChannelKind, name: &[u8]) -> usize;
+        fn unsubscribe_all(&mut self);
+        fn start_tracking(&mut self, caching: TrackingOptions);
+        fn stop_tracking(&mut self);
+    });
+    forward!(with_psync conn {
+        fn admit_replica(&mut self, introduction: Handshake);
+        fn on_replica_ack(&mut self, offset: u64);
+    });
     forward!([.commands] conn {
         fn set_gather_timeout(&mut self, until: MonotonicNs, reply: Vec<u8>);
         fn gather_of(&self) -> Option<ReplyHandle>;
     });
 
     // Operations on this core.
+    forward!(with_pubsub {
+        fn publish(&mut self, publication: Publication, handle: Option<ReplyHandle>) -> u64;
+    });
+    forward!(with_psync {
+        fn wait_for_replicas(&mut self, handle: ReplyHandle, replicas: u64);
+        fn request_sync(&mut self, request: SyncRequest);
+    });
     forward!([.sessions()] {
         fn is_token(&mut self, word: &[u8]) -> bool;
         fn protected_mode_rejects_origin(&mut self, origin: &str) -> bool;
     });
     forward!([] {
-        fn wait_for_replicas(&mut self, handle: ReplyHandle, replicas: u64);
-        fn request_sync(&mut self, request: SyncRequest);
-        fn publish(&mut self, publication: Publication, handle: Option<ReplyHandle>) -> u64;
-        fn has_remote_subscribers(&self, is_shard: bool, channel: &[u8]) -> bool;
         fn after_commit(&mut self, until: Lsn, waiter: CommitWaiter);
         fn now_ms(&self) -> u64;
         fn begin_stop(&mut self);
@@ -255,8 +296,6 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         fn knows_users(&self) -> bool;
         fn wait_for_snapshot(&mut self, handle: ReplyHandle, number: u64);
         fn flush_monitor_feed(&mut self);
-        fn with_libraries(&mut self, show: impl FnOnce(&[(&[u8], &Library)]));
-        fn check_script(&mut self, request: &Request) -> Result<scripts::Flags, String>;
         fn admit(&mut self, source: Source<'_>, request: &Request) -> Admission;
         fn watch_local_keys(&mut self, keys: &[DbKey]) -> Vec<Watched>;
         fn send_unwatch(&mut self, watched: Vec<Watched>);

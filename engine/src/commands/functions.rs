@@ -1,4 +1,4 @@
-//! The `FUNCTION` commands. `FCALL` runs like a script; see [`crate::scripting::host`].
+//! The `FUNCTION` commands. `FCALL` runs like a script; see [`crate::exec::script`].
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};

@@ -29,7 +29,7 @@ pub(super) fn replconf<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
         // The replica reports its offset and gets no reply.
         b"ack" => {
             if let Some(offset) = args.len().gt(&2).then(|| number::parse_u64(args.get(2))).flatten() {
-                ctx.take_replica_ack(offset);
+                ctx.on_replica_ack(offset);
             }
         }
         b"getack" => {}

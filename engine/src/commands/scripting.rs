@@ -1,4 +1,4 @@
-//! `EVAL`, `EVALSHA` and `SCRIPT`. Scripts run in [`crate::scripting::host`].
+//! `EVAL`, `EVALSHA` and `SCRIPT`. Scripts run in [`crate::exec::script`].
 
 use crate::commands::CommandContext;
 use crate::exec::admission::{Admission, Source};

@@ -86,7 +86,7 @@ fn query_groups<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: Request, pl
         let (args, mut out): (Vec<&[u8]>, _) = (request.args().iter_from(0).collect(), Vec::new());
         let merged = match plan.verb {
             Verb::Drop if !plan.deletes_documents => Ok(Partial::default()),
-            _ => fanout::collect(&network, &shared, &client, &plan, &args).await,
+            _ => fanout::collect(&network, &shared.groups, &client, &plan, &args).await,
         };
         if plan.verb == Verb::Drop && merged.is_ok() {
             return client.define(&network, request.proto, &args[..2]).await;

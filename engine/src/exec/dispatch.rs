@@ -15,6 +15,7 @@ use crate::pubsub::tracking::{TrackingClient, keys_read};
 use crate::runtime::core::{Core, context};
 use crate::txn::locks::Waiter;
 use crate::txn::multi::may_read_undeclared_keys;
+use crate::txn::multi::session::RunningExec;
 use crate::txn::scheduler::named_keys;
 use crate::txn::shard_transfer::BUSY;
 use base::request::{Departure, ForwardedRequest, Job, ReplyHandle, Request};
@@ -88,7 +89,7 @@ impl<K: Kernel> Core<K> {
                 self.executor.metrics.commands[usize::from(command)].rejected += 1;
             }
             self.executor.metrics.count_error(&reply);
-            self.mark_multi_aborted(id);
+            self.clients.mark_multi_aborted(id);
             match rejected.map(|command| properties_of(command).action) {
                 // Cluster clients look for these errors at the start of the reply.
                 Some(Action::Exec) if self.moves.is_restricted() && (reply.starts_with(b"-MOVED") || reply.starts_with(b"-TRYAGAIN")) => {
@@ -96,16 +97,17 @@ impl<K: Kernel> Core<K> {
                 }
                 Some(Action::Exec) => self.abort_multi(id, &mut reply),
                 // The gateway has already sent the remaining commands, and they must not run outside the transaction.
-                Some(Action::Multi) if self.connection(id).is_some_and(|conn| conn.is_gateway()) => self.begin_aborted_multi(id),
+                Some(Action::Multi) if self.connection(id).is_some_and(|conn| conn.is_gateway()) => self.clients.begin_aborted_multi(id),
                 _ => {}
             }
-        } else if self.queue_in_multi(id, &request, &mut Reply::new(&mut reply, request.proto)) {
+        } else if self.clients.queue_in_multi(id, &mut self.executor, &request, self.now.wall.0, &mut Reply::new(&mut reply, request.proto))
+        {
             // It runs with `EXEC`.
         } else {
             if self.monitors.is_active()
                 && let Some(conn) = self.clients.get(id)
             {
-                for shown in self.queued_by(id, &request).iter().chain([&request]) {
+                for shown in self.clients.queued_by(id, &request).iter().chain([&request]) {
                     self.monitors.record_client(&context!(self), conn, shown);
                 }
             }
@@ -117,7 +119,9 @@ impl<K: Kernel> Core<K> {
                     }
                     self.forward(id, to, request, hash, slot);
                 }
-                Route::CrossShard if may_read_undeclared_keys(&request) => self.begin_with_undeclared_keys(id, request, &mut reply),
+                Route::CrossShard if may_read_undeclared_keys(&request) => {
+                    self.begin_transaction(id, RunningExec::with_undeclared_keys(request), &mut reply)
+                }
                 Route::CrossShard => self.begin_cross_shard(id, request),
                 Route::Wait(to) => self.begin_wait(id, to, request, hash, slot),
                 Route::Everywhere => CommandContext::new(self, id).run_on_all_cores(request),
@@ -160,7 +164,7 @@ impl<K: Kernel> Core<K> {
             conn.queue_reply(until, &reply, taken);
             self.park_connection(id);
         }
-        self.end_reply(id);
+        self.clients.end_reply(id);
         if (self.executor.noticed.is_some() || span.is_some())
             && let Some(conn) = self.clients.get(id)
         {
@@ -185,10 +189,10 @@ impl<K: Kernel> Core<K> {
             self.forward(id, self.id, request, hash, slot);
             return Lsn(0);
         }
-        let is_tracked = self.is_tracked(id, &request);
+        let is_tracked = self.clients.is_tracked(id, &request);
         let until = self.execute(&request, hash, slot, reply);
         if is_tracked {
-            self.remember_keys(TrackingClient { core: self.id, conn: id }, &keys_read(&request));
+            self.with_pubsub(|pubsub| pubsub.remember_keys(TrackingClient { core: pubsub.id, conn: id }, &keys_read(&request)));
         }
         until
     }
@@ -220,9 +224,9 @@ impl<K: Kernel> Core<K> {
     /// Forwards a request to another core. The response fills the reserved reply slot.
     pub(crate) fn send_request(&mut self, handle: ReplyHandle, to: CoreId, request: Request, hash: u32, slot: Slot) {
         self.executor.metrics.hops += u64::from(to != self.id);
-        if self.is_tracked(handle.conn, &request) {
+        if self.clients.is_tracked(handle.conn, &request) {
             // The marker precedes the request on the same queue.
-            self.mark_tracked(to, handle);
+            self.with_pubsub(|pubsub| pubsub.mark_tracked(to, handle));
         }
         let Request { command, db, proto, no_touch, bytes, spans } = request;
         self.mesh.outbox(to, Channel::Ask).put_request(&bytes, &spans, |request, spans| ForwardedRequest {
@@ -320,7 +324,7 @@ impl<K: Kernel> Core<K> {
             MeshMessage::Apply(commit, pushes) => self.on_commit(*commit, pushes),
             MeshMessage::Settled { joint: txn_id, reply, .. } => self.on_committed(txn_id, from, reply),
             MeshMessage::Release(txn) => self.wake_waiters(txn),
-            MeshMessage::Part(txn) => self.on_part(txn),
+            MeshMessage::Part(txn) => self.schedule(txn.arrive(self.id, self.now_ms())),
             MeshMessage::PartReply(slot, range) => {
                 self.on_part_reply(from, slot, Ok(batch.expect("replies travel in batches").data(range)))
             }
@@ -336,19 +340,23 @@ impl<K: Kernel> Core<K> {
             MeshMessage::Question(handle, shard_query) => self.on_query(from, handle, &shard_query),
             MeshMessage::Finding(handle, shard_response) => self.on_response(handle, *shard_response),
             MeshMessage::Feed(lines) => self.monitors.deliver(&lines, &mut self.clients, &self.pubsub),
-            MeshMessage::Replica(note) => self.on_psync(from, *note),
-            MeshMessage::Publication(handle, publication) => self.on_publication(from, handle, &publication),
-            MeshMessage::Heard(handle, receivers) => self.on_receiver_count(handle, receivers),
-            MeshMessage::Tracked(handle) => self.take_tracked(from, handle),
-            MeshMessage::Cached(client, keys) => self.remember_keys(client, &keys),
-            MeshMessage::Listen(client, prefixes) => self.on_broadcast_prefixes(client, &prefixes),
-            MeshMessage::Stale(conn, keys, concern) => self.on_invalidation(conn, keys, concern),
-            MeshMessage::Redirected(conn, client, keys) => self.take_redirected(conn, client, keys),
-            MeshMessage::RedirectLost(conn) => self.take_redirect_lost(conn),
+            MeshMessage::Replica(note) => self.with_psync(|psync| psync.on_message(from, *note)),
+            MeshMessage::Publication(handle, publication) => self.with_pubsub(|pubsub| pubsub.on_publication(from, handle, &publication)),
+            MeshMessage::Heard(handle, receivers) => {
+                if let Some(reply) = self.pubsub.add_receivers(handle, receivers) {
+                    self.complete_reply(handle, &reply);
+                }
+            }
+            MeshMessage::Tracked(handle) => self.tracking.mark(from, handle),
+            MeshMessage::Cached(client, keys) => self.with_pubsub(|pubsub| pubsub.remember_keys(client, &keys)),
+            MeshMessage::Listen(client, prefixes) => self.with_pubsub(|pubsub| pubsub.on_broadcast_prefixes(client, &prefixes)),
+            MeshMessage::Stale(conn, keys, concern) => self.with_pubsub(|pubsub| pubsub.on_invalidation(conn, keys, concern)),
+            MeshMessage::Redirected(conn, client, keys) => self.with_pubsub(|pubsub| pubsub.on_redirected(conn, client, keys)),
+            MeshMessage::RedirectLost(conn) => self.with_pubsub(|pubsub| pubsub.on_redirect_lost(conn)),
             MeshMessage::ScriptQuery(query) => self.on_script_query(from, &query),
             MeshMessage::ScriptResponse(response) => self.scripts.on_response(*response),
             MeshMessage::TrimTracking => self.evict_tracked_keys(),
-            MeshMessage::Emptied => self.invalidate_all(),
+            MeshMessage::Emptied => self.with_pubsub(|pubsub| pubsub.invalidate_all()),
             MeshMessage::Relieve => self.evict_clients(),
         }
     }
@@ -440,7 +448,7 @@ impl<K: Kernel> Core<K> {
             return self.apply_system_change(from, handle, shard_query);
         }
         if let ShardQuery::Index(query) = shard_query {
-            return self.begin_index_query(from, handle, query);
+            return self.run_index_slice(|indexes| indexes.begin_query(from, handle, query));
         }
         let response = Box::new(self.answer_query(shard_query));
         let until = self.executor.take_depends();

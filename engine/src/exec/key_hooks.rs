@@ -3,6 +3,7 @@
 //! While there is an observer, the shard records modified keys (see `shards::modified_keys`). [`Core::run_key_hooks`] delivers
 //! them in order. It must be called after every command on this shard, and after expiry and eviction.
 
+use crate::exec::executor::Executor;
 use crate::pubsub::group::{KeyPush, PushGroup};
 use crate::pubsub::keyspace_events::KeyspaceEvent;
 use crate::pubsub::tracking::TrackingClient;
@@ -10,8 +11,8 @@ use crate::runtime::core::Core;
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
-use shards::events::Classes;
-use shards::modified_keys::Touch;
+use shards::events::{Classes, name_touches};
+use shards::modified_keys::{Rank, Touch};
 use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
@@ -60,7 +61,7 @@ impl<K: Kernel> Core<K> {
         self.executor.rank_touched(|key| (0, group.write_order.get(key).copied().unwrap_or(0)));
         let mut invalidations = Vec::new();
         let events = if self.executor.shard.has_touched() { self.deliver_changes(author, Some(&mut invalidations)) } else { Vec::new() };
-        self.deposit_part(group, invalidations, events);
+        self.with_pubsub(|pubsub| pubsub.deposit_part(group, invalidations, events));
         self.update_key_hooks();
         self.serve_blocked();
     }
@@ -85,13 +86,30 @@ impl<K: Kernel> Core<K> {
             self.watches.note(&self.executor.shard, touch, now);
             self.blocked.note(touch);
             if let Touch::Key(_, key, _) = touch {
-                self.flush_held_pushes(key);
+                if self.pubsub.has_held_pushes() {
+                    self.with_pubsub(|pubsub| pubsub.flush_held_pushes(key));
+                }
             }
         }
-        self.invalidate_key(&touched, author, held);
+        if !self.tracking.is_idle() {
+            self.with_pubsub(|pubsub| pubsub.invalidate_key(&touched, author, held));
+        }
         // Before blocked clients are served, since they may change what the transaction read.
         self.track_deferred_reads();
         self.executor.shard.recycle_touched(touched);
         events
+    }
+}
+
+impl Executor {
+    /// Ranks the shard's new key changes by their keys.
+    pub(crate) fn rank_touched(&mut self, rank: impl Fn(&[u8]) -> Rank) {
+        self.shard.rank_touched(|touch| if let Touch::Key(_, key, _) = touch { rank(key) } else { Rank::default() });
+    }
+
+    /// Creates events for the keys that the server itself has touched since the last command.
+    #[inline(never)]
+    pub(crate) fn name_events(&mut self) {
+        name_touches(None, self.shard.touched_lately(), |event| self.notices.push(event));
     }
 }

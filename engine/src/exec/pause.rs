@@ -21,7 +21,7 @@ impl<K: Kernel> Core<K> {
             return false;
         }
         if properties_of(request.command).action == Action::Exec {
-            let queued = self.queued_by(id, request);
+            let queued = self.clients.queued_by(id, request);
             return !queued.is_empty() && (!writes_only || queued.iter().any(|queued| self.may_write(queued)));
         }
         if writes_only { self.may_write(request) } else { route != Route::Engine || !is_pause_exempt(request) }
@@ -48,7 +48,11 @@ impl<K: Kernel> Core<K> {
     /// Whether a request may modify keys or propagate to replicas.
     fn may_write(&mut self, request: &Request) -> bool {
         let flags = COMMANDS_BY_NUMBER[usize::from(request.command)].flags;
-        if is_script(request) { !self.script_flags(request).no_writes } else { flags.has(Flags::WRITE) || flags.has(Flags::MAY_REPLICATE) }
+        if is_script(request) {
+            !self.scripts.flags(&self.shared, self.id, request).no_writes
+        } else {
+            flags.has(Flags::WRITE) || flags.has(Flags::MAY_REPLICATE)
+        }
     }
 }
 

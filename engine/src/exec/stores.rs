@@ -36,7 +36,7 @@ impl<K: Kernel> Core<K> {
                 due_ms.saturating_sub(self.now.wall.0).saturating_mul(1_000_000).saturating_sub(u64::from(self.now.wall_us_part) * 1000);
             MonotonicNs(self.now.monotonic.0.saturating_add(ns))
         });
-        let due = own.min(self.store_waiters_due());
+        let due = own.min(self.blocked.stores.due(self.executor.shard.stores(), || self.may_write_stores()));
         if due == NEVER || (self.transfer.is_available() && !self.is_loading()) { due } else { NEVER }
     }
 
@@ -44,7 +44,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn may_write_stores(&self) -> bool {
         let journal = &self.executor.journal;
         let wal_is_blocked = journal.refuses_all() || journal.is_full() || self.wal.is_closing();
-        self.is_leading() && !(wal_is_blocked || self.is_read_only() || self.is_draining() || self.clients.pause().is_some())
+        self.member.is_leading() && !(wal_is_blocked || self.is_read_only() || self.is_draining() || self.clients.pause().is_some())
     }
 }
 

@@ -16,11 +16,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(5);
 /// Merging more than this lets Raft run in between.
 const YIELD_BYTES: usize = 256 << 10;
 
-/// The server, as a fan-out task sees it.
-pub(crate) trait Server {
-    fn groups(&self) -> &Groups;
-}
-
 /// Why a fan-out failed. The text is the client's error reply.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FanoutError {
@@ -37,7 +32,7 @@ pub(crate) enum FanoutError {
 /// The merged result of all partitions. `args` is the client's request.
 pub(crate) async fn collect(
     network: &Network,
-    server: &impl Server,
+    groups: &Groups,
     client: &Client,
     plan: &Plan,
     args: &[&[u8]],
@@ -46,8 +41,7 @@ pub(crate) async fn collect(
     loop {
         let missing = !merged.partitions;
         let args = [args, &[Plan::PARTIAL.as_bytes(), &missing.0]].concat();
-        let replies =
-            join_all(groups_with_data(server.groups()).into_iter().map(|group| client.run(network, group, Proto::Resp2, &args))).await;
+        let replies = join_all(groups_with_data(groups).into_iter().map(|group| client.run(network, group, Proto::Resp2, &args))).await;
         let mut failure = None;
         for reply in replies {
             let is_large = reply.as_ref().is_ok_and(|bytes| bytes.len() > YIELD_BYTES);

@@ -2,11 +2,8 @@
 //!
 //! A background thread takes the samples, because a core must not block on an unresponsive disk.
 
-#[path = "../compat/memory.rs"]
-mod compat;
-
 use super::Server;
-pub use compat::watch;
+pub use crate::compat::in_capacity_forecast::watch;
 use config::settings::Settings;
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use crate::pubsub::tracking::{Concern, Invalidation, TrackingClient};
 use crate::txn::locks::{Commit, LockReply, LockRequest};
 use crate::txn::multi::{Outcome, Transaction};
 use crate::txn::one_hop::OneHopTxn;
-use crate::txn::watch::Watched;
+use crate::watches::Watched;
 use base::mesh::batch;
 use base::mesh::batch::Message;
 #[doc(hidden)]

@@ -7,7 +7,7 @@ use crate::namespaces::sweep::Erased;
 use crate::psync::primary::PrimaryStatus;
 use crate::pubsub::ChannelKind;
 use crate::pubsub::tracking::TrackingClient;
-use crate::txn::watch::Watched;
+use crate::watches::Watched;
 use base::request::{DbKey, ReplyHandle};
 use base::slot_map::CoreId;
 use config::settings::Settings;
@@ -379,7 +379,7 @@ impl DbStats {
 }
 
 /// Maximum channel name hashes that a core reports for deduplication across cores. Above it, the counts are summed.
-pub const LISTENED_MAX: usize = 4096;
+pub const LISTENED_MAX: usize = crate::pubsub::NAME_HASHES_MAX;
 
 /// One core's statistics.
 #[derive(Clone, Debug)]

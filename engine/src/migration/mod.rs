@@ -7,7 +7,7 @@
 mod pool;
 mod sender;
 
-use crate::txn::watch::Watched;
+use crate::watches::Watched;
 use base::request::{DbKey, ReplyHandle};
 use sender::Outcome;
 use shards::Db;

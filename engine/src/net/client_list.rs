@@ -28,7 +28,7 @@ impl<K: Kernel> Core<K> {
             }
             if conn.stalls.has(Stalls::JOINT) || conn.stalls.has(Stalls::WAIT) {
                 conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
-                self.leave_wait(id, UnblockReason::Gone);
+                self.with_waits(|waits| waits.leave(id, UnblockReason::Gone));
             } else {
                 self.close(id);
             }
@@ -39,7 +39,7 @@ impl<K: Kernel> Core<K> {
     /// Unblocks a local client, or returns the core that owns its wait.
     pub(crate) fn unblock_client(&mut self, client_id: u64, ending: UnblockReason) -> ShardResponse {
         let id = self.clients.iter().find(|conn| conn.client_id == client_id).map(|conn| conn.id);
-        match id.map(|id| self.end_early(id, ending)) {
+        match id.map(|id| self.with_waits(|waits| waits.end_early(id, ending))) {
             Some(Ended::DelegatedTo(at, handle)) => ShardResponse::Waits(at, handle),
             Some(Ended::Decided(ended)) => ShardResponse::Count(u64::from(ended)),
             None => ShardResponse::Count(0),

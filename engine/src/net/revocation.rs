@@ -18,7 +18,7 @@ impl<K: Kernel> Core<K> {
             let dropped = users.dropped_since(self.auth.users(), self.executor.settings.db_count);
             self.sessions().adopt_users(users).into_iter().for_each(|id| self.revoke(id));
             for db in dropped {
-                self.sessions().note_dropped(db).into_iter().for_each(|id| self.mark_multi_aborted(id));
+                self.sessions().note_dropped(db).into_iter().for_each(|id| self.clients.mark_multi_aborted(id));
             }
         }
         let has_new_keys = self.auth.update_jwt_epoch(self.executor.settings.jwt.epoch());
@@ -74,8 +74,8 @@ impl<K: Kernel> Core<K> {
         conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
         conn.log_out(default);
         // That command may be a `WAIT` without a timeout.
-        self.unsubscribe_all(id);
-        self.stop_tracking(id);
+        self.with_pubsub(|pubsub| pubsub.unsubscribe_all(id));
+        self.with_pubsub(|pubsub| pubsub.stop_tracking(id));
         self.monitors.remove(id, self.id, &self.shared);
     }
 }

@@ -186,7 +186,7 @@ impl<K: Kernel> Core<K> {
         let Some(conn) = self.connection(id) else { return };
         conn.ended = true;
         let has_runs = conn.queued;
-        self.leave_wait(id, UnblockReason::Gone);
+        self.with_waits(|waits| waits.leave(id, UnblockReason::Gone));
         // Requests already received, including those in this batch, still get replies.
         self.clients.mark_dirty(id);
         if !has_runs {
@@ -333,7 +333,7 @@ impl<K: Kernel> Core<K> {
             }
         }
         if conn.may_be_told() {
-            self.flush_subscriber(id);
+            self.with_pubsub(|pubsub| pubsub.flush_subscriber(id));
         }
         if self.connection(id).is_some_and(|conn| !conn.sending && conn.stalls.has(Stalls::OUTPUT)) {
             self.unstall(id, Stalls::OUTPUT);
@@ -373,8 +373,8 @@ impl<K: Kernel> Core<K> {
             return;
         }
         self.audit.abandon(&context!(self), id);
-        self.unsubscribe_all(id);
-        self.stop_tracking(id);
+        self.with_pubsub(|pubsub| pubsub.unsubscribe_all(id));
+        self.with_pubsub(|pubsub| pubsub.stop_tracking(id));
         if !self.traces.is_empty() {
             self.traces.forget(id);
         }
@@ -388,17 +388,19 @@ impl<K: Kernel> Core<K> {
             tls.close(&mut close_notify);
             let _ = self.kernel.send(id, &close_notify);
         }
-        self.give_back(closed.as_ref().map_or(0, |conn| conn.memory_bytes()));
+        if self.memory.release_client(closed.as_ref().map_or(0, |conn| conn.memory_bytes())) {
+            self.apply_memory_settings();
+        }
         if let Some(conn) = closed.as_ref().filter(|conn| conn.is_tenant()) {
             self.executor.quotas.leave(conn.db);
         }
         self.shared.publish_clients(self.id, self.clients.count());
         self.account_client(id);
         // Deregister before the descriptor can be reused.
-        self.forget_blocked(id, true);
+        self.with_waits(|waits| waits.forget(id, true));
         self.kernel.close(id);
         self.monitors.remove(id, self.id, &self.shared);
-        self.forget_replica(id);
+        self.with_psync(|psync| psync.forget(id));
         if let Some(multi) = closed.and_then(|conn| conn.multi) {
             self.drop_multi(*multi);
         }

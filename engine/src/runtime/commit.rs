@@ -58,11 +58,17 @@ impl<K: Kernel> Core<K> {
                     self.send_message(from, Channel::Answer, MeshMessage::Finding(handle, response))
                 }
                 CommitWaiter::Publication(handle, publication) => {
-                    self.publish(publication, handle);
+                    self.with_pubsub(|pubsub| pubsub.publish(publication, handle));
                 }
-                CommitWaiter::Notifications(None, pushes) => self.send_notifications(pushes),
-                CommitWaiter::Notifications(Some(group), pushes) => self.deposit_pushes(&group, Stage::Committed, pushes),
-                CommitWaiter::HeldPushes(keys) => self.flush_pushes_of(&keys),
+                CommitWaiter::Notifications(None, pushes) => self.with_pubsub(|pubsub| pubsub.send_notifications(pushes)),
+                CommitWaiter::Notifications(Some(group), pushes) => {
+                    self.with_pubsub(|pubsub| pubsub.deposit_pushes(&group, Stage::Committed, pushes))
+                }
+                CommitWaiter::HeldPushes(keys) => {
+                    if self.pubsub.has_held_pushes() {
+                        self.with_pubsub(|pubsub| pubsub.flush_pushes_of(&keys));
+                    }
+                }
                 CommitWaiter::Users(users) => self.shared.system.commit_users(users),
                 CommitWaiter::Libraries(library_version, sources) => self.shared.scripts.put_libraries(library_version, sources),
                 CommitWaiter::Part(conn_core, slot, output) => self.send_part_reply(conn_core, slot, &output),

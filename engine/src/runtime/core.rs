@@ -9,6 +9,7 @@ use crate::exec::engine_commands::EngineCommands;
 use crate::exec::executor::Executor;
 use crate::exec::monitor::Monitors;
 use crate::exec::pipeline::Batch;
+use crate::exec::script::LocalScripts;
 use crate::exec::traces::ActiveTraces;
 use crate::groups::GroupRequests;
 use crate::indexes::Indexes;
@@ -30,11 +31,10 @@ use crate::pubsub::tracking::TrackingTable;
 use crate::replica_set::Member;
 pub use crate::runtime::fatal::FatalError;
 use crate::scripting::functions::FunctionRegistry;
-use crate::scripting::host::LocalScripts;
 use crate::shared_state::SharedState;
 use crate::txn::Transactions;
 use crate::txn::shard_transfer::ShardTransfer;
-use crate::txn::watch::Watches;
+use crate::watches::Watches;
 use base::clock::entry::EntryClock;
 use base::request::Arrival;
 use base::slot_map::{CoreId, SlotMap};
@@ -305,7 +305,7 @@ impl<K: Kernel> Core<K> {
 
     /// Stops accepting clients and starts draining.
     pub(crate) fn begin_stop(&mut self) {
-        if !self.resign() {
+        if !(self.shared.has_failed() || self.member.resign(&self.shared.replica_set, self.now.monotonic)) {
             return;
         }
         self.listeners.stop(&mut self.kernel);
@@ -324,7 +324,7 @@ impl<K: Kernel> Core<K> {
         }
         self.clients.ids_where(is_client).into_iter().for_each(|id| self.close(id));
         // Clients are done. Now send replicas the rest of the stream.
-        if self.must_flush_to_replicas() && self.now.monotonic < until {
+        if self.replication.must_flush(self.id, &self.executor.effects, &mut self.clients, &*self.shared) && self.now.monotonic < until {
             return;
         }
         self.clients.ids_where(|_| true).into_iter().for_each(|id| self.close(id));

@@ -163,8 +163,12 @@ impl<K: Kernel> Core<K> {
         self.poll_stores();
         self.poll_indexes();
         self.poll_logins();
-        self.poll_migrations();
-        self.poll_promotions();
+        if !self.migrations.is_empty() {
+            self.advance_migrations();
+        }
+        if !self.promotions.is_empty() {
+            self.finish_promotions();
+        }
     }
 
     /// Passes this iteration's writes to replicas and the WAL, and advances a snapshot.
@@ -192,7 +196,7 @@ impl<K: Kernel> Core<K> {
     fn publish_messages(&mut self) {
         // Invalidations must be on their way before the write is acknowledged.
         self.broadcast_invalidations();
-        self.publish_write_admission();
+        self.txn.publish_write_admission(&self.executor, &self.transfer, &self.shared.write_admission);
         let arrival = self.executor.times_requests.then_some(Arrival { came_ns: self.iteration_start_ns, ..self.arrival });
         self.mesh.publish(&mut self.kernel, arrival);
         self.executor.metrics.mesh_messages += self.mesh.take_messages_sent();
@@ -205,7 +209,7 @@ impl<K: Kernel> Core<K> {
             || self.tracking.has_pending_broadcasts()
             || (self.may_expire_keys() && self.executor.metrics.wheel_backlog > 0)
             || self.mesh.has_work()
-            || self.has_replica_work()
+            || self.replication.has_work(&self.executor.effects, &self.executor.journal)
             || self.txn.has_suspended()
             || self.has_index_work()
             || self.executor.holds.needs_retry()
@@ -225,10 +229,10 @@ impl<K: Kernel> Core<K> {
             && let Some(deadline) = self.executor.shard.next_deadline()
         {
             // Sleep until the expiry millisecond starts. Waking earlier would find nothing due and spin.
-            let ms = deadline.0.saturating_sub(self.expiry_clock_ms());
+            let ms = deadline.0.saturating_sub(self.executor.holds.expiry_clock_ms(self.now_ms()));
             until_ns = until_ns.min(ms.saturating_mul(1_000_000).saturating_sub(u64::from(self.now.wall_us_part) * 1000));
         }
-        until_ns = until_ns.min(self.memory_wait_ns());
+        until_ns = until_ns.min(self.memory.wait_ns(&self.executor.shard, self.now.monotonic, || self.may_reclaim_memory()));
         if self.auth.is_verifying() || !self.migrations.is_empty() || !self.promotions.is_empty() {
             until_ns = until_ns.min(THREAD_POLL_NS);
         }
@@ -261,7 +265,9 @@ impl<K: Kernel> Core<K> {
 
     /// Catches up on the per-iteration shard work that was skipped while the shard was transferred.
     pub(crate) fn use_shard(&mut self) {
-        self.advance_moves();
+        if self.moves.has_work(&self.executor.shard) {
+            self.with_moves(|moves| moves.advance());
+        }
         self.poll_stores();
         self.poll_indexes();
         self.replicate();
@@ -293,7 +299,7 @@ impl<K: Kernel> Core<K> {
             && !self.executor.effects.awaits_listener()
             && self.transfer.is_available()
             && self.recovery.is_none()
-            && self.is_leading()
+            && self.member.is_leading()
             && !self.wal.is_closing()
     }
 
@@ -301,7 +307,8 @@ impl<K: Kernel> Core<K> {
     fn expire(&mut self) {
         let watched = self.executor.latency.is_on();
         let started_ns = if watched { self.kernel.stamp_ns() } else { 0 };
-        self.executor.metrics.wheel_backlog = self.executor.shard.tick(self.expiry_clock_ms(), WHEEL_BUDGET) as u64;
+        self.executor.metrics.wheel_backlog =
+            self.executor.shard.tick(self.executor.holds.expiry_clock_ms(self.now_ms()), WHEEL_BUDGET) as u64;
         if watched {
             let ns = self.kernel.stamp_ns().saturating_sub(started_ns);
             let now = self.now_ms();
@@ -333,10 +340,12 @@ impl<K: Kernel> Core<K> {
         self.poll_cluster();
         self.expire_gathers();
         self.check_transfer_timeout();
-        self.expire_held_pushes();
+        if self.pubsub.has_held_pushes() {
+            self.with_pubsub(|pubsub| pubsub.expire_held_pushes());
+        }
         if self.transfer.is_available() {
             self.share_memory();
-            self.share_quotas(elapsed_ns);
+            self.executor.quotas.share(&mut self.executor.shard, elapsed_ns, self.now.wall.0);
             self.update_memory_pressure(false);
             self.timers.key_stats_tick(&mut self.executor, self.now);
             if self.timers.history_last.is_outdated(self.now_ms()) {

@@ -2,6 +2,8 @@
 
 use crate::net::connection::{Modes, Stalls};
 use crate::runtime::core::{Core, Stop};
+use crate::runtime::features::member;
+use crate::system;
 use base::fault_injection::{Bug, planted};
 use base::request::{ReplyHandle, Request};
 use config::settings::Settings;
@@ -57,7 +59,11 @@ impl<K: Kernel> Core<K> {
     /// server.
     pub(crate) fn waits_for_load(&mut self, id: ConnId, request: &Request) -> bool {
         if let Some(recovery) = self.recovery.as_ref().filter(|recovery| !recovery.knows_users()) {
-            return self.waits_for_users(id, COMMANDS_BY_NUMBER[usize::from(request.command)], recovery.delays_requests());
+            return system::waits_for_users(
+                COMMANDS_BY_NUMBER[usize::from(request.command)],
+                self.clients.get(id).is_some_and(|conn| conn.is_gateway()),
+                recovery.delays_requests(),
+            );
         }
         let is_delayed = self.recovery.as_ref().is_some_and(Recovery::delays_requests)
             && !COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::LOADING)
@@ -88,7 +94,7 @@ impl<K: Kernel> Core<K> {
         let releases = delayed && !recovery.delays_requests();
         self.recovery = Some(recovery).filter(|_| !is_over);
         if is_over {
-            self.flush_system_records();
+            self.with_system(|system| system.flush());
         }
         if releases && self.clients.pause().is_none() {
             self.clients.end_pause();
@@ -122,7 +128,7 @@ impl<K: Kernel> Core<K> {
         self.poll_barriers();
         self.wal.flush(&mut persistence_context!(self));
         if self.member.is_member() {
-            self.request_confirmation();
+            self.member.request_confirmation(&self.shared.replica_set, self.id);
         }
         if planted(Bug::AckedBeforeSync) {
             self.release_committed();
@@ -141,7 +147,12 @@ impl<K: Kernel> Core<K> {
                 .min(self.groups.wait_ns(self.executor.journal.safe()))
         });
         let member_due = member.map(|ns| MonotonicNs(self.now.monotonic.0.saturating_add(ns)));
-        self.wal.due(&self.executor.journal).into_iter().chain(self.barrier_due()).chain(member_due).min()
+        self.wal
+            .due(&self.executor.journal)
+            .into_iter()
+            .chain(self.txn.barriers.due(&self.executor.journal, &self.shared.barrier, self.is_draining()))
+            .chain(member_due)
+            .min()
     }
 
     /// Closes the WAL once no core will append to it any more. Returns whether it is closed.
@@ -219,12 +230,12 @@ impl<K: Kernel> Core<K> {
 
     /// Publishes this core's unsaved work, and on core 0 starts a snapshot if one is due.
     pub(crate) fn snapshot_tick(&mut self) {
-        self.flush_system_records();
+        self.with_system(|system| system.flush());
         if self.knows_users() {
             // The client that changed them may have disconnected before the commit.
             self.refresh_users();
         }
-        self.replica_set_tick();
+        member!(self).log_expiry_tick();
         self.shared.publish_log(self.id, self.wal.written_bytes(), self.changes_unsaved());
         if let Some(snapshotter) = self.snapshotter.as_mut().filter(|_| self.member.is_steady()) {
             snapshotter.tick(&mut persistence_context!(self));

@@ -1,5 +1,6 @@
 //! Answers scatter-gather queries from this core's subsystems.
 
+use crate::exec::blocking::pin;
 use crate::exec::executor::Executor;
 use crate::mesh::scatter_gather::{CoreStats, DbStats, Population, ShardQuery, ShardResponse};
 use crate::namespaces::sweep::StoreErasure;
@@ -90,7 +91,7 @@ impl<K: Kernel> Core<K> {
                 return ShardResponse::Count(self.executor.shard.count_in_slot(*slot, now) as u64);
             }
             ShardQuery::Pin(request) => {
-                let pinned = self.pin(request);
+                let pinned = pin(&self.executor.shard, request, self.now_ms());
                 return ShardResponse::Pinned(self.id, pinned.args().iter_from(0).map(<[u8]>::to_vec).collect());
             }
             ShardQuery::ChangeLibraries(request) => return self.change_libraries(request),
@@ -140,7 +141,7 @@ impl<K: Kernel> Core<K> {
                 let found = self.clients.iter().find(|conn| conn.client_id == *client_id);
                 return ShardResponse::Client(found.map(|conn| conn.id));
             }
-            ShardQuery::Listen(client, prefixes) => self.on_broadcast_prefixes(*client, prefixes),
+            ShardQuery::Listen(client, prefixes) => self.with_pubsub(|pubsub| pubsub.on_broadcast_prefixes(*client, prefixes)),
             ShardQuery::Listened { space, pattern } => {
                 return ShardResponse::Keys(self.shared.interest.names(self.id, *space, pattern.as_deref()));
             }
@@ -213,7 +214,7 @@ impl<K: Kernel> Core<K> {
     /// Runs this shard's part of a whole-keyspace request.
     fn run_everywhere(&mut self, request: &Request, now: u64) -> ShardResponse {
         let (mut bytes, now) = (Vec::new(), self.merge_clock(now));
-        let ns = self.run_timed_part(request, false, now, &mut bytes);
+        let ns = self.runner().run_timed_part(request, false, now, &mut bytes);
         ShardResponse::Part { bytes, keys: self.executor.shard.len(request.db) as u64, ns }
     }
 

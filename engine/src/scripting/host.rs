@@ -2,7 +2,6 @@
 //!
 //! All cores share the cache, so `EVALSHA` works on any core.
 
-pub(crate) use crate::exec::script::{LocalScripts, ScriptScope};
 use crate::scripting::functions::Sources;
 use crate::scripting::libraries::SharedLibraries;
 use base::request::Request;

@@ -70,6 +70,11 @@ pub(super) fn begin_part(wal: &mut WalBuffer, tag: PartTag, now: u64) {
 }
 
 impl<K: Kernel> Core<K> {
+    /// See [`Barriers::are_settled`].
+    pub(crate) fn barriers_are_settled(&self) -> bool {
+        self.txn.barriers.are_settled(&self.executor.journal, &self.shared.barrier, self.is_draining())
+    }
+
     /// Reports this core's sync, and starts a barrier if one is due.
     pub(crate) fn poll_barriers(&mut self) {
         let synced = self.executor.journal.synced();

@@ -16,24 +16,15 @@ pub(crate) mod split;
 mod timing;
 pub mod watch;
 
-use crate::exec::admission::shard::{Demand, Owner};
 use crate::mesh::scatter_gather::Killed;
-use crate::runtime::core::{Core, context};
-use crate::scripting::host::{ScriptScope, is_function};
+use crate::scripting::host::is_function;
 use crate::txn::multi::Suspended;
 use crate::txn::scratch_shard::ScratchShard;
 use barrier::Barriers;
-use base::request::{DbKey, ReplyHandle, Request};
-use base::slot_map::CoreId;
+use base::request::{ReplyHandle, Request};
 use coordinator::CrossShardOp;
-use multi::session::{RunningExec, script_owner};
-use netio::{ConnId, Kernel, MonotonicNs};
-use one_hop::{OneHop, OneHopTxn};
-use shard_transfer::CoreShard;
-use shards::wal::Lsn;
-use shards::wire::Reply;
+use one_hop::OneHop;
 use std::collections::HashMap;
-use std::sync::Arc;
 use telemetry::metrics::CommandCount;
 
 /// The transactions that one core coordinates or has suspended.
@@ -116,90 +107,5 @@ impl Transactions {
     pub(crate) fn running_script(&self, now_ms: u64) -> Option<(Request, u64)> {
         let progress = self.suspended.iter().map(|suspended| &suspended.progress).find(|progress| progress.running().is_some())?;
         Some((progress.running()?.clone(), now_ms.saturating_sub(progress.now)))
-    }
-}
-
-// FORWARDERS
-impl<K: Kernel> Core<K> {
-    pub(crate) fn barriers_are_settled(&self) -> bool {
-        self.txn.barriers.are_settled(&self.executor.journal, &self.shared.barrier, self.is_draining())
-    }
-
-    pub(crate) fn barrier_due(&self) -> Option<MonotonicNs> {
-        self.txn.barriers.due(&self.executor.journal, &self.shared.barrier, self.is_draining())
-    }
-
-    pub(crate) fn publish_write_admission(&mut self) {
-        self.txn.publish_write_admission(&self.executor, &self.transfer, &self.shared.write_admission);
-    }
-
-    pub(crate) fn on_part(&mut self, txn: Arc<OneHopTxn>) {
-        self.schedule(txn.arrive(self.id, self.now_ms()));
-    }
-
-    pub(crate) fn expiry_clock_ms(&self) -> u64 {
-        self.executor.holds.expiry_clock_ms(self.now_ms())
-    }
-
-    pub(crate) fn reply_lsn(&mut self, keys: &[DbKey]) -> Lsn {
-        self.executor.reply_lsn(keys, self.now.wall.0)
-    }
-
-    pub(crate) fn run_timed_part(&mut self, request: &Request, is_counted: bool, now: u64, out: &mut Vec<u8>) -> u64 {
-        self.runner().run_timed_part(request, is_counted, now, out)
-    }
-
-    pub(crate) fn report_gathered(&mut self, id: ConnId, request: &Request, ns: u64, has_failed: bool) {
-        context!(self).report_gathered(&self.clients, id, request, ns, has_failed);
-    }
-
-    pub(crate) fn run_on_transferred(&mut self, request: &Request, shards: &mut [CoreShard], now: u64, granted: bool, out: &mut Vec<u8>) {
-        self.runner().run_on_transferred(request, shards, now, granted, out);
-    }
-
-    pub(crate) fn admit_on_shards<'r>(
-        &mut self,
-        request: &'r Request,
-        demand: impl Fn(&'r Request, Owner) -> Demand<'r>,
-        shards: &mut [CoreShard],
-        now: u64,
-    ) -> Result<(), &'static [u8]> {
-        self.executor.admit_on_shards(self.placement, request, demand, shards, now)
-    }
-
-    pub(crate) fn prepare_undo(&mut self, scope: &mut ScriptScope, shards: &mut [CoreShard], request: &Request, now: u64) -> bool {
-        self.executor.prepare_undo(&mut scope.undo, shards, request, now)
-    }
-
-    pub(crate) fn begin_with_undeclared_keys(&mut self, id: ConnId, request: Request, out: &mut Vec<u8>) {
-        self.begin_transaction(id, RunningExec::with_undeclared_keys(request), out);
-    }
-
-    pub(crate) fn queue_in_multi(&mut self, id: ConnId, request: &Request, reply: &mut Reply<'_>) -> bool {
-        self.clients.queue_in_multi(id, &mut self.executor, request, self.now.wall.0, reply)
-    }
-
-    pub(crate) fn queued_by(&self, id: ConnId, request: &Request) -> Vec<Request> {
-        self.clients.queued_by(id, request)
-    }
-
-    pub(crate) fn mark_multi_aborted(&mut self, id: ConnId) {
-        self.clients.mark_multi_aborted(id);
-    }
-
-    pub(crate) fn begin_aborted_multi(&mut self, id: ConnId) {
-        self.clients.begin_aborted_multi(id);
-    }
-
-    pub(crate) fn end_reply(&mut self, id: ConnId) {
-        self.clients.end_reply(id);
-    }
-
-    pub(crate) fn script_owner(&self, request: &Request) -> Option<CoreId> {
-        script_owner(request, self.placement)
-    }
-
-    pub(crate) fn script_pipeline(&self, id: ConnId) -> Option<CoreId> {
-        self.clients.script_pipeline(id)
     }
 }

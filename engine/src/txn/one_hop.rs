@@ -230,7 +230,8 @@ impl<K: Kernel> Core<K> {
         (txn.handle, txn.is_multi, txn.now, txn.barrier) = (handle, is_multi, self.now_ms(), OnceLock::new());
         txn.ordered_ms = OnceLock::new();
 
-        let is_grouped = txn.plan.cores().len() > 1 && self.may_cause_pushes(|| !txn.writers.is_empty());
+        let is_grouped =
+            txn.plan.cores().len() > 1 && self.shared.interest.may_cause_pushes(&self.executor.notices, || !txn.writers.is_empty());
         txn.pushes = is_grouped.then(|| PushGroup::new(txn.plan.cores().len(), Some((self.id, handle)), WriteOrder::new()));
         let cores = shared.plan.cores();
         let conn = self.clients.get_mut(id).expect("checked above");

@@ -34,7 +34,7 @@ impl<K: Kernel> Runner<'_, K> {
 impl<K: Kernel> Core<K> {
     #[inline]
     pub(crate) fn runner(&mut self) -> Runner<'_, K> {
-        let may_cause_pushes = self.may_cause_pushes(|| true);
+        let may_cause_pushes = self.shared.interest.may_cause_pushes(&self.executor.notices, || true);
         let Core { id, placement, kernel, executor, txn, shared, mesh, .. } = self;
         Runner { id: *id, placement: *placement, kernel, executor, txn, key_seed: shared.key_seed, may_cause_pushes, mesh }
     }

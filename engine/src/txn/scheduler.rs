@@ -105,7 +105,11 @@ impl<K: Kernel> Core<K> {
             Waiter::Query(from, handle, query) => self.on_query(from, handle, &query),
             Waiter::Barrier => self.txn.barriers.place(&mut self.executor.journal, &self.shared.barrier),
             Waiter::Replay(total) => self.apply_batches(total),
-            Waiter::Fence(token) => self.on_fence(token),
+            Waiter::Fence(token) => {
+                if self.moves.count_fence(token) && self.transfer.is_available() {
+                    self.with_moves(|moves| moves.advance());
+                }
+            }
         }
     }
 

@@ -236,7 +236,7 @@ impl<K: Kernel> Core<K> {
             self.use_shard();
         }
         for (from, note) in std::mem::take(&mut self.transfer.notes) {
-            self.on_psync(from, note);
+            self.with_psync(|psync| psync.on_message(from, note));
         }
         for (from, handle, query) in std::mem::take(&mut self.transfer.queries) {
             self.on_query(from, handle, &query);

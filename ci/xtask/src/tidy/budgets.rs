@@ -13,8 +13,8 @@ struct Budget {
 }
 
 const BUDGETS: [Budget; 4] = [
-    Budget { what: "subsystems in the largest import cycle of engine/src", measure: largest_cycle, max: 19 },
-    Budget { what: "functions that take `Core`", measure: core_functions, max: 680 },
+    Budget { what: "subsystems in the largest import cycle of engine/src", measure: largest_cycle, max: 8 },
+    Budget { what: "functions that take `Core`", measure: core_functions, max: 300 },
     Budget { what: "lines in engine/src", measure: engine_lines, max: 50_000 },
     Budget { what: "comment lines and test names with a word from `NONSTANDARD_WORDS`", measure: nonstandard_lines, max: 100 },
 ];

@@ -5,12 +5,12 @@ use super::scan::word_positions;
 use super::{File, Finding};
 
 /// Subsystems that any other may import, and that import none.
-const FOUNDATION: &[&str] = &["condition", "shares"];
+const FOUNDATION: &[&str] = &["condition", "shares", "watches"];
 
 /// Each feature, with the only subsystems that it may import besides the foundation.
 const FEATURES: &[(&str, &[&str])] = &[
-    ("cluster", &["groups", "replica_set"]),
-    ("groups", &["replica_set"]),
+    ("cluster", &["replica_set"]),
+    ("groups", &["replica_set", "system"]),
     ("indexes", &["groups"]),
     ("memory", &[]),
     ("migration", &[]),
@@ -31,6 +31,9 @@ const UNRESTRICTED: &[&str] = &["bin", "compat", "exec", "lib", "net", "runtime"
 
 pub(super) fn check(file: &File, found: &mut Vec<Finding>) {
     let Some(module) = file.path.strip_prefix("engine/src/").and_then(|path| path.strip_suffix(".rs")) else { return };
+    if module.ends_with("/tests") {
+        return;
+    }
     let subsystem = module.split('/').next().unwrap_or(module);
     let feature = FEATURES.iter().find(|(name, _)| *name == subsystem).map(|(_, imports)| *imports);
     let (allowed, advice) = match feature {

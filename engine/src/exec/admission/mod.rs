@@ -91,7 +91,7 @@ impl<K: Kernel> Rules<'_, K> {
         }
         let waits = core.waits_for_pause(conn, route, request)
             || core.waits_for_load(conn, request)
-            || (route != Route::Unresolved && core.waits_for_move(conn, request));
+            || (route != Route::Unresolved && core.moves.holds(&core.clients, conn, request));
         waits.then_some(Stalls::PAUSE)
     }
 
@@ -125,8 +125,10 @@ impl<K: Kernel> Rules<'_, K> {
     fn partition_error(&self) -> Option<Vec<u8>> {
         match self.source {
             Source::Client { route: Route::CrossSlot, .. } | Source::ScriptStart(_) => None,
-            Source::Client { conn, .. } => error(&self.core.partition_error(conn, self.request)?),
-            Source::Script { .. } => error(self.core.script_partition_error(self.request)?),
+            Source::Client { conn, .. } => {
+                error(&self.core.moves.partition_error(&self.core.shared, &self.core.clients, conn, self.request)?)
+            }
+            Source::Script { .. } => error(self.core.moves.script_error(&self.core.shared.moves, self.request)?),
         }
     }
 
@@ -201,7 +203,7 @@ impl<K: Kernel> Rules<'_, K> {
     fn writes(&self) -> bool {
         let is_write = |request: &Request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::WRITE);
         match self.source {
-            Source::Client { conn, .. } => is_write(self.request) || self.core.queued_by(conn, self.request).iter().any(is_write),
+            Source::Client { conn, .. } => is_write(self.request) || self.core.clients.queued_by(conn, self.request).iter().any(is_write),
             Source::ScriptStart(script) => script.declared && !script.no_writes,
             Source::Script { .. } => is_write(self.request),
         }

@@ -1,6 +1,6 @@
 //! Starts and ends the waits of this core's connections.
 
-use super::clients::{Action, Ended, WaitLocation, Waits};
+use super::clients::{Action, WaitLocation, Waits};
 use super::stores::append_caller;
 use super::{UnblockReason, only_carries_caller};
 use crate::exec::executor::held_key;
@@ -30,7 +30,7 @@ impl<K: Kernel> Core<K> {
                 Action::Send(to, step) => self.send_message(to, Channel::Ask, MeshMessage::Wait(step)),
                 Action::Push(to, step) => self.send_push(to, MeshMessage::Wait(step), 0),
                 Action::Reply(handle, reply) => self.complete_reply(handle, &reply),
-                Action::ReleasePushes(handle) => self.release_pushes(handle),
+                Action::ReleasePushes(handle) => self.pubsub.release_pushes(&mut self.clients, handle),
                 Action::Attempt(handle, request) => {
                     if let Some(error) = self.blocked.connections.get(&handle.conn).and_then(|blocked| blocked.denial.clone()) {
                         self.complete_reply(handle, &error);
@@ -73,8 +73,8 @@ impl<K: Kernel> Core<K> {
             None => self.with_waits(|waits| waits.begin_search(handle, request, placement, now)),
             Some(to) if to != self.id => self.send_request(handle, to, request, hash, slot),
             Some(_) => {
-                if self.is_tracked(id, &request) {
-                    self.mark_tracked(self.id, handle);
+                if self.clients.is_tracked(id, &request) {
+                    self.with_pubsub(|pubsub| pubsub.mark_tracked(pubsub.id, handle));
                 }
                 match held_key(request.command, request.args(), request.db, &self.executor.holds).map(Box::<[u8]>::from) {
                     Some(locked) => self.executor.holds.wait(request.db, &locked, Waiter::Own(handle, hash, slot, request)),
@@ -83,7 +83,7 @@ impl<K: Kernel> Core<K> {
             }
         }
         if self.is_draining() || self.connection(id).is_some_and(|conn| conn.ended) {
-            self.leave_wait(id, UnblockReason::Gone);
+            self.with_waits(|waits| waits.leave(id, UnblockReason::Gone));
         }
     }
 
@@ -105,7 +105,7 @@ impl<K: Kernel> Core<K> {
             core.begin_wait(id, to, Request { no_touch: request.no_touch, ..pinned }, hash, slot);
             // A move may have begun since the request was admitted.
             if !core.moves.admits(&request) {
-                core.retry_wait(id);
+                core.with_waits(|waits| waits.retry(id));
             }
         };
         match to {
@@ -130,12 +130,21 @@ impl<K: Kernel> Core<K> {
         if blocked.denial.as_deref() == Some(reply) {
             let call = blocked.request.clone();
             // Records it in `ACL LOG`.
-            self.denial(handle.conn, call.command, call.args());
+            self.sessions().denial(handle.conn, call.command, call.args());
             self.executor.metrics.commands[usize::from(call.command)].rejected += 1;
             self.executor.metrics.count_error(reply);
         }
-        self.forget_blocked(handle.conn, false);
+        self.with_waits(|waits| waits.forget(handle.conn, false));
         self.unstall(handle.conn, Stalls::WAIT);
+    }
+
+    pub(crate) fn end_forbidden_waits(&mut self) {
+        self.blocked.clients_where(|_| true).into_iter().for_each(|id| self.with_waits(|waits| waits.recheck(id)));
+    }
+
+    /// Unblocks all of this core's connections. Waits owned by other cores end asynchronously.
+    pub(crate) fn leave_all_waits(&mut self, ending: UnblockReason) {
+        self.blocked.clients_where(|_| true).into_iter().for_each(|id| self.with_waits(|waits| waits.leave(id, ending)));
     }
 }
 
@@ -143,45 +152,5 @@ impl<K: Kernel> Core<K> {
 pub(super) fn hold_pushes(clients: &mut Clients, handle: ReplyHandle) {
     if let Some(conn) = clients.get_mut(handle.conn) {
         conn.hold_pushes(handle.sequence);
-    }
-}
-
-// FORWARDERS
-impl<K: Kernel> Core<K> {
-    pub(crate) fn retry_wait(&mut self, id: ConnId) {
-        self.with_waits(|waits| waits.retry(id));
-    }
-
-    pub(crate) fn end_forbidden_waits(&mut self) {
-        self.blocked.clients_where(|_| true).into_iter().for_each(|id| self.with_waits(|waits| waits.recheck(id)));
-    }
-
-    pub(crate) fn has_attempted(&self, handle: ReplyHandle) -> bool {
-        self.blocked.has_attempted(handle)
-    }
-
-    pub(crate) fn is_over(&mut self, handle: ReplyHandle) -> bool {
-        self.blocked.is_over(handle)
-    }
-
-    pub(crate) fn continue_waiting(&mut self, handle: ReplyHandle, reply: &[u8]) -> bool {
-        self.with_waits(|waits| waits.continue_waiting(handle, reply))
-    }
-
-    pub(crate) fn forget_blocked(&mut self, id: ConnId, is_gone: bool) {
-        self.with_waits(|waits| waits.forget(id, is_gone));
-    }
-
-    pub(crate) fn leave_wait(&mut self, id: ConnId, ending: UnblockReason) {
-        self.with_waits(|waits| waits.leave(id, ending));
-    }
-
-    pub(crate) fn end_early(&mut self, id: ConnId, ending: UnblockReason) -> Ended {
-        self.with_waits(|waits| waits.end_early(id, ending))
-    }
-
-    /// Unblocks all of this core's connections. Waits owned by other cores end asynchronously.
-    pub(crate) fn leave_all_waits(&mut self, ending: UnblockReason) {
-        self.blocked.clients_where(|_| true).into_iter().for_each(|id| self.leave_wait(id, ending));
     }
 }

@@ -3,7 +3,7 @@
 use super::keys::Retry;
 use super::lifecycle::hold_pushes;
 use super::waitlist::{Client, WaitScope};
-use super::{Answer, UnblockReason, WaitStep, pin};
+use super::{Answer, UnblockReason, WaitStep};
 use crate::exec::commit_queue::CommitWaiter;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
@@ -11,7 +11,7 @@ use crate::pubsub::tracking::keys_read;
 use crate::runtime::core::{Core, context};
 use base::request::{DbKey, ReplyHandle, Request};
 use base::slot_map::CoreId;
-use netio::{Kernel, MonotonicNs};
+use netio::Kernel;
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wal::Lsn;
@@ -110,7 +110,7 @@ impl<K: Kernel> Core<K> {
             self.end_wait(client, UnblockReason::Timeout);
         }
         while let Some(id) = self.blocked.take_overdue_search(self.now.monotonic) {
-            self.end_early(id, UnblockReason::Timeout);
+            self.with_waits(|waits| waits.end_early(id, UnblockReason::Timeout));
         }
     }
 
@@ -161,21 +161,9 @@ impl<K: Kernel> Core<K> {
             metrics.count_failure(request.command, &reply);
             // A null reply reveals the write that emptied the key, so it must wait for that write.
             let keys: Vec<DbKey> = waiter.keys.iter().map(|key| (waiter.db, key.clone())).collect();
-            let until = if self.executor.journal.is_on() { self.reply_lsn(&keys) } else { Lsn(0) };
+            let until = if self.executor.journal.is_on() { self.executor.reply_lsn(&keys, self.now.wall.0) } else { Lsn(0) };
             self.answer(Answer { client, reply, until, served: None });
         }
         true
-    }
-}
-
-// FORWARDERS
-impl<K: Kernel> Core<K> {
-    pub(crate) fn pin(&self, request: &Request) -> Request {
-        pin(&self.executor.shard, request, self.now_ms())
-    }
-
-    #[inline]
-    pub(crate) fn store_waiters_due(&self) -> MonotonicNs {
-        self.blocked.stores.due(self.executor.shard.stores(), || self.may_write_stores())
     }
 }

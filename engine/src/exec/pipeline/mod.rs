@@ -7,6 +7,7 @@ use crate::mesh::channels::Channel;
 use crate::net::connection::{Modes, OUTPUT_BURST_BYTES, Stalls};
 use crate::net::read_buffer::ReadBuffer;
 use crate::runtime::core::Core;
+use crate::txn::multi::session::script_owner;
 use base::request::{ForwardedRequest, Job, ReplyHandle, Request};
 use base::slot_map::CoreId;
 use netio::{BufferId, ConnId, Kernel};
@@ -406,9 +407,9 @@ impl Batch {
     fn pipeline_scripts<K: Kernel>(&self, core: &mut Core<K>, run: &Run, next: &mut usize, output: &mut Vec<u8>) {
         while *next < run.requests.end
             && let ParsedRequest { route: Route::Engine, hash, slot, .. } = self.requests[*next]
-            && let Some(owner) = core.script_pipeline(run.conn)
+            && let Some(owner) = core.clients.script_pipeline(run.conn)
             && let request = self.request(core, run, *next)
-            && core.script_owner(&request) == Some(owner)
+            && script_owner(&request, core.placement) == Some(owner)
             && core.moves.admits(&request)
             && core.dispatch(run.conn, Route::Engine, request, (hash, slot), output).is_none()
         {

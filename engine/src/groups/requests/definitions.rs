@@ -3,6 +3,7 @@
 use super::{Action, Context, Effect, encoded};
 use crate::groups::control::{Pairs, Update, Version};
 use crate::groups::tasks::peers;
+use crate::system;
 use netio::{Kernel, MonotonicNs};
 use persistence::counter_floor;
 use persistence::records::cluster_map::{ClusterMap, GroupState, RECORDS, View};
@@ -102,9 +103,7 @@ impl<K: Kernel> Context<'_, K> {
     /// Replaces the system records whose names are selected, and returns the number of changes.
     fn replace_records(&mut self, records: Records, is_selected: fn(&[u8]) -> bool) -> u64 {
         let (stored, now) = (self.shard.system_records(), self.now.wall.0);
-        let mut changes: Vec<_> = stored.keys().filter(|name| !records.contains_key(*name)).map(|name| (name.clone(), None)).collect();
-        let written = records.into_iter().filter(|(name, value)| stored.get(name) != Some(value));
-        changes.extend(written.map(|(name, value)| (name, Some(value))));
+        let mut changes = system::difference(stored, records);
         changes.retain(|(name, _)| is_selected(name));
         for (name, value) in &changes {
             self.shard.store_system_record(name, value.as_deref());

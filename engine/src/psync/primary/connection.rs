@@ -234,7 +234,7 @@ impl<K: Kernel, C: Connections> Context<'_, K, C> {
     }
 
     /// `REPLCONF ACK`.
-    pub(crate) fn on_ack(&mut self, conn: ConnId, offset: u64) {
+    pub(crate) fn on_replica_ack(&mut self, conn: ConnId, offset: u64) {
         let home = self.id;
         let Some(replica) = self.replica(conn) else { return };
         let id = replica.id(home);

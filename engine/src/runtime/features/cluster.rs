@@ -1,6 +1,6 @@
 //! Connects the client view of a replica set to the event loop.
 
-use super::replica_set::member;
+use super::member;
 use crate::cluster::{ClusterState, ClusterView, Node, switch_message};
 use crate::groups;
 use crate::net::clients::Clients;
@@ -28,12 +28,13 @@ impl<K: Kernel> Core<K> {
         }
         let (replies, previous) = self.shared.cluster.poll(self.id, &status);
         for (handle, reply) in replies {
-            self.set_timeout_reply(handle, reply, true);
+            self.commands.set_timeout_reply(handle, reply, true);
         }
         let Some((previous, leader)) = previous.zip(status.leader()) else { return };
         let name = &self.executor.settings.sentinel_master_name;
         if self.id == CoreId(0) && !name.is_empty() {
-            self.publish_on_node(Publication::new(false, b"+switch-master", switch_message(name, &previous, leader).as_bytes()), None);
+            let switch = Publication::new(false, b"+switch-master", switch_message(name, &previous, leader).as_bytes());
+            self.with_pubsub(|pubsub| pubsub.publish_on_node(switch, None));
         }
         if previous.id == status.id {
             disconnect(&mut self.clients, expects_leader);
@@ -95,7 +96,6 @@ impl Node for Arc<SharedState> {
     }
 }
 
-// FORWARDERS
 impl SharedState {
     pub(crate) fn cluster_status(&self) -> Option<ClusterView> {
         ClusterView::of(&self.replica_set)

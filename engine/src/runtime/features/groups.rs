@@ -8,6 +8,7 @@ use crate::runtime::core::Core;
 use crate::shared_state::SharedState;
 use config::settings::Settings;
 use netio::Kernel;
+use persistence::raft_log::Changed;
 use replication::{GroupId, GroupRequest, Topology};
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::command::properties::Attribute;
@@ -52,10 +53,10 @@ impl<K: Kernel> Core<K> {
         }
         self.groups.release(&self.executor.journal, &*self.shared, self.placement);
         adopt_view(self);
-        if !self.is_leading() || !self.transfer.is_available() || self.is_loading() || self.wal.is_closing() {
+        if !self.member.is_leading() || !self.transfer.is_available() || self.is_loading() || self.wal.is_closing() {
             return;
         }
-        if self.groups.has_queued() && self.has_lease() {
+        if self.groups.has_queued() && self.member.has_lease(&self.shared.replica_set, self.now.monotonic) {
             self.groups.take_queued().into_iter().for_each(|request| self.on_group_request(request));
             adopt_view(self);
         }
@@ -93,15 +94,19 @@ impl<K: Kernel> Core<K> {
             Action::Assign { epoch, owners } => self.with_moves(|moves| moves.assign(epoch, &owners)).map(|()| CoreReply::encode(next, ())),
             Action::Holdings => self.with_moves(|moves| moves.holdings()).map(|holdings| CoreReply::encode(next, holdings)),
             Action::LogLevel(level) => {
-                let is_logged = self.owns_system_records() && self.log_feature_level(level);
+                let is_logged = self.owns_system_records() && self.with_system(|system| system.log_feature_level(level));
                 self.with_groups(|groups| groups.finish_upgrade(level, is_logged))
             }
             Action::PublishCopied { system_records, libraries } => {
-                self.publish_copied(system_records, libraries);
+                self.publish_changes(Changed { system_records, cluster_map: true, libraries, ..Changed::default() });
                 encoded(Ok(()))
             }
         };
         self.with_groups(|groups| groups.respond_when_committed(responder, outcome));
+    }
+
+    pub(crate) fn publish_stored_view(&mut self) {
+        groups::publish_stored_view(&self.shared, self.placement, &self.executor.shard).unwrap_or_else(|why| self.wal.fail(why));
     }
 }
 
@@ -139,15 +144,8 @@ impl SharedState {
     }
 }
 
-// FORWARDERS
 impl SharedState {
     pub(crate) fn group_topology(&self, group: GroupId) -> Arc<Topology> {
         self.topology(group)
-    }
-}
-
-impl<K: Kernel> Core<K> {
-    pub(crate) fn publish_stored_view(&mut self) {
-        groups::publish_stored_view(&self.shared, self.placement, &self.executor.shard).unwrap_or_else(|why| self.wal.fail(why));
     }
 }

@@ -1,17 +1,12 @@
 //! Connects the search indexes to the event loop.
 
 use crate::exec::executor::Executor;
-use crate::groups::Groups;
-use crate::indexes::{Context, IndexQuery, Response, Slice, fanout};
+use crate::indexes::{Context, Response, Slice};
 use crate::mesh::scatter_gather::ShardResponse;
 use crate::runtime::core::Core;
-use crate::shared_state::SharedState;
-use base::request::ReplyHandle;
-use base::slot_map::CoreId;
 use netio::Kernel;
 use search::Error;
 use shards::Db;
-use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
     /// Runs a step of the indexes, and then sends its responses.
@@ -81,16 +76,7 @@ impl<K: Kernel> Core<K> {
         });
         Ok(())
     }
-}
 
-impl fanout::Server for Arc<SharedState> {
-    fn groups(&self) -> &Groups {
-        &self.groups
-    }
-}
-
-// FORWARDERS
-impl<K: Kernel> Core<K> {
     #[inline]
     pub(crate) fn has_index_work(&self) -> bool {
         self.shared.catalog.version() != 0 && self.transfer.is_available() && self.indexes.has_work(&self.executor.shard)
@@ -101,9 +87,5 @@ impl<K: Kernel> Core<K> {
         if self.shared.catalog.version() != 0 {
             self.advance_indexes();
         }
-    }
-
-    pub(crate) fn begin_index_query(&mut self, from: CoreId, handle: ReplyHandle, query: &Arc<IndexQuery>) {
-        self.run_index_slice(|indexes| indexes.begin_query(from, handle, query));
     }
 }

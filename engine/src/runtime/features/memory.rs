@@ -1,7 +1,6 @@
 //! Connects the memory limit and defragmentation to the event loop.
 
 use crate::memory::capacity_forecast::CapacityForecast;
-use crate::memory::pressure::Scope;
 use crate::memory::{DefragSignals, MemoryUsage, Server};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
@@ -69,7 +68,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Whether background work may change the shard, and evictions can be logged.
-    fn may_reclaim_memory(&self) -> bool {
+    pub(crate) fn may_reclaim_memory(&self) -> bool {
         self.transfer.is_available()
             && !self.is_loading()
             && !self.wal.is_closing()
@@ -78,13 +77,13 @@ impl<K: Kernel> Core<K> {
             && self.member.is_steady()
     }
 
-    fn apply_memory_settings(&mut self) {
+    pub(crate) fn apply_memory_settings(&mut self) {
         if !self.transfer.is_available() {
             return;
         }
         let (now, overhead_bytes) = (self.now_ms(), self.memory.overhead_bytes);
         // A replica keeps what its primary keeps, and never evicts.
-        let max = if self.is_replica() { 0 } else { self.executor.settings.memory_bytes_max };
+        let max = if self.member.is_replica(&self.executor.settings) { 0 } else { self.executor.settings.memory_bytes_max };
         let (total, shard) = (self.publish_memory_usage(), &mut self.executor.shard);
         shard.share_limit(&self.shared.ledger, usize::from(self.id.0), (max > 0).then_some(max as usize), overhead_bytes, now);
         if !self.is_loading() {
@@ -92,18 +91,11 @@ impl<K: Kernel> Core<K> {
             self.memory.defrag.plan(shard, &self.executor.settings.defrag, &self.shared.defrag, total, self.now.monotonic);
         }
     }
-}
 
-// FORWARDERS
-impl<K: Kernel> Core<K> {
     pub(crate) fn update_memory_pressure(&mut self, is_urgent: bool) {
         if self.transfer.is_available() {
             self.executor.update_memory_pressure(self.id, &self.shared, &self.memory, self.now.monotonic, is_urgent);
         }
-    }
-
-    pub(crate) fn is_memory_full(&self, scope: Scope) -> bool {
-        self.executor.is_memory_full(&self.shared, scope)
     }
 
     /// Runs before and after the requests of an iteration.
@@ -124,17 +116,6 @@ impl<K: Kernel> Core<K> {
                 &self.kernel,
                 self.now.monotonic,
             );
-        }
-    }
-
-    #[inline]
-    pub(crate) fn memory_wait_ns(&self) -> u64 {
-        self.memory.wait_ns(&self.executor.shard, self.now.monotonic, || self.may_reclaim_memory())
-    }
-
-    pub(crate) fn give_back(&mut self, bytes: usize) {
-        if self.memory.release_client(bytes) {
-            self.apply_memory_settings();
         }
     }
 

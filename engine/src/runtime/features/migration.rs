@@ -3,13 +3,13 @@
 use crate::exec::engine_commands::OnGathered;
 use crate::exec::executor::held_key;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::migration::{Idle, Packed, Plan, Server, Step};
+use crate::migration::{Idle, Packed, Server, Step};
 use crate::net::connection::Stalls;
 use crate::runtime::core::Core;
 use crate::shared_state::SharedState;
 use crate::txn::locks::LockScope;
 use crate::txn::multi::session::watched_of;
-use crate::txn::watch::Watched;
+use crate::watches::Watched;
 use base::request::{DbKey, ReplyHandle, Request, TxnId};
 use base::slot_map::{CoreId, SlotMap};
 use netio::{ConnId, Kernel};
@@ -189,18 +189,4 @@ fn text_of(error: &[u8]) -> String {
 fn bulk_of(reply: &[u8]) -> Option<&[u8]> {
     let end = reply.iter().position(|byte| *byte == b'\n')?;
     if reply.first() != Some(&b'$') || reply.get(1) == Some(&b'-') { None } else { reply[end + 1..].strip_suffix(b"\r\n") }
-}
-
-// FORWARDERS
-impl<K: Kernel> Core<K> {
-    pub(crate) fn migrate(&mut self, id: ConnId, plan: Plan, keys: Vec<DbKey>, reply: &mut Reply<'_>) {
-        self.run_migration_step(id, self.migrations.first_step(plan, keys), reply);
-    }
-
-    #[inline]
-    pub(crate) fn poll_migrations(&mut self) {
-        if !self.migrations.is_empty() {
-            self.advance_migrations();
-        }
-    }
 }

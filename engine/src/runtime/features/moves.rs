@@ -7,14 +7,13 @@ use crate::net::clients::Clients;
 use crate::net::connection::{Connection, Modes, Stalls};
 use crate::runtime::core::Core;
 use crate::txn::locks::Waiter;
-use base::request::{ReplyHandle, Request};
+use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use replication::GroupRequest;
 use shards::command::properties::{Action, NamespaceAction, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Handler, Keys};
 use shards::{Eviction, PartitionId, Slot};
-use std::borrow::Cow;
 
 /// Each evicts up to 128 keys, so these make room for a chunk of the smallest records.
 const EVICTION_SLICES_MAX: usize = 64;
@@ -26,7 +25,7 @@ impl<K: Kernel> Core<K> {
         let mut context = Context {
             is_following: self.member.is_following(),
             is_stopping: self.is_draining(),
-            may_log: self.is_leading() && !self.is_draining() && !self.wal.is_closing(),
+            may_log: self.member.is_leading() && !self.is_draining() && !self.wal.is_closing(),
             state: &mut self.moves,
             shared: &self.shared.moves,
             groups: &self.shared.groups,
@@ -49,8 +48,8 @@ impl<K: Kernel> Core<K> {
                 moves::Action::Invalidate(partition) => {
                     let is_affected = |key: &[u8]| PartitionId::of(Slot::of(key)) == partition;
                     self.watches.invalidate(is_affected);
-                    self.invalidate_matching(is_affected);
-                    self.invalidate_broadcast_clients();
+                    self.with_pubsub(|pubsub| pubsub.invalidate_matching(is_affected));
+                    self.with_pubsub(|pubsub| pubsub.invalidate_broadcast_clients());
                 }
                 moves::Action::Broadcast(message) => {
                     self.placement.cores().for_each(|core| self.mesh.put(core, Channel::Ask, MeshMessage::Move(message)));
@@ -70,7 +69,7 @@ impl<K: Kernel> Core<K> {
         // Sends the blocked clients that the gate would not admit through it again. Returns whether there were any.
         let retry_unserved_waits = |core: &mut Self| {
             let unserved = core.blocked.clients_where(|request| !core.moves.admits(request));
-            unserved.iter().for_each(|id| core.retry_wait(*id));
+            unserved.iter().for_each(|id| core.with_waits(|waits| waits.retry(*id)));
             !unserved.is_empty()
         };
         if self.transfer.is_available() && self.moves.has_work(&self.executor.shard) {
@@ -78,7 +77,7 @@ impl<K: Kernel> Core<K> {
         }
         if let Some(change) = self.moves.poll_gate(&self.shared.moves, &self.shared.groups, self.now.monotonic) {
             if change.is_newly_fenced {
-                self.invalidate_all();
+                self.with_pubsub(|pubsub| pubsub.invalidate_all());
             }
             if change.affects_admission {
                 retry_unserved_waits(self);
@@ -124,6 +123,14 @@ impl<K: Kernel> Core<K> {
     pub fn serves_partition(&self, partition: PartitionId) -> bool {
         !self.groups.awaits_map() && self.moves.serves_partition(partition)
     }
+
+    pub(crate) fn on_move_message(&mut self, from: CoreId, message: MoveMessage) {
+        match message {
+            MoveMessage::Wake => {}
+            MoveMessage::Drain(token) => self.moves.begin_drain(from, token),
+            MoveMessage::Fence(token) => self.schedule(Waiter::Fence(token)),
+        }
+    }
 }
 
 impl Sessions for Clients {
@@ -154,47 +161,4 @@ fn is_idle_wait(conn: &Connection, sequence: u32) -> bool {
     // Such a command stalls its connection, so no reply is reserved after it.
     (conn.stalls.has(Stalls::WAIT) || (conn.stalls.has(Stalls::JOINT) && conn.last_command.is_some_and(uses_no_keys)))
         && !conn.is_owed_since(sequence.wrapping_add(1))
-}
-
-// FORWARDERS
-impl<K: Kernel> Core<K> {
-    pub(crate) fn advance_moves(&mut self) {
-        if self.moves.has_work(&self.executor.shard) {
-            self.with_moves(|moves| moves.advance());
-        }
-    }
-
-    pub(crate) fn reset_moves(&mut self, is_promoted: bool) {
-        self.with_moves(|moves| moves.reset(is_promoted));
-    }
-
-    pub(crate) fn on_move_message(&mut self, from: CoreId, message: MoveMessage) {
-        match message {
-            MoveMessage::Wake => {}
-            MoveMessage::Drain(token) => self.moves.begin_drain(from, token),
-            MoveMessage::Fence(token) => self.schedule(Waiter::Fence(token)),
-        }
-    }
-
-    pub(crate) fn on_fence(&mut self, token: u64) {
-        if self.moves.count_fence(token) && self.transfer.is_available() {
-            self.with_moves(|moves| moves.advance());
-        }
-    }
-
-    pub(crate) fn waits_for_move(&mut self, id: ConnId, request: &Request) -> bool {
-        self.moves.holds(&self.clients, id, request)
-    }
-
-    pub(crate) fn partition_error(&self, id: ConnId, request: &Request) -> Option<Cow<'static, str>> {
-        self.moves.partition_error(&self.shared, &self.clients, id, request)
-    }
-
-    pub(crate) fn leader_redirect(&self, id: ConnId, request: &Request) -> Option<Cow<'static, str>> {
-        self.moves.leader_redirect(&self.shared, &self.clients, id, request)
-    }
-
-    pub(crate) fn script_partition_error(&self, request: &Request) -> Option<&'static str> {
-        self.moves.script_error(&self.shared.moves, request)
-    }
 }

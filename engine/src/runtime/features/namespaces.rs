@@ -5,7 +5,7 @@ use crate::namespaces::sweep::{Erased, StoreErasure, StoresErased};
 use crate::net::connection::Stalls;
 use crate::runtime::core::Core;
 use base::request::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::Db;
 use shards::command::properties::{Action, NamespaceAction, properties_of};
 use shards::command::table::find_full;
@@ -45,12 +45,12 @@ impl<K: Kernel> Core<K> {
     /// Applies the current namespace limits.
     pub(crate) fn limit_namespaces(&mut self) {
         let settings = self.executor.settings.clone();
-        let is_replica = self.is_replica();
+        let is_replica = self.member.is_replica(&self.executor.settings);
         let clients = |db: Db| self.clients.iter().filter(|conn| conn.db == db && conn.is_tenant()).count() as u64;
         let free = self.executor.quotas.configure(&settings.namespaces.quotas(is_replica), clients);
         self.executor.quotas.set_rules(!is_replica && settings.namespaces.iter().any(|namespace| namespace.rules_writes()));
         free.into_iter().for_each(|id| self.unstall(id, Stalls::RATE));
-        self.share_quotas(0);
+        self.executor.quotas.share(&mut self.executor.shard, 0, self.now.wall.0);
         self.update_memory_pressure(true);
     }
 
@@ -106,28 +106,11 @@ impl<K: Kernel> Core<K> {
             }
         }
     }
-}
-
-// FORWARDERS
-impl<K: Kernel> Core<K> {
-    pub(crate) fn share_quotas(&mut self, elapsed_ns: u64) {
-        self.executor.quotas.share(&mut self.executor.shard, elapsed_ns, self.now.wall.0);
-    }
 
     /// Resumes throttled connections whose namespace has rate budget again.
     pub(crate) fn resume_throttled(&mut self) {
         if self.executor.quotas.due().is_some_and(|due| due <= self.now.monotonic) {
             self.executor.quotas.call(self.now.monotonic).into_iter().for_each(|id| self.unstall(id, Stalls::RATE));
         }
-    }
-
-    pub(crate) fn leave_namespace(&mut self, id: ConnId) {
-        if let Some(conn) = self.clients.get_mut(id) {
-            conn.leave_namespace(&mut self.executor.quotas);
-        }
-    }
-
-    pub(crate) fn enter_namespace(&mut self, id: ConnId, db: Db) -> bool {
-        self.clients.get_mut(id).is_some_and(|conn| conn.enter_namespace(&mut self.executor.quotas, db))
     }
 }

@@ -7,12 +7,12 @@ use crate::mesh::message::MeshMessage;
 use crate::mesh::scatter_gather::ShardQuery;
 use crate::net::clients::Clients;
 use crate::net::connection::Modes;
-use crate::psync::primary::{Action, Connections, Context, Handshake, PsyncMessage, Queues, SharedShutdown, Socket, SyncRequest};
+use crate::psync::primary::{Action, Connections, Context, PsyncMessage, Queues, SharedShutdown, Socket};
 use crate::psync::replica::state::{READ_ONLY, ReadRestriction};
 use crate::psync::replica::{ReplicaControl, Server};
 use crate::runtime::core::Core;
 use crate::shared_state::SharedState;
-use base::request::{ReplyHandle, Request};
+use base::request::Request;
 use base::slot_map::CoreId;
 use config::settings::{Origin, Settings};
 use netio::{ConnId, Kernel, Wake};
@@ -51,7 +51,7 @@ impl<K: Kernel> Core<K> {
                 Action::Close(conn) => self.close(conn),
                 Action::Defer(from, message) => self.transfer.defer_psync_message(from, message),
                 Action::ReportReplicas { handle, replicas, is_enough } => {
-                    self.set_timeout_reply(handle, format!(":{replicas}\r\n").into_bytes(), is_enough);
+                    self.commands.set_timeout_reply(handle, format!(":{replicas}\r\n").into_bytes(), is_enough);
                 }
             }
         }
@@ -60,7 +60,7 @@ impl<K: Kernel> Core<K> {
     /// The periodic replication tick, ten times per second.
     pub(crate) fn replica_tick(&mut self) {
         if let Some(in_sync) = self.replication.tick(self.now.monotonic, &self.executor.settings) {
-            self.shared.publish_replicas(self.id, in_sync + self.responsive_members());
+            self.shared.publish_replicas(self.id, in_sync + self.shared.replica_set.responsive_members(&self.executor.settings));
         }
         self.with_psync(|psync| psync.check_replicas());
         for handle in self.replication.take_waits(|handle| !self.commands.is_gathering(handle)) {
@@ -82,12 +82,12 @@ impl<K: Kernel> Core<K> {
         }
         self.executor.settings.origin.as_ref()?;
         let writes = |request: &Request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::WRITE);
-        if self.is_read_only() && (writes(request) || self.queued_by(id, request).iter().any(writes)) {
+        if self.is_read_only() && (writes(request) || self.clients.queued_by(id, request).iter().any(writes)) {
             return Some(READ_ONLY.into());
         }
         let restriction = self.read_restriction()?;
         let hides = |request: &Request| restriction.hides(COMMANDS_BY_NUMBER[usize::from(request.command)]);
-        (hides(request) || self.queued_by(id, request).iter().any(hides)).then(|| restriction.text().into())
+        (hides(request) || self.clients.queued_by(id, request).iter().any(hides)).then(|| restriction.text().into())
     }
 
     /// Applies a change of primary. Call before `settings` take effect.
@@ -134,6 +134,23 @@ impl<K: Kernel> Core<K> {
         let change = |now: &Arc<Settings>| Ok::<_, Infallible>(Arc::new(Settings { origin, ..Settings::clone(now) }));
         let Ok(settings) = self.shared.settings.change(&self.executor.settings, change);
         self.scatter(id, ShardQuery::Settings(settings), Box::new(|_, _, _, reply| reply.ok()));
+    }
+
+    #[inline]
+    pub(crate) fn replicate(&mut self) {
+        if self.replication.needs_poll(&self.executor.effects, self.now.monotonic) {
+            self.with_psync(|psync| psync.poll());
+        }
+    }
+
+    #[inline]
+    pub(crate) fn lacks_replicas(&self) -> bool {
+        self.executor.settings.replicas_min > 0 && self.shared.replicas_following() < u64::from(self.executor.settings.replicas_min)
+    }
+
+    #[inline]
+    pub(crate) fn read_restriction(&self) -> Option<ReadRestriction> {
+        ReadRestriction::of(&self.executor.settings, &self.shared.following, self.member.is_gated())
     }
 }
 
@@ -206,69 +223,5 @@ impl Server for SharedState {
 
     fn all_follow(&self) -> bool {
         SharedState::all_follow(self)
-    }
-}
-
-// FORWARDERS
-impl<K: Kernel> Core<K> {
-    #[inline]
-    pub(crate) fn replicate(&mut self) {
-        if self.replication.needs_poll(&self.executor.effects, self.now.monotonic) {
-            self.with_psync(|psync| psync.poll());
-        }
-    }
-
-    #[inline]
-    pub(crate) fn poll_promotions(&mut self) {
-        if !self.promotions.is_empty() {
-            self.finish_promotions();
-        }
-    }
-
-    #[inline]
-    pub(crate) fn has_replica_work(&self) -> bool {
-        self.replication.has_work(&self.executor.effects, &self.executor.journal)
-    }
-
-    #[inline]
-    pub(crate) fn lacks_replicas(&self) -> bool {
-        self.executor.settings.replicas_min > 0 && self.shared.replicas_following() < u64::from(self.executor.settings.replicas_min)
-    }
-
-    #[inline]
-    pub(crate) fn read_restriction(&self) -> Option<ReadRestriction> {
-        ReadRestriction::of(&self.executor.settings, &self.shared.following, self.member.is_gated())
-    }
-
-    pub(crate) fn must_flush_to_replicas(&mut self) -> bool {
-        self.replication.must_flush(self.id, &self.executor.effects, &mut self.clients, &*self.shared)
-    }
-
-    pub(crate) fn on_psync(&mut self, from: CoreId, message: PsyncMessage) {
-        self.with_psync(|psync| psync.on_message(from, message));
-    }
-
-    pub(crate) fn wait_for_replicas(&mut self, handle: ReplyHandle, replicas: u64) {
-        self.with_psync(|psync| psync.wait_for_replicas(handle, replicas));
-    }
-
-    pub(crate) fn request_sync(&mut self, request: SyncRequest) {
-        self.with_psync(|psync| psync.request_sync(request));
-    }
-
-    pub(crate) fn admit_replica(&mut self, conn: ConnId, handshake: Handshake) {
-        self.with_psync(|psync| psync.admit_replica(conn, handshake));
-    }
-
-    pub(crate) fn take_replica_ack(&mut self, conn: ConnId, offset: u64) {
-        self.with_psync(|psync| psync.on_ack(conn, offset));
-    }
-
-    pub(crate) fn forget_replica(&mut self, conn: ConnId) {
-        self.with_psync(|psync| psync.forget(conn));
-    }
-
-    pub(crate) fn cancel_share(&mut self) {
-        self.with_psync(|psync| psync.cancel_full_sync());
     }
 }

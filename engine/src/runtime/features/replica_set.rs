@@ -39,7 +39,7 @@ macro_rules! member {
         }
     };
 }
-pub(super) use member;
+pub(crate) use member;
 
 impl<K: Kernel> Core<K> {
     /// Runs after this iteration's input has arrived and before any of it executes.
@@ -58,7 +58,7 @@ impl<K: Kernel> Core<K> {
                         self.complete_reply(handle, b"");
                     }
                 }
-                Event::Broadcast(message) => self.on_peer_publication(&message),
+                Event::Broadcast(message) => self.with_pubsub(|pubsub| pubsub.on_peer_publication(&message)),
                 Event::GroupRequest(request) => self.groups.push(request),
                 Event::StatusChanged => self.poll_cluster(),
                 other => member!(self).receive(other),
@@ -88,7 +88,7 @@ impl<K: Kernel> Core<K> {
             held.into_iter().for_each(|id| self.unstall(id, Stalls::PAUSE));
         }
         for (handle, reply, is_met) in self.member.poll_waits(self.shared.replica_set.raft(), |handle| self.commands.is_gathering(handle)) {
-            self.set_timeout_reply(handle, reply, is_met);
+            self.commands.set_timeout_reply(handle, reply, is_met);
         }
     }
 
@@ -142,7 +142,7 @@ impl<K: Kernel> Core<K> {
             Step::ResumeWork => {
                 self.executor.journal.log_clock(self.now.wall.0);
                 self.executor.shard.resume_stores();
-                self.reset_moves(true);
+                self.with_moves(|moves| moves.reset(true));
                 self.replication.invalidate_backlog();
                 let (configured, group) = (self.member.startup_settings().clone(), self.shared.groups.view().map(|view| view.own));
                 if self.with_system(|system| system.log_rescue_user(&configured, group)) {
@@ -152,7 +152,7 @@ impl<K: Kernel> Core<K> {
             }
             Step::Lead => {
                 member!(self).lead();
-                self.flush_system_records();
+                self.with_system(|system| system.flush());
             }
             Step::Commit => {
                 if self.transfer.is_available() {
@@ -195,7 +195,7 @@ impl<K: Kernel> Core<K> {
             }
             Step::Follow => member!(self).follow(),
             Step::BeginLoad => {
-                self.cancel_share();
+                self.with_psync(|psync| psync.cancel_full_sync());
                 member!(self).begin_load(self.shared.clone());
             }
             Step::Load => {
@@ -249,7 +249,7 @@ impl<K: Kernel> Core<K> {
     /// Puts replayed or copied users, namespaces, settings, functions and the cluster map in force.
     pub(crate) fn publish_changes(&mut self, changed: Changed) {
         if changed.databases {
-            self.invalidate_all();
+            self.with_pubsub(|pubsub| pubsub.invalidate_all());
         }
         if changed.clock {
             self.shared.snapshots.request_compaction();
@@ -287,21 +287,24 @@ impl<K: Kernel> Core<K> {
         if !self.member.may_hold() {
             return false;
         }
-        let queued = self.queued_by(id, request);
+        let queued = self.clients.queued_by(id, request);
         let Some(conn) = self.clients.get_mut(id).filter(|conn| conn.authenticated) else { return false };
         self.member.holds(&client(conn, queued), request, || conn.reserve_reply())
     }
 
     /// The error for a request that this member may not run.
     pub(crate) fn member_error(&mut self, id: ConnId, request: &Request) -> Option<Cow<'static, str>> {
-        let sender = || Some(client(self.clients.get(id)?, self.queued_by(id, request)));
+        let sender = || Some(client(self.clients.get(id)?, self.clients.queued_by(id, request)));
         match self.member.refusal(&self.shared.replica_set, request, sender)? {
             Refusal::Error(error) => Some(error),
             Refusal::NoLeader(error) => {
                 super::cluster::disconnect_if_isolated(&self.shared.cluster, self.id, self.clients.get_mut(id)?);
                 Some(error.into())
             }
-            Refusal::NotLeader { is_read } => self.leader_redirect(id, request).or(Some(if is_read { FOLLOWER } else { READ_ONLY }.into())),
+            Refusal::NotLeader { is_read } => self
+                .moves
+                .leader_redirect(&self.shared, &self.clients, id, request)
+                .or(Some(if is_read { FOLLOWER } else { READ_ONLY }.into())),
         }
     }
 
@@ -319,12 +322,16 @@ impl<K: Kernel> Core<K> {
                 return reply.raw(&target.reply(synced));
             }
             core.wait_for_timeout(id, until, target.reply(synced));
-            if let Some(handle) = core.gather_of(id) {
+            if let Some(handle) = core.commands.gather_of(id) {
                 core.member.add_wait(handle, index, target);
             }
         };
         self.scatter(id, ShardQuery::Sync, Box::new(on_commit));
-        self.set_gather_timeout(id, until, none());
+        self.commands.set_gather_timeout(id, until, none());
+    }
+
+    pub(crate) fn raft(&self) -> &Handle {
+        self.shared.replica_set.raft()
     }
 }
 
@@ -343,44 +350,4 @@ fn waits_for_data(conn: &Connection) -> bool {
     let runs_local_command = conn.stalls.has(Stalls::JOINT) && conn.last_command.is_some_and(is_local);
     let unfinished = conn.pending.iter().filter(|reply| !matches!(reply, Pending::Ready(_) | Pending::OwedCount { .. })).count();
     unfinished > usize::from(runs_local_command)
-}
-
-// FORWARDERS
-impl<K: Kernel> Core<K> {
-    #[inline]
-    pub(crate) fn is_leading(&self) -> bool {
-        self.member.is_leading()
-    }
-
-    pub(crate) fn is_replica(&self) -> bool {
-        self.member.is_replica(&self.executor.settings)
-    }
-
-    pub(crate) fn raft(&self) -> &Handle {
-        self.shared.replica_set.raft()
-    }
-
-    pub(crate) fn has_lease(&self) -> bool {
-        self.member.has_lease(&self.shared.replica_set, self.now.monotonic)
-    }
-
-    pub(crate) fn request_confirmation(&mut self) {
-        self.member.request_confirmation(&self.shared.replica_set, self.id)
-    }
-
-    pub(crate) fn resign(&mut self) -> bool {
-        self.shared.has_failed() || self.member.resign(&self.shared.replica_set, self.now.monotonic)
-    }
-
-    pub(crate) fn responsive_members(&self) -> usize {
-        self.shared.replica_set.responsive_members(&self.executor.settings)
-    }
-
-    pub(crate) fn replica_set_tick(&mut self) {
-        member!(self).log_expiry_tick()
-    }
-
-    pub(crate) fn publish_copied(&mut self, system_records: bool, libraries: bool) {
-        self.publish_changes(Changed { system_records, cluster_map: true, libraries, ..Changed::default() })
-    }
 }

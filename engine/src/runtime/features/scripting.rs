@@ -4,18 +4,17 @@ use crate::exec::admission::shard::Demand;
 use crate::exec::admission::{Admission, Source};
 use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::{Executor, OUT_OF_MEMORY};
-use crate::exec::script::{self, Context, ScriptQuery, ScriptScope, Server, Shards, new_runtime};
+use crate::exec::script::{Context, ScriptQuery, ScriptScope, Server, Shards, new_runtime};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::pubsub::Publication;
 use crate::runtime::core::{Core, context};
 use crate::scripting::functions::{Change, LIBRARY_CORE};
-use crate::txn::multi::{Pause, Progress};
 use base::request::Request;
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
-use scripts::{Digest, Library};
+use scripts::Digest;
 use shards::rdb::encode_functions;
 use shards::wal::Lsn;
 use shards::wire::Reply;
@@ -34,15 +33,15 @@ impl<K: Kernel> Server for Core<K> {
 
     fn admit_write(&mut self, request: &Request, uses_reserve: bool, shards: &mut Shards, now: u64) -> Result<(), &'static [u8]> {
         let demand = |request, owner| if uses_reserve { Demand::Reserve(request, owner) } else { Demand::Size(request) };
-        self.admit_on_shards(request, demand, shards, now)
+        self.executor.admit_on_shards(self.placement, request, demand, shards, now)
     }
 
     fn save_for_undo(&mut self, scope: &mut ScriptScope, shards: &mut Shards, request: &Request, now: u64) -> bool {
-        self.prepare_undo(scope, shards, request, now)
+        self.executor.prepare_undo(&mut scope.undo, shards, request, now)
     }
 
     fn run_transferred(&mut self, request: &Request, shards: &mut Shards, now: u64, granted: bool, out: &mut Vec<u8>) {
-        self.run_on_transferred(request, shards, now, granted, out);
+        self.runner().run_on_transferred(request, shards, now, granted, out);
     }
 
     fn run_handler(&mut self, request: &Request, out: &mut Vec<u8>) {
@@ -50,7 +49,7 @@ impl<K: Kernel> Server for Core<K> {
     }
 
     fn receivers(&self, publication: &Publication) -> usize {
-        self.count_subscribers(publication)
+        self.shared.interest.count_subscribers(self.id, &self.executor.shard, publication)
     }
 
     fn send_script_query(&mut self, to: CoreId, query: Box<ShardQuery>) {
@@ -116,29 +115,10 @@ impl<K: Kernel> Core<K> {
         self.executor.depends = self.functions.uncommitted_lsn(&self.executor.journal);
         ShardResponse::Reply { bytes, keys: 0 }
     }
-}
-
-// FORWARDERS
-impl<K: Kernel> Core<K> {
-    pub(crate) fn check_script(&mut self, request: &Request) -> Result<scripts::Flags, String> {
-        self.scripts.vm(&self.shared, self.id).check(&self.shared.scripts, request)
-    }
 
     pub(crate) fn load_script(&mut self, id: ConnId, text: &[u8]) -> Result<Digest, String> {
         let tenant = self.sessions().tenant_of(id);
         self.scripts.load(&self.shared, self.id, tenant, text)
-    }
-
-    pub(crate) fn with_libraries(&mut self, show: impl FnOnce(&[(&[u8], &Library)])) {
-        show(&self.scripts.vm(&self.shared, self.id).libraries(&self.shared.scripts));
-    }
-
-    pub(crate) fn script_flags(&mut self, request: &Request) -> scripts::Flags {
-        self.scripts.flags(&self.shared, self.id, request)
-    }
-
-    pub(crate) fn run_script(&mut self, progress: &mut Progress, request: &Request) -> Pause {
-        script::run(self, progress, request)
     }
 
     pub(crate) fn open_libraries(&mut self) {

@@ -12,7 +12,6 @@ use base::slot_map::CoreId;
 use config::args::ServerArgs;
 use config::settings::Settings;
 use netio::{ConnId, Kernel};
-use shards::command::Command;
 use shards::system::Records;
 use shards::wal::{FeatureLevel, SharedLevel};
 use std::sync::Arc;
@@ -59,17 +58,21 @@ impl<K: Kernel> Core<K> {
         let clients = self.clients.iter().filter(|conn| conn.user.is_some() && !conn.modes.has(Modes::DOOR));
         let (clients, users): (Vec<ConnId>, _) = (clients.map(|conn| conn.id).collect(), self.auth.users().clone());
         for id in clients {
-            if self.protected_mode_rejects(id) {
+            if self.sessions().protected_mode_rejects(id) {
                 self.close(id);
             } else if let Some(conn) = self.connection(id) {
                 conn.reset_to_default_user(users.default_user().clone());
-                self.log_in_by_certificate(id);
-                self.admit_or_close(id);
+                self.sessions().log_in_by_certificate(id);
+                self.sessions().admit_or_close(id);
             }
         }
         if self.clients.pause().is_none() {
             self.clients.end_pause();
         }
+    }
+
+    pub(crate) fn owns_system_records(&self) -> bool {
+        system::is_owner(self.id, &self.executor.settings)
     }
 }
 
@@ -106,25 +109,6 @@ impl SharedState {
     /// If the records are incomplete or invalid.
     pub fn import_system_records(&self, bytes: &[u8], settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
         self.definitions().import(bytes, settings)
-    }
-}
-
-// FORWARDERS
-impl<K: Kernel> Core<K> {
-    pub(crate) fn owns_system_records(&self) -> bool {
-        system::is_owner(self.id, &self.executor.settings)
-    }
-
-    pub(crate) fn log_feature_level(&mut self, level: FeatureLevel) -> bool {
-        self.with_system(|system| system.log_feature_level(level))
-    }
-
-    pub(crate) fn flush_system_records(&mut self) {
-        self.with_system(|system| system.flush())
-    }
-
-    pub(crate) fn waits_for_users(&mut self, id: ConnId, command: &Command, is_short: bool) -> bool {
-        system::waits_for_users(command, self.clients.get(id).is_some_and(|conn| conn.is_gateway()), is_short)
     }
 }
 

@@ -126,7 +126,7 @@ impl<K: Kernel> Core<K> {
             }
         };
         let (txn, now, pending) = (TxnId { core: self.id, number: self.txn.next_number() }, self.now_ms(), scopes.len());
-        let (room, write, patient) = (transaction.may_need_memory(), transaction.writes(), self.has_attempted(handle));
+        let (room, write, patient) = (transaction.may_need_memory(), transaction.writes(), self.blocked.has_attempted(handle));
         for (core, extent) in scopes {
             let look = match strategy {
                 Strategy::Split(_) => ReadKind::Admission(handle.conn, transaction.clone()),
@@ -146,11 +146,13 @@ impl<K: Kernel> Core<K> {
 
     /// Registers a tracking client's reads with the keys' owners. A transaction's reads that follow its writes wait for the second round.
     fn track_reads(&mut self, id: ConnId, transaction: &Transaction, is_command: bool) {
-        let [mut keys, late] = self.tracked_reads(id, &transaction.requests);
+        let [mut keys, late] = self.clients.tracked_reads(id, &transaction.requests);
         if is_command {
             keys.extend(late);
         }
-        self.remember_on_owners(id, keys);
+        if !keys.is_empty() {
+            self.with_pubsub(|pubsub| pubsub.remember_on_owners(id, keys));
+        }
     }
 
     pub(crate) fn on_lock_reply(&mut self, reply: LockReply) {
@@ -181,7 +183,7 @@ impl<K: Kernel> Core<K> {
     fn execute_locked(&mut self, number: u64, mut op: CrossShardOp) {
         let (handle, requests) = (op.handle, op.transaction.requests.clone());
         let may_block = op.is_command && COMMANDS_BY_NUMBER[usize::from(requests[0].command)].patience.is_some();
-        if op.outcome.is_some() || (may_block && (self.connection(handle.conn).is_none() || self.is_over(handle))) {
+        if op.outcome.is_some() || (may_block && (self.connection(handle.conn).is_none() || self.blocked.is_over(handle))) {
             op.decision = Decision::reply(NOTHING.to_vec());
             self.unlock_all(number, &mut op);
             return self.finish(op);
@@ -191,7 +193,7 @@ impl<K: Kernel> Core<K> {
         op.decision = match op.strategy.clone() {
             Strategy::Transfer(_) => return self.execute_transferred(number, op),
             Strategy::Broadcast(cores) => Decision::run(cores, &requests[0]),
-            Strategy::Split(plan) => Decision::split(plan, !op.is_command, self.has_attempted(handle)),
+            Strategy::Split(plan) => Decision::split(plan, !op.is_command, self.blocked.has_attempted(handle)),
             Strategy::Dependent if op.excerpts.iter().flat_map(|(_, excerpt)| excerpt).any(Excerpt::needs_shard) => {
                 let cores = op.locked.keys().copied().collect();
                 self.unlock_all(number, &mut op);
@@ -202,7 +204,7 @@ impl<K: Kernel> Core<K> {
                 let now = op.now.max(self.mesh.latest_time_ms());
                 // A script that is suspended on this core may have unpublished events.
                 let suspended = self.executor.notices.take();
-                let is_retry = self.has_attempted(handle);
+                let is_retry = self.blocked.has_attempted(handle);
                 self.executor.may_wait = may_block;
                 let decision = self.runner().decide(&requests[0], &std::mem::take(&mut op.excerpts), 0, now);
                 self.executor.may_wait = false;
@@ -223,7 +225,7 @@ impl<K: Kernel> Core<K> {
         if shards.iter().any(|(core, _)| *core == self.id) {
             self.merge_clock(now);
         }
-        let is_tracked = self.read_tracker(conn).is_some();
+        let is_tracked = self.clients.read_tracker(self.id, conn).is_some();
         self.resume(Suspended::on_transferred(number, transaction, shards, now, is_tracked));
     }
 
@@ -258,13 +260,14 @@ impl<K: Kernel> Core<K> {
         let cores: Vec<CoreId> = locked.keys().copied().collect();
         let part = if is_logged { self.txn.barriers.part_tag(&self.executor.journal, txn, &cores) } else { None };
         let client = TrackingClient { core: self.id, conn: op.handle.conn };
-        let [_, late] = self.tracked_reads(client.conn, &op.transaction.requests);
+        let [_, late] = self.clients.tracked_reads(client.conn, &op.transaction.requests);
         let mut read = op.tracked_keys(client, late, self.placement);
         if self.connection(client.conn).is_some_and(|conn| conn.modes.has(Modes::CACHES)) {
             // `NOLOOP` needs the author of writes too.
             cores.iter().for_each(|core| _ = read.entry(*core).or_insert((client, Vec::new())));
         }
-        let is_grouped = cores.len() > 1 && self.may_cause_pushes(|| op.transaction.writes() || op.transaction.has_script());
+        let is_grouped = cores.len() > 1
+            && self.shared.interest.may_cause_pushes(&self.executor.notices, || op.transaction.writes() || op.transaction.has_script());
         let pushes = is_grouped.then(|| PushGroup::new(cores.len(), None, std::mem::take(&mut op.decision.write_order)));
         let has_key_locks = matches!(op.strategy, Strategy::Split(_) | Strategy::Dependent);
         op.pending = cores.len();
@@ -316,7 +319,7 @@ impl<K: Kernel> Core<K> {
             }
             self.executor.log_slow_commands(&self.kernel, &self.clients, handle.conn, &outcome);
             self.unstall(handle.conn, Stalls::JOINT);
-            if !self.continue_waiting(handle, outcome.standalone_reply()) {
+            if !self.with_waits(|waits| waits.continue_waiting(handle, outcome.standalone_reply())) {
                 self.complete_reply(handle, outcome.standalone_reply());
             }
         } else {

@@ -19,7 +19,7 @@ use crate::scripting::reads::ScriptReads;
 use crate::txn::reply_limit::RepliesLimit;
 use crate::txn::scratch_shard::first_key_hashed;
 use crate::txn::shard_transfer::CoreShard;
-use crate::txn::watch::{Watched, Watches};
+use crate::watches::{Watched, Watches};
 use auth::Caller;
 use base::request::{Job, Request};
 use base::slot_map::{CoreId, SlotMap};

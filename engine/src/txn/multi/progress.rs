@@ -7,9 +7,10 @@ use super::{Outcome, Ran, Replies, Transaction, Undo, counters, is_script, visib
 use crate::condition::Condition;
 use crate::exec::admission::shard::Demand;
 use crate::exec::executor::Executor;
+use crate::exec::script::{self, ScriptScope};
 use crate::pubsub::tracking::TrackingClient;
 use crate::runtime::core::Core;
-use crate::scripting::host::{ScriptScope, log_restart};
+use crate::scripting::host::log_restart;
 use crate::scripting::reads::ScriptReads;
 use crate::shared_state::SharedState;
 use crate::txn::Transactions;
@@ -149,7 +150,7 @@ impl<K: Kernel> Core<K> {
             Pause::Done => {
                 self.executor.end_group(now);
                 if let Some(tracker) = tracker {
-                    self.remember_script_reads(tracker, &progress.replies);
+                    self.tracking.defer_reads(Some((tracker, progress.replies.script_reads.keys())));
                 }
                 Ran::Through(Outcome::Done(progress.replies), progress.until)
             }
@@ -225,7 +226,7 @@ impl<K: Kernel> Core<K> {
             (self.roll_back(&transaction, scope, &transcript, &removed_keys, now), Lsn(0))
         };
         if let Outcome::Done(replies) = &outcome {
-            self.remember_script_reads(TrackingClient { core: conn_core, conn: handle.conn }, replies);
+            self.tracking.defer_reads(Some((TrackingClient { core: conn_core, conn: handle.conn }, replies.script_reads.keys())));
             self.run_key_hooks_for(conn_core, handle.conn);
             self.track_deferred_reads();
         }
@@ -257,7 +258,7 @@ impl<K: Kernel> Core<K> {
                 reads.record_write(request);
             }
             if is_script(request) {
-                match self.run_script(progress, request) {
+                match script::run(self, progress, request) {
                     Pause::Done => stamp_ns = self.kernel.stamp_ns(),
                     pause => return pause,
                 }
@@ -291,7 +292,7 @@ impl<K: Kernel> Core<K> {
             monitored.iter().for_each(|request| self.monitors.record(self.now, "lua", request));
         }
         for publication in std::mem::take(&mut progress.scope.publications) {
-            self.publish_after(progress.until, publication);
+            self.with_pubsub(|pubsub| pubsub.publish_after(progress.until, publication));
         }
         progress.replies.script_reads = progress.scope.reads.take().unwrap_or_default();
         Pause::Done

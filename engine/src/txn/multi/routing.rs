@@ -21,8 +21,8 @@ impl<K: Kernel> Core<K> {
             [core] if !transaction.empties_node() => core,
             _ => return self.begin_cross_shard_multi(handle, transaction),
         };
-        if self.read_tracker(handle.conn).is_some() {
-            self.mark_tracked(core, handle);
+        if self.clients.read_tracker(self.id, handle.conn).is_some() {
+            self.with_pubsub(|pubsub| pubsub.mark_tracked(core, handle));
         }
         self.executor.metrics.hops += u64::from(core != self.id);
         self.mesh.put(core, Channel::Ask, MeshMessage::Transaction(handle, Box::new(transaction)));
@@ -34,7 +34,7 @@ impl<K: Kernel> Core<K> {
         if self.txn.interrupted.must_return(from, handle.conn, transaction.start) {
             return self.send_outcome(from, handle, Outcome::RerunOn(self.id), Lsn(0));
         }
-        let late = tracker.map(|tracker| self.track_forwarded_reads(tracker, &transaction.requests));
+        let late = tracker.map(|tracker| self.with_pubsub(|pubsub| pubsub.track_forwarded_reads(tracker, &transaction.requests)));
         let ran = self.run_transaction(transaction, tracker);
         self.tracking.defer_reads(late.filter(|_| !matches!(&ran, Ran::Through(outcome, _) if outcome.needs_rerun())));
         match ran {

@@ -18,7 +18,7 @@ use crate::namespaces::rules::TOO_MUCH_MEMORY;
 use crate::net::clients::Clients;
 use crate::net::connection::{Connection, Modes};
 use crate::runtime::core::Core;
-use crate::txn::watch::Watched;
+use crate::watches::Watched;
 use base::request::Request;
 use netio::{ConnId, Kernel};
 use shards::Db;

@@ -31,7 +31,7 @@ impl<K: Kernel> Core<K> {
         let mut requests = Vec::with_capacity(queued.len());
         let mut steps = Vec::with_capacity(queued.len());
         for request in queued {
-            if let Some(why) = self.denial_at_exec(id, &request) {
+            if let Some(why) = self.sessions().denial_at_exec(id, &request) {
                 steps.push(Step::Denied(why));
             } else if properties_of(request.command).action == Action::LoadScript {
                 // Its reply is built with the engine commands, after all scripts have run. Load it now, because later commands may call it.
@@ -45,8 +45,13 @@ impl<K: Kernel> Core<K> {
             }
         }
         let node = self.connection(id).is_some_and(|conn| conn.modes.has(Modes::CLUSTER_PORT)).then_some(self.id);
-        let transaction =
-            Transaction { caller: self.caller(id), requests: requests.into(), watched: watched.into(), node, ..Transaction::default() };
+        let transaction = Transaction {
+            caller: self.sessions().caller(id),
+            requests: requests.into(),
+            watched: watched.into(),
+            node,
+            ..Transaction::default()
+        };
         let running = RunningExec { transaction, steps: Some(steps) };
         self.begin_transaction(id, running, out);
     }
@@ -58,7 +63,7 @@ impl<K: Kernel> Core<K> {
             let sent = conn.multi.get_or_insert_default().scripts.push(handle, running.transaction);
             return self.send_transaction(handle, sent);
         }
-        let tracker = self.read_tracker(id);
+        let tracker = self.clients.read_tracker(self.id, id);
         let is_local = self.runs_directly(id) && running.transaction.is_local(self.id, self.placement, &self.executor.holds);
         let ran = if is_local { Some(self.run_transaction(&running.transaction, tracker)) } else { None };
         let requests = &running.transaction.requests;
@@ -68,9 +73,13 @@ impl<K: Kernel> Core<K> {
         }
         let has_run = matches!(&ran, Some(Ran::Through(outcome, _)) if !outcome.needs_rerun());
         if has_run {
-            self.track_local_reads(id, requests);
+            if self.clients.tracking(id).is_some() {
+                self.with_pubsub(|pubsub| pubsub.track_local_reads(id, requests));
+            }
         } else if matches!(ran, Some(Ran::Partly(_))) {
-            self.remember_held(id, requests);
+            if self.clients.tracking(id).is_some() {
+                self.with_pubsub(|pubsub| pubsub.remember_held(id, requests));
+            }
         }
 
         if has_run && let Some(Ran::Through(outcome, until)) = ran {
@@ -110,7 +119,7 @@ impl<K: Kernel> Core<K> {
             if let (Outcome::Done(replies), [request]) = (&outcome, &*running.transaction.requests)
                 && is_script(request)
             {
-                self.count_deferred_script(id, request, replies);
+                self.sessions().count_deferred_script(id, request, replies);
             }
             // Watched keys stay watched. The reply slot records whether `CLIENT REPLY` suppresses the reply.
             self.complete_reply(handle, outcome.standalone_reply());
@@ -175,7 +184,7 @@ impl<K: Kernel> Core<K> {
                 }
                 Step::Engine(request) => {
                     // The user may have been changed or deleted by now.
-                    if let Some(why) = self.denial_at_exec(id, &request) {
+                    if let Some(why) = self.sessions().denial_at_exec(id, &request) {
                         Reply::new(&mut bytes, proto).error(&why);
                         continue;
                     }
@@ -211,7 +220,7 @@ impl<K: Kernel> Core<K> {
         let Some(rest) = self.connection(id).and_then(|conn| conn.multi.as_mut()).and_then(|multi| multi.rest.take()) else { return };
         for step in rest.steps {
             if let Step::Engine(request) = step
-                && self.denial_at_exec(id, &request).is_none()
+                && self.sessions().denial_at_exec(id, &request).is_none()
             {
                 self.serve(id, without_blocking(request), &mut Vec::new());
                 self.executor.take_depends();
