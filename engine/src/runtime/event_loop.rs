@@ -54,7 +54,7 @@ impl Timers {
 
     /// Advances the big-key scan and decays the hot-key counters.
     fn key_stats_tick(&mut self, executor: &mut Executor, now: Now) {
-        executor.heat.stroll(&mut executor.shard, now.wall.0);
+        executor.heat.stroll(&executor.shard, now.wall.0);
         if now.monotonic >= self.decay_next {
             executor.heat.cool();
             self.decay_next = MonotonicNs(now.monotonic.0 + 1_000_000_000);
