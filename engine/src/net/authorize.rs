@@ -7,13 +7,13 @@ use crate::net::sessions::Sessions;
 use auth::audit::cut;
 use auth::{AclDenial, Caller, Context, LoginToken, Origin, read_token};
 use base::request::{ReplyHandle, Request};
+use core::net::SocketAddr;
 use netio::{ConnId, Kernel};
 use shards::Db;
 use shards::acl::Denial;
 use shards::command::properties::{Action, NamespaceAction, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wire::Args;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use telemetry::metrics::Metrics;
 
