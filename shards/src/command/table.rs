@@ -31,38 +31,38 @@ use super::properties::Properties;
 use super::spec::{Command, Handler, Keys};
 use crate::number;
 use crate::wire::{Args, Reply};
-use row::Row;
+use row::{Group, Row};
 
 /// Every group's commands.
-const GROUPS: &[&[Row]] = &[
-    bits::COMMANDS,
-    cluster::COMMANDS,
-    connection::COMMANDS,
-    geo::COMMANDS,
-    hashes::COMMANDS,
-    hyperloglog::COMMANDS,
-    keys::COMMANDS,
-    lists::COMMANDS,
-    namespaces::COMMANDS,
-    pubsub::COMMANDS,
-    replica_set::COMMANDS,
-    scripting::COMMANDS,
-    search::COMMANDS,
-    sentinel::COMMANDS,
-    server::COMMANDS,
-    service_commands::COMMANDS,
-    sets::COMMANDS,
-    sorted_sets::COMMANDS,
-    streams::COMMANDS,
-    strings::COMMANDS,
-    transactions::COMMANDS,
+const GROUPS: &[Group] = &[
+    bits::GROUP,
+    cluster::GROUP,
+    connection::GROUP,
+    geo::GROUP,
+    hashes::GROUP,
+    hyperloglog::GROUP,
+    keys::GROUP,
+    lists::GROUP,
+    namespaces::GROUP,
+    pubsub::GROUP,
+    replica_set::GROUP,
+    scripting::GROUP,
+    search::GROUP,
+    sentinel::GROUP,
+    server::GROUP,
+    service_commands::GROUP,
+    sets::GROUP,
+    sorted_sets::GROUP,
+    streams::GROUP,
+    strings::GROUP,
+    transactions::GROUP,
 ];
 
 /// The number of top-level commands.
 const TOP_COUNT: usize = {
     let (mut count, mut group) = (0, 0);
     while group < GROUPS.len() {
-        count += GROUPS[group].len();
+        count += GROUPS[group].rows.len();
         group += 1;
     }
     count
@@ -95,9 +95,9 @@ static ROWS: [Row; TOP_COUNT] = {
     let (mut count, mut group) = (0, 0);
     while group < GROUPS.len() {
         let mut index = 0;
-        while index < GROUPS[group].len() {
+        while index < GROUPS[group].rows.len() {
             // Insertion sort by name.
-            let row = GROUPS[group][index];
+            let row = GROUPS[group].row(index);
             let mut position = count;
             while position > 0 && is_before(row.command.name, all[position - 1].command.name) {
                 all[position] = all[position - 1];
@@ -112,7 +112,7 @@ static ROWS: [Row; TOP_COUNT] = {
     all
 };
 
-/// The rows of all commands and subcommands, by number, with inherited attributes. Only the compiler reads them.
+/// The rows of all commands and subcommands, by number, with what they inherit. Only the compiler reads them.
 static ROWS_BY_NUMBER: [Row; TOP_COUNT + SUBCOMMAND_COUNT] = {
     let mut all = [ROWS[0]; TOP_COUNT + SUBCOMMAND_COUNT];
     let mut index = 0;
@@ -120,9 +120,7 @@ static ROWS_BY_NUMBER: [Row; TOP_COUNT + SUBCOMMAND_COUNT] = {
         all[index] = ROWS[index];
         let mut sub = 0;
         while sub < ROWS[index].subcommands.len() {
-            let row = &mut all[FIRST_SUBCOMMAND[index] as usize + sub];
-            *row = ROWS[index].subcommands[sub];
-            row.properties.attributes |= ROWS[index].properties.attributes;
+            all[FIRST_SUBCOMMAND[index] as usize + sub] = ROWS[index].subcommand(sub);
             sub += 1;
         }
         index += 1;
@@ -541,7 +539,7 @@ const fn is_before(left: &str, right: &str) -> bool {
 mod tests {
     use super::*;
     use crate::command::properties::Attribute;
-    use crate::command::spec::{Category, Flags, Handler, Spread};
+    use crate::command::spec::{Categories, Category, Flags, Handler, Spread};
     use crate::command::test_support::with_args;
     use crate::wire::Proto;
 
@@ -670,6 +668,20 @@ mod tests {
         let has = |name: &str, attribute| find_full(name.as_bytes()).unwrap().1.properties().has(attribute);
         assert!(has("client|list", Attribute::PauseExempt) && has("client|reply", Attribute::PauseExempt));
         assert!(has("client|reply", Attribute::Pipelined) && !has("client|list", Attribute::Pipelined));
+    }
+
+    #[test]
+    fn rows_inherit_group_and_categories() {
+        for (name, group, categories) in [
+            ("lpush", "list", &[Category::List][..]),
+            ("wait", "generic", &[Category::Connection]),
+            ("object", "generic", &[]),
+            ("object|freq", "generic", &[Category::Keyspace]),
+            ("command|count", "server", &[Category::Connection]),
+        ] {
+            let (_, command) = find_full(name.as_bytes()).unwrap();
+            assert_eq!((command.group, command.categories_own), (group, Categories::of(categories)), "{name}");
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Command table: bitmaps.
 
 use super::arguments::{is_any, is_word, offset_of, unsigned};
-use super::row::Row;
+use super::row::{Group, Row};
 use crate::command::bits;
 use crate::command::properties::{ByteRanges, Form, Inputs};
 use crate::command::spec::Handler::Shard;
@@ -10,18 +10,18 @@ use crate::events::{Classes, Events};
 use crate::wire::Args;
 use std::ops::Range;
 
+pub(super) const GROUP: Group = Group { name: "bitmap", categories: &[Category::Bitmap], rows: COMMANDS };
+
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Row] = &[
+const COMMANDS: &[Row] = &[
     Row::new("bitcount", -2, Shard(bits::bitcount))
-        .about("bitmap", "2.6.0", "O(n) in the bytes examined")
+        .about("2.6.0", "O(n) in the bytes examined")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Bitmap])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key [start end [BYTE | BIT]]", "Counts the set bits in a string or a range of it."),
     Row::new("bitfield", -2, Shard(bits::bitfield))
-        .about("bitmap", "3.2.0", "O(1) for each operation")
+        .about("3.2.0", "O(1) for each operation")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .categories(&[Category::Bitmap])
         .key(1, &[KeyAccess::RW, KeyAccess::Update, KeyAccess::Access, KeyAccess::VariableFlags])
         .writes(Form::Change, Events::Write(Classes::STRING, "setbit"))
         .key_access(bitfield_access)
@@ -33,15 +33,13 @@ pub(super) const COMMANDS: &[Row] = &[
             "Reads and writes integers of a given bit width inside a string.",
         ),
     Row::new("bitfield_ro", -2, Shard(bits::bitfield_ro))
-        .about("bitmap", "6.0.0", "O(1) for each operation")
+        .about("6.0.0", "O(1) for each operation")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Bitmap])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key [GET encoding offset]...", "Reads integers of a given bit width from a string."),
     Row::new("bitop", -4, Shard(bits::bitop))
-        .about("bitmap", "2.6.0", "O(n) in the longest string")
+        .about("2.6.0", "O(n) in the longest string")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .categories(&[Category::Bitmap])
         .key(2, &[KeyAccess::OW, KeyAccess::Update])
         .keys(3, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
@@ -52,21 +50,18 @@ pub(super) const COMMANDS: &[Row] = &[
             "Combines strings with a bitwise operator and stores the result.",
         ),
     Row::new("bitpos", -3, Shard(bits::bitpos))
-        .about("bitmap", "2.8.7", "O(n) in the bytes examined")
+        .about("2.8.7", "O(n) in the bytes examined")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Bitmap])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key bit [start [end [BYTE | BIT]]]", "Returns the position of the first 1 or 0 bit in a string."),
     Row::new("getbit", 3, Shard(bits::getbit))
-        .about("bitmap", "2.2.0", "O(1)")
+        .about("2.2.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Bitmap])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key offset", "Reads one bit of a string."),
     Row::new("setbit", 4, Shard(bits::setbit))
-        .about("bitmap", "2.2.0", "O(1)")
+        .about("2.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .categories(&[Category::Bitmap])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .writes(Form::Change, Events::Write(Classes::STRING, "setbit"))
         .overwritten_ranges(|args| Some(vec![field_at(offset_of(args.get(2))?)]))

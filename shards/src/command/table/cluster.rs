@@ -1,31 +1,33 @@
 //! Command table: cluster commands.
 
-use super::row::{ALL_DATABASES, Row};
+use super::row::{ALL_DATABASES, Group, Row};
 use crate::command::properties::{Action, Attribute};
 use crate::command::spec::Handler::{Container, Engine};
 use crate::command::spec::{Category, Flags};
 
+pub(super) const GROUP: Group = Group { name: "cluster", categories: &[], rows: COMMANDS };
+
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Row] = &[
+const COMMANDS: &[Row] = &[
     Row::new("asking", 1, Engine)
-        .about("cluster", "3.0.0", "O(1)")
+        .about("3.0.0", "O(1)")
         .flags(&[Flags::FAST])
         .categories(&[Category::Connection])
         .attributes(&[Attribute::Pipelined])
         .action(Action::Asking)
         .says("", "Allows the next command on a slot that is being imported."),
     Row::new("cluster", -2, Container)
-        .about("cluster", "3.0.0", "Depends on the subcommand")
+        .about("3.0.0", "Depends on the subcommand")
         .subcommands(CLUSTER)
         .attributes(&[Attribute::ClusterOnly, Attribute::Discovery])
         .says("", "Inspects the cluster topology and slot assignment."),
     Row::new("readonly", 1, Engine)
-        .about("cluster", "3.0.0", "O(1)")
+        .about("3.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE, Flags::FAST])
         .categories(&[Category::Connection])
         .says("", "Lets this connection read from a replica."),
     Row::new("readwrite", 1, Engine)
-        .about("cluster", "3.0.0", "O(1)")
+        .about("3.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE, Flags::FAST])
         .categories(&[Category::Connection])
         .says("", "Turns off READONLY mode for this connection."),
@@ -33,127 +35,127 @@ pub(super) const COMMANDS: &[Row] = &[
 
 const CLUSTER: &[Row] = &[
     Row::new("cluster|addslots", -3, Engine)
-        .about("cluster", "3.0.0", "O(n) in the slots")
+        .about("3.0.0", "O(n) in the slots")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
         .says("slot...", "Not supported: slot assignment is fixed."),
     Row::new("cluster|addslotsrange", -4, Engine)
-        .about("cluster", "7.0.0", "O(n) in the slots")
+        .about("7.0.0", "O(n) in the slots")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
         .says("(start-slot end-slot)...", "Not supported: slot assignment is fixed."),
     Row::new("cluster|bumpepoch", 2, Engine)
-        .about("cluster", "3.0.0", "O(1)")
+        .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
         .tips(&["nondeterministic_output"])
         .says("", "Not supported: the topology is fixed."),
     Row::new("cluster|count-failure-reports", 3, Engine)
-        .about("cluster", "3.0.0", "O(n) in the reports")
+        .about("3.0.0", "O(n) in the reports")
         .flags(&[Flags::ADMIN, Flags::STALE])
         .tips(&["nondeterministic_output"])
         .says("node-id", "Counts the failure reports for a node."),
     Row::new("cluster|countkeysinslot", 3, Engine)
-        .about("cluster", "3.0.0", "O(1)")
+        .about("3.0.0", "O(1)")
         .flags(&[Flags::STALE])
         .databases(ALL_DATABASES)
         .says("slot", "Counts the keys of a slot."),
     Row::new("cluster|delslots", -3, Engine)
-        .about("cluster", "3.0.0", "O(n) in the slots")
+        .about("3.0.0", "O(n) in the slots")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
         .says("slot...", "Not supported: slot assignment is fixed."),
     Row::new("cluster|delslotsrange", -4, Engine)
-        .about("cluster", "7.0.0", "O(n) in the slots")
+        .about("7.0.0", "O(n) in the slots")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
         .says("(start-slot end-slot)...", "Not supported: slot assignment is fixed."),
     Row::new("cluster|failover", -2, Engine)
-        .about("cluster", "3.0.0", "O(1)")
+        .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::Audited])
         .says("[FORCE | TAKEOVER]", "Makes this node the leader of its replica set. The options are not supported."),
     Row::new("cluster|flushslots", 2, Engine)
-        .about("cluster", "3.0.0", "O(1)")
+        .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
         .says("", "Not supported: slot assignment is fixed."),
     Row::new("cluster|forget", 3, Engine)
-        .about("cluster", "3.0.0", "O(1)")
+        .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
         .says("node-id", "Not supported: the topology is fixed."),
     Row::new("cluster|getkeysinslot", 4, Engine)
-        .about("cluster", "3.0.0", "O(n) in the keys returned")
+        .about("3.0.0", "O(n) in the keys returned")
         .flags(&[Flags::STALE])
         .tips(&["nondeterministic_output"])
         .databases(ALL_DATABASES)
         .says("slot count", "Lists up to a given number of keys in a slot."),
     Row::new("cluster|help", 2, Engine)
-        .about("cluster", "5.0.0", "O(1)")
+        .about("5.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
         .attributes(&[Attribute::Report])
         .says("", "Lists the subcommands."),
     Row::new("cluster|info", 2, Engine)
-        .about("cluster", "3.0.0", "O(1)")
+        .about("3.0.0", "O(1)")
         .flags(&[Flags::STALE])
         .tips(&["nondeterministic_output"])
         .says("", "Reports cluster status."),
     Row::new("cluster|keyslot", 3, Engine)
-        .about("cluster", "3.0.0", "O(n) in the bytes of the key")
+        .about("3.0.0", "O(n) in the bytes of the key")
         .flags(&[Flags::STALE])
         .action(Action::KeySlot)
         .says("key:string", "Computes the hash slot of a key."),
     Row::new("cluster|links", 2, Engine)
-        .about("cluster", "7.0.0", "O(n) in the nodes")
+        .about("7.0.0", "O(n) in the nodes")
         .flags(&[Flags::STALE])
         .tips(&["nondeterministic_output"])
         .says("", "Describes the connections between nodes."),
     Row::new("cluster|meet", -4, Engine)
-        .about("cluster", "3.0.0", "O(1)")
+        .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
         .says("ip port [cluster-bus-port]", "Not supported: the topology is fixed."),
-    Row::new("cluster|myid", 2, Engine).about("cluster", "3.0.0", "O(1)").flags(&[Flags::STALE]).says("", "Returns this node's ID."),
+    Row::new("cluster|myid", 2, Engine).about("3.0.0", "O(1)").flags(&[Flags::STALE]).says("", "Returns this node's ID."),
     Row::new("cluster|myshardid", 2, Engine)
-        .about("cluster", "7.2.0", "O(1)")
+        .about("7.2.0", "O(1)")
         .flags(&[Flags::STALE])
         .tips(&["nondeterministic_output"])
         .says("", "Returns the ID of this node's shard."),
     Row::new("cluster|nodes", 2, Engine)
-        .about("cluster", "3.0.0", "O(n) in the nodes")
+        .about("3.0.0", "O(n) in the nodes")
         .flags(&[Flags::STALE])
         .tips(&["nondeterministic_output"])
         .says("", "Describes all nodes, one per line."),
     Row::new("cluster|replicas", 3, Engine)
-        .about("cluster", "5.0.0", "O(n) in the replicas")
+        .about("5.0.0", "O(n) in the replicas")
         .flags(&[Flags::ADMIN, Flags::STALE])
         .tips(&["nondeterministic_output"])
         .says("node-id", "Lists the replicas of a node."),
     Row::new("cluster|replicate", 3, Engine)
-        .about("cluster", "3.0.0", "O(1)")
+        .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
         .says("node-id", "Not supported: the topology is fixed."),
     Row::new("cluster|reset", -2, Engine)
-        .about("cluster", "3.0.0", "O(n) in the nodes")
+        .about("3.0.0", "O(n) in the nodes")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::STALE])
         .says("[HARD | SOFT]", "Not supported: the topology is fixed."),
     Row::new("cluster|saveconfig", 2, Engine)
-        .about("cluster", "3.0.0", "O(1)")
+        .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
         .says("", "Not supported: the topology is fixed."),
     Row::new("cluster|set-config-epoch", 3, Engine)
-        .about("cluster", "3.0.0", "O(1)")
+        .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
         .says("config-epoch", "Not supported: the topology is fixed."),
     Row::new("cluster|setslot", -4, Engine)
-        .about("cluster", "3.0.0", "O(1)")
+        .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
         .says("slot (IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE)", "Not supported: slot assignment is fixed."),
     Row::new("cluster|shards", 2, Engine)
-        .about("cluster", "7.0.0", "O(n) in the nodes")
+        .about("7.0.0", "O(n) in the nodes")
         .flags(&[Flags::LOADING, Flags::STALE])
         .tips(&["nondeterministic_output"])
         .says("", "Lists each shard with its slots and nodes."),
     Row::new("cluster|slaves", 3, Engine)
-        .about("cluster", "3.0.0", "O(n) in the replicas")
+        .about("3.0.0", "O(n) in the replicas")
         .flags(&[Flags::ADMIN, Flags::STALE])
         .tips(&["nondeterministic_output"])
         .says("node-id", "Legacy alias of CLUSTER REPLICAS."),
     Row::new("cluster|slots", 2, Engine)
-        .about("cluster", "3.0.0", "O(n) in the nodes")
+        .about("3.0.0", "O(n) in the nodes")
         .flags(&[Flags::LOADING, Flags::STALE])
         .tips(&["nondeterministic_output"])
         .says("", "Lists each slot range with the node that serves it."),

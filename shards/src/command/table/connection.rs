@@ -1,40 +1,39 @@
 //! Command table: connection management.
 
 use super::arguments::{has_option, is_secret_setting, is_word};
-use super::row::Row;
+use super::row::{Group, Row};
 use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute};
 use crate::command::spec::Handler::{Container, Engine};
 use crate::command::spec::{Category, Flags};
 
+pub(super) const GROUP: Group = Group { name: "connection", categories: &[Category::Connection], rows: COMMANDS };
+
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Row] = &[
+const COMMANDS: &[Row] = &[
     Row::new("auth", -2, Engine)
-        .about("connection", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::NO_AUTH, Flags::ALLOW_BUSY])
-        .categories(&[Category::Connection])
         .is_secret(|_, index| index > 0)
         .says("[username] password", "Logs in with a password or token."),
     Row::new("client", -2, Container)
-        .about("connection", "2.4.0", "Depends on the subcommand")
+        .about("2.4.0", "Depends on the subcommand")
         .subcommands(CLIENT)
         .attributes(&[Attribute::PauseExempt, Attribute::KeepsCachingChoice])
         .says("", "Inspects and manages client connections."),
     Row::new("echo", 2, Engine)
-        .about("connection", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE, Flags::FAST])
-        .categories(&[Category::Connection])
         .attributes(&[Attribute::Pipelined, Attribute::Immediate])
         .says("message", "Returns its argument."),
     Row::new("gateway", -2, Container)
-        .about("connection", "7.4.0", "Depends on the subcommand")
+        .about("7.4.0", "Depends on the subcommand")
         .subcommands(GATEWAY)
         .attributes(&[Attribute::Pipelined, Attribute::Gateway])
         .says("", "Internal commands, reserved for this server's HTTP and gRPC gateway."),
     Row::new("hello", -1, Engine)
-        .about("connection", "6.0.0", "O(1)")
+        .about("6.0.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::NO_AUTH, Flags::ALLOW_BUSY])
-        .categories(&[Category::Connection])
         // The two arguments after `AUTH`.
         .is_secret(|args, index| (1..=2).any(|back| index >= 2 + back && is_word(args, index - back, "auth")))
         .says(
@@ -42,29 +41,25 @@ pub(super) const COMMANDS: &[Row] = &[
             "Selects the protocol version, optionally authenticates, and returns server details.",
         ),
     Row::new("ping", -1, Engine)
-        .about("connection", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::FAST])
-        .categories(&[Category::Connection])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .attributes(&[Attribute::Pipelined, Attribute::ForSubscribers, Attribute::Immediate])
         .action(Action::Ping)
         .says("[message]", "Checks that the server responds."),
     Row::new("quit", -1, Engine)
-        .about("connection", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::NO_AUTH, Flags::ALLOW_BUSY])
-        .categories(&[Category::Connection])
         .attributes(&[Attribute::ForSubscribers, Attribute::NeverQueued])
         .says("", "Closes the connection after the reply."),
     Row::new("reset", 1, Engine)
-        .about("connection", "6.2.0", "O(1)")
+        .about("6.2.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::NO_AUTH, Flags::ALLOW_BUSY])
-        .categories(&[Category::Connection])
         .attributes(&[Attribute::ForSubscribers, Attribute::NeverQueued])
         .says("", "Restores the connection to its initial state."),
     Row::new("select", 2, Engine)
-        .about("connection", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE, Flags::FAST])
-        .categories(&[Category::Connection])
         .attributes(&[Attribute::Pipelined])
         .action(Action::Select)
         .databases(|_, _| vec![Reach::Named(1)])
@@ -85,21 +80,18 @@ const FOR_GATEWAY: &[Flags] = &[
 
 const GATEWAY: &[Row] = &[
     Row::new("gateway|as", -4, Engine)
-        .about("connection", "7.4.0", "O(1)")
+        .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .categories(&[Category::Connection])
         .action(Action::GatewayIdentity)
         .is_secret(|_, index| index > 4)
         .says("db origin [username [password]]", "Sets the client identity for the gateway's next requests."),
     Row::new("gateway|backup", 3, Engine)
-        .about("connection", "7.4.0", "O(1)")
+        .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .categories(&[Category::Connection])
         .says("what", "Checks whether the gateway's client may perform a backup operation."),
     Row::new("gateway|config", -4, Engine)
-        .about("connection", "7.4.0", "O(n) in the settings named")
+        .about("7.4.0", "O(n) in the settings named")
         .flags(FOR_GATEWAY)
-        .categories(&[Category::Connection])
         .attributes(&[Attribute::NeedsLeader, Attribute::Audited])
         .action(Action::GatewayConfig)
         .is_secret(|args, index| is_secret_setting(args, 3, index))
@@ -108,109 +100,90 @@ const GATEWAY: &[Row] = &[
             "Reads and changes settings on behalf of the user who started the server.",
         ),
     Row::new("gateway|full", 3, Engine)
-        .about("connection", "7.4.0", "O(1)")
+        .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .categories(&[Category::Connection])
         .says("namespace", "Reports whether writes to a namespace are refused for lack of memory."),
     Row::new("gateway|help", 2, Engine)
-        .about("connection", "7.4.0", "O(1)")
+        .about("7.4.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .attributes(&[Attribute::Report])
         .says("", "Lists the subcommands."),
     Row::new("gateway|metrics", -2, Engine)
-        .about("connection", "7.4.0", "O(n) in the commands that were called")
+        .about("7.4.0", "O(n) in the commands that were called")
         .flags(FOR_GATEWAY)
-        .categories(&[Category::Connection])
         .says("[OPENMETRICS]", "Returns all metrics in the Prometheus text format."),
     Row::new("gateway|open", 3, Engine)
-        .about("connection", "7.4.0", "O(1)")
+        .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .categories(&[Category::Connection])
         .action(Action::GatewayLogin)
         .is_secret(|_, index| index > 1)
         .says("secret", "Authenticates the connection as this server's gateway."),
     Row::new("gateway|replicaset", 2, Engine)
-        .about("connection", "7.4.0", "O(n) in the members")
+        .about("7.4.0", "O(n) in the members")
         .flags(FOR_GATEWAY)
-        .categories(&[Category::Connection])
         .says("", "Returns the status of the replica set, if there is one."),
     Row::new("gateway|reserve", 2, Engine)
-        .about("connection", "7.4.0", "O(1)")
+        .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .categories(&[Category::Connection])
         .says("", "Charges the connection to the share of the gateway's client."),
     Row::new("gateway|sql", -3, Engine)
-        .about("connection", "7.4.0", "O(n) in the users")
+        .about("7.4.0", "O(n) in the users")
         .flags(FOR_GATEWAY)
-        .categories(&[Category::Connection])
         .is_secret(|args, index| index > 3 && is_word(args, 2, "revoked"))
         .says("action [argument...]", "Serves logins, auditing and metrics to the SQL process."),
     Row::new("gateway|state", 2, Engine)
-        .about("connection", "7.4.0", "O(1)")
+        .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .categories(&[Category::Connection])
         .says("", "Reports whether the server is ready, and the reason if it is not."),
     Row::new("gateway|tls", 3, Engine)
-        .about("connection", "7.4.0", "O(1)")
+        .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .categories(&[Category::Connection])
         .says("reading", "Returns the TLS settings if certificates were reloaded since the given version."),
     Row::new("gateway|tokenkey", 2, Engine)
-        .about("connection", "7.4.0", "O(1)")
+        .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .categories(&[Category::Connection])
         .says("", "Returns this process's key for etcd authentication tokens."),
     Row::new("gateway|trace", 3, Engine)
-        .about("connection", "7.4.0", "O(1)")
+        .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
-        .categories(&[Category::Connection])
         .says("traceparent", "Enables tracing for the requests that follow."),
     Row::new("gateway|traces", 2, Engine)
-        .about("connection", "7.4.0", "O(n) in the traces")
+        .about("7.4.0", "O(n) in the traces")
         .flags(FOR_GATEWAY)
-        .categories(&[Category::Connection])
         .says("", "Returns and clears the collected traces."),
 ];
 
 const CLIENT: &[Row] = &[
     Row::new("client|caching", 3, Engine)
-        .about("connection", "6.0.0", "O(1)")
+        .about("6.0.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .attributes(&[Attribute::Pipelined])
         .says("(YES | NO)", "Opts the next command in to or out of key tracking."),
     Row::new("client|getname", 2, Engine)
-        .about("connection", "2.6.9", "O(1)")
+        .about("2.6.9", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .says("", "Returns the name of this connection."),
     Row::new("client|getredir", 2, Engine)
-        .about("connection", "6.0.0", "O(1)")
+        .about("6.0.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .says("", "Returns the ID of the client that receives this connection's invalidations."),
     Row::new("client|help", 2, Engine)
-        .about("connection", "5.0.0", "O(1)")
+        .about("5.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .attributes(&[Attribute::Report])
         .says("", "Lists the subcommands."),
     Row::new("client|id", 2, Engine)
-        .about("connection", "5.0.0", "O(1)")
+        .about("5.0.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .says("", "Returns the ID of this connection."),
     Row::new("client|info", 2, Engine)
-        .about("connection", "6.2.0", "O(1)")
+        .about("6.2.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .tips(&["nondeterministic_output"])
         .says("", "Describes this connection."),
     Row::new("client|kill", -3, Engine)
-        .about("connection", "2.4.0", "O(n) in the connections")
+        .about("2.4.0", "O(n) in the connections")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .attributes(&[Attribute::Audited])
         .says(
             "(ip:port | ([ID client-id] | [TYPE (NORMAL | MASTER | SLAVE | REPLICA | PUBSUB)] | [USER username] | \
@@ -218,55 +191,46 @@ const CLIENT: &[Row] = &[
             "Closes the connections that match a filter.",
         ),
     Row::new("client|list", -2, Engine)
-        .about("connection", "2.4.0", "O(n) in the connections")
+        .about("2.4.0", "O(n) in the connections")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .tips(&["nondeterministic_output"])
         .says("[TYPE (NORMAL | MASTER | REPLICA | PUBSUB)] [ID client-id...]", "Describes all connections, one per line."),
     Row::new("client|maint_notifications", -3, Engine)
-        .about("connection", "8.2.0", "O(1)")
+        .about("8.2.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .says("(ON | OFF) [parameter value]...", "Accepted for compatibility; no maintenance notifications are sent."),
     Row::new("client|no-evict", 3, Engine)
-        .about("connection", "7.0.0", "O(1)")
+        .about("7.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .says("(ON | OFF)", "Controls whether this connection is exempt from client eviction."),
     Row::new("client|no-touch", 3, Engine)
-        .about("connection", "7.2.0", "O(1)")
+        .about("7.2.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .says("(ON | OFF)", "Controls whether this connection's commands update LRU and LFU data."),
     Row::new("client|pause", -3, Engine)
-        .about("connection", "3.0.0", "O(1)")
+        .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .attributes(&[Attribute::Audited])
         .action(Action::Pause)
         .says("timeout [WRITE | ALL]", "Delays all commands, or only writes, for a number of milliseconds."),
     Row::new("client|reply", 3, Engine)
-        .about("connection", "3.2.0", "O(1)")
+        .about("3.2.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .attributes(&[Attribute::Pipelined])
         .says("(ON | OFF | SKIP)", "Turns replies on or off for this connection."),
     Row::new("client|setinfo", 4, Engine)
-        .about("connection", "7.2.0", "O(1)")
+        .about("7.2.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .says("(LIB-NAME libname | LIB-VER libver)", "Records the client library's name or version."),
     Row::new("client|setname", 3, Engine)
-        .about("connection", "2.6.9", "O(1)")
+        .about("2.6.9", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .says("connection-name", "Names this connection."),
     Row::new("client|tracking", -3, Engine)
-        .about("connection", "6.0.0", "O(1), and O(n) in the prefixes")
+        .about("6.0.0", "O(1), and O(n) in the prefixes")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         // `BCAST` exposes the names of modified keys in every database.
         .databases(|args, _| Vec::from_iter(has_option(args, 3, &["bcast"]).then_some(Reach::All)))
         .says(
@@ -274,19 +238,16 @@ const CLIENT: &[Row] = &[
             "Turns invalidation messages for client-side caching on or off.",
         ),
     Row::new("client|trackinginfo", 2, Engine)
-        .about("connection", "6.2.0", "O(1)")
+        .about("6.2.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .says("", "Returns this connection's tracking settings."),
     Row::new("client|unblock", -3, Engine)
-        .about("connection", "5.0.0", "O(1)")
+        .about("5.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .says("client-id [TIMEOUT | ERROR]", "Wakes a client that is waiting in a blocking command."),
     Row::new("client|unpause", 2, Engine)
-        .about("connection", "6.2.0", "O(n) in the waiting connections")
+        .about("6.2.0", "O(n) in the waiting connections")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .attributes(&[Attribute::Audited])
         .says("", "Ends a CLIENT PAUSE early."),
 ];

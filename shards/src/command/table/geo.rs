@@ -1,18 +1,19 @@
 //! Command table: geospatial indexes.
 
-use super::row::Row;
+use super::row::{Group, Row};
 use crate::command::geo;
 use crate::command::properties::{Form, Inputs};
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::events::{Classes, Events};
 
+pub(super) const GROUP: Group = Group { name: "geo", categories: &[Category::Geo], rows: COMMANDS };
+
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Row] = &[
+const COMMANDS: &[Row] = &[
     Row::new("geoadd", -5, Shard(geo::geoadd))
-        .about("geo", "3.2.0", "O(log n) for each member")
+        .about("3.2.0", "O(log n) for each member")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zadd"))
         .says(
@@ -20,27 +21,23 @@ pub(super) const COMMANDS: &[Row] = &[
             "Stores members with their coordinates in a geospatial index.",
         ),
     Row::new("geodist", -4, Shard(geo::geodist))
-        .about("geo", "3.2.0", "O(1)")
+        .about("3.2.0", "O(1)")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key member1 member2 [M | KM | FT | MI]", "Computes the distance between two members."),
     Row::new("geohash", -2, Shard(geo::geohash))
-        .about("geo", "3.2.0", "O(n) in the members requested")
+        .about("3.2.0", "O(n) in the members requested")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key [member...]", "Returns the geohashes of members."),
     Row::new("geopos", -2, Shard(geo::geopos))
-        .about("geo", "3.2.0", "O(n) in the members requested")
+        .about("3.2.0", "O(n) in the members requested")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key [member...]", "Returns the coordinates of members."),
     Row::new("georadius", -6, Shard(geo::search::georadius))
-        .about("geo", "3.2.0", "O(n + log m) in the members near the circle and in the index")
+        .about("3.2.0", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
-        .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .announced(&["STORE", "STOREDIST"], &[], 6, &[KeyAccess::OW, KeyAccess::Update])
         .spread(Spread::Borrow)
@@ -52,9 +49,8 @@ pub(super) const COMMANDS: &[Row] = &[
             "Returns or stores the members within a radius of a point. Superseded by GEOSEARCH.",
         ),
     Row::new("georadius_ro", -6, Shard(geo::search::georadius_ro))
-        .about("geo", "3.2.10", "O(n + log m) in the members near the circle and in the index")
+        .about("3.2.10", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says(
             "key longitude:double latitude:double radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT \
@@ -62,9 +58,8 @@ pub(super) const COMMANDS: &[Row] = &[
             "Returns the members within a radius of a point. Superseded by GEOSEARCH.",
         ),
     Row::new("georadiusbymember", -5, Shard(geo::search::georadiusbymember))
-        .about("geo", "3.2.0", "O(n + log m) in the members near the circle and in the index")
+        .about("3.2.0", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
-        .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .announced(&["STORE", "STOREDIST"], &[], 5, &[KeyAccess::OW, KeyAccess::Update])
         .spread(Spread::Borrow)
@@ -76,18 +71,16 @@ pub(super) const COMMANDS: &[Row] = &[
             "Returns or stores the members within a radius of another member. Superseded by GEOSEARCH.",
         ),
     Row::new("georadiusbymember_ro", -5, Shard(geo::search::georadiusbymember_ro))
-        .about("geo", "3.2.10", "O(n + log m) in the members near the circle and in the index")
+        .about("3.2.10", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says(
             "key member radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
             "Returns the members within a radius of another member. Superseded by GEOSEARCH.",
         ),
     Row::new("geosearch", -7, Shard(geo::search::geosearch))
-        .about("geo", "6.2.0", "O(n + log m) in the members near the shape and in the index")
+        .about("6.2.0", "O(n + log m) in the members near the shape and in the index")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says(
             "key (FROMMEMBER member | FROMLONLAT longitude:double latitude:double) (BYRADIUS radius:double (M | KM | FT | \
@@ -96,9 +89,8 @@ pub(super) const COMMANDS: &[Row] = &[
             "Returns the members in a circle or box around a point or member.",
         ),
     Row::new("geosearchstore", -8, Shard(geo::search::geosearchstore))
-        .about("geo", "6.2.0", "O(n + log m) in the members near the shape and in the index")
+        .about("6.2.0", "O(n + log m) in the members near the shape and in the index")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .categories(&[Category::Geo])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .key(2, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)

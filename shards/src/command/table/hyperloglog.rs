@@ -1,48 +1,45 @@
 //! Command table: HyperLogLog.
 
-use super::row::Row;
+use super::row::{Group, Row};
 use crate::command::hyperloglog;
 use crate::command::properties::Form;
 use crate::command::spec::Handler::{Engine, Shard};
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::events::{Classes, Events};
 
+pub(super) const GROUP: Group = Group { name: "hyperloglog", categories: &[Category::Hyperloglog], rows: COMMANDS };
+
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Row] = &[
+const COMMANDS: &[Row] = &[
     Row::new("pfadd", -2, Shard(hyperloglog::pfadd))
-        .about("hyperloglog", "2.8.9", "O(1) for each element")
+        .about("2.8.9", "O(1) for each element")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .categories(&[Category::Hyperloglog])
         .key(1, &[KeyAccess::RW, KeyAccess::Insert])
         .writes(Form::Change, Events::Write(Classes::STRING, "pfadd"))
         .says("key [element...]", "Adds elements to a HyperLogLog and reports whether it changed."),
     Row::new("pfcount", -2, Shard(hyperloglog::pfcount))
-        .about("hyperloglog", "2.8.9", "O(1) for one key, O(n) in the keys for more, with a large constant")
+        .about("2.8.9", "O(1) for one key, O(n) in the keys for more, with a large constant")
         .flags(&[Flags::READONLY, Flags::MAY_REPLICATE])
-        .categories(&[Category::Hyperloglog])
         .keys(1, -1, 1, &[KeyAccess::RW, KeyAccess::Access])
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::None)
         .says("key...", "Estimates the number of distinct elements in the union of HyperLogLogs."),
     Row::new("pfdebug", 3, Shard(hyperloglog::pfdebug))
-        .about("hyperloglog", "2.8.9", "O(1), with a large constant")
+        .about("2.8.9", "O(1), with a large constant")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::ADMIN])
-        .categories(&[Category::Hyperloglog])
         .key(2, &[KeyAccess::RW, KeyAccess::Access])
         .writes(Form::Change, Events::None)
         .says("(GETREG | DECODE | ENCODING | TODENSE) key", "Shows the internal representation of a HyperLogLog, for testing."),
     Row::new("pfmerge", -2, Shard(hyperloglog::pfmerge))
-        .about("hyperloglog", "2.8.9", "O(n) in the keys, with a large constant")
+        .about("2.8.9", "O(n) in the keys, with a large constant")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .categories(&[Category::Hyperloglog])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Insert])
         .keys(2, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::STRING, "pfadd"))
         .says("destkey:key [sourcekey:key...]", "Stores the union of HyperLogLogs in a destination key."),
     Row::new("pfselftest", 1, Engine)
-        .about("hyperloglog", "2.8.9", "Tens of milliseconds")
+        .about("2.8.9", "Tens of milliseconds")
         .flags(&[Flags::ADMIN])
-        .categories(&[Category::Hyperloglog])
         .says("", "Checks the accuracy of the HyperLogLog implementation."),
 ];

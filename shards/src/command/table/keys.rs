@@ -1,7 +1,7 @@
 //! Command table: generic key commands.
 
 use super::arguments::{is_word, offset_of};
-use super::row::Row;
+use super::row::{Group, Row};
 use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute, Form, Inputs, KeyspaceAction, Transfer};
 use crate::command::spec::Handler::{Container, Engine, Shard};
@@ -11,12 +11,13 @@ use crate::events::{Classes, Events};
 use crate::key::Db;
 use crate::wire::Args;
 
+pub(super) const GROUP: Group = Group { name: "generic", categories: &[Category::Keyspace], rows: COMMANDS };
+
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Row] = &[
+const COMMANDS: &[Row] = &[
     Row::new("copy", -3, Shard(keys::copy))
-        .about("generic", "6.2.0", "O(n) in the size of the value")
+        .about("6.2.0", "O(n) in the size of the value")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .key(2, &[KeyAccess::OW, KeyAccess::Update])
         .spread(Spread::Borrow)
@@ -26,9 +27,8 @@ pub(super) const COMMANDS: &[Row] = &[
         .inputs(Inputs::First)
         .says("source:key destination:key [DB destination-db] [REPLACE]", "Copies a value and its TTL to another key."),
     Row::new("del", -2, Shard(keys::del))
-        .about("generic", "1.0.0", "O(n) in the keys")
+        .about("1.0.0", "O(n) in the keys")
         .flags(&[Flags::WRITE])
-        .categories(&[Category::Keyspace])
         .keys(1, -1, 1, &[KeyAccess::RM, KeyAccess::Delete])
         .spread(Spread::Sum)
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
@@ -37,50 +37,45 @@ pub(super) const COMMANDS: &[Row] = &[
         .ignores_old_value(|_| true)
         .says("key...", "Removes keys."),
     Row::new("dump", 2, Shard(dump::dump))
-        .about("generic", "2.6.0", "O(n) in the size of the value")
+        .about("2.6.0", "O(n) in the size of the value")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
         .says("key", "Serializes a value in the Redis format that RESTORE accepts."),
     Row::new("exists", -2, Shard(keys::exists))
-        .about("generic", "1.0.0", "O(n) in the keys")
+        .about("1.0.0", "O(n) in the keys")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Keyspace])
         .keys(1, -1, 1, &[KeyAccess::RO])
         .spread(Spread::Sum)
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
         .says("key...", "Counts how many of the given keys exist, including repeats."),
     Row::new("expire", -3, Shard(expire::expire))
-        .about("generic", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
-        .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .writes(Form::Deadline, Events::Write(Classes::GENERIC, "expire"))
         .overwritten_ranges(|args| (offset_of(args.get(2))? > 0).then(Vec::new))
         .says("key seconds [NX | XX | GT | LT]", "Sets a key's TTL, in seconds."),
     Row::new("expireat", -3, Shard(expire::expireat))
-        .about("generic", "1.2.0", "O(1)")
+        .about("1.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
-        .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .writes(Form::Deadline, Events::Write(Classes::GENERIC, "expire"))
         .says("key unix-time-seconds [NX | XX | GT | LT]", "Sets a key's expiry time, in Unix seconds."),
     Row::new("expiretime", 2, Shard(expire::expiretime))
-        .about("generic", "7.0.0", "O(1)")
+        .about("7.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key", "Returns a key's expiry time, in Unix seconds."),
     Row::new("keys", 2, Shard(scan::keys))
-        .about("generic", "1.0.0", "O(n) in all keys of the database")
+        .about("1.0.0", "O(n) in all keys of the database")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .spread(Spread::Everywhere)
         .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
         .says("pattern", "Lists every key that matches a pattern, in a single reply."),
     Row::new("migrate", -6, Engine)
-        .about("generic", "2.6.0", "O(n) in the size of the values, most of it in the network")
+        .about("2.6.0", "O(n) in the size of the values, most of it in the network")
         .flags(&[Flags::NOSCRIPT, Flags::WRITE, Flags::NO_MULTI])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .key(3, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
@@ -94,67 +89,59 @@ pub(super) const COMMANDS: &[Row] = &[
             "Moves keys to another server, or copies them.",
         ),
     Row::new("move", 3, Shard(keys::r#move))
-        .about("generic", "1.0.0", "O(n) in the size of the value")
+        .about("1.0.0", "O(n) in the size of the value")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
-        .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .transfer(Transfer::ToDatabase)
         .writes(Form::Outcome, Events::Move { from: "move_from", to: "move_to" })
         .databases(|_, db| vec![Reach::Current(db), Reach::Named(2)])
         .says("key db", "Moves a key to another database."),
     Row::new("object", -2, Container)
-        .about("generic", "2.2.3", "Depends on the subcommand")
+        .about("2.2.3", "Depends on the subcommand")
         .subcommands(OBJECT)
         .says("", "Inspects a key's encoding and access statistics."),
     Row::new("persist", 2, Shard(expire::persist))
-        .about("generic", "2.2.0", "O(1)")
+        .about("2.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .attributes(&[Attribute::Persists])
         .writes(Form::Deadline, Events::Write(Classes::GENERIC, "persist"))
         .overwritten_ranges(|_| Some(Vec::new()))
         .says("key", "Clears a key's TTL."),
     Row::new("pexpire", -3, Shard(expire::pexpire))
-        .about("generic", "2.6.0", "O(1)")
+        .about("2.6.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
-        .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .writes(Form::Deadline, Events::Write(Classes::GENERIC, "expire"))
         .overwritten_ranges(|args| (offset_of(args.get(2))? > 0).then(Vec::new))
         .says("key milliseconds [NX | XX | GT | LT]", "Sets a key's TTL, in milliseconds."),
     Row::new("pexpireat", -3, Shard(expire::pexpireat))
-        .about("generic", "2.6.0", "O(1)")
+        .about("2.6.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
-        .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .writes(Form::Deadline, Events::Write(Classes::GENERIC, "expire"))
         .says("key unix-time-milliseconds [NX | XX | GT | LT]", "Sets a key's expiry time, in Unix milliseconds."),
     Row::new("pexpiretime", 2, Shard(expire::pexpiretime))
-        .about("generic", "7.0.0", "O(1)")
+        .about("7.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key", "Returns a key's expiry time, in Unix milliseconds."),
     Row::new("pttl", 2, Shard(expire::pttl))
-        .about("generic", "2.6.0", "O(1)")
+        .about("2.6.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
         .says("key", "Returns a key's remaining TTL, in milliseconds."),
     Row::new("randomkey", 1, Shard(keys::randomkey))
-        .about("generic", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::TOUCHES_ARBITRARY_KEYS])
-        .categories(&[Category::Keyspace])
         .spread(Spread::Everywhere)
         .tips(&["request_policy:all_shards", "response_policy:special", "nondeterministic_output"])
         .action(Action::Keyspace(KeyspaceAction::Sample))
         .says("", "Returns a random key."),
     Row::new("rename", 3, Shard(keys::rename))
-        .about("generic", "1.0.0", "O(1) on one core, O(n) in the size of the value between cores")
+        .about("1.0.0", "O(1) on one core, O(n) in the size of the value between cores")
         .flags(&[Flags::WRITE, Flags::MAY_GROW])
-        .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .key(2, &[KeyAccess::OW, KeyAccess::Update])
         .spread(Spread::Borrow)
@@ -163,9 +150,8 @@ pub(super) const COMMANDS: &[Row] = &[
         .inputs(Inputs::First)
         .says("key newkey:key", "Renames a key, replacing any key with the new name."),
     Row::new("renamenx", 3, Shard(keys::renamenx))
-        .about("generic", "1.0.0", "O(1) on one core, O(n) in the size of the value between cores")
+        .about("1.0.0", "O(1) on one core, O(n) in the size of the value between cores")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
-        .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .key(2, &[KeyAccess::OW, KeyAccess::Insert])
         .spread(Spread::Borrow)
@@ -174,7 +160,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .inputs(Inputs::First)
         .says("key newkey:key", "Renames a key unless the new name exists."),
     Row::new("restore", -4, Shard(dump::restore))
-        .about("generic", "2.6.0", "O(n) in the size of the value")
+        .about("2.6.0", "O(n) in the size of the value")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
@@ -183,15 +169,14 @@ pub(super) const COMMANDS: &[Row] = &[
         .ignores_old_value(|_| true)
         .says("key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]", "Creates a key from a DUMP payload."),
     Row::new("scan", -2, Shard(scan::scan))
-        .about("generic", "2.8.0", "O(1) per call, O(n) for a whole scan")
+        .about("2.8.0", "O(1) per call, O(n) for a whole scan")
         .flags(&[Flags::READONLY, Flags::TOUCHES_ARBITRARY_KEYS])
-        .categories(&[Category::Keyspace])
         .spread(Spread::Everywhere)
         .tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"])
         .action(Action::Keyspace(KeyspaceAction::Scan))
         .says("cursor [MATCH pattern] [COUNT count] [TYPE type]", "Scans the keys of the database with a cursor."),
     Row::new("sort", -2, Shard(sort::sort))
-        .about("generic", "1.0.0", "O(n + m log m) in all elements and those that are returned")
+        .about("1.0.0", "O(n + m log m) in all elements and those that are returned")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::TOUCHES_ARBITRARY_KEYS, Flags::AMPLIFIES])
         .categories(&[Category::Set, Category::Sortedset, Category::List, Category::Dangerous])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
@@ -205,7 +190,7 @@ pub(super) const COMMANDS: &[Row] = &[
             "Sorts a list, set or sorted set and returns or stores the result.",
         ),
     Row::new("sort_ro", -2, Shard(sort::sort_ro))
-        .about("generic", "7.0.0", "O(n + m log m) in all elements and those that are returned")
+        .about("7.0.0", "O(n + m log m) in all elements and those that are returned")
         .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS, Flags::TOUCHES_ARBITRARY_KEYS])
         .categories(&[Category::Set, Category::Sortedset, Category::List, Category::Dangerous])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
@@ -215,30 +200,26 @@ pub(super) const COMMANDS: &[Row] = &[
             "Sorts a list, set or sorted set and returns the result.",
         ),
     Row::new("touch", -2, Shard(keys::touch))
-        .about("generic", "3.2.1", "O(n) in the keys")
+        .about("3.2.1", "O(n) in the keys")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Keyspace])
         .keys(1, -1, 1, &[KeyAccess::RO])
         .spread(Spread::Sum)
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
         .says("key...", "Updates the access time of keys and counts those that exist."),
     Row::new("ttl", 2, Shard(expire::ttl))
-        .about("generic", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
         .says("key", "Returns a key's remaining TTL, in seconds."),
     Row::new("type", 2, Shard(keys::r#type))
-        .about("generic", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RO])
         .says("key", "Returns the data type of a key."),
     Row::new("unlink", -2, Shard(keys::del))
-        .about("generic", "4.0.0", "O(n) in the keys, memory is freed later")
+        .about("4.0.0", "O(n) in the keys, memory is freed later")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .categories(&[Category::Keyspace])
         .keys(1, -1, 1, &[KeyAccess::RM, KeyAccess::Delete])
         .spread(Spread::Sum)
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
@@ -247,7 +228,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .ignores_old_value(|_| true)
         .says("key...", "Removes keys at once and frees their memory in the background."),
     Row::new("wait", 3, Engine)
-        .about("generic", "3.0.0", "O(1)")
+        .about("3.0.0", "O(1)")
         .flags(&[Flags::BLOCKING])
         .categories(&[Category::Connection])
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
@@ -255,7 +236,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .action(Action::Wait)
         .says("numreplicas timeout", "Waits until a given number of replicas have acknowledged this client's writes."),
     Row::new("waitaof", 4, Engine)
-        .about("generic", "7.2.0", "O(1)")
+        .about("7.2.0", "O(1)")
         .flags(&[Flags::BLOCKING])
         .categories(&[Category::Connection])
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
@@ -269,36 +250,31 @@ const SORT_SKIPPED_OPTIONS: &[(&str, u8)] = &[("LIMIT", 2), ("BY", 1), ("GET", 1
 
 const OBJECT: &[Row] = &[
     Row::new("object|encoding", 3, Shard(object::encoding))
-        .about("generic", "2.2.3", "O(1)")
+        .about("2.2.3", "O(1)")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Keyspace])
         .key(2, &[KeyAccess::RO])
         .tips(&["nondeterministic_output"])
         .says("key", "Returns the encoding that Redis would use for the value."),
     Row::new("object|freq", 3, Shard(object::freq))
-        .about("generic", "4.0.0", "O(1)")
+        .about("4.0.0", "O(1)")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Keyspace])
         .key(2, &[KeyAccess::RO])
         .tips(&["nondeterministic_output"])
         .says("key", "Returns a key's LFU counter, which grows logarithmically."),
     Row::new("object|help", 2, Engine)
-        .about("generic", "6.2.0", "O(1)")
+        .about("6.2.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Keyspace])
         .attributes(&[Attribute::Report])
         .says("", "Lists the subcommands."),
     Row::new("object|idletime", 3, Shard(object::idletime))
-        .about("generic", "2.2.3", "O(1)")
+        .about("2.2.3", "O(1)")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Keyspace])
         .key(2, &[KeyAccess::RO])
         .tips(&["nondeterministic_output"])
         .says("key", "Returns the seconds since a key was last accessed."),
     Row::new("object|refcount", 3, Shard(object::refcount))
-        .about("generic", "2.2.3", "O(1)")
+        .about("2.2.3", "O(1)")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Keyspace])
         .key(2, &[KeyAccess::RO])
         .tips(&["nondeterministic_output"])
         .says("key", "Returns a value's reference count, which is always 1."),

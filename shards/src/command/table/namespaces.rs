@@ -1,15 +1,17 @@
 //! Command table: namespace administration.
 
 use super::arguments::is_word;
-use super::row::{ALL_DATABASES, Row};
+use super::row::{ALL_DATABASES, Group, Row};
 use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute, NamespaceAction};
 use crate::command::spec::Flags;
 use crate::command::spec::Handler::{Container, Engine};
 
+pub(super) const GROUP: Group = Group { name: "server", categories: &[], rows: COMMANDS };
+
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Row] = &[Row::new("namespace", -2, Container)
-    .about("server", "7.4.0", "Depends on the subcommand")
+const COMMANDS: &[Row] = &[Row::new("namespace", -2, Container)
+    .about("7.4.0", "Depends on the subcommand")
     .subcommands(NAMESPACE)
     .says("", "Manages named databases with quotas and TTL rules.")];
 
@@ -17,14 +19,14 @@ const FOR_OPERATORS: &[Flags] = &[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_MULTI
 
 const NAMESPACE: &[Row] = &[
     Row::new("namespace|config", -5, Engine)
-        .about("server", "7.4.0", "O(n) in the settings named")
+        .about("7.4.0", "O(n) in the settings named")
         .flags(FOR_OPERATORS)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Namespace(NamespaceAction::Configure))
         .databases(|_, _| vec![Reach::Named(2)])
         .says("namespace setting value [setting value...]", "Changes a namespace's settings atomically."),
     Row::new("namespace|create", -3, Engine)
-        .about("server", "7.4.0", "O(n) in the databases")
+        .about("7.4.0", "O(n) in the databases")
         .flags(FOR_OPERATORS)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Namespace(NamespaceAction::Create))
@@ -32,31 +34,31 @@ const NAMESPACE: &[Row] = &[
         .databases(|args, _| vec![if args.len() > 4 && is_word(args, 3, "db") { Reach::Named(4) } else { Reach::All }])
         .says("name [DB index] [setting value...]", "Creates a namespace, by default in the first free database, and returns its index."),
     Row::new("namespace|drop", 3, Engine)
-        .about("server", "7.4.0", "O(1), memory is freed later")
+        .about("7.4.0", "O(1), memory is freed later")
         .flags(FOR_OPERATORS)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Namespace(NamespaceAction::Drop))
         .databases(|_, _| vec![Reach::Named(2)])
         .says("namespace", "Deletes a namespace with its settings and keys."),
     Row::new("namespace|erase", 4, Engine)
-        .about("server", "7.4.0", "O(n) in the keys of the namespace, a few at a time")
+        .about("7.4.0", "O(n) in the keys of the namespace, a few at a time")
         .flags(FOR_OPERATORS)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Namespace(NamespaceAction::Erase))
         .databases(|_, _| vec![Reach::Named(2)])
         .says("namespace prefix", "Erases the keys, jobs and state machines with a prefix, and returns a report."),
     Row::new("namespace|help", 2, Engine)
-        .about("server", "7.4.0", "O(1)")
+        .about("7.4.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
         .attributes(&[Attribute::Report])
         .says("", "Lists the subcommands."),
     Row::new("namespace|info", 3, Engine)
-        .about("server", "7.4.0", "O(n) in connections and large collections")
+        .about("7.4.0", "O(n) in connections and large collections")
         .flags(FOR_OPERATORS)
         .databases(|_, _| vec![Reach::Named(2)])
         .says("namespace", "Returns a namespace's settings and usage."),
     Row::new("namespace|list", 2, Engine)
-        .about("server", "7.4.0", "O(n) in connections and large collections")
+        .about("7.4.0", "O(n) in connections and large collections")
         .flags(FOR_OPERATORS)
         .databases(ALL_DATABASES)
         .says("", "Describes every namespace that has a name, limits or keys."),

@@ -1,6 +1,6 @@
 //! Command table: publish/subscribe.
 
-use super::row::Row;
+use super::row::{Group, Row};
 use crate::command::properties::{Action, Attribute};
 use crate::command::spec::Handler::{Container, Engine};
 use crate::command::spec::{Flags, KeyAccess};
@@ -9,56 +9,58 @@ const SUBSCRIBE_FLAGS: &[Flags] = &[Flags::PUBSUB, Flags::NOSCRIPT, Flags::LOADI
 const PUBLISH_FLAGS: &[Flags] = &[Flags::PUBSUB, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::MAY_REPLICATE];
 const INSPECT_FLAGS: &[Flags] = &[Flags::PUBSUB, Flags::LOADING, Flags::STALE];
 
+pub(super) const GROUP: Group = Group { name: "pubsub", categories: &[], rows: COMMANDS };
+
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Row] = &[
+const COMMANDS: &[Row] = &[
     Row::new("psubscribe", -2, Engine)
-        .about("pubsub", "2.0.0", "O(n) in the patterns")
+        .about("2.0.0", "O(n) in the patterns")
         .flags(SUBSCRIBE_FLAGS)
         .attributes(&[Attribute::ForSubscribers])
         .action(Action::Subscribe { to_patterns: true })
         .says("pattern...", "Subscribes to channels by pattern."),
     Row::new("publish", 3, Engine)
-        .about("pubsub", "2.0.0", "O(n) in the subscribers and in all patterns")
+        .about("2.0.0", "O(n) in the subscribers and in all patterns")
         .flags(PUBLISH_FLAGS)
         .action(Action::Publish { is_sharded: false })
         .says("channel message", "Sends a message to the subscribers of a channel."),
     Row::new("pubsub", -2, Container)
-        .about("pubsub", "2.8.0", "Depends on the subcommand")
+        .about("2.8.0", "Depends on the subcommand")
         .subcommands(PUBSUB)
         .attributes(&[Attribute::Report])
         .says("", "Inspects channels and subscriptions."),
     Row::new("punsubscribe", -1, Engine)
-        .about("pubsub", "2.0.0", "O(n) in the patterns")
+        .about("2.0.0", "O(n) in the patterns")
         .flags(SUBSCRIBE_FLAGS)
         .attributes(&[Attribute::ForSubscribers])
         .says("[pattern...]", "Unsubscribes from the given patterns, or from all."),
     Row::new("spublish", 3, Engine)
-        .about("pubsub", "7.0.0", "O(n) in the subscribers")
+        .about("7.0.0", "O(n) in the subscribers")
         .flags(PUBLISH_FLAGS)
         .key(1, &[KeyAccess::NotKey])
         .action(Action::Publish { is_sharded: true })
         .says("shardchannel message", "Sends a message to the subscribers of a shard channel."),
     Row::new("ssubscribe", -2, Engine)
-        .about("pubsub", "7.0.0", "O(n) in the channels")
+        .about("7.0.0", "O(n) in the channels")
         .flags(SUBSCRIBE_FLAGS)
         .keys(1, -1, 1, &[KeyAccess::NotKey])
         .attributes(&[Attribute::ForSubscribers])
         .action(Action::Subscribe { to_patterns: false })
         .says("shardchannel...", "Subscribes to shard channels, which hash to slots like keys."),
     Row::new("subscribe", -2, Engine)
-        .about("pubsub", "2.0.0", "O(n) in the channels")
+        .about("2.0.0", "O(n) in the channels")
         .flags(SUBSCRIBE_FLAGS)
         .attributes(&[Attribute::ForSubscribers])
         .action(Action::Subscribe { to_patterns: false })
         .says("channel...", "Subscribes to channels."),
     Row::new("sunsubscribe", -1, Engine)
-        .about("pubsub", "7.0.0", "O(n) in the channels")
+        .about("7.0.0", "O(n) in the channels")
         .flags(SUBSCRIBE_FLAGS)
         .keys(1, -1, 1, &[KeyAccess::NotKey])
         .attributes(&[Attribute::ForSubscribers])
         .says("[shardchannel...]", "Unsubscribes from the given shard channels, or from all."),
     Row::new("unsubscribe", -1, Engine)
-        .about("pubsub", "2.0.0", "O(n) in the channels")
+        .about("2.0.0", "O(n) in the channels")
         .flags(SUBSCRIBE_FLAGS)
         .attributes(&[Attribute::ForSubscribers])
         .says("[channel...]", "Unsubscribes from the given channels, or from all."),
@@ -66,27 +68,24 @@ pub(super) const COMMANDS: &[Row] = &[
 
 const PUBSUB: &[Row] = &[
     Row::new("pubsub|channels", -2, Engine)
-        .about("pubsub", "2.8.0", "O(n) in the channels")
+        .about("2.8.0", "O(n) in the channels")
         .flags(INSPECT_FLAGS)
         .says("[pattern]", "Lists the channels that have subscribers."),
-    Row::new("pubsub|help", 2, Engine)
-        .about("pubsub", "6.2.0", "O(1)")
-        .flags(&[Flags::LOADING, Flags::STALE])
-        .says("", "Lists the subcommands."),
+    Row::new("pubsub|help", 2, Engine).about("6.2.0", "O(1)").flags(&[Flags::LOADING, Flags::STALE]).says("", "Lists the subcommands."),
     Row::new("pubsub|numpat", 2, Engine)
-        .about("pubsub", "2.8.0", "O(n) in the patterns")
+        .about("2.8.0", "O(n) in the patterns")
         .flags(INSPECT_FLAGS)
         .says("", "Counts the patterns that have subscribers."),
     Row::new("pubsub|numsub", -2, Engine)
-        .about("pubsub", "2.8.0", "O(n) in the channels requested")
+        .about("2.8.0", "O(n) in the channels requested")
         .flags(INSPECT_FLAGS)
         .says("[channel...]", "Counts the subscribers of each given channel."),
     Row::new("pubsub|shardchannels", -2, Engine)
-        .about("pubsub", "7.0.0", "O(n) in the channels")
+        .about("7.0.0", "O(n) in the channels")
         .flags(INSPECT_FLAGS)
         .says("[pattern]", "Lists the shard channels that have subscribers."),
     Row::new("pubsub|shardnumsub", -2, Engine)
-        .about("pubsub", "7.0.0", "O(n) in the channels requested")
+        .about("7.0.0", "O(n) in the channels requested")
         .flags(INSPECT_FLAGS)
         .says("[shardchannel...]", "Counts the subscribers of each given shard channel."),
 ];

@@ -1,12 +1,14 @@
 //! Replica set administration.
 
-use super::row::Row;
+use super::row::{Group, Row};
 use crate::command::properties::Attribute;
 use crate::command::spec::Flags;
 use crate::command::spec::Handler::{Container, Engine};
 
-pub(super) const COMMANDS: &[Row] = &[Row::new("replicaset", -2, Container)
-    .about("server", "7.4.0", "Depends on the subcommand")
+pub(super) const GROUP: Group = Group { name: "server", categories: &[], rows: COMMANDS };
+
+const COMMANDS: &[Row] = &[Row::new("replicaset", -2, Container)
+    .about("7.4.0", "Depends on the subcommand")
     .subcommands(SUBCOMMANDS)
     .attributes(&[Attribute::Discovery, Attribute::Leadership])
     .says("", "Inspects and changes the replica set. Any node accepts these commands.")];
@@ -17,7 +19,7 @@ const CHANGE: &[Flags] = &[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags:
 /// In alphabetical order.
 const SUBCOMMANDS: &[Row] = &[
     subcommand("replicaset|backup", 2, CHANGE, "", "Backs up all groups of a sharded cluster.")
-        .about("server", "7.4.0", "O(n) in the data")
+        .about("7.4.0", "O(n) in the data")
         .attributes(&[Attribute::Audited]),
     subcommand("replicaset|cancel", 2, CHANGE, "", "Cancels the partition moves that have not started.").attributes(&[Attribute::Audited]),
     subcommand(
@@ -52,7 +54,7 @@ const SUBCOMMANDS: &[Row] = &[
         .attributes(&[Attribute::Audited]),
     subcommand("replicaset|remove", 3, CHANGE, "member", "Removes a member.").attributes(&[Attribute::Audited]),
     subcommand("replicaset|reset-clock", 2, CHANGE, "", "Sets the clock that decides expiry back to the leader's system clock.")
-        .about("server", "7.4.0", "O(n) in the keys")
+        .about("7.4.0", "O(n) in the keys")
         .attributes(&[Attribute::Audited]),
     subcommand("replicaset|status", 2, INSPECT, "", "Returns this node's view of the replica set, as JSON."),
     subcommand(
@@ -64,10 +66,10 @@ const SUBCOMMANDS: &[Row] = &[
     )
     .attributes(&[Attribute::Audited]),
     subcommand("replicaset|verify", 2, CHANGE, "", "Compares the members' data digests, and returns them as JSON.")
-        .about("server", "7.4.0", "O(n) in the data")
+        .about("7.4.0", "O(n) in the data")
         .attributes(&[Attribute::Audited]),
 ];
 
 const fn subcommand(name: &'static str, arity: i16, flags: &[Flags], syntax: &'static str, summary: &'static str) -> Row {
-    Row::new(name, arity, Engine).about("server", "7.4.0", "O(n) in the members").flags(flags).says(syntax, summary)
+    Row::new(name, arity, Engine).about("7.4.0", "O(n) in the members").flags(flags).says(syntax, summary)
 }

@@ -14,7 +14,25 @@ pub(super) struct Row {
     pub(super) command: Command,
     pub(super) properties: Properties,
     pub(super) subcommands: &'static [Row],
+    /// Empty until declared or inherited. A container passes them to its subcommands but does not have them itself.
+    categories: &'static [Category],
     declares_writes: bool,
+}
+
+/// The rows of one file, and their defaults.
+pub(super) struct Group {
+    /// The group in `COMMAND DOCS`.
+    pub(super) name: &'static str,
+    /// The ACL categories of the rows that declare none.
+    pub(super) categories: &'static [Category],
+    pub(super) rows: &'static [Row],
+}
+
+impl Group {
+    /// The row at `index`, with the group's defaults.
+    pub(super) const fn row(&self, index: usize) -> Row {
+        self.rows[index].with_defaults(self.name, self.categories)
+    }
 }
 
 /// For a command that exposes or modifies keys of every database.
@@ -42,13 +60,12 @@ macro_rules! setters {
 impl Row {
     /// See [`Command::new`].
     pub(super) const fn new(full_name: &'static str, arity: i16, handler: Handler) -> Row {
-        Row { command: Command::new(full_name, arity, handler), properties: Properties::DEFAULT, subcommands: &[], declares_writes: false }
+        let command = Command::new(full_name, arity, handler);
+        Row { command, properties: Properties::DEFAULT, subcommands: &[], categories: &[], declares_writes: false }
     }
 
     forward! {
-        about(group: &'static str, since: &'static str, complexity: &'static str);
         flags(flags: &[Flags]);
-        categories(categories: &[Category]);
         key(first: i8, access: &[KeyAccess]);
         keys(first: i8, last: i8, step: i8, access: &[KeyAccess]);
         element(index: u8);
@@ -73,6 +90,22 @@ impl Row {
         requires_absence: Condition;
         padded_bytes: fn(Args<'_>) -> u64;
         is_secret: fn(Args<'_>, usize) -> bool;
+    }
+
+    /// Sets the version that introduced the command, and its complexity.
+    pub(super) const fn about(self, since: &'static str, complexity: &'static str) -> Row {
+        Row { command: self.command.about(self.command.group, since, complexity), ..self }
+    }
+
+    /// Replaces the inherited group name.
+    pub(super) const fn group(mut self, name: &'static str) -> Row {
+        self.command.group = name;
+        self
+    }
+
+    /// Replaces the inherited ACL categories. Those derived from the flags are always added.
+    pub(super) const fn categories(self, categories: &'static [Category]) -> Row {
+        Row { categories, ..self }
     }
 
     pub(super) const fn subcommands(self, subcommands: &'static [Row]) -> Row {
@@ -101,6 +134,26 @@ impl Row {
 
     pub(super) const fn key_access(mut self, key_access: fn(Args<'_>) -> KeyAccesses) -> Row {
         self.properties.key_access = Some(key_access);
+        self
+    }
+
+    /// The subcommand at `index`, with the group, the categories and the attributes that it inherits.
+    pub(super) const fn subcommand(&self, index: usize) -> Row {
+        let mut row = self.subcommands[index].with_defaults(self.command.group, self.categories);
+        row.properties.attributes |= self.properties.attributes;
+        row
+    }
+
+    const fn with_defaults(mut self, group: &'static str, categories: &'static [Category]) -> Row {
+        if self.command.group.is_empty() {
+            self.command.group = group;
+        }
+        if self.categories.is_empty() {
+            self.categories = categories;
+        }
+        if !matches!(self.command.handler, Handler::Container) {
+            self.command = self.command.categories(self.categories);
+        }
         self
     }
 

@@ -1,6 +1,6 @@
 //! Command table: scripts and functions.
 
-use super::row::{ALL_DATABASES, Row};
+use super::row::{ALL_DATABASES, Group, Row};
 use crate::command::properties::{Action, Attribute, LibraryAction, ScriptSource};
 use crate::command::spec::Handler::{Container, Engine};
 use crate::command::spec::{Category, Flags, KeyAccess};
@@ -12,123 +12,110 @@ const MANAGE_FLAGS: &[Flags] = &[Flags::NOSCRIPT];
 const RW: &[KeyAccess] = &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update];
 const RO: &[KeyAccess] = &[KeyAccess::RO, KeyAccess::Access];
 
+pub(super) const GROUP: Group = Group { name: "scripting", categories: &[Category::Scripting], rows: COMMANDS };
+
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Row] = &[
+const COMMANDS: &[Row] = &[
     Row::new("eval", -3, Engine)
-        .about("scripting", "2.6.0", "Depends on the script")
+        .about("2.6.0", "Depends on the script")
         .flags(RUN_FLAGS)
-        .categories(&[Category::Scripting])
         .counted(2, RW)
         .action(Action::RunScript(ScriptSource::Text))
         .says("script numkeys:integer [key...] [arg...]", "Runs a Lua script atomically."),
     Row::new("eval_ro", -3, Engine)
-        .about("scripting", "7.0.0", "Depends on the script")
+        .about("7.0.0", "Depends on the script")
         .flags(RUN_RO_FLAGS)
-        .categories(&[Category::Scripting])
         .counted(2, RO)
         .action(Action::RunScript(ScriptSource::Text))
         .says("script numkeys:integer [key...] [arg...]", "Runs a read-only Lua script."),
     Row::new("evalsha", -3, Engine)
-        .about("scripting", "2.6.0", "Depends on the script")
+        .about("2.6.0", "Depends on the script")
         .flags(RUN_FLAGS)
-        .categories(&[Category::Scripting])
         .counted(2, RW)
         .action(Action::RunScript(ScriptSource::Digest))
         .says("sha1 numkeys:integer [key...] [arg...]", "Runs a cached Lua script, identified by its SHA-1."),
     Row::new("evalsha_ro", -3, Engine)
-        .about("scripting", "7.0.0", "Depends on the script")
+        .about("7.0.0", "Depends on the script")
         .flags(RUN_RO_FLAGS)
-        .categories(&[Category::Scripting])
         .counted(2, RO)
         .action(Action::RunScript(ScriptSource::Digest))
         .says("sha1 numkeys:integer [key...] [arg...]", "Runs a cached read-only Lua script, identified by its SHA-1."),
     Row::new("fcall", -3, Engine)
-        .about("scripting", "7.0.0", "Depends on the function")
+        .about("7.0.0", "Depends on the function")
         .flags(RUN_FLAGS)
-        .categories(&[Category::Scripting])
         .counted(2, RW)
         .action(Action::RunScript(ScriptSource::Function))
         .says("function numkeys:integer [key...] [arg...]", "Calls a library function atomically."),
     Row::new("fcall_ro", -3, Engine)
-        .about("scripting", "7.0.0", "Depends on the function")
+        .about("7.0.0", "Depends on the function")
         .flags(RUN_RO_FLAGS)
-        .categories(&[Category::Scripting])
         .counted(2, RO)
         .action(Action::RunScript(ScriptSource::Function))
         .says("function numkeys:integer [key...] [arg...]", "Calls a read-only library function."),
     Row::new("function", -2, Container)
-        .about("scripting", "7.0.0", "Depends on the subcommand")
+        .about("7.0.0", "Depends on the subcommand")
         .subcommands(FUNCTION)
         .says("", "Manages function libraries."),
     Row::new("script", -2, Container)
-        .about("scripting", "2.6.0", "Depends on the subcommand")
+        .about("2.6.0", "Depends on the subcommand")
         .subcommands(SCRIPT)
         .says("", "Manages cached and running scripts."),
 ];
 
 const FUNCTION: &[Row] = &[
     Row::new("function|delete", 3, Engine)
-        .about("scripting", "7.0.0", "O(n) in the functions of the library")
+        .about("7.0.0", "O(n) in the functions of the library")
         .flags(&[Flags::NOSCRIPT, Flags::WRITE])
-        .categories(&[Category::Scripting])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Library(LibraryAction::Delete))
         .says("library-name", "Removes a library and its functions."),
     Row::new("function|dump", 2, Engine)
-        .about("scripting", "7.0.0", "O(n) in the bytes of all libraries")
+        .about("7.0.0", "O(n) in the bytes of all libraries")
         .flags(MANAGE_FLAGS)
-        .categories(&[Category::Scripting])
         .attributes(&[Attribute::ReadsReplicatedState])
         .says("", "Serializes all libraries for FUNCTION RESTORE."),
     Row::new("function|flush", -2, Engine)
-        .about("scripting", "7.0.0", "O(n) in the functions")
+        .about("7.0.0", "O(n) in the functions")
         .flags(&[Flags::NOSCRIPT, Flags::WRITE])
-        .categories(&[Category::Scripting])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Library(LibraryAction::Flush))
         .says("[ASYNC | SYNC]", "Removes all libraries."),
     Row::new("function|help", 2, Engine)
-        .about("scripting", "7.0.0", "O(1)")
+        .about("7.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Scripting])
         .attributes(&[Attribute::Report])
         .says("", "Lists the subcommands."),
     Row::new("function|kill", 2, Engine)
-        .about("scripting", "7.0.0", "O(1)")
+        .about("7.0.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::ALLOW_BUSY])
-        .categories(&[Category::Scripting])
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
         .attributes(&[Attribute::Audited])
         .says("", "Aborts a long-running function that has not written anything."),
     Row::new("function|list", -2, Engine)
-        .about("scripting", "7.0.0", "O(n) in the functions")
+        .about("7.0.0", "O(n) in the functions")
         .flags(MANAGE_FLAGS)
-        .categories(&[Category::Scripting])
         .tips(&["nondeterministic_output_order"])
         .attributes(&[Attribute::ReadsReplicatedState])
         .says("[LIBRARYNAME library-name-pattern] [WITHCODE]", "Shows libraries and their functions."),
     Row::new("function|load", -3, Engine)
-        .about("scripting", "7.0.0", "O(n) in the bytes of the library")
+        .about("7.0.0", "O(n) in the bytes of the library")
         .flags(&[Flags::NOSCRIPT, Flags::WRITE, Flags::DENYOOM])
-        .categories(&[Category::Scripting])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Library(LibraryAction::Load))
         .says("[REPLACE] function-code", "Compiles a library and registers its functions."),
     Row::new("function|restore", -3, Engine)
-        .about("scripting", "7.0.0", "O(n) in the bytes of the libraries")
+        .about("7.0.0", "O(n) in the bytes of the libraries")
         .flags(&[Flags::NOSCRIPT, Flags::WRITE, Flags::DENYOOM])
-        .categories(&[Category::Scripting])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Library(LibraryAction::Restore))
         .says("serialized-value [FLUSH | APPEND | REPLACE]", "Loads libraries from a FUNCTION DUMP payload."),
     Row::new("function|stats", 2, Engine)
-        .about("scripting", "7.0.0", "O(n) in the libraries")
+        .about("7.0.0", "O(n) in the libraries")
         .flags(&[Flags::NOSCRIPT, Flags::ALLOW_BUSY])
-        .categories(&[Category::Scripting])
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
         // Exposes the arguments of the running function.
         .databases(ALL_DATABASES)
@@ -137,40 +124,34 @@ const FUNCTION: &[Row] = &[
 
 const SCRIPT: &[Row] = &[
     Row::new("script|debug", 3, Engine)
-        .about("scripting", "3.2.0", "O(1)")
+        .about("3.2.0", "O(1)")
         .flags(MANAGE_FLAGS)
-        .categories(&[Category::Scripting])
         .says("(YES | SYNC | NO)", "Accepts only NO: the script debugger is not supported."),
     Row::new("script|exists", -3, Engine)
-        .about("scripting", "2.6.0", "O(n) in the scripts requested")
+        .about("2.6.0", "O(n) in the scripts requested")
         .flags(MANAGE_FLAGS)
-        .categories(&[Category::Scripting])
         .tips(&["request_policy:all_shards", "response_policy:agg_logical_and"])
         .says("sha1...", "Checks which of the given SHA-1 digests are in the script cache."),
     Row::new("script|flush", -2, Engine)
-        .about("scripting", "2.6.0", "O(n) in the cached scripts")
+        .about("2.6.0", "O(n) in the cached scripts")
         .flags(MANAGE_FLAGS)
-        .categories(&[Category::Scripting])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .attributes(&[Attribute::Audited])
         .says("[ASYNC | SYNC]", "Empties the script cache."),
     Row::new("script|help", 2, Engine)
-        .about("scripting", "5.0.0", "O(1)")
+        .about("5.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Scripting])
         .attributes(&[Attribute::Report])
         .says("", "Lists the subcommands."),
     Row::new("script|kill", 2, Engine)
-        .about("scripting", "2.6.0", "O(1)")
+        .about("2.6.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::ALLOW_BUSY])
-        .categories(&[Category::Scripting])
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
         .attributes(&[Attribute::Audited])
         .says("", "Aborts a long-running script that has not written anything."),
     Row::new("script|load", 3, Engine)
-        .about("scripting", "2.6.0", "O(n) in the length of the script")
+        .about("2.6.0", "O(n) in the length of the script")
         .flags(&[Flags::NOSCRIPT, Flags::STALE])
-        .categories(&[Category::Scripting])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .action(Action::LoadScript)
         .says("script", "Compiles and caches a script, and returns its SHA-1."),

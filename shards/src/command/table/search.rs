@@ -1,6 +1,6 @@
 //! Rows for the `FT.*` commands. They name no keys; their handlers apply ACL key patterns.
 
-use super::row::Row;
+use super::row::{Group, Row};
 use crate::acl::Reach;
 use crate::command::properties::{Attribute, Databases};
 use crate::command::spec::Handler::Engine;
@@ -9,15 +9,17 @@ use crate::command::spec::{Category, Flags};
 const READS: &[Flags] = &[Flags::READONLY, Flags::NOSCRIPT];
 const SELECTED_DATABASE: Databases = |_, db| vec![Reach::Current(db)];
 
+pub(super) const GROUP: Group = Group { name: "search", categories: &[], rows: COMMANDS };
+
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Row] = &[
+const COMMANDS: &[Row] = &[
     Row::new("ft._list", 1, Engine)
-        .about("search", "7.4.0", "O(n) in the indexes")
+        .about("7.4.0", "O(n) in the indexes")
         .flags(READS)
         .databases(SELECTED_DATABASE)
         .says("", "Lists the search indexes of the selected namespace."),
     Row::new("ft.aggregate", -3, Engine)
-        .about("search", "7.4.0", "O(n) in the candidate documents, in slices")
+        .about("7.4.0", "O(n) in the candidate documents, in slices")
         .flags(READS)
         .attributes(&[Attribute::ReadsIndex])
         .databases(SELECTED_DATABASE)
@@ -27,7 +29,7 @@ pub(super) const COMMANDS: &[Row] = &[
             "Groups, reduces and sorts the hashes that match a query.",
         ),
     Row::new("ft.create", -5, Engine)
-        .about("search", "7.4.0", "O(1); existing keys are indexed in the background")
+        .about("7.4.0", "O(1); existing keys are indexed in the background")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::NOSCRIPT, Flags::NO_MULTI])
         .attributes(&[Attribute::Audited])
         .databases(SELECTED_DATABASE)
@@ -36,19 +38,19 @@ pub(super) const COMMANDS: &[Row] = &[
             "Creates a search index over hashes.",
         ),
     Row::new("ft.dropindex", -2, Engine)
-        .about("search", "7.4.0", "O(1), or O(n) in the documents with DD")
+        .about("7.4.0", "O(1), or O(n) in the documents with DD")
         .flags(&[Flags::WRITE, Flags::NOSCRIPT, Flags::NO_MULTI])
         .categories(&[Category::Dangerous])
         .attributes(&[Attribute::Audited, Attribute::ReadsIndex])
         .databases(SELECTED_DATABASE)
         .says("name [DD]", "Deletes a search index, and with DD also its hashes."),
     Row::new("ft.info", -2, Engine)
-        .about("search", "7.4.0", "O(n) in the fields")
+        .about("7.4.0", "O(n) in the fields")
         .flags(READS)
         .databases(SELECTED_DATABASE)
         .says("name [_PARTIAL partitions]", "Returns the definition, size and progress of a search index. The option is internal."),
     Row::new("ft.search", -3, Engine)
-        .about("search", "7.4.0", "O(n) in the candidate documents, in slices")
+        .about("7.4.0", "O(n) in the candidate documents, in slices")
         .flags(READS)
         .attributes(&[Attribute::ReadsIndex])
         .databases(SELECTED_DATABASE)

@@ -3,14 +3,16 @@
 //! In Redis only a Sentinel has these commands, and clients rarely authenticate to one. Subcommands that tell a client where to connect
 //! therefore need no authentication. Those that list the replicas do.
 
-use super::row::Row;
+use super::row::{Group, Row};
 use crate::command::properties::Attribute;
 use crate::command::spec::Handler::{Container, Engine};
 use crate::command::spec::{Category, Flags};
 
+pub(super) const GROUP: Group = Group { name: "sentinel", categories: &[Category::Connection], rows: COMMANDS };
+
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Row] = &[Row::new("sentinel", -2, Container)
-    .about("sentinel", "2.8.4", "Depends on the subcommand")
+const COMMANDS: &[Row] = &[Row::new("sentinel", -2, Container)
+    .about("2.8.4", "Depends on the subcommand")
     .subcommands(SENTINEL)
     .attributes(&[Attribute::Discovery, Attribute::Leadership])
     .says("", "Emulates Sentinel for clients that use it to discover the primary.")];
@@ -38,9 +40,5 @@ const SENTINEL: &[Row] = &[
 ];
 
 const fn subcommand(name: &'static str, arity: i16, flags: &[Flags], syntax: &'static str, summary: &'static str) -> Row {
-    Row::new(name, arity, Engine)
-        .about("sentinel", "2.8.4", "O(n) in the replicas")
-        .flags(flags)
-        .categories(&[Category::Connection])
-        .says(syntax, summary)
+    Row::new(name, arity, Engine).about("2.8.4", "O(n) in the replicas").flags(flags).says(syntax, summary)
 }

@@ -1,7 +1,7 @@
 //! Command table: server administration.
 
 use super::arguments::{is_secret_setting, is_word};
-use super::row::{ALL_DATABASES, Row};
+use super::row::{ALL_DATABASES, Group, Row};
 use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute, Form, KeyspaceAction};
 use crate::command::spec::Handler::{Container, Engine, Shard};
@@ -11,30 +11,32 @@ use crate::events::{Classes, Events};
 use crate::key::Db;
 use crate::wire::Args;
 
+pub(super) const GROUP: Group = Group { name: "server", categories: &[], rows: COMMANDS };
+
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Row] = &[
+const COMMANDS: &[Row] = &[
     Row::new("acl", -2, Container)
-        .about("server", "6.0.0", "Depends on the subcommand")
+        .about("6.0.0", "Depends on the subcommand")
         .subcommands(ACL)
         .says("", "Manages users, roles and permissions."),
     Row::new("bgrewriteaof", 1, Engine)
-        .about("server", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::Audited])
         .says("", "Compacts the WAL by taking a background snapshot."),
     Row::new("bgsave", -1, Engine)
-        .about("server", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::Audited])
         .says("[SCHEDULE]", "Starts a snapshot in the background."),
     Row::new("bigkeys", -1, Engine)
-        .about("server", "7.4.0", "O(1)")
+        .about("7.4.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT])
         .tips(&["nondeterministic_output"])
         .databases(ALL_DATABASES)
         .says("[COUNT count]", "Lists the largest keys without a full scan."),
     Row::new("command", -1, Engine)
-        .about("server", "2.8.13", "O(n) in the commands")
+        .about("2.8.13", "O(n) in the commands")
         .flags(&[Flags::LOADING, Flags::STALE])
         .categories(&[Category::Connection])
         .tips(&["nondeterministic_output_order"])
@@ -42,11 +44,11 @@ pub(super) const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::Discovery, Attribute::Report])
         .says("", "Describes every command."),
     Row::new("config", -2, Container)
-        .about("server", "2.0.0", "Depends on the subcommand")
+        .about("2.0.0", "Depends on the subcommand")
         .subcommands(CONFIG)
         .says("", "Reads and changes settings."),
     Row::new("dbsize", 1, Shard(keys::dbsize))
-        .about("server", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Keyspace])
         .spread(Spread::Everywhere)
@@ -54,19 +56,19 @@ pub(super) const COMMANDS: &[Row] = &[
         .action(Action::Keyspace(KeyspaceAction::Count))
         .says("", "Counts the keys of the database."),
     Row::new("debug", -2, Engine)
-        .about("server", "1.0.0", "Depends on the subcommand")
+        .about("1.0.0", "Depends on the subcommand")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .attributes(&[Attribute::NeedsLeader, Attribute::Audited])
         .action(Action::Debug)
         .databases(ALL_DATABASES)
         .says("subcommand [arg...]", "Provides inspection and control operations for testing."),
     Row::new("failover", -1, Engine)
-        .about("server", "6.2.0", "O(1)")
+        .about("6.2.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::STALE])
         .attributes(&[Attribute::Leadership, Attribute::Audited])
         .says("[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]", "Transfers the leadership of a replica set."),
     Row::new("flushall", -1, Shard(keys::flushall))
-        .about("server", "1.0.0", "O(1), memory is freed later")
+        .about("1.0.0", "O(1), memory is freed later")
         .flags(&[Flags::WRITE])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .spread(Spread::Everywhere)
@@ -76,7 +78,7 @@ pub(super) const COMMANDS: &[Row] = &[
         .databases(ALL_DATABASES)
         .says("[ASYNC | SYNC]", "Empties every database."),
     Row::new("flushdb", -1, Shard(keys::flushdb))
-        .about("server", "1.0.0", "O(1), memory is freed later")
+        .about("1.0.0", "O(1), memory is freed later")
         .flags(&[Flags::WRITE])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .spread(Spread::Everywhere)
@@ -85,69 +87,66 @@ pub(super) const COMMANDS: &[Row] = &[
         .action(Action::Keyspace(KeyspaceAction::Flush))
         .says("[ASYNC | SYNC]", "Empties the database."),
     Row::new("hotkeys", -1, Engine)
-        .about("server", "7.4.0", "O(1)")
+        .about("7.4.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT])
         .tips(&["nondeterministic_output"])
         .databases(ALL_DATABASES)
         .says("[COUNT count]", "Lists the most frequently accessed keys, based on sampled requests."),
     Row::new("info", -1, Engine)
-        .about("server", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
         .categories(&[Category::Dangerous])
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
         .attributes(&[Attribute::PauseExempt, Attribute::Discovery, Attribute::Report])
         .says("[section...]", "Reports server status and statistics."),
     Row::new("lastsave", 1, Engine)
-        .about("server", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE, Flags::FAST])
         .categories(&[Category::Admin, Category::Dangerous])
         .tips(&["nondeterministic_output"])
         .attributes(&[Attribute::Report])
         .says("", "Returns the time of the last snapshot, in Unix seconds."),
     Row::new("latency", -2, Container)
-        .about("server", "2.8.13", "Depends on the subcommand")
+        .about("2.8.13", "Depends on the subcommand")
         .subcommands(LATENCY)
         .says("", "Inspects latency spikes and histograms."),
     Row::new("lolwut", -1, Engine)
-        .about("server", "5.0.0", "O(1)")
+        .about("5.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .attributes(&[Attribute::Report])
         .says("[VERSION version]", "Draws the server's cores as text art."),
-    Row::new("memory", -2, Container)
-        .about("server", "4.0.0", "Depends on the subcommand")
-        .subcommands(MEMORY)
-        .says("", "Reports memory usage."),
+    Row::new("memory", -2, Container).about("4.0.0", "Depends on the subcommand").subcommands(MEMORY).says("", "Reports memory usage."),
     Row::new("module", -2, Container)
-        .about("server", "4.0.0", "Depends on the subcommand")
+        .about("4.0.0", "Depends on the subcommand")
         .subcommands(MODULE)
         .says("", "Accepted for compatibility; modules are not supported."),
     Row::new("monitor", 1, Engine)
-        .about("server", "1.0.0", "O(1) for each command seen")
+        .about("1.0.0", "O(1) for each command seen")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .attributes(&[Attribute::Audited])
         .databases(ALL_DATABASES)
         .says("", "Shows every command as it arrives."),
     Row::new("psync", -3, Engine)
-        .about("server", "2.8.0", "O(n) in all keys, or in the backlog sent")
+        .about("2.8.0", "O(n) in all keys, or in the backlog sent")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_MULTI, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::NeedsLeader, Attribute::Audited])
         .action(Action::Sync)
         .databases(ALL_DATABASES)
         .says("replicationid offset:integer", "Starts replication to the caller with a partial or full resynchronization."),
     Row::new("replconf", -1, Engine)
-        .about("server", "3.0.0", "O(1)")
+        .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::ALLOW_BUSY])
         .action(Action::ReplicaConfig)
         .says("[option value]...", "Reports a replica's capabilities and offset to its primary."),
     Row::new("replicaof", 3, Engine)
-        .about("server", "5.0.0", "O(1)")
+        .about("5.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::STALE, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::Audited])
         .action(Action::ReplicaOf)
         .databases(ALL_DATABASES)
         .says("(host port | NO ONE)", "Replicates from another server, or stops replicating with NO ONE."),
     Row::new("restore-asking", -4, Shard(dump::restore))
-        .about("server", "3.0.0", "O(n) in the size of the value")
+        .about("3.0.0", "O(n) in the size of the value")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::ASKING, Flags::AMPLIFIES])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
@@ -157,34 +156,34 @@ pub(super) const COMMANDS: &[Row] = &[
             "RESTORE for a slot that is being imported.",
         ),
     Row::new("role", 1, Engine)
-        .about("server", "2.8.12", "O(1)")
+        .about("2.8.12", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST])
         .categories(&[Category::Admin, Category::Dangerous])
         .says("", "Reports whether this server is a primary or a replica, with its replication state."),
     Row::new("save", 1, Engine)
-        .about("server", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING, Flags::NO_MULTI])
         .attributes(&[Attribute::Audited])
         .says("", "Takes a snapshot and replies when it is complete."),
     Row::new("shutdown", -1, Engine)
-        .about("server", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::ALLOW_BUSY, Flags::NO_MULTI])
         .attributes(&[Attribute::Audited])
         .action(Action::Shutdown)
         .says("[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]", "Stops the server gracefully."),
     Row::new("slaveof", 3, Engine)
-        .about("server", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::STALE, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::Audited])
         .action(Action::ReplicaOf)
         .databases(ALL_DATABASES)
         .says("(host port | NO ONE)", "Legacy alias of REPLICAOF."),
     Row::new("slowlog", -2, Container)
-        .about("server", "2.2.12", "Depends on the subcommand")
+        .about("2.2.12", "Depends on the subcommand")
         .subcommands(SLOWLOG)
         .says("", "Inspects the log of slow commands."),
     Row::new("swapdb", 3, Shard(keys::swapdb))
-        .about("server", "4.0.0", "O(1)")
+        .about("4.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .spread(Spread::Everywhere)
@@ -193,14 +192,14 @@ pub(super) const COMMANDS: &[Row] = &[
         .databases(|_, _| vec![Reach::Named(1), Reach::Named(2)])
         .says("index1 index2", "Exchanges two databases."),
     Row::new("sync", 1, Engine)
-        .about("server", "1.0.0", "O(n) in all keys")
+        .about("1.0.0", "O(n) in all keys")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_MULTI, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::NeedsLeader, Attribute::Audited])
         .action(Action::Sync)
         .databases(ALL_DATABASES)
         .says("", "Sends an RDB snapshot, followed by the replication stream."),
     Row::new("time", 1, Engine)
-        .about("server", "2.6.0", "O(1)")
+        .about("2.6.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE, Flags::FAST])
         .tips(&["nondeterministic_output"])
         .action(Action::Time)
@@ -209,169 +208,159 @@ pub(super) const COMMANDS: &[Row] = &[
 
 const ACL: &[Row] = &[
     Row::new("acl|addtoken", -4, Engine)
-        .about("server", "7.4.0", "O(n) in the users")
+        .about("7.4.0", "O(n) in the users")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .says("username name [EX seconds]", "Creates an API token for a user; the token is shown only once."),
     Row::new("acl|cat", -2, Engine)
-        .about("server", "6.0.0", "O(n) in the commands")
+        .about("6.0.0", "O(n) in the commands")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .says("[category]", "Lists the categories of commands, or the commands of one."),
     Row::new("acl|delrole", -3, Engine)
-        .about("server", "7.4.0", "O(n) in the users")
+        .about("7.4.0", "O(n) in the users")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .says("role...", "Deletes roles that are not assigned to any user."),
     Row::new("acl|deltoken", 4, Engine)
-        .about("server", "7.4.0", "O(n) in the users")
+        .about("7.4.0", "O(n) in the users")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .says("username name", "Revokes an API token."),
     Row::new("acl|deluser", -3, Engine)
-        .about("server", "6.0.0", "O(n) in the connections")
+        .about("6.0.0", "O(n) in the connections")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .says("username...", "Removes users, and closes their connections."),
     Row::new("acl|dryrun", -4, Engine)
-        .about("server", "7.0.0", "O(1)")
+        .about("7.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .says("username command [arg...]", "Checks whether a user may run a command, without running it."),
     Row::new("acl|genpass", -2, Engine)
-        .about("server", "6.0.0", "O(1)")
+        .about("6.0.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .says("[bits]", "Generates a random password."),
     Row::new("acl|getrole", 3, Engine)
-        .about("server", "7.4.0", "O(n) in the users")
+        .about("7.4.0", "O(n) in the users")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .says("role", "Returns a role's permissions and users."),
     Row::new("acl|getuser", 3, Engine)
-        .about("server", "6.0.0", "O(1)")
+        .about("6.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .attributes(&[Attribute::Audited])
         .says("username", "Returns a user's permissions."),
     Row::new("acl|help", 2, Engine)
-        .about("server", "6.0.0", "O(1)")
+        .about("6.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
         .attributes(&[Attribute::Report])
         .says("", "Lists the subcommands."),
     Row::new("acl|list", 2, Engine)
-        .about("server", "6.0.0", "O(n) in the users")
+        .about("6.0.0", "O(n) in the users")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .attributes(&[Attribute::Audited])
         .says("", "Lists all users as ACL rules."),
     Row::new("acl|load", 2, Engine)
-        .about("server", "6.0.0", "O(n) in the users")
+        .about("6.0.0", "O(n) in the users")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .says("", "Loads users from the file named by aclfile."),
     Row::new("acl|log", -2, Engine)
-        .about("server", "6.0.0", "O(n) in the entries")
+        .about("6.0.0", "O(n) in the entries")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .attributes(&[Attribute::Audited])
         .says("[count | RESET]", "Lists recent denied commands and failed logins."),
     Row::new("acl|roles", 2, Engine)
-        .about("server", "7.4.0", "O(n) in the roles")
+        .about("7.4.0", "O(n) in the roles")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .says("", "Lists the roles."),
     Row::new("acl|save", 2, Engine)
-        .about("server", "6.0.0", "O(n) in the users")
+        .about("6.0.0", "O(n) in the users")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .attributes(&[Attribute::Audited])
         .says("", "Writes the users into the file named by aclfile."),
     Row::new("acl|setrole", -3, Engine)
-        .about("server", "7.4.0", "O(n) in the rules and the users")
+        .about("7.4.0", "O(n) in the rules and the users")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited, Attribute::TakesAclRules])
         .is_secret(|_, index| index > 1)
         .says("role [rule...]", "Creates a role or changes its permissions."),
     Row::new("acl|setuser", -3, Engine)
-        .about("server", "6.0.0", "O(n) in the rules")
+        .about("6.0.0", "O(n) in the rules")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited, Attribute::TakesAclRules])
         .is_secret(|_, index| index > 1)
         .says("username [rule...]", "Creates a user or changes its credentials and permissions."),
     Row::new("acl|users", 2, Engine)
-        .about("server", "6.0.0", "O(n) in the users")
+        .about("6.0.0", "O(n) in the users")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .says("", "Lists the users."),
     Row::new("acl|whoami", 2, Engine)
-        .about("server", "6.0.0", "O(1)")
+        .about("6.0.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .says("", "Returns this connection's username."),
 ];
 
 const COMMAND: &[Row] = &[
     Row::new("command|count", 2, Engine)
-        .about("server", "2.8.13", "O(1)")
+        .about("2.8.13", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .says("", "Counts the supported commands."),
     Row::new("command|docs", -2, Engine)
-        .about("server", "7.0.0", "O(n) in the commands named")
+        .about("7.0.0", "O(n) in the commands named")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .tips(&["nondeterministic_output_order"])
         .says("[command-name...]", "Returns the summary and syntax of commands."),
     Row::new("command|getkeys", -3, Engine)
-        .about("server", "2.8.13", "O(n) in the arguments")
+        .about("2.8.13", "O(n) in the arguments")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .says("command [arg...]", "Lists the keys in a command line."),
     Row::new("command|getkeysandflags", -3, Engine)
-        .about("server", "7.0.0", "O(n) in the arguments")
+        .about("7.0.0", "O(n) in the arguments")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .says("command [arg...]", "Lists the keys in a command line, with their access flags."),
-    Row::new("command|help", 2, Engine)
-        .about("server", "5.0.0", "O(1)")
-        .flags(&[Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
-        .says("", "Lists the subcommands."),
+    Row::new("command|help", 2, Engine).about("5.0.0", "O(1)").flags(&[Flags::LOADING, Flags::STALE]).says("", "Lists the subcommands."),
     Row::new("command|info", -2, Engine)
-        .about("server", "2.8.13", "O(n) in the commands named")
+        .about("2.8.13", "O(n) in the commands named")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .tips(&["nondeterministic_output_order"])
         .says("[command-name...]", "Describes commands: arguments, flags, keys, categories."),
     Row::new("command|list", -2, Engine)
-        .about("server", "7.0.0", "O(n) in the commands")
+        .about("7.0.0", "O(n) in the commands")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Connection])
         .tips(&["nondeterministic_output_order"])
         .says("[FILTERBY (MODULE module-name | ACLCAT category | PATTERN pattern)]", "Lists the names of commands."),
 ];
 
 const CONFIG: &[Row] = &[
     Row::new("config|get", -3, Engine)
-        .about("server", "2.0.0", "O(n) in the settings")
+        .about("2.0.0", "O(n) in the settings")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .says("parameter...", "Reads the settings that match a pattern."),
     Row::new("config|help", 2, Engine)
-        .about("server", "5.0.0", "O(1)")
+        .about("5.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
         .attributes(&[Attribute::Report])
         .says("", "Lists the subcommands."),
     Row::new("config|resetstat", 2, Engine)
-        .about("server", "2.0.0", "O(1)")
+        .about("2.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .attributes(&[Attribute::Audited])
         .says("", "Resets all statistics."),
     Row::new("config|rewrite", 2, Engine)
-        .about("server", "2.8.0", "O(n) in the settings")
+        .about("2.8.0", "O(n) in the settings")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .attributes(&[Attribute::Audited])
         .says("", "Writes the current settings to the configuration file."),
     Row::new("config|set", -4, Engine)
-        .about("server", "2.0.0", "O(n) in the settings named")
+        .about("2.0.0", "O(n) in the settings named")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .attributes(&[Attribute::NeedsLeader, Attribute::Audited])
@@ -383,37 +372,37 @@ const CONFIG: &[Row] = &[
 
 const LATENCY: &[Row] = &[
     Row::new("latency|doctor", 2, Engine)
-        .about("server", "2.8.13", "O(1)")
+        .about("2.8.13", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
         .says("", "Explains recent latency spikes and suggests remedies."),
     Row::new("latency|graph", 3, Engine)
-        .about("server", "2.8.13", "O(1)")
+        .about("2.8.13", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
         .says("event", "Plots the recent latency spikes of an event."),
     Row::new("latency|help", 2, Engine)
-        .about("server", "2.8.13", "O(1)")
+        .about("2.8.13", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
         .attributes(&[Attribute::Report])
         .says("", "Lists the subcommands."),
     Row::new("latency|histogram", -2, Engine)
-        .about("server", "7.0.0", "O(n) in the commands named")
+        .about("7.0.0", "O(n) in the commands named")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
         .says("[command...]", "Returns cumulative latency histograms by command."),
     Row::new("latency|history", 3, Engine)
-        .about("server", "2.8.13", "O(1)")
+        .about("2.8.13", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
         .says("event", "Lists the recent latency spikes of an event."),
     Row::new("latency|latest", 2, Engine)
-        .about("server", "2.8.13", "O(1)")
+        .about("2.8.13", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
         .says("", "Lists the latest latency spike of each event."),
     Row::new("latency|reset", -2, Engine)
-        .about("server", "2.8.13", "O(1)")
+        .about("2.8.13", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:agg_sum"])
         .attributes(&[Attribute::Audited])
@@ -422,31 +411,31 @@ const LATENCY: &[Row] = &[
 
 const MEMORY: &[Row] = &[
     Row::new("memory|doctor", 2, Engine)
-        .about("server", "4.0.0", "O(1)")
+        .about("4.0.0", "O(1)")
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
         .attributes(&[Attribute::Report])
         .says("", "Explains unusual memory usage."),
     Row::new("memory|help", 2, Engine)
-        .about("server", "4.0.0", "O(1)")
+        .about("4.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
         .attributes(&[Attribute::Report])
         .says("", "Lists the subcommands."),
     Row::new("memory|malloc-stats", 2, Engine)
-        .about("server", "4.0.0", "O(1)")
+        .about("4.0.0", "O(1)")
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
         .attributes(&[Attribute::Report])
         .says("", "Prints allocator statistics."),
     Row::new("memory|purge", 2, Engine)
-        .about("server", "4.0.0", "O(1)")
+        .about("4.0.0", "O(1)")
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .says("", "Asks the allocator to give pages back to the system."),
     Row::new("memory|stats", 2, Engine)
-        .about("server", "4.0.0", "O(1)")
+        .about("4.0.0", "O(1)")
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
         .attributes(&[Attribute::Report])
         .says("", "Reports memory usage by component."),
     Row::new("memory|usage", -3, Shard(object::memory_usage))
-        .about("server", "4.0.0", "O(1)")
+        .about("4.0.0", "O(1)")
         .flags(&[Flags::READONLY])
         .key(2, &[KeyAccess::RO])
         .says("key [SAMPLES count]", "Returns a key's memory usage in bytes, including overhead."),
@@ -454,27 +443,27 @@ const MEMORY: &[Row] = &[
 
 const MODULE: &[Row] = &[
     Row::new("module|help", 2, Engine)
-        .about("server", "5.0.0", "O(1)")
+        .about("5.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
         .attributes(&[Attribute::Report])
         .says("", "Lists the subcommands."),
     Row::new("module|list", 2, Engine)
-        .about("server", "4.0.0", "O(1)")
+        .about("4.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT])
         .tips(&["nondeterministic_output_order"])
         .says("", "Returns an empty list: modules are not supported."),
     Row::new("module|load", -3, Engine)
-        .about("server", "4.0.0", "O(1)")
+        .about("4.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::Audited])
         .says("path [arg...]", "Not supported: this server loads no modules."),
     Row::new("module|loadex", -3, Engine)
-        .about("server", "7.0.0", "O(1)")
+        .about("7.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::Audited])
         .says("path [CONFIG name value]... [ARGS arg...]", "Not supported: this server loads no modules."),
     Row::new("module|unload", 3, Engine)
-        .about("server", "4.0.0", "O(1)")
+        .about("4.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
         .attributes(&[Attribute::Audited])
         .says("name", "Not supported: this server loads no modules."),
@@ -482,31 +471,31 @@ const MODULE: &[Row] = &[
 
 const SLOWLOG: &[Row] = &[
     Row::new("slowlog|get", -2, Engine)
-        .about("server", "2.2.12", "O(n) in the entries returned")
+        .about("2.2.12", "O(n) in the entries returned")
         .flags(&[Flags::ADMIN, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "nondeterministic_output"])
         .attributes(&[Attribute::Report])
         .databases(ALL_DATABASES)
         .says("[count]", "Lists the newest slow commands."),
     Row::new("slowlog|help", 2, Engine)
-        .about("server", "6.2.0", "O(1)")
+        .about("6.2.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
         .attributes(&[Attribute::Report])
         .says("", "Lists the subcommands."),
     Row::new("slowlog|len", 2, Engine)
-        .about("server", "2.2.12", "O(1)")
+        .about("2.2.12", "O(1)")
         .flags(&[Flags::ADMIN, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"])
         .attributes(&[Attribute::Report])
         .says("", "Counts the slow commands on record."),
     Row::new("slowlog|reset", 2, Engine)
-        .about("server", "2.2.12", "O(n) in the entries")
+        .about("2.2.12", "O(n) in the entries")
         .flags(&[Flags::ADMIN, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .attributes(&[Attribute::Audited])
         .says("", "Clears the slow log."),
     Row::new("slowlog|times", -2, Engine)
-        .about("server", "7.4.0", "O(n) in the entries returned")
+        .about("7.4.0", "O(n) in the entries returned")
         .flags(&[Flags::ADMIN, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "nondeterministic_output"])
         .databases(ALL_DATABASES)

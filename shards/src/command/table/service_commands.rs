@@ -2,7 +2,7 @@
 //!
 //! They have no key specifications, because their keys are not in the keyspace. [`crate::stores`] routes and authorizes them.
 
-use super::row::Row;
+use super::row::{Group, Row};
 use crate::command::properties::Attribute;
 use crate::command::spec::{Category, Flags, Handler, Spread};
 use services::SERVICES;
@@ -23,7 +23,10 @@ const COUNT: usize = {
     count
 };
 
-pub(super) const COMMANDS: &[Row] = &{
+/// The group has no name, because each row takes that of its service.
+pub(super) const GROUP: Group = Group { name: "", categories: &[], rows: COMMANDS };
+
+const COMMANDS: &[Row] = &{
     let mut rows = [Row::new("", 0, Handler::Container); COUNT];
     let (mut count, mut service) = (0, 0);
     while service < SERVICES.len() {
@@ -51,7 +54,8 @@ const fn row(group: &'static str, command: &store::Command) -> Row {
         .categories(if contains(DANGEROUS, command.name) { &[Category::Dangerous] } else { &[] })
         .spread(if matches!(command.scope, Scope::Each) { Spread::Everywhere } else { Spread::Single })
         .attributes(if contains(AUDITED, command.name) { &[Attribute::Audited] } else { &[] })
-        .about(group, "7.4.0", command.complexity)
+        .group(group)
+        .about("7.4.0", command.complexity)
         .says(command.syntax, command.summary)
 }
 

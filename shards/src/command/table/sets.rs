@@ -1,40 +1,38 @@
 //! Command table: sets.
 
-use super::row::Row;
+use super::row::{Group, Row};
 use crate::command::properties::{Form, Inputs, Transfer};
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::command::{scan, sets};
 use crate::events::{Classes, Events, KeyChange};
 
+pub(super) const GROUP: Group = Group { name: "set", categories: &[Category::Set], rows: COMMANDS };
+
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Row] = &[
+const COMMANDS: &[Row] = &[
     Row::new("sadd", -3, Shard(sets::sadd))
-        .about("set", "1.0.0", "O(n) in the members added")
+        .about("1.0.0", "O(n) in the members added")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .categories(&[Category::Set])
         .key(1, &[KeyAccess::RW, KeyAccess::Insert])
         .element(2)
         .writes(Form::Change, Events::Write(Classes::SET, "sadd"))
         .says("key member...", "Adds members to a set, creating it if needed."),
     Row::new("scard", 2, Shard(sets::scard))
-        .about("set", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Set])
         .key(1, &[KeyAccess::RO])
         .says("key", "Counts the members of a set."),
     Row::new("sdiff", -2, Shard(sets::sdiff))
-        .about("set", "1.0.0", "O(n) in the members of all sets")
+        .about("1.0.0", "O(n) in the members of all sets")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Set])
         .keys(1, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .tips(&["nondeterministic_output_order"])
         .says("key...", "Returns the members of the first set that are in none of the others."),
     Row::new("sdiffstore", -3, Shard(sets::sdiffstore))
-        .about("set", "1.0.0", "O(n) in the members of all sets")
+        .about("1.0.0", "O(n) in the members of all sets")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .categories(&[Category::Set])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .keys(2, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
@@ -42,24 +40,21 @@ pub(super) const COMMANDS: &[Row] = &[
         .inputs(Inputs::AfterFirst)
         .says("destination:key key...", "Stores the result of an SDIFF in another key."),
     Row::new("sinter", -2, Shard(sets::sinter))
-        .about("set", "1.0.0", "O(n*m) in the members of the smallest set and the sets")
+        .about("1.0.0", "O(n*m) in the members of the smallest set and the sets")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Set])
         .keys(1, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .tips(&["nondeterministic_output_order"])
         .says("key...", "Returns the members common to all given sets."),
     Row::new("sintercard", -3, Shard(sets::sintercard))
-        .about("set", "7.0.0", "O(n*m) in the members of the smallest set and the sets")
+        .about("7.0.0", "O(n*m) in the members of the smallest set and the sets")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Set])
         .counted(1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .says("numkeys:integer key... [LIMIT limit:integer]", "Counts the members common to all given sets, up to an optional limit."),
     Row::new("sinterstore", -3, Shard(sets::sinterstore))
-        .about("set", "1.0.0", "O(n*m) in the members of the smallest set and the sets")
+        .about("1.0.0", "O(n*m) in the members of the smallest set and the sets")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .categories(&[Category::Set])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .keys(2, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
@@ -67,30 +62,26 @@ pub(super) const COMMANDS: &[Row] = &[
         .inputs(Inputs::AfterFirst)
         .says("destination:key key...", "Stores the result of an SINTER in another key."),
     Row::new("sismember", 3, Shard(sets::sismember))
-        .about("set", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Set])
         .key(1, &[KeyAccess::RO])
         .element(2)
         .says("key member", "Checks whether a set has a member."),
     Row::new("smembers", 2, Shard(sets::smembers))
-        .about("set", "1.0.0", "O(n) in the members of the set")
+        .about("1.0.0", "O(n) in the members of the set")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Set])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output_order"])
         .says("key", "Lists all members of a set."),
     Row::new("smismember", -3, Shard(sets::smismember))
-        .about("set", "6.2.0", "O(n) in the members requested")
+        .about("6.2.0", "O(n) in the members requested")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Set])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .element(2)
         .says("key member...", "Checks several values for membership in a set."),
     Row::new("smove", 4, Shard(sets::smove))
-        .about("set", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
-        .categories(&[Category::Set])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .key(2, &[KeyAccess::RW, KeyAccess::Insert])
         .spread(Spread::Borrow)
@@ -98,47 +89,41 @@ pub(super) const COMMANDS: &[Row] = &[
         .writes(Form::Change, Events::Custom(smove_events))
         .says("source:key destination:key member", "Moves a member from one set to another."),
     Row::new("spop", -2, Shard(sets::spop))
-        .about("set", "1.0.0", "O(n) in the members returned")
+        .about("1.0.0", "O(n) in the members returned")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .categories(&[Category::Set])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .tips(&["nondeterministic_output"])
         .writes(Form::Change, Events::Shrink(Classes::SET, "spop"))
         .says("key [count]", "Removes and returns random members of a set."),
     Row::new("srandmember", -2, Shard(sets::srandmember))
-        .about("set", "1.0.0", "O(n) in the members returned")
+        .about("1.0.0", "O(n) in the members returned")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Set])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
         .says("key [count]", "Returns random members of a set."),
     Row::new("srem", -3, Shard(sets::srem))
-        .about("set", "1.0.0", "O(n) in the members removed")
+        .about("1.0.0", "O(n) in the members removed")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .categories(&[Category::Set])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .element(2)
         .writes(Form::Change, Events::Shrink(Classes::SET, "srem"))
         .says("key member...", "Removes members from a set, and the key if none remain."),
     Row::new("sscan", -3, Shard(scan::sscan))
-        .about("set", "2.8.0", "O(1) for each call, O(n) for a full scan")
+        .about("2.8.0", "O(1) for each call, O(n) for a full scan")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Set])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
         .says("key cursor [MATCH pattern] [COUNT count]", "Scans the members of a set with a cursor."),
     Row::new("sunion", -2, Shard(sets::sunion))
-        .about("set", "1.0.0", "O(n) in the members of all sets")
+        .about("1.0.0", "O(n) in the members of all sets")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Set])
         .keys(1, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .tips(&["nondeterministic_output_order"])
         .says("key...", "Returns the members that are in any of the given sets."),
     Row::new("sunionstore", -3, Shard(sets::sunionstore))
-        .about("set", "1.0.0", "O(n) in the members of all sets")
+        .about("1.0.0", "O(n) in the members of all sets")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .categories(&[Category::Set])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .keys(2, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)

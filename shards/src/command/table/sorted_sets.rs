@@ -1,7 +1,7 @@
 //! Command table: sorted sets.
 
 use super::arguments::{is_any, is_word};
-use super::row::Row;
+use super::row::{Group, Row};
 use crate::command::blocking::Limit;
 use crate::command::properties::{Form, Inputs, Transfer};
 use crate::command::sorted_sets::{self, algebra, pop, range, walk};
@@ -10,39 +10,37 @@ use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::events::{Classes, Events, KeyChange};
 use crate::shard::Kind;
 
+pub(super) const GROUP: Group = Group { name: "sorted-set", categories: &[Category::Sortedset], rows: COMMANDS };
+
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Row] = &[
+const COMMANDS: &[Row] = &[
     Row::new("bzmpop", -5, Shard(pop::bzmpop))
-        .about("sorted-set", "7.0.0", "O(k) + O(m log n) in the number of keys, the members popped and the set size")
+        .about("7.0.0", "O(k) + O(m log n) in the number of keys, the members popped and the set size")
         .flags(&[Flags::WRITE, Flags::MOVABLE_KEYS])
         .waits(Kind::SortedSet, Limit::Seconds(1))
-        .categories(&[Category::Sortedset])
         .counted(2, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .spread(Spread::First)
         .writes(Form::Change, Events::Custom(zmpop_events))
         .says("timeout:double numkeys:integer key... (MIN | MAX) [COUNT count]", "Like ZMPOP, but blocks while all sorted sets are empty."),
     Row::new("bzpopmax", -3, Shard(pop::bzpopmax))
-        .about("sorted-set", "5.0.0", "O(k) + O(log n) in the number of keys and of members")
+        .about("5.0.0", "O(k) + O(log n) in the number of keys and of members")
         .flags(&[Flags::WRITE, Flags::FAST])
         .waits(Kind::SortedSet, Limit::Seconds(-1))
-        .categories(&[Category::Sortedset])
         .keys(1, -2, 1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .spread(Spread::First)
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zpopmax"))
         .says("key... timeout:double", "Pops the highest-scored member of the first non-empty sorted set; blocks while all are empty."),
     Row::new("bzpopmin", -3, Shard(pop::bzpopmin))
-        .about("sorted-set", "5.0.0", "O(k) + O(log n) in the number of keys and of members")
+        .about("5.0.0", "O(k) + O(log n) in the number of keys and of members")
         .flags(&[Flags::WRITE, Flags::FAST])
         .waits(Kind::SortedSet, Limit::Seconds(-1))
-        .categories(&[Category::Sortedset])
         .keys(1, -2, 1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .spread(Spread::First)
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zpopmin"))
         .says("key... timeout:double", "Pops the lowest-scored member of the first non-empty sorted set; blocks while all are empty."),
     Row::new("zadd", -4, Shard(sorted_sets::zadd))
-        .about("sorted-set", "1.2.0", "O(log n) for each member")
+        .about("1.2.0", "O(log n) for each member")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .element(3)
         .writes(Form::Change, Events::Custom(zadd_events))
@@ -51,28 +49,24 @@ pub(super) const COMMANDS: &[Row] = &[
             "Adds sorted set members or updates their scores, with optional conditions.",
         ),
     Row::new("zcard", 2, Shard(sorted_sets::zcard))
-        .about("sorted-set", "1.2.0", "O(1)")
+        .about("1.2.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO])
         .says("key", "Counts the members of a sorted set."),
     Row::new("zcount", 4, Shard(range::zcount))
-        .about("sorted-set", "2.0.0", "O(log n)")
+        .about("2.0.0", "O(log n)")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key min:double max:double", "Counts the members whose scores lie in a range."),
     Row::new("zdiff", -3, Shard(algebra::zdiff))
-        .about("sorted-set", "6.2.0", "O(n*k) in the members of the first and the number of keys")
+        .about("6.2.0", "O(n*k) in the members of the first and the number of keys")
         .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS])
-        .categories(&[Category::Sortedset])
         .counted(1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .says("numkeys:integer key... [WITHSCORES]", "Returns the members of the first sorted set that are in none of the others."),
     Row::new("zdiffstore", -4, Shard(algebra::zdiffstore))
-        .about("sorted-set", "6.2.0", "O(n*k) in the members of the first and the number of keys")
+        .about("6.2.0", "O(n*k) in the members of the first and the number of keys")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .counted(2, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
@@ -80,17 +74,15 @@ pub(super) const COMMANDS: &[Row] = &[
         .inputs(Inputs::AfterFirst)
         .says("destination:key numkeys:integer key...", "Stores the result of a ZDIFF in another key."),
     Row::new("zincrby", 4, Shard(sorted_sets::zincrby))
-        .about("sorted-set", "1.2.0", "O(log n)")
+        .about("1.2.0", "O(log n)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .element(3)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zincr"))
         .says("key increment member", "Adds to a member's score; a missing member counts as 0."),
     Row::new("zinter", -3, Shard(algebra::zinter))
-        .about("sorted-set", "6.2.0", "O(n*k) + O(m log m) in the members of the smallest, the number of keys and the members returned")
+        .about("6.2.0", "O(n*k) + O(m log m) in the members of the smallest, the number of keys and the members returned")
         .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS])
-        .categories(&[Category::Sortedset])
         .counted(1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .says(
@@ -98,9 +90,8 @@ pub(super) const COMMANDS: &[Row] = &[
             "Returns the members common to all given sorted sets.",
         ),
     Row::new("zintercard", -3, Shard(algebra::zintercard))
-        .about("sorted-set", "7.0.0", "O(n*k) in the members of the smallest and the number of keys")
+        .about("7.0.0", "O(n*k) in the members of the smallest and the number of keys")
         .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS])
-        .categories(&[Category::Sortedset])
         .counted(1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .says(
@@ -108,9 +99,8 @@ pub(super) const COMMANDS: &[Row] = &[
             "Counts the members common to all given sorted sets, up to an optional limit.",
         ),
     Row::new("zinterstore", -4, Shard(algebra::zinterstore))
-        .about("sorted-set", "2.0.0", "O(n*k) + O(m log m) in the members of the smallest, the number of keys and the members stored")
+        .about("2.0.0", "O(n*k) + O(m log m) in the members of the smallest, the number of keys and the members stored")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .counted(2, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
@@ -121,15 +111,13 @@ pub(super) const COMMANDS: &[Row] = &[
             "Stores the result of a ZINTER in another key.",
         ),
     Row::new("zlexcount", 4, Shard(range::zlexcount))
-        .about("sorted-set", "2.8.9", "O(log n)")
+        .about("2.8.9", "O(log n)")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key min max", "Counts the members in a lexicographic range; all scores must be equal."),
     Row::new("zmpop", -4, Shard(pop::zmpop))
-        .about("sorted-set", "7.0.0", "O(k) + O(m log n) in the number of keys, the members popped and the set size")
+        .about("7.0.0", "O(k) + O(m log n) in the number of keys, the members popped and the set size")
         .flags(&[Flags::WRITE, Flags::MOVABLE_KEYS])
-        .categories(&[Category::Sortedset])
         .counted(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .spread(Spread::First)
         .writes(Form::Change, Events::Custom(zmpop_events))
@@ -138,58 +126,50 @@ pub(super) const COMMANDS: &[Row] = &[
             "Pops the lowest- or highest-scored members of the first non-empty sorted set.",
         ),
     Row::new("zmscore", -3, Shard(sorted_sets::zmscore))
-        .about("sorted-set", "6.2.0", "O(n) in the members requested")
+        .about("6.2.0", "O(n) in the members requested")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .element(2)
         .says("key member...", "Returns the scores of several members."),
     Row::new("zpopmax", -2, Shard(pop::zpopmax))
-        .about("sorted-set", "5.0.0", "O(m log n) in the members popped and the set size")
+        .about("5.0.0", "O(m log n) in the members popped and the set size")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zpopmax"))
         .says("key [count]", "Pops the members with the highest scores."),
     Row::new("zpopmin", -2, Shard(pop::zpopmin))
-        .about("sorted-set", "5.0.0", "O(m log n) in the members popped and the set size")
+        .about("5.0.0", "O(m log n) in the members popped and the set size")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zpopmin"))
         .says("key [count]", "Pops the members with the lowest scores."),
     Row::new("zrandmember", -2, Shard(walk::zrandmember))
-        .about("sorted-set", "6.2.0", "O(m log n) in the members returned")
+        .about("6.2.0", "O(m log n) in the members returned")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
         .says("key [count [WITHSCORES]]", "Returns random members of a sorted set."),
     Row::new("zrange", -4, Shard(range::zrange))
-        .about("sorted-set", "1.2.0", "O(log n + m) in the members returned")
+        .about("1.2.0", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says(
             "key start:string stop:string [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
             "Returns the members in a rank, score or lexicographic range.",
         ),
     Row::new("zrangebylex", -4, Shard(range::zrangebylex))
-        .about("sorted-set", "2.8.9", "O(log n + m) in the members returned")
+        .about("2.8.9", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key min max [LIMIT offset count]", "Returns the members in a lexicographic range; all scores must be equal."),
     Row::new("zrangebyscore", -4, Shard(range::zrangebyscore))
-        .about("sorted-set", "1.0.5", "O(log n + m) in the members returned")
+        .about("1.0.5", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key min:double max:double [WITHSCORES] [LIMIT offset count]", "Returns the members whose scores lie in a range."),
     Row::new("zrangestore", -5, Shard(range::zrangestore))
-        .about("sorted-set", "6.2.0", "O(log n + m) in the members stored")
+        .about("6.2.0", "O(log n + m) in the members stored")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .key(2, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
@@ -200,87 +180,75 @@ pub(super) const COMMANDS: &[Row] = &[
             "Stores the result of a ZRANGE in another key.",
         ),
     Row::new("zrank", -3, Shard(sorted_sets::zrank))
-        .about("sorted-set", "2.0.0", "O(log n)")
+        .about("2.0.0", "O(log n)")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .element(2)
         .says("key member [WITHSCORE]", "Returns a member's rank, counted from the lowest score."),
     Row::new("zrem", -3, Shard(sorted_sets::zrem))
-        .about("sorted-set", "1.2.0", "O(m log n) in the members removed and the set size")
+        .about("1.2.0", "O(m log n) in the members removed and the set size")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .element(2)
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zrem"))
         .says("key member...", "Removes members from a sorted set, and the key if none remain."),
     Row::new("zremrangebylex", 4, Shard(range::zremrangebylex))
-        .about("sorted-set", "2.8.9", "O(m log n) in the members removed and the set size")
+        .about("2.8.9", "O(m log n) in the members removed and the set size")
         .flags(&[Flags::WRITE])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zremrangebylex"))
         .says("key min max", "Removes the members in a lexicographic range; all scores must be equal."),
     Row::new("zremrangebyrank", 4, Shard(range::zremrangebyrank))
-        .about("sorted-set", "2.0.0", "O(m log n) in the members removed and the set size")
+        .about("2.0.0", "O(m log n) in the members removed and the set size")
         .flags(&[Flags::WRITE])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zremrangebyrank"))
         .says("key start stop:integer", "Removes the members in a rank range."),
     Row::new("zremrangebyscore", 4, Shard(range::zremrangebyscore))
-        .about("sorted-set", "1.2.0", "O(m log n) in the members removed and the set size")
+        .about("1.2.0", "O(m log n) in the members removed and the set size")
         .flags(&[Flags::WRITE])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zremrangebyscore"))
         .says("key min:double max:double", "Removes the members whose scores lie in a range."),
     Row::new("zrevrange", -4, Shard(range::zrevrange))
-        .about("sorted-set", "1.2.0", "O(log n + m) in the members returned")
+        .about("1.2.0", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key start stop:integer [WITHSCORES]", "Returns the members in a rank range, counted from the highest score."),
     Row::new("zrevrangebylex", -4, Shard(range::zrevrangebylex))
-        .about("sorted-set", "2.8.9", "O(log n + m) in the members returned")
+        .about("2.8.9", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key max min [LIMIT offset count]", "Returns the members in a lexicographic range, in descending order."),
     Row::new("zrevrangebyscore", -4, Shard(range::zrevrangebyscore))
-        .about("sorted-set", "2.2.0", "O(log n + m) in the members returned")
+        .about("2.2.0", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says(
             "key max:double min:double [WITHSCORES] [LIMIT offset count]",
             "Returns the members whose scores lie in a range, in descending order.",
         ),
     Row::new("zrevrank", -3, Shard(sorted_sets::zrevrank))
-        .about("sorted-set", "2.0.0", "O(log n)")
+        .about("2.0.0", "O(log n)")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .element(2)
         .says("key member [WITHSCORE]", "Returns a member's rank, counted from the highest score."),
     Row::new("zscan", -3, Shard(walk::zscan))
-        .about("sorted-set", "2.8.0", "O(1) for each call, O(n) for a full scan")
+        .about("2.8.0", "O(1) for each call, O(n) for a full scan")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
         .says("key cursor [MATCH pattern] [COUNT count]", "Scans the members and scores of a sorted set with a cursor."),
     Row::new("zscore", 3, Shard(sorted_sets::zscore))
-        .about("sorted-set", "1.2.0", "O(1)")
+        .about("1.2.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .element(2)
         .says("key member", "Returns the score of a member."),
     Row::new("zunion", -3, Shard(algebra::zunion))
-        .about("sorted-set", "6.2.0", "O(n log n) in the members of all inputs")
+        .about("6.2.0", "O(n log n) in the members of all inputs")
         .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS])
-        .categories(&[Category::Sortedset])
         .counted(1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .says(
@@ -288,9 +256,8 @@ pub(super) const COMMANDS: &[Row] = &[
             "Returns the members that are in any of the given sorted sets.",
         ),
     Row::new("zunionstore", -4, Shard(algebra::zunionstore))
-        .about("sorted-set", "2.0.0", "O(n log n) in the members of all inputs")
+        .about("2.0.0", "O(n log n) in the members of all inputs")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
-        .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .counted(2, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)

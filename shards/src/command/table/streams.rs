@@ -1,6 +1,6 @@
 //! Command table: streams.
 
-use super::row::Row;
+use super::row::{Group, Row};
 use crate::command::blocking::Limit;
 use crate::command::properties::{Attribute, Form, Inputs};
 use crate::command::spec::Handler::{Container, Engine, Shard};
@@ -10,19 +10,19 @@ use crate::events::{Classes, Events, KeyChange};
 use crate::modified_keys::Fate;
 use crate::storage::record::Kind;
 
+pub(super) const GROUP: Group = Group { name: "stream", categories: &[Category::Stream], rows: COMMANDS };
+
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Row] = &[
+const COMMANDS: &[Row] = &[
     Row::new("xack", -4, Shard(streams::xack))
-        .about("stream", "5.0.0", "O(log n) for each entry")
+        .about("5.0.0", "O(log n) for each entry")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .writes(Form::Change, Events::None)
         .says("key group id...", "Acknowledges entries in a consumer group and counts those that were pending."),
     Row::new("xackdel", -6, Shard(streams::xackdel))
-        .about("stream", "8.2.0", "O(log n) for each entry and group")
+        .about("8.2.0", "O(log n) for each entry and group")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Update, KeyAccess::Delete])
         .writes(Form::Change, Events::Custom(xdelex_events))
         .says(
@@ -30,9 +30,8 @@ pub(super) const COMMANDS: &[Row] = &[
             "Acknowledges pending entries in a group and deletes them from the stream.",
         ),
     Row::new("xadd", -5, Shard(streams::xadd))
-        .about("stream", "5.0.0", "O(1), and O(n) in the entries trimmed")
+        .about("5.0.0", "O(1), and O(n) in the entries trimmed")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .tips(&["nondeterministic_output"])
         .writes(Form::Change, Events::Write(Classes::STREAM, "xadd"))
@@ -41,9 +40,8 @@ pub(super) const COMMANDS: &[Row] = &[
             "Appends an entry to a stream, creating it if needed, and optionally trims it.",
         ),
     Row::new("xautoclaim", -6, Shard(streams::xautoclaim))
-        .about("stream", "6.2.0", "O(log n) for each entry examined, of which there are ten times COUNT at most")
+        .about("6.2.0", "O(log n) for each entry examined, of which there are ten times COUNT at most")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
-        .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .tips(&["nondeterministic_output"])
         .writes(Form::Change, Events::None)
@@ -52,9 +50,8 @@ pub(super) const COMMANDS: &[Row] = &[
             "Scans for idle pending entries and transfers them to a consumer.",
         ),
     Row::new("xclaim", -6, Shard(streams::xclaim))
-        .about("stream", "5.0.0", "O(log n) for each entry")
+        .about("5.0.0", "O(log n) for each entry")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
-        .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .tips(&["nondeterministic_output"])
         .writes(Form::Change, Events::None)
@@ -64,40 +61,33 @@ pub(super) const COMMANDS: &[Row] = &[
             "Transfers the given pending entries to a consumer.",
         ),
     Row::new("xdel", -3, Shard(streams::xdel))
-        .about("stream", "5.0.0", "O(log n) for each entry")
+        .about("5.0.0", "O(log n) for each entry")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .writes(Form::Change, Events::Write(Classes::STREAM, "xdel"))
         .says("key id...", "Deletes stream entries and counts those that existed."),
     Row::new("xdelex", -5, Shard(streams::xdelex))
-        .about("stream", "8.2.0", "O(log n) for each entry and group")
+        .about("8.2.0", "O(log n) for each entry and group")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .writes(Form::Change, Events::Custom(xdelex_events))
         .says(
             "key [KEEPREF | DELREF | ACKED] IDS numids:integer id...",
             "Deletes stream entries, with a policy for entries that consumer groups still reference.",
         ),
-    Row::new("xgroup", -2, Container)
-        .about("stream", "5.0.0", "Depends on the subcommand")
-        .says("", "Manages consumer groups.")
-        .subcommands(XGROUP),
+    Row::new("xgroup", -2, Container).about("5.0.0", "Depends on the subcommand").says("", "Manages consumer groups.").subcommands(XGROUP),
     Row::new("xinfo", -2, Container)
-        .about("stream", "5.0.0", "Depends on the subcommand")
+        .about("5.0.0", "Depends on the subcommand")
         .says("", "Describes streams, consumer groups and consumers.")
         .subcommands(XINFO),
     Row::new("xlen", 2, Shard(streams::xlen))
-        .about("stream", "5.0.0", "O(1)")
+        .about("5.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RO])
         .says("key", "Counts the entries of a stream."),
     Row::new("xpending", -3, Shard(streams::xpending))
-        .about("stream", "5.0.0", "O(n) in the entries returned, or in the consumers without a range")
+        .about("5.0.0", "O(n) in the entries returned, or in the consumers without a range")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
         .says(
@@ -105,25 +95,22 @@ pub(super) const COMMANDS: &[Row] = &[
             "Lists or summarizes a group's delivered but unacknowledged entries.",
         ),
     Row::new("xrange", -4, Shard(streams::xrange))
-        .about("stream", "5.0.0", "O(log n) to find the first, O(n) in the entries returned")
+        .about("5.0.0", "O(log n) to find the first, O(n) in the entries returned")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key start:string end:string [COUNT count]", "Reads the stream entries in an ID range."),
     Row::new("xread", -4, Shard(streams::xread))
-        .about("stream", "5.0.0", "O(log n) for each stream, O(n) in the entries returned")
+        .about("5.0.0", "O(log n) for each stream, O(n) in the entries returned")
         .flags(&[Flags::READONLY])
         .waits(Kind::Stream, Limit::Block)
-        .categories(&[Category::Stream])
         .streams(1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Read)
         .says("[COUNT count] [BLOCK milliseconds] STREAMS key... id...", "Reads stream entries after the given IDs, optionally blocking."),
     Row::new("xreadgroup", -7, Shard(streams::xreadgroup))
-        .about("stream", "5.0.0", "O(log n) for each stream and each entry returned")
+        .about("5.0.0", "O(log n) for each stream and each entry returned")
         .flags(&[Flags::WRITE, Flags::MAY_GROW])
         .waits(Kind::Stream, Limit::Block)
         .minds_removal()
-        .categories(&[Category::Stream])
         .streams(4, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::None)
@@ -133,15 +120,13 @@ pub(super) const COMMANDS: &[Row] = &[
             "Delivers new entries to a group's consumer, optionally blocking, or rereads its pending entries.",
         ),
     Row::new("xrevrange", -4, Shard(streams::xrevrange))
-        .about("stream", "5.0.0", "O(log n) to find the last, O(n) in the entries returned")
+        .about("5.0.0", "O(log n) to find the last, O(n) in the entries returned")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key end:string start:string [COUNT count]", "Reads the stream entries in an ID range, newest first."),
     Row::new("xsetid", -3, Shard(streams::xsetid))
-        .about("stream", "5.0.0", "O(1)")
+        .about("5.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .writes(Form::Change, Events::Write(Classes::STREAM, "xsetid"))
         .says(
@@ -149,9 +134,8 @@ pub(super) const COMMANDS: &[Row] = &[
             "Sets a stream's last ID and counters; used for replication.",
         ),
     Row::new("xtrim", -4, Shard(streams::xtrim))
-        .about("stream", "5.0.0", "O(n) in the nodes of entries removed")
+        .about("5.0.0", "O(n) in the nodes of entries removed")
         .flags(&[Flags::WRITE])
-        .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .tips(&["nondeterministic_output"])
         .writes(Form::Change, Events::Write(Classes::STREAM, "xtrim"))
@@ -163,43 +147,37 @@ pub(super) const COMMANDS: &[Row] = &[
 
 const XGROUP: &[Row] = &[
     Row::new("xgroup|create", -5, Shard(streams::xgroup_create))
-        .about("stream", "5.0.0", "O(1)")
+        .about("5.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RW, KeyAccess::Insert])
         .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-create"))
         .says("key group (id | $) [MKSTREAM] [ENTRIESREAD entries-read:integer]", "Creates a consumer group that starts after a given ID."),
     Row::new("xgroup|createconsumer", 5, Shard(streams::xgroup_createconsumer))
-        .about("stream", "6.2.0", "O(1)")
+        .about("6.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RW, KeyAccess::Insert])
         .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-createconsumer"))
         .says("key group consumer", "Adds a consumer to a group."),
     Row::new("xgroup|delconsumer", 5, Shard(streams::xgroup_delconsumer))
-        .about("stream", "5.0.0", "O(n) in the consumer's pending entries")
+        .about("5.0.0", "O(n) in the consumer's pending entries")
         .flags(&[Flags::WRITE])
-        .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RW, KeyAccess::Delete])
         .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-delconsumer"))
         .says("key group consumer", "Deletes a consumer and its pending entries, and counts those entries."),
     Row::new("xgroup|destroy", 4, Shard(streams::xgroup_destroy))
-        .about("stream", "5.0.0", "O(1); its pending entries are freed later")
+        .about("5.0.0", "O(1); its pending entries are freed later")
         .flags(&[Flags::WRITE])
-        .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RW, KeyAccess::Delete])
         .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-destroy"))
         .says("key group", "Deletes a consumer group."),
     Row::new("xgroup|help", 2, Engine)
-        .about("stream", "5.0.0", "O(1)")
+        .about("5.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Stream])
         .attributes(&[Attribute::Report])
         .says("", "Lists the subcommands."),
     Row::new("xgroup|setid", -5, Shard(streams::xgroup_setid))
-        .about("stream", "5.0.0", "O(1)")
+        .about("5.0.0", "O(1)")
         .flags(&[Flags::WRITE])
-        .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RW, KeyAccess::Update])
         .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-setid"))
         .says("key group (id | $) [ENTRIESREAD entries-read:integer]", "Moves a consumer group's read position."),
@@ -207,28 +185,24 @@ const XGROUP: &[Row] = &[
 
 const XINFO: &[Row] = &[
     Row::new("xinfo|consumers", 4, Shard(streams::xinfo_consumers))
-        .about("stream", "5.0.0", "O(n) in the consumers")
+        .about("5.0.0", "O(n) in the consumers")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
         .says("key group", "Describes the consumers of a group."),
     Row::new("xinfo|groups", 3, Shard(streams::xinfo_groups))
-        .about("stream", "5.0.0", "O(n) in the groups")
+        .about("5.0.0", "O(n) in the groups")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RO, KeyAccess::Access])
         .says("key", "Describes the groups that read a stream."),
     Row::new("xinfo|help", 2, Engine)
-        .about("stream", "5.0.0", "O(1)")
+        .about("5.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .categories(&[Category::Stream])
         .attributes(&[Attribute::Report])
         .says("", "Lists the subcommands."),
     Row::new("xinfo|stream", -3, Shard(streams::xinfo_stream))
-        .about("stream", "5.0.0", "O(1); O(n) in what FULL shows")
+        .about("5.0.0", "O(1); O(n) in what FULL shows")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RO, KeyAccess::Access])
         .says("key [FULL [COUNT count]]", "Describes a stream; FULL adds its entries, groups and consumers."),
 ];

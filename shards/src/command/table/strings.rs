@@ -1,7 +1,7 @@
 //! Command table: strings.
 
 use super::arguments::{EXPIRY_OPTIONS, has_option, offset_of, unsigned};
-use super::row::Row;
+use super::row::{Group, Row};
 use crate::command::properties::{Attribute, Form, Inputs};
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, KeyAccess, KeyAccesses, Spread};
@@ -9,35 +9,33 @@ use crate::command::{counters, lcs, strings};
 use crate::events::{Classes, Events, KeyChange};
 use crate::wire::Args;
 
+pub(super) const GROUP: Group = Group { name: "string", categories: &[Category::String], rows: COMMANDS };
+
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Row] = &[
+const COMMANDS: &[Row] = &[
     Row::new("append", 3, Shard(strings::append))
-        .about("string", "2.0.0", "O(1), amortised over growth")
+        .about("2.0.0", "O(1), amortised over growth")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Insert])
         .attributes(&[Attribute::Appends])
         .writes(Form::Change, Events::Write(Classes::STRING, "append"))
         .overwritten_ranges(|_| Some(Vec::new()))
         .says("key value", "Appends bytes to a string, creating it if needed."),
     Row::new("decr", 2, Shard(counters::decr))
-        .about("string", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .writes(Form::Change, Events::Write(Classes::STRING, "incrby"))
         .says("key", "Subtracts 1 from an integer; a missing key counts as 0."),
     Row::new("decrby", 3, Shard(counters::decrby))
-        .about("string", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .writes(Form::Change, Events::Write(Classes::STRING, "incrby"))
         .says("key decrement", "Subtracts an amount from an integer; a missing key counts as 0."),
     Row::new("delex", -2, Shard(strings::delex))
-        .about("string", "8.4.0", "O(1)")
+        .about("8.4.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .writes(Form::Outcome, Events::None)
         .says(
@@ -45,36 +43,31 @@ pub(super) const COMMANDS: &[Row] = &[
             "Deletes a key if its value or digest meets a condition.",
         ),
     Row::new("delifeq", 3, Shard(strings::delifeq))
-        .about("string", "9.0.0", "O(1)")
+        .about("9.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .writes(Form::Outcome, Events::None)
         .says("key value", "Deletes a key only if it holds the given string, for example to release a lock."),
     Row::new("digest", 2, Shard(strings::digest))
-        .about("string", "8.4.0", "O(n) in the length of the string")
+        .about("8.4.0", "O(n) in the length of the string")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key", "Returns the XXH3 digest of a string, for conditions of SET and DELEX."),
     Row::new("get", 2, Shard(strings::get))
-        .about("string", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key", "Reads a string."),
     Row::new("getdel", 2, Shard(strings::getdel))
-        .about("string", "6.2.0", "O(1)")
+        .about("6.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .writes(Form::Outcome, Events::None)
         .ignores_old_value(|_| true)
         .says("key", "Reads a string and removes its key."),
     Row::new("getex", -2, Shard(strings::getex))
-        .about("string", "6.2.0", "O(1)")
+        .about("6.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .writes(Form::Deadline, Events::Custom(getex_events))
         .says(
@@ -82,44 +75,38 @@ pub(super) const COMMANDS: &[Row] = &[
             "Reads a string and optionally changes its TTL.",
         ),
     Row::new("getrange", 4, Shard(strings::getrange))
-        .about("string", "2.4.0", "O(n) in the bytes returned")
+        .about("2.4.0", "O(n) in the bytes returned")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key start end", "Reads an inclusive byte range of a string."),
     Row::new("getset", 3, Shard(strings::getset))
-        .about("string", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
         .ignores_old_value(|_| true)
         .says("key value", "Sets a string and returns the old value. Superseded by SET with GET."),
     Row::new("incr", 2, Shard(counters::incr))
-        .about("string", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .writes(Form::Change, Events::Write(Classes::STRING, "incrby"))
         .says("key", "Adds 1 to an integer; a missing key counts as 0."),
     Row::new("incrby", 3, Shard(counters::incrby))
-        .about("string", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .writes(Form::Change, Events::Write(Classes::STRING, "incrby"))
         .says("key increment", "Adds an amount to an integer; a missing key counts as 0."),
     Row::new("incrbyfloat", 3, Shard(counters::incrbyfloat))
-        .about("string", "2.6.0", "O(1)")
+        .about("2.6.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .writes(Form::Outcome, Events::Write(Classes::STRING, "incrbyfloat"))
         .says("key increment:double", "Adds a floating-point amount to a number; a missing key counts as 0."),
     Row::new("lcs", -3, Shard(lcs::lcs))
-        .about("string", "7.0.0", "O(n*m) in the lengths of both strings")
+        .about("7.0.0", "O(n*m) in the lengths of both strings")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::String])
         .keys(1, 1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .says(
@@ -127,17 +114,15 @@ pub(super) const COMMANDS: &[Row] = &[
             "Computes the longest common subsequence of two strings.",
         ),
     Row::new("mget", -2, Shard(strings::mget))
-        .about("string", "1.0.0", "O(n) in the keys")
+        .about("1.0.0", "O(n) in the keys")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::String])
         .keys(1, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Gather)
         .tips(&["request_policy:multi_shard"])
         .says("key...", "Reads several strings atomically; missing keys and other types are nil."),
     Row::new("mset", -3, Shard(strings::mset))
-        .about("string", "1.0.1", "O(n) in the keys")
+        .about("1.0.1", "O(n) in the keys")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .categories(&[Category::String])
         .keys(1, -1, 2, &[KeyAccess::OW, KeyAccess::Update])
         .spread(Spread::Each)
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
@@ -146,9 +131,8 @@ pub(super) const COMMANDS: &[Row] = &[
         .ignores_old_value(|_| true)
         .says("(key value)...", "Sets several strings atomically."),
     Row::new("msetex", -4, Shard(strings::msetex))
-        .about("string", "8.4.0", "O(n) in the keys")
+        .about("8.4.0", "O(n) in the keys")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .categories(&[Category::String])
         .counted_pairs(1, &[KeyAccess::OW, KeyAccess::Update])
         .spread(Spread::Borrow)
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
@@ -160,9 +144,8 @@ pub(super) const COMMANDS: &[Row] = &[
             "Sets several strings with a shared TTL, with an optional condition on all keys.",
         ),
     Row::new("msetnx", -3, Shard(strings::msetnx))
-        .about("string", "1.0.1", "O(n) in the keys")
+        .about("1.0.1", "O(n) in the keys")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .categories(&[Category::String])
         .keys(1, -1, 2, &[KeyAccess::OW, KeyAccess::Insert])
         .spread(Spread::Borrow)
         .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
@@ -170,17 +153,15 @@ pub(super) const COMMANDS: &[Row] = &[
         .inputs(Inputs::None)
         .says("(key value)...", "Sets several strings, or none if any of the keys exists."),
     Row::new("psetex", 4, Shard(strings::psetex))
-        .about("string", "2.6.0", "O(1)")
+        .about("2.6.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .writes(Form::Outcome, Events::Custom(setex_events))
         .ignores_old_value(|_| true)
         .says("key milliseconds value", "Sets a string with a TTL in milliseconds."),
     Row::new("set", -3, Shard(strings::set))
-        .about("string", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update, KeyAccess::VariableFlags])
         .writes(Form::Outcome, Events::Custom(set_events))
         .ignores_old_value(|args| !has_option(args, 3, &["xx", "keepttl", "ifeq"]))
@@ -192,41 +173,36 @@ pub(super) const COMMANDS: &[Row] = &[
             "Sets a key to a string, with an optional condition and TTL.",
         ),
     Row::new("setex", 4, Shard(strings::setex))
-        .about("string", "2.0.0", "O(1)")
+        .about("2.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .writes(Form::Outcome, Events::Custom(setex_events))
         .ignores_old_value(|_| true)
         .says("key seconds value", "Sets a string with a TTL in seconds."),
     Row::new("setnx", 3, Shard(strings::setnx))
-        .about("string", "1.0.0", "O(1)")
+        .about("1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::OW, KeyAccess::Insert])
         .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
         .ignores_old_value(|_| true)
         .requires_absence(|_| true)
         .says("key value", "Sets a string unless the key exists."),
     Row::new("setrange", 4, Shard(strings::setrange))
-        .about("string", "2.2.0", "O(n) in the bytes written")
+        .about("2.2.0", "O(n) in the bytes written")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .writes(Form::Change, Events::Write(Classes::STRING, "setrange"))
         .overwritten_ranges(|args| Some(vec![offset_of(args.get(2)).map(|start| start..start + args.get(3).len())?]))
         .padded_bytes(|args| unsigned(args.get(2)).saturating_add(args.get(3).len() as u64))
         .says("key offset value", "Overwrites a string from an offset, padding with zeros if needed."),
     Row::new("strlen", 2, Shard(strings::strlen))
-        .about("string", "2.2.0", "O(1)")
+        .about("2.2.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::RO])
         .says("key", "Returns the length of a string, in bytes."),
     Row::new("substr", 4, Shard(strings::getrange))
-        .about("string", "1.0.0", "O(n) in the bytes returned")
+        .about("1.0.0", "O(n) in the bytes returned")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::String])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key start end", "Legacy alias of GETRANGE."),
 ];
