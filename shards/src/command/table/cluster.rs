@@ -2,7 +2,7 @@
 
 use super::row::{ALL_DATABASES, Group, Row};
 use crate::command::properties::{Action, Attribute};
-use crate::command::spec::Handler::{Container, Engine};
+use crate::command::spec::Handler::Engine;
 use crate::command::spec::{Category, Flags};
 
 pub(super) const GROUP: Group = Group { name: "cluster", categories: &[], rows: COMMANDS };
@@ -16,9 +16,7 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::Pipelined])
         .action(Action::Asking)
         .says("", "Allows the next command on a slot that is being imported."),
-    Row::new("cluster", -2, Container)
-        .about("3.0.0", "Depends on the subcommand")
-        .subcommands(CLUSTER)
+    Row::container("cluster", "3.0.0", CLUSTER)
         .attributes(&[Attribute::ClusterOnly, Attribute::Discovery])
         .says("", "Inspects the cluster topology and slot assignment."),
     Row::new("readonly", 1, Engine)
@@ -84,11 +82,7 @@ const CLUSTER: &[Row] = &[
         .tips(&["nondeterministic_output"])
         .databases(ALL_DATABASES)
         .says("slot count", "Lists up to a given number of keys in a slot."),
-    Row::new("cluster|help", 2, Engine)
-        .about("5.0.0", "O(1)")
-        .flags(&[Flags::LOADING, Flags::STALE])
-        .attributes(&[Attribute::Report])
-        .says("", "Lists the subcommands."),
+    Row::help("cluster|help", "5.0.0"),
     Row::new("cluster|info", 2, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::STALE])

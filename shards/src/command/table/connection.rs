@@ -4,7 +4,7 @@ use super::arguments::{has_option, is_secret_setting, is_word};
 use super::row::{Group, Row};
 use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute};
-use crate::command::spec::Handler::{Container, Engine};
+use crate::command::spec::Handler::Engine;
 use crate::command::spec::{Category, Flags};
 
 pub(super) const GROUP: Group = Group { name: "connection", categories: &[Category::Connection], rows: COMMANDS };
@@ -16,9 +16,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::NO_AUTH, Flags::ALLOW_BUSY])
         .is_secret(|_, index| index > 0)
         .says("[username] password", "Logs in with a password or token."),
-    Row::new("client", -2, Container)
-        .about("2.4.0", "Depends on the subcommand")
-        .subcommands(CLIENT)
+    Row::container("client", "2.4.0", CLIENT)
         .attributes(&[Attribute::PauseExempt, Attribute::KeepsCachingChoice])
         .says("", "Inspects and manages client connections."),
     Row::new("echo", 2, Engine)
@@ -26,9 +24,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::LOADING, Flags::STALE, Flags::FAST])
         .attributes(&[Attribute::Pipelined, Attribute::Immediate])
         .says("message", "Returns its argument."),
-    Row::new("gateway", -2, Container)
-        .about("7.4.0", "Depends on the subcommand")
-        .subcommands(GATEWAY)
+    Row::container("gateway", "7.4.0", GATEWAY)
         .attributes(&[Attribute::Pipelined, Attribute::Gateway])
         .says("", "Internal commands, reserved for this server's HTTP and gRPC gateway."),
     Row::new("hello", -1, Engine)
@@ -103,11 +99,7 @@ const GATEWAY: &[Row] = &[
         .about("7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
         .says("namespace", "Reports whether writes to a namespace are refused for lack of memory."),
-    Row::new("gateway|help", 2, Engine)
-        .about("7.4.0", "O(1)")
-        .flags(&[Flags::LOADING, Flags::STALE])
-        .attributes(&[Attribute::Report])
-        .says("", "Lists the subcommands."),
+    Row::help("gateway|help", "7.4.0"),
     Row::new("gateway|metrics", -2, Engine)
         .about("7.4.0", "O(n) in the commands that were called")
         .flags(FOR_GATEWAY)
@@ -167,11 +159,7 @@ const CLIENT: &[Row] = &[
         .about("6.0.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .says("", "Returns the ID of the client that receives this connection's invalidations."),
-    Row::new("client|help", 2, Engine)
-        .about("5.0.0", "O(1)")
-        .flags(&[Flags::LOADING, Flags::STALE])
-        .attributes(&[Attribute::Report])
-        .says("", "Lists the subcommands."),
+    Row::help("client|help", "5.0.0"),
     Row::new("client|id", 2, Engine)
         .about("5.0.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])

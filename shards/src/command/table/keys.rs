@@ -4,7 +4,7 @@ use super::arguments::{is_word, offset_of};
 use super::row::{Group, Row};
 use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute, Form, Inputs, KeyspaceAction, Transfer};
-use crate::command::spec::Handler::{Container, Engine, Shard};
+use crate::command::spec::Handler::{Engine, Shard};
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::command::{dump, expire, keys, object, scan, sort};
 use crate::events::{Classes, Events};
@@ -96,10 +96,7 @@ const COMMANDS: &[Row] = &[
         .writes(Form::Outcome, Events::Move { from: "move_from", to: "move_to" })
         .databases(|_, db| vec![Reach::Current(db), Reach::Named(2)])
         .says("key db", "Moves a key to another database."),
-    Row::new("object", -2, Container)
-        .about("2.2.3", "Depends on the subcommand")
-        .subcommands(OBJECT)
-        .says("", "Inspects a key's encoding and access statistics."),
+    Row::container("object", "2.2.3", OBJECT).says("", "Inspects a key's encoding and access statistics."),
     Row::new("persist", 2, Shard(expire::persist))
         .about("2.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
@@ -261,11 +258,7 @@ const OBJECT: &[Row] = &[
         .key(2, &[KeyAccess::RO])
         .tips(&["nondeterministic_output"])
         .says("key", "Returns a key's LFU counter, which grows logarithmically."),
-    Row::new("object|help", 2, Engine)
-        .about("6.2.0", "O(1)")
-        .flags(&[Flags::LOADING, Flags::STALE])
-        .attributes(&[Attribute::Report])
-        .says("", "Lists the subcommands."),
+    Row::help("object|help", "6.2.0"),
     Row::new("object|idletime", 3, Shard(object::idletime))
         .about("2.2.3", "O(1)")
         .flags(&[Flags::READONLY])

@@ -5,15 +5,12 @@ use super::row::{ALL_DATABASES, Group, Row};
 use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute, NamespaceAction};
 use crate::command::spec::Flags;
-use crate::command::spec::Handler::{Container, Engine};
+use crate::command::spec::Handler::Engine;
 
 pub(super) const GROUP: Group = Group { name: "server", categories: &[], rows: COMMANDS };
 
 /// In alphabetical order.
-const COMMANDS: &[Row] = &[Row::new("namespace", -2, Container)
-    .about("7.4.0", "Depends on the subcommand")
-    .subcommands(NAMESPACE)
-    .says("", "Manages named databases with quotas and TTL rules.")];
+const COMMANDS: &[Row] = &[Row::container("namespace", "7.4.0", NAMESPACE).says("", "Manages named databases with quotas and TTL rules.")];
 
 const FOR_OPERATORS: &[Flags] = &[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_MULTI];
 
@@ -47,11 +44,7 @@ const NAMESPACE: &[Row] = &[
         .action(Action::Namespace(NamespaceAction::Erase))
         .databases(|_, _| vec![Reach::Named(2)])
         .says("namespace prefix", "Erases the keys, jobs and state machines with a prefix, and returns a report."),
-    Row::new("namespace|help", 2, Engine)
-        .about("7.4.0", "O(1)")
-        .flags(&[Flags::LOADING, Flags::STALE])
-        .attributes(&[Attribute::Report])
-        .says("", "Lists the subcommands."),
+    Row::help("namespace|help", "7.4.0"),
     Row::new("namespace|info", 3, Engine)
         .about("7.4.0", "O(n) in connections and large collections")
         .flags(FOR_OPERATORS)

@@ -2,7 +2,7 @@
 
 use super::row::{Group, Row};
 use crate::command::properties::{Action, Attribute};
-use crate::command::spec::Handler::{Container, Engine};
+use crate::command::spec::Handler::Engine;
 use crate::command::spec::{Flags, KeyAccess};
 
 const SUBSCRIBE_FLAGS: &[Flags] = &[Flags::PUBSUB, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE];
@@ -24,11 +24,7 @@ const COMMANDS: &[Row] = &[
         .flags(PUBLISH_FLAGS)
         .action(Action::Publish { is_sharded: false })
         .says("channel message", "Sends a message to the subscribers of a channel."),
-    Row::new("pubsub", -2, Container)
-        .about("2.8.0", "Depends on the subcommand")
-        .subcommands(PUBSUB)
-        .attributes(&[Attribute::Report])
-        .says("", "Inspects channels and subscriptions."),
+    Row::container("pubsub", "2.8.0", PUBSUB).attributes(&[Attribute::Report]).says("", "Inspects channels and subscriptions."),
     Row::new("punsubscribe", -1, Engine)
         .about("2.0.0", "O(n) in the patterns")
         .flags(SUBSCRIBE_FLAGS)
@@ -71,7 +67,7 @@ const PUBSUB: &[Row] = &[
         .about("2.8.0", "O(n) in the channels")
         .flags(INSPECT_FLAGS)
         .says("[pattern]", "Lists the channels that have subscribers."),
-    Row::new("pubsub|help", 2, Engine).about("6.2.0", "O(1)").flags(&[Flags::LOADING, Flags::STALE]).says("", "Lists the subcommands."),
+    Row::help("pubsub|help", "6.2.0"),
     Row::new("pubsub|numpat", 2, Engine)
         .about("2.8.0", "O(n) in the patterns")
         .flags(INSPECT_FLAGS)

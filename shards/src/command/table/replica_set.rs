@@ -3,13 +3,11 @@
 use super::row::{Group, Row};
 use crate::command::properties::Attribute;
 use crate::command::spec::Flags;
-use crate::command::spec::Handler::{Container, Engine};
+use crate::command::spec::Handler::Engine;
 
 pub(super) const GROUP: Group = Group { name: "server", categories: &[], rows: COMMANDS };
 
-const COMMANDS: &[Row] = &[Row::new("replicaset", -2, Container)
-    .about("7.4.0", "Depends on the subcommand")
-    .subcommands(SUBCOMMANDS)
+const COMMANDS: &[Row] = &[Row::container("replicaset", "7.4.0", SUBCOMMANDS)
     .attributes(&[Attribute::Discovery, Attribute::Leadership])
     .says("", "Inspects and changes the replica set. Any node accepts these commands.")];
 

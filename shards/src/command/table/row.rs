@@ -64,6 +64,20 @@ impl Row {
         Row { command, properties: Properties::DEFAULT, subcommands: &[], categories: &[], declares_writes: false }
     }
 
+    /// A command that only contains subcommands.
+    pub(super) const fn container(name: &'static str, since: &'static str, subcommands: &'static [Row]) -> Row {
+        Row::new(name, -2, Handler::Container).about(since, "Depends on the subcommand").subcommands(subcommands)
+    }
+
+    /// The `HELP` subcommand of a container.
+    pub(super) const fn help(full_name: &'static str, since: &'static str) -> Row {
+        Row::new(full_name, 2, Handler::Engine)
+            .about(since, "O(1)")
+            .flags(&[Flags::LOADING, Flags::STALE])
+            .attributes(&[Attribute::Report])
+            .says("", "Lists the subcommands.")
+    }
+
     forward! {
         flags(flags: &[Flags]);
         key(first: i8, access: &[KeyAccess]);

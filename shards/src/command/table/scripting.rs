@@ -2,7 +2,7 @@
 
 use super::row::{ALL_DATABASES, Group, Row};
 use crate::command::properties::{Action, Attribute, LibraryAction, ScriptSource};
-use crate::command::spec::Handler::{Container, Engine};
+use crate::command::spec::Handler::Engine;
 use crate::command::spec::{Category, Flags, KeyAccess};
 
 /// The flags of commands that run a script, whose effects are not known in advance.
@@ -52,14 +52,8 @@ const COMMANDS: &[Row] = &[
         .counted(2, RO)
         .action(Action::RunScript(ScriptSource::Function))
         .says("function numkeys:integer [key...] [arg...]", "Calls a read-only library function."),
-    Row::new("function", -2, Container)
-        .about("7.0.0", "Depends on the subcommand")
-        .subcommands(FUNCTION)
-        .says("", "Manages function libraries."),
-    Row::new("script", -2, Container)
-        .about("2.6.0", "Depends on the subcommand")
-        .subcommands(SCRIPT)
-        .says("", "Manages cached and running scripts."),
+    Row::container("function", "7.0.0", FUNCTION).says("", "Manages function libraries."),
+    Row::container("script", "2.6.0", SCRIPT).says("", "Manages cached and running scripts."),
 ];
 
 const FUNCTION: &[Row] = &[
@@ -82,11 +76,7 @@ const FUNCTION: &[Row] = &[
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Library(LibraryAction::Flush))
         .says("[ASYNC | SYNC]", "Removes all libraries."),
-    Row::new("function|help", 2, Engine)
-        .about("7.0.0", "O(1)")
-        .flags(&[Flags::LOADING, Flags::STALE])
-        .attributes(&[Attribute::Report])
-        .says("", "Lists the subcommands."),
+    Row::help("function|help", "7.0.0"),
     Row::new("function|kill", 2, Engine)
         .about("7.0.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::ALLOW_BUSY])
@@ -138,11 +128,7 @@ const SCRIPT: &[Row] = &[
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .attributes(&[Attribute::Audited])
         .says("[ASYNC | SYNC]", "Empties the script cache."),
-    Row::new("script|help", 2, Engine)
-        .about("5.0.0", "O(1)")
-        .flags(&[Flags::LOADING, Flags::STALE])
-        .attributes(&[Attribute::Report])
-        .says("", "Lists the subcommands."),
+    Row::help("script|help", "5.0.0"),
     Row::new("script|kill", 2, Engine)
         .about("2.6.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::ALLOW_BUSY])

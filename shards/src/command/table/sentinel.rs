@@ -5,15 +5,13 @@
 
 use super::row::{Group, Row};
 use crate::command::properties::Attribute;
-use crate::command::spec::Handler::{Container, Engine};
+use crate::command::spec::Handler::Engine;
 use crate::command::spec::{Category, Flags};
 
 pub(super) const GROUP: Group = Group { name: "sentinel", categories: &[Category::Connection], rows: COMMANDS };
 
 /// In alphabetical order.
-const COMMANDS: &[Row] = &[Row::new("sentinel", -2, Container)
-    .about("2.8.4", "Depends on the subcommand")
-    .subcommands(SENTINEL)
+const COMMANDS: &[Row] = &[Row::container("sentinel", "2.8.4", SENTINEL)
     .attributes(&[Attribute::Discovery, Attribute::Leadership])
     .says("", "Emulates Sentinel for clients that use it to discover the primary.")];
 

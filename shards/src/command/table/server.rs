@@ -4,7 +4,7 @@ use super::arguments::{is_secret_setting, is_word};
 use super::row::{ALL_DATABASES, Group, Row};
 use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute, Form, KeyspaceAction};
-use crate::command::spec::Handler::{Container, Engine, Shard};
+use crate::command::spec::Handler::{Engine, Shard};
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::command::{dump, keys, object};
 use crate::events::{Classes, Events};
@@ -15,10 +15,7 @@ pub(super) const GROUP: Group = Group { name: "server", categories: &[], rows: C
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
-    Row::new("acl", -2, Container)
-        .about("6.0.0", "Depends on the subcommand")
-        .subcommands(ACL)
-        .says("", "Manages users, roles and permissions."),
+    Row::container("acl", "6.0.0", ACL).says("", "Manages users, roles and permissions."),
     Row::new("bgrewriteaof", 1, Engine)
         .about("1.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
@@ -43,10 +40,7 @@ const COMMANDS: &[Row] = &[
         .subcommands(COMMAND)
         .attributes(&[Attribute::Discovery, Attribute::Report])
         .says("", "Describes every command."),
-    Row::new("config", -2, Container)
-        .about("2.0.0", "Depends on the subcommand")
-        .subcommands(CONFIG)
-        .says("", "Reads and changes settings."),
+    Row::container("config", "2.0.0", CONFIG).says("", "Reads and changes settings."),
     Row::new("dbsize", 1, Shard(keys::dbsize))
         .about("1.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
@@ -106,20 +100,14 @@ const COMMANDS: &[Row] = &[
         .tips(&["nondeterministic_output"])
         .attributes(&[Attribute::Report])
         .says("", "Returns the time of the last snapshot, in Unix seconds."),
-    Row::new("latency", -2, Container)
-        .about("2.8.13", "Depends on the subcommand")
-        .subcommands(LATENCY)
-        .says("", "Inspects latency spikes and histograms."),
+    Row::container("latency", "2.8.13", LATENCY).says("", "Inspects latency spikes and histograms."),
     Row::new("lolwut", -1, Engine)
         .about("5.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .attributes(&[Attribute::Report])
         .says("[VERSION version]", "Draws the server's cores as text art."),
-    Row::new("memory", -2, Container).about("4.0.0", "Depends on the subcommand").subcommands(MEMORY).says("", "Reports memory usage."),
-    Row::new("module", -2, Container)
-        .about("4.0.0", "Depends on the subcommand")
-        .subcommands(MODULE)
-        .says("", "Accepted for compatibility; modules are not supported."),
+    Row::container("memory", "4.0.0", MEMORY).says("", "Reports memory usage."),
+    Row::container("module", "4.0.0", MODULE).says("", "Accepted for compatibility; modules are not supported."),
     Row::new("monitor", 1, Engine)
         .about("1.0.0", "O(1) for each command seen")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
@@ -178,10 +166,7 @@ const COMMANDS: &[Row] = &[
         .action(Action::ReplicaOf)
         .databases(ALL_DATABASES)
         .says("(host port | NO ONE)", "Legacy alias of REPLICAOF."),
-    Row::new("slowlog", -2, Container)
-        .about("2.2.12", "Depends on the subcommand")
-        .subcommands(SLOWLOG)
-        .says("", "Inspects the log of slow commands."),
+    Row::container("slowlog", "2.2.12", SLOWLOG).says("", "Inspects the log of slow commands."),
     Row::new("swapdb", 3, Shard(keys::swapdb))
         .about("4.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
@@ -252,11 +237,7 @@ const ACL: &[Row] = &[
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .attributes(&[Attribute::Audited])
         .says("username", "Returns a user's permissions."),
-    Row::new("acl|help", 2, Engine)
-        .about("6.0.0", "O(1)")
-        .flags(&[Flags::LOADING, Flags::STALE])
-        .attributes(&[Attribute::Report])
-        .says("", "Lists the subcommands."),
+    Row::help("acl|help", "6.0.0"),
     Row::new("acl|list", 2, Engine)
         .about("6.0.0", "O(n) in the users")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
@@ -324,7 +305,7 @@ const COMMAND: &[Row] = &[
         .about("7.0.0", "O(n) in the arguments")
         .flags(&[Flags::LOADING, Flags::STALE])
         .says("command [arg...]", "Lists the keys in a command line, with their access flags."),
-    Row::new("command|help", 2, Engine).about("5.0.0", "O(1)").flags(&[Flags::LOADING, Flags::STALE]).says("", "Lists the subcommands."),
+    Row::help("command|help", "5.0.0"),
     Row::new("command|info", -2, Engine)
         .about("2.8.13", "O(n) in the commands named")
         .flags(&[Flags::LOADING, Flags::STALE])
@@ -342,11 +323,7 @@ const CONFIG: &[Row] = &[
         .about("2.0.0", "O(n) in the settings")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .says("parameter...", "Reads the settings that match a pattern."),
-    Row::new("config|help", 2, Engine)
-        .about("5.0.0", "O(1)")
-        .flags(&[Flags::LOADING, Flags::STALE])
-        .attributes(&[Attribute::Report])
-        .says("", "Lists the subcommands."),
+    Row::help("config|help", "5.0.0"),
     Row::new("config|resetstat", 2, Engine)
         .about("2.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
@@ -381,11 +358,7 @@ const LATENCY: &[Row] = &[
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
         .says("event", "Plots the recent latency spikes of an event."),
-    Row::new("latency|help", 2, Engine)
-        .about("2.8.13", "O(1)")
-        .flags(&[Flags::LOADING, Flags::STALE])
-        .attributes(&[Attribute::Report])
-        .says("", "Lists the subcommands."),
+    Row::help("latency|help", "2.8.13"),
     Row::new("latency|histogram", -2, Engine)
         .about("7.0.0", "O(n) in the commands named")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
@@ -415,11 +388,7 @@ const MEMORY: &[Row] = &[
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
         .attributes(&[Attribute::Report])
         .says("", "Explains unusual memory usage."),
-    Row::new("memory|help", 2, Engine)
-        .about("4.0.0", "O(1)")
-        .flags(&[Flags::LOADING, Flags::STALE])
-        .attributes(&[Attribute::Report])
-        .says("", "Lists the subcommands."),
+    Row::help("memory|help", "4.0.0"),
     Row::new("memory|malloc-stats", 2, Engine)
         .about("4.0.0", "O(1)")
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
@@ -442,11 +411,7 @@ const MEMORY: &[Row] = &[
 ];
 
 const MODULE: &[Row] = &[
-    Row::new("module|help", 2, Engine)
-        .about("5.0.0", "O(1)")
-        .flags(&[Flags::LOADING, Flags::STALE])
-        .attributes(&[Attribute::Report])
-        .says("", "Lists the subcommands."),
+    Row::help("module|help", "5.0.0"),
     Row::new("module|list", 2, Engine)
         .about("4.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT])
@@ -477,11 +442,7 @@ const SLOWLOG: &[Row] = &[
         .attributes(&[Attribute::Report])
         .databases(ALL_DATABASES)
         .says("[count]", "Lists the newest slow commands."),
-    Row::new("slowlog|help", 2, Engine)
-        .about("6.2.0", "O(1)")
-        .flags(&[Flags::LOADING, Flags::STALE])
-        .attributes(&[Attribute::Report])
-        .says("", "Lists the subcommands."),
+    Row::help("slowlog|help", "6.2.0"),
     Row::new("slowlog|len", 2, Engine)
         .about("2.2.12", "O(1)")
         .flags(&[Flags::ADMIN, Flags::LOADING, Flags::STALE])

@@ -2,8 +2,8 @@
 
 use super::row::{Group, Row};
 use crate::command::blocking::Limit;
-use crate::command::properties::{Attribute, Form, Inputs};
-use crate::command::spec::Handler::{Container, Engine, Shard};
+use crate::command::properties::{Form, Inputs};
+use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Flags, KeyAccess, Spread};
 use crate::command::streams;
 use crate::events::{Classes, Events, KeyChange};
@@ -75,11 +75,8 @@ const COMMANDS: &[Row] = &[
             "key [KEEPREF | DELREF | ACKED] IDS numids:integer id...",
             "Deletes stream entries, with a policy for entries that consumer groups still reference.",
         ),
-    Row::new("xgroup", -2, Container).about("5.0.0", "Depends on the subcommand").says("", "Manages consumer groups.").subcommands(XGROUP),
-    Row::new("xinfo", -2, Container)
-        .about("5.0.0", "Depends on the subcommand")
-        .says("", "Describes streams, consumer groups and consumers.")
-        .subcommands(XINFO),
+    Row::container("xgroup", "5.0.0", XGROUP).says("", "Manages consumer groups."),
+    Row::container("xinfo", "5.0.0", XINFO).says("", "Describes streams, consumer groups and consumers."),
     Row::new("xlen", 2, Shard(streams::xlen))
         .about("5.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
@@ -170,11 +167,7 @@ const XGROUP: &[Row] = &[
         .key(2, &[KeyAccess::RW, KeyAccess::Delete])
         .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-destroy"))
         .says("key group", "Deletes a consumer group."),
-    Row::new("xgroup|help", 2, Engine)
-        .about("5.0.0", "O(1)")
-        .flags(&[Flags::LOADING, Flags::STALE])
-        .attributes(&[Attribute::Report])
-        .says("", "Lists the subcommands."),
+    Row::help("xgroup|help", "5.0.0"),
     Row::new("xgroup|setid", -5, Shard(streams::xgroup_setid))
         .about("5.0.0", "O(1)")
         .flags(&[Flags::WRITE])
@@ -195,11 +188,7 @@ const XINFO: &[Row] = &[
         .flags(&[Flags::READONLY])
         .key(2, &[KeyAccess::RO, KeyAccess::Access])
         .says("key", "Describes the groups that read a stream."),
-    Row::new("xinfo|help", 2, Engine)
-        .about("5.0.0", "O(1)")
-        .flags(&[Flags::LOADING, Flags::STALE])
-        .attributes(&[Attribute::Report])
-        .says("", "Lists the subcommands."),
+    Row::help("xinfo|help", "5.0.0"),
     Row::new("xinfo|stream", -3, Shard(streams::xinfo_stream))
         .about("5.0.0", "O(1); O(n) in what FULL shows")
         .flags(&[Flags::READONLY])
