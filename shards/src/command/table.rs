@@ -13,6 +13,7 @@ mod hyperloglog;
 mod keys;
 mod lists;
 mod namespaces;
+mod presets;
 mod pubsub;
 mod replica_set;
 mod row;

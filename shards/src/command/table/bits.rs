@@ -1,6 +1,7 @@
 //! Command table: bitmaps.
 
 use super::arguments::{is_any, is_word, offset_of, unsigned};
+use super::presets::{FAST_READ, OVERWRITE, READ, READ_UPDATE};
 use super::row::{Group, Row};
 use crate::command::bits;
 use crate::command::properties::{ByteRanges, Form, Inputs};
@@ -17,7 +18,7 @@ const COMMANDS: &[Row] = &[
     Row::new("bitcount", -2, Shard(bits::bitcount))
         .about("2.6.0", "O(n) in the bytes examined")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says("key [start end [BYTE | BIT]]", "Counts the set bits in a string or a range of it."),
     Row::new("bitfield", -2, Shard(bits::bitfield))
         .about("3.2.0", "O(1) for each operation")
@@ -34,14 +35,14 @@ const COMMANDS: &[Row] = &[
         ),
     Row::new("bitfield_ro", -2, Shard(bits::bitfield_ro))
         .about("6.0.0", "O(1) for each operation")
-        .flags(&[Flags::READONLY, Flags::FAST])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .flags(FAST_READ)
+        .key(1, READ)
         .says("key [GET encoding offset]...", "Reads integers of a given bit width from a string."),
     Row::new("bitop", -4, Shard(bits::bitop))
         .about("2.6.0", "O(n) in the longest string")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .key(2, &[KeyAccess::OW, KeyAccess::Update])
-        .keys(3, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(2, OVERWRITE)
+        .keys(3, -1, 1, READ)
         .spread(Spread::Borrow)
         .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
         .inputs(Inputs::AfterFirst)
@@ -52,17 +53,17 @@ const COMMANDS: &[Row] = &[
     Row::new("bitpos", -3, Shard(bits::bitpos))
         .about("2.8.7", "O(n) in the bytes examined")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says("key bit [start [end [BYTE | BIT]]]", "Returns the position of the first 1 or 0 bit in a string."),
     Row::new("getbit", 3, Shard(bits::getbit))
         .about("2.2.0", "O(1)")
-        .flags(&[Flags::READONLY, Flags::FAST])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .flags(FAST_READ)
+        .key(1, READ)
         .says("key offset", "Reads one bit of a string."),
     Row::new("setbit", 4, Shard(bits::setbit))
         .about("2.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
+        .key(1, READ_UPDATE)
         .writes(Form::Change, Events::Write(Classes::STRING, "setbit"))
         .overwritten_ranges(|args| Some(vec![field_at(offset_of(args.get(2))?)]))
         .padded_bytes(|args| unsigned(args.get(2)) / 8 + 1)
@@ -82,10 +83,10 @@ fn bitfield_access(args: Args<'_>) -> KeyAccesses {
         index += match args.len() - index {
             3.. if is_word(args, index, "get") => 3,
             2.. if is_word(args, index, "overflow") => 2,
-            _ => return KeyAccesses::of(&[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update]),
+            _ => return KeyAccesses::of(READ_UPDATE),
         };
     }
-    KeyAccesses::of(&[KeyAccess::RO, KeyAccess::Access])
+    KeyAccesses::of(READ)
 }
 
 /// The width and the offset of each field that a `BITFIELD` writes, unparsed.

@@ -1,5 +1,6 @@
 //! Command table: cluster commands.
 
+use super::presets::NONDETERMINISTIC;
 use super::row::{ALL_DATABASES, Group, Row};
 use crate::command::properties::{Action, Attribute};
 use crate::command::spec::Handler::Engine;
@@ -43,12 +44,12 @@ const CLUSTER: &[Row] = &[
     Row::new("cluster|bumpepoch", 2, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .says("", "Not supported: the topology is fixed."),
     Row::new("cluster|count-failure-reports", 3, Engine)
         .about("3.0.0", "O(n) in the reports")
         .flags(&[Flags::ADMIN, Flags::STALE])
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .says("node-id", "Counts the failure reports for a node."),
     Row::new("cluster|countkeysinslot", 3, Engine)
         .about("3.0.0", "O(1)")
@@ -79,14 +80,14 @@ const CLUSTER: &[Row] = &[
     Row::new("cluster|getkeysinslot", 4, Engine)
         .about("3.0.0", "O(n) in the keys returned")
         .flags(&[Flags::STALE])
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .databases(ALL_DATABASES)
         .says("slot count", "Lists up to a given number of keys in a slot."),
     Row::help("cluster|help", "5.0.0"),
     Row::new("cluster|info", 2, Engine)
         .about("3.0.0", "O(1)")
         .flags(&[Flags::STALE])
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .says("", "Reports cluster status."),
     Row::new("cluster|keyslot", 3, Engine)
         .about("3.0.0", "O(n) in the bytes of the key")
@@ -96,7 +97,7 @@ const CLUSTER: &[Row] = &[
     Row::new("cluster|links", 2, Engine)
         .about("7.0.0", "O(n) in the nodes")
         .flags(&[Flags::STALE])
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .says("", "Describes the connections between nodes."),
     Row::new("cluster|meet", -4, Engine)
         .about("3.0.0", "O(1)")
@@ -106,17 +107,17 @@ const CLUSTER: &[Row] = &[
     Row::new("cluster|myshardid", 2, Engine)
         .about("7.2.0", "O(1)")
         .flags(&[Flags::STALE])
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .says("", "Returns the ID of this node's shard."),
     Row::new("cluster|nodes", 2, Engine)
         .about("3.0.0", "O(n) in the nodes")
         .flags(&[Flags::STALE])
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .says("", "Describes all nodes, one per line."),
     Row::new("cluster|replicas", 3, Engine)
         .about("5.0.0", "O(n) in the replicas")
         .flags(&[Flags::ADMIN, Flags::STALE])
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .says("node-id", "Lists the replicas of a node."),
     Row::new("cluster|replicate", 3, Engine)
         .about("3.0.0", "O(1)")
@@ -141,16 +142,16 @@ const CLUSTER: &[Row] = &[
     Row::new("cluster|shards", 2, Engine)
         .about("7.0.0", "O(n) in the nodes")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .says("", "Lists each shard with its slots and nodes."),
     Row::new("cluster|slaves", 3, Engine)
         .about("3.0.0", "O(n) in the replicas")
         .flags(&[Flags::ADMIN, Flags::STALE])
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .says("node-id", "Legacy alias of CLUSTER REPLICAS."),
     Row::new("cluster|slots", 2, Engine)
         .about("3.0.0", "O(n) in the nodes")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .says("", "Lists each slot range with the node that serves it."),
 ];

@@ -1,6 +1,7 @@
 //! Command table: connection management.
 
 use super::arguments::{has_option, is_secret_setting, is_word};
+use super::presets::{ADMIN_ANY_STATE, NONDETERMINISTIC, NOSCRIPT_ANY_STATE, ON_ALL_NODES, ON_ALL_SHARDS};
 use super::row::{Group, Row};
 use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute};
@@ -39,7 +40,7 @@ const COMMANDS: &[Row] = &[
     Row::new("ping", -1, Engine)
         .about("1.0.0", "O(1)")
         .flags(&[Flags::FAST])
-        .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+        .tips(ON_ALL_SHARDS)
         .attributes(&[Attribute::Pipelined, Attribute::ForSubscribers, Attribute::Immediate])
         .action(Action::Ping)
         .says("[message]", "Checks that the server responds."),
@@ -148,30 +149,24 @@ const GATEWAY: &[Row] = &[
 const CLIENT: &[Row] = &[
     Row::new("client|caching", 3, Engine)
         .about("6.0.0", "O(1)")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(NOSCRIPT_ANY_STATE)
         .attributes(&[Attribute::Pipelined])
         .says("(YES | NO)", "Opts the next command in to or out of key tracking."),
-    Row::new("client|getname", 2, Engine)
-        .about("2.6.9", "O(1)")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .says("", "Returns the name of this connection."),
+    Row::new("client|getname", 2, Engine).about("2.6.9", "O(1)").flags(NOSCRIPT_ANY_STATE).says("", "Returns the name of this connection."),
     Row::new("client|getredir", 2, Engine)
         .about("6.0.0", "O(1)")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(NOSCRIPT_ANY_STATE)
         .says("", "Returns the ID of the client that receives this connection's invalidations."),
     Row::help("client|help", "5.0.0"),
-    Row::new("client|id", 2, Engine)
-        .about("5.0.0", "O(1)")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .says("", "Returns the ID of this connection."),
+    Row::new("client|id", 2, Engine).about("5.0.0", "O(1)").flags(NOSCRIPT_ANY_STATE).says("", "Returns the ID of this connection."),
     Row::new("client|info", 2, Engine)
         .about("6.2.0", "O(1)")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .tips(&["nondeterministic_output"])
+        .flags(NOSCRIPT_ANY_STATE)
+        .tips(NONDETERMINISTIC)
         .says("", "Describes this connection."),
     Row::new("client|kill", -3, Engine)
         .about("2.4.0", "O(n) in the connections")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::Audited])
         .says(
             "(ip:port | ([ID client-id] | [TYPE (NORMAL | MASTER | SLAVE | REPLICA | PUBSUB)] | [USER username] | \
@@ -180,45 +175,45 @@ const CLIENT: &[Row] = &[
         ),
     Row::new("client|list", -2, Engine)
         .about("2.4.0", "O(n) in the connections")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .tips(&["nondeterministic_output"])
+        .flags(ADMIN_ANY_STATE)
+        .tips(NONDETERMINISTIC)
         .says("[TYPE (NORMAL | MASTER | REPLICA | PUBSUB)] [ID client-id...]", "Describes all connections, one per line."),
     Row::new("client|maint_notifications", -3, Engine)
         .about("8.2.0", "O(1)")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(NOSCRIPT_ANY_STATE)
         .says("(ON | OFF) [parameter value]...", "Accepted for compatibility; no maintenance notifications are sent."),
     Row::new("client|no-evict", 3, Engine)
         .about("7.0.0", "O(1)")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .says("(ON | OFF)", "Controls whether this connection is exempt from client eviction."),
     Row::new("client|no-touch", 3, Engine)
         .about("7.2.0", "O(1)")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(NOSCRIPT_ANY_STATE)
         .says("(ON | OFF)", "Controls whether this connection's commands update LRU and LFU data."),
     Row::new("client|pause", -3, Engine)
         .about("3.0.0", "O(1)")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::Audited])
         .action(Action::Pause)
         .says("timeout [WRITE | ALL]", "Delays all commands, or only writes, for a number of milliseconds."),
     Row::new("client|reply", 3, Engine)
         .about("3.2.0", "O(1)")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(NOSCRIPT_ANY_STATE)
         .attributes(&[Attribute::Pipelined])
         .says("(ON | OFF | SKIP)", "Turns replies on or off for this connection."),
     Row::new("client|setinfo", 4, Engine)
         .about("7.2.0", "O(1)")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .flags(NOSCRIPT_ANY_STATE)
+        .tips(ON_ALL_NODES)
         .says("(LIB-NAME libname | LIB-VER libver)", "Records the client library's name or version."),
     Row::new("client|setname", 3, Engine)
         .about("2.6.9", "O(1)")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .flags(NOSCRIPT_ANY_STATE)
+        .tips(ON_ALL_NODES)
         .says("connection-name", "Names this connection."),
     Row::new("client|tracking", -3, Engine)
         .about("6.0.0", "O(1), and O(n) in the prefixes")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(NOSCRIPT_ANY_STATE)
         // `BCAST` exposes the names of modified keys in every database.
         .databases(|args, _| Vec::from_iter(has_option(args, 3, &["bcast"]).then_some(Reach::All)))
         .says(
@@ -227,15 +222,15 @@ const CLIENT: &[Row] = &[
         ),
     Row::new("client|trackinginfo", 2, Engine)
         .about("6.2.0", "O(1)")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(NOSCRIPT_ANY_STATE)
         .says("", "Returns this connection's tracking settings."),
     Row::new("client|unblock", -3, Engine)
         .about("5.0.0", "O(1)")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .says("client-id [TIMEOUT | ERROR]", "Wakes a client that is waiting in a blocking command."),
     Row::new("client|unpause", 2, Engine)
         .about("6.2.0", "O(n) in the waiting connections")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::Audited])
         .says("", "Ends a CLIENT PAUSE early."),
 ];

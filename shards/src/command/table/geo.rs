@@ -1,10 +1,11 @@
 //! Command table: geospatial indexes.
 
+use super::presets::{OVERWRITE, READ, UPDATE};
 use super::row::{Group, Row};
 use crate::command::geo;
 use crate::command::properties::{Form, Inputs};
 use crate::command::spec::Handler::Shard;
-use crate::command::spec::{Category, Flags, KeyAccess, Spread};
+use crate::command::spec::{Category, Flags, Spread};
 use crate::events::{Classes, Events};
 
 pub(super) const GROUP: Group = Group { name: "geo", categories: &[Category::Geo], rows: COMMANDS };
@@ -14,7 +15,7 @@ const COMMANDS: &[Row] = &[
     Row::new("geoadd", -5, Shard(geo::geoadd))
         .about("3.2.0", "O(log n) for each member")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .key(1, UPDATE)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zadd"))
         .says(
             "key [NX | XX] [CH] (longitude:double latitude:double member)...",
@@ -23,23 +24,23 @@ const COMMANDS: &[Row] = &[
     Row::new("geodist", -4, Shard(geo::geodist))
         .about("3.2.0", "O(1)")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says("key member1 member2 [M | KM | FT | MI]", "Computes the distance between two members."),
     Row::new("geohash", -2, Shard(geo::geohash))
         .about("3.2.0", "O(n) in the members requested")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says("key [member...]", "Returns the geohashes of members."),
     Row::new("geopos", -2, Shard(geo::geopos))
         .about("3.2.0", "O(n) in the members requested")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says("key [member...]", "Returns the coordinates of members."),
     Row::new("georadius", -6, Shard(geo::search::georadius))
         .about("3.2.0", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .announced(&["STORE", "STOREDIST"], &[], 6, &[KeyAccess::OW, KeyAccess::Update])
+        .key(1, READ)
+        .announced(&["STORE", "STOREDIST"], &[], 6, OVERWRITE)
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "georadiusstore"))
         .inputs(Inputs::First)
@@ -51,7 +52,7 @@ const COMMANDS: &[Row] = &[
     Row::new("georadius_ro", -6, Shard(geo::search::georadius_ro))
         .about("3.2.10", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says(
             "key longitude:double latitude:double radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT \
              count [ANY]] [ASC | DESC]",
@@ -60,8 +61,8 @@ const COMMANDS: &[Row] = &[
     Row::new("georadiusbymember", -5, Shard(geo::search::georadiusbymember))
         .about("3.2.0", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .announced(&["STORE", "STOREDIST"], &[], 5, &[KeyAccess::OW, KeyAccess::Update])
+        .key(1, READ)
+        .announced(&["STORE", "STOREDIST"], &[], 5, OVERWRITE)
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "georadiusstore"))
         .inputs(Inputs::First)
@@ -73,7 +74,7 @@ const COMMANDS: &[Row] = &[
     Row::new("georadiusbymember_ro", -5, Shard(geo::search::georadiusbymember_ro))
         .about("3.2.10", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says(
             "key member radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
             "Returns the members within a radius of another member. Superseded by GEOSEARCH.",
@@ -81,7 +82,7 @@ const COMMANDS: &[Row] = &[
     Row::new("geosearch", -7, Shard(geo::search::geosearch))
         .about("6.2.0", "O(n + log m) in the members near the shape and in the index")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says(
             "key (FROMMEMBER member | FROMLONLAT longitude:double latitude:double) (BYRADIUS radius:double (M | KM | FT | \
              MI) | BYBOX width:double height:double (M | KM | FT | MI)) [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] \
@@ -91,8 +92,8 @@ const COMMANDS: &[Row] = &[
     Row::new("geosearchstore", -8, Shard(geo::search::geosearchstore))
         .about("6.2.0", "O(n + log m) in the members near the shape and in the index")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .key(1, &[KeyAccess::OW, KeyAccess::Update])
-        .key(2, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, OVERWRITE)
+        .key(2, READ)
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "geosearchstore"))
         .inputs(Inputs::AfterFirst)

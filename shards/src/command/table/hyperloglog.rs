@@ -1,5 +1,6 @@
 //! Command table: HyperLogLog.
 
+use super::presets::{FAST_WRITE_DENYOOM, INSERT, READ};
 use super::row::{Group, Row};
 use crate::command::hyperloglog;
 use crate::command::properties::Form;
@@ -13,8 +14,8 @@ pub(super) const GROUP: Group = Group { name: "hyperloglog", categories: &[Categ
 const COMMANDS: &[Row] = &[
     Row::new("pfadd", -2, Shard(hyperloglog::pfadd))
         .about("2.8.9", "O(1) for each element")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Insert])
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, INSERT)
         .writes(Form::Change, Events::Write(Classes::STRING, "pfadd"))
         .says("key [element...]", "Adds elements to a HyperLogLog and reports whether it changed."),
     Row::new("pfcount", -2, Shard(hyperloglog::pfcount))
@@ -34,7 +35,7 @@ const COMMANDS: &[Row] = &[
         .about("2.8.9", "O(n) in the keys, with a large constant")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Insert])
-        .keys(2, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
+        .keys(2, -1, 1, READ)
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::STRING, "pfadd"))
         .says("destkey:key [sourcekey:key...]", "Stores the union of HyperLogLogs in a destination key."),

@@ -1,12 +1,13 @@
 //! Command table: lists.
 
 use super::arguments::is_word;
+use super::presets::{DELETE, FAST_READ, FAST_WRITE_DENYOOM, INSERT, READ, READ_DELETE, READ_METADATA, UPDATE};
 use super::row::{Group, Row};
 use crate::command::blocking::Limit;
 use crate::command::lists;
 use crate::command::properties::Form;
 use crate::command::spec::Handler::Shard;
-use crate::command::spec::{Category, Flags, KeyAccess, Spread};
+use crate::command::spec::{Category, Flags, Spread};
 use crate::events::{Classes, Events, KeyChange};
 use crate::shard::Kind;
 use crate::wire::Args;
@@ -19,8 +20,8 @@ const COMMANDS: &[Row] = &[
         .about("6.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .waits(Kind::List, Limit::Seconds(5))
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
-        .key(2, &[KeyAccess::RW, KeyAccess::Insert])
+        .key(1, READ_DELETE)
+        .key(2, INSERT)
         .spread(Spread::Move)
         .writes(Form::Change, Events::Custom(lmove_events))
         .says(
@@ -31,7 +32,7 @@ const COMMANDS: &[Row] = &[
         .about("7.0.0", "O(n+m) in the keys and the elements returned")
         .flags(&[Flags::WRITE, Flags::MOVABLE_KEYS])
         .waits(Kind::List, Limit::Seconds(1))
-        .counted(2, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .counted(2, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Custom(lmpop_events))
         .says("timeout:double numkeys:integer key... (LEFT | RIGHT) [COUNT count]", "Like LMPOP, but blocks while all lists are empty."),
@@ -39,7 +40,7 @@ const COMMANDS: &[Row] = &[
         .about("2.0.0", "O(n) in the keys")
         .flags(&[Flags::WRITE])
         .waits(Kind::List, Limit::Seconds(-1))
-        .keys(1, -2, 1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .keys(1, -2, 1, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "lpop"))
         .says("key... timeout:double", "Pops from the head of the first non-empty list; blocks while all are empty."),
@@ -47,7 +48,7 @@ const COMMANDS: &[Row] = &[
         .about("2.0.0", "O(n) in the keys")
         .flags(&[Flags::WRITE])
         .waits(Kind::List, Limit::Seconds(-1))
-        .keys(1, -2, 1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .keys(1, -2, 1, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "rpop"))
         .says("key... timeout:double", "Pops from the tail of the first non-empty list; blocks while all are empty."),
@@ -55,32 +56,32 @@ const COMMANDS: &[Row] = &[
         .about("2.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .waits(Kind::List, Limit::Seconds(3))
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
-        .key(2, &[KeyAccess::RW, KeyAccess::Insert])
+        .key(1, READ_DELETE)
+        .key(2, INSERT)
         .spread(Spread::Move)
         .writes(Form::Change, Events::Custom(rpoplpush_events))
         .says("source:key destination:key timeout:double", "Like RPOPLPUSH, but blocks while the source is empty. Superseded by BLMOVE."),
     Row::new("lindex", 3, Shard(lists::lindex))
         .about("1.0.0", "O(n) in the distance from the nearer end, a few kilobytes of elements in one step")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says("key index", "Reads a list element by index; negative indexes count from the tail."),
     Row::new("linsert", 5, Shard(lists::linsert))
         .about("2.2.0", "O(n) in the elements before the pivot")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .key(1, &[KeyAccess::RW, KeyAccess::Insert])
+        .key(1, INSERT)
         .writes(Form::Change, Events::Write(Classes::LIST, "linsert"))
         .says("key (BEFORE | AFTER) pivot element", "Inserts an element next to the first occurrence of a pivot."),
     Row::new("llen", 2, Shard(lists::llen))
         .about("1.0.0", "O(1)")
-        .flags(&[Flags::READONLY, Flags::FAST])
-        .key(1, &[KeyAccess::RO])
+        .flags(FAST_READ)
+        .key(1, READ_METADATA)
         .says("key", "Counts the elements of a list."),
     Row::new("lmove", 5, Shard(lists::lmove))
         .about("6.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
-        .key(2, &[KeyAccess::RW, KeyAccess::Insert])
+        .key(1, READ_DELETE)
+        .key(2, INSERT)
         .spread(Spread::Move)
         .writes(Form::Change, Events::Custom(lmove_events))
         .says(
@@ -90,7 +91,7 @@ const COMMANDS: &[Row] = &[
     Row::new("lmpop", -4, Shard(lists::lmpop))
         .about("7.0.0", "O(n+m) in the keys and the elements returned")
         .flags(&[Flags::WRITE, Flags::MOVABLE_KEYS])
-        .counted(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .counted(1, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Custom(lmpop_events))
         .says(
@@ -100,76 +101,72 @@ const COMMANDS: &[Row] = &[
     Row::new("lpop", -2, Shard(lists::lpop))
         .about("1.0.0", "O(n) in the elements returned")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .key(1, READ_DELETE)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "lpop"))
         .says("key [count]", "Pops elements from the head of a list."),
-    Row::new("lpos", -3, Shard(lists::lpos))
-        .about("6.0.6", "O(n) in the elements examined")
-        .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .says(
-            "key element [RANK rank:integer] [COUNT num-matches:integer] [MAXLEN len:integer]",
-            "Finds the indexes of an element in a list.",
-        ),
+    Row::new("lpos", -3, Shard(lists::lpos)).about("6.0.6", "O(n) in the elements examined").flags(&[Flags::READONLY]).key(1, READ).says(
+        "key element [RANK rank:integer] [COUNT num-matches:integer] [MAXLEN len:integer]",
+        "Finds the indexes of an element in a list.",
+    ),
     Row::new("lpush", -3, Shard(lists::lpush))
         .about("1.0.0", "O(n) in the elements added")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Insert])
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, INSERT)
         .writes(Form::Change, Events::Write(Classes::LIST, "lpush"))
         .says("key element...", "Pushes elements onto the head of a list, creating it if needed."),
     Row::new("lpushx", -3, Shard(lists::lpushx))
         .about("2.2.0", "O(n) in the elements added")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Insert])
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, INSERT)
         .writes(Form::Change, Events::Write(Classes::LIST, "lpush"))
         .says("key element...", "Pushes elements onto the head of an existing list."),
     Row::new("lrange", 4, Shard(lists::lrange))
         .about("1.0.0", "O(n) in the distance of the first element from the nearer end and in the elements returned")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says("key start stop:integer", "Reads the list elements in an inclusive index range."),
     Row::new("lrem", 4, Shard(lists::lrem))
         .about("1.0.0", "O(n) in the elements of the list")
         .flags(&[Flags::WRITE])
-        .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .key(1, DELETE)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "lrem"))
         .says("key count element", "Removes up to count occurrences of an element: from the tail if count is negative, all if it is 0."),
     Row::new("lset", 4, Shard(lists::lset))
         .about("1.0.0", "O(n) in the distance from the nearer end")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .key(1, UPDATE)
         .writes(Form::Change, Events::Write(Classes::LIST, "lset"))
         .says("key index element", "Replaces the list element at an index."),
     Row::new("ltrim", 4, Shard(lists::ltrim))
         .about("1.0.0", "O(n) in the nodes of elements removed; these are freed later")
         .flags(&[Flags::WRITE])
-        .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .key(1, DELETE)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "ltrim"))
         .says("key start stop:integer", "Trims a list to an inclusive index range."),
     Row::new("rpop", -2, Shard(lists::rpop))
         .about("1.0.0", "O(n) in the elements returned")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .key(1, READ_DELETE)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "rpop"))
         .says("key [count]", "Pops elements from the tail of a list."),
     Row::new("rpoplpush", 3, Shard(lists::rpoplpush))
         .about("1.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
-        .key(2, &[KeyAccess::RW, KeyAccess::Insert])
+        .key(1, READ_DELETE)
+        .key(2, INSERT)
         .spread(Spread::Move)
         .writes(Form::Change, Events::Custom(rpoplpush_events))
         .says("source:key destination:key", "Moves the tail of one list to the head of another. Superseded by LMOVE."),
     Row::new("rpush", -3, Shard(lists::rpush))
         .about("1.0.0", "O(n) in the elements added")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Insert])
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, INSERT)
         .writes(Form::Change, Events::Write(Classes::LIST, "rpush"))
         .says("key element...", "Pushes elements onto the tail of a list, creating it if needed."),
     Row::new("rpushx", -3, Shard(lists::rpushx))
         .about("2.2.0", "O(n) in the elements added")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Insert])
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, INSERT)
         .writes(Form::Change, Events::Write(Classes::LIST, "rpush"))
         .says("key element...", "Pushes elements onto the tail of an existing list."),
 ];

@@ -1,5 +1,6 @@
 //! Replica set administration.
 
+use super::presets::ADMIN_ANY_STATE;
 use super::row::{Group, Row};
 use crate::command::properties::Attribute;
 use crate::command::spec::Flags;
@@ -11,7 +12,6 @@ const COMMANDS: &[Row] = &[Row::container("replicaset", "7.4.0", SUBCOMMANDS)
     .attributes(&[Attribute::Discovery, Attribute::Leadership])
     .says("", "Inspects and changes the replica set. Any node accepts these commands.")];
 
-const INSPECT: &[Flags] = &[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE];
 const CHANGE: &[Flags] = &[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::NO_MULTI];
 
 /// In alphabetical order.
@@ -46,7 +46,7 @@ const SUBCOMMANDS: &[Row] = &[
     .attributes(&[Attribute::Audited]),
     subcommand("replicaset|groups", 2, CHANGE, "", "Returns the groups, the partition map and the progress of moves, as JSON."),
     subcommand("replicaset|help", 2, &[Flags::LOADING, Flags::STALE], "", "Lists the subcommands.").attributes(&[Attribute::Report]),
-    subcommand("replicaset|history", 2, INSPECT, "", "Returns the recent terms and their leaders, as JSON."),
+    subcommand("replicaset|history", 2, ADMIN_ANY_STATE, "", "Returns the recent terms and their leaders, as JSON."),
     subcommand("replicaset|promote", 3, CHANGE, "member", "Makes a learner a voter.").attributes(&[Attribute::Audited]),
     subcommand("replicaset|rebalance", -2, CHANGE, "[DRYRUN] [RATE bytes]", "Starts to spread the partitions evenly over the groups.")
         .attributes(&[Attribute::Audited]),
@@ -54,7 +54,7 @@ const SUBCOMMANDS: &[Row] = &[
     subcommand("replicaset|reset-clock", 2, CHANGE, "", "Sets the clock that decides expiry back to the leader's system clock.")
         .about("7.4.0", "O(n) in the keys")
         .attributes(&[Attribute::Audited]),
-    subcommand("replicaset|status", 2, INSPECT, "", "Returns this node's view of the replica set, as JSON."),
+    subcommand("replicaset|status", 2, ADMIN_ANY_STATE, "", "Returns this node's view of the replica set, as JSON."),
     subcommand(
         "replicaset|transfer-leader",
         -2,

@@ -1,16 +1,15 @@
 //! Command table: scripts and functions.
 
+use super::presets::{ON_ALL_NODES, ON_ALL_SHARDS, READ, READ_UPDATE, UNORDERED};
 use super::row::{ALL_DATABASES, Group, Row};
 use crate::command::properties::{Action, Attribute, LibraryAction, ScriptSource};
 use crate::command::spec::Handler::Engine;
-use crate::command::spec::{Category, Flags, KeyAccess};
+use crate::command::spec::{Category, Flags};
 
 /// The flags of commands that run a script, whose effects are not known in advance.
 const RUN_FLAGS: &[Flags] = &[Flags::NOSCRIPT, Flags::SKIP_MONITOR, Flags::MAY_REPLICATE, Flags::NO_MANDATORY_KEYS, Flags::STALE];
 const RUN_RO_FLAGS: &[Flags] = &[Flags::NOSCRIPT, Flags::SKIP_MONITOR, Flags::NO_MANDATORY_KEYS, Flags::STALE, Flags::READONLY];
 const MANAGE_FLAGS: &[Flags] = &[Flags::NOSCRIPT];
-const RW: &[KeyAccess] = &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update];
-const RO: &[KeyAccess] = &[KeyAccess::RO, KeyAccess::Access];
 
 pub(super) const GROUP: Group = Group { name: "scripting", categories: &[Category::Scripting], rows: COMMANDS };
 
@@ -19,37 +18,37 @@ const COMMANDS: &[Row] = &[
     Row::new("eval", -3, Engine)
         .about("2.6.0", "Depends on the script")
         .flags(RUN_FLAGS)
-        .counted(2, RW)
+        .counted(2, READ_UPDATE)
         .action(Action::RunScript(ScriptSource::Text))
         .says("script numkeys:integer [key...] [arg...]", "Runs a Lua script atomically."),
     Row::new("eval_ro", -3, Engine)
         .about("7.0.0", "Depends on the script")
         .flags(RUN_RO_FLAGS)
-        .counted(2, RO)
+        .counted(2, READ)
         .action(Action::RunScript(ScriptSource::Text))
         .says("script numkeys:integer [key...] [arg...]", "Runs a read-only Lua script."),
     Row::new("evalsha", -3, Engine)
         .about("2.6.0", "Depends on the script")
         .flags(RUN_FLAGS)
-        .counted(2, RW)
+        .counted(2, READ_UPDATE)
         .action(Action::RunScript(ScriptSource::Digest))
         .says("sha1 numkeys:integer [key...] [arg...]", "Runs a cached Lua script, identified by its SHA-1."),
     Row::new("evalsha_ro", -3, Engine)
         .about("7.0.0", "Depends on the script")
         .flags(RUN_RO_FLAGS)
-        .counted(2, RO)
+        .counted(2, READ)
         .action(Action::RunScript(ScriptSource::Digest))
         .says("sha1 numkeys:integer [key...] [arg...]", "Runs a cached read-only Lua script, identified by its SHA-1."),
     Row::new("fcall", -3, Engine)
         .about("7.0.0", "Depends on the function")
         .flags(RUN_FLAGS)
-        .counted(2, RW)
+        .counted(2, READ_UPDATE)
         .action(Action::RunScript(ScriptSource::Function))
         .says("function numkeys:integer [key...] [arg...]", "Calls a library function atomically."),
     Row::new("fcall_ro", -3, Engine)
         .about("7.0.0", "Depends on the function")
         .flags(RUN_RO_FLAGS)
-        .counted(2, RO)
+        .counted(2, READ)
         .action(Action::RunScript(ScriptSource::Function))
         .says("function numkeys:integer [key...] [arg...]", "Calls a read-only library function."),
     Row::container("function", "7.0.0", FUNCTION).says("", "Manages function libraries."),
@@ -60,7 +59,7 @@ const FUNCTION: &[Row] = &[
     Row::new("function|delete", 3, Engine)
         .about("7.0.0", "O(n) in the functions of the library")
         .flags(&[Flags::NOSCRIPT, Flags::WRITE])
-        .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+        .tips(ON_ALL_SHARDS)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Library(LibraryAction::Delete))
         .says("library-name", "Removes a library and its functions."),
@@ -72,7 +71,7 @@ const FUNCTION: &[Row] = &[
     Row::new("function|flush", -2, Engine)
         .about("7.0.0", "O(n) in the functions")
         .flags(&[Flags::NOSCRIPT, Flags::WRITE])
-        .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+        .tips(ON_ALL_SHARDS)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Library(LibraryAction::Flush))
         .says("[ASYNC | SYNC]", "Removes all libraries."),
@@ -86,20 +85,20 @@ const FUNCTION: &[Row] = &[
     Row::new("function|list", -2, Engine)
         .about("7.0.0", "O(n) in the functions")
         .flags(MANAGE_FLAGS)
-        .tips(&["nondeterministic_output_order"])
+        .tips(UNORDERED)
         .attributes(&[Attribute::ReadsReplicatedState])
         .says("[LIBRARYNAME library-name-pattern] [WITHCODE]", "Shows libraries and their functions."),
     Row::new("function|load", -3, Engine)
         .about("7.0.0", "O(n) in the bytes of the library")
         .flags(&[Flags::NOSCRIPT, Flags::WRITE, Flags::DENYOOM])
-        .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+        .tips(ON_ALL_SHARDS)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Library(LibraryAction::Load))
         .says("[REPLACE] function-code", "Compiles a library and registers its functions."),
     Row::new("function|restore", -3, Engine)
         .about("7.0.0", "O(n) in the bytes of the libraries")
         .flags(&[Flags::NOSCRIPT, Flags::WRITE, Flags::DENYOOM])
-        .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+        .tips(ON_ALL_SHARDS)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .action(Action::Library(LibraryAction::Restore))
         .says("serialized-value [FLUSH | APPEND | REPLACE]", "Loads libraries from a FUNCTION DUMP payload."),
@@ -125,7 +124,7 @@ const SCRIPT: &[Row] = &[
     Row::new("script|flush", -2, Engine)
         .about("2.6.0", "O(n) in the cached scripts")
         .flags(MANAGE_FLAGS)
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .tips(ON_ALL_NODES)
         .attributes(&[Attribute::Audited])
         .says("[ASYNC | SYNC]", "Empties the script cache."),
     Row::help("script|help", "5.0.0"),
@@ -138,7 +137,7 @@ const SCRIPT: &[Row] = &[
     Row::new("script|load", 3, Engine)
         .about("2.6.0", "O(n) in the length of the script")
         .flags(&[Flags::NOSCRIPT, Flags::STALE])
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .tips(ON_ALL_NODES)
         .action(Action::LoadScript)
         .says("script", "Compiles and caches a script, and returns its SHA-1."),
 ];

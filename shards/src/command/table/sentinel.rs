@@ -3,6 +3,7 @@
 //! In Redis only a Sentinel has these commands, and clients rarely authenticate to one. Subcommands that tell a client where to connect
 //! therefore need no authentication. Those that list the replicas do.
 
+use super::presets::NOSCRIPT_ANY_STATE;
 use super::row::{Group, Row};
 use crate::command::properties::Attribute;
 use crate::command::spec::Handler::Engine;
@@ -16,7 +17,6 @@ const COMMANDS: &[Row] = &[Row::container("sentinel", "2.8.4", SENTINEL)
     .says("", "Emulates Sentinel for clients that use it to discover the primary.")];
 
 const UNAUTHENTICATED: &[Flags] = &[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::NO_AUTH];
-const AUTHENTICATED: &[Flags] = &[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE];
 
 const SENTINEL: &[Row] = &[
     subcommand("sentinel|ckquorum", 3, UNAUTHENTICATED, "master-name", "Checks whether a failover quorum is reachable."),
@@ -32,9 +32,9 @@ const SENTINEL: &[Row] = &[
     subcommand("sentinel|master", 3, UNAUTHENTICATED, "master-name", "Describes the primary."),
     subcommand("sentinel|masters", 2, UNAUTHENTICATED, "", "Lists the primaries; there is exactly one."),
     subcommand("sentinel|myid", 2, UNAUTHENTICATED, "", "Returns this server's run ID."),
-    subcommand("sentinel|replicas", 3, AUTHENTICATED, "master-name", "Describes the replicas that are connected."),
+    subcommand("sentinel|replicas", 3, NOSCRIPT_ANY_STATE, "master-name", "Describes the replicas that are connected."),
     subcommand("sentinel|sentinels", 3, UNAUTHENTICATED, "master-name", "Lists the other nodes of the replica set."),
-    subcommand("sentinel|slaves", 3, AUTHENTICATED, "master-name", "Legacy alias of SENTINEL REPLICAS."),
+    subcommand("sentinel|slaves", 3, NOSCRIPT_ANY_STATE, "master-name", "Legacy alias of SENTINEL REPLICAS."),
 ];
 
 const fn subcommand(name: &'static str, arity: i16, flags: &[Flags], syntax: &'static str, summary: &'static str) -> Row {

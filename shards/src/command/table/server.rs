@@ -1,11 +1,14 @@
 //! Command table: server administration.
 
 use super::arguments::{is_secret_setting, is_word};
+use super::presets::{
+    ADMIN_ANY_STATE, FAST_READ, NONDETERMINISTIC, NOSCRIPT_ANY_STATE, ON_ALL_NODES, ON_ALL_SHARDS, OVERWRITE, READ_METADATA, UNORDERED,
+};
 use super::row::{ALL_DATABASES, Group, Row};
 use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute, Form, KeyspaceAction};
 use crate::command::spec::Handler::{Engine, Shard};
-use crate::command::spec::{Category, Flags, KeyAccess, Spread};
+use crate::command::spec::{Category, Flags, Spread};
 use crate::command::{dump, keys, object};
 use crate::events::{Classes, Events};
 use crate::key::Db;
@@ -29,21 +32,21 @@ const COMMANDS: &[Row] = &[
     Row::new("bigkeys", -1, Engine)
         .about("7.4.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT])
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .databases(ALL_DATABASES)
         .says("[COUNT count]", "Lists the largest keys without a full scan."),
     Row::new("command", -1, Engine)
         .about("2.8.13", "O(n) in the commands")
         .flags(&[Flags::LOADING, Flags::STALE])
         .categories(&[Category::Connection])
-        .tips(&["nondeterministic_output_order"])
+        .tips(UNORDERED)
         .subcommands(COMMAND)
         .attributes(&[Attribute::Discovery, Attribute::Report])
         .says("", "Describes every command."),
     Row::container("config", "2.0.0", CONFIG).says("", "Reads and changes settings."),
     Row::new("dbsize", 1, Shard(keys::dbsize))
         .about("1.0.0", "O(1)")
-        .flags(&[Flags::READONLY, Flags::FAST])
+        .flags(FAST_READ)
         .categories(&[Category::Keyspace])
         .spread(Spread::Everywhere)
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"])
@@ -51,7 +54,7 @@ const COMMANDS: &[Row] = &[
         .says("", "Counts the keys of the database."),
     Row::new("debug", -2, Engine)
         .about("1.0.0", "Depends on the subcommand")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::NeedsLeader, Attribute::Audited])
         .action(Action::Debug)
         .databases(ALL_DATABASES)
@@ -66,7 +69,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .spread(Spread::Everywhere)
-        .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+        .tips(ON_ALL_SHARDS)
         .attributes(&[Attribute::Audited])
         .action(Action::Keyspace(KeyspaceAction::FlushAll))
         .databases(ALL_DATABASES)
@@ -76,14 +79,14 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .spread(Spread::Everywhere)
-        .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+        .tips(ON_ALL_SHARDS)
         .attributes(&[Attribute::Audited])
         .action(Action::Keyspace(KeyspaceAction::Flush))
         .says("[ASYNC | SYNC]", "Empties the database."),
     Row::new("hotkeys", -1, Engine)
         .about("7.4.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT])
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .databases(ALL_DATABASES)
         .says("[COUNT count]", "Lists the most frequently accessed keys, based on sampled requests."),
     Row::new("info", -1, Engine)
@@ -97,20 +100,20 @@ const COMMANDS: &[Row] = &[
         .about("1.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE, Flags::FAST])
         .categories(&[Category::Admin, Category::Dangerous])
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .attributes(&[Attribute::Report])
         .says("", "Returns the time of the last snapshot, in Unix seconds."),
     Row::container("latency", "2.8.13", LATENCY).says("", "Inspects latency spikes and histograms."),
     Row::new("lolwut", -1, Engine)
         .about("5.0.0", "O(1)")
-        .flags(&[Flags::READONLY, Flags::FAST])
+        .flags(FAST_READ)
         .attributes(&[Attribute::Report])
         .says("[VERSION version]", "Draws the server's cores as text art."),
     Row::container("memory", "4.0.0", MEMORY).says("", "Reports memory usage."),
     Row::container("module", "4.0.0", MODULE).says("", "Accepted for compatibility; modules are not supported."),
     Row::new("monitor", 1, Engine)
         .about("1.0.0", "O(1) for each command seen")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::Audited])
         .databases(ALL_DATABASES)
         .says("", "Shows every command as it arrives."),
@@ -137,7 +140,7 @@ const COMMANDS: &[Row] = &[
         .about("3.0.0", "O(n) in the size of the value")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::ASKING, Flags::AMPLIFIES])
         .categories(&[Category::Keyspace, Category::Dangerous])
-        .key(1, &[KeyAccess::OW, KeyAccess::Update])
+        .key(1, OVERWRITE)
         .writes(Form::Outcome, Events::Write(Classes::GENERIC, "restore"))
         .says(
             "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
@@ -186,7 +189,7 @@ const COMMANDS: &[Row] = &[
     Row::new("time", 1, Engine)
         .about("2.6.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE, Flags::FAST])
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .action(Action::Time)
         .says("", "Returns the server's time: seconds and microseconds."),
 ];
@@ -194,97 +197,85 @@ const COMMANDS: &[Row] = &[
 const ACL: &[Row] = &[
     Row::new("acl|addtoken", -4, Engine)
         .about("7.4.0", "O(n) in the users")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .flags(ADMIN_ANY_STATE)
+        .tips(ON_ALL_NODES)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .says("username name [EX seconds]", "Creates an API token for a user; the token is shown only once."),
     Row::new("acl|cat", -2, Engine)
         .about("6.0.0", "O(n) in the commands")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(NOSCRIPT_ANY_STATE)
         .says("[category]", "Lists the categories of commands, or the commands of one."),
     Row::new("acl|delrole", -3, Engine)
         .about("7.4.0", "O(n) in the users")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .flags(ADMIN_ANY_STATE)
+        .tips(ON_ALL_NODES)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .says("role...", "Deletes roles that are not assigned to any user."),
     Row::new("acl|deltoken", 4, Engine)
         .about("7.4.0", "O(n) in the users")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .flags(ADMIN_ANY_STATE)
+        .tips(ON_ALL_NODES)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .says("username name", "Revokes an API token."),
     Row::new("acl|deluser", -3, Engine)
         .about("6.0.0", "O(n) in the connections")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .flags(ADMIN_ANY_STATE)
+        .tips(ON_ALL_NODES)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .says("username...", "Removes users, and closes their connections."),
     Row::new("acl|dryrun", -4, Engine)
         .about("7.0.0", "O(1)")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .says("username command [arg...]", "Checks whether a user may run a command, without running it."),
-    Row::new("acl|genpass", -2, Engine)
-        .about("6.0.0", "O(1)")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .says("[bits]", "Generates a random password."),
+    Row::new("acl|genpass", -2, Engine).about("6.0.0", "O(1)").flags(NOSCRIPT_ANY_STATE).says("[bits]", "Generates a random password."),
     Row::new("acl|getrole", 3, Engine)
         .about("7.4.0", "O(n) in the users")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .says("role", "Returns a role's permissions and users."),
     Row::new("acl|getuser", 3, Engine)
         .about("6.0.0", "O(1)")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::Audited])
         .says("username", "Returns a user's permissions."),
     Row::help("acl|help", "6.0.0"),
     Row::new("acl|list", 2, Engine)
         .about("6.0.0", "O(n) in the users")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::Audited])
         .says("", "Lists all users as ACL rules."),
     Row::new("acl|load", 2, Engine)
         .about("6.0.0", "O(n) in the users")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .says("", "Loads users from the file named by aclfile."),
     Row::new("acl|log", -2, Engine)
         .about("6.0.0", "O(n) in the entries")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .attributes(&[Attribute::Audited])
         .says("[count | RESET]", "Lists recent denied commands and failed logins."),
-    Row::new("acl|roles", 2, Engine)
-        .about("7.4.0", "O(n) in the roles")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .says("", "Lists the roles."),
+    Row::new("acl|roles", 2, Engine).about("7.4.0", "O(n) in the roles").flags(ADMIN_ANY_STATE).says("", "Lists the roles."),
     Row::new("acl|save", 2, Engine)
         .about("6.0.0", "O(n) in the users")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .flags(ADMIN_ANY_STATE)
+        .tips(ON_ALL_NODES)
         .attributes(&[Attribute::Audited])
         .says("", "Writes the users into the file named by aclfile."),
     Row::new("acl|setrole", -3, Engine)
         .about("7.4.0", "O(n) in the rules and the users")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .flags(ADMIN_ANY_STATE)
+        .tips(ON_ALL_NODES)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited, Attribute::TakesAclRules])
         .is_secret(|_, index| index > 1)
         .says("role [rule...]", "Creates a role or changes its permissions."),
     Row::new("acl|setuser", -3, Engine)
         .about("6.0.0", "O(n) in the rules")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .flags(ADMIN_ANY_STATE)
+        .tips(ON_ALL_NODES)
         .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited, Attribute::TakesAclRules])
         .is_secret(|_, index| index > 1)
         .says("username [rule...]", "Creates a user or changes its credentials and permissions."),
-    Row::new("acl|users", 2, Engine)
-        .about("6.0.0", "O(n) in the users")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .says("", "Lists the users."),
-    Row::new("acl|whoami", 2, Engine)
-        .about("6.0.0", "O(1)")
-        .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .says("", "Returns this connection's username."),
+    Row::new("acl|users", 2, Engine).about("6.0.0", "O(n) in the users").flags(ADMIN_ANY_STATE).says("", "Lists the users."),
+    Row::new("acl|whoami", 2, Engine).about("6.0.0", "O(1)").flags(NOSCRIPT_ANY_STATE).says("", "Returns this connection's username."),
 ];
 
 const COMMAND: &[Row] = &[
@@ -295,7 +286,7 @@ const COMMAND: &[Row] = &[
     Row::new("command|docs", -2, Engine)
         .about("7.0.0", "O(n) in the commands named")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .tips(&["nondeterministic_output_order"])
+        .tips(UNORDERED)
         .says("[command-name...]", "Returns the summary and syntax of commands."),
     Row::new("command|getkeys", -3, Engine)
         .about("2.8.13", "O(n) in the arguments")
@@ -309,37 +300,37 @@ const COMMAND: &[Row] = &[
     Row::new("command|info", -2, Engine)
         .about("2.8.13", "O(n) in the commands named")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .tips(&["nondeterministic_output_order"])
+        .tips(UNORDERED)
         .says("[command-name...]", "Describes commands: arguments, flags, keys, categories."),
     Row::new("command|list", -2, Engine)
         .about("7.0.0", "O(n) in the commands")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .tips(&["nondeterministic_output_order"])
+        .tips(UNORDERED)
         .says("[FILTERBY (MODULE module-name | ACLCAT category | PATTERN pattern)]", "Lists the names of commands."),
 ];
 
 const CONFIG: &[Row] = &[
     Row::new("config|get", -3, Engine)
         .about("2.0.0", "O(n) in the settings")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .says("parameter...", "Reads the settings that match a pattern."),
     Row::help("config|help", "5.0.0"),
     Row::new("config|resetstat", 2, Engine)
         .about("2.0.0", "O(1)")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .flags(ADMIN_ANY_STATE)
+        .tips(ON_ALL_NODES)
         .attributes(&[Attribute::Audited])
         .says("", "Resets all statistics."),
     Row::new("config|rewrite", 2, Engine)
         .about("2.8.0", "O(n) in the settings")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .flags(ADMIN_ANY_STATE)
+        .tips(ON_ALL_NODES)
         .attributes(&[Attribute::Audited])
         .says("", "Writes the current settings to the configuration file."),
     Row::new("config|set", -4, Engine)
         .about("2.0.0", "O(n) in the settings named")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .flags(ADMIN_ANY_STATE)
+        .tips(ON_ALL_NODES)
         .attributes(&[Attribute::NeedsLeader, Attribute::Audited])
         .action(Action::SetConfig)
         .databases(config_set_databases)
@@ -350,33 +341,33 @@ const CONFIG: &[Row] = &[
 const LATENCY: &[Row] = &[
     Row::new("latency|doctor", 2, Engine)
         .about("2.8.13", "O(1)")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
         .says("", "Explains recent latency spikes and suggests remedies."),
     Row::new("latency|graph", 3, Engine)
         .about("2.8.13", "O(1)")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
         .says("event", "Plots the recent latency spikes of an event."),
     Row::help("latency|help", "2.8.13"),
     Row::new("latency|histogram", -2, Engine)
         .about("7.0.0", "O(n) in the commands named")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
         .says("[command...]", "Returns cumulative latency histograms by command."),
     Row::new("latency|history", 3, Engine)
         .about("2.8.13", "O(1)")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
         .says("event", "Lists the recent latency spikes of an event."),
     Row::new("latency|latest", 2, Engine)
         .about("2.8.13", "O(1)")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
         .says("", "Lists the latest latency spike of each event."),
     Row::new("latency|reset", -2, Engine)
         .about("2.8.13", "O(1)")
-        .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
+        .flags(ADMIN_ANY_STATE)
         .tips(&["request_policy:all_nodes", "response_policy:agg_sum"])
         .attributes(&[Attribute::Audited])
         .says("[event...]", "Clears the recorded latency spikes."),
@@ -396,7 +387,7 @@ const MEMORY: &[Row] = &[
         .says("", "Prints allocator statistics."),
     Row::new("memory|purge", 2, Engine)
         .about("4.0.0", "O(1)")
-        .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+        .tips(ON_ALL_SHARDS)
         .says("", "Asks the allocator to give pages back to the system."),
     Row::new("memory|stats", 2, Engine)
         .about("4.0.0", "O(1)")
@@ -406,7 +397,7 @@ const MEMORY: &[Row] = &[
     Row::new("memory|usage", -3, Shard(object::memory_usage))
         .about("4.0.0", "O(1)")
         .flags(&[Flags::READONLY])
-        .key(2, &[KeyAccess::RO])
+        .key(2, READ_METADATA)
         .says("key [SAMPLES count]", "Returns a key's memory usage in bytes, including overhead."),
 ];
 
@@ -415,7 +406,7 @@ const MODULE: &[Row] = &[
     Row::new("module|list", 2, Engine)
         .about("4.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT])
-        .tips(&["nondeterministic_output_order"])
+        .tips(UNORDERED)
         .says("", "Returns an empty list: modules are not supported."),
     Row::new("module|load", -3, Engine)
         .about("4.0.0", "O(1)")
@@ -452,7 +443,7 @@ const SLOWLOG: &[Row] = &[
     Row::new("slowlog|reset", 2, Engine)
         .about("2.2.12", "O(n) in the entries")
         .flags(&[Flags::ADMIN, Flags::LOADING, Flags::STALE])
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .tips(ON_ALL_NODES)
         .attributes(&[Attribute::Audited])
         .says("", "Clears the slow log."),
     Row::new("slowlog|times", -2, Engine)

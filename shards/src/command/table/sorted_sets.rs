@@ -1,12 +1,15 @@
 //! Command table: sorted sets.
 
 use super::arguments::{is_any, is_word};
+use super::presets::{
+    DELETE, FAST_READ, FAST_WRITE_DENYOOM, NONDETERMINISTIC, OVERWRITE, READ, READ_DELETE, READ_METADATA, READ_UPDATE, UPDATE,
+};
 use super::row::{Group, Row};
 use crate::command::blocking::Limit;
 use crate::command::properties::{Form, Inputs, Transfer};
 use crate::command::sorted_sets::{self, algebra, pop, range, walk};
 use crate::command::spec::Handler::Shard;
-use crate::command::spec::{Category, Flags, KeyAccess, Spread};
+use crate::command::spec::{Category, Flags, Spread};
 use crate::events::{Classes, Events, KeyChange};
 use crate::shard::Kind;
 
@@ -18,7 +21,7 @@ const COMMANDS: &[Row] = &[
         .about("7.0.0", "O(k) + O(m log n) in the number of keys, the members popped and the set size")
         .flags(&[Flags::WRITE, Flags::MOVABLE_KEYS])
         .waits(Kind::SortedSet, Limit::Seconds(1))
-        .counted(2, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .counted(2, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Custom(zmpop_events))
         .says("timeout:double numkeys:integer key... (MIN | MAX) [COUNT count]", "Like ZMPOP, but blocks while all sorted sets are empty."),
@@ -26,7 +29,7 @@ const COMMANDS: &[Row] = &[
         .about("5.0.0", "O(k) + O(log n) in the number of keys and of members")
         .flags(&[Flags::WRITE, Flags::FAST])
         .waits(Kind::SortedSet, Limit::Seconds(-1))
-        .keys(1, -2, 1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .keys(1, -2, 1, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zpopmax"))
         .says("key... timeout:double", "Pops the highest-scored member of the first non-empty sorted set; blocks while all are empty."),
@@ -34,14 +37,14 @@ const COMMANDS: &[Row] = &[
         .about("5.0.0", "O(k) + O(log n) in the number of keys and of members")
         .flags(&[Flags::WRITE, Flags::FAST])
         .waits(Kind::SortedSet, Limit::Seconds(-1))
-        .keys(1, -2, 1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .keys(1, -2, 1, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zpopmin"))
         .says("key... timeout:double", "Pops the lowest-scored member of the first non-empty sorted set; blocks while all are empty."),
     Row::new("zadd", -4, Shard(sorted_sets::zadd))
         .about("1.2.0", "O(log n) for each member")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, UPDATE)
         .element(3)
         .writes(Form::Change, Events::Custom(zadd_events))
         .says(
@@ -50,40 +53,40 @@ const COMMANDS: &[Row] = &[
         ),
     Row::new("zcard", 2, Shard(sorted_sets::zcard))
         .about("1.2.0", "O(1)")
-        .flags(&[Flags::READONLY, Flags::FAST])
-        .key(1, &[KeyAccess::RO])
+        .flags(FAST_READ)
+        .key(1, READ_METADATA)
         .says("key", "Counts the members of a sorted set."),
     Row::new("zcount", 4, Shard(range::zcount))
         .about("2.0.0", "O(log n)")
-        .flags(&[Flags::READONLY, Flags::FAST])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .flags(FAST_READ)
+        .key(1, READ)
         .says("key min:double max:double", "Counts the members whose scores lie in a range."),
     Row::new("zdiff", -3, Shard(algebra::zdiff))
         .about("6.2.0", "O(n*k) in the members of the first and the number of keys")
         .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS])
-        .counted(1, &[KeyAccess::RO, KeyAccess::Access])
+        .counted(1, READ)
         .spread(Spread::Borrow)
         .says("numkeys:integer key... [WITHSCORES]", "Returns the members of the first sorted set that are in none of the others."),
     Row::new("zdiffstore", -4, Shard(algebra::zdiffstore))
         .about("6.2.0", "O(n*k) in the members of the first and the number of keys")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
-        .key(1, &[KeyAccess::OW, KeyAccess::Update])
-        .counted(2, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, OVERWRITE)
+        .counted(2, READ)
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zdiffstore"))
         .inputs(Inputs::AfterFirst)
         .says("destination:key numkeys:integer key...", "Stores the result of a ZDIFF in another key."),
     Row::new("zincrby", 4, Shard(sorted_sets::zincrby))
         .about("1.2.0", "O(log n)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, READ_UPDATE)
         .element(3)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zincr"))
         .says("key increment member", "Adds to a member's score; a missing member counts as 0."),
     Row::new("zinter", -3, Shard(algebra::zinter))
         .about("6.2.0", "O(n*k) + O(m log m) in the members of the smallest, the number of keys and the members returned")
         .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS])
-        .counted(1, &[KeyAccess::RO, KeyAccess::Access])
+        .counted(1, READ)
         .spread(Spread::Borrow)
         .says(
             "numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | MIN | MAX)] [WITHSCORES]",
@@ -92,7 +95,7 @@ const COMMANDS: &[Row] = &[
     Row::new("zintercard", -3, Shard(algebra::zintercard))
         .about("7.0.0", "O(n*k) in the members of the smallest and the number of keys")
         .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS])
-        .counted(1, &[KeyAccess::RO, KeyAccess::Access])
+        .counted(1, READ)
         .spread(Spread::Borrow)
         .says(
             "numkeys:integer key... [LIMIT limit:integer]",
@@ -101,8 +104,8 @@ const COMMANDS: &[Row] = &[
     Row::new("zinterstore", -4, Shard(algebra::zinterstore))
         .about("2.0.0", "O(n*k) + O(m log m) in the members of the smallest, the number of keys and the members stored")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
-        .key(1, &[KeyAccess::OW, KeyAccess::Update])
-        .counted(2, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, OVERWRITE)
+        .counted(2, READ)
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zinterstore"))
         .inputs(Inputs::AfterFirst)
@@ -112,13 +115,13 @@ const COMMANDS: &[Row] = &[
         ),
     Row::new("zlexcount", 4, Shard(range::zlexcount))
         .about("2.8.9", "O(log n)")
-        .flags(&[Flags::READONLY, Flags::FAST])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .flags(FAST_READ)
+        .key(1, READ)
         .says("key min max", "Counts the members in a lexicographic range; all scores must be equal."),
     Row::new("zmpop", -4, Shard(pop::zmpop))
         .about("7.0.0", "O(k) + O(m log n) in the number of keys, the members popped and the set size")
         .flags(&[Flags::WRITE, Flags::MOVABLE_KEYS])
-        .counted(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .counted(1, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Custom(zmpop_events))
         .says(
@@ -127,32 +130,32 @@ const COMMANDS: &[Row] = &[
         ),
     Row::new("zmscore", -3, Shard(sorted_sets::zmscore))
         .about("6.2.0", "O(n) in the members requested")
-        .flags(&[Flags::READONLY, Flags::FAST])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .flags(FAST_READ)
+        .key(1, READ)
         .element(2)
         .says("key member...", "Returns the scores of several members."),
     Row::new("zpopmax", -2, Shard(pop::zpopmax))
         .about("5.0.0", "O(m log n) in the members popped and the set size")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .key(1, READ_DELETE)
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zpopmax"))
         .says("key [count]", "Pops the members with the highest scores."),
     Row::new("zpopmin", -2, Shard(pop::zpopmin))
         .about("5.0.0", "O(m log n) in the members popped and the set size")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .key(1, READ_DELETE)
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zpopmin"))
         .says("key [count]", "Pops the members with the lowest scores."),
     Row::new("zrandmember", -2, Shard(walk::zrandmember))
         .about("6.2.0", "O(m log n) in the members returned")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .tips(&["nondeterministic_output"])
+        .key(1, READ)
+        .tips(NONDETERMINISTIC)
         .says("key [count [WITHSCORES]]", "Returns random members of a sorted set."),
     Row::new("zrange", -4, Shard(range::zrange))
         .about("1.2.0", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says(
             "key start:string stop:string [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
             "Returns the members in a rank, score or lexicographic range.",
@@ -160,18 +163,18 @@ const COMMANDS: &[Row] = &[
     Row::new("zrangebylex", -4, Shard(range::zrangebylex))
         .about("2.8.9", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says("key min max [LIMIT offset count]", "Returns the members in a lexicographic range; all scores must be equal."),
     Row::new("zrangebyscore", -4, Shard(range::zrangebyscore))
         .about("1.0.5", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says("key min:double max:double [WITHSCORES] [LIMIT offset count]", "Returns the members whose scores lie in a range."),
     Row::new("zrangestore", -5, Shard(range::zrangestore))
         .about("6.2.0", "O(log n + m) in the members stored")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .key(1, &[KeyAccess::OW, KeyAccess::Update])
-        .key(2, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, OVERWRITE)
+        .key(2, READ)
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zrangestore"))
         .inputs(Inputs::AfterFirst)
@@ -181,75 +184,75 @@ const COMMANDS: &[Row] = &[
         ),
     Row::new("zrank", -3, Shard(sorted_sets::zrank))
         .about("2.0.0", "O(log n)")
-        .flags(&[Flags::READONLY, Flags::FAST])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .flags(FAST_READ)
+        .key(1, READ)
         .element(2)
         .says("key member [WITHSCORE]", "Returns a member's rank, counted from the lowest score."),
     Row::new("zrem", -3, Shard(sorted_sets::zrem))
         .about("1.2.0", "O(m log n) in the members removed and the set size")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .key(1, DELETE)
         .element(2)
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zrem"))
         .says("key member...", "Removes members from a sorted set, and the key if none remain."),
     Row::new("zremrangebylex", 4, Shard(range::zremrangebylex))
         .about("2.8.9", "O(m log n) in the members removed and the set size")
         .flags(&[Flags::WRITE])
-        .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .key(1, DELETE)
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zremrangebylex"))
         .says("key min max", "Removes the members in a lexicographic range; all scores must be equal."),
     Row::new("zremrangebyrank", 4, Shard(range::zremrangebyrank))
         .about("2.0.0", "O(m log n) in the members removed and the set size")
         .flags(&[Flags::WRITE])
-        .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .key(1, DELETE)
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zremrangebyrank"))
         .says("key start stop:integer", "Removes the members in a rank range."),
     Row::new("zremrangebyscore", 4, Shard(range::zremrangebyscore))
         .about("1.2.0", "O(m log n) in the members removed and the set size")
         .flags(&[Flags::WRITE])
-        .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .key(1, DELETE)
         .writes(Form::Change, Events::Shrink(Classes::SORTED_SET, "zremrangebyscore"))
         .says("key min:double max:double", "Removes the members whose scores lie in a range."),
     Row::new("zrevrange", -4, Shard(range::zrevrange))
         .about("1.2.0", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says("key start stop:integer [WITHSCORES]", "Returns the members in a rank range, counted from the highest score."),
     Row::new("zrevrangebylex", -4, Shard(range::zrevrangebylex))
         .about("2.8.9", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says("key max min [LIMIT offset count]", "Returns the members in a lexicographic range, in descending order."),
     Row::new("zrevrangebyscore", -4, Shard(range::zrevrangebyscore))
         .about("2.2.0", "O(log n + m) in the members returned")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says(
             "key max:double min:double [WITHSCORES] [LIMIT offset count]",
             "Returns the members whose scores lie in a range, in descending order.",
         ),
     Row::new("zrevrank", -3, Shard(sorted_sets::zrevrank))
         .about("2.0.0", "O(log n)")
-        .flags(&[Flags::READONLY, Flags::FAST])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .flags(FAST_READ)
+        .key(1, READ)
         .element(2)
         .says("key member [WITHSCORE]", "Returns a member's rank, counted from the highest score."),
     Row::new("zscan", -3, Shard(walk::zscan))
         .about("2.8.0", "O(1) for each call, O(n) for a full scan")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .tips(&["nondeterministic_output"])
+        .key(1, READ)
+        .tips(NONDETERMINISTIC)
         .says("key cursor [MATCH pattern] [COUNT count]", "Scans the members and scores of a sorted set with a cursor."),
     Row::new("zscore", 3, Shard(sorted_sets::zscore))
         .about("1.2.0", "O(1)")
-        .flags(&[Flags::READONLY, Flags::FAST])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .flags(FAST_READ)
+        .key(1, READ)
         .element(2)
         .says("key member", "Returns the score of a member."),
     Row::new("zunion", -3, Shard(algebra::zunion))
         .about("6.2.0", "O(n log n) in the members of all inputs")
         .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS])
-        .counted(1, &[KeyAccess::RO, KeyAccess::Access])
+        .counted(1, READ)
         .spread(Spread::Borrow)
         .says(
             "numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | MIN | MAX)] [WITHSCORES]",
@@ -258,8 +261,8 @@ const COMMANDS: &[Row] = &[
     Row::new("zunionstore", -4, Shard(algebra::zunionstore))
         .about("2.0.0", "O(n log n) in the members of all inputs")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
-        .key(1, &[KeyAccess::OW, KeyAccess::Update])
-        .counted(2, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, OVERWRITE)
+        .counted(2, READ)
         .spread(Spread::Borrow)
         .transfer(Transfer::Union)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zunionstore"))

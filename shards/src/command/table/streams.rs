@@ -1,5 +1,6 @@
 //! Command table: streams.
 
+use super::presets::{DELETE, FAST_READ, FAST_WRITE_DENYOOM, INSERT, NONDETERMINISTIC, READ, READ_METADATA, UPDATE};
 use super::row::{Group, Row};
 use crate::command::blocking::Limit;
 use crate::command::properties::{Form, Inputs};
@@ -17,7 +18,7 @@ const COMMANDS: &[Row] = &[
     Row::new("xack", -4, Shard(streams::xack))
         .about("5.0.0", "O(log n) for each entry")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .key(1, UPDATE)
         .writes(Form::Change, Events::None)
         .says("key group id...", "Acknowledges entries in a consumer group and counts those that were pending."),
     Row::new("xackdel", -6, Shard(streams::xackdel))
@@ -31,9 +32,9 @@ const COMMANDS: &[Row] = &[
         ),
     Row::new("xadd", -5, Shard(streams::xadd))
         .about("5.0.0", "O(1), and O(n) in the entries trimmed")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Update])
-        .tips(&["nondeterministic_output"])
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, UPDATE)
+        .tips(NONDETERMINISTIC)
         .writes(Form::Change, Events::Write(Classes::STREAM, "xadd"))
         .says(
             "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [(MAXLEN | MINID) [= | ~] threshold [LIMIT count]] (* | id) (field value)...",
@@ -42,8 +43,8 @@ const COMMANDS: &[Row] = &[
     Row::new("xautoclaim", -6, Shard(streams::xautoclaim))
         .about("6.2.0", "O(log n) for each entry examined, of which there are ten times COUNT at most")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
-        .key(1, &[KeyAccess::RW, KeyAccess::Delete])
-        .tips(&["nondeterministic_output"])
+        .key(1, DELETE)
+        .tips(NONDETERMINISTIC)
         .writes(Form::Change, Events::None)
         .says(
             "key group consumer min-idle-time start:string [COUNT count] [JUSTID]",
@@ -52,8 +53,8 @@ const COMMANDS: &[Row] = &[
     Row::new("xclaim", -6, Shard(streams::xclaim))
         .about("5.0.0", "O(log n) for each entry")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
-        .key(1, &[KeyAccess::RW, KeyAccess::Update])
-        .tips(&["nondeterministic_output"])
+        .key(1, UPDATE)
+        .tips(NONDETERMINISTIC)
         .writes(Form::Change, Events::None)
         .says(
             "key group consumer min-idle-time id... [IDLE ms:integer] [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] \
@@ -63,13 +64,13 @@ const COMMANDS: &[Row] = &[
     Row::new("xdel", -3, Shard(streams::xdel))
         .about("5.0.0", "O(log n) for each entry")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .key(1, DELETE)
         .writes(Form::Change, Events::Write(Classes::STREAM, "xdel"))
         .says("key id...", "Deletes stream entries and counts those that existed."),
     Row::new("xdelex", -5, Shard(streams::xdelex))
         .about("8.2.0", "O(log n) for each entry and group")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .key(1, DELETE)
         .writes(Form::Change, Events::Custom(xdelex_events))
         .says(
             "key [KEEPREF | DELREF | ACKED] IDS numids:integer id...",
@@ -79,14 +80,14 @@ const COMMANDS: &[Row] = &[
     Row::container("xinfo", "5.0.0", XINFO).says("", "Describes streams, consumer groups and consumers."),
     Row::new("xlen", 2, Shard(streams::xlen))
         .about("5.0.0", "O(1)")
-        .flags(&[Flags::READONLY, Flags::FAST])
-        .key(1, &[KeyAccess::RO])
+        .flags(FAST_READ)
+        .key(1, READ_METADATA)
         .says("key", "Counts the entries of a stream."),
     Row::new("xpending", -3, Shard(streams::xpending))
         .about("5.0.0", "O(n) in the entries returned, or in the consumers without a range")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .tips(&["nondeterministic_output"])
+        .key(1, READ)
+        .tips(NONDETERMINISTIC)
         .says(
             "key group [[IDLE min-idle-time] start:string end:string count [consumer]]",
             "Lists or summarizes a group's delivered but unacknowledged entries.",
@@ -94,13 +95,13 @@ const COMMANDS: &[Row] = &[
     Row::new("xrange", -4, Shard(streams::xrange))
         .about("5.0.0", "O(log n) to find the first, O(n) in the entries returned")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says("key start:string end:string [COUNT count]", "Reads the stream entries in an ID range."),
     Row::new("xread", -4, Shard(streams::xread))
         .about("5.0.0", "O(log n) for each stream, O(n) in the entries returned")
         .flags(&[Flags::READONLY])
         .waits(Kind::Stream, Limit::Block)
-        .streams(1, &[KeyAccess::RO, KeyAccess::Access])
+        .streams(1, READ)
         .spread(Spread::Read)
         .says("[COUNT count] [BLOCK milliseconds] STREAMS key... id...", "Reads stream entries after the given IDs, optionally blocking."),
     Row::new("xreadgroup", -7, Shard(streams::xreadgroup))
@@ -108,7 +109,7 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::WRITE, Flags::MAY_GROW])
         .waits(Kind::Stream, Limit::Block)
         .minds_removal()
-        .streams(4, &[KeyAccess::RO, KeyAccess::Access])
+        .streams(4, READ)
         .spread(Spread::Borrow)
         .writes(Form::Change, Events::None)
         .inputs(Inputs::None)
@@ -119,12 +120,12 @@ const COMMANDS: &[Row] = &[
     Row::new("xrevrange", -4, Shard(streams::xrevrange))
         .about("5.0.0", "O(log n) to find the last, O(n) in the entries returned")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says("key end:string start:string [COUNT count]", "Reads the stream entries in an ID range, newest first."),
     Row::new("xsetid", -3, Shard(streams::xsetid))
         .about("5.0.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, UPDATE)
         .writes(Form::Change, Events::Write(Classes::STREAM, "xsetid"))
         .says(
             "key last-id [ENTRIESADDED entries-added:integer] [MAXDELETEDID max-deleted-id]",
@@ -133,8 +134,8 @@ const COMMANDS: &[Row] = &[
     Row::new("xtrim", -4, Shard(streams::xtrim))
         .about("5.0.0", "O(n) in the nodes of entries removed")
         .flags(&[Flags::WRITE])
-        .key(1, &[KeyAccess::RW, KeyAccess::Delete])
-        .tips(&["nondeterministic_output"])
+        .key(1, DELETE)
+        .tips(NONDETERMINISTIC)
         .writes(Form::Change, Events::Write(Classes::STREAM, "xtrim"))
         .says(
             "key (MAXLEN | MINID) [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]",
@@ -146,32 +147,32 @@ const XGROUP: &[Row] = &[
     Row::new("xgroup|create", -5, Shard(streams::xgroup_create))
         .about("5.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .key(2, &[KeyAccess::RW, KeyAccess::Insert])
+        .key(2, INSERT)
         .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-create"))
         .says("key group (id | $) [MKSTREAM] [ENTRIESREAD entries-read:integer]", "Creates a consumer group that starts after a given ID."),
     Row::new("xgroup|createconsumer", 5, Shard(streams::xgroup_createconsumer))
         .about("6.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .key(2, &[KeyAccess::RW, KeyAccess::Insert])
+        .key(2, INSERT)
         .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-createconsumer"))
         .says("key group consumer", "Adds a consumer to a group."),
     Row::new("xgroup|delconsumer", 5, Shard(streams::xgroup_delconsumer))
         .about("5.0.0", "O(n) in the consumer's pending entries")
         .flags(&[Flags::WRITE])
-        .key(2, &[KeyAccess::RW, KeyAccess::Delete])
+        .key(2, DELETE)
         .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-delconsumer"))
         .says("key group consumer", "Deletes a consumer and its pending entries, and counts those entries."),
     Row::new("xgroup|destroy", 4, Shard(streams::xgroup_destroy))
         .about("5.0.0", "O(1); its pending entries are freed later")
         .flags(&[Flags::WRITE])
-        .key(2, &[KeyAccess::RW, KeyAccess::Delete])
+        .key(2, DELETE)
         .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-destroy"))
         .says("key group", "Deletes a consumer group."),
     Row::help("xgroup|help", "5.0.0"),
     Row::new("xgroup|setid", -5, Shard(streams::xgroup_setid))
         .about("5.0.0", "O(1)")
         .flags(&[Flags::WRITE])
-        .key(2, &[KeyAccess::RW, KeyAccess::Update])
+        .key(2, UPDATE)
         .writes(Form::Change, Events::Write(Classes::STREAM, "xgroup-setid"))
         .says("key group (id | $) [ENTRIESREAD entries-read:integer]", "Moves a consumer group's read position."),
 ];
@@ -180,19 +181,19 @@ const XINFO: &[Row] = &[
     Row::new("xinfo|consumers", 4, Shard(streams::xinfo_consumers))
         .about("5.0.0", "O(n) in the consumers")
         .flags(&[Flags::READONLY])
-        .key(2, &[KeyAccess::RO, KeyAccess::Access])
-        .tips(&["nondeterministic_output"])
+        .key(2, READ)
+        .tips(NONDETERMINISTIC)
         .says("key group", "Describes the consumers of a group."),
     Row::new("xinfo|groups", 3, Shard(streams::xinfo_groups))
         .about("5.0.0", "O(n) in the groups")
         .flags(&[Flags::READONLY])
-        .key(2, &[KeyAccess::RO, KeyAccess::Access])
+        .key(2, READ)
         .says("key", "Describes the groups that read a stream."),
     Row::help("xinfo|help", "5.0.0"),
     Row::new("xinfo|stream", -3, Shard(streams::xinfo_stream))
         .about("5.0.0", "O(1); O(n) in what FULL shows")
         .flags(&[Flags::READONLY])
-        .key(2, &[KeyAccess::RO, KeyAccess::Access])
+        .key(2, READ)
         .says("key [FULL [COUNT count]]", "Describes a stream; FULL adds its entries, groups and consumers."),
 ];
 

@@ -1,6 +1,7 @@
 //! Command table: strings.
 
 use super::arguments::{EXPIRY_OPTIONS, has_option, offset_of, unsigned};
+use super::presets::{DELETE, FAST_READ, FAST_WRITE_DENYOOM, INSERT, OVERWRITE, READ, READ_DELETE, READ_METADATA, READ_UPDATE, UPDATE};
 use super::row::{Group, Row};
 use crate::command::properties::{Attribute, Form, Inputs};
 use crate::command::spec::Handler::Shard;
@@ -15,28 +16,28 @@ pub(super) const GROUP: Group = Group { name: "string", categories: &[Category::
 const COMMANDS: &[Row] = &[
     Row::new("append", 3, Shard(strings::append))
         .about("2.0.0", "O(1), amortised over growth")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Insert])
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, INSERT)
         .attributes(&[Attribute::Appends])
         .writes(Form::Change, Events::Write(Classes::STRING, "append"))
         .overwritten_ranges(|_| Some(Vec::new()))
         .says("key value", "Appends bytes to a string, creating it if needed."),
     Row::new("decr", 2, Shard(counters::decr))
         .about("1.0.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, READ_UPDATE)
         .writes(Form::Change, Events::Write(Classes::STRING, "incrby"))
         .says("key", "Subtracts 1 from an integer; a missing key counts as 0."),
     Row::new("decrby", 3, Shard(counters::decrby))
         .about("1.0.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, READ_UPDATE)
         .writes(Form::Change, Events::Write(Classes::STRING, "incrby"))
         .says("key decrement", "Subtracts an amount from an integer; a missing key counts as 0."),
     Row::new("delex", -2, Shard(strings::delex))
         .about("8.4.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .key(1, DELETE)
         .writes(Form::Outcome, Events::None)
         .says(
             "key [IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest]",
@@ -45,30 +46,26 @@ const COMMANDS: &[Row] = &[
     Row::new("delifeq", 3, Shard(strings::delifeq))
         .about("9.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .key(1, DELETE)
         .writes(Form::Outcome, Events::None)
         .says("key value", "Deletes a key only if it holds the given string, for example to release a lock."),
     Row::new("digest", 2, Shard(strings::digest))
         .about("8.4.0", "O(n) in the length of the string")
-        .flags(&[Flags::READONLY, Flags::FAST])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .flags(FAST_READ)
+        .key(1, READ)
         .says("key", "Returns the XXH3 digest of a string, for conditions of SET and DELEX."),
-    Row::new("get", 2, Shard(strings::get))
-        .about("1.0.0", "O(1)")
-        .flags(&[Flags::READONLY, Flags::FAST])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .says("key", "Reads a string."),
+    Row::new("get", 2, Shard(strings::get)).about("1.0.0", "O(1)").flags(FAST_READ).key(1, READ).says("key", "Reads a string."),
     Row::new("getdel", 2, Shard(strings::getdel))
         .about("6.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .key(1, READ_DELETE)
         .writes(Form::Outcome, Events::None)
         .ignores_old_value(|_| true)
         .says("key", "Reads a string and removes its key."),
     Row::new("getex", -2, Shard(strings::getex))
         .about("6.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
+        .key(1, READ_UPDATE)
         .writes(Form::Deadline, Events::Custom(getex_events))
         .says(
             "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST]",
@@ -77,37 +74,37 @@ const COMMANDS: &[Row] = &[
     Row::new("getrange", 4, Shard(strings::getrange))
         .about("2.4.0", "O(n) in the bytes returned")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says("key start end", "Reads an inclusive byte range of a string."),
     Row::new("getset", 3, Shard(strings::getset))
         .about("1.0.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, READ_UPDATE)
         .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
         .ignores_old_value(|_| true)
         .says("key value", "Sets a string and returns the old value. Superseded by SET with GET."),
     Row::new("incr", 2, Shard(counters::incr))
         .about("1.0.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, READ_UPDATE)
         .writes(Form::Change, Events::Write(Classes::STRING, "incrby"))
         .says("key", "Adds 1 to an integer; a missing key counts as 0."),
     Row::new("incrby", 3, Shard(counters::incrby))
         .about("1.0.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, READ_UPDATE)
         .writes(Form::Change, Events::Write(Classes::STRING, "incrby"))
         .says("key increment", "Adds an amount to an integer; a missing key counts as 0."),
     Row::new("incrbyfloat", 3, Shard(counters::incrbyfloat))
         .about("2.6.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, READ_UPDATE)
         .writes(Form::Outcome, Events::Write(Classes::STRING, "incrbyfloat"))
         .says("key increment:double", "Adds a floating-point amount to a number; a missing key counts as 0."),
     Row::new("lcs", -3, Shard(lcs::lcs))
         .about("7.0.0", "O(n*m) in the lengths of both strings")
         .flags(&[Flags::READONLY])
-        .keys(1, 1, 1, &[KeyAccess::RO, KeyAccess::Access])
+        .keys(1, 1, 1, READ)
         .spread(Spread::Borrow)
         .says(
             "key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]",
@@ -115,15 +112,15 @@ const COMMANDS: &[Row] = &[
         ),
     Row::new("mget", -2, Shard(strings::mget))
         .about("1.0.0", "O(n) in the keys")
-        .flags(&[Flags::READONLY, Flags::FAST])
-        .keys(1, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
+        .flags(FAST_READ)
+        .keys(1, -1, 1, READ)
         .spread(Spread::Gather)
         .tips(&["request_policy:multi_shard"])
         .says("key...", "Reads several strings atomically; missing keys and other types are nil."),
     Row::new("mset", -3, Shard(strings::mset))
         .about("1.0.1", "O(n) in the keys")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .keys(1, -1, 2, &[KeyAccess::OW, KeyAccess::Update])
+        .keys(1, -1, 2, OVERWRITE)
         .spread(Spread::Each)
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
         .attributes(&[Attribute::OverwritesKeys])
@@ -133,7 +130,7 @@ const COMMANDS: &[Row] = &[
     Row::new("msetex", -4, Shard(strings::msetex))
         .about("8.4.0", "O(n) in the keys")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .counted_pairs(1, &[KeyAccess::OW, KeyAccess::Update])
+        .counted_pairs(1, OVERWRITE)
         .spread(Spread::Borrow)
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
         .writes(Form::Outcome, Events::Custom(msetex_events))
@@ -155,7 +152,7 @@ const COMMANDS: &[Row] = &[
     Row::new("psetex", 4, Shard(strings::psetex))
         .about("2.6.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .key(1, &[KeyAccess::OW, KeyAccess::Update])
+        .key(1, OVERWRITE)
         .writes(Form::Outcome, Events::Custom(setex_events))
         .ignores_old_value(|_| true)
         .says("key milliseconds value", "Sets a string with a TTL in milliseconds."),
@@ -175,13 +172,13 @@ const COMMANDS: &[Row] = &[
     Row::new("setex", 4, Shard(strings::setex))
         .about("2.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .key(1, &[KeyAccess::OW, KeyAccess::Update])
+        .key(1, OVERWRITE)
         .writes(Form::Outcome, Events::Custom(setex_events))
         .ignores_old_value(|_| true)
         .says("key seconds value", "Sets a string with a TTL in seconds."),
     Row::new("setnx", 3, Shard(strings::setnx))
         .about("1.0.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
+        .flags(FAST_WRITE_DENYOOM)
         .key(1, &[KeyAccess::OW, KeyAccess::Insert])
         .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
         .ignores_old_value(|_| true)
@@ -190,20 +187,20 @@ const COMMANDS: &[Row] = &[
     Row::new("setrange", 4, Shard(strings::setrange))
         .about("2.2.0", "O(n) in the bytes written")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .key(1, UPDATE)
         .writes(Form::Change, Events::Write(Classes::STRING, "setrange"))
         .overwritten_ranges(|args| Some(vec![offset_of(args.get(2)).map(|start| start..start + args.get(3).len())?]))
         .padded_bytes(|args| unsigned(args.get(2)).saturating_add(args.get(3).len() as u64))
         .says("key offset value", "Overwrites a string from an offset, padding with zeros if needed."),
     Row::new("strlen", 2, Shard(strings::strlen))
         .about("2.2.0", "O(1)")
-        .flags(&[Flags::READONLY, Flags::FAST])
-        .key(1, &[KeyAccess::RO])
+        .flags(FAST_READ)
+        .key(1, READ_METADATA)
         .says("key", "Returns the length of a string, in bytes."),
     Row::new("substr", 4, Shard(strings::getrange))
         .about("1.0.0", "O(n) in the bytes returned")
         .flags(&[Flags::READONLY])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says("key start end", "Legacy alias of GETRANGE."),
 ];
 

@@ -1,9 +1,10 @@
 //! Command table: transactions.
 
+use super::presets::READ_METADATA;
 use super::row::{Group, Row};
 use crate::command::properties::{Action, Attribute};
 use crate::command::spec::Handler::Engine;
-use crate::command::spec::{Category, Flags, KeyAccess};
+use crate::command::spec::{Category, Flags};
 
 pub(super) const GROUP: Group = Group { name: "transactions", categories: &[Category::Transaction], rows: COMMANDS };
 
@@ -33,7 +34,7 @@ const COMMANDS: &[Row] = &[
     Row::new("watch", -2, Engine)
         .about("2.2.0", "O(1) for each key")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::ALLOW_BUSY])
-        .keys(1, -1, 1, &[KeyAccess::RO])
+        .keys(1, -1, 1, READ_METADATA)
         .attributes(&[Attribute::NeverQueued, Attribute::ReadsReplicatedState])
         .says("key...", "Aborts the next EXEC if any of these keys changes first."),
 ];
