@@ -7,7 +7,7 @@ use super::presets::{
 use super::row::{Group, Row};
 use crate::command::properties::{Attribute, Form};
 use crate::command::spec::Handler::Shard;
-use crate::command::spec::{Category, Flags};
+use crate::command::spec::{Category, Flags, Handler};
 use crate::command::{hash_expire, hashes, scan};
 use crate::events::{Classes, Events, KeyChange};
 
@@ -30,17 +30,11 @@ const COMMANDS: &[Row] = &[
         .key(1, READ_METADATA)
         .element(2)
         .says("key field", "Checks whether a hash has a field."),
-    Row::new("hexpire", -6, Shard(hash_expire::hexpire))
+    expire_fields("hexpire", -6, Shard(hash_expire::hexpire))
         .about("7.4.0", "O(n) in the fields")
-        .flags(FAST_WRITE_DENYOOM)
-        .key(1, UPDATE)
-        .writes(Form::Change, Events::Write(Classes::HASH, "hexpire"))
         .says("key seconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the TTL of hash fields, in seconds."),
-    Row::new("hexpireat", -6, Shard(hash_expire::hexpireat))
+    expire_fields("hexpireat", -6, Shard(hash_expire::hexpireat))
         .about("7.4.0", "O(n) in the fields")
-        .flags(FAST_WRITE_DENYOOM)
-        .key(1, UPDATE)
-        .writes(Form::Change, Events::Write(Classes::HASH, "hexpire"))
         .says("key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the expiry time of hash fields, in Unix seconds."),
     Row::new("hexpiretime", -5, Shard(hash_expire::hexpiretime))
         .about("7.4.0", "O(n) in the fields")
@@ -118,18 +112,12 @@ const COMMANDS: &[Row] = &[
         .attributes(&[Attribute::SetsFieldExpiry])
         .writes(Form::Fields, Events::Write(Classes::HASH, "hpersist"))
         .says("key FIELDS numfields:integer field...", "Clears the TTL of hash fields."),
-    Row::new("hpexpire", -6, Shard(hash_expire::hpexpire))
+    expire_fields("hpexpire", -6, Shard(hash_expire::hpexpire))
         .about("7.4.0", "O(n) in the fields")
-        .flags(FAST_WRITE_DENYOOM)
-        .key(1, UPDATE)
-        .writes(Form::Change, Events::Write(Classes::HASH, "hexpire"))
         .says("key milliseconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the TTL of hash fields, in milliseconds."),
-    Row::new("hpexpireat", -6, Shard(hash_expire::hpexpireat))
+    expire_fields("hpexpireat", -6, Shard(hash_expire::hpexpireat))
         .about("7.4.0", "O(n) in the fields")
-        .flags(FAST_WRITE_DENYOOM)
-        .key(1, UPDATE)
         .attributes(&[Attribute::SetsFieldExpiry])
-        .writes(Form::Change, Events::Write(Classes::HASH, "hexpire"))
         .says("key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the expiry time of hash fields, in Unix milliseconds."),
     Row::new("hpexpiretime", -5, Shard(hash_expire::hpexpiretime))
         .about("7.4.0", "O(n) in the fields")
@@ -192,6 +180,11 @@ const COMMANDS: &[Row] = &[
         .tips(UNORDERED)
         .says("key", "Lists the values of all fields of a hash."),
 ];
+
+/// Sets the expiry time of hash fields.
+const fn expire_fields(name: &'static str, arity: i16, handler: Handler) -> Row {
+    Row::new(name, arity, handler).flags(FAST_WRITE_DENYOOM).key(1, UPDATE).writes(Form::Change, Events::Write(Classes::HASH, "hexpire"))
+}
 
 fn hgetex_events(change: &mut KeyChange<'_>) {
     change.emit_if_written(Classes::HASH, if is_word(change.args, 2, "persist") { "hpersist" } else { "hexpire" });

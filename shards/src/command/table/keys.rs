@@ -6,7 +6,7 @@ use super::row::{Group, Row};
 use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute, Form, Inputs, KeyspaceAction, Transfer};
 use crate::command::spec::Handler::{Engine, Shard};
-use crate::command::spec::{Category, Flags, KeyAccess, Spread};
+use crate::command::spec::{Category, Flags, Handler, KeyAccess, Spread};
 use crate::command::{dump, expire, keys, object, scan, sort};
 use crate::events::{Classes, Events};
 use crate::key::Db;
@@ -27,16 +27,7 @@ const COMMANDS: &[Row] = &[
         .databases(copy_databases)
         .inputs(Inputs::First)
         .says("source:key destination:key [DB destination-db] [REPLACE]", "Copies a value and its TTL to another key."),
-    Row::new("del", -2, Shard(keys::del))
-        .about("1.0.0", "O(n) in the keys")
-        .flags(&[Flags::WRITE])
-        .keys(1, -1, 1, &[KeyAccess::RM, KeyAccess::Delete])
-        .spread(Spread::Sum)
-        .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
-        .attributes(&[Attribute::OverwritesKeys])
-        .writes(Form::Verbatim, Events::None)
-        .ignores_old_value(|_| true)
-        .says("key...", "Removes keys."),
+    delete_keys("del", -2, Shard(keys::del)).about("1.0.0", "O(n) in the keys").flags(&[Flags::WRITE]).says("key...", "Removes keys."),
     Row::new("dump", 2, Shard(dump::dump))
         .about("2.6.0", "O(n) in the size of the value")
         .flags(&[Flags::READONLY])
@@ -50,18 +41,12 @@ const COMMANDS: &[Row] = &[
         .spread(Spread::Sum)
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
         .says("key...", "Counts how many of the given keys exist, including repeats."),
-    Row::new("expire", -3, Shard(expire::expire))
+    expire_key("expire", -3, Shard(expire::expire))
         .about("1.0.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
-        .key(1, UPDATE)
-        .writes(Form::Deadline, Events::Write(Classes::GENERIC, "expire"))
         .overwritten_ranges(|args| (offset_of(args.get(2))? > 0).then(Vec::new))
         .says("key seconds [NX | XX | GT | LT]", "Sets a key's TTL, in seconds."),
-    Row::new("expireat", -3, Shard(expire::expireat))
+    expire_key("expireat", -3, Shard(expire::expireat))
         .about("1.2.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
-        .key(1, UPDATE)
-        .writes(Form::Deadline, Events::Write(Classes::GENERIC, "expire"))
         .says("key unix-time-seconds [NX | XX | GT | LT]", "Sets a key's expiry time, in Unix seconds."),
     Row::new("expiretime", 2, Shard(expire::expiretime))
         .about("7.0.0", "O(1)")
@@ -106,18 +91,12 @@ const COMMANDS: &[Row] = &[
         .writes(Form::Deadline, Events::Write(Classes::GENERIC, "persist"))
         .overwritten_ranges(|_| Some(Vec::new()))
         .says("key", "Clears a key's TTL."),
-    Row::new("pexpire", -3, Shard(expire::pexpire))
+    expire_key("pexpire", -3, Shard(expire::pexpire))
         .about("2.6.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
-        .key(1, UPDATE)
-        .writes(Form::Deadline, Events::Write(Classes::GENERIC, "expire"))
         .overwritten_ranges(|args| (offset_of(args.get(2))? > 0).then(Vec::new))
         .says("key milliseconds [NX | XX | GT | LT]", "Sets a key's TTL, in milliseconds."),
-    Row::new("pexpireat", -3, Shard(expire::pexpireat))
+    expire_key("pexpireat", -3, Shard(expire::pexpireat))
         .about("2.6.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
-        .key(1, UPDATE)
-        .writes(Form::Deadline, Events::Write(Classes::GENERIC, "expire"))
         .says("key unix-time-milliseconds [NX | XX | GT | LT]", "Sets a key's expiry time, in Unix milliseconds."),
     Row::new("pexpiretime", 2, Shard(expire::pexpiretime))
         .about("7.0.0", "O(1)")
@@ -215,15 +194,9 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_READ)
         .key(1, READ_METADATA)
         .says("key", "Returns the data type of a key."),
-    Row::new("unlink", -2, Shard(keys::del))
+    delete_keys("unlink", -2, Shard(keys::del))
         .about("4.0.0", "O(n) in the keys, memory is freed later")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .keys(1, -1, 1, &[KeyAccess::RM, KeyAccess::Delete])
-        .spread(Spread::Sum)
-        .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
-        .attributes(&[Attribute::OverwritesKeys])
-        .writes(Form::Verbatim, Events::None)
-        .ignores_old_value(|_| true)
         .says("key...", "Removes keys at once and frees their memory in the background."),
     Row::new("wait", 3, Engine)
         .about("3.0.0", "O(1)")
@@ -273,6 +246,25 @@ const OBJECT: &[Row] = &[
         .tips(NONDETERMINISTIC)
         .says("key", "Returns a value's reference count, which is always 1."),
 ];
+
+/// Sets a key's expiry time.
+const fn expire_key(name: &'static str, arity: i16, handler: Handler) -> Row {
+    Row::new(name, arity, handler)
+        .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
+        .key(1, UPDATE)
+        .writes(Form::Deadline, Events::Write(Classes::GENERIC, "expire"))
+}
+
+/// Deletes all keys in its arguments.
+const fn delete_keys(name: &'static str, arity: i16, handler: Handler) -> Row {
+    Row::new(name, arity, handler)
+        .keys(1, -1, 1, &[KeyAccess::RM, KeyAccess::Delete])
+        .spread(Spread::Sum)
+        .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
+        .attributes(&[Attribute::OverwritesKeys])
+        .writes(Form::Verbatim, Events::None)
+        .ignores_old_value(|_| true)
+}
 
 fn copy_databases(args: Args<'_>, db: Db) -> Vec<Reach> {
     let named = (4..args.len()).filter(|index| is_word(args, index - 1, "db")).map(Reach::Named);

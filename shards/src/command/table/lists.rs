@@ -7,7 +7,7 @@ use crate::command::blocking::Limit;
 use crate::command::lists;
 use crate::command::properties::Form;
 use crate::command::spec::Handler::Shard;
-use crate::command::spec::{Category, Flags, Spread};
+use crate::command::spec::{Category, Flags, Handler, Spread};
 use crate::events::{Classes, Events, KeyChange};
 use crate::shard::Kind;
 use crate::wire::Args;
@@ -16,13 +16,9 @@ pub(super) const GROUP: Group = Group { name: "list", categories: &[Category::Li
 
 /// In alphabetical order.
 const COMMANDS: &[Row] = &[
-    Row::new("blmove", 6, Shard(lists::blmove))
+    move_element("blmove", 6, Shard(lists::blmove))
         .about("6.2.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
         .waits(Kind::List, Limit::Seconds(5))
-        .key(1, READ_DELETE)
-        .key(2, INSERT)
-        .spread(Spread::Move)
         .writes(Form::Change, Events::Custom(lmove_events))
         .says(
             "source:key destination:key (LEFT | RIGHT) (LEFT | RIGHT) timeout:double",
@@ -52,13 +48,9 @@ const COMMANDS: &[Row] = &[
         .spread(Spread::First)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "rpop"))
         .says("key... timeout:double", "Pops from the tail of the first non-empty list; blocks while all are empty."),
-    Row::new("brpoplpush", 4, Shard(lists::brpoplpush))
+    move_element("brpoplpush", 4, Shard(lists::brpoplpush))
         .about("2.2.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
         .waits(Kind::List, Limit::Seconds(3))
-        .key(1, READ_DELETE)
-        .key(2, INSERT)
-        .spread(Spread::Move)
         .writes(Form::Change, Events::Custom(rpoplpush_events))
         .says("source:key destination:key timeout:double", "Like RPOPLPUSH, but blocks while the source is empty. Superseded by BLMOVE."),
     Row::new("lindex", 3, Shard(lists::lindex))
@@ -77,17 +69,10 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_READ)
         .key(1, READ_METADATA)
         .says("key", "Counts the elements of a list."),
-    Row::new("lmove", 5, Shard(lists::lmove))
-        .about("6.2.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .key(1, READ_DELETE)
-        .key(2, INSERT)
-        .spread(Spread::Move)
-        .writes(Form::Change, Events::Custom(lmove_events))
-        .says(
-            "source:key destination:key (LEFT | RIGHT) (LEFT | RIGHT)",
-            "Pops an element from one list and pushes it onto another, or the same list.",
-        ),
+    move_element("lmove", 5, Shard(lists::lmove)).about("6.2.0", "O(1)").writes(Form::Change, Events::Custom(lmove_events)).says(
+        "source:key destination:key (LEFT | RIGHT) (LEFT | RIGHT)",
+        "Pops an element from one list and pushes it onto another, or the same list.",
+    ),
     Row::new("lmpop", -4, Shard(lists::lmpop))
         .about("7.0.0", "O(n+m) in the keys and the elements returned")
         .flags(&[Flags::WRITE, Flags::MOVABLE_KEYS])
@@ -149,12 +134,8 @@ const COMMANDS: &[Row] = &[
         .key(1, READ_DELETE)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "rpop"))
         .says("key [count]", "Pops elements from the tail of a list."),
-    Row::new("rpoplpush", 3, Shard(lists::rpoplpush))
+    move_element("rpoplpush", 3, Shard(lists::rpoplpush))
         .about("1.2.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .key(1, READ_DELETE)
-        .key(2, INSERT)
-        .spread(Spread::Move)
         .writes(Form::Change, Events::Custom(rpoplpush_events))
         .says("source:key destination:key", "Moves the tail of one list to the head of another. Superseded by LMOVE."),
     Row::new("rpush", -3, Shard(lists::rpush))
@@ -170,6 +151,11 @@ const COMMANDS: &[Row] = &[
         .writes(Form::Change, Events::Write(Classes::LIST, "rpush"))
         .says("key element...", "Pushes elements onto the tail of an existing list."),
 ];
+
+/// Pops from the first key and pushes onto the second.
+const fn move_element(name: &'static str, arity: i16, handler: Handler) -> Row {
+    Row::new(name, arity, handler).flags(&[Flags::WRITE, Flags::DENYOOM]).key(1, READ_DELETE).key(2, INSERT).spread(Spread::Move)
+}
 
 fn lmove_events(change: &mut KeyChange<'_>) {
     let push = if is_word(change.args, 4, "left") { "lpush" } else { "rpush" };

@@ -8,7 +8,7 @@ use super::row::{ALL_DATABASES, Group, Row};
 use crate::acl::Reach;
 use crate::command::properties::{Action, Attribute, Form, KeyspaceAction};
 use crate::command::spec::Handler::{Engine, Shard};
-use crate::command::spec::{Category, Flags, Spread};
+use crate::command::spec::{Category, Flags, Handler, Spread};
 use crate::command::{dump, keys, object};
 use crate::events::{Classes, Events};
 use crate::key::Db;
@@ -64,23 +64,13 @@ const COMMANDS: &[Row] = &[
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::STALE])
         .attributes(&[Attribute::Leadership, Attribute::Audited])
         .says("[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]", "Transfers the leadership of a replica set."),
-    Row::new("flushall", -1, Shard(keys::flushall))
+    flush("flushall", -1, Shard(keys::flushall))
         .about("1.0.0", "O(1), memory is freed later")
-        .flags(&[Flags::WRITE])
-        .categories(&[Category::Keyspace, Category::Dangerous])
-        .spread(Spread::Everywhere)
-        .tips(ON_ALL_SHARDS)
-        .attributes(&[Attribute::Audited])
         .action(Action::Keyspace(KeyspaceAction::FlushAll))
         .databases(ALL_DATABASES)
         .says("[ASYNC | SYNC]", "Empties every database."),
-    Row::new("flushdb", -1, Shard(keys::flushdb))
+    flush("flushdb", -1, Shard(keys::flushdb))
         .about("1.0.0", "O(1), memory is freed later")
-        .flags(&[Flags::WRITE])
-        .categories(&[Category::Keyspace, Category::Dangerous])
-        .spread(Spread::Everywhere)
-        .tips(ON_ALL_SHARDS)
-        .attributes(&[Attribute::Audited])
         .action(Action::Keyspace(KeyspaceAction::Flush))
         .says("[ASYNC | SYNC]", "Empties the database."),
     Row::new("hotkeys", -1, Engine)
@@ -195,33 +185,17 @@ const COMMANDS: &[Row] = &[
 ];
 
 const ACL: &[Row] = &[
-    Row::new("acl|addtoken", -4, Engine)
+    change_acl("acl|addtoken", -4)
         .about("7.4.0", "O(n) in the users")
-        .flags(ADMIN_ANY_STATE)
-        .tips(ON_ALL_NODES)
-        .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .says("username name [EX seconds]", "Creates an API token for a user; the token is shown only once."),
     Row::new("acl|cat", -2, Engine)
         .about("6.0.0", "O(n) in the commands")
         .flags(NOSCRIPT_ANY_STATE)
         .says("[category]", "Lists the categories of commands, or the commands of one."),
-    Row::new("acl|delrole", -3, Engine)
-        .about("7.4.0", "O(n) in the users")
-        .flags(ADMIN_ANY_STATE)
-        .tips(ON_ALL_NODES)
-        .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
-        .says("role...", "Deletes roles that are not assigned to any user."),
-    Row::new("acl|deltoken", 4, Engine)
-        .about("7.4.0", "O(n) in the users")
-        .flags(ADMIN_ANY_STATE)
-        .tips(ON_ALL_NODES)
-        .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
-        .says("username name", "Revokes an API token."),
-    Row::new("acl|deluser", -3, Engine)
+    change_acl("acl|delrole", -3).about("7.4.0", "O(n) in the users").says("role...", "Deletes roles that are not assigned to any user."),
+    change_acl("acl|deltoken", 4).about("7.4.0", "O(n) in the users").says("username name", "Revokes an API token."),
+    change_acl("acl|deluser", -3)
         .about("6.0.0", "O(n) in the connections")
-        .flags(ADMIN_ANY_STATE)
-        .tips(ON_ALL_NODES)
-        .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
         .says("username...", "Removes users, and closes their connections."),
     Row::new("acl|dryrun", -4, Engine)
         .about("7.0.0", "O(1)")
@@ -260,18 +234,14 @@ const ACL: &[Row] = &[
         .tips(ON_ALL_NODES)
         .attributes(&[Attribute::Audited])
         .says("", "Writes the users into the file named by aclfile."),
-    Row::new("acl|setrole", -3, Engine)
+    change_acl("acl|setrole", -3)
         .about("7.4.0", "O(n) in the rules and the users")
-        .flags(ADMIN_ANY_STATE)
-        .tips(ON_ALL_NODES)
-        .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited, Attribute::TakesAclRules])
+        .attributes(&[Attribute::TakesAclRules])
         .is_secret(|_, index| index > 1)
         .says("role [rule...]", "Creates a role or changes its permissions."),
-    Row::new("acl|setuser", -3, Engine)
+    change_acl("acl|setuser", -3)
         .about("6.0.0", "O(n) in the rules")
-        .flags(ADMIN_ANY_STATE)
-        .tips(ON_ALL_NODES)
-        .attributes(&[Attribute::ChangesDefinitions, Attribute::Audited, Attribute::TakesAclRules])
+        .attributes(&[Attribute::TakesAclRules])
         .is_secret(|_, index| index > 1)
         .says("username [rule...]", "Creates a user or changes its credentials and permissions."),
     Row::new("acl|users", 2, Engine).about("6.0.0", "O(n) in the users").flags(ADMIN_ANY_STATE).says("", "Lists the users."),
@@ -453,6 +423,21 @@ const SLOWLOG: &[Row] = &[
         .databases(ALL_DATABASES)
         .says("[count]", "Lists the newest slow commands with their time per stage."),
 ];
+
+/// Changes users, roles or tokens.
+const fn change_acl(name: &'static str, arity: i16) -> Row {
+    Row::new(name, arity, Engine).flags(ADMIN_ANY_STATE).tips(ON_ALL_NODES).attributes(&[Attribute::ChangesDefinitions, Attribute::Audited])
+}
+
+/// Empties one or all databases.
+const fn flush(name: &'static str, arity: i16, handler: Handler) -> Row {
+    Row::new(name, arity, handler)
+        .flags(&[Flags::WRITE])
+        .categories(&[Category::Keyspace, Category::Dangerous])
+        .spread(Spread::Everywhere)
+        .tips(ON_ALL_SHARDS)
+        .attributes(&[Attribute::Audited])
+}
 
 /// Setting `namespaces` is equivalent to `NAMESPACE CONFIG` on any database.
 fn config_set_databases(args: Args<'_>, _: Db) -> Vec<Reach> {

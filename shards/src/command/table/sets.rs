@@ -6,7 +6,7 @@ use super::presets::{
 use super::row::{Group, Row};
 use crate::command::properties::{Form, Inputs, Transfer};
 use crate::command::spec::Handler::Shard;
-use crate::command::spec::{Category, Flags, Spread};
+use crate::command::spec::{Category, Flags, Handler, Spread};
 use crate::command::{scan, sets};
 use crate::events::{Classes, Events, KeyChange};
 
@@ -26,28 +26,15 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_READ)
         .key(1, READ_METADATA)
         .says("key", "Counts the members of a set."),
-    Row::new("sdiff", -2, Shard(sets::sdiff))
+    combine("sdiff", -2, Shard(sets::sdiff))
         .about("1.0.0", "O(n) in the members of all sets")
-        .flags(&[Flags::READONLY])
-        .keys(1, -1, 1, READ)
-        .spread(Spread::Borrow)
-        .tips(UNORDERED)
         .says("key...", "Returns the members of the first set that are in none of the others."),
-    Row::new("sdiffstore", -3, Shard(sets::sdiffstore))
+    combine_and_store("sdiffstore", -3, Shard(sets::sdiffstore))
         .about("1.0.0", "O(n) in the members of all sets")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .key(1, OVERWRITE)
-        .keys(2, -1, 1, READ)
-        .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::SET, "sdiffstore"))
-        .inputs(Inputs::AfterFirst)
         .says("destination:key key...", "Stores the result of an SDIFF in another key."),
-    Row::new("sinter", -2, Shard(sets::sinter))
+    combine("sinter", -2, Shard(sets::sinter))
         .about("1.0.0", "O(n*m) in the members of the smallest set and the sets")
-        .flags(&[Flags::READONLY])
-        .keys(1, -1, 1, READ)
-        .spread(Spread::Borrow)
-        .tips(UNORDERED)
         .says("key...", "Returns the members common to all given sets."),
     Row::new("sintercard", -3, Shard(sets::sintercard))
         .about("7.0.0", "O(n*m) in the members of the smallest set and the sets")
@@ -55,14 +42,9 @@ const COMMANDS: &[Row] = &[
         .counted(1, READ)
         .spread(Spread::Borrow)
         .says("numkeys:integer key... [LIMIT limit:integer]", "Counts the members common to all given sets, up to an optional limit."),
-    Row::new("sinterstore", -3, Shard(sets::sinterstore))
+    combine_and_store("sinterstore", -3, Shard(sets::sinterstore))
         .about("1.0.0", "O(n*m) in the members of the smallest set and the sets")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
-        .key(1, OVERWRITE)
-        .keys(2, -1, 1, READ)
-        .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::SET, "sinterstore"))
-        .inputs(Inputs::AfterFirst)
         .says("destination:key key...", "Stores the result of an SINTER in another key."),
     Row::new("sismember", 3, Shard(sets::sismember))
         .about("1.0.0", "O(1)")
@@ -117,24 +99,30 @@ const COMMANDS: &[Row] = &[
         .key(1, READ)
         .tips(NONDETERMINISTIC)
         .says("key cursor [MATCH pattern] [COUNT count]", "Scans the members of a set with a cursor."),
-    Row::new("sunion", -2, Shard(sets::sunion))
+    combine("sunion", -2, Shard(sets::sunion))
         .about("1.0.0", "O(n) in the members of all sets")
-        .flags(&[Flags::READONLY])
-        .keys(1, -1, 1, READ)
-        .spread(Spread::Borrow)
-        .tips(UNORDERED)
         .says("key...", "Returns the members that are in any of the given sets."),
-    Row::new("sunionstore", -3, Shard(sets::sunionstore))
+    combine_and_store("sunionstore", -3, Shard(sets::sunionstore))
         .about("1.0.0", "O(n) in the members of all sets")
+        .transfer(Transfer::Union)
+        .writes(Form::Change, Events::Write(Classes::SET, "sunionstore"))
+        .says("destination:key key...", "Stores the result of an SUNION in another key."),
+];
+
+/// Returns a combination of sets.
+const fn combine(name: &'static str, arity: i16, handler: Handler) -> Row {
+    Row::new(name, arity, handler).flags(&[Flags::READONLY]).keys(1, -1, 1, READ).spread(Spread::Borrow).tips(UNORDERED)
+}
+
+/// Stores a combination of sets in the first key.
+const fn combine_and_store(name: &'static str, arity: i16, handler: Handler) -> Row {
+    Row::new(name, arity, handler)
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .key(1, OVERWRITE)
         .keys(2, -1, 1, READ)
         .spread(Spread::Borrow)
-        .transfer(Transfer::Union)
-        .writes(Form::Change, Events::Write(Classes::SET, "sunionstore"))
         .inputs(Inputs::AfterFirst)
-        .says("destination:key key...", "Stores the result of an SUNION in another key."),
-];
+}
 
 fn smove_events(change: &mut KeyChange<'_>) {
     change.emit(Classes::SET, if change.key == change.args.get(1) { "srem" } else { "sadd" });

@@ -9,7 +9,7 @@ use crate::command::blocking::Limit;
 use crate::command::properties::{Form, Inputs, Transfer};
 use crate::command::sorted_sets::{self, algebra, pop, range, walk};
 use crate::command::spec::Handler::Shard;
-use crate::command::spec::{Category, Flags, Spread};
+use crate::command::spec::{Category, Flags, Handler, Spread};
 use crate::events::{Classes, Events, KeyChange};
 use crate::shard::Kind;
 
@@ -61,20 +61,12 @@ const COMMANDS: &[Row] = &[
         .flags(FAST_READ)
         .key(1, READ)
         .says("key min:double max:double", "Counts the members whose scores lie in a range."),
-    Row::new("zdiff", -3, Shard(algebra::zdiff))
+    combine("zdiff", -3, Shard(algebra::zdiff))
         .about("6.2.0", "O(n*k) in the members of the first and the number of keys")
-        .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS])
-        .counted(1, READ)
-        .spread(Spread::Borrow)
         .says("numkeys:integer key... [WITHSCORES]", "Returns the members of the first sorted set that are in none of the others."),
-    Row::new("zdiffstore", -4, Shard(algebra::zdiffstore))
+    combine_and_store("zdiffstore", -4, Shard(algebra::zdiffstore))
         .about("6.2.0", "O(n*k) in the members of the first and the number of keys")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
-        .key(1, OVERWRITE)
-        .counted(2, READ)
-        .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zdiffstore"))
-        .inputs(Inputs::AfterFirst)
         .says("destination:key numkeys:integer key...", "Stores the result of a ZDIFF in another key."),
     Row::new("zincrby", 4, Shard(sorted_sets::zincrby))
         .about("1.2.0", "O(log n)")
@@ -83,32 +75,21 @@ const COMMANDS: &[Row] = &[
         .element(3)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zincr"))
         .says("key increment member", "Adds to a member's score; a missing member counts as 0."),
-    Row::new("zinter", -3, Shard(algebra::zinter))
+    combine("zinter", -3, Shard(algebra::zinter))
         .about("6.2.0", "O(n*k) + O(m log m) in the members of the smallest, the number of keys and the members returned")
-        .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS])
-        .counted(1, READ)
-        .spread(Spread::Borrow)
         .says(
             "numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | MIN | MAX)] [WITHSCORES]",
             "Returns the members common to all given sorted sets.",
         ),
-    Row::new("zintercard", -3, Shard(algebra::zintercard))
+    combine("zintercard", -3, Shard(algebra::zintercard))
         .about("7.0.0", "O(n*k) in the members of the smallest and the number of keys")
-        .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS])
-        .counted(1, READ)
-        .spread(Spread::Borrow)
         .says(
             "numkeys:integer key... [LIMIT limit:integer]",
             "Counts the members common to all given sorted sets, up to an optional limit.",
         ),
-    Row::new("zinterstore", -4, Shard(algebra::zinterstore))
+    combine_and_store("zinterstore", -4, Shard(algebra::zinterstore))
         .about("2.0.0", "O(n*k) + O(m log m) in the members of the smallest, the number of keys and the members stored")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
-        .key(1, OVERWRITE)
-        .counted(2, READ)
-        .spread(Spread::Borrow)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zinterstore"))
-        .inputs(Inputs::AfterFirst)
         .says(
             "destination:key numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | MIN | MAX)]",
             "Stores the result of a ZINTER in another key.",
@@ -249,29 +230,34 @@ const COMMANDS: &[Row] = &[
         .key(1, READ)
         .element(2)
         .says("key member", "Returns the score of a member."),
-    Row::new("zunion", -3, Shard(algebra::zunion))
-        .about("6.2.0", "O(n log n) in the members of all inputs")
-        .flags(&[Flags::READONLY, Flags::MOVABLE_KEYS])
-        .counted(1, READ)
-        .spread(Spread::Borrow)
-        .says(
-            "numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | MIN | MAX)] [WITHSCORES]",
-            "Returns the members that are in any of the given sorted sets.",
-        ),
-    Row::new("zunionstore", -4, Shard(algebra::zunionstore))
+    combine("zunion", -3, Shard(algebra::zunion)).about("6.2.0", "O(n log n) in the members of all inputs").says(
+        "numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | MIN | MAX)] [WITHSCORES]",
+        "Returns the members that are in any of the given sorted sets.",
+    ),
+    combine_and_store("zunionstore", -4, Shard(algebra::zunionstore))
         .about("2.0.0", "O(n log n) in the members of all inputs")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
-        .key(1, OVERWRITE)
-        .counted(2, READ)
-        .spread(Spread::Borrow)
         .transfer(Transfer::Union)
         .writes(Form::Change, Events::Write(Classes::SORTED_SET, "zunionstore"))
-        .inputs(Inputs::AfterFirst)
         .says(
             "destination:key numkeys:integer key... [WEIGHTS weight:integer...] [AGGREGATE (SUM | MIN | MAX)]",
             "Stores the result of a ZUNION in another key.",
         ),
 ];
+
+/// Reads a combination of sorted sets.
+const fn combine(name: &'static str, arity: i16, handler: Handler) -> Row {
+    Row::new(name, arity, handler).flags(&[Flags::READONLY, Flags::MOVABLE_KEYS]).counted(1, READ).spread(Spread::Borrow)
+}
+
+/// Stores a combination of sorted sets in the first key.
+const fn combine_and_store(name: &'static str, arity: i16, handler: Handler) -> Row {
+    Row::new(name, arity, handler)
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
+        .key(1, OVERWRITE)
+        .counted(2, READ)
+        .spread(Spread::Borrow)
+        .inputs(Inputs::AfterFirst)
+}
 
 fn zadd_events(change: &mut KeyChange<'_>) {
     // Options end where the first score begins.

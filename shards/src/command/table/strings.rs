@@ -5,7 +5,7 @@ use super::presets::{DELETE, FAST_READ, FAST_WRITE_DENYOOM, INSERT, OVERWRITE, R
 use super::row::{Group, Row};
 use crate::command::properties::{Attribute, Form, Inputs};
 use crate::command::spec::Handler::Shard;
-use crate::command::spec::{Category, Flags, KeyAccess, KeyAccesses, Spread};
+use crate::command::spec::{Category, Flags, Handler, KeyAccess, KeyAccesses, Spread};
 use crate::command::{counters, lcs, strings};
 use crate::events::{Classes, Events, KeyChange};
 use crate::wire::Args;
@@ -22,17 +22,11 @@ const COMMANDS: &[Row] = &[
         .writes(Form::Change, Events::Write(Classes::STRING, "append"))
         .overwritten_ranges(|_| Some(Vec::new()))
         .says("key value", "Appends bytes to a string, creating it if needed."),
-    Row::new("decr", 2, Shard(counters::decr))
+    increment("decr", 2, Shard(counters::decr))
         .about("1.0.0", "O(1)")
-        .flags(FAST_WRITE_DENYOOM)
-        .key(1, READ_UPDATE)
-        .writes(Form::Change, Events::Write(Classes::STRING, "incrby"))
         .says("key", "Subtracts 1 from an integer; a missing key counts as 0."),
-    Row::new("decrby", 3, Shard(counters::decrby))
+    increment("decrby", 3, Shard(counters::decrby))
         .about("1.0.0", "O(1)")
-        .flags(FAST_WRITE_DENYOOM)
-        .key(1, READ_UPDATE)
-        .writes(Form::Change, Events::Write(Classes::STRING, "incrby"))
         .says("key decrement", "Subtracts an amount from an integer; a missing key counts as 0."),
     Row::new("delex", -2, Shard(strings::delex))
         .about("8.4.0", "O(1)")
@@ -83,17 +77,9 @@ const COMMANDS: &[Row] = &[
         .writes(Form::Outcome, Events::Write(Classes::STRING, "set"))
         .ignores_old_value(|_| true)
         .says("key value", "Sets a string and returns the old value. Superseded by SET with GET."),
-    Row::new("incr", 2, Shard(counters::incr))
+    increment("incr", 2, Shard(counters::incr)).about("1.0.0", "O(1)").says("key", "Adds 1 to an integer; a missing key counts as 0."),
+    increment("incrby", 3, Shard(counters::incrby))
         .about("1.0.0", "O(1)")
-        .flags(FAST_WRITE_DENYOOM)
-        .key(1, READ_UPDATE)
-        .writes(Form::Change, Events::Write(Classes::STRING, "incrby"))
-        .says("key", "Adds 1 to an integer; a missing key counts as 0."),
-    Row::new("incrby", 3, Shard(counters::incrby))
-        .about("1.0.0", "O(1)")
-        .flags(FAST_WRITE_DENYOOM)
-        .key(1, READ_UPDATE)
-        .writes(Form::Change, Events::Write(Classes::STRING, "incrby"))
         .says("key increment", "Adds an amount to an integer; a missing key counts as 0."),
     Row::new("incrbyfloat", 3, Shard(counters::incrbyfloat))
         .about("2.6.0", "O(1)")
@@ -203,6 +189,14 @@ const COMMANDS: &[Row] = &[
         .key(1, READ)
         .says("key start end", "Legacy alias of GETRANGE."),
 ];
+
+/// Adds to an integer or subtracts from it.
+const fn increment(name: &'static str, arity: i16, handler: Handler) -> Row {
+    Row::new(name, arity, handler)
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, READ_UPDATE)
+        .writes(Form::Change, Events::Write(Classes::STRING, "incrby"))
+}
 
 /// `SET` reads its key only with `GET`.
 fn set_access(args: Args<'_>) -> KeyAccesses {
