@@ -120,7 +120,7 @@ impl Moves {
         self.gate.version.is_some() && self.gate.table.get(usize::from(partition.0)).is_none_or(|admission| *admission == Admission::Serve)
     }
 
-    /// Brings the gate up to date. After any result, the caller must resume [`Moves::take_held_clients`].
+    /// Brings the gate up to date. Unless it returns `None`, the caller must resume [`Moves::take_held_clients`].
     #[inline]
     pub(crate) fn poll_gate(&mut self, shared: &SharedMoves, groups: &Groups, now: MonotonicNs) -> Option<GateChange> {
         let version = Some(shared.version.load(SeqCst));

@@ -63,6 +63,7 @@ impl Context<'_> {
         as_leader(&mut self.state, |state| task.step(kernel, state, self.now.wall.0))
     }
 
+    /// Takes the result of [`Context::step_load`], and starts to catch up.
     pub(crate) fn finish_load(&mut self, loaded: Result<Option<Manifest>, RecoveryError>) {
         match loaded {
             Ok(manifest) => {

@@ -70,7 +70,8 @@ pub(crate) enum Clients {
 }
 
 impl Context<'_> {
-    /// The steps of the current round. `None` once no transition is in progress, and no event or a batch is next.
+    /// The steps of the current round. Starts the next queued transition if there is none. `None` if the queue is empty
+    /// or begins with a batch.
     #[inline]
     pub(crate) fn next_round(&mut self) -> Option<&'static [Step]> {
         while self.member.transition.is_none() {

@@ -97,6 +97,7 @@ impl Node for Arc<SharedState> {
 }
 
 impl SharedState {
+    /// This node's view of its replica set, or `None` if it is standalone.
     pub(crate) fn cluster_status(&self) -> Option<ClusterView> {
         ClusterView::of(&self.replica_set)
     }

@@ -77,6 +77,7 @@ impl<K: Kernel> Core<K> {
         Ok(())
     }
 
+    /// Whether [`Core::poll_indexes`] should run again without sleeping.
     #[inline]
     pub(crate) fn has_index_work(&self) -> bool {
         self.shared.catalog.version() != 0 && self.transfer.is_available() && self.indexes.has_work(&self.executor.shard)

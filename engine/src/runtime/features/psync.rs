@@ -136,6 +136,7 @@ impl<K: Kernel> Core<K> {
         self.scatter(id, ShardQuery::Settings(settings), Box::new(|_, _, _, reply| reply.ok()));
     }
 
+    /// Runs the primary's replication work, once per event-loop iteration.
     #[inline]
     pub(crate) fn replicate(&mut self) {
         if self.replication.needs_poll(&self.executor.effects, self.now.monotonic) {
@@ -143,6 +144,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
+    /// Whether there are fewer replicas than `min-replicas-to-write` requires.
     #[inline]
     pub(crate) fn lacks_replicas(&self) -> bool {
         self.executor.settings.replicas_min > 0 && self.shared.replicas_following() < u64::from(self.executor.settings.replicas_min)

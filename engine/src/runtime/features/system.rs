@@ -17,6 +17,7 @@ use shards::wal::{FeatureLevel, SharedLevel};
 use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
+    /// Lends the system records their context, and carries out their actions.
     pub(crate) fn with_system<R>(&mut self, step: impl FnOnce(&mut Context<'_>) -> R) -> R {
         let mut system = Context {
             shared: self.shared.definitions(),
