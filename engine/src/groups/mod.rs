@@ -92,6 +92,16 @@ impl Groups {
         }
     }
 
+    /// The members of any group, including this node's. Empty if the group has never answered.
+    pub(crate) fn topology(&self, set: &ReplicaSet, group: GroupId) -> Arc<Topology> {
+        let Some(handle) = set.handle() else { return Arc::default() };
+        if group == self.view().map_or(GroupId::FIRST, |view| view.own) {
+            Arc::new(Topology::of(&handle.status()))
+        } else {
+            handle.topology(group).unwrap_or_default()
+        }
+    }
+
     /// Returns the previous view.
     fn publish(&self, view: View) -> Option<Arc<View>> {
         let is_sharded = view.map.groups.iter().any(|group| group.id != view.own);
@@ -116,7 +126,7 @@ pub(crate) trait Node: Send + Sync + 'static {
 
     /// The replication shard of a member.
     fn handle(&self) -> &Handle {
-        self.replica_set().handle().expect("only members run the control plane")
+        self.replica_set().raft()
     }
 
     /// The feature level of a member.
@@ -124,43 +134,16 @@ pub(crate) trait Node: Send + Sync + 'static {
         self.handle().feature_level().get()
     }
 
-    /// The members of any group, including this node's. Empty if the group has never answered.
+    /// See [`Groups::topology`].
     fn topology(&self, group: GroupId) -> Arc<Topology> {
-        let Some(handle) = self.replica_set().handle() else { return Arc::default() };
-        if group == self.groups().view().map_or(GroupId::FIRST, |view| view.own) {
-            Arc::new(Topology::of(&handle.status()))
-        } else {
-            handle.topology(group).unwrap_or_default()
-        }
-    }
-
-    /// The host and port at which the last known leader of `group` serves `slot`.
-    fn leader_address(&self, group: GroupId, slot: Slot, per_core_port: bool, is_tls: bool) -> Option<(String, u16)> {
-        let members = self.topology(group);
-        let leader = members.last_leader()?;
-        let Address { host, port } = if per_core_port {
-            Address::of_core(leader, topology::slot_map(leader).core_of(slot))
-        } else {
-            Address::of_member(leader, is_tls)
-        };
-        Some((host, port))
+        self.groups().topology(self.replica_set(), group)
     }
 }
 
-impl<T: Node> Node for Arc<T> {
-    fn groups(&self) -> &Groups {
-        T::groups(self)
-    }
-
-    fn replica_set(&self) -> &ReplicaSet {
-        T::replica_set(self)
-    }
-
-    fn latest_settings(&self, known: &Arc<Settings>) -> Arc<Settings> {
-        T::latest_settings(self, known)
-    }
-
-    fn is_archiving(&self) -> bool {
-        T::is_archiving(self)
-    }
+/// The host and port at which the last known leader of a group serves `slot`.
+pub(crate) fn leader_address(group: &Topology, slot: Slot, per_core_port: bool, is_tls: bool) -> Option<(String, u16)> {
+    let leader = group.last_leader()?;
+    let Address { host, port } =
+        if per_core_port { Address::of_core(leader, topology::slot_map(leader).core_of(slot)) } else { Address::of_member(leader, is_tls) };
+    Some((host, port))
 }

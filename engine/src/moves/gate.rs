@@ -4,7 +4,7 @@
 //! the group serves everything.
 
 use super::{Moves, SharedMoves, Status};
-use crate::groups::{Groups, Node};
+use crate::groups::{Groups, Node, leader_address};
 use base::request::Request;
 use netio::{ConnId, MonotonicNs};
 use replication::GroupId;
@@ -266,6 +266,6 @@ fn sorts_by_pattern(number: u16, args: Args<'_>) -> bool {
 
 #[inline(never)]
 fn moved_error<W>(node: &dyn Node, session: &Session<'_, W>, group: GroupId, slot: Slot) -> Cow<'static, str> {
-    let address = node.leader_address(group, slot, session.uses_per_core_port, session.is_tls);
+    let address = leader_address(&node.topology(group), slot, session.uses_per_core_port, session.is_tls);
     address.map_or(NO_ADDRESS.into(), |(host, port)| format!("MOVED {} {host}:{port}", slot.0).into())
 }

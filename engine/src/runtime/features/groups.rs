@@ -28,7 +28,7 @@ impl<K: Kernel> Core<K> {
             term: self.member.term(),
             library_version: self.functions.library_version(),
             state: &mut self.groups,
-            node: &*self.shared,
+            node: &self.shared,
             id: self.id,
             placement: self.placement,
             kernel: &mut self.kernel,
@@ -51,7 +51,7 @@ impl<K: Kernel> Core<K> {
         if self.member.is_following() {
             self.groups.abandon();
         }
-        self.groups.release(&self.executor.journal, &*self.shared, self.placement);
+        self.groups.release(&self.executor.journal, &self.shared, self.placement);
         adopt_view(self);
         if !self.member.is_leading() || !self.transfer.is_available() || self.is_loading() || self.wal.is_closing() {
             return;
@@ -65,7 +65,7 @@ impl<K: Kernel> Core<K> {
             if self.groups.begin_term(term) {
                 let (shared, settings) = (self.shared.clone(), self.executor.settings.clone());
                 self.raft().spawn(move |network| async move {
-                    tasks::run(&network, &*shared, settings, term, coordinator::run(&network, &shared.groups)).await;
+                    tasks::run(&network, &shared, settings, term, coordinator::run(&network, &shared.groups)).await;
                 });
             }
             self.with_groups(|groups| groups.serve_copies());
@@ -119,7 +119,7 @@ fn may_ignore_redirects(conn: &Connection) -> bool {
         .is_some_and(|command| !is_exempt && !command.properties().has(Attribute::Discovery) && ServiceCommand::of(command).is_none())
 }
 
-impl Node for SharedState {
+impl Node for Arc<SharedState> {
     fn groups(&self) -> &Groups {
         &self.groups
     }
@@ -140,12 +140,10 @@ impl Node for SharedState {
 impl SharedState {
     /// The host and port at which the last known leader of `group` serves `slot`.
     pub fn group_address(&self, group: GroupId, slot: Slot, per_core_port: bool, is_tls: bool) -> Option<(String, u16)> {
-        self.leader_address(group, slot, per_core_port, is_tls)
+        groups::leader_address(&self.group_topology(group), slot, per_core_port, is_tls)
     }
-}
 
-impl SharedState {
     pub(crate) fn group_topology(&self, group: GroupId) -> Arc<Topology> {
-        self.topology(group)
+        self.groups.topology(&self.replica_set, group)
     }
 }
