@@ -24,7 +24,7 @@ mod weights;
 pub use crate::compat::moved::in_groups::*;
 pub use control::{read_map, update_map};
 pub(crate) use operations::{CoreReply, Profile};
-pub(crate) use requests::{Action, Context, GroupRequests, encoded, publish_stored_view};
+pub(crate) use requests::{Action, Context, GroupRequests, encoded, publish_view};
 
 use crate::replica_set::ReplicaSet;
 use base::slot_map::CoreId;

@@ -133,14 +133,10 @@ impl Member {
         self.confirmations.placeholders.pop_front().map(|(_, handle)| handle)
     }
 
-    /// Takes the connections that wait for a confirmation, which will not come.
+    /// Gives up on the outstanding confirmation, and stops relying on the last one. Returns the connections that waited.
     pub(crate) fn take_unconfirmed(&mut self) -> impl Iterator<Item = ConnId> + use<> {
-        std::mem::take(&mut self.confirmations.placeholders).into_iter().map(|(_, handle)| handle.conn)
-    }
-
-    /// Stops waiting for the outstanding confirmation, and stops relying on the last one.
-    pub(crate) fn reset_confirmations(&mut self) {
         (self.confirmations.received, self.confirmations.received_at) = (self.confirmations.sent, None);
+        std::mem::take(&mut self.confirmations.placeholders).into_iter().map(|(_, handle)| handle.conn)
     }
 
     /// Why this member may not run a request. `client` returns `None` if the request has no connection.

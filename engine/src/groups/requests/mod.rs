@@ -260,15 +260,8 @@ impl<K: Kernel> Context<'_, K> {
     }
 }
 
-/// Publishes the map in the shard's system records, which must be committed in the first group.
-pub(crate) fn publish_stored_view(node: &dyn Node, placement: SlotMap, shard: &Shard) -> Result<(), String> {
-    if let Some(view) = View::read(shard.system_records()).map_err(|error| error.to_string())? {
-        publish_view(node, placement, view);
-    }
-    Ok(())
-}
-
-fn publish_view(node: &dyn Node, placement: SlotMap, view: View) {
+/// Puts a map in force on all cores and the replication shard. The first group must have committed it.
+pub(crate) fn publish_view(node: &dyn Node, placement: SlotMap, view: View) {
     let directory = view.map.directory(view.own);
     let previous = node.groups().publish(view).map(|view| view.map.directory(view.own));
     if directory.cluster != 0 && previous.as_ref() != Some(&directory) {

@@ -104,10 +104,6 @@ impl<K: Kernel> Core<K> {
         };
         self.with_groups(|groups| groups.respond_when_committed(responder, outcome));
     }
-
-    pub(crate) fn publish_stored_view(&mut self) {
-        groups::publish_stored_view(&self.shared, self.placement, &self.executor.shard).unwrap_or_else(|why| self.wal.fail(why));
-    }
 }
 
 /// Whether a client has used the main port for something other than discovery, administration or an SDK's services. A cluster

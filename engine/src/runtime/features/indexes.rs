@@ -32,7 +32,7 @@ impl<K: Kernel> Core<K> {
 
     /// Indexes this iteration's writes, then does one slice of background work and one of a query.
     #[inline(never)]
-    pub(crate) fn advance_indexes(&mut self) {
+    fn advance_indexes(&mut self) {
         let is_draining = self.is_draining();
         self.with_indexes(|indexes| indexes.expire_queries(is_draining));
         self.indexes.free_garbage();

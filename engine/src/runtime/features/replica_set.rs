@@ -1,6 +1,7 @@
 //! Connects a replica set member's roles to the event loop.
 
 use crate::exec::commit_queue::CommitWaiter;
+use crate::groups::publish_view;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
 use crate::mesh::scatter_gather::ShardQuery;
@@ -13,6 +14,7 @@ use base::request::Request;
 use config::settings::Settings;
 use netio::{ConnId, Kernel, MonotonicNs};
 use persistence::raft_log::Changed;
+use persistence::records::cluster_map::View;
 use replication::{Event, Handle, Synced};
 use shards::PartitionId;
 use shards::command::COMMANDS_BY_NUMBER;
@@ -175,10 +177,7 @@ impl<K: Kernel> Core<K> {
                 }
             }
             Step::ReportDrained => member!(self).send(replication::Request::Drained),
-            Step::CloseUnconfirmed => {
-                self.member.take_unconfirmed().for_each(|id| self.close(id));
-                self.member.reset_confirmations();
-            }
+            Step::CloseUnconfirmed => self.member.take_unconfirmed().for_each(|id| self.close(id)),
             Step::AbandonUncommitted => {
                 self.txn.abort_scripts();
                 self.commit_queue.retain(|waiter| match waiter {
@@ -268,7 +267,11 @@ impl<K: Kernel> Core<K> {
             }
         }
         if changed.system_records || changed.cluster_map {
-            self.publish_stored_view();
+            match View::read(self.executor.shard.system_records()) {
+                Ok(Some(view)) => publish_view(&self.shared, self.placement, view),
+                Ok(None) => {}
+                Err(error) => self.wal.fail(error.to_string()),
+            }
         }
     }
 

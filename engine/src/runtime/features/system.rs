@@ -111,9 +111,7 @@ impl SharedState {
     pub fn import_system_records(&self, bytes: &[u8], settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
         self.definitions().import(bytes, settings)
     }
-}
 
-impl SharedState {
     pub(crate) fn feature_level(&self) -> FeatureLevel {
         self.definitions().feature_level()
     }
