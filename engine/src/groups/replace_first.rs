@@ -157,7 +157,7 @@ async fn holdings(network: &Network, map: &ClusterMap) -> Result<Vec<(GroupId, H
 }
 
 /// Corrects a copy of the map, which may lack the last moves, by the groups' own records. The first group gets what none of them holds.
-pub(super) fn reconcile(map: &mut ClusterMap, holdings: &[(GroupId, Holdings)], active: Option<Move>) {
+fn reconcile(map: &mut ClusterMap, holdings: &[(GroupId, Holdings)], active: Option<Move>) {
     let surviving: Vec<GroupId> = survivors(map).map(|group| group.id).collect();
     map.owners.iter_mut().filter(|owner| surviving.contains(owner)).for_each(|owner| *owner = GroupId::FIRST);
     for (group, holdings) in holdings {

@@ -14,7 +14,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 /// Maximum number of replicas, including those queued for a full sync.
-pub(super) const REPLICAS_MAX: usize = 32;
+const REPLICAS_MAX: usize = 32;
 
 /// Maximum bytes queued at a barrier while other cores have yet to reach it.
 const BEHIND_BYTES_MAX: usize = 64 * 1024 * 1024;
