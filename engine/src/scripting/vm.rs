@@ -99,8 +99,8 @@ impl Vm {
             let libraries = cache.libraries.lock().expect("the lock is not poisoned");
             match libraries.update(&mut self.runtime, self.library_version) {
                 Ok(library_version) => self.library_version = library_version,
-                // A running script may hold the memory. The next call retries.
-                Err(error) => tracing::warn!("cannot load function libraries on this core yet: {error}"),
+                // A running script may hold the memory. The next call retries. Released log filters select this target.
+                Err(error) => tracing::warn!(target: "engine::scripting::host", "cannot load function libraries on this core yet: {error}"),
             }
         }
     }
