@@ -146,7 +146,7 @@ impl<K: Kernel> Runner<'_, K> {
             return Decision::reply(TOO_LARGE.to_vec());
         }
         let mut decision = Decision { ns: self.kernel.stamp_ns().saturating_sub(started_ns), ..Decision::reply(reply) };
-        if self.may_cause_pushes {
+        if self.shared.interest.may_cause_pushes(&self.executor.notices, || true) {
             decision.write_order = changed.iter().map(|change| change.key.clone()).zip(0..).collect();
         }
         for change in changed {

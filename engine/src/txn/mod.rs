@@ -8,7 +8,7 @@ pub mod locks;
 pub mod multi;
 pub(crate) mod one_hop;
 mod reply_limit;
-mod runner;
+pub(crate) mod runner;
 pub(crate) mod scheduler;
 pub(crate) mod scratch_shard;
 pub mod shard_transfer;

@@ -1,9 +1,11 @@
 //! The context in which cross-shard commands execute. Nothing that runs in it can re-enter the event loop.
 
+use crate::exec::context::WorkerContext;
 use crate::exec::executor::Executor;
 use crate::mesh::channels::{Channel, Mesh};
 use crate::mesh::message::MeshMessage;
-use crate::runtime::core::Core;
+use crate::runtime::core::{Core, context};
+use crate::shared_state::SharedState;
 use crate::txn::Transactions;
 use base::request::Request;
 use base::slot_map::{CoreId, SlotMap};
@@ -16,13 +18,17 @@ pub(crate) struct Runner<'a, K: Kernel> {
     pub(super) kernel: &'a mut K,
     pub(super) executor: &'a mut Executor,
     pub(super) txn: &'a mut Transactions,
-    pub(super) key_seed: u64,
-    /// A write may cause keyspace notifications or invalidations.
-    pub(super) may_cause_pushes: bool,
+    pub(super) shared: &'a SharedState,
     mesh: &'a mut Mesh<K::Waker>,
 }
 
-impl<K: Kernel> Runner<'_, K> {
+impl<'a, K: Kernel> Runner<'a, K> {
+    #[inline]
+    pub(crate) fn new(worker: WorkerContext<'a, K>, txn: &'a mut Transactions, mesh: &'a mut Mesh<K::Waker>) -> Self {
+        let WorkerContext { id, placement, kernel, executor, shared, .. } = worker;
+        Runner { id, placement, kernel, executor, txn, shared, mesh }
+    }
+
     /// After a flush through a per-core port, invalidates the tracking clients of the other cores.
     pub(super) fn invalidate_other_cores(&mut self, request: &Request) {
         if request.empties() {
@@ -34,8 +40,6 @@ impl<K: Kernel> Runner<'_, K> {
 impl<K: Kernel> Core<K> {
     #[inline]
     pub(crate) fn runner(&mut self) -> Runner<'_, K> {
-        let may_cause_pushes = self.shared.interest.may_cause_pushes(&self.executor.notices, || true);
-        let Core { id, placement, kernel, executor, txn, shared, mesh, .. } = self;
-        Runner { id: *id, placement: *placement, kernel, executor, txn, key_seed: shared.key_seed, may_cause_pushes, mesh }
+        Runner::new(context!(self), &mut self.txn, &mut self.mesh)
     }
 }

@@ -35,8 +35,8 @@ impl ScratchShard {
 impl<K: Kernel> Runner<'_, K> {
     /// Returns the reply and the records written, in order. That includes unchanged values, since `WATCH` must notice the write.
     pub(super) fn run_on_scratch(&mut self, request: &Request, excerpts: &Excerpts, now: u64) -> (Vec<u8>, Vec<Replacement>) {
-        let Runner { executor, kernel, txn, key_seed, .. } = self;
-        let scratch = txn.scratch.get(executor, *key_seed);
+        let Runner { executor, kernel, txn, shared, .. } = self;
+        let scratch = txn.scratch.get(executor, shared.key_seed);
         scratch.set_pack_limits(executor.settings.pack_limits);
         for ((db, key), excerpt) in excerpts {
             excerpt.iter().for_each(|excerpt| scratch.put_excerpt(*db, &scratch.key(key), excerpt, now));

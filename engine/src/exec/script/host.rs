@@ -1,8 +1,8 @@
 //! Runs a time slice of a script, and executes the commands that it calls.
 
-use super::{Context, ScriptScope, Server, Shards, new_runtime};
+use super::{Context, ScriptScope, Server, new_runtime};
 use crate::commands::{debug_in_script, write_time};
-use crate::exec::admission::shard::{MAY_ALLOCATE, NEEDS_ADMISSION};
+use crate::exec::admission::shard::{Demand, MAY_ALLOCATE, NEEDS_ADMISSION};
 use crate::exec::admission::{Admission, Source};
 use crate::exec::audit::record_script_call;
 use crate::exec::context::WorkerContext;
@@ -10,6 +10,8 @@ use crate::pubsub::Publication;
 use crate::scripting::host::log;
 use crate::scripting::vm::{Named, Vm};
 use crate::txn::multi::{Pause, Progress, counters, may_read_undeclared_keys, visible_shards};
+use crate::txn::runner::Runner;
+use crate::txn::shard_transfer::CoreShard;
 use auth::Caller;
 use auth::audit::is_audited_command;
 use base::request::Request;
@@ -112,7 +114,7 @@ pub(super) struct ScriptHost<'a, S> {
     /// The user for ACL checks; `None` if unrestricted.
     caller: Option<&'a Caller>,
     /// The transferred shards; empty when running directly on the local shard.
-    pub(super) transferred_shards: &'a mut Shards,
+    pub(super) transferred_shards: &'a mut [CoreShard],
     /// See [`crate::txn::multi::Transaction::node`].
     node: Option<CoreId>,
     pub(super) scope: &'a mut ScriptScope,
@@ -240,16 +242,17 @@ impl<S: Server> ScriptHost<'_, S> {
             }
             return Answer::Done;
         }
-        if self.scope.undo.is_some()
-            && !(self.is_local(request) && self.server.save_for_undo(self.scope, self.transferred_shards, request, self.now))
-        {
+        let may_run_here = self.scope.undo.is_none() || self.is_local(request);
+        let Context { worker, txn, mesh, .. } = self.server.context();
+        if !may_run_here || !worker.executor.prepare_undo(&mut self.scope.undo, self.transferred_shards, request, self.now) {
             return self.restart();
         }
         // A script that has written is not left half done for lack of memory, unless it exhausts the reserve too.
         let granted = self.scope.flags.allow_oom || self.scope.has_written;
         let uses_reserve = command.flags.has_any(if granted { MAY_ALLOCATE } else { Flags::MAY_GROW });
+        let demand = |request, owner| if uses_reserve { Demand::Reserve(request, owner) } else { Demand::Size(request) };
         if command.flags.has_any(NEEDS_ADMISSION)
-            && let Err(why) = self.server.admit_write(request, uses_reserve, self.transferred_shards, self.now)
+            && let Err(why) = worker.executor.admit_on_shards(worker.placement, request, demand, self.transferred_shards, self.now)
         {
             reply.extend_from_slice(why);
             self.scope.error = why.to_vec();
@@ -260,13 +263,14 @@ impl<S: Server> ScriptHost<'_, S> {
             reads.record_write(request);
         }
         if self.transferred_shards.is_empty() {
-            let WorkerContext { executor, kernel, .. } = self.server.context().worker;
+            let WorkerContext { executor, kernel, .. } = worker;
             executor.granted = granted;
             executor.run_request(request, self.now, reply, kernel.stamp_ns(), || kernel.stamp_ns());
             executor.granted = false;
             *self.until = (*self.until).max(executor.take_depends());
         } else {
-            self.server.run_transferred(request, visible_shards(self.node, request, self.transferred_shards), self.now, granted, reply);
+            let shards = visible_shards(self.node, request, self.transferred_shards);
+            Runner::new(worker, txn, mesh).run_on_transferred(request, shards, self.now, granted, reply);
         }
         let has_failed = reply.get(from) == Some(&b'-');
         if has_failed {
@@ -338,7 +342,8 @@ impl<S: Server> ScriptHost<'_, S> {
             Action::Debug => debug_in_script(args, &mut reply),
             Action::Publish { is_sharded } => {
                 let publication = Publication::new(is_sharded, args.get(1), args.get(2));
-                reply.integer(self.server.receivers(&publication) as i64);
+                let WorkerContext { id, executor, shared, .. } = self.worker();
+                reply.integer(shared.interest.count_subscribers(id, &executor.shard, &publication) as i64);
                 self.scope.publications.push(publication);
             }
             _ if properties.has(Attribute::Report) => return self.report(request, out),

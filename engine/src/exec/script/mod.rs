@@ -10,14 +10,15 @@ use crate::commands::REDIS_VERSION;
 use crate::exec::admission::{Admission, Source};
 use crate::exec::context::WorkerContext;
 use crate::exec::monitor::Monitors;
+use crate::mesh::channels::Mesh;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::pubsub::Publication;
 use crate::scripting::host::is_function;
 use crate::scripting::reads::ScriptReads;
 use crate::scripting::vm::{Vm, declared_flags};
 use crate::shared_state::SharedState;
+use crate::txn::Transactions;
 use crate::txn::multi::{Progress, Undo};
-use crate::txn::shard_transfer::TransferredShard;
 use base::request::Request;
 use base::slot_map::CoreId;
 pub(crate) use host::run;
@@ -26,33 +27,24 @@ use scripts::{Digest, Runtime};
 use shards::Db;
 use shards::share::Tenant;
 
-/// A transaction's transferred shards; empty when it runs directly on the local shard.
-pub(crate) type Shards = [(CoreId, Box<TransferredShard>)];
-
 /// The state that a running script borrows between its calls to [`Server`].
-pub(crate) struct Context<'a, K> {
+pub(crate) struct Context<'a, K: Kernel> {
     pub(crate) worker: WorkerContext<'a, K>,
     pub(crate) scripts: &'a mut LocalScripts,
     pub(crate) monitors: &'a mut Monitors,
+    pub(crate) txn: &'a mut Transactions,
+    pub(crate) mesh: &'a mut Mesh<K::Waker>,
 }
 
-/// The steps of `redis.call` that belong to other subsystems. They are synchronous, because the script continues with their result.
+/// The steps of `redis.call` that need the whole event loop. They are synchronous, because the script continues with their result.
 pub(crate) trait Server {
     type Kernel: Kernel;
 
     fn context(&mut self) -> Context<'_, Self::Kernel>;
     /// Applies the rules of the node and the caller.
     fn admit_call(&mut self, source: Source<'_>, request: &Request) -> Admission;
-    /// Asks the owners of a request's keys to admit it: to their reserves if `uses_reserve`, and otherwise only by its size.
-    fn admit_write(&mut self, request: &Request, uses_reserve: bool, shards: &mut Shards, now: u64) -> Result<(), &'static [u8]>;
-    /// See [`Undo::prepare`].
-    fn save_for_undo(&mut self, scope: &mut ScriptScope, shards: &mut Shards, request: &Request, now: u64) -> bool;
-    /// Runs a data command on transferred shards. `granted` means that its writes have already been admitted.
-    fn run_transferred(&mut self, request: &Request, shards: &mut Shards, now: u64, granted: bool, out: &mut Vec<u8>);
     /// Calls the handler of an engine command.
     fn run_handler(&mut self, request: &Request, out: &mut Vec<u8>);
-    /// The number of subscriptions that a publication would reach.
-    fn receivers(&self, publication: &Publication) -> usize;
     /// Sends a query to a core. Its response goes to [`LocalScripts::on_response`].
     fn send_script_query(&mut self, to: CoreId, query: Box<ShardQuery>);
 }

@@ -4,11 +4,10 @@ use crate::exec::admission::shard::Demand;
 use crate::exec::admission::{Admission, Source};
 use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::{Executor, OUT_OF_MEMORY};
-use crate::exec::script::{Context, ScriptQuery, ScriptScope, Server, Shards, new_runtime};
+use crate::exec::script::{Context, ScriptQuery, Server, new_runtime};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::pubsub::Publication;
 use crate::runtime::core::{Core, context};
 use crate::scripting::functions::{Change, LIBRARY_CORE};
 use base::request::Request;
@@ -24,32 +23,21 @@ impl<K: Kernel> Server for Core<K> {
 
     #[inline]
     fn context(&mut self) -> Context<'_, K> {
-        Context { worker: context!(self), scripts: &mut self.scripts, monitors: &mut self.monitors }
+        Context {
+            worker: context!(self),
+            scripts: &mut self.scripts,
+            monitors: &mut self.monitors,
+            txn: &mut self.txn,
+            mesh: &mut self.mesh,
+        }
     }
 
     fn admit_call(&mut self, source: Source<'_>, request: &Request) -> Admission {
         self.admit(source, request)
     }
 
-    fn admit_write(&mut self, request: &Request, uses_reserve: bool, shards: &mut Shards, now: u64) -> Result<(), &'static [u8]> {
-        let demand = |request, owner| if uses_reserve { Demand::Reserve(request, owner) } else { Demand::Size(request) };
-        self.executor.admit_on_shards(self.placement, request, demand, shards, now)
-    }
-
-    fn save_for_undo(&mut self, scope: &mut ScriptScope, shards: &mut Shards, request: &Request, now: u64) -> bool {
-        self.executor.prepare_undo(&mut scope.undo, shards, request, now)
-    }
-
-    fn run_transferred(&mut self, request: &Request, shards: &mut Shards, now: u64, granted: bool, out: &mut Vec<u8>) {
-        self.runner().run_on_transferred(request, shards, now, granted, out);
-    }
-
     fn run_handler(&mut self, request: &Request, out: &mut Vec<u8>) {
         self.serve_script(request, out);
-    }
-
-    fn receivers(&self, publication: &Publication) -> usize {
-        self.shared.interest.count_subscribers(self.id, &self.executor.shard, publication)
     }
 
     fn send_script_query(&mut self, to: CoreId, query: Box<ShardQuery>) {

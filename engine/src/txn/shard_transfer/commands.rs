@@ -117,9 +117,10 @@ impl<K: Kernel> Runner<'_, K> {
             return self.carry_large_value(request, &excerpts, shards, now);
         }
         let guests = foreign_cores.iter().filter_map(|core| shard_of(shards, *core).shard.take());
-        self.txn.scratch.get(self.executor, self.key_seed).guests_mut().extend(guests);
+        self.txn.scratch.get(self.executor, self.shared.key_seed).guests_mut().extend(guests);
         let decision = self.decide(request, &excerpts, rank, now);
-        for (core, shard) in foreign_cores.into_iter().zip(self.txn.scratch.get(self.executor, self.key_seed).guests_mut().drain(..)) {
+        for (core, shard) in foreign_cores.into_iter().zip(self.txn.scratch.get(self.executor, self.shared.key_seed).guests_mut().drain(..))
+        {
             shard_of(shards, core).shard = Some(shard);
         }
         self.txn.scratch.flush_counts(Some(shards[0].1.shard()));
