@@ -197,21 +197,8 @@ impl<K: Kernel> Core<K> {
         until
     }
 
-    /// Runs a request on this shard immediately. Returns the LSN that the reply must wait for.
     pub(crate) fn execute(&mut self, request: &Request, hash: u32, slot: Slot, reply: &mut Vec<u8>) -> Lsn {
-        let args = request.args();
-        let job = Job {
-            command: request.command,
-            args,
-            key: first_key(request.command, args, hash, slot),
-            db: request.db,
-            proto: request.proto,
-            now: self.now.wall.0,
-            no_touch: request.no_touch,
-        };
-        let Core { kernel, executor, .. } = self;
-        executor.run(&job, reply, kernel.stamp_ns(), || kernel.stamp_ns());
-        executor.take_depends()
+        context!(self).execute(request, hash, slot, reply)
     }
 
     fn forward(&mut self, id: ConnId, to: CoreId, request: Request, hash: u32, slot: Slot) {
@@ -427,7 +414,7 @@ impl<K: Kernel> Core<K> {
 
     /// Fills a reply slot on `conn_core`, which may be this one, once `until` is committed.
     #[inline]
-    pub(crate) fn send_reply(&mut self, conn_core: CoreId, handle: ReplyHandle, reply: &[u8], until: Lsn) {
+    fn send_reply(&mut self, conn_core: CoreId, handle: ReplyHandle, reply: &[u8], until: Lsn) {
         match (conn_core == self.id, until) {
             (true, Lsn(0)) => self.complete_reply(handle, reply),
             (true, _) => self.after_commit(until, CommitWaiter::Reply(handle, reply.to_vec())),

@@ -28,10 +28,9 @@ mod stores;
 mod waitlist;
 
 use crate::exec::context::WorkerContext;
-use crate::exec::executor::first_key;
 use crate::txn::split::drop_repeats;
 use base::clock::NEVER;
-use base::request::{Job, ReplyHandle, Request};
+use base::request::{ReplyHandle, Request};
 use clients::BlockedClient;
 pub(crate) use clients::Ended;
 pub(crate) use keys::pin;
@@ -199,12 +198,11 @@ impl Answer {
 
 /// Runs a request that may block. Returns the reply and the LSN that it must wait for.
 fn execute(ctx: &mut WorkerContext<'_, impl Kernel>, request: &Request, hash: u32, slot: Slot) -> (Vec<u8>, Lsn) {
-    let (&Request { command, db, proto, no_touch, .. }, args, mut reply) = (request, request.args(), Vec::new());
-    let job = Job { command, args, key: first_key(command, args, hash, slot), db, proto, now: ctx.now.wall.0, no_touch };
+    let mut reply = Vec::new();
     ctx.executor.may_wait = true;
-    ctx.executor.run(&job, &mut reply, ctx.kernel.stamp_ns(), || ctx.kernel.stamp_ns());
+    let until = ctx.execute(request, hash, slot, &mut reply);
     ctx.executor.may_wait = false;
-    (reply, ctx.executor.take_depends())
+    (reply, until)
 }
 
 /// Whether the request can block.
