@@ -85,10 +85,10 @@ impl<K: Kernel> Core<K> {
         for touch in touched.iter() {
             self.watches.note(&self.executor.shard, touch, now);
             self.blocked.note(touch);
-            if let Touch::Key(_, key, _) = touch {
-                if self.pubsub.has_held_pushes() {
-                    self.with_pubsub(|pubsub| pubsub.flush_held_pushes(key));
-                }
+            if let Touch::Key(_, key, _) = touch
+                && self.pubsub.has_held_pushes()
+            {
+                self.with_pubsub(|pubsub| pubsub.flush_held_pushes(key));
             }
         }
         if !self.tracking.is_idle() {

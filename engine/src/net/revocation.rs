@@ -74,8 +74,7 @@ impl<K: Kernel> Core<K> {
         conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
         conn.log_out(default);
         // That command may be a `WAIT` without a timeout.
-        self.with_pubsub(|pubsub| pubsub.unsubscribe_all(id));
-        self.with_pubsub(|pubsub| pubsub.stop_tracking(id));
+        self.with_pubsub(|pubsub| pubsub.deregister(id));
         self.monitors.remove(id, self.id, &self.shared);
     }
 }

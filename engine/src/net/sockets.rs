@@ -216,7 +216,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn run_ready(&mut self) {
         // Connections that become ready meanwhile wait for the next iteration, so that I/O is not starved.
         for id in self.clients.take_ready() {
-            let Some(conn) = self.connection(id) else { continue };
+            let Some(conn) = self.clients.get_mut(id) else { continue };
             // A connection can be listed twice. The second time, its input is in the batch and only looks empty.
             if conn.stalls.any() || conn.queued {
                 continue;
@@ -225,7 +225,6 @@ impl<K: Kernel> Core<K> {
                 conn.paused = false;
                 self.kernel.resume_receive(id);
             }
-            let Some(conn) = self.connection(id) else { continue };
             if conn.modes.has(Modes::CLOSE_AFTER_REPLY) {
                 // Discard earlier input: an unblocked client would mistake the next reply for the one it never got.
                 conn.input = ReadBuffer::default();
@@ -258,18 +257,15 @@ impl<K: Kernel> Core<K> {
 
     pub(crate) fn flush_dirty(&mut self) {
         for id in self.clients.take_dirty() {
-            let mut none = Vec::new();
-            self.flush(id, &mut none);
+            self.flush(id, &mut Vec::new());
             self.close_if_finished(id);
         }
     }
 
     /// Sends the connection's output followed by `more`, and buffers what the socket does not accept.
     pub(crate) fn flush(&mut self, id: ConnId, more: &mut Vec<u8>) {
-        if self.tracking.has_pending_broadcasts() {
-            // Invalidations must be on their way before the write is acknowledged.
-            self.broadcast_invalidations();
-        }
+        // Invalidations must be on their way before the write is acknowledged.
+        self.broadcast_invalidations();
         if let Some(conn) = self.clients.get_mut(id)
             && conn.is_corked(more.len())
         {
@@ -357,10 +353,9 @@ impl<K: Kernel> Core<K> {
 
     /// Closes a connection that either side has ended, once all replies are sent.
     pub(crate) fn close_if_finished(&mut self, id: ConnId) {
-        let Some(conn) = self.connection(id) else { return };
+        let Some(conn) = self.clients.get(id) else { return };
         let answered = !conn.sending && conn.output.is_empty() && conn.pending.is_empty();
         let waiting = conn.stalls.any() || (!conn.input.is_empty() && self.clients.is_ready(id));
-        let Some(conn) = self.connection(id) else { return };
         if answered && (conn.modes.has(Modes::CLOSE_AFTER_REPLY) || (conn.ended && !waiting)) {
             self.close(id);
         }
@@ -373,8 +368,7 @@ impl<K: Kernel> Core<K> {
             return;
         }
         self.audit.abandon(&context!(self), id);
-        self.with_pubsub(|pubsub| pubsub.unsubscribe_all(id));
-        self.with_pubsub(|pubsub| pubsub.stop_tracking(id));
+        self.with_pubsub(|pubsub| pubsub.deregister(id));
         if !self.traces.is_empty() {
             self.traces.forget(id);
         }

@@ -108,10 +108,15 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         }
     }
 
-    /// Closes a client after this step. It is deregistered now, so that the rest of the step adds nothing to its output.
-    pub(super) fn close_over_limit(&mut self, id: ConnId) {
+    /// Ends a client's subscriptions and tracking.
+    pub(crate) fn deregister(&mut self, id: ConnId) {
         self.unsubscribe_all(id);
         self.stop_tracking(id);
+    }
+
+    /// Closes a client after this step. It is deregistered now, so that the rest of the step adds nothing to its output.
+    pub(super) fn close_over_limit(&mut self, id: ConnId) {
+        self.deregister(id);
         self.actions.push(Action::CloseOverLimit(id));
     }
 

@@ -17,8 +17,7 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         let (keys_max, cores) = (self.settings.tracked_keys_max, usize::from(self.placement.core_count()));
         for _ in 0..self.tracking.claim_excess(&self.interest.tracking.keys, keys_max, cores) {
             let (name, readers) = self.tracking.evict_oldest();
-            let keys: Arc<[Name]> = Arc::new([name]);
-            readers.into_iter().for_each(|client| self.send_invalidation(client, Some(keys.clone()), Concern::Read { is_own: false }));
+            self.invalidate_readers(name, readers, None);
         }
         if let Some(largest) = self.interest.tracking.publish_len(self.id, self.tracking.counts().0, keys_max) {
             self.send_push(largest, PubsubMessage::TrimTracking, 0);
@@ -31,7 +30,7 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         self.send_broadcasts(broadcasts);
     }
 
-    pub(crate) fn send_broadcasts(&mut self, broadcasts: Broadcasts) {
+    pub(in crate::pubsub) fn send_broadcasts(&mut self, broadcasts: Broadcasts) {
         for (matched, keys) in broadcasts.0 {
             self.send_invalidation(matched.client, Some(keys.into_iter().collect()), Concern::Listens { is_own: matched.is_own });
         }
@@ -53,10 +52,7 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
                         continue;
                     }
                     if let Some((name, readers)) = self.tracking.forget(key) {
-                        let keys: Arc<[Name]> = Arc::new([name]);
-                        for client in readers {
-                            self.send_invalidation(client, Some(keys.clone()), Concern::Read { is_own: author == Some(client) });
-                        }
+                        self.invalidate_readers(name, readers, author);
                     }
                     self.tracking.match_prefixes(key, author);
                 }
@@ -73,16 +69,15 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
     /// Invalidates everything that this core's clients have cached. Each core does this when it flushes a database.
     pub(crate) fn invalidate_all(&mut self) {
         self.tracking.clear();
-        let clients: Vec<ConnId> = self.clients.iter().filter(|conn| conn.modes.has(Modes::CACHES)).map(|conn| conn.id).collect();
+        let clients = self.clients.ids_where(|conn| conn.modes.has(Modes::CACHES));
         clients.into_iter().for_each(|id| self.on_invalidation(id, None, Concern::Read { is_own: false }));
     }
 
     /// Invalidates the selected keys. O(n) in the tracked keys.
     pub(crate) fn invalidate_matching(&mut self, select: impl Fn(&[u8]) -> bool) {
         for name in self.tracking.matching(select) {
-            let Some((name, clients)) = self.tracking.forget(&name) else { continue };
-            let keys: Arc<[Name]> = Arc::new([name]);
-            clients.into_iter().for_each(|client| self.send_invalidation(client, Some(keys.clone()), Concern::Read { is_own: false }));
+            let Some((name, readers)) = self.tracking.forget(&name) else { continue };
+            self.invalidate_readers(name, readers, None);
         }
     }
 
@@ -93,7 +88,14 @@ impl<K: Kernel, M: Envelope> Context<'_, K, M> {
         }
     }
 
-    pub(crate) fn send_invalidation(&mut self, client: TrackingClient, keys: Invalidation, concern: Concern) {
+    fn invalidate_readers(&mut self, key: Name, readers: impl IntoIterator<Item = TrackingClient>, author: Option<TrackingClient>) {
+        let keys: Arc<[Name]> = Arc::new([key]);
+        for client in readers {
+            self.send_invalidation(client, Some(keys.clone()), Concern::Read { is_own: author == Some(client) });
+        }
+    }
+
+    pub(in crate::pubsub) fn send_invalidation(&mut self, client: TrackingClient, keys: Invalidation, concern: Concern) {
         let target = match self.interest.tracking.redirect_of(client) {
             Some((_, filter)) if !filter.accepts(&keys, concern) => return,
             redirect => redirect.map(|(target, _)| target),

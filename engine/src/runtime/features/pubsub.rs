@@ -118,6 +118,7 @@ impl<K: Kernel> Core<K> {
         events.into_iter().for_each(|event| self.with_pubsub(|pubsub| pubsub.publish_event(event)))
     }
 
+    /// Call after a request has run. Tracks its keys if it was marked.
     #[inline]
     pub(crate) fn end_tracked(&mut self, from: CoreId, handle: ReplyHandle, keys: impl FnOnce() -> Vec<Box<[u8]>>) {
         if self.tracking.take_mark(from, handle) {
@@ -149,11 +150,9 @@ impl<K: Kernel> Core<K> {
     /// Invalidates the keys that a connection's transaction wrote after one of its scripts had read them.
     pub(crate) fn invalidate_script_reads(&mut self, id: ConnId, outcome: &Outcome) {
         if let Outcome::Done(replies) = outcome {
-            replies
-                .script_reads
-                .invalidations()
-                .into_iter()
-                .for_each(|keys| self.with_pubsub(|pubsub| pubsub.on_invalidation(id, keys, Concern::Read { is_own: true })));
+            for keys in replies.script_reads.invalidations() {
+                self.with_pubsub(|pubsub| pubsub.on_invalidation(id, keys, Concern::Read { is_own: true }));
+            }
         }
     }
 }

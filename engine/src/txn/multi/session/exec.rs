@@ -72,14 +72,11 @@ impl<K: Kernel> Core<K> {
             return;
         }
         let has_run = matches!(&ran, Some(Ran::Through(outcome, _)) if !outcome.needs_rerun());
-        if has_run {
-            if self.clients.tracking(id).is_some() {
-                self.with_pubsub(|pubsub| pubsub.track_local_reads(id, requests));
-            }
-        } else if matches!(ran, Some(Ran::Partly(_))) {
-            if self.clients.tracking(id).is_some() {
-                self.with_pubsub(|pubsub| pubsub.remember_held(id, requests));
-            }
+        let is_tracking = self.clients.tracking(id).is_some();
+        if is_tracking && has_run {
+            self.with_pubsub(|pubsub| pubsub.track_local_reads(id, requests));
+        } else if is_tracking && matches!(ran, Some(Ran::Partly(_))) {
+            self.with_pubsub(|pubsub| pubsub.remember_held(id, requests));
         }
 
         if has_run && let Some(Ran::Through(outcome, until)) = ran {
