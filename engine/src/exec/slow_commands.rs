@@ -32,10 +32,10 @@ impl<K: Kernel> Sessions<'_, K> {
     pub(super) fn note_slow(&mut self, id: ConnId, request: &Request, ns: u64) {
         let words = redaction::shown(request.command, request.args());
         let shown = Request::of(request.command, request.db, request.proto, words.iter().map(|word| &**word));
-        let now = self.now.wall.0;
-        let addr = self.clients.get(id).map_or_else(String::new, |conn| conn.peer_text(self.kernel, &self.executor.settings));
-        let name = self.clients.get_mut(id).and_then(|conn| conn.names.as_ref()).map_or_else(String::new, |names| names.name.clone());
-        let Some(kept) = self.executor.note_slow(request.command, shown.args(), ns, now) else { return };
+        let conn = self.clients.get(id);
+        let addr = conn.map_or_else(String::new, |conn| conn.peer_text(self.kernel, &self.executor.settings));
+        let name = conn.and_then(|conn| conn.names.as_ref()).map_or_else(String::new, |names| names.name.clone());
+        let Some(kept) = self.executor.note_slow(request.command, shown.args(), ns, self.now.wall.0) else { return };
         if let Some(slow) = self.executor.slowlog.newest() {
             (slow.client_addr, slow.client_name) = (addr, name);
         }

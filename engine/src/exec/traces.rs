@@ -116,7 +116,7 @@ impl ActiveTraces {
     }
 
     /// Starts tracing a connection's newest reply, for a request that runs on other cores.
-    pub(crate) fn begin_remote_trace(&mut self, conn: &Connection, parent: &str, sample: TraceSample) {
+    fn begin_remote_trace(&mut self, conn: &Connection, parent: &str, sample: TraceSample) {
         self.put(conn.id, conn.newest_reply(), Stage::Remote, parent, sample);
     }
 

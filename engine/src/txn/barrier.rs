@@ -35,11 +35,6 @@ impl Barriers {
         Some(PartTag { joint: txn, mode, participants: Arc::from(participants), line: wal.last_barrier().0 })
     }
 
-    /// Whether this core neither needs a barrier nor has one to finish.
-    pub(crate) fn are_settled(&self, wal: &WalBuffer, shared: &BarrierProgress, is_draining: bool) -> bool {
-        !(wal.has_open_cut() || (is_draining && self.has_written) || shared.is_running())
-    }
-
     /// When [`Core::poll_barriers`] has work; `None` if a message or a sync must come first.
     #[inline]
     pub(crate) fn due(&self, wal: &WalBuffer, shared: &BarrierProgress, is_draining: bool) -> Option<MonotonicNs> {
@@ -70,9 +65,10 @@ pub(super) fn begin_part(wal: &mut WalBuffer, tag: PartTag, now: u64) {
 }
 
 impl<K: Kernel> Core<K> {
-    /// See [`Barriers::are_settled`].
+    /// Whether this core neither needs a barrier nor has one to finish.
     pub(crate) fn barriers_are_settled(&self) -> bool {
-        self.txn.barriers.are_settled(&self.executor.journal, &self.shared.barrier, self.is_draining())
+        let needs_final_barrier = self.is_draining() && self.txn.barriers.has_written;
+        !(self.executor.journal.has_open_cut() || needs_final_barrier || self.shared.barrier.is_running())
     }
 
     /// Reports this core's sync, and starts a barrier if one is due.

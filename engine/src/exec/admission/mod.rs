@@ -105,10 +105,10 @@ impl<K: Kernel> Rules<'_, K> {
                 if (!conn.authenticated && !flags.has(Flags::NO_AUTH)) || (conn.awaits_gateway_secret() && action != Action::GatewayLogin) {
                     return error("NOAUTH Authentication required.");
                 }
-                conn.modes
-                    .has(Modes::CHECKED)
-                    .then(|| self.core.sessions().denial(id, self.request.command, args))?
-                    .map(|text| reply(|reply| reply.error_bytes(&text)))
+                if !conn.modes.has(Modes::CHECKED) {
+                    return None;
+                }
+                self.core.sessions().denial(id, self.request.command, args).map(|text| reply(|reply| reply.error_bytes(&text)))
             }
             Source::ScriptStart(_) => None,
             Source::Script { .. } if flags.has(Flags::NOSCRIPT) && !(action == Action::Debug && self.core.scripts.may_debug()) => {
