@@ -1,4 +1,4 @@
-//! Client-side Redis Cluster support: key slots, the slot map and redirections.
+//! Client-side Redis Cluster support: the slot map and redirections.
 
 use std::net::SocketAddr;
 
@@ -6,17 +6,7 @@ use shards::wire::Value;
 
 use crate::control::Control;
 
-/// Number of hash slots, fixed by the protocol.
-pub(crate) const SLOT_COUNT: usize = 16384;
-
-/// Slot of a key: CRC16 of its `{hash tag}` if it has a non-empty one, otherwise of the whole key.
-pub(crate) fn slot_of(key: &[u8]) -> u16 {
-    let tagged = key.iter().position(|&byte| byte == b'{').and_then(|open| {
-        let rest = &key[open + 1..];
-        rest.iter().position(|&byte| byte == b'}').filter(|&length| length > 0).map(|length| &rest[..length])
-    });
-    crc16(tagged.unwrap_or(key)) % SLOT_COUNT as u16
-}
+const SLOT_COUNT: usize = shards::slot::SLOT_COUNT as usize;
 
 /// The slot map and node addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,41 +115,21 @@ pub(crate) fn address(host: &str, port: u16, origin: SocketAddr) -> Result<Socke
         .ok_or_else(|| format!("cannot resolve cluster node '{host}'"))
 }
 
-/// CRC16-XMODEM, as specified by Redis Cluster.
-fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc, &byte| (crc << 8) ^ CRC_TABLE[usize::from((crc >> 8) as u8 ^ byte)])
-}
-
-static CRC_TABLE: [u16; 256] = {
-    let mut table = [0u16; 256];
-    let mut n = 0;
-    while n < 256 {
-        let mut crc = (n as u16) << 8;
-        let mut bit = 0;
-        while bit < 8 {
-            crc = if crc & 0x8000 != 0 { (crc << 1) ^ 0x1021 } else { crc << 1 };
-            bit += 1;
-        }
-        table[n] = crc;
-        n += 1;
-    }
-    table
-};
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shards::slot::Slot;
 
     const ORIGIN: &str = "127.0.0.1:7000";
 
     #[test]
     fn slots_match_redis() {
         // From the cluster specification: CRC16 of 123456789 is 0x31C3, and only non-empty hash tags apply.
-        assert_eq!(crc16(b"123456789"), 0x31c3);
-        assert_eq!(slot_of(b"foo"), 12182);
-        assert_eq!(slot_of(b"{user1000}.following"), slot_of(b"{user1000}.followers"));
-        assert_eq!(slot_of(b"foo{}{bar}"), crc16(b"foo{}{bar}") % 16384);
-        assert_eq!(slot_of(b"foo{{bar}}zap"), crc16(b"{bar") % 16384);
+        assert_eq!(Slot::of(b"123456789"), Slot(0x31c3));
+        assert_eq!(Slot::of(b"foo"), Slot(12182));
+        assert_eq!(Slot::of(b"{user1000}.following"), Slot::of(b"{user1000}.followers"));
+        assert_eq!(Slot::of(b"foo{}{bar}"), Slot(8363), "the whole key is hashed");
+        assert_eq!(Slot::of(b"foo{{bar}}zap"), Slot::of(b"{bar"));
     }
 
     #[test]

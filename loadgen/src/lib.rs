@@ -2,7 +2,7 @@
 //!
 //! `corewheel bench` sends requests on a schedule that the server cannot slow down, and measures response time from each request's intended
 //! start. It supports RESP and memcached's text protocol, so that different servers are measured the same way. The measured path shares no
-//! code with the server.
+//! code with the server except the key-to-slot hash.
 //!
 //! ```text
 //! options ── plan ── session ── pass ── worker ─┬─ arrivals   start times

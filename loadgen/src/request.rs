@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use shards::slot::Slot;
+
 use crate::command::Command;
 use crate::random::{Random, mix64};
 use crate::workload::{Kind, Sizes};
@@ -86,7 +88,7 @@ impl KeyName {
     pub(crate) fn slot(&self, number: u64, scratch: &mut Vec<u8>) -> u16 {
         scratch.clear();
         self.write(number, scratch);
-        crate::cluster::slot_of(scratch)
+        Slot::of(scratch).0
     }
 
     /// Whether all keys fall into one slot, because the prefix carries a `{hash tag}`.

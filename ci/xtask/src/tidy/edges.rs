@@ -62,7 +62,7 @@ const MEMBERS: &[Member] = &[
         may_name: &[free("client"), module("shards", "share"), module("shards", "slot"), module("shards", "wire")],
     },
     Member { name: "terminal", folder: "terminal/", may_name: &[free("client"), free("statemachine"), module("shards", "wire")] },
-    Member { name: "loadgen", folder: "loadgen/", may_name: &[free("client"), module("shards", "wire")] },
+    Member { name: "loadgen", folder: "loadgen/", may_name: &[free("client"), module("shards", "slot"), module("shards", "wire")] },
     // Nested folders come before `engine/`, because the first match decides.
     Member { name: "base", folder: "engine/base/", may_name: &[free("netio"), free("shards")] },
     Member { name: "telemetry", folder: "engine/telemetry/", may_name: &[free("base"), free("netio"), free("shards")] },
@@ -335,7 +335,7 @@ mod tests {
             &["replication/src/offer.rs:2: edge"],
         );
         check_findings(&[("replication/src/offer.rs", "//! Head.\nuse shards::wal::Lsn;\n")], &[]);
-        check_findings(&[("loadgen/src/client.rs", "//! Head.\nuse shards::{wire::Reply, slot};\n")], &["loadgen/src/client.rs:2: edge"]);
+        check_findings(&[("loadgen/src/client.rs", "//! Head.\nuse shards::{wire::Reply, wal};\n")], &["loadgen/src/client.rs:2: edge"]);
         check_findings(&[("shards/tests/it.rs", "//! Head.\nfn f() { engine::run(); }\n")], &["shards/tests/it.rs:2: edge"]);
         check_findings(&[("netio/src/a.rs", "//! Head.\nmod shards;\nuse shards::storage::table::Table;\n")], &[]);
         check_findings(&[("netio/src/a.rs", "//! Head.\n// shards::wire is not named here\n")], &[]);
