@@ -7,6 +7,7 @@ use std::path::Path;
 use crate::options::Compare;
 use crate::quantity::{count_text, micros_text};
 use crate::report::{FORMAT, Line, Report, Settings};
+use crate::table::align;
 
 /// The rendered comparison, and whether any metric regressed.
 pub(crate) struct Comparison {
@@ -151,7 +152,7 @@ fn compare(before: &Report, after: &Report, noise: f64) -> Comparison {
         let verdict = counts.count(classify(a, b, noise, false), false);
         rows.push(row("target", "CPU per operation", a, b, verdict, |us| format!("{us:.3}us")));
     }
-    let mut text = columns(&rows);
+    let mut text = align(&rows, 2..5);
     let only = |left: &Report, right: &Report| -> Vec<String> {
         left.operations.keys().filter(|name| !right.operations.contains_key(*name)).cloned().collect()
     };
@@ -220,35 +221,6 @@ fn classify(before: f64, after: f64, noise: f64, more_is_better: bool) -> Verdic
 fn row(name: &str, what: &str, before: f64, after: f64, verdict: Verdict, text: impl Fn(f64) -> String) -> [String; 6] {
     let ratio = if before > 0.0 { format!("{:.2}x", after / before) } else { "-".to_string() };
     [name.to_string(), what.to_string(), text(before), text(after), ratio, verdict.text().to_string()]
-}
-
-fn columns(rows: &[[String; 6]]) -> String {
-    let mut widths = [0; 6];
-    for row in rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.len());
-        }
-    }
-    let mut text = String::new();
-    for row in rows {
-        let line = format!(
-            "{:<w0$}  {:<w1$}  {:>w2$}  {:>w3$}  {:>w4$}  {}",
-            row[0],
-            row[1],
-            row[2],
-            row[3],
-            row[4],
-            row[5],
-            w0 = widths[0],
-            w1 = widths[1],
-            w2 = widths[2],
-            w3 = widths[3],
-            w4 = widths[4]
-        );
-        text.push_str(line.trim_end());
-        text.push('\n');
-    }
-    text
 }
 
 #[cfg(test)]

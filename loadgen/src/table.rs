@@ -1,5 +1,7 @@
 //! Renders a result as a terminal table or as Markdown.
 
+use std::ops::Range;
+
 use crate::quantity::{count_text, micros_text};
 use crate::report::{Line, Report};
 
@@ -32,35 +34,27 @@ const HEADERS: [&str; 10] = ["operation", "time", "ops", "throughput", "p50", "p
 
 /// Renders plain text.
 pub(crate) fn text(report: &Report) -> String {
-    let rows = rows(report);
-    let mut widths = HEADERS.map(str::len);
-    for row in &rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.len());
-        }
-    }
-    let mut out = String::new();
-    let mut put = |cells: &[String]| {
-        let mut line = String::new();
-        for (index, (cell, width)) in cells.iter().zip(widths).enumerate() {
-            let gap = if index == 0 { "" } else { "  " };
-            // Left-align names and right-align numbers.
-            if index < 2 {
-                line.push_str(&format!("{gap}{cell:<width$}"));
-            } else {
-                line.push_str(&format!("{gap}{cell:>width$}"));
-            }
-        }
-        out.push_str(line.trim_end());
-        out.push('\n');
-    };
-    put(&HEADERS.map(str::to_string));
-    for row in &rows {
-        put(row);
-    }
+    let mut rows = rows(report);
+    rows.insert(0, HEADERS.map(str::to_string).to_vec());
+    let mut out = align(&rows, 2..HEADERS.len());
     out.push('\n');
     for line in summary(report) {
         out.push_str(&line);
+        out.push('\n');
+    }
+    out
+}
+
+/// Pads rows of equal length into columns. The columns in `numeric` are right-aligned.
+pub(crate) fn align(rows: &[impl AsRef<[String]>], numeric: Range<usize>) -> String {
+    let pad = |(column, cell): (usize, &String)| {
+        let width = rows.iter().map(|row| row.as_ref()[column].len()).max().unwrap_or(0);
+        if numeric.contains(&column) { format!("{cell:>width$}") } else { format!("{cell:<width$}") }
+    };
+    let mut out = String::new();
+    for row in rows {
+        let cells: Vec<String> = row.as_ref().iter().enumerate().map(pad).collect();
+        out.push_str(cells.join("  ").trim_end());
         out.push('\n');
     }
     out
