@@ -137,28 +137,14 @@ fn resp_any(bytes: &[u8]) -> Parsed<'_> {
             Err(partial) => return Ok(Err(partial)),
         };
         left -= 1;
+        at = body;
         let answer = match kind {
-            b'+' | b',' | b'(' | b'#' => {
-                at = body;
-                Answer::Done
-            }
-            b'-' => {
-                at = body;
-                Answer::Error(text)
-            }
-            b':' => {
-                at = body;
-                Answer::Number(signed(text)?)
-            }
-            b'_' => {
-                at = body;
-                Answer::Missing
-            }
+            b'+' | b',' | b'(' | b'#' => Answer::Done,
+            b'-' => Answer::Error(text),
+            b':' => Answer::Number(signed(text)?),
+            b'_' => Answer::Missing,
             b'$' | b'=' | b'!' => match signed(text)? {
-                -1 => {
-                    at = body;
-                    Answer::Missing
-                }
+                -1 => Answer::Missing,
                 length if (0..=REPLY_BYTES_MAX as i64).contains(&length) => {
                     let end = body + length as usize + 2;
                     if bytes.len() < end {
@@ -174,7 +160,6 @@ fn resp_any(bytes: &[u8]) -> Parsed<'_> {
                 _ => return Err(Malformed::LengthOverMax),
             },
             b'*' | b'~' | b'%' | b'>' | b'|' => {
-                at = body;
                 match signed(text)? {
                     -1 => Answer::Missing,
                     count if (0..=ELEMENTS_MAX as i64).contains(&count) => {
