@@ -166,10 +166,8 @@ impl Server {
             "BACKUP" => WaitPolicy::default(),
             _ => WaitPolicy { timeout: Some(CHANGE_TIMEOUT), ..WaitPolicy::default() },
         };
-        let reply = match Link::connect(endpoint, login, "corewheel-cluster", wait_policy)?.call(&[&["REPLICASET"], args].concat())? {
-            shards::wire::Value::Error(error) => return Err(ToolError::Refused(error)),
-            reply => reply::text(&reply).unwrap_or_default(),
-        };
+        let reply = Link::connect(endpoint, login, "corewheel-cluster", wait_policy)?.call(&[&["REPLICASET"], args].concat())?;
+        let reply = reply::text(&reply::checked(reply)?).unwrap_or_default();
         match args[0] {
             "TRANSFER-LEADER" | "PROMOTE" | "REMOVE" | "RESET-CLOCK" => Ok(json!({ "member": reply })),
             _ => serde_json::from_str(&reply).map_err(|error| ToolError::Refused(format!("invalid reply from {endpoint}: {error}"))),

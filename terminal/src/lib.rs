@@ -23,6 +23,7 @@ pub mod job;
 mod link;
 pub mod machine;
 mod reply;
+mod request;
 pub mod status;
 mod target;
 pub mod top;

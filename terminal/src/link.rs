@@ -1,7 +1,7 @@
 //! A tool's server connection: adds login, Ctrl-C handling and exit-status mapping to the shared client.
 
-use crate::ToolError;
 use crate::target::Login;
+use crate::{ToolError, reply};
 use client::{Connection, Connector, Endpoint, Error};
 use shards::wire::Value;
 use std::sync::Arc;
@@ -85,9 +85,7 @@ impl Link {
                     Some(user) => self.call(&[b"AUTH", user.as_bytes(), password])?,
                     None => self.call(&[b"AUTH", &password[..]])?,
                 };
-                if let Value::Error(text) = reply {
-                    return Err(ToolError::Refused(text));
-                }
+                reply::checked(reply)?;
             }
             _ => {}
         }
@@ -95,13 +93,10 @@ impl Link {
     }
 
     fn select(&mut self, db: u32) -> Result<(), ToolError> {
-        if db == 0 {
-            return Ok(());
+        if db != 0 {
+            reply::checked(self.call(&[b"SELECT", db.to_string().as_bytes()])?)?;
         }
-        match self.call(&[b"SELECT", db.to_string().as_bytes()])? {
-            Value::Error(text) => Err(ToolError::Refused(text)),
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
     pub(crate) fn endpoint(&self) -> &Endpoint {

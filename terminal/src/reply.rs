@@ -1,5 +1,6 @@
 //! Lenient reply accessors: a missing or mistyped element yields `None` or an empty result.
 
+use crate::ToolError;
 use shards::wire::Value;
 
 /// The elements of an array, set or map. Map keys and values alternate, so a map reads the same in RESP2 and RESP3.
@@ -38,6 +39,11 @@ pub(crate) fn pairs(value: &Value) -> impl Iterator<Item = (String, &Value)> {
 /// Looks up a key in a map.
 pub(crate) fn field<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
     pairs(value).find(|(key, _)| key == name).map(|(_, value)| value)
+}
+
+/// Turns an error reply into [`ToolError::Refused`].
+pub(crate) fn checked(reply: Value) -> Result<Value, ToolError> {
+    if let Value::Error(text) = reply { Err(ToolError::Refused(text)) } else { Ok(reply) }
 }
 
 /// Replaces control characters in untrusted text, so that it cannot move the cursor or change the window title.

@@ -52,7 +52,7 @@ impl Scan<'_> {
     fn for_each_page(&self, link: &mut Link, mut visit: impl FnMut(&mut Link, &[&[u8]]) -> Result<(), ToolError>) -> Result<(), ToolError> {
         let (mut cursor, count) = (b"0".to_vec(), self.count.to_string());
         loop {
-            let page = checked(link.call(&[&b"SCAN"[..], &cursor, b"MATCH", self.pattern, b"COUNT", count.as_bytes()])?)?;
+            let page = reply::checked(link.call(&[&b"SCAN"[..], &cursor, b"MATCH", self.pattern, b"COUNT", count.as_bytes()])?)?;
             let [Value::Bulk(next), Value::Array(keys)] = reply::parts(&page) else {
                 return Err(ToolError::Refused("unexpected reply to SCAN".to_owned()));
             };
@@ -74,7 +74,7 @@ fn measure(link: &mut Link, keys: &[&[u8]], by_memory: bool, types: &mut BTreeMa
     requests.clear();
     let mut typed = Vec::new();
     for (&key, reply) in keys.iter().zip(replies) {
-        let name = reply::text(&checked(reply)?).unwrap_or_default();
+        let name = reply::text(&reply::checked(reply)?).unwrap_or_default();
         let (request, unit): (&[&[u8]], _) = match (name.as_str(), by_memory) {
             ("none", _) => continue,
             ("string", false) => (&[b"STRLEN", key], "bytes"),
@@ -93,7 +93,7 @@ fn measure(link: &mut Link, keys: &[&[u8]], by_memory: bool, types: &mut BTreeMa
         if matches!(&reply, Value::Error(text) if text.starts_with("WRONGTYPE")) {
             continue;
         }
-        let Some(size) = reply::number(&checked(reply)?).map(i64::unsigned_abs) else { continue };
+        let Some(size) = reply::number(&reply::checked(reply)?).map(i64::unsigned_abs) else { continue };
         let sizes = types.entry(name).or_insert_with(|| TypeSizes { unit, ..TypeSizes::default() });
         if sizes.keys == 0 || size > sizes.biggest_size {
             (sizes.biggest_size, sizes.biggest_key) = (size, key.escape_ascii().to_string());
@@ -102,8 +102,4 @@ fn measure(link: &mut Link, keys: &[&[u8]], by_memory: bool, types: &mut BTreeMa
         sizes.total = sizes.total.saturating_add(size);
     }
     Ok(())
-}
-
-fn checked(reply: Value) -> Result<Value, ToolError> {
-    if let Value::Error(text) = reply { Err(ToolError::Refused(text)) } else { Ok(reply) }
 }

@@ -62,8 +62,7 @@ impl FailoverLink {
         loop {
             let link = self.link.take().map_or_else(|| self.connect(), Ok);
             let may_resend = is_idempotent || link.is_err();
-            let error = match link.and_then(|link| self.attempt(link, args)) {
-                Ok(Value::Error(text)) => ToolError::Refused(text),
+            let error = match link.and_then(|link| self.attempt(link, args)).and_then(reply::checked) {
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };

@@ -1,17 +1,18 @@
 //! `corewheel job`: adds, inspects and runs jobs.
 
 mod options;
-mod request;
+mod payload;
 mod worker;
 
 use crate::coordination::failover::FailoverLink;
 use crate::coordination::{BLOCK_MAX, unexpected_reply};
 use crate::link::WaitPolicy;
 use crate::machine::Remote;
+use crate::request::Request;
 use crate::{EXIT_WRONG, ToolError, ended, reply};
 use clap::{Args, Subcommand};
 use options::{Add, Get, InState, JobId, Queue, Queues, Schedule, ScheduleName};
-use request::{Request, print, read_payload};
+use payload::{print, read_payload};
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "Examples:
@@ -120,8 +121,8 @@ fn get(args: &Get, link: &mut FailoverLink) -> Outcome {
 
 fn queues(args: &Queues, link: &mut FailoverLink) -> Outcome {
     let mut queues = match &args.queue {
-        Some(queue) => vec![Request::new("JOB.STATS").arg(queue).call(link)?],
-        None => reply::parts(&Request::new("JOB.QUEUES").call(link)?).to_vec(),
+        Some(queue) => vec![Request::new(&["JOB.STATS", queue]).call(link)?],
+        None => reply::parts(&Request::new(&["JOB.QUEUES"]).call(link)?).to_vec(),
     };
     queues.sort_by_cached_key(|stats| reply::field(stats, "queue").and_then(reply::text));
     queues.iter().try_for_each(print).map(|()| 0)

@@ -1,6 +1,6 @@
 //! The arguments of the `corewheel job` subcommands.
 
-use super::request::Request;
+use crate::request::Request;
 use clap::Args;
 use std::time::UNIX_EPOCH;
 
@@ -12,7 +12,7 @@ pub(super) struct Queue {
 
 impl Queue {
     pub(super) fn request(&self, command: &str) -> Request {
-        Request::new(command).arg(&self.queue)
+        Request::new(&[command, &self.queue])
     }
 }
 

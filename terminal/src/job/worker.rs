@@ -1,9 +1,10 @@
 //! `corewheel job work`: runs a program for each job, and sends heartbeats meanwhile.
 
 use super::options::Queue;
-use super::request::{Request, read_limited};
+use super::payload::read_limited;
 use crate::coordination::failover::FailoverLink;
 use crate::coordination::{BLOCK_MAX, bytes, integer};
+use crate::request::Request;
 use crate::{ToolError, reply};
 use clap::Args;
 use rustix::process::{Pid, Signal, kill_process_group};

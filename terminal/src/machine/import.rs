@@ -3,7 +3,8 @@
 //! rstmdb has no consistent scan, and its WAL is incomplete after compaction. The import therefore pages through the instances,
 //! and fails at the end if the source's WAL has moved.
 
-use super::server::{Request, Server, parse};
+use super::server::{Server, parse};
+use crate::request::Request;
 use crate::{ToolError, reply};
 use clap::Args;
 use client::{Connector, Endpoint, TlsOptions, rcp};
@@ -139,7 +140,7 @@ impl Importer<'_> {
     fn write(&mut self, request: &Request) -> Result<(), ToolError> {
         match self.server.call(request) {
             Err(ToolError::Refused(error)) => {
-                eprintln!("{}", reply::harmless(&format!("instance {}: {error}", request.0[1])));
+                eprintln!("{}", reply::harmless(&format!("instance {}: {error}", String::from_utf8_lossy(request.args()[1]))));
                 self.failed += 1;
             }
             reply => self.count(&parse(&reply?)?),
@@ -197,9 +198,8 @@ impl Importer<'_> {
     fn copy_batch(&mut self, summaries: &[Summary]) -> Result<(), ToolError> {
         let requests = summaries.iter().map(|summary| self.fetch(summary)).collect::<Result<Vec<_>, _>>()?;
         let mut batch = Request::new(&["SM.BATCH"]);
-        for Request(args) in &requests {
-            batch.0.extend([args.len().to_string(), "IMPORT".to_owned()]);
-            batch.0.extend_from_slice(&args[1..]);
+        for args in requests.iter().map(Request::args) {
+            batch = args[1..].iter().fold(batch.arg(args.len().to_string()).arg("IMPORT"), Request::arg);
         }
         match self.server.call(&batch) {
             Err(ToolError::Refused(_)) => requests.iter().try_for_each(|request| self.write(request))?,
@@ -211,7 +211,9 @@ impl Importer<'_> {
     fn fetch(&mut self, Summary { id, created_at, updated_at }: &Summary) -> Result<Request, ToolError> {
         let Instance { machine, version, state, ctx, last_event_id } = self.read("GET_INSTANCE", &json!({"instance_id": id}))?;
         let mut request = Request::new(&["SM.IMPORT", id, &machine, &version.to_string(), &state, ctx.get()]);
-        request.0.extend(self.options.replace.then(|| "REPLACE".to_owned()));
+        if self.options.replace {
+            request = request.arg("REPLACE");
+        }
         let event_id = last_event_id.filter(|id| !id.is_empty());
         Ok(request.option("CREATED", Some(created_at)).option("UPDATED", Some(updated_at)).option("EVENTID", event_id))
     }

@@ -4,10 +4,11 @@ mod import;
 mod server;
 mod source;
 
+use crate::request::Request;
 use crate::target::TargetOptions;
 use crate::{EXIT_WRONG, ToolError, ended};
 use clap::{Args, Subcommand, ValueEnum};
-use server::{Request, Server};
+use server::Server;
 use source::Source;
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -2,6 +2,7 @@
 
 use crate::coordination::failover::FailoverLink;
 use crate::link::WaitPolicy;
+use crate::request::Request;
 use crate::target::TargetOptions;
 use crate::{ToolError, reply};
 use serde::Deserialize;
@@ -12,24 +13,6 @@ use std::time::Duration;
 
 /// Shorter than the reply timeout, so that an unresponsive node is noticed.
 const BLOCK_MS: u64 = 2000;
-
-#[derive(Clone)]
-pub(super) struct Request(pub(super) Vec<String>);
-
-impl Request {
-    pub(super) fn new(args: &[&str]) -> Request {
-        Request(args.iter().copied().map(String::from).collect())
-    }
-
-    pub(super) fn option(mut self, keyword: &str, value: Option<impl ToString>) -> Request {
-        self.0.extend(value.into_iter().flat_map(|value| [keyword.to_owned(), value.to_string()]));
-        self
-    }
-
-    fn args(&self) -> Vec<&[u8]> {
-        self.0.iter().map(String::as_bytes).collect()
-    }
-}
 
 #[derive(Deserialize)]
 struct Page {
@@ -49,7 +32,7 @@ impl Server {
 
     /// Runs a command that is safe to repeat.
     pub(super) fn call(&mut self, request: &Request) -> Result<String, ToolError> {
-        Ok(reply::text(&self.0.call(&request.args())?).unwrap_or_default())
+        Ok(reply::text(&request.call(&mut self.0)?).unwrap_or_default())
     }
 
     /// Runs a write without retrying it.

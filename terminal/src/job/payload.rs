@@ -1,48 +1,13 @@
-//! Builds `JOB.*` commands and prints their replies.
+//! Reads job payloads and results, and prints the replies to `JOB.*` commands.
 
 use crate::ToolError;
 use crate::cli::json;
-use crate::coordination::failover::FailoverLink;
 use crate::machine::print_json;
 use shards::wire::Value;
 use std::io::{self, Read};
 
 /// The server's limit for payloads and results.
 const PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
-
-#[derive(Clone)]
-pub(super) struct Request(Vec<Vec<u8>>);
-
-impl Request {
-    pub(super) fn new(command: &str) -> Request {
-        Request(vec![command.into()])
-    }
-
-    pub(super) fn arg(mut self, arg: impl AsRef<[u8]>) -> Request {
-        self.0.push(arg.as_ref().to_vec());
-        self
-    }
-
-    pub(super) fn option(self, keyword: &str, value: Option<impl ToString>) -> Request {
-        match value {
-            Some(value) => self.arg(keyword).arg(value.to_string()),
-            None => self,
-        }
-    }
-
-    /// Runs a command that is safe to repeat.
-    pub(super) fn call(&self, link: &mut FailoverLink) -> Result<Value, ToolError> {
-        link.call(&self.args())
-    }
-
-    pub(super) fn call_once(&self, link: &mut FailoverLink) -> Result<Value, ToolError> {
-        link.call_once(&self.args())
-    }
-
-    fn args(&self) -> Vec<&[u8]> {
-        self.0.iter().map(Vec::as_slice).collect()
-    }
-}
 
 /// Prints a number or a map, which RESP2 sends as an array.
 pub(super) fn print(reply: &Value) -> Result<(), ToolError> {
