@@ -1,11 +1,8 @@
 //! `/v1/backups`: list, create and verify backups in the configured store. Requires permission to take snapshots.
 
-use super::error::ApiError;
-use super::input::Name;
+use super::error::{ApiError, Reply};
+use super::input::{Name, Session};
 use crate::backups::{Backup, BackupError, Backups};
-use crate::caller::Caller;
-use crate::pool::Pool;
-use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
@@ -42,12 +39,8 @@ impl From<BackupError> for ApiError {
 
 /// List backups.
 #[utoipa::path(get, path = "/v1/backups", tag = "operators", responses((status = 200, description = "The contents of the store.", body = Stored)))]
-pub(super) async fn list(
-    State(pool): State<Pool>,
-    Extension(all): Extension<Arc<Backups>>,
-    caller: Caller,
-) -> Result<Json<Stored>, ApiError> {
-    pool.ask(&caller, &["GATEWAY", "BACKUP", "list"]).await?;
+pub(super) async fn list(session: Session, Extension(all): Extension<Arc<Backups>>) -> Reply<Stored> {
+    session.ask(&["GATEWAY", "BACKUP", "list"]).await?;
     let (backups, unreadable) = all.list().await?;
     Ok(Json(Stored { is_under_way: all.is_under_way(), failure: all.failure(), unreadable, backups }))
 }
@@ -60,12 +53,8 @@ pub(super) async fn list(
         (status = 202, description = "The backup is still running; poll GET /v1/backups."),
     )
 )]
-pub(super) async fn create(
-    State(pool): State<Pool>,
-    Extension(all): Extension<Arc<Backups>>,
-    caller: Caller,
-) -> Result<Response, ApiError> {
-    pool.ask(&caller, &["GATEWAY", "BACKUP", "create"]).await?;
+pub(super) async fn create(session: Session, Extension(all): Extension<Arc<Backups>>) -> Result<Response, ApiError> {
+    session.ask(&["GATEWAY", "BACKUP", "create"]).await?;
     Ok(done(StatusCode::CREATED, all.create().await?))
 }
 
@@ -77,13 +66,8 @@ pub(super) async fn create(
         (status = 202, description = "Verification is still running; poll GET /v1/backups."),
     )
 )]
-pub(super) async fn verify(
-    State(pool): State<Pool>,
-    Extension(all): Extension<Arc<Backups>>,
-    caller: Caller,
-    Name(name): Name,
-) -> Result<Response, ApiError> {
-    pool.ask(&caller, &["GATEWAY", "BACKUP", "verify"]).await?;
+pub(super) async fn verify(session: Session, Extension(all): Extension<Arc<Backups>>, Name(name): Name) -> Result<Response, ApiError> {
+    session.ask(&["GATEWAY", "BACKUP", "verify"]).await?;
     let id = name.strip_suffix(b"/verify").unwrap_or(&name);
     // Only an ID listed by the store is passed to the subprocess.
     let (known, _) = all.list().await?;

@@ -2,14 +2,12 @@
 
 use super::counters::one;
 use super::datum::Datum;
-use super::error::{ApiError, Problem};
-use super::input::{JsonBody, Scope};
+use super::error::{ApiError, Problem, Reply};
+use super::input::{JsonBody, Scope, Session};
 use super::keys::seconds;
 use crate::answer;
-use crate::caller::Caller;
-use crate::pool::{Pool, PoolError};
+use crate::pool::PoolError;
 use axum::Json;
-use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use shards::wire::Value;
 use utoipa::ToSchema;
@@ -142,7 +140,7 @@ impl Outcome {
     post, path = "/v1/batch", tag = "keys", params(Scope), request_body = Batch,
     responses((status = 200, description = "One result per operation.", body = Outcomes))
 )]
-pub(super) async fn run(State(pool): State<Pool>, caller: Caller, JsonBody(batch): JsonBody<Batch>) -> Result<Json<Outcomes>, ApiError> {
+pub(super) async fn run(Session { pool, caller }: Session, JsonBody(batch): JsonBody<Batch>) -> Reply<Outcomes> {
     if !(1..=OPERATIONS_MAX).contains(&batch.operations.len()) {
         return Err(ApiError::malformed(format!("operations: expected 1 to {OPERATIONS_MAX} items")));
     }

@@ -1,12 +1,9 @@
 //! `/v1/clients`: list and close client connections.
 
-use super::error::ApiError;
-use super::input::{Name, QueryParams};
+use super::error::{ApiError, Reply};
+use super::input::{Name, QueryParams, Session, check_limit};
 use crate::answer::{self, Fields};
-use crate::caller::Caller;
-use crate::pool::Pool;
 use axum::Json;
-use axum::extract::State;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -55,15 +52,9 @@ fn clients_default() -> usize {
     get, path = "/v1/clients", tag = "operators", params(Wanted),
     responses((status = 200, description = "Up to `limit` connections.", body = Vec<Client>))
 )]
-pub(super) async fn list(
-    State(pool): State<Pool>,
-    caller: Caller,
-    QueryParams(wanted): QueryParams<Wanted>,
-) -> Result<Json<Vec<Client>>, ApiError> {
-    if !(1..=CLIENTS_MAX).contains(&wanted.limit) {
-        return Err(ApiError::malformed(format!("limit: expected a number from 1 to {CLIENTS_MAX}")));
-    }
-    let lines = answer::text(pool.ask(&caller, &["CLIENT", "LIST"]).await?)?;
+pub(super) async fn list(session: Session, QueryParams(wanted): QueryParams<Wanted>) -> Reply<Vec<Client>> {
+    check_limit(wanted.limit, CLIENTS_MAX)?;
+    let lines = answer::text(session.ask(&["CLIENT", "LIST"]).await?)?;
     let clients = lines.lines().take(wanted.limit).map(|line| {
         let fields = Fields::of_line(line, ' ');
         Client {
@@ -87,8 +78,8 @@ pub(super) async fn list(
     delete, path = "/v1/clients/{id}", tag = "operators", params(("id" = u64, Path)),
     responses((status = 204, description = "The connection was closed."))
 )]
-pub(super) async fn remove(State(pool): State<Pool>, caller: Caller, Name(id): Name) -> Result<StatusCode, ApiError> {
-    let killed = pool.ask(&caller, &[&b"CLIENT"[..], b"KILL", b"ID", &id]).await?;
+pub(super) async fn remove(session: Session, Name(id): Name) -> Result<StatusCode, ApiError> {
+    let killed = session.ask(&[&b"CLIENT"[..], b"KILL", b"ID", &id]).await?;
     match answer::integer(killed)? {
         0 => Err(ApiError::not_found("client")),
         _ => Ok(StatusCode::NO_CONTENT),

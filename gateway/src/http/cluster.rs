@@ -1,9 +1,8 @@
 //! `/leaderz` and `/v1/cluster`: the replica set's status and administration.
 
-use super::error::ApiError;
-use super::input::JsonBody;
+use super::error::{ApiError, Reply};
+use super::input::{JsonBody, Session};
 use crate::answer;
-use crate::caller::Caller;
 use crate::pool::Pool;
 use axum::Json;
 use axum::extract::State;
@@ -85,8 +84,8 @@ pub(super) async fn leader(State(pool): State<Pool>) -> Result<&'static str, Api
     get, path = "/v1/cluster", tag = "operators",
     responses((status = 200, description = "This node's `id`, `role` and `term`, the `leader` and the `members`.", body = Object))
 )]
-pub(super) async fn read(State(pool): State<Pool>, caller: Caller) -> Result<Json<Value>, ApiError> {
-    parse(run(&pool, &caller, "STATUS", None).await?.as_bytes())
+pub(super) async fn read(session: Session) -> Reply<Value> {
+    report(&session, "STATUS", None).await
 }
 
 /// List the recent terms and their leaders.
@@ -94,8 +93,8 @@ pub(super) async fn read(State(pool): State<Pool>, caller: Caller) -> Result<Jso
     get, path = "/v1/cluster/history", tag = "operators",
     responses((status = 200, description = "Each `term` with its `leader` and `time_ms`, oldest first.", body = Vec<Object>))
 )]
-pub(super) async fn history(State(pool): State<Pool>, caller: Caller) -> Result<Json<Value>, ApiError> {
-    parse(run(&pool, &caller, "HISTORY", None).await?.as_bytes())
+pub(super) async fn history(session: Session) -> Reply<Value> {
+    report(&session, "HISTORY", None).await
 }
 
 /// Transfer leadership.
@@ -103,13 +102,9 @@ pub(super) async fn history(State(pool): State<Pool>, caller: Caller) -> Result<
     post, path = "/v1/cluster/transfer-leader", tag = "operators", request_body = Transfer,
     responses((status = 200, description = "The new leader.", body = Member))
 )]
-pub(super) async fn transfer(
-    State(pool): State<Pool>,
-    caller: Caller,
-    JsonBody(body): JsonBody<Transfer>,
-) -> Result<Json<Member>, ApiError> {
+pub(super) async fn transfer(session: Session, JsonBody(body): JsonBody<Transfer>) -> Reply<Member> {
     let args = body.member.into_iter().chain(body.force.then(|| "FORCE".to_owned()));
-    Ok(Json(Member { member: run(&pool, &caller, "TRANSFER-LEADER", args).await? }))
+    Ok(Json(Member { member: run(&session, "TRANSFER-LEADER", args).await? }))
 }
 
 /// Set the clock that decides expiry back to the leader's system clock. Writes pause while every key is scanned.
@@ -117,8 +112,8 @@ pub(super) async fn transfer(
     post, path = "/v1/cluster/reset-clock", tag = "operators",
     responses((status = 200, description = "The leader.", body = Member))
 )]
-pub(super) async fn reset_clock(State(pool): State<Pool>, caller: Caller) -> Result<Json<Member>, ApiError> {
-    Ok(Json(Member { member: run(&pool, &caller, "RESET-CLOCK", None).await? }))
+pub(super) async fn reset_clock(session: Session) -> Reply<Member> {
+    Ok(Json(Member { member: run(&session, "RESET-CLOCK", None).await? }))
 }
 
 /// Make a learner a voter.
@@ -126,8 +121,8 @@ pub(super) async fn reset_clock(State(pool): State<Pool>, caller: Caller) -> Res
     post, path = "/v1/cluster/promote", tag = "operators", request_body = Member,
     responses((status = 200, description = "The new voter.", body = Member))
 )]
-pub(super) async fn promote(State(pool): State<Pool>, caller: Caller, JsonBody(body): JsonBody<Member>) -> Result<Json<Member>, ApiError> {
-    Ok(Json(Member { member: run(&pool, &caller, "PROMOTE", Some(body.member)).await? }))
+pub(super) async fn promote(session: Session, JsonBody(body): JsonBody<Member>) -> Reply<Member> {
+    Ok(Json(Member { member: run(&session, "PROMOTE", Some(body.member)).await? }))
 }
 
 /// Remove a member.
@@ -135,8 +130,8 @@ pub(super) async fn promote(State(pool): State<Pool>, caller: Caller, JsonBody(b
     post, path = "/v1/cluster/remove", tag = "operators", request_body = Member,
     responses((status = 200, description = "The removed member.", body = Member))
 )]
-pub(super) async fn remove(State(pool): State<Pool>, caller: Caller, JsonBody(body): JsonBody<Member>) -> Result<Json<Member>, ApiError> {
-    Ok(Json(Member { member: run(&pool, &caller, "REMOVE", Some(body.member)).await? }))
+pub(super) async fn remove(session: Session, JsonBody(body): JsonBody<Member>) -> Reply<Member> {
+    Ok(Json(Member { member: run(&session, "REMOVE", Some(body.member)).await? }))
 }
 
 /// Compare the members' data. Commands pause for one commit.
@@ -144,8 +139,8 @@ pub(super) async fn remove(State(pool): State<Pool>, caller: Caller, JsonBody(bo
     post, path = "/v1/cluster/verify", tag = "operators",
     responses((status = 200, description = "The digests of the `members`, and whether they are `consistent`.", body = Object))
 )]
-pub(super) async fn verify(State(pool): State<Pool>, caller: Caller) -> Result<Json<Value>, ApiError> {
-    parse(run(&pool, &caller, "VERIFY", None).await?.as_bytes())
+pub(super) async fn verify(session: Session) -> Reply<Value> {
+    report(&session, "VERIFY", None).await
 }
 
 /// Restart this node as the only member, after a majority was permanently lost.
@@ -153,8 +148,8 @@ pub(super) async fn verify(State(pool): State<Pool>, caller: Caller) -> Result<J
     post, path = "/v1/cluster/force-recover", tag = "operators", request_body = Recovery,
     responses((status = 200, description = "This node's `id`, the `warnings`, and whether recovery has `started`.", body = Object))
 )]
-pub(super) async fn recover(State(pool): State<Pool>, caller: Caller, JsonBody(body): JsonBody<Recovery>) -> Result<Json<Value>, ApiError> {
-    parse(run(&pool, &caller, "FORCE-RECOVER", body.confirm).await?.as_bytes())
+pub(super) async fn recover(session: Session, JsonBody(body): JsonBody<Recovery>) -> Reply<Value> {
+    report(&session, "FORCE-RECOVER", body.confirm).await
 }
 
 /// Get the groups and the partition map of a sharded cluster.
@@ -162,8 +157,8 @@ pub(super) async fn recover(State(pool): State<Pool>, caller: Caller, JsonBody(b
     get, path = "/v1/cluster/groups", tag = "operators",
     responses((status = 200, description = "The `groups`, the partitions' `owners`, and the number of `remaining` moves.", body = Object))
 )]
-pub(super) async fn groups(State(pool): State<Pool>, caller: Caller) -> Result<Json<Value>, ApiError> {
-    parse(run(&pool, &caller, "GROUPS", None).await?.as_bytes())
+pub(super) async fn groups(session: Session) -> Reply<Value> {
+    report(&session, "GROUPS", None).await
 }
 
 /// Start to rebalance the partitions, or to drain a group.
@@ -171,15 +166,11 @@ pub(super) async fn groups(State(pool): State<Pool>, caller: Caller) -> Result<J
     post, path = "/v1/cluster/rebalance", tag = "operators", request_body = Rebalance,
     responses((status = 200, description = "The planned `moves`, and whether they have `started`.", body = Object))
 )]
-pub(super) async fn rebalance(
-    State(pool): State<Pool>,
-    caller: Caller,
-    JsonBody(body): JsonBody<Rebalance>,
-) -> Result<Json<Value>, ApiError> {
+pub(super) async fn rebalance(session: Session, JsonBody(body): JsonBody<Rebalance>) -> Reply<Value> {
     let subcommand = if body.drain.is_some() { "DRAIN" } else { "REBALANCE" };
     let rate = body.bytes_per_second.into_iter().flat_map(|rate| ["RATE".to_owned(), rate.to_string()]);
     let args: Vec<String> = body.drain.into_iter().chain(body.dry_run.then(|| "DRYRUN".to_owned())).chain(rate).collect();
-    parse(run(&pool, &caller, subcommand, args).await?.as_bytes())
+    report(&session, subcommand, args).await
 }
 
 /// Cancel the partition moves that have not started.
@@ -187,8 +178,8 @@ pub(super) async fn rebalance(
     post, path = "/v1/cluster/cancel", tag = "operators",
     responses((status = 200, description = "The numbers of `cancelled` and still `active` moves.", body = Object))
 )]
-pub(super) async fn cancel(State(pool): State<Pool>, caller: Caller) -> Result<Json<Value>, ApiError> {
-    parse(run(&pool, &caller, "CANCEL", None).await?.as_bytes())
+pub(super) async fn cancel(session: Session) -> Reply<Value> {
+    report(&session, "CANCEL", None).await
 }
 
 /// Raise the feature level after every node was upgraded. Nodes cannot be rolled back afterwards.
@@ -196,20 +187,21 @@ pub(super) async fn cancel(State(pool): State<Pool>, caller: Caller) -> Result<J
     post, path = "/v1/cluster/finalize-upgrade", tag = "operators", request_body = Finalize,
     responses((status = 200, description = "The `level` in use, the `target`, the `members` and any `obstacles`.", body = Object))
 )]
-pub(super) async fn finalize(
-    State(pool): State<Pool>,
-    caller: Caller,
-    JsonBody(body): JsonBody<Finalize>,
-) -> Result<Json<Value>, ApiError> {
-    parse(run(&pool, &caller, "FINALIZE-UPGRADE", body.dry_run.then(|| "DRYRUN".to_owned())).await?.as_bytes())
+pub(super) async fn finalize(session: Session, JsonBody(body): JsonBody<Finalize>) -> Reply<Value> {
+    report(&session, "FINALIZE-UPGRADE", body.dry_run.then(|| "DRYRUN".to_owned())).await
 }
 
-async fn run(pool: &Pool, caller: &Caller, subcommand: &str, args: impl IntoIterator<Item = String>) -> Result<String, ApiError> {
+async fn run(session: &Session, subcommand: &str, args: impl IntoIterator<Item = String>) -> Result<String, ApiError> {
     let args: Vec<String> = ["REPLICASET", subcommand].map(str::to_owned).into_iter().chain(args).collect();
-    let reply = pool.ask_blocking(&caller.renewed(ADMIN_TIMEOUT), &args).await.and_then(answer::text);
+    let reply = session.pool.ask_blocking(&session.caller.renewed(ADMIN_TIMEOUT), &args).await.and_then(answer::text);
     reply.map_err(|error| ApiError::from(error).or(StatusCode::BAD_REQUEST, StatusCode::CONFLICT))
 }
 
-fn parse(json: &[u8]) -> Result<Json<Value>, ApiError> {
+/// Runs a subcommand that replies with JSON.
+async fn report(session: &Session, subcommand: &str, args: impl IntoIterator<Item = String>) -> Reply<Value> {
+    parse(run(session, subcommand, args).await?.as_bytes())
+}
+
+fn parse(json: &[u8]) -> Reply<Value> {
     serde_json::from_slice(json).map(Json).map_err(|_| ApiError::internal())
 }

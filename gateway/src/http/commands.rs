@@ -1,12 +1,9 @@
 //! `/v1/commands`: runs one RESP command as the caller.
 
 use super::datum::Datum;
-use super::error::ApiError;
-use super::input::{JsonBody, Scope};
-use crate::caller::Caller;
-use crate::pool::Pool;
+use super::error::{ApiError, Reply};
+use super::input::{JsonBody, Scope, Session};
 use axum::Json;
-use axum::extract::State;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -45,11 +42,7 @@ pub(super) struct CommandReply {
     post, path = "/v1/commands", tag = "keys", params(Scope), request_body = CommandRequest,
     responses((status = 200, description = "The command succeeded.", body = CommandReply))
 )]
-pub(super) async fn run(
-    State(pool): State<Pool>,
-    caller: Caller,
-    JsonBody(body): JsonBody<CommandRequest>,
-) -> Result<Json<CommandReply>, ApiError> {
+pub(super) async fn run(Session { pool, caller }: Session, JsonBody(body): JsonBody<CommandRequest>) -> Reply<CommandReply> {
     let args = body.command.into_iter().map(Datum::into_bytes).collect::<Result<Vec<_>, _>>()?;
     check(&args)?;
     Ok(Json(CommandReply { reply: to_json(pool.ask_isolated(&caller, &args).await?) }))

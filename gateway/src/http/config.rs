@@ -1,12 +1,9 @@
 //! `/v1/config`: read and change settings at runtime. Secrets are redacted.
 
-use super::error::ApiError;
-use super::input::{JsonBody, QueryParams};
+use super::error::{ApiError, Reply};
+use super::input::{JsonBody, QueryParams, Session};
 use crate::answer;
-use crate::caller::Caller;
-use crate::pool::Pool;
 use axum::Json;
-use axum::extract::State;
 use axum::http::StatusCode;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -31,12 +28,8 @@ fn every() -> String {
     get, path = "/v1/config", tag = "operators", params(Wanted),
     responses((status = 200, description = "Names and values, as in `CONFIG GET`.", body = BTreeMap<String, String>))
 )]
-pub(super) async fn read(
-    State(pool): State<Pool>,
-    caller: Caller,
-    QueryParams(wanted): QueryParams<Wanted>,
-) -> Result<Json<BTreeMap<String, String>>, ApiError> {
-    let pairs = answer::pairs(pool.ask(&caller, &["CONFIG", "GET", &wanted.name]).await?)?;
+pub(super) async fn read(session: Session, QueryParams(wanted): QueryParams<Wanted>) -> Reply<BTreeMap<String, String>> {
+    let pairs = answer::pairs(session.ask(&["CONFIG", "GET", &wanted.name]).await?)?;
     Ok(Json(pairs.into_iter().map(|(name, value)| Ok((name, answer::text(value)?))).collect::<Result<_, ApiError>>()?))
 }
 
@@ -45,15 +38,11 @@ pub(super) async fn read(
     patch, path = "/v1/config", tag = "operators", request_body = BTreeMap<String, String>,
     responses((status = 204, description = "The settings were applied on every core."))
 )]
-pub(super) async fn change(
-    State(pool): State<Pool>,
-    caller: Caller,
-    JsonBody(changes): JsonBody<BTreeMap<String, String>>,
-) -> Result<StatusCode, ApiError> {
+pub(super) async fn change(session: Session, JsonBody(changes): JsonBody<BTreeMap<String, String>>) -> Result<StatusCode, ApiError> {
     if changes.is_empty() {
         return Ok(StatusCode::NO_CONTENT);
     }
     let words = ["CONFIG", "SET"].into_iter().chain(changes.iter().flat_map(|(name, value)| [name.as_str(), value]));
-    pool.ask(&caller, &words.collect::<Vec<&str>>()).await?;
+    session.ask(&words.collect::<Vec<&str>>()).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -8,7 +8,7 @@ mod watch;
 
 use super::datum::Datum;
 use super::error::ApiError;
-use super::input::query_bytes;
+use super::input::{check_limit, query_bytes};
 use crate::caller::Caller;
 use crate::pool::Pool;
 use crate::store::{KeyRange, Store, Stores, pb};
@@ -170,10 +170,7 @@ fn signed(name: &str, number: Option<u64>) -> Result<i64, ApiError> {
 }
 
 fn page_size(limit: Option<u64>) -> Result<i64, ApiError> {
-    match limit.unwrap_or(100) {
-        limit @ 1..=10_000 => Ok(limit as i64),
-        _ => Err(ApiError::malformed("limit: expected a number from 1 to 10000")),
-    }
+    check_limit(limit.unwrap_or(100) as usize, 10_000).map(|limit| limit as i64)
 }
 
 /// A cursor holds the revision of a listing and its next key, so that all pages are from one snapshot.
@@ -187,7 +184,7 @@ fn resume(range: KeyRange, revision: i64, cursor: Option<String>) -> Result<pb::
     if let Some(cursor) = cursor {
         let bytes = BASE64_URL_SAFE_NO_PAD.decode(cursor).unwrap_or_default();
         let position = bytes.split_first_chunk().filter(|(_, key)| range.contains(key));
-        let (revision, key) = position.ok_or_else(|| ApiError::malformed("cursor: expected a value returned with a previous page"))?;
+        let (revision, key) = position.ok_or_else(ApiError::bad_cursor)?;
         (request.revision, request.key) = (i64::from_be_bytes(*revision), Bytes::copy_from_slice(key));
     }
     Ok(request)

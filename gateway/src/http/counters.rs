@@ -1,12 +1,9 @@
 //! `/v1/counters`: atomic counters.
 
-use super::error::ApiError;
-use super::input::{Name, QueryParams, Scope};
+use super::error::Reply;
+use super::input::{Name, QueryParams, Scope, Session};
 use crate::answer;
-use crate::caller::Caller;
-use crate::pool::Pool;
 use axum::Json;
-use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -37,12 +34,7 @@ pub(super) struct Count {
     params(("key" = String, Path, description = "The key."), Step, Scope),
     responses((status = 200, description = "The new value.", body = Count))
 )]
-pub(super) async fn add(
-    State(pool): State<Pool>,
-    caller: Caller,
-    Name(key): Name,
-    QueryParams(step): QueryParams<Step>,
-) -> Result<Json<Count>, ApiError> {
-    let sum = pool.ask(&caller, &[&b"INCRBY"[..], &key, step.by.to_string().as_bytes()]).await?;
+pub(super) async fn add(session: Session, Name(key): Name, QueryParams(step): QueryParams<Step>) -> Reply<Count> {
+    let sum = session.ask(&[&b"INCRBY"[..], &key, step.by.to_string().as_bytes()]).await?;
     Ok(Json(Count { value: answer::integer(sum)? }))
 }

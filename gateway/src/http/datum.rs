@@ -1,12 +1,16 @@
 //! JSON representation of binary keys and values.
 
 use super::error::ApiError;
+use crate::answer;
+use crate::pool::PoolError;
+use crate::store::FromReply;
 use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
+use shards::wire::Value;
 use utoipa::ToSchema;
 
 /// Base64 with optional padding.
@@ -71,6 +75,12 @@ impl Datum {
 impl From<Vec<u8>> for Datum {
     fn from(bytes: Vec<u8>) -> Datum {
         String::from_utf8(bytes).map_or_else(|error| Datum::Bytes { base64: LENIENT.encode(error.as_bytes()) }, Datum::Text)
+    }
+}
+
+impl FromReply for Datum {
+    fn from_reply(reply: Value) -> Result<Datum, PoolError> {
+        answer::bytes(reply)?.map(Datum::from).ok_or(PoolError::Odd)
     }
 }
 

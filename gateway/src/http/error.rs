@@ -11,6 +11,9 @@ use utoipa::ToSchema;
 /// Media type of an error response.
 pub(super) const PROBLEM: &str = "application/problem+json";
 
+/// The result of a handler that responds with JSON.
+pub(super) type Reply<T> = Result<Json<T>, ApiError>;
+
 /// An error response.
 #[derive(Debug)]
 pub struct ApiError {
@@ -39,6 +42,10 @@ impl ApiError {
 
     pub(super) fn malformed(detail: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::BAD_REQUEST, "malformed", detail)
+    }
+
+    pub(super) fn bad_cursor() -> ApiError {
+        ApiError::malformed("cursor: expected a value returned with a previous page")
     }
 
     pub(super) fn not_found(what: &str) -> ApiError {

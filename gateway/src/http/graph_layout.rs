@@ -1,12 +1,9 @@
 //! `/v1/graph-layouts`: left-to-right layout of a small directed graph. The response is geometry, never markup.
 
-use super::error::ApiError;
-use super::input::JsonBody;
-use crate::caller::Caller;
-use crate::pool::Pool;
+use super::error::{ApiError, Reply};
+use super::input::{JsonBody, Session};
 use crate::tenants::Resource;
 use axum::Json;
-use axum::extract::State;
 use layout::core::base::Orientation;
 use layout::core::format::{ClipHandle, RenderBackend};
 use layout::core::geometry::Point;
@@ -75,11 +72,7 @@ struct LayoutLabel {
     post, path = "/v1/graph-layouts", tag = "operators", request_body = LayoutRequest,
     responses((status = 200, description = "The geometry.", body = Layout))
 )]
-pub(super) async fn compute(
-    State(pool): State<Pool>,
-    caller: Caller,
-    JsonBody(graph): JsonBody<LayoutRequest>,
-) -> Result<Json<Layout>, ApiError> {
+pub(super) async fn compute(Session { pool, caller }: Session, JsonBody(graph): JsonBody<LayoutRequest>) -> Reply<Layout> {
     if let Some(error) = pool.ask(&caller, &["PING"]).await.err().filter(|error| error.code() != "NOPERM") {
         return Err(error.into());
     }

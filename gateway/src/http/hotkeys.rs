@@ -1,13 +1,12 @@
 //! `/v1/hotkeys` and `/v1/bigkeys`: the most accessed and the largest keys.
 
 use super::datum::Datum;
-use super::error::ApiError;
-use super::input::QueryParams;
+use super::error::{ApiError, Reply};
+use super::input::{QueryParams, Session, check_limit};
 use crate::answer;
-use crate::caller::Caller;
-use crate::pool::{Pool, PoolError};
+use crate::pool::PoolError;
+use crate::store::FromReply;
 use axum::Json;
-use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use shards::wire::Value;
 use utoipa::{IntoParams, ToSchema};
@@ -55,20 +54,16 @@ fn keys_default() -> usize {
     get, path = "/v1/hotkeys", tag = "operators", params(Wanted),
     responses((status = 200, description = "Keys by descending access rate.", body = Vec<HotKey>))
 )]
-pub(super) async fn hot(
-    State(pool): State<Pool>,
-    caller: Caller,
-    QueryParams(wanted): QueryParams<Wanted>,
-) -> Result<Json<Vec<HotKey>>, ApiError> {
+pub(super) async fn hot(session: Session, QueryParams(wanted): QueryParams<Wanted>) -> Reply<Vec<HotKey>> {
     let read = |[key, db, reads, writes]: [Value; 4]| {
         Ok(HotKey {
-            key: datum(key)?,
+            key: Datum::from_reply(key)?,
             namespace: answer::integer(db)?,
             reads_per_second: answer::integer(reads)?,
             writes_per_second: answer::integer(writes)?,
         })
     };
-    Ok(Json(list(&pool, &caller, "HOTKEYS", &wanted, read).await?))
+    Ok(Json(list(&session, "HOTKEYS", &wanted, read).await?))
 }
 
 /// List the largest keys.
@@ -76,33 +71,23 @@ pub(super) async fn hot(
     get, path = "/v1/bigkeys", tag = "operators", params(Wanted),
     responses((status = 200, description = "Keys by descending memory usage.", body = Vec<BigKey>))
 )]
-pub(super) async fn big(
-    State(pool): State<Pool>,
-    caller: Caller,
-    QueryParams(wanted): QueryParams<Wanted>,
-) -> Result<Json<Vec<BigKey>>, ApiError> {
+pub(super) async fn big(session: Session, QueryParams(wanted): QueryParams<Wanted>) -> Reply<Vec<BigKey>> {
     let read = |[key, db, kind, bytes]: [Value; 4]| {
-        Ok(BigKey { key: datum(key)?, namespace: answer::integer(db)?, kind: answer::text(kind)?, bytes: answer::integer(bytes)? })
+        let key = Datum::from_reply(key)?;
+        Ok(BigKey { key, namespace: answer::integer(db)?, kind: answer::text(kind)?, bytes: answer::integer(bytes)? })
     };
-    Ok(Json(list(&pool, &caller, "BIGKEYS", &wanted, read).await?))
+    Ok(Json(list(&session, "BIGKEYS", &wanted, read).await?))
 }
 
 async fn list<T>(
-    pool: &Pool,
-    caller: &Caller,
+    session: &Session,
     command: &str,
     wanted: &Wanted,
     read: impl Fn([Value; 4]) -> Result<T, PoolError>,
 ) -> Result<Vec<T>, ApiError> {
-    if !(1..=KEYS_MAX).contains(&wanted.limit) {
-        return Err(ApiError::malformed(format!("limit: expected a number from 1 to {KEYS_MAX}")));
-    }
-    let found = answer::parts(pool.ask_blocking(caller, &[command, "COUNT", &wanted.limit.to_string()]).await?)?;
+    check_limit(wanted.limit, KEYS_MAX)?;
+    let found = answer::parts(session.ask_blocking(&[command, "COUNT", &wanted.limit.to_string()]).await?)?;
     let values = |told| answer::pairs(told).map(|pairs| pairs.into_iter().map(|(_, value)| value).collect::<Vec<_>>());
     let each = found.into_iter().map(|told| read(values(told)?.try_into().map_err(|_| PoolError::Odd)?));
     Ok(each.collect::<Result<_, PoolError>>()?)
-}
-
-fn datum(value: Value) -> Result<Datum, PoolError> {
-    Ok(Datum::from(answer::bytes(value)?.ok_or(PoolError::Odd)?))
 }

@@ -2,7 +2,7 @@
 
 use super::error::ApiError;
 use crate::caller::{Caller, Proof, TlsInfo};
-use crate::pool::TIMEOUT;
+use crate::pool::{Pool, PoolError, TIMEOUT};
 use crate::traces::parent_of;
 use axum::body::Bytes;
 use axum::extract::{ConnectInfo, FromRequest, FromRequestParts, Path, Query, Request};
@@ -12,6 +12,7 @@ use axum::http::request::Parts;
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use shards::wire::Value;
 use std::net::SocketAddr;
 use tokio::time::Instant;
 use utoipa::IntoParams;
@@ -49,6 +50,37 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
         let trace = parts.headers.get("traceparent").and_then(|value| parent_of(value.to_str().ok()?));
         Ok(Caller { origin, namespace, proof, trace, until: Instant::now() + TIMEOUT })
     }
+}
+
+/// Runs commands as the request's caller.
+pub(super) struct Session {
+    pub(super) pool: Pool,
+    pub(super) caller: Caller,
+}
+
+impl FromRequestParts<Pool> for Session {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, pool: &Pool) -> Result<Session, ApiError> {
+        Ok(Session { pool: pool.clone(), caller: Caller::from_request_parts(parts, pool).await? })
+    }
+}
+
+impl Session {
+    /// Runs one command. An error reply becomes [`PoolError::Refused`].
+    pub(super) fn ask(&self, args: &[impl AsRef<[u8]>]) -> impl Future<Output = Result<Value, PoolError>> {
+        self.pool.ask(&self.caller, args)
+    }
+
+    /// Like [`Session::ask`], on a dedicated connection.
+    pub(super) fn ask_blocking(&self, args: &[impl AsRef<[u8]>]) -> impl Future<Output = Result<Value, PoolError>> {
+        self.pool.ask_blocking(&self.caller, args)
+    }
+}
+
+/// Checks that the page size `limit` is from 1 to `max`.
+pub(super) fn check_limit(limit: usize, max: usize) -> Result<usize, ApiError> {
+    if (1..=max).contains(&limit) { Ok(limit) } else { Err(ApiError::malformed(format!("limit: expected a number from 1 to {max}"))) }
 }
 
 /// Extracts the query string.

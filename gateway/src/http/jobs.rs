@@ -4,15 +4,13 @@ mod replies;
 mod requests;
 
 use super::datum::Datum;
-use super::error::ApiError;
-use super::input::{JsonBody, QueryParams, Scope, Segments};
-use crate::caller::Caller;
+use super::error::{ApiError, Reply};
+use super::input::{JsonBody, QueryParams, Scope, Segments, Session};
 use crate::pool::{Pool, TIMEOUT};
 use crate::store::{Command, FromReply};
 use axum::Json;
-use axum::extract::{DefaultBodyLimit, FromRequestParts};
+use axum::extract::DefaultBodyLimit;
 use axum::http::StatusCode;
-use axum::http::request::Parts;
 use replies::{
     ClaimOutcome, JobId, JobLease, JobPage, JobState, NextRun, PurgedJobs, QueueChange, QueueList, QueueStats, QueuedJob, SchedulePage,
 };
@@ -26,8 +24,6 @@ use utoipa_axum::routes;
 const WAIT_MS_MAX: u64 = 30_000;
 /// Fits the largest payload even if JSON escapes every byte.
 const BODY_BYTES_MAX: usize = 7 * 1024 * 1024;
-
-type Reply<T> = Result<Json<T>, ApiError>;
 
 pub(super) fn routes() -> Vec<UtoipaMethodRouter<Pool>> {
     let large_bodies = DefaultBodyLimit::max(BODY_BYTES_MAX);
@@ -47,20 +43,6 @@ pub(super) fn routes() -> Vec<UtoipaMethodRouter<Pool>> {
     ]
 }
 
-/// Runs commands as the request's caller.
-struct Session {
-    pool: Pool,
-    caller: Caller,
-}
-
-impl FromRequestParts<Pool> for Session {
-    type Rejection = ApiError;
-
-    async fn from_request_parts(parts: &mut Parts, pool: &Pool) -> Result<Session, ApiError> {
-        Ok(Session { pool: pool.clone(), caller: Caller::from_request_parts(parts, pool).await? })
-    }
-}
-
 impl Session {
     async fn run<T: FromReply>(&self, command: Command) -> Reply<T> {
         self.run_waiting(command, None).await
@@ -68,7 +50,7 @@ impl Session {
 
     async fn run_waiting<T: FromReply>(&self, command: Command, wait_ms: Option<u64>) -> Reply<T> {
         let reply = match wait_ms.unwrap_or(0).min(WAIT_MS_MAX) {
-            0 => self.pool.ask(&self.caller, command.args()).await?,
+            0 => self.ask(command.args()).await?,
             wait_ms => {
                 let caller = self.caller.renewed(TIMEOUT + Duration::from_millis(wait_ms));
                 self.pool.ask_blocking(&caller, command.positive("BLOCK", wait_ms as i64).args()).await?

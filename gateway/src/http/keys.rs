@@ -1,14 +1,12 @@
 //! `/v1/keys`: raw values with conditional requests, and listing by prefix.
 
 use super::datum::Datum;
-use super::error::ApiError;
-use super::input::{Body, Name, QueryParams, Scope, query_bytes};
+use super::error::{ApiError, Reply};
+use super::input::{Body, Name, QueryParams, Scope, Session, check_limit, query_bytes};
 use crate::answer;
-use crate::caller::Caller;
-use crate::pool::Pool;
 use crate::scan::{KeyScan, start_of};
 use axum::Json;
-use axum::extract::{RawQuery, State};
+use axum::extract::RawQuery;
 use axum::http::header::{CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -34,8 +32,8 @@ const KEYS_DEFAULT: usize = 100;
         (status = 304, description = "The value has not changed."),
     )
 )]
-pub(super) async fn read(State(pool): State<Pool>, caller: Caller, Name(key): Name, headers: HeaderMap) -> Result<Response, ApiError> {
-    let value = answer::bytes(pool.ask(&caller, &[&b"GET"[..], &key]).await?)?.ok_or_else(|| ApiError::not_found("key"))?;
+pub(super) async fn read(session: Session, Name(key): Name, headers: HeaderMap) -> Result<Response, ApiError> {
+    let value = answer::bytes(session.ask(&[&b"GET"[..], &key]).await?)?.ok_or_else(|| ApiError::not_found("key"))?;
     let tag = tag_of(&value);
     let known = headers.get(IF_NONE_MATCH).and_then(|tags| tags.to_str().ok()).unwrap_or_default();
     if known.split(',').any(|known| matches!(known.trim().trim_start_matches("W/"), known if known == "*" || known == tag)) {
@@ -79,8 +77,7 @@ pub(super) fn seconds(ttl: Option<u64>) -> Result<Option<String>, ApiError> {
     responses((status = 204, description = "The value was stored.", headers(("ETag" = String, description = "Digest of the new value."))))
 )]
 pub(super) async fn write(
-    State(pool): State<Pool>,
-    caller: Caller,
+    session: Session,
     Name(key): Name,
     QueryParams(terms): QueryParams<Terms>,
     headers: HeaderMap,
@@ -99,7 +96,7 @@ pub(super) async fn write(
     if let Some(ttl) = &ttl {
         words.extend([&b"EX"[..], ttl.as_bytes()]);
     }
-    match pool.ask(&caller, &words).await? {
+    match session.ask(&words).await? {
         Value::Status(_) => Ok((StatusCode::NO_CONTENT, [(ETAG, tag_of(&value))])),
         _ => Err(unmet()),
     }
@@ -115,15 +112,15 @@ pub(super) async fn write(
     ),
     responses((status = 204, description = "The key was deleted."))
 )]
-pub(super) async fn remove(State(pool): State<Pool>, caller: Caller, Name(key): Name, headers: HeaderMap) -> Result<StatusCode, ApiError> {
+pub(super) async fn remove(session: Session, Name(key): Name, headers: HeaderMap) -> Result<StatusCode, ApiError> {
     let digest = match condition_of(&headers)? {
         Some(Condition::Is(digest)) => Some(digest),
         None | Some(Condition::Present) => None,
         Some(_) => return Err(ApiError::malformed("If-None-Match is not supported with DELETE")),
     };
     let removed = match &digest {
-        Some(digest) => pool.ask(&caller, &[&b"DELEX"[..], &key, b"IFDEQ", digest.as_bytes()]).await?,
-        None => pool.ask(&caller, &[&b"DEL"[..], &key]).await?,
+        Some(digest) => session.ask(&[&b"DELEX"[..], &key, b"IFDEQ", digest.as_bytes()]).await?,
+        None => session.ask(&[&b"DEL"[..], &key]).await?,
     };
     match answer::integer(removed)? {
         0 if digest.is_some() => Err(unmet()),
@@ -165,18 +162,11 @@ pub(super) struct Page {
     params(("prefix" = Option<String>, Query, description = "Key prefix. By default all keys are listed."), Wanted, Scope),
     responses((status = 200, description = "A page of keys.", body = Page))
 )]
-pub(super) async fn list(
-    State(pool): State<Pool>,
-    caller: Caller,
-    QueryParams(wanted): QueryParams<Wanted>,
-    RawQuery(query): RawQuery,
-) -> Result<Json<Page>, ApiError> {
-    if !(1..=KEYS_MAX).contains(&wanted.limit) {
-        return Err(ApiError::malformed(format!("limit: expected a number from 1 to {KEYS_MAX}")));
-    }
+pub(super) async fn list(session: Session, QueryParams(wanted): QueryParams<Wanted>, RawQuery(query): RawQuery) -> Reply<Page> {
+    check_limit(wanted.limit, KEYS_MAX)?;
     let prefix = query_bytes(query.as_deref().unwrap_or_default(), "prefix").unwrap_or_default();
-    let start = start_of(&wanted.cursor).ok_or_else(|| ApiError::malformed("cursor: expected a value returned with a previous page"))?;
-    let page = pool.walk(&caller, &KeyScan { prefix: &prefix, kind: None, keys_max: wanted.limit }, start).await?;
+    let start = start_of(&wanted.cursor).ok_or_else(ApiError::bad_cursor)?;
+    let page = session.pool.walk(&session.caller, &KeyScan { prefix: &prefix, kind: None, keys_max: wanted.limit }, start).await?;
     Ok(Json(Page { keys: page.keys.into_iter().map(Datum::from).collect(), cursor: page.next }))
 }
 

@@ -1,12 +1,11 @@
 //! REST routes of state machines. Each returns the JSON reply of its `SM.*` command unchanged.
 
 use super::error::ApiError;
-use super::input::{JsonBody, QueryParams, Scope, Segments};
+use super::input::{JsonBody, QueryParams, Scope, Segments, Session};
 use crate::answer;
-use crate::caller::Caller;
 use crate::machines::{self, Dialect, MachineOperation, Params};
 use crate::pool::{Pool, TIMEOUT};
-use axum::extract::{DefaultBodyLimit, State};
+use axum::extract::DefaultBodyLimit;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
@@ -45,12 +44,12 @@ fn params_of(input: &impl Serialize) -> Result<Params, ApiError> {
     serde_json::to_string(input).and_then(|text| serde_json::from_str(&text)).map_err(|_| ApiError::internal())
 }
 
-fn respond(json: String) -> Response {
-    ([(CONTENT_TYPE, "application/json")], json).into_response()
+fn respond(json: shards::wire::Value) -> Reply {
+    Ok(([(CONTENT_TYPE, "application/json")], answer::text(json)?).into_response())
 }
 
-async fn run(pool: &Pool, caller: &Caller, op: &str, params: Params) -> Reply {
-    Ok(respond(machines::call(pool, caller, &machines::command(op, params, Dialect::Rest)?).await?))
+async fn run(session: &Session, op: &str, params: Params) -> Reply {
+    respond(session.ask(&machines::command(op, params, Dialect::Rest)?).await?)
 }
 
 #[derive(Deserialize, Serialize, IntoParams)]
@@ -66,8 +65,8 @@ struct MachinePage {
     params(MachinePage, Scope),
     responses((status = 200, description = "`items` with `machine`, `versions` and `instances`; `has_more`.", body = Object))
 )]
-async fn list(State(pool): State<Pool>, caller: Caller, QueryParams(input): QueryParams<MachinePage>) -> Reply {
-    run(&pool, &caller, "LIST_MACHINES", params_of(&input)?).await
+async fn list(session: Session, QueryParams(input): QueryParams<MachinePage>) -> Reply {
+    run(&session, "LIST_MACHINES", params_of(&input)?).await
 }
 
 #[derive(Deserialize, Serialize, IntoParams)]
@@ -84,13 +83,8 @@ struct Version {
     params(("machine" = String, Path, description = "The machine's name."), Version, Scope),
     responses((status = 200, description = "`machine`, `version`, `definition` and `checksum`.", body = Object))
 )]
-async fn describe(
-    State(pool): State<Pool>,
-    caller: Caller,
-    Segments(machine): Segments<String>,
-    QueryParams(input): QueryParams<Version>,
-) -> Reply {
-    run(&pool, &caller, "GET_MACHINE", params_of(&input)?.with("machine", machine)).await
+async fn describe(session: Session, Segments(machine): Segments<String>, QueryParams(input): QueryParams<Version>) -> Reply {
+    run(&session, "GET_MACHINE", params_of(&input)?.with("machine", machine)).await
 }
 
 /// A machine definition.
@@ -113,12 +107,11 @@ struct MachineSource {
     responses((status = 200, description = "`created`, `stored_checksum` and any `warnings`.", body = Object))
 )]
 async fn define(
-    State(pool): State<Pool>,
-    caller: Caller,
+    session: Session,
     Segments((machine, version)): Segments<(String, u32)>,
     JsonBody(input): JsonBody<MachineSource>,
 ) -> Reply {
-    run(&pool, &caller, "PUT_MACHINE", params_of(&input)?.with("machine", machine).with("version", version)).await
+    run(&session, "PUT_MACHINE", params_of(&input)?.with("machine", machine).with("version", version)).await
 }
 
 /// Check a definition without storing it.
@@ -127,8 +120,8 @@ async fn define(
     params(Scope),
     responses((status = 200, description = "`valid`, and `problems` with their positions.", body = Object))
 )]
-async fn validate(State(pool): State<Pool>, caller: Caller, JsonBody(input): JsonBody<MachineSource>) -> Reply {
-    run(&pool, &caller, "VALIDATE_MACHINE", params_of(&input)?).await
+async fn validate(session: Session, JsonBody(input): JsonBody<MachineSource>) -> Reply {
+    run(&session, "VALIDATE_MACHINE", params_of(&input)?).await
 }
 
 /// Count a machine's instances by state.
@@ -137,8 +130,8 @@ async fn validate(State(pool): State<Pool>, caller: Caller, JsonBody(input): Jso
     params(("machine" = String, Path, description = "The machine's name."), Scope),
     responses((status = 200, description = "`total` and `states`.", body = Object))
 )]
-async fn count(State(pool): State<Pool>, caller: Caller, Segments(machine): Segments<String>) -> Reply {
-    run(&pool, &caller, "COUNT_INSTANCES", Params::default().with("machine", machine)).await
+async fn count(session: Session, Segments(machine): Segments<String>) -> Reply {
+    run(&session, "COUNT_INSTANCES", Params::default().with("machine", machine)).await
 }
 
 #[derive(Deserialize, Serialize, IntoParams)]
@@ -157,13 +150,8 @@ struct Drawing {
     params(("machine" = String, Path, description = "The machine's name."), Drawing, Scope),
     responses((status = 200, description = "`graph`, the diagram's source.", body = Object))
 )]
-async fn draw(
-    State(pool): State<Pool>,
-    caller: Caller,
-    Segments(machine): Segments<String>,
-    QueryParams(input): QueryParams<Drawing>,
-) -> Reply {
-    run(&pool, &caller, "GRAPH_MACHINE", params_of(&input)?.with("machine", machine)).await
+async fn draw(session: Session, Segments(machine): Segments<String>, QueryParams(input): QueryParams<Drawing>) -> Reply {
+    run(&session, "GRAPH_MACHINE", params_of(&input)?.with("machine", machine)).await
 }
 
 #[derive(Deserialize, Serialize, IntoParams)]
@@ -189,8 +177,8 @@ struct InstancePage {
     params(InstancePage, Scope),
     responses((status = 200, description = "`instances`, `total` and `has_more`.", body = Object))
 )]
-async fn find(State(pool): State<Pool>, caller: Caller, QueryParams(input): QueryParams<InstancePage>) -> Reply {
-    run(&pool, &caller, "LIST_INSTANCES", params_of(&input)?).await
+async fn find(session: Session, QueryParams(input): QueryParams<InstancePage>) -> Reply {
+    run(&session, "LIST_INSTANCES", params_of(&input)?).await
 }
 
 /// An instance to create.
@@ -217,8 +205,8 @@ struct NewInstance {
     params(Scope),
     responses((status = 200, description = "`instance_id`, `state` and `wal_offset`.", body = Object))
 )]
-async fn create(State(pool): State<Pool>, caller: Caller, JsonBody(input): JsonBody<NewInstance>) -> Reply {
-    run(&pool, &caller, "CREATE_INSTANCE", params_of(&input)?).await
+async fn create(session: Session, JsonBody(input): JsonBody<NewInstance>) -> Reply {
+    run(&session, "CREATE_INSTANCE", params_of(&input)?).await
 }
 
 #[derive(Deserialize, Serialize, IntoParams)]
@@ -238,13 +226,8 @@ struct PointInTime {
     params(("id" = String, Path, description = "The instance ID."), PointInTime, Scope),
     responses((status = 200, description = "`machine`, `version`, `state`, `ctx`, `last_wal_offset` and times.", body = Object))
 )]
-async fn read(
-    State(pool): State<Pool>,
-    caller: Caller,
-    Segments(id): Segments<String>,
-    QueryParams(input): QueryParams<PointInTime>,
-) -> Reply {
-    run(&pool, &caller, "GET_INSTANCE", params_of(&input)?.with("instance_id", id)).await
+async fn read(session: Session, Segments(id): Segments<String>, QueryParams(input): QueryParams<PointInTime>) -> Reply {
+    run(&session, "GET_INSTANCE", params_of(&input)?.with("instance_id", id)).await
 }
 
 #[derive(Deserialize, Serialize, IntoParams)]
@@ -265,13 +248,8 @@ struct Deletion {
     params(("id" = String, Path, description = "The instance ID."), Deletion, Scope),
     responses((status = 200, description = "`instance_id`, `deleted` and `wal_offset`.", body = Object))
 )]
-async fn remove(
-    State(pool): State<Pool>,
-    caller: Caller,
-    Segments(id): Segments<String>,
-    QueryParams(input): QueryParams<Deletion>,
-) -> Reply {
-    run(&pool, &caller, "DELETE_INSTANCE", params_of(&input)?.with("instance_id", id)).await
+async fn remove(session: Session, Segments(id): Segments<String>, QueryParams(input): QueryParams<Deletion>) -> Reply {
+    run(&session, "DELETE_INSTANCE", params_of(&input)?.with("instance_id", id)).await
 }
 
 /// An event to apply.
@@ -300,13 +278,8 @@ struct InstanceEvent {
     params(("id" = String, Path, description = "The instance ID."), Scope),
     responses((status = 200, description = "`from_state`, `to_state`, `ctx` and `wal_offset`.", body = Object))
 )]
-async fn apply(
-    State(pool): State<Pool>,
-    caller: Caller,
-    Segments(id): Segments<String>,
-    JsonBody(input): JsonBody<InstanceEvent>,
-) -> Reply {
-    run(&pool, &caller, "APPLY_EVENT", params_of(&input)?.with("instance_id", id)).await
+async fn apply(session: Session, Segments(id): Segments<String>, JsonBody(input): JsonBody<InstanceEvent>) -> Reply {
+    run(&session, "APPLY_EVENT", params_of(&input)?.with("instance_id", id)).await
 }
 
 /// The target of a migration.
@@ -336,13 +309,8 @@ struct InstanceMigration {
     params(("id" = String, Path, description = "The instance ID."), Scope),
     responses((status = 200, description = "`from_version`, `version`, `state` and `wal_offset`.", body = Object))
 )]
-async fn migrate(
-    State(pool): State<Pool>,
-    caller: Caller,
-    Segments(id): Segments<String>,
-    JsonBody(input): JsonBody<InstanceMigration>,
-) -> Reply {
-    run(&pool, &caller, "MIGRATE_INSTANCE", params_of(&input)?.with("instance_id", id)).await
+async fn migrate(session: Session, Segments(id): Segments<String>, JsonBody(input): JsonBody<InstanceMigration>) -> Reply {
+    run(&session, "MIGRATE_INSTANCE", params_of(&input)?.with("instance_id", id)).await
 }
 
 #[derive(Deserialize, Serialize, IntoParams)]
@@ -362,13 +330,8 @@ struct RecordPage {
     params(("id" = String, Path, description = "The instance ID."), RecordPage, Scope),
     responses((status = 200, description = "`records`, `next_offset` and `has_more`.", body = Object))
 )]
-async fn history(
-    State(pool): State<Pool>,
-    caller: Caller,
-    Segments(id): Segments<String>,
-    QueryParams(input): QueryParams<RecordPage>,
-) -> Reply {
-    run(&pool, &caller, "INSTANCE_HISTORY", params_of(&input)?.with("instance_id", id)).await
+async fn history(session: Session, Segments(id): Segments<String>, QueryParams(input): QueryParams<RecordPage>) -> Reply {
+    run(&session, "INSTANCE_HISTORY", params_of(&input)?.with("instance_id", id)).await
 }
 
 /// List the changes to all machines and instances.
@@ -377,8 +340,8 @@ async fn history(
     params(RecordPage, Scope),
     responses((status = 200, description = "`records`, `next_offset` and `has_more`.", body = Object))
 )]
-async fn log(State(pool): State<Pool>, caller: Caller, QueryParams(input): QueryParams<RecordPage>) -> Reply {
-    run(&pool, &caller, "WAL_READ", params_of(&input)?).await
+async fn log(session: Session, QueryParams(input): QueryParams<RecordPage>) -> Reply {
+    run(&session, "WAL_READ", params_of(&input)?).await
 }
 
 #[derive(Deserialize, Serialize, IntoParams)]
@@ -410,18 +373,18 @@ struct EventPage {
     params(EventPage, Scope),
     responses((status = 200, description = "`events` and `next_offset`.", body = Object))
 )]
-async fn poll(State(pool): State<Pool>, caller: Caller, QueryParams(mut input): QueryParams<EventPage>) -> Reply {
+async fn poll(session: Session, QueryParams(mut input): QueryParams<EventPage>) -> Reply {
     // These are not operation parameters, but `skip_serializing` would also hide them from the OpenAPI description.
     let (machine, event) = (input.machine.take(), input.event.take());
     let wait_ms = input.wait_ms.take().unwrap_or(0).min(WAIT_MS_MAX);
     let params = params_of(&input)?.with("machines", machine.as_slice()).with("events", event.as_slice());
     if wait_ms == 0 {
-        return run(&pool, &caller, "READ_EVENTS", params).await;
+        return run(&session, "READ_EVENTS", params).await;
     }
     let mut command = machines::command("READ_EVENTS", params, Dialect::Rest)?;
     command.extend(["BLOCK".to_owned(), wait_ms.to_string()]);
-    let caller = caller.renewed(TIMEOUT + Duration::from_millis(wait_ms));
-    Ok(respond(answer::text(pool.ask_blocking(&caller, &command).await?)?))
+    let caller = session.caller.renewed(TIMEOUT + Duration::from_millis(wait_ms));
+    respond(session.pool.ask_blocking(&caller, &command).await?)
 }
 
 /// An atomic batch.
@@ -438,8 +401,8 @@ struct MachineBatch {
     params(Scope),
     responses((status = 200, description = "`results`, one for each operation.", body = Object))
 )]
-async fn batch(State(pool): State<Pool>, caller: Caller, JsonBody(input): JsonBody<MachineBatch>) -> Reply {
-    Ok(respond(machines::call(&pool, &caller, &machines::atomic_batch(input.ops, Dialect::Rest)?).await?))
+async fn batch(session: Session, JsonBody(input): JsonBody<MachineBatch>) -> Reply {
+    respond(session.ask(&machines::atomic_batch(input.ops, Dialect::Rest)?).await?)
 }
 
 /// Get the size and settings of the state machine store.
@@ -448,6 +411,6 @@ async fn batch(State(pool): State<Pool>, caller: Caller, JsonBody(input): JsonBo
     params(Scope),
     responses((status = 200, description = "Counts, offsets, `bytes` and `config`.", body = Object))
 )]
-async fn status(State(pool): State<Pool>, caller: Caller) -> Reply {
-    Ok(respond(machines::call(&pool, &caller, &["SM.STATUS"]).await?))
+async fn status(session: Session) -> Reply {
+    respond(session.ask(&["SM.STATUS"]).await?)
 }

@@ -1,12 +1,9 @@
 //! `/v1/timeseries`, `/v1/doctor` and `/v1/settings`: this node's recent metrics, diagnostic findings and annotated configuration.
 
-use super::error::ApiError;
-use super::input::QueryParams;
+use super::error::{ApiError, Reply};
+use super::input::{QueryParams, Session};
 use crate::answer::{self, Fields};
-use crate::caller::Caller;
 use crate::config::{SettingInfo, Setup};
-use crate::pool::Pool;
-use axum::extract::State;
 use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
 use shards::wire::Value;
@@ -57,16 +54,12 @@ pub(super) struct TimeSeries {
     get, path = "/v1/timeseries", tag = "operators", params(Since),
     responses((status = 200, description = "Up to 720 samples.", body = TimeSeries))
 )]
-pub(super) async fn read(
-    State(pool): State<Pool>,
-    caller: Caller,
-    QueryParams(since): QueryParams<Since>,
-) -> Result<Json<TimeSeries>, ApiError> {
-    let info = answer::text(pool.ask(&caller, &["INFO", "memory"]).await?)?;
+pub(super) async fn read(session: Session, QueryParams(since): QueryParams<Since>) -> Reply<TimeSeries> {
+    let info = answer::text(session.ask(&["INFO", "memory"]).await?)?;
     let mut samples: Vec<MetricsSample> = Vec::new();
     loop {
         let after_ms = samples.last().map(|last| last.time_ms).or(since.after_ms).unwrap_or(0).to_string();
-        let page = answer::text(pool.ask_as_gateway(&["GATEWAY", "METRICS", "HISTORY", &after_ms]).await?)?;
+        let page = answer::text(session.pool.ask_as_gateway(&["GATEWAY", "METRICS", "HISTORY", &after_ms]).await?)?;
         let page: Vec<MetricsSample> = serde_json::from_str(&page).map_err(|_| ApiError::internal())?;
         if page.is_empty() {
             return Ok(Json(TimeSeries { samples, memory_full_in_s: Fields::of_info(&info).text("memory_full_in_s").parse().ok() }));
@@ -90,28 +83,20 @@ pub(super) struct DoctorFinding {
 
 /// Run the checks of `corewheel doctor`. Requires permission to run `INFO` and `CONFIG GET`.
 #[utoipa::path(get, path = "/v1/doctor", tag = "operators", responses((status = 200, description = "The findings, worst first.", body = Vec<DoctorFinding>)))]
-pub(super) async fn run(
-    State(pool): State<Pool>,
-    Extension(setup): Extension<Arc<Setup>>,
-    caller: Caller,
-) -> Result<Json<Vec<DoctorFinding>>, ApiError> {
+pub(super) async fn run(session: Session, Extension(setup): Extension<Arc<Setup>>) -> Reply<Vec<DoctorFinding>> {
     let diagnose = setup.diagnose.ok_or_else(|| ApiError::not_found("route"))?;
-    let info = pool.ask(&caller, &["INFO", "everything"]).await?;
-    let config = pool.ask(&caller, &["CONFIG", "GET", "*"]).await?;
-    let users = pool.ask(&caller.renewed(USERS_TIMEOUT), &["ACL", "LIST"]).await.unwrap_or(Value::Null);
+    let info = session.ask(&["INFO", "everything"]).await?;
+    let config = session.ask(&["CONFIG", "GET", "*"]).await?;
+    let users = session.pool.ask(&session.caller.renewed(USERS_TIMEOUT), &["ACL", "LIST"]).await.unwrap_or(Value::Null);
     let findings = tokio::task::spawn_blocking(move || diagnose(&info, &config, &users)).await.map_err(|_| ApiError::internal())?;
     serde_json::from_value(findings).map(Json).map_err(|_| ApiError::internal())
 }
 
 /// List settings with their descriptions and sources. Secrets are redacted.
 #[utoipa::path(get, path = "/v1/settings", tag = "operators", responses((status = 200, description = "The settings, by name.", body = Vec<SettingInfo>)))]
-pub(super) async fn list(
-    State(pool): State<Pool>,
-    Extension(setup): Extension<Arc<Setup>>,
-    caller: Caller,
-) -> Result<Json<Vec<SettingInfo>>, ApiError> {
+pub(super) async fn list(session: Session, Extension(setup): Extension<Arc<Setup>>) -> Reply<Vec<SettingInfo>> {
     let mut settings = setup.settings.clone();
-    for (name, value) in answer::pairs(pool.ask(&caller, &["CONFIG", "GET", "*"]).await?)? {
+    for (name, value) in answer::pairs(session.ask(&["CONFIG", "GET", "*"]).await?)? {
         let value = answer::text(value)?;
         if let Some(setting) = settings.iter_mut().find(|setting| setting.name == name && setting.value != value) {
             (setting.value, setting.source) = (value, "runtime".to_owned());

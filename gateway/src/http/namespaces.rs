@@ -1,12 +1,9 @@
 //! `/v1/namespaces`: named databases with quotas and retention rules. `/v1/erasures`: deletion by key prefix.
 
-use super::error::ApiError;
-use super::input::{JsonBody, Name};
+use super::error::{ApiError, Reply};
+use super::input::{JsonBody, Name, Session};
 use crate::answer;
-use crate::caller::Caller;
-use crate::pool::Pool;
 use axum::Json;
-use axum::extract::State;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use shards::wire::Value;
@@ -66,8 +63,8 @@ impl Namespace {
 
 /// List namespaces that have a name, limits or keys.
 #[utoipa::path(get, path = "/v1/namespaces", tag = "operators", responses((status = 200, description = "Namespaces in numeric order.", body = Vec<Namespace>)))]
-pub(super) async fn list(State(pool): State<Pool>, caller: Caller) -> Result<Json<Vec<Namespace>>, ApiError> {
-    let told = answer::parts(pool.ask(&caller, &["NAMESPACE", "LIST"]).await?)?;
+pub(super) async fn list(session: Session) -> Reply<Vec<Namespace>> {
+    let told = answer::parts(session.ask(&["NAMESPACE", "LIST"]).await?)?;
     Ok(Json(told.into_iter().map(Namespace::of).collect::<Result<_, _>>()?))
 }
 
@@ -89,17 +86,13 @@ pub(super) struct Wanted {
     post, path = "/v1/namespaces", tag = "operators", request_body = Wanted,
     responses((status = 201, description = "The namespace was created.", body = Namespace))
 )]
-pub(super) async fn create(
-    State(pool): State<Pool>,
-    caller: Caller,
-    JsonBody(wanted): JsonBody<Wanted>,
-) -> Result<(StatusCode, Json<Namespace>), ApiError> {
+pub(super) async fn create(session: Session, JsonBody(wanted): JsonBody<Wanted>) -> Result<(StatusCode, Json<Namespace>), ApiError> {
     let number = wanted.namespace.map(|number| number.to_string());
     let place = number.iter().flat_map(|number| ["DB", number]);
     let settings = wanted.settings.iter().flat_map(|(name, value)| [name.as_str(), value]);
     let words: Vec<&str> = ["NAMESPACE", "CREATE", &wanted.name].into_iter().chain(place).chain(settings).collect();
-    let number = answer::integer(pool.ask(&caller, &words).await?)?.to_string();
-    let made = Namespace::of(pool.ask(&caller, &["NAMESPACE", "INFO", &number]).await?)?;
+    let number = answer::integer(session.ask(&words).await?)?.to_string();
+    let made = Namespace::of(session.ask(&["NAMESPACE", "INFO", &number]).await?)?;
     Ok((StatusCode::CREATED, Json(made)))
 }
 
@@ -108,8 +101,8 @@ pub(super) async fn create(
     get, path = "/v1/namespaces/{*namespace}", tag = "operators", params(("namespace" = String, Path)),
     responses((status = 200, description = "The namespace.", body = Namespace))
 )]
-pub(super) async fn read(State(pool): State<Pool>, caller: Caller, Name(name): Name) -> Result<Json<Namespace>, ApiError> {
-    let told = pool.ask(&caller, &[&b"NAMESPACE"[..], b"INFO", &name]).await.map_err(missing)?;
+pub(super) async fn read(session: Session, Name(name): Name) -> Reply<Namespace> {
+    let told = session.ask(&[&b"NAMESPACE"[..], b"INFO", &name]).await.map_err(missing)?;
     Ok(Json(Namespace::of(told)?))
 }
 
@@ -119,15 +112,14 @@ pub(super) async fn read(State(pool): State<Pool>, caller: Caller, Name(name): N
     request_body = BTreeMap<String, String>, responses((status = 204, description = "The settings were applied on every core."))
 )]
 pub(super) async fn change(
-    State(pool): State<Pool>,
-    caller: Caller,
+    session: Session,
     Name(name): Name,
     JsonBody(changes): JsonBody<BTreeMap<String, String>>,
 ) -> Result<StatusCode, ApiError> {
     if !changes.is_empty() {
         let changes = changes.iter().flat_map(|(setting, value)| [setting.as_bytes(), value.as_bytes()]);
         let words: Vec<&[u8]> = [&b"NAMESPACE"[..], b"CONFIG", &name].into_iter().chain(changes).collect();
-        pool.ask(&caller, &words).await?;
+        session.ask(&words).await?;
     }
     Ok(StatusCode::NO_CONTENT)
 }
@@ -137,8 +129,8 @@ pub(super) async fn change(
     delete, path = "/v1/namespaces/{*namespace}", tag = "operators", params(("namespace" = String, Path)),
     responses((status = 204, description = "The database is now empty and has no name or limits."))
 )]
-pub(super) async fn remove(State(pool): State<Pool>, caller: Caller, Name(name): Name) -> Result<StatusCode, ApiError> {
-    pool.ask(&caller, &[&b"NAMESPACE"[..], b"DROP", &name]).await.map_err(missing)?;
+pub(super) async fn remove(session: Session, Name(name): Name) -> Result<StatusCode, ApiError> {
+    session.ask(&[&b"NAMESPACE"[..], b"DROP", &name]).await.map_err(missing)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -177,8 +169,8 @@ pub(super) struct Erased {
     post, path = "/v1/erasures", tag = "operators", params(super::input::Scope), request_body = Erasure,
     responses((status = 200, description = "The keys were erased, at the namespace's durability level.", body = Erased))
 )]
-pub(super) async fn erase(State(pool): State<Pool>, caller: Caller, JsonBody(wanted): JsonBody<Erasure>) -> Result<Json<Erased>, ApiError> {
-    let told = pool.ask_blocking(&caller, &["NAMESPACE", "ERASE", &caller.namespace, &wanted.prefix]).await?;
+pub(super) async fn erase(session: Session, JsonBody(wanted): JsonBody<Erasure>) -> Reply<Erased> {
+    let told = session.ask_blocking(&["NAMESPACE", "ERASE", &session.caller.namespace, &wanted.prefix]).await?;
     let mut erased = Erased::default();
     for (name, value) in answer::pairs(told)? {
         let Value::Integer(count) = value else { continue };

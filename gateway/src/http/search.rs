@@ -1,14 +1,12 @@
 //! `/v1/indexes`: inspects and queries search indexes.
 
 use super::datum::Datum;
-use super::error::ApiError;
-use super::input::{JsonBody, Scope, Segments};
+use super::error::{ApiError, Reply};
+use super::input::{JsonBody, Scope, Segments, Session};
 use crate::answer;
-use crate::caller::Caller;
-use crate::pool::{Pool, PoolError};
+use crate::pool::PoolError;
 use crate::store::{Command, FromReply};
 use axum::Json;
-use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use shards::wire::Value;
 use std::collections::BTreeMap;
@@ -50,6 +48,13 @@ pub(super) struct IndexField {
     /// `TAG`, `TEXT`, `NUMERIC` or `VECTOR`.
     #[serde(rename = "type")]
     kind: String,
+}
+
+impl FromReply for IndexField {
+    fn from_reply(reply: Value) -> Result<Self, PoolError> {
+        let (_, identifier, _, name, _, kind): (Value, _, Value, _, Value, _) = FromReply::from_reply(reply)?;
+        Ok(IndexField { name, identifier, kind })
+    }
 }
 
 /// A search.
@@ -114,8 +119,8 @@ const TIMEOUT_MS_MAX: u32 = 8000;
     get, path = "/v1/indexes", tag = "search", params(Scope),
     responses((status = 200, description = "The names.", body = IndexList))
 )]
-pub(super) async fn list(State(pool): State<Pool>, caller: Caller) -> Result<Json<IndexList>, ApiError> {
-    Ok(Json(IndexList { indexes: each(pool.ask(&caller, &["FT._LIST"]).await?, answer::text)? }))
+pub(super) async fn list(session: Session) -> Reply<IndexList> {
+    Ok(Json(IndexList { indexes: Vec::from_reply(session.ask(&["FT._LIST"]).await?)? }))
 }
 
 /// Describe a search index.
@@ -123,21 +128,13 @@ pub(super) async fn list(State(pool): State<Pool>, caller: Caller) -> Result<Jso
     get, path = "/v1/indexes/{name}", tag = "search", params(("name" = String, Path, description = "The index."), Scope),
     responses((status = 200, description = "The definition and its statistics.", body = SearchIndex))
 )]
-pub(super) async fn read(
-    State(pool): State<Pool>,
-    caller: Caller,
-    Segments(name): Segments<String>,
-) -> Result<Json<SearchIndex>, ApiError> {
-    let mut info = BTreeMap::from_iter(answer::pairs(ask(&pool, &caller, Command::new("FT.INFO").arg(name)).await?)?);
+pub(super) async fn read(session: Session, Segments(name): Segments<String>) -> Reply<SearchIndex> {
+    let mut info = BTreeMap::from_iter(answer::pairs(ask(&session, Command::new("FT.INFO").arg(name)).await?)?);
     let mut take = |name: &str| info.remove(name).ok_or(PoolError::Odd);
     let prefixes = answer::pairs(take("index_definition")?)?.into_iter().find(|(name, _)| name == "prefixes").ok_or(PoolError::Odd)?.1;
-    let field = |reply| {
-        let (_, identifier, _, name, _, kind): (Value, _, Value, _, Value, _) = FromReply::from_reply(reply)?;
-        Ok(IndexField { name: answer::text(name)?, identifier: answer::text(identifier)?, kind: answer::text(kind)? })
-    };
     Ok(Json(SearchIndex {
-        prefixes: each(prefixes, datum)?,
-        fields: each(take("attributes")?, field)?,
+        prefixes: Vec::from_reply(prefixes)?,
+        fields: Vec::from_reply(take("attributes")?)?,
         documents: answer::integer(take("num_docs")?)?,
         memory_bytes: answer::integer(take("memory_bytes")?)?,
         progress: answer::text(take("percent_indexed")?)?.parse().map_err(|_| PoolError::Odd)?,
@@ -153,18 +150,17 @@ pub(super) async fn read(
     responses((status = 200, description = "The matches that the caller may read.", body = SearchResults))
 )]
 pub(super) async fn search(
-    State(pool): State<Pool>,
-    caller: Caller,
+    session: Session,
     Segments(name): Segments<String>,
     JsonBody(body): JsonBody<SearchRequest>,
-) -> Result<Json<SearchResults>, ApiError> {
-    let mut items = answer::parts(ask(&pool, &caller, body.into_command(name)?).await?)?.into_iter().peekable();
+) -> Reply<SearchResults> {
+    let mut items = answer::parts(ask(&session, body.into_command(name)?).await?)?.into_iter().peekable();
     let total = answer::integer(items.next().ok_or(PoolError::Odd)?)?;
     let mut documents = Vec::new();
     while let Some(key) = items.next() {
         let fields = items.next_if(|item| matches!(item, Value::Array(_))).map(answer::pairs).transpose()?.unwrap_or_default();
-        let fields = fields.into_iter().map(|(name, value)| Ok((name, datum(value)?))).collect::<Result<_, PoolError>>()?;
-        documents.push(SearchDocument { key: datum(key)?, fields });
+        let fields = fields.into_iter().map(|(name, value)| Ok((name, Datum::from_reply(value)?))).collect::<Result<_, PoolError>>()?;
+        documents.push(SearchDocument { key: Datum::from_reply(key)?, fields });
     }
     Ok(Json(SearchResults { total, documents }))
 }
@@ -196,17 +192,9 @@ impl SearchRequest {
 }
 
 /// Uses a dedicated connection, because a long query would delay the other requests on a shared one.
-async fn ask(pool: &Pool, caller: &Caller, command: Command) -> Result<Value, ApiError> {
-    pool.ask_blocking(caller, command.args()).await.map_err(|error| match error {
+async fn ask(session: &Session, command: Command) -> Result<Value, ApiError> {
+    session.ask_blocking(command.args()).await.map_err(|error| match error {
         PoolError::Refused(why) if why.ends_with("no such index") => ApiError::not_found("index"),
         error => error.into(),
     })
-}
-
-fn datum(reply: Value) -> Result<Datum, PoolError> {
-    answer::bytes(reply)?.map(Datum::from).ok_or(PoolError::Odd)
-}
-
-fn each<T>(reply: Value, convert: impl Fn(Value) -> Result<T, PoolError>) -> Result<Vec<T>, PoolError> {
-    answer::parts(reply)?.into_iter().map(convert).collect()
 }

@@ -1,13 +1,12 @@
 //! `/v1/slowlog`: the slow log.
 
 use super::datum::Datum;
-use super::error::ApiError;
-use super::input::QueryParams;
+use super::error::{ApiError, Reply};
+use super::input::{QueryParams, Session, check_limit};
 use crate::answer;
-use crate::caller::Caller;
-use crate::pool::{Pool, PoolError};
+use crate::pool::PoolError;
+use crate::store::FromReply;
 use axum::Json;
-use axum::extract::State;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use shards::wire::Value;
@@ -75,22 +74,16 @@ fn requests_default() -> usize {
     get, path = "/v1/slowlog", tag = "operators", params(Wanted),
     responses((status = 200, description = "Up to `limit` entries.", body = Vec<Slow>))
 )]
-pub(super) async fn list(
-    State(pool): State<Pool>,
-    caller: Caller,
-    QueryParams(wanted): QueryParams<Wanted>,
-) -> Result<Json<Vec<Slow>>, ApiError> {
-    if !(1..=REQUESTS_MAX).contains(&wanted.limit) {
-        return Err(ApiError::malformed(format!("limit: expected a number from 1 to {REQUESTS_MAX}")));
-    }
-    let found = answer::parts(pool.ask(&caller, &["SLOWLOG", "TIMES", &wanted.limit.to_string()]).await?)?;
+pub(super) async fn list(session: Session, QueryParams(wanted): QueryParams<Wanted>) -> Reply<Vec<Slow>> {
+    check_limit(wanted.limit, REQUESTS_MAX)?;
+    let found = answer::parts(session.ask(&["SLOWLOG", "TIMES", &wanted.limit.to_string()]).await?)?;
     Ok(Json(found.into_iter().map(slow_of).collect::<Result<_, _>>()?))
 }
 
 fn slow_of(told: Value) -> Result<Slow, PoolError> {
     let mut fields: HashMap<String, Value> = answer::pairs(told)?.into_iter().collect();
     let mut take = |name: &str| fields.remove(name).ok_or(PoolError::Odd);
-    let words = answer::parts(take("command")?)?.into_iter().map(|word| Ok(Datum::from(answer::bytes(word)?.ok_or(PoolError::Odd)?)));
+    let words = Vec::from_reply(take("command")?)?;
     let mut us = |name: &str| answer::integer(take(name)?);
     let times = Times {
         total_us: us("total-us")?,
@@ -102,7 +95,7 @@ fn slow_of(told: Value) -> Result<Slow, PoolError> {
         send_us: us("send-us")?,
     };
     Ok(Slow {
-        words: words.collect::<Result<_, PoolError>>()?,
+        words,
         address: answer::text(take("client-address")?)?,
         name: answer::text(take("client-name")?)?,
         id: answer::integer(take("id")?)?,
@@ -114,7 +107,7 @@ fn slow_of(told: Value) -> Result<Slow, PoolError> {
 
 /// Clear the slow log.
 #[utoipa::path(delete, path = "/v1/slowlog", tag = "operators", responses((status = 204, description = "The slow log was cleared.")))]
-pub(super) async fn clear(State(pool): State<Pool>, caller: Caller) -> Result<StatusCode, ApiError> {
-    pool.ask(&caller, &["SLOWLOG", "RESET"]).await?;
+pub(super) async fn clear(session: Session) -> Result<StatusCode, ApiError> {
+    session.ask(&["SLOWLOG", "RESET"]).await?;
     Ok(StatusCode::NO_CONTENT)
 }

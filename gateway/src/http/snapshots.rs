@@ -1,11 +1,9 @@
 //! `/v1/snapshots`: snapshot status and background saves.
 
-use super::error::ApiError;
+use super::error::{ApiError, Reply};
+use super::input::Session;
 use crate::answer::{self, Fields};
-use crate::caller::Caller;
-use crate::pool::Pool;
 use axum::Json;
-use axum::extract::State;
 use axum::http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -25,8 +23,8 @@ pub(super) struct Snapshots {
 
 /// Get the snapshot status.
 #[utoipa::path(get, path = "/v1/snapshots", tag = "operators", responses((status = 200, description = "The snapshot status.", body = Snapshots)))]
-pub(super) async fn read(State(pool): State<Pool>, caller: Caller) -> Result<Json<Snapshots>, ApiError> {
-    let text = answer::text(pool.ask(&caller, &["INFO", "persistence"]).await?)?;
+pub(super) async fn read(session: Session) -> Reply<Snapshots> {
+    let text = answer::text(session.ask(&["INFO", "persistence"]).await?)?;
     let info = Fields::of_info(&text);
     Ok(Json(Snapshots {
         is_under_way: info.text("rdb_bgsave_in_progress") == "1",
@@ -38,8 +36,8 @@ pub(super) async fn read(State(pool): State<Pool>, caller: Caller) -> Result<Jso
 
 /// Start a background snapshot.
 #[utoipa::path(post, path = "/v1/snapshots", tag = "operators", responses((status = 202, description = "The snapshot was started.")))]
-pub(super) async fn begin(State(pool): State<Pool>, caller: Caller) -> Result<StatusCode, ApiError> {
-    match pool.ask(&caller, &["BGSAVE"]).await {
+pub(super) async fn begin(session: Session) -> Result<StatusCode, ApiError> {
+    match session.ask(&["BGSAVE"]).await {
         Ok(_) => Ok(StatusCode::ACCEPTED),
         // The request is valid, but a snapshot is in progress or there is no data directory.
         Err(error) => Err(ApiError::from(error).or(StatusCode::BAD_REQUEST, StatusCode::CONFLICT)),

@@ -1,12 +1,11 @@
 //! `/v1/sql`: authenticates the caller and passes its query to this node's SQL process.
 
-use super::error::ApiError;
-use super::input::JsonBody;
+use super::error::{ApiError, Reply};
+use super::input::{JsonBody, Session};
 use crate::answer;
-use crate::caller::{Caller, Proof};
+use crate::caller::Proof;
 use crate::config::Setup;
-use crate::pool::{Pool, PoolError};
-use axum::extract::State;
+use crate::pool::PoolError;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
@@ -52,20 +51,19 @@ struct SqlResult {
     responses((status = 200, description = "All statements succeeded.", body = SqlReply))
 )]
 pub(super) async fn query(
-    State(pool): State<Pool>,
+    session: Session,
     Extension(setup): Extension<Arc<Setup>>,
-    caller: Caller,
     JsonBody(body): JsonBody<SqlRequest>,
-) -> Result<Json<SqlReply>, ApiError> {
-    let login = answer::parts(pool.ask(&caller, &["GATEWAY", "SQL", "LOGIN"]).await?)?;
+) -> Reply<SqlReply> {
+    let login = answer::parts(session.ask(&["GATEWAY", "SQL", "LOGIN"]).await?)?;
     let user = answer::parts(login.into_iter().next().ok_or(PoolError::Odd)?)?;
     let user = answer::text(user.into_iter().next().ok_or(PoolError::Odd)?)?;
     let database = body.database.as_deref().unwrap_or("postgres");
-    let token = match &caller.proof {
+    let token = match &session.caller.proof {
         Proof::Token(text) | Proof::Password { password: text, .. } => Some(text.as_str()),
         Proof::None | Proof::Certificate(_) => None,
     };
-    let (secret, origin) = (&setup.config.secret, caller.origin);
+    let (secret, origin) = (&setup.config.secret, session.caller.origin);
     let request = json!({"secret": secret, "origin": origin, "user": user, "token": token, "database": database, "query": body.query});
     let is_off = |_| ApiError::new(StatusCode::CONFLICT, "sql_unavailable", "SQL is not running; start the server with --sql-port");
     let mut stream = connect(&setup).await.map_err(is_off)?;
@@ -75,7 +73,7 @@ pub(super) async fn query(
         stream.read_to_end(&mut reply).await.ok()?;
         serde_json::from_slice::<Result<Vec<SqlResult>, (String, String)>>(&reply).ok()
     };
-    let outcome = tokio::time::timeout_at(caller.until, exchange).await.map_err(|_| PoolError::Late)?;
+    let outcome = tokio::time::timeout_at(session.caller.until, exchange).await.map_err(|_| PoolError::Late)?;
     match outcome.unwrap_or_else(|| Err(("08007".to_owned(), "the SQL process exited; the outcome is unknown".to_owned()))) {
         Ok(results) => Ok(Json(SqlReply { results })),
         Err((code, message)) => Err(ApiError::new(status_of(&code), &code, message)),

@@ -1,11 +1,9 @@
 //! `/v1/status`: a summary of the server's state. `/metrics` has the details.
 
-use super::error::ApiError;
+use super::error::Reply;
+use super::input::Session;
 use crate::answer::{self, Fields};
-use crate::caller::Caller;
-use crate::pool::Pool;
 use axum::Json;
-use axum::extract::State;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -89,8 +87,8 @@ struct Core {
 
 /// Get the server status.
 #[utoipa::path(get, path = "/v1/status", tag = "operators", responses((status = 200, description = "The server status.", body = Status)))]
-pub(super) async fn tell(State(pool): State<Pool>, caller: Caller) -> Result<Json<Status>, ApiError> {
-    let text = answer::text(pool.ask(&caller, &["INFO"]).await?)?;
+pub(super) async fn tell(session: Session) -> Reply<Status> {
+    let text = answer::text(session.ask(&["INFO"]).await?)?;
     let info = Fields::of_info(&text);
     let cores = info.numbered("core").into_iter().map(|(core, fields)| Core {
         core,

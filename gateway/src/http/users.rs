@@ -1,12 +1,10 @@
 //! `/v1/users`: ACL users. Passwords and their hashes are never returned.
 
-use super::error::ApiError;
-use super::input::{JsonBody, Name};
+use super::error::{ApiError, Reply};
+use super::input::{JsonBody, Name, Session};
 use crate::answer;
-use crate::caller::Caller;
-use crate::pool::Pool;
+use crate::store::FromReply;
 use axum::Json;
-use axum::extract::State;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -33,9 +31,8 @@ pub(super) struct User {
 
 /// List user names.
 #[utoipa::path(get, path = "/v1/users", tag = "operators", responses((status = 200, description = "Sorted user names.", body = Vec<String>)))]
-pub(super) async fn list(State(pool): State<Pool>, caller: Caller) -> Result<Json<Vec<String>>, ApiError> {
-    let names = answer::parts(pool.ask(&caller, &["ACL", "USERS"]).await?)?;
-    Ok(Json(names.into_iter().map(answer::text).collect::<Result<_, _>>()?))
+pub(super) async fn list(session: Session) -> Reply<Vec<String>> {
+    Ok(Json(Vec::from_reply(session.ask(&["ACL", "USERS"]).await?)?))
 }
 
 /// Get a user and its permissions.
@@ -43,8 +40,8 @@ pub(super) async fn list(State(pool): State<Pool>, caller: Caller) -> Result<Jso
     get, path = "/v1/users/{*name}", tag = "operators", params(("name" = String, Path)),
     responses((status = 200, description = "The user.", body = User))
 )]
-pub(super) async fn read(State(pool): State<Pool>, caller: Caller, Name(name): Name) -> Result<Json<User>, ApiError> {
-    let told = pool.ask(&caller, &[&b"ACL"[..], b"GETUSER", &name]).await?;
+pub(super) async fn read(session: Session, Name(name): Name) -> Reply<User> {
+    let told = session.ask(&[&b"ACL"[..], b"GETUSER", &name]).await?;
     if matches!(told, shards::wire::Value::NullBulk | shards::wire::Value::NullArray) {
         return Err(ApiError::not_found("user"));
     }
@@ -52,7 +49,7 @@ pub(super) async fn read(State(pool): State<Pool>, caller: Caller, Name(name): N
     for (field, value) in answer::pairs(told)? {
         match field.as_str() {
             "flags" => {
-                let flags = answer::parts(value)?.into_iter().map(answer::text).collect::<Result<Vec<_>, _>>()?;
+                let flags = Vec::<String>::from_reply(value)?;
                 user.is_on = flags.iter().any(|flag| flag == "on");
                 user.needs_no_password = flags.iter().any(|flag| flag == "nopass");
             }
@@ -80,13 +77,8 @@ pub(super) struct Rules {
     put, path = "/v1/users/{*name}", tag = "operators", params(("name" = String, Path)), request_body = Rules,
     responses((status = 204, description = "The rules were applied on every core."))
 )]
-pub(super) async fn replace(
-    pool: State<Pool>,
-    caller: Caller,
-    name: Name,
-    JsonBody(rules): JsonBody<Rules>,
-) -> Result<StatusCode, ApiError> {
-    set(pool, caller, name, &["reset"], rules).await
+pub(super) async fn replace(session: Session, name: Name, JsonBody(rules): JsonBody<Rules>) -> Result<StatusCode, ApiError> {
+    set(session, name, &["reset"], rules).await
 }
 
 /// Add rules to a user, creating the user if necessary.
@@ -94,25 +86,14 @@ pub(super) async fn replace(
     patch, path = "/v1/users/{*name}", tag = "operators", params(("name" = String, Path)), request_body = Rules,
     responses((status = 204, description = "The rules were applied on every core."))
 )]
-pub(super) async fn change(
-    pool: State<Pool>,
-    caller: Caller,
-    name: Name,
-    JsonBody(rules): JsonBody<Rules>,
-) -> Result<StatusCode, ApiError> {
-    set(pool, caller, name, &[], rules).await
+pub(super) async fn change(session: Session, name: Name, JsonBody(rules): JsonBody<Rules>) -> Result<StatusCode, ApiError> {
+    set(session, name, &[], rules).await
 }
 
-async fn set(
-    State(pool): State<Pool>,
-    caller: Caller,
-    Name(name): Name,
-    first: &[&str],
-    Rules { rules }: Rules,
-) -> Result<StatusCode, ApiError> {
+async fn set(session: Session, Name(name): Name, first: &[&str], Rules { rules }: Rules) -> Result<StatusCode, ApiError> {
     let rules = first.iter().copied().chain(rules.iter().map(String::as_str)).map(str::as_bytes);
     let words: Vec<&[u8]> = [&b"ACL"[..], b"SETUSER", &name].into_iter().chain(rules).collect();
-    pool.ask(&caller, &words).await?;
+    session.ask(&words).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -121,8 +102,8 @@ async fn set(
     delete, path = "/v1/users/{*name}", tag = "operators", params(("name" = String, Path)),
     responses((status = 204, description = "The user was deleted."))
 )]
-pub(super) async fn remove(State(pool): State<Pool>, caller: Caller, Name(name): Name) -> Result<StatusCode, ApiError> {
-    match answer::integer(pool.ask(&caller, &[&b"ACL"[..], b"DELUSER", &name]).await?)? {
+pub(super) async fn remove(session: Session, Name(name): Name) -> Result<StatusCode, ApiError> {
+    match answer::integer(session.ask(&[&b"ACL"[..], b"DELUSER", &name]).await?)? {
         0 => Err(ApiError::not_found("user")),
         _ => Ok(StatusCode::NO_CONTENT),
     }

@@ -3,14 +3,13 @@
 //! The key is a query parameter, because browsers rewrite a path segment such as `..`.
 
 use super::datum::Datum;
-use super::error::ApiError;
-use super::input::{QueryParams, Scope, query_bytes};
+use super::error::{ApiError, Reply};
+use super::input::{QueryParams, Scope, Session, check_limit, query_bytes};
 use crate::answer;
-use crate::caller::Caller;
-use crate::pool::{Pool, PoolError};
+use crate::pool::PoolError;
 use crate::scan::{KeyScan, start_of};
 use axum::Json;
-use axum::extract::{RawQuery, State};
+use axum::extract::RawQuery;
 use serde::{Deserialize, Serialize};
 use shards::wire::Value;
 use utoipa::{IntoParams, ToSchema};
@@ -30,18 +29,12 @@ pub(super) struct Paging {
 
 impl Paging {
     fn limit(&self) -> Result<usize, ApiError> {
-        Some(self.limit.unwrap_or(50))
-            .filter(|limit| (1..=1000).contains(limit))
-            .ok_or_else(|| ApiError::malformed("limit: expected a number from 1 to 1000"))
+        check_limit(self.limit.unwrap_or(50), 1000)
     }
 
     fn offset(&self) -> Result<usize, ApiError> {
-        self.cursor.as_deref().unwrap_or("0").parse::<u32>().map(|offset| offset as usize).map_err(|_| bad_cursor())
+        self.cursor.as_deref().unwrap_or("0").parse::<u32>().map(|offset| offset as usize).map_err(|_| ApiError::bad_cursor())
     }
-}
-
-fn bad_cursor() -> ApiError {
-    ApiError::malformed("cursor: expected a value returned with a previous page")
 }
 
 /// The first 64 KiB of a key or element.
@@ -97,14 +90,13 @@ pub(super) struct KeySummaries {
     responses((status = 200, description = "A page of keys.", body = KeySummaries))
 )]
 pub(super) async fn list(
-    State(pool): State<Pool>,
-    caller: Caller,
+    Session { pool, caller }: Session,
     QueryParams(paging): QueryParams<Paging>,
     RawQuery(query): RawQuery,
-) -> Result<Json<KeySummaries>, ApiError> {
+) -> Reply<KeySummaries> {
     let [prefix, kind] = ["prefix", "type"].map(|name| query_bytes(query.as_deref().unwrap_or_default(), name));
     let (prefix, kind) = (prefix.unwrap_or_default(), kind.as_deref().map(String::from_utf8_lossy));
-    let start = start_of(paging.cursor.as_deref().unwrap_or_default()).ok_or_else(bad_cursor)?;
+    let start = start_of(paging.cursor.as_deref().unwrap_or_default()).ok_or_else(ApiError::bad_cursor)?;
     let page = pool.walk(&caller, &KeyScan { prefix: &prefix, kind: kind.as_deref(), keys_max: paging.limit()? }, start).await?;
     let requests: Vec<[&[u8]; 2]> = page.keys.iter().flat_map(|key| [[&b"TYPE"[..], key], [b"PTTL", key]]).collect();
     let mut replies = pool.ask_all(&caller, &requests).await?.into_iter();
@@ -140,15 +132,10 @@ pub(super) struct ValuePage {
     get, path = "/v1/values", tag = "keys", params(("key" = String, Query, description = "The key."), Paging, Scope),
     responses((status = 200, description = "A page of the value.", body = ValuePage))
 )]
-pub(super) async fn read(
-    State(pool): State<Pool>,
-    caller: Caller,
-    QueryParams(paging): QueryParams<Paging>,
-    RawQuery(query): RawQuery,
-) -> Result<Json<ValuePage>, ApiError> {
+pub(super) async fn read(session: Session, QueryParams(paging): QueryParams<Paging>, RawQuery(query): RawQuery) -> Reply<ValuePage> {
     let key =
         query_bytes(query.as_deref().unwrap_or_default(), "key").ok_or_else(|| ApiError::malformed("missing query parameter `key`"))?;
-    let reader = Reader { pool, caller, key, limit: paging.limit()? };
+    let reader = Reader { session, key, limit: paging.limit()? };
     let kind = answer::text(reader.call("TYPE", &[]).await?)?;
     let cursor = paging.cursor.as_deref();
     let (length_command, (rows, cursor)) = match kind.as_str() {
@@ -177,8 +164,7 @@ type Page = (Vec<Row>, Option<String>);
 
 /// Reads one key. Range reads fetch one extra item to learn whether another page follows.
 struct Reader {
-    pool: Pool,
-    caller: Caller,
+    session: Session,
     key: Vec<u8>,
     limit: usize,
 }
@@ -224,7 +210,7 @@ impl Reader {
     async fn call(&self, command: &str, args: &[&str]) -> Result<Value, PoolError> {
         let mut request = vec![command.as_bytes(), &self.key];
         request.extend(args.iter().map(|arg| arg.as_bytes()));
-        self.pool.ask(&self.caller, &request).await
+        self.session.ask(&request).await
     }
 }
 

@@ -38,6 +38,12 @@ impl FromReply for Bytes {
     }
 }
 
+impl FromReply for String {
+    fn from_reply(reply: Value) -> Result<Self, PoolError> {
+        answer::text(reply)
+    }
+}
+
 impl<T: FromReply> FromReply for Option<T> {
     fn from_reply(reply: Value) -> Result<Self, PoolError> {
         if matches!(reply, Value::Null | Value::NullBulk | Value::NullArray) { Ok(None) } else { T::from_reply(reply).map(Some) }

@@ -1,7 +1,7 @@
 //! Versioned keys, bounded counters, compaction and the store's status.
 
 use super::{Deletion, LeaseId, Revision, Selection, VersionedEntry, encode_cursor, page_size, resume, signed};
-use crate::http::error::ApiError;
+use crate::http::error::{ApiError, Reply};
 use crate::http::input::{Body, JsonBody, Name, QueryParams, Scope};
 use crate::store::pb::compare::TargetUnion;
 use crate::store::pb::request_op::Request;
@@ -53,7 +53,7 @@ pub(super) async fn list(
     keys: Selection,
     QueryParams(at): QueryParams<At>,
     QueryParams(paging): QueryParams<Paging>,
-) -> Result<Json<EntryPage>, ApiError> {
+) -> Reply<EntryPage> {
     let request = resume(keys.or_all()?, signed("revision", at.revision)?, paging.cursor)?;
     let page =
         store.page(&pb::RangeRequest { limit: page_size(paging.limit)?, keys_only: paging.keys_only == Some(true), ..request }).await?;
@@ -66,7 +66,7 @@ pub(super) async fn list(
     delete, path = "/v1/kv", tag = "coordination", params(Selection, Scope),
     responses((status = 200, description = "The keys were deleted.", body = Deletion))
 )]
-pub(super) async fn remove_range(store: Store, keys: Selection) -> Result<Json<Deletion>, ApiError> {
+pub(super) async fn remove_range(store: Store, keys: Selection) -> Reply<Deletion> {
     let KeyRange { key, end } = keys.required()?;
     let response = store.delete(pb::DeleteRangeRequest { key, range_end: end, prev_kv: false }).await?;
     Ok(Json(Deletion { revision: pb::revision(response.header), deleted: response.deleted }))
@@ -77,7 +77,7 @@ pub(super) async fn remove_range(store: Store, keys: Selection) -> Result<Json<D
     get, path = "/v1/kv/{*key}", tag = "coordination", params(("key" = String, Path, description = "The key."), At, Scope),
     responses((status = 200, description = "The value and its revisions.", body = VersionedEntry))
 )]
-pub(super) async fn read(store: Store, Name(key): Name, QueryParams(at): QueryParams<At>) -> Result<Json<VersionedEntry>, ApiError> {
+pub(super) async fn read(store: Store, Name(key): Name, QueryParams(at): QueryParams<At>) -> Reply<VersionedEntry> {
     let entry: Option<pb::KeyValue> =
         store.call_idempotent(Command::new("KV.GET").arg(key).positive("REV", signed("revision", at.revision)?)).await?;
     Ok(Json(entry.ok_or_else(|| ApiError::not_found("key"))?.into()))
@@ -118,7 +118,7 @@ pub(super) async fn write(
     QueryParams(guard): QueryParams<Guard>,
     QueryParams(Attachment { lease }): QueryParams<Attachment>,
     Body(value): Body,
-) -> Result<Json<Revision>, ApiError> {
+) -> Reply<Revision> {
     let put = pb::PutRequest { key: key.into(), value, lease: lease.map_or(0, |id| id.0), ..Default::default() };
     Ok(Json(Revision { revision: pb::revision(guard.run(&store, put.key.clone(), Request::RequestPut(put)).await?.header) }))
 }
@@ -128,7 +128,7 @@ pub(super) async fn write(
     delete, path = "/v1/kv/{*key}", tag = "coordination", params(("key" = String, Path, description = "The key."), Guard, Scope),
     responses((status = 200, description = "The key was deleted.", body = Revision))
 )]
-pub(super) async fn remove(store: Store, Name(key): Name, QueryParams(guard): QueryParams<Guard>) -> Result<Json<Revision>, ApiError> {
+pub(super) async fn remove(store: Store, Name(key): Name, QueryParams(guard): QueryParams<Guard>) -> Reply<Revision> {
     let delete = pb::DeleteRangeRequest { key: key.into(), ..Default::default() };
     let mut txn = guard.run(&store, delete.key.clone(), Request::RequestDeleteRange(delete)).await?;
     match txn.responses.pop().and_then(|operation| operation.response) {
@@ -163,11 +163,7 @@ pub(super) struct VersionedCount {
     post, path = "/v1/increments/{*key}", tag = "coordination", params(("key" = String, Path, description = "The key."), Increment, Scope),
     responses((status = 200, description = "The new value.", body = VersionedCount))
 )]
-pub(super) async fn add(
-    store: Store,
-    Name(key): Name,
-    QueryParams(step): QueryParams<Increment>,
-) -> Result<Json<VersionedCount>, ApiError> {
+pub(super) async fn add(store: Store, Name(key): Name, QueryParams(step): QueryParams<Increment>) -> Reply<VersionedCount> {
     let command = Command::new("KV.INCR").arg(key).option("BY", step.by).option("MIN", step.min).option("MAX", step.max);
     let (revision, value) = store.call(command.positive("TTL", signed("ttl_ms", step.ttl_ms)?)).await?;
     Ok(Json(VersionedCount { revision, value }))
@@ -178,7 +174,7 @@ pub(super) async fn add(
     get, path = "/v1/store", tag = "coordination", params(Scope),
     responses((status = 200, description = "The store's status.", body = StoreStatus))
 )]
-pub(super) async fn describe(store: Store) -> Result<Json<StoreStatus>, ApiError> {
+pub(super) async fn describe(store: Store) -> Reply<StoreStatus> {
     Ok(Json(store.status().await?))
 }
 
@@ -195,6 +191,6 @@ pub(super) struct Compaction {
     post, path = "/v1/compactions", tag = "coordination", params(Scope), request_body = Compaction,
     responses((status = 200, description = "Older revisions can no longer be read.", body = Revision))
 )]
-pub(super) async fn compact(store: Store, JsonBody(Compaction { revision }): JsonBody<Compaction>) -> Result<Json<Revision>, ApiError> {
+pub(super) async fn compact(store: Store, JsonBody(Compaction { revision }): JsonBody<Compaction>) -> Reply<Revision> {
     Ok(Json(Revision { revision: pb::revision(store.compact(pb::CompactionRequest { revision, physical: false }).await?.header) }))
 }

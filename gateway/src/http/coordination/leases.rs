@@ -2,7 +2,7 @@
 
 use super::{Deletion, LeaseId, page_size};
 use crate::http::datum::Datum;
-use crate::http::error::ApiError;
+use crate::http::error::{ApiError, Reply};
 use crate::http::input::{JsonBody, Name, QueryParams, Scope};
 use crate::store::{Command, Store};
 use axum::Json;
@@ -70,7 +70,7 @@ pub(super) struct LeasePage {
     get, path = "/v1/leases", tag = "coordination", params(Paging, Scope),
     responses((status = 200, description = "A page of leases.", body = LeasePage))
 )]
-pub(super) async fn list(store: Store, QueryParams(paging): QueryParams<Paging>) -> Result<Json<LeasePage>, ApiError> {
+pub(super) async fn list(store: Store, QueryParams(paging): QueryParams<Paging>) -> Reply<LeasePage> {
     let limit = page_size(paging.limit)? as usize;
     let command = Command::new("LEASE.LIST").option("AFTER", paging.cursor.map(|id| id.0));
     let (_, more, mut ids): (i64, bool, Vec<i64>) = store.call_idempotent(command).await?;
@@ -87,7 +87,7 @@ pub(super) async fn list(store: Store, QueryParams(paging): QueryParams<Paging>)
     get, path = "/v1/leases/{id}", tag = "coordination", params(("id" = String, Path, description = "The lease ID."), Scope),
     responses((status = 200, description = "The lease.", body = Lease))
 )]
-pub(super) async fn read(store: Store, name: Name) -> Result<Json<Lease>, ApiError> {
+pub(super) async fn read(store: Store, name: Name) -> Reply<Lease> {
     let id = parse_id(name)?;
     match store.call_idempotent::<(i64, _, _, Vec<Bytes>)>(Command::new("LEASE.TTL").number(id.0).arg("KEYS")).await? {
         (_, remaining_ms @ 0.., ttl_ms, keys) => {
@@ -102,7 +102,7 @@ pub(super) async fn read(store: Store, name: Name) -> Result<Json<Lease>, ApiErr
     put, path = "/v1/leases/{id}", tag = "coordination", params(("id" = String, Path, description = "The lease ID."), Scope),
     responses((status = 200, description = "The renewed lease.", body = Lease))
 )]
-pub(super) async fn renew(store: Store, name: Name) -> Result<Json<Lease>, ApiError> {
+pub(super) async fn renew(store: Store, name: Name) -> Reply<Lease> {
     let id = parse_id(name)?;
     let (_, ttl_ms): (i64, _) = store.call_idempotent(Command::new("LEASE.RENEW").number(id.0)).await?;
     Ok(Json(Lease { id, ttl_ms, remaining_ms: ttl_ms, keys: None }))
@@ -113,7 +113,7 @@ pub(super) async fn renew(store: Store, name: Name) -> Result<Json<Lease>, ApiEr
     delete, path = "/v1/leases/{id}", tag = "coordination", params(("id" = String, Path, description = "The lease ID."), Scope),
     responses((status = 200, description = "The lease was revoked.", body = Deletion))
 )]
-pub(super) async fn revoke(store: Store, name: Name) -> Result<Json<Deletion>, ApiError> {
+pub(super) async fn revoke(store: Store, name: Name) -> Reply<Deletion> {
     let (revision, deleted) = store.call(Command::new("LEASE.REVOKE").number(parse_id(name)?.0)).await?;
     Ok(Json(Deletion { revision, deleted }))
 }

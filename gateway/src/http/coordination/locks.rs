@@ -2,7 +2,7 @@
 
 use super::{LeaseId, Revision, Selection, encode_cursor, resume};
 use crate::http::datum::Datum;
-use crate::http::error::ApiError;
+use crate::http::error::{ApiError, Reply};
 use crate::http::input::{JsonBody, Name, QueryParams, Scope};
 use crate::store::{Command, Store, pb};
 use axum::Json;
@@ -63,7 +63,7 @@ pub(super) struct Paging {
     get, path = "/v1/locks", tag = "coordination", params(Selection, Paging, Scope),
     responses((status = 200, description = "A page of locks.", body = LockPage))
 )]
-pub(super) async fn list(store: Store, keys: Selection, QueryParams(paging): QueryParams<Paging>) -> Result<Json<LockPage>, ApiError> {
+pub(super) async fn list(store: Store, keys: Selection, QueryParams(paging): QueryParams<Paging>) -> Reply<LockPage> {
     let mut page = store.page(&resume(keys.or_all()?, 0, paging.cursor)?).await?;
     // Leave a queue that may continue to the next page.
     if let Some(name) = page.entries.last().filter(|_| page.next.is_some()).and_then(lock_name)
@@ -105,7 +105,7 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    async fn run(self, store: Store, name: Vec<u8>, value: Option<Bytes>) -> Result<Json<Claim>, ApiError> {
+    async fn run(self, store: Store, name: Vec<u8>, value: Option<Bytes>) -> Reply<Claim> {
         if self.wait_ms > WAIT_MS_MAX {
             return Err(ApiError::malformed(format!("wait_ms: expected at most {WAIT_MS_MAX}")));
         }
@@ -120,7 +120,7 @@ impl Attempt {
     get, path = "/v1/locks/{*name}", tag = "coordination", params(("name" = String, Path, description = "The lock."), Scope),
     responses((status = 200, description = "The holder.", body = Claim))
 )]
-pub(super) async fn holder(store: Store, Name(name): Name) -> Result<Json<Claim>, ApiError> {
+pub(super) async fn holder(store: Store, Name(name): Name) -> Reply<Claim> {
     Ok(Json(store.leader(name.into()).await?.1.ok_or_else(|| ApiError::not_found("lock"))?.into()))
 }
 
@@ -129,7 +129,7 @@ pub(super) async fn holder(store: Store, Name(name): Name) -> Result<Json<Claim>
     post, path = "/v1/locks/{*name}", tag = "coordination", params(("name" = String, Path, description = "The lock."), Attempt, Scope),
     responses((status = 200, description = "The lease holds the lock.", body = Claim))
 )]
-pub(super) async fn acquire(store: Store, Name(name): Name, QueryParams(attempt): QueryParams<Attempt>) -> Result<Json<Claim>, ApiError> {
+pub(super) async fn acquire(store: Store, Name(name): Name, QueryParams(attempt): QueryParams<Attempt>) -> Reply<Claim> {
     attempt.run(store, name, None).await
 }
 
@@ -138,7 +138,7 @@ pub(super) async fn acquire(store: Store, Name(name): Name, QueryParams(attempt)
     delete, path = "/v1/locks/{*name}", tag = "coordination", params(("name" = String, Path, description = "The lock."), Owner, Scope),
     responses((status = 200, description = "The lock was released.", body = Revision))
 )]
-pub(super) async fn release(store: Store, Name(name): Name, QueryParams(owner): QueryParams<Owner>) -> Result<Json<Revision>, ApiError> {
+pub(super) async fn release(store: Store, Name(name): Name, QueryParams(owner): QueryParams<Owner>) -> Reply<Revision> {
     withdraw(store, Command::new("LOCK.RELEASE").arg(name).number(owner.lease.0)).await
 }
 
@@ -147,7 +147,7 @@ pub(super) async fn release(store: Store, Name(name): Name, QueryParams(owner): 
     get, path = "/v1/elections/{*name}", tag = "coordination", params(("name" = String, Path, description = "The election."), Scope),
     responses((status = 200, description = "The leader.", body = Claim))
 )]
-pub(super) async fn leader(store: Store, Name(name): Name) -> Result<Json<Claim>, ApiError> {
+pub(super) async fn leader(store: Store, Name(name): Name) -> Reply<Claim> {
     Ok(Json(store.leader(name.into()).await?.1.ok_or_else(|| ApiError::not_found("election"))?.into()))
 }
 
@@ -169,7 +169,7 @@ pub(super) async fn campaign(
     Name(name): Name,
     attempt: Result<QueryParams<Attempt>, ApiError>,
     JsonBody(body): JsonBody<Proclamation>,
-) -> Result<Json<Claim>, ApiError> {
+) -> Reply<Claim> {
     attempt?.0.run(store, name, Some(body.value.into_bytes()?.into())).await
 }
 
@@ -184,7 +184,7 @@ pub(super) async fn proclaim(
     Name(name): Name,
     owner: Result<QueryParams<Owner>, ApiError>,
     JsonBody(body): JsonBody<Proclamation>,
-) -> Result<Json<Revision>, ApiError> {
+) -> Reply<Revision> {
     let command = Command::new("ELECTION.PROCLAIM").arg(name).number(owner?.0.lease.0).arg(body.value.into_bytes()?);
     Ok(Json(Revision { revision: store.call(command).await? }))
 }
@@ -195,11 +195,11 @@ pub(super) async fn proclaim(
     params(("name" = String, Path, description = "The election."), Owner, Scope),
     responses((status = 200, description = "The lease left the election.", body = Revision))
 )]
-pub(super) async fn resign(store: Store, Name(name): Name, QueryParams(owner): QueryParams<Owner>) -> Result<Json<Revision>, ApiError> {
+pub(super) async fn resign(store: Store, Name(name): Name, QueryParams(owner): QueryParams<Owner>) -> Reply<Revision> {
     withdraw(store, Command::new("ELECTION.RESIGN").arg(name).number(owner.lease.0)).await
 }
 
-async fn withdraw(store: Store, command: Command) -> Result<Json<Revision>, ApiError> {
+async fn withdraw(store: Store, command: Command) -> Reply<Revision> {
     match store.call(command).await? {
         (revision, true) => Ok(Json(Revision { revision })),
         (_, false) => Err(ApiError::not_found("claim")),

@@ -2,7 +2,7 @@
 
 use super::{LeaseId, Selection, VersionedEntry};
 use crate::http::datum::Datum;
-use crate::http::error::ApiError;
+use crate::http::error::{ApiError, Reply};
 use crate::http::input::{JsonBody, Scope};
 use crate::store::pb::compare::{CompareResult, TargetUnion};
 use crate::store::pb::request_op::Request;
@@ -87,7 +87,7 @@ enum TransactionOpResult {
     post, path = "/v1/transactions", tag = "coordination", params(Scope), request_body = Transaction,
     responses((status = 200, description = "One of the branches ran.", body = TransactionResult))
 )]
-pub(super) async fn run(store: Store, JsonBody(txn): JsonBody<Transaction>) -> Result<Json<TransactionResult>, ApiError> {
+pub(super) async fn run(store: Store, JsonBody(txn): JsonBody<Transaction>) -> Reply<TransactionResult> {
     let branch = |operations: Vec<_>| operations.into_iter().map(operation).collect::<Result<_, _>>();
     let compare = txn.r#if.into_iter().map(comparison).collect::<Result<_, _>>()?;
     let response = store.txn(pb::TxnRequest { compare, success: branch(txn.then)?, failure: branch(txn.r#else)? }).await?;

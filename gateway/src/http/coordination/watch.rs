@@ -3,7 +3,7 @@
 //! One `change` event holds a whole revision, and its ID is that revision, so `Last-Event-ID` resumes without a gap or a duplicate.
 
 use super::{Revision, Selection, VersionedEntry, page_size, signed};
-use crate::http::error::ApiError;
+use crate::http::error::{ApiError, Reply};
 use crate::http::input::{Name, QueryParams, Scope};
 use crate::pool::PoolError;
 use crate::store::pb::event::EventType;
@@ -71,7 +71,7 @@ pub(super) struct KeyHistory {
     get, path = "/v1/history", tag = "coordination", params(Selection, Span, Scope),
     responses((status = 200, description = "A page of changes.", body = KeyHistory))
 )]
-pub(super) async fn list(store: Store, keys: Selection, QueryParams(span): QueryParams<Span>) -> Result<Json<KeyHistory>, ApiError> {
+pub(super) async fn list(store: Store, keys: Selection, QueryParams(span): QueryParams<Span>) -> Reply<KeyHistory> {
     let (revision, next, events) = store.history(&keys.or_all()?, signed("from", span.from)?, page_size(span.limit)?).await?;
     Ok(Json(KeyHistory { revision, events: events.into_iter().map(Into::into).collect(), next: (next <= revision).then_some(next) }))
 }
@@ -92,7 +92,7 @@ pub(super) struct KeyVersions {
     get, path = "/v1/history/{*key}", tag = "coordination", params(("key" = String, Path, description = "The key."), Span, Scope),
     responses((status = 200, description = "A page of versions.", body = KeyVersions))
 )]
-pub(super) async fn read(store: Store, Name(key): Name, QueryParams(span): QueryParams<Span>) -> Result<Json<KeyVersions>, ApiError> {
+pub(super) async fn read(store: Store, Name(key): Name, QueryParams(span): QueryParams<Span>) -> Reply<KeyVersions> {
     let command =
         Command::new("KV.HISTORY").arg(key).positive("FROM", signed("from", span.from)?).positive("LIMIT", page_size(span.limit)?);
     let (revision, more, versions): (_, bool, Vec<pb::KeyValue>) = store.call_idempotent(command).await?;

@@ -4,7 +4,6 @@ use crate::answer;
 use crate::http::datum::Datum;
 use crate::pool::PoolError;
 use crate::store::FromReply;
-use bytes::Bytes;
 use serde::Serialize;
 use shards::wire::Value;
 use std::collections::HashMap;
@@ -128,17 +127,5 @@ impl FromReply for JobAttempt {
     fn from_reply(reply: Value) -> Result<Self, PoolError> {
         let (id, token, payload, attempt) = FromReply::from_reply(reply)?;
         Ok(Self { id, token, payload, attempt })
-    }
-}
-
-impl FromReply for Datum {
-    fn from_reply(reply: Value) -> Result<Self, PoolError> {
-        Bytes::from_reply(reply).map(Datum::from)
-    }
-}
-
-impl FromReply for String {
-    fn from_reply(reply: Value) -> Result<Self, PoolError> {
-        answer::text(reply)
     }
 }
