@@ -437,10 +437,10 @@ impl Server for SharedState {
     }
 
     fn restore_records(&self, stored: &Records, settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
-        self.restore_system_records(stored, settings)
+        self.definitions().restore(stored, settings)
     }
 
     fn follow_records(&self, stored: &Records, settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
-        self.follow_system_records(stored, settings)
+        self.definitions().follow(stored, settings)
     }
 }

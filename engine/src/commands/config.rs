@@ -164,7 +164,7 @@ pub(super) fn rewrite<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     let settings = Settings { users: Some(ctx.users().clone()), ..Settings::clone(settings) };
     match settings.rewrite(&path) {
         Ok(()) => {
-            let outcome = ctx.shared().note_config_rewrite(&settings, ctx.users());
+            let outcome = ctx.shared().system.note_config_rewrite(&settings, ctx.users());
             let respond: GatherCallback<K> = Box::new(move |_, _, reply| match outcome {
                 Ok(()) => reply.ok(),
                 Err(why) => reply.error(&format!("ERR The config file was rewritten, but {why}")),

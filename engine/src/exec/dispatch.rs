@@ -190,15 +190,11 @@ impl<K: Kernel> Core<K> {
             return Lsn(0);
         }
         let is_tracked = self.clients.is_tracked(id, &request);
-        let until = self.execute(&request, hash, slot, reply);
+        let until = context!(self).execute(&request, hash, slot, reply);
         if is_tracked {
             self.with_pubsub(|pubsub| pubsub.remember_keys(TrackingClient { core: pubsub.id, conn: id }, &keys_read(&request)));
         }
         until
-    }
-
-    pub(crate) fn execute(&mut self, request: &Request, hash: u32, slot: Slot, reply: &mut Vec<u8>) -> Lsn {
-        context!(self).execute(request, hash, slot, reply)
     }
 
     fn forward(&mut self, id: ConnId, to: CoreId, request: Request, hash: u32, slot: Slot) {

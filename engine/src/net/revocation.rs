@@ -12,7 +12,7 @@ use std::sync::Arc;
 impl<K: Kernel> Core<K> {
     /// Applies the current users, trusted keys and namespaces to the connections. New permissions apply from the next request.
     pub(crate) fn refresh_users(&mut self) {
-        let users = self.shared.committed_users(&self.executor.settings);
+        let users = self.shared.definitions().committed_users(&self.executor.settings);
         let has_new_users = !Arc::ptr_eq(&users, self.auth.users());
         if has_new_users {
             let dropped = users.dropped_since(self.auth.users(), self.executor.settings.db_count);

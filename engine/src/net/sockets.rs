@@ -174,8 +174,6 @@ impl<K: Kernel> Core<K> {
             self.kernel.pause_receive(id);
         }
         self.account_client(id);
-        // Before the request runs, which would free its buffer.
-        self.evict_clients();
     }
 
     fn end(&mut self, id: ConnId, failed: bool) {
@@ -215,7 +213,12 @@ impl<K: Kernel> Core<K> {
 
     pub(crate) fn run_ready(&mut self) {
         // Connections that become ready meanwhile wait for the next iteration, so that I/O is not starved.
-        for id in self.clients.take_ready() {
+        let ready = self.clients.take_ready();
+        if !ready.is_empty() {
+            // Before a buffered request runs, which would free its buffer.
+            self.evict_clients();
+        }
+        for id in ready {
             let Some(conn) = self.clients.get_mut(id) else { continue };
             // A connection can be listed twice. The second time, its input is in the batch and only looks empty.
             if conn.stalls.any() || conn.queued {

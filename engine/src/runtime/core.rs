@@ -162,7 +162,7 @@ impl<K: Kernel> Core<K> {
         mesh: Mesh<K::Waker>,
     ) -> Core<K> {
         let mut executor = Executor::new(id, placement, &settings, &shared, kernel.entropy());
-        executor.shard.change_stores(|stores| stores.share_level(shared.shared_level().clone()));
+        executor.shard.change_stores(|stores| stores.share_level(shared.definitions().shared_level().clone()));
         executor.shard.change_stores(|stores| stores.share_counter_floor(shared.counter_floor.clone()));
         let now = kernel.now();
         let pubsub = Pubsub::new(id, &shared.interest);

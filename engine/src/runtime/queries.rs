@@ -233,7 +233,7 @@ impl<K: Kernel> Core<K> {
             }
             let request = Request::of(set, population.db, Proto::Resp2, [&b"SET"[..], &key, &value, b"NX"].into_iter());
             let hashed = self.executor.shard.key(&key);
-            self.execute(&request, hashed.hash, hashed.slot, &mut reply);
+            context!(self).execute(&request, hashed.hash, hashed.slot, &mut reply);
             reply.clear();
         }
     }

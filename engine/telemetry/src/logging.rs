@@ -202,12 +202,21 @@ where
     }
 }
 
-/// The old and new names of modules that log and have moved to other crates, so that released log filters keep working.
+/// The old and new names of modules that log and have moved, so that released log filters keep working.
 const MOVED_MODULES: &[(&str, &str)] = &[
     ("corewheel::tools", "tools"),
     ("engine::auth", "auth"),
     ("engine::config", "config"),
+    ("engine::groups::driver", "engine::groups::requests"),
+    ("engine::moves::driver", "engine::moves"),
+    ("engine::net::hot_restart::driver", "engine::net::hot_restart::clients"),
     ("engine::persistence", "persistence"),
+    ("engine::psync::primary::connection::driver", "engine::psync::primary::connection"),
+    ("engine::psync::primary::driver", "engine::psync::primary::connection"),
+    ("engine::psync::replica::state::driver", "engine::psync::replica::state"),
+    ("engine::replica_set::driver", "engine::replica_set"),
+    ("engine::scripting::functions::driver", "engine::scripting::functions"),
+    ("engine::scripting::host::driver", "engine::scripting::host"),
     ("engine::system::merge", "persistence::records::merge"),
 ];
 
@@ -268,6 +277,7 @@ mod tests {
         assert!(!is_debug("warn,engine::persistence::wal=debug", "persistence::recovery"));
         assert!(!is_debug("engine=debug,persistence=warn", "persistence::recovery"));
         assert!(is_debug("debug,engine::persistence=warn", "auth::audit"));
+        assert!(is_debug("warn,engine::moves::driver::source=debug", "engine::moves::source"));
     }
 
     #[test]

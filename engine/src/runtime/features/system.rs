@@ -5,15 +5,13 @@ use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::net::connection::Modes;
 use crate::runtime::core::Core;
 use crate::shared_state::SharedState;
-use crate::system::{self, Action, Context, RewriteError, SharedDefinitions, SystemRecordError};
-use auth::Users;
+use crate::system::{self, Action, Context, SharedDefinitions, SystemRecordError};
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use config::args::ServerArgs;
 use config::settings::Settings;
 use netio::{ConnId, Kernel};
-use shards::system::Records;
-use shards::wal::{FeatureLevel, SharedLevel};
+use shards::wal::FeatureLevel;
 use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
@@ -114,25 +112,5 @@ impl SharedState {
 
     pub(crate) fn feature_level(&self) -> FeatureLevel {
         self.definitions().feature_level()
-    }
-
-    pub(crate) fn shared_level(&self) -> &SharedLevel {
-        self.definitions().shared_level()
-    }
-
-    pub(crate) fn committed_users(&self, settings: &Settings) -> Arc<Users> {
-        self.definitions().committed_users(settings)
-    }
-
-    pub(crate) fn restore_system_records(&self, stored: &Records, settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
-        self.definitions().restore(stored, settings)
-    }
-
-    pub(crate) fn follow_system_records(&self, stored: &Records, settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
-        self.definitions().follow(stored, settings)
-    }
-
-    pub(crate) fn note_config_rewrite(&self, running: &Settings, users: &Users) -> Result<(), RewriteError> {
-        self.system.note_config_rewrite(running, users)
     }
 }
