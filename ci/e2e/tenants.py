@@ -186,8 +186,9 @@ class Tenants(unittest.TestCase):
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
             sock.settimeout(TIMEOUT_S)
             sock.connect((LOOPBACK, self.server.port))
-            sock.sendall(f"AUTH {user} pw\r\nSELECT 1\r\n".encode())
-            self.assertEqual(sock.recv(10, socket.MSG_WAITALL), b"+OK\r\n" * 2)
+            for line in (f"AUTH {user} pw\r\n", "SELECT 1\r\n"):
+                sock.sendall(line.encode())
+                self.assertEqual(sock.recv(5), b"+OK\r\n")
             with contextlib.suppress(ConnectionError):
                 sock.sendall(requests.replace(b"##", b"%02d" % number))
             socks.append(sock)
@@ -204,6 +205,8 @@ class Tenants(unittest.TestCase):
         self.confine("a")
         self.configure("ACL", "SETUSER", "b", "allchannels", "allkeys")
         self.configure("ACL", "SETUSER", "a", "allkeys")
+        # A sixteenth of it is for clients that do not read their replies.
+        self.configure("CONFIG", "SET", "maxmemory", "1gb")
         self.configure("SELECT", 1)
         self.configure("SET", "large", bytes(7 * MIB))
         kinds = {
@@ -211,8 +214,6 @@ class Tenants(unittest.TestCase):
             "MULTI queue": command(b"MULTI") + command(b"GET", bytes(MIB)) * 6,
             "unread reply": command(b"MGET", b"large", b"large"),
             "subscriptions": command(b"CLIENT", b"REPLY", b"OFF") + command(b"SUBSCRIBE", b"##" + bytes(6 * MIB)),
-            "tracking prefixes": command(b"CLIENT", b"TRACKING", b"ON", b"BCAST", b"PREFIX", b"##" + bytes(2 * MIB)),
-            "client name": command(b"CLIENT", b"SETNAME", b"x" * 6 * MIB),
         }
         for kind, requests in kinds.items():
             with self.subTest(kind):
@@ -224,6 +225,14 @@ class Tenants(unittest.TestCase):
                 self.assertIn(self.admin.call("CLIENT", "KILL", "USER", "a"), range(1, 13))
                 for sock in socks:
                     sock.close()
+
+    def test_tracking_prefixes_count_once_per_core(self) -> None:
+        # Broadcast tracking needs access to every namespace.
+        for number in range(16):
+            self.configure("NAMESPACE", "CONFIG", number, "max-memory", "512kb")
+        self.configure("ACL", "SETUSER", "a", "allkeys")
+        self.hold_memory("a", command(b"CLIENT", b"TRACKING", b"ON", b"BCAST", b"PREFIX", b"##" + bytes(2 * MIB)))
+        wait_for("the excess to be closed", lambda: self.evicted() >= 8)
 
     def test_unsent_messages_are_divided_among_their_recipients(self) -> None:
         self.confine("a")

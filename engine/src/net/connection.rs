@@ -634,7 +634,6 @@ impl Connection {
             + self.pending_bytes
             + self.pending.capacity() * size_of::<Pending>()
             + self.partial.as_ref().map_or(0, |partial| partial.spans.capacity() * 8)
-            + self.names.as_ref().map_or(0, |names| names.name.len() + names.lib_name.len() + names.lib_version.len())
             + self.ear.as_ref().map_or(0, |subscriber| subscriber.memory_bytes())
             + self.multi.as_ref().map_or(0, |multi| multi.memory_bytes())
             + self.caching.as_ref().map_or(0, |caching| caching.memory_bytes())
