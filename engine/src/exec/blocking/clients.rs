@@ -122,7 +122,7 @@ impl Waits<'_> {
     /// Registers a client with the owners of its keys, then makes the first attempt.
     pub(super) fn begin_search(&mut self, handle: ReplyHandle, request: Request, placement: SlotMap, now: MonotonicNs) {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
-        let wait_spec = command.patience.expect("only such commands may wait");
+        let wait_spec = command.patience.expect("only blocking commands wait");
         let is_time_dependent = streams::claims(request.args());
         let mut joining: Vec<(CoreId, WaitRegistration)> = Vec::new();
         for key in awaited(command, request.args()) {

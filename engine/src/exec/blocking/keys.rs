@@ -46,8 +46,8 @@ impl Blocked {
         }
         let request = if streams::floats(request.args()) { pin(&ctx.executor.shard, &request, ctx.now.wall.0) } else { request };
         let keys = awaited(command, request.args());
-        let wait_spec = command.patience.expect("only such commands may wait");
-        let ms = wait_spec.ms(request.args()).expect("it was not refused");
+        let wait_spec = command.patience.expect("only blocking commands wait");
+        let ms = wait_spec.ms(request.args()).expect("the first attempt validated the timeout");
         let keys = keys.into_iter().map(Into::into).collect();
         let until = deadline_after(ctx.now.monotonic, ms);
         let (db, is_time_dependent) = (request.db, streams::claims(request.args()));

@@ -95,7 +95,7 @@ impl<K: Kernel> Core<K> {
             let keys: Vec<usize> = keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args).collect();
             let mut words: Vec<Vec<u8>> = args.iter_from(0).map(<[u8]>::to_vec).collect();
             for response in responses {
-                let ShardResponse::Pinned(owner, pinned_args) = response else { unreachable!("the question is for identifiers") };
+                let ShardResponse::Pinned(owner, pinned_args) = response else { unreachable!("a Pin query returns pinned arguments") };
                 for index in keys.iter().filter(|index| core.placement.core_of(Slot::of(args.get(**index))) == owner) {
                     words[index + keys.len()].clone_from(&pinned_args[index + keys.len()]);
                 }
