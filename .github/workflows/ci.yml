@@ -39,13 +39,15 @@ jobs:
           - name: raft-simulator
             sections: raft_simulator
           - name: faults
-            sections: release durable replica_faults resharding upgrade
+            sections: release e2e durable replica_faults resharding upgrade
           - name: redis
             sections: release conformance abuse frameworks redis_tcl redis_py
           - name: services
             sections: release etcd rstmdb search sdk
           - name: sql
             sections: release sql console soak packages
+          - name: coverage
+            sections: coverage
           - name: image
             sections: image
     uses: ./.github/workflows/debian.yml

@@ -32,7 +32,7 @@ class Place:
 
     def __init__(self, options):
         self.program, self.reference, self.relative = options.program, options.reference, options.relative
-        self.ports = iter(range(options.port or free_port(200), 32000, 7))
+        self.ports = iter(range(options.port, 32000, 7)) if options.port else iter(free_port, None)
 
     def ours(self, cores, **flags):
         return Server(f"{self.program} server", cores=cores, port=next(self.ports), **flags)

@@ -4,6 +4,7 @@ The S3 server is moto (https://github.com/getmoto/moto, Apache-2.0), installed f
 what it is given in memory, so what is broken is the way to it: a relay that stops passing bytes.
 """
 
+import fcntl
 import os
 import pathlib
 import shutil
@@ -121,12 +122,15 @@ class S3:
 def program():
     """Installs the server where it is not."""
     found, wanted = HOME / "bin" / "moto_server", HOME / "installed"
-    if not wanted.exists() or wanted.read_text(encoding="ascii") != MOTO:
-        print(f"installing {MOTO} from PyPI into {os.path.relpath(HOME)}", flush=True)
-        shutil.rmtree(HOME, ignore_errors=True)
-        subprocess.run([sys.executable, "-m", "venv", str(HOME)], check=True)
-        subprocess.run([str(HOME / "bin" / "pip"), "install", "--quiet", MOTO], check=True)
-        wanted.write_text(MOTO, encoding="ascii")
+    HOME.parent.mkdir(exist_ok=True)
+    with open(HOME.with_suffix(".lock"), "w", encoding="ascii") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not wanted.exists() or wanted.read_text(encoding="ascii") != MOTO:
+            print(f"installing {MOTO} from PyPI into {os.path.relpath(HOME)}", flush=True)
+            shutil.rmtree(HOME, ignore_errors=True)
+            subprocess.run([sys.executable, "-m", "venv", str(HOME)], check=True)
+            subprocess.run([str(HOME / "bin" / "pip"), "install", "--quiet", MOTO], check=True)
+            wanted.write_text(MOTO, encoding="ascii")
     return found
 
 

@@ -4,6 +4,8 @@ The flavour is told by the program's name, so that the same judge runs against t
 relatives and ours. A server is always given the loopback address and, where it has one, an empty place for its files.
 """
 
+import functools
+import itertools
 import os
 import resource
 import shlex
@@ -21,10 +23,22 @@ STOP_SECONDS_MAX = 20.0
 UNHEARD_SECONDS_MAX = 10.0
 
 
+@functools.cache
+def reserve_port_block():
+    """Gives this process eight ports of every hundred, so that tests can run in parallel. A UDP socket holds the reservation."""
+    for first in range(20000, 20096, 8):
+        reservation = socket.socket(type=socket.SOCK_DGRAM)
+        try:
+            reservation.bind(("127.0.0.1", first))
+            return itertools.cycle(range(first, 29000, 300)), reservation
+        except OSError:
+            reservation.close()
+    raise RuntimeError("no free block of ports")
+
+
 def free_port(count=1):
     """A port below the kernel's range of outgoing ones, free now, with the `count - 1` after it the cores' and the gateway's ports."""
-    start = 20000 + (os.getpid() * 37) % 8000
-    for port in range(start, 32000, 211):
+    for port in itertools.islice(reserve_port_block()[0], 30):
         try:
             for each in [port + offset for offset in range(count)] + [port + 100, port + 2000, port + 3000, port + 10000]:
                 with socket.socket() as probe:

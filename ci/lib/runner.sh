@@ -4,6 +4,8 @@
 # The caller defines SECTIONS and a function section_NAME for each, then calls `run_sections "$@"`. Sections listed in BACKGROUND
 # overlap with those that follow them. The function `prepare` runs once before the first section.
 
+source ci/lib/checks.sh
+
 declare -A SECTION_PID=() SECTION_RESULT=()
 LOGS=${CI_LOGS:-target/ci/logs/$(basename "$0")}
 
@@ -81,23 +83,6 @@ summarize() {
         exit 1
     fi
     echo "CI passed in $SECONDS s"
-}
-
-# Runs one independent check of a section. With --keep-going a failure does not stop the checks after it, so a section that uses
-# `check` must end with `checks_passed`.
-FAILED_CHECKS=()
-check() {
-    local began=$SECONDS
-    echo "--- $*"
-    "$@" || FAILED_CHECKS+=("$*")
-    echo "--- took $((SECONDS - began)) s"
-    [ -n "$KEEP_GOING" ] || checks_passed
-}
-
-checks_passed() {
-    [ "${#FAILED_CHECKS[@]}" -gt 0 ] || return 0
-    printf 'FAILED: %s\n' "${FAILED_CHECKS[@]}"
-    return 1
 }
 
 # Do not call this in a condition: that would disable `set -e` inside the sections.

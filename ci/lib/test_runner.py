@@ -9,13 +9,23 @@ from pathlib import Path
 PIPELINE = """
 set -euo pipefail
 source ci/lib/runner.sh
-SECTIONS=(good bad background checks allowed unlisted)
+SECTIONS=(good bad background checks parallel allowed unlisted)
 BACKGROUND=(background)
 prepare() { :; }
 section_good() { true; }
 section_bad() { false; true; }
 section_background() { false; true; }
 section_checks() { check false; check echo second; checks_passed; }
+write_pipe() { echo through >"$LOGS/pipe"; }
+section_parallel() {
+    mkfifo "$LOGS/pipe"
+    CHECK_JOBS=2
+    check_parallel timeout 600 cat "$LOGS/pipe"
+    check_parallel false
+    check_parallel write_pipe
+    check_parallel bash -c 'kill -INT $$'
+    checks_passed
+}
 section_allowed() { echo "SKIP advisories: offline"; }
 section_unlisted() { echo "SKIP advisor: missing"; }
 run_sections "$@"
@@ -39,6 +49,9 @@ class Runner(unittest.TestCase):
 
     def test_background_failure_fails_the_run(self) -> None:
         self.expect("background good", 1, "background +FAILED")
+
+    def test_parallel_checks_overlap_and_report_every_failure(self) -> None:
+        self.expect("parallel", 1, "(?s)\nthrough\n.*FAILED: false\nFAILED: bash -c kill")
 
     def test_allowed_skip_is_in_the_summary(self) -> None:
         self.expect("allowed", 0, "skipped advisories: offline\nCI passed")

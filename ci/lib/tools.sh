@@ -3,6 +3,10 @@
 
 export DEBIAN_FRONTEND=noninteractive PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_ROOT_USER_ACTION=ignore CARGO_TERM_COLOR=never
 TOOLS=$PWD/target/tools
+# Concurrent sections wait for this lock, where apt would fail.
+APT_LOCK=/run/lock/corewheel-apt
+# Most modules of a Python package are never imported, so compiling them all on installation is wasted.
+export PIP_COMPILE=0
 export REDIS_PY=${REDIS_PY:-redis==8.2.1}
 
 die() {
@@ -17,8 +21,8 @@ apt_install() {
     done
     [ "${#missing[@]}" -gt 0 ] || return 0
     # An unreachable third-party source fails the update, but not necessarily the installation.
-    apt-get -qq update || true
-    apt-get -qq install -y --no-install-recommends "${missing[@]}"
+    flock "$APT_LOCK" apt-get -qq update || true
+    flock "$APT_LOCK" apt-get -qq install -y --no-install-recommends "${missing[@]}"
 }
 
 # conda_install NAME VERSION: installs a conda-forge package into $TOOLS/NAME.
@@ -34,10 +38,16 @@ pip_install() {
     "$TOOLS/$1/bin/pip" install --quiet "${@:2}"
 }
 
-# npm_run DIRECTORY SCRIPT: installs a package's development tools and runs one of its scripts.
-npm_run() {
+# npm_install DIRECTORY: installs a package's development tools.
+npm_install() {
     command -v npm >/dev/null || apt_install nodejs npm
-    (cd "$1" && npm install --no-audit --no-fund --no-package-lock && npm run "$2")
+    # The lock lets concurrent sections share a package.
+    (cd "$1" && flock package.json npm install --no-audit --no-fund --no-package-lock)
+}
+
+# npm_run DIRECTORY SCRIPT: runs one of a package's scripts.
+npm_run() {
+    npm_install "$1" && (cd "$1" && npm run "$2")
 }
 
 # Go compiles its standard library on first use, which is quicker without optimization.
@@ -59,7 +69,7 @@ install_peers() {
     ln -sf "$(dirname "$VALKEY_SERVER")"/valkey-{server,cli,benchmark} target/peers/bin/
 }
 
-# Sets up the machine, and sets COREWHEEL and SERVER to the binary under test.
+# Sets up the machine, and sets COREWHEEL and SERVER to the binary under test: by default, the one in target/$PROFILE_DIR.
 prepare() {
     command -v cargo >/dev/null || PATH=$HOME/.cargo/bin:$PATH
     command -v cargo >/dev/null || die "cargo is required; install Rust first"
@@ -69,7 +79,7 @@ prepare() {
     if [ -n "${CI:-}" ]; then export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false; fi
 
     PREBUILT=${COREWHEEL:-}
-    COREWHEEL=$PWD/target/release/corewheel
+    COREWHEEL=$PWD/target/$PROFILE_DIR/corewheel
     if [ -n "$PREBUILT" ]; then
         [ -x "$PREBUILT" ] || die "COREWHEEL=$PREBUILT is not an executable file"
         # The checks expect the name `corewheel`, and a copy is not replaced by a later build.
@@ -78,15 +88,6 @@ prepare() {
     fi
     export COREWHEEL SERVER="$COREWHEEL server"
     echo "$(rustc --version), $(uname -sr), $(nproc) CPUs"
-}
-
-# Builds with the README's command, so that both share their artifacts.
-build_release() {
-    if [ -n "$PREBUILT" ]; then
-        echo "SKIP release-build: testing $PREBUILT"
-    else
-        cargo run --release --locked -- --version
-    fi
 }
 
 # Runs cargo on the SQL workspace. Clippy compiles our crates, because `cargo clippy` would process DataFusion a second time.
