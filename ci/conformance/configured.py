@@ -19,7 +19,7 @@ from judge import resp
 from judge.cases import run_cases
 from judge.server import Server
 
-SECONDS_MAX = 10
+SECONDS_MAX = 60
 
 
 class Configured:

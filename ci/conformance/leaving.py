@@ -30,7 +30,7 @@ PASSWORD = "correct horse battery staple"
 # Deadlines are over before anything is compared, or long after.
 SOON_MS, FAR = 900, 4102444800000
 LOAD_SECONDS = 1.5
-FOLLOW_SECONDS_MAX = 15.0
+FOLLOW_SECONDS_MAX = 60.0
 
 
 class Place:

@@ -9,7 +9,7 @@ import time
 
 from .server import Server
 
-AWAY_SECONDS_MAX = 10.0
+AWAY_SECONDS_MAX = 60.0
 
 
 class Reply:

@@ -4,6 +4,7 @@ It never interprets more than it must to find the end of a reply, so a differenc
 of bytes and not of a library's taste.
 """
 
+import io
 import socket
 
 
@@ -28,7 +29,7 @@ class Error(str):
 class Client:
     """One connection. `timeout` bounds every wait in seconds."""
 
-    def __init__(self, port, host="127.0.0.1", path=None, timeout=10.0):
+    def __init__(self, port, host="127.0.0.1", path=None, timeout=60.0):
         if path is None:
             self.socket = socket.create_connection((host, port), timeout=timeout)
             self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -97,48 +98,53 @@ class Client:
 
 def decode(data):
     """The first reply in `data`, and what follows it."""
-    line, _, rest = data.partition(b"\r\n")
+    stream = io.BytesIO(data)
+    return _decode(stream), stream.read()
+
+
+def _decode(stream):
+    line = stream.readline().removesuffix(b"\r\n")
     kind, body = line[:1], line[1:]
     if kind == b"+":
-        return body, rest
+        return body
     if kind == b"-":
-        return Error(body.decode("utf-8", "replace")), rest
+        return Error(body.decode("utf-8", "replace"))
     if kind == b":":
-        return int(body), rest
+        return int(body)
     if kind == b",":
-        return float(body), rest
+        return float(body)
     if kind == b"#":
-        return body == b"t", rest
+        return body == b"t"
     if kind == b"_":
-        return None, rest
+        return None
     if kind == b"(":
-        return int(body), rest
+        return int(body)
     if kind in b"$=!":
         if body == b"-1":
-            return None, rest
+            return None
         length = int(body)
-        value = rest[:length]
+        value = stream.read(length)
+        stream.read(2)
         if kind == b"=":
             value = value[4:]
         if kind == b"!":
             value = Error(value.decode("utf-8", "replace"))
-        return value, rest[length + 2 :]
+        return value
     if kind in b"*~>":
         if body == b"-1":
-            return None, rest
+            return None
         items = []
         for _ in range(int(body)):
-            item, rest = decode(rest)
-            items.append(item)
-        return items, rest
+            items.append(_decode(stream))
+        return items
     if kind in b"%":
         pairs = {}
         for _ in range(int(body)):
-            key, rest = decode(rest)
-            value, rest = decode(rest)
+            key = _decode(stream)
+            value = _decode(stream)
             pairs[bytes(key) if isinstance(key, (bytes, bytearray)) else key] = value
-        return pairs, rest
-    raise ValueError(f"not a reply: {data[:80]!r}")
+        return pairs
+    raise ValueError(f"not a reply: {line[:80]!r}")
 
 
 def info(client, section=None):

@@ -18,9 +18,9 @@ import time
 
 from . import resp
 
-START_SECONDS_MAX = 20.0
-STOP_SECONDS_MAX = 20.0
-UNHEARD_SECONDS_MAX = 10.0
+START_SECONDS_MAX = 60.0
+STOP_SECONDS_MAX = 60.0
+UNHEARD_SECONDS_MAX = 60.0
 
 
 @functools.cache

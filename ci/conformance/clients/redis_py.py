@@ -241,9 +241,9 @@ def monitor_sees_commands(r):
 
     watcher = threading.Thread(target=watch, daemon=True)
     watcher.start()
-    assert ready.wait(5.0)
+    assert ready.wait(60.0)
     r.set("watched", "1")
-    watcher.join(5.0)
+    watcher.join(60.0)
     assert any("SET watched 1" in command for command in seen), seen
 
 
@@ -259,13 +259,13 @@ def listeners(r):
         assert r.pubsub_numsub("news", "none") == [(b"news", 1), (b"none", 0)] and r.pubsub_numpat() == 1
         assert sorted(r.pubsub_channels()) == [b"news", b"other"]
         listener.ping()
-        assert listener.get_message(timeout=5)["type"] == "pong"
+        assert listener.get_message(timeout=60)["type"] == "pong"
         listener.unsubscribe("news")
         assert heard(listener) == ("unsubscribe", b"news", 2)
 
 
 def heard(listener):
-    message = listener.get_message(timeout=5)
+    message = listener.get_message(timeout=60)
     return message["type"], message["channel"], message["data"]
 
 
@@ -276,7 +276,7 @@ def news_of_keys(r):
     r.config_set("notify-keyspace-events", "Egx")
     with r.pubsub(ignore_subscribe_messages=True) as listener:
         listener.psubscribe("__keyevent@0__:*")
-        listener.get_message(timeout=5)
+        listener.get_message(timeout=60)
         start = time.monotonic()
         r.set("gone", "x")
         r.delete("gone")

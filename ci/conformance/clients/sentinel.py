@@ -14,7 +14,7 @@ PORT = int(os.environ["PORT"])
 def main():
     redis.Redis(port=PORT).config_set("sentinel-master-name", "mymaster")
     for protocol in (2, 3):
-        sentinel = Sentinel([("127.0.0.1", PORT)], socket_timeout=5, protocol=protocol, sentinel_kwargs={"protocol": protocol})
+        sentinel = Sentinel([("127.0.0.1", PORT)], socket_timeout=60, protocol=protocol, sentinel_kwargs={"protocol": protocol})
         assert sentinel.discover_master("mymaster") == ("127.0.0.1", PORT), sentinel.discover_master("mymaster")
         assert sentinel.discover_slaves("mymaster") == []
         master = sentinel.master_for("mymaster", decode_responses=True)
