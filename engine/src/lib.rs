@@ -6,6 +6,7 @@
 pub mod cluster;
 mod commands;
 mod compat;
+mod condition;
 pub mod exec;
 pub mod groups;
 pub mod indexes;
@@ -24,6 +25,7 @@ pub mod shared_state;
 mod shares;
 pub mod system;
 pub mod txn;
+mod watches;
 
 #[doc(hidden)]
 pub use compat::*;

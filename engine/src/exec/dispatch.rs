@@ -4,38 +4,34 @@ use crate::commands::CommandContext;
 use crate::exec::admission::{Admission, Source};
 use crate::exec::blocking::may_wait;
 use crate::exec::commit_queue::CommitWaiter;
-use crate::exec::executor::{error_prefix, first_key};
+use crate::exec::executor::first_key;
 use crate::exec::pipeline::Route;
+use crate::exec::traces::{Span, Traced};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, MessageBatch};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::net::connection::{Modes, Stalls};
+use crate::net::connection::{Connection, Modes, Stalls};
 use crate::pubsub::tracking::{TrackingClient, keys_read};
 use crate::runtime::core::{Core, context};
 use crate::txn::locks::Waiter;
 use crate::txn::multi::may_read_undeclared_keys;
+use crate::txn::multi::session::RunningExec;
 use crate::txn::scheduler::named_keys;
 use crate::txn::shard_transfer::BUSY;
 use base::request::{Departure, ForwardedRequest, Job, ReplyHandle, Request};
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use persistence::commit::CommitLog;
-use shards::command::properties::{Action, Attribute, properties_of};
+use shards::command::properties::{Action, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Resolved, resolve};
 use shards::wal::Lsn;
 use shards::wire::{Args, Malformed, Proto, Reply};
 use shards::{Db, Shard, Slot};
-use telemetry::request_trace::{Times, TraceSample};
+use telemetry::metrics::Metrics;
+use telemetry::request_trace::TraceSample;
 
 /// Messages whose keys are prefetched together.
 const PREFETCH_STRIDE: usize = 16;
-
-/// The caller's trace span for a request.
-struct Span {
-    /// W3C's `traceparent`.
-    parent: String,
-    began_ns: u64,
-}
 
 impl<K: Kernel> Core<K> {
     /// Executes, forwards or rejects one request, or returns why it must wait. An immediate reply is appended to `output`.
@@ -78,7 +74,7 @@ impl<K: Kernel> Core<K> {
         }
         conn.modes.set(Modes::ANSWERING, true);
         self.executor.metrics.count_requests(request.db, 1);
-        let span = self.begin_span(id, command);
+        let span = self.clients.get(id).and_then(|conn| Span::begin(conn, command, &mut self.executor, &self.kernel));
         self.executor.noticed = None;
         let is_audited_command =
             route != Route::Unresolved && self.clients.get(id).is_some_and(|conn| self.audit.begin(&context!(self), conn, &request));
@@ -93,7 +89,7 @@ impl<K: Kernel> Core<K> {
                 self.executor.metrics.commands[usize::from(command)].rejected += 1;
             }
             self.executor.metrics.count_error(&reply);
-            self.mark_multi_aborted(id);
+            self.clients.mark_multi_aborted(id);
             match rejected.map(|command| properties_of(command).action) {
                 // Cluster clients look for these errors at the start of the reply.
                 Some(Action::Exec) if self.moves.is_restricted() && (reply.starts_with(b"-MOVED") || reply.starts_with(b"-TRYAGAIN")) => {
@@ -101,15 +97,19 @@ impl<K: Kernel> Core<K> {
                 }
                 Some(Action::Exec) => self.abort_multi(id, &mut reply),
                 // The gateway has already sent the remaining commands, and they must not run outside the transaction.
-                Some(Action::Multi) if self.connection(id).is_some_and(|conn| conn.is_gateway()) => self.begin_aborted_multi(id),
+                Some(Action::Multi) if self.connection(id).is_some_and(|conn| conn.is_gateway()) => self.clients.begin_aborted_multi(id),
                 _ => {}
             }
-        } else if self.queue_in_multi(id, &request, &mut Reply::new(&mut reply, request.proto)) {
+        } else if self.clients.queue_in_multi(id, &mut self.executor, &request, self.now.wall.0, &mut Reply::new(&mut reply, request.proto))
+        {
             // It runs with `EXEC`.
         } else {
-            if self.monitors.is_active() {
-                self.queued_by(id, &request).iter().for_each(|queued| self.feed_monitors(id, queued));
-                self.feed_monitors(id, &request);
+            if self.monitors.is_active()
+                && let Some(conn) = self.clients.get(id)
+            {
+                for shown in self.clients.queued_by(id, &request).iter().chain([&request]) {
+                    self.monitors.record_client(&context!(self), conn, shown);
+                }
             }
             match route {
                 Route::Own => until = self.run_own_request(id, request, hash, slot, &mut reply),
@@ -119,7 +119,9 @@ impl<K: Kernel> Core<K> {
                     }
                     self.forward(id, to, request, hash, slot);
                 }
-                Route::CrossShard if may_read_undeclared_keys(&request) => self.begin_with_undeclared_keys(id, request, &mut reply),
+                Route::CrossShard if may_read_undeclared_keys(&request) => {
+                    self.begin_transaction(id, RunningExec::with_undeclared_keys(request), &mut reply)
+                }
                 Route::CrossShard => self.begin_cross_shard(id, request),
                 Route::Wait(to) => self.begin_wait(id, to, request, hash, slot),
                 Route::Everywhere => CommandContext::new(self, id).run_on_all_cores(request),
@@ -162,9 +164,11 @@ impl<K: Kernel> Core<K> {
             conn.queue_reply(until, &reply, taken);
             self.park_connection(id);
         }
-        self.end_reply(id);
-        if self.executor.noticed.is_some() || span.is_some() {
-            self.trace_request(id, command, until, span.as_ref(), &reply);
+        self.clients.end_reply(id);
+        if (self.executor.noticed.is_some() || span.is_some())
+            && let Some(conn) = self.clients.get(id)
+        {
+            self.traces.trace_request(&mut context!(self), conn, Traced { command, until, span, arrival: self.arrival }, &reply);
         }
         if self.executor.shard.has_touched() {
             // Notifications for this client must follow its reply.
@@ -176,67 +180,6 @@ impl<K: Kernel> Core<K> {
         self.track_deferred_reads();
     }
 
-    /// Starts a span if the gateway requested tracing. `GATEWAY` commands themselves are not traced.
-    fn begin_span(&mut self, id: ConnId, command: u16) -> Option<Span> {
-        let conn = self.connection(id).filter(|conn| conn.modes.has(Modes::TRACED))?;
-        let parent = conn.names.as_ref().map(|names| names.trace.clone())?;
-        if properties_of(command).has(Attribute::Gateway) {
-            return None;
-        }
-        self.executor.notice_next();
-        Some(Span { parent, began_ns: self.kernel.stamp_ns() })
-    }
-
-    /// Traces the request just executed or started, whose reply is the connection's newest unsent one.
-    #[cold]
-    fn trace_request(&mut self, id: ConnId, command: u16, until: Lsn, span: Option<&Span>, reply: &[u8]) {
-        let Core { clients, kernel, executor, traces, arrival, .. } = self;
-        let Some(conn) = clients.get(id) else { return };
-        let sample = executor.noticed.take();
-        // An empty reply can also mean that it was already delivered or is suppressed.
-        let is_away = reply.is_empty() && conn.newest_reply().is_some_and(|sequence| conn.owes(sequence));
-        let mut follow = |parent: &str, sample: TraceSample| {
-            if is_away { traces.begin_remote_trace(conn, parent, sample) } else { traces.follow(conn, until, parent, sample) }
-        };
-        let Some(Span { parent, began_ns }) = span else {
-            if let Some(sample) = sample {
-                follow("", sample.arrived(*arrival));
-            }
-            return;
-        };
-        // Queued commands are traced as part of `EXEC`.
-        if reply == b"+QUEUED\r\n" {
-            return;
-        }
-        let sample = sample.filter(|sample| sample.command == command).unwrap_or_else(|| {
-            let ended_ns = kernel.stamp_ns();
-            let apply_ns = if is_away { 0 } else { ended_ns.saturating_sub(*began_ns) };
-            let (error, times) = (error_prefix(reply), Times { apply_ns, ..Times::default() });
-            Box::new(TraceSample { command, db: conn.db, error, times, ended_ns, ..TraceSample::default() })
-        });
-        follow(parent, TraceSample { is_traced: true, ..sample.arrived(*arrival) });
-    }
-
-    /// Reports a protocol error and closes the connection.
-    pub(crate) fn hang_up(&mut self, id: ConnId, reason: Malformed, output: &mut Vec<u8>) {
-        let Some(conn) = self.connection(id) else { return };
-        conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
-        let mut reply = Vec::new();
-        if let Some(text) = reason.text() {
-            Reply::new(&mut reply, Proto::Resp2).error(&text);
-        } else {
-            tracing::warn!("possible cross-protocol attack: HTTP request on the Redis port; connection closed");
-        }
-        if conn.pending.is_empty() {
-            output.extend_from_slice(&reply);
-        } else {
-            conn.queue_ready(&reply);
-        }
-        if !reply.is_empty() {
-            self.executor.metrics.count_error(&reply);
-        }
-    }
-
     /// Runs a local request or queues it behind earlier work. Returns the LSN that the reply must wait for.
     fn run_own_request(&mut self, id: ConnId, request: Request, hash: u32, slot: Slot, reply: &mut Vec<u8>) -> Lsn {
         if !self.runs_directly(id) || (!self.executor.holds.is_empty() && self.executor.holds.blocks(request.command, request.args())) {
@@ -246,10 +189,10 @@ impl<K: Kernel> Core<K> {
             self.forward(id, self.id, request, hash, slot);
             return Lsn(0);
         }
-        let is_tracked = self.is_tracked(id, &request);
+        let is_tracked = self.clients.is_tracked(id, &request);
         let until = self.execute(&request, hash, slot, reply);
         if is_tracked {
-            self.remember_keys(TrackingClient { core: self.id, conn: id }, &keys_read(&request));
+            self.with_pubsub(|pubsub| pubsub.remember_keys(TrackingClient { core: pubsub.id, conn: id }, &keys_read(&request)));
         }
         until
     }
@@ -281,9 +224,9 @@ impl<K: Kernel> Core<K> {
     /// Forwards a request to another core. The response fills the reserved reply slot.
     pub(crate) fn send_request(&mut self, handle: ReplyHandle, to: CoreId, request: Request, hash: u32, slot: Slot) {
         self.executor.metrics.hops += u64::from(to != self.id);
-        if self.is_tracked(handle.conn, &request) {
+        if self.clients.is_tracked(handle.conn, &request) {
             // The marker precedes the request on the same queue.
-            self.mark_tracked(to, handle);
+            self.with_pubsub(|pubsub| pubsub.mark_tracked(to, handle));
         }
         let Request { command, db, proto, no_touch, bytes, spans } = request;
         self.mesh.outbox(to, Channel::Ask).put_request(&bytes, &spans, |request, spans| ForwardedRequest {
@@ -338,10 +281,10 @@ impl<K: Kernel> Core<K> {
         }
         let mut items = batch.take_items();
         let mut rest = items.drain(..);
-        self.prefetch_keys(rest.as_slice(), 0, Shard::prefetch_bucket);
+        prefetch_keys(&self.executor.shard, self.id, rest.as_slice(), 0, Shard::prefetch_bucket);
         while rest.len() > 0 {
-            self.prefetch_keys(rest.as_slice(), PREFETCH_STRIDE, Shard::prefetch_bucket);
-            self.prefetch_keys(rest.as_slice(), 0, Shard::prefetch_record);
+            prefetch_keys(&self.executor.shard, self.id, rest.as_slice(), PREFETCH_STRIDE, Shard::prefetch_bucket);
+            prefetch_keys(&self.executor.shard, self.id, rest.as_slice(), 0, Shard::prefetch_record);
             // One request's end time is the next one's start time.
             let mut stamp_ns = None;
             for item in rest.by_ref().take(PREFETCH_STRIDE) {
@@ -357,16 +300,6 @@ impl<K: Kernel> Core<K> {
         self.mesh.recycle(batch, items);
     }
 
-    fn prefetch_keys(&self, items: &[MeshMessage], from: usize, prefetch: impl Fn(&Shard, Db, Slot, u32)) {
-        for item in items.iter().skip(from).take(PREFETCH_STRIDE) {
-            match item {
-                MeshMessage::Ask(request) => prefetch(&self.executor.shard, request.db, request.slot, request.hash),
-                MeshMessage::Part(txn) => txn.plan.prefetch(self.id, |db, slot, hash| prefetch(&self.executor.shard, db, slot, hash)),
-                _ => {}
-            }
-        }
-    }
-
     /// Sends a message to a core, or handles it directly if that is this core.
     pub(crate) fn send_message(&mut self, to: CoreId, way: Channel, item: MeshMessage) {
         if to == self.id { self.on_message(to, item, None) } else { self.mesh.put(to, way, item) }
@@ -376,10 +309,14 @@ impl<K: Kernel> Core<K> {
         match item {
             MeshMessage::Ask(request) => _ = self.on_request(from, request, batch.expect("requests travel in batches"), None),
             MeshMessage::Answer { ticket: handle, reply } => {
-                self.complete_reply(handle, batch.expect("replies travel in parcels").bytes(&reply))
+                self.complete_reply(handle, batch.expect("replies travel in batches").bytes(&reply))
             }
             MeshMessage::Notice => self.executor.notice_next(),
-            MeshMessage::Noticed(handle, sample) => self.on_trace_sample(handle, *sample),
+            MeshMessage::Noticed(handle, sample) => {
+                if let Some(conn) = self.clients.get(handle.conn) {
+                    self.traces.hear(conn, handle.sequence, *sample, self.kernel.stamp_ns());
+                }
+            }
             MeshMessage::Fate(fate) => self.executor.slowlog.complete(*fate),
             MeshMessage::Hold(hold) => self.schedule(Waiter::Hold(hold)),
             MeshMessage::Held(held) => self.on_lock_reply(*held),
@@ -387,7 +324,7 @@ impl<K: Kernel> Core<K> {
             MeshMessage::Apply(commit, pushes) => self.on_commit(*commit, pushes),
             MeshMessage::Settled { joint: txn_id, reply, .. } => self.on_committed(txn_id, from, reply),
             MeshMessage::Release(txn) => self.wake_waiters(txn),
-            MeshMessage::Part(txn) => self.on_part(txn),
+            MeshMessage::Part(txn) => self.schedule(txn.arrive(self.id, self.now_ms())),
             MeshMessage::PartReply(slot, range) => {
                 self.on_part_reply(from, slot, Ok(batch.expect("replies travel in batches").data(range)))
             }
@@ -402,20 +339,24 @@ impl<K: Kernel> Core<K> {
             MeshMessage::Question(handle, query) if query.is_ordered() => self.schedule(Waiter::Query(from, handle, query)),
             MeshMessage::Question(handle, shard_query) => self.on_query(from, handle, &shard_query),
             MeshMessage::Finding(handle, shard_response) => self.on_response(handle, *shard_response),
-            MeshMessage::Feed(lines) => self.on_monitor_feed(&lines),
-            MeshMessage::Replica(note) => self.on_psync(from, *note),
-            MeshMessage::Publication(handle, publication) => self.on_publication(from, handle, &publication),
-            MeshMessage::Heard(handle, receivers) => self.on_receiver_count(handle, receivers),
-            MeshMessage::Tracked(handle) => self.take_tracked(from, handle),
-            MeshMessage::Cached(client, keys) => self.remember_keys(client, &keys),
-            MeshMessage::Listen(client, prefixes) => self.on_broadcast_prefixes(client, &prefixes),
-            MeshMessage::Stale(conn, keys, concern) => self.on_invalidation(conn, keys, concern),
-            MeshMessage::Redirected(conn, client, keys) => self.take_redirected(conn, client, keys),
-            MeshMessage::RedirectLost(conn) => self.take_redirect_lost(conn),
+            MeshMessage::Feed(lines) => self.monitors.deliver(&lines, &mut self.clients, &self.pubsub),
+            MeshMessage::Replica(note) => self.with_psync(|psync| psync.on_message(from, *note)),
+            MeshMessage::Publication(handle, publication) => self.with_pubsub(|pubsub| pubsub.on_publication(from, handle, &publication)),
+            MeshMessage::Heard(handle, receivers) => {
+                if let Some(reply) = self.pubsub.add_receivers(handle, receivers) {
+                    self.complete_reply(handle, &reply);
+                }
+            }
+            MeshMessage::Tracked(handle) => self.tracking.mark(from, handle),
+            MeshMessage::Cached(client, keys) => self.with_pubsub(|pubsub| pubsub.remember_keys(client, &keys)),
+            MeshMessage::Listen(client, prefixes) => self.with_pubsub(|pubsub| pubsub.on_broadcast_prefixes(client, &prefixes)),
+            MeshMessage::Stale(conn, keys, concern) => self.with_pubsub(|pubsub| pubsub.on_invalidation(conn, keys, concern)),
+            MeshMessage::Redirected(conn, client, keys) => self.with_pubsub(|pubsub| pubsub.on_redirected(conn, client, keys)),
+            MeshMessage::RedirectLost(conn) => self.with_pubsub(|pubsub| pubsub.on_redirect_lost(conn)),
             MeshMessage::ScriptQuery(query) => self.on_script_query(from, &query),
             MeshMessage::ScriptResponse(response) => self.scripts.on_response(*response),
             MeshMessage::TrimTracking => self.evict_tracked_keys(),
-            MeshMessage::Emptied => self.invalidate_all(),
+            MeshMessage::Emptied => self.with_pubsub(|pubsub| pubsub.invalidate_all()),
             MeshMessage::Relieve => self.evict_clients(),
         }
     }
@@ -507,7 +448,7 @@ impl<K: Kernel> Core<K> {
             return self.apply_system_change(from, handle, shard_query);
         }
         if let ShardQuery::Index(query) = shard_query {
-            return self.begin_index_query(from, handle, query);
+            return self.run_index_slice(|indexes| indexes.begin_query(from, handle, query));
         }
         let response = Box::new(self.answer_query(shard_query));
         let until = self.executor.take_depends();
@@ -546,6 +487,37 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn resume_ordered(&mut self, id: ConnId) {
         if self.connection(id).is_some_and(|conn| conn.stalls.has(Stalls::ORDER) && !conn.awaits_effects()) {
             self.unstall(id, Stalls::ORDER);
+        }
+    }
+}
+
+fn prefetch_keys(shard: &Shard, core: CoreId, items: &[MeshMessage], from: usize, prefetch: impl Fn(&Shard, Db, Slot, u32)) {
+    for item in items.iter().skip(from).take(PREFETCH_STRIDE) {
+        match item {
+            MeshMessage::Ask(request) => prefetch(shard, request.db, request.slot, request.hash),
+            MeshMessage::Part(txn) => txn.plan.prefetch(core, |db, slot, hash| prefetch(shard, db, slot, hash)),
+            _ => {}
+        }
+    }
+}
+
+impl Connection {
+    /// Reports a protocol error and closes the connection once that is sent.
+    pub(crate) fn hang_up(&mut self, reason: Malformed, output: &mut Vec<u8>, metrics: &mut Metrics) {
+        self.modes.set(Modes::CLOSE_AFTER_REPLY, true);
+        let mut reply = Vec::new();
+        if let Some(text) = reason.text() {
+            Reply::new(&mut reply, Proto::Resp2).error(&text);
+        } else {
+            tracing::warn!("possible cross-protocol attack: HTTP request on the Redis port; connection closed");
+        }
+        if self.pending.is_empty() {
+            output.extend_from_slice(&reply);
+        } else {
+            self.queue_ready(&reply);
+        }
+        if !reply.is_empty() {
+            metrics.count_error(&reply);
         }
     }
 }

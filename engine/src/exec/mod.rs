@@ -2,7 +2,6 @@
 
 pub(crate) mod admission;
 pub(crate) mod audit;
-mod authorize;
 pub(crate) mod blocking;
 pub(crate) mod commit_queue;
 pub(crate) mod context;
@@ -11,9 +10,13 @@ pub(crate) mod dispatch;
 pub(crate) mod engine_commands;
 pub mod executor;
 pub(crate) mod key_hooks;
+mod memory_limit;
 pub(crate) mod monitor;
+mod namespace_limits;
 mod pause;
 pub(crate) mod pipeline;
-mod revocation;
+pub(crate) mod script;
+mod slow_commands;
 mod stores;
+mod tenancy;
 pub(crate) mod traces;

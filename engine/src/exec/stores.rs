@@ -1,5 +1,6 @@
 //! Background work of the versioned stores: deadlines, compaction and freeing memory.
 
+use crate::exec::executor::Executor;
 use crate::runtime::core::Core;
 use base::clock::NEVER;
 use netio::{Kernel, MonotonicNs};
@@ -35,7 +36,7 @@ impl<K: Kernel> Core<K> {
                 due_ms.saturating_sub(self.now.wall.0).saturating_mul(1_000_000).saturating_sub(u64::from(self.now.wall_us_part) * 1000);
             MonotonicNs(self.now.monotonic.0.saturating_add(ns))
         });
-        let due = own.min(self.store_waiters_due());
+        let due = own.min(self.blocked.stores.due(self.executor.shard.stores(), || self.may_write_stores()));
         if due == NEVER || (self.transfer.is_available() && !self.is_loading()) { due } else { NEVER }
     }
 
@@ -43,15 +44,15 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn may_write_stores(&self) -> bool {
         let journal = &self.executor.journal;
         let wal_is_blocked = journal.refuses_all() || journal.is_full() || self.wal.is_closing();
-        self.is_leading() && !(wal_is_blocked || self.is_read_only() || self.is_draining() || self.clients.pause().is_some())
+        self.member.is_leading() && !(wal_is_blocked || self.is_read_only() || self.is_draining() || self.clients.pause().is_some())
     }
+}
 
+impl Executor {
     /// Removes a namespace's stores from this shard. The response waits for the commit.
-    pub(crate) fn drop_stores(&mut self, db: Db) {
-        let now = self.now_ms();
-        let executor = &mut self.executor;
-        executor.shard.change_stores(|stores| stores.drop_namespace(db.0, now));
-        executor.journal.record_stores(&executor.shard, now);
-        executor.depends = executor.journal.park_until(executor.journal.ladder().level(db), executor.journal.last());
+    pub(crate) fn drop_stores(&mut self, db: Db, now: u64) {
+        self.shard.change_stores(|stores| stores.drop_namespace(db.0, now));
+        self.journal.record_stores(&self.shard, now);
+        self.depends = self.journal.park_until(self.journal.ladder().level(db), self.journal.last());
     }
 }

@@ -1,13 +1,21 @@
 //! Client connections, listeners and TLS.
 
+mod accept;
+pub(crate) mod admission;
+mod authorize;
+mod client_list;
 pub(crate) mod clients;
 pub mod connection;
-pub mod driver;
+pub(crate) mod eviction;
 mod gateway_client;
 pub mod hot_restart;
 pub(crate) mod listeners;
+pub(crate) mod login;
+mod quota;
 pub mod read_buffer;
-pub(crate) mod session;
+mod revocation;
+pub(crate) mod sessions;
+mod sockets;
 pub mod tls;
 
 #[doc(hidden)]

@@ -38,14 +38,6 @@ impl<K: Kernel> Core<K> {
         self.commit_queue.is_full() || self.executor.journal.is_backlogged()
     }
 
-    /// Makes the next reply wait until everything logged so far is durable.
-    pub(crate) fn depend_on_all(&mut self) {
-        let journal = &self.executor.journal;
-        if journal.appended() > journal.committed() {
-            self.executor.depends = journal.appended();
-        }
-    }
-
     /// Delivers the waiters whose LSN is committed.
     pub(crate) fn release_committed(&mut self) {
         let safe = self.executor.journal.committed();
@@ -66,11 +58,17 @@ impl<K: Kernel> Core<K> {
                     self.send_message(from, Channel::Answer, MeshMessage::Finding(handle, response))
                 }
                 CommitWaiter::Publication(handle, publication) => {
-                    self.publish(publication, handle);
+                    self.with_pubsub(|pubsub| pubsub.publish(publication, handle));
                 }
-                CommitWaiter::Notifications(None, pushes) => self.send_notifications(pushes),
-                CommitWaiter::Notifications(Some(group), pushes) => self.deposit_pushes(&group, Stage::Committed, pushes),
-                CommitWaiter::HeldPushes(keys) => self.flush_pushes_of(&keys),
+                CommitWaiter::Notifications(None, pushes) => self.with_pubsub(|pubsub| pubsub.send_notifications(pushes)),
+                CommitWaiter::Notifications(Some(group), pushes) => {
+                    self.with_pubsub(|pubsub| pubsub.deposit_pushes(&group, Stage::Committed, pushes))
+                }
+                CommitWaiter::HeldPushes(keys) => {
+                    if self.pubsub.has_held_pushes() {
+                        self.with_pubsub(|pubsub| pubsub.flush_pushes_of(&keys));
+                    }
+                }
                 CommitWaiter::Users(users) => self.shared.system.commit_users(users),
                 CommitWaiter::Libraries(library_version, sources) => self.shared.scripts.put_libraries(library_version, sources),
                 CommitWaiter::Part(conn_core, slot, output) => self.send_part_reply(conn_core, slot, &output),

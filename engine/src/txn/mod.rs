@@ -8,6 +8,7 @@ pub mod locks;
 pub mod multi;
 pub(crate) mod one_hop;
 mod reply_limit;
+mod runner;
 pub(crate) mod scheduler;
 pub(crate) mod scratch_shard;
 pub mod shard_transfer;
@@ -35,7 +36,7 @@ pub(crate) struct Transactions {
     /// Transactions whose script has yielded to the event loop.
     suspended: Vec<Suspended>,
     interrupted: multi::session::InterruptedPipelines,
-    barriers: Barriers,
+    pub(crate) barriers: Barriers,
     scratch: ScratchShard,
     one_hop: OneHop,
     /// Receives the statistics of a command's further parts, so that it counts once.

@@ -91,7 +91,7 @@ impl<K: Kernel> Rules<'_, K> {
         }
         let waits = core.waits_for_pause(conn, route, request)
             || core.waits_for_load(conn, request)
-            || (route != Route::Unresolved && core.waits_for_move(conn, request));
+            || (route != Route::Unresolved && core.moves.holds(&core.clients, conn, request));
         waits.then_some(Stalls::PAUSE)
     }
 
@@ -105,7 +105,10 @@ impl<K: Kernel> Rules<'_, K> {
                 if (!conn.authenticated && !flags.has(Flags::NO_AUTH)) || (conn.awaits_gateway_secret() && action != Action::GatewayLogin) {
                     return error("NOAUTH Authentication required.");
                 }
-                self.core.denial(id, self.request.command, args).map(|text| reply(|reply| reply.error_bytes(&text)))
+                conn.modes
+                    .has(Modes::CHECKED)
+                    .then(|| self.core.sessions().denial(id, self.request.command, args))?
+                    .map(|text| reply(|reply| reply.error_bytes(&text)))
             }
             Source::ScriptStart(_) => None,
             Source::Script { .. } if flags.has(Flags::NOSCRIPT) && !(action == Action::Debug && self.core.scripts.may_debug()) => {
@@ -114,7 +117,7 @@ impl<K: Kernel> Rules<'_, K> {
             Source::Script { is_read_only: true, .. } if flags.has_any(Flags::WRITE | Flags::MAY_REPLICATE) => {
                 error("ERR Write commands are not allowed from read-only scripts.")
             }
-            Source::Script { caller, .. } => error(&self.core.denial_in_script(caller?, self.request)?),
+            Source::Script { caller, .. } => error(&self.core.sessions().denial_in_script(caller?, self.request)?),
         }
     }
 
@@ -122,8 +125,10 @@ impl<K: Kernel> Rules<'_, K> {
     fn partition_error(&self) -> Option<Vec<u8>> {
         match self.source {
             Source::Client { route: Route::CrossSlot, .. } | Source::ScriptStart(_) => None,
-            Source::Client { conn, .. } => error(&self.core.partition_error(conn, self.request)?),
-            Source::Script { .. } => error(self.core.script_partition_error(self.request)?),
+            Source::Client { conn, .. } => {
+                error(&self.core.moves.partition_error(&self.core.shared, &self.core.clients, conn, self.request)?)
+            }
+            Source::Script { .. } => error(self.core.moves.script_error(&self.core.shared.moves, self.request)?),
         }
     }
 
@@ -172,7 +177,8 @@ impl<K: Kernel> Rules<'_, K> {
         match self.source {
             Source::Client { route: Route::CrossSlot, .. } => error("CROSSSLOT Keys in request don't hash to the same slot"),
             Source::Client { route: Route::Moved, conn, slot } => {
-                let (host, port) = self.core.node_address(conn, self.core.placement.core_of(slot));
+                let owner = self.core.placement.core_of(slot);
+                let (host, port) = self.core.sessions().node_address(conn, owner);
                 error(&format!("MOVED {} {host}:{port}", slot.0))
             }
             _ => None,
@@ -197,7 +203,7 @@ impl<K: Kernel> Rules<'_, K> {
     fn writes(&self) -> bool {
         let is_write = |request: &Request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::WRITE);
         match self.source {
-            Source::Client { conn, .. } => is_write(self.request) || self.core.queued_by(conn, self.request).iter().any(is_write),
+            Source::Client { conn, .. } => is_write(self.request) || self.core.clients.queued_by(conn, self.request).iter().any(is_write),
             Source::ScriptStart(script) => script.declared && !script.no_writes,
             Source::Script { .. } => is_write(self.request),
         }

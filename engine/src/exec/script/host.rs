@@ -1,0 +1,349 @@
+//! Runs a time slice of a script, and executes the commands that it calls.
+
+use super::{Context, ScriptScope, Server, Shards, new_runtime};
+use crate::commands::{debug_in_script, write_time};
+use crate::exec::admission::shard::{MAY_ALLOCATE, NEEDS_ADMISSION};
+use crate::exec::admission::{Admission, Source};
+use crate::exec::audit::record_script_call;
+use crate::exec::context::WorkerContext;
+use crate::pubsub::Publication;
+use crate::scripting::host::log;
+use crate::scripting::vm::{Named, Vm};
+use crate::txn::multi::{Pause, Progress, counters, may_read_undeclared_keys, visible_shards};
+use auth::Caller;
+use auth::audit::is_audited_command;
+use base::request::Request;
+use base::slot_map::CoreId;
+use netio::{Kernel, Now, WallMs};
+use scripts::{Answer, Call, Host, Level, Pulse, Step};
+use shards::command::properties::{Action, Attribute, properties_of};
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Resolved, Spread, keys_of, resolve};
+use shards::wal::Lsn;
+use shards::wire::{Args, Proto, Reply};
+use shards::{Db, Slot};
+
+/// How long a script runs before yielding to the event loop.
+const SLICE_NS: u64 = 5_000_000;
+
+/// The time slice in VM hook calls, in case the clock does not advance.
+const SLICE_PULSES: u32 = 100;
+
+/// The largest request buffer kept between a script's commands.
+const REQUEST_BYTES_KEPT: usize = 64 * 1024;
+
+/// Starts or resumes a request's script.
+pub(crate) fn run(server: &mut impl Server, progress: &mut Progress, request: &Request) -> Pause {
+    let Context { worker, scripts, .. } = server.context();
+    let mut vm = scripts.vm.take().unwrap_or_else(|| Box::new(Vm::new(new_runtime(worker.shared, worker.id))));
+    let pause = run_slice(server, &mut vm, progress, request);
+    server.context().scripts.vm = Some(vm);
+    pause
+}
+
+fn run_slice(server: &mut impl Server, vm: &mut Vm, progress: &mut Progress, request: &Request) -> Pause {
+    let args = request.args();
+    let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+    let Progress { transaction, replies, now, until, transferred_shards, scope, run, .. } = progress;
+    scope.db.get_or_insert(request.db);
+    let (run, scope_flags) = (run.take(), scope.flags);
+    let mut host = ScriptHost {
+        server,
+        caller: transaction.caller.as_deref(),
+        transferred_shards,
+        node: transaction.node,
+        scope,
+        now: *now,
+        until,
+        proto_is_3: request.proto == Proto::Resp3,
+        is_read_only: command.flags.has(Flags::READONLY) || scope_flags.no_writes,
+        begun_ns: 0,
+        pulses: 0,
+    };
+    host.begun_ns = host.stamp_ns();
+    // The script writes its reply only when it ends.
+    let reply = replies.begin();
+    let reply_from = reply.len();
+    let step = match run {
+        Some(run) => run.resume(&mut host, reply),
+        None => match vm.resolve(&host.worker().shared.scripts, request) {
+            Ok((named, count)) => {
+                let words: Vec<&[u8]> = args.iter_from(3).collect();
+                let (keys, args) = words.split_at(count);
+                let call = Call { keys, args, resp3: host.proto_is_3 };
+                match named {
+                    Named::Script(script) => {
+                        host.declare(script.flags());
+                        vm.runtime.run(&script, call, &mut host, reply)
+                    }
+                    Named::Function(function) => {
+                        host.declare(function.flags());
+                        vm.runtime.call(&function, call, &mut host, reply)
+                    }
+                }
+            }
+            Err(why) => {
+                Reply::new(reply, request.proto).error(&why);
+                Step::Done
+            }
+        },
+    };
+    let ns = host.stamp_ns().saturating_sub(host.begun_ns);
+    replies.script_ns += ns;
+    if scope.used_undeclared_shards {
+        return Pause::Roams;
+    }
+    if let Step::Suspended(run) = step {
+        progress.run = Some(run);
+        return Pause::Suspended;
+    }
+    // Reset the per-script state for the transaction's next script.
+    let ScriptScope { db, is_killed, has_written, flags, error, .. } = &mut progress.scope;
+    (*db, *is_killed, *has_written, *flags) = (None, false, false, scripts::Flags::default());
+    let error = std::mem::take(error);
+    replies.error_is_counted = !error.is_empty() && replies.bytes()[reply_from..].starts_with(error.trim_ascii_end());
+    server.context().scripts.error_is_counted = replies.error_is_counted;
+    replies.end();
+    Pause::Done
+}
+
+/// The host for one time slice of a script.
+pub(super) struct ScriptHost<'a, S> {
+    pub(super) server: &'a mut S,
+    /// The user for ACL checks; `None` if unrestricted.
+    caller: Option<&'a Caller>,
+    /// The transferred shards; empty when running directly on the local shard.
+    pub(super) transferred_shards: &'a mut Shards,
+    /// See [`crate::txn::multi::Transaction::node`].
+    node: Option<CoreId>,
+    pub(super) scope: &'a mut ScriptScope,
+    pub(super) now: u64,
+    until: &'a mut Lsn,
+    proto_is_3: bool,
+    is_read_only: bool,
+    begun_ns: u64,
+    pulses: u32,
+}
+
+impl<S: Server> Host for ScriptHost<'_, S> {
+    fn call(&mut self, words: &[&[u8]], resp3: bool, reply: &mut Vec<u8>) -> Answer {
+        let proto = if resp3 { Proto::Resp3 } else { Proto::Resp2 };
+        let db = self.scope.db.expect("a script is running");
+        let mut request = self.server.context().scripts.request.take().unwrap_or_else(|| Request::of(0, db, proto, std::iter::empty()));
+        request.fill(words);
+        (request.db, request.proto) = (db, proto);
+        let from = reply.len();
+        let admitted = self.admit(&mut request);
+        let command = match admitted.is_err().then(|| resolve(request.args())) {
+            Some(Resolved::WrongArity { command }) => command,
+            _ => request.command,
+        };
+        let before = counters(&self.worker().executor.metrics, command);
+        let answer = match admitted {
+            Ok(()) => match self.run(&request, reply) {
+                Answer::Done if self.server.context().monitors.is_active() => self.monitor(&request),
+                answer => answer,
+            },
+            Err(error) => {
+                reply.extend_from_slice(&error);
+                let metrics = &mut self.worker().executor.metrics;
+                metrics.count_error(&reply[from..]);
+                if let Resolved::Command(command) | Resolved::WrongArity { command } = resolve(request.args()) {
+                    metrics.commands[usize::from(command)].rejected += 1;
+                }
+                self.scope.error = error;
+                Answer::Done
+            }
+        };
+        if let Some(undo) = &mut self.scope.undo {
+            undo.note_counted(&self.server.context().worker.executor.metrics, command, before, &reply[from..]);
+        }
+        // A script that must be rerun is audited during the rerun.
+        let Context { worker, scripts, .. } = self.server.context();
+        if worker.shared.audit.is_on() && matches!(answer, Answer::Done) && is_audited_command(request.command) {
+            record_script_call(worker.shared, worker.now.wall.0, self.caller, &request, &reply[from..]);
+        }
+        scripts.request = Some(request).filter(|request| request.bytes.capacity() <= REQUEST_BYTES_KEPT);
+        answer
+    }
+
+    fn permits(&mut self, words: &[&[u8]]) -> Option<bool> {
+        let db = self.scope.db.expect("a script is running");
+        let request = Request::of(0, db, Proto::Resp2, words.iter().copied());
+        let Resolved::Command(command) = resolve(request.args()) else { return None };
+        let settings = &self.server.context().worker.executor.settings;
+        let db_meant = |word: &[u8]| settings.db_meant(word);
+        Some(self.caller.is_none_or(|caller| caller.user.rights.check(command, request.args(), db, &db_meant).is_ok()))
+    }
+
+    fn log(&mut self, level: Level, text: &[u8]) {
+        log(level, text);
+    }
+
+    fn has_wrong_arity(&mut self, words: &[&[u8]]) -> bool {
+        matches!(resolve(Request::of(0, Db(0), Proto::Resp2, words.iter().copied()).args()), Resolved::WrongArity { .. })
+    }
+
+    fn clock_seconds(&mut self) -> f64 {
+        self.stamp_ns() as f64 / 1e9
+    }
+
+    fn pulse(&mut self) -> Pulse {
+        if self.scope.is_killed {
+            return Pulse::Kill;
+        }
+        self.pulses += 1;
+        let is_slice_over = self.stamp_ns().saturating_sub(self.begun_ns) > SLICE_NS || self.pulses > SLICE_PULSES;
+        if is_slice_over { Pulse::Suspend } else { Pulse::Go }
+    }
+}
+
+impl<S: Server> ScriptHost<'_, S> {
+    #[inline]
+    fn worker(&mut self) -> WorkerContext<'_, S::Kernel> {
+        self.server.context().worker
+    }
+
+    fn stamp_ns(&mut self) -> u64 {
+        self.worker().kernel.stamp_ns()
+    }
+
+    /// Applies the flags of the script that is starting.
+    fn declare(&mut self, flags: scripts::Flags) {
+        self.scope.flags = flags;
+        self.is_read_only |= flags.no_writes;
+    }
+
+    /// Resolves the command, and returns the error reply if the script may not run it.
+    fn admit(&mut self, request: &mut Request) -> Result<(), Vec<u8>> {
+        match resolve(request.args()) {
+            Resolved::Command(number) => request.command = number,
+            Resolved::WrongArity { .. } => return Err(b"-ERR Wrong number of args calling Redis command from script\r\n".to_vec()),
+            _ => return Err(b"-ERR Unknown Redis command called from script\r\n".to_vec()),
+        }
+        let source = Source::Script { caller: self.caller, is_read_only: self.is_read_only, has_written: self.scope.has_written };
+        if let Admission::Reject(error) = self.server.admit_call(source, request) { Err(error) } else { Ok(()) }
+    }
+
+    fn run(&mut self, request: &Request, reply: &mut Vec<u8>) -> Answer {
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let from = reply.len();
+        if !matches!(command.handler, Handler::Shard(_)) {
+            let answer = self.run_engine_command(request, reply);
+            if answer != Answer::Done {
+                return answer;
+            }
+            let metrics = &mut self.worker().executor.metrics;
+            metrics.count_run(request.command, 0, false);
+            metrics.count_failure(request.command, &reply[from..]);
+            if reply.get(from) == Some(&b'-') {
+                self.scope.error = reply[from..].to_vec();
+            }
+            return Answer::Done;
+        }
+        if self.scope.undo.is_some()
+            && !(self.is_local(request) && self.server.save_for_undo(self.scope, self.transferred_shards, request, self.now))
+        {
+            return self.restart();
+        }
+        // A script that has written is not left half done for lack of memory, unless it exhausts the reserve too.
+        let granted = self.scope.flags.allow_oom || self.scope.has_written;
+        let uses_reserve = command.flags.has_any(if granted { MAY_ALLOCATE } else { Flags::MAY_GROW });
+        if command.flags.has_any(NEEDS_ADMISSION)
+            && let Err(why) = self.server.admit_write(request, uses_reserve, self.transferred_shards, self.now)
+        {
+            reply.extend_from_slice(why);
+            self.scope.error = why.to_vec();
+            return Answer::Done;
+        }
+        if let Some(reads) = &mut self.scope.reads {
+            reads.record_read(request);
+            reads.record_write(request);
+        }
+        if self.transferred_shards.is_empty() {
+            let WorkerContext { executor, kernel, .. } = self.server.context().worker;
+            executor.granted = granted;
+            executor.run_request(request, self.now, reply, kernel.stamp_ns(), || kernel.stamp_ns());
+            executor.granted = false;
+            *self.until = (*self.until).max(executor.take_depends());
+        } else {
+            self.server.run_transferred(request, visible_shards(self.node, request, self.transferred_shards), self.now, granted, reply);
+        }
+        let has_failed = reply.get(from) == Some(&b'-');
+        if has_failed {
+            self.scope.error = reply[from..].to_vec();
+        }
+        self.scope.has_written |= command.flags.has(Flags::WRITE) && !has_failed;
+        Answer::Done
+    }
+
+    /// Whether a request needs only this core's shard.
+    fn is_local(&mut self, request: &Request) -> bool {
+        let WorkerContext { id, placement, .. } = self.worker();
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let args: Args<'_> = request.args();
+        let mut owners = keys_of(command, args).map(|index| placement.core_of(Slot::of(args.get(index)))).peekable();
+        self.scope.first_owner = self.scope.first_owner.or(owners.peek().copied());
+        (command.spread != Spread::Everywhere || self.node.is_some())
+            && !may_read_undeclared_keys(request)
+            && owners.all(|owner| owner == id)
+    }
+
+    /// Aborts the script, so that it is rolled back and rerun with the shards that it needs.
+    pub(super) fn restart(&mut self) -> Answer {
+        self.scope.used_undeclared_shards = true;
+        Answer::Kill
+    }
+
+    fn monitor(&mut self, request: &Request) -> Answer {
+        let Some(undo) = &mut self.scope.undo else {
+            let Context { worker, monitors, .. } = self.server.context();
+            monitors.record(worker.now, "lua", request);
+            return Answer::Done;
+        };
+        if undo.monitor(request) { Answer::Done } else { self.restart() }
+    }
+
+    /// A time in the millisecond at which the script runs. Successive scripts get different microseconds, which some use as IDs.
+    fn frozen_time(&mut self) -> Now {
+        let Context { worker, scripts, .. } = self.server.context();
+        let (now, first_us, last_us) = (worker.now, self.now * 1000, &mut scripts.last_time_us);
+        let time_us = *self.scope.time_us.get_or_insert_with(|| {
+            let iteration_us = if now.wall.0 == self.now { first_us + u64::from(now.wall_us_part) } else { first_us };
+            *last_us = iteration_us.max(*last_us + 1).min(first_us + 999);
+            *last_us
+        });
+        Now { wall: WallMs(time_us / 1000), wall_us_part: (time_us % 1000) as u16, ..now }
+    }
+
+    /// Runs the engine commands that scripts may use.
+    fn run_engine_command(&mut self, request: &Request, out: &mut Vec<u8>) -> Answer {
+        let (properties, args) = (properties_of(request.command), request.args());
+        let mut reply = Reply::new(out, request.proto);
+        match properties.action {
+            _ if properties.has(Attribute::Immediate) => self.server.run_handler(request, out),
+            Action::KeySlot if self.node.is_some() => reply.integer(Slot::of(args.get(2)).0.into()),
+            _ if properties.has(Attribute::ClusterOnly) && self.node.is_none() => self.server.run_handler(request, out),
+            Action::Time => write_time(self.frozen_time(), &mut reply),
+            Action::Select => {
+                let settings = &self.worker().executor.settings;
+                match settings.db_meant(args.get(1)) {
+                    // The regular handler reports the error.
+                    None => self.server.run_handler(request, out),
+                    found => {
+                        self.scope.db = found;
+                        reply.ok();
+                    }
+                }
+            }
+            Action::Debug => debug_in_script(args, &mut reply),
+            Action::Publish { is_sharded } => {
+                let publication = Publication::new(is_sharded, args.get(1), args.get(2));
+                reply.integer(self.server.receivers(&publication) as i64);
+                self.scope.publications.push(publication);
+            }
+            _ if properties.has(Attribute::Report) => return self.report(request, out),
+            _ => reply.error("ERR This Redis command is not allowed from script"),
+        }
+        Answer::Done
+    }
+}

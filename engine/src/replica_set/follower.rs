@@ -1,0 +1,229 @@
+//! A follower's work: loading a snapshot, applying batches and freeing expired keys.
+//!
+//! Between these steps the shard is passive: reads hide what has expired by the local clock, but change nothing.
+
+use super::member::{Role, Transition};
+use super::{Context, Member, ReplicaSet};
+use base::slot_map::CoreId;
+use netio::Kernel;
+use persistence::data_dir::DataDir;
+use persistence::raft_log::{ApplyError, Changed, apply};
+use persistence::recovery::{RecoveryError, delete_superseded, load_snapshot};
+use persistence::server::{Server, ShardState};
+use persistence::task::Task;
+use persistence::wal::FileOwner;
+use persistence::wal::replicated::Position;
+use replication::{Batch, Event, Request};
+use shards::wal::Manifest;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+
+/// Batches are applied until they add up to this size, then the event loop continues.
+const APPLY_BYTES: usize = 256 << 10;
+/// Keys freed per iteration. Enough to keep up with [`APPLY_BYTES`] of short-lived keys.
+const EXPIRY_BUDGET: usize = 8192;
+/// If catching up stalls for this long, the users replayed so far take effect, so that an operator can log in.
+const STALLED_NS: u64 = 2_000_000_000;
+const REPLACE_ADVICE: &str = "to replace this node, empty its data directory and start it again";
+
+/// How far a follower's shard has replayed the log that makes its snapshot consistent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Replay {
+    Behind,
+    /// It has been behind without progress for [`STALLED_NS`].
+    Stalled,
+    Consistent,
+}
+
+impl Context<'_> {
+    /// Turns an unload into the load of its snapshot.
+    pub(crate) fn begin_load(&mut self, server: Arc<impl Server>) {
+        let Some(Transition::Unload(snapshot)) = self.member.transition.take() else { unreachable!("a load follows an unload") };
+        self.wal.replicated_mut().index = snapshot.as_ref().map_or(0, |snapshot| snapshot.start_index);
+        let directory = DataDir::new(self.state.settings.dir.clone().expect("a member has a data directory"));
+        let folder = snapshot.map(|snapshot| directory.root().join(snapshot.dir));
+        let partitions = self.placement.partitions_of(self.id);
+        // Later on, the replication shard may be sending an older snapshot, and deletes it itself.
+        let cleans_up = folder.is_some() && !std::mem::replace(&mut self.member.has_loaded, true) && self.id == CoreId(0);
+        let task = Task::new(FileOwner::Load, |task| async move {
+            let manifest = load_snapshot(&task, &directory, folder.as_deref(), partitions, server.recovery()).await?;
+            if let Some(folder) = folder.filter(|_| cleans_up && server.snapshots().begun() == 0)
+                && let Err(error) = delete_superseded(&task, &directory, &folder).await
+            {
+                tracing::warn!("cannot delete superseded files: {error}");
+            }
+            Ok(manifest)
+        });
+        self.member.transition = Some(Transition::Load(task.numbered_from((self.member.transitions % (1 << 23) + 1) << 32)));
+    }
+
+    /// Loads the next slice. Returns the result once the task has ended.
+    pub(crate) fn step_load(&mut self, kernel: &mut impl Kernel) -> Option<Result<Option<Manifest>, RecoveryError>> {
+        let Some(Transition::Load(task)) = &mut self.member.transition else { unreachable!("only a load has this step") };
+        as_leader(&mut self.state, |state| task.step(kernel, state, self.now.wall.0))
+    }
+
+    pub(crate) fn finish_load(&mut self, loaded: Result<Option<Manifest>, RecoveryError>) {
+        match loaded {
+            Ok(manifest) => {
+                let log = self.wal.replicated_mut();
+                log.positions.borrow_mut().applied = Position::all_after(manifest.as_ref());
+                self.snapshots.note_loaded(log.index, manifest.map_or(0, |manifest| manifest.created_ms));
+                self.member.changed = Changed { system_records: true, cluster_map: true, libraries: true, databases: true, clock: false };
+                // The snapshot may be from after a reset of the clock.
+                self.state.shard.rewind_expiry();
+                self.member.progress_at = self.now.monotonic;
+                self.set_role(Role::CatchingUp);
+                self.send(Request::Loaded);
+            }
+            Err(RecoveryError::Damaged(damage)) => {
+                self.wal.fail(format!("{} is damaged at byte {}: {}; {REPLACE_ADVICE}", damage.file.display(), damage.at, damage.why));
+            }
+            Err(error) => self.wal.fail(error.to_string()),
+        }
+    }
+
+    /// Reports the batches at the front of the queue as ready. The last core to do so gets their total, and must give them a place in
+    /// the global request order, so that a read of several shards sees each batch on all of them or on none.
+    pub(crate) fn offer_batches(&mut self) -> Option<u64> {
+        if self.member.transition.is_some() || self.member.events.is_empty() {
+            return None;
+        }
+        let (mut offered, mut bytes) = (self.member.batches_applied, 0);
+        let mut events = self.member.events.iter();
+        while let Some(Event::Apply(batch)) = events.next().filter(|_| bytes < APPLY_BYTES) {
+            bytes += batch.payloads.iter().map(|payload| payload.bytes.len()).sum::<usize>();
+            offered += 1;
+        }
+        if std::mem::replace(&mut self.member.batches_offered, offered) == offered || self.is_stopping {
+            return None;
+        }
+        self.set.progress(self.id).batches_offered.store(offered, SeqCst);
+        let total = self.set.cores.iter().map(|core| core.batches_offered.load(SeqCst)).min().unwrap_or(0);
+        (self.set.batches_ordered.fetch_max(total, SeqCst) < total).then_some(total)
+    }
+
+    /// Whether fewer than `total` batches have been applied, and the shard is here to apply more.
+    pub(crate) fn has_batches_to_apply(&self, total: u64) -> bool {
+        self.member.batches_applied < total && self.has_shard
+    }
+
+    /// Applies the next offered batch, unless `total` have been applied.
+    pub(crate) fn apply_batch(&mut self, total: u64) -> Option<Result<Arc<Batch>, ApplyError>> {
+        let Event::Apply(batch) = self.member.events.front().filter(|_| self.member.batches_applied < total)? else { return None };
+        let (partitions, positions) =
+            (self.placement.partitions_of(self.id), &mut self.wal.replicated_mut().positions.borrow_mut().applied);
+        let applied = as_leader(&mut self.state, |state| {
+            apply(batch, state.shard, state.settings.pack_limits, &partitions, positions, &mut self.member.changed)
+        });
+        Some(applied.map(|()| batch.clone()))
+    }
+
+    /// Takes the result of [`Context::apply_batch`]. Returns whether replay may continue.
+    pub(crate) fn finish_batch(&mut self, applied: Result<Arc<Batch>, ApplyError>) -> bool {
+        let batch = match applied {
+            Ok(batch) => batch,
+            Err(error) => {
+                self.set_role(Role::Unloaded);
+                self.wal.fail(format!("{error}; {REPLACE_ADVICE}"));
+                return false;
+            }
+        };
+        self.member.events.pop_front();
+        self.member.batches_applied += 1;
+        let (log, slots) = (self.wal.replicated_mut(), self.placement.slots_of(self.id));
+        log.index = batch.index;
+        for payload in batch.payloads.iter().filter(|payload| slots.contains(&payload.slots.start)) {
+            log.count(payload);
+            if self.member.is_loading() {
+                self.loading.note_progress(payload.bytes.len() as u64, payload.last_lsn.0 + 1 - payload.first_lsn.0);
+            }
+        }
+        true
+    }
+
+    /// Reports the applied batches to the replication shard.
+    pub(crate) fn report_applied(&mut self) {
+        if self.member.role == Role::Unloaded {
+            self.set_role(Role::CatchingUp);
+        }
+        (self.member.progress_at, self.member.has_expiry_work) = (self.now.monotonic, true);
+        let index = self.wal.replicated_mut().index;
+        self.send(Request::Applied(index));
+    }
+
+    /// Drops what this follower has logged. Returns false if that included a write, which is fatal.
+    pub(crate) fn discard_log(&mut self) -> bool {
+        let had_writes = self.wal.replicated_mut().discard(self.state.wal_buffer);
+        if had_writes {
+            self.wal.fail("a follower executed a write; restart it to reload the replicated data".to_owned());
+        }
+        !had_writes
+    }
+
+    /// `None` while the shard is unloaded or transferred.
+    pub(crate) fn poll_replay(&mut self) -> Option<Replay> {
+        if self.member.role == Role::Unloaded || !self.has_shard {
+            self.member.has_expiry_work &= self.member.role != Role::Unloaded;
+            None
+        } else if self.wal.replicated_mut().index >= self.member.ready_index {
+            Some(Replay::Consistent)
+        } else {
+            Some(if self.now.monotonic.since(self.member.progress_at) >= STALLED_NS { Replay::Stalled } else { Replay::Behind })
+        }
+    }
+
+    /// Publishes the index of a consistent shard, and ends catching up once all cores have.
+    pub(crate) fn publish_consistent(&mut self) {
+        self.publish_index();
+        if self.member.role == Role::CatchingUp && !self.set.is_loading() {
+            self.set_role(Role::Follower);
+        }
+    }
+
+    /// Frees what has expired by the leader's logged clock, and flushed databases. Returns whether it ran.
+    pub(crate) fn free_expired(&mut self) -> bool {
+        if !self.member.has_expiry_work {
+            return false;
+        }
+        let (clock_ms, _) = self.replayed_clocks();
+        let before = (self.expired_count(), self.state.shard.backlog());
+        as_leader(&mut self.state, |state| state.shard.tick(clock_ms, EXPIRY_BUDGET));
+        let shard = &self.state.shard;
+        self.member.has_expiry_work = (self.expired_count(), shard.backlog()) != before || shard.next_deadline().is_some();
+        true
+    }
+
+    /// The earliest and latest logged clock of this core's partitions.
+    pub(super) fn replayed_clocks(&mut self) -> (u64, u64) {
+        let positions = self.wal.replicated_mut().positions.borrow();
+        let clocks = self.placement.partitions_of(self.id).map(|partition| positions.applied[usize::from(partition)].clock_ms);
+        clocks.fold((u64::MAX, 0), |(earliest, latest), clock_ms| (earliest.min(clock_ms), latest.max(clock_ms)))
+    }
+}
+
+impl ReplicaSet {
+    /// Announces that core 0 has published replicated users, namespaces or settings.
+    pub(crate) fn announce_definitions(&self) {
+        self.definitions_version.fetch_add(1, SeqCst);
+    }
+}
+
+impl Member {
+    /// Whether definitions were announced since the last call. The caller must then apply the newest settings.
+    pub(crate) fn adopts_definitions(&mut self, set: &ReplicaSet) -> bool {
+        let version = set.definitions_version.load(SeqCst);
+        std::mem::replace(&mut self.definitions_version, version) != version
+    }
+}
+
+/// Runs `change` with the shard behaving as the leader's did. The event loop must run the key hooks next.
+fn as_leader<R>(state: &mut ShardState<'_>, change: impl FnOnce(&mut ShardState<'_>) -> R) -> R {
+    state.shard.set_passive(false);
+    state.shard.heed_retold(false);
+    let result = change(state);
+    state.shard.set_passive(true);
+    state.shard.drain_expired(&mut |_, _| {});
+    state.shard.drain_expired_fields(&mut |_| {});
+    result
+}
