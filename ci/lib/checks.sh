@@ -8,9 +8,7 @@ declare -A CHECK_NAME=() CHECK_LOG=()
 
 # Runs a check now. With --keep-going, a failure does not stop the checks after it.
 check() {
-    local TIMEFORMAT='--- took %0R s, CPU %0U+%0S s'
-    echo "--- $*"
-    time "$@" || FAILED_CHECKS+=("$*")
+    run_timed "$@" || FAILED_CHECKS+=("$*")
     [ -n "${KEEP_GOING:-}" ] || checks_passed
 }
 
@@ -22,9 +20,7 @@ check_parallel() {
     (
         # Bash makes background jobs ignore these signals, which some checks send.
         trap - INT QUIT
-        FAILED_CHECKS=() KEEP_GOING=1
-        check "$@"
-        [ "${#FAILED_CHECKS[@]}" -eq 0 ]
+        run_timed "$@" || exit
     ) </dev/null >"$log" 2>&1 &
     CHECK_NAME[$!]=$* CHECK_LOG[$!]=$log
 }
@@ -42,6 +38,12 @@ wait_for_checks() {
             unset "CHECK_NAME[$pid]" "CHECK_LOG[$pid]"
         done
     done
+}
+
+run_timed() {
+    local TIMEFORMAT='--- took %0R s, CPU %0U+%0S s'
+    echo "--- $*"
+    time "$@"
 }
 
 checks_passed() {
