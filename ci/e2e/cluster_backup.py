@@ -110,7 +110,9 @@ def check_pause_is_bounded(cluster: ShardedCluster) -> None:
 def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         store, archive = Path(folder, "store"), Path(folder, "archive")
-        cluster = ShardedCluster(COREWHEEL, nodes=1, flags=["--backup-to", str(store), "--set", "restore-point-every-s=1"])
+        # The stall detector must not end the script of `check_pause_is_bounded`, however long the backup takes to fail.
+        flags = ["--backup-to", str(store), "--set", "restore-point-every-s=1", "--peer-stall-ms", "600000"]
+        cluster = ShardedCluster(COREWHEEL, nodes=1, flags=flags)
         other = cluster.create_group("g1", 2)
         for node, name in ((cluster.first.nodes[0], "main"), (other.nodes[1], "g1")):
             node.flags += ["--archive", f"{archive}/groups/{name}", "--archive-every-s", "1"]
@@ -137,7 +139,7 @@ def main() -> None:
             finish_move(cluster)
             last = back_up(cluster)
             create = [COREWHEEL, "backup", "create", "--dir", str(cluster.first.nodes[0].dir), "--to", f"{store}/groups/main"]
-            subprocess.run(create, capture_output=True, check=True)
+            wait_for("the archiver's lock", lambda: subprocess.run(create, capture_output=True, check=False).returncode == 0)
             check_pause_is_bounded(cluster)
 
         at_backup = restored_lengths(store, "--backup", backup)
