@@ -5,18 +5,17 @@ use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::net::connection::Modes;
 use crate::runtime::core::Core;
 use crate::shared_state::SharedState;
-use crate::system::{self, Action, Context, RewriteError, SharedDefinitions, SystemRecordError};
-use auth::Users;
+use crate::system::{self, Action, Context, SharedDefinitions, SystemRecordError};
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
 use config::args::ServerArgs;
 use config::settings::Settings;
 use netio::{ConnId, Kernel};
-use shards::system::Records;
-use shards::wal::{FeatureLevel, SharedLevel};
+use shards::wal::FeatureLevel;
 use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
+    /// Lends the system records their context, and carries out their actions.
     pub(crate) fn with_system<R>(&mut self, step: impl FnOnce(&mut Context<'_>) -> R) -> R {
         let mut system = Context {
             shared: self.shared.definitions(),
@@ -110,30 +109,8 @@ impl SharedState {
     pub fn import_system_records(&self, bytes: &[u8], settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
         self.definitions().import(bytes, settings)
     }
-}
 
-impl SharedState {
     pub(crate) fn feature_level(&self) -> FeatureLevel {
         self.definitions().feature_level()
-    }
-
-    pub(crate) fn shared_level(&self) -> &SharedLevel {
-        self.definitions().shared_level()
-    }
-
-    pub(crate) fn committed_users(&self, settings: &Settings) -> Arc<Users> {
-        self.definitions().committed_users(settings)
-    }
-
-    pub(crate) fn restore_system_records(&self, stored: &Records, settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
-        self.definitions().restore(stored, settings)
-    }
-
-    pub(crate) fn follow_system_records(&self, stored: &Records, settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
-        self.definitions().follow(stored, settings)
-    }
-
-    pub(crate) fn note_config_rewrite(&self, running: &Settings, users: &Users) -> Result<(), RewriteError> {
-        self.system.note_config_rewrite(running, users)
     }
 }

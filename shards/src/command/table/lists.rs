@@ -1,104 +1,82 @@
 //! Command table: lists.
 
 use super::arguments::is_word;
-use super::row::Row;
+use super::presets::{DELETE, FAST_READ, FAST_WRITE_DENYOOM, INSERT, READ, READ_DELETE, READ_METADATA, UPDATE};
+use super::row::{Group, Row};
 use crate::command::blocking::Limit;
 use crate::command::lists;
 use crate::command::properties::Form;
 use crate::command::spec::Handler::Shard;
-use crate::command::spec::{Category, Flags, KeyAccess, Spread};
+use crate::command::spec::{Category, Flags, Handler, Spread};
 use crate::events::{Classes, Events, KeyChange};
 use crate::shard::Kind;
 use crate::wire::Args;
 
+pub(super) const GROUP: Group = Group { name: "list", categories: &[Category::List], rows: COMMANDS };
+
 /// In alphabetical order.
-pub(super) const COMMANDS: &[Row] = &[
-    Row::new("blmove", 6, Shard(lists::blmove))
-        .about("list", "6.2.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
+const COMMANDS: &[Row] = &[
+    move_element("blmove", 6, Shard(lists::blmove))
+        .about("6.2.0", "O(1)")
         .waits(Kind::List, Limit::Seconds(5))
-        .categories(&[Category::List])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
-        .key(2, &[KeyAccess::RW, KeyAccess::Insert])
-        .spread(Spread::Move)
         .writes(Form::Change, Events::Custom(lmove_events))
         .says(
             "source:key destination:key (LEFT | RIGHT) (LEFT | RIGHT) timeout:double",
             "Like LMOVE, but blocks while the source is empty.",
         ),
     Row::new("blmpop", -5, Shard(lists::blmpop))
-        .about("list", "7.0.0", "O(n+m) in the keys and the elements returned")
+        .about("7.0.0", "O(n+m) in the keys and the elements returned")
         .flags(&[Flags::WRITE, Flags::MOVABLE_KEYS])
         .waits(Kind::List, Limit::Seconds(1))
-        .categories(&[Category::List])
-        .counted(2, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .counted(2, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Custom(lmpop_events))
         .says("timeout:double numkeys:integer key... (LEFT | RIGHT) [COUNT count]", "Like LMPOP, but blocks while all lists are empty."),
     Row::new("blpop", -3, Shard(lists::blpop))
-        .about("list", "2.0.0", "O(n) in the keys")
+        .about("2.0.0", "O(n) in the keys")
         .flags(&[Flags::WRITE])
         .waits(Kind::List, Limit::Seconds(-1))
-        .categories(&[Category::List])
-        .keys(1, -2, 1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .keys(1, -2, 1, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "lpop"))
         .says("key... timeout:double", "Pops from the head of the first non-empty list; blocks while all are empty."),
     Row::new("brpop", -3, Shard(lists::brpop))
-        .about("list", "2.0.0", "O(n) in the keys")
+        .about("2.0.0", "O(n) in the keys")
         .flags(&[Flags::WRITE])
         .waits(Kind::List, Limit::Seconds(-1))
-        .categories(&[Category::List])
-        .keys(1, -2, 1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .keys(1, -2, 1, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "rpop"))
         .says("key... timeout:double", "Pops from the tail of the first non-empty list; blocks while all are empty."),
-    Row::new("brpoplpush", 4, Shard(lists::brpoplpush))
-        .about("list", "2.2.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
+    move_element("brpoplpush", 4, Shard(lists::brpoplpush))
+        .about("2.2.0", "O(1)")
         .waits(Kind::List, Limit::Seconds(3))
-        .categories(&[Category::List])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
-        .key(2, &[KeyAccess::RW, KeyAccess::Insert])
-        .spread(Spread::Move)
         .writes(Form::Change, Events::Custom(rpoplpush_events))
         .says("source:key destination:key timeout:double", "Like RPOPLPUSH, but blocks while the source is empty. Superseded by BLMOVE."),
     Row::new("lindex", 3, Shard(lists::lindex))
-        .about("list", "1.0.0", "O(n) in the distance from the nearer end, a few kilobytes of elements in one step")
+        .about("1.0.0", "O(n) in the distance from the nearer end, a few kilobytes of elements in one step")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::List])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says("key index", "Reads a list element by index; negative indexes count from the tail."),
     Row::new("linsert", 5, Shard(lists::linsert))
-        .about("list", "2.2.0", "O(n) in the elements before the pivot")
+        .about("2.2.0", "O(n) in the elements before the pivot")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .categories(&[Category::List])
-        .key(1, &[KeyAccess::RW, KeyAccess::Insert])
+        .key(1, INSERT)
         .writes(Form::Change, Events::Write(Classes::LIST, "linsert"))
         .says("key (BEFORE | AFTER) pivot element", "Inserts an element next to the first occurrence of a pivot."),
     Row::new("llen", 2, Shard(lists::llen))
-        .about("list", "1.0.0", "O(1)")
-        .flags(&[Flags::READONLY, Flags::FAST])
-        .categories(&[Category::List])
-        .key(1, &[KeyAccess::RO])
+        .about("1.0.0", "O(1)")
+        .flags(FAST_READ)
+        .key(1, READ_METADATA)
         .says("key", "Counts the elements of a list."),
-    Row::new("lmove", 5, Shard(lists::lmove))
-        .about("list", "6.2.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .categories(&[Category::List])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
-        .key(2, &[KeyAccess::RW, KeyAccess::Insert])
-        .spread(Spread::Move)
-        .writes(Form::Change, Events::Custom(lmove_events))
-        .says(
-            "source:key destination:key (LEFT | RIGHT) (LEFT | RIGHT)",
-            "Pops an element from one list and pushes it onto another, or the same list.",
-        ),
+    move_element("lmove", 5, Shard(lists::lmove)).about("6.2.0", "O(1)").writes(Form::Change, Events::Custom(lmove_events)).says(
+        "source:key destination:key (LEFT | RIGHT) (LEFT | RIGHT)",
+        "Pops an element from one list and pushes it onto another, or the same list.",
+    ),
     Row::new("lmpop", -4, Shard(lists::lmpop))
-        .about("list", "7.0.0", "O(n+m) in the keys and the elements returned")
+        .about("7.0.0", "O(n+m) in the keys and the elements returned")
         .flags(&[Flags::WRITE, Flags::MOVABLE_KEYS])
-        .categories(&[Category::List])
-        .counted(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .counted(1, READ_DELETE)
         .spread(Spread::First)
         .writes(Form::Change, Events::Custom(lmpop_events))
         .says(
@@ -106,93 +84,78 @@ pub(super) const COMMANDS: &[Row] = &[
             "Pops elements from the first non-empty list and returns them with its key.",
         ),
     Row::new("lpop", -2, Shard(lists::lpop))
-        .about("list", "1.0.0", "O(n) in the elements returned")
+        .about("1.0.0", "O(n) in the elements returned")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .categories(&[Category::List])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .key(1, READ_DELETE)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "lpop"))
         .says("key [count]", "Pops elements from the head of a list."),
-    Row::new("lpos", -3, Shard(lists::lpos))
-        .about("list", "6.0.6", "O(n) in the elements examined")
-        .flags(&[Flags::READONLY])
-        .categories(&[Category::List])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .says(
-            "key element [RANK rank:integer] [COUNT num-matches:integer] [MAXLEN len:integer]",
-            "Finds the indexes of an element in a list.",
-        ),
+    Row::new("lpos", -3, Shard(lists::lpos)).about("6.0.6", "O(n) in the elements examined").flags(&[Flags::READONLY]).key(1, READ).says(
+        "key element [RANK rank:integer] [COUNT num-matches:integer] [MAXLEN len:integer]",
+        "Finds the indexes of an element in a list.",
+    ),
     Row::new("lpush", -3, Shard(lists::lpush))
-        .about("list", "1.0.0", "O(n) in the elements added")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .categories(&[Category::List])
-        .key(1, &[KeyAccess::RW, KeyAccess::Insert])
+        .about("1.0.0", "O(n) in the elements added")
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, INSERT)
         .writes(Form::Change, Events::Write(Classes::LIST, "lpush"))
         .says("key element...", "Pushes elements onto the head of a list, creating it if needed."),
     Row::new("lpushx", -3, Shard(lists::lpushx))
-        .about("list", "2.2.0", "O(n) in the elements added")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .categories(&[Category::List])
-        .key(1, &[KeyAccess::RW, KeyAccess::Insert])
+        .about("2.2.0", "O(n) in the elements added")
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, INSERT)
         .writes(Form::Change, Events::Write(Classes::LIST, "lpush"))
         .says("key element...", "Pushes elements onto the head of an existing list."),
     Row::new("lrange", 4, Shard(lists::lrange))
-        .about("list", "1.0.0", "O(n) in the distance of the first element from the nearer end and in the elements returned")
+        .about("1.0.0", "O(n) in the distance of the first element from the nearer end and in the elements returned")
         .flags(&[Flags::READONLY])
-        .categories(&[Category::List])
-        .key(1, &[KeyAccess::RO, KeyAccess::Access])
+        .key(1, READ)
         .says("key start stop:integer", "Reads the list elements in an inclusive index range."),
     Row::new("lrem", 4, Shard(lists::lrem))
-        .about("list", "1.0.0", "O(n) in the elements of the list")
+        .about("1.0.0", "O(n) in the elements of the list")
         .flags(&[Flags::WRITE])
-        .categories(&[Category::List])
-        .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .key(1, DELETE)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "lrem"))
         .says("key count element", "Removes up to count occurrences of an element: from the tail if count is negative, all if it is 0."),
     Row::new("lset", 4, Shard(lists::lset))
-        .about("list", "1.0.0", "O(n) in the distance from the nearer end")
+        .about("1.0.0", "O(n) in the distance from the nearer end")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .categories(&[Category::List])
-        .key(1, &[KeyAccess::RW, KeyAccess::Update])
+        .key(1, UPDATE)
         .writes(Form::Change, Events::Write(Classes::LIST, "lset"))
         .says("key index element", "Replaces the list element at an index."),
     Row::new("ltrim", 4, Shard(lists::ltrim))
-        .about("list", "1.0.0", "O(n) in the nodes of elements removed; these are freed later")
+        .about("1.0.0", "O(n) in the nodes of elements removed; these are freed later")
         .flags(&[Flags::WRITE])
-        .categories(&[Category::List])
-        .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .key(1, DELETE)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "ltrim"))
         .says("key start stop:integer", "Trims a list to an inclusive index range."),
     Row::new("rpop", -2, Shard(lists::rpop))
-        .about("list", "1.0.0", "O(n) in the elements returned")
+        .about("1.0.0", "O(n) in the elements returned")
         .flags(&[Flags::WRITE, Flags::FAST])
-        .categories(&[Category::List])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
+        .key(1, READ_DELETE)
         .writes(Form::Change, Events::Shrink(Classes::LIST, "rpop"))
         .says("key [count]", "Pops elements from the tail of a list."),
-    Row::new("rpoplpush", 3, Shard(lists::rpoplpush))
-        .about("list", "1.2.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
-        .categories(&[Category::List])
-        .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
-        .key(2, &[KeyAccess::RW, KeyAccess::Insert])
-        .spread(Spread::Move)
+    move_element("rpoplpush", 3, Shard(lists::rpoplpush))
+        .about("1.2.0", "O(1)")
         .writes(Form::Change, Events::Custom(rpoplpush_events))
         .says("source:key destination:key", "Moves the tail of one list to the head of another. Superseded by LMOVE."),
     Row::new("rpush", -3, Shard(lists::rpush))
-        .about("list", "1.0.0", "O(n) in the elements added")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .categories(&[Category::List])
-        .key(1, &[KeyAccess::RW, KeyAccess::Insert])
+        .about("1.0.0", "O(n) in the elements added")
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, INSERT)
         .writes(Form::Change, Events::Write(Classes::LIST, "rpush"))
         .says("key element...", "Pushes elements onto the tail of a list, creating it if needed."),
     Row::new("rpushx", -3, Shard(lists::rpushx))
-        .about("list", "2.2.0", "O(n) in the elements added")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
-        .categories(&[Category::List])
-        .key(1, &[KeyAccess::RW, KeyAccess::Insert])
+        .about("2.2.0", "O(n) in the elements added")
+        .flags(FAST_WRITE_DENYOOM)
+        .key(1, INSERT)
         .writes(Form::Change, Events::Write(Classes::LIST, "rpush"))
         .says("key element...", "Pushes elements onto the tail of an existing list."),
 ];
+
+/// Pops from the first key and pushes onto the second.
+const fn move_element(name: &'static str, arity: i16, handler: Handler) -> Row {
+    Row::new(name, arity, handler).flags(&[Flags::WRITE, Flags::DENYOOM]).key(1, READ_DELETE).key(2, INSERT).spread(Spread::Move)
+}
 
 fn lmove_events(change: &mut KeyChange<'_>) {
     let push = if is_word(change.args, 4, "left") { "lpush" } else { "rpush" };

@@ -1,23 +1,23 @@
 //! Replica set administration.
 
-use super::row::Row;
+use super::presets::ADMIN_ANY_STATE;
+use super::row::{Group, Row};
 use crate::command::properties::Attribute;
 use crate::command::spec::Flags;
-use crate::command::spec::Handler::{Container, Engine};
+use crate::command::spec::Handler::Engine;
 
-pub(super) const COMMANDS: &[Row] = &[Row::new("replicaset", -2, Container)
-    .about("server", "7.4.0", "Depends on the subcommand")
-    .subcommands(SUBCOMMANDS)
+pub(super) const GROUP: Group = Group { name: "server", categories: &[], rows: COMMANDS };
+
+const COMMANDS: &[Row] = &[Row::container("replicaset", "7.4.0", SUBCOMMANDS)
     .attributes(&[Attribute::Discovery, Attribute::Leadership])
     .says("", "Inspects and changes the replica set. Any node accepts these commands.")];
 
-const INSPECT: &[Flags] = &[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE];
 const CHANGE: &[Flags] = &[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::NO_MULTI];
 
 /// In alphabetical order.
 const SUBCOMMANDS: &[Row] = &[
     subcommand("replicaset|backup", 2, CHANGE, "", "Backs up all groups of a sharded cluster.")
-        .about("server", "7.4.0", "O(n) in the data")
+        .about("7.4.0", "O(n) in the data")
         .attributes(&[Attribute::Audited]),
     subcommand("replicaset|cancel", 2, CHANGE, "", "Cancels the partition moves that have not started.").attributes(&[Attribute::Audited]),
     subcommand(
@@ -46,15 +46,15 @@ const SUBCOMMANDS: &[Row] = &[
     .attributes(&[Attribute::Audited]),
     subcommand("replicaset|groups", 2, CHANGE, "", "Returns the groups, the partition map and the progress of moves, as JSON."),
     subcommand("replicaset|help", 2, &[Flags::LOADING, Flags::STALE], "", "Lists the subcommands.").attributes(&[Attribute::Report]),
-    subcommand("replicaset|history", 2, INSPECT, "", "Returns the recent terms and their leaders, as JSON."),
+    subcommand("replicaset|history", 2, ADMIN_ANY_STATE, "", "Returns the recent terms and their leaders, as JSON."),
     subcommand("replicaset|promote", 3, CHANGE, "member", "Makes a learner a voter.").attributes(&[Attribute::Audited]),
     subcommand("replicaset|rebalance", -2, CHANGE, "[DRYRUN] [RATE bytes]", "Starts to spread the partitions evenly over the groups.")
         .attributes(&[Attribute::Audited]),
     subcommand("replicaset|remove", 3, CHANGE, "member", "Removes a member.").attributes(&[Attribute::Audited]),
     subcommand("replicaset|reset-clock", 2, CHANGE, "", "Sets the clock that decides expiry back to the leader's system clock.")
-        .about("server", "7.4.0", "O(n) in the keys")
+        .about("7.4.0", "O(n) in the keys")
         .attributes(&[Attribute::Audited]),
-    subcommand("replicaset|status", 2, INSPECT, "", "Returns this node's view of the replica set, as JSON."),
+    subcommand("replicaset|status", 2, ADMIN_ANY_STATE, "", "Returns this node's view of the replica set, as JSON."),
     subcommand(
         "replicaset|transfer-leader",
         -2,
@@ -64,10 +64,10 @@ const SUBCOMMANDS: &[Row] = &[
     )
     .attributes(&[Attribute::Audited]),
     subcommand("replicaset|verify", 2, CHANGE, "", "Compares the members' data digests, and returns them as JSON.")
-        .about("server", "7.4.0", "O(n) in the data")
+        .about("7.4.0", "O(n) in the data")
         .attributes(&[Attribute::Audited]),
 ];
 
 const fn subcommand(name: &'static str, arity: i16, flags: &[Flags], syntax: &'static str, summary: &'static str) -> Row {
-    Row::new(name, arity, Engine).about("server", "7.4.0", "O(n) in the members").flags(flags).says(syntax, summary)
+    Row::new(name, arity, Engine).about("7.4.0", "O(n) in the members").flags(flags).says(syntax, summary)
 }
