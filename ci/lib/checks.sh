@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Independent checks, run one at a time or in parallel. A caller must end with `checks_passed`.
 
-# Most checks wait for servers more than they compute. The limit is set by the port blocks of ci/judge/server.py.
+# Most checks wait for servers more than they compute. ci/judge/server.py has ports for 12 scripts at most.
 CHECK_JOBS=${CHECK_JOBS:-4}
 FAILED_CHECKS=()
 declare -A CHECK_NAME=() CHECK_LOG=()

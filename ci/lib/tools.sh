@@ -3,7 +3,7 @@
 
 export DEBIAN_FRONTEND=noninteractive PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_ROOT_USER_ACTION=ignore CARGO_TERM_COLOR=never
 TOOLS=$PWD/target/tools
-# Concurrent sections wait for this lock, where apt would fail.
+# Concurrent installations wait for this lock, because apt fails if its own is taken.
 APT_LOCK=/run/lock/corewheel-apt
 # Most modules of a Python package are never imported, so compiling them all on installation is wasted.
 export PIP_COMPILE=0
