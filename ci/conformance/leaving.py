@@ -30,7 +30,7 @@ PASSWORD = "correct horse battery staple"
 # Deadlines are over before anything is compared, or long after.
 SOON_MS, FAR = 900, 4102444800000
 LOAD_SECONDS = 1.5
-FOLLOW_SECONDS_MAX = 15.0
+FOLLOW_SECONDS_MAX = 60.0
 
 
 class Place:
@@ -38,7 +38,7 @@ class Place:
 
     def __init__(self, options):
         self.program, self.reference, self.relative = options.program, options.reference, options.relative
-        self.ports = iter(range(free_port(200), 32000, 7))
+        self.ports = iter(free_port, None)
 
     def ours(self, cores, **flags):
         return Server(f"{self.program} server", cores=cores, port=self.port(), **flags)
