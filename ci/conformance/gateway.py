@@ -17,6 +17,7 @@ import importlib
 import itertools
 import json
 import os
+import select
 import signal
 import socket
 import sys
@@ -628,7 +629,8 @@ def case_slow(place):
         slow = [socket.create_connection(("127.0.0.1", at.http_port), timeout=60) for _ in range(40)]
         for each in slow:
             each.sendall(head)
-        check(at.ask("PUT", "/v1/keys/b", b"x" * (8 << 20), user="default:secret", timeout=8), 204)
+        check(at.ask("PUT", "/v1/keys/b", b"x" * (8 << 20), user="default:secret"), 204)
+        assert len(select.select(slow, [], [], 0)[0]) < len(slow), "the request waited until all slow ones had timed out"
         answer = slow[0].recv(1000)
         assert b" 408 " in answer.split(b"\r\n")[0], f"they are told to go: {answer}"
         for each in slow:

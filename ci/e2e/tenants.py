@@ -197,6 +197,9 @@ class Tenants(unittest.TestCase):
     def evicted(self) -> int:
         return int(self.admin.call("INFO", "stats").split(b"evicted_clients:")[1].split()[0])
 
+    def wait_evicted(self, count: int) -> None:
+        wait_for(f"{count} clients to be closed", lambda: self.evicted() >= count)
+
     def confine(self, user: str) -> None:
         self.configure("NAMESPACE", "CONFIG", 1, "max-memory", "8mb")
         self.configure("ACL", "SETUSER", user, "db=1", "allchannels")
@@ -220,7 +223,7 @@ class Tenants(unittest.TestCase):
                 before = self.evicted()
                 socks = self.hold_memory("b", requests) + self.hold_memory("a", requests)
                 # Each of the two cores keeps at most 40 MiB.
-                wait_for("the excess to be closed", lambda before=before: self.evicted() >= before + 8)
+                self.wait_evicted(before + 8)
                 self.assertEqual(self.admin.call("CLIENT", "KILL", "USER", "b"), 20)
                 self.assertIn(self.admin.call("CLIENT", "KILL", "USER", "a"), range(1, 13))
                 for sock in socks:
@@ -232,7 +235,7 @@ class Tenants(unittest.TestCase):
             self.configure("NAMESPACE", "CONFIG", number, "max-memory", "512kb")
         self.configure("ACL", "SETUSER", "a", "allkeys")
         self.hold_memory("a", command(b"CLIENT", b"TRACKING", b"ON", b"BCAST", b"PREFIX", b"##" + bytes(2 * MIB)))
-        wait_for("the excess to be closed", lambda: self.evicted() >= 8)
+        self.wait_evicted(8)
 
     def test_unsent_messages_are_divided_among_their_recipients(self) -> None:
         self.confine("a")
@@ -246,14 +249,14 @@ class Tenants(unittest.TestCase):
         self.assertEqual(self.evicted(), 0)
         for number in range(20 * 96):
             self.admin.call("PUBLISH", f"own{number % 20:02}", bytes(MIB // 16))
-        wait_for("the excess to be closed", lambda: self.evicted() >= 4)
+        self.wait_evicted(4)
 
     def test_no_evict_exempts_a_client_from_the_users_quota(self) -> None:
         self.confine("a")
         queue = command(b"MULTI") + command(b"GET", b"/a/" + bytes(MIB)) * 6
         self.hold_memory("a", command(b"CLIENT", b"NO-EVICT", b"ON") + queue)
         self.hold_memory("a", queue)
-        wait_for("the excess to be closed", lambda: self.evicted() >= 8)
+        self.wait_evicted(8)
         exempt = [line for line in self.admin.call("CLIENT", "LIST").splitlines() if re.search(rb" flags=\w*e\w* .* user=a ", line)]
         self.assertEqual(len(exempt), 20)
 

@@ -11,7 +11,6 @@ mod level;
 mod log;
 mod replicated;
 
-pub(crate) use configuration::RewriteError;
 pub(crate) use log::{Action, Context, is_owner, waits_for_users};
 
 use auth::{Access, Users};

@@ -165,6 +165,15 @@ const REPAIR_HELP: &str = "Copy the directory first. Replaced files are kept wit
 A directory that the server can already open is left unchanged.";
 
 fn main() -> ExitCode {
+    // Builds for tests unwind, which would hide a panic on a background thread. Release builds abort.
+    #[cfg(panic = "unwind")]
+    {
+        let report = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            report(panic);
+            std::process::abort();
+        }));
+    }
     let program = parse_command_line();
     // The server starts logging once it has opened its log file.
     if !matches!(program.what, Command::Server { .. }) {
