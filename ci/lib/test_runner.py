@@ -34,8 +34,10 @@ run_sections "$@"
 
 class Runner(unittest.TestCase):
     def expect(self, arguments: str, status: int, pattern: str) -> None:
+        # Bash cannot enable a signal that was ignored when it started, as in a background job.
+        command = ["env", "--default-signal=INT", "bash", "-c", PIPELINE, "pipeline", *arguments.split()]
         with tempfile.TemporaryDirectory() as logs:
-            done = subprocess.run(["bash", "-c", PIPELINE, "pipeline", *arguments.split()], cwd=Path(__file__).resolve().parents[2],
+            done = subprocess.run(command, cwd=Path(__file__).resolve().parents[2],
                                   env={**os.environ, "CI_LOGS": logs}, capture_output=True, text=True, check=False)
         self.assertEqual(done.returncode, status, done.stdout + done.stderr)
         self.assertRegex(done.stdout + done.stderr, pattern)
