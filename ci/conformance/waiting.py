@@ -85,13 +85,13 @@ class Side:
         return []
 
     def listen(self, expected=None):
-        """What waiters are told: until it is quiet, or until `expected` of them were."""
+        """What waiters are told: until all the others are blocked, or until `expected` of them were."""
         told = {}
         end = time.monotonic() + PATIENCE_S
         while time.monotonic() < end and (expected is None or len(told) < expected):
             sockets = {self.waiters[index].socket: index for index in range(WAITERS) if self.owed[index]}
             ready, _, _ = select.select(list(sockets), [], [], QUIET_S)
-            if not ready and expected is None:
+            if not ready and expected is None and self.blocked() == sum(self.owed):
                 break
             for socket in ready:
                 index = sockets[socket]
