@@ -208,13 +208,12 @@ class Tenants(unittest.TestCase):
         self.confine("a")
         self.configure("ACL", "SETUSER", "b", "allchannels", "allkeys")
         self.configure("ACL", "SETUSER", "a", "allkeys")
-        # A sixteenth of it is for clients that do not read their replies.
-        self.configure("CONFIG", "SET", "maxmemory", "1gb")
         self.configure("SELECT", 1)
         self.configure("SET", "large", bytes(7 * MIB))
         kinds = {
             "unfinished request": command(b"ECHO", bytes(7 * MIB))[:-MIB],
             "MULTI queue": command(b"MULTI") + command(b"GET", bytes(MIB)) * 6,
+            "watched keys": command(b"WATCH", b"##" + bytes(6 * MIB)),
             "unread reply": command(b"MGET", b"large", b"large"),
             "subscriptions": command(b"CLIENT", b"REPLY", b"OFF") + command(b"SUBSCRIBE", b"##" + bytes(6 * MIB)),
         }
@@ -228,6 +227,24 @@ class Tenants(unittest.TestCase):
                 self.assertIn(self.admin.call("CLIENT", "KILL", "USER", "a"), range(1, 13))
                 for sock in socks:
                     sock.close()
+
+    def test_unread_replies_evict_no_key_of_another_tenant(self) -> None:
+        self.confine("a")
+        self.configure("ACL", "SETUSER", "a", "allkeys")
+        self.configure("CONFIG", "SET", "maxmemory", "192mb", "maxmemory-policy", "allkeys-lru")
+        for number in range(400):
+            self.configure("SET", number, bytes(MIB // 8))
+        self.configure("SELECT", 1)
+        self.configure("SET", "large", bytes(4 * MIB))
+        # The pause lets all requests run in the same iteration.
+        socks = self.hold_memory("a", b"")
+        self.configure("CLIENT", "PAUSE", 600_000, "ALL")
+        for sock in socks:
+            sock.sendall(command(b"MGET", *[b"large"] * 6))
+        self.configure("CLIENT", "UNPAUSE")
+        self.wait_evicted(18)
+        self.configure("SELECT", 0)
+        self.assertEqual(self.admin.call("DBSIZE"), 400)
 
     def test_tracking_prefixes_count_once_per_core(self) -> None:
         # Broadcast tracking needs access to every namespace.

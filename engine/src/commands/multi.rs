@@ -9,7 +9,6 @@ use base::slot_map::CoreId;
 use netio::Kernel;
 use shards::Slot;
 use shards::wire::Reply;
-use std::collections::HashSet;
 
 /// `MULTI`
 pub(super) fn multi<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
@@ -48,11 +47,13 @@ pub(super) fn watch<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
         return reply.error("ERR WATCH inside MULTI is not allowed");
     }
     let mut keys: Vec<DbKey> = request.args().iter_from(1).map(|key| (request.db, Box::from(key))).collect();
-    let known = conn.multi.iter().flat_map(|multi| multi.watched());
-    let known: HashSet<&DbKey> = known.map(|watched| &watched.key).collect();
-    keys.retain(|key| !known.contains(key));
     keys.sort_unstable();
     keys.dedup();
+    let mut is_known = vec![false; keys.len()];
+    for index in conn.multi.iter().flat_map(|multi| multi.watched()).filter_map(|watched| keys.binary_search(&watched.key).ok()) {
+        is_known[index] = true;
+    }
+    let keys: Vec<DbKey> = keys.into_iter().zip(is_known).filter(|(_, is_known)| !is_known).map(|(key, _)| key).collect();
     let mut cores: Vec<CoreId> = keys.iter().map(|(_, key)| ctx.slot_map().core_of(Slot::of(key))).collect();
     cores.sort_unstable();
     cores.dedup();

@@ -4,7 +4,7 @@
 //! applies to users that are confined to namespaces with a `max-memory`; any other user can fill the server with keys anyway.
 
 use crate::net::clients::Clients;
-use crate::net::connection::{AHEAD_BYTES_MAX, Connection, Modes};
+use crate::net::connection::{Connection, Modes};
 use crate::net::sessions::Sessions;
 use auth::User;
 use config::settings::Settings;
@@ -67,9 +67,7 @@ fn is_charged(conn: &Connection) -> bool {
 fn own_bytes(conn: &Connection, core_count: u16) -> usize {
     // Every core has a copy of the tracking prefixes.
     let copies = conn.caching.as_ref().map_or(0, |tracking| tracking.memory_bytes() * usize::from(core_count));
-    // Clients that are served without reading their replies have a share for their input and their output.
-    let shared_bytes = if conn.modes.has(Modes::AHEAD) { 2 * AHEAD_BYTES_MAX } else { 0 };
-    (conn.memory_bytes() + copies - conn.fixed_bytes() - conn.input.spare_capacity()).saturating_sub(shared_bytes)
+    conn.memory_bytes() + copies - conn.fixed_bytes()
 }
 
 /// `None` if the user may use a namespace that has no memory quota.

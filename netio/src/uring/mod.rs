@@ -440,8 +440,8 @@ impl Uring {
             Err(io::Error::from_raw_os_error(-result).kind())
         };
         let PendingSend { bytes, .. } = conn.pending_send.take().expect("checked above");
-        self.pending_send_bytes -= bytes.capacity();
         let closing = conn.closing;
+        self.pending_send_bytes -= if closing { 0 } else { bytes.capacity() };
         events.push(Event::SentRest { conn: id, bytes, result });
         if closing {
             self.finish_close(id);
@@ -681,6 +681,8 @@ impl Kernel for Uring {
     fn close(&mut self, conn: ConnId) {
         let Some(open) = self.resources.conns.get_mut(conn).filter(|open| !open.closing) else { return };
         open.closing = true;
+        // The buffer is freed when the cancellation completes. Counting it until then would evict keys for nothing.
+        self.pending_send_bytes -= open.pending_send.as_ref().map_or(0, |send| send.bytes.capacity());
         let (receiving, sending) = (open.receive_armed, open.pending_send.is_some());
         if receiving {
             self.cancel(op::RECEIVE, conn);
