@@ -456,9 +456,12 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     }
 
     /// Memory of the outgoing and spare batches, and of incoming pushes. Linear in the number of cores.
+    ///
+    /// An outgoing batch counts up to its target size: a burst of large replies leaves at once, and must not evict keys.
     pub fn memory_bytes(&self) -> usize {
         let outboxes = self.links.iter().flat_map(|link| &link.queues).map(|queues| &queues.outbox);
-        outboxes.chain(&self.spare).map(MessageBatch::memory_bytes).sum::<usize>() + self.push_bytes(self.me)
+        let outgoing: usize = outboxes.map(|outbox| outbox.memory_bytes().min(BATCH_BYTES_TARGET)).sum();
+        outgoing + self.spare.iter().map(MessageBatch::memory_bytes).sum::<usize>() + self.push_bytes(self.me)
     }
 
     fn inbox(&self, core: CoreId) -> &Inbox<M> {
