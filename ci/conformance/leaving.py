@@ -59,7 +59,7 @@ class Load:
 
     def __init__(self, server, seed, swaps=False, clients=4):
         self.server, self.swaps, self.stopping = server, swaps, threading.Event()
-        self.count, self.failures = 0, []
+        self.count, self.failures, self.flushes = 0, [], True
         self.threads = [threading.Thread(target=self._write, args=(seed * 100 + index,)) for index in range(clients)]
         for thread in self.threads:
             thread.start()
@@ -81,14 +81,14 @@ class Load:
         try:
             with self.server.client() as client:
                 while not self.stopping.is_set():
-                    commands = [command(chance, self.swaps) for _ in range(32)]
+                    commands = [command(chance, self.swaps, self.flushes) for _ in range(32)]
                     client.pipeline_raw(commands)
                     self.count += len(commands)
         except (OSError, resp.Closed) as error:
             self.failures.append(repr(error))
 
 
-def command(chance, swaps):
+def command(chance, swaps, flushes=True):
     """Anything that writes, in every form that a replica must be told of in its own way."""
     def key():
         return f"k:{chance.randrange(400)}"
@@ -208,7 +208,7 @@ def command(chance, swaps):
         name = f"lib{chance.randrange(5)}"
         code = f"#!lua name={name}\nredis.register_function('{name}', function() return {chance.randrange(99)} end)"
         return ["FUNCTION", *chance.choice([["LOAD", "REPLACE", code], ["LOAD", "REPLACE", code], ["LOAD", code], ["DELETE", name], ["FLUSH"]])]
-    if chance.randrange(4000) == 0:
+    if flushes and chance.randrange(4000) == 0:
         return chance.choice([["FLUSHDB"], ["FLUSHALL"]])
     if swaps and chance.randrange(1000) == 0:
         return ["SWAPDB", *chance.sample(DBS, 2)]
