@@ -1,7 +1,7 @@
 //! The provided-buffer ring, from which the kernel picks a buffer when data arrives.
 //!
 //! The kernel consumes buffers in FIFO order, so offering all of them would cycle through the whole pool, touch every page and evict
-//! everything else from the cache. Only the most recently released few are offered. Their number doubles whenever an iteration runs out.
+//! everything else from the cache. Only the most recently released few are offered. Their number doubles when several connections run out.
 
 use crate::kernel::BufferId;
 use crate::pool::{Pool, map_memory, unmap_memory};
@@ -24,7 +24,7 @@ pub(super) struct Buffers {
     offered: u16,
     /// Target number of offered buffers.
     offered_target: u16,
-    /// A receive found no buffer since the last offer.
+    /// Several connections found no buffer since the last offer.
     ran_out: bool,
 }
 
@@ -87,7 +87,7 @@ impl Buffers {
         self.offered += 1;
     }
 
-    /// Records that a receive found no buffer.
+    /// Records that several connections found no buffer.
     pub(super) fn ran_out(&mut self) {
         self.ran_out = true;
     }

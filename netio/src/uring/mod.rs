@@ -402,10 +402,13 @@ impl Uring {
             }
             _ => match -result {
                 libc::ENOBUFS => {
-                    resources.buffers.ran_out();
                     if !conn.starved {
                         conn.starved = true;
                         self.starved.push_back(id);
+                    }
+                    // One connection can fill any number of buffers, and growth would take memory from keys for good.
+                    if self.starved.len() > 1 {
+                        resources.buffers.ran_out();
                     }
                 }
                 libc::ECANCELED | libc::EINTR | libc::EAGAIN => {}

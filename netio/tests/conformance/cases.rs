@@ -373,6 +373,24 @@ pub(crate) fn empty_pool_stops_receiving_until_release<W: World>(mut world: W) {
     assert!(streams[0] == b"second" && streams[1] == sent);
 }
 
+pub(crate) fn one_busy_connection_does_not_grow_the_pool<W: World>(mut world: W) {
+    let mut kernel = world.open(Options { receive_buffer_bytes: 256, ..Options::default() });
+    let (mut client, _, _) = one_connection(&mut world, &mut kernel);
+    let (sent, memory_before) = (pattern(256 * 1024), kernel.memory_bytes());
+    let (mut written, mut received) = (0, Vec::new());
+    poll_until(&mut world, &mut kernel, "everything arrives", |world, kernel, event| {
+        match event {
+            Some(Event::Received { buffer, .. }) => received.extend(take(kernel, buffer)),
+            Some(other) => panic!("unexpected {other:?}"),
+            None => written += world.write(&mut client, &sent[written..]),
+        }
+        received.len() == sent.len()
+    });
+    assert!(received == sent, "the received bytes differ from those sent");
+    let grown = kernel.memory_bytes().saturating_sub(memory_before);
+    assert!(grown < 64 * 256, "the backend grew by {grown} bytes");
+}
+
 pub(crate) fn wakes_arrive<W: World>(mut world: W) {
     let mut sleeper = world.open(Options::default());
     let mut other = world.open(Options::default());

@@ -38,6 +38,7 @@ macro_rules! suite {
                 cases::half_closed_peers_get_their_reply,
                 cases::many_connections,
                 cases::empty_pool_stops_receiving_until_release,
+                cases::one_busy_connection_does_not_grow_the_pool,
                 cases::wakes_arrive,
                 cases::peer_disconnect_ends_connection_and_fails_sends,
                 cases::stops_listening_and_keeps_connections,
