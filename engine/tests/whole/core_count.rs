@@ -5,7 +5,7 @@ use base::mesh::batch::BATCH_BYTES_TARGET;
 use base::slot_map::{CoreId, SlotMap};
 use engine::mesh::channels::{Channel, Mesh};
 use engine::mesh::message::MeshMessage;
-use netio::sim::{Rng, SimNet, SimOptions};
+use netio::sim::{Rng, SimNet, SimOptions, SimWaker};
 use netio::{Kernel, Options};
 use simulation::{Client, Recipe, World};
 use std::time::Duration;
@@ -512,4 +512,12 @@ fn polling_is_fair_and_has_a_budget() {
         }
         assert_eq!(senders, (1..70).chain(1..70).collect::<Vec<_>>());
     }
+}
+
+#[test]
+fn large_outgoing_batches_count_only_up_to_their_target_size() {
+    let mut meshes = Mesh::<SimWaker>::all(SlotMap::new(2));
+    let before = meshes[1].memory_bytes();
+    meshes[1].outbox(CoreId(0), Channel::Answer).put_heavy(MeshMessage::Emptied, 100 * BATCH_BYTES_TARGET);
+    assert_eq!(meshes[1].memory_bytes() - before, BATCH_BYTES_TARGET);
 }

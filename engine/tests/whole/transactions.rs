@@ -370,10 +370,12 @@ fn per_core_port_sees_only_its_own_keys() {
 }
 
 #[test]
-fn watched_keys_and_queued_commands_are_counted() {
+fn distinct_watched_keys_and_queued_commands_are_counted() {
     simulation::check(
         "
-        a> WATCH a b
+        a> WATCH a a
+        = +OK
+        a> WATCH b a b
         = +OK
         a> MULTI
         = +OK
