@@ -2,7 +2,7 @@
 
 use crate::slot_map::CoreId;
 use netio::ConnId;
-use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread};
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, sort};
 use shards::wire::{Args, Proto, Span};
 use shards::{Db, Key, Slot};
 use std::ops::Range;
@@ -46,6 +46,11 @@ impl Request {
         command.spread == Spread::Everywhere && command.flags.has(Flags::WRITE)
     }
 
+    /// Whether it may read keys that it does not name, on any core.
+    pub fn may_read_undeclared_keys(&self) -> bool {
+        may_read_undeclared_keys(self.command, self.args())
+    }
+
     /// Replaces the arguments.
     pub fn fill(&mut self, words: &[&[u8]]) {
         self.bytes.clear();
@@ -55,6 +60,12 @@ impl Request {
             self.bytes.extend_from_slice(word);
         }
     }
+}
+
+/// See [`Request::may_read_undeclared_keys`].
+#[inline]
+pub fn may_read_undeclared_keys(command: u16, args: Args<'_>) -> bool {
+    COMMANDS_BY_NUMBER[usize::from(command)].flags.has(Flags::TOUCHES_ARBITRARY_KEYS) && sort::names_by_pattern(args)
 }
 
 /// A request ready to execute.

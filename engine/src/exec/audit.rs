@@ -3,7 +3,7 @@
 use crate::exec::context::WorkerContext;
 use crate::net::connection::Connection;
 use crate::shared_state::SharedState;
-use crate::txn::multi::{Outcome, may_read_undeclared_keys};
+use crate::txn::multi::Outcome;
 use auth::Caller;
 use auth::audit::{WORDS_MAX, cut, is_audited_command};
 use base::request::{ReplyHandle, Request};
@@ -152,7 +152,7 @@ fn logged_keys(settings: &Settings, shared: &SharedState, request: &Request) -> 
 fn sort_patterns(request: &Request) -> impl Iterator<Item = &[u8]> {
     let args = request.args();
     let follows_option = move |index: &usize| [&b"by"[..], b"get"].iter().any(|option| args.get(index - 1).eq_ignore_ascii_case(option));
-    let end = if may_read_undeclared_keys(request) { args.len() } else { 0 };
+    let end = if request.may_read_undeclared_keys() { args.len() } else { 0 };
     (3..end).filter(follows_option).map(move |index| args.get(index)).filter(|pattern| pattern.contains(&b'*'))
 }
 

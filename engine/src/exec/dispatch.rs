@@ -14,7 +14,6 @@ use crate::net::connection::{Connection, Modes, Stalls};
 use crate::pubsub::tracking::{TrackingClient, keys_read};
 use crate::runtime::core::{Core, context};
 use crate::txn::locks::Waiter;
-use crate::txn::multi::may_read_undeclared_keys;
 use crate::txn::multi::session::RunningExec;
 use crate::txn::scheduler::named_keys;
 use crate::txn::shard_transfer::BUSY;
@@ -119,7 +118,7 @@ impl<K: Kernel> Core<K> {
                     }
                     self.forward(id, to, request, hash, slot);
                 }
-                Route::CrossShard if may_read_undeclared_keys(&request) => {
+                Route::CrossShard if request.may_read_undeclared_keys() => {
                     self.begin_transaction(id, RunningExec::with_undeclared_keys(request), &mut reply)
                 }
                 Route::CrossShard => self.begin_cross_shard(id, request),

@@ -5,11 +5,11 @@
 
 use super::{Moves, SharedMoves, Status};
 use crate::groups::{Groups, Node, leader_address};
-use base::request::Request;
+use base::request::{Request, may_read_undeclared_keys};
 use netio::{ConnId, MonotonicNs};
 use replication::GroupId;
 use shards::command::properties::{Action, NamespaceAction, properties_of};
-use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, keys_of, sort};
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, keys_of};
 use shards::key::PARTITION_COUNT;
 use shards::stores::ServiceCommand;
 use shards::wire::Args;
@@ -80,7 +80,7 @@ impl Gate {
     /// Checks a command that uses keys which it does not name.
     fn check_reach(&self, number: u16, args: Args<'_>) -> Result<(), &'static str> {
         let command = COMMANDS_BY_NUMBER[usize::from(number)];
-        if sorts_by_pattern(number, args) {
+        if may_read_undeclared_keys(number, args) {
             return Err(SORT_PATTERN);
         }
         let writes_everywhere = (command.spread == Spread::Everywhere && command.flags.has(Flags::WRITE))
@@ -249,7 +249,7 @@ impl Moves {
             Status::Frozen | Status::Moved { .. } => true,
         };
         let misses_frozen = request.empties() && (0..PARTITION_COUNT).any(|partition| status(PartitionId(partition)) == Status::Frozen);
-        misses_frozen || sorts_by_pattern(request.command, request.args()) || slots(request.command, request.args()).any(is_foreign)
+        misses_frozen || request.may_read_undeclared_keys() || slots(request.command, request.args()).any(is_foreign)
     }
 }
 
@@ -258,10 +258,6 @@ fn slots(number: u16, args: Args<'_>) -> impl Iterator<Item = Slot> {
     let command = COMMANDS_BY_NUMBER[usize::from(number)];
     let store = ServiceCommand::of(command).filter(|_| command.spread != Spread::Everywhere).map(|service| service.slot(args));
     keys_of(command, args).map(move |index| Slot::of(args.get(index))).chain(store)
-}
-
-fn sorts_by_pattern(number: u16, args: Args<'_>) -> bool {
-    COMMANDS_BY_NUMBER[usize::from(number)].flags.has(Flags::TOUCHES_ARBITRARY_KEYS) && sort::names_by_pattern(args)
 }
 
 #[inline(never)]

@@ -13,12 +13,12 @@ const GATEWAY_CLIENTS_MAX: u64 = 256;
 impl<K: Kernel> Sessions<'_, K> {
     /// Sets up a connection that `listener` accepted, or rejects it. Returns it if it was set up but must be closed.
     pub(super) fn accept(&mut self, listener: ListenerId, modes: Modes, id: ConnId, is_stopping: bool) -> Option<ConnId> {
-        self.executor.metrics.connections_total += 1;
+        self.cx.executor.metrics.connections_total += 1;
         // Operators must be able to connect when the server is full.
         let more = if modes.has(Modes::DOOR) { GATEWAY_CLIENTS_MAX } else { 0 };
-        let is_full = self.shared.client_count() >= u64::from(self.executor.settings.clients_max) + more;
+        let is_full = self.cx.shared.client_count() >= u64::from(self.cx.executor.settings.clients_max) + more;
         // During a hot restart, late clients are accepted and transferred.
-        let is_over = is_stopping && self.shared.succession.heir().is_none();
+        let is_over = is_stopping && self.cx.shared.succession.heir().is_none();
         if is_over || is_full {
             return self.reject_connection(id, modes, b"-ERR max number of clients reached\r\n");
         }
@@ -26,7 +26,7 @@ impl<K: Kernel> Sessions<'_, K> {
             return self.reject_connection(id, modes, PROTECTED);
         }
         // Per-core ports accept TLS, and also plaintext if the main port does.
-        let settings = &self.executor.settings;
+        let settings = &self.cx.executor.settings;
         let (is_own_port, detect_tls) = (modes.has(Modes::CLUSTER_PORT), modes.has(Modes::TLS));
         let may_be_plain = is_own_port && settings.has_plain_port();
         let tls = if detect_tls || is_own_port { Session::accept(&settings.tls, may_be_plain) } else { None };
@@ -34,8 +34,8 @@ impl<K: Kernel> Sessions<'_, K> {
             return self.reject_connection(id, modes, b"");
         }
 
-        let client_id = self.clients.next_id(self.id, self.placement.core_count());
-        let mut conn = Connection::new(id, client_id, listener, self.now.monotonic);
+        let client_id = self.clients.next_id(self.cx.id, self.cx.placement.core_count());
+        let mut conn = Connection::new(id, client_id, listener, self.cx.now.monotonic);
         conn.tls = tls.map(Box::new);
         conn.modes = modes;
         conn.modes.set(Modes::UNCOUNTED, conn.is_client());
@@ -44,14 +44,14 @@ impl<K: Kernel> Sessions<'_, K> {
         let error = self.admit_connection(id).err()?;
         // A TLS client could not read a plaintext error.
         if !detect_tls {
-            let _ = self.kernel.send(id, format!("-{error}\r\n").as_bytes());
+            let _ = self.cx.kernel.send(id, format!("-{error}\r\n").as_bytes());
         }
         Some(id)
     }
 
     /// Adopts the unrestricted connection that carries the primary's stream, if one is waiting.
     pub(crate) fn adopt_source(&mut self) {
-        let Some(mut conn) = self.shared.following.take_caller().and_then(|socket| self.adopt_socket(socket.into())) else { return };
+        let Some(mut conn) = self.cx.shared.following.take_caller().and_then(|socket| self.adopt_socket(socket.into())) else { return };
         conn.authenticated = true;
         conn.modes.set(Modes::SOURCE, true);
         self.keep_connection(conn);
@@ -59,24 +59,24 @@ impl<K: Kernel> Sessions<'_, K> {
 
     /// Creates a connection from an existing socket.
     pub(super) fn adopt_socket(&mut self, socket: OwnedFd) -> Option<Connection> {
-        let id = self.kernel.adopt(socket)?;
-        let client_id = self.clients.next_id(self.id, self.placement.core_count());
-        Some(Connection::new(id, client_id, ListenerId(u32::MAX), self.now.monotonic))
+        let id = self.cx.kernel.adopt(socket)?;
+        let client_id = self.clients.next_id(self.cx.id, self.cx.placement.core_count());
+        Some(Connection::new(id, client_id, ListenerId(u32::MAX), self.cx.now.monotonic))
     }
 
     pub(super) fn keep_connection(&mut self, conn: Connection) {
         self.clients.insert(conn);
-        self.shared.publish_clients(self.id, self.clients.count());
+        self.cx.shared.publish_clients(self.cx.id, self.clients.count());
     }
 
     fn reject_connection(&mut self, id: ConnId, modes: Modes, why: &[u8]) -> Option<ConnId> {
-        self.executor.metrics.connections_rejected += 1;
+        self.cx.executor.metrics.connections_rejected += 1;
         // A TLS client could not read a plaintext error.
         if !modes.has(Modes::TLS) {
             // Best effort; the socket buffer is empty, so the error should fit.
-            let _ = self.kernel.send(id, why);
+            let _ = self.cx.kernel.send(id, why);
         }
-        self.kernel.close(id);
+        self.cx.kernel.close(id);
         None
     }
 
@@ -87,7 +87,7 @@ impl<K: Kernel> Sessions<'_, K> {
         let Some((user, conn)) = user.zip(self.clients.get_mut(id)) else { return };
         conn.authenticated = true;
         conn.assign_user(user);
-        if self.shared.audit.is_on() {
+        if self.cx.shared.audit.is_on() {
             self.audit_event(id, vec!["login".to_owned(), name, "by certificate".to_owned()], b"+OK");
         }
         self.admit_or_close(id);

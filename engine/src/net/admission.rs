@@ -31,7 +31,7 @@ impl<K: Kernel> Sessions<'_, K> {
             && let Some(conn) = self.clients.get_mut(id)
         {
             conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
-            self.executor.metrics.connections_rejected += 1;
+            self.cx.executor.metrics.connections_rejected += 1;
         }
         result
     }
@@ -64,9 +64,9 @@ impl<K: Kernel> Sessions<'_, K> {
         conn.share = None;
         let Some(tenant) = tenant else { return Ok(()) };
         // The count includes this connection, and exceeds the limit if that was lowered or the gateway uses its allowance.
-        let total = self.executor.settings.clients_max as usize;
-        let others = (self.shared.client_count() as usize).min(total).saturating_sub(1);
-        conn.share = Some(Box::new(self.shared.shares.clients.try_take_of(Limit::within(total), &tenant, 1, Some(others))?));
+        let total = self.cx.executor.settings.clients_max as usize;
+        let others = (self.cx.shared.client_count() as usize).min(total).saturating_sub(1);
+        conn.share = Some(Box::new(self.cx.shared.shares.clients.try_take_of(Limit::within(total), &tenant, 1, Some(others))?));
         Ok(())
     }
 
@@ -80,15 +80,15 @@ impl<K: Kernel> Sessions<'_, K> {
             return Some(Tenant::User(conn.user_name().into()));
         }
         let proxied = conn.origin().and_then(|origin| origin.parse::<SocketAddr>().ok());
-        Some(Tenant::at(proxied.or_else(|| self.kernel.peer_addr(id)).map(|peer| peer.ip())))
+        Some(Tenant::at(proxied.or_else(|| self.cx.kernel.peer_addr(id)).map(|peer| peer.ip())))
     }
 
     fn update_membership(&mut self, id: ConnId) -> Result<(), AdmissionError> {
         let Some(conn) = self.clients.get_mut(id) else { return Ok(()) };
         let counts = conn.may_use(conn.db);
         match (conn.is_tenant(), counts) {
-            (false, true) if !self.executor.quotas.enter(conn.db) => return Err(AdmissionError::Namespace(conn.db.0)),
-            (true, false) => self.executor.quotas.leave(conn.db),
+            (false, true) if !self.cx.executor.quotas.enter(conn.db) => return Err(AdmissionError::Namespace(conn.db.0)),
+            (true, false) => self.cx.executor.quotas.leave(conn.db),
             _ => {}
         }
         conn.modes.set(Modes::UNCOUNTED, !counts);

@@ -37,13 +37,13 @@ impl<K: Kernel> Sessions<'_, K> {
     /// Returns `None` if verification continues in the background. The request then runs again, so it must have had no effect
     /// yet.
     pub(crate) fn log_in(&mut self, id: ConnId, request: &Request, name: Option<&[u8]>, word: &[u8]) -> Option<Result<(), String>> {
-        let (limits, now_ms, origin) = (self.executor.settings.login_limits, self.now.wall.0, self.place_of(id));
+        let (limits, now_ms, origin) = (self.cx.executor.settings.login_limits, self.cx.now.wall.0, self.place_of(id));
         let tried = name.unwrap_or_default();
         let found = match self.auth.take_verified() {
             Some(found) => found,
             None => {
-                if let Some(wait_s) = self.shared.access.lockout().wait_s(origin, tried, limits, now_ms) {
-                    self.executor.metrics.auth_failures += 1;
+                if let Some(wait_s) = self.cx.shared.access.lockout().wait_s(origin, tried, limits, now_ms) {
+                    self.cx.executor.metrics.auth_failures += 1;
                     return Some(Err(locked_out(wait_s)));
                 }
                 match self.verify_credential(origin, name, word) {
@@ -63,12 +63,12 @@ impl<K: Kernel> Sessions<'_, K> {
         let Some((user, until_s)) = known else {
             self.audit_login(id, tried, b"-wrong password or token, or no such user");
             self.record_denial(id, "auth", Context::TopLevel, request.args().get(0), tried);
-            if self.shared.access.lockout().note(origin, tried, limits, now_ms) {
+            if self.cx.shared.access.lockout().note(origin, tried, limits, now_ms) {
                 self.audit_login(id, tried, format!("-too many failures, locked out for {} s", limits.lockout_s).as_bytes());
             }
             return Some(Err(WRONG_PASS.to_owned()));
         };
-        self.shared.access.lockout().forgive(origin, tried, &user.name);
+        self.cx.shared.access.lockout().forgive(origin, tried, &user.name);
         let name = user.name.clone();
         let token = match read_token(word) {
             Some(hash) => user.token(&hash).map(|_| LoginToken::Api(hash)),
@@ -90,11 +90,11 @@ impl<K: Kernel> Sessions<'_, K> {
 
     /// Whether `word` is a token, which identifies a user without a username.
     pub(crate) fn is_token(&self, word: &[u8]) -> bool {
-        read_token(word).is_some() || self.executor.settings.jwt.trust(word).is_some()
+        read_token(word).is_some() || self.cx.executor.settings.jwt.trust(word).is_some()
     }
 
     fn audit_login(&mut self, id: ConnId, name: &[u8], result: &[u8]) {
-        if self.shared.audit.is_on() {
+        if self.cx.shared.audit.is_on() {
             self.audit_event(id, vec!["login".to_owned(), cut(name)], result);
         }
     }
@@ -111,20 +111,20 @@ impl<K: Kernel> Sessions<'_, K> {
     /// The client's origin for login lockouts. For the gateway, this is the proxied client.
     fn place_of(&self, id: ConnId) -> Origin {
         let origin_addr = self.clients.get(id).and_then(|conn| conn.origin()?.parse::<SocketAddr>().ok());
-        Origin::new(origin_addr.or_else(|| self.kernel.peer_addr(id)).map(|peer| peer.ip()))
+        Origin::new(origin_addr.or_else(|| self.cx.kernel.peer_addr(id)).map(|peer| peer.ip()))
     }
 
     /// Whether protected mode rejects a client at this address.
     pub(crate) fn protected_mode_rejects_origin(&self, origin: &str) -> bool {
         let is_near = origin.parse::<SocketAddr>().is_ok_and(|peer| peer.ip().to_canonical().is_loopback());
-        self.executor.settings.protected_mode && self.auth.users().default_user().needs_no_password && !is_near
+        self.cx.executor.settings.protected_mode && self.auth.users().default_user().needs_no_password && !is_near
     }
 
     /// Whether protected mode rejects this new connection.
     pub(crate) fn protected_mode_rejects(&self, id: ConnId) -> bool {
-        self.executor.settings.protected_mode
+        self.cx.executor.settings.protected_mode
             && self.auth.users().default_user().needs_no_password
-            && self.kernel.peer_addr(id).is_some_and(|peer| !peer.ip().to_canonical().is_loopback())
+            && self.cx.kernel.peer_addr(id).is_some_and(|peer| !peer.ip().to_canonical().is_loopback())
     }
 
     /// Returns the ACL error for this command, if any, and records it in `ACL LOG`. Call before running or queuing any command.
@@ -157,7 +157,7 @@ impl<K: Kernel> Sessions<'_, K> {
     }
 
     fn denied(&mut self, id: ConnId, command: u16, args: Args<'_>, db: Db, context: Context) -> Option<Denial> {
-        let settings = &self.executor.settings;
+        let settings = &self.cx.executor.settings;
         let conn = self.clients.get(id)?;
         let denial = conn.check(command, args, db, &|word| settings.db_meant(word)).err()?;
         // A cluster-wide drop revokes the caller's access before it empties the groups. The node that forwards it has authorized it.
@@ -178,7 +178,7 @@ impl<K: Kernel> Sessions<'_, K> {
     /// Captures the connection's identity for checks made later or on another core. `None` if it is unrestricted and auditing is
     /// off.
     pub(crate) fn caller(&mut self, id: ConnId) -> Option<Arc<Caller>> {
-        let is_audited = self.shared.audit.is_on();
+        let is_audited = self.cx.shared.audit.is_on();
         let user = self.clients.get_mut(id).filter(|conn| is_audited || conn.modes.has(Modes::CHECKED))?.user.clone()?;
         let client = self.client_line(id)?.trim_end().to_owned();
         Some(Arc::new(Caller { user, client }))
@@ -187,18 +187,18 @@ impl<K: Kernel> Sessions<'_, K> {
     /// The ACL error, if any, for a command that a script calls on behalf of `caller`.
     pub(crate) fn denial_in_script(&mut self, caller: &Caller, request: &Request) -> Option<String> {
         let args = request.args();
-        let denial = caller.user.rights.check(request.command, args, request.db, &|word| self.executor.settings.db_meant(word)).err()?;
+        let denial = caller.user.rights.check(request.command, args, request.db, &|word| self.cx.executor.settings.db_meant(word)).err()?;
         let spec = COMMANDS_BY_NUMBER[usize::from(request.command)];
-        count_denial(&mut self.executor.metrics, denial.reason());
+        count_denial(&mut self.cx.executor.metrics, denial.reason());
         let refusal = AclDenial {
             reason: denial.reason(),
             context: Context::Lua,
             object: denial.object(spec, args).to_vec(),
             user: caller.user.name.to_vec(),
             client: caller.client.clone(),
-            last_ms: self.now.wall.0,
+            last_ms: self.cx.now.wall.0,
         };
-        self.shared.access.refusals().note(refusal, self.executor.settings.refusals_max);
+        self.cx.shared.access.refusals().note(refusal, self.cx.executor.settings.refusals_max);
         let error = String::from_utf8_lossy(&denial.error(&caller.user.name, spec)).into_owned();
         let (_, why) = error.split_once(' ').expect("an error begins with its code");
         Some(format!("ERR ACL failure in script: {why}"))
@@ -206,10 +206,10 @@ impl<K: Kernel> Sessions<'_, K> {
 
     /// Counts a denial and records it in `ACL LOG`.
     fn record_denial(&mut self, id: ConnId, reason: &'static str, context: Context, object: &[u8], user: &[u8]) {
-        count_denial(&mut self.executor.metrics, reason);
+        count_denial(&mut self.cx.executor.metrics, reason);
         let client = self.client_line(id).unwrap_or_default().trim_end().to_owned();
-        let (object, user, last_ms) = (object.to_vec(), user.to_vec(), self.now.wall.0);
+        let (object, user, last_ms) = (object.to_vec(), user.to_vec(), self.cx.now.wall.0);
         let refusal = AclDenial { reason, context, object, user, client, last_ms };
-        self.shared.access.refusals().note(refusal, self.executor.settings.refusals_max);
+        self.cx.shared.access.refusals().note(refusal, self.cx.executor.settings.refusals_max);
     }
 }

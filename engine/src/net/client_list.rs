@@ -55,7 +55,7 @@ impl<K: Kernel> Sessions<'_, K> {
 
     /// Excludes blocked clients that have disconnected, even if the key's owner does not know yet.
     fn matching_clients(&self, filter: &ClientFilter) -> Vec<ConnId> {
-        let now = self.now.monotonic;
+        let now = self.cx.now.monotonic;
         self.clients
             .iter()
             .filter(|conn| {
@@ -65,8 +65,8 @@ impl<K: Kernel> Sessions<'_, K> {
                     && filter.kind.is_none_or(|kind| kind == kind_of(conn))
                     && filter.user.as_ref().is_none_or(|user| user == conn.user_name())
                     && filter.age_s_min.is_none_or(|age| now.since(conn.since) / 1_000_000_000 >= age)
-                    && filter.addr.as_ref().is_none_or(|addr| *addr == conn.peer_text(self.kernel, &self.executor.settings))
-                    && filter.laddr.as_ref().is_none_or(|laddr| *laddr == conn.local_text(self.kernel, &self.executor.settings))
+                    && filter.addr.as_ref().is_none_or(|addr| *addr == conn.peer_text(self.cx.kernel, &self.cx.executor.settings))
+                    && filter.laddr.as_ref().is_none_or(|laddr| *laddr == conn.local_text(self.cx.kernel, &self.cx.executor.settings))
             })
             .map(|conn| conn.id)
             .collect()
@@ -75,7 +75,7 @@ impl<K: Kernel> Sessions<'_, K> {
     /// One line of `CLIENT LIST`, including the newline.
     pub(crate) fn client_line(&self, id: ConnId) -> Option<String> {
         let conn = self.clients.get(id)?;
-        let now = self.now.monotonic;
+        let now = self.cx.now.monotonic;
         let seconds = |since: MonotonicNs| Duration::from_nanos(now.since(since)).as_secs();
         let names = conn.names.as_deref();
         let listens = |space| conn.ear.as_ref().map_or(0, |subscriber| subscriber.names(space).len());
@@ -89,9 +89,9 @@ impl<K: Kernel> Sessions<'_, K> {
              argv-mem=0 multi-mem=0 rbs={} rbp=0 obl={} oll={} omem={} tot-mem={} events={} cmd={} user={} redir={} resp={} lib-name={} \
              lib-ver={} durability={}",
             conn.client_id,
-            conn.peer_text(self.kernel, &self.executor.settings),
-            conn.local_text(self.kernel, &self.executor.settings),
-            self.kernel.descriptor(id),
+            conn.peer_text(self.cx.kernel, &self.cx.executor.settings),
+            conn.local_text(self.cx.kernel, &self.cx.executor.settings),
+            self.cx.kernel.descriptor(id),
             names.map_or("", |names| &names.name),
             seconds(conn.since),
             seconds(conn.active),
@@ -117,7 +117,7 @@ impl<K: Kernel> Sessions<'_, K> {
             if conn.proto == Proto::Resp3 { 3 } else { 2 },
             names.map_or("", |names| &names.lib_name),
             names.map_or("", |names| &names.lib_version),
-            self.executor.journal.ladder().level(conn.db),
+            self.cx.executor.journal.ladder().level(conn.db),
         );
         Some(line)
     }

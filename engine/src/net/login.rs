@@ -94,14 +94,14 @@ impl Auth {
 impl<K> Sessions<'_, K> {
     /// The identity that a password or token proves. `Err` is the pending verdict of a slow check on the verifier thread.
     pub(super) fn verify_credential(&self, origin: Origin, name: Option<&[u8]>, word: &[u8]) -> Result<Option<VerifiedIdentity>, Verdict> {
-        let (users, verifier, now_s) = (&self.auth.users, &self.shared.access.verifier, self.now.wall.0 / 1000);
+        let (users, verifier, now_s) = (&self.auth.users, &self.cx.shared.access.verifier, self.cx.now.wall.0 / 1000);
         if let Some(user) = name.and_then(|name| users.log_in(name, word)) {
             return Ok(Some(VerifiedIdentity { user: user.name.clone(), until_s: None }));
         }
         if let Some(proven) = users.by_token(word, now_s) {
             return Ok(Some(proven));
         }
-        if let Some(trust) = self.executor.settings.jwt.trust(word) {
+        if let Some(trust) = self.cx.executor.settings.jwt.trust(word) {
             return verifier
                 .recall_token(trust, word, now_s)
                 .map(Some)

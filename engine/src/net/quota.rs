@@ -18,11 +18,11 @@ const BASE_BYTES: usize = 32 << 20;
 impl<K> Sessions<'_, K> {
     /// Counts and returns the connections to close.
     pub(crate) fn over_quota(&mut self) -> Vec<ConnId> {
-        if !self.executor.quotas.rule_writes() {
+        if !self.cx.executor.quotas.rule_writes() {
             return Vec::new();
         }
-        let victims = over_quota(self.clients, &self.executor.settings, self.placement.core_count());
-        self.executor.metrics.closed_for_memory += victims.len() as u64;
+        let victims = over_quota(self.clients, &self.cx.executor.settings, self.cx.placement.core_count());
+        self.cx.executor.metrics.closed_for_memory += victims.len() as u64;
         victims
     }
 }

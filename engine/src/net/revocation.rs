@@ -114,8 +114,8 @@ impl<K: Kernel> Sessions<'_, K> {
                 conn.hold_until(token.until_s);
             }
             token @ LoginToken::Jwt(text) => {
-                let Some(trust) = self.executor.settings.jwt.trust(text.as_bytes()) else { return Some(id) };
-                let verdict = self.shared.access.verifier.ask_token(trust, text.as_bytes(), self.now.wall.0 / 1000);
+                let Some(trust) = self.cx.executor.settings.jwt.trust(text.as_bytes()) else { return Some(id) };
+                let verdict = self.cx.shared.access.verifier.ask_token(trust, text.as_bytes(), self.cx.now.wall.0 / 1000);
                 self.auth.add_recheck(id, token.clone(), verdict);
             }
         }
@@ -152,7 +152,7 @@ impl<K: Kernel> Sessions<'_, K> {
             return marked;
         }
         // This core may learn of the drop before it applies the settings that came with it.
-        let settings = self.shared.settings.get(&self.executor.settings);
+        let settings = self.cx.shared.settings.get(&self.cx.executor.settings);
         marked.retain(|id| {
             let conn = self.clients.get_mut(*id).expect("it was just listed");
             let reused = conn.dropped_db.take_if(|db| settings.namespaces.name(*db).is_some());

@@ -2,22 +2,14 @@
 
 use crate::exec::audit::record_event;
 use crate::exec::context::WorkerContext;
-use crate::exec::executor::Executor;
 use crate::net::clients::Clients;
 use crate::net::login::Auth;
-use crate::shared_state::SharedState;
-use base::slot_map::{CoreId, SlotMap};
-use netio::{ConnId, Kernel, Now};
-use std::sync::Arc;
+use base::slot_map::CoreId;
+use netio::{ConnId, Kernel};
 
 /// One core's connections and their logins. Its methods run no command and close no connection: they return those to close.
 pub(crate) struct Sessions<'a, K> {
-    pub(crate) id: CoreId,
-    pub(crate) placement: SlotMap,
-    pub(crate) kernel: &'a mut K,
-    pub(crate) executor: &'a mut Executor,
-    pub(crate) shared: &'a Arc<SharedState>,
-    pub(crate) now: Now,
+    pub(crate) cx: WorkerContext<'a, K>,
     pub(crate) clients: &'a mut Clients,
     pub(crate) auth: &'a mut Auth,
 }
@@ -26,17 +18,15 @@ impl<K: Kernel> Sessions<'_, K> {
     /// Writes a connection's action and its result to the audit log.
     #[cold]
     pub(crate) fn audit_event(&mut self, id: ConnId, what: Vec<String>, reply: &[u8]) {
-        let Sessions { placement, shared, now, .. } = *self;
         if let Some(conn) = self.clients.get(id) {
-            let cx = WorkerContext { id: self.id, placement, kernel: &mut *self.kernel, executor: self.executor, shared, now };
-            record_event(&cx, conn, what, reply);
+            record_event(&self.cx, conn, what, reply);
         }
     }
 
     /// The address at which this connection's client reaches a core.
     pub(crate) fn node_address(&self, id: ConnId, core: CoreId) -> (String, u16) {
-        let host = self.kernel.local_addr(id).map_or_else(|| "127.0.0.1".to_owned(), |addr| addr.ip().to_string());
-        let settings = &self.executor.settings;
+        let host = self.cx.kernel.local_addr(id).map_or_else(|| "127.0.0.1".to_owned(), |addr| addr.ip().to_string());
+        let settings = &self.cx.executor.settings;
         let port = settings.cluster_port_first.map_or(settings.port, |first| first + core.0);
         (host, port)
     }

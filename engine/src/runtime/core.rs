@@ -276,8 +276,7 @@ impl<K: Kernel> Core<K> {
     /// Borrows the connections and their logins.
     #[inline]
     pub(crate) fn sessions(&mut self) -> Sessions<'_, K> {
-        let Core { id, placement, kernel, executor, shared, now, clients, auth, .. } = self;
-        Sessions { id: *id, placement: *placement, kernel, executor, shared, now: *now, clients, auth }
+        Sessions { cx: context!(self), clients: &mut self.clients, auth: &mut self.auth }
     }
 
     /// Applies new settings.

@@ -3,7 +3,7 @@
 use crate::runtime::core::Core;
 use crate::txn::lock_table::{Footprint, Reach};
 use crate::txn::locks::{LockScope, ReadKind, Waiter};
-use crate::txn::multi::{Transaction, is_script, may_read_undeclared_keys};
+use crate::txn::multi::{Transaction, is_script};
 use crate::txn::shard_transfer::ShardTransfer;
 use base::request::{ForwardedRequest, Request, TxnId};
 use netio::{ConnId, Kernel};
@@ -25,7 +25,7 @@ impl Transaction {
     pub(crate) fn footprint(&self) -> Footprint<'_> {
         let is_unbounded = |request: &Request| {
             is_script(request)
-                || may_read_undeclared_keys(request)
+                || request.may_read_undeclared_keys()
                 || COMMANDS_BY_NUMBER[usize::from(request.command)].spread == Spread::Everywhere
         };
         if self.requests.iter().any(is_unbounded) {

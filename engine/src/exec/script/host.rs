@@ -9,7 +9,7 @@ use crate::exec::context::WorkerContext;
 use crate::pubsub::Publication;
 use crate::scripting::host::log;
 use crate::scripting::vm::{Named, Vm};
-use crate::txn::multi::{Pause, Progress, counters, may_read_undeclared_keys, visible_shards};
+use crate::txn::multi::{Pause, Progress, counters, visible_shards};
 use crate::txn::runner::Runner;
 use crate::txn::shard_transfer::CoreShard;
 use auth::Caller;
@@ -288,7 +288,7 @@ impl<S: Server> ScriptHost<'_, S> {
         let mut owners = keys_of(command, args).map(|index| placement.core_of(Slot::of(args.get(index)))).peekable();
         self.scope.first_owner = self.scope.first_owner.or(owners.peek().copied());
         (command.spread != Spread::Everywhere || self.node.is_some())
-            && !may_read_undeclared_keys(request)
+            && !request.may_read_undeclared_keys()
             && owners.all(|owner| owner == id)
     }
 

@@ -39,7 +39,7 @@ impl<K: Kernel> Core<K> {
 impl<K: Kernel> Sessions<'_, K> {
     /// Adopts the unrestricted in-process connections.
     pub(crate) fn adopt_internal_connections(&mut self) {
-        for caller in std::mem::take(&mut *lock(&self.shared.succession.internal_connections)) {
+        for caller in std::mem::take(&mut *lock(&self.cx.shared.succession.internal_connections)) {
             if let Some(conn) = self.adopt_socket(caller.into()) {
                 self.keep_connection(Connection { authenticated: true, ..conn });
             }
@@ -49,12 +49,12 @@ impl<K: Kernel> Sessions<'_, K> {
     /// Returns the clients whose token is no longer valid.
     fn adopt_clients(&mut self) -> Vec<ConnId> {
         let mut revoked = Vec::new();
-        let is_mine = |(client, _): &mut (TransferredClient, OwnedFd)| client.core % self.placement.core_count() == self.id.0;
-        let transferred: Vec<_> = lock(&self.shared.succession.transferred).extract_if(.., is_mine).collect();
+        let is_mine = |(client, _): &mut (TransferredClient, OwnedFd)| client.core % self.cx.placement.core_count() == self.cx.id.0;
+        let transferred: Vec<_> = lock(&self.cx.shared.succession.transferred).extract_if(.., is_mine).collect();
         for (client, socket) in transferred {
             // A client whose user no longer exists is closed and must reconnect.
             let user = client.user.as_ref().map(|name| self.auth.users().get(name.as_bytes()).filter(|user| user.is_on).cloned());
-            if matches!(user, Some(None)) || client.db >= self.executor.settings.db_count {
+            if matches!(user, Some(None)) || client.db >= self.cx.executor.settings.db_count {
                 continue;
             }
             let Some(mut conn) = self.adopt_socket(socket) else { continue };
@@ -76,7 +76,7 @@ impl<K: Kernel> Sessions<'_, K> {
 
     /// Transfers idle clients to the new server, if any. Returns them, and whether more may be ready after another iteration.
     pub(crate) fn transfer_clients(&mut self) -> (Vec<ConnId>, bool) {
-        let Some(successor) = self.shared.succession.heir() else { return (Vec::new(), false) };
+        let Some(successor) = self.cx.shared.succession.heir() else { return (Vec::new(), false) };
         let mut is_any_left = false;
         let mut transferred: Vec<(ConnId, TransferredClient)> = Vec::new();
         for conn in self.clients.iter().filter(|conn| conn.is_plain()) {
@@ -84,7 +84,7 @@ impl<K: Kernel> Sessions<'_, K> {
                 Some(client) => transferred.push((conn.id, client)),
                 // More input arrived while the client was being detached.
                 None if !conn.paused => {
-                    self.kernel.resume_receive(conn.id);
+                    self.cx.kernel.resume_receive(conn.id);
                     is_any_left = true;
                 }
                 None => {}
@@ -92,7 +92,7 @@ impl<K: Kernel> Sessions<'_, K> {
         }
         let mut detached = Vec::new();
         for (id, client) in transferred {
-            let Some(socket) = self.kernel.detach(id) else {
+            let Some(socket) = self.cx.kernel.detach(id) else {
                 is_any_left = true;
                 continue;
             };
@@ -114,7 +114,7 @@ impl<K: Kernel> Sessions<'_, K> {
         let has_logged_in = conn.authenticated && !(Arc::ptr_eq(user, self.auth.users().default_user()) && user.is_open());
         let names = conn.names.as_deref().cloned().unwrap_or_default();
         Some(TransferredClient {
-            core: self.id.0,
+            core: self.cx.id.0,
             db: conn.db.0,
             resp3: conn.proto == Proto::Resp3,
             user: has_logged_in.then(|| String::from_utf8_lossy(&user.name).into_owned()),

@@ -25,7 +25,7 @@ use base::request::{Job, Request};
 use base::slot_map::{CoreId, SlotMap};
 use shards::Slot;
 use shards::command::properties::{Action, properties_of};
-use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, keys_of, sort};
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, keys_of};
 use shards::wal::Lsn;
 use shards::wire::Reply;
 use std::sync::Arc;
@@ -191,7 +191,7 @@ impl Transaction {
         for request in &*self.requests {
             let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
             match self.node {
-                _ if may_read_undeclared_keys(request) => return placement.cores().collect(),
+                _ if request.may_read_undeclared_keys() => return placement.cores().collect(),
                 Some(node) if command.spread == Spread::Everywhere => cores.push(node),
                 None if command.spread == Spread::Everywhere => return placement.cores().collect(),
                 _ => {}
@@ -207,12 +207,6 @@ impl Transaction {
     pub(crate) fn has_changed_watch(&self, executor: &Executor, watches: &Watches, mine: impl Fn(&[u8]) -> bool, now: u64) -> bool {
         self.watched.iter().any(|watched| mine(&watched.key.1) && watches.is_changed(&executor.shard, watched, now))
     }
-}
-
-/// Whether a request may read undeclared keys on any core.
-pub(crate) fn may_read_undeclared_keys(request: &Request) -> bool {
-    let flags = COMMANDS_BY_NUMBER[usize::from(request.command)].flags;
-    flags.has(Flags::TOUCHES_ARBITRARY_KEYS) && sort::names_by_pattern(request.args())
 }
 
 /// The shards that a request applies to. A whole-keyspace command from a per-core port sees only the shard of `node`.

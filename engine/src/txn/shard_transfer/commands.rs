@@ -6,7 +6,6 @@ use crate::exec::admission::shard::{Demand, Owner};
 use crate::exec::executor::Executor;
 use crate::txn::dependent::{Decision, Excerpts, db_keys, keys_by_core};
 use crate::txn::locks::Work;
-use crate::txn::multi::may_read_undeclared_keys;
 use crate::txn::runner::Runner;
 use crate::txn::scheduler::named_keys;
 use crate::txn::split::SplitPlan;
@@ -69,7 +68,7 @@ impl<K: Kernel> Runner<'_, K> {
         let slots = self.placement;
         let mut owners = named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key)));
         let first = owners.next().unwrap_or(shards[0].0);
-        if owners.all(|owner| owner == first) && (slots.core_count() == 1 || !may_read_undeclared_keys(request)) {
+        if owners.all(|owner| owner == first) && (slots.core_count() == 1 || !request.may_read_undeclared_keys()) {
             let transferred = shard_of(shards, first);
             self.run_on_one(request, true, transferred, now, out);
             return transferred.shard().rank_touched(|_| (rank, 0));
@@ -83,7 +82,7 @@ impl<K: Kernel> Runner<'_, K> {
             }
         }
         let mut keys = db_keys(request, self.executor.settings.db_count);
-        if may_read_undeclared_keys(request) {
+        if request.may_read_undeclared_keys() {
             let named = sort::keys_by_pattern(shard_of(shards, first).shard(), request.args(), request.db, now);
             keys.extend(named.into_iter().map(|key| (request.db, key.into())));
         }

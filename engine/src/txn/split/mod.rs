@@ -8,7 +8,6 @@ mod merge;
 pub(crate) use merge::{SplitReplies, bulk_of, frame_at, framed};
 
 use crate::exec::executor::Executor;
-use crate::txn::multi::may_read_undeclared_keys;
 use crate::txn::reply_limit::RepliesLimit;
 use base::request::{Job, Request};
 use base::slot_map::{CoreId, SlotMap};
@@ -113,7 +112,7 @@ impl SplitPlan {
 
     fn push(&mut self, request: &Request, slots: SlotMap, shard: &Shard, is_validated: bool) -> bool {
         let spec = COMMANDS_BY_NUMBER[usize::from(request.command)];
-        if !matches!(spec.handler, Handler::Shard(_)) || spec.spread == Spread::Everywhere || may_read_undeclared_keys(request) {
+        if !matches!(spec.handler, Handler::Shard(_)) || spec.spread == Spread::Everywhere || request.may_read_undeclared_keys() {
             return false;
         }
         let truncated = if spec.spread == Spread::Read { cut_at_first_error(request) } else { None };
