@@ -17,7 +17,7 @@ const MANY: u64 = 400;
 const AGE_MAX: u64 = 400;
 
 /// Generates a random collection command.
-pub(crate) fn generate(rng: &mut Rng, next_value: &mut u64) -> Vec<String> {
+pub fn generate(rng: &mut Rng, next_value: &mut u64) -> Vec<String> {
     if rng.one_in(4) {
         return streams::generate(rng, next_value);
     }
@@ -148,7 +148,7 @@ pub(crate) fn apply(state: &mut State, db: u16, args: &[&str]) -> Option<String>
 }
 
 /// Renders the shard's value for a non-string key in the model's text format.
-pub(crate) fn render(shard: &Shard, db: Db, key: &[u8], now: u64) -> String {
+pub fn render(shard: &Shard, db: Db, key: &[u8], now: u64) -> String {
     let (mut kind, mut list, mut map, mut stream) = ("", Vec::new(), Map(BTreeMap::new()), None);
     shard.remake(db, &shard.key(key), now, &mut |command| {
         if command[0] == b"RESTORE" {
@@ -201,34 +201,6 @@ impl Map {
             state.remove(&db_key);
         } else {
             state.insert(db_key, self.text(kind));
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::{Recipe, World};
-    use netio::sim::Rng;
-
-    /// The model's replies and final state match those of a server without faults.
-    #[test]
-    fn model_matches_the_server() {
-        let (mut world, mut rng, mut state, mut next_value) = (World::new(Recipe::new(1, 2)), Rng::new(1), super::State::new(), 0);
-        let mut client = world.client();
-        for _ in 0..2000 {
-            let args = super::generate(&mut rng, &mut next_value);
-            let reply = world.ask(&mut client, &args.join(" ")).to_string();
-            assert_eq!(crate::history::apply(&mut state, 0, &args), reply, "{args:?}");
-        }
-        let count: usize = world.cores.iter().map(|core| core.shard().len(shards::Db(0))).sum();
-        assert_eq!(count, state.len());
-        for core in &world.cores {
-            for ((_, key), value) in &state {
-                let shard = core.shard();
-                if shard.peek(shards::Db(0), &shard.key(key.as_bytes()), 0).is_some() {
-                    assert_eq!(super::render(shard, shards::Db(0), key.as_bytes(), 0), *value);
-                }
-            }
         }
     }
 }

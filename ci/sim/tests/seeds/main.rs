@@ -1,5 +1,6 @@
 //! Random histories of a whole server. `COREWHEEL_SIM_SEED` is the first seed, and `COREWHEEL_SIM_SEEDS` the number of seeds.
 
+mod collections;
 mod pipelines;
 
 use netio::sim::{Rng, SimOptions};
