@@ -75,7 +75,7 @@ prepare() {
     command -v cargo >/dev/null || die "cargo is required; install Rust first"
     apt_install build-essential curl e2fsprogs libseccomp2 openssl pkg-config python3-venv shellcheck
     install_peers
-    # These only pay off across builds. Local runs keep them, so that they share artifacts with a plain `cargo test`.
+    # These only pay off across builds. Local runs keep them, so that they share dependencies with a plain `cargo test`.
     if [ -n "${CI:-}" ]; then export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false; fi
 
     PREBUILT=${COREWHEEL:-}
@@ -90,9 +90,13 @@ prepare() {
     echo "$(rustc --version), $(uname -sr), $(nproc) CPUs"
 }
 
-# Runs cargo on the SQL workspace. Clippy compiles our crates, because `cargo clippy` would process DataFusion a second time.
+# Runs a cargo command with Clippy as the compiler of our crates. A separate `cargo clippy` would process every crate a second time.
+with_clippy() {
+    RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings "$@"
+}
+
 sql_cargo() {
-    RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings cargo "$@" --locked --workspace --manifest-path sql/Cargo.toml
+    with_clippy cargo "$@" --locked --workspace --manifest-path sql/Cargo.toml
 }
 
 # Sets COREWHEEL_SQL to an unoptimized build of the SQL server, unless it already names a binary.
