@@ -267,10 +267,14 @@ fn decode_collection(number: u8, family: Family, encoded: &[u8]) -> Option<(Type
 /// Decodes the module value of an extension type, which must consume all of `encoded`.
 fn decode_module(mut encoded: &[u8]) -> Option<(Type, Vec<u8>)> {
     let id = decode_length(&mut encoded).ok()? as u64;
-    let value_type = *Type::ALL.iter().find(|value_type| with_type!(value_type, T => T::RDB_MODULE) == Some(id))?;
+    let value_type = type_of_module(id)?;
     let data = encoded.strip_prefix(&[MODULE_OPCODE_STRING as u8])?.strip_suffix(&[MODULE_OPCODE_END as u8])?;
     let data = decode_text(data).ok()?.into_owned();
     Some((value_type, with_type!(value_type, T => T::decode_rdb_module(data))?))
+}
+
+fn type_of_module(id: u64) -> Option<Type> {
+    Type::ALL.iter().copied().find(|value_type| with_type!(value_type, T => T::RDB_MODULE) == Some(id))
 }
 
 fn encode_text(value: &[u8], out: &mut Vec<u8>) {

@@ -1,17 +1,24 @@
 //! Encodes a key of an RDB file as a `SET` or `RESTORE` request.
 
-use shards::rdb::{Collection, Value};
+use shards::rdb::Value;
 use shards::wire::put_request;
 
 /// Appends a request that stores a value, overwriting only if `replaces`. Appends nothing for an unsupported type.
 pub fn put_store(out: &mut Vec<u8>, key: &[u8], value: &Value<'_>, expires_at_ms: Option<u64>, replaces: bool) {
-    // RESTORE reads 0 as "never expires".
-    let deadline = expires_at_ms.map(|at_ms| at_ms.max(1).to_string());
     match value {
-        Value::String(value) => put_set(out, key, value, deadline.as_deref(), replaces),
-        Value::Collection(value) => put_restore(out, key, value, deadline.as_deref(), replaces),
+        Value::String(value) => put_set(out, key, value, deadline(expires_at_ms).as_deref(), replaces),
+        Value::Collection(value) => {
+            let mut payload = Vec::new();
+            value.encode(&mut payload);
+            put_restore(out, key, &payload, expires_at_ms, replaces);
+        }
         Value::Other(_) => {}
     }
+}
+
+/// `RESTORE` reads 0 as "never expires".
+fn deadline(expires_at_ms: Option<u64>) -> Option<String> {
+    expires_at_ms.map(|at_ms| at_ms.max(1).to_string())
 }
 
 fn put_set(out: &mut Vec<u8>, key: &[u8], value: &[u8], deadline: Option<&str>, replaces: bool) {
@@ -27,10 +34,9 @@ fn put_set(out: &mut Vec<u8>, key: &[u8], value: &[u8], deadline: Option<&str>, 
     put_request(out, &words[..count]);
 }
 
-/// Uses one request regardless of size, so that an interrupted transfer leaves no partial collection.
-fn put_restore(out: &mut Vec<u8>, key: &[u8], value: &Collection<'_>, deadline: Option<&str>, replaces: bool) {
-    let mut payload = Vec::new();
-    value.encode(&mut payload);
-    let words: [&[u8]; 6] = [b"RESTORE", key, deadline.unwrap_or("0").as_bytes(), &payload, b"ABSTTL", b"REPLACE"];
+/// Appends a request that stores a `DUMP` payload. It is one request regardless of size, so an interrupted transfer leaves no partial value.
+pub fn put_restore(out: &mut Vec<u8>, key: &[u8], payload: &[u8], expires_at_ms: Option<u64>, replaces: bool) {
+    let deadline = deadline(expires_at_ms);
+    let words: [&[u8]; 6] = [b"RESTORE", key, deadline.as_deref().unwrap_or("0").as_bytes(), payload, b"ABSTTL", b"REPLACE"];
     put_request(out, if replaces { &words } else { &words[..5] });
 }

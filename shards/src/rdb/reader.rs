@@ -2,11 +2,14 @@
 //!
 //! Unsupported values are skipped and reported. Memory is bounded by the largest value. The reader consumes exactly the file's bytes.
 
-use super::TYPE_STRING;
 use super::collection::{self, Collection, Read};
 use super::functions::OPCODE_FUNCTION;
 use super::source::{RETAINED_BYTES_MAX, ReadError, Source};
-use super::structure::{Family, OPCODE_KEY_METADATA, OtherKind, TYPE_ARRAY, skip_key_metadata, skip_module_data, skip_value};
+use super::structure::{
+    Family, OPCODE_KEY_METADATA, OtherKind, TYPE_ARRAY, read_module_data, skip_key_metadata, skip_module_data, skip_value,
+};
+use super::{TYPE_MODULE, TYPE_STRING, type_of_module};
+use crate::value::{ValueType, with_type};
 use std::io::BufRead;
 
 /// An item of the file, valid until the next one is read.
@@ -171,6 +174,12 @@ impl<R: BufRead> Reader<R> {
         if self.key_type == Some(TYPE_ARRAY) { "array" } else { kind.name() }
     }
 
+    /// The key and the `DUMP` payload of the value just returned as [`Value::Other`], if it has one of this server's extension types.
+    #[doc(hidden)]
+    pub fn extension_value(&self) -> Option<(&[u8], &[u8])> {
+        (self.key_type == Some(TYPE_MODULE) && !self.packed.is_empty()).then_some((&self.name, &self.packed))
+    }
+
     /// Formats an error from [`Reader::next`] with the key and type that were being read.
     pub fn describe(&self, error: &ReadError) -> String {
         self.key_type.map_or_else(|| error.to_string(), |number| format!("{error} ({}, RDB type {number})", self.key_label()))
@@ -270,6 +279,7 @@ impl<R: BufRead> Reader<R> {
         let value = match (kind, collection::form_of(kind, self.family)) {
             (TYPE_STRING, _) if self.source.string(&mut self.text)? && key_fits => Value::String(&self.text),
             (TYPE_STRING, _) => Value::Other(OtherKind::LongString),
+            (TYPE_MODULE, _) => self.module_value(key_fits).map(|()| Value::Other(OtherKind::Module))?,
             (_, Some((kind, form))) => match collection::read(&mut self.source, kind, form, &mut self.text)? {
                 _ if !key_fits => Value::Other(OtherKind::LongString),
                 Read::Empty => Value::Other(OtherKind::EmptyCollection),
@@ -286,6 +296,18 @@ impl<R: BufRead> Reader<R> {
             (_, None) => Value::Other(skip_value(&mut self.source, kind, self.family)?),
         };
         Ok(Item::Key(Entry { db: self.db, key: &self.name, value, expires_at_ms }))
+    }
+
+    /// Skips a module value, but keeps the `DUMP` payload of an extension type.
+    fn module_value(&mut self, key_fits: bool) -> Result<(), ReadError> {
+        let value_type = type_of_module(self.source.length()?).filter(|_| key_fits);
+        if read_module_data(&mut self.source, value_type.map(|_| &mut self.text))?
+            && let Some(value_type) = value_type
+            && let Some(packed) = with_type!(value_type, T => T::decode_rdb_module(std::mem::take(&mut self.text)))
+        {
+            super::encode(value_type, &packed, &mut self.packed);
+        }
+        Ok(())
     }
 
     fn end(&mut self) -> Result<Item<'_>, ReadError> {

@@ -60,13 +60,9 @@ pub(super) const OPCODE_KEY_METADATA: u8 = 243;
 
 const DOUBLE_BYTES: u64 = 8;
 
-/// Skips a value whose type byte `kind` has been read. Not for the types that [`super::collection::form_of`] knows.
+/// Skips a value whose type byte `kind` has been read. Not for modules, or the types that [`super::collection::form_of`] knows.
 pub(super) fn skip_value<R: BufRead>(source: &mut Source<R>, kind: u8, family: Family) -> Result<OtherKind, ReadError> {
     match kind {
-        super::TYPE_MODULE => {
-            source.length()?;
-            skip_module_data(source).map(|()| OtherKind::Module)
-        }
         TYPE_ARRAY if family == Family::Redis => skip_array(source).map(|()| OtherKind::Module),
         6 => source.damaged("a module value from before Redis 4.0 cannot be skipped"),
         _ => source.damaged("unknown value type"),
@@ -75,16 +71,25 @@ pub(super) fn skip_value<R: BufRead>(source: &mut Source<R>, kind: u8, family: F
 
 /// Skips module data. Each item is tagged with its type, so this works without the module.
 pub(super) fn skip_module_data<R: BufRead>(source: &mut Source<R>) -> Result<(), ReadError> {
+    read_module_data(source, None).map(drop)
+}
+
+/// Like [`skip_module_data`], but returns whether the data was exactly one string, which is then in `text`.
+pub(super) fn read_module_data<R: BufRead>(source: &mut Source<R>, mut text: Option<&mut Vec<u8>>) -> Result<bool, ReadError> {
+    let mut is_one_string = false;
     loop {
-        match source.length()? {
-            0 => return Ok(()),
+        let opcode = source.length()?;
+        if opcode == 0 {
+            return Ok(is_one_string);
+        }
+        is_one_string = false;
+        match (opcode, text.take()) {
             // Signed and unsigned integers.
-            1 | 2 => {
-                source.length()?;
-            }
-            3 => source.skip(4)?,
-            4 => source.skip(DOUBLE_BYTES)?,
-            5 => source.skip_string()?,
+            (1 | 2, _) => source.length().map(drop)?,
+            (3, _) => source.skip(4)?,
+            (4, _) => source.skip(DOUBLE_BYTES)?,
+            (5, Some(text)) => is_one_string = source.string(text)?,
+            (5, None) => source.skip_string()?,
             _ => return source.damaged("unknown module data opcode"),
         }
     }

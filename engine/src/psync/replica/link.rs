@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 use telemetry::logging::{UserData, hides_user_data};
-use upstream::{Address, Next, Password, Peer, Requests, UpstreamError, announce_capabilities, put_store, stream_database};
+use upstream::{Address, Next, Password, Peer, Requests, UpstreamError, announce_capabilities, put_restore, put_store, stream_database};
 
 /// The read timeout, after which the periodic checks run.
 const WAIT: Duration = Duration::from_millis(100);
@@ -288,18 +288,22 @@ impl Link {
                 Item::Sizes { .. } => {}
                 Item::Library(code) => applier.put_command(&[b"FUNCTION", b"LOAD", b"REPLACE", code])?,
                 Item::ModuleData => applier.log_skipped("module data", "modules are not supported"),
-                Item::Key(Entry { value: Value::Other(kind), .. }) => {
-                    applier.report_skipped(reader.type_name(kind), kind.reason(), &UserData(reader.key_label()).to_string())
-                }
                 Item::Key(Entry { db: of, key, value, expires_at_ms }) => {
+                    let mut raw = Vec::new();
+                    put_store(&mut raw, key, &value, expires_at_ms, true);
+                    if let Value::Other(kind) = value {
+                        let Some((key, payload)) = reader.extension_value() else {
+                            applier.report_skipped(reader.type_name(kind), kind.reason(), &UserData(reader.key_label()).to_string());
+                            continue;
+                        };
+                        put_restore(&mut raw, key, payload, expires_at_ms, true);
+                    }
                     if of != db {
                         // Every retry would fail the same way, so avoid repeated full syncs.
                         check_database(of, config).inspect_err(|_| self.failed_permanently = true)?;
                         applier.put_command(&[b"SELECT", of.to_string().as_bytes()])?;
                         db = of;
                     }
-                    let mut raw = Vec::new();
-                    put_store(&mut raw, key, &value, expires_at_ms, true);
                     applier.put(b"RESTORE", &raw)?;
                 }
                 Item::End => break,
