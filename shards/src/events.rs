@@ -43,7 +43,7 @@ classes! {
     EVICTED = 7, 'e';
     /// Streams.
     STREAM = 8, 't';
-    /// Module events, which never occur.
+    /// Module events: those of extension types.
     MODULE = 9, 'd';
     /// New keys.
     NEW = 10, 'n';

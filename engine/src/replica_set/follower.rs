@@ -126,7 +126,7 @@ impl Context<'_> {
             Ok(batch) => batch,
             Err(error) => {
                 self.set_role(Role::Unloaded);
-                self.wal.fail(format!("{error}; {REPLACE_ADVICE}"));
+                self.wal.fail(format!("{error}; upgrade this node if the leader is newer; otherwise, {REPLACE_ADVICE}"));
                 return false;
             }
         };

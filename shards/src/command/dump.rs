@@ -41,6 +41,9 @@ pub fn restore(shard: &mut Shard, call: &mut Call<'_, '_>) {
         Ok(value) => value,
         Err(error) => return call.reply.error_static(error.text()),
     };
+    if let Err(error) = shard.feature_level().require(value.0.level(), "this value type") {
+        return call.reply.error(&format!("{} {}", error.code, error.message));
+    }
     match expiry {
         Expiry::At(deadline) if shard.ends_at_once(deadline, call.now) => {
             shard.delete(call.db, &call.key, call.now);

@@ -9,6 +9,7 @@ use crate::events::Events;
 use crate::key::Db;
 use crate::wire::Args;
 use std::ops::Range;
+use store::FeatureLevel;
 
 /// What other subsystems need to know of a command. The defaults suit a command that only reads its keys.
 #[derive(Clone, Copy)]
@@ -20,6 +21,8 @@ pub struct Properties {
     pub transfer: Transfer,
     /// How replicas receive its write, unless the handler rewrites it.
     pub form: Form,
+    /// The feature level from which it may be logged.
+    pub level: FeatureLevel,
     /// The keys whose values it uses.
     pub(crate) inputs: Inputs,
     /// A bit set of [`Attribute`].
@@ -54,6 +57,7 @@ impl Properties {
         action: Action::None,
         transfer: Transfer::None,
         form: Form::Outcome,
+        level: FeatureLevel::OLDEST,
         inputs: Inputs::All,
         attributes: 0,
         events: Events::None,

@@ -539,10 +539,11 @@ const fn is_before(left: &str, right: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::properties::Attribute;
+    use crate::command::properties::{Attribute, Form};
     use crate::command::spec::{Categories, Category, Flags, Handler, Spread};
     use crate::command::test_support::with_args;
     use crate::wire::Proto;
+    use store::FeatureLevel;
 
     #[track_caller]
     fn check(line: &str, expected: &str) {
@@ -559,6 +560,20 @@ mod tests {
             }
         });
         assert_eq!(actual.trim_end_matches(' '), expected.trim_end_matches(' '), "{line}");
+    }
+
+    #[test]
+    fn unreleased_writes_do_not_reach_older_servers() {
+        let released = include_str!("../../../ci/fixtures/released/6a969a0/surface.txt");
+        let is_released = |name| released.lines().any(|line| line.strip_prefix("command ") == Some(name));
+        assert!(is_released("set"), "the listing has the expected format");
+        for command in COMMANDS_BY_NUMBER.iter().filter(|command| matches!(command.handler, Handler::Shard(_))) {
+            let (name, properties) = (command.full_name, command.properties());
+            if command.flags.has(Flags::WRITE) && !is_released(name) {
+                assert!(properties.level > FeatureLevel::OLDEST, "older members cannot replay {name}: give its row a `level`");
+                assert_eq!(properties.form, Form::Outcome, "Redis and older replicas do not know {name}");
+            }
+        }
     }
 
     #[test]

@@ -23,6 +23,7 @@ use crate::storage::heap::{Heap, Relocation};
 use crate::storage::record::{FIELD_ENDS_BYTES, Kind, Record, Tag};
 use crate::wal::varint;
 use std::borrow::Cow;
+use store::FeatureLevel;
 
 /// Generates the enums and the dispatch macros. `$d` is a dollar sign, which a nested macro definition cannot spell.
 macro_rules! value_types {
@@ -104,6 +105,8 @@ pub(crate) trait ValueType {
     const TAG: Tag = Tag::EXTENSION;
     /// Distinguishes the types that share [`Tag::EXTENSION`]. It is stored in files, so it must never change or be reused.
     const EXTENSION_CODE: Option<u64> = None;
+    /// The feature level that introduced the type. `RESTORE` refuses it at lower levels.
+    const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
     /// The RDB type byte that is written.
     const RDB_TYPE: u8 = rdb::TYPE_MODULE;
     /// The ID of the Redis module whose RDB encoding an extension type uses. Its data must be one string.
@@ -268,6 +271,10 @@ impl Type {
 
     pub(crate) fn name(self) -> &'static str {
         with_type!(self, T => T::NAME)
+    }
+
+    pub(crate) fn level(self) -> FeatureLevel {
+        with_type!(self, T => T::LEVEL)
     }
 
     fn extension_code(self) -> Option<u64> {

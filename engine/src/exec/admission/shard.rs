@@ -3,9 +3,9 @@
 use crate::exec::executor::{Executor, OUT_OF_MEMORY};
 use base::request::{Job, Request};
 use base::slot_map::{CoreId, SlotMap};
-
 use shards::Slot;
 use shards::command::changes::other_db;
+use shards::command::properties::properties_of;
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags};
 
 /// A command with one of these flags checks the memory limit.
@@ -13,6 +13,9 @@ pub(crate) const MAY_ALLOCATE: Flags = Flags::DENYOOM.and(Flags::MAY_GROW);
 
 /// A shard admits every command that has none of these flags.
 pub(crate) const NEEDS_ADMISSION: Flags = MAY_ALLOCATE.and(Flags::WRITE);
+
+const NEEDS_UPGRADE: &[u8] =
+    b"-UPGRADE this command needs a higher feature level; upgrade every node, then run `corewheel cluster finalize-upgrade`\r\n";
 
 /// The core whose keys a shard holds, for work that spans several. `None` if it has all keys of the work.
 pub(crate) type Owner = Option<(SlotMap, CoreId)>;
@@ -79,11 +82,18 @@ impl Executor {
         let wal = &self.journal;
         match demand {
             Demand::Command(_, command) if !command.flags.has(Flags::WRITE) => None,
+            Demand::Command(job, _) if self.lacks_level(job.command) => Some(NEEDS_UPGRADE),
+            Demand::CrossShard(request) if self.lacks_level(request.command) => Some(NEEDS_UPGRADE),
             Demand::Command(job, command) => wal.refusal(command, job.args, job.db, wal.carried_bytes(&self.shard, job, command)),
             Demand::CrossShard(request) => wal.refusal(command_of(request), request.args(), request.db, 0),
             Demand::Part { writes, .. } => (writes && wal.refuses_all()).then(|| wal.write_error()),
             Demand::Size(_) | Demand::Reserve(..) | Demand::Memory => None,
         }
+    }
+
+    /// Whether an older member could not replay the command.
+    fn lacks_level(&self, command: u16) -> bool {
+        self.shard.feature_level() < properties_of(command).level
     }
 
     #[inline(never)]

@@ -8,8 +8,9 @@ use config::settings::Settings;
 use netio::MonotonicNs;
 use persistence::wal::buffer::{PartTag, Payload, WalBuffer};
 use proptest::prelude::*;
-use shards::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
-use shards::wal::{Body, FrameFlags, FrameHeader, Lsn, PartMode, entries};
+use shards::command::properties::properties_of;
+use shards::command::{COMMANDS_BY_NUMBER, Resolved, find, keys_of, resolve};
+use shards::wal::{Body, FeatureLevel, FrameFlags, FrameHeader, Lsn, PartMode, entries};
 use shards::wire::{Args, Proto, Span, split_words};
 use shards::{Db, KeySeed, PartitionId, Shard, ShardConfig, Slot};
 use std::sync::Arc;
@@ -396,4 +397,14 @@ fn barrier_framing_separates_the_entries_that_need_a_barrier() {
     assert_eq!(frames, [(1, None), (2, Some(1)), (4, None), (5, Some(2))]);
     assert_eq!((wal.take_barriers(), wal.has_new_barriers()), (vec![(1, Lsn(3))], false));
     assert_eq!((wal.needs_barrier_from(), wal.line_due()), (Some(Lsn(5)), Some(MonotonicNs(0))));
+}
+
+#[test]
+fn writes_above_the_feature_level_are_refused() {
+    let mut executor = executor("always");
+    let required = properties_of(find(b"set").expect("a command").0).level;
+    executor.shard.stores().level().set(FeatureLevel(required.0 - 1));
+    assert_eq!((run(&mut executor, 0, "SET a 1", CLOCK), executor.shard.len(Db(0))), (Lsn(0), 0));
+    executor.shard.stores().level().set(required);
+    assert_eq!((run(&mut executor, 0, "SET a 1", CLOCK), executor.shard.len(Db(0))), (Lsn(1), 1));
 }

@@ -7,6 +7,7 @@ use crate::command::spec::{Category, Command, Flags, Handler, KeyAccess, KeyAcce
 use crate::events::Events;
 use crate::shard::Kind;
 use crate::wire::Args;
+use store::FeatureLevel;
 
 /// The declaration of one command or subcommand.
 #[derive(Clone, Copy)]
@@ -132,6 +133,13 @@ impl Row {
             self.properties.attributes |= 1 << attributes[index] as u32;
             index += 1;
         }
+        self
+    }
+
+    /// Declares the feature level of a write that older members cannot replay.
+    #[allow(dead_code, reason = "no data command is newer than the oldest level")]
+    pub(super) const fn level(mut self, level: FeatureLevel) -> Row {
+        self.properties.level = level;
         self
     }
 

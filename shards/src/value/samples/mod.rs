@@ -9,6 +9,7 @@ use crate::key::{Db, Key};
 use crate::shard::{Expiry, Shard};
 use crate::storage::heap::Heap;
 use crate::storage::record::Tag;
+use store::FeatureLevel;
 
 const PACKED_LEN_MAX: usize = 8;
 
@@ -19,6 +20,7 @@ impl ValueType for SamplesType {
 
     const NAME: &'static str = "samples";
     const EXTENSION_CODE: Option<u64> = Some(300);
+    const LEVEL: FeatureLevel = FeatureLevel::V4;
     const RDB_MODULE: Option<u64> = Some(0xB1A9_A995_EB3E_B400);
 
     fn is_valid(packed: &[u8]) -> bool {

@@ -81,6 +81,7 @@ fn every_type_has_its_own_codes() {
         let (tag, code) = (value_type.tag(), value_type.extension_code());
         assert_eq!(Type::with_code(tag, code), Some(*value_type));
         assert_eq!((code.is_some(), module(value_type).is_some()), (tag.is_extension(), tag.is_extension()), "{value_type:?}");
+        assert!(code.is_none() || value_type.level() > FeatureLevel::OLDEST, "older members do not know {value_type:?}");
         assert!(code.is_none() || Type::ALL.iter().filter(|other| module(other) == module(value_type)).count() == 1, "{value_type:?}");
     }
 }
@@ -207,7 +208,32 @@ fn rdb_encoding_is_a_module_value() {
     binding.end(&mut file);
     let mut reader = Reader::begin(&file[..]).unwrap();
     assert!(matches!(reader.next(), Ok(Item::Key(Entry { key: b"k", value: Value::Other(OtherKind::Module), .. }))));
+    assert_eq!(reader.extension_value(), Some((&b"k"[..], &payload[..])));
     assert!(matches!(reader.next(), Ok(Item::End)));
+    assert_eq!(reader.extension_value(), None);
+}
+
+#[test]
+fn reader_skips_module_values_that_it_cannot_restore() {
+    let id = b"\x81\xB1\xA9\xA9\x95\xEB\x3E\xB4\x00";
+    for data in [&b"\0"[..], b"\x05\0\0", b"\x02\x01\0", b"\x05\x01a\x05\x01b\0", b"\x02\x01\x05\x01a\0"] {
+        let file = [&b"REDIS0009\x07\x01k"[..], id, data, b"\xFF", &[0; 8]].concat();
+        let mut reader = Reader::begin(&file[..]).unwrap();
+        assert!(matches!(reader.next(), Ok(Item::Key(Entry { value: Value::Other(OtherKind::Module), .. }))), "{data:?}");
+        assert_eq!(reader.extension_value(), None, "{data:?}");
+        assert!(matches!(reader.next(), Ok(Item::End)), "{data:?}");
+    }
+}
+
+#[test]
+fn restore_obeys_the_feature_level() {
+    let (shard, mut target, mut payload) = (shard_with(b"abc"), new_shard(), Vec::new());
+    shard.encode_value(DB, &shard.key(b"k"), NOW, &mut payload);
+    let request = [&b"RESTORE"[..], b"k", b"0", &payload];
+    target.stores().level().set(FeatureLevel::V3);
+    assert!(send(&mut target, &request).starts_with("-UPGRADE") && read(&target, b"k").is_none());
+    target.stores().level().set(FeatureLevel::V4);
+    assert_eq!(send(&mut target, &request), "+OK");
 }
 
 #[test]
