@@ -3,6 +3,7 @@
 //! Simulated time advances only when there is no work, so tests never sleep and a seed reproduces a failure. A test drives the event
 //! loops with [`World::ask`], [`World::run_until`] or [`World::pass`].
 
+#[doc(hidden)]
 pub mod collections;
 pub mod crash;
 pub mod drift;

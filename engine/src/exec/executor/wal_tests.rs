@@ -401,7 +401,7 @@ fn barrier_framing_separates_the_entries_that_need_a_barrier() {
 
 #[test]
 fn writes_above_the_feature_level_are_refused() {
-    let mut executor = executor("always");
+    let mut executor = executor("batch");
     let required = properties_of(find(b"set").expect("a command").0).level;
     executor.shard.stores().level().set(FeatureLevel(required.0 - 1));
     assert_eq!((run(&mut executor, 0, "SET a 1", CLOCK), executor.shard.len(Db(0))), (Lsn(0), 0));
