@@ -187,6 +187,24 @@ def case_time(place):
         same("keys that live on", held(source), held(target))
 
 
+def case_expiring(place):
+    """A write across cores reads every key that the leader read, although one of them expires here in each millisecond."""
+    with place.leader() as leader, place.ours("0,0") as ours, leader.client(timeout=60) as source, ours.client(timeout=60) as target:
+        follow(target, leader)
+        until("it follows", lambda: link_is_up(ours))
+        sets, first_ms = [f"set:{index}" for index in range(300)], int(time.time() * 1000) + 1500
+        for index, key in enumerate(sets):
+            source.pipeline_raw([["SADD", key, index], ["PEXPIREAT", key, first_ms + index]])
+        source.call("WAIT", 1, 5000)
+        os.kill(ours.pid, signal.SIGSTOP)
+        counts = source.pipeline_raw([["SUNIONSTORE", f"union:{index}", *sets] for index in range(300)])
+        time.sleep(max(0, first_ms / 1000 - time.time()))
+        os.kill(ours.pid, signal.SIGCONT)
+        assert source.call("WAIT", 1, 60000) == 1
+        found = target.pipeline_raw([["SCARD", f"union:{index}"] for index in range(300)])
+        assert found == counts, [pair for pair in zip(counts, found) if pair[0] != pair[1]][:5]
+
+
 def case_durable(place):
     """After a sudden death it follows again, with all it had; a transfer that was cut off is never taken for whole."""
     with tempfile.TemporaryDirectory() as folder, place.leader(extra=["--repl-diskless-sync", "yes"]) as leader, leader.client(timeout=30) as source:
@@ -281,7 +299,7 @@ def case_databases(place):
         until("it tries again when it is told to", lambda: link_is_up(ours))
 
 
-CASES = [case_live, case_relative, case_ours, case_manners, case_time, case_durable, case_safe, case_chain, case_databases]
+CASES = [case_live, case_relative, case_ours, case_manners, case_time, case_expiring, case_durable, case_safe, case_chain, case_databases]
 
 
 def main():

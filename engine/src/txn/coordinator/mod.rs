@@ -200,8 +200,10 @@ impl<K: Kernel> Core<K> {
                 return self.request_locks(handle, op.transaction, true, Strategy::Transfer(cores));
             }
             Strategy::Dependent => {
-                // An owner has left out the keys that had expired by its clock, so their peers must count as expired too.
-                let now = op.now.max(self.mesh.latest_time_ms());
+                // An owner has left out the keys that had expired by its clock, so their peers must count as expired too. For a
+                // primary's write it has revived them instead, and none may expire here.
+                let is_replicated = self.executor.settings.origin.is_some() && op.transaction.writes();
+                let now = if is_replicated { op.now } else { op.now.max(self.mesh.latest_time_ms()) };
                 // A script that is suspended on this core may have unpublished events.
                 let suspended = self.executor.notices.take();
                 let is_retry = self.blocked.has_attempted(handle);
