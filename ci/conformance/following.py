@@ -62,6 +62,13 @@ def follow(client, leader):
 def same_as_leader(name, leader, ours):
     """Once nothing is written any more, and all of it has come: Redis' WAIT asks only for what the same client wrote."""
     with leader.client(timeout=30) as source, ours.client(timeout=30) as target:
+        def applied():
+            return int(resp.info(target, "replication")["slave_repl_offset"])
+
+        # A busy machine may need any time for the backlog, so only a lack of progress fails.
+        written = int(resp.info(source, "replication")["master_repl_offset"])
+        while (before := applied()) < written:
+            until(f"{name}: it makes progress", lambda: applied() != before)
         until(f"{name}: it has caught up", lambda: resp.info(source, "replication")["master_repl_offset"] == resp.info(target, "replication")["slave_repl_offset"], 60)
     return same_as_replica(name, leader, ours, held)
 

@@ -224,6 +224,19 @@ def case_password(place):
             place.run("import", dump, "--to", to(ours), "--to-password-file", file, "--existing", "replace")
 
 
+def wait_connected(process):
+    """Waits until an import has blocked SIGTERM, in order to handle it, and has opened its connection."""
+    end = time.monotonic() + COMMAND_SECONDS_MAX
+    while True:
+        assert process.poll() is None and time.monotonic() < end, "the import did not connect"
+        with open(f"/proc/{process.pid}/status", encoding="ascii") as status:
+            blocked = int(re.search(r"^SigBlk:\s*(\w+)", status.read(), re.M)[1], 16)
+        descriptors = subprocess.run(["ls", "-l", f"/proc/{process.pid}/fd"], capture_output=True, text=True, check=False).stdout
+        if blocked >> (signal.SIGTERM - 1) & 1 and "socket:" in descriptors:
+            return
+        time.sleep(0.02)
+
+
 def case_resume(place):
     """An import that is stopped goes on where it was, and not with another file."""
     with place.redis() as redis, place.ours() as ours:
@@ -238,6 +251,7 @@ def case_resume(place):
                 os.kill(ours.pid, signal.SIGSTOP)
                 process = subprocess.Popen([place.program, "import", dump, "--to", to(ours), "--quiet"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
                 if stops < 3:
+                    wait_connected(process)
                     time.sleep(0.2)
                     process.send_signal(signal.SIGTERM)
                     time.sleep(0.1)
