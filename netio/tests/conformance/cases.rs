@@ -382,7 +382,8 @@ pub(crate) fn one_busy_connection_does_not_grow_the_pool<W: World>(mut world: W)
         match event {
             Some(Event::Received { buffer, .. }) => received.extend(take(kernel, buffer)),
             Some(other) => panic!("unexpected {other:?}"),
-            None => written += world.write(&mut client, &sent[written..]),
+            // A short first read switches the connection to multishot receive, which can use up the buffers.
+            None => written += world.write(&mut client, &sent[written..if received.is_empty() { 1 } else { sent.len() }]),
         }
         received.len() == sent.len()
     });
