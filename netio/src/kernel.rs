@@ -201,6 +201,28 @@ pub trait Kernel: 'static {
     /// Sends as much as the socket accepts without blocking. Must not be called while a [`Kernel::send_rest`] is pending.
     fn send(&mut self, conn: ConnId, bytes: &[u8]) -> Sent;
 
+    /// Like [`Kernel::send`], for the concatenation of `parts`.
+    #[doc(hidden)]
+    fn send_parts(&mut self, conn: ConnId, parts: [&[u8]; 3]) -> Sent {
+        let mut sent_bytes = 0;
+        for part in parts.into_iter().filter(|part| !part.is_empty()) {
+            match self.send(conn, part) {
+                Sent::All => sent_bytes += part.len(),
+                Sent::Part { taken_bytes } => return Sent::Part { taken_bytes: sent_bytes + taken_bytes },
+                Sent::Gone => return Sent::Gone,
+            }
+        }
+        Sent::All
+    }
+
+    /// Appends up to `bytes_max` bytes that have already arrived to the spare capacity of `into`, without a receive buffer in between.
+    /// Returns their number, which may be zero for any reason; events then deliver the input as usual. The caller must have handled
+    /// every [`Event::Received`] of the connection.
+    #[doc(hidden)]
+    fn receive_into(&mut self, _conn: ConnId, _into: &mut Vec<u8>, _bytes_max: usize) -> usize {
+        0
+    }
+
     /// Sends `bytes[from..]`, the remainder of a partial [`Kernel::send`], asynchronously. The backend owns `bytes` until
     /// [`Event::SentRest`]. Each connection can have only one such send pending.
     fn send_rest(&mut self, conn: ConnId, bytes: Vec<u8>, from: usize);

@@ -54,7 +54,7 @@ struct Pass {
 
 #[derive(Clone, Copy)]
 enum Position {
-    /// The count bounds this phase, because eviction keeps restarting sweeps.
+    /// The count bounds this phase, because deletions can restart a sweep.
     Sweep {
         entries: usize,
     },

@@ -1,10 +1,14 @@
 //! Key expiry: the timer wheel's entries, and the periodic tick.
 //!
 //! Every *armed* record has exactly one wheel entry, its handle, and entries cannot be cancelled. Extending a TTL therefore changes only
-//! the record, and the entry is rescheduled when it fires. Deleting an armed record leaves a *dead* slot until its entry fires or a sweep
-//! finds it. A sweep starts when dead slots exceed an eighth of the wheel's entries.
+//! the record, and the entry is rescheduled when it fires. Deleting an armed record leaves a *dead* slot until a new record takes it
+//! over, its entry fires or a sweep finds it. A sweep starts when dead slots exceed an eighth of the wheel's entries.
 //!
 //! A hash with field TTLs is armed for the earliest expiry time of the key or any field.
+
+mod dead;
+
+pub(crate) use dead::DeadSlots;
 
 use crate::evict::Victims;
 use crate::key::{Db, Key, PartitionId};
@@ -120,9 +124,7 @@ impl Shard {
         if self.wheel.is_sweeping() {
             self.sweep(left);
         }
-        if self.is_over_budget() {
-            self.make_room(now);
-        }
+        self.evict_in_background(now);
         if self.keeps_expired { 0 } else { self.wheel.due_len() }
     }
 
@@ -159,6 +161,7 @@ impl Shard {
     fn expire_due(&mut self, now: u64, budget: usize) -> usize {
         self.wheel.advance(now);
         if self.wheel.due_len() + self.wheel.opening_len() == 0 {
+            self.wheel.refresh_next_at();
             return budget;
         }
         let mut left = budget;
@@ -174,15 +177,29 @@ impl Shard {
         while left > 0 && self.wheel.take_due(&mut batch, left) {
             left = left.saturating_sub(self.fire(&batch, left, now));
         }
+        self.wheel.refresh_next_at();
         left
     }
 
     /// The earliest time at which [`Shard::tick`] has work; it may be early, but never late. In the past if deferred work is pending.
     pub fn next_deadline(&self) -> Option<Deadline> {
-        if !self.pending_free.is_empty() || self.larges.has_pending_free() || self.wheel.is_sweeping() {
-            return Some(Deadline(0));
+        if self.has_deferred_work() { Some(Deadline(0)) } else { self.next_expiry().map(Deadline) }
+    }
+
+    #[inline]
+    fn has_deferred_work(&self) -> bool {
+        !self.pending_free.is_empty() || self.larges.has_pending_free() || self.wheel.is_sweeping() || self.pace.is_behind()
+    }
+
+    /// A cheaper [`Shard::next_deadline`], in Unix milliseconds, which may be earlier still.
+    #[doc(hidden)]
+    #[inline]
+    pub fn next_work_ms(&self) -> u64 {
+        match self.has_deferred_work() {
+            true => 0,
+            false if self.keeps_expired => u64::MAX,
+            false => self.wheel.next_at_min(),
         }
-        self.next_expiry().map(Deadline)
     }
 
     /// A lower bound on the expiry times of the keys and fields that active expiry has yet to remove.
@@ -242,29 +259,29 @@ impl Shard {
     #[inline]
     pub(crate) fn arm(&mut self, handle: Handle, now: u64) {
         let record = self.record(handle);
-        let Some(deadline) = record.first_expiry() else { return };
-        if record.is_armed() {
-            return;
+        if !record.is_armed()
+            && let Some(deadline) = record.first_expiry()
+        {
+            self.arm_at(handle, deadline, now);
         }
+    }
+
+    /// Adds an unarmed record to the wheel.
+    pub(crate) fn arm_at(&mut self, handle: Handle, deadline: Deadline, now: u64) {
         if self.wheel.is_empty() {
             self.wheel.advance(now);
         }
         self.wheel.insert(handle.bits(), deadline.0);
-        record::set_armed(self.heap.bytes_mut(handle), true);
+        record::set_armed(self.heap.head_mut(handle), true);
     }
 
-    /// Frees a record that is no longer in any table. If it is armed, its slot stays allocated until the wheel drops the entry.
+    /// Frees a record that is no longer in any table. If it is armed, its slot becomes dead.
     pub(crate) fn release(&mut self, handle: Handle) {
         if !self.record(handle).is_armed() {
             return self.heap.free(handle);
         }
-        if self.heap.is_large(handle) {
-            self.heap.free_body(handle);
-        } else {
-            record::set_dead(self.heap.bytes_mut(handle));
-        }
-        self.dead.count += 1;
-        self.dead.bytes += self.heap.bytes_of(handle);
+        let first_expiry = self.record(handle).first_expiry();
+        self.dead.add(&mut self.heap, handle, first_expiry);
         if self.dead.count > DEAD_COUNT_SLACK + self.wheel.len() / 8 || self.dead.bytes > DEAD_BYTES_SLACK + self.heap.bytes_records() / 16
         {
             self.wheel.start_sweep();
@@ -358,19 +375,18 @@ impl Shard {
     fn disarm(&mut self, handle: Handle) -> bool {
         let bytes = self.heap.bytes(handle);
         if record::is_dead(bytes) {
-            self.dead.count -= 1;
-            self.dead.bytes -= self.heap.bytes_of(handle);
+            self.dead.remove(&mut self.heap, handle);
             self.heap.free(handle);
             return false;
         }
-        record::set_armed(self.heap.bytes_mut(handle), false);
+        record::set_armed(self.heap.head_mut(handle), false);
         true
     }
 
     fn schedule(&mut self, handle: Handle) {
         if let Some(deadline) = self.record(handle).first_expiry() {
             self.wheel.insert(handle.bits(), deadline.0);
-            record::set_armed(self.heap.bytes_mut(handle), true);
+            record::set_armed(self.heap.head_mut(handle), true);
         }
     }
 

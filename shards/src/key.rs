@@ -36,7 +36,7 @@ pub struct Key<'a> {
 
 impl<'a> Key<'a> {
     /// Hashes `bytes`. About 10 ns for short keys.
-    #[inline]
+    #[inline(always)]
     pub fn new(bytes: &'a [u8], seed: &KeySeed) -> Key<'a> {
         Key { bytes, hash: seed.hash(bytes), slot: Slot::of(bytes) }
     }

@@ -212,7 +212,14 @@ impl Keyspace {
 
     /// The partition that holds the `nth` key. A random `nth` below `len` picks each partition in proportion to its size.
     pub(crate) fn partition_of_nth(&self, mut nth: usize) -> Option<PartitionId> {
-        for (index, len) in self.lens.iter().enumerate() {
+        // Skips whole groups first, whose sums compile to vector instructions.
+        const GROUP: usize = 16;
+        let mut from = 0;
+        for group in self.lens.as_chunks::<GROUP>().0 {
+            let Some(rest) = nth.checked_sub(group.iter().sum::<u32>() as usize) else { break };
+            (nth, from) = (rest, from + GROUP);
+        }
+        for (index, len) in self.lens.iter().enumerate().skip(from) {
             match nth.checked_sub(*len as usize) {
                 None => return Some(PartitionId(index as u16)),
                 Some(rest) => nth = rest,

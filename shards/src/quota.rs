@@ -36,6 +36,13 @@ pub(crate) struct Bounds {
     large_bytes: Vec<usize>,
 }
 
+impl Bounds {
+    /// The databases' own eviction policies.
+    pub(crate) fn policies(&self) -> impl Iterator<Item = Eviction> {
+        self.each.iter().filter_map(|bound| bound.eviction)
+    }
+}
+
 /// Maximum evictions per call. Later calls do the rest.
 const EVICTIONS_PER_CALL: usize = 128;
 
@@ -115,6 +122,7 @@ impl Shard {
 
     /// A database's effective eviction policy. Records store access data in the shard's format, so an LRU policy becomes LFU if the shard's
     /// is LFU, and vice versa.
+    #[inline]
     pub(crate) fn eviction_of(&self, db: Db) -> Eviction {
         let own = self.bounds.each.get(usize::from(db.0)).and_then(|bound| bound.eviction);
         own.map_or(self.eviction, |own| own.compatible_with(self.eviction))

@@ -7,7 +7,8 @@
 
 use crate::collection::{LargeId, Larges, PackLimits};
 use crate::defrag::{Defrag, DefragCounts};
-use crate::evict::{self, Eviction, Lfu, Membership, Pool, Victims};
+use crate::evict::{AccessTracker, Eviction, History, Membership, Pace, Pool, Victims};
+use crate::expire::DeadSlots;
 use crate::key::{Db, Key, KeySeed, PartitionId};
 use crate::keyspace::{ENTRY_BYTES, Keyspace};
 use crate::libraries::Libraries;
@@ -19,14 +20,15 @@ use crate::rng::Rng;
 use crate::slot::Slot;
 use crate::snapshot::{NOT_WALKING, Walk};
 use crate::storage::arena::Prefaulter;
-use crate::storage::heap::{Handle, Heap, RECORD_BYTES_MAX};
-use crate::storage::record::{self, FieldEnds, Record, Shape, Tag, earlier};
+use crate::storage::heap::{BufferOffer, Handle, Heap, RECORD_BYTES_MAX};
+use crate::storage::record::{self, Record, Shape, earlier};
 use crate::storage::table::Place;
 use crate::wheel::Wheel;
 
 pub use crate::storage::record::{Deadline, Kind, MalformedRecord};
 
 mod invariants;
+mod put;
 mod transfer;
 
 /// What happens to a key's TTL when its value is replaced.
@@ -140,7 +142,7 @@ const AT_ONCE_LEN_MAX: usize = 64;
 pub struct Memory {
     /// Record slots and allocations, including dead ones, and versioned stores.
     pub records: usize,
-    /// The part of `records` in dead slots, which wait for the timer wheel to drop their entries.
+    /// The part of `records` in dead slots, which new records reuse until the timer wheel drops their entries.
     pub dead: usize,
     /// Hash table buckets.
     pub buckets: usize,
@@ -155,7 +157,7 @@ pub struct Memory {
 impl Memory {
     /// The bytes in use, which the budget limits.
     pub fn used(&self) -> usize {
-        self.records + self.buckets + self.directories + self.wheel
+        self.records.saturating_sub(self.dead) + self.buckets + self.directories + self.wheel
     }
 }
 
@@ -168,7 +170,7 @@ pub struct Shard {
     /// Flushed databases that are being freed.
     pub(crate) pending_free: Vec<Keyspace>,
     /// Slots of deleted records whose handles are still in the wheel.
-    pub(crate) dead: Dead,
+    pub(crate) dead: DeadSlots,
     /// Collections that are not packed in their records.
     pub(crate) larges: Larges,
     pub(crate) pack_limits: PackLimits,
@@ -202,7 +204,11 @@ pub struct Shard {
     pub(crate) propagation: Propagation,
     pub(crate) rng: Rng,
     pub(crate) eviction: Eviction,
-    pub(crate) lfu: Lfu,
+    pub(crate) access: AccessTracker,
+    pub(crate) history: History,
+    pub(crate) pace: Pace,
+    /// See [`Shard::offer_buffer`].
+    offer: Option<BufferOffer>,
     /// See [`Shard::set_no_touch`].
     no_touch: bool,
     /// See [`Shard::keep_expired`].
@@ -219,13 +225,6 @@ pub struct Shard {
     pub(crate) pool: Pool,
 }
 
-/// The number and size of slots that only the wheel still refers to.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Dead {
-    pub(crate) count: usize,
-    pub(crate) bytes: usize,
-}
-
 impl Shard {
     /// An empty shard. Reserves addresses, but no memory.
     pub fn new(config: ShardConfig) -> Shard {
@@ -234,7 +233,7 @@ impl Shard {
             wheel: Wheel::new(),
             dbs: (0..config.db_count).map(|_| Keyspace::default()).collect(),
             pending_free: Vec::new(),
-            dead: Dead::default(),
+            dead: DeadSlots::default(),
             larges: Larges::default(),
             pack_limits: PackLimits::default(),
             counts: Counts::default(),
@@ -260,7 +259,10 @@ impl Shard {
             propagation: Propagation::default(),
             rng: Rng::new(config.chance_seed),
             eviction: Eviction::default(),
-            lfu: Lfu::default(),
+            access: AccessTracker::default(),
+            history: History::default(),
+            pace: Pace::default(),
+            offer: None,
             no_touch: false,
             keeps_expired: false,
             is_passive: false,
@@ -319,22 +321,35 @@ impl Shard {
     /// Like [`Shard::read`], but returns the record's handle.
     #[inline]
     pub(crate) fn read_handle(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<Handle> {
-        let Some((place, handle)) = self.locate(db, key) else {
+        self.read_record(db, key, now).map(|(handle, _)| handle)
+    }
+
+    /// Like [`Shard::read`], but returns the record undecoded.
+    #[inline(always)]
+    pub(crate) fn read_record(&mut self, db: Db, key: &Key<'_>, now: u64) -> Option<(Handle, Record<'_>)> {
+        let Some((place, handle)) = self.locate_inlined(db, key) else {
             self.note_miss(db, key);
             return None;
         };
-        if self.record(handle).is_over(now) {
-            if !self.keeps_expired {
-                self.expire_at(db, key.partition(), place, handle);
-            }
-            self.note_miss(db, key);
+        let record = self.record(handle);
+        if record.is_over(now) {
+            self.miss_expired(db, key, place, handle);
             return None;
         }
+        let access = record.access();
         self.counts.hits += 1;
         if !self.no_touch {
-            self.mark_used(handle, now);
+            self.update_access(handle, access, now);
         }
-        Some(handle)
+        Some((handle, self.record(handle)))
+    }
+
+    #[cold]
+    fn miss_expired(&mut self, db: Db, key: &Key<'_>, place: Place, handle: Handle) {
+        if !self.keeps_expired {
+            self.expire_at(db, key.partition(), place, handle);
+        }
+        self.note_miss(db, key);
     }
 
     #[inline]
@@ -361,88 +376,6 @@ impl Shard {
     #[inline]
     pub fn changes(&self) -> u64 {
         self.changes
-    }
-
-    /// Stores a value, replacing any existing one.
-    #[inline]
-    pub fn put(&mut self, db: Db, key: &Key<'_>, kind: Kind, value: &[u8], expiry: Expiry, now: u64) {
-        self.put_tagged(db, key, Tag::of(kind), value, expiry, now);
-    }
-
-    /// Like [`Shard::put`], with a tag; the value of a large collection is its ID. Frees the old value, including a large collection.
-    pub(crate) fn put_tagged(&mut self, db: Db, key: &Key<'_>, tag: Tag, value: &[u8], expiry: Expiry, now: u64) {
-        self.changes += 1;
-        let located = self.locate(db, key);
-        if self.is_scanned(key.partition()) {
-            self.before_write(db, key, located.map(|(_, handle)| handle));
-        }
-        let old = located.map(|(_, handle)| self.record(handle)).filter(|record| !record.is_over(now));
-        let deadline = match expiry {
-            Expiry::Never => None,
-            Expiry::Keep => old.and_then(Record::deadline),
-            Expiry::At(deadline) => Some(deadline.clamped()),
-        };
-        let old_access = old.map(Record::access);
-        let access = match old_access {
-            Some(access) if self.no_touch => access,
-            Some(access) => self.eviction.access_used(access, now, self.lfu, &mut self.rng),
-            None => self.eviction.access_new(now),
-        };
-        if old_access.is_none()
-            && let Some((_, handle)) = located
-        {
-            self.touch_key(db, key.bytes, Shard::fate_of(self.record(handle)));
-        }
-        if old_access.is_none() && self.made_noted {
-            self.touch_key(db, key.bytes, Fate::Made);
-        }
-        self.touch_key(db, key.bytes, Fate::Written);
-        let bytes = Shape::new(key.bytes.len(), value.len(), deadline).bytes();
-        let field_end = if tag.is_timed() { FieldEnds::take(value).and_then(|(ends, _)| ends.first) } else { None };
-        if tag.is_large() {
-            self.larges.set_db(LargeId::of_value(value), Some(db));
-        }
-        let Some((place, handle)) = located else {
-            let handle = self.heap.take(bytes);
-            record::write(self.heap.bytes_mut(handle), tag, access, deadline, key.bytes, value);
-            let keyspace = &mut self.dbs[usize::from(db.0)];
-            keyspace.insert(&mut self.heap, key.partition(), key.hash, handle);
-            keyspace.note_deadline(None, deadline);
-            keyspace.note_field_deadlines(false, field_end.is_some());
-            return self.arm(handle, now);
-        };
-        if old_access.is_none() {
-            self.counts.expired += 1;
-            self.expired.note(db, key.bytes);
-        }
-        self.free_large_later(handle);
-        let record = self.record(handle);
-        let (old_deadline, old_first_expiry, armed) = (record.deadline(), record.first_expiry(), record.is_armed());
-        let had_field_deadlines = record.has_field_deadlines();
-        let keyspace = &mut self.dbs[usize::from(db.0)];
-        keyspace.note_deadline(old_deadline, deadline);
-        keyspace.note_field_deadlines(had_field_deadlines, field_end.is_some());
-        let wake = earlier(deadline, field_end);
-        if self.heap.fits_exactly(handle, bytes) && may_stay_armed(armed, old_first_expiry, wake) {
-            let target = self.heap.bytes_mut(handle);
-            record::write(target, tag, access, deadline, key.bytes, value);
-            record::set_armed(target, armed);
-            return self.arm(handle, now);
-        }
-        let new = self.heap.take(bytes);
-        record::write(self.heap.bytes_mut(new), tag, access, deadline, key.bytes, value);
-        self.replace(db, key.partition(), place, handle, new, now);
-    }
-
-    /// Stores a validated external value: a string, or packed elements, which become a large collection if they exceed the pack limits.
-    pub(crate) fn put_packed(&mut self, db: Db, key: &Key<'_>, kind: Kind, value: &[u8], expiry: Expiry, now: u64) {
-        self.put_packed_as(db, key, Tag::of(kind), value, expiry, now);
-    }
-
-    /// Like [`Shard::put_packed`], for any type. `value` includes the type's prefix.
-    pub(crate) fn put_packed_as(&mut self, db: Db, key: &Key<'_>, tag: Tag, value: &[u8], expiry: Expiry, now: u64) {
-        let large = self.unpack_if_large(tag, value);
-        self.put_tagged(db, key, tag.with_large(large.is_some()), large.as_deref().unwrap_or(value), expiry, now);
     }
 
     /// Resizes the value to `value_bytes`, zero-filling new bytes, and returns it for writing. Creates a string if the key is absent, and
@@ -540,10 +473,11 @@ impl Shard {
             record::set_deadline(self.heap.bytes_mut(old), later);
             return true;
         }
-        let new = self.heap.take(bytes);
+        let (new, is_armed) = self.take_slot(bytes, wake, now);
         let (source, target) = self.heap.bytes_pair(old, new);
         let record = Record::trusted(source);
         record::write(target, record.tag(), record.access(), deadline, record.key(), record.value());
+        record::set_armed(target, is_armed);
         self.replace(db, key.partition(), place, old, new, now);
         true
     }
@@ -559,11 +493,7 @@ impl Shard {
     pub fn inspect(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Inspected> {
         let (_, handle) = self.locate_live(db, key, now)?;
         let record = self.record(handle);
-        let usage = if self.eviction.counts_uses() {
-            Usage::Frequency(evict::decayed_counter(record.access(), now, self.lfu))
-        } else {
-            Usage::IdleMs(evict::idle_ms(record.access(), now))
-        };
+        let usage = self.access.usage(record.access(), now);
         let timer_bytes = if record.is_armed() { size_of::<u32>() } else { 0 };
         let large_bytes = if record.tag().is_large() { self.larges.get(LargeId::of(record)).bytes(&self.heap) } else { 0 };
         Some(Inspected { memory_bytes: self.heap.bytes_of(handle) + ENTRY_BYTES + timer_bytes + large_bytes, usage })
@@ -572,12 +502,9 @@ impl Shard {
     /// Sets a live key's access data, for `RESTORE`. Ignored if the policy uses the other variant. Returns whether the key exists.
     pub fn set_usage(&mut self, db: Db, key: &Key<'_>, usage: Usage, now: u64) -> bool {
         let Some((_, handle)) = self.locate_live(db, key, now) else { return false };
-        let access = match (usage, self.eviction.counts_uses()) {
-            (Usage::IdleMs(idle_ms), false) => evict::clock_s(now.saturating_sub(idle_ms)),
-            (Usage::Frequency(counter), true) => evict::lfu_access(counter, now),
-            _ => return true,
-        };
-        record::set_access(self.heap.bytes_mut(handle), access);
+        if let Some(access) = self.access.access_for(usage, now) {
+            record::set_access(self.heap.head_mut(handle), access);
+        }
         true
     }
 
@@ -631,7 +558,7 @@ impl Shard {
     /// Sets the access bits of an existing key.
     pub(crate) fn set_access(&mut self, db: Db, key: &Key<'_>, access: u32) {
         let (_, handle) = self.locate(db, key).expect("the key was just stored");
-        record::set_access(self.heap.bytes_mut(handle), access);
+        record::set_access(self.heap.head_mut(handle), access);
     }
 
     /// A breakdown of this shard's memory.
@@ -649,7 +576,7 @@ impl Shard {
     /// The bytes in use, which the budget limits.
     #[inline]
     pub fn used_bytes(&self) -> usize {
-        self.heap.bytes_records() + self.heap.bytes_blocks() + self.heap.bytes_directories() + self.wheel.bytes_used()
+        self.heap.bytes_records() - self.dead.bytes + self.heap.bytes_blocks() + self.heap.bytes_directories() + self.wheel.bytes_used()
     }
 
     /// The statistics counters.
@@ -670,8 +597,18 @@ impl Shard {
 
     #[inline]
     pub(crate) fn locate(&self, db: Db, key: &Key<'_>) -> Option<(Place, Handle)> {
+        self.locate_inlined(db, key)
+    }
+
+    /// [`Shard::locate`] for the hottest callers.
+    #[inline(always)]
+    fn locate_inlined(&self, db: Db, key: &Key<'_>) -> Option<(Place, Handle)> {
         let table = self.dbs[usize::from(db.0)].table(key.partition())?;
-        table.find(key.hash, |handle| self.record(handle).key() == key.bytes)
+        table.find(
+            key.hash,
+            #[inline(always)]
+            |handle| self.record(handle).has_key(key.bytes),
+        )
     }
 
     /// A live key's table position, valid until the table changes, and its handle.
@@ -683,11 +620,15 @@ impl Shard {
 
     #[inline]
     fn mark_used(&mut self, handle: Handle, now: u64) {
-        let access = self.record(handle).access();
-        let used = self.eviction.access_used(access, now, self.lfu, &mut self.rng);
-        // Most reads leave the access bits unchanged. Skipping the write keeps the cache line clean.
+        self.update_access(handle, self.record(handle).access(), now);
+    }
+
+    #[inline(always)]
+    fn update_access(&mut self, handle: Handle, access: u32, now: u64) {
+        let used = self.access.used(access, now, &mut self.rng);
+        // Reads of a hot key mostly leave the access bits unchanged. Skipping the write keeps the cache line clean.
         if used != access {
-            record::set_access(self.heap.bytes_mut(handle), used);
+            record::set_access(self.heap.head_mut(handle), used);
         }
     }
 
@@ -774,6 +715,7 @@ impl Shard {
 
 /// Whether a record's existing wheel entry is still usable, which requires that it fires no later than the new expiry time. The scheduled
 /// time is unknown, but is never later than any expiry time the record has had since it was armed.
+#[inline]
 pub(crate) fn may_stay_armed(armed: bool, old: Option<Deadline>, new: Option<Deadline>) -> bool {
     !armed || new.is_none_or(|new| old.is_some_and(|old| new >= old))
 }

@@ -2,9 +2,6 @@
 
 use crate::commands::CommandContext;
 use crate::exec::admission::{Admission, Source};
-use crate::exec::blocking::may_wait;
-use crate::exec::commit_queue::CommitWaiter;
-use crate::exec::executor::first_key;
 use crate::exec::pipeline::Route;
 use crate::exec::traces::{Span, Traced};
 use crate::mesh::channels::Channel;
@@ -15,22 +12,16 @@ use crate::pubsub::tracking::{TrackingClient, keys_read};
 use crate::runtime::core::{Core, context};
 use crate::txn::locks::Waiter;
 use crate::txn::multi::session::RunningExec;
-use crate::txn::scheduler::named_keys;
-use crate::txn::shard_transfer::BUSY;
-use base::request::{Departure, ForwardedRequest, Job, ReplyHandle, Request};
+use base::request::{ForwardedRequest, ReplyHandle, Request};
 use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use persistence::commit::CommitLog;
+use shards::Slot;
 use shards::command::properties::{Action, properties_of};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Resolved, resolve};
 use shards::wal::Lsn;
-use shards::wire::{Args, Malformed, Proto, Reply};
-use shards::{Db, Shard, Slot};
+use shards::wire::{Malformed, Proto, Reply};
 use telemetry::metrics::Metrics;
-use telemetry::request_trace::TraceSample;
-
-/// Messages whose keys are prefetched together.
-const PREFETCH_STRIDE: usize = 16;
 
 impl<K: Kernel> Core<K> {
     /// Executes, forwards or rejects one request, or returns why it must wait. An immediate reply is appended to `output`.
@@ -42,6 +33,7 @@ impl<K: Kernel> Core<K> {
         key: (u32, Slot),
         output: &mut Vec<u8>,
     ) -> Option<Stalls> {
+        self.timers.end_quiet();
         let (conn, command) = (self.connection(id)?, Some(request.command).filter(|_| route != Route::Unresolved));
         // A reply would corrupt a replica's stream.
         if conn.modes.has(Modes::REPLICA) && command.is_none_or(|command| properties_of(command).action != Action::ReplicaConfig) {
@@ -224,72 +216,18 @@ impl<K: Kernel> Core<K> {
         });
     }
 
-    /// Handles responses from other cores.
-    pub(crate) fn poll_responses(&mut self) {
-        while let Some((from, mut batch)) = self.mesh.next_answers() {
-            self.poll_pushes();
-            let mut items = batch.take_items();
-            for item in items.drain(..) {
-                match item {
-                    // The common case.
-                    MeshMessage::Answer { ticket: handle, reply } => self.complete_reply(handle, batch.bytes(&reply)),
-                    other => self.on_message(from, other, Some(&batch)),
-                }
-            }
-            self.mesh.recycle(batch, items);
-        }
-    }
-
-    /// Executes request batches in the global order, while there is capacity for the responses.
-    pub(crate) fn poll_requests(&mut self) {
-        loop {
-            self.retry_waiters();
-            self.follow_request_order();
-            // A commit may need a barrier, and placing one needs requests to run on every core.
-            if self.waits_for_disk() && !self.shared.barrier.is_being_placed() {
-                return;
-            }
-            let Some((from, batch)) = self.mesh.next_asks() else { return };
-            self.poll_pushes();
-            // The sender may have seen recovery finish before this core did.
-            self.poll_recovery();
-            self.run_request_batch(from, batch);
-        }
-    }
-
-    fn run_request_batch(&mut self, from: CoreId, mut batch: MessageBatch) {
-        if let Some(Departure { sent_ns, .. }) = batch.departure.filter(|_| from != self.id && self.executor.settings.latency_tracking) {
-            self.executor.metrics.lane.record(self.kernel.stamp_ns().saturating_sub(sent_ns));
-        }
-        let mut items = batch.take_items();
-        let mut rest = items.drain(..);
-        prefetch_keys(&self.executor.shard, self.id, rest.as_slice(), 0, Shard::prefetch_bucket);
-        while rest.len() > 0 {
-            prefetch_keys(&self.executor.shard, self.id, rest.as_slice(), PREFETCH_STRIDE, Shard::prefetch_bucket);
-            prefetch_keys(&self.executor.shard, self.id, rest.as_slice(), 0, Shard::prefetch_record);
-            // One request's end time is the next one's start time.
-            let mut stamp_ns = None;
-            for item in rest.by_ref().take(PREFETCH_STRIDE) {
-                stamp_ns = if let MeshMessage::Ask(request) = item {
-                    self.on_request(from, request, &batch, stamp_ns)
-                } else {
-                    self.on_message(from, item, Some(&batch));
-                    None
-                };
-            }
-        }
-        drop(rest);
-        self.mesh.recycle(batch, items);
-    }
-
     /// Sends a message to a core, or handles it directly if that is this core.
     pub(crate) fn send_message(&mut self, to: CoreId, way: Channel, item: MeshMessage) {
         if to == self.id { self.on_message(to, item, None) } else { self.mesh.put(to, way, item) }
     }
 
     pub(crate) fn on_message(&mut self, from: CoreId, item: MeshMessage, batch: Option<&MessageBatch>) {
+        self.timers.end_quiet();
         match item {
-            MeshMessage::Ask(request) => _ = self.on_request(from, request, batch.expect("requests travel in batches"), None),
+            MeshMessage::Ask(request) => {
+                let batch = batch.expect("requests travel in batches");
+                self.on_request(from, &request, batch.args(&request), batch.departure, self.kernel.stamp_ns());
+            }
             MeshMessage::Answer { ticket: handle, reply } => {
                 self.complete_reply(handle, batch.expect("replies travel in batches").bytes(&reply))
             }
@@ -343,81 +281,6 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Runs or queues a forwarded request. Returns the current time, if it is known.
-    fn on_request(&mut self, from: CoreId, header: ForwardedRequest, batch: &MessageBatch, stamp_ns: Option<u64>) -> Option<u64> {
-        let (args, locks) = (batch.args(&header), &self.executor.holds);
-        if !locks.is_empty() && (locks.blocks(header.command, args) || locks.has_waiter_of(from, header.ticket.conn)) {
-            // A deferred request must not pass its trace flag on to the next one.
-            self.executor.notices_next = false;
-            let request = header.to_request(args);
-            self.schedule(Waiter::Ask(from, header, request));
-            return None;
-        }
-        self.run_forwarded(from, &header, args, batch.departure, stamp_ns.unwrap_or_else(|| self.kernel.stamp_ns()))
-    }
-
-    /// Executes a request of core `from`, which may be this one, and answers it. Returns the current time, if it is known.
-    pub(crate) fn run_forwarded(
-        &mut self,
-        from: CoreId,
-        header: &ForwardedRequest,
-        args: Args<'_>,
-        departure: Option<Departure>,
-        started_ns: u64,
-    ) -> Option<u64> {
-        let ForwardedRequest { ticket: handle, command, proto, db, no_touch, hash, slot, .. } = *header;
-        let is_traced = std::mem::take(&mut self.executor.notices_next);
-        if self.transfer.is_busy() {
-            self.tracking.take_mark(from, handle);
-            self.send_reply(from, handle, BUSY, Lsn(0));
-            return None;
-        }
-        if may_wait(COMMANDS_BY_NUMBER[usize::from(command)], args) {
-            self.attempt(from, handle, header.to_request(args), hash, slot);
-            self.run_key_hooks();
-            return None;
-        }
-        let job = Job { command, args, key: first_key(command, args, hash, slot), db, proto, now: self.now.wall.0, no_touch };
-        let Core { kernel, executor, mesh, txn, id, .. } = self;
-        (executor.noticed, executor.notices_next) = (None, is_traced);
-        let (mut ended_ns, may_wait_for_commit) = (0, executor.journal.is_on());
-        let mut run = |out: &mut Vec<u8>| ended_ns = executor.run(&job, out, started_ns, || kernel.stamp_ns());
-        let mut held = (from == *id || may_wait_for_commit).then(|| txn.take_buffer());
-        match &mut held {
-            Some(reply) => run(reply),
-            None => mesh.outbox(from, Channel::Answer).put_answer(handle, run),
-        }
-        let (until, sample, has_hooks) = (executor.take_depends(), executor.noticed.take(), executor.shard.has_touched());
-        self.end_tracked(from, handle, || named_keys(command, args).map(Box::from).collect());
-        // Before the reply slot is filled, so that pushes can be attached to it.
-        self.run_key_hooks_after(from, handle);
-        if let Some(reply) = held {
-            self.send_reply(from, handle, &reply, until);
-            self.txn.recycle_buffer(reply);
-        }
-        if let Some(sample) = sample {
-            let sample = match departure {
-                Some(departure) if from == self.id => sample.arrived(departure.arrival),
-                Some(departure) => sample.with_hop_times(departure),
-                None => *sample,
-            };
-            let sample = TraceSample { is_syncing: until > Lsn(0), ..sample };
-            self.send_message(from, Channel::Answer, MeshMessage::Noticed(handle, Box::new(sample)));
-        }
-        (!has_hooks).then_some(ended_ns)
-    }
-
-    /// Fills a reply slot on `conn_core`, which may be this one, once `until` is committed.
-    #[inline]
-    fn send_reply(&mut self, conn_core: CoreId, handle: ReplyHandle, reply: &[u8], until: Lsn) {
-        match (conn_core == self.id, until) {
-            (true, Lsn(0)) => self.complete_reply(handle, reply),
-            (true, _) => self.after_commit(until, CommitWaiter::Reply(handle, reply.to_vec())),
-            (false, Lsn(0)) => self.mesh.outbox(conn_core, Channel::Answer).put_answer(handle, |out| out.extend_from_slice(reply)),
-            (false, _) => self.after_commit(until, CommitWaiter::Answer(conn_core, handle, reply.to_vec())),
-        }
-    }
-
     /// Answers a scatter-gather query once the writes it observed are durable.
     pub(crate) fn on_query(&mut self, from: CoreId, handle: ReplyHandle, shard_query: &ShardQuery) {
         if !self.transfer.is_available() && !matches!(shard_query, ShardQuery::KillScript { .. } | ShardQuery::RunningScript) {
@@ -450,6 +313,13 @@ impl<K: Kernel> Core<K> {
         let safe = self.executor.journal.committed();
         let Some(conn) = self.connection(handle.conn) else { return };
         conn.settle_reply(handle.sequence, reply, safe);
+        self.after_replies(handle, reply);
+    }
+
+    /// Schedules what may follow the reply `handle` and those that were settled before it.
+    #[inline]
+    pub(super) fn after_replies(&mut self, handle: ReplyHandle, reply: &[u8]) {
+        let Some(conn) = self.connection(handle.conn) else { return };
         if conn.is_corked(0) && !conn.stalls.any() && conn.waits_until().is_none() {
             return;
         }
@@ -461,6 +331,7 @@ impl<K: Kernel> Core<K> {
             self.clients.mark_dirty(handle.conn);
         }
         if waits {
+            self.timers.end_quiet();
             self.end_blocked(handle, reply);
         }
     }
@@ -469,16 +340,6 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn resume_ordered(&mut self, id: ConnId) {
         if self.connection(id).is_some_and(|conn| conn.stalls.has(Stalls::ORDER) && !conn.awaits_effects()) {
             self.unstall(id, Stalls::ORDER);
-        }
-    }
-}
-
-fn prefetch_keys(shard: &Shard, core: CoreId, items: &[MeshMessage], from: usize, prefetch: impl Fn(&Shard, Db, Slot, u32)) {
-    for item in items.iter().skip(from).take(PREFETCH_STRIDE) {
-        match item {
-            MeshMessage::Ask(request) => prefetch(shard, request.db, request.slot, request.hash),
-            MeshMessage::Part(txn) => txn.plan.prefetch(core, |db, slot, hash| prefetch(shard, db, slot, hash)),
-            _ => {}
         }
     }
 }

@@ -3,6 +3,7 @@
 //! Local requests, forwarded requests and those that waited for a key lock all take this path.
 
 mod changes;
+pub(crate) mod fused;
 
 use crate::exec::admission::shard::{Demand, NEEDS_ADMISSION};
 use crate::exec::blocking::is_null_reply;
@@ -86,6 +87,8 @@ pub struct TimingBatch {
     pub goes_on: bool,
     /// Requests that have run and are still to be timed.
     untimed: u32,
+    /// Requests that have taken the fused path.
+    fused_total: u64,
 }
 
 /// The lowest slow threshold that allows batched timing.
@@ -168,7 +171,12 @@ impl Executor {
             self.streak.untimed += 1;
             return started_ns;
         }
-        let ended_ns = clock();
+        self.conclude(job, &out[reply_from..], (started_ns, clock()), evicted_before, is_due)
+    }
+
+    /// Ends a timing batch with the request that has just run. `is_due` if it is sampled. Returns the end time.
+    #[inline]
+    fn conclude(&mut self, job: &Job<'_>, reply: &[u8], (started_ns, ended_ns): (u64, u64), evicted_before: u64, is_due: bool) -> u64 {
         let batch_ns = ended_ns.saturating_sub(started_ns);
         let together = self.count_run(job.command, batch_ns, 1);
         let is_slow = self.is_slow(batch_ns);
@@ -176,7 +184,7 @@ impl Executor {
             // The slow request within a batch is unknown, so the last one is reported with the total time.
             let ns = if is_slow { batch_ns } else { batch_ns / u64::from(together) };
             let evicted = self.shard.counts().evicted > evicted_before;
-            self.record_telemetry(job, &out[reply_from..], Ran { ns, ended_ns, evicted, is_due });
+            self.record_telemetry(job, reply, Ran { ns, ended_ns, evicted, is_due });
         }
         ended_ns
     }

@@ -68,6 +68,7 @@ impl<K: Kernel> Core<K> {
 
     #[cold]
     fn notify_key_observers(&mut self, author: Option<TrackingClient>) {
+        self.timers.end_quiet();
         while self.executor.shard.has_touched() {
             let events = self.deliver_changes(author, None);
             self.publish_keyspace_events(events);

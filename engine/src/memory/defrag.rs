@@ -127,7 +127,7 @@ impl Defragmenter {
 
     /// When the next step should run.
     #[inline]
-    pub(super) fn due(&self) -> Option<MonotonicNs> {
+    pub(crate) fn due(&self) -> Option<MonotonicNs> {
         self.cycle.as_ref().map(|cycle| cycle.step_next)
     }
 

@@ -15,7 +15,6 @@ pub use base::host_memory::{available_bytes, default_bytes_max, free_bytes, mach
 pub(crate) use defrag::DefragSignals;
 pub use defrag::DefragStats;
 use defrag::Defragmenter;
-use netio::MonotonicNs;
 use shards::Shard;
 
 /// Closing a client of this size updates the budget immediately. Smaller ones wait for the periodic tick.
@@ -85,12 +84,5 @@ impl MemoryBudget {
             self.overhead_bytes = self.overhead_bytes.saturating_sub(bytes);
         }
         is_large
-    }
-
-    /// How long the event loop may sleep before eviction or defragmentation has work.
-    #[inline]
-    pub(crate) fn wait_ns(&self, shard: &Shard, now: MonotonicNs, may_reclaim: impl FnOnce() -> bool) -> u64 {
-        let due = if shard.has_ledger_work() { Some(now) } else { self.defrag.due() };
-        due.filter(|_| may_reclaim()).map_or(u64::MAX, |due| due.since(now))
     }
 }

@@ -1,12 +1,13 @@
 //! One core's connection table, and the queues of connections that the event loop has to visit.
 
 use crate::exec::context::WorkerContext;
+use crate::net::census::{Census, Totals};
 use crate::net::connection::{AHEAD_BYTES_MAX, Connection, Modes, Stalls};
 use base::slot_map::CoreId;
 use config::settings::ClientClass;
 use netio::{ConnId, Kernel, MonotonicNs};
 use shards::share::Limit;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a send must be stalled before the client enters [`Modes::AHEAD`].
 const AHEAD_AFTER_NS: u64 = 50_000_000;
@@ -14,6 +15,9 @@ const AHEAD_AFTER_NS: u64 = 50_000_000;
 /// Such clients may buffer `maxmemory / AHEAD_SHARE` in total, but each core allows a user at least `AHEAD_CLIENTS_MIN`.
 const AHEAD_SHARE: u64 = 16;
 const AHEAD_CLIENTS_MIN: usize = 2;
+
+/// The most connections that a periodic tick closes for idleness, and for an expired login.
+const CLOSED_PER_TICK_MAX: usize = 1024;
 
 /// `CLIENT PAUSE`.
 #[derive(Clone, Copy, Debug)]
@@ -37,11 +41,22 @@ pub(crate) struct Clients {
     /// Connections stalled by backpressure from the mesh or the WAL.
     backpressured: Vec<ConnId>,
     pause: Option<Pause>,
-    /// The slot at which [`Clients::sweep`] continues.
-    sweep_at: usize,
+    /// The active connections, and some that were closed since the last periodic tick. The census has all others.
+    active: Vec<ConnId>,
+    pub(super) census: Census,
+}
+
+#[cold]
+fn activate(conn: &mut Connection, census: &mut Census, active: &mut Vec<ConnId>) {
+    census.activate(conn);
+    active.push(conn.id);
 }
 
 impl Clients {
+    pub(crate) fn new(core_count: u16) -> Clients {
+        Clients { census: Census { core_count, ..Census::default() }, ..Clients::default() }
+    }
+
     /// The connection `id`, unless it was closed.
     #[inline]
     pub(crate) fn get(&self, id: ConnId) -> Option<&Connection> {
@@ -51,7 +66,11 @@ impl Clients {
     /// See [`Clients::get`].
     #[inline]
     pub(crate) fn get_mut(&mut self, id: ConnId) -> Option<&mut Connection> {
-        self.slots.get_mut(id.index as usize)?.as_deref_mut().filter(|conn| conn.id == id)
+        let conn = self.slots.get_mut(id.index as usize)?.as_deref_mut().filter(|conn| conn.id == id)?;
+        if !conn.is_active {
+            activate(conn, &mut self.census, &mut self.active);
+        }
+        Some(conn)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Connection> {
@@ -59,7 +78,20 @@ impl Clients {
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
+        self.slots.iter_mut().flatten().filter(|conn| !conn.is_active).for_each(|conn| activate(conn, &mut self.census, &mut self.active));
         self.slots.iter_mut().filter_map(Option::as_deref_mut)
+    }
+
+    /// The connections that have changed lately, or have output to send.
+    pub(super) fn active(&self) -> impl Iterator<Item = &Connection> {
+        self.active.iter().filter_map(|id| self.get(*id))
+    }
+
+    /// Sums over all connections. Visits only the active ones.
+    pub(crate) fn totals(&self) -> Totals {
+        let mut totals = self.census.totals.clone();
+        self.active().for_each(|conn| totals.count(conn, 1));
+        totals
     }
 
     /// The connections that `select` accepts, for a caller that goes on to change or close them.
@@ -82,7 +114,9 @@ impl Clients {
         (self.ids_assigned - 1) * u64::from(core_count) + u64::from(core.0) + 1
     }
 
-    pub(crate) fn insert(&mut self, conn: Connection) {
+    pub(crate) fn insert(&mut self, mut conn: Connection) {
+        conn.is_active = true;
+        self.active.push(conn.id);
         let index = conn.id.index as usize;
         if index >= self.slots.len() {
             self.slots.resize_with(index + 1, || None);
@@ -92,7 +126,9 @@ impl Clients {
     }
 
     pub(crate) fn remove(&mut self, id: ConnId) -> Option<Box<Connection>> {
-        let conn = self.slots.get_mut(id.index as usize)?.take_if(|conn| conn.id == id)?;
+        // Takes it out of the census.
+        self.get_mut(id)?;
+        let conn = self.slots[id.index as usize].take()?;
         self.count -= 1;
         Some(conn)
     }
@@ -158,6 +194,24 @@ impl Clients {
         std::mem::take(&mut self.dirty)
     }
 
+    /// Keeps the allocation that [`Clients::take_dirty`] returned.
+    pub(super) fn recycle_dirty(&mut self, mut dirty: Vec<ConnId>) {
+        if self.dirty.is_empty() {
+            dirty.clear();
+            self.dirty = dirty;
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    #[inline]
+    pub(crate) fn has_dirty(&self) -> bool {
+        !self.dirty.is_empty()
+    }
+
     /// Whether any input or output is scheduled.
     #[inline]
     pub(crate) fn has_work(&self) -> bool {
@@ -182,44 +236,36 @@ impl Clients {
         self.ids_where(|conn| conn.stalls.has(Stalls::PAUSE)).into_iter().for_each(|id| self.unstall(id, Stalls::PAUSE));
     }
 
-    /// Checks a tenth of the connections, and returns those to close: stuck, idle, over the soft output limit, or with an expired token.
+    /// Settles the active connections, and returns those to close: stuck, idle, over the soft output limit, or with an expired token.
     pub(crate) fn sweep<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) -> Vec<ConnId> {
-        let idle_ns = u64::from(cx.executor.settings.idle_timeout_s) * 1_000_000_000;
-        let stuck_ns = u64::from(cx.executor.settings.stuck_timeout_s) * 1_000_000_000;
-        let now = cx.now.monotonic;
-        let step = self.slots.len().div_ceil(10);
-        let from = if self.sweep_at >= self.slots.len() { 0 } else { self.sweep_at };
-        let to = (from + step).min(self.slots.len());
-        self.sweep_at = to;
-
-        let mut idle = Vec::new();
-        let mut stuck = Vec::new();
-        let mut over = Vec::new();
-        let (mut outdated, now_s) = (Vec::new(), cx.now.wall.0 / 1000);
-        for conn in self.slots[from..to].iter_mut().flatten() {
-            if !conn.modes.has(Modes::UNWEIGHED) && conn.is_over_soft_limit(cx.executor.settings.output_limit(conn.class()), now) {
-                over.push(conn.id);
-                continue;
-            }
-            if conn.is_over(now_s) {
-                outdated.push(conn.id);
-            } else if stuck_ns > 0 && conn.sending && now.since(conn.progress) > stuck_ns {
-                stuck.push(conn.id);
-            } else if idle_ns > 0
-                && now.since(conn.active) > idle_ns
-                && !conn.modes.has(Modes::LISTENS)
-                && !conn.is_gateway()
-                && !conn.modes.has(Modes::SOURCE)
-                && conn.pending.is_empty()
-                && !conn.sending
-            {
-                idle.push(conn.id);
-            }
+        let (settings, metrics, now) = (&cx.executor.settings, &mut cx.executor.metrics, cx.now.monotonic);
+        let [idle_ns, stuck_ns] = [settings.idle_timeout_s, settings.stuck_timeout_s].map(|seconds| u64::from(seconds) * 1_000_000_000);
+        if self.census.by_last_input.is_some() != (idle_ns > 0) {
+            let settled = self.slots.iter().flatten().filter(|conn| !conn.is_active && conn.may_time_out());
+            self.census.by_last_input = (idle_ns > 0).then(|| settled.map(|conn| (conn.active, conn.id)).collect::<BTreeSet<_>>());
         }
-        cx.executor.metrics.closed_stuck += stuck.len() as u64;
-        cx.executor.metrics.closed_idle += idle.len() as u64;
-        cx.executor.metrics.closed_output_over_limit += over.len() as u64;
-        [stuck, idle, over, outdated].concat()
+        let mut closing = Vec::new();
+        self.active.retain(|id| {
+            let Some(conn) = self.slots[id.index as usize].as_deref_mut().filter(|conn| conn.id == *id) else { return false };
+            if !conn.modes.has(Modes::UNWEIGHED) && conn.is_over_soft_limit(settings.output_limit(conn.class()), now) {
+                metrics.closed_output_over_limit += 1;
+                closing.push(*id);
+            } else if conn.login_expiry_s().is_some_and(|until_s| until_s <= cx.now.wall.0 / 1000) {
+                closing.push(*id);
+            } else if stuck_ns > 0 && conn.sending && now.since(conn.progress) > stuck_ns {
+                metrics.closed_stuck += 1;
+                closing.push(*id);
+            } else if !conn.needs_watching() {
+                self.census.settle(conn);
+            }
+            conn.is_active
+        });
+        let expired = self.census.by_login_expiry.iter().take_while(|(until_s, _)| *until_s <= cx.now.wall.0 / 1000);
+        closing.extend(expired.take(CLOSED_PER_TICK_MAX).map(|(_, id)| *id));
+        let (idle, others) = (self.census.by_last_input.iter().flatten().take_while(|(at, _)| now.since(*at) > idle_ns), closing.len());
+        closing.extend(idle.take(CLOSED_PER_TICK_MAX).map(|(_, id)| *id));
+        metrics.closed_idle += (closing.len() - others) as u64;
+        closing
     }
 
     /// Resumes clients that have not read their replies for a while, within a memory budget. Many clients write a whole pipeline
@@ -228,7 +274,8 @@ impl Clients {
         let share_bytes = cx.executor.settings.memory_bytes_max / AHEAD_SHARE / u64::from(cx.placement.core_count());
         let limit = Limit::per_tenant((share_bytes as usize / (2 * AHEAD_BYTES_MAX)).max(AHEAD_CLIENTS_MIN));
         let (mut ahead, mut waiting) = (BTreeMap::<Vec<u8>, usize>::new(), Vec::new());
-        for conn in self.iter_mut() {
+        for id in &self.active {
+            let Some(conn) = self.slots[id.index as usize].as_deref_mut().filter(|conn| conn.id == *id) else { continue };
             if conn.modes.has(Modes::AHEAD) {
                 let is_done = !conn.sending && conn.output.is_empty();
                 conn.modes.set(Modes::AHEAD, !is_done);

@@ -1,6 +1,7 @@
 //! Per-connection state: identity, modes, buffers, reply ordering and stall reasons.
 
 use crate::net::read_buffer::ReadBuffer;
+use crate::net::shared_output::SharedOutput;
 use crate::net::tls::Session;
 use crate::pubsub::tracking::TrackingOptions;
 use crate::pubsub::{Message, Subscriber};
@@ -9,6 +10,7 @@ use auth::{LoginToken, User};
 use config::settings::{ClientClass, OutputLimit, Settings};
 use netio::{ConnId, Kernel, ListenerId, MonotonicNs};
 use shards::Db;
+use shards::command::fused::SHARED_BYTES_MIN;
 use shards::share::Permit;
 use shards::wal::Lsn;
 use shards::wire::{Partial, Proto};
@@ -60,6 +62,10 @@ pub struct Connection {
     pub partial: Option<Box<Partial>>,
     /// Replies that are complete and wait for the socket.
     pub output: Vec<u8>,
+    /// A large value that is sent before `output`.
+    pub(crate) shared_output: Option<Box<SharedOutput>>,
+    /// It is in the list of [active connections](crate::net::census).
+    pub(super) is_active: bool,
     /// An asynchronous send is in flight.
     pub sending: bool,
     /// When an asynchronous send last made progress.
@@ -318,6 +324,8 @@ pub const OUTPUT_BURST_BYTES: usize = 256 * 1024;
 /// The initial and maximum reply window. The initial value bounds memory use before reply sizes are known.
 const WINDOW_START: u16 = 32;
 const WINDOW_MAX: u16 = 1024;
+/// The most output capacity that is reserved for replies that have yet to arrive.
+const OUTPUT_RESERVED_BYTES_MAX: usize = 4096;
 /// A reply larger than this shrinks the window.
 const LARGE_REPLY_BYTES: usize = 16 * 1024;
 
@@ -354,6 +362,8 @@ impl Connection {
             queued: false,
             partial: None,
             output: Vec::new(),
+            shared_output: None,
+            is_active: false,
             sending: false,
             progress: now,
             sending_bytes: 0,
@@ -390,7 +400,14 @@ impl Connection {
         backlog_max.max(self.input_bytes_wanted + self.input_bytes_wanted / 8)
     }
 
+    /// Whether the input ends in an argument that is large enough to be read straight from the socket.
+    #[inline]
+    pub(crate) fn awaits_large_argument(&self) -> bool {
+        self.input_bytes_wanted >= SHARED_BYTES_MIN && self.input_bytes_wanted > self.input.len() + 1 && self.partial.is_some()
+    }
+
     /// The client's output buffer limit class.
+    #[inline]
     pub fn class(&self) -> ClientClass {
         if self.modes.has(Modes::MONITOR) || self.modes.has(Modes::REPLICA) {
             ClientClass::Replica
@@ -402,12 +419,14 @@ impl Connection {
     }
 
     /// Bytes of output that the socket has not taken.
+    #[inline]
     pub fn output_bytes(&self) -> usize {
-        self.output.len() + self.sending_bytes + self.told_bytes()
+        self.output.len() + self.shared_output_bytes() + self.sending_bytes + self.told_bytes()
     }
 
     /// The output size above which the connection is closed. For normal clients and monitors, the configured limit applies
     /// exactly. For subscribers and replicas, it is raised to fit the largest single reply.
+    #[inline]
     pub fn output_bytes_max(&self, settings: &Settings) -> usize {
         if self.is_gateway() {
             return usize::MAX;
@@ -422,6 +441,7 @@ impl Connection {
     }
 
     /// Bytes of queued push messages, which are shared with other subscribers.
+    #[inline]
     pub fn told_bytes(&self) -> usize {
         self.ear.as_ref().map_or(0, |subscriber| subscriber.told_bytes())
     }
@@ -449,6 +469,7 @@ impl Connection {
     }
 
     /// Moves queued push messages to the output, so that later replies follow them. Does nothing while a reply is being built.
+    #[inline]
     pub fn catch_up(&mut self) {
         if self.may_be_told() {
             self.ear.as_deref_mut().expect("a push message is queued").move_to(&mut self.output);
@@ -456,6 +477,7 @@ impl Connection {
     }
 
     /// Whether queued push messages can be sent after the current output.
+    #[inline]
     pub fn may_be_told(&self) -> bool {
         self.told_bytes() > 0 && !self.modes.has(Modes::ANSWERING)
     }
@@ -488,6 +510,7 @@ impl Connection {
     }
 
     /// The sequence number of the next reply slot.
+    #[inline]
     pub fn sequence_next(&self) -> u32 {
         self.sequence_front.wrapping_add(self.pending.len() as u32)
     }
@@ -500,6 +523,7 @@ impl Connection {
     }
 
     /// Reserves the next reply slot and returns its sequence number.
+    #[inline]
     pub fn reserve_reply(&mut self) -> u32 {
         let sequence = self.sequence_next();
         let silent = self.modes.has(Modes::REPLY_OFF) || self.modes.has(Modes::REPLY_SKIP);
@@ -534,13 +558,15 @@ impl Connection {
     }
 
     /// Whether the reply window allows forwarding another request.
+    #[inline]
     pub fn window_is_open(&self) -> bool {
         self.pending.len() < usize::from(self.window) && self.pending_bytes < OUTPUT_BURST_BYTES
     }
 
     /// Adapts the reply window. Small replies grow it, like TCP slow start. A large one halves it, which limits the memory that
     /// one client can occupy on other cores.
-    fn adapt_window(&mut self, bytes: usize) {
+    #[inline]
+    pub(crate) fn adapt_window(&mut self, bytes: usize) {
         self.window = if bytes > LARGE_REPLY_BYTES { (self.window / 2).max(2) } else { (self.window + 1).min(WINDOW_MAX) };
     }
 
@@ -548,8 +574,34 @@ impl Connection {
     ///
     /// # Panics
     /// If the slot does not exist. Each handle must be completed exactly once.
+    #[inline]
     pub fn settle_reply(&mut self, sequence: u32, reply: &[u8], synced: Lsn) {
         self.adapt_window(reply.len());
+        if !self.is_next_reply(sequence) || self.ear.is_some() {
+            return self.settle_any_reply(sequence, reply, synced);
+        }
+        self.in_flight -= 1;
+        self.has_queued_locally &= self.in_flight > 0;
+        if self.output.capacity() == 0 {
+            // One allocation for a pipeline of similar replies.
+            self.output.reserve(reply.len().max((reply.len() * self.pending.len()).min(OUTPUT_RESERVED_BYTES_MAX)));
+        }
+        self.output.extend_from_slice(reply);
+        // `Pending::Owed` has nothing to drop.
+        std::mem::forget(self.pending.pop_front());
+        self.sequence_front = self.sequence_front.wrapping_add(1);
+        if !matches!(self.pending.front(), None | Some(Pending::Owed)) {
+            self.release_ready(synced);
+        }
+    }
+
+    /// Whether this reply is the first that is pending, and the client wants it.
+    #[inline]
+    pub(crate) fn is_next_reply(&self, sequence: u32) -> bool {
+        sequence == self.sequence_front && matches!(self.pending.front(), Some(Pending::Owed))
+    }
+
+    fn settle_any_reply(&mut self, sequence: u32, reply: &[u8], synced: Lsn) {
         let position = sequence.wrapping_sub(self.sequence_front) as usize;
         assert!(position < self.pending.len(), "the reply slot is not reserved");
         self.in_flight -= u32::from(!matches!(self.pending[position], Pending::OwedCount { .. }));
@@ -596,6 +648,7 @@ impl Connection {
     }
 
     /// The LSN that the first pending reply waits for, if any.
+    #[inline]
     pub fn waits_until(&self) -> Option<Lsn> {
         if let Some(Pending::Parked(until, _)) = self.pending.front() { Some(*until) } else { None }
     }
@@ -630,6 +683,7 @@ impl Connection {
         self.fixed_bytes()
             + self.input.capacity()
             + self.output.capacity()
+            + self.shared_output_bytes()
             + self.sending_bytes
             + self.pending_bytes
             + self.pending.capacity() * size_of::<Pending>()

@@ -60,6 +60,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// While clients exceed the limit, closes the largest one, or asks the core that owns it to do so.
+    #[inline]
     pub(crate) fn evict_clients(&mut self) {
         let bytes_max = self.executor.settings.client_bytes_max();
         while bytes_max > 0 && self.shared.client_bytes() > bytes_max {

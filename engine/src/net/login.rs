@@ -144,9 +144,9 @@ impl Connection {
         }
     }
 
-    /// Whether the login token has expired. Gateway clients are exempt, because they present theirs with each request.
-    pub(crate) fn is_over(&self, now_s: u64) -> bool {
-        self.names.as_ref().and_then(|names| names.until_s).is_some_and(|until_s| until_s <= now_s) && !self.is_gateway()
+    /// When the login token expires, in Unix seconds. Gateway clients are exempt, because they present theirs with each request.
+    pub(crate) fn login_expiry_s(&self) -> Option<u64> {
+        self.names.as_ref()?.until_s.filter(|_| !self.is_gateway())
     }
 
     /// Checks a command against the user's permissions for `db` and any other database it names, as [`shards::acl::Permissions::check`]

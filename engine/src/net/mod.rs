@@ -3,6 +3,7 @@
 mod accept;
 pub(crate) mod admission;
 mod authorize;
+pub(crate) mod census;
 mod client_list;
 pub(crate) mod clients;
 pub mod connection;
@@ -15,6 +16,7 @@ mod quota;
 pub mod read_buffer;
 mod revocation;
 pub(crate) mod sessions;
+pub(crate) mod shared_output;
 mod sockets;
 pub mod tls;
 

@@ -29,21 +29,20 @@ impl<K> Sessions<'_, K> {
 
 /// The largest connections of each user that holds too much.
 fn over_quota(clients: &Clients, settings: &Settings, core_count: u16) -> Vec<ConnId> {
-    // Quick to compute, since it charges a message in full to each recipient.
-    let upper_bound = |conn: &Connection| own_bytes(conn, core_count) + conn.told_bytes();
-    let charged = || clients.iter().filter(|conn| is_charged(conn));
-    if charged().map(upper_bound).sum::<usize>() <= BASE_BYTES {
-        return Vec::new();
+    let settled = clients.census.by_user.iter().map(|(name, (user, bytes))| (&**name, (&**user, *bytes)));
+    let mut bounds: BTreeMap<&[u8], (&User, usize)> = settled.collect();
+    for conn in clients.active() {
+        if let Some(user) = conn.user.as_deref() {
+            let bytes = bounds.get(conn.user_name()).map_or(0, |(_, bytes)| *bytes) + charged_bytes_max(conn, core_count);
+            bounds.insert(conn.user_name(), (user, bytes));
+        }
     }
-    let mut by_user: BTreeMap<&[u8], Vec<&Connection>> = BTreeMap::new();
-    charged().for_each(|conn| by_user.entry(conn.user_name()).or_default().push(conn));
     let mut victims = Vec::new();
-    for (name, conns) in by_user {
-        let bound: usize = conns.iter().copied().map(upper_bound).sum();
-        let user = conns[0].user.as_deref().filter(|_| bound > BASE_BYTES);
-        let Some(bytes_max) = user.and_then(|user| bytes_max(user, settings)).filter(|bytes_max| bound > *bytes_max) else { continue };
+    for (name, (user, bound)) in bounds.into_iter().filter(|(_, (_, bound))| *bound > BASE_BYTES) {
+        let Some(bytes_max) = bytes_max(user, settings).filter(|bytes_max| bound > *bytes_max) else { continue };
+        let conns = clients.iter().filter(|conn| is_charged(conn) && conn.user_name() == name);
         let message_bytes = |conn: &Connection| conn.ear.as_ref().map_or(0, |subscriber| subscriber.shared_message_bytes());
-        let mut sizes: Vec<_> = conns.into_iter().map(|conn| (own_bytes(conn, core_count) + message_bytes(conn), conn.id)).collect();
+        let mut sizes: Vec<_> = conns.map(|conn| (own_bytes(conn, core_count) + message_bytes(conn), conn.id)).collect();
         let mut bytes: usize = sizes.iter().map(|(bytes, _)| bytes).sum();
         if bytes > bytes_max {
             let user = String::from_utf8_lossy(name);
@@ -56,6 +55,11 @@ fn over_quota(clients: &Clients, settings: &Settings, core_count: u16) -> Vec<Co
         }
     }
     victims
+}
+
+/// An upper bound on what a connection is charged. Quick to compute, since it charges a message in full to each recipient.
+pub(super) fn charged_bytes_max(conn: &Connection, core_count: u16) -> usize {
+    if is_charged(conn) { own_bytes(conn, core_count) + conn.told_bytes() } else { 0 }
 }
 
 /// The gateway has its own shares.

@@ -4,12 +4,17 @@
 const EARLY_GROWTH_FACTOR: usize = 16;
 const EARLY_GROWTH_BYTES_MAX: usize = 1 << 20;
 
+/// Space after a large argument, for the short ones that usually follow.
+const TAIL_BYTES: usize = 96;
+
 /// A contiguous byte queue.
 #[derive(Debug, Default)]
 pub struct ReadBuffer {
     bytes: Vec<u8>,
     /// The offset of the first unconsumed byte.
-    from: usize,
+    from: u32,
+    /// The capacity was reserved for a declared length. Pages that no input has reached yet take no memory.
+    is_reserved: bool,
     /// Arrival time of the oldest byte, on the request timing clock.
     pub came_ns: u64,
 }
@@ -17,13 +22,13 @@ pub struct ReadBuffer {
 impl ReadBuffer {
     /// Wraps existing bytes.
     pub fn of(bytes: Vec<u8>) -> ReadBuffer {
-        ReadBuffer { bytes, from: 0, came_ns: 0 }
+        ReadBuffer { bytes, from: 0, is_reserved: false, came_ns: 0 }
     }
 
     /// The unconsumed bytes.
     #[inline]
     pub fn as_slice(&self) -> &[u8] {
-        &self.bytes[self.from..]
+        &self.bytes[self.from as usize..]
     }
 
     /// Records the arrival time of input about to be appended.
@@ -36,7 +41,7 @@ impl ReadBuffer {
     /// The number of unconsumed bytes.
     #[inline]
     pub fn len(&self) -> usize {
-        self.bytes.len() - self.from
+        self.bytes.len() - self.from as usize
     }
 
     /// Whether nothing is left.
@@ -46,8 +51,10 @@ impl ReadBuffer {
     }
 
     /// Bytes of memory held.
+    #[inline]
     pub fn capacity(&self) -> usize {
-        self.bytes.capacity()
+        let touched = if self.is_reserved { self.bytes.len() + EARLY_GROWTH_BYTES_MAX } else { usize::MAX };
+        self.bytes.capacity().min(touched)
     }
 
     /// How many bytes can be appended without moving any.
@@ -61,7 +68,7 @@ impl ReadBuffer {
         let needed = self.len() + more.len();
         if self.from > 0 && self.bytes.len() + more.len() > self.bytes.capacity() {
             if needed <= self.bytes.capacity() / 2 {
-                self.bytes.drain(..self.from);
+                self.bytes.drain(..self.from as usize);
             } else {
                 let mut bytes = Vec::with_capacity(2 * needed);
                 bytes.extend_from_slice(self.as_slice());
@@ -84,19 +91,60 @@ impl ReadBuffer {
         }
     }
 
+    /// Makes space for at least `more` bytes of a request of `wanted` bytes that ends in a large argument. The capacity grows in steps of
+    /// `EARLY_GROWTH_FACTOR` that end at the request's size, so at most about one byte in fifteen is moved.
+    pub(crate) fn reserve_towards(&mut self, wanted: usize, more: usize) {
+        if self.spare_capacity() >= more {
+            return;
+        }
+        let needed = self.len() + more;
+        let mut capacity = wanted + TAIL_BYTES;
+        while capacity / EARLY_GROWTH_FACTOR >= needed {
+            capacity /= EARLY_GROWTH_FACTOR;
+        }
+        // A request with many large arguments must not be moved for each of them.
+        let mut bytes = Vec::with_capacity(capacity.max(needed).max(self.len() + self.len() / 8));
+        bytes.extend_from_slice(self.as_slice());
+        (self.bytes, self.from, self.is_reserved) = (bytes, 0, true);
+    }
+
+    /// Appends what `receive` adds to the spare capacity, up to `bytes_max` or the end of a request of `wanted` bytes. Returns how much.
+    pub(crate) fn fill(&mut self, wanted: usize, bytes_max: usize, mut receive: impl FnMut(&mut Vec<u8>, usize) -> usize) -> usize {
+        let before = self.len();
+        while self.len() < wanted && self.len() - before < bytes_max {
+            self.reserve_towards(wanted, 1);
+            // Leaves half of the tail for rearranging the request.
+            let limit = (wanted + TAIL_BYTES / 2 - self.len()).min(bytes_max - (self.len() - before)).min(self.spare_capacity());
+            if receive(&mut self.bytes, limit) < limit {
+                break;
+            }
+        }
+        self.len() - before
+    }
+
+    /// Takes the allocation with the first `count` bytes, and a copy of the rest. `None` if that would copy more than it saves.
+    pub(crate) fn split_request(&mut self, count: usize) -> Option<(Vec<u8>, ReadBuffer)> {
+        (self.from == 0 && self.len() - count < count / 8).then(|| {
+            let mut bytes = std::mem::take(&mut self.bytes);
+            let rest = bytes.split_off(count);
+            (bytes, ReadBuffer::of(rest))
+        })
+    }
+
     /// Releases spare capacity. Use when reading is paused.
     pub fn shrink(&mut self) {
-        self.bytes.drain(..self.from);
+        self.bytes.drain(..self.from as usize);
         self.from = 0;
         self.bytes.shrink_to_fit();
     }
 
     /// Drops the first `count` bytes. Frees the allocation when empty, so that idle connections own no buffer.
     pub fn consume(&mut self, count: usize) {
-        self.from += count;
-        assert!(self.from <= self.bytes.len());
-        if self.is_empty() {
-            *self = ReadBuffer::default();
+        assert!(count <= self.len());
+        match u32::try_from(self.from as usize + count) {
+            _ if count == self.len() => *self = ReadBuffer::default(),
+            Ok(from) => (self.from, self.is_reserved) = (from, self.is_reserved && count == 0),
+            Err(_) => *self = ReadBuffer { came_ns: self.came_ns, ..ReadBuffer::of(self.as_slice()[count..].to_vec()) },
         }
     }
 }

@@ -4,8 +4,9 @@
 //! stop reading or stay idle for too long are closed.
 
 use crate::exec::blocking::UnblockReason;
-use crate::net::connection::{AHEAD_BYTES_MAX, Modes, Stalls};
+use crate::net::connection::{AHEAD_BYTES_MAX, Connection, Modes, Stalls};
 use crate::net::read_buffer::ReadBuffer;
+use crate::net::shared_output::Flushed;
 use crate::net::tls::Opened;
 use crate::runtime::core::{Core, context};
 use netio::{BufferId, ConnId, Event, Kernel, ListenerId};
@@ -13,22 +14,34 @@ use netio::{BufferId, ConnId, Event, Kernel, ListenerId};
 /// Capacity reserved for TLS record overhead.
 const TLS_OVERHEAD_BYTES: usize = 64;
 
+/// The most that one connection may read straight from its socket per iteration.
+const DIRECT_BYTES_MAX: usize = 1 << 20;
 /// The largest send buffer kept for reuse.
 const OUTPUT_BYTES_KEPT: usize = 64 * 1024;
 
 impl<K: Kernel> Core<K> {
     /// Handles I/O completions.
+    #[inline]
     pub(crate) fn on_io_events(&mut self, events: &mut Vec<Event>) {
         let mut events = events.drain(..);
         while let Some(event) = events.next() {
             match event {
-                Event::Accepted { listener, conn } => self.accept(listener, conn),
                 Event::Received { conn, buffer } => self.receive(conn, buffer, events.as_slice()),
-                Event::Ended { conn, error } => self.end(conn, error.is_some()),
-                Event::SentRest { conn, bytes, result } => self.sent_rest(conn, bytes, result.is_ok()),
                 Event::Woken => {}
-                Event::File { token, outcome } => self.on_file_done(token, outcome),
+                other => self.on_rare_event(other),
             }
+        }
+    }
+
+    #[inline(never)]
+    fn on_rare_event(&mut self, event: Event) {
+        self.timers.end_quiet();
+        match event {
+            Event::Accepted { listener, conn } => self.accept(listener, conn),
+            Event::Ended { conn, error } => self.end(conn, error.is_some()),
+            Event::SentRest { conn, bytes, result } => self.sent_rest(conn, bytes, result.is_ok()),
+            Event::File { token, outcome } => self.on_file_done(token, outcome),
+            Event::Received { .. } | Event::Woken => unreachable!("the caller handles these"),
         }
     }
 
@@ -69,7 +82,11 @@ impl<K: Kernel> Core<K> {
             // A large request arrives in many buffers at once. Allocate for all of them, and check the limits after the last.
             if conn.input.spare_capacity() < bytes.len() {
                 let later_bytes: usize = later.iter().map_while(continuation).map(|buffer| self.kernel.bytes(buffer).len()).sum();
-                conn.input.grow_towards(conn.input_bytes_wanted, bytes.len() + later_bytes);
+                if conn.awaits_large_argument() {
+                    conn.input.reserve_towards(conn.input_bytes_wanted, bytes.len() + later_bytes);
+                } else {
+                    conn.input.grow_towards(conn.input_bytes_wanted, bytes.len() + later_bytes);
+                }
             }
             conn.input.extend(bytes);
             self.kernel.release(buffer);
@@ -80,6 +97,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Decrypts TLS input and buffers the plaintext.
+    #[inline(never)]
     fn receive_tls(&mut self, id: ConnId, buffer: BufferId) {
         let mut plain = std::mem::take(&mut self.tls_buffer);
         let Core { clients, kernel, .. } = self;
@@ -94,6 +112,9 @@ impl<K: Kernel> Core<K> {
         let accepts_input = !conn.modes.has(Modes::CLOSE_AFTER_REPLY);
         if accepts_input && !plain.is_empty() {
             conn.input.came(self.iteration_start_ns);
+            if conn.awaits_large_argument() {
+                conn.input.reserve_towards(conn.input_bytes_wanted, plain.len());
+            }
             conn.input.extend(&plain);
         }
         if has_output {
@@ -126,6 +147,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// [`Core::flush`] for TLS clients: encrypts all output into one buffer.
+    #[inline(never)]
     fn flush_tls(&mut self, id: ConnId, more: &mut Vec<u8>) {
         let Core { clients, kernel, executor, .. } = self;
         let Some(conn) = clients.get_mut(id) else {
@@ -155,13 +177,7 @@ impl<K: Kernel> Core<K> {
 
     /// Enforces the input limits, and schedules the connection unless it is stalled.
     fn input_grew(&mut self, id: ConnId) {
-        let query_bytes_max = self.executor.settings.query_bytes_max;
         let Some(conn) = self.connection(id) else { return };
-        if conn.input.len() > query_bytes_max && !conn.modes.has(Modes::SOURCE) {
-            self.executor.metrics.closed_input_over_limit += 1;
-            self.close(id);
-            return;
-        }
         let is_backlogged = conn.input.len() > conn.input_bytes_piled_max() && !conn.paused;
         conn.paused |= is_backlogged;
         if is_backlogged {
@@ -172,6 +188,16 @@ impl<K: Kernel> Core<K> {
         }
         if is_backlogged {
             self.kernel.pause_receive(id);
+        }
+        self.check_input_size(id);
+    }
+
+    /// Closes a connection whose input exceeds `client-query-buffer-limit`.
+    fn check_input_size(&mut self, id: ConnId) {
+        let is_over = |conn: &Connection| conn.input.len() > self.executor.settings.query_bytes_max && !conn.modes.has(Modes::SOURCE);
+        if self.clients.get(id).is_some_and(is_over) {
+            self.executor.metrics.closed_input_over_limit += 1;
+            return self.close(id);
         }
         self.account_client(id);
     }
@@ -211,13 +237,21 @@ impl<K: Kernel> Core<K> {
         self.clients.mark_dirty(id);
     }
 
+    /// Runs the buffered input of the connections that are no longer stalled.
+    #[inline(never)]
     pub(crate) fn run_ready(&mut self) {
         // Connections that become ready meanwhile wait for the next iteration, so that I/O is not starved.
         let ready = self.clients.take_ready();
-        if !ready.is_empty() {
-            // Before a buffered request runs, which would free its buffer.
-            self.evict_clients();
+        for id in &ready {
+            let Some(conn) = self.clients.get_mut(*id).filter(|conn| conn.awaits_large_argument() && conn.tls.is_none()) else { continue };
+            let received = conn.input.fill(conn.input_bytes_wanted, DIRECT_BYTES_MAX, |into, max| self.kernel.receive_into(*id, into, max));
+            conn.totals.bytes_in += received as u64;
+            self.executor.metrics.bytes_in += received as u64;
+            self.executor.metrics.reads_total += u64::from(received > 0);
+            self.check_input_size(*id);
         }
+        // Before a buffered request runs, which would free its buffer.
+        self.evict_clients();
         for id in ready {
             let Some(conn) = self.clients.get_mut(id) else { continue };
             // A connection can be listed twice. The second time, its input is in the batch and only looks empty.
@@ -244,6 +278,7 @@ impl<K: Kernel> Core<K> {
         self.run_batch();
     }
 
+    #[inline]
     pub(crate) fn retry_stalled(&mut self) {
         if self.clients.has_backpressured() && !self.mesh.any_congested() && !self.waits_for_disk() {
             self.clients.resume_backpressured();
@@ -258,11 +293,14 @@ impl<K: Kernel> Core<K> {
         self.clients.unstall(id, reason);
     }
 
+    #[inline(never)]
     pub(crate) fn flush_dirty(&mut self) {
-        for id in self.clients.take_dirty() {
-            self.flush(id, &mut Vec::new());
-            self.close_if_finished(id);
+        let dirty = self.clients.take_dirty();
+        for id in &dirty {
+            self.flush(*id, &mut Vec::new());
+            self.close_if_finished(*id);
         }
+        self.clients.recycle_dirty(dirty);
     }
 
     /// Sends the connection's output followed by `more`, and buffers what the socket does not accept.
@@ -286,7 +324,7 @@ impl<K: Kernel> Core<K> {
             more.clear();
             return;
         };
-        if conn.sending || !conn.output.is_empty() {
+        if conn.sending || !conn.output.is_empty() || conn.shared_output.is_some() {
             conn.output.append(more);
         }
         // Check first, so that no part of an oversized reply is sent.
@@ -303,6 +341,17 @@ impl<K: Kernel> Core<K> {
         }
         if conn.tls.is_some() {
             return self.flush_tls(id, more);
+        }
+        if conn.shared_output.is_some() {
+            let (flushed, bytes) = conn.flush_shared(&mut self.kernel);
+            conn.totals.bytes_out += bytes as u64;
+            self.executor.metrics.bytes_out += bytes as u64;
+            self.executor.metrics.sends_total += 1;
+            match flushed {
+                Flushed::Value => {}
+                Flushed::Until(piece) => return self.send_rest(id, piece, 0),
+                Flushed::Gone => return self.close(id),
+            }
         }
         let own = !conn.output.is_empty();
         let bytes: &mut Vec<u8> = if own { &mut conn.output } else { more };
@@ -333,6 +382,8 @@ impl<K: Kernel> Core<K> {
         }
         if conn.may_be_told() {
             self.with_pubsub(|pubsub| pubsub.flush_subscriber(id));
+        } else if !conn.stalls.has(Stalls::OUTPUT) {
+            return;
         }
         if self.connection(id).is_some_and(|conn| !conn.sending && conn.stalls.has(Stalls::OUTPUT)) {
             self.unstall(id, Stalls::OUTPUT);
@@ -355,8 +406,9 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Closes a connection that either side has ended, once all replies are sent.
+    #[inline]
     pub(crate) fn close_if_finished(&mut self, id: ConnId) {
-        let Some(conn) = self.clients.get(id) else { return };
+        let Some(conn) = self.clients.get(id).filter(|conn| conn.ended || conn.modes.has(Modes::CLOSE_AFTER_REPLY)) else { return };
         let answered = !conn.sending && conn.output.is_empty() && conn.pending.is_empty();
         let waiting = conn.stalls.any() || (!conn.input.is_empty() && self.clients.is_ready(id));
         if answered && (conn.modes.has(Modes::CLOSE_AFTER_REPLY) || (conn.ended && !waiting)) {
@@ -365,7 +417,9 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Closes a connection now.
+    #[inline(never)]
     pub(crate) fn close(&mut self, id: ConnId) {
+        self.timers.end_quiet();
         self.end_exec(id);
         if self.connection(id).is_none() {
             return;

@@ -85,7 +85,10 @@ pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> Str
     if let Some(first) = grpc.first() {
         line("grpc", format!("{first}: kvstore.v1.KVStore"));
     }
-    line("memory", format!("limit {}, eviction policy {}", human_bytes(settings.memory_bytes_max), settings.policy.name()));
+    line(
+        "memory",
+        format!("limit {}, eviction policy {}", human_bytes(settings.memory_bytes_max), config::settings::extended::policy_name(&settings)),
+    );
     line("durability", durability(&machine.shared.settings.get(settings)));
     line("password", protection.as_ref().map_or_else(|| "unknown until the stored users are loaded".to_owned(), Protection::to_string));
     protection.iter().flat_map(Protection::warnings).for_each(|warning| line("WARNING", warning.clone()));

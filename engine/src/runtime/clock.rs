@@ -35,6 +35,10 @@ impl<K: Kernel> Core<K> {
     /// Runs at most once per millisecond, unless there is a backlog.
     #[cold]
     fn hold_for_backlog(&mut self, now: Now) -> Now {
+        if now.wall.0 - self.now.wall.0 > now.monotonic.since(self.now.monotonic) / 1_000_000 + 1 {
+            // The clock has jumped, so deadlines in wall time are nearer than they were.
+            self.timers.end_quiet();
+        }
         match self.mesh.announce_time(now.wall.0).filter(|oldest_ms| *oldest_ms < now.wall.0 && !planted(Bug::ClocksNotMerged)) {
             Some(oldest_ms) => Now { wall: self.now.wall.max(WallMs(oldest_ms)), wall_us_part: 0, ..now },
             None => now,
@@ -54,6 +58,9 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn merge_clock(&mut self, remote_ms: u64) -> u64 {
         if planted(Bug::ClocksNotMerged) {
             return remote_ms.max(self.now_ms());
+        }
+        if remote_ms > self.now_ms() + 1 {
+            self.timers.end_quiet();
         }
         self.now = self.entry_clock.observe(remote_ms, self.now);
         self.now_ms()

@@ -15,6 +15,7 @@ use crate::groups::GroupRequests;
 use crate::indexes::Indexes;
 use crate::memory::MemoryBudget;
 use crate::mesh::channels::Mesh;
+use crate::mesh::message::MessageBatch;
 use crate::migration::Migrations;
 use crate::moves::Moves;
 use crate::namespaces::sweep::RetentionScan;
@@ -39,6 +40,7 @@ use base::clock::entry::EntryClock;
 use base::request::Arrival;
 use base::slot_map::{CoreId, SlotMap};
 use config::settings::Settings;
+use config::settings::extended::is_adaptive;
 use netio::{ConnId, Event, Kernel, ListenError, MonotonicNs, Now};
 use persistence::recovery::Recovery;
 use persistence::snapshot::Snapshotter;
@@ -69,7 +71,7 @@ pub struct Core<K: Kernel> {
     /// When the request being executed arrived.
     pub(crate) arrival: Arrival,
     pub(crate) started: MonotonicNs,
-    pub(super) timers: Timers,
+    pub(crate) timers: Timers,
     /// Whether the timing wheel removes expired keys; `DEBUG SET-ACTIVE-EXPIRE` turns it off.
     pub(super) active_expire: bool,
 
@@ -120,6 +122,8 @@ pub struct Core<K: Kernel> {
     pub(super) events: Vec<Event>,
     pub(crate) reply_buffer: Vec<u8>,
     pub(crate) tls_buffer: Vec<u8>,
+    /// The replies to requests that this core has queued for itself.
+    pub(crate) local_answers: MessageBatch,
 }
 
 /// Borrows the `WorkerContext` of a [`Core`]. This is a macro so that the subsystem fields can be borrowed at the same time.
@@ -186,7 +190,7 @@ impl<K: Kernel> Core<K> {
             timers: Timers::new(now.monotonic),
             active_expire: true,
             listeners: Listeners::new(&settings),
-            clients: Clients::default(),
+            clients: Clients::new(placement.core_count()),
             auth: Auth::new(users),
             blocked: Blocked::default(),
             pubsub,
@@ -219,6 +223,7 @@ impl<K: Kernel> Core<K> {
             events: Vec::new(),
             reply_buffer: Vec::new(),
             tls_buffer: Vec::new(),
+            local_answers: MessageBatch::default(),
         };
         core.begin_recovery(&settings);
         core.apply_settings(settings);
@@ -244,6 +249,12 @@ impl<K: Kernel> Core<K> {
     /// The entry clock, which decides expiry, in Unix milliseconds.
     pub fn clock_ms(&self) -> u64 {
         self.now_ms()
+    }
+
+    /// The number of requests that have taken the fused path on this shard.
+    #[doc(hidden)]
+    pub fn fused_requests(&self) -> u64 {
+        self.executor.fused_total()
     }
 
     /// Whether clients are served.
@@ -283,7 +294,11 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn apply_settings(&mut self, settings: Arc<Settings>) {
         self.executor.watch_slow(&settings);
         let lfu = Lfu { log_factor: settings.lfu_log_factor.into(), decay_minutes: settings.lfu_decay_minutes.into() };
-        self.executor.shard.set_eviction(settings.policy, lfu);
+        if is_adaptive(&settings) {
+            self.executor.shard.set_adaptive_eviction();
+        } else {
+            self.executor.shard.set_eviction(settings.policy, lfu);
+        }
         self.executor.shard.set_pack_limits(settings.pack_limits);
         self.apply_durability(&settings);
         self.replication.apply(&settings);

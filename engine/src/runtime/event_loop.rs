@@ -1,7 +1,11 @@
 //! The event loop: the order in which one iteration visits the subsystems, and how long it may sleep.
+//!
+//! Most iterations are *quiet*: they serve only [fused](crate::exec::executor::fused) requests, which can give work to few subsystems. The
+//! others are skipped until their earliest deadline, or until anything else happens; see [`Timers::end_quiet`].
 
 use crate::exec::context::WorkerContext;
 use crate::exec::executor::Executor;
+use crate::exec::pipeline::Batch;
 use crate::net::hot_restart::release_stores;
 use crate::runtime::core::{Core, Stop, context};
 use crate::runtime::fatal::FatalError;
@@ -9,7 +13,6 @@ use base::request::Arrival;
 use base::slot_map::CoreId;
 use netio::{Kernel, MonotonicNs, Now, Wait};
 use persistence::recovery::Recovery;
-use persistence::snapshot::Snapshotter;
 use std::time::Duration;
 use telemetry::history::Reading;
 use telemetry::latency::LatencyEventKind;
@@ -27,7 +30,9 @@ const PERIODIC_TICK_NS: u64 = 100_000_000;
 const IDLE_NS: u64 = 2_000_000_000;
 
 /// The event loop's own deadlines.
-pub(super) struct Timers {
+pub(crate) struct Timers {
+    /// The earliest deadline of the subsystems that a quiet iteration skips, or zero if any may have work.
+    quiet_until: MonotonicNs,
     tick_next: MonotonicNs,
     tick_last: MonotonicNs,
     /// When the hot-key counters decay next.
@@ -40,7 +45,25 @@ pub(super) struct Timers {
 
 impl Timers {
     pub(super) fn new(now: MonotonicNs) -> Timers {
-        Timers { tick_next: now, tick_last: now, decay_next: now, history_last: Box::default(), worked_at: now }
+        Timers {
+            quiet_until: MonotonicNs(0),
+            tick_next: now,
+            tick_last: now,
+            decay_next: now,
+            history_last: Box::default(),
+            worked_at: now,
+        }
+    }
+
+    /// Makes the event loop visit every subsystem. Call it wherever the fused path is left.
+    #[inline]
+    pub(crate) fn end_quiet(&mut self) {
+        self.quiet_until = MonotonicNs(0);
+    }
+
+    #[inline]
+    pub(crate) fn is_quiet(&self, now: MonotonicNs) -> bool {
+        now < self.quiet_until
     }
 
     /// Adds this core's share to the metrics history. `overhead_bytes` is its memory outside the shard.
@@ -94,16 +117,19 @@ impl<K: Kernel> Core<K> {
     #[doc(hidden)]
     #[inline]
     pub fn finish_iteration(&mut self, worked: bool) -> Result<(), FatalError> {
-        self.poll_recovery();
+        if self.recovery.is_some() {
+            self.poll_recovery();
+        }
         if let Some(why) = self.wal.take_failure() {
             return Err(FatalError::Log(why));
         }
         self.execute_requests();
-        self.resume_waiting_clients();
-        self.flush_monitor_feed();
-        self.persist_and_replicate();
-        self.send_all_output();
-        self.tick();
+        self.retry_stalled();
+        if self.timers.is_quiet(self.now.monotonic) {
+            self.finish_quietly();
+        } else {
+            self.visit_all_subsystems();
+        }
         if worked {
             self.timers.worked_at = self.now.monotonic;
             let (ns, metrics) = (self.kernel.stamp_ns().saturating_sub(self.iteration_start_ns), &mut self.executor.metrics);
@@ -112,6 +138,38 @@ impl<K: Kernel> Core<K> {
             metrics.turn_ns_max = metrics.turn_ns_max.max(ns);
         }
         Ok(())
+    }
+
+    #[inline(never)]
+    fn visit_all_subsystems(&mut self) {
+        self.resume_waiting_clients();
+        self.flush_monitor_feed();
+        self.persist_and_replicate();
+        self.evict_tracked_keys();
+        self.broadcast_invalidations();
+        self.send_replies();
+        self.flush_subscribers();
+        self.evict_clients();
+        self.publish_messages();
+        self.tick();
+    }
+
+    /// The steps of [`Core::visit_all_subsystems`] that fused requests can need.
+    #[inline]
+    fn finish_quietly(&mut self) {
+        self.poll_indexes();
+        self.replicate();
+        if self.wal.exists() {
+            self.flush_wal();
+        }
+        self.send_replies();
+        self.evict_clients();
+        self.publish_messages();
+        let shard = &self.executor.shard;
+        let is_due = shard.next_work_ms() <= self.now_ms() || shard.is_over_budget() || self.wal.has_unlogged_expiry(shard);
+        if is_due && self.may_expire_keys() {
+            self.expire();
+        }
     }
 
     /// Waits for I/O, reads the clock and handles the completions. Returns whether there were any.
@@ -140,19 +198,22 @@ impl<K: Kernel> Core<K> {
             self.poll_moves();
         }
         self.run_batch();
-        self.run_ready();
+        if self.clients.has_ready() {
+            self.run_ready();
+        }
         if self.mesh.has_local_requests() {
             // Local work that follows requests for other shards can run once those are published.
             self.publish_messages();
             self.poll_requests();
         }
-        self.resume_scripts();
+        if self.txn.has_suspended() {
+            self.resume_scripts();
+        }
         self.check_memory();
     }
 
-    /// Resumes clients that waited for backpressure, a rate limit, a timeout or a background thread.
+    /// Resumes clients that waited for a rate limit, a timeout or a background thread.
     fn resume_waiting_clients(&mut self) {
-        self.retry_stalled();
         self.resume_throttled();
         if self.now.monotonic >= self.blocked.due() {
             self.expire_waits();
@@ -182,17 +243,18 @@ impl<K: Kernel> Core<K> {
         self.flush_wal();
     }
 
-    /// Sends invalidations, replies and published messages, then one message batch to each other core.
-    fn send_all_output(&mut self) {
-        self.evict_tracked_keys();
-        self.broadcast_invalidations();
-        self.corks.expire(&mut self.clients, self.now.monotonic);
-        self.flush_dirty();
-        self.flush_subscribers();
-        self.evict_clients();
-        self.publish_messages();
+    #[inline]
+    fn send_replies(&mut self) {
+        if self.corks.due().is_some() {
+            self.corks.expire(&mut self.clients, self.now.monotonic);
+        }
+        if self.clients.has_dirty() {
+            self.flush_dirty();
+        }
     }
 
+    /// Sends one message batch to each other core.
+    #[inline]
     fn publish_messages(&mut self) {
         // Invalidations must be on their way before the write is acknowledged.
         self.broadcast_invalidations();
@@ -203,64 +265,78 @@ impl<K: Kernel> Core<K> {
     }
 
     /// How long the next iteration may block.
+    #[inline]
     pub fn wait(&mut self) -> Wait {
-        if self.clients.has_work()
-            || self.pubsub.has_work()
-            || self.tracking.has_pending_broadcasts()
-            || (self.may_expire_keys() && self.executor.metrics.wheel_backlog > 0)
-            || self.mesh.has_work()
+        let now = self.now.monotonic;
+        let others_due = if self.timers.is_quiet(now) {
+            if cfg!(feature = "planted") {
+                // Only in the simulator, where no other thread changes shared state meanwhile. Clocks may differ by a few milliseconds.
+                assert!(self.timers.quiet_until.since(self.other_deadline()) < 5_000_000, "work arose in a quiet iteration");
+            }
+            self.timers.quiet_until
+        } else {
+            let due = self.other_deadline();
+            let may_be_quiet = self.is_serving() && self.recovery.is_none() && !self.member.is_member() && self.transfer.is_available();
+            self.timers.quiet_until = if may_be_quiet { due } else { MonotonicNs(0) };
+            due
+        };
+        if others_due <= now
+            || self.clients.has_work()
             || self.replication.has_work(&self.executor.effects, &self.executor.journal)
-            || self.txn.has_suspended()
             || self.has_index_work()
-            || self.executor.holds.needs_retry()
-            || self.executor.journal.has_new_barriers()
-            || (self.is_draining() && self.executor.effects.is_recording())
+            || self.executor.shard.has_ledger_work() && self.may_reclaim_memory()
         {
             return Wait::Poll;
         }
-        let is_idle =
-            self.member.is_member() && self.now.monotonic.since(self.timers.worked_at) >= IDLE_NS && self.clients.pause().is_none();
-        let tick = MonotonicNs(self.timers.tick_next.0 + if is_idle { PERIODIC_TICK_NS } else { 0 });
-        let mut until_ns = tick.min(self.commands.timeout_next()).min(self.blocked.due()).since(self.now.monotonic);
-        until_ns = until_ns.min(self.stores_due().since(self.now.monotonic));
-        if let Some(ns) = self.recovery.as_ref().map(Recovery::wait_ns) {
-            until_ns = until_ns.min(ns);
-        } else if self.may_expire_keys()
-            && let Some(deadline) = self.executor.shard.next_deadline()
-        {
+        let mut until_ns = others_due.since(now);
+        let expiry_ms = if self.executor.metrics.wheel_backlog > 0 { 0 } else { self.executor.shard.next_work_ms() };
+        if expiry_ms <= self.now_ms() + 2 * PERIODIC_TICK_NS / 1_000_000 && self.may_expire_keys() {
             // Sleep until the expiry millisecond starts. Waking earlier would find nothing due and spin.
-            let ms = deadline.0.saturating_sub(self.executor.holds.expiry_clock_ms(self.now_ms()));
+            let ms = expiry_ms.saturating_sub(self.executor.holds.expiry_clock_ms(self.now_ms()));
             until_ns = until_ns.min(ms.saturating_mul(1_000_000).saturating_sub(u64::from(self.now.wall_us_part) * 1000));
         }
-        until_ns = until_ns.min(self.memory.wait_ns(&self.executor.shard, self.now.monotonic, || self.may_reclaim_memory()));
-        if self.auth.is_verifying() || !self.migrations.is_empty() || !self.promotions.is_empty() {
-            until_ns = until_ns.min(THREAD_POLL_NS);
+        if self.wal.exists() {
+            until_ns = until_ns.min(self.log_due().map_or(u64::MAX, |due| due.since(now)));
         }
-        if let Some(ns) = self.snapshotter.as_deref().and_then(Snapshotter::wait_ns) {
-            until_ns = until_ns.min(ns);
-        }
-        if let Some(due) = self.log_due().into_iter().chain(self.executor.quotas.due()).chain(self.corks.due()).min() {
-            until_ns = until_ns.min(due.since(self.now.monotonic));
-        }
-        let spin_ns = u64::from(self.executor.settings.spin_us) * 1000;
-        let spins = spin_ns > 0 && self.now.monotonic.since(self.timers.worked_at) < spin_ns;
+        until_ns = until_ns.min(self.corks.due().map_or(u64::MAX, |due| due.since(now)));
+        let spins = now.since(self.timers.worked_at) < u64::from(self.executor.settings.spin_us) * 1000;
         if until_ns == 0 || spins || !self.mesh.may_sleep() {
             return Wait::Poll;
         }
         Wait::AtMost(Duration::from_nanos(until_ns))
     }
 
-    pub(crate) fn run_batch(&mut self) {
-        if self.batch.is_empty() {
-            return;
+    /// When the subsystems that a quiet iteration skips next have work.
+    #[inline(never)]
+    fn other_deadline(&self) -> MonotonicNs {
+        let now = self.now.monotonic;
+        if self.pubsub.has_work()
+            || self.tracking.has_pending_broadcasts()
+            || self.txn.has_suspended()
+            || self.executor.holds.needs_retry()
+            || self.executor.journal.has_new_barriers()
+            || (self.is_draining() && self.executor.effects.is_recording())
+        {
+            return now;
         }
-        let mut batch = std::mem::take(&mut self.batch);
-        let began_ns = self.executor.times_requests.then(|| self.kernel.stamp_ns());
-        batch.parse(self);
-        let parse_ns = began_ns.map_or(0, |began_ns| self.kernel.stamp_ns().saturating_sub(began_ns));
-        self.arrival = Arrival { came_ns: self.iteration_start_ns, parse_ns };
-        batch.run(self);
-        self.batch = batch;
+        let is_idle = self.member.is_member() && now.since(self.timers.worked_at) >= IDLE_NS && self.clients.pause().is_none();
+        let tick = MonotonicNs(self.timers.tick_next.0 + if is_idle { PERIODIC_TICK_NS } else { 0 });
+        let mut due = tick.min(self.commands.timeout_next()).min(self.blocked.due()).min(self.stores_due());
+        due = due.min(self.executor.quotas.due().unwrap_or(due));
+        due = due.min(self.memory.defrag.due().filter(|_| self.may_reclaim_memory()).unwrap_or(due));
+        let mut until_ns = self.recovery.as_ref().map_or(u64::MAX, Recovery::wait_ns);
+        if self.auth.is_verifying() || !self.migrations.is_empty() || !self.promotions.is_empty() {
+            until_ns = until_ns.min(THREAD_POLL_NS);
+        }
+        until_ns = until_ns.min(self.snapshotter.as_deref().and_then(|snapshotter| snapshotter.wait_ns(now)).unwrap_or(u64::MAX));
+        due.min(MonotonicNs(now.0.saturating_add(until_ns)))
+    }
+
+    #[inline]
+    pub(crate) fn run_batch(&mut self) {
+        if !self.batch.is_empty() {
+            Batch::run(self);
+        }
     }
 
     /// Catches up on the per-iteration shard work that was skipped while the shard was transferred.
@@ -304,6 +380,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Removes expired keys, up to the budget.
+    #[inline(never)]
     fn expire(&mut self) {
         let watched = self.executor.latency.is_on();
         let started_ns = if watched { self.kernel.stamp_ns() } else { 0 };
@@ -321,6 +398,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Periodic maintenance, every 100 ms.
+    #[inline(never)]
     fn periodic_tick(&mut self) {
         let elapsed_ns = self.now.monotonic.since(self.timers.tick_last);
         self.timers.tick_last = self.now.monotonic;
@@ -344,6 +422,7 @@ impl<K: Kernel> Core<K> {
             self.with_pubsub(|pubsub| pubsub.expire_held_pushes());
         }
         if self.transfer.is_available() {
+            self.executor.shard.age_access_times(self.now.wall.0);
             self.share_memory();
             self.executor.quotas.share(&mut self.executor.shard, elapsed_ns, self.now.wall.0);
             self.update_memory_pressure(false);

@@ -210,6 +210,8 @@ impl<K: Kernel> Core<K> {
         } else if !self.member.is_steady() {
             return;
         }
+        let (counts, metrics) = (self.executor.shard.counts(), &self.executor.metrics);
+        snapshotter.note_requests(metrics.commands_total + counts.hits + counts.misses + self.executor.shard.changes(), self.now.monotonic);
         let may_run = self.stop == Stop::Running && self.transfer.is_available();
         let replies =
             if may_run { snapshotter.poll(&mut persistence_context!(self), &mut self.wal) } else { snapshotter.abandon_waiters() };

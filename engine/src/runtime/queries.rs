@@ -4,7 +4,6 @@ use crate::exec::blocking::pin;
 use crate::exec::executor::Executor;
 use crate::mesh::scatter_gather::{CoreStats, DbStats, Population, ShardQuery, ShardResponse};
 use crate::namespaces::sweep::StoreErasure;
-use crate::net::connection::{Modes, Stalls};
 use crate::net::eviction::ClientMemory;
 use crate::pubsub::ChannelKind;
 use crate::runtime::core::{Core, context};
@@ -154,9 +153,9 @@ impl<K: Kernel> Core<K> {
     fn stats(&mut self) -> CoreStats {
         let now = self.now_ms();
         let shard = &self.executor.shard;
-        let conns = || self.clients.iter();
-        let mut clients = vec![0; usize::from(shard.db_count())];
-        conns().filter(|conn| conn.is_tenant()).for_each(|conn| clients[usize::from(conn.db.0)] += 1);
+        let totals = self.clients.totals();
+        let [client_input_max, client_output_max] = totals.buffer_bytes_max().map(|bytes| bytes as u64);
+        let clients = totals.tenants.iter().map(|count| *count as u64).chain(std::iter::repeat(0));
         let dbs = (0..shard.db_count()).map(Db).zip(shard.bytes_by_db()).zip(clients).map(|((db, bytes), clients)| {
             let quota_counts = self.executor.quotas.counts(db);
             DbStats {
@@ -178,14 +177,14 @@ impl<K: Kernel> Core<K> {
             counts: *shard.counts(),
             dbs,
             clients: self.clients.count() as u64,
-            cluster_clients: conns().filter(|conn| conn.modes.has(Modes::CLUSTER_PORT)).count() as u64,
+            cluster_clients: totals.on_core_port as u64,
             monitors: self.monitors.connections().len() as u64,
-            listeners: conns().filter(|conn| conn.modes.has(Modes::LISTENER)).count() as u64,
+            listeners: totals.subscribers as u64,
             listened: [ChannelKind::Channel, ChannelKind::Pattern, ChannelKind::Shard]
                 .map(|space| self.pubsub.subscribed_hashes(shard, space)),
-            trackers: conns().filter(|conn| conn.modes.has(Modes::CACHES)).count() as u64,
+            trackers: totals.trackers as u64,
             copies: (self.tracking.counts().0 as u64, self.tracking.counts().1 as u64),
-            watchers: conns().filter(|conn| conn.multi.as_ref().is_some_and(|multi| multi.watched_count() > 0)).count() as u64,
+            watchers: totals.watchers as u64,
             watched_keys: self.watches.len() as u64,
             script_vm_bytes: self.scripts.vm_bytes(),
             function_vm_bytes: self.functions.vm_bytes(),
@@ -193,15 +192,15 @@ impl<K: Kernel> Core<K> {
             prefixes: self.tracking.prefix_count() as u64,
             messages_dropped: self.pubsub.dropped(),
             blocked: self.blocked.stats(),
-            paused: conns().filter(|conn| conn.stalls.has(Stalls::PAUSE)).count() as u64,
-            stalled: conns().filter(|conn| conn.stalls.any()).count() as u64,
+            paused: totals.paused as u64,
+            stalled: totals.stalled as u64,
             waiting: self.executor.holds.waiters() as u64,
             memory: shard.memory(),
             defrag: self.memory.defrag.stats(shard, self.now.monotonic),
             removed_large: shard.removed_large_now() as u64,
             held: self.memory_usage(),
-            client_input_max: conns().map(|conn| conn.input.capacity() as u64).max().unwrap_or(0),
-            client_output_max: conns().map(|conn| conn.output.capacity() as u64).max().unwrap_or(0),
+            client_input_max,
+            client_output_max,
             monitor_lines_dropped: self.monitors.lines_dropped(),
             log: self.wal.stats(&self.executor.journal, self.commit_queue.len()),
             replication: self.replication.status().map(Box::new),

@@ -21,7 +21,7 @@ use crate::listener::Listener;
 use crate::options::Options;
 use crate::pool::Pool;
 use crate::slab::Slab;
-use crate::stream::{receive_now, send_now, try_send};
+use crate::stream::{append_now, receive_now, send_now, send_parts_now, try_send};
 use std::collections::VecDeque;
 use std::io;
 use std::marker::PhantomData;
@@ -407,7 +407,9 @@ impl Kernel for Epoll {
         let found = self.await_readiness(wait)?;
         self.now = Now::from_system();
         let events_max = events.len() + self.options.events_per_turn_max;
-        events.append(&mut self.ready);
+        if !self.ready.is_empty() {
+            events.append(&mut self.ready);
+        }
         self.files.take_done(events, events_max);
         for at in 0..found {
             // Skipped entries stay ready, and epoll reports them after the others next time.
@@ -420,6 +422,7 @@ impl Kernel for Epoll {
         Ok(())
     }
 
+    #[inline]
     fn bytes(&self, buffer: BufferId) -> &[u8] {
         self.pool.bytes(buffer)
     }
@@ -432,6 +435,16 @@ impl Kernel for Epoll {
         let Some(open) = self.conns.get(conn) else { return Sent::Gone };
         assert!(open.pending_send.is_none(), "direct send while a send is pending");
         send_now(&open.fd, bytes)
+    }
+
+    fn send_parts(&mut self, conn: ConnId, parts: [&[u8]; 3]) -> Sent {
+        let Some(open) = self.conns.get(conn) else { return Sent::Gone };
+        assert!(open.pending_send.is_none(), "direct send while a send is pending");
+        send_parts_now(&open.fd, parts)
+    }
+
+    fn receive_into(&mut self, conn: ConnId, into: &mut Vec<u8>, bytes_max: usize) -> usize {
+        self.conns.get(conn).filter(|open| !open.ended).map_or(0, |open| append_now(&open.fd, into, bytes_max))
     }
 
     fn send_rest(&mut self, conn: ConnId, bytes: Vec<u8>, from: usize) {

@@ -98,7 +98,14 @@ impl Files {
     }
 
     /// Appends completions until there are `events_max` events.
+    #[inline]
     pub(crate) fn take_done(&mut self, events: &mut Vec<Event>, events_max: usize) {
+        if self.worker.is_some() {
+            self.take_done_by_worker(events, events_max);
+        }
+    }
+
+    fn take_done_by_worker(&mut self, events: &mut Vec<Event>, events_max: usize) {
         while events.len() < events_max
             && let Some(done) = self.worker.as_ref().and_then(Worker::take_done)
         {

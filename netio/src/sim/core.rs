@@ -267,6 +267,14 @@ impl Kernel for Sim {
         }
     }
 
+    fn receive_into(&mut self, conn: ConnId, into: &mut Vec<u8>, bytes_max: usize) -> usize {
+        let (mut net, bytes_max) = (self.net.borrow_mut(), bytes_max.min(into.capacity() - into.len()));
+        let Some(open) = self.conns.get(conn).filter(|open| !open.ended && bytes_max > 0 && net.has_arrived(open.link)) else { return 0 };
+        let bytes = net.server_receive(open.link, bytes_max);
+        into.extend_from_slice(&bytes);
+        bytes.len()
+    }
+
     fn send_rest(&mut self, conn: ConnId, bytes: Vec<u8>, from: usize) {
         assert!(from <= bytes.len());
         let (Some(open), true) = (self.conns.get_mut(conn), from < bytes.len()) else {

@@ -33,7 +33,7 @@ use crate::kernel::{BufferId, ConnId, Event, Kernel, Listen, ListenError, Listen
 use crate::listener::Listener;
 use crate::options::Options;
 use crate::slab::Slab;
-use crate::stream::send_now;
+use crate::stream::{append_now, send_now, send_parts_now};
 use buffers::{BUFFER_GROUP, Buffers};
 use file::{Operation, OperationId};
 use io_uring::types::{CancelBuilder, Fd};
@@ -60,6 +60,8 @@ pub struct Uring {
     listeners: Vec<Acceptor>,
     /// FIFO of connections waiting for a receive buffer.
     starved: VecDeque<ConnId>,
+    /// Connections whose receive has ended. The next one starts with the next `turn`, so that the worker can read directly until then.
+    unarmed: Vec<ConnId>,
     /// Events queued for the next `turn`.
     ready: Vec<Event>,
     pending_send_bytes: usize,
@@ -97,7 +99,7 @@ struct Conn {
     /// Receiving is not paused.
     receive_wanted: bool,
     /// Receive one buffer at a time until one comes back nearly empty. Set for new connections and those paused for sending too much, where
-    /// a multishot receive would fill the whole pool before a pause takes effect.
+    /// a multishot receive would fill the whole pool before a pause takes effect, and for those that the worker reads directly.
     single_shot: bool,
     /// The stream has ended and is never read again.
     ended: bool,
@@ -188,6 +190,7 @@ impl Uring {
             wake_targets: Vec::new(),
             listeners: Vec::new(),
             starved: VecDeque::new(),
+            unarmed: Vec::new(),
             ready: Vec::new(),
             pending_send_bytes: 0,
             requests_in_flight: 0,
@@ -419,7 +422,7 @@ impl Uring {
             },
         }
         if conn.may_arm() {
-            self.arm_receive(id);
+            self.unarmed.push(id);
         }
     }
 
@@ -612,6 +615,11 @@ impl Kernel for Uring {
         self.loop_started = true;
         self.woken_this_iteration = false;
         self.resources.buffers.offer();
+        while let Some(id) = self.unarmed.pop() {
+            if self.resources.conns.get(id).is_some_and(Conn::may_arm) {
+                self.arm_receive(id);
+            }
+        }
         if !self.starved.is_empty() {
             self.resume_starved();
         }
@@ -636,6 +644,7 @@ impl Kernel for Uring {
         Ok(())
     }
 
+    #[inline]
     fn bytes(&self, buffer: BufferId) -> &[u8] {
         self.resources.buffers.bytes(buffer)
     }
@@ -648,6 +657,24 @@ impl Kernel for Uring {
         let Some(open) = self.open_conn(conn) else { return Sent::Gone };
         assert!(open.pending_send.is_none(), "direct send while a send is pending");
         send_now(&open.fd, bytes)
+    }
+
+    fn send_parts(&mut self, conn: ConnId, parts: [&[u8]; 3]) -> Sent {
+        let Some(open) = self.open_conn(conn) else { return Sent::Gone };
+        assert!(open.pending_send.is_none(), "direct send while a send is pending");
+        send_parts_now(&open.fd, parts)
+    }
+
+    fn receive_into(&mut self, conn: ConnId, into: &mut Vec<u8>, bytes_max: usize) -> usize {
+        let Some(open) = self.resources.conns.get_mut(conn).filter(|open| !open.closing && !open.ended) else { return 0 };
+        let was_single_shot = std::mem::replace(&mut open.single_shot, true);
+        if !open.receive_armed {
+            return append_now(&open.fd, into, bytes_max);
+        }
+        if !was_single_shot {
+            self.cancel(op::RECEIVE, conn);
+        }
+        0
     }
 
     fn send_rest(&mut self, conn: ConnId, bytes: Vec<u8>, from: usize) {

@@ -18,10 +18,14 @@ pub enum TimeForm {
 
 impl TimeForm {
     /// Parses an expiry option of `SET` or `GETEX`, ignoring case.
+    #[inline]
     pub fn of_option(arg: &[u8]) -> Option<TimeForm> {
-        [("EX", TimeForm::Ex), ("PX", TimeForm::Px), ("EXAT", TimeForm::ExAt), ("PXAT", TimeForm::PxAt)]
-            .into_iter()
-            .find_map(|(name, form)| arg.eq_ignore_ascii_case(name.as_bytes()).then_some(form))
+        match arg {
+            [b'E' | b'e', b'X' | b'x'] => Some(TimeForm::Ex),
+            [b'P' | b'p', b'X' | b'x'] => Some(TimeForm::Px),
+            _ if arg.eq_ignore_ascii_case(b"EXAT") => Some(TimeForm::ExAt),
+            _ => arg.eq_ignore_ascii_case(b"PXAT").then_some(TimeForm::PxAt),
+        }
     }
 
     /// Converts `time` to Unix milliseconds, which may be negative. `None` on overflow.
@@ -39,6 +43,7 @@ impl TimeForm {
 
 /// Parses the argument at `index` as the expiry time of a value being written. The result may be in the past. Replies with an error and
 /// returns `None` if the argument is not a positive integer or is too large; a range error names `command`.
+#[inline]
 pub(super) fn deadline_at(call: &mut Call<'_, '_>, index: usize, form: TimeForm, command: &str) -> Option<Deadline> {
     let time = call.integer_at(index)?;
     let deadline = if time > 0 { form.absolute_ms(time, call.now) } else { None };
@@ -48,6 +53,7 @@ pub(super) fn deadline_at(call: &mut Call<'_, '_>, index: usize, form: TimeForm,
     deadline.map(|ms| Deadline(ms as u64))
 }
 
+#[cold]
 fn reply_invalid_time(call: &mut Call<'_, '_>, command: &str) {
     call.reply.error(&format!("ERR invalid expire time in '{command}' command"));
 }

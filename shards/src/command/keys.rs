@@ -8,7 +8,14 @@ use crate::value::Type;
 
 /// `DEL key [key ...]` and `UNLINK`. They are identical here, because a shard always frees large values incrementally.
 pub fn del(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    count_keys(shard, call, |shard, db, key, now| shard.delete(db, key, now));
+    del_with(shard, call, call.keys_in_order(1));
+}
+
+/// `key_at` returns the key at an argument index.
+#[inline]
+pub(super) fn del_with<'k>(shard: &mut Shard, call: &mut Call<'_, '_>, mut key_at: impl FnMut(&Shard, usize) -> Key<'k>) {
+    let deleted = (1..call.args.len()).filter(|index| shard.delete(call.db, &key_at(shard, *index), call.now)).count();
+    call.reply.integer(deleted as i64);
 }
 
 /// `EXISTS key [key ...]`: a key named twice counts twice.

@@ -14,6 +14,8 @@ pub mod counters;
 pub mod dump;
 pub mod errors;
 pub mod expire;
+#[doc(hidden)]
+pub mod fused;
 pub mod geo;
 pub mod hash_expire;
 pub mod hashes;
@@ -86,6 +88,24 @@ impl<'a> Call<'a, '_> {
     pub fn key_at(&self, shard: &Shard, index: usize) -> Key<'a> {
         let bytes = self.args.get(index);
         if std::ptr::eq(bytes, self.key.bytes) { self.key } else { shard.key(bytes) }
+    }
+
+    /// Like [`Call::key_at`], for a command that uses every `step`th argument as a key, in order. Prefetches a group of keys at a time.
+    fn keys_in_order(&self, step: usize) -> impl FnMut(&Shard, usize) -> Key<'a> + use<'a> {
+        const GROUP: usize = 16;
+        let (args, db, mut group) = (self.args, self.db, [self.key; GROUP]);
+        move |shard, index| {
+            let nth = (index - 1) / step % GROUP;
+            if nth == 0 {
+                let keys = &mut group[..(args.len() - index).div_ceil(step).min(GROUP)];
+                for (key, index) in keys.iter_mut().zip((index..).step_by(step)) {
+                    *key = shard.key(args.get(index));
+                    shard.prefetch_bucket(db, key.slot, key.hash);
+                }
+                keys.iter().skip(1).for_each(|key| shard.prefetch_record(db, key.slot, key.hash));
+            }
+            group[nth]
+        }
     }
 
     /// Whether the argument at `index` equals `word`, ignoring case.

@@ -5,28 +5,48 @@ use super::reply_limit::ReplyLimit;
 use super::{Call, STRING_BYTES_MAX, errors};
 use crate::key::Key;
 use crate::shard::{Deadline, Expiry, Kind, Shard};
+use crate::storage::heap::{SHARED_BYTES_MIN, SharedBytes};
+use crate::storage::record::Tag;
 
 /// `GET key`
 #[inline]
 pub fn get(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    match shard.read(call.db, &call.key, call.now) {
-        Some(found) if found.kind == Kind::String => call.reply.bulk(found.value),
-        Some(_) => call.reply.error(errors::WRONG_TYPE),
+    get_or_share(shard, call, false);
+}
+
+/// `GET`. With `may_share`, a large value is returned instead of copied, and the reply ends after its header.
+#[doc(hidden)]
+#[inline(always)]
+pub fn get_or_share(shard: &mut Shard, call: &mut Call<'_, '_>, may_share: bool) -> Option<SharedBytes> {
+    match shard.read_record(call.db, &call.key, call.now) {
+        Some((_, record)) if record.tag() != Tag::of(Kind::String) => call.reply.error(errors::WRONG_TYPE),
+        Some((handle, record)) if record.value().len() >= SHARED_BYTES_MIN && may_share => {
+            let (end, len) = (record.bytes().len(), record.value().len());
+            call.reply.bulk_header(len);
+            return Some(shard.heap.share(handle, end - len..end));
+        }
+        Some((_, record)) => call.reply.bulk_inlined(record.value()),
         None => call.reply.null(),
     }
+    None
 }
 
 /// `SET key value [NX | XX | IFEQ other | IFNE other | IFDEQ digest | IFDNE digest] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`
 #[inline]
 pub fn set(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    if call.args.len() != 3 {
-        return set_with_options(shard, call);
-    }
-    shard.put(call.db, &call.key, Kind::String, call.args.get(2), Expiry::Never, call.now);
+    // The two most common forms need no option parser.
+    let expiry = match (call.args.len(), (call.args.len() == 5).then(|| TimeForm::of_option(call.args.get(3))).flatten()) {
+        (3, _) => Expiry::Never,
+        (_, Some(form @ (TimeForm::Ex | TimeForm::Px))) => {
+            let Some(deadline) = deadline_at(call, 4, form, "set") else { return };
+            Expiry::At(deadline)
+        }
+        _ => return set_with_options(shard, call),
+    };
+    shard.put_string(call.db, &call.key, call.args.get(2), expiry, call.now);
     call.reply.ok();
 }
 
-#[cold]
 #[inline(never)]
 fn set_with_options(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(options) = SetOptions::parse(call, 3, Grammar::Set) else { return call.reply.error(errors::SYNTAX) };
@@ -47,12 +67,11 @@ fn set_with_options(shard: &mut Shard, call: &mut Call<'_, '_>) {
             },
         }
     }
-    let found = shard.peek(call.db, &call.key, call.now);
     let met = match options.condition {
         Condition::Always => true,
-        Condition::Absent => found.is_none(),
-        Condition::Present => found.is_some(),
-        Condition::Holds(comparison) => match found {
+        Condition::Absent => shard.locate_live(call.db, &call.key, call.now).is_none(),
+        Condition::Present => shard.locate_live(call.db, &call.key, call.now).is_some(),
+        Condition::Holds(comparison) => match shard.peek(call.db, &call.key, call.now) {
             None => !comparison.wants_equal,
             Some(found) => {
                 let Some(value) = call.string(&found) else { return };
@@ -80,7 +99,7 @@ fn put_at(shard: &mut Shard, call: &Call<'_, '_>, key: &Key<'_>, value: &[u8], e
         Expiry::At(deadline) if shard.ends_at_once(deadline, call.now) => {
             shard.delete(call.db, key, call.now);
         }
-        _ => shard.put(call.db, key, Kind::String, value, expiry, call.now),
+        _ => shard.put_string(call.db, key, value, expiry, call.now),
     }
 }
 
@@ -401,15 +420,21 @@ fn sum_within_max(offset: u64, len: usize) -> Option<usize> {
 
 /// `MGET key [key ...]`
 pub fn mget(shard: &mut Shard, call: &mut Call<'_, '_>) {
+    mget_with(shard, call, call.keys_in_order(1));
+}
+
+/// `key_at` returns the key at an argument index.
+#[inline(always)]
+pub(super) fn mget_with<'k>(shard: &mut Shard, call: &mut Call<'_, '_>, mut key_at: impl FnMut(&Shard, usize) -> Key<'k>) {
     let limit = ReplyLimit::new(shard, call.db, &call.reply);
     call.reply.array(call.args.len() - 1);
     for index in 1..call.args.len() {
         if limit.refuses(&mut call.reply) {
             return;
         }
-        let key = call.key_at(shard, index);
-        match shard.read(call.db, &key, call.now) {
-            Some(found) if found.kind == Kind::String => call.reply.bulk(found.value),
+        let key = key_at(shard, index);
+        match shard.read_record(call.db, &key, call.now) {
+            Some((_, record)) if record.tag() == Tag::of(Kind::String) => call.reply.bulk_inlined(record.value()),
             _ => call.reply.null(),
         }
     }
@@ -417,10 +442,15 @@ pub fn mget(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `MSET key value [key value ...]`
 pub fn mset(shard: &mut Shard, call: &mut Call<'_, '_>) {
+    mset_with(shard, call, call.keys_in_order(2));
+}
+
+#[inline]
+pub(super) fn mset_with<'k>(shard: &mut Shard, call: &mut Call<'_, '_>, key_at: impl FnMut(&Shard, usize) -> Key<'k>) {
     if let Err(error) = super::validate::mset_pairs(call.args) {
         return call.reply.error(error);
     }
-    put_pairs(shard, call);
+    put_pairs(shard, call, key_at);
     call.reply.ok();
 }
 
@@ -434,7 +464,7 @@ pub fn msetnx(shard: &mut Shard, call: &mut Call<'_, '_>) {
             return call.reply.integer(0);
         }
     }
-    put_pairs(shard, call);
+    put_pairs(shard, call, call.keys_in_order(2));
     call.reply.integer(1);
 }
 
@@ -470,9 +500,10 @@ pub fn msetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     call.reply.integer(1);
 }
 
-fn put_pairs(shard: &mut Shard, call: &Call<'_, '_>) {
+#[inline]
+fn put_pairs<'k>(shard: &mut Shard, call: &Call<'_, '_>, mut key_at: impl FnMut(&Shard, usize) -> Key<'k>) {
     for index in (1..call.args.len()).step_by(2) {
-        let key = call.key_at(shard, index);
-        shard.put(call.db, &key, Kind::String, call.args.get(index + 1), Expiry::Never, call.now);
+        let key = key_at(shard, index);
+        shard.put_string(call.db, &key, call.args.get(index + 1), Expiry::Never, call.now);
     }
 }

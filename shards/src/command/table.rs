@@ -342,6 +342,15 @@ pub fn find_full(name: &[u8]) -> Option<(u16, &'static Command)> {
     find_subcommand(container, command, &name[bar + 1..])
 }
 
+/// The number of the command with this lower-case name, at compile time.
+pub(super) const fn number_of(name: &str) -> u16 {
+    let mut number = 0;
+    while !COMMANDS_ORDERED[number].name.eq_ignore_ascii_case(name) {
+        number += 1;
+    }
+    number as u16
+}
+
 /// The number of a subcommand's container, or `None` for a top-level command.
 pub fn container_of(number: u16) -> Option<u16> {
     if usize::from(number) < TOP_COUNT {

@@ -7,7 +7,7 @@
 //!
 //! All values are hints with relaxed ordering. A lost update is corrected by the next shard that adds up the accounts.
 
-use super::Eviction;
+use super::{EVICTIONS_PER_CALL_MAX, Eviction};
 use crate::collection::LargeId;
 use crate::key::Db;
 use crate::shard::Shard;
@@ -31,9 +31,7 @@ const LAG_REJECT_FACTOR: usize = 4;
 
 /// Ranks order victims across shards; the highest is evicted first.
 const RANK_NONE: u64 = 0;
-/// No victim, but a sweep of the timing wheel can free dead slots.
-const RANK_DEAD_SLOTS: u64 = 1;
-const RANK_KEY_MIN: u64 = 2;
+const RANK_KEY_MIN: u64 = 1;
 /// A flushed database is still being freed.
 const RANK_FLUSHED: u64 = u64::MAX;
 
@@ -68,6 +66,8 @@ pub(crate) struct Membership {
     /// The smallest excess since the total was last within the limit. Growth beyond it shows that debtors are falling behind.
     excess_bytes_min: usize,
     new_debtors: Vec<usize>,
+    /// [`Shard::used_bytes`] at the last [`Shard::sync_ledger`].
+    synced_bytes: usize,
 }
 
 impl MemoryLedger {
@@ -82,6 +82,7 @@ impl MemoryLedger {
 }
 
 impl Membership {
+    #[inline]
     fn account(&self) -> &Account {
         &self.ledger.accounts[self.index]
     }
@@ -109,7 +110,7 @@ impl Eviction {
     /// Converts a victim's score to a rank. Idle times become timestamps, so that ranks published at different times compare.
     pub(super) fn rank(self, score: u64, now: u64) -> u64 {
         match self {
-            Eviction::AllKeysLru | Eviction::VolatileLru => RANK_FLUSHED - 1 - (now - now % 1000).saturating_sub(score),
+            Eviction::AllKeysLru | Eviction::VolatileLru => RANK_FLUSHED - 1 - now.saturating_sub(score),
             Eviction::AllKeysLfu | Eviction::VolatileLfu => RANK_KEY_MIN + score,
             Eviction::VolatileTtl => score.clamp(RANK_KEY_MIN, RANK_FLUSHED - 1),
             Eviction::AllKeysRandom | Eviction::VolatileRandom | Eviction::NoEviction => RANK_KEY_MIN,
@@ -142,9 +143,19 @@ impl Shard {
             Some(previous) if previous.limit_bytes == limit_bytes => (previous.excess_bytes_min, previous.new_debtors),
             _ => (usize::MAX, Vec::new()),
         };
-        let member = Box::new(Membership { ledger: ledger.clone(), index, limit_bytes, overhead_bytes, excess_bytes_min, new_debtors });
+        let member = Box::new(Membership {
+            ledger: ledger.clone(),
+            index,
+            limit_bytes,
+            overhead_bytes,
+            excess_bytes_min,
+            new_debtors,
+            synced_bytes: 0,
+        });
         self.publish_usage(&member);
+        self.pool.expire_credit();
         self.publish_victim(&member, now);
+        self.pace.excess_bytes_min = None;
         self.budget_bytes = Some(0);
         self.membership = Some(member);
     }
@@ -152,7 +163,8 @@ impl Shard {
     /// Publishes this shard's usage and takes note of its debt. Call it before and after each batch of commands, and then
     /// [`Shard::make_room`] if [`Shard::is_over_budget`].
     pub fn sync_ledger(&mut self, now: u64) {
-        let Some(member) = self.membership.take() else { return };
+        let Some(mut member) = self.membership.take() else { return };
+        member.synced_bytes = self.used_bytes();
         let rank = member.account().rank.load(Relaxed);
         let may_have_first_victim = self.publish_usage(&member) && rank < RANK_KEY_MIN;
         if may_have_first_victim || (rank == RANK_FLUSHED) == self.pending_free.is_empty() {
@@ -165,22 +177,31 @@ impl Shard {
         self.membership = Some(member);
     }
 
+    /// Whether [`Shard::sync_ledger`] may have anything to do, provided that only single keys have changed since its last call.
+    #[doc(hidden)]
+    #[inline]
+    pub fn needs_ledger_sync(&self) -> bool {
+        let is_stale = |member: &Membership| member.synced_bytes != self.used_bytes() || member.ledger.is_exhausted.load(Relaxed);
+        self.membership.as_deref().is_some_and(is_stale) || self.has_ledger_work()
+    }
+
     /// Takes the index of a shard that was assigned debt. The caller must wake that shard's owner.
     pub fn take_new_debtor(&mut self) -> Option<usize> {
         self.membership.as_mut()?.new_debtors.pop()
     }
 
     /// Whether there is debt to pay or a debtor to wake.
+    #[inline]
     pub fn has_ledger_work(&self) -> bool {
         self.membership.as_ref().is_some_and(|member| !member.new_debtors.is_empty() || member.account().debt_bytes.load(Relaxed) > 0)
     }
 
     /// The slow path of [`Shard::make_room`].
-    #[cold]
+    #[inline(never)]
     pub(super) fn reclaim(&mut self, now: u64) -> bool {
-        let Some(mut member) = self.membership.take() else { return self.evict(RANK_NONE, 0, now) };
+        let Some(mut member) = self.membership.take() else { return self.reclaim_alone(now) };
         self.budget_bytes = None;
-        let has_addresses = !self.heap.is_almost_full() || self.evict(RANK_NONE, 0, now);
+        let has_addresses = !self.heap.is_almost_full() || self.evict(RANK_NONE, EVICTIONS_PER_CALL_MAX, now);
         let has_memory = self.balance(&mut member, now);
         if member.ledger.is_exhausted.load(Relaxed) == has_memory {
             member.ledger.is_exhausted.store(!has_memory, Relaxed);
@@ -202,8 +223,9 @@ impl Shard {
         let debt = member.account().debt_bytes.load(Relaxed);
         if debt > 0 {
             let floor = self.eviction.rank_floor(member.highest_other_rank(), now);
-            let freed = self.free_bytes(member, debt.min(needed), floor, now);
-            let can_continue = freed < needed && member.account().rank.load(Relaxed) >= floor.max(RANK_DEAD_SLOTS);
+            let victims_max = self.pace.victims_max(now);
+            let freed = self.free_bytes(member, debt.min(needed), floor, victims_max, now);
+            let can_continue = freed < needed && member.account().rank.load(Relaxed) >= floor.max(RANK_KEY_MIN);
             member.account().debt_bytes.fetch_sub(if can_continue { freed.min(debt) } else { debt }, Relaxed);
             self.assign_debt(member, now);
         }
@@ -218,20 +240,19 @@ impl Shard {
         let (lag, lag_max) = (excess - member.excess_bytes_min, (member.limit_bytes / LAG_DIVISOR).max(LAG_BYTES_MIN));
         let can_free = member.account().rank.load(Relaxed) != RANK_NONE;
         if can_free && lag > lag_max {
-            self.free_bytes(member, lag - lag_max, RANK_NONE, now);
+            self.free_bytes(member, lag - lag_max, RANK_NONE, usize::MAX, now);
         }
         member.overhead_bytes < member.limit_bytes && (can_free || (others_can_free && lag <= lag_max * LAG_REJECT_FACTOR))
     }
 
-    /// Evicts one slice of victims of rank `floor` or higher, up to `bytes`. Returns the bytes freed.
-    fn free_bytes(&mut self, member: &Membership, bytes: usize, floor: u64, now: u64) -> usize {
-        let (before, live_before) = (self.retained_bytes(), self.live_bytes());
+    /// Evicts victims of rank `floor` or higher, up to `bytes` and `victims_max`. Returns the bytes freed.
+    fn free_bytes(&mut self, member: &Membership, bytes: usize, floor: u64, victims_max: usize, now: u64) -> usize {
+        let before = self.retained_bytes();
         self.budget_bytes = Some(before.saturating_sub(bytes));
-        // Dead slots count as paid. Otherwise shards with small volatile keys would evict more than their share.
-        self.evict(floor, live_before.saturating_sub(bytes), now);
+        self.evict(floor, victims_max, now);
         self.publish_usage(member);
         self.publish_victim(member, now);
-        before.saturating_sub(self.retained_bytes()).max(live_before.saturating_sub(self.live_bytes()))
+        before.saturating_sub(self.retained_bytes())
     }
 
     /// Distributes the unassigned excess over the coldest shards, so that each of their keys is equally likely to be evicted.
@@ -241,7 +262,7 @@ impl Shard {
             return;
         }
         let highest = member.highest_other_rank().max(member.account().rank.load(Relaxed));
-        let floor = self.eviction.rank_floor(highest, now).max(RANK_DEAD_SLOTS);
+        let floor = self.eviction.rank_floor(highest, now).max(RANK_KEY_MIN);
         let part = excess.div_ceil(DEBT_PARTS).max(member.quantum_bytes());
         let (mut total_weight, mut debtors) = (0, Vec::new());
         for (index, account) in member.ledger.accounts.iter().enumerate().filter(|(_, account)| account.rank.load(Relaxed) >= floor) {
@@ -279,13 +300,9 @@ impl Shard {
     }
 
     /// Used memory without deleted collections that are still being freed, and without the stores' uncharged memory.
+    #[inline]
     pub(super) fn retained_bytes(&self) -> usize {
         self.used_bytes().saturating_sub(self.larges.removed_bytes() + self.stores().uncharged_bytes())
-    }
-
-    /// The same, also without dead slots.
-    pub(super) fn live_bytes(&self) -> usize {
-        self.retained_bytes().saturating_sub(self.dead.bytes)
     }
 
     /// Returns whether the usage changed.
@@ -301,16 +318,16 @@ impl Shard {
     /// Samples the next victim without evicting it.
     fn publish_victim(&mut self, member: &Membership, now: u64) {
         let (account, keys) = (member.account(), self.evictable_keys());
-        let mut rank = if self.dead.count > 0 { RANK_DEAD_SLOTS } else { RANK_NONE };
+        let mut rank = RANK_NONE;
         if keys > 0
             && let Some(victim) = self.next_victim(None, now)
         {
-            let record = self.record(victim.candidate.handle);
+            let record = self.record(victim.entry.handle);
             let element_bytes = if record.tag().is_large() { self.larges.get(LargeId::of(record)).element_bytes() } else { 0 };
-            let bytes = self.heap.bytes_of(victim.candidate.handle) + element_bytes;
+            let bytes = self.heap.bytes_of(victim.entry.handle) + element_bytes;
             let mean = account.victim_bytes.load(Relaxed);
             account.victim_bytes.store(if mean == 0 { bytes } else { (7 * mean + bytes) / 8 }, Relaxed);
-            rank = self.eviction.rank(victim.candidate.score, now);
+            rank = self.eviction.rank(victim.score, now);
             self.return_to_pool(&victim);
         }
         account.evictable_keys.store(keys, Relaxed);

@@ -117,7 +117,7 @@ impl Shard {
     pub(crate) fn postpone_hidden_timer(&mut self, partition: PartitionId, handle: Handle, now: u64) {
         if self.partitions.imports.contains_key(&partition) {
             self.wheel.insert(handle.bits(), now + TIMER_RETRY_MS);
-            record::set_armed(self.heap.bytes_mut(handle), true);
+            record::set_armed(self.heap.head_mut(handle), true);
         }
     }
 }

@@ -49,11 +49,12 @@ impl Shard {
             hidden.visit(&mut |_, entry| armed += usize::from(self.record(entry.handle).is_armed()));
         }
         assert_eq!(
-            directories + self.larges.directory_bytes() + self.stores().bytes(),
+            directories + self.larges.directory_bytes() + self.stores().bytes() + self.history.bytes(),
             self.heap.bytes_directories() - self.indexing.bytes()
         );
         self.larges.check(&self.heap);
         assert_eq!(self.wheel.len(), armed + self.dead.count, "one entry for each armed or dead handle");
+        self.dead.check(&self.heap);
         self.heap.check();
     }
 }

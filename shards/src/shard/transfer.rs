@@ -11,8 +11,7 @@ impl Shard {
     pub fn export(&self, db: Db, key: &Key<'_>, now: u64) -> Option<Vec<u8>> {
         let (_, handle) = self.locate_live(db, key, now)?;
         let mut bytes = self.whole(self.record(handle)).into_owned();
-        // The armed flag is local to this shard.
-        record::set_armed(&mut bytes, false);
+        self.access.clock(now).export(&mut bytes);
         Some(bytes)
     }
 

@@ -14,6 +14,7 @@ use crate::collection::field_ttl;
 use crate::collection::pack::Packer;
 use crate::collection::snapshot_cursor::Budget;
 use crate::collection::stream::Part;
+use crate::evict::AccessClock;
 use crate::key::{Db, Key, PartitionId};
 use crate::scan::{RecordDigest, digest_of};
 use crate::shard::{Found, Shard};
@@ -121,11 +122,13 @@ impl Collection {
 
 impl Walk {
     /// Emits a record, unless it has expired.
-    fn emit(&mut self, db: Db, record: Record<'_>) {
+    fn emit(&mut self, db: Db, record: Record<'_>, clock: AccessClock) {
         if !record.is_over(self.clock_ms) {
             self.count += 1;
             self.digest ^= digest_of(&Found::new(record));
             put_record(db, record.bytes(), &mut self.out);
+            let from = self.out.len() - record.bytes().len();
+            clock.export(&mut self.out[from..]);
         }
     }
 
@@ -134,7 +137,7 @@ impl Walk {
     }
 
     /// Emits the next slice of the first long record, up to `bytes_max`.
-    fn emit_slice(&mut self, record: Record<'_>, bytes_max: usize) {
+    fn emit_slice(&mut self, record: Record<'_>, bytes_max: usize, clock: AccessClock) {
         let Some(long) = self.long.front_mut() else { return };
         let bytes = record.bytes();
         let piece = &bytes[long.offset..bytes.len().min(long.offset.saturating_add(bytes_max))];
@@ -142,7 +145,7 @@ impl Walk {
         item.encode(&mut self.out);
         if long.offset == 0 {
             let first = self.out.len() - piece.len();
-            record::set_armed(&mut self.out[first..], false);
+            clock.export(&mut self.out[first..]);
         }
         let value_at = bytes.len() - record.value().len();
         let value_from = value_at.max(long.offset).min(long.offset + piece.len());
@@ -267,7 +270,7 @@ impl Shard {
             if let Some(old) = old
                 && !self.begin_collection(&mut walk, db, old)
             {
-                walk.emit(db, Record::trusted(&self.whole(self.record(old))));
+                walk.emit(db, Record::trusted(&self.whole(self.record(old))), self.access.latest_clock());
             }
             walk.changed.entry(db.0).or_default().insert(key.into());
             walk.changed_bytes += key.len() + size_of::<Box<[u8]>>();
@@ -316,7 +319,8 @@ impl Shard {
         }
         let id = LargeId::of(record);
         let Some(total) = self.larges.begin_snapshot(id) else { return false };
-        let (tag, access, deadline) = (record.tag().with_large(false), record.access(), record.deadline());
+        let (tag, access, deadline) =
+            (record.tag().with_large(false), self.access.latest_clock().coarse(record.access()), record.deadline());
         walk.collections.push_back(Collection { db, id, tag, access, deadline, key: record.key().into(), total, offset: 0 });
         true
     }
@@ -352,7 +356,7 @@ impl Shard {
             self.step_long(walk, usize::MAX);
         } else if let Some(long) = walk.long.remove(index) {
             let record = self.record_of(walk.partition, &long).expect("the record is unchanged since the scan reached it");
-            walk.emit(long.db, record);
+            walk.emit(long.db, record, self.access.latest_clock());
         }
     }
 
@@ -366,7 +370,7 @@ impl Shard {
     fn step_long(&self, walk: &mut Walk, bytes_max: usize) {
         let Some(long) = walk.long.front() else { return };
         let record = self.record_of(walk.partition, long).expect("the record is unchanged since the scan reached it");
-        walk.emit_slice(record, bytes_max);
+        walk.emit_slice(record, bytes_max, self.access.latest_clock());
     }
 
     /// Scans about `limit` records. Returns the number visited, and whether the scan reached the end.
@@ -398,7 +402,7 @@ impl Shard {
             let whole = self.whole(record);
             // Slices are read from the record, which does not hold a large value.
             if whole.len() <= RECORD_BYTES_WHOLE_MAX || record.tag().is_large() {
-                walk.emit(*db, Record::trusted(&whole));
+                walk.emit(*db, Record::trusted(&whole), self.access.latest_clock());
             } else {
                 let digest = RecordDigest::new(record.key(), record.value().len());
                 walk.long.push_back(Long { db: *db, key: record.key().into(), hash: *hash, offset: 0, digest });

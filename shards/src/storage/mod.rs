@@ -1,6 +1,7 @@
 //! In-memory storage: the arena, the allocator on top of it, records and the hash table.
 
 pub(crate) mod arena;
+pub(crate) mod bytes;
 pub(crate) mod heap;
 pub(crate) mod record;
 pub(crate) mod table;

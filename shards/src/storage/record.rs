@@ -10,6 +10,7 @@
 //! must first pass [`Record::check`], which validates the layout and lengths.
 
 use crate::collection::pack::Pack;
+use crate::storage::bytes;
 use crate::value::Type;
 use rkyv::Portable;
 use rkyv::bytecheck::CheckBytes;
@@ -205,6 +206,8 @@ struct LongLengths {
 const HEAD_BYTES: usize = size_of::<Head>();
 const LONG_BYTES: usize = size_of::<LongLengths>();
 pub(crate) const DEADLINE_BYTES: usize = 6;
+/// The most bytes before a key.
+pub(crate) const HEADER_BYTES_MAX: usize = HEAD_BYTES + LONG_BYTES + DEADLINE_BYTES;
 const _: () = assert!(HEAD_BYTES == 6 && LONG_BYTES == 8 && align_of::<Head>() == 1 && align_of::<LongLengths>() == 1);
 
 const KIND_MASK: u8 = 0x0F;
@@ -367,6 +370,12 @@ impl<'a> Record<'a> {
         unsafe { self.0.get_unchecked(start..start + value_bytes) }
     }
 
+    /// Whether it has this key.
+    #[inline(always)]
+    pub(crate) fn has_key(self, key: &[u8]) -> bool {
+        bytes::are_equal(self.key(), key)
+    }
+
     /// The elements of a packed collection.
     pub(crate) fn elements(self) -> Pack<'a> {
         let packed = FieldEnds::take(self.value()).filter(|_| self.tag().is_timed()).map(|(_, packed)| packed);
@@ -378,6 +387,13 @@ impl<'a> Record<'a> {
         if self.head().kind_flags & FLAG_DEADLINE == 0 {
             return None;
         }
+        if self.head().kind_flags & FLAG_LONG != 0 {
+            return self.long_deadline();
+        }
+        Some(Some(Deadline(self.short_deadline())).filter(|deadline| *deadline <= Deadline::MAX).unwrap_or(Deadline::FAR))
+    }
+
+    fn long_deadline(self) -> Option<Deadline> {
         let shape = self.shape();
         let start = shape.deadline_start();
         let mut bytes = [0; 8];
@@ -397,10 +413,24 @@ impl<'a> Record<'a> {
         self.head().kind_flags & (FLAG_DEADLINE | FLAG_EXTENDED) != 0 && self.has_ended(now)
     }
 
-    /// Out of line, so that [`Record::is_over`] is small enough to inline.
-    #[inline(never)]
+    #[inline(always)]
     fn has_ended(self, now: u64) -> bool {
+        match self.head().kind_flags & (FLAG_LONG | FLAG_EXTENDED) {
+            0 => self.short_deadline() <= now.min(Deadline::MAX.0),
+            _ => self.has_ended_in_any_layout(now),
+        }
+    }
+
+    #[inline(never)]
+    fn has_ended_in_any_layout(self, now: u64) -> bool {
         self.ends_at().is_some_and(|end| end.0 <= now)
+    }
+
+    /// The stored expiry time of a record that has one, and no long lengths. Read as the word that ends with it.
+    #[inline(always)]
+    fn short_deadline(self) -> u64 {
+        const END: usize = HEAD_BYTES + DEADLINE_BYTES;
+        u64::from_le_bytes(self.0[END - 8..END].try_into().expect("eight bytes")) >> (64 - 8 * DEADLINE_BYTES)
     }
 
     /// When the key disappears: its own expiry time or that of its last field, whichever is earlier.
@@ -432,8 +462,8 @@ impl<'a> Record<'a> {
 
     #[inline]
     pub(crate) fn access(self) -> u32 {
-        let [a, b, c] = self.head().access;
-        u32::from_le_bytes([a, b, c, 0])
+        let (flags, [a, b, c]) = (self.head().kind_flags, self.head().access);
+        u32::from_le_bytes([flags, a, b, c]) >> 8
     }
 
     #[inline]
@@ -452,32 +482,47 @@ pub(crate) fn earlier(a: Option<Deadline>, b: Option<Deadline>) -> Option<Deadli
 }
 
 /// Writes an unarmed record at the start of `target`, which may be longer.
+#[inline]
 pub(crate) fn write(target: &mut [u8], tag: Tag, access: u32, deadline: Option<Deadline>, key: &[u8], value: &[u8]) {
     let value_start = write_front(target, tag, access, deadline, key, value.len());
-    target[value_start..value_start + value.len()].copy_from_slice(value);
+    bytes::copy(&mut target[value_start..], value);
 }
 
 /// Writes everything except the value. Returns the value's offset.
+#[inline(always)]
 pub(crate) fn write_front(target: &mut [u8], tag: Tag, access: u32, deadline: Option<Deadline>, key: &[u8], value_bytes: usize) -> usize {
-    let shape = Shape::new(key.len(), value_bytes, deadline);
+    let start = write_header(target, tag, access, deadline, key.len(), value_bytes);
+    bytes::copy(&mut target[start..], key);
+    start + key.len()
+}
+
+/// Writes everything before the key. Returns the key's offset.
+#[inline(always)]
+pub(crate) fn write_header(
+    target: &mut [u8],
+    tag: Tag,
+    access: u32,
+    deadline: Option<Deadline>,
+    key_bytes: usize,
+    value_bytes: usize,
+) -> usize {
+    let shape = Shape::new(key_bytes, value_bytes, deadline);
     let [access_0, access_1, access_2, _] = access.to_le_bytes();
     let Tag(mut flags) = tag;
     if shape.is_long() {
         flags |= FLAG_LONG;
         target[..HEAD_BYTES].copy_from_slice(&[flags, access_0, access_1, access_2, 0, 0]);
-        let (key_bytes, value_bytes) = (length_u32(key.len()), length_u32(value_bytes));
+        let (key_bytes, value_bytes) = (length_u32(key_bytes), length_u32(value_bytes));
         target[HEAD_BYTES..HEAD_BYTES + 4].copy_from_slice(&key_bytes.to_le_bytes());
         target[HEAD_BYTES + 4..HEAD_BYTES + LONG_BYTES].copy_from_slice(&value_bytes.to_le_bytes());
     } else {
-        target[..HEAD_BYTES].copy_from_slice(&[flags, access_0, access_1, access_2, key.len() as u8, value_bytes as u8]);
+        target[..HEAD_BYTES].copy_from_slice(&[flags, access_0, access_1, access_2, key_bytes as u8, value_bytes as u8]);
     }
     if let Some(deadline) = deadline {
         target[0] |= FLAG_DEADLINE;
         set_deadline(target, deadline);
     }
-    let start = shape.key_start();
-    target[start..start + key.len()].copy_from_slice(key);
-    start + key.len()
+    shape.key_start()
 }
 
 /// Changes the expiry time of a record that has one of the same width.
@@ -502,6 +547,12 @@ pub(crate) fn set_value_bytes(target: &mut [u8], value_bytes: usize) -> &mut [u8
     let shape = Record::trusted(target).shape();
     debug_assert_eq!(shape.value_bytes, value_bytes);
     &mut target[shape.key_start() + shape.key_bytes..shape.bytes()]
+}
+
+/// The access bits of the record that `bytes` start with.
+#[inline]
+pub(crate) fn access_of(bytes: &[u8]) -> u32 {
+    u32::from_le_bytes([bytes[1], bytes[2], bytes[3], 0])
 }
 
 /// Sets the access bits.

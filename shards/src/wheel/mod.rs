@@ -61,6 +61,8 @@ pub struct Wheel {
     sweeping: List,
     len: usize,
     slot_lens: Vec<u32>,
+    /// A lower bound on [`Wheel::next_at`].
+    next_at_min: u64,
 }
 
 impl Default for Wheel {
@@ -85,6 +87,7 @@ impl Wheel {
             sweeping: List::EMPTY,
             len: 0,
             slot_lens: vec![0; SLOTS_ALL],
+            next_at_min: u64::MAX,
         };
         wheel.set_time(0);
         wheel
@@ -127,12 +130,15 @@ impl Wheel {
         if at < self.opened[0] {
             self.chunks.push(&mut self.due, id);
             self.due_len += 1;
+            self.next_at_min = 0;
             return;
         }
         let mut level = 0;
         while level + 1 < LEVELS && at >> SHIFTS[level + 1] >= self.opened[level + 1] {
             level += 1;
         }
+        let opens_at = if level == 0 { at } else { (at >> SHIFTS[level]).saturating_sub(1) << SHIFTS[level] };
+        self.next_at_min = self.next_at_min.min(opens_at);
         let slot = slot_of(level, at >> SHIFTS[level]);
         self.chunks.push(&mut self.slots[slot], id);
         self.slot_lens[slot] += 1;
@@ -179,6 +185,7 @@ impl Wheel {
             }
         }
         self.set_time(0);
+        self.next_at_min = 0;
     }
 
     /// Takes due IDs, and returns whether there were any. The owner must reinsert those that are not due by its own clock.
@@ -213,8 +220,7 @@ impl Wheel {
         }
     }
 
-    /// Takes the next IDs of a sweep, each of which the owner reinserts or drops. Returns `false` when the sweep is finished. Level 0 is
-    /// included, because eviction retries until the cancelled entries have been freed.
+    /// Takes the next IDs of a sweep, each of which the owner reinserts or drops. Returns `false` when the sweep is finished.
     pub fn take_sweep(&mut self, batch: &mut Batch, limit: usize) -> bool {
         batch.len = 0;
         while self.sweeping.is_empty() {
@@ -250,6 +256,18 @@ impl Wheel {
             self.first_occupied(level).map(|number| (number.saturating_sub(1) << SHIFTS[level]).max(self.opened[0]))
         });
         self.first_occupied(0).into_iter().chain(levels).min()
+    }
+
+    /// A lower bound on [`Wheel::next_at`], which [`Wheel::refresh_next_at`] makes exact.
+    #[inline]
+    pub(crate) fn next_at_min(&self) -> u64 {
+        self.next_at_min
+    }
+
+    pub(crate) fn refresh_next_at(&mut self) {
+        if self.next_at_min < self.opened[0] {
+            self.next_at_min = self.next_at().unwrap_or(u64::MAX);
+        }
     }
 
     /// Visits some IDs near a position chosen by `random`, until `visit` returns false or `chunks` chunks of 62 have been read.

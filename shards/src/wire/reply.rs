@@ -4,7 +4,23 @@
 //! types are written as their documented RESP2 substitutes where needed, so commands need not check the protocol version.
 
 use crate::number::{self, Digits};
+use crate::storage::bytes::append_line;
 use memchr::memchr2;
+
+/// The headers of short bulk strings. The last byte of each is its length.
+static BULK_HEADERS: [[u8; 8]; 256] = {
+    let (mut headers, mut len) = ([[0; 8]; 256], 0);
+    while len < headers.len() {
+        let [hundreds, tens, ones] = [b'0' + (len / 100) as u8, b'0' + (len / 10 % 10) as u8, b'0' + (len % 10) as u8];
+        headers[len] = match len {
+            0..10 => [b'$', ones, b'\r', b'\n', 0, 0, 0, 4],
+            10..100 => [b'$', tens, ones, b'\r', b'\n', 0, 0, 5],
+            _ => [b'$', hundreds, tens, ones, b'\r', b'\n', 0, 6],
+        };
+        len += 1;
+    }
+    headers
+};
 
 /// A client's protocol version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -103,11 +119,28 @@ impl<'a> Reply<'a> {
     /// A bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
+        self.bulk_inlined(bytes);
+    }
+
+    /// [`Reply::bulk`] for the hottest callers.
+    #[inline(always)]
+    pub(crate) fn bulk_inlined(&mut self, bytes: &[u8]) {
+        match BULK_HEADERS.get(bytes.len()) {
+            Some(&header) => append_line(self.out, header, usize::from(header[7]), bytes),
+            None => self.long_bulk(bytes),
+        }
+    }
+
+    fn long_bulk(&mut self, bytes: &[u8]) {
         const FRAME_BYTES_MAX: usize = 32;
         self.out.reserve(bytes.len() + FRAME_BYTES_MAX);
-        self.length(b'$', bytes.len());
-        self.out.extend_from_slice(bytes);
-        self.out.extend_from_slice(b"\r\n");
+        self.bulk_header(bytes.len());
+        append_line(self.out, [0; 8], 0, bytes);
+    }
+
+    /// The header of a bulk string, whose bytes and line ending the caller sends.
+    pub(crate) fn bulk_header(&mut self, len: usize) {
+        self.length(b'$', len);
     }
 
     /// An integer as a bulk string, as `GET` returns a counter.

@@ -2,7 +2,9 @@
 
 use crate::mesh::sequencer::Stamp;
 use crate::request::{Departure, ForwardedRequest, ReplyHandle};
+use shards::command::fused::{BufferOffer, SharedBytes};
 use shards::wire::{Args, Span};
+use std::collections::VecDeque;
 use std::ops::Range;
 
 /// The size at which a batch counts as full. A single request may exceed it.
@@ -20,11 +22,21 @@ pub trait Message: Send {
     fn reply(handle: ReplyHandle, bytes: Range<u32>) -> Self;
 }
 
+/// Bytes that travel by reference: a whole large request, or the value that follows the header in a reply.
+pub struct Attachment {
+    /// The request or reply that it belongs to.
+    pub handle: ReplyHandle,
+    pub bytes: SharedBytes,
+    pub offer: Option<BufferOffer>,
+}
+
 /// One iteration's messages to one core. The messages share `bytes` and `spans`.
 pub struct MessageBatch<M> {
     bytes: Vec<u8>,
     spans: Vec<Span>,
     items: Vec<M>,
+    /// In the order of their messages. Boxed, because batches are moved a lot and few have any.
+    attachments: Option<Box<Attachments>>,
     /// Bytes that the messages reference outside this batch.
     external_bytes: usize,
     /// The send time, if requests are being timed.
@@ -33,9 +45,20 @@ pub struct MessageBatch<M> {
     pub(super) stamp: Option<Stamp>,
 }
 
+#[derive(Default)]
+struct Attachments(VecDeque<Attachment>);
+
 impl<M> Default for MessageBatch<M> {
     fn default() -> Self {
-        MessageBatch { bytes: Vec::new(), spans: Vec::new(), items: Vec::new(), external_bytes: 0, departure: None, stamp: None }
+        MessageBatch {
+            bytes: Vec::new(),
+            spans: Vec::new(),
+            items: Vec::new(),
+            attachments: None,
+            external_bytes: 0,
+            departure: None,
+            stamp: None,
+        }
     }
 }
 
@@ -77,6 +100,7 @@ impl<M: Message> MessageBatch<M> {
     }
 
     /// Appends a request. `make_request` builds the message from its byte and span ranges.
+    #[inline]
     pub fn put_request(&mut self, request: &[u8], spans: &[Span], make_request: impl FnOnce(Range<u32>, Range<u32>) -> ForwardedRequest) {
         let bytes_from = self.bytes.len() as u32;
         let spans_from = self.spans.len() as u32;
@@ -90,6 +114,36 @@ impl<M: Message> MessageBatch<M> {
         let from = self.bytes.len() as u32;
         write(&mut self.bytes);
         self.items.push(M::reply(handle, from..self.bytes.len() as u32));
+    }
+
+    /// The buffer for replies and the list of messages, for a caller that appends several replies itself.
+    #[inline]
+    pub fn answers_mut(&mut self) -> (&mut Vec<u8>, &mut Vec<M>) {
+        (&mut self.bytes, &mut self.items)
+    }
+
+    /// Adds the attachment of the last request or reply.
+    pub fn attach(&mut self, attachment: Attachment) {
+        self.external_bytes += attachment.bytes.len();
+        self.attachments.get_or_insert_default().0.push_back(attachment);
+    }
+
+    /// Whether any message has an attachment.
+    #[inline]
+    pub fn has_attachments(&self) -> bool {
+        self.attachments.is_some()
+    }
+
+    /// Takes the attachment of a request or reply. Call it for each of them, in order.
+    pub fn take_attachment(&mut self, handle: ReplyHandle) -> Option<Attachment> {
+        let Attachments(all) = self.attachments.as_deref_mut()?;
+        if all.front()?.handle == handle { all.pop_front() } else { None }
+    }
+
+    /// The positions of a forwarded request's arguments.
+    #[inline]
+    pub fn spans(&self, request: &ForwardedRequest) -> &[Span] {
+        &self.spans[request.spans.start as usize..request.spans.end as usize]
     }
 
     /// Appends `data`, and the message that `describe` builds from its range.
@@ -109,14 +163,13 @@ impl<M: Message> MessageBatch<M> {
     }
 
     /// The arguments of a forwarded request.
+    #[inline]
     pub fn args(&self, request: &ForwardedRequest) -> Args<'_> {
-        Args::new(
-            &self.bytes[request.request.start as usize..request.request.end as usize],
-            &self.spans[request.spans.start as usize..request.spans.end as usize],
-        )
+        Args::new(self.bytes(&request.request), self.spans(request))
     }
 
     /// A range of the batch's bytes.
+    #[inline]
     pub fn bytes(&self, range: &Range<u32>) -> &[u8] {
         &self.bytes[range.start as usize..range.end as usize]
     }
@@ -128,12 +181,12 @@ impl<M: Message> MessageBatch<M> {
     }
 
     /// [`MessageBatch::recycle`] in place.
-    pub(super) fn reset(&mut self, items: Vec<M>) {
+    pub fn reset(&mut self, items: Vec<M>) {
         self.items = items;
         self.items.clear();
         self.bytes.clear();
         self.spans.clear();
-        (self.external_bytes, self.stamp) = (0, None);
+        (self.external_bytes, self.stamp, self.attachments) = (0, None, None);
         if self.memory_bytes() > 2 * BATCH_BYTES_TARGET {
             *self = MessageBatch::default();
         }

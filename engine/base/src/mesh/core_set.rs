@@ -33,7 +33,7 @@ impl CoreSet {
 
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.0 == [0; WORDS]
+        self.0.iter().fold(0, |bits, word| bits | word) == 0
     }
 
     /// Removes and returns the first core at or after `cursor`, wrapping around.
@@ -79,7 +79,7 @@ impl AtomicCoreSet {
 
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.0.iter().all(|word| word.load(Ordering::Relaxed) == 0)
+        self.0.iter().fold(0, |bits, word| bits | word.load(Ordering::Relaxed)) == 0
     }
 
     #[inline]

@@ -242,7 +242,18 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     }
 
     /// The next response batch and its sender, within the budget that [`Mesh::publish`] renews.
+    #[inline]
     pub fn next_answers(&mut self) -> Option<(CoreId, MessageBatch<M>)> {
+        if self.may_receive(Channel::Answer) { self.receive_answers() } else { None }
+    }
+
+    /// Whether any sender has announced a batch that has not been received.
+    #[inline(always)]
+    fn may_receive(&self, channel: Channel) -> bool {
+        !self.polls[channel as usize].ready.is_empty() || !self.inbox(self.me).ready[channel as usize].is_empty()
+    }
+
+    fn receive_answers(&mut self) -> Option<(CoreId, MessageBatch<M>)> {
         let poll = &mut self.polls[Channel::Answer as usize];
         if poll.bytes == 0 || poll.ready.is_empty() {
             self.inboxes[usize::from(self.me.0)].ready[Channel::Answer as usize].drain_into(&mut poll.ready);
@@ -262,8 +273,12 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     }
 
     /// The next request batch in the global order, within the same budget. It waits while its sender's response queue is backed up.
+    #[inline]
     pub fn next_asks(&mut self) -> Option<(CoreId, MessageBatch<M>)> {
-        let core = self.find_backlog()?;
+        self.find_backlog().and_then(|core| self.receive_asks(core))
+    }
+
+    fn receive_asks(&mut self, core: CoreId) -> Option<(CoreId, MessageBatch<M>)> {
         if self.polls[Channel::Ask as usize].bytes >= POLL_BYTES_MAX
             || (self.queues(core, Channel::Answer).outbox.is_heavy() && !self.send(core, Channel::Answer))
         {
@@ -277,16 +292,23 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     }
 
     /// The sender of the oldest request batch within the horizon. The first call after a publication reads a new horizon.
+    #[inline(always)]
     pub(crate) fn find_backlog(&mut self) -> Option<CoreId> {
         if self.horizon.is_none() {
             // In this order: a batch is announced before it is numbered.
             self.horizon = Some(self.sequencer.horizon());
-            let ready = &mut self.polls[Channel::Ask as usize].ready;
-            self.inboxes[usize::from(self.me.0)].ready[Channel::Ask as usize].drain_into(ready);
-            self.backlog.clear();
-            { *ready }.iter().for_each(|core| self.load_head(core));
+            if self.may_receive(Channel::Ask) {
+                self.load_heads();
+            }
         }
         self.backlog.peek().map(|Reverse((_, core))| *core)
+    }
+
+    fn load_heads(&mut self) {
+        let ready = &mut self.polls[Channel::Ask as usize].ready;
+        self.inboxes[usize::from(self.me.0)].ready[Channel::Ask as usize].drain_into(ready);
+        self.backlog.clear();
+        { *ready }.iter().for_each(|core| self.load_head(core));
     }
 
     /// Announces that this core's clock has reached `time_ms`, so that later publications carry at least that time. Returns the
@@ -311,6 +333,7 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     }
 
     /// The timestamp of the next request batch. Without a backlog, the latest time that no request batch can precede.
+    #[inline(always)]
     pub fn ordered_time_ms(&mut self) -> u64 {
         self.find_backlog();
         self.sequencer.time_ms(self.backlog.peek().map(|Reverse((number, _))| *number).or(self.horizon).unwrap_or(0))
@@ -356,12 +379,16 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     }
 
     /// Sends the batches and wakes sleeping receivers. `arrival` is set if requests are being timed.
+    #[inline]
     pub fn publish<K: Kernel<Waker = W>>(&mut self, kernel: &mut K, arrival: Option<Arrival>) {
         self.polls.iter_mut().for_each(|poll| poll.bytes = 0);
         self.horizon = None;
-        if self.dirty.is_empty() {
-            return;
+        if !self.dirty.is_empty() {
+            self.send_all(kernel, arrival);
         }
+    }
+
+    fn send_all<K: Kernel<Waker = W>>(&mut self, kernel: &mut K, arrival: Option<Arrival>) {
         let (dirty, mut targets) = (self.dirty, CoreSet::default());
         self.is_blocked = false;
         for core in dirty.iter() {
@@ -425,9 +452,10 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     }
 
     /// Announces that this core is about to sleep. Returns `false` if it must not, because work is pending.
+    #[inline]
     pub fn may_sleep(&mut self) -> bool {
         if self.links.len() == 1 {
-            return true;
+            return !self.has_work();
         }
         self.asleep = true;
         self.inbox(self.me).sleeping.store(true, Ordering::Relaxed);
@@ -448,11 +476,9 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     }
 
     /// Whether any message is waiting to be received or sent.
+    #[inline(always)]
     pub fn has_work(&mut self) -> bool {
-        !self.dirty.is_empty()
-            || self.polls.iter().any(|poll| !poll.ready.is_empty())
-            || self.inbox(self.me).ready.iter().any(|ready| !ready.is_empty())
-            || self.push_bytes(self.me) > 0
+        !self.dirty.is_empty() || self.may_receive(Channel::Ask) || self.may_receive(Channel::Answer) || self.push_bytes(self.me) > 0
     }
 
     /// Memory of the outgoing and spare batches, and of incoming pushes. Linear in the number of cores.

@@ -47,6 +47,7 @@ impl Stamp {
 }
 
 impl Sequencer {
+    #[inline]
     pub(super) fn horizon(&self) -> u64 {
         self.last.load(SeqCst)
     }
@@ -57,6 +58,7 @@ impl Sequencer {
     }
 
     /// The Unix time in a number or horizon.
+    #[inline]
     pub(super) fn time_ms(&self, number: u64) -> u64 {
         (number >> COUNT_BITS).saturating_sub(self.offset_ms.load(SeqCst))
     }

@@ -4,6 +4,7 @@
 //! `set: Some(|s, text| NAME.store(s, text))`. A read searches and parses, so the request path must keep its own copy.
 
 use super::{INERT, Settings};
+use shards::Eviction;
 use std::str::FromStr;
 
 /// A setting whose validated text follows the inert parameters in [`Settings::inert`].
@@ -33,4 +34,30 @@ impl Extended {
         settings.inert.push((self.name, text.to_owned()));
         Ok(())
     }
+}
+
+/// The eviction policy that [`Eviction`] has no variant for. [`Settings::policy`] holds it as LRU, which it refines.
+const ADAPTIVE: &str = "allkeys-adaptive";
+const LRU_VARIANT: Extended = Extended { name: "maxmemory-policy", default: Eviction::AllKeysLru.name() };
+
+/// The values of `maxmemory-policy`.
+pub(super) const POLICY_NAMES: [&str; Eviction::NAMES.len() + 1] = {
+    let mut names = [ADAPTIVE; Eviction::NAMES.len() + 1];
+    names.split_at_mut(Eviction::NAMES.len()).0.copy_from_slice(&Eviction::NAMES);
+    names
+};
+
+/// The value of `maxmemory-policy`.
+pub fn policy_name(settings: &Settings) -> &'static str {
+    if is_adaptive(settings) { ADAPTIVE } else { settings.policy.name() }
+}
+
+/// Whether the eviction policy is `allkeys-adaptive`.
+pub fn is_adaptive(settings: &Settings) -> bool {
+    settings.policy == Eviction::AllKeysLru && LRU_VARIANT.text(settings) == ADAPTIVE
+}
+
+pub(super) fn set_policy(settings: &mut Settings, name: &str) -> Result<(), String> {
+    settings.policy = Eviction::named(name).unwrap_or(Eviction::AllKeysLru);
+    LRU_VARIANT.store(settings, name)
 }

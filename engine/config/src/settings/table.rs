@@ -8,12 +8,11 @@ use super::{
     ClientClass, HIDDEN, Kind, LOG_SEGMENT_BYTES_MAX, LOG_SEGMENT_BYTES_MIN, Origin, OutputLimit, Secret, Setting, bind_words, defrag,
     number,
 };
-use crate::settings::extended::HISTORY_PERCENT_MAX;
+use crate::settings::extended::{HISTORY_PERCENT_MAX, POLICY_NAMES, policy_name, set_policy};
 use crate::tls::ClientCertificates;
 use auth::audit::key_filter::KeyFilter;
 use netio::Listen;
 use shards::events::Classes;
-use shards::evict::Eviction;
 
 use Kind::{Bytes, Count, Switch, Text, Word};
 
@@ -296,9 +295,9 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         name: "maxmemory-policy",
         summary: "Eviction policy when maxmemory is reached.",
-        kind: Word(&Eviction::NAMES),
-        get: |s| s.policy.name().to_owned(),
-        set: Some(|s, text| keep(&mut s.policy, Eviction::named(text).expect("the name was validated"))),
+        kind: Word(&POLICY_NAMES),
+        get: |s| policy_name(s).to_owned(),
+        set: Some(set_policy),
     },
     field!("maxmemory-samples", maxmemory_samples, Count(1, 64, "")).summary("No effect: eviction samples whole buckets."),
     field!("min-replicas-max-lag", replicas_lag_max_s, Count(0, I32_MAX, "seconds"))

@@ -7,6 +7,7 @@
 mod coordination;
 mod coordinator;
 mod final_save;
+mod pace;
 mod unlogged;
 mod writer;
 
@@ -27,6 +28,7 @@ use config::durability::DurabilityPolicy;
 use coordination::RetainedSnapshot;
 use coordinator::Coordinator;
 use netio::{Kernel, MonotonicNs};
+use pace::Pace;
 use shards::wal::{Lsn, StreamId};
 use shards::{Db, Shard};
 use std::sync::Arc;
@@ -53,6 +55,7 @@ pub struct Snapshotter {
     seen: u64,
     tasks: u64,
     poll_next: MonotonicNs,
+    pace: Pace,
     /// Clients waiting in `SAVE`, each with its snapshot's number.
     waiting: Vec<(ReplyHandle, u64)>,
     /// The shard's change counter when the last successful snapshot began.
@@ -107,6 +110,7 @@ impl Snapshotter {
             seen: 0,
             tasks: 0,
             poll_next: now,
+            pace: Pace::default(),
             waiting: Vec::new(),
             changes_saved: changes,
             data_changes_saved: None,
@@ -195,6 +199,11 @@ impl Snapshotter {
             Some(why) => format!("-ERR snapshot failed: {}\r\n", why.replace(['\r', '\n'], " ")),
         };
         self.waiting.extract_if(.., |(_, number)| *number <= ended).map(|(handle, _)| (handle, reply())).collect()
+    }
+
+    /// Reports how many requests this core has received or run so far. A snapshot makes way for them.
+    pub fn note_requests(&mut self, total: u64, now: MonotonicNs) {
+        self.pace.note_requests(total, now);
     }
 
     /// Fails every pending `SAVE`, and returns the replies.
@@ -289,7 +298,8 @@ impl Snapshotter {
                     snapshot.write()
                 }))
             }
-            Stage::Writing(mut task) => match task.step(cx.kernel, &mut cx.state, cx.now.wall.0) {
+            Stage::Writing(task) if cx.now.monotonic < self.pace.resumes_at() => Stage::Writing(task),
+            Stage::Writing(mut task) => match self.pace.run(cx, |cx| task.step(cx.kernel, &mut cx.state, cx.now.wall.0)) {
                 None => Stage::Writing(task),
                 Some(Ok(written)) => Stage::Settling(written),
                 Some(Err(ended)) => {
@@ -376,14 +386,14 @@ impl Snapshotter {
     }
 
     /// How long the event loop may sleep during a snapshot, in nanoseconds.
-    pub fn wait_ns(&self) -> Option<u64> {
+    pub fn wait_ns(&self, now: MonotonicNs) -> Option<u64> {
         let of_task = |rest| match rest {
             Rest::Turn => Some(0),
             Rest::Files => None,
             Rest::Others => Some(POLL_NS),
         };
         let part = self.part.as_ref().and_then(|part| match &part.stage {
-            Stage::Writing(task) => of_task(task.rest()),
+            Stage::Writing(task) => of_task(task.rest()).map(|ns| ns.max(self.pace.resumes_at().since(now))),
             Stage::Compacting(task) => of_task(task.rest()),
             _ => Some(POLL_NS),
         });

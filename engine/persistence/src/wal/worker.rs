@@ -10,8 +10,8 @@ use crate::wal::LogStats;
 use crate::wal::buffer::WalBuffer;
 use config::settings::Settings;
 use netio::{FileDone, FileFailure, Kernel, MonotonicNs};
-use shards::Db;
 use shards::wal::{Generation, Lsn, NodeId, StreamId};
+use shards::{Db, Shard};
 
 /// One core's WAL. It does nothing until [`Wal::open`], which a server without a data directory never calls.
 #[derive(Default)]
@@ -23,6 +23,11 @@ pub struct Wal {
     expired_logged: u64,
     /// Why the WAL cannot continue.
     failure: Option<String>,
+}
+
+#[inline]
+fn expired_count(shard: &Shard) -> u64 {
+    shard.counts().expired + shard.counts().expired_fields
 }
 
 impl Wal {
@@ -66,6 +71,7 @@ impl Wal {
     }
 
     /// Whether [`Wal::open`] was called.
+    #[inline]
     pub fn exists(&self) -> bool {
         self.writer.is_some() || self.replicated.is_some()
     }
@@ -140,11 +146,15 @@ impl Wal {
 
     /// Logs the clock if a key or field has expired since it was last logged.
     pub fn log_expiry(&mut self, state: &mut ShardState<'_>, now_ms: u64) {
-        let counts = state.shard.counts();
-        let expired = counts.expired + counts.expired_fields;
-        if state.wal_buffer.is_on() && expired != self.expired_logged && state.wal_buffer.tick(now_ms) {
-            self.expired_logged = expired;
+        if self.has_unlogged_expiry(state.shard) && (!state.wal_buffer.is_on() || state.wal_buffer.tick(now_ms)) {
+            self.expired_logged = expired_count(state.shard);
         }
+    }
+
+    /// Whether [`Wal::log_expiry`] has work.
+    #[inline]
+    pub fn has_unlogged_expiry(&self, shard: &Shard) -> bool {
+        expired_count(shard) != self.expired_logged
     }
 
     /// Takes the completion of a file request. Returns whether more entries are synced than before.
@@ -164,6 +174,7 @@ impl Wal {
     }
 
     /// The I/O error that must stop the worker, if there was one.
+    #[inline]
     pub fn take_failure(&mut self) -> Option<String> {
         self.failure.take()
     }

@@ -31,7 +31,7 @@ impl Executor {
     /// Passes the request's change record to its consumers, and notes the LSN that its reply depends on. Not inlined, as a plain cache
     /// has no consumers.
     #[inline(never)]
-    fn publish_change(&mut self, job: &Job<'_>, command: &Command, changes_before: u64) {
+    pub(super) fn publish_change(&mut self, job: &Job<'_>, command: &Command, changes_before: u64) {
         if (self.journal.is_on() || self.effects.is_on()) && self.shard.has_removals() {
             self.propagate_removals(job.now, false);
         }

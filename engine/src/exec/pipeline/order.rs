@@ -16,7 +16,7 @@ use shards::wire::Args;
 
 impl Connection {
     /// The route that keeps `request` after earlier work, or the reason why it must wait.
-    #[inline(never)]
+    #[inline]
     pub(super) fn order<W: Wake>(
         &self,
         request: &ParsedRequest,

@@ -8,13 +8,13 @@ use shards::{Db, Shard, Slot, SoughtIn};
 use std::cell::Cell;
 
 /// Prefetch distances in requests: long enough to hide a miss (a request takes about 100 ns), short enough to stay in L1.
-const KEY_BUCKETS: usize = 32;
-const KEY_RECORDS: usize = 22;
-const ELEMENT_BUCKETS: usize = 12;
-const ELEMENT_RECORDS: usize = 2;
+const KEY_BUCKETS: u32 = 32;
+const KEY_RECORDS: u32 = 22;
+const ELEMENT_BUCKETS: u32 = 12;
+const ELEMENT_RECORDS: u32 = 2;
 
 /// Requests prefetched at once. Less than the gap between stages, because each stage reads what the previous one fetched.
-const STRIDE: usize = 6;
+const STRIDE: u32 = 6;
 const _: () =
     assert!(KEY_BUCKETS > KEY_RECORDS + STRIDE && KEY_RECORDS > ELEMENT_BUCKETS + STRIDE && ELEMENT_BUCKETS > ELEMENT_RECORDS + STRIDE);
 
@@ -25,8 +25,8 @@ pub(super) struct Prefetcher {
     elements: Vec<PrefetchedElement>,
     /// The progress of each stage.
     taken: Cell<Taken>,
-    /// The request index at which to prefetch next.
-    due: Cell<usize>,
+    /// The position at which to prefetch next.
+    due: Cell<u32>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -37,10 +37,11 @@ struct Taken {
     element_records: usize,
 }
 
-/// A key's table position and the index of its request.
+/// A key's table position and its place in the batch.
 #[derive(Clone, Copy)]
 pub(super) struct PrefetchedKey {
-    pub(super) request: usize,
+    /// Counts requests, and the further keys of those with several.
+    pub(super) position: u32,
     pub(super) db: Db,
     pub(super) slot: Slot,
     pub(super) hash: u32,
@@ -68,31 +69,48 @@ impl Prefetcher {
         self.keys.push(key);
     }
 
+    /// The lookups registered so far.
+    #[inline]
+    pub(super) fn keys(&self) -> &[PrefetchedKey] {
+        &self.keys
+    }
+
+    /// Withdraws the lookups after the first `len`.
+    pub(super) fn truncate(&mut self, len: usize) {
+        self.keys.truncate(len);
+    }
+
+    /// Call when all lookups are registered. A single one has nothing to overlap with.
+    #[inline]
+    pub(super) fn start(&mut self) {
+        self.due.set(if self.keys.len() + self.elements.len() > 1 { 0 } else { u32::MAX });
+    }
+
     /// Registers a lookup of an element in the key's collection.
     #[inline]
     pub(super) fn seek_element(&mut self, key: PrefetchedKey, hash: u32) {
         self.elements.push(PrefetchedElement { key, hash, collection: Cell::new(None) });
     }
 
-    /// Call before running request `next`, to prefetch for the following ones.
+    /// Call before the lookup at position `next`, to prefetch for the following ones.
     #[inline]
-    pub(super) fn look(&self, shard: &Shard, next: usize) {
+    pub(super) fn look(&self, shard: &Shard, next: u32) {
         if next >= self.due.get() {
             self.prefetch_ahead(shard, next + STRIDE);
         }
     }
 
     #[inline(never)]
-    fn prefetch_ahead(&self, shard: &Shard, until: usize) {
+    fn prefetch_ahead(&self, shard: &Shard, until: u32) {
         let mut taken = self.taken.get();
-        for key in due(&self.keys, &mut taken.key_buckets, |key| key.request < until + KEY_BUCKETS) {
+        for key in due(&self.keys, &mut taken.key_buckets, |key| key.position < until + KEY_BUCKETS) {
             shard.prefetch_bucket(key.db, key.slot, key.hash);
         }
-        for key in due(&self.keys, &mut taken.key_records, |key| key.request < until + KEY_RECORDS) {
+        for key in due(&self.keys, &mut taken.key_records, |key| key.position < until + KEY_RECORDS) {
             shard.prefetch_record(key.db, key.slot, key.hash);
         }
         let mut last = taken.element_buckets.checked_sub(1).map(|last| &self.elements[last]);
-        for element in due(&self.elements, &mut taken.element_buckets, |element| element.key.request < until + ELEMENT_BUCKETS) {
+        for element in due(&self.elements, &mut taken.element_buckets, |element| element.key.position < until + ELEMENT_BUCKETS) {
             // Pipelines often work on one collection.
             let collection = match last.filter(|last| last.key.is_same(element.key)) {
                 Some(last) => last.collection.get(),
@@ -104,14 +122,14 @@ impl Prefetcher {
             element.collection.set(collection);
             last = Some(element);
         }
-        for element in due(&self.elements, &mut taken.element_records, |element| element.key.request < until + ELEMENT_RECORDS) {
+        for element in due(&self.elements, &mut taken.element_records, |element| element.key.position < until + ELEMENT_RECORDS) {
             if let Some(collection) = element.collection.get() {
                 shard.prefetch_element_record(collection, element.hash);
             }
         }
         self.taken.set(taken);
         let is_over = taken.key_records == self.keys.len() && taken.element_records == self.elements.len();
-        self.due.set(if is_over { usize::MAX } else { until });
+        self.due.set(if is_over { u32::MAX } else { until });
     }
 
     /// Resets for the next batch.
@@ -119,7 +137,6 @@ impl Prefetcher {
         self.keys.clear();
         self.elements.clear();
         self.taken.set(Taken::default());
-        self.due.set(0);
     }
 }
 
@@ -158,7 +175,7 @@ mod tests {
                 assert!(taken.key_buckets <= before(next + KEY_BUCKETS + STRIDE), "{turn}: {next}");
                 assert!(taken.element_records >= next.clamp(100, 150) - 100, "{turn}: {next}");
             }
-            assert_eq!((ahead.taken.get().element_buckets, ahead.due.get()), (50, usize::MAX));
+            assert_eq!((ahead.taken.get().element_buckets, ahead.due.get()), (50, u32::MAX));
             ahead.clear();
         }
     }

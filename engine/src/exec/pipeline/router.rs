@@ -1,8 +1,10 @@
 //! Routes requests by command and key.
 
+use super::prefetch::{PrefetchedKey, Prefetcher};
 use super::{ParsedRequest, Route};
 use crate::exec::blocking::may_wait;
 use base::slot_map::{CoreId, SlotMap};
+use shards::command::fused::Fused;
 use shards::command::{COMMANDS, COMMANDS_BY_NUMBER, Command, Flags, Handler, Keys, Resolved, Spread, keys_of, resolve, sort};
 use shards::stores::ServiceCommand;
 use shards::wire::{Args, Span};
@@ -60,6 +62,7 @@ impl<'a> Router<'a> {
     }
 
     /// Caches the prefix of a routed request whose key was repeated, and is likely to be again.
+    #[inline(never)]
     fn cache_route_prefix(&mut self, request: &'a [u8], spans: &[Span], command: &Command, route: Route) {
         let is_routed_by_key = matches!(command.keys, Keys::Range { first: 1, last: 1, .. })
             && !command.flags.has(Flags::BLOCKING)
@@ -105,7 +108,7 @@ impl<'a> Router<'a> {
     }
 
     /// Hashes a key or reuses the last hash. Also returns whether it was reused.
-    #[inline]
+    #[inline(always)]
     fn hash(&mut self, bytes: &'a [u8], shard: &Shard) -> (Key<'a>, bool) {
         // Keys that differ mostly do so at their end.
         if let Some(last) = self.last_key
@@ -119,8 +122,66 @@ impl<'a> Router<'a> {
         (key, false)
     }
 
+    /// Routes a request for the fused path, and registers its keys if they are local. Returns `false` for any other request.
+    #[inline(always)]
+    pub(super) fn route_fused(
+        &mut self,
+        (request, spans): (&'a [u8], &[Span]),
+        shard: &Shard,
+        ahead: &mut Prefetcher,
+        parsed_request: &mut ParsedRequest,
+    ) -> bool {
+        let &[name, first, ..] = spans else { return false };
+        let Some(fused) = Fused::named(request, name) else { return false };
+        let command = COMMANDS_BY_NUMBER[usize::from(fused.number)];
+        // A key without its value is refused by the command itself.
+        if !command.takes(spans.len()) || (fused.key_step == 2 && spans.len().is_multiple_of(2)) {
+            return false;
+        }
+        let (key, is_repeated) = self.hash(&request[first.start as usize..][..first.len as usize], shard);
+        let owner = self.placement.core_of(key.slot);
+        let route = if owner == self.me {
+            Route::Own
+        } else if self.moved {
+            Route::Moved
+        } else {
+            Route::Hop(owner)
+        };
+        (parsed_request.command, parsed_request.fused, parsed_request.route) = (fused.number, Some(fused), route);
+        (parsed_request.hash, parsed_request.slot, parsed_request.key_index) = (key.hash, key.slot, 1);
+        self.route_prefix = None;
+        if route == Route::Own && (!is_repeated || fused.key_step != 0) {
+            ahead.seek(parsed_request.sought_key());
+        }
+        if fused.key_step != 0 {
+            self.route_further_keys(Args::new(request, spans), usize::from(fused.key_step), shard, ahead, parsed_request);
+        } else if is_repeated {
+            self.cache_route_prefix(request, spans, command, route);
+        }
+        true
+    }
+
+    /// Corrects the route of a fused request for the keys after its first.
+    #[inline(never)]
+    fn route_further_keys(&self, args: Args<'_>, step: usize, shard: &Shard, ahead: &mut Prefetcher, parsed_request: &mut ParsedRequest) {
+        let (first, is_local) = (parsed_request.sought_key(), parsed_request.route == Route::Own);
+        let (owner, mut index, mut position) = (self.placement.core_of(first.slot), 1 + step, first.position);
+        parsed_request.has_more_keys = index < args.len();
+        while index < args.len() {
+            let Key { hash, slot, .. } = shard.key(args.get(index));
+            if if self.moved { slot != first.slot } else { self.placement.core_of(slot) != owner } {
+                parsed_request.route = if self.moved { Route::CrossSlot } else { Route::CrossShard };
+                return ahead.truncate(parsed_request.first_key as usize);
+            }
+            (index, position) = (index + step, position + 1);
+            if is_local {
+                ahead.seek(PrefetchedKey { position, hash, slot, ..first });
+            }
+        }
+    }
+
     /// Resolves the command and sets the request's route.
-    #[inline]
+    #[inline(never)]
     pub(super) fn route(&mut self, request: &'a [u8], spans: &[Span], shard: &Shard, parsed_request: &mut ParsedRequest) {
         self.route_prefix = None;
         let args = Args::new(request, spans);

@@ -114,6 +114,12 @@ impl TrackingTable {
         self.marks.insert((from, handle));
     }
 
+    /// Whether any request that has yet to run is marked.
+    #[inline]
+    pub(crate) fn has_marks(&self) -> bool {
+        !self.marks.is_empty()
+    }
+
     /// Removes a request's mark and returns whether it had one. Call once, when it runs.
     #[inline]
     pub(crate) fn take_mark(&mut self, from: CoreId, handle: ReplyHandle) -> bool {

@@ -4,7 +4,7 @@ use crate::memory::capacity_forecast::CapacityForecast;
 use crate::memory::{DefragSignals, MemoryUsage, Server};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
-use crate::net::connection::Modes;
+use crate::net::census::Totals;
 use crate::runtime::core::Core;
 use crate::shared_state::SharedState;
 use base::slot_map::CoreId;
@@ -38,14 +38,11 @@ impl<K: Kernel> Core<K> {
 
     /// This core's memory use outside its shard.
     pub(crate) fn memory_usage(&self) -> MemoryUsage {
-        let (mut connections, mut replicas) = (self.clients.table_bytes(), self.replication.waiting_bytes());
-        for conn in self.clients.iter() {
-            *if conn.modes.has(Modes::REPLICA) { &mut replicas } else { &mut connections } += conn.memory_bytes();
-        }
-        // Output that the I/O backend is still sending is counted with its client.
-        let sending_bytes: usize = self.clients.iter().map(|conn| conn.sending_bytes).sum();
+        let Totals { client_bytes, replica_bytes, sending_bytes, .. } = self.clients.totals();
+        let (connections, replicas) = (self.clients.table_bytes() + client_bytes, self.replication.waiting_bytes() + replica_bytes);
         MemoryUsage {
             connections: (connections + self.pubsub.memory_bytes()) as u64,
+            // Output that the I/O backend is still sending is counted with its client.
             kernel: self.kernel.memory_bytes().saturating_sub(sending_bytes) as u64,
             lanes: self.mesh.memory_bytes() as u64,
             log: (self.wal.memory_bytes(&self.executor.journal) + self.commit_queue.memory_bytes()) as u64,
@@ -55,6 +52,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Exchanges usage and eviction debt with the other cores.
+    #[inline(never)]
     fn balance_memory(&mut self) {
         let now = self.now_ms();
         self.executor.shard.sync_ledger(now);
@@ -101,7 +99,8 @@ impl<K: Kernel> Core<K> {
     /// Runs before and after the requests of an iteration.
     #[inline]
     pub(crate) fn check_memory(&mut self) {
-        if self.placement.core_count() > 1 && self.transfer.is_available() {
+        let has_news = || !self.timers.is_quiet(self.now.monotonic) || self.executor.shard.needs_ledger_sync();
+        if self.placement.core_count() > 1 && self.transfer.is_available() && has_news() {
             self.balance_memory();
         }
     }

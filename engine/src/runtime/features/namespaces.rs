@@ -46,7 +46,8 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn limit_namespaces(&mut self) {
         let settings = self.executor.settings.clone();
         let is_replica = self.member.is_replica(&self.executor.settings);
-        let clients = |db: Db| self.clients.iter().filter(|conn| conn.db == db && conn.is_tenant()).count() as u64;
+        let tenants = self.clients.totals().tenants;
+        let clients = |db: Db| tenants.get(usize::from(db.0)).map_or(0, |count| *count as u64);
         let free = self.executor.quotas.configure(&settings.namespaces.quotas(is_replica), clients);
         self.executor.quotas.set_rules(!is_replica && settings.namespaces.iter().any(|namespace| namespace.rules_writes()));
         free.into_iter().for_each(|id| self.unstall(id, Stalls::RATE));

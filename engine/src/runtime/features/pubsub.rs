@@ -33,6 +33,7 @@ impl<K: Kernel> Core<K> {
     /// Runs one pub/sub or tracking step, then carries out its actions.
     #[inline(never)]
     pub(crate) fn with_pubsub<R>(&mut self, step: impl FnOnce(&mut Context<'_, K, MeshMessage>) -> R) -> R {
+        self.timers.end_quiet();
         let shared = &*self.shared;
         let mut context = Context {
             id: self.id,

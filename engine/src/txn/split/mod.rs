@@ -8,9 +8,11 @@ mod merge;
 pub(crate) use merge::{SplitReplies, bulk_of, frame_at, framed};
 
 use crate::exec::executor::Executor;
+use crate::exec::executor::fused::Alone;
 use crate::txn::reply_limit::RepliesLimit;
 use base::request::{Job, Request};
 use base::slot_map::{CoreId, SlotMap};
+use shards::command::fused::Fused;
 use shards::command::streams::cut_at_refused;
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, Keys, Spread, keys_of, validate};
 use shards::wal::Lsn;
@@ -215,7 +217,14 @@ impl SplitPlan {
             let run = |executor: &mut Executor| {
                 framed(out, |out| {
                     let (started_ns, start) = (stamp_ns, out.len());
-                    stamp_ns = executor.run(&job, out, started_ns, &clock);
+                    stamp_ns = match Fused::numbered(number).filter(|fused| fused.key_step != 0 && !no_touch && executor.may_fuse(fused)) {
+                        Some(fused) => {
+                            let keys = &self.keys[sub.keys.clone()];
+                            let mut alone = Alone(|nth: usize| (keys[nth].hash, keys[nth].slot));
+                            executor.run_streak((fused, job), &mut alone, out, false, (started_ns, &clock)).ended_ns
+                        }
+                        None => executor.run(&job, out, started_ns, &clock),
+                    };
                     limit.apply(out, start);
                     stamp_ns.saturating_sub(started_ns)
                 })

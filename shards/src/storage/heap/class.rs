@@ -50,8 +50,17 @@ pub(crate) fn record_class(bytes: usize) -> u8 {
 /// Slots in a page of this class.
 #[inline]
 pub(crate) fn slots_per_page(class: u8) -> u16 {
-    (PAGE_BYTES / usize::from(STRIDES[usize::from(class)])) as u16
+    SLOTS_PER_PAGE[usize::from(class)]
 }
+
+static SLOTS_PER_PAGE: [u16; CLASS_COUNT] = {
+    let (mut slots, mut class) = (strides(), 0);
+    while class < CLASS_COUNT {
+        slots[class] = (PAGE_BYTES / slots[class] as usize) as u16;
+        class += 1;
+    }
+    slots
+};
 
 /// The next stride: at most 1/16 larger, and dividing a page with almost no remainder.
 const fn stride_after(stride: usize) -> usize {

@@ -11,17 +11,22 @@ mod blocks;
 mod class;
 mod pool;
 mod relocate;
+mod shared;
 
 use crate::storage::arena::{Arena, PAGE_BYTES, PageSize, Prefaulter};
 pub(crate) use blocks::LINE_BYTES;
 use blocks::{BLOCK_LINES_MAX, Blocks};
-use class::{CLASS_COUNT, CLASS_DESCRIPTOR, DESCRIPTOR_BYTES, STRIDES, record_class, slots_per_page};
-pub(crate) use class::{RECORD_BYTES_MAX, RECORD_BYTES_MIN};
+pub(crate) use class::{CLASS_COUNT, RECORD_BYTES_MAX, RECORD_BYTES_MIN};
+use class::{CLASS_DESCRIPTOR, DESCRIPTOR_BYTES, STRIDES, record_class, slots_per_page};
 pub(crate) use pool::ElementStore;
 pub(crate) use relocate::Relocation;
+use shared::Allocation;
+pub use shared::{BufferOffer, SHARED_BYTES_MIN, SharedBytes};
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::ptr::NonNull;
+use std::sync::Arc;
 
 /// Identifies a record within a shard: `large (1 bit) | page (19 bits) | slot (12 bits)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +73,8 @@ struct Descriptor {
     /// Null if the body has been freed while the handle is still reserved.
     body: *mut u8,
     capacity: u32,
+    /// The body lies in one of [`Heap::shared`].
+    is_shared: bool,
 }
 const _: () = assert!(size_of::<Descriptor>() <= DESCRIPTOR_BYTES);
 
@@ -80,6 +87,8 @@ pub(crate) struct Heap {
     /// First page of each class that has a free slot, `NONE` if there is none.
     open: [u32; CLASS_COUNT],
     blocks: Blocks,
+    /// The allocations that may have other owners, by the address of their record.
+    shared: BTreeMap<usize, Arc<Allocation>>,
     bytes_record: usize,
     bytes_block: usize,
     /// The part of `bytes_block` that is allocated outside the arena.
@@ -119,6 +128,7 @@ impl Heap {
             pages: Vec::new(),
             open: [NONE; CLASS_COUNT],
             blocks: Blocks::new(),
+            shared: BTreeMap::new(),
             bytes_record: 0,
             bytes_block: 0,
             bytes_block_large: 0,
@@ -144,14 +154,10 @@ impl Heap {
             return self.take_slot(class);
         }
         let capacity = large_capacity(bytes);
-        // SAFETY: the layout is not empty.
-        let body = unsafe { alloc(large_layout(capacity)) };
-        if body.is_null() {
-            handle_alloc_error(large_layout(capacity));
-        }
+        let body = allocate_body(capacity);
         let slot = self.take_slot(CLASS_DESCRIPTOR);
         let handle = Handle(slot.0 | LARGE);
-        self.set_descriptor(handle, Descriptor { body, capacity: capacity as u32 });
+        self.set_descriptor(handle, Descriptor { body, capacity: capacity as u32, is_shared: false });
         self.bytes_large += capacity + DESCRIPTOR_BYTES;
         handle
     }
@@ -160,9 +166,21 @@ impl Heap {
     #[inline]
     pub(crate) fn fits_exactly(&self, handle: Handle, bytes: usize) -> bool {
         if handle.is_large() {
-            return bytes > RECORD_BYTES_MAX && large_capacity(bytes) == self.capacity(handle);
+            return bytes > RECORD_BYTES_MAX && large_capacity(bytes) == self.capacity(handle) && !self.descriptor(handle).is_shared;
         }
         bytes <= RECORD_BYTES_MAX && STRIDES[usize::from(record_class(bytes))] == self.strides[handle.page()]
+    }
+
+    /// The size class of a small record's slot.
+    #[inline]
+    pub(crate) fn class_of(&self, handle: Handle) -> usize {
+        usize::from(self.pages[handle.page()].class)
+    }
+
+    /// The size class for a record of `bytes`, unless it needs a separate allocation.
+    #[inline]
+    pub(crate) fn class_for(bytes: usize) -> Option<usize> {
+        (bytes <= RECORD_BYTES_MAX).then(|| usize::from(record_class(bytes)))
     }
 
     /// The writable size of a handle's allocation.
@@ -172,6 +190,7 @@ impl Heap {
     }
 
     /// The total memory of a handle's allocation.
+    #[inline]
     pub(crate) fn bytes_of(&self, handle: Handle) -> usize {
         self.capacity(handle) + if handle.is_large() { DESCRIPTOR_BYTES } else { 0 }
     }
@@ -189,12 +208,23 @@ impl Heap {
     /// Like [`Heap::bytes`], for writing.
     #[inline]
     pub(crate) fn bytes_mut(&mut self, handle: Handle) -> &mut [u8] {
+        if handle.is_large() && self.descriptor(handle).is_shared {
+            self.unshare(handle);
+        }
         let (start, len) = self.extent(handle);
         // SAFETY: as in `bytes`; `&mut self` makes it the only reference.
         unsafe { std::slice::from_raw_parts_mut(start, len) }
     }
 
-    /// The bytes of two different handles: the first for reading, the second for writing.
+    /// A record's flags and access bits, for writing. Unlike the rest, they are never shared.
+    #[inline]
+    pub(crate) fn head_mut(&mut self, handle: Handle) -> &mut [u8] {
+        let (start, len) = self.extent(handle);
+        // SAFETY: as in `bytes_mut`.
+        unsafe { std::slice::from_raw_parts_mut(start, len.min(4)) }
+    }
+
+    /// The bytes of two different handles: the first for reading, the second, which is new, for writing.
     pub(crate) fn bytes_pair(&mut self, source: Handle, target: Handle) -> (&[u8], &mut [u8]) {
         assert!(source != target);
         let (from, from_len) = self.extent(source);
@@ -213,17 +243,36 @@ impl Heap {
         prefetch(start.wrapping_add(usize::from(stride).min(LINE_BYTES + 1) - 1));
     }
 
+    /// Like [`Heap::prefetch`], for a record's flags and access bits.
+    #[inline]
+    pub(crate) fn prefetch_head(&self, handle: Handle) {
+        prefetch(self.slot_address(handle.page(), handle.slot(), self.strides[handle.page()]));
+    }
+
+    /// Moves a large record to a new, private allocation, keeping the contents that fit.
+    fn copy_body(&mut self, handle: Handle, capacity: usize) {
+        let (old, body) = (self.descriptor(handle), allocate_body(capacity));
+        // SAFETY: both allocations are at least this long, and the new one overlaps nothing.
+        unsafe { body.copy_from_nonoverlapping(old.body, capacity.min(old.capacity as usize)) };
+        self.free_body(handle);
+        self.set_descriptor(handle, Descriptor { body, capacity: capacity as u32, is_shared: false });
+        self.bytes_large += capacity;
+    }
+
     /// Resizes a large record's allocation to at least `bytes`, keeping the contents that fit. The handle does not change.
     pub(crate) fn resize_large(&mut self, handle: Handle, bytes: usize) {
         assert!(handle.is_large() && bytes > RECORD_BYTES_MAX);
         let old = self.descriptor(handle);
         let (old_capacity, capacity) = (old.capacity as usize, large_capacity(bytes));
+        if old.is_shared {
+            return self.copy_body(handle, capacity);
+        }
         // SAFETY: the body was allocated with this layout, and the new size is neither zero nor overflows.
         let body = unsafe { realloc(old.body, large_layout(old_capacity), capacity) };
         if body.is_null() {
             handle_alloc_error(large_layout(capacity));
         }
-        self.set_descriptor(handle, Descriptor { body, capacity: capacity as u32 });
+        self.set_descriptor(handle, Descriptor { body, capacity: capacity as u32, is_shared: false });
         self.bytes_large = self.bytes_large - old_capacity + capacity;
     }
 
@@ -238,14 +287,15 @@ impl Heap {
         if !handle.is_large() {
             return;
         }
-        let Descriptor { body, capacity } = self.descriptor(handle);
-        if body.is_null() {
-            return;
+        let Descriptor { body, capacity, is_shared } = self.descriptor(handle);
+        if is_shared {
+            self.shared.remove(&body.addr());
+        } else if !body.is_null() {
+            // SAFETY: the body was allocated with this layout, and nothing refers to it any more.
+            unsafe { dealloc(body, large_layout(capacity as usize)) };
         }
-        // SAFETY: the body was allocated with this layout, and nothing refers to it any more.
-        unsafe { dealloc(body, large_layout(capacity as usize)) };
         self.bytes_large -= capacity as usize;
-        self.set_descriptor(handle, Descriptor { body: std::ptr::null_mut(), capacity: 0 });
+        self.set_descriptor(handle, Descriptor { body: std::ptr::null_mut(), capacity: 0, is_shared: false });
     }
 
     /// Whether the address space for small records and tables is nearly exhausted; see [`Arena::is_almost_full`].
@@ -367,7 +417,7 @@ impl Heap {
     #[inline]
     fn extent(&self, handle: Handle) -> (*mut u8, usize) {
         if handle.is_large() {
-            let Descriptor { body, capacity } = self.descriptor(handle);
+            let Descriptor { body, capacity, .. } = self.descriptor(handle);
             return (if body.is_null() { NonNull::dangling().as_ptr() } else { body }, capacity as usize);
         }
         debug_assert!((handle.slot() as u16) < self.pages[handle.page()].fresh, "the handle was never allocated");
@@ -375,6 +425,7 @@ impl Heap {
         (self.slot_address(handle.page(), handle.slot(), stride), usize::from(stride))
     }
 
+    #[inline]
     fn descriptor(&self, handle: Handle) -> Descriptor {
         debug_assert!(handle.is_large() && self.pages[handle.page()].class == CLASS_DESCRIPTOR);
         let start = self.slot_address(handle.page(), handle.slot(), DESCRIPTOR_BYTES as u16);
@@ -518,6 +569,16 @@ pub(crate) fn prefetch(address: *const u8) {
 fn large_capacity(bytes: usize) -> usize {
     let step = if bytes > 128 << 10 { 4096 } else { (bytes.next_power_of_two() / 8).max(16) };
     bytes.div_ceil(step) * step
+}
+
+fn allocate_body(capacity: usize) -> *mut u8 {
+    assert!(capacity > 0);
+    // SAFETY: the layout is not empty.
+    let body = unsafe { alloc(large_layout(capacity)) };
+    if body.is_null() {
+        handle_alloc_error(large_layout(capacity));
+    }
+    body
 }
 
 fn large_layout(capacity: usize) -> Layout {

@@ -1,8 +1,7 @@
 //! Decides which slots and blocks defragmentation moves, and allocates their copies. See [`crate::defrag`].
 
 use super::class::{CLASS_COUNT, slots_per_page};
-use super::{Descriptor, Handle, Heap, LARGE, LINE_BYTES, NONE, PAGE_BYTES, large_layout};
-use std::alloc::{alloc, dealloc};
+use super::{Handle, Heap, LARGE, LINE_BYTES, NONE, PAGE_BYTES};
 use std::collections::VecDeque;
 use std::ptr::NonNull;
 
@@ -71,7 +70,7 @@ impl Heap {
     /// Moves a record if that helps to empty its page, and returns the new handle. `moved` runs while both handles are readable.
     pub(crate) fn relocate(&mut self, pass: &mut Relocation, old: Handle, moved: impl FnOnce(&mut Heap, Handle)) -> Option<Handle> {
         if old.is_large() && pass.reallocates(self.capacity(old)) {
-            self.reallocate_body(old);
+            self.copy_body(old, self.capacity(old));
         }
         let (target, stride) = (self.target_page(pass, old.page()), self.strides[old.page()]);
         pass.count(target.is_some(), usize::from(stride));
@@ -101,22 +100,6 @@ impl Heap {
             pass.targets[class] = self.open_page(page.class);
         }
         Some(pass.targets[class])
-    }
-
-    fn reallocate_body(&mut self, handle: Handle) {
-        let Descriptor { body: old, capacity } = self.descriptor(handle);
-        let layout = large_layout(capacity as usize);
-        // SAFETY: the caller checked that the capacity is not zero.
-        let body = unsafe { alloc(layout) };
-        if body.is_null() {
-            return;
-        }
-        // SAFETY: both allocations have this layout, and only the descriptor refers to the old one.
-        unsafe {
-            body.copy_from_nonoverlapping(old, layout.size());
-            dealloc(old, layout);
-        }
-        self.set_descriptor(handle, Descriptor { body, capacity });
     }
 
     /// Allocates a replacement for the block at `start`, if it should move. The caller copies the contents and frees the old block.

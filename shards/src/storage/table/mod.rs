@@ -137,10 +137,13 @@ impl Table {
         }
     }
 
-    /// Prefetches the records that a lookup of `hash` will compare.
+    /// Prefetches the first record that a lookup of `hash` will compare. Nearly always, there is no other.
     #[inline]
     pub(crate) fn prefetch_records(&self, hash: u32, heap: &Heap) {
-        self.visit_candidates(hash, |handle| heap.prefetch(handle));
+        self.find(hash, |handle| {
+            heap.prefetch(handle);
+            true
+        });
     }
 
     /// Visits the handles that a lookup of `hash` will compare.
@@ -166,7 +169,7 @@ impl Table {
     }
 
     /// The entry with this hash for which `is_match` holds.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn find(&self, hash: u32, mut is_match: impl FnMut(Handle) -> bool) -> Option<(Place, Handle)> {
         let segment = self.directory.get(self.index(hash))?;
         let mut at = segment.home(hash);
@@ -334,7 +337,8 @@ impl Table {
     }
 
     /// Visits entries from a position chosen by `random`, until `visit` returns false or `buckets` buckets have been read.
-    pub(crate) fn visit_near(&self, random: u64, buckets: usize, visit: &mut dyn FnMut(Entry) -> bool) {
+    #[inline]
+    pub(crate) fn visit_near(&self, random: u64, buckets: usize, mut visit: impl FnMut(Entry) -> bool) {
         let Some(segment) = self.directory.get(self.index(random as u32)) else { return };
         let mut at = (((random >> 32) * segment.bucket_count() as u64) >> 32) as usize;
         for _ in 0..segment.bucket_count().min(buckets) {

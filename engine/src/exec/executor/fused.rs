@@ -1,0 +1,157 @@
+//! The fused path: runs a *streak* of requests for one common command, with one round of timing and bookkeeping.
+//!
+//! Replies and effects are those of [`Executor::run`]. A streak ends with any request that needs more attention: one that is sampled,
+//! large or rejected, or whose change has an observer. That request is the last, so the caller treats it like one that ran alone.
+
+use super::Executor;
+use crate::exec::admission::shard::Demand;
+use base::request::Job;
+use shards::command::fused::{self, Fused, Op, SharedBytes};
+use shards::command::{COMMANDS_BY_NUMBER, Call, Flags, strings};
+use shards::wal::Lsn;
+use shards::wire::Reply;
+use shards::{Shard, Slot};
+
+/// The longest streak. Each of its requests is assigned their mean time.
+const STREAK_MAX: u32 = 32;
+/// A request and reply of this size may be slow, and the slow log can only name the last request of a streak.
+const LARGE_BYTES: usize = 4096;
+
+/// Where the requests of a streak come from, and where their replies go.
+pub(crate) trait Streak<'a> {
+    /// Moves on to the next request, if it has the same command and may run now. Otherwise nothing changes.
+    fn advance(&mut self, executor: &Executor) -> Option<Job<'a>>;
+
+    /// The hash and slot of the current request's nth key, or `None` if the keys have yet to be hashed.
+    fn hashed_keys(&self) -> Option<impl Fn(&Shard, usize) -> (u32, Slot)>;
+
+    /// Takes the reply `out[from..]` to the request before the current one. It must wait for [`Executor::depends`].
+    fn replied(&mut self, executor: &mut Executor, out: &mut Vec<u8>, from: usize);
+}
+
+/// The last request of a streak, whose reply the caller delivers.
+pub(crate) struct StreakEnd {
+    /// Where its reply starts.
+    pub(crate) from: usize,
+    pub(crate) ended_ns: u64,
+    /// A large value. The reply then holds only its header, and lacks the final line ending.
+    pub(crate) value: Option<SharedBytes>,
+}
+
+impl Executor {
+    /// Whether a command may take the fused path now.
+    #[inline]
+    pub(crate) fn may_fuse(&self, fused: &Fused) -> bool {
+        let writes = || COMMANDS_BY_NUMBER[usize::from(fused.number)].flags.has(Flags::WRITE);
+        self.streak.may_be && !((self.quotas.rule_writes() || self.shard.keeps_expired()) && writes())
+    }
+
+    /// The number of requests that have taken the fused path.
+    pub(crate) fn fused_total(&self) -> u64 {
+        self.streak.fused_total
+    }
+
+    /// Runs `first`, whose client may touch keys, and what follows it in `streak`. With `may_share`, a large value is not copied.
+    #[inline(always)]
+    pub(crate) fn run_streak<'a, S: Streak<'a>>(
+        &mut self,
+        (fused, first): (&Fused, Job<'a>),
+        streak: &mut S,
+        out: &mut Vec<u8>,
+        may_share: bool,
+        timing: (u64, impl Fn() -> u64),
+    ) -> StreakEnd {
+        match fused.op {
+            Op::Get => self.repeat::<_, false>(first, streak, out, timing, |shard, call, _| fused::get_or_share(shard, call, may_share)),
+            Op::Set => self.repeat::<_, true>(first, streak, out, timing, |shard, call, _| {
+                strings::set(shard, call);
+                None
+            }),
+            op => {
+                let handler = fused::handler_of(fused.number);
+                self.repeat::<_, true>(first, streak, out, timing, |shard, call, streak: &S| {
+                    match streak.hashed_keys().filter(|_| op != Op::Single) {
+                        Some(hashed) => fused::run_hashed(op, shard, call, hashed),
+                        None => handler(shard, call),
+                    }
+                    None
+                })
+            }
+        }
+    }
+
+    #[inline(never)]
+    fn repeat<'a, S: Streak<'a>, const MAY_WRITE: bool>(
+        &mut self,
+        mut job: Job<'a>,
+        streak: &mut S,
+        out: &mut Vec<u8>,
+        (started_ns, clock): (u64, impl Fn() -> u64),
+        handler: impl Fn(&mut Shard, &mut Call<'_, '_>, &S) -> Option<SharedBytes>,
+    ) -> StreakEnd {
+        debug_assert!(!job.no_touch && self.streak.untimed == 0);
+        let command = COMMANDS_BY_NUMBER[usize::from(job.command)];
+        let (is_logged, evicted_before) = (self.journal.is_on() || self.effects.is_on(), self.shard.counts().evicted);
+        let (writes, has_consumers) = (MAY_WRITE && command.flags.has(Flags::WRITE), is_logged || self.notices.is_on());
+        let mut count = 0;
+        loop {
+            let from = out.len();
+            if writes && let Err(error) = self.admit(Demand::Command(&job, command), job.now) {
+                self.streak.untimed = count;
+                return StreakEnd { from, ended_ns: self.reject(&job, error, out, started_ns, clock), value: None };
+            }
+            let changes_before = self.shard.changes();
+            if has_consumers {
+                self.shard.heed_retold(is_logged);
+            }
+            let mut call = Call { args: job.args, key: job.key, db: job.db, now: job.now, reply: Reply::new(out, job.proto) };
+            let mut value = handler(&mut self.shard, &mut call, streak);
+            if has_consumers {
+                self.publish_change(&job, command, changes_before);
+            }
+            self.metrics.count_failure(job.command, &out[from..]);
+            let is_due = self.heat.is_due(job.args.size_bytes());
+            let is_small = value.is_none() && job.args.size_bytes() + out.len() - from < LARGE_BYTES;
+            if is_small
+                && !is_due
+                && count + 1 < STREAK_MAX
+                && !self.shard.has_touched()
+                && let Some(next) = streak.advance(self)
+            {
+                streak.replied(self, out, from);
+                (job, count) = (next, count + 1);
+                continue;
+            }
+            if self.depends != Lsn(0)
+                && let Some(value) = value.take()
+            {
+                append_value(out, &value);
+            }
+            self.streak.untimed = count;
+            self.streak.fused_total += u64::from(count) + 1;
+            return StreakEnd { from, ended_ns: self.conclude(&job, &out[from..], (started_ns, clock()), evicted_before, is_due), value };
+        }
+    }
+}
+
+/// Completes a reply whose [value](StreakEnd::value) cannot be sent from where it is.
+pub(crate) fn append_value(out: &mut Vec<u8>, value: &[u8]) {
+    out.reserve(value.len() + 2);
+    out.extend_from_slice(value);
+    out.extend_from_slice(b"\r\n");
+}
+
+/// A streak of one request with hashed keys.
+pub(crate) struct Alone<F>(pub(crate) F);
+
+impl<'a, F: Fn(usize) -> (u32, Slot)> Streak<'a> for Alone<F> {
+    fn advance(&mut self, _: &Executor) -> Option<Job<'a>> {
+        None
+    }
+
+    fn hashed_keys(&self) -> Option<impl Fn(&Shard, usize) -> (u32, Slot)> {
+        Some(|_: &Shard, nth| self.0(nth))
+    }
+
+    fn replied(&mut self, _: &mut Executor, _: &mut Vec<u8>, _: usize) {}
+}

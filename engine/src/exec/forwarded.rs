@@ -1,0 +1,376 @@
+//! Receives message batches: runs the requests that cores have forwarded to this shard, and delivers the replies to this core's.
+
+use crate::exec::blocking::may_wait;
+use crate::exec::commit_queue::{CommitQueue, CommitWaiter};
+use crate::exec::executor::fused::{Streak, append_value};
+use crate::exec::executor::{Executor, first_key};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{MeshMessage, MessageBatch};
+use crate::net::connection::Stalls;
+use crate::runtime::core::Core;
+use crate::txn::locks::Waiter;
+use crate::txn::scheduler::named_keys;
+use crate::txn::shard_transfer::BUSY;
+use base::mesh::batch::Attachment;
+use base::request::{Departure, ForwardedRequest, Job, ReplyHandle};
+use base::slot_map::CoreId;
+use netio::Kernel;
+use persistence::commit::CommitLog;
+use shards::command::COMMANDS_BY_NUMBER;
+use shards::command::fused::{Fused, SharedBytes};
+use shards::wal::Lsn;
+use shards::wire::Args;
+use shards::{Db, Key, Shard, Slot};
+use telemetry::request_trace::TraceSample;
+
+/// Messages whose keys are prefetched together.
+const PREFETCH_STRIDE: usize = 32;
+
+/// A position in the forwarded requests of one batch.
+struct Cursor<'a, 'c> {
+    batch: &'a MessageBatch,
+    /// The current request, the one before it, and the messages that follow.
+    request: &'a ForwardedRequest,
+    previous: ReplyHandle,
+    following: &'a [MeshMessage],
+    answers: &'c mut Vec<MeshMessage>,
+    commit_queue: &'c mut CommitQueue,
+    /// The core of the connections, unless it is this one.
+    remote: Option<CoreId>,
+    now: u64,
+}
+
+impl<'a> Cursor<'a, '_> {
+    #[inline(always)]
+    fn job(&self) -> Job<'a> {
+        let (&ForwardedRequest { command, proto, db, no_touch, hash, slot, .. }, args) = (self.request, self.batch.args(self.request));
+        Job { command, args, key: Key { bytes: args.get(1), hash, slot }, db, proto, now: self.now, no_touch }
+    }
+
+    /// Sends the reply `out[from..]`, now or once it is committed.
+    #[inline(always)]
+    fn answer(&mut self, handle: ReplyHandle, executor: &mut Executor, out: &mut Vec<u8>, from: usize) {
+        if executor.depends == Lsn(0) {
+            return self.answers.push(MeshMessage::Answer { ticket: handle, reply: from as u32..out.len() as u32 });
+        }
+        let (until, reply) = (executor.take_depends(), out[from..].to_vec());
+        out.truncate(from);
+        let waiter = match self.remote {
+            Some(core) => CommitWaiter::Answer(core, handle, reply),
+            None => CommitWaiter::Reply(handle, reply),
+        };
+        self.commit_queue.park(&mut executor.journal, until, waiter);
+    }
+}
+
+impl<'a> Streak<'a> for Cursor<'a, '_> {
+    #[inline(always)]
+    fn advance(&mut self, _: &Executor) -> Option<Job<'a>> {
+        let (MeshMessage::Ask(next), following) = self.following.split_first()? else { return None };
+        (next.command == self.request.command && !next.no_touch).then(|| {
+            (self.previous, self.request, self.following) = (self.request.ticket, next, following);
+            self.job()
+        })
+    }
+
+    fn hashed_keys(&self) -> Option<impl Fn(&Shard, usize) -> (u32, Slot)> {
+        None::<fn(&Shard, usize) -> (u32, Slot)>
+    }
+
+    #[inline(always)]
+    fn replied(&mut self, executor: &mut Executor, out: &mut Vec<u8>, from: usize) {
+        self.answer(self.previous, executor, out, from);
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Handles responses from other cores.
+    #[inline]
+    pub(crate) fn poll_responses(&mut self) {
+        while let Some((from, mut batch)) = self.mesh.next_answers() {
+            self.poll_pushes();
+            let items = self.receive_responses(from, &mut batch);
+            self.mesh.recycle(batch, items);
+        }
+    }
+
+    /// Handles the messages of a response batch, and returns their emptied list.
+    #[inline(never)]
+    fn receive_responses(&mut self, from: CoreId, batch: &mut MessageBatch) -> Vec<MeshMessage> {
+        let (mut items, mut at) = (batch.take_items(), 0);
+        while let Some(item) = items.get_mut(at) {
+            at += 1;
+            let MeshMessage::Answer { ticket: mut handle, ref reply } = *item else {
+                self.on_message(from, std::mem::replace(item, MeshMessage::Notice), Some(batch));
+                continue;
+            };
+            if batch.has_attachments()
+                && let Some(Attachment { bytes, .. }) = batch.take_attachment(handle)
+            {
+                self.complete_shared_reply(handle, batch.bytes(reply), bytes);
+                continue;
+            }
+            let (mut reply, committed) = (batch.bytes(reply), self.executor.journal.committed());
+            let is_plain = self.audit.is_empty() && self.traces.is_empty() && !batch.has_attachments();
+            let Some(conn) = self.clients.get_mut(handle.conn).filter(|conn| is_plain && !conn.stalls.has(Stalls::WAIT)) else {
+                self.complete_reply(handle, reply);
+                continue;
+            };
+            conn.settle_reply(handle.sequence, reply, committed);
+            while let Some(MeshMessage::Answer { ticket: next, reply: range }) = items.get(at)
+                && next.conn == handle.conn
+            {
+                (handle, reply, at) = (*next, batch.bytes(range), at + 1);
+                conn.settle_reply(handle.sequence, reply, committed);
+            }
+            self.after_replies(handle, reply);
+        }
+        clear_plain(&mut items);
+        items
+    }
+
+    /// Completes the reply that consists of `header`, a large value and a line ending.
+    #[cold]
+    fn complete_shared_reply(&mut self, handle: ReplyHandle, header: &[u8], value: SharedBytes) {
+        let is_audited = !self.audit.is_empty();
+        let Some(conn) = self.connection(handle.conn) else { return self.complete_reply(handle, b"") };
+        let mut reply = header.to_vec();
+        if conn.is_next_reply(handle.sequence) && conn.may_send_shared() && !is_audited {
+            conn.adapt_window(value.len());
+            conn.send_shared(&mut reply, value);
+            self.complete_reply(handle, b"\r\n");
+            // So that the next large value need not be copied either.
+            self.flush(handle.conn, &mut reply);
+        } else {
+            append_value(&mut reply, &value);
+            self.complete_reply(handle, &reply);
+        }
+    }
+
+    /// Executes request batches in the global order, while there is capacity for the responses.
+    #[inline]
+    pub(crate) fn poll_requests(&mut self) {
+        loop {
+            self.retry_waiters();
+            self.follow_request_order();
+            // A commit may need a barrier, and placing one needs requests to run on every core.
+            if self.waits_for_disk() && !self.shared.barrier.is_being_placed() {
+                return;
+            }
+            let Some((from, batch)) = self.mesh.next_asks() else { return };
+            self.poll_pushes();
+            // The sender may have seen recovery finish before this core did.
+            self.poll_recovery();
+            self.run_request_batch(from, batch);
+        }
+    }
+
+    #[inline(never)]
+    fn run_request_batch(&mut self, from: CoreId, mut batch: MessageBatch) {
+        // One request's end time is the next one's start time.
+        let mut stamp_ns = Some(self.kernel.stamp_ns());
+        if let Some(Departure { sent_ns, .. }) = batch.departure.filter(|_| from != self.id && self.executor.settings.latency_tracking) {
+            self.executor.metrics.lane.record(stamp_ns.unwrap_or(0).saturating_sub(sent_ns));
+        }
+        let mut items = batch.take_items();
+        let (mut at, mut prefetched) = (0, usize::from(matches!(items[..], [MeshMessage::Ask(_)])));
+        while at < items.len() {
+            if at == prefetched {
+                prefetched = self.prefetch_messages(&items, at);
+            }
+            let MeshMessage::Ask(request) = &items[at] else {
+                self.on_message(from, std::mem::replace(&mut items[at], MeshMessage::Notice), Some(&batch));
+                (at, stamp_ns) = (at + 1, None);
+                continue;
+            };
+            let started_ns = stamp_ns.unwrap_or_else(|| self.kernel.stamp_ns());
+            if let Some(fused) = Fused::numbered(request.command).filter(|fused| self.may_fuse_forwarded(fused, request, &batch)) {
+                let following = &items[at + 1..prefetched];
+                let (left, ended_ns) = self.run_forwarded_streak(from, &batch, (fused, request), following, started_ns);
+                (at, stamp_ns) = (prefetched - left, ended_ns);
+                continue;
+            }
+            self.timers.end_quiet();
+            stamp_ns = match batch.take_attachment(request.ticket) {
+                Some(Attachment { bytes, offer, .. }) => {
+                    // A request that has to wait copies its arguments, so its offer must not stay with the shard.
+                    let runs_now = self.executor.holds.is_empty() && self.transfer.is_available();
+                    if runs_now {
+                        self.executor.shard.offer_buffer(offer);
+                    }
+                    let ended_ns = self.on_request(from, request, Args::new(&bytes, batch.spans(request)), batch.departure, started_ns);
+                    if runs_now {
+                        self.executor.shard.offer_buffer(None);
+                    }
+                    ended_ns
+                }
+                None => self.on_request(from, request, batch.args(request), batch.departure, started_ns),
+            };
+            at += 1;
+        }
+        clear_plain(&mut items);
+        self.mesh.recycle(batch, items);
+    }
+
+    /// Prefetches the records of some messages from `at` on, and the buckets of those after them. Returns the end of the former.
+    fn prefetch_messages(&self, items: &[MeshMessage], at: usize) -> usize {
+        let [end, buckets_end] = [1, 2].map(|strides| items.len().min(at + strides * PREFETCH_STRIDE));
+        prefetch_keys(&self.executor.shard, self.id, &items[if at == 0 { 0 } else { end }..buckets_end], Shard::prefetch_bucket);
+        prefetch_keys(&self.executor.shard, self.id, &items[at..end], Shard::prefetch_record);
+        end
+    }
+
+    #[inline]
+    fn may_fuse_forwarded(&self, fused: &Fused, request: &ForwardedRequest, batch: &MessageBatch) -> bool {
+        let executor = &self.executor;
+        // Notifications must enter the commit queue before the reply does.
+        let has_logged_hooks = executor.shard.notes_touched() && executor.journal.is_on();
+        executor.may_fuse(fused)
+            && executor.holds.is_empty()
+            && !(request.no_touch || executor.notices_next || has_logged_hooks || batch.has_attachments())
+            && !(self.transfer.is_busy() || self.tracking.has_marks())
+    }
+
+    /// Runs a fused request and some of the `following` messages. Returns how many of those are left, and the time if it is known.
+    fn run_forwarded_streak(
+        &mut self,
+        from: CoreId,
+        batch: &MessageBatch,
+        (fused, request): (&Fused, &ForwardedRequest),
+        following: &[MeshMessage],
+        started_ns: u64,
+    ) -> (usize, Option<u64>) {
+        let Core { kernel, executor, mesh, commit_queue, local_answers, id, now, .. } = self;
+        let remote = Some(from).filter(|from| from != id);
+        let outbox = if remote.is_some() { mesh.outbox(from, Channel::Answer) } else { &mut *local_answers };
+        let (out, answers) = outbox.answers_mut();
+        let mut cursor = Cursor { batch, request, previous: request.ticket, following, answers, commit_queue, remote, now: now.wall.0 };
+        executor.noticed = None;
+        let end = executor.run_streak((fused, cursor.job()), &mut cursor, out, true, (started_ns, || kernel.stamp_ns()));
+        let (handle, left, until) = (cursor.request.ticket, cursor.following.len(), executor.depends);
+        cursor.answer(handle, executor, out, end.from);
+        if let Some(bytes) = end.value {
+            outbox.attach(Attachment { handle, bytes, offer: None });
+        }
+        let (sample, has_hooks) = (executor.noticed.take(), executor.shard.has_touched());
+        // Before the reply slot is filled, so that pushes can be attached to it.
+        self.run_key_hooks_after(from, handle);
+        if remote.is_none() {
+            let mut answers = std::mem::take(&mut self.local_answers);
+            let items = self.receive_responses(from, &mut answers);
+            answers.reset(items);
+            self.local_answers = answers;
+        }
+        if let Some(sample) = sample {
+            self.send_sample(from, handle, *sample, batch.departure, until);
+        }
+        (left, Some(end.ended_ns).filter(|_| !has_hooks && remote.is_some()))
+    }
+
+    /// Runs or queues a forwarded request. Returns the current time, if it is known.
+    pub(super) fn on_request(
+        &mut self,
+        from: CoreId,
+        header: &ForwardedRequest,
+        args: Args<'_>,
+        departure: Option<Departure>,
+        started_ns: u64,
+    ) -> Option<u64> {
+        let locks = &self.executor.holds;
+        if !locks.is_empty() && (locks.blocks(header.command, args) || locks.has_waiter_of(from, header.ticket.conn)) {
+            // A deferred request must not pass its trace flag on to the next one.
+            self.executor.notices_next = false;
+            let header = ForwardedRequest { request: 0..0, spans: 0..0, ..*header };
+            let request = header.to_request(args);
+            self.schedule(Waiter::Ask(from, header, request));
+            return None;
+        }
+        self.run_forwarded(from, header, args, departure, started_ns)
+    }
+
+    /// Executes a request of core `from`, which may be this one, and answers it. Returns the current time, if it is known.
+    pub(crate) fn run_forwarded(
+        &mut self,
+        from: CoreId,
+        header: &ForwardedRequest,
+        args: Args<'_>,
+        departure: Option<Departure>,
+        started_ns: u64,
+    ) -> Option<u64> {
+        let ForwardedRequest { ticket: handle, command, proto, db, no_touch, hash, slot, .. } = *header;
+        let is_traced = std::mem::take(&mut self.executor.notices_next);
+        if self.transfer.is_busy() {
+            self.tracking.take_mark(from, handle);
+            self.send_reply(from, handle, BUSY, Lsn(0));
+            return None;
+        }
+        if may_wait(COMMANDS_BY_NUMBER[usize::from(command)], args) {
+            self.attempt(from, handle, header.to_request(args), hash, slot);
+            self.run_key_hooks();
+            return None;
+        }
+        let job = Job { command, args, key: first_key(command, args, hash, slot), db, proto, now: self.now.wall.0, no_touch };
+        let Core { kernel, executor, mesh, txn, id, .. } = self;
+        (executor.noticed, executor.notices_next) = (None, is_traced);
+        let (mut ended_ns, may_wait_for_commit) = (0, executor.journal.is_on());
+        let mut run = |out: &mut Vec<u8>| ended_ns = executor.run(&job, out, started_ns, || kernel.stamp_ns());
+        let mut held = (from == *id || may_wait_for_commit).then(|| txn.take_buffer());
+        match &mut held {
+            Some(reply) => run(reply),
+            None => mesh.outbox(from, Channel::Answer).put_answer(handle, run),
+        }
+        let (until, sample, has_hooks) = (executor.take_depends(), executor.noticed.take(), executor.shard.has_touched());
+        self.end_tracked(from, handle, || named_keys(command, args).map(Box::from).collect());
+        // Before the reply slot is filled, so that pushes can be attached to it.
+        self.run_key_hooks_after(from, handle);
+        if let Some(reply) = held {
+            self.send_reply(from, handle, &reply, until);
+            self.txn.recycle_buffer(reply);
+        }
+        if let Some(sample) = sample {
+            self.send_sample(from, handle, *sample, departure, until);
+        }
+        (!has_hooks).then_some(ended_ns)
+    }
+
+    /// Sends the trace sample of a forwarded request to its connection's core.
+    #[cold]
+    fn send_sample(&mut self, from: CoreId, handle: ReplyHandle, sample: TraceSample, departure: Option<Departure>, until: Lsn) {
+        let sample = match departure {
+            Some(departure) if from == self.id => sample.arrived(departure.arrival),
+            Some(departure) => sample.with_hop_times(departure),
+            None => sample,
+        };
+        let sample = TraceSample { is_syncing: until > Lsn(0), ..sample };
+        self.send_message(from, Channel::Answer, MeshMessage::Noticed(handle, Box::new(sample)));
+    }
+
+    /// Fills a reply slot on `conn_core`, which may be this one, once `until` is committed.
+    #[inline]
+    fn send_reply(&mut self, conn_core: CoreId, handle: ReplyHandle, reply: &[u8], until: Lsn) {
+        match (conn_core == self.id, until) {
+            (true, Lsn(0)) => self.complete_reply(handle, reply),
+            (true, _) => self.after_commit(until, CommitWaiter::Reply(handle, reply.to_vec())),
+            (false, Lsn(0)) => self.mesh.outbox(conn_core, Channel::Answer).put_answer(handle, |out| out.extend_from_slice(reply)),
+            (false, _) => self.after_commit(until, CommitWaiter::Answer(conn_core, handle, reply.to_vec())),
+        }
+    }
+}
+
+/// Empties a list in which only messages that own nothing are left, without a destructor call for each.
+#[inline]
+fn clear_plain(items: &mut Vec<MeshMessage>) {
+    debug_assert!(items.iter().all(|item| matches!(item, MeshMessage::Ask(_) | MeshMessage::Answer { .. } | MeshMessage::Notice)));
+    items.drain(..).for_each(std::mem::forget);
+}
+
+#[inline(always)]
+fn prefetch_keys(shard: &Shard, core: CoreId, items: &[MeshMessage], prefetch: impl Fn(&Shard, Db, Slot, u32)) {
+    for item in items {
+        match item {
+            MeshMessage::Ask(request) => prefetch(shard, request.db, request.slot, request.hash),
+            MeshMessage::Part(txn) => txn.plan.prefetch(core, |db, slot, hash| prefetch(shard, db, slot, hash)),
+            _ => {}
+        }
+    }
+}

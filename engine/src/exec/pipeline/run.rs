@@ -1,0 +1,206 @@
+//! Executes a connection's parsed requests, sends the replies and saves what is left of its input.
+
+use super::single_shard::Pause;
+use super::{ParsedRequest, Requests, Route, Run, Source};
+use crate::net::connection::{Modes, OUTPUT_BURST_BYTES};
+use crate::net::read_buffer::ReadBuffer;
+use crate::runtime::core::Core;
+use crate::txn::multi::session::script_owner;
+use base::request::Request;
+use netio::Kernel;
+use shards::wire::put_request;
+
+impl Requests {
+    /// Runs the requests of one run, starting at the time `stamp_ns`.
+    #[inline(never)]
+    pub(super) fn run_one<K: Kernel>(&self, core: &mut Core<K>, run: &mut Run, mut stamp_ns: u64) {
+        let id = run.conn;
+        let (mut blocked, mut was_idle) = (true, false);
+        if let Some(conn) = core.connection(id) {
+            conn.queued = false;
+            conn.catch_up();
+            (blocked, was_idle) = (conn.stalls.any(), conn.pending.is_empty());
+        }
+        let mut output = std::mem::take(&mut core.reply_buffer);
+        let mut next = run.requests.start;
+        core.arrival.came_ns = run.came_ns;
+        if core.executor.settings.latency_tracking {
+            core.executor.metrics.queue.record(stamp_ns.saturating_sub(run.came_ns));
+        }
+        while !blocked {
+            let pause = self.run_single_shard(core, run, &mut next, &mut output, &mut stamp_ns);
+            if matches!(pause, Pause::Done) {
+                break;
+            }
+            blocked = !self.resolve_pause(core, pause, run, &mut next, &mut output);
+            stamp_ns = core.kernel.stamp_ns();
+        }
+        let all_ran = next == run.requests.end;
+        if let Some(reason) = run.malformed
+            && all_ran
+            && !blocked
+            && let Some(conn) = core.clients.get_mut(id)
+        {
+            conn.hang_up(reason, &mut output, &mut core.executor.metrics);
+        }
+        if !all_ran && core.executor.quotas.are_metered() && core.connection(id).is_some_and(|conn| conn.is_tenant()) {
+            core.executor.quotas.give_back(self.requests[next].db, run.requests.end - next);
+        }
+        let Some(conn) = core.clients.get_mut(id) else {
+            output.clear();
+            core.reply_buffer = output;
+            return run.release(&mut core.kernel);
+        };
+        if conn.in_flight > 0 && was_idle && next > run.requests.start + 1 {
+            core.corks.cork(conn, core.now.monotonic);
+        }
+        let is_consumed = all_ran && run.whole_bytes == run.source.bytes(&core.kernel).len();
+        if is_consumed && conn.input.is_empty() && !conn.paused {
+            conn.input_bytes_wanted = 0;
+        } else {
+            self.save_remaining_input(core, run, next);
+        }
+        run.release(&mut core.kernel);
+        core.flush(id, &mut output);
+        core.close_if_finished(id);
+        output.clear();
+        core.reply_buffer = output;
+    }
+
+    /// Does what the request loop has paused for. Returns whether it may continue.
+    #[inline(never)]
+    fn resolve_pause<K: Kernel>(&self, core: &mut Core<K>, pause: Pause, run: &Run, next: &mut usize, output: &mut Vec<u8>) -> bool {
+        let id = run.conn;
+        match pause {
+            Pause::Done => {}
+            Pause::Output => core.flush(id, output),
+            Pause::Stall(reason) => core.clients.stall(id, reason),
+            Pause::Touched(reason) => {
+                // Notifications for this client must follow its reply.
+                if let Some(conn) = core.connection(id) {
+                    conn.output.append(output);
+                }
+                core.run_key_hooks_for(core.id, id);
+                if let Some(conn) = core.connection(id) {
+                    conn.catch_up();
+                }
+                if let Some(reason) = reason {
+                    core.clients.stall(id, reason);
+                }
+                if core.connection(id).is_some_and(|conn| conn.output.len() >= OUTPUT_BURST_BYTES) {
+                    core.flush(id, output);
+                }
+            }
+            Pause::Engine => {
+                let request = self.request(core, run, *next);
+                let ParsedRequest { route, hash, slot, .. } = self.requests[*next];
+                if let Some(reason) = core.dispatch(id, route, request, (hash, slot), output) {
+                    core.clients.stall(id, reason);
+                    return false;
+                }
+                *next += 1;
+                self.pipeline_scripts(core, run, next, output);
+                if let Some(conn) = core.connection(id).filter(|conn| conn.told_bytes() > 0) {
+                    // Messages that the command sent to its own client go between this reply and the next.
+                    conn.output.append(output);
+                    conn.catch_up();
+                }
+                if core.connection(id).is_some_and(|conn| conn.output.len() + output.len() >= OUTPUT_BURST_BYTES) {
+                    core.flush(id, output);
+                }
+            }
+        }
+        core.connection(id).is_some_and(|conn| !conn.stalls.any() && !conn.modes.has(Modes::CLOSE_AFTER_REPLY))
+    }
+
+    /// After a script was forwarded, also forwards the scripts for the same shard that directly follow it.
+    fn pipeline_scripts<K: Kernel>(&self, core: &mut Core<K>, run: &Run, next: &mut usize, output: &mut Vec<u8>) {
+        while *next < run.requests.end
+            && let ParsedRequest { route: Route::Engine, hash, slot, .. } = self.requests[*next]
+            && let Some(owner) = core.clients.script_pipeline(run.conn)
+            && let request = self.request(core, run, *next)
+            && script_owner(&request, core.placement) == Some(owner)
+            && core.moves.admits(&request)
+            && core.dispatch(run.conn, Route::Engine, request, (hash, slot), output).is_none()
+        {
+            *next += 1;
+        }
+    }
+
+    /// Saves the input from request `next` on.
+    #[inline(never)]
+    fn save_remaining_input<K: Kernel>(&self, core: &mut Core<K>, run: &mut Run, next: usize) {
+        let (id, all_ran) = (run.conn, next == run.requests.end);
+        let from = if all_ran { run.whole_bytes } else { self.requests[next].start };
+        let Core { clients, kernel, .. } = core;
+        let conn = clients.get_mut(id);
+        if let Some(conn) = conn
+            && !conn.modes.has(Modes::CLOSE_AFTER_REPLY)
+        {
+            if all_ran {
+                conn.partial = run.partial.take();
+            }
+            let mut rest = match &mut run.source {
+                Source::Buffer(buffer) => ReadBuffer::of(kernel.bytes(*buffer)[from..].to_vec()),
+                Source::Input(input) => {
+                    input.consume(from);
+                    std::mem::take(input)
+                }
+                Source::Large(large) => {
+                    let mut request = Vec::new();
+                    if !all_ran {
+                        put_request(&mut request, &self.args(&large.0, &self.requests[next]).iter_from(0).collect::<Vec<_>>());
+                    }
+                    ReadBuffer::of(request)
+                }
+            };
+            let wanted_before = conn.input_bytes_wanted;
+            conn.input_bytes_wanted = conn.partial.as_ref().map_or(0, |partial| rest.len() + partial.missing_bytes_min(rest.as_slice()));
+            // Input received later in this iteration goes after the unexecuted input.
+            let more_came = !conn.input.is_empty();
+            if !rest.is_empty() {
+                rest.extend(conn.input.as_slice());
+                rest.came_ns = run.came_ns;
+                conn.input = rest;
+            }
+            if !conn.stalls.any() {
+                let waits = conn.input.is_empty() || (all_ran && run.incomplete && !more_came);
+                // Resume reading if more input is needed or the backlog has drained.
+                if conn.paused && (waits || conn.input.len() <= conn.input_bytes_piled_max()) {
+                    conn.paused = false;
+                    kernel.resume_receive(id);
+                }
+                // The rest of a large argument may already be in the socket.
+                if !waits || (conn.awaits_large_argument() && conn.input_bytes_wanted != wanted_before) {
+                    clients.mark_ready(id);
+                }
+            }
+        }
+    }
+
+    fn request<K: Kernel>(&self, core: &Core<K>, run: &Run, index: usize) -> Request {
+        let request = &self.requests[index];
+        let bytes = run.source.bytes(&core.kernel);
+        let (db, proto, no_touch) =
+            core.clients.get(run.conn).map_or_else(Default::default, |conn| (conn.db, conn.proto, conn.modes.has(Modes::NO_TOUCH)));
+        Request {
+            command: request.command,
+            db,
+            proto,
+            no_touch,
+            bytes: bytes[request.start..request.end].to_vec(),
+            spans: self.spans[request.spans.clone()].to_vec(),
+        }
+    }
+}
+
+impl Run {
+    /// Frees the input.
+    #[inline]
+    fn release(&mut self, kernel: &mut impl Kernel) {
+        match self.source {
+            Source::Buffer(buffer) => kernel.release(buffer),
+            _ => self.source = Source::Input(ReadBuffer::default()),
+        }
+    }
+}

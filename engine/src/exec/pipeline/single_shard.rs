@@ -1,0 +1,236 @@
+//! The request loop: executes or forwards a connection's single-shard requests.
+
+use super::{ParsedRequest, Requests, Route, Run, Source};
+use crate::exec::admission::restrictions::Restrictions;
+use crate::exec::commit_queue::CommitQueue;
+use crate::exec::executor::Executor;
+use crate::exec::executor::fused::{Streak, append_value};
+use crate::mesh::channels::{Channel, Mesh};
+use crate::net::connection::{Connection, Modes, OUTPUT_BURST_BYTES, Stalls};
+use crate::runtime::core::Core;
+use base::mesh::batch::Attachment;
+use base::request::{ForwardedRequest, Job, ReplyHandle};
+use base::slot_map::CoreId;
+use netio::{Kernel, Wake};
+use shards::wal::Lsn;
+use shards::{Key, Shard, Slot};
+
+/// Why the fast loop returns to its caller, which has access to the whole core.
+pub(super) enum Pause {
+    /// All requests ran.
+    Done,
+    /// Output should be sent first.
+    Output,
+    /// Key hooks must run. Afterwards the connection stalls for the given reason, if any.
+    Touched(Option<Stalls>),
+    /// The next request needs the general path.
+    Engine,
+    /// The next request must wait.
+    Stall(Stalls),
+}
+
+/// A position in a connection's requests.
+struct Cursor<'a, 'c> {
+    parsed: &'a Requests,
+    bytes: &'a [u8],
+    /// The current request, and those that follow it in the run.
+    request: &'a ParsedRequest,
+    following: &'a [ParsedRequest],
+    conn: &'c mut Connection,
+    commit_queue: &'c mut CommitQueue,
+    restrictions: Restrictions,
+    now: u64,
+    /// Whether a local request may have to queue behind other work.
+    may_queue: bool,
+}
+
+impl<'a> Cursor<'a, '_> {
+    #[inline(always)]
+    fn job(&self, request: &ParsedRequest, key_index: u8) -> Job<'a> {
+        let (args, conn) = (self.parsed.args(self.bytes, request), &*self.conn);
+        let key =
+            Key { bytes: if key_index == 0 { b"" } else { args.get(usize::from(key_index)) }, hash: request.hash, slot: request.slot };
+        Job {
+            command: request.command,
+            args,
+            key,
+            db: conn.db,
+            proto: conn.proto,
+            now: self.now,
+            no_touch: conn.modes.has(Modes::NO_TOUCH),
+        }
+    }
+
+    /// Queues a reply that must wait for a commit or for earlier replies. Returns the LSN that it waits for.
+    #[inline(never)]
+    fn hold_reply(&mut self, executor: &mut Executor, output: &mut Vec<u8>, from: usize) -> Lsn {
+        let until = executor.take_depends();
+        self.conn.queue_reply(until, &output[from..], executor.journal.taken());
+        output.truncate(from);
+        self.commit_queue.park_connection(&mut executor.journal, self.conn);
+        until
+    }
+
+    /// Sends the current request to the core `to`, which may be this one.
+    #[inline]
+    fn forward<W: Wake>(&mut self, source: &Source, to: CoreId, mesh: &mut Mesh<W>) {
+        let (request, conn) = (self.request, &mut *self.conn);
+        let handle = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
+        let (outbox, mut bytes) = (mesh.outbox(to, Channel::Ask), &self.bytes[request.start..request.end]);
+        if let Source::Large(large) = source {
+            outbox.attach(Attachment { handle, bytes: large.0.clone(), offer: large.1.take() });
+            bytes = &[];
+        }
+        outbox.put_request(bytes, &self.parsed.spans[request.spans.clone()], |at, spans| ForwardedRequest {
+            ticket: handle,
+            command: request.command,
+            proto: conn.proto,
+            db: conn.db,
+            no_touch: conn.modes.has(Modes::NO_TOUCH),
+            hash: request.hash,
+            slot: request.slot,
+            request: at,
+            spans,
+        });
+    }
+}
+
+impl<'a> Streak<'a> for Cursor<'a, '_> {
+    #[inline(always)]
+    fn advance(&mut self, executor: &Executor) -> Option<Job<'a>> {
+        let (next, following) = self.following.split_first()?;
+        if next.command != self.request.command || next.route != Route::Own || next.fused.is_none() || self.may_queue {
+            return None;
+        }
+        let job = self.job(next, 1);
+        if self.restrictions.apply_to(self.conn, job.command, job.args, &executor.settings) {
+            return None;
+        }
+        self.parsed.ahead.look(&executor.shard, next.position);
+        (self.request, self.following) = (next, following);
+        Some(job)
+    }
+
+    #[inline(always)]
+    fn hashed_keys(&self) -> Option<impl Fn(&Shard, usize) -> (u32, Slot)> {
+        let (ahead, first_key) = (&self.parsed.ahead, self.request.first_key as usize);
+        Some(move |shard: &Shard, nth: usize| {
+            let key = ahead.keys()[first_key + nth];
+            ahead.look(shard, key.position);
+            (key.hash, key.slot)
+        })
+    }
+
+    #[inline(always)]
+    fn replied(&mut self, executor: &mut Executor, output: &mut Vec<u8>, from: usize) {
+        if executor.depends != Lsn(0) || !self.conn.pending.is_empty() {
+            self.hold_reply(executor, output, from);
+        }
+    }
+}
+
+impl Requests {
+    /// Executes or forwards single-shard requests, starting with `next`, until one needs the caller.
+    #[inline(always)]
+    pub(super) fn run_single_shard<K: Kernel>(
+        &self,
+        core: &mut Core<K>,
+        run: &Run,
+        next: &mut usize,
+        output: &mut Vec<u8>,
+        stamp_ns: &mut u64,
+    ) -> Pause {
+        let (now, restrictions) = (core.now.wall.0, core.restrictions(run.conn));
+        let Core { clients, kernel, executor, mesh, commit_queue, traces, arrival, timers, id, .. } = core;
+        let Some(((request, following), conn)) = self.requests[*next..run.requests.end].split_first().zip(clients.get_mut(run.conn)) else {
+            return Pause::Done;
+        };
+        executor.noticed = None;
+        let may_queue = conn.in_flight > 0 || mesh.has_backlog() || !executor.holds.is_empty();
+        let (kernel, first) = (&*kernel, *next);
+        let mut cursor =
+            Cursor { parsed: self, bytes: run.source.bytes(kernel), request, following, conn, commit_queue, restrictions, now, may_queue };
+        let paused = loop {
+            let request = cursor.request;
+            self.ahead.look(&executor.shard, request.position);
+            let (mut route, args) = (request.route, self.args(cursor.bytes, request));
+            if cursor.may_queue || route != Route::Own {
+                cursor.may_queue = true;
+                match cursor.conn.order(request, args, *id, mesh, executor) {
+                    Ok(ordered) => route = ordered,
+                    Err(reason) => break Pause::Stall(reason),
+                }
+            }
+            if !matches!(route, Route::Own | Route::Hop(_)) || restrictions.apply_to(cursor.conn, request.command, args, &executor.settings)
+            {
+                break Pause::Engine;
+            }
+            let (mut disk_is_behind, mut has_shared_value) = (false, false);
+            if let Route::Hop(to) = route {
+                executor.metrics.hops += u64::from(to != *id);
+                cursor.conn.has_queued_locally |= to == *id;
+                cursor.forward(&run.source, to, mesh);
+            } else {
+                let job = cursor.job(request, request.key_index);
+                let mut from = output.len();
+                if let Source::Large(large) = &run.source {
+                    executor.shard.offer_buffer(large.1.take());
+                }
+                if let Some(fused) = request.fused.filter(|fused| !job.no_touch && executor.may_fuse(fused)) {
+                    let end = executor.run_streak((fused, job), &mut cursor, output, true, (*stamp_ns, || kernel.stamp_ns()));
+                    (from, *stamp_ns) = (end.from, end.ended_ns);
+                    match end.value {
+                        Some(value) if cursor.conn.pending.is_empty() && cursor.conn.may_send_shared() => {
+                            cursor.conn.send_shared(output, value);
+                            output.extend_from_slice(b"\r\n");
+                            has_shared_value = true;
+                        }
+                        Some(value) => append_value(output, &value),
+                        None => {}
+                    }
+                } else {
+                    timers.end_quiet();
+                    // With key hooks active, any write can end the loop, so timing is not batched.
+                    executor.streak.goes_on = request.continues_timing_batch && !executor.shard.notes_touched();
+                    *stamp_ns = executor.run(&job, output, *stamp_ns, || kernel.stamp_ns());
+                }
+                if let Source::Large(_) = &run.source {
+                    executor.shard.offer_buffer(None);
+                }
+                let mut until = Lsn(0);
+                if executor.depends != Lsn(0) || !cursor.conn.pending.is_empty() {
+                    until = cursor.hold_reply(executor, output, from);
+                    disk_is_behind = executor.journal.is_full();
+                }
+                if executor.noticed.is_some()
+                    && let Some(sample) = executor.noticed.take()
+                {
+                    traces.follow(cursor.conn, until, "", sample.arrived(*arrival));
+                }
+            }
+            *next = run.requests.end - cursor.following.len();
+            let owed = (cursor.conn.pending_bytes >= OUTPUT_BURST_BYTES || disk_is_behind).then_some(Stalls::LANE);
+            if executor.shard.has_touched() {
+                break Pause::Touched(owed);
+            }
+            if let Some(reason) = owed {
+                break Pause::Stall(reason);
+            }
+            let Some((request, following)) = cursor.following.split_first() else { break Pause::Done };
+            if output.len() >= OUTPUT_BURST_BYTES || has_shared_value {
+                break Pause::Output;
+            }
+            (cursor.request, cursor.following) = (request, following);
+        };
+        executor.streak.goes_on = false;
+        let ran = (*next - first) as u64;
+        if ran > 0 {
+            let (conn, command) = (cursor.conn, self.requests[*next - 1].command);
+            *stamp_ns = executor.end_timing_batch(command, *stamp_ns, || kernel.stamp_ns());
+            conn.totals.commands += ran;
+            conn.last_command = Some(command);
+            executor.metrics.count_requests(conn.db, ran);
+        }
+        paused
+    }
+}

@@ -1,0 +1,170 @@
+//! The commands of the engine's fused path, which runs a series of similar requests with one round of bookkeeping.
+//!
+//! They are recognized by one comparison, have their keys at fixed positions, never block and take no special admission.
+
+use super::table::number_of;
+use super::{Call, Handler, keys, strings};
+use crate::key::Key;
+use crate::shard::Shard;
+use crate::slot::Slot;
+use crate::wire::Span;
+
+pub use crate::storage::heap::{BufferOffer, SHARED_BYTES_MIN, SharedBytes};
+pub use strings::get_or_share;
+
+/// How a fused command is executed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Op {
+    Get,
+    Set,
+    /// The command has one key, and its handler in the command table runs.
+    Single,
+    Mget,
+    Mset,
+    Del,
+}
+
+/// A fused command.
+#[derive(Clone, Copy, Debug)]
+pub struct Fused {
+    /// Its name in lower case, padded with spaces.
+    word: u64,
+    pub number: u16,
+    pub op: Op,
+    /// The distance between keys, or zero if there is only one.
+    pub key_step: u8,
+    /// The argument that becomes the key's whole value, or zero.
+    pub value_index: u8,
+}
+
+const fn fused(name: &str, op: Op, key_step: u8, value_index: u8) -> Fused {
+    let (mut word, mut index) = ([b' '; 8], 0);
+    while index < name.len() {
+        word[index] = name.as_bytes()[index];
+        index += 1;
+    }
+    Fused { word: u64::from_le_bytes(word), number: number_of(name), op, key_step, value_index }
+}
+
+const ALL: [Fused; 18] = [
+    fused("get", Op::Get, 0, 0),
+    fused("set", Op::Set, 0, 2),
+    fused("setex", Op::Single, 0, 3),
+    fused("psetex", Op::Single, 0, 3),
+    fused("setnx", Op::Single, 0, 2),
+    fused("mget", Op::Mget, 1, 0),
+    fused("mset", Op::Mset, 2, 0),
+    fused("del", Op::Del, 1, 0),
+    fused("unlink", Op::Del, 1, 0),
+    fused("incr", Op::Single, 0, 0),
+    fused("decr", Op::Single, 0, 0),
+    fused("incrby", Op::Single, 0, 0),
+    fused("decrby", Op::Single, 0, 0),
+    fused("expire", Op::Single, 0, 0),
+    fused("pexpire", Op::Single, 0, 0),
+    fused("ttl", Op::Single, 0, 0),
+    fused("hget", Op::Single, 0, 0),
+    fused("hset", Op::Single, 0, 0),
+];
+
+const SLOT_BITS: u32 = 6;
+
+const fn slot_of(word: u64, multiplier: u64) -> usize {
+    (word.wrapping_mul(multiplier) >> (64 - SLOT_BITS)) as usize
+}
+
+/// A multiplier that gives every name its own slot, and the slots.
+const PERFECT_HASH: (u64, [Option<Fused>; 1 << SLOT_BITS]) = {
+    let mut multiplier = 0x9E37_79B9_7F4A_7C15_u64;
+    loop {
+        let (mut slots, mut index): ([Option<Fused>; 1 << SLOT_BITS], _) = ([None; 1 << SLOT_BITS], 0);
+        while index < ALL.len() && slots[slot_of(ALL[index].word, multiplier)].replace(ALL[index]).is_none() {
+            index += 1;
+        }
+        if index == ALL.len() {
+            break (multiplier, slots);
+        }
+        multiplier = multiplier.wrapping_mul(0xBF58_476D_1CE4_E5B9);
+    }
+};
+static BY_NAME: [Option<Fused>; 1 << SLOT_BITS] = PERFECT_HASH.1;
+
+static BY_NUMBER: [Option<Fused>; super::COMMAND_COUNT] = {
+    let (mut all, mut index) = ([None; super::COMMAND_COUNT], 0);
+    while index < ALL.len() {
+        all[ALL[index].number as usize] = Some(ALL[index]);
+        index += 1;
+    }
+    all
+};
+
+impl Fused {
+    /// The fused command whose name is at `name` in `request`. The arity is not checked.
+    #[inline(always)]
+    pub fn named(request: &[u8], name: Span) -> Option<&'static Fused> {
+        const SPACES: u64 = u64::from_ne_bytes([b' '; 8]);
+        let bytes = u64::from_le_bytes(*request.get(name.start as usize..)?.first_chunk()?);
+        let kept = (1u64.checked_shl(name.len.checked_mul(8)?)? - 1) & bytes;
+        let word = kept | SPACES;
+        // A name that ends in a space or a zero byte has the same word as a shorter one.
+        let is_exact = (word ^ SPACES) >> (name.len.checked_sub(1)? * 8) != 0;
+        BY_NAME[slot_of(word, PERFECT_HASH.0)].as_ref().filter(|fused| fused.word == word && is_exact)
+    }
+
+    /// The fused command with this number.
+    #[inline]
+    pub fn numbered(number: u16) -> Option<&'static Fused> {
+        BY_NUMBER[usize::from(number)].as_ref()
+    }
+}
+
+/// Runs a command with several keys. `hashed` returns the hash and slot of its nth key.
+#[inline(always)]
+pub fn run_hashed(op: Op, shard: &mut Shard, call: &mut Call<'_, '_>, hashed: impl Fn(&Shard, usize) -> (u32, Slot)) {
+    let args = call.args;
+    let key = |shard: &Shard, nth: usize, index: usize| {
+        let (hash, slot) = hashed(shard, nth);
+        Key { bytes: args.get(index), hash, slot }
+    };
+    match op {
+        Op::Mget => strings::mget_with(shard, call, |shard, index| key(shard, index - 1, index)),
+        Op::Mset => strings::mset_with(shard, call, |shard, index| key(shard, index / 2, index)),
+        Op::Del => keys::del_with(shard, call, |shard, index| key(shard, index - 1, index)),
+        Op::Get | Op::Set | Op::Single => unreachable!("{op:?} has one key"),
+    }
+}
+
+/// The handler in the command table.
+#[inline]
+pub fn handler_of(number: u16) -> fn(&mut Shard, &mut Call<'_, '_>) {
+    let Handler::Shard(handler) = super::COMMANDS_BY_NUMBER[usize::from(number)].handler else { unreachable!("it runs on a shard") };
+    handler
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::{COMMANDS_BY_NUMBER, Flags, Keys};
+
+    fn named(name: &[u8]) -> Option<u16> {
+        Fused::named(&[name, b"\r\n$1\r\nk\r\n"].concat(), Span { start: 0, len: name.len() as u32 }).map(|fused| fused.number)
+    }
+
+    #[test]
+    fn fused_commands_agree_with_the_command_table() {
+        for fused in ALL {
+            let command = COMMANDS_BY_NUMBER[usize::from(fused.number)];
+            let Keys::Range { first: 1, last, step } = command.keys else { panic!("{} has other keys", command.name) };
+            assert_eq!(fused.key_step, if last == 1 { 0 } else { step as u8 }, "{}", command.name);
+            assert!(!command.flags.has_any(Flags::BLOCKING | Flags::TOUCHES_ARBITRARY_KEYS | Flags::AMPLIFIES), "{}", command.name);
+            assert_eq!(named(command.name.to_uppercase().as_bytes()), Some(fused.number));
+        }
+    }
+
+    #[test]
+    fn similar_names_are_not_fused() {
+        for name in [&b""[..], b"ge", b"get ", b"get\0", b"getx", b"g\x05t", b"pexpireat", b"pexpire "] {
+            assert_eq!(named(name), None, "{name:?}");
+        }
+    }
+}

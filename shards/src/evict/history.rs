@@ -1,0 +1,53 @@
+//! The adaptive policy's memory of evicted keys, at two bytes per cached key.
+//!
+//! A key that returns soon after its eviction resumes its use count, so that it stays longer the second time. Each entry holds 14 bits of
+//! a key's hash and the count. A later eviction overwrites the entry, and a false match only misjudges one key.
+
+use super::access::USES_MASK;
+use crate::key::{Db, PartitionId};
+
+/// The table is replaced, and its contents lost, when the number of keys differs from its length by this factor.
+const RESIZE_FACTOR: usize = 2;
+const LEN_MIN: usize = 256;
+
+#[derive(Default)]
+pub(crate) struct History(Vec<u16>);
+
+impl History {
+    pub(crate) fn bytes(&self) -> usize {
+        size_of_val(&self.0[..])
+    }
+
+    /// Sizes the table for a cache of `keys`.
+    pub(super) fn fit(&mut self, keys: usize) {
+        let len = keys.max(LEN_MIN);
+        if len > self.0.len() * RESIZE_FACTOR || len < self.0.len() / RESIZE_FACTOR {
+            self.0 = vec![0; len];
+        }
+    }
+
+    #[inline]
+    pub(super) fn remember(&mut self, db: Db, partition: PartitionId, hash: u32, access: u32) {
+        let (index, fingerprint) = self.position(db, partition, hash);
+        if let Some(entry) = self.0.get_mut(index) {
+            *entry = fingerprint | (access & USES_MASK) as u16;
+        }
+    }
+
+    /// The use count with which a new key starts.
+    #[inline]
+    pub(crate) fn initial_uses(&self, db: Db, partition: PartitionId, hash: u32) -> u32 {
+        if self.0.is_empty() {
+            return 0;
+        }
+        let (index, fingerprint) = self.position(db, partition, hash);
+        let difference = u32::from(self.0[index] ^ fingerprint);
+        if difference <= USES_MASK { (difference + 1).min(USES_MASK) } else { 0 }
+    }
+
+    #[inline]
+    fn position(&self, db: Db, partition: PartitionId, hash: u32) -> (usize, u16) {
+        let mixed = (u64::from(db.0) << 48 | u64::from(partition.0) << 32 | u64::from(hash)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        (((u128::from(mixed) * self.0.len() as u128) >> 64) as usize, hash as u16 & !(USES_MASK as u16))
+    }
+}
