@@ -292,7 +292,8 @@ impl Shard {
     fn reclaim_alone(&mut self, now: u64) -> bool {
         let victims_max = self.pace.victims_max(now);
         let has_room = self.evict(0, victims_max, now);
-        let Some(budget) = self.budget_bytes.filter(|budget| has_room && self.retained_bytes() > *budget) else {
+        let Some(budget) = self.budget_bytes.filter(|budget| has_room && self.used_bytes() > *budget && self.retained_bytes() > *budget)
+        else {
             self.pace.excess_bytes_min = None;
             return has_room;
         };

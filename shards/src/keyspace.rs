@@ -214,9 +214,10 @@ impl Keyspace {
     pub(crate) fn partition_of_nth(&self, mut nth: usize) -> Option<PartitionId> {
         // Skips whole groups first, whose sums compile to vector instructions.
         const GROUP: usize = 16;
+        let sum = |group: &[u32; GROUP]| (0..4).map(|lane| (0..4).map(|row| group[4 * row + lane]).sum::<u32>()).sum::<u32>();
         let mut from = 0;
         for group in self.lens.as_chunks::<GROUP>().0 {
-            let Some(rest) = nth.checked_sub(group.iter().sum::<u32>() as usize) else { break };
+            let Some(rest) = nth.checked_sub(sum(group) as usize) else { break };
             (nth, from) = (rest, from + GROUP);
         }
         for (index, len) in self.lens.iter().enumerate().skip(from) {

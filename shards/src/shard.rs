@@ -26,9 +26,12 @@ use crate::storage::table::Place;
 use crate::wheel::Wheel;
 
 pub use crate::storage::record::{Deadline, Kind, MalformedRecord};
+#[doc(hidden)]
+pub use short::HashedKey;
 
 mod invariants;
 mod put;
+mod short;
 mod transfer;
 
 /// What happens to a key's TTL when its value is replaced.

@@ -9,34 +9,18 @@ pub struct Slot(pub u16);
 
 impl Slot {
     /// The slot of a key. Only the part between the first `{` and the next `}` counts, if that part is not empty.
-    #[inline]
+    #[inline(always)]
     pub fn of(key: &[u8]) -> Slot {
-        Slot(crc16(hash_tag(key)) % SLOT_COUNT)
+        let (crc, has_brace) = scan(key);
+        Slot(if has_brace { tagged_crc(key) } else { crc } % SLOT_COUNT)
     }
 }
 
-#[inline]
-fn hash_tag(key: &[u8]) -> &[u8] {
-    if has_brace(key) { braced(key) } else { key }
+#[inline(never)]
+fn tagged_crc(key: &[u8]) -> u16 {
+    scan(braced(key)).0
 }
 
-/// Whether there is a `{`, eight bytes at a time: keys are short, and most have none.
-#[inline]
-fn has_brace(key: &[u8]) -> bool {
-    const LOW: u64 = u64::from_ne_bytes([0x01; 8]);
-    const HIGH: u64 = u64::from_ne_bytes([0x80; 8]);
-    let (eights, rest) = key.as_chunks::<8>();
-    let mut found = 0;
-    for eight in eights {
-        // A `{` byte becomes zero, and subtracting one from a zero byte sets its high bit. The borrow can cause false matches in higher
-        // bytes, which is harmless because a match is checked again.
-        let word = u64::from_ne_bytes(*eight) ^ u64::from_ne_bytes([b'{'; 8]);
-        found |= word.wrapping_sub(LOW) & !word & HIGH;
-    }
-    found != 0 || rest.contains(&b'{')
-}
-
-#[cold]
 fn braced(key: &[u8]) -> &[u8] {
     let Some(open) = memchr::memchr(b'{', key) else { return key };
     let rest = &key[open + 1..];
@@ -46,11 +30,18 @@ fn braced(key: &[u8]) -> &[u8] {
     }
 }
 
-/// CRC-16/XMODEM (polynomial 0x1021, start 0, not reflected), eight bytes at a time.
-fn crc16(bytes: &[u8]) -> u16 {
+/// The CRC-16/XMODEM (polynomial 0x1021, start 0, not reflected), and whether there may be a `{`. Reads eight bytes at a time.
+#[inline(always)]
+fn scan(bytes: &[u8]) -> (u16, bool) {
+    const LOW: u64 = u64::from_ne_bytes([0x01; 8]);
+    const HIGH: u64 = u64::from_ne_bytes([0x80; 8]);
+    let mut braces = 0;
     let (eights, rest) = bytes.as_chunks::<8>();
     let mut crc = 0u16;
     for eight in eights {
+        // A `{` byte becomes zero, and subtracting one from a zero byte sets its high bit.
+        let word = u64::from_ne_bytes(*eight) ^ u64::from_ne_bytes([b'{'; 8]);
+        braces |= word.wrapping_sub(LOW) & !word;
         let [high, low] = crc.to_be_bytes();
         crc = CRC16_TABLES[7][usize::from(eight[0] ^ high)]
             ^ CRC16_TABLES[6][usize::from(eight[1] ^ low)]
@@ -63,8 +54,9 @@ fn crc16(bytes: &[u8]) -> u16 {
     }
     for &byte in rest {
         crc = (crc << 8) ^ CRC16_TABLES[0][usize::from((crc >> 8) as u8 ^ byte)];
+        braces |= u64::from(byte == b'{') << 7;
     }
-    crc
+    (crc, braces & HIGH != 0)
 }
 
 /// `CRC16_TABLES[n][b]` is the checksum of byte `b` followed by `n` zeros, which is that byte's contribution to the result.
@@ -93,14 +85,14 @@ mod tests {
     #[test]
     fn slots_match_the_cluster_specification() {
         // "123456789" is the check value of CRC-16/XMODEM.
-        assert_eq!(crc16(b"123456789"), 0x31C3);
+        assert_eq!(scan(b"123456789").0, 0x31C3);
         // Compare two eight-byte steps and a remainder with a bitwise implementation.
         let bytes = *b"corewheel turns on every core";
         for len in 0..bytes.len() {
             let bitwise = bytes[..len].iter().fold(0u16, |crc, byte| {
                 (0..8).fold(crc ^ u16::from(*byte) << 8, |crc, _| if crc & 0x8000 != 0 { crc << 1 ^ 0x1021 } else { crc << 1 })
             });
-            assert_eq!(crc16(&bytes[..len]), bitwise, "{len} bytes");
+            assert_eq!(scan(&bytes[..len]).0, bitwise, "{len} bytes");
         }
         for (key, slot) in [("foo", 12182), ("{foo}bar", 12182), ("", 0), ("{}foo", Slot::of(b"{}foo").0), ("a{b}{c}", Slot::of(b"b").0)] {
             assert_eq!(Slot::of(key.as_bytes()), Slot(slot), "{key}");

@@ -1,4 +1,4 @@
-//! Whole-keyspace reads. `DBSIZE`, `KEYS` and `RANDOMKEY` use scatter-gather, and `SCAN` visits shards in order. They take no
+//! Whole-keyspace reads. `DBSIZE` and `RANDOMKEY` use scatter-gather, `SCAN` visits shards in order, and `KEYS` is in `keys`. They take no
 //! locks. Writes such as `FLUSHALL` lock every shard; see [`crate::txn::coordinator`].
 
 use crate::commands::CommandContext;
@@ -20,6 +20,9 @@ impl<K: Kernel> CommandContext<'_, K> {
         let action = properties_of(request.command).action;
         if action == Action::Keyspace(KeyspaceAction::Scan) {
             return self.start_scan(request);
+        }
+        if action == Action::Keyspace(KeyspaceAction::List) && self.may_list_in_slices(&request) {
+            return self.list_keys(request);
         }
         let proto = request.proto;
         self.scatter(
@@ -75,7 +78,7 @@ impl<K: Kernel> CommandContext<'_, K> {
 }
 
 /// The prefix of a `SCAN` reply that exhausts its shard.
-const SCAN_ENDED: &[u8] = b"*2\r\n$1\r\n0\r\n";
+pub(super) const SCAN_ENDED: &[u8] = b"*2\r\n$1\r\n0\r\n";
 
 /// Keys collected from exhausted shards.
 #[derive(Default)]
@@ -189,11 +192,11 @@ fn pick(parts: Vec<Part>, proto: Proto, random: u64, reply: &mut Reply<'_>) {
 }
 
 /// The number in a first line such as `:12` or `*12`.
-fn integer_of(reply: &[u8]) -> i64 {
+pub(super) fn integer_of(reply: &[u8]) -> i64 {
     std::str::from_utf8(&reply[1..line_bytes(reply) - 2]).expect("a shard's reply is valid RESP").parse().expect("an integer")
 }
 
-fn line_bytes(reply: &[u8]) -> usize {
+pub(super) fn line_bytes(reply: &[u8]) -> usize {
     reply.windows(2).position(|pair| pair == b"\r\n").expect("a shard's reply is valid RESP") + 2
 }
 

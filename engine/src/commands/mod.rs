@@ -15,6 +15,7 @@ mod gateway;
 mod groups;
 mod hotkeys;
 mod info;
+mod keys;
 pub(crate) mod keyspace;
 mod latency;
 mod memory;
@@ -42,6 +43,7 @@ pub(crate) use server::write_time;
 
 use crate::mesh::scatter_gather::{CoreStats, DbStats, ShardResponse};
 use base::request::Request;
+pub(crate) use keys::KEYS_SLICE;
 use netio::Kernel;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::wire::Reply;

@@ -7,6 +7,7 @@ use crate::exec::traces::{Span, Traced};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, MessageBatch};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::net::client_list::Listings;
 use crate::net::connection::{Connection, Modes, Stalls};
 use crate::pubsub::tracking::{TrackingClient, keys_read};
 use crate::runtime::core::{Core, context};
@@ -291,6 +292,11 @@ impl<K: Kernel> Core<K> {
         }
         if matches!(shard_query, ShardQuery::Users | ShardQuery::Settings(_)) && self.owns_system_records() {
             return self.apply_system_change(from, handle, shard_query);
+        }
+        if let ShardQuery::Clients(filter) = shard_query
+            && Listings::needs_slices(&self.clients)
+        {
+            return self.listings.begin(from, handle, filter.clone());
         }
         if let ShardQuery::Index(query) = shard_query {
             return self.run_index_slice(|indexes| indexes.begin_query(from, handle, query));

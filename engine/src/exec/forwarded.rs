@@ -7,6 +7,7 @@ use crate::exec::executor::{Executor, first_key};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, MessageBatch};
 use crate::net::connection::Stalls;
+use crate::net::shared_output::Piece;
 use crate::runtime::core::Core;
 use crate::txn::locks::Waiter;
 use crate::txn::scheduler::named_keys;
@@ -16,15 +17,16 @@ use base::request::{Departure, ForwardedRequest, Job, ReplyHandle};
 use base::slot_map::CoreId;
 use netio::Kernel;
 use persistence::commit::CommitLog;
+use shards::Key;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::command::fused::{Fused, SharedBytes};
+use shards::shard::HashedKey;
 use shards::wal::Lsn;
 use shards::wire::Args;
-use shards::{Db, Key, Shard, Slot};
 use telemetry::request_trace::TraceSample;
 
-/// Messages whose keys are prefetched together.
-const PREFETCH_STRIDE: usize = 32;
+/// The capacity that the list of keys to prefetch keeps between batches.
+const HASHED_KEYS_KEPT: usize = 4096;
 
 /// A position in the forwarded requests of one batch.
 struct Cursor<'a, 'c> {
@@ -67,14 +69,15 @@ impl<'a> Streak<'a> for Cursor<'a, '_> {
     #[inline(always)]
     fn advance(&mut self, _: &Executor) -> Option<Job<'a>> {
         let (MeshMessage::Ask(next), following) = self.following.split_first()? else { return None };
-        (next.command == self.request.command && !next.no_touch).then(|| {
-            (self.previous, self.request, self.following) = (self.request.ticket, next, following);
-            self.job()
-        })
+        if next.command != self.request.command || next.no_touch {
+            return None;
+        }
+        (self.previous, self.request, self.following) = (self.request.ticket, next, following);
+        Some(self.job())
     }
 
-    fn hashed_keys(&self) -> Option<impl Fn(&Shard, usize) -> (u32, Slot)> {
-        None::<fn(&Shard, usize) -> (u32, Slot)>
+    fn hashed_keys(&self) -> Option<&[HashedKey]> {
+        None
     }
 
     #[inline(always)]
@@ -137,7 +140,7 @@ impl<K: Kernel> Core<K> {
         let mut reply = header.to_vec();
         if conn.is_next_reply(handle.sequence) && conn.may_send_shared() && !is_audited {
             conn.adapt_window(value.len());
-            conn.send_shared(&mut reply, value);
+            conn.send_shared(&mut reply, [Piece::Shared(value)]);
             self.complete_reply(handle, b"\r\n");
             // So that the next large value need not be copied either.
             self.flush(handle.conn, &mut reply);
@@ -148,8 +151,17 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Executes request batches in the global order, while there is capacity for the responses.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn poll_requests(&mut self) {
+        if self.mesh.find_backlog().is_some() || self.executor.holds.needs_retry() {
+            self.run_backlog();
+        } else {
+            self.follow_request_order();
+        }
+    }
+
+    #[inline(never)]
+    fn run_backlog(&mut self) {
         loop {
             self.retry_waiters();
             self.follow_request_order();
@@ -173,11 +185,11 @@ impl<K: Kernel> Core<K> {
             self.executor.metrics.lane.record(stamp_ns.unwrap_or(0).saturating_sub(sent_ns));
         }
         let mut items = batch.take_items();
-        let (mut at, mut prefetched) = (0, usize::from(matches!(items[..], [MeshMessage::Ask(_)])));
+        if !matches!(items[..], [MeshMessage::Ask(_)]) {
+            self.prefetch_messages(&items);
+        }
+        let mut at = 0;
         while at < items.len() {
-            if at == prefetched {
-                prefetched = self.prefetch_messages(&items, at);
-            }
             let MeshMessage::Ask(request) = &items[at] else {
                 self.on_message(from, std::mem::replace(&mut items[at], MeshMessage::Notice), Some(&batch));
                 (at, stamp_ns) = (at + 1, None);
@@ -185,9 +197,9 @@ impl<K: Kernel> Core<K> {
             };
             let started_ns = stamp_ns.unwrap_or_else(|| self.kernel.stamp_ns());
             if let Some(fused) = Fused::numbered(request.command).filter(|fused| self.may_fuse_forwarded(fused, request, &batch)) {
-                let following = &items[at + 1..prefetched];
+                let following = &items[at + 1..];
                 let (left, ended_ns) = self.run_forwarded_streak(from, &batch, (fused, request), following, started_ns);
-                (at, stamp_ns) = (prefetched - left, ended_ns);
+                (at, stamp_ns) = (items.len() - left, ended_ns);
                 continue;
             }
             self.timers.end_quiet();
@@ -212,12 +224,17 @@ impl<K: Kernel> Core<K> {
         self.mesh.recycle(batch, items);
     }
 
-    /// Prefetches the records of some messages from `at` on, and the buckets of those after them. Returns the end of the former.
-    fn prefetch_messages(&self, items: &[MeshMessage], at: usize) -> usize {
-        let [end, buckets_end] = [1, 2].map(|strides| items.len().min(at + strides * PREFETCH_STRIDE));
-        prefetch_keys(&self.executor.shard, self.id, &items[if at == 0 { 0 } else { end }..buckets_end], Shard::prefetch_bucket);
-        prefetch_keys(&self.executor.shard, self.id, &items[at..end], Shard::prefetch_record);
-        end
+    fn prefetch_messages(&mut self, items: &[MeshMessage]) {
+        for item in items {
+            match item {
+                &MeshMessage::Ask(ForwardedRequest { hash, slot, db, .. }) => self.hashed_keys.push(HashedKey { hash, slot, db }),
+                MeshMessage::Part(txn) => txn.plan.hashed_keys_on(self.id).for_each(|keys| self.hashed_keys.extend_from_slice(keys)),
+                _ => {}
+            }
+        }
+        self.executor.shard.prefetch_keys(&self.hashed_keys);
+        self.hashed_keys.clear();
+        self.hashed_keys.shrink_to(HASHED_KEYS_KEPT);
     }
 
     #[inline]
@@ -362,15 +379,4 @@ impl<K: Kernel> Core<K> {
 fn clear_plain(items: &mut Vec<MeshMessage>) {
     debug_assert!(items.iter().all(|item| matches!(item, MeshMessage::Ask(_) | MeshMessage::Answer { .. } | MeshMessage::Notice)));
     items.drain(..).for_each(std::mem::forget);
-}
-
-#[inline(always)]
-fn prefetch_keys(shard: &Shard, core: CoreId, items: &[MeshMessage], prefetch: impl Fn(&Shard, Db, Slot, u32)) {
-    for item in items {
-        match item {
-            MeshMessage::Ask(request) => prefetch(shard, request.db, request.slot, request.hash),
-            MeshMessage::Part(txn) => txn.plan.prefetch(core, |db, slot, hash| prefetch(shard, db, slot, hash)),
-            _ => {}
-        }
-    }
 }

@@ -2,18 +2,65 @@
 
 use crate::exec::blocking::{Ended, UnblockReason};
 use crate::mesh::scatter_gather::{ClientFilter, ClientKind, ShardResponse};
+use crate::net::clients::Clients;
 use crate::net::connection::{Connection, Modes, Stalls};
 use crate::net::sessions::Sessions;
 use crate::pubsub::ChannelKind;
 use crate::pubsub::tracking::redirect_of;
 use crate::runtime::core::Core;
+use base::request::ReplyHandle;
+use base::slot_map::CoreId;
 use netio::{ConnId, Kernel, MonotonicNs};
 use shards::command::COMMANDS_BY_NUMBER;
+use shards::wal::Lsn;
 use shards::wire::Proto;
+use std::collections::VecDeque;
 use std::fmt::Write;
 use std::time::Duration;
 
+/// Connections that `CLIENT LIST` visits per event-loop iteration. Each takes two system calls.
+const LISTED_PER_ITERATION: usize = 128;
+
+/// The `CLIENT LIST` requests in progress on this core, oldest first.
+#[derive(Default)]
+pub(crate) struct Listings(VecDeque<Listing>);
+
+struct Listing {
+    from: CoreId,
+    handle: ReplyHandle,
+    filter: ClientFilter,
+    /// The index of the next connection.
+    next: usize,
+    lines: Vec<(u64, String)>,
+}
+
+impl Listings {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn begin(&mut self, from: CoreId, handle: ReplyHandle, filter: ClientFilter) {
+        self.0.push_back(Listing { from, handle, filter, next: 0, lines: Vec::new() });
+    }
+
+    /// Whether these connections are too many to list at once.
+    pub(crate) fn needs_slices(clients: &Clients) -> bool {
+        clients.count() > LISTED_PER_ITERATION
+    }
+}
+
 impl<K: Kernel> Core<K> {
+    /// Continues the oldest `CLIENT LIST`.
+    pub(crate) fn list_clients(&mut self) {
+        let Some(mut listing) = self.listings.0.pop_front() else { return };
+        let ids: Vec<ConnId> = self.clients.iter_from(listing.next).take(LISTED_PER_ITERATION).map(|conn| conn.id).collect();
+        listing.lines.extend(self.sessions().lines_of(ids.iter().copied(), &listing.filter));
+        match ids.get(LISTED_PER_ITERATION - 1) {
+            Some(last) => self.listings.0.push_front(Listing { next: last.index as usize + 1, ..listing }),
+            None => self.send_response(listing.from, listing.handle, Box::new(ShardResponse::Clients(listing.lines)), Lsn(0)),
+        }
+    }
+
     /// Closes the matching clients. A client in a cross-shard command (such as the caller) gets its reply first, as does a
     /// blocked client that was already served. Gateway connections are skipped because many clients share them.
     pub(crate) fn close_clients(&mut self, filter: &ClientFilter, connected_by: MonotonicNs) -> u64 {
@@ -50,26 +97,29 @@ impl<K: Kernel> Core<K> {
 impl<K: Kernel> Sessions<'_, K> {
     /// The IDs and `CLIENT LIST` lines of the matching clients.
     pub(crate) fn client_lines(&self, filter: &ClientFilter) -> Vec<(u64, String)> {
-        self.matching_clients(filter).into_iter().filter_map(|id| Some((self.clients.get(id)?.client_id, self.client_line(id)?))).collect()
+        self.lines_of(self.clients.iter().map(|conn| conn.id), filter)
+    }
+
+    fn lines_of(&self, ids: impl Iterator<Item = ConnId>, filter: &ClientFilter) -> Vec<(u64, String)> {
+        let conns = ids.filter_map(|id| self.clients.get(id)).filter(|conn| self.matches(conn, filter));
+        conns.filter_map(|conn| Some((conn.client_id, self.client_line(conn.id)?))).collect()
+    }
+
+    fn matching_clients(&self, filter: &ClientFilter) -> Vec<ConnId> {
+        self.clients.ids_where(|conn| self.matches(conn, filter))
     }
 
     /// Excludes blocked clients that have disconnected, even if the key's owner does not know yet.
-    fn matching_clients(&self, filter: &ClientFilter) -> Vec<ConnId> {
+    fn matches(&self, conn: &Connection, filter: &ClientFilter) -> bool {
         let now = self.cx.now.monotonic;
-        self.clients
-            .iter()
-            .filter(|conn| {
-                !(conn.ended && conn.stalls.has(Stalls::WAIT))
-                    && (filter.ids.is_empty() || filter.ids.contains(&conn.client_id))
-                    && filter.skip != Some(conn.client_id)
-                    && filter.kind.is_none_or(|kind| kind == kind_of(conn))
-                    && filter.user.as_ref().is_none_or(|user| user == conn.user_name())
-                    && filter.age_s_min.is_none_or(|age| now.since(conn.since) / 1_000_000_000 >= age)
-                    && filter.addr.as_ref().is_none_or(|addr| *addr == conn.peer_text(self.cx.kernel, &self.cx.executor.settings))
-                    && filter.laddr.as_ref().is_none_or(|laddr| *laddr == conn.local_text(self.cx.kernel, &self.cx.executor.settings))
-            })
-            .map(|conn| conn.id)
-            .collect()
+        !(conn.ended && conn.stalls.has(Stalls::WAIT))
+            && (filter.ids.is_empty() || filter.ids.contains(&conn.client_id))
+            && filter.skip != Some(conn.client_id)
+            && filter.kind.is_none_or(|kind| kind == kind_of(conn))
+            && filter.user.as_ref().is_none_or(|user| user == conn.user_name())
+            && filter.age_s_min.is_none_or(|age| now.since(conn.since) / 1_000_000_000 >= age)
+            && filter.addr.as_ref().is_none_or(|addr| *addr == conn.peer_text(self.cx.kernel, &self.cx.executor.settings))
+            && filter.laddr.as_ref().is_none_or(|laddr| *laddr == conn.local_text(self.cx.kernel, &self.cx.executor.settings))
     }
 
     /// One line of `CLIENT LIST`, including the newline.

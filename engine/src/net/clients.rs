@@ -77,6 +77,11 @@ impl Clients {
         self.slots.iter().filter_map(Option::as_deref)
     }
 
+    /// The connections whose [`ConnId::index`] is at least `index`, in its order.
+    pub(super) fn iter_from(&self, index: usize) -> impl Iterator<Item = &Connection> {
+        self.slots.iter().skip(index).filter_map(Option::as_deref)
+    }
+
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
         self.slots.iter_mut().flatten().filter(|conn| !conn.is_active).for_each(|conn| activate(conn, &mut self.census, &mut self.active));
         self.slots.iter_mut().filter_map(Option::as_deref_mut)

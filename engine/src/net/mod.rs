@@ -4,7 +4,7 @@ mod accept;
 pub(crate) mod admission;
 mod authorize;
 pub(crate) mod census;
-mod client_list;
+pub(crate) mod client_list;
 pub(crate) mod clients;
 pub mod connection;
 pub(crate) mod eviction;

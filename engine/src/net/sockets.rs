@@ -348,7 +348,7 @@ impl<K: Kernel> Core<K> {
             self.executor.metrics.bytes_out += bytes as u64;
             self.executor.metrics.sends_total += 1;
             match flushed {
-                Flushed::Value => {}
+                Flushed::All => {}
                 Flushed::Until(piece) => return self.send_rest(id, piece, 0),
                 Flushed::Gone => return self.close(id),
             }

@@ -19,6 +19,7 @@ use crate::mesh::message::MessageBatch;
 use crate::migration::Migrations;
 use crate::moves::Moves;
 use crate::namespaces::sweep::RetentionScan;
+use crate::net::client_list::Listings;
 use crate::net::clients::Clients;
 use crate::net::connection::{Connection, Modes};
 use crate::net::eviction::ClientMemory;
@@ -45,6 +46,7 @@ use netio::{ConnId, Event, Kernel, ListenError, MonotonicNs, Now};
 use persistence::recovery::Recovery;
 use persistence::snapshot::Snapshotter;
 use persistence::wal::Wal;
+use shards::shard::HashedKey;
 use shards::{Lfu, Prefaulter, Shard};
 use std::sync::Arc;
 use telemetry::logging;
@@ -78,6 +80,7 @@ pub struct Core<K: Kernel> {
     // Clients.
     pub(crate) listeners: Listeners,
     pub(crate) clients: Clients,
+    pub(crate) listings: Listings,
     pub(crate) auth: Auth,
     pub(crate) blocked: Blocked,
     pub(crate) pubsub: Pubsub,
@@ -124,6 +127,7 @@ pub struct Core<K: Kernel> {
     pub(crate) tls_buffer: Vec<u8>,
     /// The replies to requests that this core has queued for itself.
     pub(crate) local_answers: MessageBatch,
+    pub(crate) hashed_keys: Vec<HashedKey>,
 }
 
 /// Borrows the `WorkerContext` of a [`Core`]. This is a macro so that the subsystem fields can be borrowed at the same time.
@@ -191,6 +195,7 @@ impl<K: Kernel> Core<K> {
             active_expire: true,
             listeners: Listeners::new(&settings),
             clients: Clients::new(placement.core_count()),
+            listings: Listings::default(),
             auth: Auth::new(users),
             blocked: Blocked::default(),
             pubsub,
@@ -224,6 +229,7 @@ impl<K: Kernel> Core<K> {
             reply_buffer: Vec::new(),
             tls_buffer: Vec::new(),
             local_answers: MessageBatch::default(),
+            hashed_keys: Vec::new(),
         };
         core.begin_recovery(&settings);
         core.apply_settings(settings);

@@ -164,7 +164,9 @@ impl<K: Kernel> Core<K> {
         }
         self.send_replies();
         self.evict_clients();
-        self.publish_messages();
+        if !self.mesh.is_unused() || self.tracking.has_pending_broadcasts() {
+            self.publish_messages();
+        }
         let shard = &self.executor.shard;
         let is_due = shard.next_work_ms() <= self.now_ms() || shard.is_over_budget() || self.wal.has_unlogged_expiry(shard);
         if is_due && self.may_expire_keys() {
@@ -184,16 +186,19 @@ impl<K: Kernel> Core<K> {
         self.iteration_start_ns = self.kernel.stamp_ns();
         self.arrival = Arrival { came_ns: self.iteration_start_ns, parse_ns: 0 };
         self.on_io_events(&mut events);
-        self.events = events;
+        // What it replaces is empty, and not worth a destructor call.
+        std::mem::forget(std::mem::replace(&mut self.events, events));
         Ok(worked)
     }
 
     /// Handles messages from other cores, then this core's clients, then a slice of each long-running script.
     fn execute_requests(&mut self) {
         self.check_memory();
-        self.poll_pushes();
-        self.poll_responses();
-        self.poll_requests();
+        if !self.mesh.is_unused() || self.executor.holds.needs_retry() {
+            self.poll_pushes();
+            self.poll_responses();
+            self.poll_requests();
+        }
         if self.member.is_member() {
             self.poll_moves();
         }
@@ -201,7 +206,7 @@ impl<K: Kernel> Core<K> {
         if self.clients.has_ready() {
             self.run_ready();
         }
-        if self.mesh.has_local_requests() {
+        if !self.mesh.is_unused() && self.mesh.has_local_requests() {
             // Local work that follows requests for other shards can run once those are published.
             self.publish_messages();
             self.poll_requests();
@@ -223,6 +228,7 @@ impl<K: Kernel> Core<K> {
         }
         self.poll_stores();
         self.poll_indexes();
+        self.list_clients();
         self.poll_logins();
         if !self.migrations.is_empty() {
             self.advance_migrations();
@@ -313,6 +319,7 @@ impl<K: Kernel> Core<K> {
         if self.pubsub.has_work()
             || self.tracking.has_pending_broadcasts()
             || self.txn.has_suspended()
+            || !self.listings.is_empty()
             || self.executor.holds.needs_retry()
             || self.executor.journal.has_new_barriers()
             || (self.is_draining() && self.executor.effects.is_recording())

@@ -26,6 +26,7 @@ use base::slot_map::CoreId;
 use netio::{ConnId, Kernel};
 use persistence::wal::buffer::PartTag;
 use shards::command::Flags;
+use shards::shard::HashedKey;
 use shards::wal::Lsn;
 use shards::wire::{Proto, Reply};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -210,13 +211,14 @@ impl KeyLocks {
 
 impl<K: Kernel> Core<K> {
     /// Starts a command, or the commands of an `EXEC`, in one hop. Returns `false`, having done nothing, if they need locks.
-    pub(super) fn try_one_hop(&mut self, id: ConnId, requests: &[Request], is_multi: bool) -> bool {
+    /// `hashed` may have the keys of a single command whose arguments are all keys.
+    pub(crate) fn try_one_hop(&mut self, id: ConnId, requests: &[Request], hashed: &[HashedKey], is_multi: bool) -> bool {
         // A tracking client's reads are registered while the keys are locked.
         let Some(conn) = self.clients.get(id).filter(|conn| !conn.modes.has(Modes::CACHES) && !requests.is_empty()) else { return false };
         let (handle, slot) = (ReplyHandle { conn: id, sequence: conn.sequence_next() }, self.txn.one_hop.allocate());
         let mut shared = self.txn.one_hop.slots[slot].txn.take().unwrap_or_else(|| Arc::new(OneHopTxn::empty(self.id, handle, slot)));
         let txn = Arc::get_mut(&mut shared).expect("participants drop a transaction before they reply");
-        if !txn.plan.build(requests, self.placement, &self.executor.shard)
+        if !txn.plan.build(requests, hashed, self.placement, &self.executor.shard)
             || !self.txn.admits(&txn.plan, &mut self.executor, &self.transfer, &self.shared.write_admission, self.now.wall.0)
         {
             self.txn.one_hop.release(slot);

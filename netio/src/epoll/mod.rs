@@ -159,7 +159,10 @@ impl Epoll {
             done as libc::c_int
         } else {
             // Round up, because returning early would busy-loop until the deadline.
-            let timeout_ms = timeout.map_or(-1, |bound| i32::try_from(bound.as_nanos().div_ceil(1_000_000)).unwrap_or(i32::MAX));
+            let timeout_ms = timeout.map_or(-1, |bound| {
+                let ms = bound.as_secs().saturating_mul(1000).saturating_add(bound.subsec_nanos().div_ceil(1_000_000).into());
+                i32::try_from(ms).unwrap_or(i32::MAX)
+            });
             // SAFETY: the kernel writes at most `count` entries from `at` on.
             unsafe { libc::epoll_wait(self.epoll.as_raw_fd(), at, count, timeout_ms) }
         };

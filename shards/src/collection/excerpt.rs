@@ -75,7 +75,10 @@ fn elements<'a>(kind: Kind, elements: impl Iterator<Item = &'a [u8]>) -> Content
 
 impl Larges {
     fn can_change_shard(&self, id: LargeId) -> bool {
-        !self.is_in_snapshot(id) && !self.get(id).is_undo_active() && self.members(id).is_none_or(|members| members.store.is_detached())
+        !self.is_in_snapshot(id)
+            && !self.trimmed.contains(&id)
+            && !self.get(id).is_undo_active()
+            && self.members(id).is_none_or(|members| members.store.is_detached())
     }
 }
 
@@ -187,13 +190,16 @@ impl Shard {
             self.heap.note_directory(0, large.directory_bytes());
             *value.last_chunk_mut().expect("the value ends with the ID") = self.larges.insert(large).bytes();
             self.put_tagged(to.0, &to.1, tag, &value, expiry, now);
+        } else if let Some(copy) = source.duplicate(from.0, &from.1, Some(&mut self.heap), now) {
+            self.put_duplicate(to.0, &to.1, copy, Some(expiry), now);
         } else {
+            let record = source.live_record(from.0, &from.1, now).expect("the source exists");
             let packed = source.flattened(record);
             let value = packed.as_deref().unwrap_or(record.value());
             self.put_packed_as(to.0, &to.1, tag.with_large(false), value, expiry, now);
             copied = value.len();
         }
-        self.set_access(to.0, &to.1, access);
+        self.set_access(to.0, &to.1, source.access.clock(now).coarse(access));
         copied
     }
 

@@ -174,6 +174,21 @@ pub(crate) struct TimedMembers {
 }
 
 impl TimedMembers {
+    /// See [`Members::duplicate`].
+    pub(super) fn duplicate(&mut self, heap: &mut Heap) -> Option<TimedMembers> {
+        Some(TimedMembers { members: self.members.duplicate(heap)?, order: self.order.clone() })
+    }
+
+    #[inline]
+    fn member_count(&self) -> usize {
+        self.members.len()
+    }
+
+    /// A hash defers no removals.
+    fn purge(&mut self, _: &mut Heap, _budget: usize) -> usize {
+        0
+    }
+
     /// Wraps fields that have no TTL yet. O(1).
     pub(crate) fn of(members: Members) -> TimedMembers {
         TimedMembers { members, order: Order::default() }

@@ -1,12 +1,12 @@
 //! What sorted sets and hashes with field TTLs share: a table of members with an ordered index of their handles.
 
 /// Implements the [`LargeValue`](crate::value::LargeValue) methods that do not depend on the sort key, for a type with the fields
-/// `members: Members` and `order: Order`.
+/// `members: Members` and `order: Order`, and the methods `member_count` and `purge`.
 macro_rules! indexed_members_methods {
     () => {
         #[inline]
         fn len(&self) -> usize {
-            self.members.len()
+            self.member_count()
         }
 
         fn element_bytes(&self) -> usize {
@@ -27,11 +27,11 @@ macro_rules! indexed_members_methods {
         }
 
         fn free_some(&mut self, heap: &mut Heap, budget: usize) -> usize {
-            let mut freed = 0;
+            let mut freed = self.purge(heap, budget);
             // Free the index first, or its handles would dangle.
             while freed < budget.max(1) {
                 if !self.order.change(heap, |order, _| order.free_leaf()) {
-                    return freed + self.members.free_some(heap, budget - freed);
+                    return freed + self.members.free_some(heap, budget.saturating_sub(freed));
                 }
                 freed += 1;
             }

@@ -62,6 +62,12 @@ pub(crate) struct List {
 }
 
 impl List {
+    /// A copy with the same elements. The caller accounts for its memory.
+    pub(super) fn duplicate(&self) -> List {
+        let nodes: VecDeque<Node> = self.nodes.iter().map(Node::copy).collect();
+        List { buffer_bytes: nodes.iter().map(Node::buffer_bytes).sum(), nodes, len: self.len, ..List::default() }
+    }
+
     /// Builds a list from elements in order.
     pub(crate) fn of<'e>(elements: impl Iterator<Item = &'e [u8]>, heap: &mut Heap) -> List {
         let mut list = List::default();

@@ -29,6 +29,8 @@ pub(crate) struct Members {
     seed: KeySeed,
     /// Total size of the elements' records.
     record_bytes: usize,
+    /// The part of that in records that [`Members::unlink`] has taken out of the table.
+    unlinked_bytes: usize,
     /// The last snapshot mark; see [`super::snapshot_cursor`].
     mark: u32,
     snapshot: Option<Box<SnapshotCursor>>,
@@ -110,6 +112,7 @@ impl Members {
             store: ElementStore::default(),
             seed: *seed,
             record_bytes: 0,
+            unlinked_bytes: 0,
             mark: 0,
             snapshot: None,
             undo: UndoLog::default(),
@@ -125,6 +128,18 @@ impl Members {
         }
         members.change_table(heap, |table, heap| table.reserve(heap, count));
         members
+    }
+
+    /// A copy with the same handles, if the collection is detached. The caller accounts for its directory.
+    pub(super) fn duplicate(&mut self, heap: &mut Heap) -> Option<Members> {
+        let store = self.store.duplicate(heap)?;
+        Some(Members {
+            table: self.table.duplicate(heap),
+            store,
+            record_bytes: self.record_bytes,
+            mark: self.mark,
+            ..Members::new(&self.seed)
+        })
     }
 
     /// The seed of the element hash.
@@ -247,6 +262,29 @@ impl Members {
         self.change_table(heap, |table, heap| table.remove(heap, place));
         self.free_record(heap, handle);
         true
+    }
+
+    /// Takes a member that no longer counts out of the table, and leaves its record to [`Members::purge`]. Returns the new lookup.
+    pub(super) fn unlink(&mut self, heap: &mut Heap, lookup: Lookup) -> Lookup {
+        if let Some((place, handle)) = lookup.found {
+            self.change_table(heap, |table, heap| table.remove(heap, place));
+            self.unlinked_bytes += self.store.bytes_of(heap, handle);
+        }
+        Lookup { found: None, ..lookup }
+    }
+
+    /// Frees records that no longer count, unknown to snapshots and the undo log. Returns how many were still in the table.
+    pub(super) fn purge(&mut self, heap: &mut Heap, handles: &[Handle]) -> usize {
+        handles.iter().for_each(|handle| self.store.prefetch(heap, *handle));
+        let hashes: Vec<u32> = handles.iter().map(|handle| self.seed.hash(self.name(heap, *handle))).collect();
+        hashes.iter().for_each(|hash| self.table.prefetch(*hash));
+        let len = self.len();
+        for (&handle, hash) in handles.iter().zip(hashes) {
+            self.unlink(heap, Lookup { hash, found: self.table.find(hash, |other| other == handle) });
+            self.unlinked_bytes -= self.store.bytes_of(heap, handle);
+            self.free_record(heap, handle);
+        }
+        len - self.len()
     }
 
     /// A uniformly random member and its value, or `None` if the collection is empty. `rng` must return 64 random bits per call.
@@ -399,7 +437,7 @@ impl LargeValue for Members {
 
     fn check(&self, heap: &Heap) {
         self.table.check();
-        let mut record_bytes = 0;
+        let mut record_bytes = self.unlinked_bytes;
         self.table.visit(&mut |entry| {
             assert_eq!(
                 self.seed.hash(self.store.record(heap, entry.handle).key()),

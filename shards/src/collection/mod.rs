@@ -6,6 +6,7 @@
 //! A command reads a collection with [`Shard::view`] and modifies one between [`Shard::open`] and [`Shard::close`]. A deleted large
 //! collection is freed incrementally by later ticks. What differs between types is behind the traits in [`crate::value`].
 
+mod duplicate;
 pub(crate) mod elements;
 pub(crate) mod excerpt;
 pub(crate) mod field_ttl;
@@ -118,6 +119,8 @@ pub(crate) struct Larges {
     free: Vec<u32>,
     /// Unreachable collections that later ticks free.
     pending_free: Vec<Large>,
+    /// Sorted sets whose removed ranges later ticks free. An ID may be out of date.
+    trimmed: Vec<LargeId>,
     /// Deleted, but still needed by a snapshot or a savepoint.
     held: Vec<LargeId>,
     /// See [`Shard::guests_mut`].
@@ -210,8 +213,16 @@ impl Larges {
     }
 
     /// Approximate memory of deleted collections that are not yet freed, counting only their elements.
+    #[inline]
     pub(crate) fn removed_bytes(&self) -> usize {
-        self.pending_free.iter().chain(self.held.iter().map(|id| self.get(*id))).map(Large::element_bytes).sum()
+        if self.has_pending_free() || !self.held.is_empty() { self.sum_removed_bytes() } else { 0 }
+    }
+
+    fn sum_removed_bytes(&self) -> usize {
+        let ghost_bytes =
+            |id: &LargeId| if let Some(Large::SortedSet(ranked)) = &self.slots[id.0 as usize] { ranked.ghost_bytes() } else { 0 };
+        let deleted = self.pending_free.iter().chain(self.held.iter().map(|id| self.get(*id))).map(Large::element_bytes);
+        deleted.chain(self.trimmed.iter().map(ghost_bytes)).sum()
     }
 
     /// The number of deleted collections that are not yet freed.
@@ -220,13 +231,14 @@ impl Larges {
     }
 
     /// Whether any collection is waiting to be freed.
+    #[inline]
     pub(crate) fn has_pending_free(&self) -> bool {
-        !self.pending_free.is_empty()
+        !self.pending_free.is_empty() || !self.trimmed.is_empty()
     }
 
     /// The number of elements waiting to be freed.
     pub(crate) fn pending_free_len(&self) -> usize {
-        self.pending_free.iter().map(Large::len).sum()
+        self.pending_free.iter().map(Large::len).sum::<usize>() + self.trimmed.len()
     }
 
     #[inline]
@@ -536,6 +548,12 @@ impl Shard {
     /// Frees deleted large collections incrementally. Returns the number of elements processed.
     pub(crate) fn free_pending_larges(&mut self, budget: usize) -> usize {
         let mut done = 0;
+        while let Some(id) = self.larges.trimmed.last().filter(|_| done < budget) {
+            match &mut self.larges.slots[id.0 as usize] {
+                Some(Large::SortedSet(ranked)) if ranked.needs_purge() => done += ranked.purge(&mut self.heap, budget - done),
+                _ => _ = self.larges.trimmed.pop(),
+            }
+        }
         while done < budget {
             let Some(large) = self.larges.pending_free.last_mut() else { break };
             match with_large!(large, large => LargeValue::free_some(large, &mut self.heap, budget - done)) {

@@ -35,13 +35,16 @@ pub(crate) enum Direction {
 }
 
 /// An order-statistic B+tree.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Order {
     root: Option<Node>,
-    /// Total size of the nodes.
+    /// Subtrees that [`Order::cut`] has removed.
+    cut: Vec<Node>,
+    /// Total size of the nodes, including those.
     bytes: usize,
 }
 
+#[derive(Clone)]
 enum Node {
     Leaf(Box<Entries>),
     Inner(Box<Inner>),
@@ -149,6 +152,36 @@ impl Order {
     fn remove_by(&mut self, descent: &mut impl Descent) -> Entry {
         let root = self.root.as_mut().expect("the rank is in range");
         let entry = root.remove(descent, &mut self.bytes);
+        self.shrink_root();
+        entry
+    }
+
+    /// Removes a range of ranks in O(log n). [`Order::take_cut`] then yields its entries.
+    pub(super) fn cut(&mut self, places: Range<usize>) {
+        self.root.as_mut().expect("the ranks are in range").cut(places, &mut self.cut, &mut self.bytes);
+        self.shrink_root();
+    }
+
+    /// Whether [`Order::take_cut`] has entries left.
+    #[inline]
+    pub(super) fn has_cut(&self) -> bool {
+        !self.cut.is_empty()
+    }
+
+    /// Frees one leaf that was cut, and returns its handles. Empty if there is none.
+    pub(super) fn take_cut(&mut self) -> Vec<Handle> {
+        while let Some(node) = self.cut.pop() {
+            self.bytes -= node.own_bytes();
+            match node {
+                Node::Leaf(entries) => return entries.handles[..entries.len].iter().flatten().copied().collect(),
+                Node::Inner(inner) => self.cut.extend(inner.children),
+            }
+        }
+        Vec::new()
+    }
+
+    #[inline]
+    fn shrink_root(&mut self) {
         while let Some(Node::Inner(inner)) = &mut self.root
             && inner.children.len() == 1
         {
@@ -158,7 +191,6 @@ impl Order {
         if self.root.as_ref().is_some_and(|root| root.width() == 0) {
             self.bytes -= self.root.take().map_or(0, |root| root.own_bytes());
         }
-        entry
     }
 
     /// Replaces the entry that [`Order::remove_scored`] would remove.
@@ -225,6 +257,7 @@ impl Order {
                 last = Some(entry);
             });
         }
+        self.cut.iter().for_each(|node| node.check(&mut bytes, &mut |_| {}));
         assert_eq!(bytes, self.bytes);
     }
 }
@@ -405,6 +438,31 @@ impl Node {
         }
     }
 
+    /// Moves the entries at `places` to `cut`, as whole subtrees where possible.
+    fn cut(&mut self, places: Range<usize>, cut: &mut Vec<Node>, bytes: &mut usize) {
+        match self {
+            Node::Leaf(entries) => {
+                let after = entries.split_off(places.end);
+                cut.push(Node::leaf(entries.split_off(places.start), bytes));
+                entries.append(&after);
+            }
+            Node::Inner(inner) => {
+                let mut end = inner.len();
+                for at in (0..inner.children.len()).rev() {
+                    let start = end - inner.counts[at] as usize;
+                    let part = places.start.max(start)..places.end.min(end);
+                    if part == (start..end) {
+                        cut.push(inner.drop_child(at));
+                    } else if !part.is_empty() {
+                        inner.children[at].cut(part.start - start..part.end - start, cut, bytes);
+                        inner.refresh_child(at);
+                    }
+                    end = start;
+                }
+            }
+        }
+    }
+
     fn visit(&self, places: Range<usize>, direction: Direction, visit: &mut dyn FnMut(Entry)) {
         match (self, direction) {
             (Node::Leaf(entries), Direction::Up) => places.for_each(|place| visit(entries.get(place))),
@@ -475,6 +533,14 @@ fn split_at(place: usize) -> usize {
 
 fn sum(counts: &[u32]) -> usize {
     counts.iter().map(|count| *count as usize).sum()
+}
+
+impl Clone for Inner {
+    fn clone(&self) -> Inner {
+        let mut copy = Inner { firsts: self.firsts.clone(), counts: self.counts, ..Inner::new() };
+        copy.children.extend_from_slice(&self.children);
+        copy
+    }
 }
 
 impl Inner {

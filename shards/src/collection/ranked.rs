@@ -2,6 +2,9 @@
 //!
 //! Members are records whose value is their score ([`Members`]), and the [`Order`] holds their handles. The score is stored in both, so
 //! most search steps read no record.
+//!
+//! Removing a long range only cuts it out of the order. Its members stay in the table as *ghosts* until [`Ranked::purge`] frees them, and
+//! meanwhile a lookup checks that the order has the member it found.
 
 use super::indexed::indexed_members_methods;
 use super::members::{Index, Lookup, Members};
@@ -12,15 +15,20 @@ use super::sorted_set::Point;
 use super::undo::OldMember;
 use crate::key::KeySeed;
 use crate::shard::Shard;
-use crate::storage::heap::{Heap, Relocation};
+use crate::storage::heap::{Handle, Heap, Relocation};
 use crate::storage::record;
 use crate::value::{Large, LargeValue};
 use std::ops::Range;
+
+/// A range of this many members is freed incrementally.
+const DEFERRED_LEN_MIN: usize = 1024;
 
 /// A large sorted set.
 pub(crate) struct Ranked {
     members: Members,
     order: Order,
+    /// The number of ghosts in `members`.
+    ghosts: usize,
     /// The last snapshot mark; see [`super::snapshot_cursor`].
     mark: u32,
     snapshot: Option<Box<SnapshotCursor>>,
@@ -74,18 +82,44 @@ impl Ranked {
 
     /// An empty set.
     pub(crate) fn new(seed: &KeySeed) -> Ranked {
-        Ranked { members: Members::new(seed), order: Order::default(), mark: 0, snapshot: None }
+        Ranked { members: Members::new(seed), order: Order::default(), ghosts: 0, mark: 0, snapshot: None }
     }
 
     #[inline]
     pub(crate) fn len(&self) -> usize {
-        self.members.len()
+        self.member_count()
+    }
+
+    #[inline]
+    fn member_count(&self) -> usize {
+        self.members.len() - self.ghosts
+    }
+
+    /// See [`Members::duplicate`].
+    pub(super) fn duplicate(&mut self, heap: &mut Heap) -> Option<Ranked> {
+        if self.order.has_cut() {
+            return None;
+        }
+        Some(Ranked { members: self.members.duplicate(heap)?, order: self.order.clone(), ghosts: 0, mark: self.mark, snapshot: None })
+    }
+
+    /// The score in a record of the table, unless it is a ghost.
+    #[inline]
+    fn live_score(&self, heap: &Heap, handle: Handle) -> Option<f64> {
+        let record = self.members.store.record(heap, handle);
+        Some(score_of(record.value())).filter(|score| self.ghosts == 0 || self.is_ranked(heap, record.key(), *score))
+    }
+
+    #[cold]
+    fn is_ranked(&self, heap: &Heap, member: &[u8], score: f64) -> bool {
+        let place = self.place(heap, &Point::At(score, member));
+        place < self.len() && self.at(heap, place).0 == member
     }
 
     /// The score of a member.
     #[inline]
     pub(crate) fn score(&self, heap: &Heap, member: &[u8]) -> Option<f64> {
-        self.members.get(heap, member).map(score_of)
+        self.live_score(heap, self.members.find(heap, member)?)
     }
 
     /// A member's rank and score.
@@ -112,7 +146,7 @@ impl Ranked {
             let (last, last_score) = self.at(heap, len - 1);
             Point::At(score, member).is_past(last_score, || last)
         };
-        if !is_last {
+        if !is_last || self.ghosts > 0 {
             self.set(heap, member, score);
         } else if let (true, handle) = self.members.put(heap, member, &score.to_le_bytes()) {
             self.order.change(heap, |order, _| order.insert(len, Entry { score, handle }));
@@ -131,15 +165,19 @@ impl Ranked {
     #[inline]
     pub(crate) fn seek(&self, heap: &Heap, member: &[u8]) -> ScoredLookup {
         let lookup = self.members.seek(heap, member);
-        ScoredLookup { lookup, score: lookup.record().map(|handle| score_of(self.members.store.record(heap, handle).value())) }
+        ScoredLookup { lookup, score: lookup.record().and_then(|handle| self.live_score(heap, handle)) }
     }
 
     /// Like [`Ranked::set`], for a member that has already been looked up.
     pub(crate) fn set_at(&mut self, heap: &mut Heap, found: ScoredLookup, member: &[u8], score: f64) {
+        let mut lookup = found.lookup;
         if let Some(before) = found.score {
             self.unindex(heap, member, before);
+        } else if lookup.record().is_some() {
+            lookup = self.members.unlink(heap, lookup);
+            self.ghosts -= 1;
         }
-        let handle = self.members.put_at(heap, found.lookup, member, &score.to_le_bytes(), None).1;
+        let handle = self.members.put_at(heap, lookup, member, &score.to_le_bytes(), None).1;
         if self.snapshot.as_ref().is_some_and(|snapshot| snapshot.next.covers(score, member)) {
             record::set_access(self.members.store.bytes_mut(heap, handle), self.mark);
         }
@@ -166,8 +204,41 @@ impl Ranked {
         self.emit_early(heap, entry);
     }
 
+    /// Removes the members in a range of ranks, all of which must exist. With `may_defer`, the caller must see to [`Ranked::purge`].
+    pub(crate) fn remove_places(&mut self, heap: &mut Heap, places: Range<usize>, may_defer: bool) {
+        let is_observed = self.snapshot.is_some() || self.is_undo_active();
+        if may_defer && places.len() >= DEFERRED_LEN_MIN && self.members.store.is_detached() && !is_observed {
+            self.ghosts += places.len();
+            self.order.change(heap, |order, _| order.cut(places));
+        } else {
+            places.clone().for_each(|_| self.remove_at(heap, places.start));
+        }
+    }
+
+    /// Whether [`Ranked::purge`] has work.
+    #[inline]
+    pub(crate) fn needs_purge(&self) -> bool {
+        self.order.has_cut()
+    }
+
+    /// About how much memory that will free.
+    pub(super) fn ghost_bytes(&self) -> usize {
+        self.members.element_bytes() / self.members.len().max(1) * self.ghosts
+    }
+
+    /// Frees about `budget` members of removed ranges. Returns their number.
+    pub(super) fn purge(&mut self, heap: &mut Heap, budget: usize) -> usize {
+        let mut freed = 0;
+        while freed < budget.max(1) && self.order.has_cut() {
+            let handles = self.order.change(heap, |order, _| order.take_cut());
+            self.ghosts -= self.members.purge(heap, &handles);
+            freed += handles.len();
+        }
+        freed
+    }
+
     /// Removes the member at a rank, which must exist.
-    pub(crate) fn remove_at(&mut self, heap: &mut Heap, place: usize) {
+    fn remove_at(&mut self, heap: &mut Heap, place: usize) {
         let entry = self.order.change(heap, |order, _| order.remove(place));
         self.emit_early(heap, entry);
         let member = self.members.name(heap, entry.handle).to_vec();
@@ -181,7 +252,11 @@ impl Ranked {
 
     /// Visits one hash range, like [`Members::scan`].
     pub(crate) fn scan(&self, heap: &Heap, cursor: u32, visit: &mut dyn FnMut(&[u8], f64)) -> Option<u32> {
-        self.members.scan(heap, cursor, &mut |member, score| visit(member, score_of(score)))
+        self.members.scan(heap, cursor, &mut |member, score| {
+            if self.ghosts == 0 || self.is_ranked(heap, member, score_of(score)) {
+                visit(member, score_of(score));
+            }
+        })
     }
 
     /// Starts a snapshot of the current contents; see [`super::snapshot_cursor`]. O(1).
@@ -218,6 +293,9 @@ impl LargeValue for Ranked {
     }
 
     fn defrag(&mut self, heap: &mut Heap, pass: &mut Relocation, cursor: u64) -> Option<u64> {
+        if self.needs_purge() {
+            return None;
+        }
         self.members.reattach_if_small(heap, pass, Some(Index { order: &mut self.order, breaks_ties_by_handle: false }));
         let next = self.members.defrag_with(heap, pass, cursor, |store, heap, _, handle| {
             let record = store.record(heap, handle);

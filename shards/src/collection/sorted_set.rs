@@ -247,9 +247,12 @@ impl<'s, 'k> SortedSetEdit<'s, 'k> {
             self.form = Form::Packed(Packer::default().finish());
             return;
         }
+        let id = if let Form::Large(open) = &self.form { Some(open.id) } else { None };
         let (ranked, heap) = self.large();
-        for _ in places.clone() {
-            ranked.remove_at(heap, places.start);
+        let was_queued = ranked.needs_purge();
+        ranked.remove_places(heap, places, id.is_some());
+        if ranked.needs_purge() && !was_queued {
+            self.shard.larges.trimmed.extend(id);
         }
     }
 

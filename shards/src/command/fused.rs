@@ -5,8 +5,7 @@
 use super::table::number_of;
 use super::{Call, Handler, keys, strings};
 use crate::key::Key;
-use crate::shard::Shard;
-use crate::slot::Slot;
+use crate::shard::{HashedKey, Shard};
 use crate::wire::Span;
 
 pub use crate::storage::heap::{BufferOffer, SHARED_BYTES_MIN, SharedBytes};
@@ -101,7 +100,7 @@ static BY_NUMBER: [Option<Fused>; super::COMMAND_COUNT] = {
 impl Fused {
     /// The fused command whose name is at `name` in `request`. The arity is not checked.
     #[inline(always)]
-    pub fn named(request: &[u8], name: Span) -> Option<&'static Fused> {
+    fn named(request: &[u8], name: Span) -> Option<&'static Fused> {
         const SPACES: u64 = u64::from_ne_bytes([b' '; 8]);
         let bytes = u64::from_le_bytes(*request.get(name.start as usize..)?.first_chunk()?);
         let kept = (1u64.checked_shl(name.len.checked_mul(8)?)? - 1) & bytes;
@@ -118,18 +117,91 @@ impl Fused {
     }
 }
 
-/// Runs a command with several keys. `hashed` returns the hash and slot of its nth key.
+/// The start of a request in the array form, up to the end of a fused command's name. Pipelines mostly repeat it.
+#[derive(Clone, Copy)]
+pub struct Head {
+    pub fused: &'static Fused,
+    /// The request's arguments, which the command accepts.
+    pub args: usize,
+    /// The command's [`element`](super::Command::element).
+    pub element: usize,
+    name: Span,
+    /// Its first 16 bytes, and which of them belong to it.
+    bytes: u128,
+    mask: u128,
+}
+
+impl Head {
+    /// Recognizes the head that `input` starts with. Anything unusual is left to [`crate::wire::parse`].
+    pub fn parse(input: &[u8]) -> Option<Head> {
+        let (args, at) = short_header(input, b'*')?;
+        let (len, header_len) = short_header(&input[at..], b'$')?;
+        let name = Span { start: (at + header_len) as u32, len: len as u32 };
+        let fused = Fused::named(input, name)?;
+        let command = super::COMMANDS_BY_NUMBER[usize::from(fused.number)];
+        // A key without its value is refused by the command itself.
+        if !command.takes(args) || (fused.key_step == 2 && args.is_multiple_of(2)) {
+            return None;
+        }
+        let (bytes, end) = (u128::from_le_bytes(*input.first_chunk()?), name.start + name.len);
+        // A longer head never matches again, because a mask of zero cannot leave the `*`.
+        let mask = 128u32.checked_sub(8 * end).map_or(0, |unused_bits| u128::MAX >> unused_bits);
+        Some(Head { fused, args, element: usize::from(command.element), name, bytes: bytes & (mask | 0xFF), mask })
+    }
+
+    /// Whether `input` starts with this head.
+    #[inline(always)]
+    pub fn starts(&self, input: &[u8]) -> bool {
+        input.first_chunk().is_some_and(|bytes| u128::from_le_bytes(*bytes) & self.mask == self.bytes)
+    }
+
+    /// Parses a request with this head, like [`crate::wire::parse`], and returns its length. Appends nothing to `spans` and returns `None`
+    /// unless it is complete, and all of its arguments have 1 to 9,999 bytes.
+    #[inline(always)]
+    pub fn parse_arguments(&self, input: &[u8], spans: &mut Vec<Span>) -> Option<usize> {
+        let mut at = (self.name.start + self.name.len) as usize + 2;
+        spans.reserve(self.args);
+        let (name, others) = spans.spare_capacity_mut()[..self.args].split_first_mut()?;
+        name.write(self.name);
+        for span in others {
+            let (len, header_len) = short_header(input.get(at..)?, b'$')?;
+            span.write(Span { start: (at + header_len) as u32, len: len as u32 });
+            at += header_len + len + 2;
+        }
+        (at <= input.len()).then(|| {
+            // SAFETY: that many spans were just written after the last.
+            unsafe { spans.set_len(spans.len() + self.args) };
+            at
+        })
+    }
+}
+
+/// The number from 1 to 9,999 in a header line, and the line's length. As in Redis, the byte after `\r` is not checked.
 #[inline(always)]
-pub fn run_hashed(op: Op, shard: &mut Shard, call: &mut Call<'_, '_>, hashed: impl Fn(&Shard, usize) -> (u32, Slot)) {
+fn short_header(input: &[u8], mark: u8) -> Option<(usize, usize)> {
+    let line: &[u8; 7] = input.first_chunk()?;
+    let mut number = usize::from(line[1].wrapping_sub(b'0'));
+    if line[0] != mark || !(1..10).contains(&number) {
+        return None;
+    }
+    for (at, byte) in line.iter().enumerate().take(6).skip(2) {
+        match byte {
+            b'\r' => return Some((number, at + 2)),
+            b'0'..=b'9' => number = number * 10 + usize::from(byte - b'0'),
+            _ => break,
+        }
+    }
+    None
+}
+
+/// Runs a command with several keys. `hashed` has one entry for each.
+pub fn run_hashed(op: Op, shard: &mut Shard, call: &mut Call<'_, '_>, hashed: &[HashedKey]) {
     let args = call.args;
-    let key = |shard: &Shard, nth: usize, index: usize| {
-        let (hash, slot) = hashed(shard, nth);
-        Key { bytes: args.get(index), hash, slot }
-    };
+    let key = |nth: usize, index: usize| Key { bytes: args.get(index), hash: hashed[nth].hash, slot: hashed[nth].slot };
     match op {
-        Op::Mget => strings::mget_with(shard, call, |shard, index| key(shard, index - 1, index)),
-        Op::Mset => strings::mset_with(shard, call, |shard, index| key(shard, index / 2, index)),
-        Op::Del => keys::del_with(shard, call, |shard, index| key(shard, index - 1, index)),
+        Op::Mget => strings::mget_with(shard, call, |_, index| key(index - 1, index)),
+        Op::Mset => strings::mset_with(shard, call, |_, index| key(index / 2, index)),
+        Op::Del => keys::del_with(shard, call, |_, index| key(index - 1, index)),
         Op::Get | Op::Set | Op::Single => unreachable!("{op:?} has one key"),
     }
 }
@@ -144,7 +216,8 @@ pub fn handler_of(number: u16) -> fn(&mut Shard, &mut Call<'_, '_>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{COMMANDS_BY_NUMBER, Flags, Keys};
+    use crate::command::{COMMANDS_BY_NUMBER, Flags, Keys, Resolved, resolve};
+    use crate::wire::{Args, Limits, Parsed, parse, put_request};
 
     fn named(name: &[u8]) -> Option<u16> {
         Fused::named(&[name, b"\r\n$1\r\nk\r\n"].concat(), Span { start: 0, len: name.len() as u32 }).map(|fused| fused.number)
@@ -158,6 +231,31 @@ mod tests {
             assert_eq!(fused.key_step, if last == 1 { 0 } else { step as u8 }, "{}", command.name);
             assert!(!command.flags.has_any(Flags::BLOCKING | Flags::TOUCHES_ARBITRARY_KEYS | Flags::AMPLIFIES), "{}", command.name);
             assert_eq!(named(command.name.to_uppercase().as_bytes()), Some(fused.number));
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn whatever_is_recognized_parses_the_same_in_general(
+            name in 0..ALL.len(),
+            lens in proptest::collection::vec(proptest::sample::select(&[0, 1, 9, 10, 99, 100, 999, 1000, 9999, 10_000][..]), 0..12),
+            damage in proptest::collection::vec((0..60usize, proptest::sample::select(&b"*$\r\n0159- aG"[..])), 0..3),
+            cut in proptest::option::of(0..80usize),
+        ) {
+            let values: Vec<Vec<u8>> = lens.iter().map(|len| vec![b'x'; *len]).collect();
+            let name = COMMANDS_BY_NUMBER[usize::from(ALL[name].number)].name.as_bytes();
+            let mut intact = Vec::new();
+            put_request(&mut intact, &[name].into_iter().chain(values.iter().map(Vec::as_slice)).collect::<Vec<_>>());
+            let mut input = intact[..cut.map_or(intact.len(), |cut| cut.min(intact.len()))].to_vec();
+            damage.into_iter().for_each(|(at, byte)| input.get_mut(at).into_iter().for_each(|old| *old = byte));
+            for head in [Head::parse(&input), Head::parse(&intact).filter(|head| head.starts(&input))].into_iter().flatten() {
+                let (mut spans, mut expected) = (Vec::new(), Vec::new());
+                if let Some(bytes) = head.parse_arguments(&input, &mut spans) {
+                    assert_eq!(parse(&input, &Limits::OPEN, &mut expected), Parsed::Request { bytes });
+                    assert_eq!(resolve(Args::new(&input, &expected)), Resolved::Command(head.fused.number));
+                }
+                assert_eq!(spans, expected);
+            }
         }
     }
 

@@ -108,6 +108,9 @@ fn relocate(shard: &mut Shard, source: (Db, &Key<'_>), target: (Db, &Key<'_>), n
 
 /// Copies a live record, including its TTL, to another key or database.
 fn copy_record(shard: &mut Shard, source: (Db, &Key<'_>), target: (Db, &Key<'_>), now: u64) {
+    if shard.copy_large(source, target, now) {
+        return;
+    }
     let record = shard.export(source.0, source.1, now).expect("the caller checked that the key exists");
     shard.import(target.0, target.1, &record, now).expect("the record was exported by this shard");
 }

@@ -50,7 +50,7 @@ pub use table::{COMMAND_COUNT, COMMANDS, COMMANDS_BY_NUMBER, KeyIndices, Resolve
 
 use crate::key::{Db, Key};
 use crate::number;
-use crate::shard::{Found, Kind, Shard};
+use crate::shard::{Found, HashedKey, Kind, Shard};
 use crate::wire::{Args, Reply};
 
 /// The maximum length of a string that a command may build, Redis's `proto-max-bulk-len`. It fits in both a reply and a request.
@@ -93,18 +93,22 @@ impl<'a> Call<'a, '_> {
     /// Like [`Call::key_at`], for a command that uses every `step`th argument as a key, in order. Prefetches a group of keys at a time.
     fn keys_in_order(&self, step: usize) -> impl FnMut(&Shard, usize) -> Key<'a> + use<'a> {
         const GROUP: usize = 16;
-        let (args, db, mut group) = (self.args, self.db, [self.key; GROUP]);
+        let (args, db) = (self.args, self.db);
+        let (mut group, mut nth) = ([HashedKey { hash: 0, slot: self.key.slot, db }; GROUP], GROUP);
         move |shard, index| {
-            let nth = (index - 1) / step % GROUP;
-            if nth == 0 {
+            if nth == GROUP {
                 let keys = &mut group[..(args.len() - index).div_ceil(step).min(GROUP)];
-                for (key, index) in keys.iter_mut().zip((index..).step_by(step)) {
-                    *key = shard.key(args.get(index));
-                    shard.prefetch_bucket(db, key.slot, key.hash);
+                for (hashed, index) in keys.iter_mut().zip((index..).step_by(step)) {
+                    let Key { hash, slot, .. } = shard.key(args.get(index));
+                    *hashed = HashedKey { hash, slot, db };
                 }
-                keys.iter().skip(1).for_each(|key| shard.prefetch_record(db, key.slot, key.hash));
+                if keys.len() > 1 {
+                    shard.prefetch_keys(keys);
+                }
+                nth = 0;
             }
-            group[nth]
+            nth += 1;
+            Key { bytes: args.get(index), hash: group[nth - 1].hash, slot: group[nth - 1].slot }
         }
     }
 
@@ -115,11 +119,13 @@ impl<'a> Call<'a, '_> {
     }
 
     /// Parses the argument at `index` as an integer. Replies with an error and returns `None` on failure.
+    #[inline]
     pub fn integer_at(&mut self, index: usize) -> Option<i64> {
         self.integer_at_or(index, errors::NOT_INTEGER)
     }
 
     /// Like [`Call::integer_at`], with a custom error message.
+    #[inline]
     pub fn integer_at_or(&mut self, index: usize, error: &str) -> Option<i64> {
         let number = number::parse_i64(self.args.get(index));
         if number.is_none() {

@@ -231,6 +231,8 @@ pub enum NamespaceAction {
 pub enum KeyspaceAction {
     /// Counts the keys.
     Count,
+    /// Lists the keys that match a pattern.
+    List,
     /// Picks a random key.
     Sample,
     /// Visits the shards in order, with a cursor.

@@ -11,13 +11,22 @@ use crate::storage::record::Tag;
 /// `GET key`
 #[inline]
 pub fn get(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    get_or_share(shard, call, false);
+    get_any(shard, call, false);
 }
 
 /// `GET`. With `may_share`, a large value is returned instead of copied, and the reply ends after its header.
 #[doc(hidden)]
 #[inline(always)]
 pub fn get_or_share(shard: &mut Shard, call: &mut Call<'_, '_>, may_share: bool) -> Option<SharedBytes> {
+    if shard.reply_short(call.db, &call.key, call.now, &mut call.reply) {
+        return None;
+    }
+    // A new call, so that the compiler need not build the caller's in memory.
+    get_any(shard, &mut Call { reply: call.reply.reborrow(), ..*call }, may_share)
+}
+
+#[inline(never)]
+fn get_any(shard: &mut Shard, call: &mut Call<'_, '_>, may_share: bool) -> Option<SharedBytes> {
     match shard.read_record(call.db, &call.key, call.now) {
         Some((_, record)) if record.tag() != Tag::of(Kind::String) => call.reply.error(errors::WRONG_TYPE),
         Some((handle, record)) if record.value().len() >= SHARED_BYTES_MIN && may_share => {
@@ -25,14 +34,14 @@ pub fn get_or_share(shard: &mut Shard, call: &mut Call<'_, '_>, may_share: bool)
             call.reply.bulk_header(len);
             return Some(shard.heap.share(handle, end - len..end));
         }
-        Some((_, record)) => call.reply.bulk_inlined(record.value()),
+        Some((_, record)) => call.reply.bulk(record.value()),
         None => call.reply.null(),
     }
     None
 }
 
 /// `SET key value [NX | XX | IFEQ other | IFNE other | IFDEQ digest | IFDNE digest] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`
-#[inline]
+#[inline(always)]
 pub fn set(shard: &mut Shard, call: &mut Call<'_, '_>) {
     // The two most common forms need no option parser.
     let expiry = match (call.args.len(), (call.args.len() == 5).then(|| TimeForm::of_option(call.args.get(3))).flatten()) {
@@ -94,6 +103,7 @@ fn put(shard: &mut Shard, call: &Call<'_, '_>, value: &[u8], expiry: Expiry) {
     put_at(shard, call, &call.key, value, expiry);
 }
 
+#[inline(never)]
 fn put_at(shard: &mut Shard, call: &Call<'_, '_>, key: &Key<'_>, value: &[u8], expiry: Expiry) {
     match expiry {
         Expiry::At(deadline) if shard.ends_at_once(deadline, call.now) => {
@@ -433,10 +443,17 @@ pub(super) fn mget_with<'k>(shard: &mut Shard, call: &mut Call<'_, '_>, mut key_
             return;
         }
         let key = key_at(shard, index);
-        match shard.read_record(call.db, &key, call.now) {
-            Some((_, record)) if record.tag() == Tag::of(Kind::String) => call.reply.bulk_inlined(record.value()),
-            _ => call.reply.null(),
+        if !shard.reply_short(call.db, &key, call.now, &mut call.reply) {
+            reply_string_or_null(shard, call, key);
         }
+    }
+}
+
+#[inline(never)]
+fn reply_string_or_null(shard: &mut Shard, call: &mut Call<'_, '_>, key: Key<'_>) {
+    match shard.read(call.db, &key, call.now) {
+        Some(found) if found.kind == Kind::String => call.reply.bulk(found.value),
+        _ => call.reply.null(),
     }
 }
 

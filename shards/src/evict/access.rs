@@ -78,8 +78,9 @@ struct Aging {
 pub(crate) struct AccessClock {
     seconds: u32,
     ticks: u32,
-    /// How many of the ranges after the coarse clock's current one hold fine stamps.
-    fine_ranges: u32,
+    /// The values that are fine stamps, modulo 2^24: the two ranges of 2^21 after the coarse clock's current one.
+    fine_from: u32,
+    fine_len: u32,
     stamp_mask: u32,
 }
 
@@ -87,15 +88,15 @@ impl AccessClock {
     /// The age of a fine stamp, or `None` for a coarse one.
     #[inline]
     fn fine_idle_ms(self, access: u32) -> Option<u64> {
-        let is_fine = (access >> FINE_BITS).wrapping_sub((self.seconds >> FINE_BITS) + 1) % 8 < self.fine_ranges;
-        let ticks = (self.ticks.wrapping_add(EARLY_TICKS).wrapping_sub(access & self.stamp_mask) & FINE_MASK).saturating_sub(EARLY_TICKS);
-        is_fine.then_some(u64::from(ticks) * TICK_MS)
+        let ticks =
+            || (self.ticks.wrapping_add(EARLY_TICKS).wrapping_sub(access & self.stamp_mask) & FINE_MASK).saturating_sub(EARLY_TICKS);
+        (access.wrapping_sub(self.fine_from) & COARSE_MASK < self.fine_len).then(|| u64::from(ticks()) * TICK_MS)
     }
 
     /// The time since a record's last use.
     #[inline]
     pub(crate) fn idle_ms(self, access: u32) -> u64 {
-        self.fine_idle_ms(access).unwrap_or(u64::from(self.seconds.wrapping_sub(access & self.stamp_mask) & COARSE_MASK) * 1000)
+        self.fine_idle_ms(access).unwrap_or_else(|| u64::from(self.seconds.wrapping_sub(access & self.stamp_mask) & COARSE_MASK) * 1000)
     }
 
     /// The idle time, scaled by how seldom the record was used.
@@ -123,11 +124,13 @@ impl AccessClock {
 }
 
 impl AccessTracker {
+    #[inline]
     pub(crate) fn clock(&self, now: u64) -> AccessClock {
         AccessClock {
             seconds: (now / 1000) as u32 & COARSE_MASK,
             ticks: (now / TICK_MS) as u32,
-            fine_ranges: if self.has_fine && self.tracking != Tracking::Frequency { 2 } else { 0 },
+            fine_from: ((now / 1000) as u32 | FINE_MASK).wrapping_add(1),
+            fine_len: if self.has_fine && self.tracking != Tracking::Frequency { 2 << FINE_BITS } else { 0 },
             stamp_mask: if self.tracking == Tracking::Adaptive { COARSE_MASK & !USES_MASK } else { COARSE_MASK },
         }
     }

@@ -8,6 +8,7 @@ use super::access::{AccessClock, Tracking, idle_minutes};
 use crate::expire::handle_of;
 use crate::key::{Db, PartitionId};
 use crate::keyspace::Keyspace;
+use crate::rng::Rng;
 use crate::scan::DRAWS_MAX;
 use crate::shard::Shard;
 use crate::storage::record::{self, Record};
@@ -15,12 +16,12 @@ use crate::storage::table::{Entry, Place};
 
 /// Keys sampled per eviction. Redis samples five.
 const SAMPLE: usize = 16;
-/// Samples taken at once, for as many evictions, so that their cache misses overlap.
-const SAMPLES_AT_ONCE: usize = 4;
-/// Maximum buckets sampled per table. Most buckets have five to seven of their eight slots filled.
-const SAMPLE_BUCKETS: usize = 4;
-/// Maximum tables per sample.
-const SAMPLE_TABLES: usize = 4;
+/// Positions sampled at once, so that their cache misses overlap.
+const POSITIONS_AT_ONCE: usize = 4;
+/// Maximum buckets sampled per position: enough for two evictions, as most have five to seven of their eight slots filled.
+const SAMPLE_BUCKETS: usize = 5;
+/// Maximum positions until a sample is complete. Small tables need several.
+const SAMPLE_TABLES: usize = 8;
 /// The same under a volatile policy, where eligible keys may be rare.
 const SAMPLE_TABLES_TIMED: usize = 64;
 /// Wheel positions sampled, and chunks read from each.
@@ -38,8 +39,6 @@ pub(crate) struct Pool {
     candidates: Vec<Candidate>,
     /// Evictions that the samples so far have paid for.
     credit: usize,
-    /// Reused between samples.
-    sampled: Vec<Sampled>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -78,11 +77,14 @@ impl Pool {
         if self.candidates.len() < POOL { 0 } else { self.candidates[0].score.saturating_add(1) }
     }
 
+    #[inline(never)]
     fn offer(&mut self, candidate: Candidate) {
-        if self.candidates.iter().any(|other| other.key.entry.handle == candidate.key.entry.handle) {
+        let at = self.candidates.partition_point(|other| other.score < candidate.score);
+        // A key that is here with an older score only wastes a place.
+        let mut equals = self.candidates[at..].iter().take_while(|other| other.score == candidate.score);
+        if equals.any(|other| other.key.entry.handle == candidate.key.entry.handle) {
             return;
         }
-        let at = self.candidates.iter().take_while(|other| other.score < candidate.score).count();
         if self.candidates.len() < POOL {
             self.candidates.insert(at, candidate);
         } else if at > 0 {
@@ -94,15 +96,16 @@ impl Pool {
 
 impl Shard {
     /// The best candidate of all databases by the shard's policy, or of `only_db` by its own.
+    #[inline]
     pub(super) fn next_victim(&mut self, only_db: Option<Db>, now: u64) -> Option<Victim> {
         let Some(db) = only_db else {
-            let mut pool = std::mem::take(&mut self.pool);
-            let victim = self.victim_from(&mut pool, None, self.eviction, now);
-            self.pool = pool;
-            return victim;
+            return self.victim_from_pool(None, self.eviction, now);
         };
         // The shard-wide pool does not apply to a single database.
-        self.victim_from(&mut Pool::default(), only_db, self.eviction_of(db), now)
+        let pool = std::mem::take(&mut self.pool);
+        let victim = self.victim_from_pool(only_db, self.eviction_of(db), now);
+        self.pool = pool;
+        victim
     }
 
     /// Returns a victim to the pool. Random policies keep no candidates.
@@ -114,29 +117,24 @@ impl Shard {
         }
     }
 
-    fn victim_from(&mut self, pool: &mut Pool, only_db: Option<Db>, eviction: Eviction, now: u64) -> Option<Victim> {
+    fn victim_from_pool(&mut self, only_db: Option<Db>, eviction: Eviction, now: u64) -> Option<Victim> {
         if eviction == Eviction::NoEviction {
             return None;
         }
         let clock = self.access.clock(now);
         // Pooled candidates may have been accessed or removed since they were sampled. Stale ones are skipped, and a fresh sample follows.
         for attempt in 0..=SAMPLE_ATTEMPTS {
-            if pool.credit == 0 || pool.candidates.is_empty() {
+            if self.pool.credit == 0 || self.pool.candidates.is_empty() {
                 // The wheel finds rare volatile keys, but only the tables give the uniform sample that a random policy needs.
                 let uses_tables = attempt == if eviction.is_random() { 0 } else { SAMPLE_ATTEMPTS };
-                pool.credit = if only_db.is_some() || eviction.is_random() { 1 } else { SAMPLES_AT_ONCE };
-                match only_db {
-                    None if eviction.spares_lasting() && !uses_tables => self.sample_wheel(pool, eviction),
-                    _ => self.sample_tables(pool, only_db, eviction),
-                }
-                self.offer_sampled(pool, eviction, clock, now);
+                self.refill_pool(only_db, eviction, uses_tables, now);
             }
-            while let Some(Candidate { score, key }) = pool.candidates.pop() {
+            while let Some(Candidate { score, key }) = self.pool.candidates.pop() {
                 let Some((db, place)) = self.find_sampled(key) else { continue };
                 let record = self.record(key.entry.handle);
                 let current = self.score(eviction, record, clock, now);
                 if (current >= score || eviction.is_random()) && self.is_evictable(db, record) {
-                    pool.credit -= 1;
+                    self.pool.credit -= 1;
                     return Some(Victim { db, partition: key.partition, place, entry: key.entry, score: current });
                 }
             }
@@ -144,28 +142,24 @@ impl Shard {
         None
     }
 
-    fn offer_sampled(&self, pool: &mut Pool, eviction: Eviction, clock: AccessClock, now: u64) {
-        let mut sampled = std::mem::take(&mut pool.sampled);
-        let mut offer_all = |score: &dyn Fn(Record<'_>) -> u64| {
-            let mut score_min = pool.score_min();
-            for key in &sampled {
-                let score = score(self.record(key.entry.handle));
-                if score >= score_min {
-                    pool.offer(Candidate { score, key: *key });
-                    score_min = pool.score_min();
-                }
-            }
+    #[inline(never)]
+    fn refill_pool(&mut self, only_db: Option<Db>, eviction: Eviction, uses_tables: bool, now: u64) {
+        let (mut pool, mut rng, clock) = (std::mem::take(&mut self.pool), self.rng.clone(), self.access.clock(now));
+        let mut sampler = Sampler { shard: self, pool: &mut pool, rng: &mut rng, only_db, eviction };
+        let score = |record: Record<'_>| self.score(eviction, record, clock, now);
+        let sampled = match (eviction, self.access.tracking) {
+            _ if only_db.is_none() && eviction.spares_lasting() && !uses_tables => sampler.sample_wheel(score),
+            // The most common policies get their own loops.
+            (Eviction::AllKeysLru, Tracking::Recency) => sampler.sample_tables(|record| Some(clock.idle_ms(record.access()))),
+            (Eviction::AllKeysLru, _) => sampler.sample_tables(|record| Some(clock.weighted_idle_ms(record.access()))),
+            _ => sampler.sample_tables(|record| (!eviction.spares_lasting() || record.deadline().is_some()).then(|| score(record))),
         };
-        if eviction != Eviction::VolatileTtl && self.access.tracking == Tracking::Recency {
-            offer_all(&|record| clock.idle_ms(record.access()));
-        } else {
-            offer_all(&|record| self.score(eviction, record, clock, now));
-        }
-        sampled.clear();
-        pool.sampled = sampled;
+        pool.credit = (sampled / SAMPLE).max(1);
+        (self.pool, self.rng) = (pool, rng);
     }
 
     /// Where a sampled key is now, unless it was removed.
+    #[inline(always)]
     fn find_sampled(&self, Sampled { entry, partition, db }: Sampled) -> Option<(Db, Place)> {
         let find = |db: Db| {
             let (place, _) = self.dbs[usize::from(db.0)].table(partition)?.find(entry.hash, |other| other == entry.handle)?;
@@ -175,6 +169,7 @@ impl Shard {
     }
 
     /// Whether the policy of the record's database allows evicting it.
+    #[inline(always)]
     fn is_evictable(&self, db: Db, record: Record<'_>) -> bool {
         let eviction = self.eviction_of(db);
         eviction != Eviction::NoEviction && (record.deadline().is_some() || !eviction.spares_lasting())
@@ -192,61 +187,97 @@ impl Shard {
             Tracking::Frequency => u64::from(255 - self.access.decayed_counter(access, now)) << 16 | u64::from(idle_minutes(access, now)),
         }
     }
+}
 
-    /// Samples neighbouring entries at random positions in any table, or in those of `only_db`. Small tables need several positions.
-    fn sample_tables(&mut self, pool: &mut Pool, only_db: Option<Db>, eviction: Eviction) {
-        let is_eligible = |db: Db| only_db.map_or_else(|| self.eviction_of(db) != Eviction::NoEviction, |only_db| db == only_db);
+/// Offers random keys to a pool.
+struct Sampler<'a> {
+    shard: &'a Shard,
+    pool: &'a mut Pool,
+    rng: &'a mut Rng,
+    only_db: Option<Db>,
+    eviction: Eviction,
+}
+
+impl Sampler<'_> {
+    /// Samples neighbouring entries at random positions in any table, or in those of `only_db`. `score` returns `None` for a key that
+    /// may not be evicted. Returns the number of the others.
+    #[inline(never)]
+    fn sample_tables(&mut self, score: impl Fn(Record<'_>) -> Option<u64>) -> usize {
+        let Sampler { shard, only_db, eviction, .. } = *self;
+        let is_eligible = |db: Db| only_db.map_or_else(|| shard.eviction_of(db) != Eviction::NoEviction, |only_db| db == only_db);
         let dbs: Vec<(Db, &Keyspace)> =
-            (0..).map(Db).zip(&self.dbs).filter(|(db, keyspace)| keyspace.len() > 0 && is_eligible(*db)).collect();
+            (0..).map(Db).zip(&shard.dbs).filter(|(db, keyspace)| keyspace.len() > 0 && is_eligible(*db)).collect();
         let len: usize = dbs.iter().map(|(_, keyspace)| keyspace.len()).sum();
-        let spares_lasting = eviction.spares_lasting();
-        if len == 0 || (spares_lasting && dbs.iter().all(|(_, keyspace)| keyspace.timed() == 0)) {
-            return;
+        if len == 0 || (eviction.spares_lasting() && dbs.iter().all(|(_, keyspace)| keyspace.timed() == 0)) {
+            return 0;
         }
-        let (heap, rng, sampled) = (&self.heap, &mut self.rng, &mut pool.sampled);
-        let is_evictable = |entry: &Entry| !spares_lasting || Record::trusted(heap.bytes(entry.handle)).deadline().is_some();
-        let limit = if eviction.is_random() { 1 } else { SAMPLE * pool.credit };
-        for _ in 0..if spares_lasting { SAMPLE_TABLES_TIMED } else { SAMPLE_TABLES * pool.credit } {
-            if sampled.len() >= limit {
-                break;
-            }
+        let draw_table = |rng: &mut Rng| {
             let (db, keyspace, nth) = keyspace_of_nth(&dbs, rng.below(len));
             let partition = keyspace.partition_of_nth(nth).expect("the index is below the key count");
-            let (table, db) = (keyspace.table(partition).expect("a partition with keys has a table"), Some(db));
-            if eviction.is_random() {
-                let picked = (0..DRAWS_MAX).find_map(|_| table.pick(rng.next())).filter(is_evictable);
-                sampled.extend(picked.map(|entry| Sampled { entry, partition, db }));
-                continue;
-            }
-            let end = sampled.len() + SAMPLE;
-            table.visit_near(rng.next(), SAMPLE_BUCKETS, |entry| {
-                heap.prefetch_head(entry.handle);
-                if is_evictable(&entry) {
-                    sampled.push(Sampled { entry, partition, db });
-                }
-                sampled.len() < end
+            (Some(db), partition, keyspace.table(partition).expect("a partition with keys has a table"))
+        };
+        let tables_max = if eviction.spares_lasting() { SAMPLE_TABLES_TIMED } else { SAMPLE_TABLES };
+        if eviction.is_random() {
+            let picked = (0..tables_max).find_map(|_| {
+                let (db, partition, table) = draw_table(self.rng);
+                let entry = (0..DRAWS_MAX).find_map(|_| table.pick(self.rng.next()))?;
+                Some(Candidate { score: score(shard.record(entry.handle))?, key: Sampled { entry, partition, db } })
             });
+            return picked.into_iter().map(|candidate| self.pool.offer(candidate)).count();
         }
-    }
-
-    /// Samples keys with a TTL from the timer wheel.
-    fn sample_wheel(&mut self, pool: &mut Pool, eviction: Eviction) {
-        let limit = if eviction.is_random() { 1 } else { SAMPLE * pool.credit };
-        for _ in 0..SAMPLE_PLACES * pool.credit {
-            let (random, mut left) = (self.rng.next(), 2);
-            self.wheel.sample(random, SAMPLE_CHUNKS, &mut |id| {
-                let handle = handle_of(id);
-                if !record::is_dead(self.heap.bytes(handle)) && self.record(handle).deadline().is_some() {
-                    let key = self.key(self.record(handle).key());
-                    pool.sampled.push(Sampled { entry: Entry { hash: key.hash, handle }, partition: key.partition(), db: None });
-                    left -= 1;
-                }
-                left > 0 && pool.sampled.len() < limit
-            });
-            if pool.sampled.len() >= limit {
+        let (mut sampled, at_once) = (0, if only_db.is_some() { 1 } else { POSITIONS_AT_ONCE });
+        for _ in 0..tables_max / at_once {
+            let mut positions = [None; POSITIONS_AT_ONCE];
+            for position in &mut positions[..at_once] {
+                let (db, partition, table) = draw_table(self.rng);
+                *position = table.sample(self.rng.next(), SAMPLE_BUCKETS).map(|sample| (db, partition, sample));
+            }
+            positions.iter().flatten().for_each(|(.., sample)| sample.visit(|entry| shard.heap.prefetch_head(entry.handle)));
+            let mut score_min = self.pool.score_min();
+            for &(db, partition, sample) in positions.iter().flatten() {
+                sample.visit(|entry| {
+                    let Some(score) = score(shard.record(entry.handle)) else { return };
+                    sampled += 1;
+                    if score >= score_min {
+                        self.pool.offer(Candidate { score, key: Sampled { entry, partition, db } });
+                        score_min = self.pool.score_min();
+                    }
+                });
+            }
+            if sampled >= SAMPLE {
                 break;
             }
         }
+        sampled
+    }
+
+    /// Samples keys with a TTL from the timer wheel. Returns their number.
+    fn sample_wheel(&mut self, score: impl Fn(Record<'_>) -> u64) -> usize {
+        let (shard, limit) = (self.shard, if self.eviction.is_random() { 1 } else { SAMPLE });
+        let mut handles = Vec::with_capacity(limit);
+        for _ in 0..SAMPLE_PLACES {
+            let mut left = 2;
+            shard.wheel.sample(self.rng.next(), SAMPLE_CHUNKS, &mut |id| {
+                let handle = handle_of(id);
+                if !record::is_dead(shard.heap.bytes(handle)) && shard.record(handle).deadline().is_some() {
+                    handles.push(handle);
+                    left -= 1;
+                }
+                left > 0 && handles.len() < limit
+            });
+            if handles.len() >= limit {
+                break;
+            }
+        }
+        for &handle in &handles {
+            let score = score(shard.record(handle));
+            if score >= self.pool.score_min() {
+                let key = shard.key(shard.record(handle).key());
+                let key = Sampled { entry: Entry { hash: key.hash, handle }, partition: key.partition(), db: None };
+                self.pool.offer(Candidate { score, key });
+            }
+        }
+        handles.len()
     }
 }
 

@@ -46,7 +46,15 @@ impl Shard {
     }
 
     /// [`Shard::put`] of a string, without the code for other types.
+    #[inline(always)]
     pub(crate) fn put_string(&mut self, db: Db, key: &Key<'_>, value: &[u8], expiry: Expiry, now: u64) {
+        if !self.overwrite_short(db, key, value, expiry, now) {
+            self.put_any_string(db, key, value, expiry, now);
+        }
+    }
+
+    #[inline(never)]
+    fn put_any_string(&mut self, db: Db, key: &Key<'_>, value: &[u8], expiry: Expiry, now: u64) {
         self.put_inlined(db, key, Tag::of(Kind::String), value, expiry, now);
     }
 

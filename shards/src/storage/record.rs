@@ -390,7 +390,7 @@ impl<'a> Record<'a> {
         if self.head().kind_flags & FLAG_LONG != 0 {
             return self.long_deadline();
         }
-        Some(Some(Deadline(self.short_deadline())).filter(|deadline| *deadline <= Deadline::MAX).unwrap_or(Deadline::FAR))
+        Some(Some(self.compact_deadline()).filter(|deadline| *deadline <= Deadline::MAX).unwrap_or(Deadline::FAR))
     }
 
     fn long_deadline(self) -> Option<Deadline> {
@@ -416,7 +416,7 @@ impl<'a> Record<'a> {
     #[inline(always)]
     fn has_ended(self, now: u64) -> bool {
         match self.head().kind_flags & (FLAG_LONG | FLAG_EXTENDED) {
-            0 => self.short_deadline() <= now.min(Deadline::MAX.0),
+            0 => self.compact_deadline().0 <= now.min(Deadline::MAX.0),
             _ => self.has_ended_in_any_layout(now),
         }
     }
@@ -426,11 +426,10 @@ impl<'a> Record<'a> {
         self.ends_at().is_some_and(|end| end.0 <= now)
     }
 
-    /// The stored expiry time of a record that has one, and no long lengths. Read as the word that ends with it.
+    /// The stored expiry time of a record that has one, and no long lengths.
     #[inline(always)]
-    fn short_deadline(self) -> u64 {
-        const END: usize = HEAD_BYTES + DEADLINE_BYTES;
-        u64::from_le_bytes(self.0[END - 8..END].try_into().expect("eight bytes")) >> (64 - 8 * DEADLINE_BYTES)
+    fn compact_deadline(self) -> Deadline {
+        short_deadline(self.0[HEAD_BYTES..].first_chunk().expect("the record has an expiry time"))
     }
 
     /// When the key disappears: its own expiry time or that of its last field, whichever is earlier.
@@ -470,6 +469,50 @@ impl<'a> Record<'a> {
     pub(crate) fn is_armed(self) -> bool {
         self.head().kind_flags & FLAG_ARMED != 0
     }
+}
+
+/// A string whose key and value each have at most 255 bytes: most of what a cache holds. Its header has a fixed layout.
+pub(crate) struct ShortString<'a> {
+    pub(crate) head: &'a mut [u8; HEAD_BYTES],
+    /// Its expiry time, if it has one.
+    pub(crate) deadline: Option<&'a mut [u8; DEADLINE_BYTES]>,
+    /// Its value, and the rest of its slot.
+    pub(crate) rest: &'a mut [u8],
+}
+
+impl<'a> ShortString<'a> {
+    /// The record in `slot`, if it is a short string with this key that has not expired.
+    #[inline(always)]
+    pub(crate) fn live(slot: &'a mut [u8], key: &[u8], now: u64) -> Option<ShortString<'a>> {
+        let (head, mut rest) = slot.split_first_chunk_mut::<HEAD_BYTES>()?;
+        if head[0] & !(FLAG_DEADLINE | FLAG_ARMED) != Kind::String as u8 || usize::from(head[4]) != key.len() {
+            return None;
+        }
+        let mut deadline = None;
+        if head[0] & FLAG_DEADLINE != 0 {
+            let bytes;
+            (bytes, rest) = rest.split_first_chunk_mut::<DEADLINE_BYTES>()?;
+            deadline = Some(Some(bytes).filter(|bytes| short_deadline(bytes).0 > now)?);
+        }
+        let (own_key, rest) = rest.split_at_mut_checked(key.len())?;
+        bytes::are_equal(own_key, key).then_some(ShortString { head, deadline, rest })
+    }
+
+    #[inline(always)]
+    pub(crate) fn value_len(&self) -> usize {
+        usize::from(self.head[5])
+    }
+
+    #[inline(always)]
+    pub(crate) fn is_armed(&self) -> bool {
+        self.head[0] & FLAG_ARMED != 0
+    }
+}
+
+/// An expiry time in the compact layout. [`Deadline::FAR`] reads as one more than [`Deadline::MAX`].
+#[inline(always)]
+pub(crate) fn short_deadline(&[a, b, c, d, e, f]: &[u8; DEADLINE_BYTES]) -> Deadline {
+    Deadline(u64::from(u32::from_le_bytes([a, b, c, d])) | u64::from(u16::from_le_bytes([e, f])) << 32)
 }
 
 /// The earlier of two optional times.
@@ -552,7 +595,7 @@ pub(crate) fn set_value_bytes(target: &mut [u8], value_bytes: usize) -> &mut [u8
 /// The access bits of the record that `bytes` start with.
 #[inline]
 pub(crate) fn access_of(bytes: &[u8]) -> u32 {
-    u32::from_le_bytes([bytes[1], bytes[2], bytes[3], 0])
+    u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]) >> 8
 }
 
 /// Sets the access bits.

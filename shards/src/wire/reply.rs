@@ -51,6 +51,11 @@ impl<'a> Reply<'a> {
         self.proto
     }
 
+    #[inline(always)]
+    pub(crate) fn reborrow(&mut self) -> Reply<'_> {
+        Reply { out: self.out, proto: self.proto }
+    }
+
     /// The length of the output buffer.
     #[inline]
     pub(crate) fn position(&self) -> usize {
@@ -119,16 +124,14 @@ impl<'a> Reply<'a> {
     /// A bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
-        self.bulk_inlined(bytes);
+        if bytes.len() < BULK_HEADERS.len() { self.short_bulk(bytes) } else { self.long_bulk(bytes) }
     }
 
-    /// [`Reply::bulk`] for the hottest callers.
+    /// A bulk string of at most 255 bytes.
     #[inline(always)]
-    pub(crate) fn bulk_inlined(&mut self, bytes: &[u8]) {
-        match BULK_HEADERS.get(bytes.len()) {
-            Some(&header) => append_line(self.out, header, usize::from(header[7]), bytes),
-            None => self.long_bulk(bytes),
-        }
+    pub(crate) fn short_bulk(&mut self, bytes: &[u8]) {
+        let header = BULK_HEADERS[bytes.len()];
+        append_line(self.out, header, usize::from(header[7] % 8), bytes);
     }
 
     fn long_bulk(&mut self, bytes: &[u8]) {

@@ -173,7 +173,7 @@ impl Malformed {
 }
 
 /// Parses the request at the start of `bytes`. Appends its arguments to `spans`. No allocation, except for inline commands.
-#[inline(always)]
+#[inline]
 pub fn parse(bytes: &[u8], limits: &Limits, spans: &mut Vec<Span>) -> Parsed {
     match bytes.first() {
         Some(b'*') => {}

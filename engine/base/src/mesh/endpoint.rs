@@ -66,6 +66,8 @@ pub struct Mesh<W: Wake, M> {
     /// The last publication of requests failed, because one of its queues was full.
     is_blocked: bool,
     asleep: bool,
+    /// This is the only core, and it has sent itself nothing since it last had no messages.
+    is_unused: bool,
     spare: Vec<MessageBatch<M>>,
     messages_sent: u64,
 }
@@ -147,6 +149,7 @@ impl<W: Wake, M: Message> Mesh<W, M> {
             backlog: BinaryHeap::new(),
             is_blocked: false,
             asleep: false,
+            is_unused: false,
             spare: Vec::new(),
             messages_sent: 0,
         };
@@ -184,6 +187,7 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     /// The batch to send to `core` at the end of this iteration.
     #[inline]
     pub fn outbox(&mut self, core: CoreId, channel: Channel) -> &mut MessageBatch<M> {
+        self.is_unused = false;
         self.dirty.insert(core);
         &mut self.queues(core, channel).outbox
     }
@@ -203,6 +207,7 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         }
         let link = &mut self.links[usize::from(core.0)];
         (link.wake, link.has_pushed) = (core != self.me, true);
+        self.is_unused = false;
         self.dirty.insert(core);
         self.messages_sent += u64::from(core != self.me);
     }
@@ -293,7 +298,7 @@ impl<W: Wake, M: Message> Mesh<W, M> {
 
     /// The sender of the oldest request batch within the horizon. The first call after a publication reads a new horizon.
     #[inline(always)]
-    pub(crate) fn find_backlog(&mut self) -> Option<CoreId> {
+    pub fn find_backlog(&mut self) -> Option<CoreId> {
         if self.horizon.is_none() {
             // In this order: a batch is announced before it is numbered.
             self.horizon = Some(self.sequencer.horizon());
@@ -452,10 +457,11 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     }
 
     /// Announces that this core is about to sleep. Returns `false` if it must not, because work is pending.
-    #[inline]
+    #[inline(always)]
     pub fn may_sleep(&mut self) -> bool {
         if self.links.len() == 1 {
-            return !self.has_work();
+            self.is_unused = self.is_unused || !self.has_work();
+            return self.is_unused;
         }
         self.asleep = true;
         self.inbox(self.me).sleeping.store(true, Ordering::Relaxed);
@@ -465,6 +471,12 @@ impl<W: Wake, M: Message> Mesh<W, M> {
             return false;
         }
         true
+    }
+
+    /// Whether there is certainly nothing to receive or publish, which is usual on a server with one core.
+    #[inline]
+    pub fn is_unused(&self) -> bool {
+        self.is_unused
     }
 
     /// Clears this core's sleeping flag.

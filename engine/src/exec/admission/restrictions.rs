@@ -27,8 +27,8 @@ impl Restrictions {
 
     /// Whether a single-shard request must take the general path.
     #[inline]
-    pub(crate) fn apply_to(self, conn: &Connection, number: u16, args: Args<'_>, settings: &Settings) -> bool {
-        self.0 != 0 && self.match_request(conn, number, args, settings)
+    pub(crate) fn apply_to<'a>(self, conn: &Connection, number: u16, args: impl FnOnce() -> Args<'a>, settings: &Settings) -> bool {
+        self.0 != 0 && self.match_request(conn, number, args(), settings)
     }
 
     #[inline(never)]

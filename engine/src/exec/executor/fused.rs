@@ -6,11 +6,12 @@
 use super::Executor;
 use crate::exec::admission::shard::Demand;
 use base::request::Job;
+use shards::Shard;
 use shards::command::fused::{self, Fused, Op, SharedBytes};
 use shards::command::{COMMANDS_BY_NUMBER, Call, Flags, strings};
+use shards::shard::HashedKey;
 use shards::wal::Lsn;
 use shards::wire::Reply;
-use shards::{Shard, Slot};
 
 /// The longest streak. Each of its requests is assigned their mean time.
 const STREAK_MAX: u32 = 32;
@@ -22,8 +23,8 @@ pub(crate) trait Streak<'a> {
     /// Moves on to the next request, if it has the same command and may run now. Otherwise nothing changes.
     fn advance(&mut self, executor: &Executor) -> Option<Job<'a>>;
 
-    /// The hash and slot of the current request's nth key, or `None` if the keys have yet to be hashed.
-    fn hashed_keys(&self) -> Option<impl Fn(&Shard, usize) -> (u32, Slot)>;
+    /// A list that starts with the current request's keys, or `None` if they have yet to be hashed.
+    fn hashed_keys(&self) -> Option<&[HashedKey]>;
 
     /// Takes the reply `out[from..]` to the request before the current one. It must wait for [`Executor::depends`].
     fn replied(&mut self, executor: &mut Executor, out: &mut Vec<u8>, from: usize);
@@ -62,11 +63,25 @@ impl Executor {
         timing: (u64, impl Fn() -> u64),
     ) -> StreakEnd {
         match fused.op {
-            Op::Get => self.repeat::<_, false>(first, streak, out, timing, |shard, call, _| fused::get_or_share(shard, call, may_share)),
-            Op::Set => self.repeat::<_, true>(first, streak, out, timing, |shard, call, _| {
-                strings::set(shard, call);
-                None
-            }),
+            Op::Get => self.repeat::<_, false>(
+                first,
+                streak,
+                out,
+                timing,
+                #[inline(always)]
+                |shard, call, _| fused::get_or_share(shard, call, may_share),
+            ),
+            Op::Set => self.repeat::<_, true>(
+                first,
+                streak,
+                out,
+                timing,
+                #[inline(always)]
+                |shard, call, _| {
+                    strings::set(shard, call);
+                    None
+                },
+            ),
             op => {
                 let handler = fused::handler_of(fused.number);
                 self.repeat::<_, true>(first, streak, out, timing, |shard, call, streak: &S| {
@@ -106,7 +121,8 @@ impl Executor {
             }
             let mut call = Call { args: job.args, key: job.key, db: job.db, now: job.now, reply: Reply::new(out, job.proto) };
             let mut value = handler(&mut self.shard, &mut call, streak);
-            if has_consumers {
+            // Most reads concern no consumer.
+            if has_consumers && (writes || self.notices.is_on() || self.shard.has_removals() || self.journal.may_delay_reads()) {
                 self.publish_change(&job, command, changes_before);
             }
             self.metrics.count_failure(job.command, &out[from..]);
@@ -142,15 +158,15 @@ pub(crate) fn append_value(out: &mut Vec<u8>, value: &[u8]) {
 }
 
 /// A streak of one request with hashed keys.
-pub(crate) struct Alone<F>(pub(crate) F);
+pub(crate) struct Alone<'k>(pub(crate) &'k [HashedKey]);
 
-impl<'a, F: Fn(usize) -> (u32, Slot)> Streak<'a> for Alone<F> {
+impl<'a> Streak<'a> for Alone<'_> {
     fn advance(&mut self, _: &Executor) -> Option<Job<'a>> {
         None
     }
 
-    fn hashed_keys(&self) -> Option<impl Fn(&Shard, usize) -> (u32, Slot)> {
-        Some(|_: &Shard, nth| self.0(nth))
+    fn hashed_keys(&self) -> Option<&[HashedKey]> {
+        Some(self.0)
     }
 
     fn replied(&mut self, _: &mut Executor, _: &mut Vec<u8>, _: usize) {}

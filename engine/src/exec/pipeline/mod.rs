@@ -1,21 +1,23 @@
 //! The fast path: parses, routes and executes the input of one event-loop iteration.
 //!
-//! All input is parsed first, and keys are hashed while parsing. During execution, the buckets and then the records of upcoming
-//! requests are prefetched across all connections, so that cache misses overlap.
+//! All input is parsed first, and keys are hashed while parsing. Their buckets and records are then prefetched
+//! across all connections, so that cache misses overlap.
 
 use crate::net::read_buffer::ReadBuffer;
 use crate::runtime::core::Core;
-use base::request::Arrival;
+use base::request::{Arrival, Request};
 use base::slot_map::CoreId;
 use netio::{BufferId, ConnId, Kernel};
-use prefetch::{PrefetchedKey, Prefetcher};
+use prefetch::Prefetcher;
 use shards::command::fused::{BufferOffer, Fused, SharedBytes};
+use shards::shard::HashedKey;
 use shards::wire::{Args, Malformed, Partial, Span};
 use shards::{Db, Slot};
 use std::cell::Cell;
 use std::ops::Range;
 use tenants::Tenants;
 
+mod fused;
 mod order;
 mod parse;
 mod partitions;
@@ -45,8 +47,10 @@ struct Requests {
     spans: Vec<Span>,
     /// Lookups to prefetch.
     ahead: Prefetcher,
-    /// The [`ParsedRequest::position`] of the next request.
-    position: u32,
+    /// The keys of `MGET` requests that span shards.
+    split_keys: Vec<HashedKey>,
+    /// Such a request while it is planned.
+    split_request: Cell<Option<Request>>,
 }
 
 /// Consecutive bytes of one connection.
@@ -90,9 +94,9 @@ struct ParsedRequest {
     hash: u32,
     /// The connection's database at parse time, used for prefetching.
     db: Db,
-    /// See [`PrefetchedKey::position`].
-    position: u32,
-    /// For a local, fused request with several keys, the index of the first in [`Prefetcher::keys`].
+    /// Its index in the batch.
+    index: u32,
+    /// For a fused request with several keys, the index of the first in [`Prefetcher::keys`] or [`Requests::split_keys`].
     first_key: u32,
     /// The next request is in the same timing batch.
     continues_timing_batch: bool,
@@ -149,7 +153,7 @@ impl Batch {
         let began_ns = if core.executor.times_requests { core.kernel.stamp_ns() } else { 0 };
         runs.iter_mut().for_each(|run| parsed.parse_run(core, run));
         core.batch.tenants.clear();
-        parsed.ahead.start();
+        parsed.ahead.start(&core.executor.shard);
         let mut stamp_ns = Some(core.kernel.stamp_ns());
         let parse_ns = stamp_ns.filter(|_| core.executor.times_requests).map_or(0, |stamp_ns| stamp_ns.saturating_sub(began_ns));
         core.arrival = Arrival { came_ns: core.iteration_start_ns, parse_ns };
@@ -160,7 +164,7 @@ impl Batch {
         parsed.requests.clear();
         parsed.spans.clear();
         parsed.ahead.clear();
-        parsed.position = 0;
+        parsed.split_keys.clear();
         (core.batch.runs, core.batch.parsed) = (runs, Some(parsed));
     }
 }
@@ -176,8 +180,8 @@ impl Requests {
 impl ParsedRequest {
     /// The key to prefetch.
     #[inline]
-    fn sought_key(&self) -> PrefetchedKey {
-        PrefetchedKey { position: self.position, db: self.db, slot: self.slot, hash: self.hash }
+    fn sought_key(&self) -> HashedKey {
+        HashedKey { db: self.db, slot: self.slot, hash: self.hash }
     }
 }
 

@@ -17,10 +17,10 @@ use shards::wire::Args;
 impl Connection {
     /// The route that keeps `request` after earlier work, or the reason why it must wait.
     #[inline]
-    pub(super) fn order<W: Wake>(
+    pub(super) fn order<'a, W: Wake>(
         &self,
         request: &ParsedRequest,
-        args: Args<'_>,
+        args: impl Fn() -> Args<'a>,
         me: CoreId,
         mesh: &mut Mesh<W>,
         executor: &mut Executor,
@@ -28,13 +28,13 @@ impl Connection {
         let must_queue = || {
             (self.in_flight > 0 && (executor.settings.strict_pipeline_order || self.has_queued_locally || !request.only_reads()))
                 || mesh.has_backlog()
-                || (!executor.holds.is_empty() && executor.holds.blocks(request.command, args))
+                || (!executor.holds.is_empty() && executor.holds.blocks(request.command, args()))
         };
         let route = if request.route == Route::Own && must_queue() { Route::Hop(me) } else { request.route };
         let is_congested = match route {
             Route::Own => false,
             Route::Hop(to) => mesh.is_congested(to) || !self.window_is_open(),
-            Route::Wait(Some(to)) if only_carries_caller(request.command, args) => mesh.is_congested(to) || !self.window_is_open(),
+            Route::Wait(Some(to)) if only_carries_caller(request.command, args()) => mesh.is_congested(to) || !self.window_is_open(),
             Route::Wait(Some(to)) if to == me && self.in_flight > 0 => return Err(Stalls::ORDER),
             Route::Wait(Some(to)) if to == me => mesh.has_backlog(),
             _ if self.in_flight == 0 => false,

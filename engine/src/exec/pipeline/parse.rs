@@ -7,13 +7,26 @@ use crate::net::read_buffer::ReadBuffer;
 use crate::runtime::core::Core;
 use netio::Kernel;
 use shards::command::COMMANDS_BY_NUMBER;
-use shards::command::fused::{BufferOffer, SHARED_BYTES_MIN};
-use shards::wire::{Args, Limits, Parsed, Partial, parse, parse_rest};
+use shards::command::fused::{BufferOffer, Fused, SHARED_BYTES_MIN};
+use shards::wire::{Args, Limits, Malformed, Parsed, Partial, parse, parse_rest};
 use shards::{Db, Shard, Slot};
 use std::cell::Cell;
 
 /// Maximum requests in a timing batch.
 const TIMING_BATCH_MAX: usize = 8;
+
+/// What [`Requests::parse_any`] works with.
+struct GeneralParser<'a, 'p> {
+    bytes: &'a [u8],
+    limits: Limits,
+    router: &'p mut Router<'a>,
+    db: Db,
+    /// The state of a request that began in earlier input, and afterwards that of an incomplete one.
+    partial: &'p mut Option<Box<Partial>>,
+    /// The number of requests in the batch at which to stop.
+    requests_end: usize,
+    may_fuse: bool,
+}
 
 impl Requests {
     #[inline]
@@ -46,54 +59,15 @@ impl Requests {
             run.convert_inline_requests(conn, kernel, partial.is_some(), &limits, requests_max);
         }
         let bytes = run.source.bytes(kernel);
-        let (mut at, requests_end) = (0, run.requests.start + requests_max);
-        while at < bytes.len() && self.requests.len() < requests_end {
-            if let Some(route_prefix) = router.route_prefix()
-                && let Some(length) = self.parse_with_prefix(&bytes[at..], at, &route_prefix, &limits, &executor.shard)
-            {
-                at += length;
-                continue;
-            }
-            let spans_from = self.spans.len();
-            let parsed = match &mut partial {
-                Some(begun) => {
-                    let parsed = begun.advance(bytes, &limits);
-                    if matches!(parsed, Parsed::Request { .. }) {
-                        self.spans.extend_from_slice(&begun.spans);
-                    }
-                    parsed
-                }
-                None => parse(&bytes[at..], &limits, &mut self.spans),
-            };
-            match parsed {
-                Parsed::Request { bytes: length } => {
-                    partial = None;
-                    self.add(&bytes[at..at + length], (at, spans_from), conn.db, &mut router, &executor.shard);
-                    at += length;
-                    if length >= SHARED_BYTES_MIN {
-                        break;
-                    }
-                }
-                Parsed::Nothing { bytes: length } => {
-                    partial = None;
-                    at += length;
-                }
-                Parsed::Inline { .. } => break,
-                Parsed::Incomplete => {
-                    run.incomplete = true;
-                    if partial.is_none() && bytes[at] == b'*' {
-                        let mut begun = Box::<Partial>::default();
-                        // Save the parser state, so that a long request is not parsed repeatedly.
-                        let _ = begun.advance(&bytes[at..], &limits);
-                        partial = Some(begun);
-                    }
-                    break;
-                }
-                Parsed::Malformed(reason) => {
-                    run.malformed = Some(reason);
-                    break;
-                }
-            }
+        let requests_end = run.requests.start + requests_max;
+        let (mut at, may_fuse) = (0, conn.is_known());
+        if may_fuse && partial.is_none() {
+            at = self.parse_fused(bytes, at, requests_end, conn.db, &router, &executor.shard);
+        }
+        if at < bytes.len() && self.requests.len() < requests_end {
+            let mut parser =
+                GeneralParser { bytes, limits, router: &mut router, db: conn.db, partial: &mut partial, requests_end, may_fuse };
+            (at, run.incomplete, run.malformed) = self.parse_any(at, &mut parser, &executor.shard);
         }
         run.requests.end = self.requests.len();
         if moves.is_restricted() {
@@ -109,10 +83,64 @@ impl Requests {
         }
     }
 
-    /// Routes the request of these bytes, whose spans were just added. It starts at `at` in its run.
+    /// Parses requests from `at` on. Returns where it stopped, whether an incomplete request follows, and any protocol error.
+    #[inline(never)]
+    fn parse_any(&mut self, mut at: usize, parser: &mut GeneralParser<'_, '_>, shard: &Shard) -> (usize, bool, Option<Malformed>) {
+        let GeneralParser { bytes, ref limits, ref mut router, db, ref mut partial, requests_end, may_fuse } = *parser;
+        while at < bytes.len() && self.requests.len() < requests_end {
+            if let Some(route_prefix) = router.route_prefix()
+                && let Some(length) = self.parse_with_prefix(&bytes[at..], at, &route_prefix, limits, shard)
+            {
+                at += length;
+                continue;
+            }
+            let spans_from = self.spans.len();
+            let parsed = match partial {
+                Some(begun) => {
+                    let parsed = begun.advance(bytes, limits);
+                    if matches!(parsed, Parsed::Request { .. }) {
+                        self.spans.extend_from_slice(&begun.spans);
+                    }
+                    parsed
+                }
+                None => parse(&bytes[at..], limits, &mut self.spans),
+            };
+            match parsed {
+                Parsed::Request { bytes: length } => {
+                    **partial = None;
+                    let is_fused = self.add(&bytes[at..at + length], (at, spans_from), db, router, shard);
+                    at += length;
+                    if length >= SHARED_BYTES_MIN {
+                        break;
+                    }
+                    // A pipeline of other commands does not try the fused parser for each.
+                    if is_fused && may_fuse && at < bytes.len() && self.requests.len() < requests_end {
+                        router.forget_last();
+                        at = self.parse_fused(bytes, at, requests_end, db, router, shard);
+                    }
+                }
+                Parsed::Nothing { bytes: length } => {
+                    **partial = None;
+                    at += length;
+                }
+                Parsed::Inline { .. } => break,
+                Parsed::Incomplete => {
+                    if partial.is_none() && bytes[at] == b'*' {
+                        // Save the parser state, so that a long request is not parsed repeatedly.
+                        let _ = partial.insert(Box::default()).advance(&bytes[at..], limits);
+                    }
+                    return (at, true, None);
+                }
+                Parsed::Malformed(reason) => return (at, false, Some(reason)),
+            }
+        }
+        (at, false, None)
+    }
+
+    /// Routes the request of these bytes, whose spans were just added. It starts at `at` in its run. Returns whether its command is fused.
     #[inline(always)]
-    fn add<'a>(&mut self, request: &'a [u8], (at, spans_from): (usize, usize), db: Db, router: &mut Router<'a>, shard: &Shard) {
-        let first_key = self.ahead.keys().len();
+    fn add<'a>(&mut self, request: &'a [u8], (at, spans_from): (usize, usize), db: Db, router: &mut Router<'a>, shard: &Shard) -> bool {
+        let index = self.requests.len() as u32;
         // Filled in place: moving it afterwards would stall on reading back the pending stores.
         self.requests.push(ParsedRequest {
             start: at,
@@ -126,22 +154,23 @@ impl Requests {
             slot: Slot(0),
             hash: 0,
             db,
-            position: self.position,
-            first_key: first_key as u32,
+            index,
+            first_key: 0,
             continues_timing_batch: false,
         });
         let (parsed_request, spans) = (self.requests.last_mut().expect("just pushed"), &self.spans[spans_from..]);
-        if !router.route_fused((request, spans), shard, &mut self.ahead, parsed_request) {
-            router.route(request, spans, shard, parsed_request);
-            if parsed_request.route == Route::Own && parsed_request.key_index != 0 && !router.repeats_key() {
-                self.ahead.seek(parsed_request.sought_key());
+        router.route(request, spans, shard, parsed_request);
+        if parsed_request.route == Route::Own && parsed_request.key_index != 0 {
+            let key = parsed_request.sought_key();
+            if !router.repeats_key() {
+                self.ahead.keys.push(key);
+            }
+            let element = usize::from(COMMANDS_BY_NUMBER[usize::from(parsed_request.command)].element);
+            if element != 0 {
+                self.ahead.seek_element(index, key, shard.hash_element(Args::new(request, spans).get(element)));
             }
         }
-        let element = usize::from(COMMANDS_BY_NUMBER[usize::from(parsed_request.command)].element);
-        if element != 0 && parsed_request.route == Route::Own && parsed_request.key_index != 0 {
-            self.ahead.seek_element(parsed_request.sought_key(), shard.hash_element(Args::new(request, spans).get(element)));
-        }
-        self.position += (self.ahead.keys().len() - first_key).max(1) as u32;
+        Fused::numbered(parsed_request.command).is_some()
     }
 
     /// If the run's only request stores a large value, prepares its buffer to become the record. Later input returns to the connection.
@@ -166,7 +195,7 @@ impl Requests {
 
     /// Parses a request with the same command and key as the previous one, reusing its route. Returns its length, or `None` if
     /// the prefix differs or the request is incomplete.
-    #[inline(never)]
+    #[inline]
     fn parse_with_prefix(
         &mut self,
         bytes: &[u8],
@@ -181,8 +210,13 @@ impl Requests {
         let last = self.requests.last().expect("its beginning was noted");
         let spans_from = self.spans.len();
         let known = last.spans.start;
-        let parsed_request =
-            ParsedRequest { start: at, spans: spans_from..spans_from, position: self.position, continues_timing_batch: false, ..*last };
+        let parsed_request = ParsedRequest {
+            start: at,
+            spans: spans_from..spans_from,
+            index: self.requests.len() as u32,
+            continues_timing_batch: false,
+            ..*last
+        };
         for index in known..known + RoutePrefix::ARGS {
             self.spans.push(self.spans[index]);
         }
@@ -195,9 +229,8 @@ impl Requests {
         let spans = spans_from..self.spans.len();
         if route_prefix.element != 0 && parsed_request.route == Route::Own {
             let element = Args::new(bytes, &self.spans[spans.clone()]).get(route_prefix.element);
-            self.ahead.seek_element(parsed_request.sought_key(), shard.hash_element(element));
+            self.ahead.seek_element(parsed_request.index, parsed_request.sought_key(), shard.hash_element(element));
         }
-        self.position += 1;
         let place = self.requests.len();
         self.requests[place - 1].continues_timing_batch = route_prefix.is_fast && !place.is_multiple_of(TIMING_BATCH_MAX);
         self.requests.push(ParsedRequest { end: at + length, spans, ..parsed_request });

@@ -1,11 +1,13 @@
 //! Routes requests by command and key.
 
-use super::prefetch::{PrefetchedKey, Prefetcher};
 use super::{ParsedRequest, Route};
+use crate::commands::KEYS_SLICE;
 use crate::exec::blocking::may_wait;
 use base::slot_map::{CoreId, SlotMap};
 use shards::command::fused::Fused;
+use shards::command::properties::{Action, KeyspaceAction};
 use shards::command::{COMMANDS, COMMANDS_BY_NUMBER, Command, Flags, Handler, Keys, Resolved, Spread, keys_of, resolve, sort};
+use shards::shard::HashedKey;
 use shards::stores::ServiceCommand;
 use shards::wire::{Args, Span};
 use shards::{Key, Shard, Slot};
@@ -53,6 +55,12 @@ impl<'a> Router<'a> {
     #[inline]
     pub(super) fn route_prefix(&self) -> Option<RoutePrefix<'a>> {
         self.route_prefix
+    }
+
+    /// Call before requests are parsed without this router.
+    #[inline]
+    pub(super) fn forget_last(&mut self) {
+        self.route_prefix = None;
     }
 
     /// Whether the last two requests had the same key. Only valid after a request with a key.
@@ -122,72 +130,38 @@ impl<'a> Router<'a> {
         (key, false)
     }
 
-    /// Routes a request for the fused path, and registers its keys if they are local. Returns `false` for any other request.
+    /// The route of a request that cannot block, and has keys in one slot.
     #[inline(always)]
-    pub(super) fn route_fused(
-        &mut self,
-        (request, spans): (&'a [u8], &[Span]),
-        shard: &Shard,
-        ahead: &mut Prefetcher,
-        parsed_request: &mut ParsedRequest,
-    ) -> bool {
-        let &[name, first, ..] = spans else { return false };
-        let Some(fused) = Fused::named(request, name) else { return false };
-        let command = COMMANDS_BY_NUMBER[usize::from(fused.number)];
-        // A key without its value is refused by the command itself.
-        if !command.takes(spans.len()) || (fused.key_step == 2 && spans.len().is_multiple_of(2)) {
-            return false;
+    pub(super) fn route_of(&self, slot: Slot) -> Route {
+        match self.placement.core_of(slot) {
+            owner if owner == self.me => Route::Own,
+            _ if self.moved => Route::Moved,
+            owner => Route::Hop(owner),
         }
-        let (key, is_repeated) = self.hash(&request[first.start as usize..][..first.len as usize], shard);
-        let owner = self.placement.core_of(key.slot);
-        let route = if owner == self.me {
-            Route::Own
-        } else if self.moved {
-            Route::Moved
-        } else {
-            Route::Hop(owner)
-        };
-        (parsed_request.command, parsed_request.fused, parsed_request.route) = (fused.number, Some(fused), route);
-        (parsed_request.hash, parsed_request.slot, parsed_request.key_index) = (key.hash, key.slot, 1);
-        self.route_prefix = None;
-        if route == Route::Own && (!is_repeated || fused.key_step != 0) {
-            ahead.seek(parsed_request.sought_key());
-        }
-        if fused.key_step != 0 {
-            self.route_further_keys(Args::new(request, spans), usize::from(fused.key_step), shard, ahead, parsed_request);
-        } else if is_repeated {
-            self.cache_route_prefix(request, spans, command, route);
-        }
-        true
     }
 
-    /// Corrects the route of a fused request for the keys after its first.
-    #[inline(never)]
-    fn route_further_keys(&self, args: Args<'_>, step: usize, shard: &Shard, ahead: &mut Prefetcher, parsed_request: &mut ParsedRequest) {
-        let (first, is_local) = (parsed_request.sought_key(), parsed_request.route == Route::Own);
-        let (owner, mut index, mut position) = (self.placement.core_of(first.slot), 1 + step, first.position);
-        parsed_request.has_more_keys = index < args.len();
-        while index < args.len() {
-            let Key { hash, slot, .. } = shard.key(args.get(index));
-            if if self.moved { slot != first.slot } else { self.placement.core_of(slot) != owner } {
-                parsed_request.route = if self.moved { Route::CrossSlot } else { Route::CrossShard };
-                return ahead.truncate(parsed_request.first_key as usize);
-            }
-            (index, position) = (index + step, position + 1);
-            if is_local {
-                ahead.seek(PrefetchedKey { position, hash, slot, ..first });
-            }
+    /// The same for any keys.
+    pub(super) fn route_of_all(&self, keys: &[HashedKey]) -> Route {
+        let owner = self.placement.core_of(keys[0].slot);
+        if self.moved && keys.iter().any(|key| key.slot != keys[0].slot) {
+            Route::CrossSlot
+        } else if self.placement.core_count() > 1 && keys.iter().any(|key| self.placement.core_of(key.slot) != owner) {
+            Route::CrossShard
+        } else {
+            self.route_of(keys[0].slot)
         }
     }
 
     /// Resolves the command and sets the request's route.
-    #[inline(never)]
+    #[inline]
     pub(super) fn route(&mut self, request: &'a [u8], spans: &[Span], shard: &Shard, parsed_request: &mut ParsedRequest) {
         self.route_prefix = None;
         let args = Args::new(request, spans);
         let argument = |index: usize| &request[spans[index].start as usize..][..spans[index].len as usize];
         let Some(number) = self.resolve(argument(0), args) else { return };
         parsed_request.command = number;
+        // The fused parser leaves some of its requests to the general one, such as those with a large value.
+        parsed_request.fused = Fused::numbered(number).filter(|fused| fused.key_step == 0);
         let command = COMMANDS_BY_NUMBER[usize::from(number)];
         if !matches!(command.handler, Handler::Shard(_)) {
             parsed_request.route = Route::Engine;
@@ -198,6 +172,10 @@ impl<'a> Router<'a> {
         }
         if command.spread == Spread::Everywhere {
             parsed_request.route = match (self.placement.core_count(), command.flags.has(Flags::WRITE)) {
+                // On one core too, because that runs a long listing in slices.
+                _ if command.properties().action == Action::Keyspace(KeyspaceAction::List) && shard.len(parsed_request.db) > KEYS_SLICE => {
+                    Route::Everywhere
+                }
                 (1, _) => Route::Own,
                 // Must be atomic, and must not interleave with another cross-shard operation.
                 (_, true) => Route::CrossShard,

@@ -10,6 +10,9 @@ use base::request::Request;
 use netio::Kernel;
 use shards::wire::put_request;
 
+/// The largest buffer that is kept for the next `MGET` that spans shards.
+const SPLIT_BYTES_KEPT: usize = 16 * 1024;
+
 impl Requests {
     /// Runs the requests of one run, starting at the time `stamp_ns`.
     #[inline(never)]
@@ -91,7 +94,8 @@ impl Requests {
                     core.flush(id, output);
                 }
             }
-            Pause::Engine => {
+            Pause::Split if self.split(core, run, *next) => *next += 1,
+            Pause::Engine | Pause::Split => {
                 let request = self.request(core, run, *next);
                 let ParsedRequest { route, hash, slot, .. } = self.requests[*next];
                 if let Some(reason) = core.dispatch(id, route, request, (hash, slot), output) {
@@ -111,6 +115,26 @@ impl Requests {
             }
         }
         core.connection(id).is_some_and(|conn| !conn.stalls.any() && !conn.modes.has(Modes::CLOSE_AFTER_REPLY))
+    }
+
+    /// Sends an `MGET` to its shards, with the hashes from parsing. Returns `false` if it needs the general path.
+    fn split<K: Kernel>(&self, core: &mut Core<K>, run: &Run, index: usize) -> bool {
+        let (parsed, is_restricted) = (&self.requests[index], core.moves.is_restricted());
+        let Some(conn) = core.clients.get_mut(run.conn).filter(|conn| conn.db == parsed.db && !is_restricted) else { return false };
+        let (command, db, proto, no_touch) = (parsed.command, conn.db, conn.proto, conn.modes.has(Modes::NO_TOUCH));
+        let (mut bytes, mut spans) = self.split_request.take().map(|request| (request.bytes, request.spans)).unwrap_or_default();
+        run.source.bytes(&core.kernel)[parsed.start..parsed.end].clone_into(&mut bytes);
+        self.spans[parsed.spans.clone()].clone_into(&mut spans);
+        let request = Request { command, db, proto, no_touch, bytes, spans };
+        let keys = &self.split_keys[parsed.first_key as usize..][..parsed.spans.len() - 1];
+        let is_sent = core.try_one_hop(run.conn, std::slice::from_ref(&request), keys, false);
+        self.split_request.set(Some(request).filter(|request| request.bytes.capacity() <= SPLIT_BYTES_KEPT));
+        if let Some(conn) = core.clients.get_mut(run.conn).filter(|_| is_sent) {
+            conn.totals.commands += 1;
+            conn.last_command = Some(command);
+            core.executor.metrics.count_requests(db, 1);
+        }
+        is_sent
     }
 
     /// After a script was forwarded, also forwards the scripts for the same shard that directly follow it.

@@ -7,13 +7,16 @@ use crate::exec::executor::Executor;
 use crate::exec::executor::fused::{Streak, append_value};
 use crate::mesh::channels::{Channel, Mesh};
 use crate::net::connection::{Connection, Modes, OUTPUT_BURST_BYTES, Stalls};
+use crate::net::shared_output::Piece;
 use crate::runtime::core::Core;
 use base::mesh::batch::Attachment;
 use base::request::{ForwardedRequest, Job, ReplyHandle};
 use base::slot_map::CoreId;
 use netio::{Kernel, Wake};
+use shards::Key;
+use shards::command::fused::Op;
+use shards::shard::HashedKey;
 use shards::wal::Lsn;
-use shards::{Key, Shard, Slot};
 
 /// Why the fast loop returns to its caller, which has access to the whole core.
 pub(super) enum Pause {
@@ -25,6 +28,8 @@ pub(super) enum Pause {
     Touched(Option<Stalls>),
     /// The next request needs the general path.
     Engine,
+    /// The next request is an admitted `MGET` that spans shards.
+    Split,
     /// The next request must wait.
     Stall(Stalls),
 }
@@ -103,22 +108,17 @@ impl<'a> Streak<'a> for Cursor<'a, '_> {
             return None;
         }
         let job = self.job(next, 1);
-        if self.restrictions.apply_to(self.conn, job.command, job.args, &executor.settings) {
+        if self.restrictions.apply_to(self.conn, job.command, || job.args, &executor.settings) {
             return None;
         }
-        self.parsed.ahead.look(&executor.shard, next.position);
+        self.parsed.ahead.look(&executor.shard, next.index);
         (self.request, self.following) = (next, following);
         Some(job)
     }
 
     #[inline(always)]
-    fn hashed_keys(&self) -> Option<impl Fn(&Shard, usize) -> (u32, Slot)> {
-        let (ahead, first_key) = (&self.parsed.ahead, self.request.first_key as usize);
-        Some(move |shard: &Shard, nth: usize| {
-            let key = ahead.keys()[first_key + nth];
-            ahead.look(shard, key.position);
-            (key.hash, key.slot)
-        })
+    fn hashed_keys(&self) -> Option<&[HashedKey]> {
+        self.parsed.ahead.keys.get(self.request.first_key as usize..)
     }
 
     #[inline(always)]
@@ -152,8 +152,9 @@ impl Requests {
             Cursor { parsed: self, bytes: run.source.bytes(kernel), request, following, conn, commit_queue, restrictions, now, may_queue };
         let paused = loop {
             let request = cursor.request;
-            self.ahead.look(&executor.shard, request.position);
-            let (mut route, args) = (request.route, self.args(cursor.bytes, request));
+            self.ahead.look(&executor.shard, request.index);
+            let (mut route, bytes) = (request.route, cursor.bytes);
+            let args = || self.args(bytes, request);
             if cursor.may_queue || route != Route::Own {
                 cursor.may_queue = true;
                 match cursor.conn.order(request, args, *id, mesh, executor) {
@@ -161,9 +162,13 @@ impl Requests {
                     Err(reason) => break Pause::Stall(reason),
                 }
             }
-            if !matches!(route, Route::Own | Route::Hop(_)) || restrictions.apply_to(cursor.conn, request.command, args, &executor.settings)
-            {
+            let is_split = || route == Route::CrossShard && request.fused.is_some_and(|fused| fused.op == Op::Mget);
+            let is_single_shard = matches!(route, Route::Own | Route::Hop(_));
+            if !(is_single_shard || is_split()) || restrictions.apply_to(cursor.conn, request.command, args, &executor.settings) {
                 break Pause::Engine;
+            }
+            if !is_single_shard {
+                break Pause::Split;
             }
             let (mut disk_is_behind, mut has_shared_value) = (false, false);
             if let Route::Hop(to) = route {
@@ -181,7 +186,7 @@ impl Requests {
                     (from, *stamp_ns) = (end.from, end.ended_ns);
                     match end.value {
                         Some(value) if cursor.conn.pending.is_empty() && cursor.conn.may_send_shared() => {
-                            cursor.conn.send_shared(output, value);
+                            cursor.conn.send_shared(output, [Piece::Shared(value)]);
                             output.extend_from_slice(b"\r\n");
                             has_shared_value = true;
                         }

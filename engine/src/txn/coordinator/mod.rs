@@ -80,7 +80,7 @@ impl CrossShardOp {
 impl<K: Kernel> Core<K> {
     /// Starts a command whose keys are on several shards.
     pub(crate) fn begin_cross_shard(&mut self, id: ConnId, request: Request) {
-        if self.try_one_hop(id, slice::from_ref(&request), false) {
+        if self.try_one_hop(id, slice::from_ref(&request), &[], false) {
             return;
         }
         let Some(conn) = self.connection(id) else { return };

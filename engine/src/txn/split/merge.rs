@@ -71,15 +71,36 @@ impl SplitReplies {
                 let integer = |reply: &[u8]| number::parse_i64(&reply[1..reply.len() - 2]).expect("an integer reply");
                 Reply::new(out, command.proto).integer(replies.map(integer).sum());
             }
-            (Spread::Gather | Spread::Read | Spread::Borrow, 2..) => self.merge_elements(plan, command, out),
+            (Spread::Gather, 2..) => self.merge_values(plan, command, out),
+            (Spread::Read | Spread::Borrow, 2..) => self.merge_streams(plan, command, out),
             _ => out.extend_from_slice(&self.bytes[self.ranges[command.subcommands.start].clone()]),
         }
     }
 
-    /// Puts the elements of `MGET`, `XREAD` or `XREADGROUP` back in key order.
-    fn merge_elements(&mut self, plan: &SplitPlan, command: &PlannedCommand, out: &mut Vec<u8>) {
+    /// Puts the values of `MGET` back in key order.
+    fn merge_values(&mut self, plan: &SplitPlan, command: &PlannedCommand, out: &mut Vec<u8>) {
         let subcommands = &plan.subcommands[command.subcommands.clone()];
-        let is_xread = command.spec().spread != Spread::Gather;
+        self.elements.resize(subcommands.iter().map(|sub| sub.keys.len()).sum(), 0..0);
+        let (bytes, elements) = (&self.bytes[..], &mut self.elements[..]);
+        for (sub, range) in subcommands.iter().zip(&self.ranges[command.subcommands.clone()]) {
+            let mut at = range.start + header(&bytes[range.start..]).0;
+            for key in &plan.keys[sub.keys.clone()] {
+                let length = match bytes[at..].first_chunk() {
+                    Some(&[b'$', ones @ b'0'..=b'9', b'\r', _]) => usize::from(ones & 0xf) + 6,
+                    Some(&[b'$', tens @ b'0'..=b'9', ones, b'\r']) => usize::from(tens & 0xf) * 10 + usize::from(ones & 0xf) + 7,
+                    _ => element_bytes(&bytes[at..]),
+                };
+                elements[key.position as usize] = at..at + length;
+                at += length;
+            }
+        }
+        Reply::new(out, command.proto).array(elements.len());
+        elements.iter().for_each(|element| out.extend_from_slice(&bytes[element.clone()]));
+    }
+
+    /// Puts the streams of `XREAD` or `XREADGROUP` back in key order.
+    fn merge_streams(&mut self, plan: &SplitPlan, command: &PlannedCommand, out: &mut Vec<u8>) {
+        let subcommands = &plan.subcommands[command.subcommands.clone()];
         self.elements.clear();
         self.elements.resize(subcommands.iter().map(|sub| sub.keys.len()).sum(), 0..0);
         for (sub, range) in subcommands.iter().zip(&self.ranges[command.subcommands.clone()]) {
@@ -87,12 +108,8 @@ impl SplitReplies {
             let mut at = range.start + header(&self.bytes[range.clone()]).0;
             for (nth, key) in keys.iter().enumerate() {
                 let rest = &self.bytes[at..range.end];
-                let length = if is_xread {
-                    let after = (command.spec().spread == Spread::Read).then(|| args.get(args.len() - keys.len() + nth));
-                    stream_bytes(rest, plan.key_bytes(command, key), after, command.proto)
-                } else {
-                    element_bytes(rest)
-                };
+                let after = (command.spec().spread == Spread::Read).then(|| args.get(args.len() - keys.len() + nth));
+                let length = stream_bytes(rest, plan.key_bytes(command, key), after, command.proto);
                 self.elements[key.position as usize] = at..at + length;
                 at += length;
             }
@@ -100,7 +117,7 @@ impl SplitReplies {
         let mut reply = Reply::new(out, command.proto);
         match self.elements.iter().filter(|element| !element.is_empty()).count() {
             0 => reply.null_array(),
-            count if is_xread && command.proto == Proto::Resp3 => reply.map(count),
+            count if command.proto == Proto::Resp3 => reply.map(count),
             count => reply.array(count),
         }
         self.elements.iter().for_each(|element| out.extend_from_slice(&self.bytes[element.clone()]));

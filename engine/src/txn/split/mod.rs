@@ -15,9 +15,10 @@ use base::slot_map::{CoreId, SlotMap};
 use shards::command::fused::Fused;
 use shards::command::streams::cut_at_refused;
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, Keys, Spread, keys_of, validate};
+use shards::shard::HashedKey;
 use shards::wal::Lsn;
 use shards::wire::{Args, Proto, Span};
-use shards::{Db, Key, Shard, Slot};
+use shards::{Db, Key, Shard};
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 use std::ops::Range;
@@ -33,6 +34,11 @@ pub struct SplitPlan {
     subcommands: Vec<Subcommand>,
     /// Grouped by subcommand.
     keys: Vec<PlannedKey>,
+    /// Where to find each of `keys`.
+    hashed: Vec<HashedKey>,
+    /// Scratch space: the current command's keys and spans in their order, and their cores and positions in the order of subcommands.
+    unsorted: Vec<(HashedKey, Span)>,
+    order: Vec<u64>,
     /// The cores that have subcommands, ascending.
     cores: Vec<CoreId>,
     /// The [`shards::modified_keys::Rank`] of the first command, if the plan is one step of a longer transaction.
@@ -62,9 +68,6 @@ struct Subcommand {
 
 #[derive(Clone, Copy, Debug)]
 struct PlannedKey {
-    core: CoreId,
-    slot: Slot,
-    hash: u32,
     /// Its position among the command's keys.
     position: u32,
     span: Span,
@@ -90,29 +93,30 @@ impl SplitPlan {
     /// A new plan for `requests`; see [`SplitPlan::build`].
     pub(super) fn of(requests: &[Request], first_rank: u64, slots: SlotMap, shard: &Shard) -> Option<Arc<SplitPlan>> {
         let mut plan = SplitPlan::ranked(first_rank);
-        plan.build(requests, slots, shard).then(|| Arc::new(plan))
+        plan.build(requests, &[], slots, shard).then(|| Arc::new(plan))
     }
 
     /// Plans `requests`, replacing the previous plan. Returns `false` if one of them needs several shards at once. `shard` only
-    /// hashes keys.
-    pub(crate) fn build(&mut self, requests: &[Request], slots: SlotMap, shard: &Shard) -> bool {
+    /// hashes keys, unless there is one request and `hashed` has its keys.
+    pub(crate) fn build(&mut self, requests: &[Request], hashed: &[HashedKey], slots: SlotMap, shard: &Shard) -> bool {
         self.bytes.clear();
         self.spans.clear();
         self.commands.clear();
         self.subcommands.clear();
         self.keys.clear();
+        self.hashed.clear();
         self.cores.clear();
-        requests.iter().all(|request| self.push(request, slots, shard, false))
+        requests.iter().all(|request| self.push(request, hashed, slots, shard, false))
     }
 
     /// Plans an `XREADGROUP` that is known to fail on none of its streams.
     pub(crate) fn of_validated(request: &Request, first_rank: u64, slots: SlotMap, shard: &Shard) -> SplitPlan {
         let mut plan = SplitPlan::ranked(first_rank);
-        assert!(plan.push(request, slots, shard, true), "the request names streams");
+        assert!(plan.push(request, &[], slots, shard, true), "the request names streams");
         plan
     }
 
-    fn push(&mut self, request: &Request, slots: SlotMap, shard: &Shard, is_validated: bool) -> bool {
+    fn push(&mut self, request: &Request, hashed: &[HashedKey], slots: SlotMap, shard: &Shard, is_validated: bool) -> bool {
         let spec = COMMANDS_BY_NUMBER[usize::from(request.command)];
         if !matches!(spec.handler, Handler::Shard(_)) || spec.spread == Spread::Everywhere || request.may_read_undeclared_keys() {
             return false;
@@ -122,16 +126,25 @@ impl SplitPlan {
         let (args, keys_from, subcommands_from) = (request.args(), self.keys.len(), self.subcommands.len());
         // A malformed request is not split. The owner of its first key rejects it.
         let keys_max = if validate::check(spec, args, shard.db_count()).is_ok() { usize::MAX } else { 1 };
-        self.keys.extend(keys_of(spec, args).take(keys_max).enumerate().map(|(position, index)| {
-            let Key { slot, hash, .. } = shard.key(args.get(index));
-            PlannedKey { core: slots.core_of(slot), slot, hash, position: position as u32, span: request.spans[index] }
-        }));
-        let keys = &mut self.keys[keys_from..];
-        keys.sort_unstable_by_key(|key| u64::from(key.core.0) << 32 | u64::from(key.position));
+        self.unsorted.clear();
+        if hashed.is_empty() {
+            self.unsorted.extend(keys_of(spec, args).take(keys_max).map(|index| {
+                let Key { slot, hash, .. } = shard.key(args.get(index));
+                (HashedKey { hash, slot, db: request.db }, request.spans[index])
+            }));
+        } else {
+            self.unsorted.extend(hashed.iter().zip(&request.spans[1..]).map(|(key, span)| (*key, *span)));
+        }
+        self.order.clear();
+        self.order.extend(self.unsorted.iter().zip(0..).map(|((key, _), position)| u64::from(slots.core_of(key.slot).0) << 32 | position));
+        self.order.sort_unstable();
+        let sorted = self.order.iter().map(|order| (*order as u32, self.unsorted[*order as u32 as usize]));
+        self.hashed.extend(sorted.clone().map(|(_, (key, _))| key));
+        self.keys.extend(sorted.map(|(position, (_, span))| PlannedKey { position, span }));
         let Some(first_index) = keys_of(spec, args).next() else { return false };
-        let mut next_key = keys_from;
-        for group in keys.chunk_by(|a, b| a.core == b.core) {
-            let (core, spans_from) = (group[0].core, self.spans.len());
+        let (keys, mut next_key) = (&self.keys[keys_from..], keys_from);
+        for orders in self.order.chunk_by(|a, b| a >> 32 == b >> 32) {
+            let (core, group, spans_from) = (CoreId((orders[0] >> 32) as u16), &self.keys[next_key..][..orders.len()], self.spans.len());
             if group.len() == keys.len() {
                 self.spans.extend_from_slice(&request.spans);
             } else if is_validated || is_splittable(spec) {
@@ -189,11 +202,10 @@ impl SplitPlan {
         self.on(core).flat_map(move |(sub, command)| self.keys[sub.keys.clone()].iter().map(move |key| self.key_bytes(command, key)))
     }
 
-    /// Calls `prefetch` with the table position of each key that `core` owns.
-    pub(crate) fn prefetch(&self, core: CoreId, prefetch: impl Fn(Db, Slot, u32)) {
-        for (sub, command) in self.on(core) {
-            self.keys[sub.keys.clone()].iter().for_each(|key| prefetch(command.db, key.slot, key.hash));
-        }
+    /// Where to find the keys that `core` owns, by subcommand.
+    #[inline]
+    pub(crate) fn hashed_keys_on(&self, core: CoreId) -> impl Iterator<Item = &[HashedKey]> {
+        self.subcommands.iter().filter(move |sub| sub.core == core).map(|sub| &self.hashed[sub.keys.clone()])
     }
 
     /// Runs the subcommands of `core` and appends their replies to `out`, for [`SplitReplies::add`]. Returns the LSN that they must
@@ -210,19 +222,15 @@ impl SplitPlan {
         let (mut until, mut stamp_ns, mut limit) = (Lsn(0), clock(), RepliesLimit::default());
         for (sub, command) in self.on(core) {
             let PlannedCommand { number, db, proto, no_touch, .. } = *command;
-            let first = &self.keys[sub.keys.start];
-            let key = Key { bytes: self.key_bytes(command, first), hash: first.hash, slot: first.slot };
+            let (first, hashed) = (&self.keys[sub.keys.start], &self.hashed[sub.keys.clone()]);
+            let key = Key { bytes: self.key_bytes(command, first), hash: hashed[0].hash, slot: hashed[0].slot };
             let job = Job { command: number, args: self.args(sub), key, db, proto, now, no_touch };
             limit.raise(executor.shard.reply_bytes_max(db));
             let run = |executor: &mut Executor| {
                 framed(out, |out| {
                     let (started_ns, start) = (stamp_ns, out.len());
                     stamp_ns = match Fused::numbered(number).filter(|fused| fused.key_step != 0 && !no_touch && executor.may_fuse(fused)) {
-                        Some(fused) => {
-                            let keys = &self.keys[sub.keys.clone()];
-                            let mut alone = Alone(|nth: usize| (keys[nth].hash, keys[nth].slot));
-                            executor.run_streak((fused, job), &mut alone, out, false, (started_ns, &clock)).ended_ns
-                        }
+                        Some(fused) => executor.run_streak((fused, job), &mut Alone(hashed), out, false, (started_ns, &clock)).ended_ns,
                         None => executor.run(&job, out, started_ns, &clock),
                     };
                     limit.apply(out, start);
@@ -273,7 +281,9 @@ impl SplitPlan {
 /// Appends the arguments before the first key, then those that belong to `keys`.
 fn select_arguments(spec: &Command, (head, tail): (&[Span], &[Span]), keys: &[PlannedKey], out: &mut Vec<Span>) {
     out.extend_from_slice(head);
-    if let Keys::Range { step, .. } = spec.keys {
+    if let Keys::Range { step: 1, .. } = spec.keys {
+        out.extend(keys.iter().map(|key| key.span));
+    } else if let Keys::Range { step, .. } = spec.keys {
         for key in keys {
             tail[key.position as usize * step as usize..][..step as usize].iter().for_each(|span| out.push(*span));
         }

@@ -59,6 +59,7 @@ const COMMANDS: &[Row] = &[
         .categories(&[Category::Keyspace, Category::Dangerous])
         .spread(Spread::Everywhere)
         .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
+        .action(Action::Keyspace(KeyspaceAction::List))
         .says("pattern", "Lists every key that matches a pattern, in a single reply."),
     Row::new("migrate", -6, Engine)
         .about("2.6.0", "O(n) in the size of the values, most of it in the network")

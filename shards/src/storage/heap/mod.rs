@@ -206,7 +206,7 @@ impl Heap {
     }
 
     /// Like [`Heap::bytes`], for writing.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn bytes_mut(&mut self, handle: Handle) -> &mut [u8] {
         if handle.is_large() && self.descriptor(handle).is_shared {
             self.unshare(handle);
@@ -214,6 +214,12 @@ impl Heap {
         let (start, len) = self.extent(handle);
         // SAFETY: as in `bytes`; `&mut self` makes it the only reference.
         unsafe { std::slice::from_raw_parts_mut(start, len) }
+    }
+
+    /// Like [`Heap::bytes_mut`], unless the record has a separate allocation.
+    #[inline(always)]
+    pub(crate) fn slot_mut(&mut self, handle: Handle) -> Option<&mut [u8]> {
+        (!handle.is_large()).then(|| self.bytes_mut(handle))
     }
 
     /// A record's flags and access bits, for writing. Unlike the rest, they are never shared.
@@ -234,7 +240,7 @@ impl Heap {
     }
 
     /// Prefetches a record's cache lines. Reads no memory except the stride table.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn prefetch(&self, handle: Handle) {
         let Some(&stride) = self.strides.get(handle.page()) else { return };
         let start = self.slot_address(handle.page(), handle.slot(), stride).cast_const();
@@ -244,7 +250,7 @@ impl Heap {
     }
 
     /// Like [`Heap::prefetch`], for a record's flags and access bits.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn prefetch_head(&self, handle: Handle) {
         prefetch(self.slot_address(handle.page(), handle.slot(), self.strides[handle.page()]));
     }
@@ -414,7 +420,7 @@ impl Heap {
         self.arena.base().wrapping_add(page * PAGE_BYTES + slot * usize::from(stride))
     }
 
-    #[inline]
+    #[inline(always)]
     fn extent(&self, handle: Handle) -> (*mut u8, usize) {
         if handle.is_large() {
             let Descriptor { body, capacity, .. } = self.descriptor(handle);

@@ -12,7 +12,8 @@ use super::relocate::DENSE_PERCENT;
 use super::{Handle, Heap, LINE_BYTES, PAGE_BYTES, RECORD_BYTES_MAX, Relocation, large_capacity, prefetch};
 use crate::storage::record::Record;
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Deref, DerefMut, Range};
+use std::sync::Arc;
 
 const SLOT_BITS: u32 = 8;
 const PAGES_MAX: usize = (1 << (32 - SLOT_BITS)) - 1;
@@ -21,7 +22,7 @@ const PAGES_MAX: usize = (1 << (32 - SLOT_BITS)) - 1;
 #[derive(Default)]
 pub(crate) struct ElementStore(Option<Box<Pool>>);
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Pool {
     pages: Vec<Page>,
     /// Unused indexes in `pages`.
@@ -36,16 +37,61 @@ struct Pool {
     block_bytes: usize,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Class {
     /// Pages with a free slot. The last is filled first.
     open: Vec<u32>,
     slots: usize,
 }
 
-#[derive(Default)]
+/// A page's memory. `COPY` shares it until either collection writes to it; both are charged for it.
+#[derive(Clone)]
+enum PageBytes {
+    Own(Box<[u8]>),
+    Shared(Arc<Box<[u8]>>),
+}
+
+impl Default for PageBytes {
+    fn default() -> PageBytes {
+        PageBytes::Own(Box::default())
+    }
+}
+
+impl PageBytes {
+    #[cold]
+    fn make_own(&mut self) {
+        if let PageBytes::Shared(bytes) = std::mem::take(self) {
+            *self = PageBytes::Own(Arc::unwrap_or_clone(bytes));
+        }
+    }
+}
+
+impl Deref for PageBytes {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            PageBytes::Own(bytes) => bytes,
+            PageBytes::Shared(bytes) => bytes,
+        }
+    }
+}
+
+impl DerefMut for PageBytes {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut [u8] {
+        if matches!(self, PageBytes::Shared(_)) {
+            self.make_own();
+        }
+        let PageBytes::Own(bytes) = self else { unreachable!("the page was just copied") };
+        bytes
+    }
+}
+
+#[derive(Clone, Default)]
 struct Page {
-    bytes: Box<[u8]>,
+    bytes: PageBytes,
     stride: u32,
     /// Its index in [`Class::open`], unless it is full.
     open_at: u32,
@@ -129,6 +175,19 @@ impl ElementStore {
         if let Some(pool) = &mut self.0 {
             pool.block_bytes = pool.block_bytes + bytes - bytes_before;
         }
+    }
+
+    /// A copy of a detached store, with the same handles. Its records count toward `heap`; the caller copies the buckets.
+    pub(crate) fn duplicate(&mut self, heap: &mut Heap) -> Option<ElementStore> {
+        let pool = self.0.as_mut()?;
+        for page in &mut pool.pages {
+            if let PageBytes::Own(bytes) = &mut page.bytes {
+                page.bytes = PageBytes::Shared(Arc::new(std::mem::take(bytes)));
+            }
+        }
+        heap.bytes_large += pool.record_bytes;
+        heap.bytes_pool_slack += pool.slack_bytes;
+        Some(ElementStore(Some(pool.clone())))
     }
 
     /// Makes the records and buckets of a detached collection count toward another heap.
@@ -270,7 +329,7 @@ impl Page {
         let slots = (bytes_max / stride).max(1);
         let mut bytes = vec![0; slots * stride].into_boxed_slice();
         (1..slots).for_each(|next| bytes[(next - 1) * stride] = next as u8);
-        Page { bytes, stride: stride as u32, slots: slots as u16, ..Page::default() }
+        Page { bytes: PageBytes::Own(bytes), stride: stride as u32, slots: slots as u16, ..Page::default() }
     }
 
     #[inline]
@@ -285,7 +344,7 @@ impl Page {
 
     fn reallocate(&mut self, pass: &mut Relocation) {
         if pass.reallocates(self.bytes.len()) {
-            self.bytes = Box::from(&*self.bytes);
+            self.bytes = PageBytes::Own(Box::from(&*self.bytes));
         }
     }
 }

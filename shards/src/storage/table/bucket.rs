@@ -52,6 +52,12 @@ impl Bucket {
         }
     }
 
+    /// The handle of the first entry with this hash.
+    #[inline(always)]
+    pub(super) fn first_match(&self, hash: u32) -> Option<Handle> {
+        Handle::from_bits(*self.handles.get(self.matches(hash).trailing_zeros() as usize)?)
+    }
+
     #[inline]
     pub(super) fn handle(&self, index: usize) -> Option<Handle> {
         Handle::from_bits(self.handles[index])

@@ -12,8 +12,8 @@
 mod bucket;
 mod segment;
 
-use bucket::BUCKET_ENTRIES;
 pub(crate) use bucket::Entry;
+use bucket::{BUCKET_ENTRIES, Bucket};
 use segment::Segment;
 
 use crate::storage::heap::{Handle, Heap, Relocation, prefetch};
@@ -70,6 +70,47 @@ pub(crate) struct Place {
     index: u8,
 }
 
+/// Some neighbouring buckets.
+#[derive(Clone, Copy)]
+pub(crate) struct Sample<'a> {
+    segment: &'a Segment,
+    first: usize,
+    count: usize,
+}
+
+impl Sample<'_> {
+    #[inline(always)]
+    fn buckets(self) -> impl Iterator<Item = usize> {
+        let len = self.segment.bucket_count();
+        (self.first..self.first + self.count).map(move |at| if at < len { at } else { at - len })
+    }
+
+    #[inline(always)]
+    pub(crate) fn visit(self, mut visit: impl FnMut(Entry)) {
+        for bucket in self.buckets().map(|at| self.segment.bucket(at)) {
+            for index in 0..BUCKET_ENTRIES {
+                let Some(entry) = bucket.get(index) else { break };
+                visit(entry);
+            }
+        }
+    }
+}
+
+/// The bucket in which a lookup starts.
+#[derive(Clone, Copy)]
+pub(crate) struct Home<'a>(&'a Bucket);
+
+impl Home<'_> {
+    /// Prefetches the record that a lookup of `hash` will compare first or, if the entry has overflowed, the next bucket.
+    #[inline(always)]
+    pub(crate) fn prefetch_record(self, hash: u32, heap: &Heap) {
+        match self.0.first_match(hash) {
+            Some(handle) => heap.prefetch(handle),
+            None => prefetch(std::ptr::from_ref(self.0).wrapping_add(1).cast()),
+        }
+    }
+}
+
 /// Table statistics for diagnostics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TableStats {
@@ -124,6 +165,15 @@ impl Table {
         self.is_detached = is_detached;
     }
 
+    /// A copy of a detached table, with the same handles.
+    pub(crate) fn duplicate(&self, heap: &mut Heap) -> Table {
+        let mut directory = Vec::with_capacity(self.directory.len());
+        while let Some(&segment) = self.directory.get(directory.len()) {
+            directory.resize(directory.len() + self.pointers(segment), segment.copied(heap, true));
+        }
+        Table { directory, lens: self.lens.clone(), ..*self }
+    }
+
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.len
@@ -137,13 +187,25 @@ impl Table {
         }
     }
 
-    /// Prefetches the first record that a lookup of `hash` will compare. Nearly always, there is no other.
+    /// Like [`Table::prefetch`], and returns the bucket.
+    #[inline(always)]
+    pub(crate) fn prefetch_home(&self, hash: u32) -> Option<Home<'_>> {
+        let segment = self.directory.get(self.index(hash))?;
+        let at = segment.home(hash);
+        prefetch(segment.address(at));
+        Some(Home(segment.bucket(at)))
+    }
+
+    /// The first entry with this hash. Nearly always, there is no other.
+    #[inline(always)]
+    pub(crate) fn first_match(&self, hash: u32) -> Option<Handle> {
+        self.find(hash, |_| true).map(|(_, handle)| handle)
+    }
+
+    /// Prefetches the first record that a lookup of `hash` will compare.
     #[inline]
     pub(crate) fn prefetch_records(&self, hash: u32, heap: &Heap) {
-        self.find(hash, |handle| {
-            heap.prefetch(handle);
-            true
-        });
+        self.first_match(hash).into_iter().for_each(|handle| heap.prefetch(handle));
     }
 
     /// Visits the handles that a lookup of `hash` will compare.
@@ -336,19 +398,14 @@ impl Table {
         next
     }
 
-    /// Visits entries from a position chosen by `random`, until `visit` returns false or `buckets` buckets have been read.
+    /// Up to `buckets` consecutive buckets at a position chosen by `random`, which are prefetched.
     #[inline]
-    pub(crate) fn visit_near(&self, random: u64, buckets: usize, mut visit: impl FnMut(Entry) -> bool) {
-        let Some(segment) = self.directory.get(self.index(random as u32)) else { return };
-        let mut at = (((random >> 32) * segment.bucket_count() as u64) >> 32) as usize;
-        for _ in 0..segment.bucket_count().min(buckets) {
-            for entry in segment.bucket(at).entries() {
-                if !visit(entry) {
-                    return;
-                }
-            }
-            at = segment.after(at);
-        }
+    pub(crate) fn sample(&self, random: u64, buckets: usize) -> Option<Sample<'_>> {
+        let segment = self.directory.get(self.index(random as u32))?;
+        let first = (((random >> 32) * segment.bucket_count() as u64) >> 32) as usize;
+        let sample = Sample { segment, first, count: buckets.min(segment.bucket_count()) };
+        sample.buckets().for_each(|at| prefetch(segment.address(at)));
+        Some(sample)
     }
 
     /// Visits every entry.

@@ -136,8 +136,9 @@ impl Segment {
             at = self.after(at);
             let bucket = self.bucket(at);
             let end = !bucket.is_full();
-            let displaced = (0..BUCKET_ENTRIES)
-                .find(|&index| bucket.get(index).is_some_and(|entry| self.distance(self.home(entry.hash), at) >= self.distance(hole, at)));
+            // Its home is not among the buckets after the hole, up to this one.
+            let (after_hole, distance) = (self.after(hole), self.distance(hole, at));
+            let displaced = bucket.entries().position(|entry| self.distance(after_hole, self.home(entry.hash)) >= distance);
             if let Some(index) = displaced {
                 let entry = bucket.get(index).expect("just found");
                 self.bucket_mut(hole).push(entry);

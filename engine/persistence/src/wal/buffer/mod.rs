@@ -586,6 +586,12 @@ impl WalBuffer {
         }
     }
 
+    /// Whether [`WalBuffer::depends`] may do anything for a command that has logged nothing.
+    #[inline]
+    pub fn may_delay_reads(&self) -> bool {
+        self.parks_reads || self.appended
+    }
+
     /// The LSN that must commit before the command that has just run may reply; zero if it need not wait.
     #[inline(never)]
     pub fn depends(&mut self, shard: &Shard, job: &Job<'_>, command: &Command) -> Lsn {

@@ -68,7 +68,7 @@ impl<K: Kernel> Core<K> {
         let ran = if is_local { Some(self.run_transaction(&running.transaction, tracker)) } else { None };
         let requests = &running.transaction.requests;
         let is_plain = running.steps.as_ref().is_some_and(|steps| steps.len() == requests.len()) && running.transaction.watched.is_empty();
-        if ran.is_none() && is_plain && self.try_one_hop(id, requests, true) {
+        if ran.is_none() && is_plain && self.try_one_hop(id, requests, &[], true) {
             return;
         }
         let has_run = matches!(&ran, Some(Ran::Through(outcome, _)) if !outcome.needs_rerun());
