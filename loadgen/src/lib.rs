@@ -50,6 +50,7 @@ mod state_machines;
 mod table;
 mod tally;
 mod target;
+mod trace;
 mod transport;
 mod worker;
 mod workload;

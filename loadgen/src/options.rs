@@ -163,6 +163,9 @@ pub(crate) struct Load {
     /// YCSB core workload: sets mix, key distribution and a value size of 1000
     #[arg(long, value_enum, ignore_case = true, help_heading = WORK)]
     pub(crate) ycsb: Option<Ycsb>,
+    /// Replay a trace on one connection and report the hit ratio. Each line is KEY or KEY SIZE; a key that is missing gets written
+    #[arg(long, value_name = "FILE", conflicts_with_all = NOT_WITH_TRACE, help_heading = WORK)]
+    pub(crate) trace: Option<PathBuf>,
     /// Number of keys
     #[arg(long, short = 'k', value_name = "COUNT", default_value = "100k", value_parser = positive_count, help_heading = WORK)]
     pub(crate) keys: u64,
@@ -220,6 +223,13 @@ const SHAPE: &str = "Connections and threads";
 const WORK: &str = "Workload";
 const RESULT: &str = "Result";
 
+/// The options that a replay would ignore.
+#[rustfmt::skip]
+const NOT_WITH_TRACE: [&str; 22] = [
+    "cluster", "rate", "ramp", "slo", "duration", "warmup", "connections", "in_flight", "threads", "ratio", "mix", "command", "ycsb", "keys",
+    "key_distribution", "key_bytes", "load", "load_only", "verify", "markdown", "svg", "hdr",
+];
+
 /// More connections to one target address and port would exhaust the source ports.
 const CONNECTIONS_MAX: u64 = 60_000;
 
@@ -237,6 +247,8 @@ Examples:
       corewheel bench --closed --pipeline 16 --command 'LPUSH mylist __data__'
   YCSB A with value verification and all report formats:
       corewheel bench --ycsb a --load --verify --json a.json --svg a.svg --hdr a.hlog --markdown -
+  The hit ratio on a trace of keys:
+      corewheel bench --trace keys.txt --value-size 400
   A memcached server:
       corewheel bench --protocol memcached --load --rate 50k
   Compare two results:

@@ -19,7 +19,7 @@ use crate::target::{Endpoint, Handshake};
 use crate::workload::{Kind, Mix, Sizes, Ttls, YCSB_VALUE};
 
 /// Maximum bytes that a connection buffers for one batch of writes.
-const BATCH_BYTES_MAX: usize = 256 << 20;
+pub(crate) const BATCH_BYTES_MAX: usize = 256 << 20;
 /// Maximum threads per generator; use another machine for more.
 pub(crate) const THREADS_MAX: usize = 256;
 /// Default spin time before an intended start; longer than a thread takes to wake. Not used if the target may share the generator's CPUs,

@@ -19,7 +19,7 @@ use crate::slo::Slo;
 use crate::tally::quantile_us;
 use crate::target::Endpoint;
 use crate::workload::Kind;
-use crate::{compare, interval_log, knee, machine, plot, table};
+use crate::{compare, interval_log, knee, machine, plot, table, trace};
 
 const EXIT_FAILED: u8 = 1;
 const EXIT_USAGE: u8 = 2;
@@ -62,10 +62,20 @@ pub fn run(options: Options) -> ExitCode {
         Err(error) => return failed(EXIT_USAGE, &error),
     };
     machine::watch_interrupt();
-    match Session::open(plan, &options.load).and_then(Session::run) {
-        Ok(status) => ExitCode::from(status),
-        Err(error) => failed(EXIT_FAILED, &error),
+    let status = match &options.load.trace {
+        Some(path) => replay(&plan, path, &options.load).map(|()| 0),
+        None => Session::open(plan, &options.load).and_then(Session::run),
+    };
+    status.map_or_else(|error| failed(EXIT_FAILED, &error), ExitCode::from)
+}
+
+fn replay(plan: &Plan, path: &Path, load: &Load) -> Result<(), String> {
+    let replay = trace::replay(plan, path, load.requests)?;
+    if load.json.as_deref() != Some(Path::new("-")) {
+        print!("{replay}");
     }
+    let json = serde_json::to_string_pretty(&replay).map_err(|error| error.to_string())? + "\n";
+    load.json.as_ref().map_or(Ok(()), |path| write_output(path, json.as_bytes()))
 }
 
 fn failed(status: u8, error: &str) -> ExitCode {
