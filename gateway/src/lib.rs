@@ -56,8 +56,9 @@ use tokio::runtime::Builder;
 /// Connections that may wait to be accepted.
 const BACKLOG: i32 = 1024;
 
-/// A tenant's connections per HTTP or gRPC listener, and concurrent HTTP/2 streams on each.
+/// A tenant's connections per HTTP or gRPC listener, unless the settings give `http-max-connections`.
 const CONNECTIONS_MAX: usize = 1024;
+/// Concurrent HTTP/2 streams per connection.
 const STREAMS_MAX: u32 = 64;
 
 /// A gateway startup error.
@@ -120,13 +121,15 @@ pub fn serve(
                 Connections::new(pool.tenants(), name, Limit::per_tenant(connections_max))
             })
         };
+        let connections_max = setup.settings.iter().find(|setting| setting.name == "http-max-connections");
+        let connections_max = connections_max.and_then(|setting| setting.value.parse().ok()).unwrap_or(CONNECTIONS_MAX);
         let mut bound = Bound::default();
         let stores = store::Stores::new(pool.on_core(setup.store_core));
         let rest = http::router(pool.clone(), stores.clone(), Backups::new(config.backups.clone()));
         let rest = rest.layer(axum::Extension(Arc::new(setup.clone())));
-        bound.standard.http = start(&config.http, listener::http(rest, STREAMS_MAX), "http-connections", CONNECTIONS_MAX)?;
+        bound.standard.http = start(&config.http, listener::http(rest, STREAMS_MAX), "http-connections", connections_max)?;
         bound.standard.grpc =
-            start(&config.grpc, listener::http(grpc::router(pool.clone()), STREAMS_MAX), "grpc-connections", CONNECTIONS_MAX)?;
+            start(&config.grpc, listener::http(grpc::router(pool.clone()), STREAMS_MAX), "grpc-connections", connections_max)?;
         for (protocol, addresses) in &setup.optional {
             let addresses = match protocol {
                 Protocol::Rcp => start(addresses, rcp::handler(&pool, &setup.rcp), "rcp-connections", setup.rcp.connections_max.into())?,

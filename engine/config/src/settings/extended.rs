@@ -16,6 +16,7 @@ pub struct Extended {
 
 /// The largest share of a limit that history may take.
 pub const HISTORY_PERCENT_MAX: Extended = Extended { name: "history-max-percent", default: "25" };
+pub const HTTP_CONNECTIONS_MAX: Extended = Extended { name: "http-max-connections", default: "1024" };
 pub const KEYSPACE_SCOPE: Extended = Extended { name: "notify-keyspace-scope", default: "cluster" };
 pub const RESTORE_POINT_EVERY_S: Extended = Extended { name: "restore-point-every-s", default: "60" };
 

@@ -545,6 +545,9 @@ impl Settings {
         let result = match (name, inert) {
             ("databases", _) => table::DATABASES.check(value).and_then(|value| put(&mut self.db_count, &value)),
             ("enable-debug-command", _) => table::DEBUG_ACCESS.check(value).map(|value| self.debug_command = value),
+            ("http-max-connections", _) => {
+                table::HTTP_CONNECTIONS.check(value).and_then(|value| extended::HTTP_CONNECTIONS_MAX.store(self, &value))
+            }
             ("daemonize", Some((_, stored))) => Kind::Switch.check(value).map(|value| *stored = value),
             ("logfile" | "pidfile", Some((_, stored))) => put(stored, value),
             _ => return self.set(name, value),

@@ -8,7 +8,7 @@ use super::{
     ClientClass, HIDDEN, Kind, LOG_SEGMENT_BYTES_MAX, LOG_SEGMENT_BYTES_MIN, Origin, OutputLimit, Secret, Setting, bind_words, defrag,
     number,
 };
-use crate::settings::extended::{HISTORY_PERCENT_MAX, POLICY_NAMES, policy_name, set_policy};
+use crate::settings::extended::{HISTORY_PERCENT_MAX, HTTP_CONNECTIONS_MAX, POLICY_NAMES, policy_name, set_policy};
 use crate::tls::ClientCertificates;
 use auth::audit::key_filter::KeyFilter;
 use netio::Listen;
@@ -16,6 +16,7 @@ use shards::events::Classes;
 
 use Kind::{Bytes, Count, Switch, Text, Word};
 
+pub(super) const HTTP_CONNECTIONS: Kind = Count(1, 1_000_000, "connections");
 pub(super) const DATABASES: Kind = Count(1, 1024, "");
 pub(super) const DEBUG_ACCESS: Kind = Word(&["no", "local", "yes"]);
 
@@ -183,6 +184,13 @@ pub static SETTINGS: &[Setting] = &[
     field!("hll-sparse-max-bytes", pack_limits.hyperloglog, Count(0, UNBOUNDED, "bytes")).summary("Maximum size of a sparse HyperLogLog."),
     field!("hotkeys-sample", heat_sample, Count(0, 1_000_000, "requests"))
         .summary("Sample one in this many requests for HOTKEYS, BIGKEYS and traces; 0 disables."),
+    Setting {
+        name: "http-max-connections",
+        summary: "Connections per user that the HTTP port serves at once, and likewise the gRPC port. Further ones wait.",
+        kind: HTTP_CONNECTIONS,
+        get: |s| HTTP_CONNECTIONS_MAX.text(s).to_owned(),
+        set: None,
+    },
     Setting {
         name: "io-threads",
         summary: "Reports the number of worker threads; set with cores.",
