@@ -65,7 +65,7 @@ fn memory(info: &Info) -> Option<Problem> {
         return None;
     }
     let what = format!("memory is {} full ({} of {}) and eviction is disabled", percent(share), bytes(used), bytes(max));
-    Some(Problem { what, fix: "raise maxmemory, set TTLs, or CONFIG SET maxmemory-policy allkeys-lfu".to_owned() })
+    Some(Problem { what, fix: "raise maxmemory, set TTLs, or CONFIG SET maxmemory-policy allkeys-adaptive".to_owned() })
 }
 
 fn memory_pressure(info: &Info, found: &mut Vec<Problem>) {

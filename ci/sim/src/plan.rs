@@ -139,7 +139,7 @@ impl Plan {
         let (operated, encrypted) = (rng.one_in(3), rng.one_in(4));
         let compression = ["none", "none", "lz4", "zstd"][rng.below(4) as usize];
         let room_bytes = rng.one_in(8).then(|| rng.below(40_000));
-        let policy = ["allkeys-lru", "allkeys-lfu", "allkeys-random", "volatile-ttl"][rng.below(4) as usize];
+        let policy = ["allkeys-lru", "allkeys-lfu", "allkeys-random", "volatile-ttl", "allkeys-adaptive"][rng.below(5) as usize];
         let collections = rng.one_in(2);
         Plan {
             seed,

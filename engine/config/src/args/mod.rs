@@ -77,7 +77,7 @@ pub struct ServerOptions {
     #[arg(long, value_name = "BYTES")]
     pub maxmemory: Option<String>,
 
-    /// Eviction policy: noeviction, allkeys-lru, allkeys-lfu, allkeys-random, volatile-lru, volatile-lfu, volatile-random or volatile-ttl.
+    /// Eviction policy: noeviction, allkeys-adaptive, allkeys-lru, allkeys-lfu, allkeys-random, volatile-lru, volatile-lfu, volatile-random or volatile-ttl.
     #[arg(long, value_name = "POLICY")]
     pub maxmemory_policy: Option<String>,
 

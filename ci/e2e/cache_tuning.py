@@ -1,0 +1,74 @@
+"""Trace replay, the adaptive eviction policy and the HTTP connection limit, with real server processes."""
+
+import contextlib
+import http.client
+import json
+import os
+import random
+import select
+import socket
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from judge.cases import run_cases
+from judge.server import Server
+
+
+def replay(binary: str, target: Server, trace: str, *flags: str) -> subprocess.CompletedProcess[str]:
+    command = [binary, "bench", "--port", str(target.port), "--trace", "/dev/stdin", "--json", "-", *flags]
+    return subprocess.run(command, input=trace, text=True, capture_output=True, check=False)
+
+
+def case_replay_counts_hits_and_reports_errors(binary: str) -> None:
+    with Server([binary, "server"], extra=["--http-port", "off", "--grpc-port", "off"]) as target, target.client() as client:
+        result = json.loads(replay(binary, target, "a\nb 300000\na\nc\nb 300000\n", "--value-size", "100000").stdout)
+        assert (result["requests"], result["hits"], result["hit_ratio"], result["byte_hit_ratio"]) == (5, 2, 0.4, 4 / 9), result
+        assert sorted(client.call("STRLEN", key) for key in client.call("KEYS", "*")) == [100000, 100000, 300000]
+        client.call("CONFIG", "SET", "maxmemory", 1)
+        for trace, cause in [("a\nb large\n", "line 2"), ("", "no requests"), ("new\n", "OOM")]:
+            failed = replay(binary, target, trace)
+            assert failed.returncode == 1 and cause in failed.stderr, failed
+
+
+def case_adaptive_eviction_resists_a_scan(binary: str) -> None:
+    generator = random.Random(1)
+    trace = "".join(f"hot{generator.randrange(1200)}\nonce{number}\n" for number in range(12_000))
+    ratios = {}
+    for policy in ["allkeys-lru", "allkeys-adaptive"]:
+        flags = ["--http-port", "off", "--grpc-port", "off", "--maxmemory", "12mb", "--maxmemory-policy", policy]
+        with Server([binary, "server"], cores=",".join(map(str, sorted(os.sched_getaffinity(0))[:2])), extra=flags) as target:
+            ratios[policy] = json.loads(replay(binary, target, trace, "--value-size", "4000", "--pipeline", "8").stdout)["hit_ratio"]
+            with target.client() as client:
+                assert client.call("CONFIG", "GET", "maxmemory-policy")[1] == policy.encode()
+    assert ratios["allkeys-adaptive"] > ratios["allkeys-lru"] + 0.05, ratios
+
+
+def is_listening(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def case_http_connection_limit(binary: str) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    flags = ["--http-port", str(port), "--grpc-port", "off", "--set", "http-max-connections=2"]
+    with Server([binary, "server"], extra=flags), contextlib.ExitStack() as stack:
+        deadline = time.monotonic() + 60
+        while time.monotonic() < deadline and not is_listening(port):
+            time.sleep(0.05)
+        connections = [stack.enter_context(contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=30))) for _ in range(3)]
+        for connection in connections[:2]:
+            connection.request("GET", "/healthz")
+            connection.getresponse().read()
+        connections[2].request("GET", "/healthz")
+        assert not select.select([connections[2].sock], [], [], 0.5)[0], "the third connection must wait"
+        connections[0].close()
+        assert connections[2].getresponse().status == 200
+
+
+if __name__ == "__main__":
+    CASES = [case_replay_counts_hits_and_reports_errors, case_adaptive_eviction_resists_a_scan, case_http_connection_limit]
+    sys.exit(run_cases("cache tuning", CASES, sys.argv[1:], os.environ["COREWHEEL"]))
