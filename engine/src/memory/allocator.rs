@@ -19,9 +19,20 @@ const FAST_SAMPLE_PERCENT: u64 = 85;
 const URGENT_PERCENT: u64 = 90;
 const FAST_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
-// SAFETY: this matches the declaration in `mimalloc.h`, and any thread may call the function at any time.
+/// The allocator's first arena, and the smallest that it supports.
+const SMALL_PAGES_BYTES: usize = 32 << 20;
+
+// SAFETY: these match the declarations in `mimalloc.h`, and any thread may call the functions at any time.
 unsafe extern "C" {
     safe fn mi_collect(force: bool);
+    safe fn mi_reserve_os_memory(size: usize, commit: bool, allow_large: bool) -> std::ffi::c_int;
+}
+
+/// Call before the first allocation. The global allocator then uses huge pages only beyond its first 32 MiB, in which they would mostly
+/// be empty. If this fails, it uses them from the start.
+#[doc(hidden)]
+pub extern "C" fn start_with_small_pages() {
+    mi_reserve_os_memory(SMALL_PAGES_BYTES, true, false);
 }
 
 /// Starts the thread. It ends when the server's state is dropped.
