@@ -42,6 +42,9 @@ fn scan(bytes: &[u8]) -> (u16, bool) {
         // A `{` byte becomes zero, and subtracting one from a zero byte sets its high bit.
         let word = u64::from_ne_bytes(*eight) ^ u64::from_ne_bytes([b'{'; 8]);
         braces |= word.wrapping_sub(LOW) & !word;
+    }
+    // A separate loop, because the compiler would otherwise assemble each word from its bytes.
+    for eight in eights {
         let [high, low] = crc.to_be_bytes();
         crc = CRC16_TABLES[7][usize::from(eight[0] ^ high)]
             ^ CRC16_TABLES[6][usize::from(eight[1] ^ low)]

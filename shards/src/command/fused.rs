@@ -184,12 +184,15 @@ fn short_header(input: &[u8], mark: u8) -> Option<(usize, usize)> {
     if line[0] != mark || !(1..10).contains(&number) {
         return None;
     }
-    for (at, byte) in line.iter().enumerate().take(6).skip(2) {
-        match byte {
+    // Iterator adapters would keep this loop from being unrolled.
+    let mut at = 2;
+    while at < 6 {
+        match line[at] {
             b'\r' => return Some((number, at + 2)),
-            b'0'..=b'9' => number = number * 10 + usize::from(byte - b'0'),
+            digit @ b'0'..=b'9' => number = number * 10 + usize::from(digit - b'0'),
             _ => break,
         }
+        at += 1;
     }
     None
 }

@@ -19,9 +19,12 @@ impl Requests {
         router: &Router<'_>,
         shard: &Shard,
     ) -> usize {
-        let Some(mut head) = Head::parse(&bytes[at..]) else { return at };
         loop {
             let (input, spans_from) = (&bytes[at..], self.spans.len());
+            if !self.head.as_ref().is_some_and(|head| head.starts(input)) {
+                self.head = Head::parse(input);
+            }
+            let Some(head) = &self.head else { return at };
             let Some(length) = head.parse_arguments(input, &mut self.spans) else { return at };
             let args = Args::new(input, &self.spans[spans_from..]);
             let Key { hash, slot, .. } = shard.key(args.get(1));
@@ -53,10 +56,6 @@ impl Requests {
             at += length;
             if at == bytes.len() || self.requests.len() == requests_end {
                 return at;
-            }
-            if !head.starts(&bytes[at..]) {
-                let Some(next) = Head::parse(&bytes[at..]) else { return at };
-                head = next;
             }
         }
     }

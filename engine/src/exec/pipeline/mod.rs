@@ -9,7 +9,7 @@ use base::request::{Arrival, Request};
 use base::slot_map::CoreId;
 use netio::{BufferId, ConnId, Kernel};
 use prefetch::Prefetcher;
-use shards::command::fused::{BufferOffer, Fused, SharedBytes};
+use shards::command::fused::{BufferOffer, Fused, Head, SharedBytes};
 use shards::shard::HashedKey;
 use shards::wire::{Args, Malformed, Partial, Span};
 use shards::{Db, Slot};
@@ -45,6 +45,8 @@ pub(crate) struct Batch {
 struct Requests {
     requests: Vec<ParsedRequest>,
     spans: Vec<Span>,
+    /// The head of the last fused request of any connection.
+    head: Option<Head>,
     /// Lookups to prefetch.
     ahead: Prefetcher,
     /// The keys of `MGET` requests that span shards.
@@ -96,7 +98,7 @@ struct ParsedRequest {
     db: Db,
     /// Its index in the batch.
     index: u32,
-    /// For a fused request with several keys, the index of the first in [`Prefetcher::keys`] or [`Requests::split_keys`].
+    /// Where its keys start in [`Prefetcher::keys`] or, for an `MGET` that spans shards, in [`Requests::split_keys`].
     first_key: u32,
     /// The next request is in the same timing batch.
     continues_timing_batch: bool,
@@ -153,7 +155,7 @@ impl Batch {
         let began_ns = if core.executor.times_requests { core.kernel.stamp_ns() } else { 0 };
         runs.iter_mut().for_each(|run| parsed.parse_run(core, run));
         core.batch.tenants.clear();
-        parsed.ahead.start(&core.executor.shard);
+        parsed.ahead.start();
         let mut stamp_ns = Some(core.kernel.stamp_ns());
         let parse_ns = stamp_ns.filter(|_| core.executor.times_requests).map_or(0, |stamp_ns| stamp_ns.saturating_sub(began_ns));
         core.arrival = Arrival { came_ns: core.iteration_start_ns, parse_ns };

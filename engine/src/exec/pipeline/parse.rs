@@ -110,7 +110,8 @@ impl Requests {
                     **partial = None;
                     let is_fused = self.add(&bytes[at..at + length], (at, spans_from), db, router, shard);
                     at += length;
-                    if length >= SHARED_BYTES_MIN {
+                    let stores_value = || self.requests.last().and_then(|last| last.fused).is_some_and(|fused| fused.value_index != 0);
+                    if length >= SHARED_BYTES_MIN && stores_value() {
                         break;
                     }
                     // A pipeline of other commands does not try the fused parser for each.
@@ -155,7 +156,7 @@ impl Requests {
             hash: 0,
             db,
             index,
-            first_key: 0,
+            first_key: self.ahead.keys.len() as u32,
             continues_timing_batch: false,
         });
         let (parsed_request, spans) = (self.requests.last_mut().expect("just pushed"), &self.spans[spans_from..]);

@@ -1,13 +1,17 @@
 //! Prefetches cache lines for the requests of a batch.
 //!
-//! The buckets and records of all keys are fetched before the first request runs, so that their cache misses overlap; even a large batch
-//! fits in the second-level cache. The bucket and then the record of an element in a large collection follow a few requests ahead of
-//! their use. Prefetches are only hints: a key that changes in between does not affect correctness.
+//! The buckets and records of a window of keys are fetched together, across connections, so that their cache misses overlap. Fetching a
+//! whole batch at once does not work: the sends between its connections push the lines and their TLB entries out again. The bucket and then
+//! the record of an element in a large collection follow a few requests ahead of their use. Prefetches are only hints: a key that changes
+//! in between does not affect correctness.
 
+use super::{ParsedRequest, Route};
 use shards::shard::HashedKey;
 use shards::{Shard, SoughtIn};
 use std::cell::Cell;
 
+/// Keys that are prefetched together.
+const WINDOW_KEYS: usize = 32;
 /// Prefetch distances in requests: long enough to hide a miss (a request takes about 100 ns), short enough to stay in L1.
 const ELEMENT_BUCKETS: u32 = 12;
 const ELEMENT_RECORDS: u32 = 2;
@@ -19,6 +23,8 @@ const _: () = assert!(ELEMENT_BUCKETS > ELEMENT_RECORDS + STRIDE);
 #[derive(Default)]
 pub(super) struct Prefetcher {
     pub(super) keys: Vec<HashedKey>,
+    /// The end of the last window in `keys`, or the maximum if none is left.
+    keys_fetched: Cell<usize>,
     elements: Vec<PrefetchedElement>,
     /// How many elements each of their two stages has passed.
     taken: Cell<(usize, usize)>,
@@ -44,18 +50,29 @@ impl Prefetcher {
 
     /// Call when all lookups are registered. A single one has nothing to overlap with.
     #[inline]
-    pub(super) fn start(&mut self, shard: &Shard) {
-        if self.keys.len() > 1 {
-            shard.prefetch_keys(&self.keys);
-        }
+    pub(super) fn start(&mut self) {
+        self.keys_fetched.set(if self.keys.len() > 1 { 0 } else { usize::MAX });
         self.due.set(if self.elements.len() > 1 { 0 } else { u32::MAX });
     }
 
-    /// Call before running request `next`, to prefetch for the following ones.
+    /// Call before running a request, to prefetch for it and the following ones.
     #[inline]
-    pub(super) fn look(&self, shard: &Shard, next: u32) {
-        if next >= self.due.get() {
-            self.prefetch_elements(shard, next + STRIDE);
+    pub(super) fn look(&self, shard: &Shard, request: &ParsedRequest) {
+        // A request has fewer keys than arguments.
+        if request.first_key as usize + request.spans.len() > self.keys_fetched.get() {
+            self.prefetch_window(shard, request);
+        }
+        if request.index >= self.due.get() {
+            self.prefetch_elements(shard, request.index + STRIDE);
+        }
+    }
+
+    #[inline(never)]
+    fn prefetch_window(&self, shard: &Shard, request: &ParsedRequest) {
+        if request.route != Route::CrossShard {
+            let end = self.keys.len().min(request.first_key as usize + request.spans.len() + WINDOW_KEYS);
+            shard.prefetch_keys(self.keys.get(self.keys_fetched.get().max(request.first_key as usize)..end).unwrap_or_default());
+            self.keys_fetched.set(if end == self.keys.len() { usize::MAX } else { end });
         }
     }
 

@@ -111,7 +111,7 @@ impl<'a> Streak<'a> for Cursor<'a, '_> {
         if self.restrictions.apply_to(self.conn, job.command, || job.args, &executor.settings) {
             return None;
         }
-        self.parsed.ahead.look(&executor.shard, next.index);
+        self.parsed.ahead.look(&executor.shard, next);
         (self.request, self.following) = (next, following);
         Some(job)
     }
@@ -152,7 +152,7 @@ impl Requests {
             Cursor { parsed: self, bytes: run.source.bytes(kernel), request, following, conn, commit_queue, restrictions, now, may_queue };
         let paused = loop {
             let request = cursor.request;
-            self.ahead.look(&executor.shard, request.index);
+            self.ahead.look(&executor.shard, request);
             let (mut route, bytes) = (request.route, cursor.bytes);
             let args = || self.args(bytes, request);
             if cursor.may_queue || route != Route::Own {
