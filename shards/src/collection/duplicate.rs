@@ -20,6 +20,13 @@ pub(super) struct Duplicate {
     value: Vec<u8>,
 }
 
+impl Duplicate {
+    /// The size of what it does not share with the source.
+    pub(super) fn copied_bytes(&self) -> usize {
+        self.large.directory_bytes()
+    }
+}
+
 impl Large {
     /// A copy that counts toward `heap`, if this collection supports that.
     fn duplicate(&mut self, heap: &mut Heap) -> Option<Large> {

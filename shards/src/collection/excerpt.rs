@@ -191,6 +191,7 @@ impl Shard {
             *value.last_chunk_mut().expect("the value ends with the ID") = self.larges.insert(large).bytes();
             self.put_tagged(to.0, &to.1, tag, &value, expiry, now);
         } else if let Some(copy) = source.duplicate(from.0, &from.1, Some(&mut self.heap), now) {
+            copied = copy.copied_bytes();
             self.put_duplicate(to.0, &to.1, copy, Some(expiry), now);
         } else {
             let record = source.live_record(from.0, &from.1, now).expect("the source exists");

@@ -11,11 +11,14 @@ use crate::keyspace::Keyspace;
 use crate::rng::Rng;
 use crate::scan::DRAWS_MAX;
 use crate::shard::Shard;
+use crate::storage::heap::prefetch;
 use crate::storage::record::{self, Record};
 use crate::storage::table::{Entry, Place};
 
 /// Keys sampled per eviction. Redis samples five.
 const SAMPLE: usize = 16;
+/// The same under plain LRU, whose hit ratio gains little from more.
+const SAMPLE_LRU: usize = 8;
 /// Positions sampled at once, so that their cache misses overlap.
 const POSITIONS_AT_ONCE: usize = 4;
 /// Maximum buckets sampled per position: enough for two evictions, as most have five to seven of their eight slots filled.
@@ -154,7 +157,8 @@ impl Shard {
             (Eviction::AllKeysLru, _) => sampler.sample_tables(|record| Some(clock.weighted_idle_ms(record.access()))),
             _ => sampler.sample_tables(|record| (!eviction.spares_lasting() || record.deadline().is_some()).then(|| score(record))),
         };
-        pool.credit = (sampled / SAMPLE).max(1);
+        let is_plain_lru = (eviction, self.access.tracking) == (Eviction::AllKeysLru, Tracking::Recency);
+        pool.credit = (sampled / if is_plain_lru { SAMPLE_LRU } else { SAMPLE }).max(1);
         (self.pool, self.rng) = (pool, rng);
     }
 
@@ -226,23 +230,29 @@ impl Sampler<'_> {
             return picked.into_iter().map(|candidate| self.pool.offer(candidate)).count();
         }
         let (mut sampled, at_once) = (0, if only_db.is_some() { 1 } else { POSITIONS_AT_ONCE });
+        let mut records = Vec::with_capacity(at_once * SAMPLE_BUCKETS * 8);
         for _ in 0..tables_max / at_once {
             let mut positions = [None; POSITIONS_AT_ONCE];
             for position in &mut positions[..at_once] {
                 let (db, partition, table) = draw_table(self.rng);
                 *position = table.sample(self.rng.next(), SAMPLE_BUCKETS).map(|sample| (db, partition, sample));
             }
-            positions.iter().flatten().for_each(|(.., sample)| sample.visit(|entry| shard.heap.prefetch_head(entry.handle)));
-            let mut score_min = self.pool.score_min();
+            records.clear();
             for &(db, partition, sample) in positions.iter().flatten() {
                 sample.visit(|entry| {
-                    let Some(score) = score(shard.record(entry.handle)) else { return };
-                    sampled += 1;
-                    if score >= score_min {
-                        self.pool.offer(Candidate { score, key: Sampled { entry, partition, db } });
-                        score_min = self.pool.score_min();
-                    }
+                    let bytes = shard.heap.bytes(entry.handle);
+                    prefetch(bytes.as_ptr());
+                    records.push((bytes, Sampled { entry, partition, db }));
                 });
+            }
+            let mut score_min = self.pool.score_min();
+            for (bytes, key) in &records {
+                let Some(score) = score(Record::trusted(bytes)) else { continue };
+                sampled += 1;
+                if score >= score_min {
+                    self.pool.offer(Candidate { score, key: *key });
+                    score_min = self.pool.score_min();
+                }
             }
             if sampled >= SAMPLE {
                 break;

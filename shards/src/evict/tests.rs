@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::key::KeySeed;
+use crate::rng::Rng;
 use crate::shard::{Expiry, ShardConfig};
 use crate::storage::record::{Deadline, Kind};
 use std::collections::BTreeMap;
@@ -13,6 +14,12 @@ fn shard(seed: u64, eviction: Eviction, budget: usize) -> Shard {
     shard.set_eviction(eviction, Lfu::default());
     shard.set_memory_budget(Some(budget));
     shard
+}
+
+fn tracker(tracking: Tracking) -> AccessTracker {
+    let mut tracker = AccessTracker::default();
+    tracker.tracking = tracking;
+    tracker
 }
 
 fn key_bytes(index: usize) -> [u8; 16] {
@@ -45,7 +52,7 @@ impl Zipf {
 
 /// Redis' algorithm: sample five keys into a pool of sixteen, and evict the best.
 struct Redis {
-    eviction: Eviction,
+    tracker: AccessTracker,
     capacity: usize,
     keys: Vec<usize>,
     access: BTreeMap<usize, (usize, u32)>,
@@ -55,18 +62,19 @@ struct Redis {
 
 impl Redis {
     fn new(eviction: Eviction, capacity: usize) -> Redis {
-        Redis { eviction, capacity, keys: Vec::new(), access: BTreeMap::new(), pool: Vec::new(), rng: Rng::new(5) }
+        let tracker = tracker(if eviction.counts_uses() { Tracking::Frequency } else { Tracking::Recency });
+        Redis { tracker, capacity, keys: Vec::new(), access: BTreeMap::new(), pool: Vec::new(), rng: Rng::new(5) }
     }
 
     fn use_key(&mut self, key: usize, now: u64) -> bool {
         if let Some((_, access)) = self.access.get_mut(&key) {
-            *access = self.eviction.access_used(*access, now, Lfu::default(), &mut self.rng);
+            *access = self.tracker.used(*access, now, &mut self.rng);
             return true;
         }
         while self.keys.len() >= self.capacity {
             self.evict(now);
         }
-        self.access.insert(key, (self.keys.len(), self.eviction.access_new(now)));
+        self.access.insert(key, (self.keys.len(), self.tracker.created(0, now)));
         self.keys.push(key);
         false
     }
@@ -75,10 +83,10 @@ impl Redis {
         for _ in 0..5 {
             let key = self.keys[self.rng.below(self.keys.len())];
             let access = self.access[&key].1;
-            let score = if self.eviction.counts_uses() {
-                u64::from(255 - decayed_counter(access, now, Lfu::default()))
+            let score = if self.tracker.tracking == Tracking::Frequency {
+                u64::from(255 - self.tracker.decayed_counter(access, now))
             } else {
-                idle_ms(access, now)
+                self.tracker.clock(now).idle_ms(access)
             };
             if !self.pool.iter().any(|(_, other)| *other == key) {
                 self.pool.push((score, key));
@@ -252,22 +260,113 @@ fn one_seed_evicts_the_same_keys() {
 
 #[test]
 fn lfu_counter_grows_logarithmically_and_decays() {
-    let (mut rng, lfu, policy) = (Rng::new(1), Lfu::default(), Eviction::AllKeysLfu);
-    let mut access = policy.access_new(START);
+    let (mut rng, mut lfu) = (Rng::new(1), tracker(Tracking::Frequency));
+    let mut access = lfu.created(0, START);
     let mut after = Vec::new();
     for uses in 1..=1_000_000 {
-        access = policy.access_used(access, START, lfu, &mut rng);
+        access = lfu.used(access, START, &mut rng);
         if [100, 1000, 100_000, 1_000_000].contains(&uses) {
-            after.push(decayed_counter(access, START, lfu));
+            after.push(lfu.decayed_counter(access, START));
         }
     }
     // Redis documents 10, 18, 142 and 255 for factor 10.
     assert!((8..14).contains(&after[0]) && (15..23).contains(&after[1]), "{after:?}");
     assert!((130..155).contains(&after[2]) && after[3] == 255, "{after:?}");
-    assert_eq!(decayed_counter(access, START + 60_000 * 55, lfu), 200);
-    assert_eq!(decayed_counter(access, START + 60_000 * 1000, lfu), 0);
-    assert_eq!(decayed_counter(access, START + 60_000 * 1000, Lfu { decay_minutes: 0, ..lfu }), 255);
-    assert_eq!(idle_ms(clock_s(START), START + 5_500), 5_000);
+    assert_eq!(lfu.decayed_counter(access, START + 60_000 * 55), 200);
+    assert_eq!(lfu.decayed_counter(access, START + 60_000 * 1000), 0);
+    lfu.lfu.decay_minutes = 0;
+    assert_eq!(lfu.decayed_counter(access, START + 60_000 * 1000), 255);
+}
+
+/// Reads a key and writes it if it is missing. Returns whether it was a hit.
+fn look_aside(shard: &mut Shard, index: usize, expiry: Expiry, now: u64) -> bool {
+    let bytes = key_bytes(index);
+    let key = shard.key(&bytes);
+    let is_hit = shard.read(Db(0), &key, now).is_some();
+    if !is_hit {
+        assert!(shard.make_room(now));
+        shard.put(Db(0), &key, Kind::String, &bytes, expiry, now);
+    }
+    is_hit
+}
+
+fn idle_ms(shard: &Shard, index: usize, now: u64) -> u64 {
+    let bytes = key_bytes(index);
+    let access = shard.live_record(Db(0), &shard.key(&bytes), now).unwrap().access();
+    shard.access.clock(now).idle_ms(access)
+}
+
+/// The hit ratio on Zipf keys at 50 requests per millisecond, among as many keys that are used only once.
+fn hit_ratio_with_scan(configure: fn(&mut Shard), has_fine_clock: bool) -> f64 {
+    let (mut shard, zipf, mut rng, mut hits) = (shard(9, Eviction::AllKeysLru, 170_000), Zipf::new(20_000), Rng::new(1), 0);
+    configure(&mut shard);
+    for step in 0..50_000 {
+        let now = START + step as u64 / 25;
+        if has_fine_clock && step % 2500 == 0 {
+            shard.age_access_times(now);
+        }
+        hits += usize::from(look_aside(&mut shard, zipf.draw(&mut rng), Expiry::Never, now));
+        look_aside(&mut shard, 100_000 + step, Expiry::Never, now);
+    }
+    shard.check();
+    hits as f64 / 50_000.0
+}
+
+#[test]
+fn the_fine_clock_and_the_adaptive_policy_each_raise_the_hit_ratio() {
+    let (coarse, fine) = (hit_ratio_with_scan(|_| {}, false), hit_ratio_with_scan(|_| {}, true));
+    let adaptive = hit_ratio_with_scan(Shard::set_adaptive_eviction, true);
+    assert!(fine > coarse + 0.02 && adaptive > fine + 0.05, "{coarse}, {fine}, {adaptive}");
+}
+
+#[test]
+fn idle_times_stay_right_while_the_fine_clock_wraps() {
+    // The second start is an hour before the coarse clock enters its next range.
+    for start in [START, (START / 1000).next_multiple_of(1 << 21) * 1000 - 3_600_000] {
+        let mut shard = shard(1, Eviction::AllKeysLru, usize::MAX);
+        look_aside(&mut shard, 0, Expiry::Never, start - 5000);
+        shard.age_access_times(start);
+        (1..500).for_each(|index| _ = look_aside(&mut shard, index, Expiry::Never, start));
+        assert_eq!([0, 1].map(|index| idle_ms(&shard, index, start + 50)), [5000, 50]);
+        for elapsed_ms in (0..3 * 3_600_000).step_by(1000) {
+            shard.age_access_times(start + elapsed_ms);
+            let idle_ms = idle_ms(&shard, 1 + elapsed_ms as usize / 1000 % 499, start + elapsed_ms);
+            assert!(idle_ms.abs_diff(elapsed_ms) <= 1000, "{idle_ms} ms after {elapsed_ms}");
+        }
+    }
+}
+
+#[test]
+fn each_write_to_a_full_cache_with_ttls_evicts_about_one_key() {
+    for eviction in Eviction::ALL.into_iter().filter(|eviction| *eviction != Eviction::NoEviction) {
+        let mut shard = shard(2, eviction, 2_000_000);
+        let mut burst_max = 0;
+        for batch in 0..1000 {
+            let (now, before) = (START + batch as u64, shard.counts().evicted);
+            shard.age_access_times(now);
+            (0..100).for_each(|index| _ = look_aside(&mut shard, batch * 100 + index, Expiry::At(Deadline(now + 3_600_000)), now));
+            shard.tick(now, 1000);
+            burst_max = burst_max.max(shard.counts().evicted - before);
+        }
+        shard.check();
+        assert!((100..=2 * EVICTIONS_PER_ITERATION as u64).contains(&burst_max), "{}: {burst_max}", eviction.name());
+        assert!(shard.len(Db(0)) > 20_000, "{}: {} keys", eviction.name(), shard.len(Db(0)));
+    }
+}
+
+#[test]
+fn a_lowered_limit_is_reached_in_bounded_steps() {
+    let mut shard = shard(2, Eviction::AllKeysLru, usize::MAX);
+    (0..50_000).for_each(|index| _ = look_aside(&mut shard, index, Expiry::At(Deadline(START + 3_600_000)), START));
+    shard.set_memory_budget(Some(shard.used_bytes() / 2));
+    for step in 1..200 {
+        let before = shard.counts().evicted;
+        look_aside(&mut shard, 50_000 + step, Expiry::Never, START + step as u64);
+        shard.tick(START + step as u64, 1000);
+        assert!(shard.counts().evicted - before <= (EVICTIONS_PER_ITERATION + EVICTIONS_PER_CALL_MAX) as u64);
+    }
+    assert!(!shard.is_over_budget());
+    shard.check();
 }
 
 /// An evicted large collection is freed later, possibly after a snapshot. No other key is evicted meanwhile.

@@ -219,7 +219,7 @@ proptest! {
         now += 1 << 41;
         while shard.tick(now, 1000) > 0 || shard.backlog() > 0 || shard.wheel.is_sweeping() {}
         shard.check();
-        prop_assert_eq!((shard.memory().records, shard.memory().buckets, shard.dead), (0, 0, Dead::default()));
+        prop_assert_eq!((shard.memory().records, shard.memory().buckets, shard.dead.count, shard.dead.bytes), (0, 0, 0, 0));
     }
 }
 
@@ -234,7 +234,7 @@ fn shortening_ttls_keeps_dead_slots_bounded() {
         }
         shard.tick(START, 10_000);
     }
-    assert!(shard.dead.count < 16_000, "{:?}", shard.dead);
+    assert!(shard.dead.count < 16_000, "{:?}", shard.dead.count);
     assert!(shard.memory().records < 16_000 * 32);
     shard.check();
 }

@@ -249,12 +249,6 @@ impl Heap {
         prefetch(start.wrapping_add(usize::from(stride).min(LINE_BYTES + 1) - 1));
     }
 
-    /// Like [`Heap::prefetch`], for a record's flags and access bits.
-    #[inline(always)]
-    pub(crate) fn prefetch_head(&self, handle: Handle) {
-        prefetch(self.slot_address(handle.page(), handle.slot(), self.strides[handle.page()]));
-    }
-
     /// Moves a large record to a new, private allocation, keeping the contents that fit.
     fn copy_body(&mut self, handle: Handle, capacity: usize) {
         let (old, body) = (self.descriptor(handle), allocate_body(capacity));
