@@ -244,7 +244,7 @@ impl View {
             "used_memory_scripts_human": human((scripts_bytes + libraries_bytes) as u64),
             "maxmemory": settings.memory_bytes_max,
             "maxmemory_human": human(settings.memory_bytes_max),
-            "maxmemory_policy": config::settings::extended::policy_name(&settings),
+            "maxmemory_policy": config::settings::extended::policy_name(settings),
             "allocator_frag_ratio": format_args!("{:.2}", self.usage.fragmentation()),
             "allocator_frag_bytes": excess.max(0),
             "allocator_rss_ratio": "1.00",

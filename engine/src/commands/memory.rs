@@ -154,7 +154,7 @@ pub(super) fn doctor<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Requ
         let machine = base::host_memory::available_bytes();
         let evicted = cores.iter().map(|core| core.counts.evicted).sum();
         let max = settings.memory_bytes_max;
-        reply.verbatim(advice(&Usage::of(&cores), max, machine, config::settings::extended::policy_name(&settings), evicted).as_bytes());
+        reply.verbatim(advice(&Usage::of(&cores), max, machine, config::settings::extended::policy_name(settings), evicted).as_bytes());
     });
 }
 

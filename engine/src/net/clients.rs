@@ -6,7 +6,9 @@ use crate::net::connection::{AHEAD_BYTES_MAX, Connection, Modes, Stalls};
 use base::slot_map::CoreId;
 use config::settings::ClientClass;
 use netio::{ConnId, Kernel, MonotonicNs};
+use shards::Db;
 use shards::share::Limit;
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a send must be stalled before the client enters [`Modes::AHEAD`].
@@ -44,6 +46,10 @@ pub(crate) struct Clients {
     /// The active connections, and some that were closed since the last periodic tick. The census has all others.
     active: Vec<ConnId>,
     pub(super) census: Census,
+    /// The databases that a connection's [`Connection::dropped_db`] may name.
+    pub(super) dropped_dbs: BTreeSet<Db>,
+    /// The connections that all scans so far could have visited.
+    visits: Cell<u64>,
 }
 
 #[cold]
@@ -74,6 +80,7 @@ impl Clients {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Connection> {
+        self.count_visits(self.count);
         self.slots.iter().filter_map(Option::as_deref)
     }
 
@@ -83,13 +90,23 @@ impl Clients {
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
+        self.count_visits(self.count);
         self.slots.iter_mut().flatten().filter(|conn| !conn.is_active).for_each(|conn| activate(conn, &mut self.census, &mut self.active));
         self.slots.iter_mut().filter_map(Option::as_deref_mut)
     }
 
     /// The connections that have changed lately, or have output to send.
     pub(super) fn active(&self) -> impl Iterator<Item = &Connection> {
+        self.count_visits(self.active.len());
         self.active.iter().filter_map(|id| self.get(*id))
+    }
+
+    fn count_visits(&self, count: usize) {
+        self.visits.set(self.visits.get() + count as u64);
+    }
+
+    pub(crate) fn visits(&self) -> u64 {
+        self.visits.get()
     }
 
     /// Sums over all connections. Visits only the active ones.
@@ -250,6 +267,7 @@ impl Clients {
             self.census.by_last_input = (idle_ns > 0).then(|| settled.map(|conn| (conn.active, conn.id)).collect::<BTreeSet<_>>());
         }
         let mut closing = Vec::new();
+        self.count_visits(self.active.len());
         self.active.retain(|id| {
             let Some(conn) = self.slots[id.index as usize].as_deref_mut().filter(|conn| conn.id == *id) else { return false };
             if !conn.modes.has(Modes::UNWEIGHED) && conn.is_over_soft_limit(settings.output_limit(conn.class()), now) {

@@ -140,6 +140,7 @@ impl<K: Kernel> Sessions<'_, K> {
         for conn in self.clients.iter_mut().filter(|conn| conn.db == db && !conn.is_changing_namespaces()) {
             conn.dropped_db = Some(db);
         }
+        self.clients.dropped_dbs.insert(db);
         self.clients.ids_where(|conn| {
             conn.multi.as_ref().is_some_and(|multi| multi.db_next() == Some(db) || multi.queued().iter().any(|request| request.db == db))
         })
@@ -147,12 +148,15 @@ impl<K: Kernel> Sessions<'_, K> {
 
     /// The connections that are still in a dropped namespace's database when a new namespace takes it.
     fn clients_of_reused_namespaces(&mut self) -> Vec<ConnId> {
-        let mut marked = self.clients.ids_where(|conn| conn.dropped_db.is_some());
-        if marked.is_empty() {
-            return marked;
+        if self.clients.dropped_dbs.is_empty() {
+            return Vec::new();
         }
         // This core may learn of the drop before it applies the settings that came with it.
         let settings = self.cx.shared.settings.get(&self.cx.executor.settings);
+        if self.clients.dropped_dbs.extract_if(.., |db| settings.namespaces.name(*db).is_some()).count() == 0 {
+            return Vec::new();
+        }
+        let mut marked = self.clients.ids_where(|conn| conn.dropped_db.is_some());
         marked.retain(|id| {
             let conn = self.clients.get_mut(*id).expect("it was just listed");
             let reused = conn.dropped_db.take_if(|db| settings.namespaces.name(*db).is_some());

@@ -87,7 +87,7 @@ pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> Str
     }
     line(
         "memory",
-        format!("limit {}, eviction policy {}", human_bytes(settings.memory_bytes_max), config::settings::extended::policy_name(&settings)),
+        format!("limit {}, eviction policy {}", human_bytes(settings.memory_bytes_max), config::settings::extended::policy_name(settings)),
     );
     line("durability", durability(&machine.shared.settings.get(settings)));
     line("password", protection.as_ref().map_or_else(|| "unknown until the stored users are loaded".to_owned(), Protection::to_string));

@@ -263,6 +263,12 @@ impl<K: Kernel> Core<K> {
         self.executor.fused_total()
     }
 
+    /// How many connections have been visited by scans.
+    #[doc(hidden)]
+    pub fn connection_visits(&self) -> u64 {
+        self.clients.visits()
+    }
+
     /// Whether clients are served.
     pub fn is_serving(&self) -> bool {
         !self.is_loading() && self.stop == Stop::Running
