@@ -18,10 +18,14 @@ mod durable;
 mod following;
 /// Function libraries and their durability.
 mod functions;
+/// The fused path against the general one.
+mod fused;
 /// `INFO` counters.
 mod info;
 /// Replication to Redis replicas while keys change type.
 mod kinds;
+/// Large strings without copies.
+mod large_values;
 /// Changing the listen address at runtime.
 mod listening;
 /// Tokens and failed logins.
@@ -34,6 +38,8 @@ mod namespaces;
 mod notices;
 /// Commands and scripts see one time on all shards.
 mod one_clock;
+/// Long commands and periodic work do not delay other clients.
+mod pacing;
 /// Publish and subscribe.
 mod pubsub;
 /// WAL recovery and corruption detection.
