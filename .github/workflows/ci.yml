@@ -39,7 +39,7 @@ jobs:
           - name: raft-simulator
             sections: raft_simulator
           - name: faults
-            sections: release e2e durable replica_faults resharding upgrade
+            sections: release instructions e2e durable replica_faults resharding upgrade
           - name: redis
             sections: release conformance abuse frameworks redis_tcl redis_py
           - name: services

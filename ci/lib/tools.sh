@@ -69,6 +69,11 @@ install_peers() {
     ln -sf "$(dirname "$VALKEY_SERVER")"/valkey-{server,cli,benchmark} target/peers/bin/
 }
 
+# Prints whether the binary under test is a debug or a release build. A prebuilt one is judged by its path.
+build_kind() {
+    if [[ ${PREBUILT:-$COREWHEEL} == */debug/* ]]; then echo debug; else echo release; fi
+}
+
 # Sets up the machine, and sets COREWHEEL and SERVER to the binary under test: by default, the one in target/$PROFILE_DIR.
 prepare() {
     command -v cargo >/dev/null || PATH=$HOME/.cargo/bin:$PATH

@@ -1,78 +1,170 @@
 #!/usr/bin/env python3
-"""User-space instructions that a server executes per GET and per SET, counted by callgrind.
+"""Counts the user-space instructions per request with callgrind, and fails if a count is more than 5% above the baseline.
 
-    python3 ci/perf/request_instructions.py OLD_BINARY NEW_BINARY
+    request_instructions.py BINARY                          print the counts
+    request_instructions.py BINARY --baseline release       check them; `debug` is the build of `cargo test`
+    request_instructions.py BINARY --baseline release --update
 
-Each server runs on one core with epoll, because valgrind does not support io_uring. One connection sends one pipeline at a time, so
-every event-loop iteration sees the same batch. Ratios are relative to the first binary. Needs valgrind.
+A row is a workload and a pipeline depth, with 16-byte keys and values. One connection sends one pipeline at a time, so every event-loop
+iteration sees the same batch. Periodic work is left out. The server uses epoll, because valgrind does not support io_uring.
 """
 
 import argparse
+import binascii
+import contextlib
+import itertools
+import json
 import os
 import re
 import socket
 import subprocess
 import tempfile
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
-KEYS = 10_000
+BASELINE = Path(__file__).with_suffix(".json")
+RISE_MAX = 1.05
+# Timers and wakeups only ever add to a count, so the lowest of several is the true one.
+TRIES = 3
+KEYS = [b"key:%012d" % number for number in range(2000)]
 VALUE = b"v" * 16
-WORKLOADS = [("SET", 16), ("GET", 16), ("SET", 1), ("GET", 1)]
+LARGE = b"v" * (512 << 10)
+OK = b"+OK\r\n"
+# By the number of cores: a workload, its depth and the pipelines to count. Eviction changes the server, so it comes last.
+ROWS = {
+    1: [("get", 1, 400), ("get", 16, 100), ("set", 1, 400), ("set", 16, 100), ("setex", 16, 100), ("mget", 16, 20), ("getlarge", 1, 20),
+        ("evict", 16, 200), ("evictex", 16, 200)],
+    2: [("far", 16, 200), ("farmget", 16, 40)],
+}
+Exchange = tuple[bytes, bytes]
 
 
-def connect(port: int, server: subprocess.Popen[bytes]) -> socket.socket:
-    while server.poll() is None:
-        try:
-            return socket.create_connection(("127.0.0.1", port), timeout=60)
-        except ConnectionRefusedError:
-            time.sleep(0.2)
-    raise SystemExit(f"the server exited with status {server.returncode}")
+def array(*words: bytes) -> bytes:
+    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
 
 
-def send(connection: socket.socket, command: str, depth: int, requests: int) -> None:
-    bulk = b"$16\r\n" + VALUE + b"\r\n"
-    key = b"$16\r\nkey:%012d\r\n"
-    template, reply = (b"*3\r\n$3\r\nSET\r\n" + key + bulk, b"+OK\r\n") if command == "SET" else (b"*2\r\n$3\r\nGET\r\n" + key, bulk)
-    with connection.makefile("rb") as replies:
-        for first in range(0, requests, depth):
-            connection.sendall(b"".join(template % (number % KEYS) for number in range(first, first + depth)))
-            if replies.read(len(reply) * depth) != reply * depth:
-                raise SystemExit(f"unexpected reply to {command}")
+def bulk(value: bytes) -> bytes:
+    return array(value)[4:]
 
 
-def measure(binary: str, batches: int) -> list[float]:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
+class Counted:
+    """One connection to a server under callgrind."""
+
+    def __init__(self, process: subprocess.Popen[bytes], port: int, folder: str) -> None:
+        self.pid, self.folder, self.dumps, self.fresh = process.pid, folder, 0, itertools.count()
+        while True:
+            try:
+                self.socket = socket.create_connection(("127.0.0.1", port), timeout=120)
+                break
+            except ConnectionRefusedError:
+                if process.poll() is not None:
+                    raise SystemExit(f"the server exited with status {process.returncode}") from None
+                time.sleep(0.2)
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.replies = self.socket.makefile("rb")
+
+    def exchange(self, exchanges: Iterator[Exchange], depth: int, batches: int) -> None:
+        for _ in range(batches):
+            requests, expected = map(b"".join, zip(*itertools.islice(exchanges, depth), strict=True))
+            self.socket.sendall(requests)
+            if (replies := self.replies.read(len(expected))) != expected:
+                raise SystemExit(f"unexpected reply {replies[:80]!r} to {requests[:80]!r}")
+
+    def info(self, field: str) -> int:
+        self.socket.sendall(array(b"INFO", b"everything"))
+        text = self.replies.read(int(self.replies.readline()[1:]) + 2).decode()
+        return sum(map(int, re.findall(rf"\b{field}[:=](\d+)", text)))
+
+    def prepare(self, name: str) -> Iterator[Exchange]:
+        """Brings the server into the workload's steady state, and returns its requests with their replies."""
+        keys = itertools.cycle(KEYS)
+        if name == "far":
+            halves = [[key for key in KEYS if binascii.crc_hqx(key, 0) % 16384 // 8192 == half] for half in (0, 1)]
+            before = self.info("hops")
+            self.exchange(((array(b"GET", key), bulk(VALUE)) for key in halves[0]), 1, 20)
+            keys = itertools.cycle(halves[self.info("hops") - before < 20])
+        if name in ("get", "far"):
+            return ((array(b"GET", key), bulk(VALUE)) for key in keys)
+        if name.endswith("mget"):
+            return ((array(b"MGET", *itertools.islice(keys, 10)), array(*[VALUE] * 10)) for _ in itertools.count())
+        if name == "getlarge":
+            self.exchange(iter([(array(b"SET", b"large", LARGE), OK)]), 1, 1)
+            return itertools.repeat((array(b"GET", b"large"), bulk(LARGE)))
+        is_full, ttl = name.startswith("evict"), [b"EX", b"3600"] if name.endswith("ex") else []
+        writes = ((array(b"SET", b"new:%012d" % next(self.fresh) if is_full else key, VALUE, *ttl), OK) for key in keys)
+        if name == "evict":
+            self.exchange(iter([(array(b"FLUSHALL", b"SYNC"), OK)]), 1, 1)
+            self.exchange(writes, 100, 50)
+            limit = array(b"CONFIG", b"SET", b"maxmemory-policy", b"allkeys-lru", b"maxmemory", b"%d" % self.info("used_memory"))
+            self.exchange(iter([(limit, OK)]), 1, 1)
+        self.exchange(writes, 16, 400 if is_full else len(KEYS) // 16)
+        return writes
+
+    def control(self, command: str) -> None:
+        """Valgrind polls for the command during a periodic tick. Interrupting the server with ptrace instead can fail."""
+        subprocess.run(["vgdb", f"--pid={self.pid}", "--max-invoke-ms=0", command], check=True, capture_output=True, timeout=120)
+
+    def count(self, exchanges: Iterator[Exchange], depth: int, batches: int) -> int:
+        self.exchange(exchanges, depth, 5)
+        self.control("zero")
+        self.exchange(exchanges, depth, batches)
+        self.control("dump")
+        self.dumps += 1
+        total = re.findall(r"^totals: (\d+)", Path(self.folder, f"counts.{self.dumps}").read_text(), re.MULTILINE)[0]
+        return int(total) // (batches * depth)
+
+
+@contextlib.contextmanager
+def counted(binary: str, cores: int) -> Iterator[Counted]:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]
-    flags = f"--port {port} --cores {min(os.sched_getaffinity(0))} --io epoll --http-port off --grpc-port off --maxmemory 256mb".split()
+    cpus = ",".join(map(str, sorted(os.sched_getaffinity(0))[:cores]))
+    flags = f"--port {port} --cores {cpus} --io epoll --http-port off --grpc-port off --cluster-ports off --maxmemory 256mb".split()
+    # Under valgrind every request is slow. Sampling would make the counts random.
+    flags += ["--set", "slowlog-log-slower-than=100000000", "--set", "hotkeys-sample=0", "--set", "log-levels=error"]
     with tempfile.TemporaryDirectory() as folder:
-        valgrind = ["valgrind", "--quiet", "--tool=callgrind", f"--callgrind-out-file={folder}/counts"]
-        server = subprocess.Popen([*valgrind, binary, "server", *flags], stdout=subprocess.DEVNULL)
+        valgrind = ["valgrind", "--quiet", "--tool=callgrind", "--fair-sched=yes", f"--callgrind-out-file={folder}/counts"]
+        valgrind += ["--toggle-collect=*::periodic_tick", "--collect-atstart=yes", "--vgdb-poll=200"]
+        process = subprocess.Popen([*valgrind, binary, "server", *flags], stdout=subprocess.DEVNULL)
         try:
-            connection = connect(port, server)
-            send(connection, "SET", 16, KEYS)
-            counts = []
-            for dump, (command, depth) in enumerate(WORKLOADS, 1):
-                subprocess.run(["callgrind_control", "--zero", str(server.pid)], check=True, capture_output=True)
-                send(connection, command, depth, batches * depth)
-                subprocess.run(["callgrind_control", "--dump", str(server.pid)], check=True, capture_output=True)
-                total = re.findall(r"^totals: (\d+)", Path(folder, f"counts.{dump}").read_text(), re.MULTILINE)[0]
-                counts.append(int(total) / (batches * depth))
-            return counts
+            server = Counted(process, port, folder)
+            server.exchange(((array(b"SET", key, VALUE), OK) for key in KEYS), 100, len(KEYS) // 100)
+            yield server
         finally:
-            server.kill()
-            server.wait()
+            process.kill()
+            process.wait()
+
+
+def measure(binary: str, baseline: dict[str, int]) -> dict[str, int]:
+    counts = {}
+    for cores, rows in ROWS.items():
+        with counted(binary, cores) as server:
+            for name, depth, batches in rows:
+                row, exchanges = f"{name}{depth}", server.prepare(name)
+                expected, tries = baseline.get(row, 0), [server.count(exchanges, depth, batches)]
+                while len(tries) < TRIES and min(tries) > expected * RISE_MAX:
+                    tries.append(server.count(exchanges, depth, batches))
+                counts[row] = min(tries)
+                print(f"{row:10} {counts[row]:9,}" + (f" {counts[row] / expected - 1:+7.1%}" if expected else ""), flush=True)
+    return counts
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binaries", nargs="+")
-    parser.add_argument("--batches", type=int, default=10_000, help="pipelines sent per workload")
+    parser.add_argument("binary")
+    parser.add_argument("--baseline", choices=["debug", "release"], help=f"the counts in {BASELINE.name} to compare with")
+    parser.add_argument("--update", action="store_true", help="replace that baseline")
     args = parser.parse_args()
-    results = [measure(binary, args.batches) for binary in args.binaries]
-    for (command, depth), *counts in zip(WORKLOADS, *results, strict=True):
-        print(f"{command} pipeline {depth:2}", *(f"{count:8.1f} ({count / counts[0]:.3f})" for count in counts))
+    if args.update and not args.baseline:
+        parser.error("--update needs --baseline")
+    baselines = json.loads(BASELINE.read_text())
+    baseline = baselines[args.baseline] if args.baseline and not args.update else {}
+    counts = measure(args.binary, baseline)
+    if args.update:
+        BASELINE.write_text(json.dumps(baselines | {args.baseline: counts}, indent=2) + "\n")
+    elif args.baseline and (risen := [row for row, count in counts.items() if count > baseline[row] * RISE_MAX]):
+        raise SystemExit(f"more than 5% above the baseline: {', '.join(risen)}; if that is intended, run again with --update")
 
 
 if __name__ == "__main__":
