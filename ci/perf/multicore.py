@@ -1,11 +1,13 @@
 #!/usr/bin/env python3
-"""Compares Corewheel on one and two cores with Valkey, and writes the tables and plot of docs/perf/multicore.md."""
+"""Compares Corewheel on one and two cores with Valkey, Redis and memcached, and writes the tables and plots of docs/perf/multicore.md."""
 
 import argparse
 import contextlib
+import itertools
 import json
 import math
 import os
+import shlex
 import shutil
 import statistics
 import subprocess
@@ -22,48 +24,45 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge import resp
 from judge.server import Server
 
-ONE, TWO, VALKEY = "1 core", "2 cores", "Valkey"
-KEY, VALUE = "key:__rand_int__", "v" * 64
+ONE, TWO, VALKEY, REDIS, MEMCACHED = SERVERS = ["1 core", "2 cores", "Valkey", "Redis", "memcached"]
+COLORS = dict(zip(SERVERS, ["#0072b2", "#56b4e9", "#d55e00", "#e69f00", "#999999"], strict=True))
 PERCENTILES = ("p50", "p90", "p99", "p99_9", "p99_99")
 Latencies = dict[str, float]
+# By server, the result of each round.
+Results = dict[str, list[float]]
 
 
 @dataclass(frozen=True)
 class Workload:
-    """One valkey-benchmark run. `requests` is the count with --quick, and a fifth of the full count."""
+    """A closed-loop run of `corewheel bench`. `requests` is the count with --quick, and a fifth of the full count."""
 
     title: str
-    command: list[str]
-    pipeline: int
+    flags: str
     requests: int
-    target: str
     keys: int = 100_000
-    connections: int = 50
-    value_bytes: int = 64
+    value_size: str = "64"
     fsync: str | None = None
-    # If set, the result is transactions per second instead of CPU time per request.
-    counts_exec: bool = False
+    # With a limit, the cache is filled by the workload itself.
+    maxmemory: int | None = None
+    has_memcached: bool = True
 
 
-ZADD = ["EVAL", "return redis.call('ZADD', KEYS[1], ARGV[1], ARGV[2])", "1", "ranking", "__rand_int__", KEY]
-MSET = ["MSET", *[KEY, VALUE] * 10]
-MULTI = ["MULTI", ";", "SET", KEY, VALUE, ";", "SET", KEY, VALUE, ";", "EXEC"]
-SCALING = {
-    "set": Workload("`SET`, pipeline 16", ["SET", KEY, VALUE], 16, 400_000, "≤ 1.4"),
-    "mget": Workload("`MGET` of 10 keys, pipeline 4", ["MGET", *[KEY] * 10], 4, 50_000, "≤ 2.0"),
-    "mset": Workload("`MSET` of 10 keys, pipeline 4", MSET, 4, 50_000, "≤ 2.0"),
-    "eval": Workload("`EVAL` with one `ZADD` to a large key, pipeline 4", ZADD, 4, 40_000, "≤ 1.6"),
-    "durable-mset": Workload("With `--dir`: `MSET` over 100 hot keys", MSET, 1, 8000, "≤ 2.5", keys=100, fsync="always"),
-    "durable-multi": Workload(
-        "With `--dir`: two-key `MULTI`s **per second**", MULTI, 1, 40_000, "≥ 0.6", connections=64, fsync="always", counts_exec=True
-    ),
+ZADD = """--command "EVAL 'return redis.call(\\"ZADD\\", KEYS[1], ARGV[1], ARGV[2])' 1 ranking __rand_int__ __key__" """
+WORKLOADS = {
+    "get1": Workload("`GET`", "--mix get=1", 50_000),
+    "get16": Workload("`GET`, pipeline 16", "--mix get=1 -P 16", 480_000),
+    "get64": Workload("`GET`, pipeline 64", "--mix get=1 -P 64", 640_000),
+    "set16": Workload("`SET`, pipeline 16", "--mix set=1 -P 16", 480_000),
+    "set64": Workload("`SET`, pipeline 64", "--mix set=1 -P 64", 640_000),
+    "full": Workload("`SET` with a TTL, full LRU cache, pipeline 16", "--mix set=1 -P 16 --ttl 1h", 320_000, 10**9, maxmemory=32 << 20),
+    "mget": Workload("`MGET` of 10 among 2M keys, pipeline 4", "--mix mget=1 -P 4", 60_000, 2_000_000),
+    "mset": Workload("`MSET` of 10, pipeline 4", "--mix mset=1 -P 4", 50_000, has_memcached=False),
+    "large-set": Workload("`SET` of 512 KiB", "--mix set=1", 2000, 200, "512k"),
+    "large-get": Workload("`GET` of 512 KiB", "--mix get=1", 2000, 200, "512k"),
+    "eval": Workload("`EVAL` with one `ZADD`, pipeline 4", ZADD + "-P 4", 60_000, has_memcached=False),
+    "durable-mset": Workload("Durable `MSET` of 10 among 100 keys", "--mix mset=1", 8000, 100, fsync="always", has_memcached=False),
 }
-SINGLE_CORE = {
-    "large-set": Workload("`SET` of 512 KiB", ["-t", "set"], 1, 3000, "≥ 1.0", keys=200, value_bytes=512 << 10),
-    "get64": Workload("`GET` at pipeline 64", ["GET", KEY], 64, 1_280_000, "≥ 2.0"),
-    "set64": Workload("`SET` at pipeline 64", ["SET", KEY, VALUE], 64, 1_280_000, "≥ 2.0"),
-}
-ROWS = [*SCALING, "latency", "bgsave", *SINGLE_CORE, "bytes"]
+ROWS = [*WORKLOADS, "latency", "bytes"]
 
 
 def output_of(*command: object) -> str:
@@ -94,10 +93,6 @@ def ratio(numerators: list[float], denominators: list[float]) -> str:
     return median(ratios) + (f" ({min(ratios):.2f} to {max(ratios):.2f})" if len(ratios) > 1 else "")
 
 
-def comparison(title: str, numerators: list[float], denominators: list[float], unit: str, target: str) -> list[str]:
-    return [title, f"{median(numerators)} / {median(denominators)} {unit}", ratio(numerators, denominators), target]
-
-
 class Benchmark:
     def __init__(self, options: argparse.Namespace) -> None:
         self.options = options
@@ -107,55 +102,59 @@ class Benchmark:
         if len(self.cpus) < 2:
             raise SystemExit("this benchmark needs at least two CPUs")
         os.sched_setaffinity(0, {self.cpus[-1]})
+        self.seeds = itertools.count(1)
+        self.costs: dict[str, Results] = {}
         self.curves: dict[str, list[Latencies]] = {}
 
     @contextlib.contextmanager
-    def server(self, name: str, fsync: str | None) -> Iterator[Server]:
+    def server(self, name: str, fsync: str | None = None, maxmemory: int | None = None) -> Iterator[Server]:
         with tempfile.TemporaryDirectory() as data:
             flags = ["--dir", data, "--appendonly", "yes", "--appendfsync", fsync] if fsync else []
-            if name == VALKEY:
-                server = Server([self.options.valkey], pin=self.cpus[0], extra=[*flags, "--auto-aof-rewrite-percentage", "0"])
-            else:
+            limit = {"maxmemory": maxmemory, "policy": maxmemory and "allkeys-lru"}
+            if name in (ONE, TWO):
                 cores = ",".join(map(str, self.cpus[: 1 if name == ONE else 2]))
-                server = Server([self.options.server, "server"], cores=cores, extra=["--http-port", "off", "--grpc-port", "off", *flags])
-            with server, server.client() as client:
-                wait_for_disk(client)
+                flags += ["--http-port", "off", "--grpc-port", "off"]
+                server = Server([self.options.server, "server"], cores=cores, extra=flags, **limit)
+            else:
+                flags += [] if name == MEMCACHED else ["--auto-aof-rewrite-percentage", "0"]
+                server = Server([getattr(self.options, name.lower())], pin=self.cpus[0], extra=flags, **limit)
+            with server:
+                if fsync:
+                    with server.client() as client:
+                        wait_for_disk(client)
                 yield server
                 server.kill()
 
     def bench(self, server: Server, keys: int, *flags: object) -> str:
-        return output_of(self.options.server, "bench", "--port", server.port, "--quiet", "--keys", keys, *flags)
+        protocol = "memcached" if server.flavour == "memcached" else "resp"
+        return output_of(self.options.server, "bench", "--port", server.port, "--protocol", protocol, "--quiet", "--keys", keys, *flags)
 
     def rotate(self, names: list[str]) -> Iterator[str]:
         for start in range(self.rounds):
             yield from (names[(start + offset) % len(names)] for offset in range(len(names)))
 
-    def closed_loop(self, server: Server, load: Workload, requests: int) -> float:
-        flags = ["-p", server.port, "-c", load.connections, "-P", load.pipeline, "-r", load.keys, "-d", load.value_bytes, "-n", requests]
-        with server.client() as client:
-            client.call("CONFIG", "RESETSTAT")
-        started_ns, started = cpu_ns(server), time.monotonic()
-        output_of(Path(self.options.valkey).with_name("valkey-benchmark"), "-q", *flags, *load.command)
-        if load.counts_exec:
-            seconds = time.monotonic() - started
+    def cpu_us(self, server: Server, load: Workload, requests: int) -> float:
+        flags = ["--closed", "--warmup", "0s", "--requests", requests, "--value-size", load.value_size, "--seed", next(self.seeds)]
+        started_ns = cpu_ns(server)
+        total = json.loads(self.bench(server, load.keys, *flags, *shlex.split(load.flags), "--json", "-"))["total"]
+        if total["errors"] or total["unfinished"]:
             with server.client() as client:
-                return int(resp.info(client, "commandstats")["cmdstat_exec"].split(",")[0].removeprefix("calls=")) / seconds
+                causes = "" if server.flavour == "memcached" else resp.info(client, "errorstats")
+            raise SystemExit(f"requests failed on {shlex.join(server.words)}: {total} {causes}")
         return (cpu_ns(server) - started_ns) / 1000 / requests
 
-    def measure(self, load: Workload, names: list[str]) -> list[list[float]]:
-        """Each server's result per round."""
-        results: dict[str, list[float]] = {name: [] for name in names}
+    def measure(self, load: Workload) -> Results:
+        results: Results = {name: [] for name in SERVERS if load.has_memcached or name != MEMCACHED}
         with contextlib.ExitStack() as stack:
-            servers = {name: stack.enter_context(self.server(name, load.fsync)) for name in names}
+            servers = {name: stack.enter_context(self.server(name, load.fsync, load.maxmemory)) for name in results}
             for server in servers.values():
-                if load.command is ZADD:
-                    self.closed_loop(server, Workload("", ["ZADD", *ZADD[3:]], 64, 0, ""), load.keys)
-                else:
-                    self.bench(server, load.keys, "--load-only")
-                self.closed_loop(server, load, load.requests // 4)
-            for name in self.rotate(names):
-                results[name].append(self.closed_loop(servers[name], load, load.requests * (1 if self.options.quick else 5)))
-        return list(results.values())
+                if not load.maxmemory:
+                    self.bench(server, load.keys, "--load-only", "--value-size", load.value_size)
+                self.cpu_us(server, load, load.requests * 2 if load.maxmemory else load.requests // 4)
+            for name in self.rotate(list(results)):
+                results[name].append(self.cpu_us(servers[name], load, load.requests * (1 if self.options.quick else 5)))
+        self.costs[load.title] = results
+        return results
 
     def open_loop(self, server: Server) -> Latencies:
         flags = ["--rate", "25k", "--mix", "get=1", "--warmup", "300ms", "--duration", "2s" if self.options.quick else "10s"]
@@ -178,7 +177,7 @@ class Benchmark:
             raise SystemExit("the load generator failed during BGSAVE")
         return results[0]
 
-    def latency_rows(self, with_bgsave: bool) -> Iterator[list[str]]:
+    def latency_rows(self) -> Iterator[list[str]]:
         with self.server(ONE, "everysec") as ours, self.server(VALKEY, "everysec") as theirs:
             servers = {"Corewheel": ours, VALKEY: theirs}
             for server in servers.values():
@@ -189,40 +188,22 @@ class Benchmark:
             for name in self.rotate(list(servers)):
                 work = partial(self.open_loop, servers[name])
                 self.curves.setdefault(name, []).append(work())
-                if with_bgsave:
-                    self.curves.setdefault(f"{name}, BGSAVE", []).append(self.while_saving(servers[name], work))
+                self.curves.setdefault(f"{name}, BGSAVE", []).append(self.while_saving(servers[name], work))
+        for name, runs in self.curves.items():
+            yield [name, *(median([run[percentile] for run in runs]) for percentile in PERCENTILES[:4])]
 
-        def column(name: str, percentile: str) -> list[float]:
-            return [run[percentile] for run in self.curves[name]]
-
-        for percentile in ("p50", "p99"):
-            title = f"`GET` {percentile} at 25,000/s, {self.large_keys:,} keys, Corewheel / Valkey"
-            yield comparison(title, column("Corewheel", percentile), column(VALKEY, percentile), "µs", "≤ 1.0")
-        for name, target in (("Corewheel", "≤ 2"), (VALKEY, "")) if with_bgsave else ():
-            title = f"`GET` p99.9 during `BGSAVE` / without, {name}"
-            yield comparison(title, column(f"{name}, BGSAVE", "p99_9"), column(name, "p99_9"), "µs", target)
-
-    def bytes_per_pair(self, name: str) -> list[float]:
+    def bytes_per_pair(self, name: str) -> str:
         keys = 3_000_000 if self.options.quick else 10_000_000
-        with self.server(name, None) as server:
+        with self.server(name) as server:
             empty = server.rss_bytes()
             self.bench(server, keys, "--load-only", "--value-size", 16)
-            return [(server.rss_bytes() - empty) / keys]
+            return median([(server.rss_bytes() - empty) / keys])
 
-    def scaling_rows(self, rows: list[str]) -> Iterator[list[str]]:
-        for load in (SCALING[row] for row in rows if row in SCALING):
-            one, two, valkey = self.measure(load, [ONE, TWO, VALKEY])
-            yield [load.title, median(one), median(two), median(valkey), ratio(two, one), load.target]
-
-    def single_core_rows(self, rows: list[str]) -> Iterator[list[str]]:
-        if "latency" in rows or "bgsave" in rows:
-            yield from self.latency_rows("bgsave" in rows)
-        for load in (SINGLE_CORE[row] for row in rows if row in SINGLE_CORE):
-            valkey, ours = self.measure(load, [VALKEY, ONE])
-            yield comparison(f"CPU per {load.title}, Valkey / Corewheel", valkey, ours, "µs", load.target)
-        if "bytes" in rows:
-            title = "Resident memory per 16+16-byte pair, Corewheel / Valkey"
-            yield comparison(title, self.bytes_per_pair(ONE), self.bytes_per_pair(VALKEY), "B", "≤ 54 B")
+    def cost_rows(self, rows: list[str]) -> Iterator[list[str]]:
+        for load in (WORKLOADS[row] for row in rows if row in WORKLOADS):
+            results = self.measure(load)
+            costs = [median(results[name]) if name in results else "" for name in SERVERS]
+            yield [load.title, *costs, ratio(results[VALKEY], results[ONE]), ratio(results[TWO], results[ONE])]
 
 
 def table(header: list[str], rows: Iterator[list[str]]) -> str:
@@ -235,7 +216,7 @@ def table(header: list[str], rows: Iterator[list[str]]) -> str:
     return text
 
 
-def plot(curves: dict[str, list[Latencies]]) -> str:
+def latency_plot(curves: dict[str, list[Latencies]]) -> str:
     """Median latency by percentile, on a logarithmic axis."""
     logs = {name: [math.log10(statistics.median(run[p] for run in runs)) for p in PERCENTILES] for name, runs in curves.items()}
     low, high = math.floor(min(map(min, logs.values()))), math.floor(max(map(max, logs.values()))) + 1
@@ -244,44 +225,70 @@ def plot(curves: dict[str, list[Latencies]]) -> str:
     def y(log: float) -> int:
         return round(320 - 270 * (log - low) / (high - low))
 
-    parts = ['<rect width="760" height="360" fill="white"/>', '<text x="90" y="26" font-size="15">GET latency at 25,000 requests/s</text>']
+    parts = ['<text x="90" y="26" font-size="15">GET latency at 25,000 requests/s</text>']
     for log in range(low, high + 1):
         parts.append(f'<path d="M90 {y(log)}H530" stroke="#ddd"/><text x="82" y="{y(log) + 4}" text-anchor="end">{10**log:,} µs</text>')
     parts += [f'<text x="{x}" y="342" text-anchor="middle">{p.replace("_", ".")}</text>' for x, p in zip(xs, PERCENTILES, strict=True)]
     for index, (name, values) in enumerate(logs.items()):
-        color, dashes = "#d55e00" if VALKEY in name else "#0072b2", "6 4" if "BGSAVE" in name else "none"
+        color, dashes = COLORS[VALKEY if VALKEY in name else ONE], "6 4" if "BGSAVE" in name else "none"
         points, legend = " ".join(f"{x} {y(log)}" for x, log in zip(xs, values, strict=True)), 60 + 24 * index
         parts.append(f'<path d="M{points}M555 {legend}h30" fill="none" stroke="{color}" stroke-width="2" stroke-dasharray="{dashes}"/>')
         parts.append(f'<text x="593" y="{legend + 4}">{name}</text>')
-    return "\n".join(
-        ['<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 760 360" font-family="sans-serif" font-size="13">', *parts, "</svg>\n"]
-    )
+    return svg(360, parts)
+
+
+def cost_plot(costs: dict[str, Results]) -> str:
+    """One group of bars per workload, scaled to its most expensive server."""
+    parts = ['<text x="10" y="24" font-size="15">Server CPU per request (µs); shorter is better</text>']
+    for index, name in enumerate(SERVERS):
+        label = f"Corewheel, {name}" if name in (ONE, TWO) else name
+        parts.append(f'<path d="M{10 + 150 * index} 46h14" stroke="{COLORS[name]}" stroke-width="12"/>')
+        parts.append(f'<text x="{28 + 150 * index}" y="50">{label}</text>')
+    y = 66
+    for title, results in costs.items():
+        parts.append(f'<text x="320" y="{y + 30}" text-anchor="end">{title.replace("`", "")}</text>')
+        longest = max(map(statistics.median, results.values()))
+        for name, values in results.items():
+            width, y = round(370 * statistics.median(values) / longest), y + 11
+            parts.append(f'<path d="M330 {y}h{width}" stroke="{COLORS[name]}" stroke-width="9"/>')
+            parts.append(f'<text x="{334 + width}" y="{y + 4}" font-size="10">{median(values)}</text>')
+        y += 12
+    return svg(y + 10, parts)
+
+
+def svg(height: int, parts: list[str]) -> str:
+    head = f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 760 {height}" font-family="sans-serif" font-size="13">'
+    return "\n".join([head, f'<rect width="760" height="{height}" fill="white"/>', *parts, "</svg>\n"])
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("rows", nargs="*", default=ROWS, help=f"rows to measure (default: all): {', '.join(ROWS)}")
     parser.add_argument("--server", default="target/release/corewheel", help="the corewheel binary")
-    parser.add_argument("--valkey", default=os.environ.get("VALKEY_SERVER", "valkey-server"), help="Valkey 9, next to valkey-benchmark")
+    parser.add_argument("--valkey", default=os.environ.get("VALKEY_SERVER", "target/tools/valkey-server/bin/valkey-server"))
+    parser.add_argument("--redis", default=os.environ.get("REDIS8_SERVER", "target/tools/redis-server/bin/redis-server"))
+    parser.add_argument("--memcached", default="memcached")
     parser.add_argument("--quick", action="store_true", help="one short round with fewer keys")
     parser.add_argument("--rounds", type=int, help="rounds per row (default: 3, or 1 with --quick)")
-    parser.add_argument("--out", type=Path, default=Path("target/perf"), help="directory for tables.md and latency.svg")
+    parser.add_argument("--out", type=Path, default=Path("target/perf"), help="directory for tables.md and the plots")
     options = parser.parse_args()
     if unknown := set(options.rows) - set(ROWS):
         parser.error(f"unknown rows: {', '.join(sorted(unknown))}")
-    options.server, options.valkey = (
-        shutil.which(name) or parser.error(f"cannot find {name}") for name in (options.server, options.valkey)
-    )
+    for program in ("server", "valkey", "redis", "memcached"):
+        path = getattr(options, program)
+        setattr(options, program, shutil.which(path) or parser.error(f"cannot find {path}"))
+        print(output_of(getattr(options, program), "--version").strip())
     benchmark = Benchmark(options)
     options.out.mkdir(parents=True, exist_ok=True)
-    valkey = "Valkey " + output_of(options.valkey, "--version").partition("v=")[2].split()[0]
-    tables = [
-        table(["Server CPU per request (µs)", ONE, TWO, valkey, f"{TWO} / {ONE}", "Target"], benchmark.scaling_rows(options.rows)),
-        table(["One core each", "Measured", "Ratio", "Target"], benchmark.single_core_rows(options.rows)),
-    ]
+    tables = [table(["CPU per request (µs)", *SERVERS, f"{VALKEY} / {ONE}", f"{TWO} / {ONE}"], benchmark.cost_rows(options.rows))]
+    if benchmark.costs:
+        (options.out / "cpu.svg").write_text(cost_plot(benchmark.costs), encoding="utf-8")
+    if "latency" in options.rows:
+        tables.append(table(["`GET` latency (µs)", "p50", "p90", "p99", "p99.9"], benchmark.latency_rows()))
+        (options.out / "latency.svg").write_text(latency_plot(benchmark.curves), encoding="utf-8")
+    if "bytes" in options.rows:
+        tables.append(table(["", *SERVERS], iter([["Resident bytes per key", *map(benchmark.bytes_per_pair, SERVERS)]])))
     (options.out / "tables.md").write_text("\n".join(filter(None, tables)), encoding="utf-8")
-    if benchmark.curves:
-        (options.out / "latency.svg").write_text(plot(benchmark.curves), encoding="utf-8")
     print(f"\nResults are in {options.out}")
 
 
