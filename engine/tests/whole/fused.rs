@@ -159,13 +159,15 @@ fn the_fused_path_stays_on_with_users_eviction_and_persistence() {
         world.recover();
         let mut client = world.client();
         world.ask(&mut client, "ACL SETUSER app on >password ~app:* +@all");
-        world.ask(&mut client, "CONFIG SET maxmemory 16mb");
+        let info = world.ask(&mut client, "INFO memory").text();
+        let used: usize = info.lines().find_map(|line| line.strip_prefix("used_memory:")).unwrap().parse().unwrap();
+        world.ask(&mut client, &format!("CONFIG SET maxmemory {}", used + (8 << 20)));
         assert_eq!(world.ask(&mut client, "AUTH app password").to_string(), "+OK");
         let value = "v".repeat(3000);
         for batch in 0..500 {
             (0..16).for_each(|index| client.send(&format!("SET app:{batch}:{index} {value} EX 600")));
             let replies = [(); 16].map(|()| world.reply(&mut client).to_string());
-            assert_eq!(replies, ["+OK"; 16], "{cores} cores: {}", world.ask(&mut client, "INFO memory").text());
+            assert_eq!(replies, ["+OK"; 16], "{cores} cores");
         }
         assert!(world.cores.iter().all(|core| core.shard().counts().evicted > 1000));
         assert_eq!(fused_requests(&world), 500 * 16, "{cores} cores");
