@@ -18,6 +18,7 @@ use base::slot_map::CoreId;
 use netio::Kernel;
 use persistence::commit::CommitLog;
 use shards::Key;
+use shards::Shard;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::command::fused::{Fused, SharedBytes};
 use shards::shard::HashedKey;
@@ -186,7 +187,7 @@ impl<K: Kernel> Core<K> {
         }
         let mut items = batch.take_items();
         if !matches!(items[..], [MeshMessage::Ask(_)]) {
-            self.prefetch_messages(&items);
+            prefetch_keys(&self.executor.shard, self.id, &items, &mut self.hashed_keys);
         }
         let mut at = 0;
         while at < items.len() {
@@ -196,7 +197,10 @@ impl<K: Kernel> Core<K> {
                 continue;
             };
             let started_ns = stamp_ns.unwrap_or_else(|| self.kernel.stamp_ns());
-            if let Some(fused) = Fused::numbered(request.command).filter(|fused| self.may_fuse_forwarded(fused, request, &batch)) {
+            if let Some(fused) = Fused::numbered(request.command)
+                && may_fuse(&self.executor, fused, request)
+                && !(batch.has_attachments() || self.transfer.is_busy() || self.tracking.has_marks())
+            {
                 let following = &items[at + 1..];
                 let (left, ended_ns) = self.run_forwarded_streak(from, &batch, (fused, request), following, started_ns);
                 (at, stamp_ns) = (items.len() - left, ended_ns);
@@ -222,30 +226,6 @@ impl<K: Kernel> Core<K> {
         }
         clear_plain(&mut items);
         self.mesh.recycle(batch, items);
-    }
-
-    fn prefetch_messages(&mut self, items: &[MeshMessage]) {
-        for item in items {
-            match item {
-                &MeshMessage::Ask(ForwardedRequest { hash, slot, db, .. }) => self.hashed_keys.push(HashedKey { hash, slot, db }),
-                MeshMessage::Part(txn) => txn.plan.hashed_keys_on(self.id).for_each(|keys| self.hashed_keys.extend_from_slice(keys)),
-                _ => {}
-            }
-        }
-        self.executor.shard.prefetch_keys(&self.hashed_keys);
-        self.hashed_keys.clear();
-        self.hashed_keys.shrink_to(HASHED_KEYS_KEPT);
-    }
-
-    #[inline]
-    fn may_fuse_forwarded(&self, fused: &Fused, request: &ForwardedRequest, batch: &MessageBatch) -> bool {
-        let executor = &self.executor;
-        // Notifications must enter the commit queue before the reply does.
-        let has_logged_hooks = executor.shard.notes_touched() && executor.journal.is_on();
-        executor.may_fuse(fused)
-            && executor.holds.is_empty()
-            && !(request.no_touch || executor.notices_next || has_logged_hooks || batch.has_attachments())
-            && !(self.transfer.is_busy() || self.tracking.has_marks())
     }
 
     /// Runs a fused request and some of the `following` messages. Returns how many of those are left, and the time if it is known.
@@ -279,7 +259,7 @@ impl<K: Kernel> Core<K> {
             self.local_answers = answers;
         }
         if let Some(sample) = sample {
-            self.send_sample(from, handle, *sample, batch.departure, until);
+            self.send_message(from, Channel::Answer, sample_message(handle, *sample, batch.departure, from == self.id, until));
         }
         (left, Some(end.ended_ns).filter(|_| !has_hooks && remote.is_some()))
     }
@@ -345,21 +325,9 @@ impl<K: Kernel> Core<K> {
             self.txn.recycle_buffer(reply);
         }
         if let Some(sample) = sample {
-            self.send_sample(from, handle, *sample, departure, until);
+            self.send_message(from, Channel::Answer, sample_message(handle, *sample, departure, from == self.id, until));
         }
         (!has_hooks).then_some(ended_ns)
-    }
-
-    /// Sends the trace sample of a forwarded request to its connection's core.
-    #[cold]
-    fn send_sample(&mut self, from: CoreId, handle: ReplyHandle, sample: TraceSample, departure: Option<Departure>, until: Lsn) {
-        let sample = match departure {
-            Some(departure) if from == self.id => sample.arrived(departure.arrival),
-            Some(departure) => sample.with_hop_times(departure),
-            None => sample,
-        };
-        let sample = TraceSample { is_syncing: until > Lsn(0), ..sample };
-        self.send_message(from, Channel::Answer, MeshMessage::Noticed(handle, Box::new(sample)));
     }
 
     /// Fills a reply slot on `conn_core`, which may be this one, once `until` is committed.
@@ -379,4 +347,36 @@ impl<K: Kernel> Core<K> {
 fn clear_plain(items: &mut Vec<MeshMessage>) {
     debug_assert!(items.iter().all(|item| matches!(item, MeshMessage::Ask(_) | MeshMessage::Answer { .. } | MeshMessage::Notice)));
     items.drain(..).for_each(std::mem::forget);
+}
+
+/// Prefetches the keys of `items` on the shard of `core`. `keys` is scratch space.
+fn prefetch_keys(shard: &Shard, core: CoreId, items: &[MeshMessage], keys: &mut Vec<HashedKey>) {
+    for item in items {
+        match item {
+            &MeshMessage::Ask(ForwardedRequest { hash, slot, db, .. }) => keys.push(HashedKey { hash, slot, db }),
+            MeshMessage::Part(txn) => txn.plan.hashed_keys_on(core).for_each(|part| keys.extend_from_slice(part)),
+            _ => {}
+        }
+    }
+    shard.prefetch_keys(keys);
+    keys.clear();
+    keys.shrink_to(HASHED_KEYS_KEPT);
+}
+
+#[inline]
+fn may_fuse(executor: &Executor, fused: &Fused, request: &ForwardedRequest) -> bool {
+    // Notifications must enter the commit queue before the reply does.
+    let has_logged_hooks = executor.shard.notes_touched() && executor.journal.is_on();
+    executor.may_fuse(fused) && executor.holds.is_empty() && !(request.no_touch || executor.notices_next || has_logged_hooks)
+}
+
+/// The trace sample of a forwarded request, for its connection's core.
+#[cold]
+fn sample_message(handle: ReplyHandle, sample: TraceSample, departure: Option<Departure>, is_local: bool, until: Lsn) -> MeshMessage {
+    let sample = match departure {
+        Some(departure) if is_local => sample.arrived(departure.arrival),
+        Some(departure) => sample.with_hop_times(departure),
+        None => sample,
+    };
+    MeshMessage::Noticed(handle, Box::new(TraceSample { is_syncing: until > Lsn(0), ..sample }))
 }

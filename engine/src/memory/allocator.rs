@@ -28,10 +28,13 @@ unsafe extern "C" {
     safe fn mi_reserve_os_memory(size: usize, commit: bool, allow_large: bool) -> std::ffi::c_int;
 }
 
-/// Call before the first allocation. The global allocator then uses huge pages only beyond its first 32 MiB, in which they would mostly
-/// be empty. If this fails, it uses them from the start.
-#[doc(hidden)]
-pub extern "C" fn start_with_small_pages() {
+// SAFETY: the loader calls the functions in this section before the Rust runtime, which allocates. This one needs only the C library.
+#[used]
+#[unsafe(link_section = ".init_array")]
+static BEFORE_MAIN: extern "C" fn() = start_with_small_pages;
+
+/// Keeps huge pages, which would be mostly empty, out of the allocator's first arena. If this fails, it uses them from the start.
+extern "C" fn start_with_small_pages() {
     mi_reserve_os_memory(SMALL_PAGES_BYTES, true, false);
 }
 

@@ -1,7 +1,6 @@
 //! Enforces `maxmemory` across the cores, and schedules defragmentation.
 
 pub(crate) mod allocator;
-pub use allocator::start_with_small_pages;
 #[doc(hidden)]
 pub mod capacity_forecast;
 mod defrag;

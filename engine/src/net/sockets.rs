@@ -4,6 +4,7 @@
 //! stop reading or stay idle for too long are closed.
 
 use crate::exec::blocking::UnblockReason;
+use crate::exec::pipeline::Batch;
 use crate::net::connection::{AHEAD_BYTES_MAX, Connection, Modes, Stalls};
 use crate::net::read_buffer::ReadBuffer;
 use crate::net::shared_output::Flushed;
@@ -275,7 +276,9 @@ impl<K: Kernel> Core<K> {
                 self.clients.mark_dirty(id);
             }
         }
-        self.run_batch();
+        if !self.batch.is_empty() {
+            Batch::run(self);
+        }
     }
 
     #[inline]

@@ -257,16 +257,10 @@ impl<K: Kernel> Core<K> {
         self.now_ms()
     }
 
-    /// The number of requests that have taken the fused path on this shard.
+    /// For tests: the requests that have taken the fused path, and the connections that scans have visited.
     #[doc(hidden)]
-    pub fn fused_requests(&self) -> u64 {
-        self.executor.fused_total()
-    }
-
-    /// How many connections have been visited by scans.
-    #[doc(hidden)]
-    pub fn connection_visits(&self) -> u64 {
-        self.clients.visits()
+    pub fn work_counts(&self) -> (u64, u64) {
+        (self.executor.fused_total(), self.clients.visits())
     }
 
     /// Whether clients are served.

@@ -202,7 +202,9 @@ impl<K: Kernel> Core<K> {
         if self.member.is_member() {
             self.poll_moves();
         }
-        self.run_batch();
+        if !self.batch.is_empty() {
+            Batch::run(self);
+        }
         if self.clients.has_ready() {
             self.run_ready();
         }
@@ -337,13 +339,6 @@ impl<K: Kernel> Core<K> {
         }
         until_ns = until_ns.min(self.snapshotter.as_deref().and_then(|snapshotter| snapshotter.wait_ns(now)).unwrap_or(u64::MAX));
         due.min(MonotonicNs(now.0.saturating_add(until_ns)))
-    }
-
-    #[inline]
-    pub(crate) fn run_batch(&mut self) {
-        if !self.batch.is_empty() {
-            Batch::run(self);
-        }
     }
 
     /// Catches up on the per-iteration shard work that was skipped while the shard was transferred.

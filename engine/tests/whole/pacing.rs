@@ -79,7 +79,7 @@ fn periodic_work_and_info_visit_no_idle_connection() {
     }
     world.pass(Duration::from_secs(5));
     assert_eq!(world.reply(&mut clients[0]).to_string(), "+PONG");
-    let visits = |world: &World| world.cores.iter().map(|core| core.connection_visits()).sum::<u64>();
+    let visits = |world: &World| world.cores.iter().map(|core| core.work_counts().1).sum::<u64>();
     let before = visits(&world);
     world.pass(Duration::from_secs(60));
     let info = world.ask(&mut clients[0], "INFO everything").text();

@@ -160,19 +160,18 @@ impl Head {
     #[inline(always)]
     pub fn parse_arguments(&self, input: &[u8], spans: &mut Vec<Span>) -> Option<usize> {
         let mut at = (self.name.start + self.name.len) as usize + 2;
-        spans.reserve(self.args);
-        let (name, others) = spans.spare_capacity_mut()[..self.args].split_first_mut()?;
-        name.write(self.name);
-        for span in others {
-            let (len, header_len) = short_header(input.get(at..)?, b'$')?;
-            span.write(Span { start: (at + header_len) as u32, len: len as u32 });
+        let from = spans.len();
+        spans.push(self.name);
+        while spans.len() < from + self.args {
+            let Some((len, header_len)) = input.get(at..).and_then(|rest| short_header(rest, b'$')) else { break };
+            spans.push(Span { start: (at + header_len) as u32, len: len as u32 });
             at += header_len + len + 2;
         }
-        (at <= input.len()).then(|| {
-            // SAFETY: that many spans were just written after the last.
-            unsafe { spans.set_len(spans.len() + self.args) };
-            at
-        })
+        if spans.len() < from + self.args || at > input.len() {
+            spans.truncate(from);
+            return None;
+        }
+        Some(at)
     }
 }
 

@@ -88,7 +88,7 @@ const PURE: &[Pure] = &[
 const UNSAFE_PLACES: &[&str] = &[
     "netio/",                    // the kernel's interfaces
     "engine/base/src/mesh/spsc", // rings between two cores
-    "engine/src/memory/alloc",   // mimalloc's purge function
+    "engine/src/memory/alloc",   // calls to mimalloc
     "loadgen/src/machine",       // the generator is its own program: threads pinned
     "loadgen/src/port/",         // … and sockets of its own
     "scripts/src/lua",           // Lua's interface in C
@@ -96,6 +96,7 @@ const UNSAFE_PLACES: &[&str] = &[
     "scripts/src/memory",        // … addresses that it keeps
     "scripts/src/coroutine",     // … and stacks to run it on
     "shards/src/storage/arena",  // addresses, and memory behind them
+    "shards/src/storage/bytes",  // copies of short strings
     "shards/src/storage/heap",   // records in their own arena
     "shards/src/storage/record", // records read in place
     "shards/src/storage/table",  // cache-line buckets

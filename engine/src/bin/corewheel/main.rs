@@ -43,11 +43,6 @@ use tools::{EXIT_FAILED, EXIT_USAGE, complain};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-// SAFETY: the loader calls the functions in this section before the Rust runtime, which allocates. This one needs only the C library.
-#[used]
-#[unsafe(link_section = ".init_array")]
-static BEFORE_MAIN: extern "C" fn() = engine::memory::start_with_small_pages;
-
 /// A thread-per-core, Redis-compatible data engine.
 #[derive(Parser)]
 #[command(name = "corewheel", version, arg_required_else_help = true, after_help = EXAMPLES)]
