@@ -61,9 +61,9 @@ def case_http_connection_limit(binary: str) -> None:
             time.sleep(0.05)
         connections = [stack.enter_context(contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=30))) for _ in range(3)]
         for connection in connections[:2]:
-            connection.request("GET", "/healthz")
+            connection.request("GET", "/livez")
             connection.getresponse().read()
-        connections[2].request("GET", "/healthz")
+        connections[2].request("GET", "/livez")
         assert not select.select([connections[2].sock], [], [], 0.5)[0], "the third connection must wait"
         connections[0].close()
         assert connections[2].getresponse().status == 200
