@@ -69,6 +69,8 @@ pub(crate) struct Defragmenter {
     cycle: Option<Cycle>,
     /// When the last cycle ended and the waste before it, until its effect has been measured.
     settling: Option<(MonotonicNs, u64)>,
+    /// The used memory when the last cycle started.
+    used_bytes_before: u64,
     baseline_bytes: u64,
     requests_seen: u64,
     total_ns: u64,
@@ -96,8 +98,12 @@ impl Defragmenter {
         let (waste_bytes, requests) = (signals.waste_bytes.load(Relaxed), signals.requests.load(Relaxed));
         if let Some((_, before)) = self.settling.take_if(|(ended, _)| now.since(*ended) >= SETTLE_NS)
             && before.abs_diff(waste_bytes) <= before / PROGRESS_DIVISOR
+            // Deletions during the cycle may have replaced the waste that it removed.
+            && self.used_bytes_before.saturating_sub(used_bytes) <= before / PROGRESS_DIVISOR
         {
             self.baseline_bytes = waste_bytes;
+            // mimalloc skips a purge while another thread is purging.
+            signals.needs_purge.store(true, Relaxed);
         }
         self.baseline_bytes = self.baseline_bytes.min(waste_bytes);
         let is_requested = requests != self.requests_seen;
@@ -118,7 +124,7 @@ impl Defragmenter {
             (Some(cycle), _) => cycle.cpu_percent = cycle.cpu_percent.max(effort.unwrap_or(0)).min(cpu_percent_max),
             (None, Some(cpu_percent)) if is_requested || self.settling.is_none() => {
                 shard.defrag_begin();
-                self.requests_seen = requests;
+                (self.requests_seen, self.used_bytes_before) = (requests, used_bytes);
                 self.cycle = Some(Cycle { started: now, step_next: now, waste_bytes, cpu_percent, is_requested });
             }
             (None, _) => {}
@@ -188,6 +194,21 @@ fn cpu_percent(settings: &DefragSettings, waste_bytes: u64, used_bytes: u64) -> 
 mod tests {
     use super::*;
     use shards::{KeySeed, ShardConfig};
+
+    #[test]
+    fn unchanged_waste_becomes_the_baseline_unless_data_was_deleted() {
+        for (used_after, runs_again) in [(400 << 20, false), (300 << 20, true)] {
+            let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 1 });
+            let (mut defrag, signals, settings) = (Defragmenter::default(), DefragSignals::default(), DefragSettings::default());
+            signals.publish_sample(200 << 20, false);
+            defrag.plan(&mut shard, &settings, &signals, 400 << 20, MonotonicNs(0));
+            assert!(defrag.due().is_some());
+            shard.defrag_abort();
+            defrag.finish(MonotonicNs(0));
+            defrag.plan(&mut shard, &settings, &signals, used_after, MonotonicNs(SETTLE_NS));
+            assert_eq!(defrag.due().is_some(), runs_again);
+        }
+    }
 
     #[test]
     fn little_waste_starts_a_fast_cycle_only_when_memory_is_about_to_run_out() {
