@@ -3,10 +3,10 @@
 //! The first step runs on all shards at one point in time, so a small keyspace is listed atomically. For a larger one the guarantee is
 //! that of `SCAN`, without duplicates.
 
-use super::keyspace::{SCAN_ENDED, integer_of, line_bytes};
+use super::keyspace::{SCAN_ENDED, core_of_cursor, integer_of, line_bytes};
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::net::connection::Modes;
+use crate::net::connection::{Connection, Modes};
 use crate::net::shared_output::Piece;
 use base::request::Request;
 use base::slot_map::CoreId;
@@ -84,7 +84,7 @@ impl<K: Kernel> CommandContext<'_, K> {
                 listing.add(&bytes);
             }
             match listing.cursors.pop() {
-                Some(cursor) => ctx.continue_listing(&[super::keyspace::core_of_cursor(ctx.slot_map(), cursor)], cursor, listing),
+                Some(cursor) => ctx.continue_listing(&[core_of_cursor(ctx.slot_map(), cursor)], cursor, listing),
                 None => ctx.finish_listing(listing, reply),
             }
         };
@@ -94,7 +94,7 @@ impl<K: Kernel> CommandContext<'_, K> {
     fn finish_listing(&mut self, Listing { request, count, mut pieces, ns, .. }: Listing, reply: &mut Reply<'_>) {
         self.report_gathered(&request, ns, false);
         let last = pieces.pop().unwrap_or_default();
-        let is_next = |conn: &&mut crate::net::connection::Connection| conn.pending.len() == 1 && conn.is_next_reply(conn.sequence_front);
+        let is_next = |conn: &&mut Connection| conn.pending.len() == 1 && conn.is_next_reply(conn.sequence_front);
         if let Some(conn) = self.connection().filter(|conn| !pieces.is_empty() && is_next(conn) && conn.may_send_shared()) {
             let mut header = Vec::new();
             Reply::new(&mut header, request.proto).array(count);

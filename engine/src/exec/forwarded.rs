@@ -29,6 +29,15 @@ use telemetry::request_trace::TraceSample;
 /// The capacity that the list of keys to prefetch keeps between batches.
 const HASHED_KEYS_KEPT: usize = 4096;
 
+/// Scratch space that is reused between batches.
+#[derive(Default)]
+pub(crate) struct ForwardingBuffers {
+    /// The replies to requests that this core has queued for itself.
+    local_answers: MessageBatch,
+    /// The keys to prefetch.
+    hashed_keys: Vec<HashedKey>,
+}
+
 /// A position in the forwarded requests of one batch.
 struct Cursor<'a, 'c> {
     batch: &'a MessageBatch,
@@ -187,7 +196,7 @@ impl<K: Kernel> Core<K> {
         }
         let mut items = batch.take_items();
         if !matches!(items[..], [MeshMessage::Ask(_)]) {
-            prefetch_keys(&self.executor.shard, self.id, &items, &mut self.hashed_keys);
+            prefetch_keys(&self.executor.shard, self.id, &items, &mut self.forwarding.hashed_keys);
         }
         let mut at = 0;
         while at < items.len() {
@@ -237,9 +246,9 @@ impl<K: Kernel> Core<K> {
         following: &[MeshMessage],
         started_ns: u64,
     ) -> (usize, Option<u64>) {
-        let Core { kernel, executor, mesh, commit_queue, local_answers, id, now, .. } = self;
+        let Core { kernel, executor, mesh, commit_queue, forwarding, id, now, .. } = self;
         let remote = Some(from).filter(|from| from != id);
-        let outbox = if remote.is_some() { mesh.outbox(from, Channel::Answer) } else { &mut *local_answers };
+        let outbox = if remote.is_some() { mesh.outbox(from, Channel::Answer) } else { &mut forwarding.local_answers };
         let (out, answers) = outbox.answers_mut();
         let mut cursor = Cursor { batch, request, previous: request.ticket, following, answers, commit_queue, remote, now: now.wall.0 };
         executor.noticed = None;
@@ -253,10 +262,10 @@ impl<K: Kernel> Core<K> {
         // Before the reply slot is filled, so that pushes can be attached to it.
         self.run_key_hooks_after(from, handle);
         if remote.is_none() {
-            let mut answers = std::mem::take(&mut self.local_answers);
+            let mut answers = std::mem::take(&mut self.forwarding.local_answers);
             let items = self.receive_responses(from, &mut answers);
             answers.reset(items);
-            self.local_answers = answers;
+            self.forwarding.local_answers = answers;
         }
         if let Some(sample) = sample {
             self.send_message(from, Channel::Answer, sample_message(handle, *sample, batch.departure, from == self.id, until));

@@ -9,7 +9,7 @@ pub(crate) mod cork;
 pub(crate) mod dispatch;
 pub(crate) mod engine_commands;
 pub mod executor;
-mod forwarded;
+pub(crate) mod forwarded;
 pub(crate) mod key_hooks;
 mod memory_limit;
 pub(crate) mod monitor;

@@ -276,9 +276,7 @@ impl<K: Kernel> Core<K> {
                 self.clients.mark_dirty(id);
             }
         }
-        if !self.batch.is_empty() {
-            Batch::run(self);
-        }
+        Batch::run(self);
     }
 
     #[inline]

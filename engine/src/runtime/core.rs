@@ -7,6 +7,7 @@ use crate::exec::commit_queue::CommitQueue;
 use crate::exec::cork::Corks;
 use crate::exec::engine_commands::EngineCommands;
 use crate::exec::executor::Executor;
+use crate::exec::forwarded::ForwardingBuffers;
 use crate::exec::monitor::Monitors;
 use crate::exec::pipeline::Batch;
 use crate::exec::script::LocalScripts;
@@ -15,7 +16,6 @@ use crate::groups::GroupRequests;
 use crate::indexes::Indexes;
 use crate::memory::MemoryBudget;
 use crate::mesh::channels::Mesh;
-use crate::mesh::message::MessageBatch;
 use crate::migration::Migrations;
 use crate::moves::Moves;
 use crate::namespaces::sweep::RetentionScan;
@@ -46,7 +46,6 @@ use netio::{ConnId, Event, Kernel, ListenError, MonotonicNs, Now};
 use persistence::recovery::Recovery;
 use persistence::snapshot::Snapshotter;
 use persistence::wal::Wal;
-use shards::shard::HashedKey;
 use shards::{Lfu, Prefaulter, Shard};
 use std::sync::Arc;
 use telemetry::logging;
@@ -125,9 +124,7 @@ pub struct Core<K: Kernel> {
     pub(super) events: Vec<Event>,
     pub(crate) reply_buffer: Vec<u8>,
     pub(crate) tls_buffer: Vec<u8>,
-    /// The replies to requests that this core has queued for itself.
-    pub(crate) local_answers: MessageBatch,
-    pub(crate) hashed_keys: Vec<HashedKey>,
+    pub(crate) forwarding: ForwardingBuffers,
 }
 
 /// Borrows the `WorkerContext` of a [`Core`]. This is a macro so that the subsystem fields can be borrowed at the same time.
@@ -158,6 +155,15 @@ pub enum Stop {
 
 /// How long clients that do not read can delay shutdown.
 const DRAIN_NS_MAX: u64 = 1_000_000_000;
+
+/// Counters with which tests check how work was done.
+#[doc(hidden)]
+pub struct WorkCounts {
+    /// Requests that took the fused path.
+    pub fused_requests: u64,
+    /// Connections that scans visited.
+    pub connection_visits: u64,
+}
 
 impl<K: Kernel> Core<K> {
     /// A core with an empty shard. It listens after [`Core::listen`].
@@ -228,8 +234,7 @@ impl<K: Kernel> Core<K> {
             events: Vec::new(),
             reply_buffer: Vec::new(),
             tls_buffer: Vec::new(),
-            local_answers: MessageBatch::default(),
-            hashed_keys: Vec::new(),
+            forwarding: ForwardingBuffers::default(),
         };
         core.begin_recovery(&settings);
         core.apply_settings(settings);
@@ -257,10 +262,9 @@ impl<K: Kernel> Core<K> {
         self.now_ms()
     }
 
-    /// For tests: the requests that have taken the fused path, and the connections that scans have visited.
     #[doc(hidden)]
-    pub fn work_counts(&self) -> (u64, u64) {
-        (self.executor.fused_total(), self.clients.visits())
+    pub fn work_counts(&self) -> WorkCounts {
+        WorkCounts { fused_requests: self.executor.fused_total(), connection_visits: self.clients.visits() }
     }
 
     /// Whether clients are served.

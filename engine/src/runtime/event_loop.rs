@@ -202,9 +202,7 @@ impl<K: Kernel> Core<K> {
         if self.member.is_member() {
             self.poll_moves();
         }
-        if !self.batch.is_empty() {
-            Batch::run(self);
-        }
+        Batch::run(self);
         if self.clients.has_ready() {
             self.run_ready();
         }

@@ -46,7 +46,7 @@ fn pipeline(rng: &mut Rng) -> (Vec<u8>, usize) {
 }
 
 fn fused_requests(world: &World) -> u64 {
-    world.cores.iter().map(|core| core.work_counts().0).sum()
+    world.cores.iter().map(|core| core.work_counts().fused_requests).sum()
 }
 
 fn wait_for_next_step(world: &mut World) {

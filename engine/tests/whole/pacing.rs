@@ -1,6 +1,6 @@
 //! Work that grows with the data or the clients is spread over iterations, shared or avoided.
 
-use netio::sim::SimOptions;
+use netio::sim::{Rng, SimOptions};
 use simulation::{Client, Recipe, World};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -57,6 +57,29 @@ fn keys_lets_other_clients_run_and_lists_each_key_once() {
 }
 
 #[test]
+fn keys_is_atomic_in_transactions_and_scripts() {
+    for cores in [1, 3] {
+        let mut world = instant(cores);
+        let (mut client, mut renamer) = (world.client(), world.client());
+        fill(&mut world, &mut client, "MSET", 30_000, |number| format!("key:{number} v"));
+        world.ask(&mut client, "SET moving:0 v");
+        let mut renames = 0;
+        for _ in 0..4 {
+            client.send_bytes(b"MULTI\r\nKEYS moving:*\r\nEXEC\r\n");
+            client.send("EVAL \"return {redis.call('KEYS', 'moving:*')}\" 0");
+            let mut replies = Vec::new();
+            while replies.len() < 4 {
+                world.ask(&mut renamer, &format!("RENAME moving:{renames} moving:{}", renames + 1));
+                renames += 1;
+                client.pump();
+                replies.extend(std::iter::from_fn(|| client.take_reply()));
+            }
+            assert_eq!([2, 3].map(|at| replies[at].parts()[0].parts().len()), [1, 1], "{cores} cores");
+        }
+    }
+}
+
+#[test]
 fn client_list_lets_other_clients_run() {
     for cores in [1, 2] {
         let mut world = instant(cores);
@@ -79,7 +102,7 @@ fn periodic_work_and_info_visit_no_idle_connection() {
     }
     world.pass(Duration::from_secs(5));
     assert_eq!(world.reply(&mut clients[0]).to_string(), "+PONG");
-    let visits = |world: &World| world.cores.iter().map(|core| core.work_counts().1).sum::<u64>();
+    let visits = |world: &World| world.cores.iter().map(|core| core.work_counts().connection_visits).sum::<u64>();
     let before = visits(&world);
     world.pass(Duration::from_secs(60));
     let info = world.ask(&mut clients[0], "INFO everything").text();
@@ -158,5 +181,39 @@ fn a_large_range_is_gone_before_its_members_are_freed() {
         assert_eq!(texts(&mut world, &mut client, "ZRANGE z 0 -1"), texts(&mut world, &mut client, "ZRANGE copy 0 -1"));
         assert!(world.cores[0].shard().used_bytes() < full / 2);
         world.cores[0].shard().check();
+    }
+}
+
+#[test]
+fn range_deletes_match_a_model_through_snapshots_and_power_losses() {
+    for seed in 0..6 {
+        let cores = 1 + seed as u16 % 2;
+        let mut world = World::new(Recipe::new(seed, cores).with_directory("/data").set("durability", "batch"));
+        world.recover();
+        let (mut client, mut rng) = (world.client(), Rng::new(seed));
+        fill(&mut world, &mut client, "ZADD z", 20_000, |number| format!("{number} {number}"));
+        let mut model: BTreeSet<u64> = (0..20_000).collect();
+        for _ in 0..3 {
+            // One pipeline, so that later commands meet the members that earlier ones have yet to free.
+            let (mut pipeline, mut expected) = (String::new(), Vec::new());
+            for _ in 0..2 {
+                let (low, len) = (rng.below(18_000), 1024 + rng.below(2000));
+                pipeline += &format!("ZREMRANGEBYSCORE z {low} ({}\r\n", low + len);
+                expected.push(model.extract_if(low..low + len, |_| true).count());
+                for member in [(); 20].map(|()| low + rng.below(len)) {
+                    pipeline += &format!("ZADD z {member} {member}\r\nZRANK z {member}\r\n");
+                    expected.extend([model.insert(member).into(), model.range(..member).count()]);
+                }
+            }
+            client.send_bytes((pipeline + "BGSAVE\r\n").as_bytes());
+            let replies: Vec<usize> = expected.iter().map(|_| world.reply(&mut client).integer() as usize).collect();
+            assert_eq!(replies, expected, "seed {seed}");
+            assert!(world.reply(&mut client).to_string().starts_with('+'));
+            world.cores.iter().for_each(|core| core.shard().check());
+            world.pass(Duration::from_secs(2));
+            world.power_cycle(cores);
+            client = world.client();
+            assert!(texts(&mut world, &mut client, "ZRANGE z 0 -1").into_iter().eq(model.iter().map(u64::to_string)), "seed {seed}");
+        }
     }
 }

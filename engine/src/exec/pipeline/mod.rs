@@ -151,6 +151,9 @@ impl Batch {
     /// Parses and runs the core's batch.
     #[inline(never)]
     pub(crate) fn run<K: Kernel>(core: &mut Core<K>) {
+        if core.batch.is_empty() {
+            return;
+        }
         let (mut runs, mut parsed) = (std::mem::take(&mut core.batch.runs), core.batch.parsed.take().unwrap_or_default());
         let began_ns = if core.executor.times_requests { core.kernel.stamp_ns() } else { 0 };
         runs.iter_mut().for_each(|run| parsed.parse_run(core, run));
