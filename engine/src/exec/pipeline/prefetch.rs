@@ -119,3 +119,58 @@ fn due<'a>(all: &'a [PrefetchedElement], taken: &mut usize, until: u32) -> &'a [
     }
     &all[from..*taken]
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shards::{Db, KeySeed, ShardConfig, Slot};
+
+    fn request(index: u32, first_key: usize, keys: usize, route: Route) -> ParsedRequest {
+        ParsedRequest {
+            start: 0,
+            end: 0,
+            spans: 0..1 + keys,
+            route,
+            command: 0,
+            fused: None,
+            key_index: 1,
+            has_more_keys: keys > 1,
+            slot: Slot(0),
+            hash: index,
+            db: Db(0),
+            index,
+            first_key: first_key as u32,
+            continues_timing_batch: false,
+        }
+    }
+
+    #[test]
+    fn keys_and_elements_are_fetched_in_time_but_not_all_at_once() {
+        let shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 1 });
+        let mut ahead = Prefetcher::default();
+        for _batch in 0..2 {
+            let mut requests = Vec::new();
+            for index in 0..250 {
+                let keys = [1, 0, 1, 10, 1, 100][index as usize % 6];
+                requests.push(request(index, ahead.keys.len(), keys, Route::Own));
+                let key = requests[index as usize].sought_key();
+                ahead.keys.extend(std::iter::repeat_n(key, keys));
+                if (100..150).contains(&index) {
+                    ahead.seek_element(index, key, 7);
+                }
+            }
+            ahead.start();
+            // The keys of a request that spans shards are in another list.
+            ahead.look(&shard, &request(0, 3000, 10, Route::CrossShard));
+            for request in &requests {
+                ahead.look(&shard, request);
+                let (fetched, needed) =
+                    (ahead.keys_fetched.get().min(ahead.keys.len()), request.first_key as usize + request.spans.len() - 1);
+                assert!((needed..=needed + 1 + WINDOW_KEYS).contains(&fetched), "request {}: {fetched}", request.index);
+                assert!(ahead.taken.get().1 >= (request.index as usize + 1).clamp(100, 150) - 100, "request {}", request.index);
+            }
+            assert_eq!((ahead.taken.get(), ahead.due.get()), ((50, 50), u32::MAX));
+            ahead.clear();
+        }
+    }
+}
