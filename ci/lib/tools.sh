@@ -69,9 +69,12 @@ install_peers() {
     ln -sf "$(dirname "$VALKEY_SERVER")"/valkey-{server,cli,benchmark} target/peers/bin/
 }
 
-# Prints whether the binary under test is a debug or a release build. A prebuilt one is judged by its path.
-build_kind() {
-    if [[ ${PREBUILT:-$COREWHEEL} == */debug/* ]]; then echo debug; else echo release; fi
+# Compares with the baseline for a debug or a release build. A prebuilt binary is judged by its path.
+check_instruction_counts() {
+    local build=release
+    if [[ ${PREBUILT:-$COREWHEEL} == */debug/* ]]; then build=debug; fi
+    apt_install valgrind
+    python3 ci/perf/request_instructions.py "$COREWHEEL" --baseline "$build"
 }
 
 # Sets up the machine, and sets COREWHEEL and SERVER to the binary under test: by default, the one in target/$PROFILE_DIR.
