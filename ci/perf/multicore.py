@@ -54,7 +54,10 @@ WORKLOADS = {
     "get64": Workload("`GET`, pipeline 64", "--mix get=1 -P 64", 640_000),
     "set16": Workload("`SET`, pipeline 16", "--mix set=1 -P 16", 480_000),
     "set64": Workload("`SET`, pipeline 64", "--mix set=1 -P 64", 640_000),
-    "full": Workload("`SET` with a TTL, full LRU cache, pipeline 16", "--mix set=1 -P 16 --ttl 1h", 320_000, 10**9, maxmemory=32 << 20),
+    # A full memcached fails some of these writes.
+    "full": Workload(
+        "`SET` with a TTL, full cache, pipeline 16", "--mix set=1 -P 16 --ttl 1h", 320_000, 10**9, maxmemory=32 << 20, has_memcached=False
+    ),
     "mget": Workload("`MGET` of 10 among 2M keys, pipeline 4", "--mix mget=1 -P 4", 60_000, 2_000_000),
     "mset": Workload("`MSET` of 10, pipeline 4", "--mix mset=1 -P 4", 50_000, has_memcached=False),
     "large-set": Workload("`SET` of 512 KiB", "--mix set=1", 2000, 200, "512k"),
@@ -62,7 +65,7 @@ WORKLOADS = {
     "eval": Workload("`EVAL` with one `ZADD`, pipeline 4", ZADD + "-P 4", 60_000, has_memcached=False),
     "durable-mset": Workload("Durable `MSET` of 10 among 100 keys", "--mix mset=1", 8000, 100, fsync="always", has_memcached=False),
 }
-ROWS = [*WORKLOADS, "latency", "bytes"]
+ROWS = [*WORKLOADS, "multi", "latency", "bytes"]
 
 
 def output_of(*command: object) -> str:
@@ -155,6 +158,22 @@ class Benchmark:
                 results[name].append(self.cpu_us(servers[name], load, load.requests * (1 if self.options.quick else 5)))
         self.costs[load.title] = results
         return results
+
+    def transactions_per_second(self, name: str) -> float:
+        """Durable transactions of two `SET`s, one in flight on each of 64 connections."""
+        write = ["SET", "key:__rand_int__", "v" * 64, ";"]
+        with self.server(name, "always") as server, server.client() as client:
+            flags = ["-q", "-p", server.port, "-c", 64, "-r", 100_000, "-n", 80_000 if self.options.quick else 400_000]
+            started = time.monotonic()
+            output_of(Path(self.options.valkey).with_name("valkey-benchmark"), *flags, "MULTI", ";", *write, *write, "EXEC")
+            seconds = time.monotonic() - started
+            return int(resp.info(client, "commandstats")["cmdstat_exec"].split(",")[0].removeprefix("calls=")) / seconds
+
+    def transaction_rows(self) -> Iterator[list[str]]:
+        results: Results = {name: [] for name in SERVERS if name != MEMCACHED}
+        for name in self.rotate(list(results)):
+            results[name].append(self.transactions_per_second(name))
+        yield ["Durable two-key `MULTI`s per second", *map(median, results.values()), ratio(results[TWO], results[ONE])]
 
     def open_loop(self, server: Server) -> Latencies:
         flags = ["--rate", "25k", "--mix", "get=1", "--warmup", "300ms", "--duration", "2s" if self.options.quick else "10s"]
@@ -283,6 +302,8 @@ def main() -> None:
     tables = [table(["CPU per request (µs)", *SERVERS, f"{VALKEY} / {ONE}", f"{TWO} / {ONE}"], benchmark.cost_rows(options.rows))]
     if benchmark.costs:
         (options.out / "cpu.svg").write_text(cost_plot(benchmark.costs), encoding="utf-8")
+    if "multi" in options.rows:
+        tables.append(table(["", ONE, TWO, VALKEY, REDIS, f"{TWO} / {ONE}"], benchmark.transaction_rows()))
     if "latency" in options.rows:
         tables.append(table(["`GET` latency (µs)", "p50", "p90", "p99", "p99.9"], benchmark.latency_rows()))
         (options.out / "latency.svg").write_text(latency_plot(benchmark.curves), encoding="utf-8")
