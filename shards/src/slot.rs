@@ -30,41 +30,30 @@ fn braced(key: &[u8]) -> &[u8] {
     }
 }
 
-/// The CRC-16/XMODEM (polynomial 0x1021, start 0, not reflected), and whether there may be a `{`. Reads eight bytes at a time.
+/// The CRC-16/XMODEM (polynomial 0x1021, start 0, not reflected), and whether there is a `{`. Reads eight bytes at a time.
 #[inline(always)]
 fn scan(bytes: &[u8]) -> (u16, bool) {
-    const LOW: u64 = u64::from_ne_bytes([0x01; 8]);
-    const HIGH: u64 = u64::from_ne_bytes([0x80; 8]);
-    let mut braces = 0;
-    let (eights, rest) = bytes.as_chunks::<8>();
-    let mut crc = 0u16;
+    let (first, eights) = bytes.as_rchunks::<8>();
+    let mut crc = contribution(first);
+    let mut braces = crc;
     for eight in eights {
-        // A `{` byte becomes zero, and subtracting one from a zero byte sets its high bit.
-        let word = u64::from_ne_bytes(*eight) ^ u64::from_ne_bytes([b'{'; 8]);
-        braces |= word.wrapping_sub(LOW) & !word;
+        let own = contribution(eight);
+        braces |= own;
+        crc = own ^ CRC16_TABLES[7][usize::from((crc >> 8) as u8)] ^ CRC16_TABLES[6][usize::from(crc as u8)];
     }
-    // A separate loop, because the compiler would otherwise assemble each word from its bytes.
-    for eight in eights {
-        let [high, low] = crc.to_be_bytes();
-        crc = CRC16_TABLES[7][usize::from(eight[0] ^ high)]
-            ^ CRC16_TABLES[6][usize::from(eight[1] ^ low)]
-            ^ CRC16_TABLES[5][usize::from(eight[2])]
-            ^ CRC16_TABLES[4][usize::from(eight[3])]
-            ^ CRC16_TABLES[3][usize::from(eight[4])]
-            ^ CRC16_TABLES[2][usize::from(eight[5])]
-            ^ CRC16_TABLES[1][usize::from(eight[6])]
-            ^ CRC16_TABLES[0][usize::from(eight[7])];
-    }
-    for &byte in rest {
-        crc = (crc << 8) ^ CRC16_TABLES[0][usize::from((crc >> 8) as u8 ^ byte)];
-        braces |= u64::from(byte == b'{') << 7;
-    }
-    (crc, braces & HIGH != 0)
+    (crc as u16, braces >> 16 != 0)
 }
 
-/// `CRC16_TABLES[n][b]` is the checksum of byte `b` followed by `n` zeros, which is that byte's contribution to the result.
-static CRC16_TABLES: [[u16; 256]; 8] = {
-    let mut tables = [[0u16; 256]; 8];
+/// The table entries of up to eight bytes, combined.
+#[inline(always)]
+fn contribution(bytes: &[u8]) -> u32 {
+    bytes.iter().rev().zip(&CRC16_TABLES).fold(0, |sum, (byte, table)| sum ^ table[usize::from(*byte)])
+}
+
+/// `CRC16_TABLES[n][b]` is the checksum of byte `b` followed by `n` zeros, which is that byte's contribution to the result. The entry of
+/// `{` also has bit `16 + n` set.
+static CRC16_TABLES: [[u32; 256]; 8] = {
+    let mut tables = [[0; 256]; 8];
     let mut index = 0;
     while index < 256 {
         let mut crc = (index as u16) << 8;
@@ -73,7 +62,7 @@ static CRC16_TABLES: [[u16; 256]; 8] = {
             crc = if crc & 0x8000 != 0 { (crc << 1) ^ 0x1021 } else { crc << 1 };
             bit += 1;
             if bit % 8 == 0 {
-                tables[bit / 8 - 1][index] = crc;
+                tables[bit / 8 - 1][index] = crc as u32 | ((index == b'{' as usize) as u32) << (15 + bit / 8);
             }
         }
         index += 1;
@@ -104,6 +93,8 @@ mod tests {
         for before in 0..20 {
             let key = [vec![b'|'; before], b"{tag}rest of it".to_vec()].concat();
             assert_eq!(Slot::of(&key), Slot::of(b"tag"), "{before} bytes before the tag");
+            let key = [b"{{tag}".to_vec(), vec![b'{'; before]].concat();
+            assert_eq!(Slot::of(&key).0, scan(b"{tag").0 % SLOT_COUNT, "{before} braces after the tag");
         }
     }
 }
