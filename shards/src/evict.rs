@@ -133,11 +133,16 @@ impl Default for Lfu {
 
 /// Evictions per tick or millisecond, about 0.3 ms of CPU.
 const EVICTIONS_PER_ITERATION: usize = 1024;
+/// An eviction under a volatile policy counts as this many, because it samples more keys.
+const VOLATILE_EVICTION_COST: usize = 3;
 /// What one command may evict of those, and what it may evict even if none are left.
 const EVICTIONS_PER_CALL_MAX: usize = 128;
 const EVICTIONS_PER_CALL_MIN: usize = 4;
 /// Once writes have outrun eviction by `budget / LAG_DIVISOR`, each evicts as much as it added, however long that takes.
 const LAG_DIVISOR: usize = 16;
+/// Eviction frees this much more than it must, so that small writes share its fixed cost.
+const SLACK_DIVISOR: usize = 8192;
+const SLACK_BYTES_MAX: usize = 512;
 /// Wheel entries swept per eviction while a sweep is running, so that it keeps up with them.
 const SWEEP_PER_EVICTION: usize = 16;
 /// Records of flushed databases that are freed before anything is evicted, and how many of them cost as much as one eviction.
@@ -291,7 +296,11 @@ impl Shard {
     /// The slow path of [`Shard::make_room`], for a shard with a limit of its own.
     fn reclaim_alone(&mut self, now: u64) -> bool {
         let victims_max = self.pace.victims_max(now);
-        let has_room = self.evict(0, victims_max, now);
+        let budget_bytes = self.budget_bytes;
+        self.budget_bytes = budget_bytes.map(|budget| budget - (budget / SLACK_DIVISOR).min(SLACK_BYTES_MAX));
+        let has_evicted = self.evict(0, victims_max, now);
+        self.budget_bytes = budget_bytes;
+        let has_room = has_evicted || self.has_enough_pending_free();
         let Some(budget) = self.budget_bytes.filter(|budget| has_room && self.used_bytes() > *budget && self.retained_bytes() > *budget)
         else {
             self.pace.excess_bytes_min = None;
@@ -318,7 +327,7 @@ impl Shard {
         }
         let mut has_evicted = false;
         for _ in 0..victims_max {
-            if !self.is_over_budget() || self.has_enough_pending_free() {
+            if self.has_enough_pending_free() {
                 return true;
             }
             let Some(victim) = self.next_victim(None, now) else { break };
@@ -328,7 +337,7 @@ impl Shard {
             }
             self.remove_victim(&victim);
             has_evicted = true;
-            let mut cost = 1;
+            let mut cost = if self.eviction.spares_lasting() { VOLATILE_EVICTION_COST } else { 1 };
             if self.wheel.is_sweeping() {
                 self.sweep(SWEEP_PER_EVICTION);
                 cost += 1;
@@ -345,10 +354,11 @@ impl Shard {
         self.budget_bytes.is_none_or(|budget| (keys + 1) * RECORD_BYTES_MIN <= budget)
     }
 
-    /// Whether freeing already deleted data will meet the budget. A large collection is freed later, and only after any snapshot of it. No
+    /// Whether the budget is met, or will be once deleted data is freed. A large collection is freed later, and only after any snapshot of it. No
     /// keys are evicted for that memory, or for the stores' uncharged memory.
+    #[inline]
     fn has_enough_pending_free(&self) -> bool {
-        self.budget_bytes.is_some_and(|budget| self.retained_bytes() <= budget) && !self.heap.is_almost_full()
+        self.budget_bytes.is_none_or(|budget| self.retained_bytes() <= budget) && !self.heap.is_almost_full()
     }
 
     /// Evicts the best candidate of all databases by the shard's policy, or of `only_db` by its own. Returns `false` if there is none.
@@ -358,6 +368,7 @@ impl Shard {
         true
     }
 
+    #[inline(always)]
     fn remove_victim(&mut self, victim: &Victim) {
         let Victim { db, partition, place, entry, .. } = *victim;
         let handle = entry.handle;
@@ -375,10 +386,12 @@ impl Shard {
             self.note_large_removed(db, bytes);
         }
         self.counts.evicted += 1;
-        let key = Record::trusted(self.heap.bytes(handle)).key();
-        self.victims.note(db, key);
-        if self.touches_noted {
-            self.touched.note(db, key, Some(Fate::Evicted));
+        if self.victims.is_enabled || self.touches_noted {
+            let key = Record::trusted(self.heap.bytes(handle)).key();
+            self.victims.note(db, key);
+            if self.touches_noted {
+                self.touched.note(db, key, Some(Fate::Evicted));
+            }
         }
         self.remove_at(db, partition, place, handle);
     }

@@ -276,6 +276,7 @@ impl Shard {
     }
 
     /// Frees a record that is no longer in any table. If it is armed, its slot becomes dead.
+    #[inline]
     pub(crate) fn release(&mut self, handle: Handle) {
         if !self.record(handle).is_armed() {
             return self.heap.free(handle);

@@ -157,8 +157,11 @@ impl Keyspace {
         heap.note_directory(before, table.directory_bytes());
     }
 
+    #[inline(always)]
     pub(crate) fn insert(&mut self, heap: &mut Heap, partition: PartitionId, hash: u32, handle: Handle) {
-        self.make_tables(heap);
+        if self.tables.is_empty() {
+            self.make_tables(heap);
+        }
         let index = usize::from(partition.0);
         let table = &mut self.tables[index];
         let before = table.directory_bytes();
@@ -169,6 +172,7 @@ impl Keyspace {
         self.record_bytes += heap.bytes_of(handle);
     }
 
+    #[inline(always)]
     pub(crate) fn remove(&mut self, heap: &mut Heap, partition: PartitionId, place: Place, handle: Handle) {
         let index = usize::from(partition.0);
         let table = &mut self.tables[index];

@@ -645,6 +645,7 @@ impl Shard {
     }
 
     /// Removes a record, which invalidates its handle.
+    #[inline]
     pub(crate) fn remove_at(&mut self, db: Db, partition: PartitionId, place: Place, handle: Handle) {
         if self.is_scanned(partition) {
             self.before_removal(db, handle);
@@ -654,6 +655,7 @@ impl Shard {
     }
 
     /// Like [`Shard::remove_at`], but does not free the record's large collection, which already has another owner.
+    #[inline(always)]
     fn unlink_at(&mut self, db: Db, partition: PartitionId, place: Place, handle: Handle) {
         self.unindex(db, handle);
         let record = self.record(handle);
@@ -706,6 +708,7 @@ impl Shard {
     }
 
     /// Schedules the record's large collection, if it has one, to be freed.
+    #[inline(always)]
     pub(crate) fn free_large_later(&mut self, handle: Handle) {
         let record = self.record(handle);
         if record.tag().is_large() {

@@ -37,8 +37,8 @@ const AGED_PER_CALL_MAX: usize = 2048;
 const IDLE_MS_MAX: u64 = 140 * 86_400_000;
 /// The adaptive policy's use count.
 pub(super) const USES_MASK: u32 = 3;
-/// By use count, the logarithm of how fast a key ages. A key that was never used again leaves 16 times sooner than a popular one.
-const AGING_SHIFTS: [u32; 4] = [4, 2, 1, 0];
+/// By use count, the logarithm of how fast a key ages. A key that was never used again leaves 32 times sooner than a popular one.
+const AGING_SHIFTS: [u32; 4] = [5, 3, 2, 0];
 
 /// What the access bits record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -191,7 +191,7 @@ impl Shard {
     }
 
     /// Whether there is debt to pay or a debtor to wake.
-    #[inline]
+    #[inline(always)]
     pub fn has_ledger_work(&self) -> bool {
         self.membership.as_ref().is_some_and(|member| !member.new_debtors.is_empty() || member.account().debt_bytes.load(Relaxed) > 0)
     }
@@ -300,7 +300,7 @@ impl Shard {
     }
 
     /// Used memory without deleted collections that are still being freed, and without the stores' uncharged memory.
-    #[inline]
+    #[inline(always)]
     pub(super) fn retained_bytes(&self) -> usize {
         self.used_bytes().saturating_sub(self.larges.removed_bytes() + self.stores().uncharged_bytes())
     }

@@ -11,15 +11,15 @@ use crate::keyspace::Keyspace;
 use crate::rng::Rng;
 use crate::scan::DRAWS_MAX;
 use crate::shard::Shard;
-use crate::storage::heap::prefetch;
+use crate::storage::heap::Heap;
 use crate::storage::record::{self, Record};
-use crate::storage::table::{Entry, Place};
+use crate::storage::table::{Entry, Place, Sample};
 
-/// Keys sampled per eviction. Redis samples five.
+/// Keys sampled per eviction.
 const SAMPLE: usize = 16;
 /// The same under plain LRU, whose hit ratio gains little from more.
-const SAMPLE_LRU: usize = 8;
-/// Positions sampled at once, so that their cache misses overlap.
+const SAMPLE_LRU: usize = 5;
+/// Positions sampled at once, so that their cache misses overlap. Fewer if the pool could not hold the victims that they pay for.
 const POSITIONS_AT_ONCE: usize = 4;
 /// Maximum buckets sampled per position: enough for two evictions, as most have five to seven of their eight slots filled.
 const SAMPLE_BUCKETS: usize = 5;
@@ -32,6 +32,8 @@ const SAMPLE_PLACES: usize = 16;
 const SAMPLE_CHUNKS: usize = 64;
 /// Samples of the wheel before the tables are tried. A wheel that has shrunk is mostly empty chunks.
 const SAMPLE_ATTEMPTS: usize = 4;
+/// Among this many keys, one is so seldom sampled twice that the pool is not searched for it.
+const KEYS_WITHOUT_REPEATS: usize = 1 << 14;
 /// The number of candidates kept from earlier samples.
 const POOL: usize = 16;
 
@@ -80,14 +82,47 @@ impl Pool {
         if self.candidates.len() < POOL { 0 } else { self.candidates[0].score.saturating_add(1) }
     }
 
+    /// Offers the keys of a sample that `score` accepts, and returns their number.
+    #[inline(never)]
+    fn offer_sample(
+        &mut self,
+        heap: &Heap,
+        sample: Sample<'_>,
+        (db, partition): (Option<Db>, PartitionId),
+        may_repeat: bool,
+        score: impl Fn(Record<'_>) -> Option<u64>,
+    ) -> usize {
+        let (mut count, mut score_min) = (0, self.score_min());
+        sample.visit(
+            #[inline(always)]
+            |entry| {
+                let Some(score) = score(Record::trusted(heap.bytes(entry.handle))) else { return };
+                count += 1;
+                if score >= score_min {
+                    let candidate = Candidate { score, key: Sampled { entry, partition, db } };
+                    if may_repeat {
+                        self.offer(candidate)
+                    } else {
+                        self.insert(candidate)
+                    }
+                    score_min = self.score_min();
+                }
+            },
+        );
+        count
+    }
+
     #[inline(never)]
     fn offer(&mut self, candidate: Candidate) {
-        let at = self.candidates.partition_point(|other| other.score < candidate.score);
         // A key that is here with an older score only wastes a place.
-        let mut equals = self.candidates[at..].iter().take_while(|other| other.score == candidate.score);
-        if equals.any(|other| other.key.entry.handle == candidate.key.entry.handle) {
-            return;
+        if !self.candidates.iter().any(|other| other.score == candidate.score && other.key.entry.handle == candidate.key.entry.handle) {
+            self.insert(candidate);
         }
+    }
+
+    #[inline(never)]
+    fn insert(&mut self, candidate: Candidate) {
+        let at = self.candidates.partition_point(|other| other.score < candidate.score);
         if self.candidates.len() < POOL {
             self.candidates.insert(at, candidate);
         } else if at > 0 {
@@ -99,14 +134,18 @@ impl Pool {
 
 impl Shard {
     /// The best candidate of all databases by the shard's policy, or of `only_db` by its own.
-    #[inline]
+    #[inline(always)]
     pub(super) fn next_victim(&mut self, only_db: Option<Db>, now: u64) -> Option<Victim> {
-        let Some(db) = only_db else {
-            return self.victim_from_pool(None, self.eviction, now);
-        };
+        match only_db {
+            None => self.victim_from_pool(None, self.eviction, now),
+            Some(db) => self.victim_in_db(db, now),
+        }
+    }
+
+    fn victim_in_db(&mut self, db: Db, now: u64) -> Option<Victim> {
         // The shard-wide pool does not apply to a single database.
         let pool = std::mem::take(&mut self.pool);
-        let victim = self.victim_from_pool(only_db, self.eviction_of(db), now);
+        let victim = self.victim_from_pool(Some(db), self.eviction_of(db), now);
         self.pool = pool;
         victim
     }
@@ -120,56 +159,71 @@ impl Shard {
         }
     }
 
+    #[inline(always)]
     fn victim_from_pool(&mut self, only_db: Option<Db>, eviction: Eviction, now: u64) -> Option<Victim> {
-        if eviction == Eviction::NoEviction {
-            return None;
-        }
-        let clock = self.access.clock(now);
         // Pooled candidates may have been accessed or removed since they were sampled. Stale ones are skipped, and a fresh sample follows.
-        for attempt in 0..=SAMPLE_ATTEMPTS {
-            if self.pool.credit == 0 || self.pool.candidates.is_empty() {
-                // The wheel finds rare volatile keys, but only the tables give the uniform sample that a random policy needs.
-                let uses_tables = attempt == if eviction.is_random() { 0 } else { SAMPLE_ATTEMPTS };
-                self.refill_pool(only_db, eviction, uses_tables, now);
-            }
-            while let Some(Candidate { score, key }) = self.pool.candidates.pop() {
+        let mut attempt = 0;
+        loop {
+            if self.pool.credit > 0
+                && let Some(Candidate { score, key }) = self.pool.candidates.pop()
+            {
                 let Some((db, place)) = self.find_sampled(key) else { continue };
                 let record = self.record(key.entry.handle);
-                let current = self.score(eviction, record, clock, now);
+                let current = self.score(eviction, record, self.access.clock(now), now);
                 if (current >= score || eviction.is_random()) && self.is_evictable(db, record) {
                     self.pool.credit -= 1;
                     return Some(Victim { db, partition: key.partition, place, entry: key.entry, score: current });
                 }
+            } else if attempt <= SAMPLE_ATTEMPTS && eviction != Eviction::NoEviction {
+                self.refill_pool(only_db, eviction, attempt, now);
+                attempt += 1;
+            } else {
+                return None;
             }
         }
-        None
     }
 
     #[inline(never)]
-    fn refill_pool(&mut self, only_db: Option<Db>, eviction: Eviction, uses_tables: bool, now: u64) {
+    fn refill_pool(&mut self, only_db: Option<Db>, eviction: Eviction, attempt: usize, now: u64) {
+        // The wheel finds rare volatile keys, but only the tables give the uniform sample that a random policy needs.
+        let uses_tables = attempt == if eviction.is_random() { 0 } else { SAMPLE_ATTEMPTS };
         let (mut pool, mut rng, clock) = (std::mem::take(&mut self.pool), self.rng.clone(), self.access.clock(now));
-        let mut sampler = Sampler { shard: self, pool: &mut pool, rng: &mut rng, only_db, eviction };
+        let keys_per_eviction =
+            if (eviction, self.access.tracking) == (Eviction::AllKeysLru, Tracking::Recency) { SAMPLE_LRU } else { SAMPLE };
+        let mut sampler = Sampler { shard: self, pool: &mut pool, rng: &mut rng, only_db, eviction, keys_per_eviction };
         let score = |record: Record<'_>| self.score(eviction, record, clock, now);
         let sampled = match (eviction, self.access.tracking) {
-            _ if only_db.is_none() && eviction.spares_lasting() && !uses_tables => sampler.sample_wheel(score),
+            _ if only_db.is_none() && eviction.spares_lasting() && !uses_tables && self.has_few_volatile_keys() => {
+                sampler.sample_wheel(score)
+            }
             // The most common policies get their own loops.
-            (Eviction::AllKeysLru, Tracking::Recency) => sampler.sample_tables(|record| Some(clock.idle_ms(record.access()))),
-            (Eviction::AllKeysLru, _) => sampler.sample_tables(|record| Some(clock.weighted_idle_ms(record.access()))),
+            (Eviction::AllKeysLru, Tracking::Recency) => sampler.sample_tables(move |record| Some(clock.idle_ms(record.access()))),
+            (Eviction::AllKeysLru, _) => sampler.sample_tables(move |record| Some(clock.weighted_idle_ms(record.access()))),
             _ => sampler.sample_tables(|record| (!eviction.spares_lasting() || record.deadline().is_some()).then(|| score(record))),
         };
-        let is_plain_lru = (eviction, self.access.tracking) == (Eviction::AllKeysLru, Tracking::Recency);
-        pool.credit = (sampled / if is_plain_lru { SAMPLE_LRU } else { SAMPLE }).max(1);
+        pool.credit = (sampled / keys_per_eviction).max(1);
         (self.pool, self.rng) = (pool, rng);
+    }
+
+    /// Whether the wheel is the better source of volatile keys. Each of its entries costs several times as much as one of a table.
+    fn has_few_volatile_keys(&self) -> bool {
+        let (timed, all) = self.dbs.iter().fold((0, 0), |(timed, all), keyspace| (timed + keyspace.timed(), all + keyspace.len()));
+        timed < all / 2
     }
 
     /// Where a sampled key is now, unless it was removed.
     #[inline(always)]
     fn find_sampled(&self, Sampled { entry, partition, db }: Sampled) -> Option<(Db, Place)> {
-        let find = |db: Db| {
-            let (place, _) = self.dbs[usize::from(db.0)].table(partition)?.find(entry.hash, |other| other == entry.handle)?;
-            Some((db, place))
-        };
-        db.map_or_else(|| (0..self.db_count()).map(Db).find_map(find), find)
+        match db {
+            Some(db) => self.find_entry(db, partition, entry),
+            None => (0..self.db_count()).find_map(|db| self.find_entry(Db(db), partition, entry)),
+        }
+    }
+
+    #[inline(always)]
+    fn find_entry(&self, db: Db, partition: PartitionId, entry: Entry) -> Option<(Db, Place)> {
+        let (place, _) = self.dbs[usize::from(db.0)].table(partition)?.find(entry.hash, |other| other == entry.handle)?;
+        Some((db, place))
     }
 
     /// Whether the policy of the record's database allows evicting it.
@@ -180,7 +234,7 @@ impl Shard {
     }
 
     /// A record's eviction score. Higher scores are evicted first.
-    #[inline]
+    #[inline(always)]
     fn score(&self, eviction: Eviction, record: Record<'_>, clock: AccessClock, now: u64) -> u64 {
         let access = record.access();
         match self.access.tracking {
@@ -200,13 +254,14 @@ struct Sampler<'a> {
     rng: &'a mut Rng,
     only_db: Option<Db>,
     eviction: Eviction,
+    keys_per_eviction: usize,
 }
 
 impl Sampler<'_> {
     /// Samples neighbouring entries at random positions in any table, or in those of `only_db`. `score` returns `None` for a key that
     /// may not be evicted. Returns the number of the others.
     #[inline(never)]
-    fn sample_tables(&mut self, score: impl Fn(Record<'_>) -> Option<u64>) -> usize {
+    fn sample_tables(&mut self, score: impl Fn(Record<'_>) -> Option<u64> + Copy) -> usize {
         let Sampler { shard, only_db, eviction, .. } = *self;
         let is_eligible = |db: Db| only_db.map_or_else(|| shard.eviction_of(db) != Eviction::NoEviction, |only_db| db == only_db);
         let dbs: Vec<(Db, &Keyspace)> =
@@ -229,30 +284,16 @@ impl Sampler<'_> {
             });
             return picked.into_iter().map(|candidate| self.pool.offer(candidate)).count();
         }
-        let (mut sampled, at_once) = (0, if only_db.is_some() { 1 } else { POSITIONS_AT_ONCE });
-        let mut records = Vec::with_capacity(at_once * SAMPLE_BUCKETS * 8);
+        let (mut sampled, at_once) = (0, if only_db.is_some() { 1 } else { (self.keys_per_eviction / 2).min(POSITIONS_AT_ONCE) });
         for _ in 0..tables_max / at_once {
             let mut positions = [None; POSITIONS_AT_ONCE];
             for position in &mut positions[..at_once] {
                 let (db, partition, table) = draw_table(self.rng);
                 *position = table.sample(self.rng.next(), SAMPLE_BUCKETS).map(|sample| (db, partition, sample));
             }
-            records.clear();
+            positions.iter().flatten().for_each(|(_, _, sample)| prefetch_records(&shard.heap, *sample));
             for &(db, partition, sample) in positions.iter().flatten() {
-                sample.visit(|entry| {
-                    let bytes = shard.heap.bytes(entry.handle);
-                    prefetch(bytes.as_ptr());
-                    records.push((bytes, Sampled { entry, partition, db }));
-                });
-            }
-            let mut score_min = self.pool.score_min();
-            for (bytes, key) in &records {
-                let Some(score) = score(Record::trusted(bytes)) else { continue };
-                sampled += 1;
-                if score >= score_min {
-                    self.pool.offer(Candidate { score, key: *key });
-                    score_min = self.pool.score_min();
-                }
+                sampled += self.pool.offer_sample(&shard.heap, sample, (db, partition), len < KEYS_WITHOUT_REPEATS, score);
             }
             if sampled >= SAMPLE {
                 break;
@@ -289,6 +330,11 @@ impl Sampler<'_> {
         }
         handles.len()
     }
+}
+
+#[inline(never)]
+fn prefetch_records(heap: &Heap, sample: Sample<'_>) {
+    sample.visit(|entry| heap.prefetch_head(entry.handle));
 }
 
 /// The database that holds the `nth` key overall, and the key's index within it.

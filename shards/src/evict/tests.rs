@@ -355,6 +355,19 @@ fn each_write_to_a_full_cache_with_ttls_evicts_about_one_key() {
 }
 
 #[test]
+fn volatile_policies_spare_lasting_keys_whether_those_are_few_or_most() {
+    for (eviction, lasting_count) in [Eviction::VolatileLru, Eviction::VolatileTtl].into_iter().flat_map(|e| [(e, 1000), (e, 15_000)]) {
+        let mut shard = shard(3, eviction, usize::MAX);
+        let expiry = |index: usize| if index < lasting_count { Expiry::Never } else { Expiry::At(Deadline(START + 3_600_000)) };
+        (0..20_000).for_each(|index| _ = look_aside(&mut shard, index, expiry(index), START));
+        shard.set_memory_budget(Some(shard.used_bytes()));
+        (20_000..30_000).for_each(|index| _ = look_aside(&mut shard, index, expiry(index), START + index as u64));
+        assert!((9000..11_500).contains(&shard.counts().evicted), "{}: {}", eviction.name(), shard.counts().evicted);
+        assert!((0..lasting_count).all(|index| look_aside(&mut shard, index, Expiry::Never, START + 30_000)), "{}", eviction.name());
+    }
+}
+
+#[test]
 fn a_lowered_limit_is_reached_in_bounded_steps() {
     let mut shard = shard(2, Eviction::AllKeysLru, usize::MAX);
     (0..50_000).for_each(|index| _ = look_aside(&mut shard, index, Expiry::At(Deadline(START + 3_600_000)), START));

@@ -49,7 +49,7 @@ impl DeadSlots {
     }
 
     /// Takes a slot for a record of `bytes` whose timer must fire by `first_expiry`. The record is then armed.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn reuse(&mut self, heap: &mut Heap, bytes: usize, first_expiry: Option<Deadline>, now: u64) -> Option<Handle> {
         if self.count == 0 {
             return None;

@@ -115,7 +115,7 @@ impl Shard {
     }
 
     /// Reports a new key, and the expired record that it replaces, if any. Returns its access bits.
-    #[inline]
+    #[inline(always)]
     fn note_new_key(&mut self, db: Db, key: &Key<'_>, expired: Option<(Place, Handle)>, now: u64) -> u32 {
         if let Some((_, handle)) = expired {
             self.touch_key(db, key.bytes, Shard::fate_of(self.record(handle)));
@@ -129,6 +129,7 @@ impl Shard {
     }
 
     /// Writes a record to the offered buffer, a dead slot or new memory.
+    #[inline(always)]
     fn allocate(&mut self, new: &NewRecord<'_>, now: u64) -> Handle {
         let NewRecord { tag, access, deadline, first_expiry, key, value } = *new;
         if let Some(offer) = self.offer.take_if(|offer| offer.holds(key, value)) {

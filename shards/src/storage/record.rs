@@ -525,7 +525,7 @@ pub(crate) fn earlier(a: Option<Deadline>, b: Option<Deadline>) -> Option<Deadli
 }
 
 /// Writes an unarmed record at the start of `target`, which may be longer.
-#[inline]
+#[inline(always)]
 pub(crate) fn write(target: &mut [u8], tag: Tag, access: u32, deadline: Option<Deadline>, key: &[u8], value: &[u8]) {
     let value_start = write_front(target, tag, access, deadline, key, value.len());
     bytes::copy(&mut target[value_start..], value);

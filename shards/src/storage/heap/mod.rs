@@ -249,6 +249,14 @@ impl Heap {
         prefetch(start.wrapping_add(usize::from(stride).min(LINE_BYTES + 1) - 1));
     }
 
+    /// Prefetches only a record's header.
+    #[inline(always)]
+    pub(crate) fn prefetch_head(&self, handle: Handle) {
+        if let Some(&stride) = self.strides.get(handle.page()) {
+            prefetch(self.slot_address(handle.page(), handle.slot(), stride));
+        }
+    }
+
     /// Moves a large record to a new, private allocation, keeping the contents that fit.
     fn copy_body(&mut self, handle: Handle, capacity: usize) {
         let (old, body) = (self.descriptor(handle), allocate_body(capacity));

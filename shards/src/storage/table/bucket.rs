@@ -89,6 +89,15 @@ impl Bucket {
         (0..BUCKET_ENTRIES).map_while(|index| self.get(index))
     }
 
+    /// The first entry whose hash, shifted left, is not among the `count` values that start at `from` and may wrap around.
+    #[inline]
+    pub(super) fn first_outside(&self, shift: u32, from: u32, count: u32) -> Option<(usize, Entry)> {
+        // One byte per entry compiles to vector instructions.
+        let is_outside = self.hashes.map(|hash| u8::from((hash << shift).wrapping_sub(from) >= count));
+        let index = u64::from_le_bytes(is_outside).trailing_zeros() as usize / 8;
+        (index < BUCKET_ENTRIES).then(|| Some((index, self.get(index)?)))?
+    }
+
     /// Adds to a bucket that is not full.
     #[inline]
     pub(super) fn push(&mut self, entry: Entry) {

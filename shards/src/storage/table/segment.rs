@@ -81,6 +81,12 @@ impl Segment {
         ((u64::from(hash << self.depth()) * self.bucket_count() as u64) >> 32) as usize
     }
 
+    /// The lowest hash, without the segment's prefix, whose home is `bucket`. The bucket after the last is the first.
+    #[inline]
+    fn first_hash(self, bucket: usize) -> u32 {
+        ((bucket as u64) << 32).div_ceil(self.bucket_count() as u64) as u32
+    }
+
     /// The next bucket, wrapping around.
     #[inline]
     pub(super) fn after(self, at: usize) -> usize {
@@ -137,22 +143,14 @@ impl Segment {
             let bucket = self.bucket(at);
             let end = !bucket.is_full();
             // Its home is not among the buckets after the hole, up to this one.
-            let (after_hole, distance) = (self.after(hole), self.distance(hole, at));
-            let displaced = bucket.entries().position(|entry| self.distance(after_hole, self.home(entry.hash)) >= distance);
-            if let Some(index) = displaced {
-                let entry = bucket.get(index).expect("just found");
+            let from = self.first_hash(hole + 1);
+            if let Some((index, entry)) = bucket.first_outside(self.depth(), from, self.first_hash(at + 1).wrapping_sub(from)) {
                 self.bucket_mut(hole).push(entry);
                 self.bucket_mut(at).take(index);
                 hole = at;
             }
             was_full = !end;
         }
-    }
-
-    /// The number of buckets from `from` to `to`, wrapping around.
-    #[inline]
-    fn distance(self, from: usize, to: usize) -> usize {
-        if to >= from { to - from } else { to + self.bucket_count() - from }
     }
 
     /// A copy with another number of buckets.
