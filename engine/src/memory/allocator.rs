@@ -1,10 +1,11 @@
-//! The background thread that measures resident memory and makes the global allocator return free pages.
+//! The global allocator, and the background thread that measures resident memory and makes it return free pages.
 //!
 //! mimalloc purges only from inside allocation calls, so an idle server would otherwise keep freed memory indefinitely.
 
 use super::Server;
 use base::host_memory::{available_bytes, resident_bytes};
-use mimalloc as _;
+use mimalloc::MiMalloc;
+use std::alloc::{GlobalAlloc, Layout};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
@@ -25,7 +26,39 @@ const SMALL_PAGES_BYTES: usize = 32 << 20;
 // SAFETY: these match the declarations in `mimalloc.h`, and any thread may call the functions at any time.
 unsafe extern "C" {
     safe fn mi_collect(force: bool);
+    safe fn mi_malloc(size: usize) -> *mut u8;
     safe fn mi_reserve_os_memory(size: usize, commit: bool, allow_large: bool) -> std::ffi::c_int;
+}
+
+/// mimalloc, without its slower aligned entry point where the alignment is that of every block.
+#[doc(hidden)]
+pub struct Allocator;
+
+// SAFETY: every block of mimalloc is aligned to a word, and may be freed or resized whichever function allocated it.
+unsafe impl GlobalAlloc for Allocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the contract is the same, here and below.
+        if layout.align() <= size_of::<usize>() { mi_malloc(layout.size()) } else { unsafe { MiMalloc.alloc(layout) } }
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: as above.
+        unsafe { MiMalloc.alloc_zeroed(layout) }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: as above.
+        unsafe { MiMalloc.dealloc(block, layout) }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        // SAFETY: as above.
+        unsafe { MiMalloc.realloc(block, layout, size) }
+    }
 }
 
 // SAFETY: the loader calls the functions in this section before the Rust runtime, which allocates. This one needs only the C library.

@@ -41,7 +41,7 @@ use tools::backup::archive::Archiver;
 use tools::{EXIT_FAILED, EXIT_USAGE, complain};
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: engine::memory::Allocator = engine::memory::Allocator;
 
 /// A thread-per-core, Redis-compatible data engine.
 #[derive(Parser)]
