@@ -4,6 +4,7 @@ use super::Node;
 use crate::log::batch::Splitter;
 use crate::log::record::{Command, payload_bytes};
 use crate::raft::Proposal;
+use crate::runtime::{Sleep, sleep};
 use crate::{Election, Event, InjectedBug, Payload};
 use futures_util::FutureExt;
 use shards::wal::Lsn;
@@ -11,10 +12,15 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 /// Beyond this many uncommitted fragments, payloads accumulate until they fill one.
 const SMALL_FRAGMENTS_IN_FLIGHT: usize = 2;
 const FRAGMENTS_IN_FLIGHT: usize = 16;
+/// A fragment of this size shows heavy load, under which fewer and larger ones save CPU. The next small one waits for its commit, unless
+/// that takes longer than the delay, as it does between regions.
+const BUSY_FRAGMENT_BYTES: usize = 4096;
+const BUSY_DELAY: Duration = Duration::from_millis(5);
 
 #[derive(Default)]
 struct CoreQueue {
@@ -32,6 +38,8 @@ struct InFlight {
     proposal: Proposal,
     /// For the last fragment of a batch, each core's last LSN.
     lsns: Option<Vec<Lsn>>,
+    /// Ends [`BUSY_DELAY`] after the proposal, if it has [`BUSY_FRAGMENT_BYTES`].
+    busy_delay: Option<Sleep>,
 }
 
 pub(super) struct Proposer {
@@ -109,13 +117,17 @@ impl Proposer {
         self.read_round.is_some()
     }
 
-    fn next_fragment(&mut self, node: &Node) -> Option<Step> {
+    fn next_fragment(&mut self, node: &Node, cx: &mut Context<'_>) -> Option<Step> {
         let fragment_bytes = node.config.limits.fragment_bytes;
         let is_small = self.splitter.is_idle() && self.queued_bytes < fragment_bytes;
         let in_flight_max = if is_small { SMALL_FRAGMENTS_IN_FLIGHT } else { FRAGMENTS_IN_FLIGHT };
         // Followers alone can commit, so the leader's own disk needs a separate limit.
         let is_backlogged = self.in_flight.len() >= in_flight_max || node.log.unsynced_bytes() > 2 * FRAGMENTS_IN_FLIGHT * fragment_bytes;
         if is_backlogged || self.splitter.is_idle() && self.queued_bytes == 0 || !node.can_propose() {
+            return None;
+        }
+        let busy_delay = self.in_flight.back_mut().and_then(|last| last.busy_delay.as_mut());
+        if is_small && busy_delay.is_some_and(|delay| delay.poll_unpin(cx).is_pending()) {
             return None;
         }
         if self.splitter.is_idle() {
@@ -146,7 +158,7 @@ impl Proposer {
             return Poll::Ready(Step::Heartbeat);
         }
         node.changed.register(cx);
-        self.next_fragment(node).map_or(Poll::Pending, Poll::Ready)
+        self.next_fragment(node, cx).map_or(Poll::Pending, Poll::Ready)
     }
 }
 
@@ -184,8 +196,10 @@ impl Node {
         loop {
             match poll_fn(|cx| self.proposer.borrow_mut().as_mut().expect("set above").poll_step(self, cx)).await {
                 Step::Propose(command, lsns) => {
-                    let proposal = self.raft().propose(term, command).await;
-                    self.with_proposer(term, |proposer| proposer.in_flight.push_back(InFlight { proposal, lsns }));
+                    let is_large =
+                        matches!(&command, Command::Fragment(fragment) if payload_bytes(&fragment.pieces) >= BUSY_FRAGMENT_BYTES);
+                    let (proposal, busy_delay) = (self.raft().propose(term, command).await, is_large.then(|| sleep(BUSY_DELAY)));
+                    self.with_proposer(term, |proposer| proposer.in_flight.push_back(InFlight { proposal, lsns, busy_delay }));
                 }
                 Step::Heartbeat => self.raft().send_heartbeat().await,
                 Step::Demote => break,
