@@ -215,6 +215,18 @@ pub trait Kernel: 'static {
         Sent::All
     }
 
+    /// A reference to the socket, for another worker's [`Kernel::send_shared`]. This worker must not send meanwhile.
+    #[doc(hidden)]
+    fn share_socket(&mut self, _conn: ConnId) -> Option<crate::SharedSocket> {
+        None
+    }
+
+    /// Sends on another worker's socket without blocking. Returns the bytes sent: zero if the socket is full, broken or closed.
+    #[doc(hidden)]
+    fn send_shared(&mut self, socket: &crate::SharedSocket, bytes: &[u8]) -> usize {
+        socket.send(bytes)
+    }
+
     /// Appends up to `bytes_max` bytes that have already arrived to the spare capacity of `into`, without a receive buffer in between.
     /// Returns their number, which may be zero for any reason; events then deliver the input as usual. The caller must have handled
     /// every [`Event::Received`] of the connection.

@@ -34,6 +34,7 @@ pub mod process;
 pub mod signals;
 pub mod sim;
 mod slab;
+mod socket;
 mod stamp;
 mod stream;
 pub mod uring;
@@ -52,5 +53,6 @@ pub use kernel::{BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerI
 pub use options::Options;
 pub use process::Process;
 pub use sim::{Sim, SimDisk, SimNet, SimOptions};
+pub use socket::SharedSocket;
 pub use stream::has_ended;
 pub use uring::Uring;

@@ -75,6 +75,7 @@ impl Pool {
     }
 
     /// The data in a lent slot.
+    #[inline]
     pub(crate) fn bytes(&self, buffer: BufferId) -> &[u8] {
         let lent_bytes = self.lent_bytes[buffer.0 as usize] as usize;
         assert!(lent_bytes > 0, "buffer {} is not lent", buffer.0);

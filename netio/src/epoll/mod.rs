@@ -21,6 +21,7 @@ use crate::listener::Listener;
 use crate::options::Options;
 use crate::pool::Pool;
 use crate::slab::Slab;
+use crate::socket::{SharedSocket, Socket};
 use crate::stream::{append_now, receive_now, send_now, send_parts_now, try_send};
 use std::collections::VecDeque;
 use std::io;
@@ -38,6 +39,8 @@ pub struct Epoll {
     pool: Pool,
     conns: Slab<Conn>,
     listeners: Vec<Acceptor>,
+    /// Some listener may be paused.
+    has_paused_listener: bool,
     /// FIFO of connections waiting for a receive buffer.
     starved: VecDeque<ConnId>,
     /// Events queued for the next `turn`.
@@ -57,7 +60,7 @@ pub struct Epoll {
 }
 
 struct Conn {
-    fd: OwnedFd,
+    fd: Socket,
     pending_send: Option<PendingSend>,
     /// The registered event mask, or zero if not registered.
     interest: u32,
@@ -118,6 +121,7 @@ impl Epoll {
             options,
             conns: Slab::new(),
             listeners: Vec::new(),
+            has_paused_listener: false,
             starved: VecDeque::new(),
             ready: Vec::new(),
             pending_send_bytes: 0,
@@ -138,6 +142,7 @@ impl Epoll {
     }
 
     /// Waits for events. Returns how many entries of `readiness` were filled.
+    #[inline(always)]
     fn await_readiness(&mut self, wait: Wait) -> io::Result<usize> {
         let (at, count) = (self.readiness.as_mut_ptr(), self.readiness.len() as libc::c_int);
         let timeout = match wait {
@@ -146,17 +151,16 @@ impl Epoll {
             Wait::Forever => None,
         };
         let precise = self.precise_wait && matches!(wait, Wait::AtMost(_));
+        let no_signals_masked: *const libc::sigset_t = std::ptr::null();
+        // Raw system calls, because the C library's wrappers are cancellation points.
         let done = if precise {
             let bound = timeout.unwrap_or_default();
             let spec = libc::timespec {
                 tv_sec: libc::time_t::try_from(bound.as_secs()).unwrap_or(libc::time_t::MAX),
                 tv_nsec: libc::c_long::from(bound.subsec_nanos()),
             };
-            let no_signals_masked: *const libc::sigset_t = std::ptr::null();
             // SAFETY: the kernel writes at most `count` entries from `at` on; `spec` outlives the call.
-            let done =
-                unsafe { libc::syscall(libc::SYS_epoll_pwait2, self.epoll.as_raw_fd(), at, count, &raw const spec, no_signals_masked, 0) };
-            done as libc::c_int
+            unsafe { libc::syscall(libc::SYS_epoll_pwait2, self.epoll.as_raw_fd(), at, count, &raw const spec, no_signals_masked, 0) }
         } else {
             // Round up, because returning early would busy-loop until the deadline.
             let timeout_ms = timeout.map_or(-1, |bound| {
@@ -164,7 +168,7 @@ impl Epoll {
                 i32::try_from(ms).unwrap_or(i32::MAX)
             });
             // SAFETY: the kernel writes at most `count` entries from `at` on.
-            unsafe { libc::epoll_wait(self.epoll.as_raw_fd(), at, count, timeout_ms) }
+            unsafe { libc::syscall(libc::SYS_epoll_pwait, self.epoll.as_raw_fd(), at, count, timeout_ms, no_signals_masked, 0) }
         };
         if let Ok(found) = usize::try_from(done) {
             return Ok(found);
@@ -174,7 +178,7 @@ impl Epoll {
             Some(libc::EINTR) => Ok(0),
             Some(libc::ENOSYS | libc::EPERM) if precise => {
                 self.precise_wait = false;
-                self.await_readiness(wait)
+                Ok(0)
             }
             _ => Err(cause),
         }
@@ -228,7 +232,7 @@ impl Epoll {
                     let retry_at = MonotonicNs(self.now.monotonic.0 + ACCEPT_PAUSE.as_nanos() as u64);
                     // If this fails too, the listener stays ready and is retried every iteration.
                     let _ = control(&self.epoll, libc::EPOLL_CTL_DEL, listener.fd(), 0, 0);
-                    self.listeners[index].retry_at = Some(retry_at);
+                    (self.listeners[index].retry_at, self.has_paused_listener) = (Some(retry_at), true);
                     return;
                 }
             }
@@ -236,10 +240,8 @@ impl Epoll {
     }
 
     /// Resumes listeners whose pause has elapsed. Returns when the next pause ends.
+    #[cold]
     fn resume_accepting(&mut self) -> Option<MonotonicNs> {
-        if self.listeners.iter().all(|acceptor| acceptor.retry_at.is_none()) {
-            return None;
-        }
         let now = Now::from_system().monotonic;
         for (index, acceptor) in self.listeners.iter_mut().enumerate() {
             if let (Some(listener), Some(retry_at)) = (&acceptor.listener, acceptor.retry_at)
@@ -249,7 +251,9 @@ impl Epoll {
                 acceptor.retry_at = watched.err().map(|_| MonotonicNs(now.0 + ACCEPT_PAUSE.as_nanos() as u64));
             }
         }
-        self.listeners.iter().filter_map(|acceptor| acceptor.retry_at).min()
+        let next = self.listeners.iter().filter_map(|acceptor| acceptor.retry_at).min();
+        self.has_paused_listener = next.is_some();
+        next
     }
 
     /// Continues a pending send. Makes only one system call, so that a fast reader cannot starve the others.
@@ -337,7 +341,7 @@ impl Epoll {
 impl Conn {
     /// A connection with receiving enabled, not yet registered.
     fn new(fd: OwnedFd) -> Conn {
-        Conn { fd, pending_send: None, interest: 0, receive_wanted: true, ended: false, starved: false }
+        Conn { fd: Socket::new(fd), pending_send: None, interest: 0, receive_wanted: true, ended: false, starved: false }
     }
 }
 
@@ -379,12 +383,15 @@ impl Kernel for Epoll {
     }
 
     fn detach(&mut self, conn: ConnId) -> Option<OwnedFd> {
-        let open = self.conns.get(conn).filter(|open| open.pending_send.is_none() && !open.ended)?;
+        let open = self.conns.get_mut(conn).filter(|open| open.pending_send.is_none() && !open.ended)?;
+        if !open.fd.unshare() {
+            return None;
+        }
         if open.interest != 0 {
             // Deregister explicitly, because the socket stays open.
             control(&self.epoll, libc::EPOLL_CTL_DEL, open.fd.as_raw_fd(), 0, 0).ok()?;
         }
-        self.conns.remove(conn).map(|open| open.fd)
+        self.conns.remove(conn)?.fd.into_fd()
     }
 
     fn close_listener(&mut self, listener: ListenerId) {
@@ -405,7 +412,7 @@ impl Kernel for Epoll {
         if !self.starved.is_empty() {
             self.resume_starved();
         }
-        let accept_at = self.resume_accepting();
+        let accept_at = if self.has_paused_listener { self.resume_accepting() } else { None };
         let wait = if self.ready.is_empty() && !self.files.has_done() { wait.no_later_than(accept_at) } else { Wait::Poll };
         let found = self.await_readiness(wait)?;
         self.now = Now::from_system();
@@ -446,6 +453,11 @@ impl Kernel for Epoll {
         send_parts_now(&open.fd, parts)
     }
 
+    #[inline]
+    fn share_socket(&mut self, conn: ConnId) -> Option<SharedSocket> {
+        Some(self.conns.get_mut(conn)?.fd.share())
+    }
+
     fn receive_into(&mut self, conn: ConnId, into: &mut Vec<u8>, bytes_max: usize) -> usize {
         self.conns.get(conn).filter(|open| !open.ended).map_or(0, |open| append_now(&open.fd, into, bytes_max))
     }
@@ -477,8 +489,11 @@ impl Kernel for Epoll {
     }
 
     fn close(&mut self, conn: ConnId) {
-        // Closing the only descriptor of a socket ends its registration.
-        let Some(open) = self.conns.remove(conn) else { return };
+        let Some(mut open) = self.conns.remove(conn) else { return };
+        // Closing the only descriptor of a socket ends its registration, but another worker's send delays that.
+        if !open.fd.unshare() {
+            let _ = control(&self.epoll, libc::EPOLL_CTL_DEL, open.fd.as_raw_fd(), 0, 0);
+        }
         if let Some(PendingSend { bytes, .. }) = open.pending_send {
             self.pending_send_bytes -= bytes.capacity();
             self.ready.push(Event::SentRest { conn, bytes, result: Err(io::ErrorKind::ConnectionAborted) });

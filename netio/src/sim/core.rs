@@ -9,6 +9,7 @@ use crate::file::{FILE_REQUESTS_MAX, FileDone, FileFailure, FileId, FileRequest,
 use crate::kernel::{BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake};
 use crate::options::Options;
 use crate::slab::Slab;
+use crate::socket::{SharedSocket, Target};
 use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
@@ -264,6 +265,18 @@ impl Kernel for Sim {
         match net.server_send(open.link, bytes) {
             taken if taken == bytes.len() => Sent::All,
             taken_bytes => Sent::Part { taken_bytes },
+        }
+    }
+
+    fn share_socket(&mut self, conn: ConnId) -> Option<SharedSocket> {
+        Some(SharedSocket(Target::SimulatedLink(self.conns.get(conn)?.link)))
+    }
+
+    fn send_shared(&mut self, socket: &SharedSocket, bytes: &[u8]) -> usize {
+        let mut net = self.net.borrow_mut();
+        match socket.0 {
+            Target::SimulatedLink(link) if !net.is_reset(link) && !net.is_closed_by_server(link) => net.server_send(link, bytes),
+            _ => 0,
         }
     }
 

@@ -539,6 +539,10 @@ impl Net {
         taken
     }
 
+    pub(super) fn is_closed_by_server(&self, link: usize) -> bool {
+        self.links[link].server == ServerEnd::Closed
+    }
+
     /// Reads at most `bytes_max` bytes from the server's socket. The result is empty if nothing has arrived.
     pub(super) fn server_receive(&mut self, link: usize, bytes_max: usize) -> Vec<u8> {
         let count = self.links[link].to_server.arrived.len().min(bytes_max);

@@ -33,6 +33,7 @@ use crate::kernel::{BufferId, ConnId, Event, Kernel, Listen, ListenError, Listen
 use crate::listener::Listener;
 use crate::options::Options;
 use crate::slab::Slab;
+use crate::socket::{SharedSocket, Socket};
 use crate::stream::{append_now, send_now, send_parts_now};
 use buffers::{BUFFER_GROUP, Buffers};
 use file::{Operation, OperationId};
@@ -91,16 +92,19 @@ struct Resources {
     wake_count: Box<u64>,
 }
 
+/// A large request often ends in a short receive, which does not show that the next request is small.
+const SINGLE_SHOTS_AFTER_DIRECT_READ: u8 = 8;
+
 struct Conn {
-    fd: OwnedFd,
+    fd: Socket,
     pending_send: Option<PendingSend>,
     /// A receive is submitted or queued for submission.
     receive_armed: bool,
     /// Receiving is not paused.
     receive_wanted: bool,
-    /// Receive one buffer at a time until one comes back nearly empty. Set for new connections and those paused for sending too much, where
-    /// a multishot receive would fill the whole pool before a pause takes effect, and for those that the worker reads directly.
-    single_shot: bool,
+    /// Receive one buffer at a time until this many have come back nearly empty. Set for new connections and those paused for sending too
+    /// much, where a multishot receive would fill the whole pool before a pause takes effect, and for those that the worker reads directly.
+    single_shots: u8,
     /// The stream has ended and is never read again.
     ended: bool,
     /// Queued in `Uring::starved`.
@@ -284,7 +288,7 @@ impl Uring {
         let can_multishot = self.resources.ring.capabilities.multishot_receive;
         let conn = self.resources.conns.get_mut(id).expect("only live connections are armed");
         assert!(!conn.receive_armed && !conn.closing && !conn.ended);
-        let multishot = can_multishot && !conn.single_shot;
+        let multishot = can_multishot && conn.single_shots == 0;
         conn.receive_armed = true;
         let fd = Fd(conn.fd.as_raw_fd());
         let receive = if multishot {
@@ -395,7 +399,7 @@ impl Uring {
             1.. => {
                 let slot = slot.expect("bytes arrive in a provided buffer");
                 // A nearly empty buffer means that the socket is drained. A half-full one may be only a brief gap in a burst.
-                conn.single_shot &= result as u32 >= self.options.receive_buffer_bytes / 8;
+                conn.single_shots = conn.single_shots.saturating_sub(u8::from((result as u32) < self.options.receive_buffer_bytes / 8));
                 let buffer = resources.buffers.lend(slot, result as usize);
                 events.push(Event::Received { conn: id, buffer });
             }
@@ -491,11 +495,11 @@ impl Uring {
 
     fn begin_receiving(&mut self, fd: OwnedFd) -> ConnId {
         let id = self.resources.conns.insert(Conn {
-            fd,
+            fd: Socket::new(fd),
             pending_send: None,
             receive_armed: false,
             receive_wanted: true,
-            single_shot: true,
+            single_shots: 1,
             ended: false,
             starved: false,
             closing: false,
@@ -585,12 +589,12 @@ impl Kernel for Uring {
     }
 
     fn detach(&mut self, conn: ConnId) -> Option<OwnedFd> {
-        let open = self.resources.conns.get(conn).filter(|open| !open.closing && !open.ended && open.pending_send.is_none())?;
-        if open.receive_armed {
+        let open = self.resources.conns.get_mut(conn).filter(|open| !open.closing && !open.ended && open.pending_send.is_none())?;
+        if open.receive_armed || !open.fd.unshare() {
             self.pause_receive(conn);
             return None;
         }
-        self.resources.conns.remove(conn).map(|open| open.fd)
+        self.resources.conns.remove(conn)?.fd.into_fd()
     }
 
     fn close_listener(&mut self, listener: ListenerId) {
@@ -665,9 +669,14 @@ impl Kernel for Uring {
         send_parts_now(&open.fd, parts)
     }
 
+    #[inline]
+    fn share_socket(&mut self, conn: ConnId) -> Option<SharedSocket> {
+        Some(self.resources.conns.get_mut(conn).filter(|open| !open.closing)?.fd.share())
+    }
+
     fn receive_into(&mut self, conn: ConnId, into: &mut Vec<u8>, bytes_max: usize) -> usize {
         let Some(open) = self.resources.conns.get_mut(conn).filter(|open| !open.closing && !open.ended) else { return 0 };
-        let was_single_shot = std::mem::replace(&mut open.single_shot, true);
+        let was_single_shot = std::mem::replace(&mut open.single_shots, SINGLE_SHOTS_AFTER_DIRECT_READ) > 0;
         if !open.receive_armed {
             return append_now(&open.fd, into, bytes_max);
         }
@@ -693,7 +702,7 @@ impl Kernel for Uring {
     fn pause_receive(&mut self, conn: ConnId) {
         let Some(open) = self.resources.conns.get_mut(conn).filter(|open| !open.closing) else { return };
         let wanted = std::mem::replace(&mut open.receive_wanted, false);
-        open.single_shot = true;
+        open.single_shots = open.single_shots.max(1);
         if wanted && open.receive_armed {
             self.cancel(op::RECEIVE, conn);
         }
