@@ -13,6 +13,7 @@ use crate::txn::locks::Waiter;
 use crate::txn::scheduler::named_keys;
 use crate::txn::shard_transfer::BUSY;
 use base::mesh::batch::Attachment;
+use base::mesh::direct_reply::SocketOffer;
 use base::request::{Departure, ForwardedRequest, Job, ReplyHandle};
 use base::slot_map::CoreId;
 use netio::Kernel;
@@ -195,6 +196,8 @@ impl<K: Kernel> Core<K> {
             self.executor.metrics.lane.record(stamp_ns.unwrap_or(0).saturating_sub(sent_ns));
         }
         let mut items = batch.take_items();
+        // The replies to other requests would wake the sender anyway.
+        let offer = batch.take_socket().filter(|_| items.len() == 1);
         if !matches!(items[..], [MeshMessage::Ask(_)]) {
             prefetch_keys(&self.executor.shard, self.id, &items, &mut self.forwarding.hashed_keys);
         }
@@ -211,7 +214,7 @@ impl<K: Kernel> Core<K> {
                 && !(batch.has_attachments() || self.transfer.is_busy() || self.tracking.has_marks())
             {
                 let following = &items[at + 1..];
-                let (left, ended_ns) = self.run_forwarded_streak(from, &batch, (fused, request), following, started_ns);
+                let (left, ended_ns) = self.run_forwarded_streak((from, offer.as_deref()), &batch, (fused, request), following, started_ns);
                 (at, stamp_ns) = (items.len() - left, ended_ns);
                 continue;
             }
@@ -234,19 +237,19 @@ impl<K: Kernel> Core<K> {
             at += 1;
         }
         clear_plain(&mut items);
-        self.mesh.recycle(batch, items);
+        if offer.is_some() { self.mesh.give_back(from, batch, items) } else { self.mesh.recycle(batch, items) }
     }
 
     /// Runs a fused request and some of the `following` messages. Returns how many of those are left, and the time if it is known.
     fn run_forwarded_streak(
         &mut self,
-        from: CoreId,
+        (from, offer): (CoreId, Option<&SocketOffer>),
         batch: &MessageBatch,
         (fused, request): (&Fused, &ForwardedRequest),
         following: &[MeshMessage],
         started_ns: u64,
     ) -> (usize, Option<u64>) {
-        let Core { kernel, executor, mesh, commit_queue, forwarding, id, now, .. } = self;
+        let Core { kernel, executor, mesh, commit_queue, forwarding, tracking, id, now, .. } = self;
         let remote = Some(from).filter(|from| from != id);
         let outbox = if remote.is_some() { mesh.outbox(from, Channel::Answer) } else { &mut forwarding.local_answers };
         let (out, answers) = outbox.answers_mut();
@@ -254,11 +257,20 @@ impl<K: Kernel> Core<K> {
         executor.noticed = None;
         let end = executor.run_streak((fused, cursor.job()), &mut cursor, out, true, (started_ns, || kernel.stamp_ns()));
         let (handle, left, until) = (cursor.request.ticket, cursor.following.len(), executor.depends);
+        let (sample, has_hooks) = (executor.noticed.take(), executor.shard.has_touched());
+        // Nothing else may have to precede or follow a direct reply.
+        let is_plain = || until == Lsn(0) && end.value.is_none() && sample.is_none() && !has_hooks && !tracking.has_pending_broadcasts();
+        if let Some(offer) = offer.filter(|offer| offer.handle == handle && is_plain()) {
+            let Some(rest) = offer.send(kernel, &out[end.from..]) else {
+                out.truncate(end.from);
+                return (left, None);
+            };
+            out.drain(end.from..out.len() - rest.len());
+        }
         cursor.answer(handle, executor, out, end.from);
         if let Some(bytes) = end.value {
             outbox.attach(Attachment { handle, bytes, offer: None });
         }
-        let (sample, has_hooks) = (executor.noticed.take(), executor.shard.has_touched());
         // Before the reply slot is filled, so that pushes can be attached to it.
         self.run_key_hooks_after(from, handle);
         if remote.is_none() {

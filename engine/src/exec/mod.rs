@@ -6,6 +6,7 @@ pub(crate) mod blocking;
 pub(crate) mod commit_queue;
 pub(crate) mod context;
 pub(crate) mod cork;
+pub(crate) mod direct_reply;
 pub(crate) mod dispatch;
 pub(crate) mod engine_commands;
 pub mod executor;

@@ -66,13 +66,13 @@ impl Clients {
     /// The connection `id`, unless it was closed.
     #[inline]
     pub(crate) fn get(&self, id: ConnId) -> Option<&Connection> {
-        self.slots.get(id.index as usize)?.as_deref().filter(|conn| conn.id == id)
+        self.slots.get(id.index as usize)?.as_deref().filter(|conn| conn.id.generation == id.generation)
     }
 
     /// See [`Clients::get`].
     #[inline]
     pub(crate) fn get_mut(&mut self, id: ConnId) -> Option<&mut Connection> {
-        let conn = self.slots.get_mut(id.index as usize)?.as_deref_mut().filter(|conn| conn.id == id)?;
+        let conn = self.slots.get_mut(id.index as usize)?.as_deref_mut().filter(|conn| conn.id.generation == id.generation)?;
         if !conn.is_active {
             activate(conn, &mut self.census, &mut self.active);
         }

@@ -24,13 +24,18 @@ impl<K: Kernel> Core<K> {
     /// Handles I/O completions.
     #[inline]
     pub(crate) fn on_io_events(&mut self, events: &mut Vec<Event>) {
-        let mut events = events.drain(..);
-        while let Some(event) = events.next() {
-            match event {
-                Event::Received { conn, buffer } => self.receive(conn, buffer, events.as_slice()),
+        let mut rest = &mut events[..];
+        while let Some((event, later)) = rest.split_first_mut() {
+            match *event {
+                Event::Received { conn, buffer } => self.receive(conn, buffer, later),
                 Event::Woken => {}
-                other => self.on_rare_event(other),
+                _ => self.on_rare_event(std::mem::replace(event, Event::Woken)),
             }
+            rest = later;
+        }
+        // What is left owns nothing, and is not worth a destructor call.
+        while let Some(event) = events.pop() {
+            std::mem::forget(event);
         }
     }
 
@@ -308,11 +313,6 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn flush(&mut self, id: ConnId, more: &mut Vec<u8>) {
         // Invalidations must be on their way before the write is acknowledged.
         self.broadcast_invalidations();
-        if let Some(conn) = self.clients.get_mut(id)
-            && conn.is_corked(more.len())
-        {
-            return conn.output.append(more);
-        }
         self.send_output(id, more);
         if !self.traces.is_empty() {
             self.finish_traces(id);
@@ -325,11 +325,18 @@ impl<K: Kernel> Core<K> {
             more.clear();
             return;
         };
+        if conn.is_corked(more.len()) {
+            return conn.output.append(more);
+        }
+        let output_bytes = conn.output_bytes() + more.len();
+        if output_bytes == 0 && conn.shared_output.is_none() && conn.tls.is_none() && !conn.stalls.any() {
+            return;
+        }
         if conn.sending || !conn.output.is_empty() || conn.shared_output.is_some() {
             conn.output.append(more);
         }
         // Check first, so that no part of an oversized reply is sent.
-        if conn.output_bytes() + more.len() > conn.output_bytes_max(&self.executor.settings) {
+        if output_bytes > conn.output_bytes_max(&self.executor.settings) {
             more.clear();
             self.executor.metrics.closed_output_over_limit += 1;
             return self.close(id);

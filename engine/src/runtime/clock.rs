@@ -39,6 +39,9 @@ impl<K: Kernel> Core<K> {
             // The clock has jumped, so deadlines in wall time are nearer than they were.
             self.timers.end_quiet();
         }
+        if self.mesh.is_unused() {
+            return now;
+        }
         match self.mesh.announce_time(now.wall.0).filter(|oldest_ms| *oldest_ms < now.wall.0 && !planted(Bug::ClocksNotMerged)) {
             Some(oldest_ms) => Now { wall: self.now.wall.max(WallMs(oldest_ms)), wall_us_part: 0, ..now },
             None => now,

@@ -5,6 +5,7 @@ use crate::exec::audit::AuditEvents;
 use crate::exec::blocking::{Blocked, UnblockReason};
 use crate::exec::commit_queue::CommitQueue;
 use crate::exec::cork::Corks;
+use crate::exec::direct_reply::DirectReply;
 use crate::exec::engine_commands::EngineCommands;
 use crate::exec::executor::Executor;
 use crate::exec::forwarded::ForwardingBuffers;
@@ -125,6 +126,7 @@ pub struct Core<K: Kernel> {
     pub(crate) reply_buffer: Vec<u8>,
     pub(crate) tls_buffer: Vec<u8>,
     pub(crate) forwarding: ForwardingBuffers,
+    pub(crate) direct_reply: DirectReply,
 }
 
 /// Borrows the `WorkerContext` of a [`Core`]. This is a macro so that the subsystem fields can be borrowed at the same time.
@@ -235,6 +237,7 @@ impl<K: Kernel> Core<K> {
             reply_buffer: Vec::new(),
             tls_buffer: Vec::new(),
             forwarding: ForwardingBuffers::default(),
+            direct_reply: DirectReply::default(),
         };
         core.begin_recovery(&settings);
         core.apply_settings(settings);

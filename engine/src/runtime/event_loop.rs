@@ -33,6 +33,8 @@ const IDLE_NS: u64 = 2_000_000_000;
 pub(crate) struct Timers {
     /// The earliest deadline of the subsystems that a quiet iteration skips, or zero if any may have work.
     quiet_until: MonotonicNs,
+    /// When the shard next had work, as of the last [`Core::wait`].
+    expiry_ms: u64,
     tick_next: MonotonicNs,
     tick_last: MonotonicNs,
     /// When the hot-key counters decay next.
@@ -47,6 +49,7 @@ impl Timers {
     pub(super) fn new(now: MonotonicNs) -> Timers {
         Timers {
             quiet_until: MonotonicNs(0),
+            expiry_ms: 0,
             tick_next: now,
             tick_last: now,
             decay_next: now,
@@ -130,6 +133,9 @@ impl<K: Kernel> Core<K> {
         } else {
             self.visit_all_subsystems();
         }
+        if self.direct_reply.withdraw_if_awaited(&self.clients, self.timers.is_quiet(self.now.monotonic)) {
+            self.poll_direct_reply();
+        }
         if worked {
             self.timers.worked_at = self.now.monotonic;
             let (ns, metrics) = (self.kernel.stamp_ns().saturating_sub(self.iteration_start_ns), &mut self.executor.metrics);
@@ -163,12 +169,14 @@ impl<K: Kernel> Core<K> {
             self.flush_wal();
         }
         self.send_replies();
-        self.evict_clients();
+        if self.executor.settings.client_bytes_max() > 0 {
+            self.evict_clients();
+        }
         if !self.mesh.is_unused() || self.tracking.has_pending_broadcasts() {
             self.publish_messages();
         }
         let shard = &self.executor.shard;
-        let is_due = shard.next_work_ms() <= self.now_ms() || shard.is_over_budget() || self.wal.has_unlogged_expiry(shard);
+        let is_due = self.timers.expiry_ms <= self.now_ms() || shard.is_over_budget() || self.wal.has_unlogged_expiry(shard);
         if is_due && self.may_expire_keys() {
             self.expire();
         }
@@ -195,6 +203,9 @@ impl<K: Kernel> Core<K> {
     fn execute_requests(&mut self) {
         self.check_memory();
         if !self.mesh.is_unused() || self.executor.holds.needs_retry() {
+            if self.direct_reply.is_offered() {
+                self.poll_direct_reply();
+            }
             self.poll_pushes();
             self.poll_responses();
             self.poll_requests();
@@ -286,6 +297,8 @@ impl<K: Kernel> Core<K> {
             self.timers.quiet_until = if may_be_quiet { due } else { MonotonicNs(0) };
             due
         };
+        let expiry_ms = if self.executor.metrics.wheel_backlog > 0 { 0 } else { self.executor.shard.next_work_ms() };
+        self.timers.expiry_ms = expiry_ms;
         if others_due <= now
             || self.clients.has_work()
             || self.replication.has_work(&self.executor.effects, &self.executor.journal)
@@ -295,7 +308,6 @@ impl<K: Kernel> Core<K> {
             return Wait::Poll;
         }
         let mut until_ns = others_due.since(now);
-        let expiry_ms = if self.executor.metrics.wheel_backlog > 0 { 0 } else { self.executor.shard.next_work_ms() };
         if expiry_ms <= self.now_ms() + 2 * PERIODIC_TICK_NS / 1_000_000 && self.may_expire_keys() {
             // Sleep until the expiry millisecond starts. Waking earlier would find nothing due and spin.
             let ms = expiry_ms.saturating_sub(self.executor.holds.expiry_clock_ms(self.now_ms()));

@@ -12,6 +12,8 @@ mod command_fuzz;
 mod core_count;
 /// The cost of cross-shard commands.
 mod cross_shard;
+/// Replies that a key's owner sends itself.
+mod direct_reply;
 /// The guarantees of each durability level.
 mod durable;
 /// Client-visible behavior of a replica.

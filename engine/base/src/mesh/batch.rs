@@ -1,11 +1,13 @@
 //! Messages between cores, batched per destination and event-loop iteration.
 
+use crate::mesh::direct_reply::SocketOffer;
 use crate::mesh::sequencer::Stamp;
 use crate::request::{Departure, ForwardedRequest, ReplyHandle};
 use shards::command::fused::{BufferOffer, SharedBytes};
 use shards::wire::{Args, Span};
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// The size at which a batch counts as full. A single request may exceed it.
 pub const BATCH_BYTES_TARGET: usize = 256 * 1024;
@@ -35,8 +37,8 @@ pub struct MessageBatch<M> {
     bytes: Vec<u8>,
     spans: Vec<Span>,
     items: Vec<M>,
-    /// In the order of their messages. Boxed, because batches are moved a lot and few have any.
-    attachments: Option<Box<Attachments>>,
+    /// Boxed, because batches are moved a lot and few have any.
+    extras: Option<Box<Extras>>,
     /// Bytes that the messages reference outside this batch.
     external_bytes: usize,
     /// The send time, if requests are being timed.
@@ -46,7 +48,12 @@ pub struct MessageBatch<M> {
 }
 
 #[derive(Default)]
-struct Attachments(VecDeque<Attachment>);
+struct Extras {
+    /// In the order of their messages.
+    attachments: VecDeque<Attachment>,
+    /// For the reply to the first request.
+    socket: Option<Arc<SocketOffer>>,
+}
 
 impl<M> Default for MessageBatch<M> {
     fn default() -> Self {
@@ -54,7 +61,7 @@ impl<M> Default for MessageBatch<M> {
             bytes: Vec::new(),
             spans: Vec::new(),
             items: Vec::new(),
-            attachments: None,
+            extras: None,
             external_bytes: 0,
             departure: None,
             stamp: None,
@@ -125,18 +132,32 @@ impl<M: Message> MessageBatch<M> {
     /// Adds the attachment of the last request or reply.
     pub fn attach(&mut self, attachment: Attachment) {
         self.external_bytes += attachment.bytes.len();
-        self.attachments.get_or_insert_default().0.push_back(attachment);
+        self.extras.get_or_insert_default().attachments.push_back(attachment);
     }
 
-    /// Whether any message has an attachment.
+    /// Whether any attachment has yet to be taken.
     #[inline]
     pub fn has_attachments(&self) -> bool {
-        self.attachments.is_some()
+        self.extras.as_ref().is_some_and(|extras| !extras.attachments.is_empty())
+    }
+
+    /// Offers a socket for the reply to the first request.
+    #[doc(hidden)]
+    #[inline]
+    pub fn offer_socket(&mut self, offer: Arc<SocketOffer>) {
+        self.extras.get_or_insert_default().socket = Some(offer);
+    }
+
+    /// Takes what [`MessageBatch::offer_socket`] has added.
+    #[doc(hidden)]
+    #[inline]
+    pub fn take_socket(&mut self) -> Option<Arc<SocketOffer>> {
+        self.extras.as_mut()?.socket.take()
     }
 
     /// Takes the attachment of a request or reply. Call it for each of them, in order.
     pub fn take_attachment(&mut self, handle: ReplyHandle) -> Option<Attachment> {
-        let Attachments(all) = self.attachments.as_deref_mut()?;
+        let all = &mut self.extras.as_mut()?.attachments;
         if all.front()?.handle == handle { all.pop_front() } else { None }
     }
 
@@ -186,7 +207,10 @@ impl<M: Message> MessageBatch<M> {
         self.items.clear();
         self.bytes.clear();
         self.spans.clear();
-        (self.external_bytes, self.stamp, self.attachments) = (0, None, None);
+        (self.external_bytes, self.stamp) = (0, None);
+        if self.extras.as_ref().is_some_and(|extras| extras.socket.is_some() || extras.attachments.capacity() > 0) {
+            self.extras = None;
+        }
         if self.memory_bytes() > 2 * BATCH_BYTES_TARGET {
             *self = MessageBatch::default();
         }

@@ -56,14 +56,16 @@ impl CoreSet {
     /// The cores in ascending order.
     #[inline]
     pub(super) fn iter(self) -> impl Iterator<Item = CoreId> {
-        let (mut word, mut bits) = (0, self.0[0]);
+        let (mut first, mut words) = (0, self);
         std::iter::from_fn(move || {
-            while bits == 0 {
-                word += 1;
-                bits = *self.0.get(word)?;
+            if words.is_empty() {
+                return None;
             }
-            let core = CoreId(word as u16 * 64 + bits.trailing_zeros() as u16);
-            bits &= bits - 1;
+            while words.0[0] == 0 {
+                (first, words.0) = (first + 64, std::array::from_fn(|index| words.0.get(index + 1).copied().unwrap_or(0)));
+            }
+            let core = CoreId(first + words.0[0].trailing_zeros() as u16);
+            words.0[0] &= words.0[0] - 1;
             Some(core)
         })
     }

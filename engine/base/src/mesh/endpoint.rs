@@ -21,10 +21,12 @@ use netio::{Kernel, Wake};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 
 /// Maximum message batches kept for reuse.
 const SPARE_MAX: usize = 64;
+/// The largest batch that is returned to its sender. No one is charged for it.
+const RETURNED_BYTES_MAX: usize = 16 * 1024;
 /// Bytes received per channel and iteration. The last batch may exceed it.
 const POLL_BYTES_MAX: usize = 1024 * 1024;
 /// Queued push bytes above which a core counts as congested.
@@ -81,6 +83,8 @@ struct Inbox<M> {
     ready: [AtomicCoreSet; 2],
     pushes: mpsc::Sender<Push<M>>,
     push_bytes: AtomicUsize,
+    /// An emptied batch of this core; see [`Mesh::give_back`].
+    returned: Mutex<Option<MessageBatch<M>>>,
 }
 
 /// The receive state of one channel.
@@ -134,7 +138,13 @@ impl<W: Wake, M: Message> Mesh<W, M> {
     /// Creates the endpoints of all cores, in core order.
     pub fn all(placement: SlotMap) -> Vec<Self> {
         let (senders, receivers): (Vec<_>, Vec<_>) = placement.cores().map(|_| mpsc::channel()).unzip();
-        let inbox = |pushes| Inbox { sleeping: AtomicBool::new(false), ready: Default::default(), pushes, push_bytes: AtomicUsize::new(0) };
+        let inbox = |pushes| Inbox {
+            sleeping: AtomicBool::new(false),
+            ready: Default::default(),
+            pushes,
+            push_bytes: AtomicUsize::new(0),
+            returned: Mutex::default(),
+        };
         let inboxes: Arc<[Inbox<M>]> = senders.into_iter().map(inbox).collect();
         let sequencer = Arc::new(Sequencer::default());
         let view = |(me, pushes)| Mesh {
@@ -378,6 +388,22 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         }
     }
 
+    /// Returns a request batch to its sender, which may get no response batch to reuse instead.
+    #[doc(hidden)]
+    #[inline]
+    pub fn give_back(&mut self, sender: CoreId, mut batch: MessageBatch<M>, items: Vec<M>) {
+        let link = &self.links[usize::from(sender.0)];
+        if !link.wake && !link.has_pushed && link.queues.iter().all(|queues| queues.outbox.is_empty()) {
+            self.dirty.remove(sender);
+        }
+        batch.reset(items);
+        if batch.memory_bytes() <= RETURNED_BYTES_MAX
+            && let Ok(mut returned) = self.inbox(sender).returned.try_lock()
+        {
+            *returned = Some(batch);
+        }
+    }
+
     /// Frees half of the spare batches. Called periodically, so that a burst does not count toward `maxmemory` forever.
     pub fn trim_spare(&mut self) {
         self.spare.truncate(self.spare.len() / 2);
@@ -443,7 +469,7 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         }
         let count = queues.outbox.len() as u64;
         self.messages_sent += if core == self.me { 0 } else { count };
-        let spare = self.spare.pop().unwrap_or_default();
+        let spare = self.spare.pop().or_else(|| self.inbox(self.me).returned.try_lock().ok()?.take()).unwrap_or_default();
         let Queues { sender, outbox, .. } = self.queues(core, channel);
         assert!(sender.send(std::mem::replace(outbox, spare)).is_ok(), "the queue is not full");
         self.inbox(core).ready[channel as usize].insert(self.me);

@@ -2,6 +2,7 @@
 
 pub mod batch;
 mod core_set;
+pub mod direct_reply;
 pub mod endpoint;
 mod sequencer;
 pub mod spsc;

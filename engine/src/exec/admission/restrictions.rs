@@ -4,7 +4,7 @@ use crate::net::connection::{Connection, Modes};
 use crate::runtime::core::Core;
 use auth::audit::is_audited_command;
 use config::settings::Settings;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::acl::by_number;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, keys_of};
 use shards::wire::Args;
@@ -55,10 +55,10 @@ impl<K: Kernel> Core<K> {
     ///
     /// Other cores change some of these states without a message, so the word is computed for each run of a connection's input.
     #[inline]
-    pub(crate) fn restrictions(&self, id: ConnId) -> Restrictions {
-        let Some(conn) = self.clients.get(id).filter(|conn| conn.authenticated && !conn.modes.has(Modes::PER_REQUEST)) else {
+    pub(crate) fn restrictions(&self, conn: &Connection, may_write: bool) -> Restrictions {
+        if !conn.authenticated || conn.modes.has(Modes::PER_REQUEST) {
             return Restrictions(Restrictions::ALL);
-        };
+        }
         let bit = |bit: u8, is_set: bool| if is_set { bit } else { 0 };
         let is_unavailable = self.is_loading() || self.transfer.is_busy() || self.shared.busy_scripts.is_held();
         let mut bits = bit(Restrictions::ALL, is_unavailable || self.monitors.is_active())
@@ -68,7 +68,7 @@ impl<K: Kernel> Core<K> {
         if !conn.modes.has(Modes::SOURCE) {
             let pause = self.clients.pause();
             bits |= bit(Restrictions::ALL, self.read_restriction().is_some() || pause.is_some_and(|pause| !pause.writes_only))
-                | bit(Restrictions::WRITES, pause.is_some() || self.is_read_only() || self.write_error().is_some());
+                | bit(Restrictions::WRITES, may_write && (pause.is_some() || self.is_read_only() || self.write_error().is_some()));
         }
         Restrictions(bits)
     }

@@ -64,6 +64,8 @@ struct Run {
     requests: Range<usize>,
     /// The length of the complete requests.
     whole_bytes: usize,
+    /// Nothing follows them.
+    is_whole: bool,
     /// A protocol error after the complete requests.
     malformed: Option<Malformed>,
     /// The input ends in an incomplete request.
@@ -154,7 +156,8 @@ impl Batch {
         if core.batch.is_empty() {
             return;
         }
-        let (mut runs, mut parsed) = (std::mem::take(&mut core.batch.runs), core.batch.parsed.take().unwrap_or_default());
+        let mut parsed = core.batch.parsed.take().unwrap_or_default();
+        let mut runs = std::mem::take(&mut core.batch.runs);
         let began_ns = if core.executor.times_requests { core.kernel.stamp_ns() } else { 0 };
         runs.iter_mut().for_each(|run| parsed.parse_run(core, run));
         core.batch.tenants.clear();
@@ -162,15 +165,24 @@ impl Batch {
         let mut stamp_ns = Some(core.kernel.stamp_ns());
         let parse_ns = stamp_ns.filter(|_| core.executor.times_requests).map_or(0, |stamp_ns| stamp_ns.saturating_sub(began_ns));
         core.arrival = Arrival { came_ns: core.iteration_start_ns, parse_ns };
+        let is_one_of_many = runs.len() > 1;
         for run in &mut runs {
-            parsed.run_one(core, run, stamp_ns.take().unwrap_or_else(|| core.kernel.stamp_ns()));
+            parsed.run_one(core, run, is_one_of_many, stamp_ns.take().unwrap_or_else(|| core.kernel.stamp_ns()));
+        }
+        if let ([run], [ParsedRequest { route: Route::Hop(to), .. }]) = (&runs[..], &parsed.requests[..])
+            && core.timers.is_quiet(core.now.monotonic)
+            && let Some(conn) = core.clients.get(run.conn)
+        {
+            core.direct_reply.offer(conn, *to, &mut core.mesh, &mut core.kernel, &core.executor.settings);
         }
         runs.clear();
         parsed.requests.clear();
         parsed.spans.clear();
         parsed.ahead.clear();
         parsed.split_keys.clear();
-        (core.batch.runs, core.batch.parsed) = (runs, Some(parsed));
+        // What these replace is empty, and not worth a destructor call.
+        debug_assert!(core.batch.runs.capacity() == 0 && core.batch.parsed.is_none());
+        std::mem::forget((std::mem::replace(&mut core.batch.runs, runs), core.batch.parsed.replace(parsed)));
     }
 }
 
@@ -193,7 +205,7 @@ impl ParsedRequest {
 impl Run {
     #[inline]
     fn new(conn: ConnId, came_ns: u64, source: Source) -> Run {
-        Run { conn, came_ns, source, requests: 0..0, whole_bytes: 0, malformed: None, incomplete: false, partial: None }
+        Run { conn, came_ns, source, requests: 0..0, whole_bytes: 0, is_whole: false, malformed: None, incomplete: false, partial: None }
     }
 }
 

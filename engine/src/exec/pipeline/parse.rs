@@ -37,11 +37,11 @@ impl Requests {
         let Some(conn) = clients.get_mut(run.conn) else {
             return;
         };
-        let mut limits = if conn.is_known() { Limits::OPEN } else { Limits::UNAUTHENTICATED };
-        if !conn.modes.has(Modes::SOURCE) {
-            limits.bulk_bytes_max = limits.bulk_bytes_max.min(executor.settings.bulk_bytes_max);
-        }
-        let mut router = Router::new(*placement, *id, conn.modes.has(Modes::CLUSTER_PORT));
+        let limits = |conn: &Connection| {
+            let limits = if conn.is_known() { Limits::OPEN } else { Limits::UNAUTHENTICATED };
+            let bulk_bytes_max = if conn.modes.has(Modes::SOURCE) { usize::MAX } else { executor.settings.bulk_bytes_max };
+            Limits { bulk_bytes_max: limits.bulk_bytes_max.min(bulk_bytes_max), ..limits }
+        };
         let mut partial = conn.partial.take();
         // Parse one request at a time until authenticated, because `AUTH` changes the limits for the next.
         let mut requests_max = if conn.is_known() { batch.tenants.requests_max(conn.db) } else { 1 };
@@ -55,26 +55,37 @@ impl Requests {
                 return executor.quotas.wait(conn.db, conn.id);
             }
         }
-        if run.source.bytes(kernel).first() != Some(&b'*') {
-            run.convert_inline_requests(conn, kernel, partial.is_some(), &limits, requests_max);
+        let mut bytes = run.source.bytes(kernel);
+        if bytes.first() != Some(&b'*') {
+            run.convert_inline_requests(conn, kernel, partial.is_some(), &limits(conn), requests_max);
+            bytes = run.source.bytes(kernel);
         }
-        let bytes = run.source.bytes(kernel);
+        let mut router = Router::new(*placement, *id, conn.modes.has(Modes::CLUSTER_PORT));
         let requests_end = run.requests.start + requests_max;
         let (mut at, may_fuse) = (0, conn.is_known());
         if may_fuse && partial.is_none() {
             at = self.parse_fused(bytes, at, requests_end, conn.db, &router, &executor.shard);
         }
         if at < bytes.len() && self.requests.len() < requests_end {
-            let mut parser =
-                GeneralParser { bytes, limits, router: &mut router, db: conn.db, partial: &mut partial, requests_end, may_fuse };
+            let mut parser = GeneralParser {
+                bytes,
+                limits: limits(conn),
+                router: &mut router,
+                db: conn.db,
+                partial: &mut partial,
+                requests_end,
+                may_fuse,
+            };
             (at, run.incomplete, run.malformed) = self.parse_any(at, &mut parser, &executor.shard);
         }
         run.requests.end = self.requests.len();
         if moves.is_restricted() {
             partitions::divert_unserved(&mut self.requests[run.requests.clone()], bytes, &self.spans, moves);
         }
-        run.whole_bytes = at;
-        run.partial = partial;
+        (run.whole_bytes, run.is_whole) = (at, at == bytes.len());
+        if partial.is_some() {
+            run.partial = partial;
+        }
         if at >= SHARED_BYTES_MIN && !run.incomplete {
             self.separate_large_request(run, conn);
         }
@@ -190,7 +201,7 @@ impl Requests {
             conn.input = rest;
         }
         let (bytes, offer) = BufferOffer::prepare(buffer, spans, value_index);
-        (request.end, run.whole_bytes) = (bytes.len(), bytes.len());
+        (request.end, run.whole_bytes, run.is_whole) = (bytes.len(), bytes.len(), true);
         run.source = Source::Large(Box::new((bytes, Cell::new(offer))));
     }
 

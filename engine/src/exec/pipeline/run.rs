@@ -13,10 +13,14 @@ use shards::wire::put_request;
 /// The largest buffer that is kept for the next `MGET` that spans shards.
 const SPLIT_BYTES_KEPT: usize = 16 * 1024;
 
+/// Less output than this is sent after the other connections' requests have run, because sends cost less back to back. Fused requests are
+/// too quick for that to outweigh the copy.
+const DEFERRED_BYTES_MAX: usize = 4096;
+
 impl Requests {
     /// Runs the requests of one run, starting at the time `stamp_ns`.
     #[inline(never)]
-    pub(super) fn run_one<K: Kernel>(&self, core: &mut Core<K>, run: &mut Run, mut stamp_ns: u64) {
+    pub(super) fn run_one<K: Kernel>(&self, core: &mut Core<K>, run: &mut Run, is_one_of_many: bool, mut stamp_ns: u64) {
         let id = run.conn;
         let (mut blocked, mut was_idle) = (true, false);
         if let Some(conn) = core.connection(id) {
@@ -57,17 +61,30 @@ impl Requests {
         if conn.in_flight > 0 && was_idle && next > run.requests.start + 1 {
             core.corks.cork(conn, core.now.monotonic);
         }
-        let is_consumed = all_ran && run.whole_bytes == run.source.bytes(&core.kernel).len();
-        if is_consumed && conn.input.is_empty() && !conn.paused {
+        let is_closing = conn.ended || conn.modes.has(Modes::CLOSE_AFTER_REPLY);
+        if all_ran && run.is_whole && conn.input.is_empty() && !conn.paused {
             conn.input_bytes_wanted = 0;
         } else {
             self.save_remaining_input(core, run, next);
         }
         run.release(&mut core.kernel);
-        core.flush(id, &mut output);
-        core.close_if_finished(id);
+        if is_one_of_many
+            && (1..DEFERRED_BYTES_MAX).contains(&output.len())
+            && !core.timers.is_quiet(core.now.monotonic)
+            && let Some(conn) = core.clients.get_mut(id)
+        {
+            conn.output.extend_from_slice(&output);
+            core.clients.mark_dirty(id);
+        } else {
+            core.flush(id, &mut output);
+            if is_closing {
+                core.close_if_finished(id);
+            }
+        }
         output.clear();
-        core.reply_buffer = output;
+        // What it replaces is empty, and not worth a destructor call.
+        debug_assert!(core.reply_buffer.capacity() == 0);
+        std::mem::forget(std::mem::replace(&mut core.reply_buffer, output));
     }
 
     /// Does what the request loop has paused for. Returns whether it may continue.

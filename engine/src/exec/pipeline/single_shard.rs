@@ -14,7 +14,7 @@ use base::request::{ForwardedRequest, Job, ReplyHandle};
 use base::slot_map::CoreId;
 use netio::{Kernel, Wake};
 use shards::Key;
-use shards::command::fused::Op;
+use shards::command::fused::{Fused, Op};
 use shards::shard::HashedKey;
 use shards::wal::Lsn;
 
@@ -140,11 +140,12 @@ impl Requests {
         output: &mut Vec<u8>,
         stamp_ns: &mut u64,
     ) -> Pause {
-        let (now, restrictions) = (core.now.wall.0, core.restrictions(run.conn));
+        let requests = &self.requests[*next..run.requests.end];
+        let is_one_get = matches!(requests, [ParsedRequest { fused: Some(Fused { op: Op::Get, .. }), .. }]);
+        let Some(((request, following), conn)) = requests.split_first().zip(core.clients.get(run.conn)) else { return Pause::Done };
+        let (now, restrictions) = (core.now.wall.0, core.restrictions(conn, !is_one_get));
         let Core { clients, kernel, executor, mesh, commit_queue, traces, arrival, timers, id, .. } = core;
-        let Some(((request, following), conn)) = self.requests[*next..run.requests.end].split_first().zip(clients.get_mut(run.conn)) else {
-            return Pause::Done;
-        };
+        let Some(conn) = clients.get_mut(run.conn) else { return Pause::Done };
         executor.noticed = None;
         let may_queue = conn.in_flight > 0 || mesh.has_backlog() || !executor.holds.is_empty();
         let (kernel, first) = (&*kernel, *next);

@@ -37,7 +37,7 @@ pub struct SplitPlan {
     /// Where to find each of `keys`.
     hashed: Vec<HashedKey>,
     /// Scratch space: the current command's keys and spans in their order, and their cores and positions in the order of subcommands.
-    unsorted: Vec<(HashedKey, Span)>,
+    unsorted: (Vec<HashedKey>, Vec<Span>),
     order: Vec<u64>,
     /// The cores that have subcommands, ascending.
     cores: Vec<CoreId>,
@@ -124,23 +124,24 @@ impl SplitPlan {
         let truncated = if spec.spread == Spread::Read { cut_at_first_error(request) } else { None };
         let request = truncated.as_ref().unwrap_or(request);
         let (args, keys_from, subcommands_from) = (request.args(), self.keys.len(), self.subcommands.len());
-        // A malformed request is not split. The owner of its first key rejects it.
-        let keys_max = if validate::check(spec, args, shard.db_count()).is_ok() { usize::MAX } else { 1 };
-        self.unsorted.clear();
+        let mut unsorted = (hashed, &request.spans[1..]);
         if hashed.is_empty() {
+            // A malformed request is not split. The owner of its first key rejects it.
+            let keys_max = if validate::check(spec, args, shard.db_count()).is_ok() { usize::MAX } else { 1 };
+            self.unsorted.0.clear();
+            self.unsorted.1.clear();
             self.unsorted.extend(keys_of(spec, args).take(keys_max).map(|index| {
                 let Key { slot, hash, .. } = shard.key(args.get(index));
                 (HashedKey { hash, slot, db: request.db }, request.spans[index])
             }));
-        } else {
-            self.unsorted.extend(hashed.iter().zip(&request.spans[1..]).map(|(key, span)| (*key, *span)));
+            unsorted = (&self.unsorted.0, &self.unsorted.1);
         }
         self.order.clear();
-        self.order.extend(self.unsorted.iter().zip(0..).map(|((key, _), position)| u64::from(slots.core_of(key.slot).0) << 32 | position));
+        self.order
+            .extend(unsorted.0.iter().enumerate().map(|(position, key)| u64::from(slots.core_of(key.slot).0) << 32 | position as u64));
         self.order.sort_unstable();
-        let sorted = self.order.iter().map(|order| (*order as u32, self.unsorted[*order as u32 as usize]));
-        self.hashed.extend(sorted.clone().map(|(_, (key, _))| key));
-        self.keys.extend(sorted.map(|(position, (_, span))| PlannedKey { position, span }));
+        self.hashed.extend(self.order.iter().map(|order| unsorted.0[*order as u32 as usize]));
+        self.keys.extend(self.order.iter().map(|order| PlannedKey { position: *order as u32, span: unsorted.1[*order as u32 as usize] }));
         let Some(first_index) = keys_of(spec, args).next() else { return false };
         let (keys, mut next_key) = (&self.keys[keys_from..], keys_from);
         for orders in self.order.chunk_by(|a, b| a >> 32 == b >> 32) {
