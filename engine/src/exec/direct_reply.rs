@@ -1,12 +1,12 @@
 //! The connection's side of [direct replies](base::mesh::direct_reply).
 //!
-//! A core offers a socket only when a forwarded request is all that an iteration has received. With more traffic, one wakeup serves many
-//! replies. It then sleeps without waiting for the reply, and finds the offer answered when it next wakes.
+//! A core offers a socket only when a forwarded request is all that an iteration has received, because with more traffic one wakeup
+//! serves many replies. The core then sleeps without waiting for the reply, and finds the offer answered when it next wakes.
 
+use crate::exec::executor::Executor;
 use crate::mesh::channels::{Channel, Mesh};
 use crate::net::clients::Clients;
 use crate::net::connection::{Connection, Modes};
-use crate::runtime::core::Core;
 use base::mesh::direct_reply::SocketOffer;
 use base::request::ReplyHandle;
 use base::slot_map::CoreId;
@@ -50,12 +50,38 @@ impl DirectReply {
         self.0.is_some()
     }
 
-    /// Withdraws the offer unless this core may sleep through the reply. Returns whether it tried to, which fails if the owner has just
-    /// answered. Anything but a quiet iteration may have begun to wait for the reply.
+    /// Ends the offer once its reply has arrived in either way. Returns a reply that was sent while other work waited for it; the caller
+    /// completes it with no bytes.
+    #[inline(never)]
+    pub(crate) fn poll(&mut self, clients: &mut Clients, executor: &mut Executor) -> Option<ReplyHandle> {
+        let offer = self.0.take()?;
+        let (handle, is_answered) = (offer.handle, offer.is_answered());
+        let conn = clients.get_mut(handle.conn)?;
+        if !is_answered && conn.is_next_reply(handle.sequence) {
+            self.0 = Some(offer);
+            return None;
+        }
+        let sent_bytes = offer.sent_bytes() as u64;
+        conn.totals.bytes_out += sent_bytes;
+        executor.metrics.bytes_out += sent_bytes;
+        executor.metrics.sends_total += u64::from(sent_bytes > 0);
+        if is_answered && conn.waits_for_one_reply() {
+            conn.settle_reply(handle.sequence, b"", executor.journal.committed());
+            return None;
+        }
+        is_answered.then_some(handle)
+    }
+
+    /// Withdraws the offer unless this core may sleep through the reply, and then polls it, because the owner may just have answered.
+    /// Anything but a quiet iteration may have begun to wait for the reply.
     #[inline]
-    pub(crate) fn withdraw_if_awaited(&self, clients: &Clients, is_quiet: bool) -> bool {
-        let may_sleep = |offer: &SocketOffer| is_quiet && clients.get(offer.handle.conn).is_some_and(Connection::waits_for_one_reply);
-        self.0.as_deref().filter(|offer| !may_sleep(offer)).map(SocketOffer::withdraw).is_some()
+    pub(crate) fn withdraw_if_awaited(&mut self, clients: &mut Clients, executor: &mut Executor, is_quiet: bool) -> Option<ReplyHandle> {
+        let offer = self.0.as_ref()?;
+        if is_quiet && clients.get(offer.handle.conn).is_some_and(Connection::waits_for_one_reply) {
+            return None;
+        }
+        offer.withdraw();
+        self.poll(clients, executor)
     }
 }
 
@@ -64,28 +90,5 @@ impl Connection {
     #[inline]
     fn waits_for_one_reply(&self) -> bool {
         self.pending.len() == 1 && !(self.stalls.any() || self.ended || self.modes.has(Modes::CLOSE_AFTER_REPLY))
-    }
-}
-
-impl<K: Kernel> Core<K> {
-    /// Ends the offer once its reply has arrived in either way.
-    #[inline(never)]
-    pub(crate) fn poll_direct_reply(&mut self) {
-        let Some(offer) = &self.direct_reply.0 else { return };
-        let (handle, is_answered) = (offer.handle, offer.is_answered());
-        let Some(conn) = self.clients.get_mut(handle.conn) else { return self.direct_reply.0 = None };
-        if !is_answered && conn.is_next_reply(handle.sequence) {
-            return;
-        }
-        let (sent_bytes, metrics) = (offer.sent_bytes() as u64, &mut self.executor.metrics);
-        conn.totals.bytes_out += sent_bytes;
-        metrics.bytes_out += sent_bytes;
-        metrics.sends_total += u64::from(sent_bytes > 0);
-        self.direct_reply.0 = None;
-        if is_answered && conn.waits_for_one_reply() {
-            conn.settle_reply(handle.sequence, b"", self.executor.journal.committed());
-        } else if is_answered {
-            self.complete_reply(handle, b"");
-        }
     }
 }

@@ -237,7 +237,7 @@ impl<K: Kernel> Core<K> {
             at += 1;
         }
         clear_plain(&mut items);
-        if offer.is_some() { self.mesh.give_back(from, batch, items) } else { self.mesh.recycle(batch, items) }
+        if offer.is_some() { self.mesh.return_batch(from, batch, items) } else { self.mesh.recycle(batch, items) }
     }
 
     /// Runs a fused request and some of the `following` messages. Returns how many of those are left, and the time if it is known.
@@ -263,6 +263,7 @@ impl<K: Kernel> Core<K> {
         if let Some(offer) = offer.filter(|offer| offer.handle == handle && is_plain()) {
             let Some(rest) = offer.send(kernel, &out[end.from..]) else {
                 out.truncate(end.from);
+                mesh.skip_if_empty(from);
                 return (left, None);
             };
             out.drain(end.from..out.len() - rest.len());

@@ -11,8 +11,8 @@ pub(crate) mod reserve;
 #[doc(hidden)]
 pub use crate::compat::in_memory::*;
 #[doc(hidden)]
-#[doc(hidden)]
 pub use allocator::Allocator;
+#[doc(hidden)]
 pub use base::host_memory::{available_bytes, default_bytes_max, free_bytes, machine_bytes, resident_bytes};
 pub(crate) use defrag::DefragSignals;
 pub use defrag::DefragStats;

@@ -133,8 +133,10 @@ impl<K: Kernel> Core<K> {
         } else {
             self.visit_all_subsystems();
         }
-        if self.direct_reply.withdraw_if_awaited(&self.clients, self.timers.is_quiet(self.now.monotonic)) {
-            self.poll_direct_reply();
+        if let Some(handle) =
+            self.direct_reply.withdraw_if_awaited(&mut self.clients, &mut self.executor, self.timers.is_quiet(self.now.monotonic))
+        {
+            self.complete_reply(handle, b"");
         }
         if worked {
             self.timers.worked_at = self.now.monotonic;
@@ -203,8 +205,10 @@ impl<K: Kernel> Core<K> {
     fn execute_requests(&mut self) {
         self.check_memory();
         if !self.mesh.is_unused() || self.executor.holds.needs_retry() {
-            if self.direct_reply.is_offered() {
-                self.poll_direct_reply();
+            if self.direct_reply.is_offered()
+                && let Some(handle) = self.direct_reply.poll(&mut self.clients, &mut self.executor)
+            {
+                self.complete_reply(handle, b"");
             }
             self.poll_pushes();
             self.poll_responses();

@@ -93,3 +93,17 @@ impl AtomicCoreSet {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn iteration_skips_empty_words() {
+        for cores in [&[][..], &[0, 63, 64], &[1, CORE_COUNT_MAX - 1], &[130, 131]] {
+            let mut set = CoreSet::default();
+            cores.iter().for_each(|core| set.insert(CoreId(*core)));
+            assert_eq!(set.iter().map(|core| core.0).collect::<Vec<_>>(), cores);
+        }
+    }
+}

@@ -83,7 +83,7 @@ struct Inbox<M> {
     ready: [AtomicCoreSet; 2],
     pushes: mpsc::Sender<Push<M>>,
     push_bytes: AtomicUsize,
-    /// An emptied batch of this core; see [`Mesh::give_back`].
+    /// An emptied batch of this core; see [`Mesh::return_batch`]. No core waits for the lock.
     returned: Mutex<Option<MessageBatch<M>>>,
 }
 
@@ -388,14 +388,20 @@ impl<W: Wake, M: Message> Mesh<W, M> {
         }
     }
 
+    /// Spares the next publication a visit to `core`, if nothing was put into the [`Mesh::outbox`] after all.
+    #[doc(hidden)]
+    #[inline]
+    pub fn skip_if_empty(&mut self, core: CoreId) {
+        let link = &self.links[usize::from(core.0)];
+        if !link.wake && !link.has_pushed && link.queues.iter().all(|queues| queues.outbox.is_empty()) {
+            self.dirty.remove(core);
+        }
+    }
+
     /// Returns a request batch to its sender, which may get no response batch to reuse instead.
     #[doc(hidden)]
     #[inline]
-    pub fn give_back(&mut self, sender: CoreId, mut batch: MessageBatch<M>, items: Vec<M>) {
-        let link = &self.links[usize::from(sender.0)];
-        if !link.wake && !link.has_pushed && link.queues.iter().all(|queues| queues.outbox.is_empty()) {
-            self.dirty.remove(sender);
-        }
+    pub fn return_batch(&mut self, sender: CoreId, mut batch: MessageBatch<M>, items: Vec<M>) {
         batch.reset(items);
         if batch.memory_bytes() <= RETURNED_BYTES_MAX
             && let Ok(mut returned) = self.inbox(sender).returned.try_lock()

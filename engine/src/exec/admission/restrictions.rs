@@ -54,6 +54,7 @@ impl<K: Kernel> Core<K> {
     /// not: the parser changes the route of their requests.
     ///
     /// Other cores change some of these states without a message, so the word is computed for each run of a connection's input.
+    /// Without `may_write`, it omits the states that only stop writes.
     #[inline]
     pub(crate) fn restrictions(&self, conn: &Connection, may_write: bool) -> Restrictions {
         if !conn.authenticated || conn.modes.has(Modes::PER_REQUEST) {
