@@ -298,9 +298,9 @@ impl Shard {
         let victims_max = self.pace.victims_max(now);
         let budget_bytes = self.budget_bytes;
         self.budget_bytes = budget_bytes.map(|budget| budget - (budget / SLACK_DIVISOR).min(SLACK_BYTES_MAX));
-        let has_evicted = self.evict(0, victims_max, now);
+        let has_room = self.evict(0, victims_max, now);
         self.budget_bytes = budget_bytes;
-        let has_room = has_evicted || self.has_enough_pending_free();
+        let has_room = has_room || self.meets_budget();
         let Some(budget) = self.budget_bytes.filter(|budget| has_room && self.used_bytes() > *budget && self.retained_bytes() > *budget)
         else {
             self.pace.excess_bytes_min = None;
@@ -327,7 +327,7 @@ impl Shard {
         }
         let mut has_evicted = false;
         for _ in 0..victims_max {
-            if self.has_enough_pending_free() {
+            if self.meets_budget() {
                 return true;
             }
             let Some(victim) = self.next_victim(None, now) else { break };
@@ -354,10 +354,10 @@ impl Shard {
         self.budget_bytes.is_none_or(|budget| (keys + 1) * RECORD_BYTES_MIN <= budget)
     }
 
-    /// Whether the budget is met, or will be once deleted data is freed. A large collection is freed later, and only after any snapshot of it. No
-    /// keys are evicted for that memory, or for the stores' uncharged memory.
+    /// Whether the budget is met, or will be once deleted data is freed. A large collection is freed later, and only after any snapshot of
+    /// it. No keys are evicted for that memory, or for the stores' uncharged memory.
     #[inline]
-    fn has_enough_pending_free(&self) -> bool {
+    fn meets_budget(&self) -> bool {
         self.budget_bytes.is_none_or(|budget| self.retained_bytes() <= budget) && !self.heap.is_almost_full()
     }
 

@@ -77,6 +77,7 @@ impl Keyspace {
         (timed > 0).then(|| (self.deadline_sum / timed) as u64)
     }
 
+    #[inline]
     fn make_tables(&mut self, heap: &mut Heap) {
         if self.tables.is_empty() {
             self.tables = (0..PARTITION_COUNT).map(Table::new).collect();
@@ -159,9 +160,7 @@ impl Keyspace {
 
     #[inline(always)]
     pub(crate) fn insert(&mut self, heap: &mut Heap, partition: PartitionId, hash: u32, handle: Handle) {
-        if self.tables.is_empty() {
-            self.make_tables(heap);
-        }
+        self.make_tables(heap);
         let index = usize::from(partition.0);
         let table = &mut self.tables[index];
         let before = table.directory_bytes();

@@ -369,17 +369,29 @@ fn volatile_policies_spare_lasting_keys_whether_those_are_few_or_most() {
 
 #[test]
 fn a_lowered_limit_is_reached_in_bounded_steps() {
-    let mut shard = shard(2, Eviction::AllKeysLru, usize::MAX);
-    (0..50_000).for_each(|index| _ = look_aside(&mut shard, index, Expiry::At(Deadline(START + 3_600_000)), START));
-    shard.set_memory_budget(Some(shard.used_bytes() / 2));
-    for step in 1..200 {
-        let before = shard.counts().evicted;
-        look_aside(&mut shard, 50_000 + step, Expiry::Never, START + step as u64);
-        shard.tick(START + step as u64, 1000);
-        assert!(shard.counts().evicted - before <= (EVICTIONS_PER_ITERATION + EVICTIONS_PER_CALL_MAX) as u64);
+    for (eviction, cost) in [(Eviction::AllKeysLru, 1), (Eviction::VolatileLru, 3)] {
+        let mut shard = shard(2, eviction, usize::MAX);
+        (0..50_000).for_each(|index| _ = look_aside(&mut shard, index, Expiry::At(Deadline(START + 3_600_000)), START));
+        shard.set_memory_budget(Some(shard.used_bytes() / 2));
+        for step in 1..200 * cost {
+            let before = shard.counts().evicted;
+            look_aside(&mut shard, 50_000 + step, Expiry::Never, START + step as u64);
+            shard.tick(START + step as u64, 1000);
+            assert!(shard.counts().evicted - before <= (EVICTIONS_PER_ITERATION / cost + EVICTIONS_PER_CALL_MAX) as u64);
+        }
+        assert!(!shard.is_over_budget());
+        shard.check();
     }
-    assert!(!shard.is_over_budget());
-    shard.check();
+}
+
+#[test]
+fn eviction_frees_little_more_than_it_must() {
+    let mut shard = shard(2, Eviction::AllKeysLru, usize::MAX);
+    (0..150_000).for_each(|index| _ = look_aside(&mut shard, index, Expiry::Never, START));
+    let (budget, record_bytes) = (shard.used_bytes() - 1, shard.used_bytes() / 150_000);
+    shard.set_memory_budget(Some(budget));
+    assert!(shard.make_room(START));
+    assert!((512..512 + record_bytes).contains(&(budget - shard.used_bytes())), "{} bytes", budget - shard.used_bytes());
 }
 
 /// An evicted large collection is freed later, possibly after a snapshot. No other key is evicted meanwhile.
