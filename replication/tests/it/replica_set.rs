@@ -8,6 +8,7 @@ use std::net::{Shutdown, TcpStream};
 use std::ops::ControlFlow;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
+use std::time::Duration;
 
 fn voters(nodes: &mut Nodes, node: usize) -> usize {
     nodes.node(node).handle.status().members.iter().filter(|member| member.role != Role::Learner).count()
@@ -41,6 +42,26 @@ fn writes_survive_failover_transfer_and_restart() {
     nodes.expect_values(&[&large, "b", "c"]);
     let Ok(AdminReply::Digests { members, .. }) = nodes.admin(0, AdminRequest::Verify) else { panic!("verification failed") };
     assert_eq!(members.iter().map(|member| member.1).collect::<Vec<_>>(), [Some(Digest { digest: 2, keys: 3 }); 3]);
+}
+
+#[test]
+fn a_small_batch_does_not_wait_for_the_slow_commit_of_a_large_one() {
+    let mut nodes = Nodes::new("slow-commit", 3, 3);
+    for config in &mut nodes.configs {
+        config.limits.fragment_bytes = 64 << 10;
+        // The leader proposes only while its lease lasts.
+        (config.timeouts.election, config.timeouts.suspect) = (Duration::from_secs(5), Duration::from_secs(6));
+    }
+    (0..3).for_each(|node| nodes.start(node, None));
+    nodes.write("a");
+    let leader = nodes.leader();
+    let committed = nodes.node(leader).committed;
+    (0..3).filter(|node| *node != leader).for_each(|node| nodes.stop(node));
+    for (batches, value) in [(2, "x".repeat(8192)), (3, "b".to_owned())] {
+        nodes.node(leader).append(0, &value, 0);
+        nodes.wait_until(|nodes| nodes.node(leader).handle.status().counters.batches == batches);
+    }
+    assert_eq!(nodes.node(leader).committed, committed);
 }
 
 #[test]
