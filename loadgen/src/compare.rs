@@ -69,6 +69,9 @@ fn read(path: &Path) -> Result<Report, String> {
     match value.get("format").and_then(serde_json::Value::as_u64) {
         Some(format) if format == u64::from(FORMAT) => {}
         Some(format) => return Err(format!("{shown} has format {format}; this version reads format {FORMAT}")),
+        None if value.get("hit_ratio").is_some() => {
+            return Err(format!("{shown} is the result of a trace, which has no latencies to compare"));
+        }
         None => return Err(format!("{shown} is not a result of 'corewheel bench --json'")),
     }
     serde_json::from_value(value).map_err(|error| format!("{shown} is an incomplete result: {error}"))

@@ -52,6 +52,7 @@ impl std::fmt::Display for Replay {
 
 /// Parses `KEY` or `KEY SIZE`. Returns `None` for a blank line.
 fn parse(line: &[u8]) -> Result<Option<Access>, String> {
+    let line = line.strip_suffix(b"\r\n").or(line.strip_suffix(b"\n")).unwrap_or(line);
     if line.len() > LINE_BYTES_MAX {
         return Err(format!("the line exceeds {LINE_BYTES_MAX} bytes"));
     }
@@ -82,7 +83,7 @@ fn accesses(mut input: impl BufRead) -> impl Iterator<Item = Result<Access, Stri
     let lines = std::iter::from_fn(move || {
         line.clear();
         number += 1;
-        let parsed = match input.by_ref().take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut line) {
+        let parsed = match input.by_ref().take(LINE_BYTES_MAX as u64 + 2).read_until(b'\n', &mut line) {
             Ok(0) => return None,
             Ok(_) => parse(&line),
             Err(error) => Err(error.to_string()),
@@ -210,6 +211,14 @@ mod tests {
         ] {
             let error = read(text).unwrap_err();
             assert!(error.starts_with(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_line_limit_excludes_the_line_ending() {
+        for ending in ["", "\n", "\r\n"] {
+            let line = |len: usize| read(("k".repeat(len) + ending).as_bytes()).map(|accesses| accesses.len());
+            assert_eq!((line(4096), line(4097)), (Ok(1), Err("line 1: the line exceeds 4096 bytes".to_owned())), "{ending:?}");
         }
     }
 
