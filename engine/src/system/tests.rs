@@ -2,7 +2,6 @@
 
 use super::*;
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 /// Records in format version 1, as name, tab and value. Every later release must load them.
 const VERSION_1: &str = include_str!("records-v1.tsv");
@@ -68,8 +67,6 @@ const RULE: &str =
     "(on|nopass|>a|role=admin|resetdbs|db=1,2|[+-](@all|@read|get|config\\|get)|(~|%R~|%W~|%RW~|&|\\+select\\|)[*a() #]{0,2})";
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
     #[test]
     fn every_accepted_user_survives_a_round_trip(name in "[a(/#]{0,2}", rules in prop::collection::vec((RULE, RULE, any::<bool>()), 0..24)) {
         let settings = Settings::default();

@@ -3,6 +3,7 @@
 use super::any_words::{shard_commands, word};
 use proptest::prelude::*;
 use shards::command::{COMMANDS_BY_NUMBER, Call, Command, Flags, Handler, Keys, Resolved, Spread, keys_of, resolve};
+use shards::savepoint::Savepoint;
 use shards::wal::{Body, Entry, FrameFlags, FrameHeader, Lsn, PARTITION_ALL, encode, encode_command, entries};
 use shards::wire::{Args, Proto, Reply, Span};
 use shards::{Db, Eviction, KeySeed, Lfu, NodeLimits, PackLimits, PartitionId, Shard, ShardConfig, Slot};
@@ -84,7 +85,7 @@ impl Logged {
         let key = keys.first().copied().unwrap_or_else(|| self.shard.key(b""));
         handler(&mut self.shard, &mut Call { args, key, db, now: self.now, reply: Reply::new(&mut out, Proto::Resp2) });
         if self.shard.changes() != before {
-            assert!(command.flags.has(Flags::WRITE), "{} changed data but is not a write command", command.full_name);
+            assert!(Savepoint::must_prepare(command), "{} changed data but is not marked as a command that can", command.full_name);
             assert_ne!(out[0], b'-', "{} failed after changing data", command.full_name);
             match self.shard.retold() {
                 None => {
@@ -165,6 +166,15 @@ fn sorted_sets() -> impl Strategy<Value = Vec<Vec<u8>>> {
     })
 }
 
+/// HyperLogLogs. `PFCOUNT` is a read that stores its result in the value.
+fn sketches() -> impl Strategy<Value = Vec<Vec<u8>>> {
+    (0..2u8, prop::option::of(0..50u8)).prop_map(|(tag, element)| {
+        let key = format!("{{{tag}}}sketch");
+        let line = element.map_or_else(|| format!("PFCOUNT {key}"), |element| format!("PFADD {key} {element}"));
+        line.split(' ').map(Vec::from).collect()
+    })
+}
+
 /// Stream and consumer group commands. They mix generated and explicit IDs, so that some IDs recur.
 fn streams() -> impl Strategy<Value = Vec<Vec<u8>>> {
     let id = (0..30u64, 0..3u64).prop_map(|(ms, seq)| format!("{}-{seq}", START + 100 * ms));
@@ -211,6 +221,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (0..DBS, long_list()).prop_map(|(db, request)| Step::Send(db, request)),
         4 => (0..DBS, elements()).prop_map(|(db, request)| Step::Send(db, request)),
         2 => (0..DBS, sorted_sets()).prop_map(|(db, request)| Step::Send(db, request)),
+        2 => (0..DBS, sketches()).prop_map(|(db, request)| Step::Send(db, request)),
         9 => (0..DBS, streams()).prop_map(|(db, request)| Step::Send(db, request)),
         12 => (0..DBS, request()).prop_map(|(db, request)| Step::Send(db, request)),
         2 => (0..800u64).prop_map(Step::AdvanceClock),

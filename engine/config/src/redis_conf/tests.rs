@@ -181,8 +181,6 @@ fn files_are_read_as_editors_save_them() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
     #[test]
     fn quoted_values_round_trip(value in "(?s).{0,20}") {
         prop_assert_eq!(Directive::parse(&format!("requirepass {}", quote(&value))).unwrap().unwrap().value, value);
