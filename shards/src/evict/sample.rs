@@ -120,7 +120,7 @@ impl Pool {
         }
     }
 
-    #[inline(never)]
+    #[inline(always)]
     fn insert(&mut self, candidate: Candidate) {
         let at = self.candidates.partition_point(|other| other.score < candidate.score);
         if self.candidates.len() < POOL {

@@ -42,26 +42,42 @@ impl Shard {
 
     /// Like [`Shard::put`], with a tag; the value of a large collection is its ID. Frees the old value, including a large collection.
     pub(crate) fn put_tagged(&mut self, db: Db, key: &Key<'_>, tag: Tag, value: &[u8], expiry: Expiry, now: u64) {
-        self.put_inlined(db, key, tag, value, expiry, now);
+        self.put_inlined(db, key, self.locate_inlined(db, key), (tag, value), expiry, now);
     }
 
     /// [`Shard::put`] of a string, without the code for other types.
     #[inline(always)]
     pub(crate) fn put_string(&mut self, db: Db, key: &Key<'_>, value: &[u8], expiry: Expiry, now: u64) {
-        if !self.overwrite_short(db, key, value, expiry, now) {
-            self.put_any_string(db, key, value, expiry, now);
+        match self.dbs[usize::from(db.0)].table(key.partition()).and_then(|table| table.first_match(key.hash)) {
+            None => self.put_new_string(db, key, value, expiry, now),
+            Some(handle) if self.overwrite_short(db, key, handle, value, expiry, now) => {}
+            Some(_) => self.put_any_string(db, key, value, expiry, now),
         }
+    }
+
+    /// For a key that is not in its table.
+    #[inline(never)]
+    fn put_new_string(&mut self, db: Db, key: &Key<'_>, value: &[u8], expiry: Expiry, now: u64) {
+        self.put_inlined(db, key, None, (Tag::of(Kind::String), value), expiry, now);
     }
 
     #[inline(never)]
     fn put_any_string(&mut self, db: Db, key: &Key<'_>, value: &[u8], expiry: Expiry, now: u64) {
-        self.put_inlined(db, key, Tag::of(Kind::String), value, expiry, now);
+        self.put_inlined(db, key, self.locate_inlined(db, key), (Tag::of(Kind::String), value), expiry, now);
     }
 
+    /// `located` is the key's current entry.
     #[inline(always)]
-    fn put_inlined(&mut self, db: Db, key: &Key<'_>, tag: Tag, value: &[u8], expiry: Expiry, now: u64) {
+    fn put_inlined(
+        &mut self,
+        db: Db,
+        key: &Key<'_>,
+        located: Option<(Place, Handle)>,
+        (tag, value): (Tag, &[u8]),
+        expiry: Expiry,
+        now: u64,
+    ) {
         self.changes += 1;
-        let located = self.locate_inlined(db, key);
         if self.is_scanned(key.partition()) {
             self.before_write(db, key, located.map(|(_, handle)| handle));
         }

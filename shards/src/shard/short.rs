@@ -6,6 +6,7 @@ use super::{Deadline, Expiry, Shard};
 use crate::key::{Db, Key, PartitionId};
 use crate::slot::Slot;
 use crate::storage::bytes;
+use crate::storage::heap::Handle;
 use crate::storage::record::{self, DEADLINE_BYTES, ShortString, short_deadline};
 use crate::wire::Reply;
 
@@ -64,13 +65,13 @@ impl Shard {
     }
 
     /// Does a [`Shard::put`] that replaces a short string with one of the same length, and needs no new timer. Returns whether it did.
+    /// `handle` is the first record with the key's hash.
     #[inline(always)]
-    pub(super) fn overwrite_short(&mut self, db: Db, key: &Key<'_>, value: &[u8], expiry: Expiry, now: u64) -> bool {
+    pub(super) fn overwrite_short(&mut self, db: Db, key: &Key<'_>, handle: Handle, value: &[u8], expiry: Expiry, now: u64) -> bool {
         if self.is_observed || self.no_touch || key.partition().0 >= self.scanned_from {
             return false;
         }
         let keyspace = &mut self.dbs[usize::from(db.0)];
-        let Some(handle) = keyspace.table(key.partition()).and_then(|table| table.first_match(key.hash)) else { return false };
         let Some(string) = self.heap.slot_mut(handle).and_then(|slot| ShortString::live(slot, key.bytes, now)) else { return false };
         let is_armed = string.is_armed();
         if string.value_len() != value.len() {

@@ -136,20 +136,21 @@ impl Segment {
     pub(super) fn remove(&mut self, mut hole: usize, index: usize) {
         let mut was_full = self.bucket(hole).is_full();
         self.bucket_mut(hole).take(index);
-        let mut at = hole;
+        if !was_full {
+            return;
+        }
         // Only an entry that overflowed past a full bucket can have its home at or before that bucket.
+        let (mut at, mut from) = (hole, self.first_hash(hole + 1));
         while was_full {
             at = self.after(at);
-            let bucket = self.bucket(at);
-            let end = !bucket.is_full();
+            let (bucket, end) = (self.bucket(at), self.first_hash(at + 1));
+            was_full = bucket.is_full();
             // Its home is not among the buckets after the hole, up to this one.
-            let from = self.first_hash(hole + 1);
-            if let Some((index, entry)) = bucket.first_outside(self.depth(), from, self.first_hash(at + 1).wrapping_sub(from)) {
+            if let Some((index, entry)) = bucket.first_outside(self.depth(), from, end.wrapping_sub(from)) {
                 self.bucket_mut(hole).push(entry);
                 self.bucket_mut(at).take(index);
-                hole = at;
+                (hole, from) = (at, end);
             }
-            was_full = !end;
         }
     }
 
