@@ -25,11 +25,11 @@ apt_install() {
     flock "$APT_LOCK" apt-get -qq install -y --no-install-recommends "${missing[@]}"
 }
 
-# conda_install NAME VERSION: installs a conda-forge package into $TOOLS/NAME.
+# conda_install NAME VERSION [OTHER...]: installs a conda-forge package into $TOOLS/NAME.
 conda_install() {
     if compgen -G "$TOOLS/$1/conda-meta/$1-$2-*.json" >/dev/null; then return; fi
     command -v micromamba >/dev/null || die "micromamba is required to install $1 from conda-forge"
-    micromamba create -y -q -p "$TOOLS/$1" -c conda-forge "$1==$2"
+    micromamba create -y -q -p "$TOOLS/$1" -c conda-forge "$1==$2" "${@:3}"
 }
 
 # pip_install NAME REQUIREMENT...: installs into the virtual environment $TOOLS/NAME.
@@ -55,6 +55,12 @@ install_go_and_java() {
     command -v javac >/dev/null || apt_install default-jdk-headless
     conda_install go-nocgo 1.24.13
     export PATH=$TOOLS/go-nocgo/bin:$PATH CGO_ENABLED=0 GOTOOLCHAIN=local GOFLAGS=-gcflags=all=-N
+}
+
+# RSTMDB_BIN names a directory that already holds `rstmdb` and `rstmdb-cli`.
+install_rstmdb() {
+    [ -n "${RSTMDB_BIN:-}" ] || cargo install --quiet --root "$TOOLS/rstmdb" --target-dir "$TOOLS/rstmdb/build" rstmdb@0.3.0 rstmdb-cli@0.3.0
+    export PATH=${RSTMDB_BIN:-$TOOLS/rstmdb/bin}:$PATH
 }
 
 # Redis 7.0 from Debian is the reference server. Redis 8 and Valkey stay off PATH because both provide a `redis-server`.

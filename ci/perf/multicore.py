@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares Corewheel on one and two cores with Valkey, Redis and memcached, and writes the tables and plots of docs/perf/multicore.md."""
+"""Compares Corewheel on one and two cores with Valkey, Redis and memcached, and writes the tables and plots of docs/perf/cache.md."""
 
 import argparse
 import contextlib
