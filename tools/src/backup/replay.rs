@@ -9,10 +9,14 @@ use persistence::data_dir::DataDir;
 use persistence::recovery::{RecoveryError, ReplayReport, dry_run};
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Reports what a server would do when started on the restored backup.
 pub(super) fn replay(store: &Store, backup: &Catalog, catalogs: &[Catalog], keys: &Keyring) -> Result<ReplayReport, TrialError> {
-    let scratch = std::env::temp_dir().join(format!("corewheel-verify-{}-{}", std::process::id(), now_ms()));
+    // Threads can get here within the same millisecond.
+    static REPLAYS: AtomicU64 = AtomicU64::new(0);
+    let number = REPLAYS.fetch_add(1, Ordering::Relaxed);
+    let scratch = std::env::temp_dir().join(format!("corewheel-verify-{}-{}-{number}", std::process::id(), now_ms()));
     // Not recursive, so that a directory someone else put there is an error.
     let created = fs::DirBuilder::new().mode(0o700).create(&scratch);
     created.map_err(ToolError::step(format!("cannot create {}", scratch.display()))).map_err(TrialError::Environment)?;
