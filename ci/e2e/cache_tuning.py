@@ -9,6 +9,7 @@ import select
 import socket
 import subprocess
 import sys
+import tempfile
 import time
 from pathlib import Path
 
@@ -31,6 +32,14 @@ def case_replay_counts_hits_and_reports_errors(binary: str) -> None:
         for trace, cause in [("a\nb large\n", "line 2"), ("", "no requests"), ("new\n", "OOM")]:
             failed = replay(binary, target, trace)
             assert failed.returncode == 1 and cause in failed.stderr, failed
+
+
+def case_compare_refuses_trace_results(binary: str) -> None:
+    with Server([binary, "server"], extra=["--http-port", "off", "--grpc-port", "off"]) as target, tempfile.TemporaryDirectory() as folder:
+        result = Path(folder, "trace.json")
+        result.write_text(replay(binary, target, "a\na\n").stdout, encoding="utf-8")
+        failed = subprocess.run([binary, "bench", "compare", result, result], text=True, capture_output=True, check=False)
+        assert failed.returncode != 0 and f"{result} is the result of a trace" in failed.stderr, failed
 
 
 def case_adaptive_eviction_resists_a_scan(binary: str) -> None:
@@ -70,5 +79,10 @@ def case_http_connection_limit(binary: str) -> None:
 
 
 if __name__ == "__main__":
-    CASES = [case_replay_counts_hits_and_reports_errors, case_adaptive_eviction_resists_a_scan, case_http_connection_limit]
+    CASES = [
+        case_replay_counts_hits_and_reports_errors,
+        case_compare_refuses_trace_results,
+        case_adaptive_eviction_resists_a_scan,
+        case_http_connection_limit,
+    ]
     sys.exit(run_cases("cache tuning", CASES, sys.argv[1:], os.environ["COREWHEEL"]))

@@ -9,17 +9,12 @@ use persistence::data_dir::DataDir;
 use persistence::recovery::{RecoveryError, ReplayReport, dry_run};
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Reports what a server would do when started on the restored backup.
 pub(super) fn replay(store: &Store, backup: &Catalog, catalogs: &[Catalog], keys: &Keyring) -> Result<ReplayReport, TrialError> {
-    // Threads can get here within the same millisecond.
-    static REPLAYS: AtomicU64 = AtomicU64::new(0);
-    let number = REPLAYS.fetch_add(1, Ordering::Relaxed);
-    let scratch = std::env::temp_dir().join(format!("corewheel-verify-{}-{}-{number}", std::process::id(), now_ms()));
-    // Not recursive, so that a directory someone else put there is an error.
-    let created = fs::DirBuilder::new().mode(0o700).create(&scratch);
-    created.map_err(ToolError::step(format!("cannot create {}", scratch.display()))).map_err(TrialError::Environment)?;
+    let scratch = create_scratch().map_err(TrialError::Environment)?;
     let directory = DataDir::new(&scratch);
     let replayed = trial(store, backup, catalogs, keys, &directory).and_then(|()| {
         dry_run(&directory, keys).map_err(|error| match error {
@@ -35,4 +30,27 @@ pub(super) fn replay(store: &Store, backup: &Catalog, catalogs: &[Catalog], keys
         eprintln!("cannot delete {}: {error}", scratch.display());
     }
     replayed
+}
+
+/// Creates a private temporary directory.
+fn create_scratch() -> Result<PathBuf, ToolError> {
+    // Threads can get here within the same millisecond.
+    static REPLAYS: AtomicU64 = AtomicU64::new(0);
+    let number = REPLAYS.fetch_add(1, Ordering::Relaxed);
+    let scratch = std::env::temp_dir().join(format!("corewheel-verify-{}-{}-{number}", std::process::id(), now_ms()));
+    // Not recursive, so that a directory someone else put there is an error.
+    fs::DirBuilder::new().mode(0o700).create(&scratch).map_err(ToolError::step(format!("cannot create {}", scratch.display())))?;
+    Ok(scratch)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overlapping_replays_get_separate_directories() {
+        let created: Vec<_> = (0..100).map(|_| create_scratch()).collect();
+        let removed = created.iter().flatten().filter(|scratch| fs::remove_dir(scratch).is_ok()).count();
+        assert_eq!(removed, 100, "{:?}", created.iter().find(|result| result.is_err()));
+    }
 }
