@@ -1,7 +1,8 @@
 //! Decides when a core defragments its shard, and how much CPU time that may take.
 //!
 //! *Waste* is the process's resident memory minus its used memory. Some of it cannot be reclaimed (code, stacks, rounding), so the
-//! thresholds apply to the waste above a baseline: what the last cycle that made no difference left behind.
+//! thresholds apply to the waste above a baseline: what the last cycle that made no difference left behind. Deleted
+//! data may have caused part of the baseline, so it falls by as much as the used memory does.
 
 use super::allocator;
 use config::settings::DefragSettings;
@@ -72,6 +73,8 @@ pub(crate) struct Defragmenter {
     /// The used memory when the last cycle started.
     used_bytes_before: u64,
     baseline_bytes: u64,
+    /// The used memory that the baseline applies to.
+    baseline_used_bytes: u64,
     requests_seen: u64,
     total_ns: u64,
 }
@@ -98,23 +101,18 @@ impl Defragmenter {
         let (waste_bytes, requests) = (signals.waste_bytes.load(Relaxed), signals.requests.load(Relaxed));
         if let Some((_, before)) = self.settling.take_if(|(ended, _)| now.since(*ended) >= SETTLE_NS)
             && before.abs_diff(waste_bytes) <= before / PROGRESS_DIVISOR
-            // Deletions during the cycle may have replaced the waste that it removed.
-            && self.used_bytes_before.saturating_sub(used_bytes) <= before / PROGRESS_DIVISOR
         {
-            self.baseline_bytes = waste_bytes;
+            // Deletions during the cycle may have replaced the waste that it removed.
+            (self.baseline_bytes, self.baseline_used_bytes) = (waste_bytes, used_bytes.max(self.used_bytes_before));
             // mimalloc skips a purge while another thread is purging.
             signals.needs_purge.store(true, Relaxed);
         }
         self.baseline_bytes = self.baseline_bytes.min(waste_bytes);
+        let excess_bytes = waste_bytes - self.baseline_bytes.saturating_sub(self.baseline_used_bytes.saturating_sub(used_bytes));
         let is_requested = requests != self.requests_seen;
-        let is_urgent =
-            settings.is_enabled && signals.is_urgent.load(Relaxed) && waste_bytes - self.baseline_bytes > used_bytes / URGENT_WASTE_DIVISOR;
+        let is_urgent = settings.is_enabled && signals.is_urgent.load(Relaxed) && excess_bytes > used_bytes / URGENT_WASTE_DIVISOR;
         let cpu_percent_max = if is_urgent { settings.cpu_percent_max.max(URGENT_CPU_PERCENT) } else { settings.cpu_percent_max };
-        let effort = if is_requested || is_urgent {
-            Some(cpu_percent_max)
-        } else {
-            cpu_percent(settings, waste_bytes - self.baseline_bytes, used_bytes)
-        };
+        let effort = if is_requested || is_urgent { Some(cpu_percent_max) } else { cpu_percent(settings, excess_bytes, used_bytes) };
         match (&mut self.cycle, effort) {
             (Some(cycle), _) if !settings.is_enabled && !cycle.is_requested => {
                 shard.defrag_abort();
@@ -197,7 +195,8 @@ mod tests {
 
     #[test]
     fn unchanged_waste_becomes_the_baseline_unless_data_was_deleted() {
-        for (used_after, runs_again) in [(400 << 20, false), (300 << 20, true)] {
+        for (used_mib, runs_again) in [([400, 400], false), ([400, 390], false), ([300, 300], true), ([400, 300], true), ([500, 400], true)]
+        {
             let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 1 });
             let (mut defrag, signals, settings) = (Defragmenter::default(), DefragSignals::default(), DefragSettings::default());
             signals.publish_sample(200 << 20, false);
@@ -205,8 +204,10 @@ mod tests {
             assert!(defrag.due().is_some());
             shard.defrag_abort();
             defrag.finish(MonotonicNs(0));
-            defrag.plan(&mut shard, &settings, &signals, used_after, MonotonicNs(SETTLE_NS));
-            assert_eq!(defrag.due().is_some(), runs_again);
+            for (step, used) in (1..).zip(used_mib) {
+                defrag.plan(&mut shard, &settings, &signals, used << 20, MonotonicNs(step * SETTLE_NS));
+            }
+            assert_eq!(defrag.due().is_some(), runs_again, "{used_mib:?}");
         }
     }
 
