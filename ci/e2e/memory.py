@@ -2,6 +2,7 @@
 
 import itertools
 import os
+import re
 import sys
 import tempfile
 import time
@@ -84,6 +85,15 @@ def case_defragments_by_default(binary: str) -> None:
         assert stat(client, "active_defrag_key_hits") > 0
 
 
+def case_large_values_request_no_huge_pages(binary: str) -> None:
+    """The kernel would fill the gaps between them again after defragmentation."""
+    with server(binary) as target, target.client() as client:
+        run(client, (["SET", i, b"v" * 5000] for i in range(20_000)))
+        mappings = re.findall(r"^Rss: +(\d+) kB.*?^VmFlags:(.*?)$", Path(f"/proc/{target.pid}/smaps").read_text("utf-8"), re.M | re.S)
+        small_bytes = sum(int(kib) << 10 for kib, flags in mappings if "hg" not in flags.split() and "wr" in flags.split())
+        assert small_bytes > 20_000 * 5000, mappings
+
+
 def case_purge_during_shard_transfers(binary: str) -> None:
     script = "return redis.call('STRLEN', '{a}') + redis.call('STRLEN', '{b}')"
     with server(binary, "--set", "activedefrag=no") as target, target.client() as client:
@@ -99,5 +109,10 @@ def case_purge_during_shard_transfers(binary: str) -> None:
 
 
 if __name__ == "__main__":
-    CASES = [case_idle_core_evicts_and_logs_it, case_defragments_by_default, case_purge_during_shard_transfers]
+    CASES = [
+        case_idle_core_evicts_and_logs_it,
+        case_defragments_by_default,
+        case_large_values_request_no_huge_pages,
+        case_purge_during_shard_transfers,
+    ]
     sys.exit(run_cases("memory", CASES, sys.argv[1:], os.environ["COREWHEEL"]))

@@ -20,14 +20,10 @@ const FAST_SAMPLE_PERCENT: u64 = 85;
 const URGENT_PERCENT: u64 = 90;
 const FAST_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The allocator's first arena, and the smallest that it supports.
-const SMALL_PAGES_BYTES: usize = 32 << 20;
-
 // SAFETY: these match the declarations in `mimalloc.h`, and any thread may call the functions at any time.
 unsafe extern "C" {
     safe fn mi_collect(force: bool);
     safe fn mi_malloc(size: usize) -> *mut u8;
-    safe fn mi_reserve_os_memory(size: usize, commit: bool, allow_large: bool) -> std::ffi::c_int;
 }
 
 /// mimalloc, without its slower aligned entry point where the alignment is that of every block.
@@ -59,16 +55,6 @@ unsafe impl GlobalAlloc for Allocator {
         // SAFETY: as above.
         unsafe { MiMalloc.realloc(block, layout, size) }
     }
-}
-
-// SAFETY: the loader calls the functions in this section before the Rust runtime, which allocates. This one needs only the C library.
-#[used]
-#[unsafe(link_section = ".init_array")]
-static BEFORE_MAIN: extern "C" fn() = start_with_small_pages;
-
-/// Keeps huge pages, which would be mostly empty, out of the allocator's first arena. If this fails, it uses them from the start.
-extern "C" fn start_with_small_pages() {
-    mi_reserve_os_memory(SMALL_PAGES_BYTES, true, false);
 }
 
 /// Starts the thread. It ends when the server's state is dropped.
