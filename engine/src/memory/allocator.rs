@@ -6,6 +6,7 @@ use super::Server;
 use base::host_memory::{available_bytes, resident_bytes};
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
+use std::ffi::{c_int, c_long};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
@@ -20,10 +21,18 @@ const FAST_SAMPLE_PERCENT: u64 = 85;
 const URGENT_PERCENT: u64 = 90;
 const FAST_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
+/// How long freed pages stay resident, so that the next burst of large values need not fault them in again. The second applies above
+/// [`FAST_SAMPLE_PERCENT`].
+const PURGE_DELAY_MS: c_long = 10_000;
+const SCARCE_PURGE_DELAY_MS: c_long = 1000;
+/// `mi_option_purge_delay`.
+const OPTION_PURGE_DELAY: c_int = 15;
+
 // SAFETY: these match the declarations in `mimalloc.h`, and any thread may call the functions at any time.
 unsafe extern "C" {
     safe fn mi_collect(force: bool);
     safe fn mi_malloc(size: usize) -> *mut u8;
+    safe fn mi_option_set(option: c_int, value: c_long);
 }
 
 /// mimalloc, without its slower aligned entry point where the alignment is that of every block.
@@ -61,9 +70,9 @@ unsafe impl GlobalAlloc for Allocator {
 pub(crate) fn start(shared: &Arc<impl Server>) -> io::Result<()> {
     let shared = Arc::downgrade(shared);
     let run = move || {
-        let (mut samples, available) = ([0; SAMPLE_COUNT], available_bytes());
+        let (mut samples, available, mut is_scarce) = ([0; SAMPLE_COUNT], available_bytes(), false);
         while let Some(shared) = shared.upgrade() {
-            // A forced purge also takes pages that were about to be reused, so it only follows defragmentation.
+            // A forced purge also takes pages that were about to be reused, so it only follows defragmentation or a new shortage.
             mi_collect(shared.defrag().take_purge());
             samples.rotate_right(1);
             let resident = resident_bytes();
@@ -71,7 +80,12 @@ pub(crate) fn start(shared: &Arc<impl Server>) -> io::Result<()> {
             let is_urgent = resident > available / 100 * URGENT_PERCENT;
             shared.defrag().publish_sample(if is_urgent { samples[0] } else { samples.into_iter().min().unwrap_or(0) }, is_urgent);
             drop(shared);
-            thread::sleep(if resident > available / 100 * FAST_SAMPLE_PERCENT { FAST_SAMPLE_INTERVAL } else { SAMPLE_INTERVAL });
+            let was_scarce = std::mem::replace(&mut is_scarce, resident > available / 100 * FAST_SAMPLE_PERCENT);
+            mi_option_set(OPTION_PURGE_DELAY, if is_scarce { SCARCE_PURGE_DELAY_MS } else { PURGE_DELAY_MS });
+            if is_scarce && !was_scarce {
+                mi_collect(true);
+            }
+            thread::sleep(if is_scarce { FAST_SAMPLE_INTERVAL } else { SAMPLE_INTERVAL });
         }
     };
     thread::Builder::new().name("purge".to_owned()).spawn(run).map(drop)
