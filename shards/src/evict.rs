@@ -131,10 +131,10 @@ impl Default for Lfu {
     }
 }
 
-/// Evictions per tick or millisecond, about 0.3 ms of CPU.
-const EVICTIONS_PER_ITERATION: usize = 1024;
+/// Evictions per tick or millisecond, up to 0.7 ms of CPU when the sampled keys are not in the CPU's cache.
+const EVICTIONS_PER_ITERATION: usize = 512;
 /// An eviction under a volatile policy counts as this many, because it samples more keys.
-const VOLATILE_EVICTION_COST: usize = 3;
+const VOLATILE_EVICTION_COST: usize = 2;
 /// What one command may evict of those, and what it may evict even if none are left.
 const EVICTIONS_PER_CALL_MAX: usize = 128;
 const EVICTIONS_PER_CALL_MIN: usize = 4;
