@@ -48,7 +48,7 @@ def redis_benchmark(port, operations, words):
 
 
 def bench(port, operations, words):
-    subprocess.run(["target/release/corewheel", "bench", "--port", str(port), "--cpus", str(os.cpu_count() - 1), "--closed", "--pipeline", "16", "--warmup", "0",
+    subprocess.run([os.environ.get("COREWHEEL", "target/release/corewheel"), "bench", "--port", str(port), "--cpus", str(os.cpu_count() - 1), "--closed", "--pipeline", "16", "--warmup", "0",
                     "--requests", str(operations), "--keys", str(operations), "--quiet", "--command", shlex.join(words)], check=True, capture_output=True)
 
 
