@@ -80,8 +80,7 @@ pub(crate) fn start(shared: &Arc<impl Server>) -> io::Result<()> {
             let is_urgent = resident > available / 100 * URGENT_PERCENT;
             shared.defrag().publish_sample(if is_urgent { samples[0] } else { samples.into_iter().min().unwrap_or(0) }, is_urgent);
             drop(shared);
-            let was_scarce = std::mem::replace(&mut is_scarce, resident > available / 100 * FAST_SAMPLE_PERCENT);
-            mi_option_set(OPTION_PURGE_DELAY, if is_scarce { SCARCE_PURGE_DELAY_MS } else { PURGE_DELAY_MS });
+            let was_scarce = std::mem::replace(&mut is_scarce, set_purge_delay(resident, available));
             if is_scarce && !was_scarce {
                 mi_collect(true);
             }
@@ -91,7 +90,45 @@ pub(crate) fn start(shared: &Arc<impl Server>) -> io::Result<()> {
     thread::Builder::new().name("purge".to_owned()).spawn(run).map(drop)
 }
 
+/// Sets the purge delay that suits the resident size, and returns whether memory is scarce.
+fn set_purge_delay(resident: u64, available: u64) -> bool {
+    let is_scarce = resident > available / 100 * FAST_SAMPLE_PERCENT;
+    mi_option_set(OPTION_PURGE_DELAY, if is_scarce { SCARCE_PURGE_DELAY_MS } else { PURGE_DELAY_MS });
+    is_scarce
+}
+
 /// Releases the calling thread's empty pages, so that the background thread can purge them.
 pub(super) fn release_thread_cache() {
     mi_collect(false);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::ffi::{CStr, c_char, c_void};
+
+    // SAFETY: this matches the declaration in `mimalloc.h`.
+    unsafe extern "C" {
+        fn mi_options_print_out(output: unsafe extern "C" fn(*const c_char, *mut c_void), argument: *mut c_void);
+    }
+
+    /// Reads the option by its name, which shows that [`OPTION_PURGE_DELAY`] is the right number for this version of mimalloc.
+    fn purge_delay_ms() -> u64 {
+        unsafe extern "C" fn append(text: *const c_char, listing: *mut c_void) {
+            // SAFETY: mimalloc passes a terminated string, and the pointer given below.
+            unsafe { (*listing.cast::<String>()).push_str(&CStr::from_ptr(text).to_string_lossy()) }
+        }
+        let mut listing = String::new();
+        // SAFETY: the callback runs only during this call.
+        unsafe { mi_options_print_out(append, (&raw mut listing).cast()) };
+        let (_, rest) = listing.split_once("'purge_delay':").expect("the option is listed");
+        rest.split_whitespace().next().and_then(|value| value.parse().ok()).expect("the option is a number")
+    }
+
+    #[test]
+    fn freed_pages_are_purged_sooner_while_memory_is_scarce() {
+        for (resident, is_scarce, delay_ms) in [(850, false, 10_000), (851, true, 1000), (100, false, 10_000)] {
+            assert_eq!((set_purge_delay(resident, 1000), purge_delay_ms()), (is_scarce, delay_ms));
+        }
+    }
 }
