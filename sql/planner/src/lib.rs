@@ -3,7 +3,7 @@
 //! [`split`] and [`parse_tokens`] turn text into a syntax tree. [`bind`] resolves its names and types by PostgreSQL's rules and
 //! returns a [`Plan`] of typed [`Expr`]s. Every execution path evaluates those expressions with the code in this crate.
 
-mod bind;
+mod binder;
 mod eval;
 mod expr;
 mod memory;
@@ -14,7 +14,7 @@ mod simple;
 mod statement;
 mod subquery;
 
-pub use bind::{Catalog, bind, bind_query, bind_scalar, bind_type};
+pub use binder::{Catalog, bind, bind_query, bind_scalar, bind_type};
 pub use eval::{Context, Runtime, row_count};
 pub use expr::{ColumnId, Comparison, Expr, ExprKind, Subquery, SubqueryKind};
 pub use memory::{Budget, Memory};

@@ -120,7 +120,7 @@ fn in_lock_list(tokens: &[TokenWithSpan]) -> bool {
     let start = (0..tokens.len().saturating_sub(1))
         .rev()
         .step_by(2)
-        .take(crate::bind::MAX_JOINED_RELATIONS)
+        .take(crate::binder::MAX_JOINED_RELATIONS)
         .find(|position| tokens[*position].token != Token::Period);
     start.is_some_and(|start| keyword(&tokens[start]) == Keyword::OF && ends_with(&tokens[..start], "FOR _"))
 }
