@@ -1,15 +1,17 @@
 //! Commits. A small transaction is one store transaction. A large one is staged in parts, committed by writing one row, and then
-//! applied in slices, during which readers stay at the revision before it and other commits wait.
+//! applied in slices while it [holds](crate::holds) its ranges.
 
-use crate::layout::{APPLYING, CATALOG, DROPPED, SEQUENCES, STAGED, applying, pack, unpack};
+use crate::holds::{self, ACTIVE_MAX, Hold};
+use crate::layout::{CATALOG, DROPPED, SCRATCH, SEQUENCES, STAGED, pack, unpack};
 use crate::maintenance::Task;
 use crate::request::{Request, list, timeout_ms};
-use crate::state::release_locks;
+use crate::state::{release_locks, state};
 use store::limits::{Allocation, KEY_BYTES_MAX, SCAN_KEYS_MAX, VALUE_BYTES_MAX};
-use store::{Args, Context, Error, KeyRange, Result, Revision, Store, Value, Wake};
+use store::{Args, Context, Error, FeatureLevel, KeyRange, Result, Revision, Value, Wake};
 
 const OPERATIONS_MAX: usize = 8192;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Operation<'a> {
     Put(&'a [u8], &'a [u8]),
     Delete(&'a [u8]),
@@ -18,6 +20,23 @@ enum Operation<'a> {
     ChangeCatalog,
     /// A range that must be unchanged since the snapshot. A request's ranges are sorted and disjoint.
     Read(&'a [u8], &'a [u8]),
+    /// A range that a large commit changes or depends on, likewise sorted and disjoint. Without any, it holds every key.
+    Hold(&'a [u8], &'a [u8]),
+    /// A row of a small commit has a new key. If that is empty, the row was deleted and its key given to another.
+    Move(&'a [u8], &'a [u8]),
+    /// The commit has no moves beside those that it lists.
+    Tracked,
+}
+
+impl Operation<'_> {
+    fn conflicts_with(&self, hold: &Hold) -> bool {
+        match *self {
+            Operation::Put(key, _) | Operation::Delete(key) => hold.contains(key),
+            Operation::DropRange(start, end) | Operation::Hold(start, end) => hold.overlaps(start, end),
+            Operation::ChangeCatalog => hold.contains(CATALOG),
+            Operation::DropSequence(_) | Operation::Read(..) | Operation::Move(..) | Operation::Tracked => false,
+        }
+    }
 }
 
 /// Returns 0 once committed. If there were too many changes to validate in one call, returns the revision up to which the reads
@@ -27,18 +46,23 @@ pub(crate) fn commit(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value
     let timeout_ms = timeout_ms(args)?;
     request.register(ctx, args)?;
     let (staged, operations) = (args.unsigned("staged")?, parse(args)?);
-    if applying(ctx).is_some() {
-        return wait_until_applied(ctx, timeout_ms);
+    let hold = if staged > 0 { Some(new_hold(ctx, &request, &operations)?) } else { None };
+    let needs_all = hold.as_ref().is_some_and(|hold| hold.holds_everything() || request.active.len() >= ACTIVE_MAX);
+    let is_in_the_way = |other: &&Hold| needs_all || other.id == request.id || operations.iter().any(|op| op.conflicts_with(other));
+    if let Some(other) = request.active.iter().find(is_in_the_way) {
+        return wait_until_applied(ctx, other, timeout_ms);
     }
     if let Some(validated) = validate(ctx, &operations, request.snapshot)? {
         return request.reply(ctx, validated);
     }
-    if staged > 0 {
+    if let Some(hold) = hold {
         if ctx.rows(&KeyRange::prefix(&request.id.after(STAGED))).len() as u64 != staged {
             return Err(Error::new("ABORTED", "part of the transaction was discarded"));
         }
-        ctx.put_row(APPLYING, &request.id.after(&request.visible.to_be_bytes()))?;
+        ctx.put_row(&hold.marker(), &hold.encode())?;
         Task::Apply.schedule(ctx)?;
+    } else {
+        record_moves(ctx, &operations);
     }
     apply(ctx, &operations)?;
     release_locks(ctx, request.id, 0);
@@ -46,12 +70,41 @@ pub(crate) fn commit(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value
     request.reply(ctx, 0)
 }
 
+fn new_hold(ctx: &Context<'_>, request: &Request, operations: &[Operation<'_>]) -> Result<Hold> {
+    let range = |operation: &Operation<'_>| match operation {
+        Operation::Hold(start, end) => Some(KeyRange { start: start.to_vec(), end: Some(end.to_vec()) }),
+        _ => None,
+    };
+    let ranges: Vec<_> = operations.iter().filter_map(range).collect();
+    if !ranges.is_empty() {
+        ctx.feature_level().require(FeatureLevel::V4, "a commit that holds only its own tables")?;
+    }
+    Ok(Hold::new(request.id, request.latest, ranges, !operations.contains(&Operation::Tracked)))
+}
+
+/// Runs before the writes, while the old keys exist.
+fn record_moves(ctx: &mut Context<'_>, operations: &[Operation<'_>]) {
+    let revision = ctx.next_revision();
+    for operation in operations {
+        if let Operation::Move(from, to) = operation
+            && let Some(created) = ctx.get(from).map(|entry| entry.create_revision)
+        {
+            state(ctx).moves.record(from, to, created, revision);
+        }
+    }
+    if !operations.contains(&Operation::Tracked) && operations.iter().any(|op| matches!(op, Operation::Delete(_))) {
+        state(ctx).moves.forget_through(revision);
+    }
+}
+
 pub(crate) fn stage(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let request = Request::parse_write(ctx, args)?;
     request.register(ctx, args)?;
     let key = [&request.id.after(STAGED)[..], &args.unsigned("index")?.to_be_bytes()].concat();
-    // Nothing may fail once the transaction is committed.
-    parse(&mut { *args })?;
+    // Nothing may fail once the transaction is committed, on whichever node applies it.
+    if parse(&mut { *args })?.iter().any(|operation| matches!(operation, Operation::Hold(..) | Operation::Move(..) | Operation::Tracked)) {
+        return Err(Error::syntax("HOLD, MOVE and TRACKED cannot be staged"));
+    }
     let mut packed = Vec::new();
     while !args.is_empty() {
         pack(&mut packed, args.bytes("operation")?);
@@ -78,29 +131,37 @@ fn forced_allocation(args: &mut Args<'_>, skip: usize) -> Result<Allocation> {
 pub(crate) fn sync(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let mut request = Request::parse(ctx, args)?;
     let timeout_ms = timeout_ms(args)?;
-    if applying(ctx).is_some_and(|(id, _)| id == request.id) {
-        return wait_until_applied(ctx, timeout_ms);
+    if let Some(own) = request.active.iter().find(|hold| hold.id == request.id) {
+        return wait_until_applied(ctx, own, timeout_ms);
     }
     request.awaits_wal = true;
     request.reply(ctx, Value::Null)
 }
 
-pub(crate) fn wait_until_applied(ctx: &mut Context<'_>, timeout_ms: u64) -> Result<Value> {
-    ctx.wait(timeout_ms, Wake::RowDeleted(APPLYING.to_vec()));
+pub(crate) fn wait_until_applied(ctx: &mut Context<'_>, hold: &Hold, timeout_ms: u64) -> Result<Value> {
+    ctx.wait(timeout_ms, Wake::RowDeleted(hold.marker()));
     Ok(Value::Null)
 }
 
-/// Applies the next part of the committed large transaction, or makes it visible.
+/// Applies a part of the large commit that has the fewest left. The last part makes the commit visible.
 pub(crate) fn apply_staged(ctx: &mut Context<'_>) -> Result<()> {
-    let Some((id, _)) = applying(ctx) else { return Ok(()) };
-    let Some((key, packed)) = ctx.rows(&KeyRange::prefix(&id.after(STAGED))).next().map(|(key, value)| (key.to_vec(), value.to_vec()))
-    else {
-        ctx.delete_row(APPLYING);
-        release_locks(ctx, id, 0);
-        return Ok(());
-    };
-    apply(ctx, &parse(&mut Args::new(&unpack(&packed).collect::<Vec<_>>()))?)?;
-    ctx.delete_row(&key);
+    let parts = |hold: &Hold| KeyRange::prefix(&hold.id.after(STAGED));
+    let Some(hold) = holds::active(ctx).into_iter().min_by_key(|hold| ctx.rows(&parts(hold)).len()) else { return Ok(()) };
+    let revision = ctx.next_revision();
+    let next = ctx.rows(&parts(&hold)).next().map(|(key, value)| (key.to_vec(), value.to_vec()));
+    if let Some((key, packed)) = next {
+        apply(ctx, &parse(&mut Args::new(&unpack(&packed).collect::<Vec<_>>()))?)?;
+        ctx.delete_row(&key);
+    }
+    if ctx.rows(&parts(&hold)).next().is_none() {
+        // Only a new revision tells the snapshots with the commit from those without it.
+        if ctx.revision() < revision {
+            apply(ctx, &[Operation::Put(SCRATCH, b""), Operation::Delete(SCRATCH)])?;
+        }
+        ctx.delete_row(&hold.marker());
+        release_locks(ctx, hold.id, 0);
+        state(ctx).finished.push(hold, revision);
+    }
     Task::Apply.schedule(ctx)
 }
 
@@ -118,25 +179,33 @@ fn parse<'a>(args: &mut Args<'a>) -> Result<Vec<Operation<'a>>> {
             b"DROPSEQUENCE" => Operation::DropSequence(key(args)?),
             b"CATALOG" => Operation::ChangeCatalog,
             b"READ" => Operation::Read(args.bytes("start")?, args.bytes("end")?),
+            b"HOLD" => Operation::Hold(sized(args, "start", 64)?, sized(args, "end", 64)?),
+            b"MOVE" => Operation::Move(key(args)?, key(args)?),
+            b"TRACKED" => Operation::Tracked,
             _ => return Err(Error::syntax("unknown operation")),
         })
     })
 }
 
 /// Checks the read set against later changes. Returns the last revision checked if it stopped early.
-fn validate(store: &Store, operations: &[Operation<'_>], snapshot: Revision) -> Result<Option<Revision>> {
+fn validate(ctx: &mut Context<'_>, operations: &[Operation<'_>], snapshot: Revision) -> Result<Option<Revision>> {
     let reads: Vec<_> =
         operations.iter().filter_map(|op| if let Operation::Read(start, end) = op { Some((*start, *end)) } else { None }).collect();
     if reads.is_empty() {
         return Ok(None);
     }
+    let conflict = || Err(Error::new("CONFLICT", "a concurrent transaction changed data that this one read"));
+    // The snapshot did not see such a commit, although some of its changes have earlier revisions.
+    if state(ctx).finished.partial_at(snapshot).any(|hold| reads.iter().any(|(start, end)| hold.overlaps(start, end))) {
+        return conflict();
+    }
     let mut previous = snapshot;
-    for (examined, change) in store.changes(snapshot + 1)?.enumerate() {
+    for (examined, change) in ctx.changes(snapshot + 1)?.enumerate() {
         if examined >= SCAN_KEYS_MAX && change.revision > previous {
             return Ok(Some(previous));
         }
         if reads.get(reads.partition_point(|(_, end)| *end <= change.key)).is_some_and(|(start, _)| *start <= change.key) {
-            return Err(Error::new("CONFLICT", "a concurrent transaction changed data that this one read"));
+            return conflict();
         }
         previous = change.revision;
     }
@@ -156,7 +225,7 @@ fn apply(ctx: &mut Context<'_>, operations: &[Operation<'_>]) -> Result<()> {
             }
             Operation::DropSequence(id) => _ = ctx.delete_row(&[SEQUENCES, id].concat()),
             Operation::ChangeCatalog => ctx.put(CATALOG, b"", 0)?,
-            Operation::Read(..) => {}
+            Operation::Read(..) | Operation::Hold(..) | Operation::Move(..) | Operation::Tracked => {}
         }
     }
     Task::Compact.schedule(ctx)

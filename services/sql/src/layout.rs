@@ -2,7 +2,8 @@
 //!
 //! | Unversioned row | Value |
 //! | --- | --- |
-//! | `a` | The large commit being applied: the revision before it, and its transaction ID |
+//! | `a` | A large commit that is being applied and holds every key: the revision before it, and its transaction ID |
+//! | `a` transaction ID | From feature level 4: the same, then whether it changes primary keys, and the packed bounds of its ranges |
 //! | `d` start | The end of a dropped range |
 //! | `f` | The format version |
 //! | `q` ID | A sequence's last value, and whether it was handed out |
@@ -10,10 +11,10 @@
 //!
 //! Numbers are big-endian.
 
-use store::{Revision, Store};
-
 /// The versioned key whose revision is the catalog version.
 pub(crate) const CATALOG: &[u8] = b"";
+/// A versioned key that is written and deleted at once, to advance the revision.
+pub(crate) const SCRATCH: &[u8] = &[0];
 
 pub(crate) const APPLYING: &[u8] = b"a";
 pub(crate) const DROPPED: &[u8] = b"d";
@@ -38,17 +39,6 @@ impl TransactionId {
         let (client, rest) = bytes.split_first_chunk()?;
         Some(TransactionId { client: u64::from_be_bytes(*client), number: u64::from_be_bytes(*rest.first_chunk()?) })
     }
-}
-
-/// The large commit that is being applied, and the revision before it.
-pub(crate) fn applying(store: &Store) -> Option<(TransactionId, Revision)> {
-    let (base, id) = store.row(APPLYING)?.split_first_chunk()?;
-    Some((TransactionId::decode(id)?, u64::from_be_bytes(*base)))
-}
-
-/// The newest revision that contains only whole transactions.
-pub(crate) fn visible_revision(store: &Store) -> Revision {
-    applying(store).map_or(store.revision(), |(_, base)| base)
 }
 
 /// Appends a string with its 32-bit length.

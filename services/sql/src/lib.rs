@@ -4,12 +4,15 @@
 //! See `docs/internals/sql.md`.
 
 mod commit;
+mod holds;
 mod layout;
 mod lock_table;
 mod locks;
 mod maintenance;
+mod moves;
 mod reads;
 mod request;
+mod rows;
 mod sequences;
 mod state;
 #[cfg(test)]

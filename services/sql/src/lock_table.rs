@@ -7,7 +7,7 @@ use crate::BATCH_KEYS_MAX;
 use crate::layout::TransactionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use store::{Error, Result};
+use store::{Error, Result, Revision};
 
 pub(crate) const TRANSACTIONS_MAX: usize = 65_536;
 const BYTES_MAX: usize = 1 << 30;
@@ -58,6 +58,8 @@ struct Waiter {
     key: Key,
     mode: Mode,
     seen_ms: u64,
+    /// The snapshot in which the row was found.
+    snapshot: Option<Revision>,
 }
 
 #[derive(Default)]
@@ -103,7 +105,7 @@ impl LockTable {
         }
         // An upgrade skips the queue, and so does a request that would otherwise deadlock in it.
         let must_queue = || held.is_none() && self.queued_before(claim).next().is_some() && !self.closes_cycle(claim, true);
-        if self.blockers(claim).next().is_some() || must_queue() {
+        if self.is_blocked(claim) || must_queue() {
             return Ok(false);
         }
         let groups = self.transactions.get_mut(&claim.id).expect("the transaction is registered");
@@ -124,8 +126,18 @@ impl LockTable {
         Ok(true)
     }
 
+    /// Whether another transaction holds a conflicting lock.
+    pub(crate) fn is_blocked(&self, claim: Claim<'_>) -> bool {
+        self.blockers(claim).next().is_some()
+    }
+
+    /// The snapshot that was passed to the transaction's current [`LockTable::wait`].
+    pub(crate) fn snapshot_before_wait(&self, id: TransactionId) -> Option<Revision> {
+        self.waiters.get(&id)?.snapshot
+    }
+
     /// Joins the key's queue or stays in it. Fails if the wait could never end.
-    pub(crate) fn wait(&mut self, claim: Claim<'_>) -> Result<()> {
+    pub(crate) fn wait(&mut self, claim: Claim<'_>, snapshot: Option<Revision>) -> Result<()> {
         if self.claim_of(claim.id, claim.now).is_none_or(|known| (known.key, known.mode) != (claim.key, claim.mode)) {
             self.stop_waiting(claim.id);
             if self.closes_cycle(claim, false) {
@@ -133,8 +145,12 @@ impl LockTable {
             }
             self.queues.entry(claim.key.into()).or_default().push(claim.id);
         }
-        self.waiters.insert(claim.id, Waiter { key: claim.key.into(), mode: claim.mode, seen_ms: claim.now });
+        self.waiters.insert(claim.id, Waiter { key: claim.key.into(), mode: claim.mode, seen_ms: claim.now, snapshot });
         Ok(())
+    }
+
+    pub(crate) fn is_waiting(&self, id: TransactionId) -> bool {
+        self.waiters.contains_key(&id)
     }
 
     pub(crate) fn stop_waiting(&mut self, id: TransactionId) {

@@ -1,72 +1,146 @@
 //! The commands that take, release and renew locks. None of them writes to the WAL.
 
-use crate::layout::applying;
 use crate::lock_table::{Claim, Mode, TRANSACTIONS_MAX};
+use crate::moves::Key;
 use crate::request::{Request, list, timeout_ms};
+use crate::rows::{Location, locate};
 use crate::state::{expire_leases, release_locks, state, wake_waiters};
-use crate::{BATCH_KEYS_MAX, REPLY_BYTES};
+use crate::{BATCH_KEYS_MAX, REPLY_BYTES, holds};
 use std::collections::BTreeSet;
-use store::{Args, Context, Error, Result, Value, Wake, array};
+use store::{Args, Context, Error, Result, Revision, Value, Wake, array};
+
+/// What to lock.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Target {
+    /// The key, which need not exist.
+    Key,
+    /// The same, without its value in the reply.
+    Guard,
+    /// The row that has the key in the snapshot, wherever it is now. Nothing is locked if it is gone.
+    Row,
+    /// The key if it is free. If it exists, the request only waits until nobody is removing it.
+    New,
+}
 
 /// What to do about a conflicting lock.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Policy {
+#[derive(Clone, Copy)]
+enum Conflict {
     Wait,
-    /// Wait, and omit the value from the reply.
-    Guard,
     Fail,
     Skip,
 }
 
 const MODES: [(&str, Mode); 4] =
     [("KEYSHARE", Mode::KeyShare), ("SHARE", Mode::Share), ("NOKEYUPDATE", Mode::NoKeyUpdate), ("UPDATE", Mode::Update)];
-const POLICIES: [(&str, Policy); 4] = [("WAIT", Policy::Wait), ("GUARD", Policy::Guard), ("NOWAIT", Policy::Fail), ("SKIP", Policy::Skip)];
+const POLICIES: [(&str, (Target, Conflict)); 8] = [
+    ("GUARD", (Target::Guard, Conflict::Wait)),
+    ("ROWWAIT", (Target::Row, Conflict::Wait)),
+    ("NEW", (Target::New, Conflict::Wait)),
+    ("WAIT", (Target::Key, Conflict::Wait)),
+    ("NOWAIT", (Target::Key, Conflict::Fail)),
+    ("SKIP", (Target::Key, Conflict::Skip)),
+    ("ROWNOWAIT", (Target::Row, Conflict::Fail)),
+    ("ROWSKIP", (Target::Row, Conflict::Skip)),
+];
+
+/// The reply for one key, if its lock is granted.
+#[derive(Default)]
+struct Answer {
+    value: Option<Vec<u8>>,
+    changed: bool,
+    /// A row's new key, which is empty if unknown.
+    moved_to: Option<Key>,
+}
 
 /// Locks keys in order. For as many as fit in a reply, returns `[newest value, changed since the snapshot]`, or null if skipped.
+/// A row that has moved also has its new key, which is empty if unknown.
 pub(crate) fn lock(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let mut request = Request::parse_write(ctx, args)?;
     let timeout_ms = timeout_ms(args)?;
     request.register(ctx, args)?;
     let savepoint = args.unsigned("savepoint")?;
-    let wanted = list(args, BATCH_KEYS_MAX, |args| Ok((choice(args, MODES)?, choice(args, POLICIES)?, args.bytes("key")?)))?;
+    let wanted = list(args, BATCH_KEYS_MAX, |args| Ok((choice(args, &MODES)?, choice(args, &POLICIES)?, args.bytes("key")?)))?;
     // A commit that a previous leader began to apply has no locks to protect its keys.
-    if applying(ctx).is_some_and(|(id, _)| !state(ctx).locks.contains(id)) {
-        return crate::commit::wait_until_applied(ctx, timeout_ms);
+    if let Some(hold) = request.active.iter().find(|hold| !state(ctx).locks.contains(hold.id)) {
+        return crate::commit::wait_until_applied(ctx, hold, timeout_ms);
     }
-    let (mut granted, bytes_max) = (Vec::with_capacity(wanted.len()), ctx.cache_bytes_max());
-    for &(mode, policy, key) in &wanted {
-        let claim = Claim { id: request.id, key, mode, now: ctx.now() };
-        match (state(ctx).locks.try_acquire(claim, savepoint, bytes_max)?, policy) {
-            (false, Policy::Fail) => return Err(Error::new("NOWAIT", "could not obtain lock")),
-            (false, Policy::Wait | Policy::Guard) => {
-                state(ctx).locks.wait(claim)?;
+    // A request without a snapshot gets a new one in each run, but must follow the rows that it first found.
+    let first_snapshot = state(ctx).locks.snapshot_before_wait(request.id).filter(|first| *first < request.snapshot);
+    let (mut results, mut bytes, mut left_a_key) = (Vec::with_capacity(wanted.len()), 0, false);
+    let (now, bytes_max) = (ctx.now(), ctx.cache_bytes_max());
+    for (mode, (target, conflict), key) in wanted {
+        let answer = if target == Target::Row { find_row(ctx, &mut request, key, first_snapshot)? } else { read(ctx, &mut request, key)? };
+        let claim = Claim { id: request.id, key: answer.moved_to.as_deref().unwrap_or(key), mode, now };
+        let locks = &mut state(ctx).locks;
+        let (claim, is_granted) = match (target, answer.value.is_some()) {
+            (Target::Row, false) => (None, true),
+            (Target::New, true) => {
+                let claim = Claim { mode: Mode::KeyShare, ..claim };
+                (Some(claim), !locks.is_blocked(claim))
+            }
+            _ => (Some(claim), locks.try_acquire(claim, savepoint, bytes_max)?),
+        };
+        left_a_key |= claim.is_none_or(|claim| claim.mode != mode || claim.key != key);
+        match (claim.filter(|_| !is_granted), conflict) {
+            (Some(_), Conflict::Fail) => return Err(Error::new("NOWAIT", "could not obtain lock")),
+            (Some(_), Conflict::Skip) => results.push(Value::Null),
+            (Some(claim), Conflict::Wait) => {
+                locks.wait(claim, first_snapshot.or((target == Target::Row).then_some(request.snapshot)))?;
                 ctx.wait(timeout_ms, Wake::AnyChange);
                 return Ok(Value::Null);
             }
-            (is_granted, _) => granted.push(is_granted),
+            (None, _) => {
+                let value = answer.value.filter(|_| target != Target::Guard);
+                bytes += value.as_ref().map_or(0, Vec::len);
+                results.push(match answer.moved_to {
+                    Some(key) => array![value, answer.changed, &key[..]],
+                    None => array![value, answer.changed],
+                });
+            }
         }
-    }
-    state(ctx).locks.stop_waiting(request.id);
-    let (mut results, mut bytes) = (Vec::with_capacity(wanted.len()), 0);
-    for ((_, policy, key), is_granted) in wanted.into_iter().zip(granted) {
-        let entry = request.read(ctx, key, request.visible)?;
-        let changed = match entry {
-            Some(entry) => entry.mod_revision > request.snapshot,
-            None => request.snapshot < request.visible && ctx.get_at(key, request.snapshot)?.is_some(),
-        };
-        let value = entry.map(|entry| entry.value).filter(|_| policy != Policy::Guard);
-        results.push(Value::from(is_granted.then(|| array![value, changed])));
-        bytes += value.map_or(0, <[u8]>::len);
         if bytes >= REPLY_BYTES {
             break;
         }
     }
+    // Those behind it in the queue would otherwise wait for a release that never comes.
+    let blocked_others = left_a_key && state(ctx).locks.is_waiting(request.id);
+    state(ctx).locks.stop_waiting(request.id);
+    if blocked_others {
+        wake_waiters(ctx);
+    }
     request.reply(ctx, results)
 }
 
-fn choice<T>(args: &mut Args<'_>, choices: [(&str, T); 4]) -> Result<T> {
-    let found = choices.into_iter().find(|(keyword, _)| args.keyword(keyword));
-    found.map(|(_, choice)| choice).ok_or_else(|| Error::syntax("unknown lock mode or policy"))
+fn read(ctx: &Context<'_>, request: &mut Request, key: &[u8]) -> Result<Answer> {
+    let (since, latest) = (request.snapshot_of(key), request.latest_of(key));
+    let entry = request.read(ctx, key, latest)?;
+    let changed = match entry {
+        Some(entry) => entry.mod_revision > since,
+        None => since < latest && ctx.get_at(key, since)?.is_some(),
+    };
+    Ok(Answer { value: entry.map(|entry| entry.value.to_vec()), changed, moved_to: None })
+}
+
+fn find_row(ctx: &mut Context<'_>, request: &mut Request, key: &[u8], first_snapshot: Option<Revision>) -> Result<Answer> {
+    let first =
+        first_snapshot.map(|first| holds::revision_of(request.active.iter().chain(state(ctx).finished.partial_at(first)), key, first));
+    let since = first.filter(|first| *first >= ctx.compacted()).unwrap_or_else(|| request.snapshot_of(key));
+    let latest = request.latest_of(key);
+    let newest = request.read(ctx, key, latest)?;
+    if let Some(entry) = newest.filter(|entry| entry.mod_revision <= since) {
+        return Ok(Answer { value: Some(entry.value.to_vec()), ..Answer::default() });
+    }
+    Ok(match locate(ctx, request, key, since)? {
+        Location::Absent => Answer::default(),
+        Location::Deleted => Answer { changed: true, ..Answer::default() },
+        Location::Unknown => Answer { value: None, changed: true, moved_to: Some(Key::default()) },
+        Location::At(now) => Answer { changed: true, moved_to: (*now != *key).then(|| now.clone()), ..read(ctx, request, &now)? },
+    })
+}
+
+fn choice<T: Copy>(args: &mut Args<'_>, choices: &[(&str, T)]) -> Result<T> {
+    let found = choices.iter().find(|(keyword, _)| args.keyword(keyword));
+    found.map(|(_, choice)| *choice).ok_or_else(|| Error::syntax("unknown lock mode or policy"))
 }
 
 pub(crate) fn cancel(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {

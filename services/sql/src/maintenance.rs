@@ -1,9 +1,9 @@
 //! Background work, in slices. Deadlines drive it, so it continues after a restart or failover and stops on an idle database.
 
-use crate::layout::{DROPPED, STAGED, TransactionId, applying, visible_revision};
+use crate::layout::{DROPPED, STAGED, TransactionId};
 use crate::request::Request;
 use crate::state::{expire_leases, state};
-use crate::{REPLY_BYTES, commit};
+use crate::{REPLY_BYTES, commit, holds};
 use store::{Args, Context, KeyRange, Result, Value};
 
 /// Nobody waits for a dropped range, so its deletion is paced to leave the core to clients.
@@ -45,7 +45,7 @@ pub(crate) fn run(ctx: &mut Context<'_>, id: &[u8]) -> Result<()> {
 fn delete_slice(ctx: &mut Context<'_>) -> Result<()> {
     Task::Compact.schedule(ctx)?;
     // A large commit may still write to a range that it drops. `compact` restarts this task.
-    if applying(ctx).is_some() {
+    if !holds::active(ctx).is_empty() {
         return Ok(());
     }
     if let Some(key) = abandoned_part(ctx) {
@@ -75,11 +75,15 @@ fn abandoned_part(ctx: &mut Context<'_>) -> Option<Vec<u8>> {
 
 fn compact(ctx: &mut Context<'_>) -> Result<()> {
     expire_leases(ctx);
-    let (now, visible) = (ctx.now(), visible_revision(ctx));
-    let horizon = state(ctx).horizon(now, visible);
+    let (now, latest, active) = (ctx.now(), ctx.revision(), holds::active(ctx));
+    let horizon = state(ctx).horizon(now, latest);
+    let horizon = state(ctx).finished.oldest_needed(&active, horizon);
     if horizon > ctx.compacted() {
         ctx.compact(horizon)?;
     }
+    let compacted = ctx.compacted();
+    state(ctx).finished.forget_through(compacted);
+    state(ctx).moves.forget_through(compacted);
     if [STAGED, DROPPED].iter().any(|prefix| ctx.rows(&KeyRange::prefix(prefix)).next().is_some()) {
         Task::Delete.schedule(ctx)?;
     }

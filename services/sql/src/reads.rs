@@ -3,15 +3,19 @@
 use crate::layout::pack;
 use crate::request::{Request, flag, key_range, list};
 use crate::{BATCH_KEYS_MAX, REPLY_BYTES};
-use store::{Args, Context, Entry, Result, Value, array};
+use store::{Args, Context, Entry, Result, Revision, Value, array};
+
+fn view(args: &mut Args<'_>) -> Result<fn(&Request, &[u8]) -> Revision> {
+    Ok(if flag(args, "latest")? { Request::latest_of } else { Request::snapshot_of })
+}
 
 /// Returns the values of as many leading keys as fit in a reply.
 pub(crate) fn get(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let mut request = Request::parse(ctx, args)?;
-    let revision = if flag(args, "latest")? { request.visible } else { request.snapshot };
+    let revision_of = view(args)?;
     let (mut values, mut bytes) = (Vec::new(), 0);
     for key in list(args, BATCH_KEYS_MAX, |args| args.bytes("key"))? {
-        let value = request.read(ctx, key, revision)?.map(|entry| entry.value);
+        let value = request.read(ctx, key, revision_of(&request, key))?.map(|entry| entry.value);
         values.push(Value::from(value));
         bytes += value.map_or(0, <[u8]>::len);
         if bytes >= REPLY_BYTES {
@@ -22,10 +26,11 @@ pub(crate) fn get(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
 }
 
 /// Returns the packed keys and values, and the last key examined unless the range is exhausted.
+/// The range must lie within one table, because large commits hold whole tables.
 pub(crate) fn scan(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let mut request = Request::parse(ctx, args)?;
-    let revision = if flag(args, "latest")? { request.visible } else { request.snapshot };
-    let (range, reverse, limit) = (key_range(args)?, flag(args, "reverse")?, args.unsigned("limit")?);
+    let (revision_of, range, reverse, limit) = (view(args)?, key_range(args)?, flag(args, "reverse")?, args.unsigned("limit")?);
+    let revision = revision_of(&request, &range.start);
     let (mut page, mut last, mut found, mut examined) = (Vec::new(), None, 0, 0);
     let visit = |key: &[u8], entry: Option<Entry<'_>>| {
         if let Some(entry) = entry {

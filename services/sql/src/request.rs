@@ -1,15 +1,20 @@
 //! The arguments that every command starts with, and the reply that it ends with.
 
 use crate::BATCH_KEYS_MAX;
-use crate::layout::{CATALOG, FORMAT, TransactionId, visible_revision};
+use crate::holds::{self, Hold};
+use crate::layout::{CATALOG, FORMAT, TransactionId};
 use crate::state::{expire_leases, state};
 use store::{Args, Context, Entry, Error, KeyRange, Result, Revision, Store, Value, array};
 
 pub(crate) struct Request {
     pub(crate) id: TransactionId,
     pub(crate) snapshot: Revision,
-    /// The newest revision that contains only whole transactions.
-    pub(crate) visible: Revision,
+    /// The store's revision when the request arrived.
+    pub(crate) latest: Revision,
+    /// The large commits that are being applied.
+    pub(crate) active: Vec<Hold>,
+    /// Those that were being applied at the snapshot and have finished.
+    finished: Vec<Hold>,
     /// A revision that the client knows to be durable.
     durable: Revision,
     /// Whether the reply may reveal something newer than `durable`, and so must wait for the WAL.
@@ -29,8 +34,20 @@ impl Request {
         if epoch != 0 && epoch != state(ctx).epoch {
             return Err(Error::new("ABORTED", "the database restarted, moved or changed its leader"));
         }
-        let visible = visible_revision(ctx);
-        Ok(Request { id, snapshot: if snapshot == 0 { visible } else { snapshot }, visible, durable, awaits_wal: false })
+        let (latest, active) = (ctx.revision(), holds::active(ctx));
+        let snapshot = if snapshot == 0 { latest } else { snapshot };
+        let finished = state(ctx).finished.partial_at(snapshot).cloned().collect();
+        Ok(Request { id, snapshot, latest, active, finished, durable, awaits_wal: false })
+    }
+
+    /// The revision at which the snapshot reads `key`.
+    pub(crate) fn snapshot_of(&self, key: &[u8]) -> Revision {
+        holds::revision_of(self.active.iter().chain(&self.finished), key, self.snapshot)
+    }
+
+    /// The revision with the newest version of `key` that a whole transaction wrote.
+    pub(crate) fn latest_of(&self, key: &[u8]) -> Revision {
+        holds::revision_of(&self.active, key, self.latest)
     }
 
     /// Like [`Request::parse`], and creates the store, without which there is no place for unlogged state.
@@ -40,7 +57,7 @@ impl Request {
         }
         let request = Request::parse(ctx, args)?;
         // An error after a write would discard the unlogged state, so the reply must not be the first to notice this.
-        ctx.check_revision(request.snapshot).map(|()| request)
+        ctx.check_revision(request.snapshot_of(CATALOG)).map(|()| request)
     }
 
     /// Reads `registered` and enters the transaction in the lock table. If it was entered before, it must still be there.
@@ -74,7 +91,7 @@ impl Request {
 
     /// Returns `[epoch, snapshot, durable revision or 0, catalog version, result]`.
     pub(crate) fn reply(mut self, ctx: &mut Context<'_>, result: impl Into<Value>) -> Result<Value> {
-        let catalog = self.read(ctx, CATALOG, self.snapshot)?.map_or(0, |entry| entry.mod_revision);
+        let catalog = self.read(ctx, CATALOG, self.snapshot_of(CATALOG))?.map_or(0, |entry| entry.mod_revision);
         if !self.awaits_wal {
             ctx.skip_wal_wait();
         }

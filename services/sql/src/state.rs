@@ -1,7 +1,9 @@
 //! A database's unlogged state: locks, leases and pinned snapshots. A restart or failover loses it and starts a new epoch.
 
-use crate::layout::{TransactionId, applying};
+use crate::holds::{self, Finished};
+use crate::layout::TransactionId;
 use crate::lock_table::LockTable;
+use crate::moves::Moves;
 use std::collections::{BTreeMap, VecDeque};
 use store::{Context, Error, Result, Revision};
 
@@ -14,8 +16,10 @@ pub(crate) struct State {
     /// Zero until the first request.
     pub(crate) epoch: u64,
     pub(crate) locks: LockTable,
+    pub(crate) moves: Moves,
+    pub(crate) finished: Finished,
     leases: BTreeMap<u64, Lease>,
-    /// Recent times with the revision that was visible then.
+    /// Recent times with the store's revision.
     samples: VecDeque<(u64, Revision)>,
 }
 
@@ -44,9 +48,9 @@ impl State {
     }
 
     /// The oldest revision that a client may still read. A new snapshot is safe for one lease, within which its client pins it.
-    pub(crate) fn horizon(&mut self, now: u64, visible: Revision) -> Revision {
-        if self.samples.back().is_none_or(|(_, revision)| *revision != visible) {
-            self.samples.push_back((now, visible));
+    pub(crate) fn horizon(&mut self, now: u64, latest: Revision) -> Revision {
+        if self.samples.back().is_none_or(|(_, revision)| *revision != latest) {
+            self.samples.push_back((now, latest));
         }
         let is_old = |sample: &&(u64, Revision)| sample.0 + LEASE_MS <= now;
         while self.samples.get(1).filter(is_old).is_some() {
@@ -68,7 +72,7 @@ pub(crate) fn expire_leases(ctx: &mut Context<'_>) {
 
 /// Releases the locks taken since a savepoint; zero ends the transaction. A commit that is being applied keeps its locks.
 pub(crate) fn release_locks(ctx: &mut Context<'_>, id: TransactionId, savepoint: u64) {
-    if applying(ctx).is_none_or(|(committed, _)| committed != id) {
+    if holds::active(ctx).iter().all(|hold| hold.id != id) {
         state(ctx).locks.release(id, savepoint);
         wake_waiters(ctx);
     }

@@ -156,8 +156,11 @@ fn a_pinned_snapshot_outlives_a_drop_and_garbage_is_freed() {
 fn step(stores: &mut Stores, line: &str) -> String {
     let args: Vec<_> = line.split_ascii_whitespace().map(str::as_bytes).collect();
     let command = SERVICE.commands.iter().find(|command| command.name.as_bytes() == args[0]).unwrap();
-    let Outcome::Reply(reply) = stores.execute(&SERVICE, command, 0, &args[1..], 1, &Attempt::default()).unwrap() else { unreachable!() };
-    result(&reply.to_string())
+    match stores.execute(&SERVICE, command, 0, &args[1..], 1, &Attempt::default()) {
+        Ok(Outcome::Reply(reply)) => result(&reply.to_string()),
+        Ok(Outcome::Wait(..)) => unreachable!(),
+        Err(error) => error.code.to_owned(),
+    }
 }
 
 #[test]
@@ -177,7 +180,119 @@ fn a_large_commit_is_atomic_across_restarts() {
         stores.maintain(1);
         slices += 1;
     }
-    assert_eq!((step(&mut stores, &line(1, 0, "get 1 k0 k4")).as_str(), slices), ("[1 1]", 6));
+    assert_eq!((step(&mut stores, &line(1, 0, "get 1 k0 k4")).as_str(), slices), ("[1 1]", 5));
+}
+
+/// Commits `PUT k0 1` to `PUT k4 1` as a large transaction that holds `k` to `l`, and applies the first part.
+fn begin_large_commit(flags: &str) -> Stores {
+    let mut stores = Stores::new(&[SERVICE]);
+    step(&mut stores, &line(9, 0, "commit BLOCK 0 0 0 PUT a 0 PUT k0 0 TRACKED"));
+    for index in 0..5 {
+        step(&mut stores, &line(1, 0, &format!("stage 0 {index} PUT k{index} 1 PUT kk {}", "x".repeat(100_000))));
+    }
+    assert_eq!(step(&mut stores, &line(1, 0, &format!("commit BLOCK 0 1 5 HOLD k l {flags}"))), "0");
+    stores.maintain(1);
+    stores
+}
+
+fn revision(stores: &Stores) -> u64 {
+    stores.iter().next().unwrap().1.revision()
+}
+
+fn finish_commits(stores: &mut Stores) {
+    while stores.due().is_some_and(|due| due <= 1) {
+        stores.maintain(1);
+    }
+}
+
+#[test]
+fn a_large_commit_delays_only_the_writers_of_its_ranges() {
+    let mut stores = begin_large_commit("TRACKED");
+    for held in ["PUT k9 1", "DEL k0", "DROP j m"] {
+        assert_eq!(step(&mut stores, &line(2, 0, &format!("commit BLOCK 0 0 0 {held}"))), "nil");
+    }
+    assert_eq!(step(&mut stores, &line(2, 0, "commit BLOCK 0 0 0 PUT a 1 PUT l 1")), "0");
+    let during = revision(&stores);
+    assert_eq!(step(&mut stores, &line(3, 0, "get 0 a k0 k4")), "[1 0 nil]");
+    finish_commits(&mut stores);
+    assert_eq!(step(&mut stores, &line(3, 0, "get 0 a k0 k4")), "[1 1 1]");
+    assert_eq!(step(&mut stores, &line(3, during, "get 0 a k0 k4")), "[1 0 nil]");
+    assert_eq!(step(&mut stores, &line(3, during, "lock BLOCK 0 0 0 UPDATE ROWWAIT a UPDATE ROWWAIT k0")), "[[1 0] [1 1]]");
+    assert_eq!(step(&mut stores, &line(3, during, "commit BLOCK 0 1 0 READ k0 k1 PUT a 2")), "CONFLICT");
+    assert_eq!(step(&mut stores, &line(3, during, "commit BLOCK 0 1 0 READ a b PUT a 2")), "0");
+}
+
+#[test]
+fn the_shorter_of_two_large_commits_finishes_first() {
+    let mut stores = begin_large_commit("");
+    step(&mut stores, &line(2, 0, &format!("stage 0 0 DEL absent PUT b {}", "x".repeat(100_000))));
+    assert_eq!(step(&mut stores, &line(2, 0, "commit BLOCK 0 1 1 PUT a 2 HOLD a k5")), "nil");
+    assert_eq!(step(&mut stores, &line(2, 0, "commit BLOCK 0 1 1 PUT a 2 HOLD a c")), "0");
+    assert_eq!(step(&mut stores, &line(3, 0, "get 1 a k0")), "[0 0]");
+    stores.maintain(1);
+    assert_eq!(step(&mut stores, &line(3, 0, "get 1 a k0")), "[2 0]");
+}
+
+#[test]
+fn a_large_commit_whose_last_part_changes_nothing_still_appears_at_once() {
+    let mut stores = Stores::new(&[SERVICE]);
+    step(&mut stores, &line(1, 0, "stage 0 0 DEL absent"));
+    step(&mut stores, &line(1, 0, "commit BLOCK 0 1 1 PUT a 1 HOLD a b"));
+    let during = revision(&stores);
+    finish_commits(&mut stores);
+    assert_eq!([during, 0].map(|snapshot| step(&mut stores, &line(2, snapshot, "get 0 a"))), ["[nil]", "[1]"]);
+}
+
+#[test]
+fn a_row_that_a_large_commit_may_have_moved_is_unknown() {
+    let mut stores = begin_large_commit("");
+    let during = revision(&stores);
+    step(&mut stores, &line(9, 0, "commit BLOCK 0 0 0 PUT a 1 TRACKED"));
+    finish_commits(&mut stores);
+    assert_eq!(step(&mut stores, &line(2, during, "lock BLOCK 0 0 0 UPDATE ROWWAIT a UPDATE ROWWAIT k0")), "[[1 1] [nil 1 \"\"]]");
+}
+
+#[test]
+fn a_waiter_follows_its_row() {
+    let cases: [(&[&str], &str); 8] = [
+        (&["PUT a 2"], "[2 1]"),
+        (&["DEL a"], "[nil 1]"),
+        (&["DEL a", "PUT a 2"], "[nil 1]"),
+        (&["PUT a 2 MOVE a \"\""], "[nil 1]"),
+        (&["DEL a PUT c 2 MOVE a c", "DEL c PUT d 3 MOVE c d", "PUT a 4"], "[3 1 d]"),
+        (&["PUT a 2 PUT b 3 MOVE a b MOVE b a"], "[3 1 b]"),
+        (&["DEL a", "PUT a 2", "DEL a PUT c 3 MOVE a c"], "[nil 1]"),
+        (&["DEL a PUT c 2 MOVE a c", "DEL c", "PUT c 3"], "[nil 1]"),
+    ];
+    for ((commits, expected), snapshot) in cases.into_iter().flat_map(|case| [(case, 0), (case, 2)]) {
+        let mut db = Database::new();
+        db.lock(1, "UPDATE WAIT a UPDATE WAIT b UPDATE WAIT c UPDATE WAIT d");
+        let waiter = db.0.start(&line(2, snapshot, "lock BLOCK 0 0 0 UPDATE ROWWAIT a"));
+        commits.iter().for_each(|operations| db.write(&format!("{operations} TRACKED")));
+        db.run(1, 0, "release 0");
+        assert_eq!(result(&db.0.reply(waiter).unwrap()), format!("[{expected}]"), "{commits:?}");
+    }
+}
+
+#[test]
+fn only_existing_rows_and_free_keys_are_locked() {
+    let mut db = Database::new();
+    assert_eq!(db.lock(1, "UPDATE ROWWAIT x NOKEYUPDATE NEW a NOKEYUPDATE NEW y"), "[[nil 0] [1 0] [nil 0]]");
+    assert_eq!(db.lock(2, "UPDATE SKIP x UPDATE SKIP a UPDATE SKIP y"), "[[nil 0] [1 0] nil]");
+    let inserters = [3, 4].map(|node| db.wait_for(node, "NOKEYUPDATE NEW y"));
+    db.run(1, 0, "commit BLOCK 0 1 0 PUT y 1");
+    assert_eq!(inserters.map(|waiter| result(&db.0.reply(waiter).unwrap())), ["[[1 1]]", "[[1 1]]"]);
+    db.wait_for(3, "NOKEYUPDATE NEW a");
+}
+
+#[test]
+fn forgotten_moves_are_reported_as_unknown() {
+    let mut db = Database::new();
+    db.write("DEL a PUT c 1 MOVE a c TRACKED");
+    let follow = |db: &mut Database| db.run(2, 2, "lock BLOCK 0 0 0 SHARE ROWWAIT a");
+    assert_eq!(follow(&mut db), "[[1 1 c]]");
+    (0..200).for_each(|_| db.write(&format!("PUT b 1 MOVE b {} TRACKED", "x".repeat(8000))));
+    assert_eq!(follow(&mut db), "[[nil 1 \"\"]]");
 }
 
 #[test]
@@ -224,6 +339,7 @@ fn random_requests_keep_the_follower_in_step() {
     let (mut db, mut rng) = (Database::new(), Rng::new(2));
     let starts = ["commit BLOCK 0 0", "lock BLOCK 0 0", "stage 0", "scan 0", "get", "count", "renew", "release", "sequence s NEXT 1"];
     let parts = ["0", "1", "-1", "9223372036854775807", "\"\"", "PUT a", "DEL", "DROP b", "READ a", "CATALOG", "UPDATE WAIT", "SHARE SKIP"];
+    let parts = [&parts[..], &["HOLD a", "MOVE a", "TRACKED", "UPDATE ROWWAIT", "NOKEYUPDATE NEW"]].concat();
     for _ in 0..20_000 {
         let rest: Vec<_> = (0..rng.below(5)).map(|_| rng.pick(&parts)).collect();
         db.run(rng.below(3) as u64, rng.pick(&[0, 0, 0, 2]), &format!("{} {} {}", rng.pick(&starts), rng.below(2), rest.join(" ")));
