@@ -65,6 +65,6 @@ jobs:
       command: |
         source ci/lib/tools.sh
         grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml || die "the tag $GITHUB_REF_NAME is not the version in Cargo.toml"
-        apt_install dpkg-dev lintian python3
+        apt_install dpkg-dev libclang-dev lintian python3
         bash ci/package/release
       artifact: target/release-files

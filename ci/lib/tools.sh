@@ -110,6 +110,8 @@ with_clippy() {
 }
 
 sql_cargo() {
+    # It generates the bindings to PostgreSQL's parser.
+    apt_install libclang-dev
     with_clippy cargo "$@" --locked --workspace --manifest-path sql/Cargo.toml
 }
 

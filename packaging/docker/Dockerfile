@@ -1,6 +1,6 @@
 # docker build -f packaging/docker/Dockerfile -t corewheel .
 FROM rust:1-slim-trixie AS build
-RUN apt-get update && apt-get install -y --no-install-recommends build-essential
+RUN apt-get update && apt-get install -y --no-install-recommends build-essential libclang-dev
 WORKDIR /src
 COPY . .
 RUN cargo build --profile dist --locked --package engine && strip target/dist/corewheel

@@ -13,6 +13,7 @@ use shards::wire::{Args, Reply};
 use shards::{Db, Slot};
 
 /// - `ATTACH store` gives the connection full access, and returns the core that owns the store.
+/// - `LEVEL` returns the feature level.
 /// - `LOGIN` follows `GATEWAY AS`. It returns the caller, and when its token expires or 0.
 /// - `USERS` lists those who may use SQL.
 /// - `REVOKED user secret` returns whether a session's secret is a token that is no longer valid.
@@ -29,6 +30,7 @@ pub(super) fn serve<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
             conn.modes.set(Modes::GUEST, false);
             reply.integer(ctx.slot_map().core_of(Slot::of(args.get(3))).0.into());
         }
+        (b"LEVEL", 3) => reply.integer(ctx.shared().feature_level().0.into()),
         (b"LOGIN", 3) => {
             let Some(user) = conn.user.clone().filter(|_| conn.authenticated) else {
                 return reply.error("NOAUTH Authentication required.");

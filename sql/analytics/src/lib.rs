@@ -23,7 +23,7 @@ use datafusion::prelude::SessionConfig;
 use futures::{StreamExt, TryStreamExt};
 use sql_executor::{Context, QueryEngine, RowStream};
 pub use sql_planner::STACK_SIZE;
-use sql_planner::schema::Table;
+use sql_planner::schema::{Oid, Table};
 use sql_planner::{Node, Query};
 use sql_types::{Datum, Result};
 
@@ -90,6 +90,10 @@ impl QueryEngine for Analytics {
 
     fn system_table(&self, schema: &str, name: &str) -> Option<Arc<Table>> {
         catalog::table(schema, name)
+    }
+
+    fn system_table_by_oid(&self, oid: Oid) -> Option<Arc<Table>> {
+        catalog::table_by_oid(oid)
     }
 
     fn call(&self, name: &str, args: &[Datum], context: &Context) -> Result<Datum> {

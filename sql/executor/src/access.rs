@@ -10,7 +10,7 @@ use bytes::Bytes;
 use sql_planner::schema::Table;
 use sql_planner::{Comparison, Expr, ExprKind, SortKey};
 use sql_storage::KeyRange;
-use sql_types::{Datum, NO_TYPMOD, Result, Type, cast_is_noop};
+use sql_types::{Datum, Result, Type};
 
 use crate::rules::{BoundIndex, Rules};
 use crate::{Context, layout};
@@ -263,8 +263,7 @@ impl Condition {
 
 /// Whether `expr` is `key`, apart from casts that keep the value.
 fn same_value(key: &Expr, expr: &Expr) -> bool {
-    key == expr
-        || matches!((&expr.kind, &expr.args[..]), (ExprKind::Cast { typmod: NO_TYPMOD, .. }, [inner]) if cast_is_noop(inner.ty, expr.ty) && same_value(key, inner))
+    key.uncast() == expr.uncast()
 }
 
 fn literal_prefix(pattern: &Datum) -> &str {

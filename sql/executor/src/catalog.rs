@@ -1,24 +1,25 @@
 //! An immutable snapshot of one database's definitions.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use sql_planner::schema::{Constraint, Database, ForeignKey, Index, Oid, Privilege, Schema, Table};
-use sql_storage::{ScanOptions, Transaction};
+use sql_storage::Transaction;
 use sql_types::Result;
 
 use crate::layout::{self, FORMAT_VERSION, record};
-use crate::lock;
 use crate::privileges::PUBLIC;
 use crate::rules::Rules;
+use crate::stored::{self, Relations};
+use crate::{QueryEngine, lock};
 
 const PUBLIC_SCHEMA: Oid = 2200;
 
 /// The schemas and relations of a database.
 pub struct Catalog {
-    /// The committed version that this equals. `None` before loading and after local changes.
+    /// The committed version that this equals, apart from `changed`. `None` before loading.
     pub(crate) version: Option<u64>,
     /// Unique in the process. Cached plans are valid for one generation.
     pub(crate) generation: u64,
@@ -27,8 +28,12 @@ pub struct Catalog {
     tables: BTreeMap<Oid, Arc<Table>>,
     /// By schema, the relation that has a name or an index with that name.
     names: HashMap<String, HashMap<Arc<str>, Oid>>,
-    /// Parsed table records, which the next load reuses.
-    records: Arc<HashMap<Bytes, Arc<Table>>>,
+    /// The committed table records with their parsed form, which the next load reuses.
+    records: Arc<HashMap<Oid, (Bytes, Arc<Table>)>>,
+    /// Set in a transaction's private copy: what it was made from.
+    base: Option<Arc<Catalog>>,
+    /// The objects that the transaction has created, changed or dropped.
+    changed: BTreeSet<Oid>,
     rules: Mutex<HashMap<Oid, Arc<Rules>>>,
 }
 
@@ -51,15 +56,17 @@ impl Catalog {
             tables: BTreeMap::new(),
             names: HashMap::new(),
             records: Arc::default(),
+            base: None,
+            changed: BTreeSet::new(),
             rules: Mutex::default(),
         }
     }
 
-    /// Reads the catalog in the snapshot of `transaction`, where it has `version`.
-    pub(crate) async fn reload(&self, transaction: &Transaction, version: u64) -> Result<Self> {
+    /// Reads the committed catalog in the snapshot of `transaction`, where it has `version`.
+    pub(crate) async fn reload(&self, transaction: &Transaction, version: u64, engine: &dyn QueryEngine) -> Result<Self> {
         let mut catalog = Self::new(self.database.clone());
-        let mut records = HashMap::new();
-        let mut scan = transaction.scan(layout::range(layout::CATALOG), ScanOptions::default());
+        let (mut records, mut decoded, mut statistics) = (HashMap::new(), Vec::new(), Vec::new());
+        let mut scan = transaction.scan_committed(layout::range(layout::CATALOG));
         while let Some(page) = scan.next_page().await? {
             for (key, value) in page {
                 match layout::split_catalog_key(&key) {
@@ -69,27 +76,72 @@ impl Catalog {
                         catalog.schemas.clear();
                     }
                     Some((record::SCHEMA, _)) => catalog.put_schema(layout::decode_record(&value)?),
-                    Some((record::TABLE, _)) => {
-                        let table = self.records.get(&value).cloned().map_or_else(|| layout::decode_record(&value), Ok)?;
+                    Some((record::TABLE, oid)) => {
+                        let known = self.records.get(&oid).filter(|(record, _)| *record == value).map(|(_, table)| table.clone());
+                        decoded.extend(known.is_none().then_some(oid));
+                        let table = known.map_or_else(|| stored::decode(&value).map(Arc::new), Ok)?;
                         catalog.put_table(table.clone());
-                        records.insert(value, table);
+                        records.insert(oid, (value, table));
                     }
-                    Some((record::STATISTICS, oid)) => {
-                        if let Some(table) = catalog.tables.get_mut(&oid) {
-                            Arc::make_mut(table).statistics = Some(layout::decode_record(&value)?);
-                        }
-                    }
+                    Some((record::STATISTICS, oid)) => statistics.push((oid, layout::decode_record(&value)?)),
                     _ => bail!(DATA_CORRUPTED, "invalid catalog key {key:?}"),
                 }
             }
         }
-        Ok(Self { version: Some(version), records: Arc::new(records), ..catalog })
+        for oid in decoded {
+            if let Some(table) = (Relations { catalog: &catalog, engine }).upgrade(&catalog.tables[&oid]).map(Arc::new) {
+                records.entry(oid).and_modify(|record| record.1 = table.clone());
+                catalog.tables.insert(oid, table);
+            }
+        }
+        for (oid, statistics) in statistics {
+            catalog.tables.entry(oid).and_modify(|table| Arc::make_mut(table).statistics = Some(statistics));
+        }
+        Ok(Self { version: Some(version), records: Arc::new(records), changed: BTreeSet::new(), ..catalog })
     }
 
     /// A copy to which DDL applies its changes.
-    pub(crate) fn fork(&self) -> Self {
-        let (schemas, tables, names) = (self.schemas.clone(), self.tables.clone(), self.names.clone());
-        Self { schemas, tables, names, records: self.records.clone(), ..Self::new(self.database.clone()) }
+    pub(crate) fn fork(self: &Arc<Self>) -> Self {
+        let (schemas, tables, names, changed) = (self.schemas.clone(), self.tables.clone(), self.names.clone(), self.changed.clone());
+        let base = Some(self.committed().clone());
+        Self { version: self.version, schemas, tables, names, base, changed, ..Self::new(self.database.clone()) }
+    }
+
+    /// This catalog without the transaction's changes.
+    pub(crate) fn committed(self: &Arc<Self>) -> &Arc<Self> {
+        self.base.as_ref().unwrap_or(self)
+    }
+
+    /// Applies the transaction's changes to another committed version. Its locks have kept other changes away from those objects.
+    pub(crate) fn rebase(self: &Arc<Self>, committed: Arc<Self>) -> Arc<Self> {
+        if self.version == committed.version {
+            return self.clone();
+        } else if self.base.is_none() {
+            return committed;
+        }
+        let mut catalog = committed.fork();
+        for &oid in &self.changed {
+            catalog.remove_schema(oid);
+            catalog.remove_table(oid);
+        }
+        self.schemas().filter(|schema| self.changed.contains(&schema.oid)).for_each(|schema| catalog.put_schema(schema.clone()));
+        self.changed.iter().filter_map(|oid| self.table(*oid)).for_each(|table| catalog.put_table(table.clone()));
+        Arc::new(catalog)
+    }
+
+    /// Whether any DDL has been committed.
+    pub(crate) fn is_stored(&self) -> bool {
+        self.version.is_some_and(|version| version > 0)
+    }
+
+    pub(crate) fn has_schema_like(&self, schema: &Schema) -> bool {
+        self.schema(&schema.name).is_some_and(|own| layout::encode_record(own) == layout::encode_record(schema))
+    }
+
+    /// Of two committed versions, the relations that this one has and the other lacks or defines differently.
+    pub(crate) fn tables_changed_from<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Arc<Table>> {
+        let changed = self.records.iter().filter(|(oid, (record, _))| other.records.get(oid).is_none_or(|(known, _)| known != record));
+        changed.map(|(_, (_, table))| table)
     }
 
     pub(crate) fn put_schema(&mut self, schema: Schema) {
@@ -98,6 +150,7 @@ impl Catalog {
     }
 
     pub(crate) fn remove_schema(&mut self, oid: Oid) {
+        self.changed.insert(oid);
         self.schemas.retain(|_, schema| schema.oid != oid);
     }
 
@@ -109,6 +162,7 @@ impl Catalog {
     }
 
     pub(crate) fn remove_table(&mut self, oid: Oid) {
+        self.changed.insert(oid);
         if let Some(names) = self.tables.remove(&oid).and_then(|table| self.names.get_mut(&table.schema)) {
             names.retain(|_, owner| *owner != oid);
         }

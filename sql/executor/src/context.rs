@@ -3,10 +3,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
-use bytes::Bytes;
 use sql_planner::schema::{Database, Oid, Privilege, Table};
-use sql_planner::{Budget, Expr, Memory, RowLock, SubqueryCache};
-use sql_storage::{LockMode, LockWait, Transaction, User};
+use sql_planner::{Budget, Expr, Memory, SubqueryCache};
+use sql_storage::{Transaction, User};
 use sql_types::{Datum, Error, Result};
 
 use crate::dml::{Compound, DeferredChecks};
@@ -14,10 +13,11 @@ use crate::instance::OpenDatabase;
 use crate::interrupt::Interrupt;
 use crate::layout::{self, record};
 use crate::settings::{Settings, Values};
+use crate::stored::Relations;
 use crate::syntax::Name;
 use crate::{Catalog, Instance, Notice, Row, lock};
 
-const RESTART_MESSAGE: &str = "could not serialize access because the selected rows kept changing";
+const RESTART_MESSAGE: &str = "could not serialize access because what the statement uses kept changing";
 
 /// The part of a session that its running statements share.
 pub(crate) struct SessionState {
@@ -25,6 +25,8 @@ pub(crate) struct SessionState {
     pub(crate) database: Arc<OpenDatabase>,
     pub(crate) user: User,
     pub(crate) process_id: i32,
+    /// Counts the session's parsed statements and messages.
+    pub(crate) memory: Memory,
     pub(crate) variables: Mutex<Variables>,
 }
 
@@ -61,6 +63,7 @@ pub(crate) struct Scope {
     pub(crate) transaction: Transaction,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) interrupt: Interrupt,
+    pub(crate) memory: Memory,
     pub(crate) transaction_time: i64,
     pub(crate) statement_time: i64,
 }
@@ -80,7 +83,6 @@ pub struct Context {
     pub(crate) subqueries: SubqueryCache,
     /// Set if the statement has data-modifying `WITH` queries.
     pub(crate) compound: OnceLock<Compound>,
-    memory: Memory,
     parameters: Vec<Datum>,
     this: Weak<Self>,
 }
@@ -88,16 +90,12 @@ pub struct Context {
 impl Context {
     pub(crate) fn new(scope: Scope, parameters: Vec<Datum>) -> Arc<Self> {
         let settings = scope.session.settings();
-        let memory = Memory::new(scope.session.instance.limits.memory_bytes);
-        Arc::new_cyclic(|this| Self {
-            scope,
-            settings,
-            subqueries: SubqueryCache::new(memory.clone()),
-            memory,
-            compound: OnceLock::new(),
-            parameters,
-            this: this.clone(),
-        })
+        let subqueries = SubqueryCache::new(scope.memory.clone());
+        Arc::new_cyclic(|this| Self { scope, settings, subqueries, compound: OnceLock::new(), parameters, this: this.clone() })
+    }
+
+    pub(crate) fn relations(&self) -> Relations<'_> {
+        Relations { catalog: self.catalog(), engine: &*self.session().instance.engine }
     }
 
     pub(crate) fn shared(&self) -> Arc<Self> {
@@ -139,7 +137,7 @@ impl Context {
 
     /// The statement's memory use and limit.
     pub fn memory(&self) -> &Memory {
-        &self.memory
+        &self.scope.memory
     }
 
     /// The server's databases.
@@ -226,24 +224,8 @@ impl Context {
         self.transaction().guard(layout::catalog_key(record::TABLE, relation));
     }
 
-    /// Locks rows by storage key, and returns false for each skipped one. The caller must pass an error on unchanged: if a row has changed,
-    /// it makes the session run the statement again.
-    pub async fn lock_rows(&self, keys: &[Datum], lock: RowLock) -> Result<Vec<bool>> {
-        let keys = keys.iter().map(|key| match key {
-            Datum::Bytea(key) => Ok(Bytes::copy_from_slice(key)),
-            _ => Err(Error::unsupported("locking the nullable side of an outer join")),
-        });
-        let keys = keys.collect::<Result<Vec<_>>>()?;
-        let (mode, wait) = lock_request(lock);
-        let locked = self.transaction().lock_rows(&keys, mode, wait).await?;
-        if locked.iter().any(|row| row.changed) {
-            return Err(restart());
-        }
-        Ok(locked.iter().zip(&keys).map(|(row, key)| !row.skipped && !self.has_written(key)).collect())
-    }
-
     pub(crate) fn budget(&self) -> Budget {
-        self.memory.budget()
+        self.memory().budget()
     }
 }
 
@@ -253,34 +235,20 @@ impl sql_planner::Catalog for Context {
     }
 
     fn relation_in_view(&self, view: &Table, schema: Option<&str>, name: &str) -> Option<Arc<Table>> {
-        let Some(source) = view.view()?.sources.iter().find(|source| source.schema.as_deref() == schema && source.name == name) else {
-            let system = |default| self.session().instance.engine.system_table(schema.unwrap_or(default), name);
-            return system("pg_catalog").or_else(|| system("information_schema"));
-        };
-        let mut table = Table::clone(self.catalog().table(source.oid)?);
-        table.name.clone_from(&source.name);
-        table.schema = source.schema.clone().unwrap_or(table.schema);
-        for (position, column) in table.columns.iter_mut().enumerate() {
-            match source.columns.get(position) {
-                Some(Some(name)) => (column.name, column.dropped) = (name.clone(), false),
-                _ => column.dropped = true,
-            }
-        }
-        Some(Arc::new(table))
+        self.relations().in_view(view, schema, name)
+    }
+
+    fn relation_by_oid(&self, oid: Oid) -> Option<Arc<Table>> {
+        self.relations().by_oid(oid)
+    }
+
+    fn check_interrupt(&self) -> Result<()> {
+        self.scope.interrupt.check()
     }
 }
 
 pub(crate) fn is_system_schema(name: &str) -> bool {
     matches!(name, "pg_catalog" | "information_schema")
-}
-
-pub(crate) fn lock_request(lock: RowLock) -> (LockMode, LockWait) {
-    let wait = match lock.wait {
-        sql_planner::LockWait::Block => LockWait::Block,
-        sql_planner::LockWait::SkipLocked => LockWait::SkipLocked,
-        sql_planner::LockWait::NoWait => LockWait::NoWait,
-    };
-    (if lock.exclusive { LockMode::Update } else { LockMode::Share }, wait)
 }
 
 /// Asks the session to undo the statement and run it on a new snapshot. Its locks stay held, so the retry makes progress.

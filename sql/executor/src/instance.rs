@@ -11,9 +11,9 @@ use bytes::Bytes;
 use sql_planner::Query;
 use sql_planner::schema::{Database, Oid, Table};
 use sql_storage::{Isolation, LockMode, LockWait, ScanOptions, SequenceOptions, Storage, Transaction, User};
-use sql_types::{Datum, Result};
+use sql_types::{Datum, MemoryPool, Result};
 
-use crate::{Catalog, Context, RowStream, layout, lock};
+use crate::{Catalog, Context, RowStream, layout, leave_io_thread, lock};
 
 const DEFAULT_DATABASE: &str = "postgres";
 const DEFAULT_DATABASE_OID: Oid = 5;
@@ -34,6 +34,12 @@ pub trait QueryEngine: Send + Sync {
     /// Looks up a table of `pg_catalog` or `information_schema`.
     fn system_table(&self, schema: &str, name: &str) -> Option<Arc<Table>>;
 
+    /// Looks up a system table that a stored view refers to.
+    #[doc(hidden)]
+    fn system_table_by_oid(&self, _oid: Oid) -> Option<Arc<Table>> {
+        None
+    }
+
     /// Evaluates a function that reads the catalog.
     fn call(&self, name: &str, args: &[Datum], context: &Context) -> Result<Datum>;
 }
@@ -52,6 +58,7 @@ pub struct Instance {
     pub(crate) storage: Storage,
     pub(crate) engine: Arc<dyn QueryEngine>,
     pub(crate) limits: Limits,
+    pub(crate) pool: Arc<MemoryPool>,
     open: Mutex<HashMap<Oid, Weak<OpenDatabase>>>,
 }
 
@@ -65,7 +72,13 @@ pub(crate) struct OpenDatabase {
 impl Instance {
     /// Does no I/O.
     pub fn new(storage: Storage, engine: Arc<dyn QueryEngine>, limits: Limits) -> Arc<Self> {
-        Arc::new(Self { storage, engine, limits, open: Mutex::default() })
+        Self::with_pool(storage, engine, limits, MemoryPool::new(usize::MAX / 2))
+    }
+
+    /// Also limits the memory of all sessions together.
+    #[doc(hidden)]
+    pub fn with_pool(storage: Storage, engine: Arc<dyn QueryEngine>, limits: Limits, pool: Arc<MemoryPool>) -> Arc<Self> {
+        Arc::new(Self { storage, engine, limits, pool, open: Mutex::default() })
     }
 
     pub(crate) async fn open(&self, name: &str) -> Result<Arc<OpenDatabase>> {
@@ -80,7 +93,7 @@ impl Instance {
         Ok(opened)
     }
 
-    /// Returns the catalog in the snapshot of `transaction`, which must not have changed it.
+    /// Returns the committed catalog in the snapshot of `transaction`.
     pub(crate) async fn catalog(&self, database: &OpenDatabase, transaction: &Transaction) -> Result<Arc<Catalog>> {
         let version = transaction.catalog_version().await?;
         let cached = lock(&database.catalog).clone();
@@ -91,7 +104,8 @@ impl Instance {
         if cached.version == Some(version) {
             return Ok(cached);
         }
-        let loaded = Arc::new(cached.reload(transaction, version).await?);
+        leave_io_thread().await;
+        let loaded = Arc::new(cached.reload(transaction, version, &*self.engine).await?);
         let mut cached = lock(&database.catalog);
         if cached.version < loaded.version {
             *cached = loaded.clone();

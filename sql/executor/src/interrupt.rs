@@ -42,8 +42,14 @@ pub(crate) struct Interrupt {
 }
 
 impl Interrupt {
-    pub(crate) fn check(&self) -> Result<()> {
+    /// The timeout does not apply to a commit.
+    pub(crate) fn check_cancelled(&self) -> Result<()> {
         ensure!(!self.signal.cancelled.load(Ordering::SeqCst), QUERY_CANCELED, "canceling statement due to user request");
+        Ok(())
+    }
+
+    pub(crate) fn check(&self) -> Result<()> {
+        self.check_cancelled()?;
         ensure!(self.deadline.is_none_or(|at| Instant::now() < at), QUERY_CANCELED, "canceling statement due to statement timeout");
         Ok(())
     }

@@ -25,17 +25,24 @@ pub(crate) const PREFIX_BYTES: usize = 4;
 
 /// The kinds of catalog record, in key order.
 pub(crate) mod record {
-    /// The format version. Its key is also the lock that serializes DDL.
+    /// The format version. All DDL locks its key.
     pub(crate) const FORMAT: u8 = 0;
     pub(crate) const SCHEMA: u8 = 1;
-    /// A relation. Its key is also the table lock.
+    /// A relation. Its key is also the table lock. A schema is locked under this kind too.
     pub(crate) const TABLE: u8 = 2;
     /// Separate from the table's record, so that `ANALYZE` does not conflict with writers.
     pub(crate) const STATISTICS: u8 = 3;
+    /// Never stored. Its keys lock the names of new objects.
+    pub(crate) const NAME: u8 = 0xff;
 }
 
 pub(crate) fn catalog_key(kind: u8, oid: Oid) -> Bytes {
     [&CATALOG.to_be_bytes()[..], &[kind], &oid.to_be_bytes()].concat().into()
+}
+
+/// The name of a relation or index, or with an empty `schema`, of a schema.
+pub(crate) fn name_key(schema: &str, name: &str) -> Bytes {
+    [&CATALOG.to_be_bytes()[..], &[record::NAME], schema.as_bytes(), &[0], name.as_bytes()].concat().into()
 }
 
 pub(crate) fn split_catalog_key(key: &[u8]) -> Option<(u8, Oid)> {

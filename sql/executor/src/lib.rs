@@ -25,15 +25,18 @@ mod functions;
 mod instance;
 mod interrupt;
 mod layout;
+mod offload;
 mod outcome;
 mod plan;
 mod privileges;
+mod row_locks;
 mod rules;
 mod scan;
 mod select;
 mod session;
 mod settings;
-mod sql_text;
+mod short;
+mod stored;
 mod syntax;
 
 pub use crate::catalog::Catalog;
@@ -41,9 +44,15 @@ pub use crate::context::Context;
 pub use crate::dml::CopyIn;
 pub use crate::instance::{Instance, Limits, QueryEngine};
 pub use crate::interrupt::Canceller;
+#[doc(hidden)]
+pub use crate::offload::{leave_io_thread, return_to_io_thread, with_offloading};
 pub use crate::outcome::{CopyOptions, Field, Notice, Outcome, Row, RowStream, Rows, Tag};
+#[doc(hidden)]
+pub use crate::row_locks::Fate;
 pub use crate::scan::Scan;
 pub use crate::session::{Login, Parsed, Prepared, Session, Status};
+#[doc(hidden)]
+pub use crate::short::is_plain;
 
 /// Locks a mutex whose data stays usable if another session panicked.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use sql_planner::{Access, BoundStatement, Query, Subquery};
+use sql_planner::{Access, BoundStatement, Query, Subquery, binder};
+use sql_syntax::ast::{self, Node};
 use sql_types::{Result, Type};
-use sqlparser::ast;
 
 use crate::context::Scope;
-use crate::dml::{Insert, Modify};
+use crate::dml::{Insert, Modify, copied_columns};
 use crate::select::Select;
+use crate::short::is_plain;
+use crate::syntax::{Name, Planned, column_reference};
 use crate::{Catalog, Context, Field, Outcome, Rows, Tag};
 
 /// A bound statement with its access paths.
@@ -20,6 +22,8 @@ pub(crate) struct Plan {
     pub(crate) accesses: Vec<Access>,
     /// Whether the plan is as good with parameters as it would be with literals.
     pub(crate) is_generic: bool,
+    /// Whether it takes a short time for each row.
+    pub(crate) is_short: bool,
     operation: Operation,
     /// Data-modifying `WITH` queries, each with the subquery through which its result is read.
     ctes: Vec<(Operation, Option<Arc<Subquery>>)>,
@@ -34,9 +38,14 @@ enum Operation {
 }
 
 impl Plan {
-    pub(crate) fn new(context: &Context, statement: &ast::Statement, declared: &[Option<Type>]) -> Result<Self> {
+    pub(crate) fn new(context: &Context, statement: &Planned, declared: &[Option<Type>]) -> Result<Self> {
         let catalog = context.catalog();
-        let bound = sql_planner::bind(statement, context, declared)?;
+        let bound = match statement {
+            Planned::Tree(tree) => binder::bind(tree, context, declared)?,
+            Planned::Table(name, columns) => binder::bind(&copied_rows(context, name, columns)?, context, declared)?,
+        };
+        let mut inferred = bound.parameters.iter().enumerate().filter(|(position, _)| declared.get(*position).copied().flatten().is_none());
+        let has_plain_input = bound.modifying_ctes.is_empty() && inferred.all(|(_, ty)| is_plain(*ty));
         let operation = Operation::new(catalog, bound.statement)?;
         let ctes = bound.modifying_ctes.into_iter().map(|cte| Ok((Operation::new(catalog, cte.statement)?, cte.result)));
         let mut indexes = bound.accesses.iter().filter_map(|access| catalog.table(access.relation)).flat_map(|table| &table.indexes);
@@ -46,6 +55,7 @@ impl Plan {
             columns: (!bound.columns.is_empty() || matches!(operation, Operation::Query { .. })).then(|| bound.columns.into()),
             accesses: bound.accesses,
             is_generic: !matches_literals && !matches!(operation, Operation::Query { plan: QueryPlan::General(_), .. }),
+            is_short: has_plain_input && operation.is_short(),
             operation,
             ctes: ctes.collect::<Result<_>>()?,
             generation: catalog.generation,
@@ -148,6 +158,15 @@ impl Operation {
         })
     }
 
+    fn is_short(&self) -> bool {
+        match self {
+            Self::Query { plan: QueryPlan::Simple(select), .. } => select.is_short(),
+            Self::Query { plan: QueryPlan::General(_), .. } => false,
+            Self::Insert(insert) => insert.is_short(),
+            Self::Modify(modify) => modify.is_short(),
+        }
+    }
+
     /// Returns the command tag, the number of rows changed, and the result.
     async fn run(&self, context: &Context) -> Result<(&'static str, u64, Rows)> {
         let (command, (count, rows)) = match self {
@@ -167,6 +186,20 @@ impl Operation {
     }
 }
 
+/// The query that `COPY table TO` stands for.
+fn copied_rows(context: &Context, name: &Name, columns: &[String]) -> Result<Node> {
+    let table = context.resolve(name.schema.as_deref(), &name.name);
+    let table = table.ok_or_else(|| error!(UNDEFINED_TABLE, "relation \"{name}\" does not exist"))?;
+    let target = |position: usize| ast::ResTarget { val: column_reference(&table.columns[position].name), ..Default::default() };
+    let target_list = copied_columns(&table, columns)?.into_iter().map(target).collect();
+    let source = ast::RangeVar { schemaname: table.schema.clone(), relname: table.name.clone(), ..Default::default() };
+    Ok(Node::SelectStmt(Box::new(ast::SelectStmt {
+        target_list,
+        from_clause: vec![Node::RangeVar(Box::new(source))],
+        ..Default::default()
+    })))
+}
+
 /// A query and the engine that runs it.
 pub(crate) enum QueryPlan {
     Simple(Arc<Select>),
@@ -176,7 +209,7 @@ pub(crate) enum QueryPlan {
 impl QueryPlan {
     pub(crate) fn new(catalog: &Catalog, query: &Query) -> Result<Self> {
         Ok(match query.as_simple() {
-            Some(simple) => Self::Simple(Arc::new(Select::new(catalog, simple)?)),
+            Some(simple) => Self::Simple(Arc::new(Select::new(catalog, simple, query)?)),
             None => Self::General(Box::new(query.clone())),
         })
     }

@@ -4,13 +4,14 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sql_planner::schema::{Column, ConstraintKind, Index, IndexValue, Table};
-use sql_planner::{Expr, ExprKind, bind_scalar, parse_expr};
+use sql_planner::binder::bind_stored;
+use sql_planner::definition::{self, Style};
+use sql_planner::schema::{Column, ConstraintKind, Index, IndexValue, Oid, Table};
+use sql_planner::{Expr, ExprKind};
 use sql_types::{Datum, Error, NO_TYPMOD, Result, Type};
 
 use crate::dml::Link;
-use crate::syntax::Name;
-use crate::{Catalog, Context, layout, sql_text};
+use crate::{Catalog, Context, layout};
 
 pub(crate) const CONDITION: Option<(Type, i32)> = Some((Type::Bool, NO_TYPMOD));
 
@@ -66,7 +67,7 @@ impl Rules {
             }
         }
         checks.sort_by(|a, b| a.0.cmp(&b.0));
-        let defaults: Vec<_> = table.columns.iter().map(|column| bind_default(catalog, column)).collect::<Result<_>>()?;
+        let defaults: Vec<_> = table.columns.iter().map(|column| bind_default(catalog, &table, column)).collect::<Result<_>>()?;
         let mut sequences = HashSet::new();
         let defaults_interact = defaults.iter().flatten().any(|default| match default {
             ColumnDefault::Sequence(sequence) => !sequences.insert(sequence.oid),
@@ -83,6 +84,14 @@ impl Rules {
             checks,
             table,
         })
+    }
+
+    /// Everything that writing a row may evaluate.
+    pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expr> {
+        let defaults =
+            self.defaults.iter().filter_map(|default| if let Some(ColumnDefault::Expression(expr)) = default { Some(expr) } else { None });
+        let named = self.generated.iter().map(|(_, expr)| expr).chain(self.checks.iter().map(|(_, expr)| expr));
+        defaults.chain(named).chain(self.indexes.iter().flat_map(BoundIndex::expressions))
     }
 
     pub(crate) fn compute_generated(&self, context: &Context, row: &mut [Datum]) -> Result<()> {
@@ -161,7 +170,9 @@ impl BoundIndex {
         let Index { name, keys, .. } = &self.definition;
         let labels = keys.iter().map(|key| match &key.value {
             IndexValue::Column(position) => sql_types::quote_ident(&table.columns[*position].name),
-            IndexValue::Expression(text) => text.clone(),
+            IndexValue::Expression(text) => {
+                definition::to_sql(text, table, &Style { relations: &|_| None, class_name: &|_| None, is_pretty: true })
+            }
         });
         let values = self.values(context, row).unwrap_or_default();
         let values = format_values(context, values.iter().zip(self.keys.iter().map(|key| key.ty)));
@@ -187,22 +198,17 @@ pub(crate) fn uses_sequence(expr: &Expr) -> bool {
     expr.descendants().any(|node| matches!(&node.kind, ExprKind::Call(function) if is_sequence_function(function.name)))
 }
 
-pub(crate) fn bind_stored(text: &str, table: &Table, target: Option<(Type, i32)>) -> Result<Expr> {
-    bind_scalar(&parse_expr(text)?, Some(table), target)
-}
-
-fn bind_default(catalog: &Catalog, column: &Column) -> Result<Option<ColumnDefault>> {
+fn bind_default(catalog: &Catalog, table: &Table, column: &Column) -> Result<Option<ColumnDefault>> {
     let Some(text) = &column.default else { return Ok(None) };
-    let sequence = |name: Name| {
-        let found = catalog.table_named(name.schema.as_deref().unwrap_or("public"), &name.name);
-        found.ok_or_else(|| error!(UNDEFINED_TABLE, "relation \"{name}\" does not exist"))
+    let expr = bind_stored(text, table, Some((column.ty, column.typmod)))?;
+    let call = if matches!(expr.kind, ExprKind::Cast { .. }) { &expr.args[0] } else { &expr };
+    let sequence = match (&call.kind, &call.args[..]) {
+        (ExprKind::Call(function), [name]) if function.name == "nextval" && column.ty.is_integer() => {
+            name.as_literal().and_then(Datum::as_int)
+        }
+        _ => None,
     };
-    let mut expr = parse_expr(text)?;
-    if let Some(name) = sql_text::nextval_argument(&expr).filter(|_| column.ty.is_integer()) {
-        return Ok(Some(ColumnDefault::Sequence(sequence(name)?.clone())));
-    }
-    sql_text::replace_nextval(&mut expr, |name| parse_expr(&format!("nextval({}::regclass)", sequence(name)?.oid)))?;
-    Ok(Some(ColumnDefault::Expression(bind_scalar(&expr, None, Some((column.ty, column.typmod)))?)))
+    Ok(Some(sequence.and_then(|oid| catalog.table(oid as Oid)).cloned().map_or(ColumnDefault::Expression(expr), ColumnDefault::Sequence)))
 }
 
 pub(crate) fn format_values<'a>(context: &Context, values: impl Iterator<Item = (&'a Datum, Type)>) -> String {

@@ -1,4 +1,4 @@
-//! Reading and locking the rows of one table.
+//! Reading the rows of one table.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,18 +7,19 @@ use bytes::Bytes;
 use futures::StreamExt;
 use sql_planner::Expr;
 use sql_planner::schema::{Table, TableKind};
-use sql_storage::{Isolation, KeyRange, LockMode, LockWait, ScanOptions, View};
+use sql_storage::{KeyRange, ScanOptions, View};
 use sql_types::{Datum, Result};
 
 use crate::access::{AccessPath, Keys, column_in};
-use crate::context::restart;
 use crate::rules::Rules;
-use crate::{Context, Row, RowStream, layout};
+use crate::{Context, Row, RowStream, layout, leave_io_thread};
 
 /// The number of rows that are fetched, locked or written together.
 pub(crate) const BATCH_ROWS: usize = 1024;
 /// How many key ranges are opened in one round trip, and the size of their first pages.
 const PARALLEL_RANGES: usize = 64;
+/// A statement that reads more rows leaves the I/O thread.
+const SHORT_SCAN_ROWS: usize = 128;
 /// How many key ranges an estimate counts.
 const SAMPLED_RANGES: usize = 4;
 
@@ -83,6 +84,7 @@ pub(crate) struct Cursor {
     view: View,
     first_page: usize,
     started: bool,
+    rows_read: usize,
     /// Whether the keys imply the index conditions, which leaves only the residual filter.
     exact: bool,
     points: VecDeque<Bytes>,
@@ -98,7 +100,7 @@ impl Cursor {
     pub(crate) fn new(path: Arc<AccessPath>, view: View, expected_rows: Option<usize>) -> Self {
         let first_page = expected_rows.unwrap_or(0).min(BATCH_ROWS);
         let (points, ranges, open, entries) = Default::default();
-        Self { path, view, first_page, started: false, exact: true, points, ranges, open, entries }
+        Self { path, view, first_page, started: false, rows_read: 0, exact: true, points, ranges, open, entries }
     }
 
     /// Reads the newest version of every row.
@@ -141,6 +143,11 @@ impl Cursor {
         }
         let page =
             if self.path.is_secondary() { Box::pin(self.next_indexed_rows(context)).await? } else { self.next_page(context).await? };
+        self.rows_read += page.as_ref().map_or(0, Vec::len);
+        if self.rows_read > SHORT_SCAN_ROWS {
+            leave_io_thread().await;
+            context.check_interrupt()?;
+        }
         let decode =
             |(key, value): &(Bytes, Bytes)| layout::decode_row(self.path.table(), key, value, |position| self.path.wanted[position]);
         page.map(|page| page.iter().map(decode).collect()).transpose()
@@ -199,48 +206,4 @@ async fn fetch(context: &Context, keys: Vec<Bytes>, view: View) -> Result<Page> 
 
 pub(crate) fn project(row: &[Datum], positions: &[usize]) -> Row {
     positions.iter().map(|position| row[*position].clone()).collect()
-}
-
-impl AccessPath {
-    /// Locks and reads the row in one round trip, if the filter only names its key. At higher isolation levels the snapshot decides whether
-    /// there is a row to lock, so this returns `None`.
-    pub(crate) async fn lock_directly(&self, context: &Context, mode: LockMode, wait: LockWait) -> Result<Option<Vec<Row>>> {
-        if !self.is_primary_key_lookup()
-            || context.transaction().isolation() != Isolation::ReadCommitted
-            || context.compound.get().is_some()
-        {
-            return Ok(None);
-        }
-        let Keys::Points(keys) = self.keys(context).await? else { return Ok(None) };
-        let locked = context.transaction().lock_rows(&keys, mode, wait).await?;
-        let found = keys.iter().zip(locked).filter(|(_, row)| !row.skipped).filter_map(|(key, row)| Some((key, row.value?)));
-        found.map(|(key, value)| layout::decode_row(self.table(), key, &value, |_| true)).collect::<Result<_>>().map(Some)
-    }
-}
-
-/// Locks rows that passed `filter` in the snapshot, and returns the newest versions of those that still pass. Values that follow the key,
-/// such as joined columns, are kept.
-pub(crate) async fn lock_and_recheck(
-    context: &Context,
-    table: &Table,
-    filter: Option<&Expr>,
-    candidates: Vec<Row>,
-    (mode, wait): (LockMode, LockWait),
-) -> Result<Vec<Row>> {
-    let keys = candidates.iter().map(|row| layout::row_key(table, row)).collect::<Result<Vec<_>>>()?;
-    let locked = context.transaction().lock_rows(&keys, mode, wait).await?;
-    let mut rows = Vec::with_capacity(keys.len());
-    for ((key, candidate), locked) in keys.iter().zip(candidates).zip(locked) {
-        if locked.skipped || context.has_written(key) || (locked.value.is_none() && matches!(wait, LockWait::SkipLocked)) {
-            continue;
-        }
-        // A missing row may have moved to another primary key, where only a new snapshot finds it.
-        let value = locked.value.ok_or_else(restart)?;
-        let mut row = layout::decode_row(table, key, &value, |_| true)?;
-        row.extend(candidate.into_iter().skip(row.len()));
-        if !locked.changed || context.passes(filter, &row).await? {
-            rows.push(row);
-        }
-    }
-    Ok(rows)
 }

@@ -5,25 +5,30 @@ use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
-use sql_planner::{Budget, Expr, SimpleSelect, SortKey, row_count};
+use sql_planner::locking::TableLock;
+use sql_planner::{Budget, Expr, Node, Query, SimpleSelect, SortKey, row_count};
 use sql_storage::View;
-use sql_types::{Datum, Result};
+use sql_types::{Datum, Result, sort_interruptibly};
 
 use crate::access::AccessPath;
-use crate::context::lock_request;
-use crate::scan::{BATCH_ROWS, Cursor, lock_and_recheck};
+use crate::row_locks::{self, Request, lock_and_recheck};
+use crate::scan::{BATCH_ROWS, Cursor};
+use crate::short::are_short;
 use crate::{Catalog, Context, Row, Rows};
 
 pub(crate) struct Select {
     query: SimpleSelect,
     path: Option<Arc<AccessPath>>,
+    lock: Option<Request>,
     /// The only aggregate is `min` or `max`, and the path yields that value first.
     reads_extreme: bool,
 }
 
 impl Select {
-    pub(crate) fn new(catalog: &Catalog, query: SimpleSelect) -> Result<Self> {
-        let Some(table) = &query.table else { return Ok(Self { query, path: None, reads_extreme: false }) };
+    pub(crate) fn new(catalog: &Catalog, query: SimpleSelect, whole: &Query) -> Result<Self> {
+        let locks = whole.plan.nodes().find_map(|node| if let Node::Lock(locks) = node { TableLock::decode(locks).pop() } else { None });
+        let lock = locks.map(|lock| row_locks::request(lock.strength, lock.wait));
+        let Some(table) = &query.table else { return Ok(Self { query, path: None, lock, reads_extreme: false }) };
         let mut columns: BTreeSet<_> = if query.aggregates.is_empty() {
             query.output.iter().chain(query.order.iter().map(|key| &key.expr)).flat_map(Expr::columns).collect()
         } else {
@@ -39,7 +44,7 @@ impl Select {
         };
         let (order, limited) = if extreme.is_some() { (extreme.as_slice(), true) } else { (&query.order[..], query.limit.is_some()) };
         let path = AccessPath::ordered(catalog.rules(table.oid)?, query.filter.clone(), columns, order, limited);
-        Ok(Self { reads_extreme: extreme.is_some() && path.is_ordered(), path: Some(Arc::new(path)), query })
+        Ok(Self { reads_extreme: extreme.is_some() && path.is_ordered(), path: Some(Arc::new(path)), lock, query })
     }
 
     /// Whether the query returns columns of one row, found by its primary key.
@@ -47,6 +52,13 @@ impl Select {
         self.path.as_ref().is_some_and(|path| path.is_primary_key_lookup())
             && self.query.filter.iter().all(|filter| !filter.needs_io())
             && self.query.output.iter().all(|expr| expr.as_column().is_some())
+    }
+
+    pub(crate) fn is_short(&self) -> bool {
+        let SimpleSelect { filter, aggregates, order, limit, offset, output, .. } = &self.query;
+        let operands = aggregates.iter().flat_map(|call| call.args.iter().chain(&call.filter)).chain(order.iter().map(|key| &key.expr));
+        aggregates.iter().all(|call| matches!(call.function.name, "count" | "sum" | "min" | "max"))
+            && are_short(operands.chain(filter).chain(limit).chain(offset).chain(output))
     }
 
     fn needs_sort(&self) -> bool {
@@ -120,8 +132,9 @@ impl Select {
     async fn sort(&self, context: &Context, mut cursor: Option<Cursor>, keep: usize, budget: &mut Budget) -> Result<VecDeque<Row>> {
         let order = &self.query.order;
         let trim = |rows: &mut Vec<Row>| {
-            rows.sort_by(|a, b| compare(order, &a[a.len() - order.len()..], &b[b.len() - order.len()..]));
+            sort_interruptibly(rows, context, |a, b| compare(order, &a[a.len() - order.len()..], &b[b.len() - order.len()..]))?;
             rows.truncate(keep);
+            Result::<()>::Ok(())
         };
         let mut rows = Vec::new();
         while let Some(batch) = next_rows(&mut cursor, context).await? {
@@ -134,12 +147,12 @@ impl Select {
                 rows.push(row);
             }
             if rows.len() / 2 > keep {
-                trim(&mut rows);
+                trim(&mut rows)?;
                 budget.clear();
                 rows.iter().try_for_each(|row| budget.charge(row))?;
             }
         }
-        trim(&mut rows);
+        trim(&mut rows)?;
         Ok(rows.into())
     }
 }
@@ -164,8 +177,8 @@ impl Execution {
         let (select, query) = (&self.select, &self.select.query);
         let needed = self.skip.saturating_add(self.remaining);
         if let Some(path) = &select.path {
-            if let Some((mode, wait)) = query.lock.map(lock_request)
-                && let Some(rows) = Box::pin(path.lock_directly(context, mode, wait)).await?
+            if let Some(request) = select.lock
+                && let Some(rows) = Box::pin(path.lock_directly(context, request)).await?
             {
                 self.pending = rows.into();
                 return Ok(());
@@ -201,8 +214,8 @@ impl Execution {
             // Rows beyond the limit must be neither locked nor evaluated.
             let count = self.skip.saturating_add(self.remaining).min(self.pending.len()).min(BATCH_ROWS);
             let mut rows: Vec<_> = self.pending.drain(..count).collect();
-            if let (true, Some(lock), Some(table)) = (self.must_lock, query.lock, &query.table) {
-                rows = Box::pin(lock_and_recheck(context, table, query.filter.as_ref(), rows, lock_request(lock))).await?;
+            if let (true, Some(lock), Some(table)) = (self.must_lock, self.select.lock, &query.table) {
+                rows = Box::pin(lock_and_recheck(context, table, query.filter.as_ref(), rows, lock)).await?;
             }
             for row in rows {
                 self.sorted.release(&row);

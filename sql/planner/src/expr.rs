@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use sql_types::{Datum, Function, FunctionKind, Type, Volatility, cast_volatility};
+use sql_types::{Datum, Function, FunctionKind, NO_TYPMOD, Type, Volatility, cast_is_noop, cast_volatility};
 use sqlparser::tokenizer::Location;
 
 use crate::plan::Query;
@@ -21,7 +21,7 @@ pub struct Expr {
     pub args: Vec<Expr>,
     /// The result type.
     pub ty: Type,
-    /// Where a string literal starts in the statement. Empty for other expressions.
+    /// Where the expression stands in the statement, as a byte column of the first line. Empty if unknown.
     pub location: Location,
 }
 
@@ -38,7 +38,7 @@ pub enum ExprKind {
     Call(Function),
     /// A conversion to the result type. Only explicit casts truncate strings.
     Cast {
-        /// Whether the statement spells out the cast.
+        /// Whether the statement spells out the cast, and gives it a modifier.
         explicit: bool,
         /// The modifier of the result type.
         typmod: i32,
@@ -187,10 +187,12 @@ impl PartialEq for Expr {
             sql_types::encoding::encode_value(value, &mut bytes);
             bytes
         };
-        self.ty == other.ty
-            && self.kind == other.kind
-            && self.args == other.args
-            && self.as_literal().map(encoded) == other.as_literal().map(encoded)
+        let same_args = || match self.kind {
+            // The binder omits the casts of a comparison that keep the value, and a stored definition spells them out.
+            ExprKind::Compare(_) | ExprKind::CompareAny(_) => self.args.iter().map(Self::uncast).eq(other.args.iter().map(Self::uncast)),
+            _ => self.args == other.args,
+        };
+        self.ty == other.ty && self.kind == other.kind && same_args() && self.as_literal().map(encoded) == other.as_literal().map(encoded)
     }
 }
 
@@ -206,6 +208,23 @@ impl Expr {
     /// An operation on operands.
     pub fn new(kind: ExprKind, args: Vec<Self>, ty: Type) -> Self {
         Self { kind, args, ty, location: Location::empty() }
+    }
+
+    /// This expression without the outer casts that keep its value.
+    #[doc(hidden)]
+    pub fn uncast(&self) -> &Self {
+        match (&self.kind, &self.args[..]) {
+            (ExprKind::Cast { typmod: NO_TYPMOD, .. }, [inner]) if cast_is_noop(inner.ty, self.ty) => inner.uncast(),
+            _ => self,
+        }
+    }
+
+    pub(crate) fn source(&self) -> sql_syntax::ast::Location {
+        sql_syntax::ast::Location(self.location.column as i32 - 1)
+    }
+
+    pub(crate) fn with_source(self, source: sql_syntax::ast::Location) -> Self {
+        Self { location: u64::try_from(source.0).map_or(Location::empty(), |offset| Location::new(1, offset + 1)), ..self }
     }
 
     /// A constant.

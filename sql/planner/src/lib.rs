@@ -1,26 +1,30 @@
 //! SQL name resolution and type checking.
 //!
-//! [`split`] and [`parse_tokens`] turn text into a syntax tree. [`bind`] resolves its names and types by PostgreSQL's rules and
-//! returns a [`Plan`] of typed [`Expr`]s. Every execution path evaluates those expressions with the code in this crate.
+//! [`binder`] resolves the names and types of a syntax tree by PostgreSQL's rules, and returns a [`Plan`] of typed [`Expr`]s. Every
+//! execution path evaluates those expressions with the code in this crate. [`definition`] is the form in which the catalog stores them.
 
-mod binder;
+#[doc(hidden)]
+pub mod binder;
+#[doc(hidden)]
+pub mod definition;
 mod eval;
 mod expr;
-mod memory;
-mod parse;
+#[doc(hidden)]
+pub mod locking;
 mod plan;
+mod released;
 pub mod schema;
 mod simple;
 mod statement;
 mod subquery;
 
-pub use binder::{Catalog, bind, bind_query, bind_scalar, bind_type};
+pub use binder::Catalog;
 pub use eval::{Context, Runtime, row_count};
 pub use expr::{ColumnId, Comparison, Expr, ExprKind, Subquery, SubqueryKind};
-pub use memory::{Budget, Memory};
-pub use parse::{RESERVED, identifier, parse_expr, parse_query, parse_tokens, parser, qualified_name, split, syntax_error};
 pub use plan::*;
+pub use released::*;
 pub use simple::SimpleSelect;
+pub use sql_types::{Budget, Memory};
 pub use statement::*;
 pub use subquery::{SubqueryCache, SubqueryRows};
 

@@ -1,6 +1,6 @@
 //! Definitions of database objects.
 //!
-//! These types are the stored catalog format (JSON), so a new field needs a default. Expressions are stored as SQL text. Columns are
+//! These types are the stored catalog format (JSON), so a new field needs a default. Expressions and queries are [definitions](crate::definition). Columns are
 //! identified by their position in [`Table::columns`], which never changes: a dropped column keeps its place.
 
 use std::collections::{BTreeMap, BTreeSet};

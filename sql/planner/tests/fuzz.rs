@@ -1,37 +1,61 @@
 //! Seeded mutations of valid statements must be bound or rejected with a SQL error, never with a panic or an internal error.
+//! The stored form of each valid query must bind to the same result types.
 
 use std::sync::Arc;
 
 use rand::prelude::*;
-use sql_planner::schema::{Column, Table};
-use sql_planner::{BoundStatement, Catalog, bind, parse_tokens, split};
-use sql_types::{Result, Type};
+use sql_planner::binder::{bind, bind_view, define_view};
+use sql_planner::schema::{Column, Oid, Table, TableKind, View};
+use sql_planner::{BoundStatement, Catalog};
+use sql_syntax::ast::Node;
+use sql_types::{DefaultEnv, Result, Type};
 
 const CORPUS: &str = include_str!("../../../ci/sql/queries/compared.sql");
 
 /// Has a table of every name.
 struct AnyTable;
 
+fn table(name: &str) -> Arc<Table> {
+    let integers = ["id", "i", "j", "n", "x"].map(|name| Column::new(name, Type::Int4));
+    let columns = integers.into_iter().chain(["t", "v", "y"].map(|name| Column::new(name, Type::Text))).collect();
+    Arc::new(Table { oid: name.as_bytes()[0].into(), name: name.into(), columns, ..Table::default() })
+}
+
 impl Catalog for AnyTable {
     fn relation(&self, _: Option<&str>, name: &str) -> Option<Arc<Table>> {
-        let integers = ["id", "i", "j", "n", "x"].map(|name| Column::new(name, Type::Int4));
-        let columns = integers.into_iter().chain(["t", "v", "y"].map(|name| Column::new(name, Type::Text))).collect();
-        Some(Arc::new(Table { name: name.into(), columns, ..Table::default() }))
+        Some(table(name))
     }
 
-    fn relation_in_view(&self, _: &Table, schema: Option<&str>, name: &str) -> Option<Arc<Table>> {
-        self.relation(schema, name)
+    fn relation_in_view(&self, _: &Table, _: Option<&str>, _: &str) -> Option<Arc<Table>> {
+        None
+    }
+
+    fn relation_by_oid(&self, oid: Oid) -> Option<Arc<Table>> {
+        Some(table(&format!("renamed{oid}")))
     }
 }
 
 fn check(sql: &str) -> Result<()> {
-    for tokens in split(sql)? {
-        if let BoundStatement::Query(query) = bind(&parse_tokens(tokens)?, &AnyTable, &[])?.statement {
+    for (_, statement) in sql_syntax::parse(sql)? {
+        if let BoundStatement::Query(query) = bind(&statement, &AnyTable, &[])?.statement {
             let available = query.plan.columns();
             assert!(query.plan.outer_columns().is_empty(), "undefined column in {sql}");
             assert!(query.columns.iter().all(|column| available.get(&column.id) == Some(&column.ty)), "wrong result type in {sql}");
+            check_stored_form(&statement)?;
         }
     }
+    Ok(())
+}
+
+fn check_stored_form(statement: &Node) -> Result<()> {
+    let Node::SelectStmt(select) = statement else { return Ok(()) };
+    let (query, columns) = define_view(select, &AnyTable, &DefaultEnv)?;
+    let types: Vec<_> = columns.iter().map(|column| column.ty).collect();
+    let columns = types.iter().enumerate().map(|(position, ty)| Column::new(format!("c{position}"), *ty)).collect();
+    let kind = TableKind::View(View { query: query.clone(), sources: Vec::new(), populated: true });
+    let bound =
+        bind_view(&Arc::new(Table { columns, kind, ..Table::default() }), &AnyTable).unwrap_or_else(|error| panic!("{error}: {query}"));
+    assert_eq!(bound.columns.iter().map(|column| column.ty).collect::<Vec<_>>(), types, "{query}");
     Ok(())
 }
 

@@ -12,10 +12,16 @@ use futures::FutureExt;
 use pgwire::messages::response::{CommandComplete, EmptyQueryResponse, ReadyForQuery, TransactionStatus};
 use pgwire::messages::startup::ParameterStatus;
 use results::Formats;
-use sql_executor::{Outcome, Status};
-use sql_types::{Error, Result, sqlstate};
+use sql_executor::{Outcome, Status, leave_io_thread, return_to_io_thread};
+use sql_types::{Budget, Error, Result, sqlstate};
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
+
+/// A longer message counts toward the session's memory, and is handled off the I/O threads.
+const SHORT_MESSAGE_BYTES: usize = 8 * 1024;
+
+/// A message's type, and its body with the reservation for it. The body is an error if there was no memory for it.
+type Message = (u8, Result<(Bytes, Budget)>);
 
 struct Connection {
     wire: Wire,
@@ -42,14 +48,15 @@ impl Connection {
         let mut is_skipping = false;
         loop {
             let (kind, message) = self.next_request().await?;
-            let body = Body(&message);
+            let body = Body(message.as_ref().map_or(&[], |(bytes, _)| bytes));
             let result = match kind {
                 b'X' => return Ok(()),
                 b'S' => Ok(()),
                 _ if is_skipping => continue,
+                _ if let (Err(error), false) = (&message, kind == b'd') => Err(error.clone()),
                 b'Q' => self.simple_query(body).await,
                 b'P' => self.parse(body).await,
-                b'B' => self.bind(body),
+                b'B' => self.bind(body).await,
                 b'D' => self.describe(body),
                 b'E' => self.execute(body).await,
                 b'C' => self.close(body),
@@ -74,14 +81,26 @@ impl Connection {
         }
     }
 
-    async fn next_request(&mut self) -> Result<(u8, Bytes)> {
+    async fn next_request(&mut self) -> Result<Message> {
         let Some(limit) = self.client.session.idle_timeout() else { return self.receive().await };
         let message = "terminating connection due to idle-in-transaction timeout";
         tokio::time::timeout(limit, self.receive()).await.map_err(|_| Error::new(sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT, message))?
     }
 
-    async fn receive(&mut self) -> Result<(u8, Bytes)> {
-        let message = self.client.revoked.run_until_cancelled(self.wire.receive(MESSAGE_BYTES_MAX)).await;
+    async fn receive(&mut self) -> Result<Message> {
+        let (wire, mut budget) = (&mut self.wire, self.client.session.memory().budget());
+        let message = self.client.revoked.run_until_cancelled(async {
+            let (kind, len) = wire.peek().await?;
+            if (SHORT_MESSAGE_BYTES..=MESSAGE_BYTES_MAX).contains(&len) {
+                leave_io_thread().await;
+                // The buffer grows by doubling, and then the body is decoded.
+                if let Err(error) = budget.charge_bytes(2 * len) {
+                    return wire.skip().await.map(|()| (kind, Err(error)));
+                }
+            }
+            Ok((kind, Ok((wire.receive(MESSAGE_BYTES_MAX).await?.1, budget))))
+        });
+        let message = message.await;
         message.unwrap_or_else(|| {
             Err(Error::new(sqlstate::ADMIN_SHUTDOWN, "terminating connection because the user's permissions changed or its token expired"))
         })
@@ -92,7 +111,7 @@ impl Connection {
         body.finish()?;
         self.statements.remove("");
         self.portals.remove("");
-        let statements = self.client.session.parse(sql)?;
+        let statements = self.client.session.parse_query(sql).await?;
         for (index, statement) in statements.iter().enumerate() {
             let _timer = self.client.time_statement();
             let result = self.client.session.run(statement).await;
@@ -147,6 +166,7 @@ impl Connection {
             self.portals.clear();
         }
         self.wire.send(&ReadyForQuery::new(status))?;
+        return_to_io_thread();
         self.wire.flush().await
     }
 

@@ -5,7 +5,7 @@ use crate::connection::row_tag;
 use crate::server::{Client, Server};
 use crate::startup::may_contain_token;
 use serde::{Deserialize, Serialize};
-use sql_executor::{Outcome, Status};
+use sql_executor::{Outcome, Status, leave_io_thread, with_offloading};
 use sql_storage::Identity;
 use sql_types::{Error, Result, sqlstate};
 use std::io;
@@ -44,7 +44,7 @@ struct Table {
 pub(crate) async fn serve(listener: UnixListener, server: Arc<Server>) {
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => drop(tokio::spawn(answer(stream, server.clone()))),
+            Ok((stream, _)) => drop(tokio::spawn(with_offloading(answer(stream, server.clone())))),
             Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
         }
     }
@@ -57,6 +57,7 @@ async fn answer(mut stream: UnixStream, server: Arc<Server>) -> io::Result<()> {
     }
     let mut line = String::new();
     BufReader::new((&mut stream).take(REQUEST_BYTES_MAX)).read_line(&mut line).await?;
+    leave_io_thread().await;
     let request: Request = serde_json::from_str(&line)?;
     if request.secret.as_bytes().ct_ne(server.setup.secret.as_bytes()).into() {
         return Ok(());
@@ -88,7 +89,7 @@ async fn run_session(request: Request, server: &Arc<Server>, stream: &mut UnixSt
 
 async fn run_statements(client: &mut Client, sql: &str) -> Result<Vec<Table>> {
     let (mut tables, mut bytes) = (Vec::new(), 0);
-    for statement in client.session.parse(sql_types::utf8(sql.as_bytes())?)? {
+    for statement in client.session.parse_query(sql_types::utf8(sql.as_bytes())?).await? {
         let _timer = client.time_statement();
         let result = client.session.run(&statement).await;
         let mut table = Table::default();

@@ -51,6 +51,7 @@ struct Setup {
     only_tls: bool,
     connections_max: usize,
     query_memory_mib: usize,
+    memory_mib: usize,
     statement_timeout_s: u64,
 }
 
@@ -71,10 +72,10 @@ fn run() -> Result<(), Box<dyn Error>> {
         return Err(format!("corewheel-sql is version {VERSION}, but the server is {}", setup.version).into());
     }
     let configure_log = logging::start();
-    // A second thread serves cancel requests while the first is busy.
-    let threads = std::thread::available_parallelism()?.get().max(2);
     let mut builder = tokio::runtime::Builder::new_multi_thread();
-    let runtime = builder.worker_threads(threads).thread_name("sql").thread_stack_size(sql_analytics::STACK_SIZE).enable_all().build()?;
+    // Each session may compute on one thread, and leave a cancelled parse behind on another.
+    builder.max_blocking_threads(2 * setup.connections_max);
+    let runtime = builder.thread_name("sql").thread_stack_size(sql_analytics::STACK_SIZE).enable_all().build()?;
     println!("{}", serde_json::to_string(&runtime.block_on(async { start(setup) })?)?);
     input.map_while(Result::ok).for_each(|line| configure_log(&line));
     runtime.shutdown_background();
@@ -126,13 +127,13 @@ async fn accept(listener: TcpListener, server: Arc<Server>) {
         };
         _ = stream.set_nodelay(true).and_then(|()| SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE));
         let server = server.clone();
-        tokio::spawn(async move {
+        tokio::spawn(sql_executor::with_offloading(async move {
             let session = startup::handshake(stream, peer, &server).await;
             drop(handshake);
             if let Some((wire, client)) = session {
                 connection::serve(wire, client).await;
             }
             drop(permit);
-        });
+        }));
     }
 }

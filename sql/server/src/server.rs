@@ -6,7 +6,7 @@ use crate::tls::Certificates;
 use sql_analytics::Analytics;
 use sql_executor::{Canceller, Instance, Limits, Login, Outcome, Session};
 use sql_storage::{Config, Identity, Storage};
-use sql_types::{Error, Result, sqlstate};
+use sql_types::{Error, MemoryPool, Result, sqlstate};
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
@@ -56,7 +56,7 @@ impl Server {
         let storage =
             Storage::new(Config { socket: setup.socket.clone(), secret: setup.secret.clone(), is_replica_set: setup.is_replica_set })?;
         let limits = Limits { statement_timeout_ms: setup.statement_timeout_s * 1000, memory_bytes: setup.query_memory_mib << 20 };
-        let instance = Instance::new(storage.clone(), Arc::new(Analytics::new()), limits);
+        let instance = Instance::with_pool(storage.clone(), Arc::new(Analytics::new()), limits, MemoryPool::new(setup.memory_mib << 20));
         let (certificates, clients, metrics) = Default::default();
         let server = Arc::new(Server { setup, storage, certificates, instance, clients, next_process_id: 1.into(), metrics });
         tokio::spawn(server.clone().report_metrics());
@@ -80,6 +80,7 @@ impl Server {
             let mut values = vec![self.clients().len() as u64];
             values.extend([statements, statement_ns, errors, serialization_failures, deadlocks].map(|counter| counter.load(Relaxed)));
             _ = self.storage.report_metrics(&values).await;
+            _ = self.storage.check_feature_level().await;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -153,10 +154,6 @@ impl Client {
         if let Some(entry) = self.server.clients().get_mut(&self.process_id) {
             entry.token = token;
         }
-    }
-
-    pub(crate) fn memory_bytes_max(&self) -> usize {
-        self.server.setup.query_memory_mib << 20
     }
 
     /// Counts a statement, and its time until the result is dropped.

@@ -56,6 +56,31 @@ impl Wire {
         Ok((frame[0], frame.slice(5..)))
     }
 
+    /// The type and length of the next message. Cancel safe.
+    pub(crate) async fn peek(&mut self) -> Result<(u8, usize)> {
+        while self.input.len() < 5 {
+            self.read().await?;
+        }
+        Ok((self.input[0], (&self.input[1..]).get_u32() as usize))
+    }
+
+    /// Drops the next message without holding it in memory.
+    pub(crate) async fn skip(&mut self) -> Result<()> {
+        let mut rest = 1 + self.peek().await?.1;
+        while rest > self.input.len() {
+            rest -= self.input.len();
+            self.input.clear();
+            self.read().await?;
+        }
+        self.input.advance(rest);
+        Ok(())
+    }
+
+    async fn read(&mut self) -> Result<()> {
+        self.input.reserve(READ_BYTES);
+        if self.stream.read_buf(&mut self.input).await.map_err(disconnected)? == 0 { Err(disconnected(())) } else { Ok(()) }
+    }
+
     /// Returns the body of a startup packet, which has no type.
     pub(crate) async fn receive_untyped(&mut self, bytes_max: usize) -> Result<Bytes> {
         Ok(self.frame(0, bytes_max).await?.slice(4..))
@@ -75,10 +100,7 @@ impl Wire {
                     return Ok(frame);
                 }
             }
-            self.input.reserve(READ_BYTES);
-            if self.stream.read_buf(&mut self.input).await.map_err(disconnected)? == 0 {
-                return Err(disconnected(()));
-            }
+            self.read().await?;
         }
     }
 

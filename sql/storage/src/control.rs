@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::runtime::{Builder, Handle};
 
@@ -46,6 +47,7 @@ pub struct Storage(Arc<Shared>);
 struct Shared {
     config: Arc<Config>,
     client: u64,
+    is_level_4: Arc<AtomicBool>,
     node: Link,
     leader: Link,
     databases: Mutex<HashMap<String, Database>>,
@@ -62,17 +64,26 @@ impl Storage {
         let node_id = BuildHasherDefault::<DefaultHasher>::default().hash_one(&config.socket) >> 33;
         let (client, config) = (node_id << 32 | u64::from(std::process::id()), Arc::new(config));
         let (node, leader) = (Link::new(&config, Target::ThisNode), Link::new(&config, Target::Leader));
-        Ok(Storage(Arc::new(Shared { config, client, node, leader, databases: Mutex::default(), renewals })))
+        Ok(Storage(Arc::new(Shared { config, client, is_level_4: Arc::default(), node, leader, databases: Mutex::default(), renewals })))
     }
 
     /// The database in the store of this name, which exists from its first write.
     pub fn database(&self, store: &str) -> Database {
-        let Shared { config, client, databases, renewals, .. } = &*self.0;
+        let Shared { config, client, is_level_4, databases, renewals, .. } = &*self.0;
         let mut databases = lock(databases);
         if !databases.contains_key(store) {
             databases.retain(|_, database| database.is_in_use());
         }
-        databases.entry(store.to_owned()).or_insert_with(|| Database::open(config, store, *client, renewals)).clone()
+        databases.entry(store.to_owned()).or_insert_with(|| Database::open(config, store, *client, is_level_4, renewals)).clone()
+    }
+
+    /// Finds out whether every engine of the cluster understands the requests of feature level 4. The level never falls.
+    #[doc(hidden)]
+    pub async fn check_feature_level(&self) -> Result<()> {
+        if !self.0.is_level_4.load(Ordering::Relaxed) && self.call_node(Args::of(&["GATEWAY", "SQL", "LEVEL"])).await?.unsigned()? >= 4 {
+            self.0.is_level_4.store(true, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     /// Authenticates a client. `credentials` are empty (the default user), a verified name, or a name and its password or token.

@@ -6,7 +6,7 @@ use crate::{Config, Isolation, KeyRange, Transaction, lock};
 use sql_types::Result;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -24,6 +24,7 @@ pub struct Database(Arc<Shared>);
 struct Shared {
     name: String,
     client: u64,
+    is_level_4: Arc<AtomicBool>,
     link: Link,
     /// Belongs to the renewal thread.
     renewal_link: Link,
@@ -63,10 +64,17 @@ pub(crate) struct Response {
 }
 
 impl Database {
-    pub(crate) fn open(config: &Arc<Config>, name: &str, client: u64, renewals: &Handle) -> Database {
+    pub(crate) fn open(config: &Arc<Config>, name: &str, client: u64, is_level_4: &Arc<AtomicBool>, renewals: &Handle) -> Database {
         let [link, renewal_link] = [(); 2].map(|()| Link::new(config, Target::Store(name.to_owned())));
-        let shared =
-            Arc::new(Shared { name: name.to_owned(), client, link, renewal_link, state: Mutex::default(), ids: Default::default() });
+        let shared = Arc::new(Shared {
+            name: name.to_owned(),
+            client,
+            is_level_4: is_level_4.clone(),
+            link,
+            renewal_link,
+            state: Mutex::default(),
+            ids: Default::default(),
+        });
         renewals.spawn(keep_lease(Arc::downgrade(&shared)));
         Database(shared)
     }
@@ -92,6 +100,10 @@ impl Database {
         self.call("SQL.DESTROY", Position::default(), &Args::default(), Delivery::Exclusive).await?;
         self.0.link.disconnect();
         Ok(())
+    }
+
+    pub(crate) fn is_level_4(&self) -> bool {
+        self.0.is_level_4.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_in_use(&self) -> bool {

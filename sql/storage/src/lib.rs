@@ -3,6 +3,7 @@
 mod control;
 mod database;
 mod link;
+mod moves;
 mod range;
 mod resp;
 mod transaction;
@@ -12,6 +13,8 @@ pub use control::{Identity, Storage, TlsSettings, User};
 pub use database::Database;
 pub use link::Config;
 pub use range::KeyRange;
+#[doc(hidden)]
+pub use transaction::LockedRow;
 pub use transaction::{
     Isolation, LockMode, LockWait, Locked, Savepoint, Scan, ScanOptions, SequenceOptions, Transaction, View, is_stale_catalog,
 };

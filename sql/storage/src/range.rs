@@ -1,10 +1,12 @@
 //! Key ranges, and the set of them that a serializable transaction has read.
 
 use bytes::Bytes;
+use std::collections::BTreeSet;
 
 pub(crate) const KEY_BYTES_MAX: usize = 8 * 1024;
 /// Beyond this, neighboring ranges are joined, which can only add serialization failures.
 const READ_RANGES_MAX: usize = 2048;
+const TABLE_RANGES_MAX: usize = 1024;
 
 /// The keys from `start` up to, but excluding, `end`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,9 +32,28 @@ impl KeyRange {
         *self.start <= *key && *key < *self.end
     }
 
+    /// A key in the last table that the range reaches.
+    pub(crate) fn last_table(&self) -> &[u8] {
+        if self.end <= KeyRange::prefix(&self.start[..self.start.len().min(4)]).end { &self.start } else { &self.end }
+    }
+
     pub(crate) fn key(key: &Bytes) -> KeyRange {
         KeyRange { start: key.clone(), end: successor(key) }
     }
+}
+
+/// The keys that share their first four bytes with any of `ranges`, as at most [`TABLE_RANGES_MAX`] sorted ranges. Those bytes identify a
+/// table or index, and no scan leaves one.
+pub(crate) fn whole_tables<'a>(ranges: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Vec<KeyRange> {
+    let table = |key: &'a [u8]| &key[..key.len().min(4)];
+    let mut tables: Vec<_> = ranges.map(|(start, end)| (table(start), table(end))).collect::<BTreeSet<_>>().into_iter().collect();
+    tables.dedup_by(|next, kept| {
+        let overlaps = next.0 <= kept.1;
+        kept.1 = if overlaps { kept.1.max(next.1) } else { kept.1 };
+        overlaps
+    });
+    let runs = tables.chunks(tables.len().div_ceil(TABLE_RANGES_MAX).max(1));
+    runs.map(|run| KeyRange { start: Bytes::copy_from_slice(run[0].0), end: KeyRange::prefix(run[run.len() - 1].1).end }).collect()
 }
 
 pub(crate) fn successor(key: &[u8]) -> Bytes {

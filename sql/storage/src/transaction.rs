@@ -6,7 +6,7 @@ mod reads;
 mod sequences;
 
 pub use commit::Savepoint;
-pub use locks::{LockMode, LockWait, Locked};
+pub use locks::{LockMode, LockWait, Locked, LockedRow};
 pub use reads::{Scan, ScanOptions, View};
 pub use sequences::SequenceOptions;
 
@@ -17,7 +17,7 @@ use crate::resp::{Args, Reply};
 use crate::write_buffer::{Operation, WriteBuffer};
 use crate::{Database, KeyRange, lock};
 use bytes::Bytes;
-use sql_types::{Error, Result, sqlstate};
+use sql_types::{Error, Memory, Result, sqlstate};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -198,6 +198,24 @@ impl Transaction {
     /// Buffers a deletion; see [`Transaction::put`].
     pub fn delete(&self, key: Bytes) -> Result<()> {
         self.state().writes.write(key, None)
+    }
+
+    /// Announces that a row is about to be written under a new key. `from` is its old key, unless it is a new row.
+    #[doc(hidden)]
+    pub fn place_row(&self, from: Option<&Bytes>, to: &Bytes) {
+        self.state().writes.place_row(from, to);
+    }
+
+    /// Makes further writes count toward the limits of a statement and of its process.
+    #[doc(hidden)]
+    pub fn limit_writes(&self, statement: &Memory) {
+        self.state().writes.limit_statement(statement);
+    }
+
+    /// Whether publishing, committing or discarding the writes takes noticeable time.
+    #[doc(hidden)]
+    pub fn is_large(&self) -> bool {
+        self.state().writes.is_large()
     }
 
     /// Declares a range that no other transaction can know of. Reads and locks inside it need no I/O.

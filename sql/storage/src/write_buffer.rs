@@ -1,10 +1,11 @@
 //! A transaction's uncommitted writes. The current statement's are kept apart, because its own scans must not see them.
 
-use crate::range::KEY_BYTES_MAX;
+use crate::moves::Move;
+use crate::range::{KEY_BYTES_MAX, whole_tables};
 use crate::resp::Args;
 use crate::{KeyRange, View};
 use bytes::Bytes;
-use sql_types::{Error, Result, sqlstate};
+use sql_types::{Budget, Error, Memory, Result, sqlstate};
 use std::collections::BTreeMap;
 
 /// Leaves room for the rest of a staged part within the store's 2 MiB.
@@ -18,6 +19,9 @@ const PART_BYTES: usize = 64 * 1024;
 
 /// The catalog changes that may accompany a drop when the server is out of memory.
 const DROP_BYTES_MAX: usize = 1 << 20;
+
+/// The prefix of the front end's catalog.
+const CATALOG: &[u8] = &[0; 4];
 
 /// `None` deletes the key.
 type Writes = BTreeMap<Bytes, Option<Bytes>>;
@@ -34,6 +38,7 @@ pub(crate) enum Operation {
 pub(crate) struct Mark {
     undo: usize,
     schema_changes: usize,
+    moves: usize,
     bytes: usize,
 }
 
@@ -42,10 +47,15 @@ pub(crate) struct WriteBuffer {
     published: Writes,
     pending: Writes,
     schema_changes: Vec<Operation>,
+    moves: Vec<Move>,
     /// The replaced entries of `published`, from the first savepoint on.
     undo: Option<Vec<(Bytes, Option<Option<Bytes>>)>>,
     statement_start: Mark,
     bytes: usize,
+    /// The reservation for `bytes` in the limit of the process.
+    budget: Option<Budget>,
+    /// The limit of the running statement, and `bytes` when it began.
+    statement: Option<(Memory, usize)>,
 }
 
 pub(crate) fn check_key(key: &[u8]) -> Result<()> {
@@ -71,8 +81,35 @@ impl WriteBuffer {
         check_size("row", value_bytes, VALUE_BYTES_MAX)?;
         self.bytes += WRITE_BYTES + key.len() + value_bytes;
         check_size("transaction", self.bytes, BUFFER_BYTES_MAX)?;
+        if let Some((memory, start)) = &self.statement {
+            if memory.used() + self.bytes.saturating_sub(*start) > memory.limit() {
+                return Err(memory
+                    .exhausted()
+                    .with_detail("The rows that a statement writes are held in memory until they are committed."));
+            }
+            let budget = self.budget.get_or_insert_with(|| memory.sibling(usize::MAX, 0).budget());
+            budget.charge_bytes(self.bytes - budget.bytes())?;
+        }
         self.pending.insert(key, value);
         Ok(())
+    }
+
+    pub(crate) fn limit_statement(&mut self, memory: &Memory) {
+        self.statement = Some((memory.clone(), self.bytes));
+    }
+
+    /// True for every buffer that needs more than one part.
+    pub(crate) fn is_large(&self) -> bool {
+        self.bytes >= PART_BYTES / 2
+    }
+
+    /// Records that a row is about to be written under a new key, from another one or from nowhere.
+    pub(crate) fn place_row(&mut self, from: Option<&Bytes>, to: &Bytes) {
+        let replaced = (self.get(to, View::Latest) == Some(None)).then(|| (to.clone(), None));
+        for change in replaced.into_iter().chain(from.map(|from| (from.clone(), Some(to.clone())))) {
+            self.bytes += WRITE_BYTES;
+            self.moves.push(change);
+        }
     }
 
     pub(crate) fn change_schema(&mut self, operation: Operation) {
@@ -95,8 +132,12 @@ impl WriteBuffer {
             None if pending.len() > self.published.len() / 8 => self.published.append(&mut pending),
             None => self.published.extend(pending),
         }
-        self.statement_start =
-            Mark { undo: self.undo.as_ref().map_or(0, Vec::len), schema_changes: self.schema_changes.len(), bytes: self.bytes };
+        self.statement_start = Mark {
+            undo: self.undo.as_ref().map_or(0, Vec::len),
+            schema_changes: self.schema_changes.len(),
+            moves: self.moves.len(),
+            bytes: self.bytes,
+        };
     }
 
     pub(crate) fn savepoint(&mut self) -> Mark {
@@ -112,6 +153,8 @@ impl WriteBuffer {
     pub(crate) fn roll_back(&mut self, mark: Mark) {
         self.pending.clear();
         self.schema_changes.truncate(mark.schema_changes);
+        self.moves.truncate(mark.moves);
+        self.budget.iter_mut().for_each(|budget| budget.resize(mark.bytes));
         while let Some((key, old)) = self.undo.as_mut().filter(|undo| undo.len() > mark.undo).and_then(Vec::pop) {
             match old {
                 Some(value) => self.published.insert(key, value),
@@ -131,14 +174,28 @@ impl WriteBuffer {
         self.schema_changes.iter().filter_map(|change| if let Operation::DropRange(range) = change { Some(range) } else { None })
     }
 
+    /// The tables that the commit changes, and those of `reads` other than the catalog.
+    pub(crate) fn tables(&self, reads: &[KeyRange]) -> Vec<KeyRange> {
+        let written = self.layers(View::Latest).flat_map(Writes::keys).map(|key| (&key[..], &key[..]));
+        // The engine keeps the catalog version under the empty key.
+        let catalog = self.schema_changes.iter().any(|change| matches!(change, Operation::ChangeCatalog)).then_some((&[][..], CATALOG));
+        let ranges = self.dropped().chain(reads.iter().filter(|range| !range.end.starts_with(CATALOG)));
+        whole_tables(written.chain(catalog).chain(ranges.map(|range| (&range.start[..], range.last_table()))))
+    }
+
+    pub(crate) fn take_moves(&mut self) -> Vec<Move> {
+        std::mem::take(&mut self.moves)
+    }
+
     /// Encodes the operations in parts that each fit one store transaction.
     pub(crate) fn into_parts(mut self) -> Box<dyn Iterator<Item = Args> + Send> {
         self.undo = None;
         self.publish();
         let dropped: Vec<_> = self.dropped().cloned().collect();
         let writes = self.published.into_iter().filter(move |(key, _)| !dropped.iter().any(|range| range.contains(key)));
-        let mut operations = writes.map(|(key, value)| Operation::Write(key, value)).chain(self.schema_changes);
+        let (mut operations, budget) = (writes.map(|(key, value)| Operation::Write(key, value)).chain(self.schema_changes), self.budget);
         Box::new(std::iter::from_fn(move || {
+            let _reserved = &budget;
             let mut part = Args::default();
             for operation in operations.by_ref().take(PART_OPERATIONS_MAX) {
                 part = match operation {

@@ -1,6 +1,6 @@
 //! Conversions between types, and enforcement of declared lengths and precisions.
 
-use crate::datetime::{self, DAY};
+use crate::datetime::{self, DAY, HOUR, MINUTE};
 use crate::error::{ensure, error};
 use crate::types::Category;
 use crate::{Datum, Env, Interval, Json, Numeric, Result, TimeZone, Type, Volatility};
@@ -209,7 +209,14 @@ impl Datum {
             Datum::Numeric(number) => number.fit(precision, scale)?.into(),
             Datum::Time(micros) => Datum::Time(round(*micros)),
             Datum::Timestamp(micros) if datetime::is_finite(*micros) => Datum::Timestamp(round(*micros)),
-            Datum::Interval(interval) => Interval { micros: round(interval.micros), ..*interval }.into(),
+            &Datum::Interval(Interval { months, days, micros }) => Datum::Interval(match Type::interval_fields(typmod).last().copied() {
+                Some("year") => Interval { months: months / 12 * 12, days: 0, micros: 0 },
+                Some("month") => Interval { months, days: 0, micros: 0 },
+                Some("day") => Interval { months, days, micros: 0 },
+                Some("hour") => Interval { months, days, micros: micros / HOUR * HOUR },
+                Some("minute") => Interval { months, days, micros: micros / MINUTE * MINUTE },
+                _ => Interval { months, days, micros: round(micros) },
+            }),
             _ => self,
         })
     }

@@ -1,5 +1,8 @@
 //! What expressions can observe besides their arguments.
 
+use std::cmp::Ordering;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
 use crate::{Datum, Error, Result, TimeZone, now};
 
 /// The session in which an expression is evaluated.
@@ -53,4 +56,12 @@ impl<'a> Progress<'a> {
         self.steps = self.steps.wrapping_add(1);
         if self.steps == 0 { self.env.check_interrupt() } else { Ok(()) }
     }
+}
+
+/// A stable sort that ends early if the statement is interrupted. Unwinding is the only way out of the standard library's sort.
+pub fn sort_interruptibly<T>(items: &mut [T], env: &dyn Env, compare: impl Fn(&T, &T) -> Ordering) -> Result<()> {
+    let mut progress = Progress::new(env);
+    let checked = |a: &T, b: &T| progress.step().map_or_else(|error| resume_unwind(Box::new(error)), |()| compare(a, b));
+    let sorted = catch_unwind(AssertUnwindSafe(|| items.sort_by(checked)));
+    sorted.map_err(|cause| cause.downcast().map_or_else(|panic| resume_unwind(panic), |error| *error))
 }

@@ -13,6 +13,7 @@ mod error;
 mod functions;
 mod json;
 mod limits;
+mod memory;
 mod numeric;
 mod quote;
 pub mod sqlstate;
@@ -22,10 +23,14 @@ mod types;
 pub use cast::{CastContext, can_cast, cast, cast_is_noop, cast_volatility, common_type};
 pub use datetime::{Interval, TimeZone, now};
 pub use datum::{Datum, Field};
+#[doc(hidden)]
+pub use env::sort_interruptibly;
 pub use env::{DefaultEnv, Env};
 pub use error::{Error, ErrorFields, Result};
 pub use functions::{Accumulator, Function, FunctionKind, Rows, Volatility, function_kind, resolve_function, resolve_operator};
 pub use json::Json;
+#[doc(hidden)]
+pub use memory::{Budget, Memory, MemoryPool, row_size};
 pub use numeric::Numeric;
 pub use quote::{parse_qualified_name, quote_ident, quote_literal};
 pub use text::{number_literal, utf8};

@@ -38,7 +38,7 @@ impl Datum {
             Type::Text | Type::Varchar | Type::Unknown => text.into(),
             Type::Bpchar => Datum::Bpchar(text.into()),
             Type::Name => truncate_name(text).into(),
-            Type::Char => text.get(..text.len().min(1)).ok_or_else(|| Error::unsupported("a non-ASCII \"char\""))?.into(),
+            Type::Char => parse_char(text)?.into(),
             Type::Void => "".into(),
             Type::Bool => parse_bool(text).ok_or_else(|| invalid_input(ty, text))?.into(),
             Type::Int2 | Type::Int4 | Type::Int8 | Type::Oid => parse_integer(text, ty)?,
@@ -107,6 +107,16 @@ fn object_name(oid: i64, ty: Type, env: &dyn Env) -> Option<String> {
         _ if oid == 0 => Some("-".into()),
         Type::RegType => Type::from_oid(oid as u32).map(|ty| ty.to_string()),
         _ => env.call(&format!("{ty}out"), &[oid.into()]).ok()?.as_str().map(String::from),
+    }
+}
+
+/// The first byte, or one written as a backslash and three octal digits.
+fn parse_char(text: &str) -> Result<String> {
+    let octal = text.strip_prefix('\\').filter(|digits| digits.len() == 3 && !digits.starts_with('+'));
+    match octal.and_then(|digits| u16::from_str_radix(digits, 8).ok()).map(|code| code as u8).or(text.bytes().next()) {
+        None | Some(0) => Ok(String::new()),
+        Some(byte @ ..0x80) => Ok(char::from(byte).into()),
+        Some(_) => Err(Error::unsupported("a non-ASCII \"char\"")),
     }
 }
 

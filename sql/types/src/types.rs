@@ -13,6 +13,10 @@ pub const NO_TYPMOD: i32 = -1;
 pub(crate) const TYPMOD_OFFSET: i32 = 4;
 /// The upper half of an interval's modifier when no field restriction is declared.
 const INTERVAL_ALL_FIELDS: i32 = 0x7fff << 16;
+/// The lower half when no precision is declared.
+const INTERVAL_ALL_DIGITS: i32 = 0xffff;
+/// The bits of the upper half, from the largest field to the smallest.
+const INTERVAL_FIELDS: [(i32, &str); 6] = [(2, "year"), (1, "month"), (3, "day"), (10, "hour"), (11, "minute"), (12, "second")];
 const MAX_DECLARED_LENGTH: i32 = 10 << 20;
 
 /// PostgreSQL types that get 0A000 instead of "does not exist".
@@ -187,7 +191,7 @@ impl Type {
             Type::Varchar | Type::Bpchar if typmod >= TYPMOD_OFFSET => Some((typmod - TYPMOD_OFFSET, 0)),
             // The scale is a signed 11-bit number.
             Type::Numeric if typmod >= TYPMOD_OFFSET => Some(((typmod - TYPMOD_OFFSET) >> 16, (typmod - TYPMOD_OFFSET) << 21 >> 21)),
-            Type::Time | Type::Timestamp | Type::TimestampTz | Type::Interval if typmod >= 0 => Some((typmod & 0xffff, 0)),
+            Type::Time | Type::Timestamp | Type::TimestampTz | Type::Interval if typmod >= 0 => Some(((typmod & 0xffff).min(6), 0)),
             _ => None,
         }
     }
@@ -198,11 +202,38 @@ impl Type {
             (Type::Array(element), _) => format!("{}[]", element.format(typmod)),
             (Type::Bpchar, None) => self.name().into(),
             (_, None) => self.to_string(),
+            (Type::Interval, Some((digits, _))) => {
+                let fields = match Self::interval_fields(typmod)[..] {
+                    [] => String::new(),
+                    [only] => format!(" {only}"),
+                    [first, .., last] => format!(" {first} to {last}"),
+                };
+                if typmod & 0xffff == INTERVAL_ALL_DIGITS { format!("interval{fields}") } else { format!("interval{fields}({digits})") }
+            }
             (Type::Numeric, Some((precision, scale))) => format!("numeric({precision},{scale})"),
             (Type::Time | Type::Timestamp | Type::TimestampTz, Some((digits, _))) => {
                 self.to_string().replacen(' ', &format!("({digits}) "), 1)
             }
             (_, Some((length, _))) => format!("{self}({length})"),
+        }
+    }
+
+    /// The fields to which the modifier of an interval restricts it, if any, starting with the largest.
+    #[doc(hidden)]
+    pub fn interval_fields(typmod: i32) -> Vec<&'static str> {
+        let is_listed = |bit: i32| typmod & INTERVAL_ALL_FIELDS != INTERVAL_ALL_FIELDS && typmod >> 16 & 1 << bit != 0;
+        INTERVAL_FIELDS.iter().filter(|(bit, _)| is_listed(*bit)).map(|(_, name)| *name).collect()
+    }
+
+    /// Resolves a name in `pg_type` with the modifiers that PostgreSQL's grammar gives it.
+    #[doc(hidden)]
+    pub fn with_modifiers(name: &str, modifiers: &[i32]) -> Result<(Type, i32)> {
+        match (Self::from_name(name), modifiers) {
+            (Some(Type::Interval), &[fields @ 1..=0x7fff]) => Ok((Type::Interval, fields << 16 | INTERVAL_ALL_DIGITS)),
+            (Some(Type::Interval), &[fields @ 1..=0x7fff, digits @ (0..)]) => Ok((Type::Interval, fields << 16 | digits.min(6))),
+            (Some(ty), _) => Ok((ty, ty.element().unwrap_or(ty).encode_typmod(modifiers)?)),
+            (None, _) if UNSUPPORTED.split(' ').any(|known| known == name) => Err(Error::unsupported(format_args!("type {name}"))),
+            (None, _) => Err(error!(UNDEFINED_OBJECT, "type \"{name}\" does not exist")),
         }
     }
 

@@ -102,6 +102,8 @@ const UNSAFE_PLACES: &[&str] = &[
     "shards/src/storage/table",  // cache-line buckets
     // The C library's cube root, which PostgreSQL calls.
     "sql/types/src/functions/cbrt.rs",
+    // PostgreSQL's parser.
+    "sql/syntax/src/library.rs",
 ];
 
 pub(super) fn check(file: &File, found: &mut Vec<Finding>) {

@@ -19,6 +19,7 @@ pub const HISTORY_PERCENT_MAX: Extended = Extended { name: "history-max-percent"
 pub const HTTP_CONNECTIONS_MAX: Extended = Extended { name: "http-max-connections", default: "1024" };
 pub const KEYSPACE_SCOPE: Extended = Extended { name: "notify-keyspace-scope", default: "cluster" };
 pub const RESTORE_POINT_EVERY_S: Extended = Extended { name: "restore-point-every-s", default: "60" };
+pub const SQL_MEMORY_MIB: Extended = Extended { name: "sql-memory-mb", default: "0" };
 
 impl Extended {
     pub fn text(self, settings: &Settings) -> &str {

@@ -548,6 +548,7 @@ impl Settings {
             ("http-max-connections", _) => {
                 table::HTTP_CONNECTIONS.check(value).and_then(|value| extended::HTTP_CONNECTIONS_MAX.store(self, &value))
             }
+            ("sql-memory-mb", _) => table::SQL_MEMORY.check(value).and_then(|value| extended::SQL_MEMORY_MIB.store(self, &value)),
             ("daemonize", Some((_, stored))) => Kind::Switch.check(value).map(|value| *stored = value),
             ("logfile" | "pidfile", Some((_, stored))) => put(stored, value),
             _ => return self.set(name, value),

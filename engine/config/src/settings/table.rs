@@ -8,7 +8,7 @@ use super::{
     ClientClass, HIDDEN, Kind, LOG_SEGMENT_BYTES_MAX, LOG_SEGMENT_BYTES_MIN, Origin, OutputLimit, Secret, Setting, bind_words, defrag,
     number,
 };
-use crate::settings::extended::{HISTORY_PERCENT_MAX, HTTP_CONNECTIONS_MAX, POLICY_NAMES, policy_name, set_policy};
+use crate::settings::extended::{HISTORY_PERCENT_MAX, HTTP_CONNECTIONS_MAX, POLICY_NAMES, SQL_MEMORY_MIB, policy_name, set_policy};
 use crate::tls::ClientCertificates;
 use auth::audit::key_filter::KeyFilter;
 use netio::Listen;
@@ -17,6 +17,7 @@ use shards::events::Classes;
 use Kind::{Bytes, Count, Switch, Text, Word};
 
 pub(super) const HTTP_CONNECTIONS: Kind = Count(1, 1_000_000, "connections");
+pub(super) const SQL_MEMORY: Kind = Count(0, 16_777_216, "MiB");
 pub(super) const DATABASES: Kind = Count(1, 1024, "");
 pub(super) const DEBUG_ACCESS: Kind = Word(&["no", "local", "yes"]);
 
@@ -427,6 +428,13 @@ pub static SETTINGS: &[Setting] = &[
     field!("snapshot-log-bytes", snapshot_log_bytes, Bytes(0, u64::MAX)).summary("Take a snapshot after this much WAL growth; 0 disables."),
     field!("spin-us", spin_us, Count(0, 1_000_000, "microseconds"))
         .summary("How long an idle worker busy-polls before it sleeps. Trades CPU time for latency."),
+    Setting {
+        name: "sql-memory-mb",
+        summary: "Memory of all SQL statements, cursors and uncommitted writes together; 0 for half of the available memory.",
+        kind: SQL_MEMORY,
+        get: |s| SQL_MEMORY_MIB.text(s).to_owned(),
+        set: None,
+    },
     switch!("stop-writes-on-bgsave-error", stops_writes_on_save_error)
         .summary("Reject writes after a failed snapshot, if the data depends on snapshots. Defaults to yes with a redis.conf."),
     field!("stream-node-max-bytes", pack_limits.stream.bytes, Bytes(0, u64::MAX))

@@ -1,6 +1,8 @@
 //! Finds and configures `corewheel-sql`, which [`crate::gateway_process`] supervises.
 
 use crate::gateway_process::Program;
+use base::host_memory::available_bytes;
+use config::settings::extended::SQL_MEMORY_MIB;
 use config::settings::{Settings, addresses};
 use core::net::SocketAddr;
 use gateway::{Bound, Setup};
@@ -38,6 +40,7 @@ impl SqlProgram {
             "only_tls": gateway.config.only_tls,
             "connections_max": number("sql-max-connections").unwrap_or(1000),
             "query_memory_mib": number("sql-query-memory-mb").unwrap_or(1024),
+            "memory_mib": Some(SQL_MEMORY_MIB.get(settings)).filter(|mib| *mib > 0).unwrap_or((available_bytes() / 2) >> 20),
             "statement_timeout_s": number("sql-statement-timeout").unwrap_or(600),
         });
         Some(SqlProgram { path, setup })

@@ -1,63 +1,52 @@
-//! The SQL text of indexes, constraints and views. Expressions and queries appear as they were written.
+//! The SQL text of expressions, indexes, constraints and views.
 
 use sql_executor::Context;
+use sql_planner::binder::bind_stored;
+use sql_planner::definition::{self, Style};
 use sql_planner::schema::{Column, Constraint, ConstraintKind, ForeignKey, Index, IndexKey, IndexValue, ReferentialAction, Table};
-use sql_types::{NO_TYPMOD, Type, quote_ident};
-use sqlparser::ast;
+use sql_planner::{Expr, ExprKind};
+use sql_types::quote_ident;
 
-use super::names;
+use super::{names, relation};
+
+/// Prints a stored definition. Relations are qualified unless the search path finds them.
+pub(super) fn sql(context: &Context, table: &Table, stored: &str, is_pretty: bool) -> String {
+    let (relations, class_name) = (&|oid| relation(context, oid).cloned(), &|oid| names::format_class(context, oid));
+    definition::to_sql(stored, table, &Style { relations, class_name, is_pretty })
+}
 
 /// The default that the user declared. An identity column has none.
-///
-/// A string constant is followed by a cast to the column's type, because schema tools recognize constants by that form.
-pub(super) fn default(column: &Column) -> Option<String> {
-    let text = column.default.as_deref().filter(|_| column.identity.is_none())?;
-    let cast = text.rsplit_once("::").filter(|(_, ty)| Type::parse(ty) == Ok((column.ty, NO_TYPMOD)));
-    let value = cast.map_or(text, |(value, _)| value);
-    let content = value.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\'')).filter(|inner| !inner.replace("''", "").contains('\''));
-    Some(match content {
-        None => text.into(),
-        Some(flag @ ("true" | "false")) if column.ty == Type::Bool => flag.into(),
-        Some(digits) if column.ty == Type::Int4 && digits.parse::<u32>().is_ok() => digits.into(),
-        Some(_) => format!("{value}::{}", column.ty.format(NO_TYPMOD)),
-    })
+pub(super) fn default(column: &Column) -> Option<&str> {
+    column.default.as_deref().filter(|_| column.identity.is_none())
 }
 
-pub(super) fn view(table: &Table) -> Option<String> {
-    table.view().map(|view| format!(" {};", view.query))
-}
-
-/// Without `pretty`, PostgreSQL puts a condition in parentheses.
-pub(super) fn condition(text: &str, pretty: bool) -> String {
-    if pretty { text.into() } else { format!("({text})") }
-}
-
-/// Removes parentheses that enclose the whole expression.
-pub(super) fn unparenthesized(text: &str) -> &str {
-    let inner = text.strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));
-    inner.filter(|inner| sql_planner::parse_expr(inner).is_ok()).unwrap_or(text)
+pub(super) fn view(context: &Context, table: &Table, pretty: bool) -> Option<String> {
+    table.view().map(|view| sql(context, table, &view.query, pretty) + ";")
 }
 
 pub(super) fn index(context: &Context, table: &Table, index: &Index, pretty: bool) -> String {
     let target = names::format_class(context, table.oid).filter(|_| pretty).unwrap_or_else(|| names::qualified(&table.schema, &table.name));
-    let keys: Vec<_> = index.keys.iter().map(|key| key_value(table, key) + &key_options(key)).collect();
+    let keys: Vec<_> = index.keys.iter().map(|key| key_value(context, table, key, pretty) + &key_options(key)).collect();
     let unique = if index.unique { "UNIQUE " } else { "" };
-    let filter = index.predicate.as_ref().map(|text| format!(" WHERE {}", condition(text, pretty))).unwrap_or_default();
+    let filter = index.predicate.as_ref().map(|text| format!(" WHERE {}", sql(context, table, text, pretty))).unwrap_or_default();
     format!("CREATE {unique}INDEX {} ON {target} USING btree ({}){filter}", quote_ident(&index.name), keys.join(", "))
 }
 
-pub(super) fn key_value(table: &Table, key: &IndexKey) -> String {
-    match &key.value {
-        IndexValue::Column(position) => quote_ident(&table.columns[*position].name),
-        IndexValue::Expression(text) if called_function(text).is_some() => text.clone(),
-        IndexValue::Expression(text) => format!("({text})"),
-    }
+pub(super) fn key_value(context: &Context, table: &Table, key: &IndexKey, pretty: bool) -> String {
+    let IndexValue::Expression(stored) = &key.value else { return column_list(table, key.column().as_slice()) };
+    let text = sql(context, table, stored, pretty);
+    if bind_stored(stored, table, None).is_ok_and(|expr| called_function(&expr).is_some()) { text } else { format!("({text})") }
 }
 
-/// The name of the function, if the whole expression is a call.
-pub(super) fn called_function(text: &str) -> Option<String> {
-    let Ok(ast::Expr::Function(call)) = sql_planner::parse_expr(text) else { return None };
-    sql_planner::qualified_name(&call.name).ok().map(|(_, name)| name)
+/// The name of the function, if the whole expression is written as a call.
+pub(super) fn called_function(expr: &Expr) -> Option<&'static str> {
+    match &expr.kind {
+        ExprKind::Call(function) => {
+            Some(function.name).filter(|name| name.starts_with(char::is_alphabetic) && !name.starts_with("array_s"))
+        }
+        ExprKind::Coalesce if expr.ty != sql_types::Type::Bool => Some("coalesce"),
+        _ => None,
+    }
 }
 
 fn key_options(key: &IndexKey) -> String {
@@ -75,7 +64,7 @@ pub(super) fn constraint(context: &Context, table: &Table, constraint: &Constrai
     let rule = match &constraint.kind {
         ConstraintKind::PrimaryKey(_) => format!("PRIMARY KEY ({columns})"),
         ConstraintKind::Unique(_) => format!("UNIQUE ({columns})"),
-        ConstraintKind::Check(text) => format!("CHECK ({})", condition(text, pretty)),
+        ConstraintKind::Check(text) => format!("CHECK ({})", sql(context, table, text, pretty)),
         ConstraintKind::ForeignKey(key) => format!("FOREIGN KEY ({columns}) REFERENCES {}", reference(context, key)?),
     };
     Some(rule + if constraint.validated { "" } else { " NOT VALID" })

@@ -20,9 +20,13 @@ pub(crate) fn call(name: &str, args: &[Datum], context: &Context) -> Result<Datu
         ("regnamespacein", [Datum::Text(text)]) => names::parse_schema(context, text)?.into(),
         ("to_regnamespace", [Datum::Text(text)]) => names::parse_schema(context, text).ok().into(),
         ("regprocin", [Datum::Text(text)]) => builtin::parse_function(text)?,
-        ("pg_get_expr", [Datum::Text(text), _, Datum::Bool(true)]) => definitions::unparenthesized(text).into(),
-        ("pg_get_expr", [text, ..]) => text.clone(),
-        ("pg_get_viewdef", [view, ..]) => relation_argument(context, view)?.and_then(|view| definitions::view(view)).into(),
+        ("pg_get_expr", [Datum::Text(stored), table, pretty @ ..]) => {
+            let table = relation_argument(context, table)?.cloned().unwrap_or_default();
+            definitions::sql(context, &table, stored, pretty == [true.into()]).into()
+        }
+        ("pg_get_viewdef", [view, pretty @ ..]) => {
+            relation_argument(context, view)?.and_then(|view| definitions::view(context, view, pretty == [true.into()])).into()
+        }
         ("pg_get_serial_sequence", [table, Datum::Text(column)]) => serial_sequence(context, table, column)?.into(),
         ("has_table_privilege", [table, Datum::Text(privileges)]) => has_privilege(context, table, privileges)?.into(),
         (_, [Datum::Int(oid), options @ ..]) => describe(context, name, *oid as Oid, options)?,
@@ -72,7 +76,7 @@ fn index_definition(context: &Context, oid: Oid, key: Option<usize>, pretty: boo
     let (table, index) = context.catalog().index(oid)?;
     Some(match key {
         None => definitions::index(context, table, index, pretty),
-        Some(key) => index.keys.get(key).map(|key| definitions::key_value(table, key)).unwrap_or_default(),
+        Some(key) => index.keys.get(key).map(|key| definitions::key_value(context, table, key, pretty)).unwrap_or_default(),
     })
 }
 

@@ -124,18 +124,20 @@ fn tables(context: &Context) -> Vec<Row> {
 }
 
 fn views(context: &Context) -> Vec<Row> {
-    tables_and_views(context).filter_map(|table| Some(named(context, table, row![definitions::view(table)?]))).collect()
+    tables_and_views(context).filter_map(|table| Some(named(context, table, row![definitions::view(context, table, false)?]))).collect()
 }
 
 fn columns(context: &Context) -> Vec<Row> {
     let mut rows = Vec::new();
     for table in tables_and_views(context) {
-        rows.extend(table.visible_columns().map(|(position, column)| named(context, table, describe_column(context, position, column))));
+        rows.extend(
+            table.visible_columns().map(|(position, column)| named(context, table, describe_column(context, table, position, column))),
+        );
     }
     rows
 }
 
-fn describe_column(context: &Context, position: usize, column: &Column) -> Row {
+fn describe_column(context: &Context, table: &Table, position: usize, column: &Column) -> Row {
     let ty = column.ty;
     let declared = ty.decode_typmod(column.typmod).map(|(size, _)| size);
     let [precision, radix, scale] = numeric_format(ty, column.typmod);
@@ -147,7 +149,7 @@ fn describe_column(context: &Context, position: usize, column: &Column) -> Row {
     row![
         &*column.name,
         ordinal(position),
-        definitions::default(column),
+        definitions::default(column).map(|text| definitions::sql(context, table, text, false)),
         yes_or_no(!column.not_null),
         if ty.element().is_some() { "ARRAY".into() } else { ty.to_string() },
         declared.filter(|_| ty.is_string()),
@@ -160,7 +162,7 @@ fn describe_column(context: &Context, position: usize, column: &Column) -> Row {
         yes_or_no(column.identity.is_some()),
         column.identity.map(|identity| if identity == Identity::Always { "ALWAYS" } else { "BY DEFAULT" }),
         if column.generated.is_some() { "ALWAYS" } else { "NEVER" },
-        column.generated.as_ref().map(|text| format!("({text})")),
+        column.generated.as_ref().map(|text| definitions::sql(context, table, text, false)),
     ]
 }
 
@@ -202,7 +204,7 @@ fn table_constraints(context: &Context) -> Vec<Row> {
 fn check_constraints(context: &Context) -> Vec<Row> {
     let rows = constraints(context).filter_map(|(table, constraint)| {
         let ConstraintKind::Check(text) = &constraint.kind else { return None };
-        Some([path(context, table, &constraint.name), row![format!("(({text}))")]].concat())
+        Some([path(context, table, &constraint.name), row![format!("({})", definitions::sql(context, table, text, false))]].concat())
     });
     rows.collect()
 }

@@ -88,6 +88,11 @@ pub(crate) fn table(schema: &str, name: &str) -> Option<Arc<Table>> {
     TABLES.values().map(|system| &system.table).find(|table| table.name == name && table.schema == schema).cloned()
 }
 
+/// Stored views refer to system tables by OID and to their columns by position, so neither may change.
+pub(crate) fn table_by_oid(oid: Oid) -> Option<Arc<Table>> {
+    TABLES.get(&oid).map(|system| system.table.clone())
+}
+
 /// All rows of a system table.
 pub(crate) async fn rows(table: &Table, context: &Arc<Context>) -> Result<Vec<Row>> {
     let system = TABLES.get(&table.oid).ok_or_else(|| Error::internal(format_args!("{} is not a system table", table.name)))?;

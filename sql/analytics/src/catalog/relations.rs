@@ -136,8 +136,11 @@ fn key_column(table: &Table, key: &IndexKey) -> Column {
             Column { typmod: column.typmod, ..Column::new(&column.name, column.ty) }
         }
         IndexValue::Expression(text) => {
-            let bound = sql_planner::parse_expr(text).and_then(|expr| sql_planner::bind_scalar(&expr, Some(table), None));
-            Column::new(definitions::called_function(text).as_deref().unwrap_or("expr"), bound.map_or(Type::Unknown, |expr| expr.ty))
+            let bound = sql_planner::binder::bind_stored(text, table, None).ok();
+            Column::new(
+                bound.as_ref().and_then(definitions::called_function).unwrap_or("expr"),
+                bound.map_or(Type::Unknown, |expr| expr.ty),
+            )
         }
     }
 }
@@ -178,8 +181,8 @@ fn type_field(ty: Type, name: &str) -> Datum {
 }
 
 /// What `pg_attrdef` holds for a column.
-fn expression(column: &Column) -> Option<String> {
-    column.generated.as_ref().map(|text| format!("({text})")).or_else(|| definitions::default(column))
+fn expression(column: &Column) -> Option<&str> {
+    column.generated.as_deref().or(definitions::default(column))
 }
 
 fn defaults(_: &Context, table: &Table) -> Vec<Row> {
@@ -188,7 +191,8 @@ fn defaults(_: &Context, table: &Table) -> Vec<Row> {
 
 fn index_row(table: &Table, index: &Index) -> Row {
     let keys = || index.keys.iter();
-    let expressions: Vec<_> = keys().filter(|key| key.column().is_none()).map(|key| definitions::key_value(table, key)).collect();
+    let expressions: Vec<_> =
+        keys().filter_map(|key| if let IndexValue::Expression(text) = &key.value { Some(&**text) } else { None }).collect();
     row![
         index.oid,
         table.oid,
@@ -200,14 +204,14 @@ fn index_row(table: &Table, index: &Index) -> Row {
         array(keys().map(|key| type_field(key_column(table, key).ty, "typcollation"))),
         array(keys().map(|key| builtin::operator_class(key.operator_class.as_deref(), key_column(table, key).ty))),
         array(keys().map(|key| i64::from(key.descending) | (i64::from(key.nulls_first) << 1))),
-        (!expressions.is_empty()).then(|| expressions.join(", ")),
-        index.predicate.as_ref().map(|text| definitions::condition(text, false)),
+        (!expressions.is_empty()).then(|| sql_planner::definition::join(&expressions)),
+        index.predicate.as_deref(),
     ]
 }
 
 fn constraint_row(context: &Context, table: &Table, constraint: &Constraint) -> Row {
     let (kind, _, key) = definitions::constraint_kind(constraint);
-    let check = if let ConstraintKind::Check(text) = &constraint.kind { Some(definitions::condition(text, false)) } else { None };
+    let check = if let ConstraintKind::Check(text) = &constraint.kind { Some(&**text) } else { None };
     let numbers = |columns: &[usize]| (!columns.is_empty()).then(|| array(columns.iter().copied().map(ordinal)));
     row![
         constraint.oid,

@@ -54,14 +54,14 @@ fn tables(context: &Context) -> Vec<Row> {
     tables.map(|table| named(table, row![!table.indexes.is_empty(), with_triggers.contains(&table.oid)])).collect()
 }
 
-fn views(_: &Context, table: &Table) -> Vec<Row> {
+fn views(context: &Context, table: &Table) -> Vec<Row> {
     let TableKind::View(_) = table.kind else { return Vec::new() };
-    vec![named(table, row![definitions::view(table)])]
+    vec![named(table, row![definitions::view(context, table, false)])]
 }
 
-fn materialized_views(_: &Context, table: &Table) -> Vec<Row> {
+fn materialized_views(context: &Context, table: &Table) -> Vec<Row> {
     let TableKind::MaterializedView(view) = &table.kind else { return Vec::new() };
-    vec![named(table, row![!table.indexes.is_empty(), view.populated, definitions::view(table)])]
+    vec![named(table, row![!table.indexes.is_empty(), view.populated, definitions::view(context, table, false)])]
 }
 
 fn indexes(context: &Context, table: &Table) -> Vec<Row> {

@@ -14,7 +14,7 @@ use datafusion::physical_expr::{PhysicalExpr, expressions};
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode, PhysicalGroupBy};
 use sql_executor::{Context, Row};
 use sql_planner::{AggregateCall, ColumnId, Expr, ExprKind, Plan, SortKey};
-use sql_types::{Accumulator, Datum, Type};
+use sql_types::{Accumulator, Datum, Type, sort_interruptibly};
 
 use super::{Execution, Needed, including};
 use crate::batch::{self, Column};
@@ -228,7 +228,7 @@ impl Aggregate {
             _ => return Ok(Datum::Null),
         };
         let (mut accumulator, width) = (call.function.accumulator(), call.args.len());
-        rows.sort_by(|left, right| compare(&call.order, &left[width..], &right[width..]));
+        sort_interruptibly(&mut rows, &*self.context, |left, right| compare(&call.order, &left[width..], &right[width..]))?;
         rows.iter().try_for_each(|row| accumulator.update(&row[..width], &*self.context))?;
         accumulator.finish(&*self.context)
     }

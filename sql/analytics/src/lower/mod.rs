@@ -4,6 +4,7 @@
 
 mod aggregate;
 mod join;
+mod lock;
 mod rows;
 mod set;
 mod source;

@@ -8,10 +8,11 @@ use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::Result;
 use futures::{StreamExt, TryStreamExt, stream};
 use sql_executor::{Context, Row};
-use sql_planner::{ColumnId, Expr, ExprKind, JoinKind, OutputColumn, Plan, Query, RowLock, Subquery, SubqueryKind, TableScan};
+use sql_planner::{ColumnId, Expr, ExprKind, JoinKind, OutputColumn, Plan, Query, Subquery, SubqueryKind};
 use sql_types::encoding::encode_key;
 use sql_types::{Datum, Error, Function, Rows, Type};
 
+use super::lock::RowLocker;
 use super::{Execution, Needed, including};
 use crate::batch::{self, Column};
 use crate::rewrite::new_column;
@@ -31,8 +32,8 @@ pub(super) enum Action {
     Expand(Vec<Option<Function>>, bool),
     /// The rows of a subquery for these outer values.
     Lateral(Arc<Subquery>, JoinKind),
-    /// One row, once the storage keys are locked. No row is locked before it is requested.
-    Lock(Vec<RowLock>),
+    /// The values, as they are once their table rows are locked. No row is locked before it is requested.
+    Lock(RowLocker),
 }
 
 struct Program {
@@ -104,13 +105,9 @@ impl Program {
                     _ => Ok(Box::new((0..rows.len()).map(move |position| Ok(rows[position].clone())))),
                 }
             }
-            Action::Lock(locks) => {
-                for (key, lock) in values.chunks(1).zip(locks) {
-                    if context.lock_rows(key, *lock).await.map_err(external)? == [false] {
-                        return repeat(Row::new(), 0);
-                    }
-                }
-                repeat(Row::new(), 1)
+            Action::Lock(locker) => {
+                let passes = locker.lock(&mut values, context).await.map_err(external)?;
+                repeat(values, passes.into())
             }
         }
     }
@@ -266,12 +263,5 @@ impl Execution {
         let (subquery, outer) = Subquery::new(SubqueryKind::Rows, Query { plan, columns });
         let left = self.lower(&join.inputs[0], &including(needed, &outer), None)?;
         Ok(self.labelled("Lateral Join", self.per_row(left, outer, Action::Lateral(subquery, kind), added, Some(needed))?))
-    }
-
-    pub(super) fn lock(&self, input: &Plan, locks: &[(TableScan, RowLock)], needed: &Needed) -> Result<Operator> {
-        let key = |scan: &TableScan| Expr::column(scan.first + scan.table.key_position(), Type::Bytea);
-        let (keys, locks): (Vec<_>, _) = locks.iter().map(|(scan, lock)| (key(scan), *lock)).unzip();
-        let input = self.lower(input, &including(needed, &keys), None)?;
-        Ok(self.labelled("LockRows", self.per_row(input, keys, Action::Lock(locks), Vec::new(), Some(needed))?))
     }
 }

@@ -6,7 +6,6 @@ use sql_types::{Error, Result};
 use super::columns::require_unused_column_name;
 use super::constraints::require_unused_constraint_name;
 use super::{Editor, column_position, find_constraint};
-use crate::sql_text::nextval_call;
 use crate::syntax::{Alteration, ColumnChange, Name, ObjectKind};
 
 impl Editor {
@@ -89,14 +88,14 @@ impl Editor {
 
     async fn alter_schema(&mut self, schema: Schema, actions: &[Alteration]) -> Result<()> {
         match actions {
-            [Alteration::SetOwner(role)] => self.save_schema(Schema { owner: self.context.new_owner(role).await?, ..schema }),
+            [Alteration::SetOwner(role)] => self.save_schema(Schema { owner: self.context.new_owner(role).await?, ..schema }).await,
             [Alteration::Rename(new)] => {
                 ensure!(!new.starts_with("pg_"), RESERVED_NAME, "unacceptable schema name \"{new}\"");
                 self.require_new_schema_name(new)?;
                 for oid in self.relations_in(&schema.name) {
                     self.move_relation(oid, new, None).await?;
                 }
-                self.save_schema(Schema { name: new.clone(), ..schema })
+                self.save_schema(Schema { name: new.clone(), ..schema }).await
             }
             _ => Err(Error::syntax("ALTER SCHEMA takes RENAME TO or OWNER TO")),
         }
@@ -106,7 +105,7 @@ impl Editor {
         self.context.catalog().tables().filter(|table| table.schema == schema).map(|table| table.oid).collect()
     }
 
-    /// Changes a relation's schema or name, and the defaults that name it.
+    /// Changes a relation's schema or name.
     async fn move_relation(&mut self, oid: Oid, schema: &str, name: Option<&String>) -> Result<()> {
         let old = self.table(oid)?;
         let new = Table { schema: schema.to_owned(), name: name.unwrap_or(&old.name).clone(), ..old.clone() };
@@ -114,10 +113,10 @@ impl Editor {
         if schema != old.schema {
             old.indexes.iter().try_for_each(|index| self.require_unused_name(schema, &index.name))?;
         }
-        let (from, to) = (nextval_call(&old), nextval_call(&new));
         self.save(new).await?;
-        for (user, position) in self.sequence_users(&old) {
-            self.update(user, |table| table.columns[position].default.iter_mut().for_each(|text| *text = text.replace(&from, &to))).await?;
+        // Their records also have the name of the sequence, for older releases.
+        for (user, _) in self.sequence_users(&old) {
+            self.update(user, |_| {}).await?;
         }
         Ok(())
     }
@@ -143,7 +142,7 @@ impl Editor {
 
     pub(super) async fn comment(&mut self, kind: ObjectKind, name: &Name, column: Option<&str>, comment: Option<String>) -> Result<()> {
         if kind == ObjectKind::Schema {
-            return self.save_schema(Schema { comment, ..self.owned_schema(name)? });
+            return self.save_schema(Schema { comment, ..self.owned_schema(name)? }).await;
         }
         let kinds = if column.is_some() { &[kind, ObjectKind::View, ObjectKind::MaterializedView][..] } else { &[kind] };
         let (mut table, index) = self.owned(name, kinds)?;
@@ -161,7 +160,7 @@ fn require_independent_conversions(table: &Table, actions: &[Alteration]) -> Res
     let mut converted = std::collections::BTreeSet::new();
     for action in actions {
         if let Alteration::Column(name, ColumnChange::Type(_, using)) = action {
-            let inputs = using.as_ref().map(|expr| sql_planner::bind_scalar(expr, Some(table), None)).transpose()?;
+            let inputs = using.as_ref().map(|expr| sql_planner::binder::bind_scalar(expr, Some(table), None)).transpose()?;
             if inputs.is_some_and(|expr| !expr.columns().is_disjoint(&converted)) || !converted.insert(column_position(table, name)?) {
                 return Err(Error::unsupported("a type change that reads a column converted by the same statement"));
             }

@@ -5,7 +5,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use sql_planner::schema::{ColumnStatistics, Statistics, Table};
-use sql_storage::ScanOptions;
+use sql_storage::{LockMode, ScanOptions};
 use sql_types::{Datum, Result};
 
 use super::Editor;
@@ -27,6 +27,8 @@ impl Editor {
                 self.context.session().notify("WARNING", error!(WARNING, "skipping \"{}\": only its owner can analyze it", table.name));
                 continue;
             }
+            self.depend_on(table.oid).await?;
+            self.lock_keys(&[layout::catalog_key(record::STATISTICS, table.oid)], LockMode::Update).await?;
             let statistics = self.measure(&table).await?;
             self.transaction().put(layout::catalog_key(record::STATISTICS, table.oid), layout::encode_record(&statistics)?)?;
             self.change_catalog(|catalog| catalog.put_table(Arc::new(Table { statistics: Some(statistics), ..Table::clone(&table) })));
@@ -38,6 +40,7 @@ impl Editor {
         let (mut rows, mut bytes, mut sketches) = (0, 0, vec![Sketch::default(); table.columns.len()]);
         let mut scan = self.transaction().scan(layout::range(table.storage), ScanOptions::default());
         while let Some(page) = scan.next_page().await? {
+            self.context.check_interrupt()?;
             for (key, value) in page {
                 rows += 1;
                 bytes += (key.len() + value.len()) as u64;

@@ -1,37 +1,31 @@
 //! Adding and changing columns.
 
-use sql_planner::bind_scalar;
-use sql_planner::schema::{Column, ConstraintKind, IndexValue, Oid, Table};
+use sql_planner::binder::{bind_scalar, bind_stored, define_scalar};
+use sql_planner::schema::{Column, ConstraintKind, Oid, Table};
+use sql_syntax::ast::Node;
 use sql_types::{NO_TYPMOD, Result, Type};
-use sqlparser::ast;
 
 use super::constraints::{require_comparable, require_immutable};
 use super::storage::Transform;
 use super::{Editor, column_position};
-use crate::rules::bind_stored;
-use crate::sql_text;
-use crate::syntax::{ColumnChange, ColumnDefinition, SequenceOption, ValueSource};
+use crate::syntax::{ColumnChange, ColumnDefinition, SequenceOption, ValueSource, column_reference};
 
 const COLUMNS_MAX: usize = 1600;
 
 impl Editor {
-    /// Appends columns to a definition and creates their sequences.
-    pub(super) async fn define_columns(&mut self, table: &mut Table, definitions: &[ColumnDefinition]) -> Result<()> {
-        let first = table.columns.len();
-        for &ColumnDefinition { ref name, ty: (ty, typmod), not_null, .. } in definitions {
-            push_column(table, Column { typmod, not_null, ..Column::new(name, ty) })?;
-        }
+    /// Gives the columns at these positions their defaults, generation expressions and sequences.
+    pub(super) async fn define_sources(&mut self, table: &mut Table, definitions: &[(usize, &ColumnDefinition)]) -> Result<()> {
         let mut inputs = Vec::new();
-        for (position, definition) in (first..).zip(definitions) {
+        for &(position, definition) in definitions {
             match &definition.source {
                 None => {}
                 Some(ValueSource::Default(expr)) => table.columns[position].default = self.default_text(table, position, expr)?,
                 Some(ValueSource::Sequence(identity, options)) => self.attach_sequence(table, position, *identity, options).await?,
                 Some(ValueSource::Generated(expr)) => {
-                    let bound = bind_scalar(expr, Some(table), Some(definition.ty))?;
+                    let (text, bound) = define_scalar(expr, table, Some(definition.ty), &*self.context)?;
                     require_immutable(&bound, "a generation expression")?;
                     inputs.extend(bound.columns());
-                    table.columns[position].generated = Some(sql_text::render_definition(&self.context, expr, &bound)?);
+                    table.columns[position].generated = Some(text);
                 }
             }
         }
@@ -41,16 +35,17 @@ impl Editor {
         Ok(())
     }
 
-    fn default_text(&self, table: &Table, position: usize, expr: &ast::Expr) -> Result<Option<String>> {
+    fn default_text(&self, table: &Table, position: usize, expr: &Node) -> Result<Option<String>> {
         let column = &table.columns[position];
-        let bound = bind_scalar(expr, Some(table), Some((column.ty, column.typmod)))?;
+        let (text, bound) = define_scalar(expr, table, Some((column.ty, column.typmod)), &*self.context)?;
         ensure!(bound.columns().is_empty(), FEATURE_NOT_SUPPORTED, "cannot use column reference in DEFAULT expression");
-        Ok(Some(sql_text::render_definition(&self.context, expr, &bound)?).filter(|text| text != "NULL"))
+        Ok(Some(text).filter(|_| !bound.as_literal().is_some_and(|value| value.is_null())))
     }
 
     pub(super) async fn add_column(&mut self, mut table: Table, definition: &ColumnDefinition) -> Result<()> {
         let position = table.columns.len();
-        self.define_columns(&mut table, std::slice::from_ref(definition)).await?;
+        push_column(&mut table, definition.column())?;
+        self.define_sources(&mut table, &[(position, definition)]).await?;
         if definition.source.is_some() || definition.not_null {
             self.rewrite(table, Transform::FillDefault(position)).await
         } else {
@@ -63,8 +58,11 @@ impl Editor {
         let column = &table.columns[position];
         let subject = format!("column \"{name}\" of relation \"{}\"", table.name);
         match change {
-            ColumnChange::Rename(new) => rename_column(&mut table, position, new)?,
-            ColumnChange::Type(ty, using) => return self.change_type(table, position, *ty, using.as_deref()).await,
+            ColumnChange::Rename(new) => {
+                require_unused_column_name(&table, new)?;
+                table.columns[position].name.clone_from(new);
+            }
+            ColumnChange::Type(ty, using) => return self.change_type(table, position, *ty, using.as_ref()).await,
             ColumnChange::NotNull(true) => {
                 self.update(oid, |table| table.columns[position].not_null = true).await?;
                 return self.validate(oid, None).await;
@@ -115,12 +113,12 @@ impl Editor {
         Ok(())
     }
 
-    async fn change_type(&mut self, mut table: Table, position: usize, (ty, typmod): (Type, i32), using: Option<&ast::Expr>) -> Result<()> {
+    async fn change_type(&mut self, mut table: Table, position: usize, (ty, typmod): (Type, i32), using: Option<&Node>) -> Result<()> {
         let (oid, old) = (table.oid, table.columns[position].clone());
         let is_unused = self.dependent_views(oid, Some(position)).is_empty() && generated_from(&table, position)?.is_empty();
         ensure!(is_unused, FEATURE_NOT_SUPPORTED, "cannot alter type of a column used by a view or a generated column");
         require_storable(&old.name, ty)?;
-        let itself = ast::Expr::Identifier(ast::Ident::with_quote('"', &old.name));
+        let itself = column_reference(&old.name);
         let conversion = bind_scalar(using.unwrap_or(&itself), Some(&table), Some((ty, typmod)))?;
         if old.identity.is_some() {
             self.alter_identity(oid, position, &[SequenceOption::Type(ty)]).await?;
@@ -160,6 +158,13 @@ impl Editor {
     }
 }
 
+impl ColumnDefinition {
+    /// The column without the source of its values.
+    pub(super) fn column(&self) -> Column {
+        Column { typmod: self.ty.1, not_null: self.not_null, ..Column::new(&self.name, self.ty.0) }
+    }
+}
+
 pub(super) fn push_column(table: &mut Table, column: Column) -> Result<()> {
     ensure!(table.columns.len() < COLUMNS_MAX, TOO_MANY_COLUMNS, "tables can have at most {COLUMNS_MAX} columns");
     require_unused_column_name(table, &column.name)?;
@@ -190,22 +195,4 @@ pub(super) fn generated_from(table: &Table, input: usize) -> Result<Vec<usize>> 
         }
     }
     Ok(found)
-}
-
-fn rename_column(table: &mut Table, position: usize, new: &str) -> Result<()> {
-    require_unused_column_name(table, new)?;
-    let old = std::mem::replace(&mut table.columns[position].name, new.to_owned());
-    let mut texts: Vec<_> = table.columns.iter_mut().flat_map(|column| &mut column.generated).collect();
-    for constraint in &mut table.constraints {
-        if let ConstraintKind::Check(text) = &mut constraint.kind {
-            texts.push(text);
-        }
-    }
-    for index in &mut table.indexes {
-        texts.extend(&mut index.predicate);
-        texts.extend(
-            index.keys.iter_mut().filter_map(|key| if let IndexValue::Expression(text) = &mut key.value { Some(text) } else { None }),
-        );
-    }
-    texts.into_iter().try_for_each(|text| sql_text::rename_column(text, &old, new).map(|renamed| *text = renamed))
 }

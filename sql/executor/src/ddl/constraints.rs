@@ -2,16 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use sql_planner::binder::{column_name, define_scalar};
 use sql_planner::schema::{Constraint, ConstraintKind, ForeignKey, Index, IndexKey, IndexValue, Oid, Privilege, ReferentialAction, Table};
-use sql_planner::{Expr, ExprKind, bind_scalar};
+use sql_planner::{Expr, ExprKind};
 use sql_types::{CastContext, Error, Result, Type, Volatility, can_cast};
-use sqlparser::ast;
 
 use super::storage::Transform;
 use super::{Editor, column_positions, find_constraint};
 use crate::Context;
 use crate::rules::CONDITION;
-use crate::sql_text::{render_definition, time_literal};
 use crate::syntax::{ConstraintDefinition, IndexDefinition, KeyDefinition, ObjectKind, Reference, Rule};
 
 const INDEX_KEYS_MAX: usize = 32;
@@ -23,9 +22,9 @@ impl Editor {
             definition.keys.iter().map(|key| index_key(&self.context, &table, key)).collect::<Result<_>>()?;
         let mut predicate = None;
         if let Some(condition) = &definition.predicate {
-            let bound = bind_scalar(condition, Some(&table), CONDITION)?;
+            let (text, bound) = define_scalar(condition, &table, CONDITION, &*self.context)?;
             require_immutable(&bound, "an index predicate")?;
-            predicate = Some(render_definition(&self.context, condition, &bound)?);
+            predicate = Some(text);
         }
         let name = definition.name.clone().unwrap_or_else(|| self.generate_name(&table, &labels, "idx"));
         if self.skip_if(definition.if_not_exists, self.require_unused_name(&table.schema, &name))?.is_none() {
@@ -34,13 +33,13 @@ impl Editor {
         self.add_index(table, Index { unique: definition.unique, predicate, ..self.new_index(name, keys).await? }).await
     }
 
-    async fn new_index(&self, name: String, keys: Vec<IndexKey>) -> Result<Index> {
+    pub(super) async fn new_index(&self, name: String, keys: Vec<IndexKey>) -> Result<Index> {
         ensure!(keys.len() <= INDEX_KEYS_MAX, TOO_MANY_COLUMNS, "cannot use more than {INDEX_KEYS_MAX} columns in an index");
         let oid = self.new_storage().await?;
         Ok(Index { oid, name, keys, unique: true, primary: false, predicate: None, storage: oid, comment: None })
     }
 
-    async fn add_index(&mut self, mut table: Table, index: Index) -> Result<()> {
+    pub(super) async fn add_index(&mut self, mut table: Table, index: Index) -> Result<()> {
         if index.primary {
             ensure!(
                 table.primary_key().is_none(),
@@ -80,11 +79,11 @@ impl Editor {
                 (name, kind)
             }
             Rule::Check(condition) => {
-                let bound = bind_scalar(condition, Some(&table), CONDITION)?;
+                let (text, bound) = define_scalar(condition, &table, CONDITION, &*self.context)?;
                 ensure!(!bound.needs_io(), FEATURE_NOT_SUPPORTED, "a check constraint with side effects is not supported");
                 columns.extend(bound.columns());
                 let label = if let [only] = columns[..] { std::slice::from_ref(&table.columns[only].name) } else { &[] };
-                (choose_name(label, "check")?, ConstraintKind::Check(render_definition(&self.context, condition, &bound)?))
+                (choose_name(label, "check")?, ConstraintKind::Check(text))
             }
             Rule::References(reference) => {
                 let (name, key) = (choose_name(&definition.columns, "fkey")?, self.foreign_key(&table, &columns, reference)?);
@@ -131,7 +130,7 @@ impl Editor {
 /// Returns a key part and its contribution to a generated index name.
 fn index_key(context: &Context, table: &Table, definition: &KeyDefinition) -> Result<(IndexKey, String)> {
     let &KeyDefinition { ref expr, ref operator_class, descending, nulls_first } = definition;
-    let bound = bind_scalar(expr, Some(table), None)?;
+    let (text, bound) = define_scalar(expr, table, None, context)?;
     require_immutable(&bound, "an index expression")?;
     if let Some(class) = operator_class {
         // With C collation, the pattern classes order strings as the default class does.
@@ -139,19 +138,18 @@ fn index_key(context: &Context, table: &Table, definition: &KeyDefinition) -> Re
         let fits = ty == Some(bound.ty.name()) || (bound.ty.is_string() && matches!(ty, Some("text" | "varchar")));
         ensure!(fits, FEATURE_NOT_SUPPORTED, "operator class {class} for type {} is not supported", bound.ty);
     }
-    let text = render_definition(context, expr, &bound)?;
-    let (value, label) = match (&bound.kind, expr) {
-        (ExprKind::Column(position), _) => (IndexValue::Column(*position), table.columns[*position].name.as_str()),
-        (ExprKind::Call(function), ast::Expr::Function(_)) => (IndexValue::Expression(text), function.name),
-        _ => (IndexValue::Expression(text), "expr"),
+    let (value, label) = match bound.as_column() {
+        Some(position) => (IndexValue::Column(position), table.columns[position].name.clone()),
+        None => (IndexValue::Expression(text), column_name(expr, &bound).unwrap_or_else(|| "expr".to_owned())),
     };
-    Ok((IndexKey { value, descending, nulls_first, operator_class: operator_class.clone() }, label.to_owned()))
+    Ok((IndexKey { value, descending, nulls_first, operator_class: operator_class.clone() }, label))
 }
 
 pub(super) fn require_immutable(expr: &Expr, place: &str) -> Result<()> {
     /// The stored text has fixed values for these.
     fn erase_time_literals(expr: &mut Expr) {
-        if time_literal(expr).is_some() {
+        let is_time = matches!(expr.ty.element().unwrap_or(expr.ty), Type::Date | Type::Time | Type::Timestamp | Type::TimestampTz);
+        if is_time && matches!(expr.kind, ExprKind::Cast { .. }) && expr.args[0].ty == Type::Unknown {
             *expr = Expr::literal(sql_types::Datum::Null, expr.ty);
         }
         expr.args.iter_mut().for_each(erase_time_literals);

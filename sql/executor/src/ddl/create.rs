@@ -1,10 +1,10 @@
 //! Creating schemas, tables and views, and refreshing materialized views.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::collections::BTreeSet;
 
-use sql_planner::schema::{Column, Grants, Oid, Privilege, Schema, Table, TableKind, View, ViewSource};
-use sql_planner::{Bound, BoundStatement, bind_query, parse_query};
+use sql_planner::binder::{bind_query, bind_view, define_view};
+use sql_planner::schema::{Column, Grants, Oid, Privilege, Schema, Table, TableKind, View};
+use sql_planner::{Bound, BoundStatement, OutputColumn, definition};
 use sql_types::{Error, Result};
 
 use super::Editor;
@@ -12,17 +12,18 @@ use super::columns::push_column;
 use crate::context::is_system_schema;
 use crate::dml::Writer;
 use crate::plan::QueryPlan;
-use crate::syntax::{ColumnDefinition, ConstraintDefinition, Name, ObjectKind, QueryDefinition, RelationDefinition, Role, Rule};
-use crate::{Context, lock, sql_text};
+use crate::syntax::{ConstraintDefinition, Name, ObjectKind, QueryDefinition, RelationDefinition, Role, Rule, TableElement};
 
 const RELATIONS_MAX: usize = 20_000;
 
 impl Editor {
-    pub(super) async fn create_schema(&mut self, name: &str, owner: &Role, if_not_exists: bool) -> Result<()> {
+    pub(super) async fn create_schema(&mut self, name: Option<&str>, owner: &Role, if_not_exists: bool) -> Result<()> {
         let owner = self.context.new_owner(owner).await?;
+        let name = &name.unwrap_or(&owner).to_owned();
         ensure!(!name.starts_with("pg_"), RESERVED_NAME, "unacceptable schema name \"{name}\"");
         if self.skip_if(if_not_exists, self.require_new_schema_name(name))?.is_some() {
-            self.save_schema(Schema { oid: self.new_oid().await?, name: name.to_owned(), owner, grants: Grants::new(), comment: None })?;
+            self.save_schema(Schema { oid: self.new_oid().await?, name: name.to_owned(), owner, grants: Grants::new(), comment: None })
+                .await?;
         }
         Ok(())
     }
@@ -66,14 +67,27 @@ impl Editor {
             "a database can have at most {RELATIONS_MAX} relations"
         );
         let oid = self.new_storage().await?;
-        self.locked.insert(oid);
+        self.footprint.changed.insert(oid);
         Ok(Table { oid, schema, name, owner: self.context.user().to_owned(), storage: oid, ..Table::default() })
     }
 
-    async fn create_table(&mut self, mut table: Table, columns: &[ColumnDefinition], constraints: &[ConstraintDefinition]) -> Result<()> {
+    async fn create_table(&mut self, mut table: Table, elements: &[TableElement], constraints: &[ConstraintDefinition]) -> Result<()> {
         let oid = table.oid;
-        self.define_columns(&mut table, columns).await?;
+        let (mut columns, mut templates) = (Vec::new(), Vec::new());
+        for element in elements {
+            match element {
+                TableElement::Column(definition) => {
+                    columns.push((table.columns.len(), definition));
+                    push_column(&mut table, definition.column())?;
+                }
+                TableElement::Like(source, options) => templates.push(self.copy_columns(&mut table, source, *options).await?),
+            }
+        }
+        self.define_sources(&mut table, &columns).await?;
         self.save(table).await?;
+        for template in &templates {
+            self.copy_constraints(oid, template).await?;
+        }
         // A foreign key may reference a key of the same table.
         let mut constraints: Vec<_> = constraints.iter().collect();
         constraints.sort_by_key(|constraint| match constraint.rule {
@@ -95,29 +109,36 @@ impl Editor {
 
     /// `table` has columns already if it is a view being replaced.
     async fn create_from_query(&mut self, mut table: Table, definition: &QueryDefinition) -> Result<Option<u64>> {
-        let (bound, mut view) = bind_view(&self.context, &sql_text::render(*definition.query.clone()))?;
-        ensure!(bound.parameters.is_empty(), FEATURE_NOT_SUPPORTED, "a parameter in the definition of a relation is not supported");
-        ensure!(definition.columns.len() <= bound.columns.len(), SYNTAX_ERROR, "too many column names were specified");
-        let is_recursive = bound.accesses.iter().any(|access| access.relation == table.oid);
-        ensure!(!is_recursive, INVALID_OBJECT_DEFINITION, "infinite recursion detected in view \"{}\"", table.name);
-        ensure!(table.columns.len() <= bound.columns.len(), INVALID_TABLE_DEFINITION, "cannot drop columns from view");
-        for (position, output) in bound.columns.iter().enumerate() {
-            let new = Column { typmod: output.typmod, ..Column::new(definition.columns.get(position).unwrap_or(&output.name), output.ty) };
-            match table.columns.get(position) {
-                Some(old) if (&old.name, old.ty, old.typmod) == (&new.name, new.ty, new.typmod) => {}
-                Some(old) => bail!(INVALID_TABLE_DEFINITION, "cannot change the name or type of view column \"{}\"", old.name),
-                None => push_column(&mut table, new)?,
+        let (oid, context) = (table.oid, self.context.clone());
+        if definition.kind == ObjectKind::Table {
+            let bound = bind_query(&definition.query, &*context)?;
+            ensure!(bound.parameters.is_empty(), FEATURE_NOT_SUPPORTED, "a parameter in the definition of a relation is not supported");
+            add_result_columns(&mut table, &definition.columns, &bound.columns)?;
+            self.save(table).await?;
+            return if definition.with_data { self.populate(oid, &bound).await.map(Some) } else { Ok(None) };
+        }
+        let (query, columns) = define_view(&definition.query, &*context, &*context)?;
+        self.check_view_sources(&table, &query)?;
+        add_result_columns(&mut table, &definition.columns, &columns)?;
+        let view = View { query, sources: Vec::new(), populated: definition.with_data || definition.kind == ObjectKind::View };
+        table.kind = if definition.kind == ObjectKind::View { TableKind::View(view) } else { TableKind::MaterializedView(view) };
+        self.save(table).await?;
+        let bound = bind_view(self.catalog().require(oid)?, &*self.context)?;
+        if definition.with_data { self.populate(oid, &bound).await.map(Some) } else { Ok(None) }
+    }
+
+    fn check_view_sources(&self, view: &Table, query: &str) -> Result<()> {
+        let catalog = self.catalog();
+        let mut pending: Vec<_> = definition::references(query).into_keys().filter_map(|oid| catalog.table(oid)).collect();
+        pending.iter().try_for_each(|source| self.context.require_schema(&source.schema, Privilege::Usage).map(drop))?;
+        let mut seen = BTreeSet::new();
+        while let Some(source) = pending.pop() {
+            ensure!(source.oid != view.oid, INVALID_OBJECT_DEFINITION, "infinite recursion detected in view \"{}\"", view.name);
+            if let (TableKind::View(inner), true) = (&source.kind, seen.insert(source.oid)) {
+                pending.extend(inner.sources.iter().filter_map(|source| catalog.table(source.oid)));
             }
         }
-        view.populated = definition.with_data || definition.kind == ObjectKind::View;
-        table.kind = match definition.kind {
-            ObjectKind::View => TableKind::View(view),
-            ObjectKind::MaterializedView => TableKind::MaterializedView(view),
-            _ => TableKind::Table,
-        };
-        let oid = table.oid;
-        self.save(table).await?;
-        if definition.with_data { self.populate(oid, &bound).await.map(Some) } else { Ok(None) }
+        Ok(())
     }
 
     pub(super) async fn refresh(&mut self, name: &Name, with_data: bool) -> Result<()> {
@@ -126,9 +147,7 @@ impl Editor {
             bail!(FEATURE_NOT_SUPPORTED, "\"{name}\" is not a materialized view")
         };
         view.populated = with_data;
-        let (oid, query) = (table.oid, parse_query(&view.query)?);
-        let mut bound = bind_query(&query, &Resolver { context: &self.context, view: Some(&table), found: Mutex::default() })?;
-        bound.accesses.iter_mut().for_each(|access| access.through_view = access.through_view.or(Some(oid)));
+        let (oid, bound) = (table.oid, bind_view(self.catalog().require(table.oid)?, &*self.context)?);
         self.replace_storage(table).await?;
         if with_data { self.populate(oid, &bound).await.map(drop) } else { Ok(()) }
     }
@@ -145,41 +164,17 @@ impl Editor {
     }
 }
 
-fn bind_view(context: &Context, text: &str) -> Result<(Bound, View)> {
-    let resolver = Resolver { context, view: None, found: Mutex::default() };
-    let mut query = parse_query(text)?;
-    let bound = bind_query(&query, &resolver)?;
-    sql_text::fix_literals(context, &mut query, bound.literal_casts.iter())?;
-    let mut sources = Vec::new();
-    for ((schema, name), table) in std::mem::take(&mut *lock(&resolver.found)) {
-        context.require_schema(&table.schema, Privilege::Usage)?;
-        let accesses = bound.accesses.iter().filter(|access| access.relation == table.oid && access.through_view.is_none());
-        let used_columns = accesses.flat_map(|access| access.columns.iter().copied()).collect();
-        let columns = table.columns.iter().map(|column| (!column.dropped).then(|| column.name.clone())).collect();
-        sources.push(ViewSource { schema, name, oid: table.oid, columns, used_columns });
-    }
-    Ok((bound, View { query: sql_text::render(query), sources, populated: false }))
-}
-
-type WrittenName = (Option<String>, String);
-
-/// Resolves the names in a view's own query: as stored in `view`, or else by the search path. Records the user relations found.
-struct Resolver<'a> {
-    context: &'a Context,
-    view: Option<&'a Table>,
-    found: Mutex<BTreeMap<WrittenName, Arc<Table>>>,
-}
-
-impl sql_planner::Catalog for Resolver<'_> {
-    fn relation(&self, schema: Option<&str>, name: &str) -> Option<Arc<Table>> {
-        let table = self.view.map_or_else(|| self.context.resolve(schema, name), |view| self.relation_in_view(view, schema, name))?;
-        if !is_system_schema(&table.schema) {
-            lock(&self.found).insert((schema.map(str::to_owned), name.to_owned()), table.clone());
+/// The columns that a view being replaced already has must stay the same.
+fn add_result_columns(table: &mut Table, names: &[String], outputs: &[OutputColumn]) -> Result<()> {
+    ensure!(names.len() <= outputs.len(), SYNTAX_ERROR, "too many column names were specified");
+    ensure!(table.columns.len() <= outputs.len(), INVALID_TABLE_DEFINITION, "cannot drop columns from view");
+    for (position, output) in outputs.iter().enumerate() {
+        let new = Column { typmod: output.typmod, ..Column::new(names.get(position).unwrap_or(&output.name), output.ty) };
+        match table.columns.get(position) {
+            Some(old) if (&old.name, old.ty, old.typmod) == (&new.name, new.ty, new.typmod) => {}
+            Some(old) => bail!(INVALID_TABLE_DEFINITION, "cannot change the name or type of view column \"{}\"", old.name),
+            None => push_column(table, new)?,
         }
-        Some(table)
     }
-
-    fn relation_in_view(&self, view: &Table, schema: Option<&str>, name: &str) -> Option<Arc<Table>> {
-        self.context.relation_in_view(view, schema, name)
-    }
+    Ok(())
 }

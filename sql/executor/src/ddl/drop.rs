@@ -38,6 +38,7 @@ impl Editor {
 
     async fn drop_schema(&mut self, name: &Name, if_exists: bool, cascade: bool) -> Result<()> {
         let Some(schema) = self.skip_if(if_exists, self.owned_schema(name))? else { return Ok(()) };
+        self.lock(schema.oid).await?;
         let relations = self.relations_in(&schema.name);
         relations.iter().try_for_each(|oid| self.cascade_to(&self.describe(*oid)?, &format!("schema {name}"), cascade))?;
         self.drop_relations(relations, cascade).await?;

@@ -22,7 +22,7 @@ impl Editor {
             if grant.kind == ObjectKind::Schema {
                 let mut schema = self.owned_schema(&name)?;
                 apply(grant, grant.kind, &users, &mut schema.grants)?;
-                self.save_schema(schema)?;
+                self.save_schema(schema).await?;
             } else {
                 let (mut table, _) = self.owned(&name, if grant.kind == ObjectKind::Table { &kinds } else { &[ObjectKind::Sequence] })?;
                 apply(grant, ObjectKind::of(&table), &users, &mut table.grants)?;

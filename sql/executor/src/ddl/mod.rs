@@ -1,8 +1,7 @@
 //! Statements that change the catalog.
 //!
-//! A transaction takes the database's DDL lock before its first change and holds it until it ends, so its private catalog is the newest one.
-//! Changing a relation also locks the relation's record, which waits for the transactions that have written to it and excludes new ones.
-//! Readers need no lock: they see definitions and rows from one snapshot.
+//! A transaction applies its changes to a private copy of the catalog. [`locks`] keeps conflicting changes apart. Readers need no lock:
+//! they see definitions and rows from one snapshot.
 
 mod alter;
 mod analyze;
@@ -11,67 +10,62 @@ mod constraints;
 mod create;
 mod drop;
 mod grants;
+mod like;
+mod locks;
 mod sequences;
 mod storage;
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use sql_planner::schema::{Constraint, Oid, Schema, Table};
-use sql_storage::{LockMode, LockWait, Transaction};
+use sql_storage::Transaction;
 use sql_types::{Error, Result, sqlstate};
 
+use self::locks::Footprint;
 use crate::context::Scope;
-use crate::layout::{self, FORMAT_VERSION, record};
+use crate::layout::{self, record};
 use crate::syntax::{Ddl, Name, ObjectKind};
 use crate::{Catalog, Context, instance};
 
 const NAME_BYTES_MAX: usize = 63;
 
-/// Takes the DDL lock, and returns the catalog that the transaction may now change.
-pub(crate) async fn lock_catalog(scope: &Scope) -> Result<Arc<Catalog>> {
-    let (transaction, key) = (&scope.transaction, layout::catalog_key(record::FORMAT, 0));
-    let locked = transaction.lock_rows(std::slice::from_ref(&key), LockMode::Update, LockWait::Block).await?;
-    transaction.start_statement();
-    let catalog = scope.session.instance.catalog(&scope.session.database, transaction).await?;
-    if locked[0].value.is_none() {
-        for schema in catalog.schemas() {
-            transaction.put(layout::catalog_key(record::SCHEMA, schema.oid), layout::encode_record(schema)?)?;
-        }
-    }
-    // Rewriting the record makes DDL in transactions with older snapshots fail.
-    transaction.put(key, layout::encode_record(&FORMAT_VERSION)?)?;
-    transaction.change_catalog();
-    Ok(Arc::new(catalog.fork()))
-}
-
 /// Returns the changed catalog, and the number of rows if the statement created a relation from a query.
 pub(crate) async fn execute(context: Arc<Context>, ddl: &Ddl) -> Result<(Arc<Catalog>, Option<u64>)> {
-    let mut editor = Editor { context, locked: HashSet::new() };
-    let mut rows = None;
-    match ddl {
-        Ddl::CreateSchema { name, owner, if_not_exists } => editor.create_schema(name, owner, *if_not_exists).await?,
-        Ddl::CreateRelation { name, if_not_exists, definition } => rows = editor.create_relation(name, *if_not_exists, definition).await?,
-        Ddl::CreateIndex(definition) => editor.create_index(definition).await?,
-        Ddl::Alter { kind, name, if_exists, actions } => editor.alter(*kind, name, *if_exists, actions).await?,
-        Ddl::Drop { kind, names, if_exists, cascade } => editor.drop_objects(*kind, names, *if_exists, *cascade).await?,
-        Ddl::Truncate { names, restart_identity, cascade } => editor.truncate(names, *restart_identity, *cascade).await?,
-        Ddl::Refresh { name, with_data } => editor.refresh(name, *with_data).await?,
-        Ddl::Grant(grant) => editor.grant(grant).await?,
-        Ddl::Comment { kind, name, column, text } => editor.comment(*kind, name, column.as_deref(), text.clone()).await?,
-        Ddl::Maintain { names, analyze } => editor.maintain(names, *analyze).await?,
+    let mut editor = Editor { context, footprint: Footprint::default() };
+    if !matches!(ddl, Ddl::Maintain { analyze: false, .. }) {
+        editor.begin().await?;
     }
-    Ok((editor.catalog(), rows))
+    let result = editor.apply(ddl).await;
+    // A failure, too, may be due to a definition that has changed since the snapshot.
+    if result.as_ref().err().is_none_or(|error| !matches!(&error.code[..2], "08" | "40" | "57")) {
+        editor.verify().await?;
+    }
+    result.map(|rows| (editor.catalog(), rows))
 }
 
 /// Applies one statement's changes to the stored catalog and to the copy in its context.
 struct Editor {
     context: Arc<Context>,
-    /// The relations that this statement has locked or created.
-    locked: HashSet<Oid>,
+    footprint: Footprint,
 }
 
 impl Editor {
+    async fn apply(&mut self, ddl: &Ddl) -> Result<Option<u64>> {
+        match ddl {
+            Ddl::CreateSchema { name, owner, if_not_exists } => self.create_schema(name.as_deref(), owner, *if_not_exists).await?,
+            Ddl::CreateRelation { name, if_not_exists, definition } => return self.create_relation(name, *if_not_exists, definition).await,
+            Ddl::CreateIndex(definition) => self.create_index(definition).await?,
+            Ddl::Alter { kind, name, if_exists, actions } => self.alter(*kind, name, *if_exists, actions).await?,
+            Ddl::Drop { kind, names, if_exists, cascade } => self.drop_objects(*kind, names, *if_exists, *cascade).await?,
+            Ddl::Truncate { names, restart_identity, cascade } => self.truncate(names, *restart_identity, *cascade).await?,
+            Ddl::Refresh { name, with_data } => self.refresh(name, *with_data).await?,
+            Ddl::Grant(grant) => self.grant(grant).await?,
+            Ddl::Comment { kind, name, column, text } => self.comment(*kind, name, column.as_deref(), text.clone()).await?,
+            Ddl::Maintain { names, analyze } => self.maintain(names, *analyze).await?,
+        }
+        Ok(None)
+    }
+
     fn catalog(&self) -> Arc<Catalog> {
         self.context.catalog().clone()
     }
@@ -89,16 +83,9 @@ impl Editor {
         Box::pin(instance::next_oid(self.transaction())).await
     }
 
-    async fn lock(&mut self, oid: Oid) -> Result<()> {
-        if self.locked.insert(oid) {
-            Box::pin(self.transaction().lock_keys(&[layout::catalog_key(record::TABLE, oid)], LockMode::Update, LockWait::Block)).await?;
-        }
-        Ok(())
-    }
-
-    async fn save(&mut self, table: Table) -> Result<()> {
-        self.lock(table.oid).await?;
-        self.transaction().put(layout::catalog_key(record::TABLE, table.oid), layout::encode_record(&table)?)?;
+    async fn save(&mut self, mut table: Table) -> Result<()> {
+        Box::pin(self.lock_definition(&table)).await?;
+        self.transaction().put(layout::catalog_key(record::TABLE, table.oid), self.context.relations().encode(&mut table)?)?;
         self.change_catalog(|catalog| catalog.put_table(Arc::new(table)));
         Ok(())
     }
@@ -109,7 +96,9 @@ impl Editor {
         self.save(table).await
     }
 
-    fn save_schema(&mut self, schema: Schema) -> Result<()> {
+    async fn save_schema(&mut self, schema: Schema) -> Result<()> {
+        self.lock(schema.oid).await?;
+        self.lock_name(layout::name_key("", &schema.name)).await?;
         self.transaction().put(layout::catalog_key(record::SCHEMA, schema.oid), layout::encode_record(&schema)?)?;
         self.change_catalog(|catalog| catalog.put_schema(schema));
         Ok(())

@@ -1,11 +1,11 @@
 //! Creating and altering sequences.
 
+use sql_planner::definition;
 use sql_planner::schema::{Column, Identity, Oid, Sequence, Table, TableKind};
 use sql_types::{Result, Type};
 
 use super::{Editor, column_position};
 use crate::functions::sequence_of;
-use crate::sql_text;
 use crate::syntax::{ObjectKind, SequenceOption};
 
 impl Editor {
@@ -22,7 +22,7 @@ impl Editor {
         self.require_unused_name(&table.schema, &name)?;
         ensure!(name != table.name, DUPLICATE_TABLE, "relation \"{name}\" already exists");
         let sequence = Table { owner: table.owner.clone(), ..self.new_relation(table.schema.clone(), name).await? };
-        table.columns[position].default = Some(sql_text::nextval_call(&sequence));
+        table.columns[position].default = Some(definition::of_nextval(sequence.oid));
         table.columns[position].identity = identity;
         self.create_sequence(sequence, options, Some((table, position))).await
     }
@@ -117,11 +117,11 @@ impl Editor {
         owner.and_then(|(table, column)| self.context.catalog().table(table)?.columns.get(column)?.identity).is_some()
     }
 
-    /// The tables and columns whose defaults call `nextval` on a relation.
+    /// The tables and columns whose defaults name a relation, as `nextval` does.
     pub(super) fn sequence_users(&self, relation: &Table) -> Vec<(Oid, usize)> {
-        let call = sql_text::nextval_call(relation);
+        let uses = |text: &String| text.contains(&relation.oid.to_string()) && definition::references(text).contains_key(&relation.oid);
         let users = self.context.catalog().tables().flat_map(|table| {
-            let columns = table.visible_columns().filter(|(_, column)| column.default.as_ref().is_some_and(|text| text.contains(&call)));
+            let columns = table.visible_columns().filter(|(_, column)| column.default.as_ref().is_some_and(uses));
             columns.map(|(position, _)| (table.oid, position))
         });
         users.collect()

@@ -19,7 +19,7 @@ use super::{Writer, concurrent_update, default_values};
 use crate::access::{AccessPath, column_in};
 use crate::rules::{Rules, format_values};
 use crate::scan::{Cursor, project};
-use crate::{Catalog, Context, Row, layout};
+use crate::{Catalog, Context, Row, layout, leave_io_thread};
 
 /// A foreign key with both of its tables.
 pub(crate) struct Link {
@@ -210,6 +210,7 @@ impl Link {
         values: &BTreeSet<Row>,
         replacements: &BTreeMap<Row, Option<Row>>,
     ) -> Result<KeyChanges> {
+        leave_io_thread().await;
         let mut writer = Writer::new(context, context.catalog().rules(self.child.oid)?);
         let deletes = action == ReferentialAction::Cascade && replacements.values().all(Option::is_none);
         let mode = if deletes { LockMode::Update } else { LockMode::NoKeyUpdate };

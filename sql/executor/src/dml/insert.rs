@@ -4,9 +4,9 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sql_planner::schema::Privilege;
+use sql_planner::schema::{Privilege, Table};
 use sql_planner::{ConflictTarget, ConflictUpdate, Expr, InsertSource};
-use sql_storage::{Isolation, LockMode, LockWait, View};
+use sql_storage::{Isolation, LockMode, View};
 use sql_types::{Datum, Result};
 
 use super::writer::{Change, Version};
@@ -16,6 +16,7 @@ use crate::ddl::column_positions;
 use crate::plan::QueryPlan;
 use crate::rules::{Rules, uses_sequence};
 use crate::scan::BATCH_ROWS;
+use crate::short::are_short;
 use crate::syntax::{Name, ObjectKind};
 use crate::{Catalog, Context, Field, Row, layout};
 
@@ -66,6 +67,13 @@ impl Insert {
             returning,
             batch_rows: if observes_sequences { 1 } else { BATCH_ROWS },
         })
+    }
+
+    pub(crate) fn is_short(&self) -> bool {
+        let Source::Values(rows) = &self.source else { return false };
+        let update = self.upsert.iter().flat_map(|upsert| &upsert.update);
+        let update = update.flat_map(|update| update.assignments.iter().flat_map(|assignment| &assignment.value).chain(&update.filter));
+        rows.len() <= 16 && are_short(rows.iter().flatten().flatten().chain(update).chain(&self.returning).chain(self.rules.expressions()))
     }
 
     /// The operators for `EXPLAIN`, and the query below them.
@@ -139,11 +147,11 @@ impl Upsert {
     ) -> Result<()> {
         let (context, rules) = (writer.context.clone(), writer.rules.clone());
         if self.update.is_none() && context.compound.get().is_none() {
-            // DO NOTHING waits for the removal of an existing key, but must not block updates of its row.
+            // DO NOTHING waits for the removal of an existing key, but does not lock it.
             let keys = self.keys(&changes);
             let values = context.transaction().get(&keys, View::Latest).await?;
             let keys: Vec<_> = keys.into_iter().zip(values).filter_map(|(key, value)| value.and(Some(key))).collect();
-            let locked = context.transaction().lock_keys(&keys, LockMode::KeyShare, LockWait::Block).await?;
+            let locked = context.transaction().lock_new_keys(&keys, LockMode::KeyShare).await?;
             if context.transaction().isolation() != Isolation::ReadCommitted && locked.iter().any(|key| key.changed && key.value.is_some())
             {
                 return Err(concurrent_update());
@@ -159,7 +167,11 @@ impl Upsert {
             let entries = context.transaction().get(&secondary, View::Latest).await?;
             writer.claim(entries.iter().flatten().map(|entry| layout::referenced_key(&rules.table, entry)).collect()).await?;
         }
-        writer.claim(self.keys(&changes)).await?;
+        if self.update.is_some() {
+            writer.claim(self.keys(&changes)).await?
+        } else {
+            writer.claim_new(self.keys(&changes)).await?
+        }
         for mut change in changes {
             if let Some(proposed) = &mut change.new
                 && let Some(key) = self.conflicting_row(writer, proposed)?
@@ -255,6 +267,18 @@ async fn insertions(writer: &Writer, columns: &[usize], mut rows: Vec<Row>) -> R
     writer.insertions(rows, |_| true).await
 }
 
+/// The positions of the columns that `COPY` names. Without a list, they are all that are not generated.
+pub(crate) fn copied_columns(table: &Table, names: &[String]) -> Result<Vec<usize>> {
+    if names.is_empty() {
+        return Ok(table.visible_columns().filter(|(_, column)| column.generated.is_none()).map(|(position, _)| position).collect());
+    }
+    let positions = column_positions(table, names)?;
+    if let Some(column) = positions.iter().map(|position| &table.columns[*position]).find(|column| column.generated.is_some()) {
+        bail!(INVALID_COLUMN_REFERENCE, "column \"{}\" is a generated column", column.name);
+    }
+    Ok(positions)
+}
+
 /// A `COPY FROM` in progress.
 pub struct CopyIn {
     writer: Box<Writer>,
@@ -270,20 +294,16 @@ impl CopyIn {
         ensure!(kind == ObjectKind::Table, WRONG_OBJECT_TYPE, "cannot copy to {kind} \"{name}\"");
         context.require_privilege(&table, &[Privilege::Insert])?;
         context.require_writable("COPY FROM")?;
-        let mut positions = column_positions(&table, columns)?;
-        if columns.is_empty() {
-            positions.extend(table.visible_columns().filter(|(_, column)| column.generated.is_none()).map(|(position, _)| position));
-        }
+        let positions = copied_columns(&table, columns)?;
         let fields = positions.iter().map(|&position| {
             let column = &table.columns[position];
-            ensure!(column.generated.is_none(), INVALID_COLUMN_REFERENCE, "column \"{}\" is a generated column", column.name);
-            Ok(Field { typmod: column.typmod, ..Field::new(position, &column.name, column.ty) })
+            Field { typmod: column.typmod, ..Field::new(position, &column.name, column.ty) }
         });
         // The statement cannot be replanned once data arrives, so it takes all of its table locks now.
         let rules = context.catalog().rules(table.oid)?;
         context.guard(table.oid);
         table.foreign_keys().for_each(|(_, key)| context.guard(key.table));
-        Ok(Self { columns: fields.collect::<Result<_>>()?, writer: Box::new(Writer::new(context, rules)), positions, count: 0 })
+        Ok(Self { columns: fields.collect(), writer: Box::new(Writer::new(context, rules)), positions, count: 0 })
     }
 
     /// The columns that each row supplies.

@@ -14,7 +14,7 @@ use sql_types::{Datum, Error, Result};
 pub(crate) use self::compound::Compound;
 pub(crate) use self::foreign_keys::{DeferredChecks, DeferredMark, Link, verify_deferred};
 pub use self::insert::CopyIn;
-pub(crate) use self::insert::Insert;
+pub(crate) use self::insert::{Insert, copied_columns};
 pub(crate) use self::modify::Modify;
 pub(crate) use self::writer::{Writer, default_values};
 use crate::rules::Rules;

@@ -10,8 +10,10 @@ use sql_types::Result;
 use super::{Returning, Writer, assign};
 use crate::access::AccessPath;
 use crate::plan::QueryPlan;
+use crate::row_locks::lock_and_recheck;
 use crate::rules::Rules;
-use crate::scan::{Cursor, lock_and_recheck};
+use crate::scan::Cursor;
+use crate::short::are_short;
 use crate::{Catalog, Context, Row};
 
 pub(crate) struct Modify {
@@ -44,6 +46,12 @@ impl Modify {
         if self.assignments.is_some() { "UPDATE" } else { "DELETE" }
     }
 
+    pub(crate) fn is_short(&self) -> bool {
+        let values = self.assignments.iter().flatten().flat_map(|assignment| &assignment.value);
+        matches!(self.source, Source::Table(_))
+            && are_short(values.chain(&self.filter).chain(&self.returning).chain(self.rules.expressions()))
+    }
+
     /// The operators for `EXPLAIN`, and the query below them.
     pub(crate) fn describe(&self) -> (Vec<String>, Option<&QueryPlan>) {
         let title = format!("{} on {}", if self.assignments.is_some() { "Update" } else { "Delete" }, self.rules.table.name);
@@ -57,7 +65,7 @@ impl Modify {
     pub(crate) async fn run(&self, context: &Context) -> Result<(u64, Vec<Row>)> {
         let (mut writer, mut returning) = (Writer::new(context, self.rules.clone()), Returning::new(context, &self.returning));
         if let Source::Table(path) = &self.source
-            && let Some(rows) = path.lock_directly(context, self.lock_mode(), LockWait::Block).await?
+            && let Some(rows) = path.lock_directly(context, (self.lock_mode(), LockWait::Block)).await?
         {
             self.change(context, rows, &mut writer, &mut returning).await?;
         } else {

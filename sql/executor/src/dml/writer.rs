@@ -5,7 +5,7 @@
 //! | Operation | Lock |
 //! | --- | --- |
 //! | Adding a key, or updating a row in place | `NoKeyUpdate` |
-//! | Removing a key | `Update` |
+//! | Removing a key, or changing a row's unique columns | `Update` |
 //! | Referencing a key | `KeyShare`, which conflicts only with `Update` |
 //!
 //! Entries of other indexes are covered by their row's lock.
@@ -116,6 +116,16 @@ impl Writer {
         Ok(())
     }
 
+    /// Like [`Self::claim`], for keys that are wanted only if they are free.
+    pub(super) async fn claim_new(&mut self, mut keys: Vec<Bytes>) -> Result<()> {
+        keys.retain(|key| !self.claimed.contains_key(key));
+        if !keys.is_empty() {
+            let locked = self.context.transaction().lock_new_keys(&keys, LockMode::NoKeyUpdate).await?;
+            self.claimed.extend(keys.into_iter().zip(locked));
+        }
+        Ok(())
+    }
+
     pub(super) async fn write_batch(&mut self, changes: &[Change]) -> Result<()> {
         self.claimed.clear();
         self.write(changes).await
@@ -128,6 +138,9 @@ impl Writer {
             for (position, index) in self.rules.table.indexes.iter().enumerate() {
                 let [old, new] = change.entries(position);
                 if old != new && !(index.primary && new.is_none()) {
+                    // FOR KEY SHARE locks only the row, and protects every key that a foreign key could reference.
+                    let is_referable = index.unique && !index.primary && index.predicate.is_none() && index.columns().is_some();
+                    removed.extend(change.old.iter().filter(|_| is_referable && new.is_some()).map(|version| version.key.clone()));
                     removed.extend(old.filter(|entry| entry.unique).map(|entry| entry.key.clone()));
                     added.extend(new.filter(|entry| entry.unique).map(|entry| entry.key.clone()));
                 }
@@ -136,7 +149,7 @@ impl Writer {
         if !removed.is_empty() {
             self.context.transaction().lock_keys(&removed, LockMode::Update, LockWait::Block).await?;
         }
-        self.claim(added).await?;
+        self.claim_new(added).await?;
         changes.iter().try_for_each(|change| self.apply(change))
     }
 
@@ -169,6 +182,9 @@ impl Writer {
             self.store(&old.key, None)?;
         }
         if let Some(new) = &change.new {
+            if has_moved {
+                self.context.transaction().place_row(change.old.as_ref().map(|old| &old.key), &new.key);
+            }
             let value = layout::encode_row(&rules.table, &new.row, &mut self.buffer);
             self.store(&new.key, Some(value))?;
         }

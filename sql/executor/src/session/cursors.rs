@@ -1,10 +1,10 @@
-//! SQL cursors. `DECLARE` computes the whole result, and a session's cursors share one statement's memory limit.
+//! SQL cursors. `DECLARE` computes the whole result, and it counts toward the session's memory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sql_planner::Budget;
-use sql_types::{Datum, Error, Result};
+use sql_types::{Error, Result};
 
 use crate::syntax::Direction;
 use crate::{Field, Row};
@@ -22,7 +22,7 @@ struct Cursor {
     hold: bool,
     columns: Arc<[Field]>,
     rows: Vec<Row>,
-    bytes: usize,
+    _budget: Budget,
     /// The current row, from 1. Zero is before the first row, and `rows.len() + 1` after the last.
     position: i64,
 }
@@ -31,9 +31,8 @@ impl Cursors {
     pub(super) fn declare(&mut self, name: &str, hold: bool, columns: Arc<[Field]>, rows: Vec<Row>, mut budget: Budget) -> Result<()> {
         ensure!(!self.open.contains_key(name), DUPLICATE_CURSOR, "cursor \"{name}\" already exists");
         ensure!(self.open.len() < CURSORS_MAX, PROGRAM_LIMIT_EXCEEDED, "a session can have at most {CURSORS_MAX} cursors");
-        let bytes = size_of_val(&rows[..]) + rows.iter().flatten().map(Datum::memory_size).sum::<usize>();
-        budget.charge_bytes(bytes + self.open.values().map(|cursor| cursor.bytes).sum::<usize>())?;
-        self.open.insert(name.to_owned(), Cursor { number: self.declared, hold, columns, rows, bytes, position: 0 });
+        rows.iter().try_for_each(|row| budget.charge(row))?;
+        self.open.insert(name.to_owned(), Cursor { number: self.declared, hold, columns, rows, _budget: budget, position: 0 });
         self.declared += 1;
         Ok(())
     }

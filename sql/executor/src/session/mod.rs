@@ -3,6 +3,7 @@
 //! The futures of these methods must be run to completion. Use a [`Canceller`] to end a statement early.
 
 mod cursors;
+mod parsing;
 mod prepared;
 mod statement;
 mod transaction;
@@ -16,7 +17,8 @@ use sql_storage::{Isolation, User};
 use sql_types::{Datum, Result, Type};
 
 use self::cursors::Cursors;
-use self::prepared::{Arguments, Source, StatementCache};
+use self::parsing::StatementCache;
+use self::prepared::{Arguments, Source};
 pub use self::prepared::{Parsed, Prepared};
 use self::transaction::OpenTransaction;
 use crate::context::{Scope, SessionState, Variables};
@@ -73,14 +75,22 @@ impl Session {
             sequence_values: HashMap::new(),
             last_sequence: None,
         });
-        let database = instance.open(&database).await?;
+        instance.storage.check_feature_level().await?;
+        let (database, memory) = (instance.open(&database).await?, instance.pool.memory(&user.name, instance.limits.memory_bytes));
         let transaction = database.store.begin(Isolation::ReadCommitted);
         transaction.rollback().await;
         let catalog = lock(&database.catalog).clone();
-        let session = Arc::new(SessionState { instance: instance.clone(), database, user, process_id, variables });
+        let session = Arc::new(SessionState { instance: instance.clone(), database, user, process_id, memory: memory.clone(), variables });
         let (canceller, now) = (Canceller::default(), sql_types::now());
-        let scope =
-            Scope { session, transaction, catalog, interrupt: canceller.start_statement(None), transaction_time: now, statement_time: now };
+        let scope = Scope {
+            session,
+            transaction,
+            catalog,
+            interrupt: canceller.start_statement(None),
+            memory,
+            transaction_time: now,
+            statement_time: now,
+        };
         Ok(Self {
             scope,
             open: None,
@@ -93,11 +103,6 @@ impl Session {
         })
     }
 
-    /// Splits a simple query into statements. After an error, call [`Session::fail`].
-    pub fn parse(&mut self, sql: &str) -> Result<Vec<Parsed>> {
-        self.cache.parse(sql)
-    }
-
     /// Runs one statement of a simple query.
     pub async fn run(&mut self, parsed: &Parsed) -> Result<Outcome> {
         self.in_batch = parsed.in_batch;
@@ -108,7 +113,7 @@ impl Session {
 
     /// Parses and describes one statement. `types` are the declared types of its parameters.
     pub async fn prepare(&mut self, sql: &str, types: &[Option<Type>]) -> Result<Arc<Prepared>> {
-        let result = match self.cache.get(sql, types) {
+        let result = match self.source(sql, types).await {
             Ok(source) => self.describe(source).await,
             Err(error) => Err(error),
         };
@@ -138,6 +143,12 @@ impl Session {
             Box::pin(self.fail()).await;
         }
         result
+    }
+
+    /// Counts what the session holds between statements.
+    #[doc(hidden)]
+    pub fn memory(&self) -> &sql_planner::Memory {
+        &self.scope.session.memory
     }
 
     /// A handle that cancels this session's statements.

@@ -1,19 +1,15 @@
 //! Parsed statements and their cached plans.
 
-use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use sql_types::{Datum, Error, Result, Type};
 
+use super::parsing::{Text, parse_one};
 use crate::context::Scope;
 use crate::plan::Plan;
-use crate::syntax::shape::{CACHED_TEXT_BYTES_MAX, Shape};
-use crate::syntax::{self, Destination, Statement};
+use crate::syntax::{Destination, Statement};
 use crate::{Context, Field, lock};
-
-/// Per session. A full cache is emptied.
-const CACHED_STATEMENTS_MAX: usize = 256;
 
 /// One statement of a simple query.
 pub struct Parsed {
@@ -21,7 +17,7 @@ pub struct Parsed {
     pub(super) arguments: Arguments,
     /// Other statements share its query, and form an implicit transaction block with it.
     pub(super) in_batch: bool,
-    range: Range<usize>,
+    pub(super) range: Range<usize>,
 }
 
 impl Parsed {
@@ -62,18 +58,22 @@ pub(super) enum Arguments {
 pub(super) struct Source {
     pub(super) statement: Statement,
     pub(super) declared: Vec<Option<Type>>,
+    pub(super) text: Arc<Text>,
     plan: Mutex<Option<Arc<Plan>>>,
 }
 
 impl Source {
-    pub(super) fn new(statement: Statement, declared: &[Option<Type>]) -> Arc<Self> {
-        Arc::new(Self { statement, declared: declared.to_vec(), plan: Mutex::default() })
+    pub(super) fn new(statement: Statement, declared: &[Option<Type>], text: Arc<Text>) -> Arc<Self> {
+        Arc::new(Self { statement, declared: declared.to_vec(), text, plan: Mutex::default() })
     }
 
-    fn parse(sql: &str, declared: &[Option<Type>]) -> Result<Arc<Self>> {
-        let mut statements = syntax::parse(sql)?;
-        ensure!(statements.len() <= 1, SYNTAX_ERROR, "cannot insert multiple commands into a prepared statement");
-        Ok(Self::new(statements.pop().map_or(Statement::Empty, |(_, statement)| statement), declared))
+    pub(super) fn cached_plan(&self, scope: &Scope) -> Option<Arc<Plan>> {
+        lock(&self.plan).clone().filter(|plan| plan.is_valid(scope))
+    }
+
+    /// Whether the statement needs no planning, and takes a short time between its requests to the engine.
+    pub(super) fn is_short(&self, scope: &Scope, arguments: &Arguments) -> bool {
+        self.cached_plan(scope).is_some_and(|plan| plan.is_short && (plan.is_generic || !matches!(arguments, Arguments::Extracted(..))))
     }
 
     pub(super) fn plan(&self, scope: &Scope) -> Result<Arc<Plan>> {
@@ -86,7 +86,8 @@ impl Source {
 
     fn new_plan(&self, scope: &Scope, types: &[Option<Type>]) -> Result<Arc<Plan>> {
         let Statement::Planned(statement, _) = &self.statement else { return Err(Error::internal("the statement has no plan")) };
-        Plan::new(&Context::new(scope.clone(), Vec::new()), statement, types).map(Arc::new)
+        let plan = Plan::new(&Context::new(scope.clone(), Vec::new()), statement, types);
+        plan.map(Arc::new).map_err(|error| sql_syntax::locate(error, &self.text.sql))
     }
 
     /// Returns a valid plan and the values of its parameters.
@@ -112,9 +113,9 @@ impl Source {
                 Ok((plan, values.clone()))
             }
             // Errors are reported from the original text.
-            Arguments::Extracted(literals, original) => {
-                self.with_literals(scope, literals).map_or_else(|| Self::parse(original, &[])?.instantiate(scope, &Arguments::None), Ok)
-            }
+            Arguments::Extracted(literals, original) => self
+                .with_literals(scope, literals)
+                .map_or_else(|| parse_one(original, &scope.session.memory)?.instantiate(scope, &Arguments::None), Ok),
         }
     }
 
@@ -130,44 +131,4 @@ impl Source {
 
 fn signature(field: &Field) -> (&str, Type) {
     (&field.name, field.ty)
-}
-
-/// Statements by text and declared parameter types.
-#[derive(Default)]
-pub(super) struct StatementCache {
-    by_text: HashMap<String, Vec<Arc<Source>>>,
-    count: usize,
-}
-
-impl StatementCache {
-    pub(super) fn parse(&mut self, sql: &str) -> Result<Vec<Parsed>> {
-        if let Some(Shape { text, types, values }) = Shape::of(sql)
-            && let Ok(source) = self.get(&text, &types)
-        {
-            let arguments = if values.is_empty() { Arguments::None } else { Arguments::Extracted(values, sql.to_owned()) };
-            return Ok(vec![Parsed { source, arguments, in_batch: false, range: 0..sql.len() }]);
-        }
-        let (mut statements, mut parsed) = (syntax::parse(sql)?.into_iter().peekable(), Vec::new());
-        let in_batch = statements.len() > 1;
-        while let Some((start, statement)) = statements.next() {
-            let range = start..statements.peek().map_or(sql.len(), |(next, _)| *next);
-            parsed.push(Parsed { source: Source::new(statement, &[]), arguments: Arguments::None, in_batch, range });
-        }
-        Ok(parsed)
-    }
-
-    pub(super) fn get(&mut self, sql: &str, types: &[Option<Type>]) -> Result<Arc<Source>> {
-        if let Some(source) = self.by_text.get(sql).and_then(|sources| sources.iter().find(|source| source.declared == types)) {
-            return Ok(source.clone());
-        }
-        let source = Source::parse(sql, types)?;
-        if sql.len() <= CACHED_TEXT_BYTES_MAX {
-            if self.count == CACHED_STATEMENTS_MAX {
-                *self = Self::default();
-            }
-            self.by_text.entry(sql.to_owned()).or_default().push(source.clone());
-            self.count += 1;
-        }
-        Ok(source)
-    }
 }

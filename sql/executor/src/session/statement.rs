@@ -6,38 +6,45 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use sql_planner::{AccessKind, bind_scalar};
+use sql_planner::AccessKind;
+use sql_planner::binder::bind_scalar;
 use sql_storage::is_stale_catalog;
+use sql_syntax::ast::Node;
 use sql_types::{Error, NO_TYPMOD, Result, Type, sqlstate};
-use sqlparser::ast;
 
 use super::utility::show_columns;
 use super::{Arguments, Prepared, Session, Source};
 use crate::context::is_restart;
 use crate::plan::Plan;
 use crate::syntax::{Ddl, Destination, Statement, Utility};
-use crate::{Context, Field, Outcome, Rows, Tag, ddl};
+use crate::{Context, Field, Outcome, Rows, Tag, ddl, leave_io_thread};
 
 const RESTARTS_MAX: usize = 1000;
 
 impl Session {
     pub(super) async fn run_statement(&mut self, source: &Source, arguments: &Arguments) -> Result<Outcome> {
-        self.start_statement(&source.statement)?;
-        let interrupt = self.scope.interrupt.clone();
+        let is_long = matches!(source.statement, Statement::Ddl(..) | Statement::Execute(..) | Statement::Utility(_));
+        if is_long || self.scope.transaction.is_large() {
+            leave_io_thread().await;
+        }
+        self.start_statement(source)?;
+        let (interrupt, notices) = (self.scope.interrupt.clone(), self.scope.session.variables().notices.len());
+        let locate = |error| sql_syntax::locate(error, &source.text.sql);
         let mut restarts = 0;
         loop {
             let result = match &source.statement {
                 Statement::Empty => return Ok(Outcome::Empty),
                 Statement::Transaction(control) => return Box::pin(self.control_transaction(control)).await,
-                Statement::Ddl(statement, tag) => return interrupt.run(Box::pin(self.run_ddl(statement, tag))).await,
+                Statement::Ddl(statement, tag) => interrupt.run(Box::pin(self.run_ddl(statement, tag))).await.map_err(locate),
                 Statement::Planned(_, destination) => interrupt.run(pin!(self.run_planned(source, arguments, destination))).await,
-                Statement::Execute(name, values) => interrupt.run(Box::pin(self.run_named(name, values))).await,
-                Statement::Utility(utility) => interrupt.run(Box::pin(self.run_utility(utility))).await,
+                Statement::Execute(name, values) => interrupt.run(Box::pin(self.run_named(name, values, source))).await,
+                Statement::Utility(utility) => interrupt.run(Box::pin(self.run_utility(utility, source))).await,
             };
             match result {
                 Err(error) if restarts < RESTARTS_MAX => interrupt.run(Box::pin(self.restart_after(error))).await?,
                 result => return result,
             }
+            self.scope.session.variables().notices.truncate(notices);
             restarts += 1;
         }
     }
@@ -61,16 +68,18 @@ impl Session {
 
     /// Makes the session's catalog that of the statement's snapshot.
     pub(super) async fn refresh_catalog(&mut self) -> Result<()> {
-        if !self.open().locks.holds_catalog {
-            let session = &self.scope.session;
-            self.scope.catalog = Box::pin(session.instance.catalog(&session.database, &self.scope.transaction)).await?;
-        }
+        let session = &self.scope.session;
+        let committed = Box::pin(session.instance.catalog(&session.database, &self.scope.transaction)).await?;
+        self.scope.catalog = self.scope.catalog.rebase(committed);
         Ok(())
     }
 
     async fn run_planned(&mut self, source: &Source, arguments: &Arguments, destination: &Destination) -> Result<Outcome> {
         if self.scope.catalog.version.is_none() {
             self.refresh_catalog().await?;
+        }
+        if !(matches!(destination, Destination::Client) && source.is_short(&self.scope, arguments)) {
+            leave_io_thread().await;
         }
         let instantiated = source.instantiate(&self.scope, arguments);
         if let Some(version) = self.scope.catalog.version
@@ -87,13 +96,13 @@ impl Session {
         };
         self.scope.transaction.finish_statement().await?;
         let written = plan.accesses.iter().filter(|access| access.kind != AccessKind::Select);
-        self.open().locks.tables.extend(written.map(|access| access.relation));
+        self.open().guarded.extend(written.map(|access| access.relation));
         Ok(outcome)
     }
 
     /// Whether the plan only reads tables that the transaction has locked against DDL. Reading its own writes then needs no round trip.
     fn is_protected(&mut self, plan: &Plan) -> bool {
-        let locked = &self.open().locks.tables;
+        let locked = &self.open().guarded;
         plan.accesses.iter().all(|access| locked.contains(&access.relation)) && plan.is_self_contained()
     }
 
@@ -113,20 +122,20 @@ impl Session {
                 Ok(Outcome::CopyOut { columns, rows, options: options.clone() })
             }
             (Destination::Cursor { name, hold }, Outcome::Rows { columns, rows, .. }) => {
-                self.cursors.declare(name, *hold, columns, rows.collect(context).await?, context.budget())?;
+                self.cursors.declare(name, *hold, columns, rows.collect(context).await?, context.session().memory.budget())?;
                 Ok(Outcome::done("DECLARE CURSOR"))
             }
             _ => bail!(FEATURE_NOT_SUPPORTED, "the statement must have a RETURNING clause"),
         }
     }
 
-    async fn run_named(&mut self, name: &str, arguments: &[ast::Expr]) -> Result<Outcome> {
+    async fn run_named(&mut self, name: &str, arguments: &[Node], source: &Source) -> Result<Outcome> {
         let prepared = self.named.get(name).cloned();
         let prepared = prepared.ok_or_else(|| error!(INVALID_SQL_STATEMENT_NAME, "prepared statement \"{name}\" does not exist"))?;
         ensure!(arguments.len() == prepared.parameters.len(), SYNTAX_ERROR, "wrong number of parameters for prepared statement \"{name}\"");
         self.refresh_catalog().await?;
         let exprs = arguments.iter().zip(&prepared.parameters).map(|(argument, ty)| bind_scalar(argument, None, Some((*ty, NO_TYPMOD))));
-        let exprs = exprs.collect::<Result<Vec<_>>>()?;
+        let exprs = exprs.collect::<Result<Vec<_>>>().map_err(|error| sql_syntax::locate(error, &source.text.sql))?;
         let values = self.environment().values(&exprs, &[]).await?;
         self.run_planned(&prepared.source, &Arguments::Bound(prepared.clone(), values), &Destination::Client).await
     }
@@ -135,26 +144,27 @@ impl Session {
         if command == "VACUUM" {
             self.require_no_block(command)?;
         }
-        if let Ddl::Maintain { analyze: false, .. } = statement {
-            self.refresh_catalog().await?;
-        } else {
+        if !matches!(statement, Ddl::Maintain { analyze: false, .. }) {
             self.environment().require_writable(command)?;
-            if !self.open().locks.holds_catalog {
-                self.scope.catalog = ddl::lock_catalog(&self.scope).await?;
-                self.open().locks.holds_catalog = true;
-            }
         }
+        self.refresh_catalog().await?;
         let rows;
         (self.scope.catalog, rows) = ddl::execute(self.environment(), statement).await?;
         Ok(Outcome::Done(Tag { command: rows.map_or(command, |_| "SELECT"), rows }))
     }
 
     pub(super) async fn describe(&mut self, source: Arc<Source>) -> Result<Arc<Prepared>> {
-        self.start_statement(&source.statement)?;
+        if self.scope.transaction.is_large() {
+            leave_io_thread().await;
+        }
+        self.start_statement(&source)?;
         let mut parameters = source.declared.iter().map(|ty| ty.unwrap_or(Type::Text)).collect();
         let columns = match &source.statement {
             Statement::Planned(_, destination) => {
                 self.scope.interrupt.clone().run(pin!(self.refresh_catalog())).await?;
+                if source.cached_plan(&self.scope).is_none() {
+                    leave_io_thread().await;
+                }
                 let plan = source.plan(&self.scope)?;
                 plan.parameters.clone_into(&mut parameters);
                 match destination {

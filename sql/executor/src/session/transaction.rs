@@ -6,28 +6,21 @@ use std::sync::Arc;
 use sql_planner::schema::Oid;
 use sql_types::Result;
 
-use super::{Session, Status};
+use super::{Session, Source, Status};
 use crate::dml::{DeferredMark, verify_deferred};
 use crate::settings::Settings;
 use crate::syntax::{Statement, TransactionControl};
-use crate::{Catalog, Outcome};
+use crate::{Catalog, Outcome, leave_io_thread};
 
 const SAVEPOINTS_MAX: usize = 100_000;
 
 pub(super) struct OpenTransaction {
     /// `Idle` for an implicit transaction, which ends at the next sync.
     status: Status,
-    pub(super) locks: Locks,
+    /// Tables that DDL cannot change before the transaction ends.
+    pub(super) guarded: BTreeSet<Oid>,
     start: Checkpoint,
     savepoints: Vec<Savepoint>,
-}
-
-#[derive(Clone, Default)]
-pub(super) struct Locks {
-    /// The transaction has the DDL lock, and the session's catalog is its private copy.
-    pub(super) holds_catalog: bool,
-    /// Tables that DDL cannot change before the transaction ends.
-    pub(super) tables: BTreeSet<Oid>,
 }
 
 /// The session state that a rollback restores.
@@ -43,7 +36,7 @@ struct Savepoint {
     name: String,
     storage: sql_storage::Savepoint,
     session: Checkpoint,
-    locks: Locks,
+    guarded: BTreeSet<Oid>,
     deferred: DeferredMark,
 }
 
@@ -63,6 +56,7 @@ impl Session {
 
     /// Reacts to an error: rolls an implicit transaction back, or marks the block as failed.
     pub async fn fail(&mut self) {
+        leave_io_thread().await;
         match self.status() {
             Status::Idle => self.close().await,
             Status::Failed => {}
@@ -82,6 +76,9 @@ impl Session {
     /// Rolls back the open transaction, if there is one.
     pub async fn close(&mut self) {
         if let Some(open) = self.open.take() {
+            if self.scope.transaction.is_large() {
+                leave_io_thread().await;
+            }
             self.scope.transaction.rollback().await;
             self.restore(open.start);
             self.end_transaction();
@@ -95,17 +92,18 @@ impl Session {
             let start = Checkpoint::new(scope, cursors);
             scope.transaction = scope.session.database.store.begin(start.settings.current.isolation);
             scope.transaction_time = scope.statement_time;
-            OpenTransaction { status: Status::Idle, locks: Locks::default(), start, savepoints: Vec::new() }
+            OpenTransaction { status: Status::Idle, guarded: BTreeSet::new(), start, savepoints: Vec::new() }
         })
     }
 
-    pub(super) fn start_statement(&mut self, statement: &Statement) -> Result<()> {
-        let settings = self.scope.session.settings();
+    pub(super) fn start_statement(&mut self, source: &Source) -> Result<()> {
+        let (settings, memory) = (self.scope.session.settings(), &self.scope.session.memory);
+        self.scope.memory = memory.sibling(memory.limit(), source.text.budget.bytes());
         self.scope.statement_time = sql_types::now();
         self.scope.interrupt = self.canceller.start_statement(settings.statement_timeout);
         if self.open().status == Status::Failed {
             let recovers = matches!(
-                statement,
+                source.statement,
                 Statement::Empty | Statement::Transaction(TransactionControl::End { .. } | TransactionControl::RollbackTo(_))
             );
             ensure!(recovers, IN_FAILED_SQL_TRANSACTION, "current transaction is aborted, commands ignored until end of transaction block");
@@ -113,6 +111,7 @@ impl Session {
         }
         self.scope.transaction.set_lock_timeout(settings.lock_timeout);
         self.scope.transaction.start_statement();
+        self.scope.transaction.limit_writes(&self.scope.memory);
         Ok(())
     }
 
@@ -136,7 +135,7 @@ impl Session {
                 let (storage, session) = (self.scope.transaction.savepoint(), Checkpoint::new(&self.scope, &self.cursors));
                 let deferred = self.scope.session.variables().deferred.mark();
                 let open = self.open();
-                open.savepoints.push(Savepoint { name: name.clone(), storage, session, locks: open.locks.clone(), deferred });
+                open.savepoints.push(Savepoint { name: name.clone(), storage, session, guarded: open.guarded.clone(), deferred });
                 "SAVEPOINT"
             }
             TransactionControl::Release(name) => {
@@ -151,7 +150,7 @@ impl Session {
                 self.scope.transaction.rollback_to(&savepoint.storage).await?;
                 self.restore(savepoint.session);
                 self.scope.session.variables().deferred.restore(savepoint.deferred);
-                (self.open().locks, self.open().status) = (savepoint.locks, Status::InTransaction);
+                (self.open().guarded, self.open().status) = (savepoint.guarded, Status::InTransaction);
                 self.scope.transaction.set_isolation(self.scope.session.settings().isolation)?;
                 "ROLLBACK"
             }
@@ -187,15 +186,19 @@ impl Session {
     }
 
     async fn verify_and_commit(&mut self) -> Result<()> {
-        if !self.scope.session.variables().deferred.is_empty() {
+        let has_checks = !self.scope.session.variables().deferred.is_empty();
+        if has_checks || self.scope.transaction.is_large() {
+            leave_io_thread().await;
+        }
+        if has_checks {
             self.scope.session.variables().deferred.set_timing(None, false);
             self.scope.interrupt.run(Box::pin(verify_deferred(&self.environment()))).await?;
         }
-        self.scope.transaction.commit().await
+        self.scope.transaction.commit_unless(&|| self.scope.interrupt.check_cancelled()).await
     }
 
     fn end_transaction(&mut self) {
-        self.open = None;
+        (self.open, self.scope.catalog) = (None, self.scope.catalog.committed().clone());
         self.cursors.end_transaction();
         let mut variables = self.scope.session.variables();
         variables.settings.end_transaction();
@@ -205,7 +208,7 @@ impl Session {
     fn restore(&mut self, checkpoint: Checkpoint) {
         self.scope.session.variables().settings = checkpoint.settings;
         self.cursors.close_since(checkpoint.cursors);
-        if self.scope.catalog.version.is_none() {
+        if !Arc::ptr_eq(&self.scope.catalog, self.scope.catalog.committed()) {
             self.scope.catalog = checkpoint.catalog;
         }
     }

@@ -11,13 +11,13 @@ use crate::context::restart;
 use crate::dml::verify_deferred;
 use crate::layout::{self, record};
 use crate::settings::canonical_name;
-use crate::syntax::{Destination, Name, ObjectKind, Role, Statement, Utility};
+use crate::syntax::{Destination, Name, ObjectKind, Planned, Role, Statement, Utility};
 use crate::{Context, CopyIn, Field, Outcome, Rows, Tag};
 
 const NAMED_STATEMENTS_MAX: usize = 10_000;
 
 impl Session {
-    pub(super) async fn run_utility(&mut self, utility: &Utility) -> Result<Outcome> {
+    pub(super) async fn run_utility(&mut self, utility: &Utility, source: &Source) -> Result<Outcome> {
         let (result, tag) = match utility {
             Utility::Set { assignments, local } => {
                 (assignments.iter().try_for_each(|(name, value)| self.scope.set(name, value.as_deref(), *local)), "SET")
@@ -26,7 +26,8 @@ impl Session {
             Utility::Reset(None) => (self.scope.session.variables().settings.reset_all(), "RESET"),
             Utility::SetConstraints { names, deferred } => (self.set_constraints(names.as_deref(), *deferred).await, "SET CONSTRAINTS"),
             Utility::Prepare { name, types, statement } => {
-                (self.prepare_named(name, Source::new(Statement::Planned(statement.clone(), Destination::Client), types)).await, "PREPARE")
+                let statement = Statement::Planned(Planned::Tree(statement.clone()), Destination::Client);
+                (self.prepare_named(name, Source::new(statement, types, source.text.clone())).await, "PREPARE")
             }
             Utility::Close(Some(name)) => (self.cursors.close(name), "CLOSE CURSOR"),
             Utility::Close(None) => {
@@ -115,10 +116,8 @@ impl Session {
         }
         // Names are resolved outside the transaction, so that its snapshot is taken after the wait.
         let mut scope = self.scope.clone();
-        if !self.open().locks.holds_catalog {
-            let lookup = scope.session.database.store.begin(Isolation::ReadCommitted);
-            scope.catalog = scope.session.instance.catalog(&scope.session.database, &lookup).await?;
-        }
+        let lookup = scope.session.database.store.begin(Isolation::ReadCommitted);
+        scope.catalog = scope.catalog.rebase(scope.session.instance.catalog(&scope.session.database, &lookup).await?);
         let context = Context::new(scope, Vec::new());
         let mut keys = Vec::new();
         for name in names {

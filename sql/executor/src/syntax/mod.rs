@@ -1,212 +1,86 @@
-//! Statement parsing.
-//!
-//! Queries, expressions and type names go to `sqlparser`. DDL and utility statements are parsed here, because its grammar lacks many of
-//! PostgreSQL's clauses and accepts those of other dialects.
+//! Turns syntax trees into the statements that a session runs, and refuses the clauses that are not implemented.
 
+mod alter;
+mod create;
 mod ddl;
+mod options;
 pub(crate) mod shape;
 mod tree;
 mod utility;
 
-use sql_planner::{bind_type, identifier, syntax_error};
-use sql_types::{Error, Result, Type};
-use sqlparser::ast;
-use sqlparser::tokenizer::{Location, Token};
+use std::ops::Range;
 
+use sql_syntax::ast::{self, Node};
+use sql_types::{Error, Result};
+
+pub(crate) use self::create::column_reference;
 pub(crate) use self::tree::*;
 
-/// Parses each non-empty statement of `sql`, and returns it with the byte offset at which it starts.
-pub(crate) fn parse(sql: &str) -> Result<Vec<(usize, Statement)>> {
-    let mut locations = sql.char_indices().scan(Location::new(1, 1), |next, (offset, character)| {
-        let after = if character == '\n' { Location::new(next.line + 1, 1) } else { Location::new(next.line, next.column + 1) };
-        Some((offset, std::mem::replace(next, after)))
-    });
-    let statements = sql_planner::split(sql)?.into_iter().map(|tokens| {
-        let start = locations.find(|(_, location)| *location >= tokens[0].span.start).map_or(sql.len(), |(offset, _)| offset);
-        let mut parser = Parser(sql_planner::parser(tokens));
-        let statement = parser.statement()?;
-        if parser.at_end() { Ok((start, statement)) } else { Err(parser.unexpected()) }
+/// Parses each non-empty statement of `sql`, and returns it with its bytes.
+pub(crate) fn parse(sql: &str) -> Result<Vec<(Range<usize>, Statement)>> {
+    let statements = sql_syntax::parse(sql)?.into_iter().map(|(range, tree)| {
+        let statement = utility::statement(tree, &sql[range.clone()]).map_err(|error| sql_syntax::locate(error, sql))?;
+        Ok((range, statement))
     });
     statements.collect()
 }
 
-struct Parser(sqlparser::parser::Parser<'static>);
+/// Fails with the name of the first feature that is present.
+fn reject(features: &[(bool, &str)]) -> Result<()> {
+    features.iter().find(|(present, _)| *present).map_or(Ok(()), |(_, name)| Err(Error::unsupported(name)))
+}
 
-impl Parser {
-    fn peek(&self, offset: usize) -> &Token {
-        &self.0.peek_nth_token_ref(offset).token
-    }
-
-    fn at_end(&self) -> bool {
-        *self.peek(0) == Token::EOF
-    }
-
-    /// Whether the input continues with `phrase`: keywords and punctuation separated by spaces.
-    fn at(&self, phrase: &str) -> bool {
-        phrase.split(' ').enumerate().all(|(offset, expected)| match self.peek(offset) {
-            Token::Word(word) => word.quote_style.is_none() && word.value.eq_ignore_ascii_case(expected),
-            token => expected.len() == 1 && token.to_string() == expected,
-        })
-    }
-
-    fn at_any(&self, phrases: &[&str]) -> bool {
-        phrases.iter().any(|phrase| self.at(phrase))
-    }
-
-    fn eat(&mut self, phrase: &str) -> bool {
-        let found = self.at(phrase);
-        if found {
-            phrase.split(' ').for_each(|_| self.0.advance_token());
-        }
-        found
-    }
-
-    fn eat_any(&mut self, phrases: &[&'static str]) -> Option<&'static str> {
-        phrases.iter().copied().find(|phrase| self.eat(phrase))
-    }
-
-    fn expect(&mut self, phrase: &str) -> Result<()> {
-        if self.eat(phrase) { Ok(()) } else { Err(self.unexpected()) }
-    }
-
-    /// Consumes one of the phrases and returns its value.
-    fn choose<T: Copy>(&mut self, choices: &[(&str, T)]) -> Result<T> {
-        choices.iter().find(|(phrase, _)| self.eat(phrase)).map(|(_, value)| *value).ok_or_else(|| self.unexpected())
-    }
-
-    /// Reports valid PostgreSQL syntax that is not implemented. `phrases` are separated by commas.
-    fn reject(&self, prefix: &str, phrases: &str) -> Result<()> {
-        match phrases.split(", ").find(|phrase| self.at(phrase)) {
-            Some(phrase) => Err(Error::unsupported(format!("{prefix} {phrase}").trim_start())),
-            None => Ok(()),
+/// Names a statement that is not implemented by its leading keywords.
+fn unsupported(text: &str) -> Error {
+    const CONTINUED: &str = "ALTER COMMENT CONSTRAINT CREATE DEFAULT DROP EVENT FOREIGN MATERIALIZED ON OR REPLACE SECURITY TEXT";
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with("--"));
+    let mut phrase = Vec::new();
+    for word in lines.flat_map(|line| line.split(|c: char| !c.is_ascii_alphabetic())).filter(|word| !word.is_empty()).take(5) {
+        phrase.push(word.to_ascii_uppercase());
+        if !CONTINUED.split(' ').any(|known| known.eq_ignore_ascii_case(word)) {
+            break;
         }
     }
+    Error::unsupported(phrase.join(" "))
+}
 
-    fn unexpected(&self) -> Error {
-        match self.peek(0) {
-            Token::EOF => Error::syntax("syntax error at end of input"),
-            token => Error::syntax(format!("syntax error at or near \"{token}\"")),
-        }
-    }
-
-    fn after<T>(&mut self, phrase: &str, item: impl FnOnce(&mut Self) -> Result<T>) -> Result<Option<T>> {
-        self.eat(phrase).then(|| item(self)).transpose()
-    }
-
-    fn unless<T>(&mut self, phrase: &str, item: impl FnOnce(&mut Self) -> Result<T>) -> Result<Option<T>> {
-        (!self.eat(phrase)).then(|| item(self)).transpose()
-    }
-
-    fn separated<T>(&mut self, separator: &str, mut item: impl FnMut(&mut Self) -> Result<T>) -> Result<Vec<T>> {
-        let mut items = vec![item(self)?];
-        while self.eat(separator) {
-            items.push(item(self)?);
-        }
-        Ok(items)
-    }
-
-    fn list<T>(&mut self, item: impl FnMut(&mut Self) -> Result<T>) -> Result<Vec<T>> {
-        self.separated(",", item)
-    }
-
-    fn parenthesized<T>(&mut self, item: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
-        self.expect("(")?;
-        let value = item(self)?;
-        self.expect(")")?;
-        Ok(value)
-    }
-
-    fn tuple<T>(&mut self, item: impl FnMut(&mut Self) -> Result<T>) -> Result<Vec<T>> {
-        self.parenthesized(|parser| parser.list(item))
-    }
-
-    fn optional_tuple<T>(&mut self, item: impl FnMut(&mut Self) -> Result<T>) -> Result<Vec<T>> {
-        if self.at("(") { self.tuple(item) } else { Ok(Vec::new()) }
-    }
-
-    fn identifier(&mut self) -> Result<String> {
-        match self.peek(0) {
-            Token::Word(word) if !word.value.is_empty() => Ok(identifier(&self.0.parse_identifier().map_err(syntax_error)?)),
-            _ => Err(self.unexpected()),
-        }
-    }
-
-    fn require_unreserved(&self) -> Result<()> {
-        match self.peek(0) {
-            Token::Word(word) if sql_planner::RESERVED.contains(&word.keyword) => Err(self.unexpected()),
-            _ => Ok(()),
-        }
-    }
-
-    fn name(&mut self) -> Result<Name> {
-        self.require_unreserved()?;
-        qualified(self.separated(".", Self::identifier)?)
-    }
-
-    /// A name where `ONLY` is allowed. It has no effect, since there is no inheritance.
-    fn table_name(&mut self) -> Result<Name> {
-        self.eat("ONLY");
-        self.name()
-    }
-
-    fn column_name(&mut self) -> Result<(Name, String)> {
-        let mut parts = self.separated(".", Self::identifier)?;
-        let column = parts.pop().unwrap_or_default();
-        Ok((qualified(parts)?, column))
-    }
-
-    fn role(&mut self) -> Result<Role> {
-        match self.eat_any(&["CURRENT_USER", "CURRENT_ROLE", "SESSION_USER"]) {
-            Some(_) => Ok(Role::Current),
-            None => self.identifier().map(Role::Named),
-        }
-    }
-
-    fn string(&mut self) -> Result<String> {
-        let text = match self.peek(0) {
-            Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) | Token::UnicodeStringLiteral(text) => text.clone(),
-            Token::DollarQuotedString(text) => text.value.clone(),
-            _ => return Err(self.unexpected()),
-        };
-        self.0.advance_token();
-        Ok(text)
-    }
-
-    fn at_number(&self) -> bool {
-        matches!(self.peek(0), Token::Number(..) | Token::Minus | Token::Plus)
-    }
-
-    fn number(&mut self) -> Result<String> {
-        let sign = self.eat_any(&["-", "+"]).unwrap_or_default();
-        let Token::Number(digits, _) = self.peek(0) else { return Err(self.unexpected()) };
-        let text = format!("{sign}{digits}");
-        self.0.advance_token();
-        Ok(text)
-    }
-
-    fn integer(&mut self) -> Result<i64> {
-        let text = self.number()?;
-        text.parse().map_err(|_| error!(NUMERIC_VALUE_OUT_OF_RANGE, "value \"{text}\" is out of range for type bigint"))
-    }
-
-    /// The value of an option: a word, string or number.
-    fn value(&mut self) -> Result<String> {
-        if self.at_number() { self.number() } else { self.string().or_else(|_| self.identifier()) }
-    }
-
-    fn data_type(&mut self) -> Result<(Type, i32)> {
-        bind_type(&self.0.parse_data_type().map_err(syntax_error)?)
-    }
-
-    fn expr(&mut self) -> Result<ast::Expr> {
-        self.0.parse_expr().map_err(syntax_error)
+impl From<&ast::RangeVar> for Name {
+    /// `ONLY` has no effect, since there is no inheritance.
+    fn from(name: &ast::RangeVar) -> Self {
+        Self { schema: name.schema().map(str::to_owned), name: name.relname.clone() }
     }
 }
 
-fn qualified(mut parts: Vec<String>) -> Result<Name> {
-    let name = parts.pop().ok_or_else(|| Error::syntax("column name must be qualified"))?;
-    let schema = parts.pop();
-    if parts.is_empty() { Ok(Name { schema, name }) } else { Err(Error::unsupported("a name qualified with a database")) }
+impl Name {
+    fn from_parts(parts: &[String]) -> Result<Self> {
+        ensure!(!parts.is_empty(), SYNTAX_ERROR, "column name must be qualified");
+        ast::Names(parts.to_vec()).split().map(|(schema, name)| Self { schema: schema.map(str::to_owned), name: name.to_owned() })
+    }
+
+    /// The name of an object, in any of the forms that statements give it.
+    fn of(object: &Node) -> Result<Self> {
+        match object {
+            Node::RangeVar(name) => Ok(Self::from(&**name)),
+            _ => Self::from_parts(&ast::Names::of(object.items()).ok_or_else(|| object.unsupported())?),
+        }
+    }
+
+    /// Splits the name of a column or constraint into that of its table and its own.
+    fn with_member(object: &Node) -> Result<(Self, String)> {
+        let ast::Names(mut parts) = ast::Names::of(object.items()).ok_or_else(|| object.unsupported())?;
+        let member = parts.pop().unwrap_or_default();
+        Ok((Self::from_parts(&parts)?, member))
+    }
+}
+
+impl From<&ast::RoleSpec> for Role {
+    fn from(role: &ast::RoleSpec) -> Self {
+        match role.roletype.as_str() {
+            "ROLESPEC_CSTRING" => Self::Named(role.rolename.clone()),
+            "ROLESPEC_PUBLIC" => Self::Named(crate::privileges::PUBLIC.to_owned()),
+            _ => Self::Current,
+        }
+    }
 }
 
 #[cfg(test)]
@@ -217,12 +91,15 @@ mod tests {
 
     const STATEMENTS: &[&str] = &[
         "create table if not exists s . t ( a serial primary key , b text default 'é' not null , check ( a > 0 ) ) with ( fillfactor = 9 )",
+        "create table t ( like u including all , c int generated by default as identity ( start 3 ) references u deferrable )",
         "alter table only t add constraint c foreign key ( a ) references p on delete set null deferrable , alter b type int using 1",
         "create unique index on t using btree ( lower ( b ) desc nulls last ) where a > 1",
         "alter sequence s increment by - 1 no minvalue restart with 5 owned by t . a",
         "copy t ( a ) to stdout with csv header force quote *",
         "grant select , update on all tables in schema s to public",
+        "comment on column s . t . a is 'text'",
         "begin isolation level repeatable read , read only",
+        "set local time zone interval '+02:00' hour to minute",
         "explain ( analyze , costs off ) select 1",
         "insert into t values ( 1.5 , 'it''s' , - 3 ) ;",
         "fetch backward 2 from c",
@@ -234,7 +111,7 @@ mod tests {
         let mut rng = StdRng::seed_from_u64(1);
         for sql in STATEMENTS {
             assert_eq!(parse(sql).unwrap().len(), 1);
-            for _ in 0..500 {
+            for _ in 0..2000 {
                 let mut words: Vec<&str> = sql.split(' ').collect();
                 *words.choose_mut(&mut rng).unwrap() = vocabulary.choose(&mut rng).unwrap();
                 words.truncate(rng.random_range(1..2 * words.len()));
@@ -242,6 +119,19 @@ mod tests {
                 shape::Shape::of(&sql);
                 assert!(parse(&sql).err().is_none_or(|error| error.code != "XX000"), "{sql}");
             }
+        }
+    }
+
+    #[test]
+    fn what_is_not_implemented_is_refused_by_name() {
+        for (sql, feature) in [
+            ("-- a rule\ncreate or replace rule r as on insert to t do nothing", "CREATE OR REPLACE RULE"),
+            ("drop event trigger e", "DROP EVENT TRIGGER"),
+            ("create table t (a int) inherits (u)", "an inherited table or partition"),
+            ("create table t (a int, exclude (a with =))", "an EXCLUDE constraint"),
+            ("alter table t set tablespace x", "ALTER ... SET TABLE SPACE"),
+        ] {
+            assert_eq!(parse(sql).err().unwrap().message, format!("{feature} is not supported"));
         }
     }
 }

@@ -20,12 +20,14 @@ pub(crate) struct Shape {
 
 impl Shape {
     pub(crate) fn of(sql: &str) -> Option<Self> {
-        let sql = sql.trim_ascii().trim_end_matches(';');
-        if sql.len() > CACHED_TEXT_BYTES_MAX || sql.is_empty() {
+        let sql = sql.trim_ascii_end().trim_end_matches(';');
+        // Leading space stays in the text, so that the positions of errors are right.
+        let start = sql.trim_ascii_start();
+        if sql.len() > CACHED_TEXT_BYTES_MAX || start.is_empty() {
             return None;
         }
         let mut shape = Self { text: String::with_capacity(sql.len() + 8), types: Vec::new(), values: Vec::new() };
-        let mut replacing = is_any(&sql[..token_length(sql.as_bytes())?], &["select", "insert", "update", "delete"]);
+        let mut replacing = is_any(&start[..token_length(start.as_bytes())?], &["select", "insert", "update", "delete"]);
         let (mut rest, mut previous, mut depth, mut in_values) = (sql, "", 0, false);
         while !rest.is_empty() {
             let token;
@@ -60,6 +62,8 @@ impl Shape {
             // A minus sign would give these a narrower type.
             _ if matches!(token.trim_start_matches('0'), "2147483648" | "9223372036854775808") => return None,
             _ if token.starts_with('\'') => (None, token[1..token.len() - 1].replace("''", "'").into()),
+            // A short exponent can stand for a number that takes long to compute.
+            _ if token.contains(['e', 'E']) => return None,
             _ => number_literal(token).ok().map(|(ty, value)| (Some(ty), value))?,
         };
         self.types.push(ty);

@@ -4,8 +4,8 @@ use std::fmt;
 
 use sql_planner::schema::{Identity, Privilege, ReferentialAction, Table, TableKind};
 use sql_storage::{LockMode, LockWait};
+use sql_syntax::ast;
 use sql_types::Type;
-use sqlparser::ast;
 
 use crate::outcome::CopyOptions;
 
@@ -31,13 +31,19 @@ pub(crate) type Assignments = Vec<(String, Option<String>)>;
 pub(crate) enum Statement {
     Empty,
     /// A query or DML statement, which goes through the binder.
-    Planned(Box<ast::Statement>, Destination),
+    Planned(Planned, Destination),
     Transaction(TransactionControl),
     /// `EXECUTE name (arguments)`.
-    Execute(String, Vec<ast::Expr>),
+    Execute(String, Vec<ast::Node>),
     Utility(Utility),
     /// A catalog change and its command tag.
     Ddl(Box<Ddl>, &'static str),
+}
+
+pub(crate) enum Planned {
+    Tree(ast::Node),
+    /// The table and columns of `COPY TO`.
+    Table(Name, Vec<String>),
 }
 
 /// What happens to the result of a planned statement.
@@ -62,7 +68,7 @@ pub(crate) enum Utility {
     Show(Option<String>),
     SetConstraints { names: Option<Vec<Name>>, deferred: bool },
     DiscardAll,
-    Prepare { name: String, types: Vec<Option<Type>>, statement: Box<ast::Statement> },
+    Prepare { name: String, types: Vec<Option<Type>>, statement: ast::Node },
     Deallocate(Option<String>),
     Fetch { cursor: String, direction: Direction, returns_rows: bool },
     Close(Option<String>),
@@ -121,7 +127,8 @@ impl fmt::Display for ObjectKind {
 
 pub(crate) enum Ddl {
     CreateSchema {
-        name: String,
+        /// `None` for the name of the owner.
+        name: Option<String>,
         owner: Role,
         if_not_exists: bool,
     },
@@ -167,16 +174,22 @@ pub(crate) enum Ddl {
 }
 
 pub(crate) enum RelationDefinition {
-    Table(Vec<ColumnDefinition>, Vec<ConstraintDefinition>),
+    Table(Vec<TableElement>, Vec<ConstraintDefinition>),
     Sequence(Vec<SequenceOption>),
     Query(QueryDefinition),
+}
+
+pub(crate) enum TableElement {
+    Column(ColumnDefinition),
+    /// `LIKE`, with the bits of its `INCLUDING` options.
+    Like(Name, u32),
 }
 
 /// A view, a materialized view or `CREATE TABLE AS`.
 pub(crate) struct QueryDefinition {
     pub(crate) kind: ObjectKind,
     pub(crate) columns: Vec<String>,
-    pub(crate) query: Box<ast::Query>,
+    pub(crate) query: Box<ast::SelectStmt>,
     pub(crate) replace: bool,
     pub(crate) with_data: bool,
 }
@@ -190,8 +203,8 @@ pub(crate) struct ColumnDefinition {
 
 /// Where a column's value comes from when a statement gives none.
 pub(crate) enum ValueSource {
-    Default(Box<ast::Expr>),
-    Generated(Box<ast::Expr>),
+    Default(ast::Node),
+    Generated(ast::Node),
     /// An identity column, or a serial column if `None`.
     Sequence(Option<Identity>, Vec<SequenceOption>),
 }
@@ -205,7 +218,7 @@ pub(crate) struct ConstraintDefinition {
 
 pub(crate) enum Rule {
     Unique { primary: bool },
-    Check(Box<ast::Expr>),
+    Check(ast::Node),
     References(Reference),
 }
 
@@ -225,11 +238,11 @@ pub(crate) struct IndexDefinition {
     pub(crate) unique: bool,
     pub(crate) if_not_exists: bool,
     pub(crate) keys: Vec<KeyDefinition>,
-    pub(crate) predicate: Option<ast::Expr>,
+    pub(crate) predicate: Option<ast::Node>,
 }
 
 pub(crate) struct KeyDefinition {
-    pub(crate) expr: ast::Expr,
+    pub(crate) expr: ast::Node,
     pub(crate) operator_class: Option<String>,
     pub(crate) descending: bool,
     pub(crate) nulls_first: bool,
@@ -265,8 +278,8 @@ pub(crate) enum Alteration {
 pub(crate) enum ColumnChange {
     Rename(String),
     NotNull(bool),
-    Default(Option<Box<ast::Expr>>),
-    Type((Type, i32), Option<Box<ast::Expr>>),
+    Default(Option<ast::Node>),
+    Type((Type, i32), Option<ast::Node>),
     AddIdentity(Identity, Vec<SequenceOption>),
     SetIdentity(Option<Identity>, Vec<SequenceOption>),
     DropIdentity { if_exists: bool },

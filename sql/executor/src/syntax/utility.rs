@@ -1,310 +1,185 @@
-//! The top-level grammar, transaction control and utility statements.
+//! Transaction control and utility statements.
 
-use sql_planner::syntax_error;
+use sql_planner::binder::bind_type;
 use sql_storage::{LockMode, LockWait};
-use sql_types::{Error, Result, quote_ident};
-use sqlparser::ast;
-use sqlparser::tokenizer::Token;
+use sql_syntax::ast::{self, Node, Value};
+use sql_types::{Datum, DefaultEnv, Error, Result, Type, quote_ident};
 
-use super::{Assignments, Ddl, Destination, Direction, Parser, Statement, TransactionControl, Utility};
+use super::options::{is_enabled, text};
+use super::{Assignments, Ddl, Destination, Direction, Name, Planned, Role, Statement, TransactionControl, Utility, ddl, reject};
 use crate::outcome::CopyOptions;
-use crate::settings::parse_bool;
 
-const PLANNED: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE", "WITH", "VALUES", "TABLE", "("];
-const UNSUPPORTED: &str = "CALL, CHECKPOINT, CLUSTER, COMMIT PREPARED, DO, IMPORT, LISTEN, LOAD, MERGE, NOTIFY, PREPARE TRANSACTION, \
-    REASSIGN, REINDEX, ROLLBACK PREPARED, SECURITY LABEL, SET ROLE, SET LOCAL ROLE, SET SESSION AUTHORIZATION, SET TRANSACTION SNAPSHOT, \
-    RESET ROLE, RESET SESSION AUTHORIZATION, UNLISTEN, DISCARD PLANS, DISCARD SEQUENCES, DISCARD TEMP, DISCARD TEMPORARY";
+/// The bits of `DeclareCursorStmt::options`.
+const CURSOR_BINARY: i32 = 0x1;
+const CURSOR_HOLD: i32 = 0x20;
 
-impl Parser {
-    pub(super) fn statement(&mut self) -> Result<Statement> {
-        if self.at_any(PLANNED) {
-            return Ok(Statement::Planned(self.planned()?, Destination::Client));
+/// `sql` is the statement's text.
+pub(super) fn statement(tree: Node, sql: &str) -> Result<Statement> {
+    let optional = |name: String| Some(name).filter(|name| !name.is_empty());
+    Ok(Statement::Utility(match tree {
+        Node::SelectStmt(mut query) => {
+            return Ok(match take_into(&mut query) {
+                Some(into) => Statement::Ddl(Box::new(super::create::table_as(*into, query, false, false)?), "SELECT INTO"),
+                None => planned(Node::SelectStmt(query), Destination::Client),
+            });
         }
-        self.reject("", UNSUPPORTED)?;
-        if let Some(control) = self.transaction_control()? {
-            return Ok(Statement::Transaction(control));
+        Node::InsertStmt(_) | Node::UpdateStmt(_) | Node::DeleteStmt(_) => return Ok(planned(tree, Destination::Client)),
+        Node::TransactionStmt(control) => return transaction_control(*control).map(Statement::Transaction),
+        Node::ExecuteStmt(execute) => return Ok(Statement::Execute(execute.name, execute.params)),
+        Node::ExplainStmt(options) => return explain(*options),
+        Node::CopyStmt(options) => return copy(*options),
+        Node::VacuumStmt(options) => return maintain(&options),
+        Node::DeclareCursorStmt(cursor) => {
+            reject(&[(cursor.options & CURSOR_BINARY != 0, "DECLARE BINARY")])?;
+            return Ok(planned(cursor.query, Destination::Cursor { name: cursor.portalname, hold: cursor.options & CURSOR_HOLD != 0 }));
         }
-        let unknown = self.unexpected();
-        let utility = match self.0.next_token().to_string().to_ascii_uppercase().as_str() {
-            "SET" => self.set()?,
-            "RESET" => Utility::Reset(self.unless("ALL", Self::setting_name)?),
-            "SHOW" => Utility::Show(self.unless("ALL", Self::setting_name)?),
-            "DISCARD" if self.eat("ALL") => Utility::DiscardAll,
-            "PREPARE" => {
-                let name = self.identifier()?;
-                let types = self.optional_tuple(|parser| Ok(Some(parser.data_type()?.0)))?;
-                self.expect("AS")?;
-                Utility::Prepare { name, types, statement: self.planned()? }
-            }
-            "DEALLOCATE" => {
-                self.eat("PREPARE");
-                Utility::Deallocate(self.unless("ALL", Self::identifier)?)
-            }
-            "FETCH" => self.fetch(true)?,
-            "MOVE" => self.fetch(false)?,
-            "CLOSE" => Utility::Close(self.unless("ALL", Self::identifier)?),
-            "LOCK" => self.lock()?,
-            "CREATE" if self.eat("DATABASE") => self.create_database()?,
-            "DROP" if self.eat("DATABASE") => Utility::DropDatabase {
-                if_exists: self.eat("IF EXISTS"),
-                name: self.identifier()?,
-                force: self.eat_any(&["WITH ( FORCE )", "( FORCE )"]).is_some(),
-            },
-            "EXECUTE" => return Ok(Statement::Execute(self.identifier()?, self.optional_tuple(Self::expr)?)),
-            "DECLARE" => return self.declare(),
-            "EXPLAIN" => return self.explain(),
-            "COPY" => return self.copy(),
-            "VACUUM" => return self.maintain("VACUUM"),
-            "ANALYZE" | "ANALYSE" => return self.maintain("ANALYZE"),
-            verb => return self.ddl(verb)?.map(|(ddl, tag)| Statement::Ddl(Box::new(ddl), tag)).ok_or(unknown),
-        };
-        Ok(Statement::Utility(utility))
-    }
-
-    /// Parses the remaining input as a query or DML statement.
-    fn planned(&mut self) -> Result<Box<ast::Statement>> {
-        if !self.at_any(PLANNED) {
-            return Err(self.unexpected());
+        Node::VariableSetStmt(assignment) => set(&assignment)?,
+        Node::VariableShowStmt(show) => Utility::Show(Some(show.name).filter(|name| name != "all")),
+        Node::ConstraintsSetStmt(timing) => {
+            let names = Some(timing.constraints.iter().map(Name::from).collect::<Vec<_>>()).filter(|names| !names.is_empty());
+            Utility::SetConstraints { names, deferred: timing.deferred }
         }
-        let start = self.0.index();
-        let mut tokens = std::mem::replace(&mut self.0, sql_planner::parser(Vec::new())).into_tokens();
-        tokens.drain(..start);
-        sql_planner::parse_tokens(tokens).map(Box::new)
-    }
-
-    fn transaction_control(&mut self) -> Result<Option<TransactionControl>> {
-        if let Some(tag) = self.eat_any(&["BEGIN", "START TRANSACTION"]) {
-            self.eat_any(&["WORK", "TRANSACTION"]);
-            return Ok(Some(TransactionControl::Begin(self.transaction_modes("")?, tag)));
+        Node::DiscardStmt(discard) if discard.target == "DISCARD_ALL" => Utility::DiscardAll,
+        Node::PrepareStmt(prepare) => {
+            let types = prepare.argtypes.iter().map(|name| Ok(Some(bind_type(name)?.0).filter(|ty| *ty != Type::Unknown)));
+            Utility::Prepare { types: types.collect::<Result<_>>()?, name: prepare.name, statement: prepare.query }
         }
-        if let Some(verb) = self.eat_any(&["COMMIT", "END", "ROLLBACK", "ABORT"]) {
-            self.eat_any(&["WORK", "TRANSACTION"]);
-            if verb == "ROLLBACK" && self.eat_any(&["TO SAVEPOINT", "TO"]).is_some() {
-                return Ok(Some(TransactionControl::RollbackTo(self.identifier()?)));
-            }
-            let chain = !self.eat("AND NO CHAIN") && self.eat("AND CHAIN");
-            return Ok(Some(TransactionControl::End { commit: matches!(verb, "COMMIT" | "END"), chain }));
-        }
-        if self.eat_any(&["RELEASE SAVEPOINT", "RELEASE"]).is_some() {
-            return Ok(Some(TransactionControl::Release(self.identifier()?)));
-        }
-        Ok(self.after("SAVEPOINT", Self::identifier)?.map(TransactionControl::Savepoint))
-    }
-
-    /// Translates transaction modes to the settings that they stand for.
-    fn transaction_modes(&mut self, prefix: &str) -> Result<Assignments> {
-        let mut modes = Vec::new();
-        while !self.at_end() {
-            let (name, value) = self.choose(&[
-                ("ISOLATION LEVEL SERIALIZABLE", ("isolation", "serializable")),
-                ("ISOLATION LEVEL REPEATABLE READ", ("isolation", "repeatable read")),
-                ("ISOLATION LEVEL READ COMMITTED", ("isolation", "read committed")),
-                ("ISOLATION LEVEL READ UNCOMMITTED", ("isolation", "read uncommitted")),
-                ("READ ONLY", ("read_only", "on")),
-                ("READ WRITE", ("read_only", "off")),
-                ("DEFERRABLE", ("deferrable", "on")),
-                ("NOT DEFERRABLE", ("deferrable", "off")),
-            ])?;
-            modes.push((format!("{prefix}transaction_{name}"), Some(value.to_owned())));
-            self.eat(",");
-        }
-        Ok(modes)
-    }
-
-    fn set(&mut self) -> Result<Utility> {
-        if self.eat("CONSTRAINTS") {
-            let names = self.unless("ALL", |parser| parser.list(Self::name))?;
-            return Ok(Utility::SetConstraints { names, deferred: self.choose(&[("DEFERRED", true), ("IMMEDIATE", false)])? });
-        }
-        if self.eat("SESSION CHARACTERISTICS AS TRANSACTION") {
-            return Ok(Utility::Set { assignments: self.transaction_modes("default_")?, local: false });
-        }
-        let local = !self.eat("SESSION") && self.eat("LOCAL");
-        if self.eat("TRANSACTION") {
-            return Ok(Utility::Set { assignments: self.transaction_modes("")?, local: true });
-        }
-        self.reject("SET", "TIME ZONE INTERVAL")?;
-        let name = match self.choose(&[("TIME ZONE", "timezone"), ("NAMES", "client_encoding"), ("SCHEMA", "search_path")]) {
-            Ok(name) => name.to_owned(),
-            Err(_) => {
-                let name = self.setting_name()?;
-                self.choose(&[("TO", ()), ("=", ())])?;
-                name
-            }
-        };
-        let item = |parser: &mut Self| parser.value().map(|value| if name == "search_path" { quote_ident(&value) } else { value });
-        let is_default = self.eat("DEFAULT") || (name == "timezone" && self.eat("LOCAL"));
-        let value = if is_default { None } else { Some(self.list(item)?.join(", ")) };
-        Ok(Utility::Set { assignments: vec![(name, value)], local })
-    }
-
-    fn setting_name(&mut self) -> Result<String> {
-        let phrases = [
-            ("TIME ZONE", "timezone"),
-            ("TRANSACTION ISOLATION LEVEL", "transaction_isolation"),
-            ("SESSION AUTHORIZATION", "session_authorization"),
-        ];
-        self.choose(&phrases).map(str::to_owned).or_else(|_| Ok(self.separated(".", Self::identifier)?.join(".")))
-    }
-
-    fn declare(&mut self) -> Result<Statement> {
-        let name = self.identifier()?;
-        while self.eat_any(&["INSENSITIVE", "ASENSITIVE", "SCROLL", "NO SCROLL"]).is_some() {}
-        self.reject("DECLARE", "BINARY")?;
-        let hold = self.choose(&[("CURSOR FOR", false), ("CURSOR WITHOUT HOLD FOR", false), ("CURSOR WITH HOLD FOR", true)])?;
-        if self.at_any(&["INSERT", "UPDATE", "DELETE"]) {
-            return Err(self.unexpected());
-        }
-        Ok(Statement::Planned(self.planned()?, Destination::Cursor { name, hold }))
-    }
-
-    fn fetch(&mut self, returns_rows: bool) -> Result<Utility> {
-        let direction = match self.eat_any(&["FIRST", "LAST", "ABSOLUTE", "RELATIVE", "NEXT", "PRIOR", "FORWARD", "BACKWARD"]) {
-            Some("FIRST") => Direction::Absolute(1),
-            Some("LAST") => Direction::Absolute(-1),
-            Some("ABSOLUTE") => Direction::Absolute(self.integer()?),
-            Some("RELATIVE") => Direction::Relative(self.integer()?),
-            word => {
-                let count = self.unless("ALL", |parser| if parser.at_number() { parser.integer() } else { Ok(1) })?.unwrap_or(i64::MAX);
-                Direction::Count(if matches!(word, Some("PRIOR" | "BACKWARD")) { count.saturating_neg() } else { count })
-            }
-        };
-        self.eat_any(&["FROM", "IN"]);
-        Ok(Utility::Fetch { cursor: self.identifier()?, direction, returns_rows })
-    }
-
-    fn lock(&mut self) -> Result<Utility> {
-        self.eat("TABLE");
-        let tables = self.list(Self::table_name)?;
-        // Writers hold `KeyShare`, so every mode that excludes them maps to `Update`.
-        let modes = [
-            ("ACCESS SHARE MODE", LockMode::KeyShare),
-            ("ROW SHARE MODE", LockMode::KeyShare),
-            ("ROW EXCLUSIVE MODE", LockMode::KeyShare),
-            ("SHARE UPDATE EXCLUSIVE MODE", LockMode::NoKeyUpdate),
-            ("SHARE MODE", LockMode::Update),
-            ("SHARE ROW EXCLUSIVE MODE", LockMode::Update),
-            ("EXCLUSIVE MODE", LockMode::Update),
-            ("ACCESS EXCLUSIVE MODE", LockMode::Update),
-        ];
-        let mode = self.after("IN", |parser| parser.choose(&modes))?.unwrap_or(LockMode::Update);
-        Ok(Utility::Lock { tables, mode, wait: if self.eat("NOWAIT") { LockWait::NoWait } else { LockWait::Block } })
-    }
-
-    fn create_database(&mut self) -> Result<Utility> {
-        let name = self.identifier()?;
-        let mut owner = None;
-        self.eat("WITH");
-        while !self.at_end() {
-            let option = self.identifier()?.to_uppercase();
-            self.eat("=");
-            if option == "OWNER" {
-                owner = Some(self.role()?);
-                continue;
-            }
-            match (option.as_str(), self.value()?.to_lowercase().as_str()) {
-                ("ENCODING", "utf8" | "utf-8" | "unicode")
-                | ("TEMPLATE", "template0" | "template1")
-                | ("LOCALE" | "LC_COLLATE" | "LC_CTYPE", "c" | "posix") => {}
-                (_, value) => return Err(Error::unsupported(format!("CREATE DATABASE with {option} {value}"))),
-            }
-        }
-        Ok(Utility::CreateDatabase { name, owner })
-    }
-
-    /// Parses `(name [value], ...)`, or else any of the `bare` keywords.
-    fn options(&mut self, bare: &[&'static str]) -> Result<CopyOptions> {
-        if !self.at("(") || self.at_any(&["( SELECT", "( WITH", "( VALUES", "( ("]) {
-            return Ok(std::iter::from_fn(|| self.eat_any(bare)).map(|name| (name.to_lowercase(), Vec::new())).collect());
-        }
-        self.tuple(|parser| {
-            let name = parser.identifier()?;
-            let values = match parser.peek(0) {
-                Token::Comma | Token::RParen => Vec::new(),
-                Token::LParen => parser.tuple(Self::value)?,
-                _ => vec![parser.value_or_star()?],
+        Node::DeallocateStmt(deallocate) => Utility::Deallocate(optional(deallocate.name)),
+        Node::FetchStmt(fetch) => Utility::Fetch { direction: direction(&fetch), returns_rows: !fetch.ismove, cursor: fetch.portalname },
+        Node::ClosePortalStmt(close) => Utility::Close(optional(close.portalname)),
+        Node::LockStmt(lock) => {
+            // Writers hold `KeyShare`, so every mode that excludes them maps to `Update`.
+            let mode = match lock.mode {
+                ..=3 => LockMode::KeyShare,
+                4 => LockMode::NoKeyUpdate,
+                _ => LockMode::Update,
             };
-            Ok((name, values))
-        })
-    }
-
-    fn value_or_star(&mut self) -> Result<String> {
-        Ok(self.unless("*", Self::value)?.unwrap_or_else(|| "*".to_owned()))
-    }
-
-    fn explain(&mut self) -> Result<Statement> {
-        let (mut analyze, mut verbose) = (false, false);
-        for (name, values) in self.options(&["ANALYZE", "ANALYSE", "VERBOSE"])? {
-            match name.as_str() {
-                "analyze" | "analyse" => analyze = is_enabled(&name, &values)?,
-                "verbose" => verbose = is_enabled(&name, &values)?,
-                "format" if values != ["text"] => return Err(Error::unsupported(format!("EXPLAIN format {}", values.concat()))),
-                "format" | "costs" | "timing" | "summary" | "buffers" | "settings" | "wal" => {}
-                _ => bail!(SYNTAX_ERROR, "unrecognized EXPLAIN option \"{name}\""),
-            }
+            let tables = lock.relations.iter().map(Name::from).collect();
+            Utility::Lock { tables, mode, wait: if lock.nowait { LockWait::NoWait } else { LockWait::Block } }
         }
-        self.reject("EXPLAIN", "EXECUTE, CREATE, DECLARE, REFRESH, MERGE")?;
-        Ok(Statement::Planned(self.planned()?, Destination::Explain { analyze, verbose }))
-    }
+        Node::CreatedbStmt(create) => create_database(*create)?,
+        Node::DropdbStmt(drop) => Utility::DropDatabase { name: drop.dbname, if_exists: drop.missing_ok, force: !drop.options.is_empty() },
+        _ => return ddl::statement(tree)?.map(|(ddl, tag)| Statement::Ddl(Box::new(ddl), tag)).ok_or_else(|| super::unsupported(sql)),
+    }))
+}
 
-    fn maintain(&mut self, tag: &'static str) -> Result<Statement> {
-        let mut analyze = tag == "ANALYZE";
-        for (name, values) in self.options(&["FULL", "FREEZE", "VERBOSE", "ANALYZE"])? {
-            analyze |= name == "analyze" && is_enabled(&name, &values)?;
-        }
-        let table = |parser: &mut Self| {
-            let name = parser.name()?;
-            parser.optional_tuple(Self::identifier)?;
-            Ok(name)
-        };
-        let names = if self.at_end() { Vec::new() } else { self.list(table)? };
-        Ok(Statement::Ddl(Box::new(Ddl::Maintain { names, analyze }), tag))
-    }
+fn planned(tree: Node, destination: Destination) -> Statement {
+    Statement::Planned(Planned::Tree(tree), destination)
+}
 
-    fn copy(&mut self) -> Result<Statement> {
-        let query = if self.at("(") {
-            self.parenthesized(|parser| parser.0.parse_statement().map_err(syntax_error))?
-        } else {
-            let table = self.name()?;
-            let columns = self.optional_tuple(Self::identifier)?;
-            if self.eat("FROM") {
-                return Ok(Statement::Utility(Utility::CopyFrom { table, columns, options: self.copy_options()? }));
-            }
-            let quote = |name: &String| format!("\"{}\"", name.replace('"', "\"\""));
-            let list = if columns.is_empty() { "*".to_owned() } else { columns.iter().map(quote).collect::<Vec<_>>().join(", ") };
-            let table = table.schema.iter().chain([&table.name]).map(quote).collect::<Vec<_>>().join(".");
-            ast::Statement::Query(Box::new(sql_planner::parse_query(&format!("SELECT {list} FROM {table}"))?))
-        };
-        self.expect("TO")?;
-        Ok(Statement::Planned(Box::new(query), Destination::Copy(self.copy_options()?)))
-    }
+/// `INTO` belongs to the first `SELECT` of a set operation.
+fn take_into(query: &mut ast::SelectStmt) -> Option<Box<ast::IntoClause>> {
+    query.into_clause.take().or_else(|| take_into(query.larg.as_mut()?))
+}
 
-    fn copy_options(&mut self) -> Result<CopyOptions> {
-        if self.at("PROGRAM") || self.string().is_ok() {
-            return Err(Error::unsupported("COPY with a server file or program").with_hint("Use STDIN, STDOUT or psql's \\copy."));
+fn transaction_control(control: ast::TransactionStmt) -> Result<TransactionControl> {
+    Ok(match control.kind.trim_start_matches("TRANS_STMT_") {
+        "BEGIN" => TransactionControl::Begin(transaction_modes(&control.options, "")?, "BEGIN"),
+        "START" => TransactionControl::Begin(transaction_modes(&control.options, "")?, "START TRANSACTION"),
+        kind @ ("COMMIT" | "ROLLBACK") => TransactionControl::End { commit: kind == "COMMIT", chain: control.chain },
+        "SAVEPOINT" => TransactionControl::Savepoint(control.savepoint_name),
+        "RELEASE" => TransactionControl::Release(control.savepoint_name),
+        "ROLLBACK_TO" => TransactionControl::RollbackTo(control.savepoint_name),
+        _ => return Err(Error::unsupported("two-phase commit")),
+    })
+}
+
+/// Translates transaction modes to the settings that they stand for.
+fn transaction_modes<'a>(modes: impl IntoIterator<Item = &'a ast::DefElem>, prefix: &str) -> Result<Assignments> {
+    modes.into_iter().map(|mode| Ok((format!("{prefix}{}", mode.defname), Some(text(&mode.arg)?)))).collect()
+}
+
+fn set(set: &ast::VariableSetStmt) -> Result<Utility> {
+    let (name, local) = (set.name.clone(), set.is_local);
+    reject(&[(name == "role", "SET ROLE"), (name == "session_authorization", "SET SESSION AUTHORIZATION")])?;
+    let modes = set.args.iter().filter_map(|mode| if let Node::DefElem(mode) = mode { Some(&**mode) } else { None });
+    let value = match (set.kind.as_str(), name.as_str()) {
+        ("VAR_RESET", _) => return Ok(Utility::Reset(Some(name))),
+        ("VAR_RESET_ALL", _) => return Ok(Utility::Reset(None)),
+        ("VAR_SET_MULTI", "TRANSACTION") => return Ok(Utility::Set { assignments: transaction_modes(modes, "")?, local: true }),
+        ("VAR_SET_MULTI", "SESSION CHARACTERISTICS") => {
+            return Ok(Utility::Set { assignments: transaction_modes(modes, "default_")?, local });
         }
-        self.choose(&[("STDIN", ()), ("STDOUT", ())])?;
-        self.eat("WITH");
-        let mut options = self.options(&[])?;
-        loop {
-            let (name, values) = if let Some(format) = self.eat_any(&["csv", "binary"]) {
-                ("format", vec![format.to_owned()])
-            } else if let Some(name) = self.eat_any(&["header", "freeze"]) {
-                (name, Vec::new())
-            } else if let Some(name) = self.eat_any(&["delimiter", "null", "quote", "escape", "encoding"]) {
-                self.eat("AS");
-                (name, vec![self.string()?])
-            } else if let Some(name) = self.eat_any(&["force quote", "force not null", "force null"]) {
-                (name, self.list(Self::value_or_star)?)
-            } else {
-                self.reject("COPY with", "WHERE")?;
-                return Ok(options);
-            };
-            options.push((name.replace(' ', "_"), values));
-        }
+        ("VAR_SET_DEFAULT", _) => None,
+        ("VAR_SET_VALUE", _) => Some(set.args.iter().map(|value| setting_value(&name, value)).collect::<Result<Vec<_>>>()?.join(", ")),
+        _ => return Err(Error::unsupported("SET FROM CURRENT or SET TRANSACTION SNAPSHOT")),
+    };
+    Ok(Utility::Set { assignments: vec![(name, value)], local })
+}
+
+fn setting_value(name: &str, value: &Node) -> Result<String> {
+    match value {
+        // `SET TIME ZONE INTERVAL` means the same as a number of hours.
+        Node::TypeCast(cast) => match Datum::from_text(&text(&cast.arg)?, Type::Interval, &DefaultEnv)? {
+            Datum::Interval(offset) if offset.months == 0 && offset.days == 0 => Ok((offset.micros as f64 / 3.6e9).to_string()),
+            _ => bail!(INVALID_PARAMETER_VALUE, "a time zone interval cannot include months or days"),
+        },
+        Node::Const(word, _) if let ("search_path", Value::String(schema)) = (name, &**word) => Ok(quote_ident(schema)),
+        _ => text(value),
     }
 }
 
-fn is_enabled(name: &str, values: &[String]) -> Result<bool> {
-    values.first().map_or(Some(true), |value| parse_bool(value)).ok_or_else(|| error!(SYNTAX_ERROR, "{name} requires a Boolean value"))
+fn direction(fetch: &ast::FetchStmt) -> Direction {
+    match fetch.direction.as_str() {
+        "FETCH_ABSOLUTE" => Direction::Absolute(fetch.how_many),
+        "FETCH_RELATIVE" => Direction::Relative(fetch.how_many),
+        "FETCH_BACKWARD" => Direction::Count(fetch.how_many.saturating_neg()),
+        _ => Direction::Count(fetch.how_many),
+    }
+}
+
+fn create_database(create: ast::CreatedbStmt) -> Result<Utility> {
+    let mut owner = None;
+    for option in create.options.iter().filter(|option| option.arg.given().is_some()) {
+        let value = text(&option.arg)?;
+        match (option.defname.as_str(), value.to_lowercase().as_str()) {
+            ("owner", _) => owner = Some(Role::Named(value)),
+            ("encoding", "utf8" | "utf-8" | "unicode")
+            | ("template", "template0" | "template1")
+            | ("locale" | "lc_collate" | "lc_ctype", "c" | "posix")
+            | ("locale_provider", "libc") => {}
+            (name, value) => return Err(Error::unsupported(format!("CREATE DATABASE with {} {value}", name.to_uppercase()))),
+        }
+    }
+    Ok(Utility::CreateDatabase { name: create.dbname, owner })
+}
+
+fn explain(explain: ast::ExplainStmt) -> Result<Statement> {
+    let (mut analyze, mut verbose) = (false, false);
+    for option in &explain.options {
+        match option.defname.as_str() {
+            "analyze" => analyze = is_enabled(option)?,
+            "verbose" => verbose = is_enabled(option)?,
+            "format" if text(&option.arg)? != "text" => return Err(Error::unsupported(format!("EXPLAIN format {}", text(&option.arg)?))),
+            "format" | "costs" | "timing" | "summary" | "buffers" | "settings" | "wal" => {}
+            name => bail!(SYNTAX_ERROR, "unrecognized EXPLAIN option \"{name}\""),
+        }
+    }
+    let is_planned = matches!(explain.query, Node::SelectStmt(_) | Node::InsertStmt(_) | Node::UpdateStmt(_) | Node::DeleteStmt(_));
+    reject(&[(!is_planned, "EXPLAIN of a statement other than a query, INSERT, UPDATE or DELETE")])?;
+    Ok(planned(explain.query, Destination::Explain { analyze, verbose }))
+}
+
+fn maintain(vacuum: &ast::VacuumStmt) -> Result<Statement> {
+    let mut analyze = !vacuum.is_vacuumcmd;
+    for option in &vacuum.options {
+        analyze |= option.defname == "analyze" && is_enabled(option)?;
+    }
+    let names = vacuum.rels.iter().map(|table| Name::from(&table.relation)).collect();
+    Ok(Statement::Ddl(Box::new(Ddl::Maintain { names, analyze }), if vacuum.is_vacuumcmd { "VACUUM" } else { "ANALYZE" }))
+}
+
+fn copy(copy: ast::CopyStmt) -> Result<Statement> {
+    if copy.is_program || !copy.filename.is_empty() {
+        return Err(Error::unsupported("COPY with a server file or program").with_hint("Use STDIN, STDOUT or psql's \\copy."));
+    }
+    reject(&[(copy.where_clause.given().is_some(), "COPY with WHERE")])?;
+    let options =
+        copy.options.iter().map(|option| Ok((option.defname.clone(), option.arg.items().iter().map(text).collect::<Result<_>>()?)));
+    let (options, columns): (CopyOptions, _) = (options.collect::<Result<_>>()?, copy.attlist.0);
+    Ok(match copy.relation.as_ref().map(Name::from) {
+        Some(table) if copy.is_from => Statement::Utility(Utility::CopyFrom { table, columns, options }),
+        Some(table) => Statement::Planned(Planned::Table(table, columns), Destination::Copy(options)),
+        None => planned(copy.query, Destination::Copy(options)),
+    })
 }

@@ -1,13 +1,23 @@
 //! Inserts casts and infers parameter types.
 
-use sql_types::{CastContext, DefaultEnv, Error, NO_TYPMOD, Result, Type, Volatility, can_cast, cast_is_noop, common_type, sqlstate};
+use sql_types::{
+    CastContext, Datum, DefaultEnv, Error, NO_TYPMOD, Result, Type, Volatility, can_cast, cast_is_noop, common_type, sqlstate,
+};
 
 use super::Binder;
 use crate::{Context, Expr, ExprKind};
 
 impl Binder<'_> {
     /// Applies a cast that is known to be allowed.
-    fn convert(&mut self, mut expr: Expr, ty: Type, typmod: i32, explicit: bool) -> Result<Expr> {
+    fn convert(&mut self, expr: Expr, ty: Type, typmod: i32, explicit: bool) -> Result<Expr> {
+        let source = expr.source();
+        if !explicit {
+            self.note_cast(source, expr.ty, ty);
+        }
+        self.build_cast(expr, ty, typmod, explicit && typmod != NO_TYPMOD).map_err(|error| source.blame(error))
+    }
+
+    fn build_cast(&mut self, mut expr: Expr, ty: Type, typmod: i32, explicit: bool) -> Result<Expr> {
         if let (ExprKind::Parameter(index), Type::Unknown) = (&expr.kind, expr.ty) {
             expr.ty = if ty == Type::Unknown { Type::Text } else { ty };
             let inferred = &mut self.parameters[*index];
@@ -21,9 +31,10 @@ impl Binder<'_> {
             return Ok(expr);
         }
         let (from, literal_is_null) = (expr.ty, expr.as_literal().map(|value| value.is_null()));
+        let is_fixed = from == Type::Unknown && expr.as_literal().and_then(Datum::as_str).is_some_and(|text| is_fixed_literal(text, ty));
         let cast = Expr::new(ExprKind::Cast { explicit, typmod }, vec![expr], ty);
         // An explicit modifier stays in the tree, because it is part of the result's description.
-        if literal_is_null.is_some_and(|null| null || cast.volatility() == Volatility::Immutable) && !(explicit && typmod != NO_TYPMOD) {
+        if literal_is_null.is_some_and(|null| null || is_fixed || cast.volatility() == Volatility::Immutable) && !explicit {
             match cast.eval(&[], &Context { env: &DefaultEnv, parameters: &[] }) {
                 Ok(value) => return Ok(Expr::literal(value, ty)),
                 Err(error) if from == Type::Unknown => return Err(error),
@@ -46,7 +57,11 @@ impl Binder<'_> {
 
     /// Like [`Self::coerce`], but omits a cast that keeps the value, so that an indexed column stays recognizable.
     pub(super) fn coerce_operand(&mut self, expr: Expr, ty: Type) -> Result<Expr> {
-        if expr.ty != Type::Unknown && cast_is_noop(expr.ty, ty) { Ok(expr) } else { self.coerce(expr, ty) }
+        if expr.ty == Type::Unknown || !cast_is_noop(expr.ty, ty) {
+            return self.coerce(expr, ty);
+        }
+        self.note_cast(expr.source(), expr.ty, ty);
+        Ok(if expr.as_literal().is_some() { Expr { ty, ..expr } } else { expr })
     }
 
     /// Gives an untyped literal or parameter the type `text`.
@@ -69,7 +84,7 @@ impl Binder<'_> {
         if !can_cast(expr.ty, ty, CastContext::Assignment) {
             let target = column.map_or("the target".to_owned(), |name| format!("column \"{name}\""));
             let error = Error::new(sqlstate::DATATYPE_MISMATCH, format!("{target} is of type {ty} but expression is of type {}", expr.ty));
-            return Err(error.with_hint("You will need to rewrite or cast the expression."));
+            return Err(expr.source().blame(error.with_hint("You will need to rewrite or cast the expression.")));
         }
         self.convert(expr, ty, typmod, false)
     }
@@ -101,6 +116,15 @@ impl Binder<'_> {
             ));
         }
         Ok(expr)
+    }
+}
+
+/// Whether a literal means the same in every session and at any time, although others of its type do not.
+fn is_fixed_literal(text: &str, ty: Type) -> bool {
+    match ty {
+        Type::Date | Type::Time | Type::Timestamp => !text.contains(char::is_alphabetic),
+        Type::RegClass => text.parse::<u32>().is_ok(),
+        _ => false,
     }
 }
 

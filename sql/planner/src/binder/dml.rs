@@ -5,33 +5,25 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use sql_syntax::ast::{self, Node as Ast, OnConflictAction, Overriding, SubLinkType};
 use sql_types::{Error, Result, sqlstate};
-use sqlparser::ast;
 
-use super::from::NamedFactor;
-use super::query::value_rows;
-use super::scalar::{is_keyword, is_row_constructor, unparenthesized};
-use super::scope::{Clause, Item, Scope};
-use super::select::Tail;
-use super::{Binder, reject};
+use super::query::{has_tail, row_width};
+use super::scope::{Clause, Item, RelationKind, Scope, as_wildcard};
+use super::{Binder, check_collation, reject};
 use crate::schema::{Column, Identity, Table, TableKind};
 use crate::{
     AccessKind, Assignment, BoundStatement, ConflictTarget, ConflictUpdate, Delete, Expr, Insert, InsertSource, JoinKind, Node, OnConflict,
-    OutputColumn, Plan, Query, TableScan, Target, Update, identifier, qualified_name,
+    OutputColumn, Plan, Query, TableScan, Target, Update,
 };
 
 type Described = (BoundStatement, Vec<OutputColumn>);
 
-fn column_position(table: &Table, name: &ast::Ident) -> Result<usize> {
-    let name = identifier(name);
+fn target_column(table: &Table, target: &ast::ResTarget) -> Result<usize> {
+    let name = &target.name;
     let missing = || Error::new(sqlstate::UNDEFINED_COLUMN, format!("column \"{name}\" of relation \"{}\" does not exist", table.name));
-    table.column(&name).ok_or_else(missing)
-}
-
-fn target_column(table: &Table, name: &ast::ObjectName) -> Result<usize> {
-    let first = name.0[0].as_ident().ok_or_else(|| Error::syntax(format!("syntax error at or near \"{name}\"")))?;
-    let position = column_position(table, first)?;
-    reject(&[(name.0.len() > 1, "assignment to a field of a column")])?;
+    let position = table.column(name).ok_or_else(|| target.location.blame(missing()))?;
+    reject(&[(!target.indirection.is_empty(), "assignment to a field or element of a column")])?;
     Ok(position)
 }
 
@@ -53,24 +45,17 @@ fn affected_rows(table: Arc<Table>, joined: Plan, mut filter: Option<Expr>, expr
 }
 
 impl Binder<'_> {
-    /// `with` is the query node that holds the `WITH` clause of a data-modifying statement.
-    pub(super) fn statement(&mut self, statement: &ast::Statement, with: Option<&ast::Query>) -> Result<Described> {
+    pub(super) fn statement(&mut self, statement: &Ast) -> Result<Described> {
         let described = match statement {
-            ast::Statement::Insert(insert) => self.insert(insert, with)?,
-            ast::Statement::Update(update) => self.update(update, with)?,
-            ast::Statement::Delete(delete) => self.delete(delete, with)?,
-            ast::Statement::Query(query) => {
-                return match &*query.body {
-                    ast::SetExpr::Insert(inner) | ast::SetExpr::Update(inner) | ast::SetExpr::Delete(inner) => {
-                        self.statement(inner, Some(query))
-                    }
-                    _ => self
-                        .query(query)
-                        .map(|query| (query.columns.clone(), query))
-                        .map(|(columns, query)| (BoundStatement::Query(query), columns)),
-                };
+            Ast::InsertStmt(insert) => self.insert(insert)?,
+            Ast::UpdateStmt(update) => self.update(update)?,
+            Ast::DeleteStmt(delete) => self.delete(delete)?,
+            Ast::SelectStmt(query) => {
+                let query = self.query(query)?;
+                let columns = query.columns.clone();
+                return Ok((BoundStatement::Query(query), columns));
             }
-            other => return Err(Error::unsupported(other.to_string().split(' ').next().unwrap_or_default())),
+            other => return Err(other.unsupported()),
         };
         // The first access reads the target, which takes the SELECT privilege only if a column is used.
         if self.accesses[0].columns.is_empty() {
@@ -79,7 +64,7 @@ impl Binder<'_> {
         Ok(described)
     }
 
-    fn target_table(&mut self, name: &ast::ObjectName, alias: Option<&ast::Ident>, kind: AccessKind) -> Result<(Arc<Table>, Scope)> {
+    fn target_table(&mut self, name: &ast::RangeVar, kind: AccessKind) -> Result<(Arc<Table>, Scope)> {
         let table = self.lookup(name)?;
         let unchangeable = |kind| Err(Error::new(sqlstate::WRONG_OBJECT_TYPE, format!("cannot change {kind} \"{}\"", table.name)));
         match table.kind {
@@ -89,31 +74,19 @@ impl Binder<'_> {
             TableKind::MaterializedView(_) => return unchangeable("materialized view"),
             TableKind::Sequence(_) => return unchangeable("sequence"),
         }
-        let (_, scope) = self.table_scope(&table, alias.map_or_else(|| table.name.clone(), identifier));
+        let (_, scope) = self.table_scope(&table, name.alias.as_ref().map_or(&table.name, |alias| &alias.aliasname).clone());
         self.access(&table, kind);
         Ok((table, scope))
     }
 
-    /// Binds the target of an `UPDATE` or `DELETE` and the relations joined to it.
-    fn target_and_joins(
-        &mut self,
-        target: &ast::TableWithJoins,
-        joined: &[ast::TableWithJoins],
-        kind: AccessKind,
-        with: Option<&ast::Query>,
-    ) -> Result<(Arc<Table>, Plan)> {
-        let NamedFactor { name, alias, args, ordinality: _ } = NamedFactor::new(&target.relation)?;
-        if args.is_some() || !target.joins.is_empty() || alias.is_some_and(|alias| !alias.columns.is_empty()) {
-            return Err(Error::syntax("syntax error: the target must be one table"));
-        }
-        let (table, scope) = self.target_table(name, alias.map(|alias| &alias.name), kind)?;
-        with.map_or(Ok(()), |query| self.define_ctes(query))?;
-        self.level.scopes.push(scope);
-        Ok((table, self.with_visible(0, |binder| binder.join_list(joined))?))
+    /// Makes the target of an `UPDATE` or `DELETE` visible, and binds the relations joined to it.
+    fn joined_relations(&mut self, target: Scope, joined: &[Ast]) -> Result<Plan> {
+        self.level.scopes.push(target);
+        self.with_visible(0, |binder| binder.join_list(joined))
     }
 
-    fn returning(&mut self, list: Option<&[ast::SelectItem]>) -> Result<(Vec<Expr>, Vec<OutputColumn>)> {
-        let items = self.in_clause(Clause::Plain("RETURNING"), |binder| binder.select_list(list.unwrap_or_default()))?;
+    fn returning(&mut self, clause: &ast::ReturningClause) -> Result<(Vec<Expr>, Vec<OutputColumn>)> {
+        let items = self.in_clause(Clause::Plain("RETURNING"), |binder| binder.select_list(&clause.exprs))?;
         let described = items.into_iter().map(|item| {
             let expr = self.resolve_unknown(item.expr)?;
             let column = self.describe(item.name, &expr);
@@ -122,9 +95,17 @@ impl Binder<'_> {
         described.collect()
     }
 
-    /// Binds a value for a column. `DEFAULT` gives `None`.
-    fn value_or_default(&mut self, value: &ast::Expr, clause: &'static str) -> Result<Option<Expr>> {
-        (!is_keyword(unparenthesized(value), "default")).then(|| self.expr_in(Clause::Plain(clause), value)).transpose()
+    /// Binds the values for some columns. `DEFAULT` gives `None`.
+    fn values_or_defaults(&mut self, list: &[Ast], clause: &'static str) -> Result<Vec<Option<Expr>>> {
+        let mut values = Vec::with_capacity(list.len());
+        for value in list {
+            match (value, as_wildcard(value)) {
+                (Ast::SetToDefault(_), _) => values.push(None),
+                (_, Some(reference)) => values.extend(self.wildcard(reference)?.into_iter().map(|item| Some(item.expr))),
+                (_, None) => values.push(Some(self.expr_in(Clause::Plain(clause), value)?)),
+            }
+        }
+        Ok(values)
     }
 
     fn store(&mut self, value: Expr, column: &Column, overriding: bool) -> Result<Expr> {
@@ -135,190 +116,155 @@ impl Binder<'_> {
         self.assign(value, column.ty, column.typmod, Some(&column.name))
     }
 
-    fn insert(&mut self, insert: &ast::Insert, with: Option<&ast::Query>) -> Result<Described> {
-        #[rustfmt::skip]
-        let ast::Insert {
-            insert_token: _, optimizer_hints: _, or, ignore, into: _, table, table_alias, columns: names, overwrite: overriding, source,
-            assignments, partitioned, after_columns, has_table_keyword, on, returning, output, replace_into, priority, insert_alias,
-            settings, format_clause, multi_table_insert_type, multi_table_into_clauses: _, multi_table_when_clauses: _,
-            multi_table_else_clause: _,
-        } = insert;
-        reject(&[
-            (or.is_some() || *ignore || *replace_into || priority.is_some() || *has_table_keyword, "this INSERT modifier"),
-            (!assignments.is_empty(), "INSERT ... SET"),
-            (partitioned.is_some() || !after_columns.is_empty(), "INSERT ... PARTITION"),
-            (output.is_some() || settings.is_some() || format_clause.is_some(), "OUTPUT, SETTINGS or FORMAT"),
-            (insert_alias.is_some(), "a row alias in INSERT"),
-            (multi_table_insert_type.is_some(), "INSERT into several tables"),
-        ])?;
-        let ast::TableObject::TableName(name) = table else { return Err(Error::unsupported("INSERT into a function or query")) };
-        let (table, scope) = self.target_table(name, table_alias.as_ref().map(|alias| &alias.alias), AccessKind::Insert)?;
+    fn insert(&mut self, insert: &ast::InsertStmt) -> Result<Described> {
+        let (table, scope) = self.target_table(&insert.relation, AccessKind::Insert)?;
         // The proposed row of ON CONFLICT follows the existing row.
         self.columns.extend_from_within(..);
-        with.map_or(Ok(()), |query| self.define_ctes(query))?;
-        let (columns, source) = match source {
-            Some(query) => self.insert_source(&table, names, query, *overriding)?,
+        self.define_ctes(insert.with_clause.as_ref(), insert)?;
+        let (columns, source) = match &insert.select_stmt {
+            Some(query) => self.insert_source(&table, &insert.cols, query, insert.r#override)?,
             None => (Vec::new(), InsertSource::Values(vec![Vec::new()])),
         };
         self.level.scopes.push(scope);
-        let on_conflict = on.as_ref().map(|on| self.on_conflict(&table, on)).transpose()?;
-        let (returning, described) = self.returning(returning.as_deref())?;
+        let on_conflict = insert.on_conflict_clause.as_ref().map(|clause| self.on_conflict(&table, clause)).transpose()?;
+        let (returning, described) = self.returning(&insert.returning_clause)?;
         Ok((BoundStatement::Insert(Insert { table, columns, source, on_conflict, returning }), described))
     }
 
     fn insert_source(
         &mut self,
         table: &Table,
-        names: &[ast::ObjectName],
-        query: &ast::Query,
-        overriding: bool,
+        names: &[ast::ResTarget],
+        query: &ast::SelectStmt,
+        overriding: Overriding,
     ) -> Result<(Vec<usize>, InsertSource)> {
-        if let ast::SetExpr::Values(values) = &*query.body
-            && query.with.is_none()
-            && Tail::new(query)?.is_empty()
-        {
-            let rows = value_rows(values)?;
-            let columns = insert_columns(table, names, rows[0].len())?;
-            let mut bind = |(value, position): (&ast::Expr, &usize)| {
-                self.value_or_default(value, "VALUES")?.map(|value| self.store(value, &table.columns[*position], overriding)).transpose()
-            };
-            let rows = rows.iter().map(|row| row.iter().zip(&columns).map(&mut bind).collect()).collect::<Result<_>>()?;
+        let is_ignored = |position: usize| overriding == Overriding::UserValue && table.columns[position].identity.is_some();
+        let overrides = overriding != Overriding::None;
+        if !query.values_lists.is_empty() && query.with_clause.is_none() && !has_tail(query) {
+            let mut rows =
+                query.values_lists.iter().map(|row| self.values_or_defaults(row.items(), "VALUES")).collect::<Result<Vec<_>>>()?;
+            let columns = insert_columns(table, names, row_width(&rows)?)?;
+            for (value, &position) in rows.iter_mut().flat_map(|row| row.iter_mut().zip(&columns)) {
+                let stored = value.take().map(|value| self.store(value, &table.columns[position], overrides)).transpose()?;
+                *value = stored.filter(|_| !is_ignored(position));
+            }
             return Ok((columns, InsertSource::Values(rows)));
         }
         let mut selection = self.selection(query)?;
-        let columns = insert_columns(table, names, selection.items.len())?;
-        for (item, position) in selection.items.iter_mut().zip(&columns) {
-            item.expr = self.store(item.expr.clone(), &table.columns[*position], overriding)?;
+        let mut columns = Vec::new();
+        for (position, item) in insert_columns(table, names, selection.items.len())?.into_iter().zip(std::mem::take(&mut selection.items)) {
+            let expr = self.store(item.expr, &table.columns[position], overrides)?;
+            if !is_ignored(position) {
+                columns.push(position);
+                selection.items.push(Item { expr, ..item });
+            }
         }
         Ok((columns, InsertSource::Query(self.project(selection)?)))
     }
 
-    fn on_conflict(&mut self, table: &Table, on: &ast::OnInsert) -> Result<OnConflict> {
-        let ast::OnInsert::OnConflict(ast::OnConflict { conflict_target, action }) = on else {
-            return Err(Error::unsupported("ON DUPLICATE KEY UPDATE"));
-        };
-        let target = match conflict_target {
-            Some(ast::ConflictTarget::Columns(names)) => {
-                ConflictTarget::Keys(names.iter().map(|name| self.column(std::slice::from_ref(name))).collect::<Result<_>>()?, None)
+    fn conflict_key(&mut self, key: &ast::IndexElem) -> Result<Expr> {
+        check_collation(&key.collation)?;
+        if key.ordering != ast::SortByDir::Default || key.nulls_ordering != ast::SortByNulls::Default {
+            return Err(Error::new(sqlstate::INVALID_COLUMN_REFERENCE, "a sort order is not allowed in ON CONFLICT clause"));
+        }
+        match key.expr.given() {
+            Some(expr) => self.expr_in(Clause::Plain("ON CONFLICT"), expr),
+            None => self.find_column(&key.name).map(|item| self.read(item).expr),
+        }
+    }
+
+    fn on_conflict(&mut self, table: &Table, clause: &ast::OnConflictClause) -> Result<OnConflict> {
+        let target = match &clause.infer {
+            Some(infer) if infer.conname.is_empty() => {
+                let keys = infer.index_elems.iter().map(|key| self.conflict_key(key)).collect::<Result<_>>()?;
+                ConflictTarget::Keys(keys, self.condition(&infer.where_clause, "WHERE")?)
             }
-            Some(ast::ConflictTarget::OnConstraint(name)) => match crate::parse::conflict_target::unpack(name)? {
-                Some((keys, predicate)) => {
-                    let keys = keys.iter().map(|key| self.expr_in(Clause::Plain("ON CONFLICT"), key)).collect::<Result<_>>()?;
-                    ConflictTarget::Keys(keys, self.condition(predicate.as_ref(), "WHERE")?)
-                }
-                None => ConflictTarget::Constraint(qualified_name(name)?.1),
-            },
+            Some(infer) => ConflictTarget::Constraint(infer.conname.clone()),
             None => ConflictTarget::Any,
         };
-        let ast::OnConflictAction::DoUpdate(ast::DoUpdate { assignments, selection }) = action else {
+        if clause.action == OnConflictAction::Nothing {
             return Ok(OnConflict { target, update: None });
-        };
-        if conflict_target.is_none() {
+        } else if clause.infer.is_none() {
             return Err(Error::syntax("ON CONFLICT DO UPDATE requires inference specification or constraint name"));
         }
         self.access(table, AccessKind::Update);
         let first = table.key_position() + 1;
         let excluded = table.visible_columns().map(|(position, column)| Item::new(&column.name, Expr::column(first + position, column.ty)));
-        self.level.scopes.push(Scope::new("excluded".into(), excluded.collect(), super::scope::RelationKind::Other));
-        let update =
-            ConflictUpdate { assignments: self.assignments(table, assignments)?, filter: self.condition(selection.as_ref(), "WHERE")? };
+        self.level.scopes.push(Scope::new("excluded".into(), excluded.collect(), RelationKind::Other));
+        let assignments = self.assignments(table, &clause.target_list)?;
+        let update = ConflictUpdate { assignments, filter: self.condition(&clause.where_clause, "WHERE")? };
         self.level.scopes.pop();
         Ok(OnConflict { target, update: Some(update) })
     }
 
-    fn assignments(&mut self, table: &Table, list: &[ast::Assignment]) -> Result<Vec<Assignment>> {
-        let mut assignments: Vec<Assignment> = Vec::new();
-        for ast::Assignment { target, value } in list {
-            let (names, values) = match target {
-                ast::AssignmentTarget::ColumnName(name) => (std::slice::from_ref(name), vec![self.value_or_default(value, "UPDATE")?]),
-                ast::AssignmentTarget::Tuple(names) => (&names[..], self.assigned_row(value)?),
-            };
-            if names.len() != values.len() {
-                return Err(Error::syntax("number of columns does not match number of values"));
-            }
-            for (name, value) in names.iter().zip(values) {
-                let column = target_column(table, name)?;
-                if assignments.iter().any(|earlier| earlier.column == column) {
-                    return Err(Error::syntax(format!("multiple assignments to same column \"{}\"", table.columns[column].name)));
+    fn assignments(&mut self, table: &Table, list: &[ast::ResTarget]) -> Result<Vec<Assignment>> {
+        let (mut assignments, mut row): (Vec<Assignment>, _) = (Vec::new(), Vec::new());
+        for target in list {
+            let value = match &target.val {
+                // `SET (a, b) = ...` arrives as one item for each column, all with the same source.
+                Ast::MultiAssignRef(part) => {
+                    if part.colno == 1 {
+                        row = self.assigned_row(&part.source)?;
+                    }
+                    if row.len() != part.ncolumns {
+                        return Err(Error::syntax("number of columns does not match number of values"));
+                    }
+                    row[part.colno - 1].take()
                 }
-                assignments
-                    .push(Assignment { column, value: value.map(|value| self.store(value, &table.columns[column], false)).transpose()? });
+                Ast::SetToDefault(_) => None,
+                value => Some(self.expr_in(Clause::Plain("UPDATE"), value)?),
+            };
+            let column = target_column(table, target)?;
+            if assignments.iter().any(|earlier| earlier.column == column) {
+                return Err(Error::syntax(format!("multiple assignments to same column \"{}\"", target.name)));
             }
+            assignments
+                .push(Assignment { column, value: value.map(|value| self.store(value, &table.columns[column], false)).transpose()? });
         }
         Ok(assignments)
     }
 
-    fn assigned_row(&mut self, value: &ast::Expr) -> Result<Vec<Option<Expr>>> {
-        let values = match unparenthesized(value) {
-            ast::Expr::Tuple(values) => return values.iter().map(|value| self.value_or_default(value, "UPDATE")).collect(),
-            ast::Expr::Subquery(query) => self.row_subquery(query)?,
-            _ => {
-                let row = self.expr_in(Clause::Plain("UPDATE"), value)?;
-                reject(&[(!is_row_constructor(&row), "assigning several columns from a value other than ROW() or a subquery")])?;
-                row.args
+    fn assigned_row(&mut self, source: &Ast) -> Result<Vec<Option<Expr>>> {
+        match source {
+            Ast::RowExpr(row) => self.values_or_defaults(&row.args, "UPDATE"),
+            Ast::SubLink(link) if link.sub_link_type == SubLinkType::Expr => {
+                Ok(self.row_subquery(&link.subselect)?.into_iter().map(Some).collect())
             }
-        };
-        Ok(values.into_iter().map(Some).collect())
+            _ => Err(Error::unsupported("assigning several columns from a value other than ROW() or a subquery")),
+        }
     }
 
-    fn update(&mut self, update: &ast::Update, with: Option<&ast::Query>) -> Result<Described> {
-        let ast::Update {
-            update_token: _,
-            optimizer_hints: _,
-            table,
-            assignments,
-            from,
-            selection,
-            returning,
-            output,
-            or,
-            order_by,
-            limit,
-        } = update;
-        reject(&[
-            (output.is_some(), "OUTPUT"),
-            (or.is_some(), "UPDATE OR"),
-            (!order_by.is_empty() || limit.is_some(), "ORDER BY or LIMIT in UPDATE"),
-        ])?;
-        let from = match from {
-            Some(ast::UpdateTableFromKind::AfterSet(from)) => &from[..],
-            Some(ast::UpdateTableFromKind::BeforeSet(_)) => return Err(Error::unsupported("FROM before SET")),
-            None => &[],
-        };
-        let (table, joined) = self.target_and_joins(table, from, AccessKind::Update, with)?;
-        let filter = self.condition(selection.as_ref(), "WHERE")?;
-        let (mut returning, described) = self.returning(returning.as_deref())?;
-        let mut assignments = self.assignments(&table, assignments)?;
+    fn update(&mut self, update: &ast::UpdateStmt) -> Result<Described> {
+        let (table, scope) = self.target_table(&update.relation, AccessKind::Update)?;
+        self.define_ctes(update.with_clause.as_ref(), update)?;
+        let joined = self.joined_relations(scope, &update.from_clause)?;
+        let filter = self.condition(&update.where_clause, "WHERE")?;
+        let (mut returning, described) = self.returning(&update.returning_clause)?;
+        let mut assignments = self.assignments(&table, &update.target_list)?;
         let exprs = assignments.iter_mut().filter_map(|assignment| assignment.value.as_mut()).chain(&mut returning).collect();
         let target = affected_rows(table, joined, filter, exprs);
         Ok((BoundStatement::Update(Update { target, assignments, returning }), described))
     }
 
-    fn delete(&mut self, delete: &ast::Delete, with: Option<&ast::Query>) -> Result<Described> {
-        let ast::Delete { delete_token: _, optimizer_hints: _, tables, from, using, selection, returning, output, order_by, limit } =
-            delete;
-        let (ast::FromTable::WithFromKeyword(from) | ast::FromTable::WithoutKeyword(from)) = from;
-        reject(&[
-            (output.is_some(), "OUTPUT"),
-            (!tables.is_empty() || from.len() != 1, "DELETE from several tables"),
-            (!order_by.is_empty() || limit.is_some(), "ORDER BY or LIMIT in DELETE"),
-        ])?;
-        let (table, joined) = self.target_and_joins(&from[0], using.as_deref().unwrap_or_default(), AccessKind::Delete, with)?;
-        let filter = self.condition(selection.as_ref(), "WHERE")?;
-        let (mut returning, described) = self.returning(returning.as_deref())?;
+    fn delete(&mut self, delete: &ast::DeleteStmt) -> Result<Described> {
+        let (table, scope) = self.target_table(&delete.relation, AccessKind::Delete)?;
+        self.define_ctes(delete.with_clause.as_ref(), delete)?;
+        let joined = self.joined_relations(scope, &delete.using_clause)?;
+        let filter = self.condition(&delete.where_clause, "WHERE")?;
+        let (mut returning, described) = self.returning(&delete.returning_clause)?;
         let target = affected_rows(table, joined, filter, returning.iter_mut().collect());
         Ok((BoundStatement::Delete(Delete { target, returning }), described))
     }
 }
 
 /// The positions of the columns that receive `width` values.
-fn insert_columns(table: &Table, names: &[ast::ObjectName], width: usize) -> Result<Vec<usize>> {
+fn insert_columns(table: &Table, names: &[ast::ResTarget], width: usize) -> Result<Vec<usize>> {
     let mut columns = Vec::new();
     for name in names {
         let position = target_column(table, name)?;
         if columns.contains(&position) {
             let message = format!("column \"{}\" specified more than once", table.columns[position].name);
-            return Err(Error::new(sqlstate::DUPLICATE_COLUMN, message));
+            return Err(name.location.blame(Error::new(sqlstate::DUPLICATE_COLUMN, message)));
         }
         columns.push(position);
     }

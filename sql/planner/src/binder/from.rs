@@ -3,106 +3,90 @@
 use std::mem::take;
 use std::sync::Arc;
 
+use sql_syntax::ast::{self, JoinType, Node as Ast};
 use sql_types::{Error, Result, Type, sqlstate};
-use sqlparser::ast::{self, JoinOperator, TableFactor};
 
-use super::call::function_name;
+use super::locks::lockable;
+use super::notes::{Qualifier, TableUse, join_key};
+use super::scalar::returns_set;
 use super::scope::{Clause, Item, Relation, RelationKind, Scope, find_item};
-use super::{Binder, MAX_JOINED_RELATIONS, reject};
-use crate::schema::{Table, TableKind, View};
-use crate::{AccessKind, Expr, ExprKind, JoinKind, Node, Plan, TableScan, identifier, parse_query, qualified_name, too_complex};
+use super::{Binder, MAX_JOINED_RELATIONS, column_name, reject, without_position};
+use crate::definition::{self, OID_SCHEMA};
+use crate::schema::{Table, TableKind};
+use crate::{AccessKind, Expr, ExprKind, JoinKind, Node, Plan, Query, TableScan, too_complex};
 
 /// Applies the column names of an alias.
-pub(super) fn rename(items: &mut [Item], alias: &ast::TableAlias) -> Result<()> {
-    let ast::TableAlias { explicit: _, name, columns, at } = alias;
-    reject(&[(at.is_some(), "AT in an alias"), (columns.iter().any(|column| column.data_type.is_some()), "a column definition list")])?;
-    if columns.len() > items.len() {
-        let message =
-            format!("table \"{}\" has {} columns available but {} columns specified", identifier(name), items.len(), columns.len());
+pub(super) fn rename(items: &mut [Item], relation: &str, names: &[String]) -> Result<()> {
+    if names.len() > items.len() {
+        let message = format!("table \"{relation}\" has {} columns available but {} columns specified", items.len(), names.len());
         return Err(Error::new(sqlstate::INVALID_COLUMN_REFERENCE, message));
     }
-    items.iter_mut().zip(columns).for_each(|(item, column)| item.name = identifier(&column.name));
+    items.iter_mut().zip(names).for_each(|(item, name)| item.name.clone_from(name));
     Ok(())
 }
 
-/// Whether a name is a reserved word that calls a function without parentheses.
-fn is_value_function(name: &ast::ObjectName) -> bool {
-    const NAMES: &str = "current_catalog current_date current_role current_schema current_time current_timestamp current_user \
-                         localtime localtimestamp session_user user";
-    let [ast::ObjectNamePart::Identifier(name)] = &name.0[..] else { return false };
-    name.quote_style.is_none() && NAMES.split(' ').any(|reserved| name.value.eq_ignore_ascii_case(reserved))
-}
-
-/// A `FROM` item that starts with a name.
-pub(super) struct NamedFactor<'a> {
-    pub(super) name: &'a ast::ObjectName,
-    pub(super) alias: Option<&'a ast::TableAlias>,
-    /// Present for a function call.
-    pub(super) args: Option<&'a [ast::FunctionArg]>,
-    pub(super) ordinality: bool,
-}
-
-impl<'a> NamedFactor<'a> {
-    pub(super) fn new(factor: &'a TableFactor) -> Result<Self> {
-        match factor {
-            TableFactor::Table { name, alias, args, with_hints, version, with_ordinality, partitions, json_path, sample, index_hints } => {
-                let arguments = args.as_ref().map(|args| &args.args[..]).or(is_value_function(name).then_some(&[]));
-                reject(&[
-                    (sample.is_some(), "TABLESAMPLE"),
-                    (!with_hints.is_empty() || !index_hints.is_empty(), "a table hint"),
-                    (version.is_some() || !partitions.is_empty() || json_path.is_some(), "a version, partition or path after a table name"),
-                    (args.as_ref().is_some_and(|args| args.settings.is_some()), "SETTINGS"),
-                    (*with_ordinality && arguments.is_none(), "WITH ORDINALITY on a table"),
-                ])?;
-                Ok(Self { name, alias: alias.as_ref(), args: arguments, ordinality: *with_ordinality })
-            }
-            TableFactor::Function { lateral: _, name, args, with_ordinality, alias } => {
-                Ok(Self { name, alias: alias.as_ref(), args: Some(args), ordinality: *with_ordinality })
-            }
-            _ => Err(Error::unsupported(format_args!("the FROM item {factor}"))),
-        }
-    }
-}
-
 impl Binder<'_> {
-    pub(super) fn join_list(&mut self, list: &[ast::TableWithJoins]) -> Result<Plan> {
-        let plans = list.iter().map(|item| self.join_tree(item)).collect::<Result<Vec<_>>>()?;
+    pub(super) fn join_list(&mut self, list: &[Ast]) -> Result<Plan> {
+        let plans = list.iter().map(|item| self.factor(item)).collect::<Result<Vec<_>>>()?;
         Ok(plans.into_iter().reduce(|left, right| left.join(JoinKind::Inner, right, Vec::new())).unwrap_or_default())
-    }
-
-    fn join_tree(&mut self, ast::TableWithJoins { relation, joins }: &ast::TableWithJoins) -> Result<Plan> {
-        let first = self.factor(relation)?;
-        joins.iter().try_fold(first, |left, join| self.join(left, join))
     }
 
     fn pop_scope(&mut self) -> Result<Scope> {
         self.level.scopes.pop().ok_or_else(|| Error::internal("a FROM item has no scope"))
     }
 
-    fn factor(&mut self, factor: &TableFactor) -> Result<Plan> {
-        self.count_operator()?;
+    fn factor(&mut self, factor: &Ast) -> Result<Plan> {
+        let first_access = self.accesses.len();
         let ((plan, mut scope), alias) = match factor {
-            TableFactor::Derived { lateral, subquery, alias, sample: None } => {
-                let query = if *lateral { self.query(subquery)? } else { self.with_visible(0, |binder| binder.query(subquery))? };
-                ((query.plan, Scope::new(String::new(), Item::from_columns(&query.columns), RelationKind::Derived)), alias.as_ref())
+            Ast::RangeVar(name) => (self.named_relation(name).map_err(|error| name.location.blame(error))?, &name.alias),
+            Ast::RangeFunction(function) => (self.table_functions(function)?, &function.alias),
+            Ast::RangeSubselect(derived) => {
+                let visible = if derived.lateral { self.level.scopes.len() - self.level.hidden } else { 0 };
+                let query = self.with_visible(visible, |binder| binder.query(&derived.subquery))?;
+                let scope = Scope::new(String::new(), Item::from_columns(&query.columns), RelationKind::Derived(lockable(&query.plan)));
+                ((query.plan, scope), &derived.alias)
             }
-            TableFactor::NestedJoin { table_with_joins, alias: None } => return self.join_tree(table_with_joins),
-            TableFactor::NestedJoin { table_with_joins, alias } => {
-                let plan = self.join_tree(table_with_joins)?;
-                ((plan, Scope::new(String::new(), self.pop_scope()?.columns, RelationKind::Derived)), alias.as_ref())
+            Ast::JoinExpr(join) => {
+                let plan = self.nested(|binder| binder.join(join))?;
+                if join.alias.is_none() {
+                    return Ok(plan);
+                }
+                let joined = self.pop_scope()?;
+                self.freeze(&joined);
+                let scope = Scope::new(String::new(), joined.columns, RelationKind::Derived(lockable(&plan)));
+                ((plan, scope), &join.alias)
             }
-            _ => match NamedFactor::new(factor)? {
-                NamedFactor { name, alias, args: None, ordinality: _ } => (self.named_relation(name)?, alias),
-                NamedFactor { name, alias, args: Some(args), ordinality } => (self.table_function(name, args, ordinality, alias)?, alias),
-            },
+            _ => return Err(factor.unsupported()),
         };
+        self.count_operator()?;
+        let relation = &mut scope.relations[0];
+        relation.accesses = first_access..self.accesses.len();
         if let Some(alias) = alias {
-            rename(&mut scope.columns, alias)?;
-            scope = Scope::new(identifier(&alias.name), scope.columns, scope.relations.remove(0).kind);
+            rename(&mut scope.columns, &alias.aliasname, &alias.colnames)?;
+            (relation.schema, relation.name, relation.columns) = (None, alias.aliasname.clone(), scope.columns.clone());
+            // A stored definition lists the columns that it knew. Later ones are only part of the whole row.
+            if matches!(factor, Ast::RangeVar(name) if name.schema() == Some(OID_SCHEMA)) && !alias.colnames.is_empty() {
+                scope.columns.truncate(alias.colnames.len());
+                relation.columns[alias.colnames.len()..].iter_mut().for_each(|item| item.name.clear());
+            }
         }
         self.check_new_relation(&scope.relations[0])?;
+        let qualifier = self.qualifier(&scope.relations[0], factor, alias.as_ref());
+        self.spell(&mut scope, qualifier);
         self.level.scopes.push(scope);
         Ok(plan)
+    }
+
+    fn qualifier(&mut self, relation: &Relation, factor: &Ast, alias: Option<&ast::Alias>) -> Qualifier {
+        let Some(table) = &relation.table else {
+            return if relation.name.is_empty() { Qualifier::None } else { Qualifier::Name(relation.name.clone()) };
+        };
+        self.note(|notes| {
+            let columns = relation.columns.iter().filter_map(|item| Some((item.source?.1, item.name.clone()))).collect();
+            let has_column_aliases = alias.is_some_and(|alias| !alias.colnames.is_empty());
+            notes.tables.insert(factor.location().0, TableUse { oid: table.oid, columns, has_column_aliases });
+        });
+        Qualifier::Table(factor.location().0)
     }
 
     fn check_new_relation(&self, new: &Relation) -> Result<()> {
@@ -118,123 +102,126 @@ impl Binder<'_> {
         Ok(())
     }
 
-    pub(super) fn lookup(&self, name: &ast::ObjectName) -> Result<Arc<Table>> {
-        let (schema, name) = qualified_name(name)?;
+    pub(super) fn lookup(&self, name: &ast::RangeVar) -> Result<Arc<Table>> {
+        let (schema, relation) = (name.schema(), name.relname.as_str());
         let found = self.catalog.and_then(|catalog| match &self.view {
-            Some(view) => catalog.relation_in_view(view, schema.as_deref(), &name),
-            None => catalog.relation(schema.as_deref(), &name),
+            Some(_) if schema == Some(OID_SCHEMA) => catalog.relation_by_oid(relation.parse().ok()?),
+            Some(view) => catalog.relation_in_view(view, schema, relation),
+            None => catalog.relation(schema, relation),
         });
-        let prefix = schema.map_or_else(String::new, |schema| schema + ".");
-        found.ok_or_else(|| Error::new(sqlstate::UNDEFINED_TABLE, format!("relation \"{prefix}{name}\" does not exist")))
+        found.ok_or_else(|| {
+            let prefix = schema.map_or_else(String::new, |schema| format!("{schema}."));
+            name.location.blame(Error::new(sqlstate::UNDEFINED_TABLE, format!("relation \"{prefix}{relation}\" does not exist")))
+        })
     }
 
-    fn named_relation(&mut self, name: &ast::ObjectName) -> Result<(Plan, Scope)> {
-        if let (None, name) = qualified_name(name)?
-            && let Some(selection) = self.cte_reference(&name)?
+    fn named_relation(&mut self, name: &ast::RangeVar) -> Result<(Plan, Scope)> {
+        if name.schema().is_none()
+            && let Some(selection) = self.cte_reference(&name.relname)?
         {
-            return Ok((selection.plan, Scope::new(name, selection.items, RelationKind::Other)));
+            return Ok((selection.plan, Scope::new(name.relname.clone(), selection.items, RelationKind::Other)));
         }
         let table = self.lookup(name)?;
-        if let TableKind::View(view) = &table.kind {
-            return self.expand_view(&table, view);
-        }
-        let (first, mut scope) = self.table_scope(&table, table.name.clone());
-        let scan = TableScan { table, first };
-        if matches!(scan.table.kind, TableKind::Table | TableKind::MaterializedView(_)) {
-            scope.relations[0].kind = RelationKind::Stored(scan.clone());
-        }
-        Ok((Plan::leaf(Node::Scan(scan)), scope))
+        let (plan, mut scope) = if matches!(table.kind, TableKind::View(_)) && self.notes.is_none() {
+            self.expand_view(&table)?
+        } else {
+            let (first, mut scope) = self.table_scope(&table, table.name.clone());
+            let scan = TableScan { table: table.clone(), first };
+            if !matches!(table.kind, TableKind::System | TableKind::Sequence(_)) {
+                scope.relations[0].kind = RelationKind::Stored(scan.clone());
+            }
+            (Plan::leaf(Node::Scan(scan)), scope)
+        };
+        scope.relations[0].table = Some(table);
+        Ok((plan, scope))
     }
 
-    fn expand_view(&mut self, table: &Arc<Table>, view: &View) -> Result<(Plan, Scope)> {
-        let (access, definition) = (self.access(table, AccessKind::Select), parse_query(&view.query)?);
+    pub(super) fn view_query(&mut self, table: &Arc<Table>) -> Result<Query> {
+        let view = table.view().ok_or_else(|| Error::internal("the relation has no query"))?;
+        let text = definition::to_bind(&view.query, table, &|oid| self.catalog?.relation_by_oid(oid));
         // No name of the referring statement is visible inside the view.
         let saved = (self.view.replace(table.clone()), take(&mut self.level), take(&mut self.outer_levels), take(&mut self.ctes));
-        let query = self.query(&definition);
+        let query = sql_syntax::parse_query(&text).and_then(|query| self.query(&query));
         (self.view, self.level, self.outer_levels, self.ctes) = saved;
-        let query = query?;
-        let columns = table.visible_columns().zip(&query.columns);
-        let items = columns.map(|((position, column), output)| Item {
-            name: column.name.clone(),
-            expr: output.expr(),
-            source: Some((access, position)),
-        });
-        let mut scope = Scope::new(table.name.clone(), items.collect(), RelationKind::Derived);
+        query.map_err(without_position)
+    }
+
+    fn expand_view(&mut self, table: &Arc<Table>) -> Result<(Plan, Scope)> {
+        let (access, query) = (self.access(table, AccessKind::Select), self.view_query(table)?);
+        let mut items = Vec::new();
+        for ((position, column), output) in table.visible_columns().zip(&query.columns) {
+            self.columns[output.id].origin = Some((table.oid, position as i16 + 1));
+            items.push(Item { source: Some((access, position)), ..Item::new(&column.name, output.expr()) });
+        }
+        let mut scope = Scope::new(table.name.clone(), items, RelationKind::Derived(lockable(&query.plan)));
         scope.relations[0].schema = Some(table.schema.clone());
         Ok((query.plan, scope))
     }
 
-    fn table_function(
-        &mut self,
-        name: &ast::ObjectName,
-        args: &[ast::FunctionArg],
-        ordinality: bool,
-        alias: Option<&ast::TableAlias>,
-    ) -> Result<(Plan, Scope)> {
-        let name = function_name(name)?;
-        let args = self.in_clause(Clause::Plain("functions in FROM"), |binder| binder.arguments(args, false))?;
-        let argument_lists = if name == "unnest" && args.len() > 1 { args.into_iter().map(|arg| vec![arg]).collect() } else { vec![args] };
-        let (mut calls, mut items) = (Vec::new(), Vec::new());
-        for args in argument_lists {
-            let call = self.in_clause(Clause::Sets("functions in FROM"), |binder| binder.call(&name, args))?;
-            let columns: Vec<(&str, Type)> = call.as_set_function().map_or(vec![(name.as_str(), call.ty)], |function| function.columns());
-            reject(&[(columns.iter().any(|(_, ty)| *ty == Type::Record), "a function that returns record in FROM")])?;
-            let ids: Vec<_> = columns.iter().map(|_| self.new_column()).collect();
-            items.extend(columns.iter().zip(&ids).map(|((name, ty), id)| Item::new(*name, Expr::column(*id, *ty))));
-            calls.push((ids, call));
+    /// Binds one function in `FROM`. `unnest` of several arrays stands for one call on each.
+    fn table_function(&mut self, function: &Ast) -> Result<Vec<Expr>> {
+        let [expr, Ast::None] = function.items() else { return Err(Error::unsupported("a column definition list")) };
+        let calls = self.in_clause(Clause::Sets("functions in FROM"), |binder| match expr {
+            Ast::FuncCall(call) if call.funcname.name() == "unnest" && call.args.len() > 1 => {
+                binder.exprs(&call.args)?.into_iter().map(|array| binder.call("unnest", vec![array])).collect()
+            }
+            _ => binder.exprs([expr]),
+        })?;
+        reject(&[(calls.iter().flat_map(|call| &call.args).any(returns_set), "a set-returning function below the top level of FROM")])?;
+        Ok(calls)
+    }
+
+    fn table_functions(&mut self, from: &ast::RangeFunction) -> Result<(Plan, Scope)> {
+        let (mut calls, mut items, mut names) = (Vec::new(), Vec::new(), Vec::new());
+        for function in &from.functions {
+            for call in self.table_function(function)? {
+                let name = column_name(&function.items()[0], &call).unwrap_or_default();
+                let columns: Vec<(&str, Type)> = call.as_set_function().map_or(vec![(&*name, call.ty)], |function| function.columns());
+                reject(&[(columns.iter().any(|(_, ty)| *ty == Type::Record), "a function that returns record in FROM")])?;
+                let ids: Vec<_> = columns.iter().map(|_| self.new_column()).collect();
+                items.extend(columns.iter().zip(&ids).map(|((name, ty), id)| Item::new(*name, Expr::column(*id, *ty))));
+                calls.push((ids, call));
+                names.push(name);
+            }
         }
-        if let ([item], Some(alias)) = (&mut items[..], alias)
+        let name = names.swap_remove(0);
+        if let ([item], Some(alias)) = (&mut items[..], &from.alias)
             && item.name == name
         {
-            item.name = identifier(&alias.name);
+            item.name.clone_from(&alias.aliasname);
         }
-        let ordinality = ordinality.then(|| self.new_column());
+        let ordinality = from.ordinality.then(|| self.new_column());
         items.extend(ordinality.map(|id| Item::new("ordinality", Expr::column(id, Type::Int8))));
         let kind = if items.len() == 1 { RelationKind::ScalarFunction } else { RelationKind::Other };
         Ok((Plan::default().then(Node::Expand(calls, ordinality)), Scope::new(name, items, kind)))
     }
 
-    fn join(&mut self, left: Plan, join: &ast::Join) -> Result<Plan> {
-        let ast::Join { relation, global, join_operator } = join;
-        reject(&[(*global, "GLOBAL JOIN")])?;
-        let (kind, swapped, constraint) = match join_operator {
-            JoinOperator::Join(on) | JoinOperator::Inner(on) | JoinOperator::CrossJoin(on) => (JoinKind::Inner, false, on),
-            JoinOperator::Left(on) | JoinOperator::LeftOuter(on) => (JoinKind::Left, false, on),
-            JoinOperator::Right(on) | JoinOperator::RightOuter(on) => (JoinKind::Left, true, on),
-            JoinOperator::FullOuter(on) => (JoinKind::Full, false, on),
-            _ => return Err(Error::unsupported(join)),
+    fn join(&mut self, join: &ast::JoinExpr) -> Result<Plan> {
+        let (kind, swapped) = match join.jointype {
+            JoinType::Inner => (JoinKind::Inner, false),
+            JoinType::Left => (JoinKind::Left, false),
+            JoinType::Right => (JoinKind::Left, true),
+            JoinType::Full => (JoinKind::Full, false),
         };
-        let right = self.factor(relation)?;
+        let (left, right) = (self.factor(&join.larg)?, self.factor(&join.rarg)?);
         let nullable = [swapped || kind == JoinKind::Full, !swapped && kind != JoinKind::Inner];
         if nullable[0] && right.outer_columns().keys().any(|id| left.columns().contains_key(id)) {
             return Err(Error::new(sqlstate::INVALID_COLUMN_REFERENCE, "the join must be INNER or LEFT for a LATERAL reference"));
         }
-        let on = if let ast::JoinConstraint::On(condition) = constraint { Some(condition) } else { None };
-        let mut conditions = Vec::from_iter(self.with_visible(2, |binder| binder.condition(on, "JOIN/ON"))?);
+        let mut conditions = Vec::from_iter(self.with_visible(2, |binder| binder.condition(&join.quals, "JOIN/ON"))?);
         let mut sides = [self.pop_scope()?, self.pop_scope()?];
         sides.reverse();
-        let shared: Vec<_> = match constraint {
-            ast::JoinConstraint::Using(names) => names.iter().map(|name| Ok(qualified_name(name)?.1)).collect::<Result<_>>()?,
-            ast::JoinConstraint::Natural => sides[0]
-                .columns
-                .iter()
-                .map(|item| item.name.clone())
-                .filter(|name| sides[1].columns.iter().any(|item| item.name == *name))
-                .collect(),
-            ast::JoinConstraint::None if !matches!(join_operator, JoinOperator::CrossJoin(_)) => {
-                return Err(Error::syntax("syntax error: JOIN needs ON or USING"));
+        let columns = self.merge_columns(join, &mut sides, &mut conditions)?;
+        let mut scope = Scope::new(join.join_using_alias.clone().unwrap_or_default().aliasname, columns, RelationKind::Other);
+        match &join.join_using_alias {
+            Some(ast::Alias { aliasname: name, .. }) => {
+                self.check_new_relation(&scope.relations[0])?;
+                if sides.iter().flat_map(|side| &side.relations).any(|relation| relation.name == *name) {
+                    return Err(Error::new(sqlstate::DUPLICATE_ALIAS, format!("table name \"{name}\" specified more than once")));
+                }
+                self.spell(&mut scope, Qualifier::Name(name.clone()));
             }
-            ast::JoinConstraint::On(_) | ast::JoinConstraint::None => Vec::new(),
-        };
-        let mut scope = Scope { relations: Vec::new(), columns: Vec::new() };
-        for name in shared {
-            let pair = vec![self.take_column(&mut sides[0], &name, "left")?, self.take_column(&mut sides[1], &name, "right")?];
-            conditions.push(self.test("=", &pair[0], &pair[1])?);
-            let (mut pair, ty) = self.unify("JOIN/USING", pair)?;
-            let prefer_right = swapped || (kind == JoinKind::Inner && pair[0].as_column().is_none() && pair[1].as_column().is_some());
-            let merged =
-                if kind == JoinKind::Full { Expr::new(ExprKind::Coalesce, pair, ty) } else { pair.remove(usize::from(prefer_right)) };
-            scope.columns.push(Item::new(name, merged));
+            None => scope.relations.clear(),
         }
         for (side, nullable) in sides.into_iter().zip(nullable) {
             scope.columns.extend(side.columns);
@@ -246,12 +233,38 @@ impl Binder<'_> {
         Ok(if swapped { right.join(kind, left, conditions) } else { left.join(kind, right, conditions) })
     }
 
-    /// Removes a `USING` column from the unqualified names of one side.
-    fn take_column(&mut self, scope: &mut Scope, name: &str, side: &str) -> Result<Expr> {
-        let item = find_item(&scope.columns, name)?.ok_or_else(|| {
-            Error::new(sqlstate::UNDEFINED_COLUMN, format!("column \"{name}\" specified in USING clause does not exist in {side} table"))
-        })?;
-        scope.columns.retain(|item| item.name != name);
-        Ok(self.read(item).expr)
+    /// Moves the columns of `USING` or `NATURAL` out of both sides, adds their comparisons, and returns the merged columns.
+    fn merge_columns(&mut self, join: &ast::JoinExpr, sides: &mut [Scope; 2], conditions: &mut Vec<Expr>) -> Result<Vec<Item>> {
+        let in_both =
+            sides[0].columns.iter().filter(|left| join.is_natural && sides[1].columns.iter().any(|right| right.name == left.name));
+        let shared: Vec<_> = in_both.map(|item| item.name.clone()).chain(join.using_clause.iter().cloned()).collect();
+        self.note(|notes| _ = notes.shared.insert(join_key(join), shared.clone()));
+        let mut merged = Vec::new();
+        for name in shared {
+            sides.iter().for_each(|side| self.freeze(side));
+            let items = [take_column(&mut sides[0], &name, "left")?, take_column(&mut sides[1], &name, "right")?];
+            let pair: Vec<_> = items.iter().map(|item| self.read(item.clone()).expr).collect();
+            conditions.push(self.test("=", &pair[0], &pair[1])?);
+            let (mut pair, ty) = self.unify("JOIN/USING", pair)?;
+            let is_right_plain = pair[0].as_column().is_none() && pair[1].as_column().is_some();
+            let side = usize::from(join.jointype == JoinType::Right || (join.jointype == JoinType::Inner && is_right_plain));
+            merged.push(match join.jointype {
+                JoinType::Full => Item::new(name, Expr::new(ExprKind::Coalesce, pair, ty)),
+                _ => Item {
+                    spelling: items[side].spelling.clone().filter(|_| items[side].expr.ty == ty),
+                    ..Item::new(name, pair.remove(side))
+                },
+            });
+        }
+        Ok(merged)
     }
+}
+
+/// Removes a `USING` column from the unqualified names of one side.
+fn take_column(scope: &mut Scope, name: &str, side: &str) -> Result<Item> {
+    let item = find_item(&scope.columns, name)?.ok_or_else(|| {
+        Error::new(sqlstate::UNDEFINED_COLUMN, format!("column \"{name}\" specified in USING clause does not exist in {side} table"))
+    })?;
+    scope.columns.retain(|item| item.name != name);
+    Ok(item)
 }

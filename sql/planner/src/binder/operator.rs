@@ -1,25 +1,19 @@
 //! Binds operators, predicates and subquery expressions.
 
+use sql_syntax::ast::{self, AExprKind, BoolExprType, BoolTestType, Node as Ast, NullTestType, SubLinkType};
 use sql_types::{Datum, Error, Result, Type, cast_is_noop, common_type, resolve_operator, sqlstate};
-use sqlparser::ast::{self, BinaryOperator, Expr as Ast};
 
 use super::coerce::types_of;
+use super::names::builtin;
 use super::query::Selection;
-use super::scalar::{array, fields, is_row_constructor, negate_if, unparenthesized};
+use super::scalar::{array, fields, is_row_constructor, negate_if};
 use super::scope::Clause;
 use super::{Binder, reject};
 use crate::{Comparison, Expr, ExprKind, Node, SubqueryKind};
 
-fn symbol(operator: &BinaryOperator) -> Result<String> {
-    match operator {
-        BinaryOperator::PGCustomBinaryOperator(parts) => match &parts[..] {
-            [symbol] => Ok(symbol.clone()),
-            [schema, symbol] if schema.eq_ignore_ascii_case("pg_catalog") => Ok(symbol.clone()),
-            _ => Err(Error::new(sqlstate::UNDEFINED_FUNCTION, format!("operator does not exist: {}", parts.join(".")))),
-        },
-        BinaryOperator::Overlaps => Err(Error::unsupported("OVERLAPS")),
-        _ => Ok(operator.to_string()),
-    }
+/// `x op ALL (s)` is `NOT (NOT (x op y) for ANY y in s)`. Returns the operator for `ANY`, and whether to negate it.
+fn quantified(symbol: &str, is_all: bool) -> (&str, bool) {
+    if is_all && symbol == "<>" { ("=", false) } else { (symbol, is_all) }
 }
 
 fn pair_fields(left: Vec<Expr>, right: Vec<Expr>) -> Result<Vec<(Expr, Expr)>> {
@@ -32,61 +26,59 @@ fn pair_fields(left: Vec<Expr>, right: Vec<Expr>) -> Result<Vec<(Expr, Expr)>> {
 
 impl Binder<'_> {
     pub(super) fn operation(&mut self, whole: &Ast) -> Result<Expr> {
-        let (negated, expr) = match whole {
-            Ast::BinaryOp { left: _, op: op @ (BinaryOperator::And | BinaryOperator::Or), right: _ } => (false, self.logical(op, whole)),
-            Ast::BinaryOp { left, op, right } => (false, self.infix(&symbol(op)?, left, right)),
-            Ast::UnaryOp { op: ast::UnaryOperator::Not, expr } => (true, self.boolean(expr, "NOT")),
-            Ast::UnaryOp { op, expr } => (false, self.expr(expr).and_then(|operand| self.operator(&op.to_string(), vec![operand]))),
-            Ast::IsNull(expr) => (false, self.null_test(expr, true)),
-            Ast::IsNotNull(expr) => (false, self.null_test(expr, false)),
-            Ast::IsTrue(expr) => (false, self.truth_test(expr, false)),
-            Ast::IsNotTrue(expr) => (true, self.truth_test(expr, false)),
-            Ast::IsFalse(expr) => (true, self.truth_test(expr, true)),
-            Ast::IsNotFalse(expr) => (false, self.truth_test(expr, true)),
-            Ast::IsUnknown(expr) => (false, self.boolean(expr, "IS UNKNOWN").map(Expr::null_test)),
-            Ast::IsNotUnknown(expr) => (true, self.boolean(expr, "IS NOT UNKNOWN").map(Expr::null_test)),
-            Ast::IsDistinctFrom(left, right) => (true, self.not_distinct(left, right)),
-            Ast::IsNotDistinctFrom(left, right) => (false, self.not_distinct(left, right)),
-            Ast::Between { expr, negated, low, high } => (*negated, self.between(expr, low, high)),
-            Ast::InList { expr, list, negated } => (*negated, self.in_list(expr, list)),
-            Ast::InSubquery { expr, subquery, negated } => (*negated, self.any_row(expr, "=", subquery, false)),
-            Ast::AnyOp { left, compare_op, right, is_some: _ } => (false, self.any(left, &symbol(compare_op)?, right, false)),
-            // `x op ALL (s)` is `NOT (NOT (x op y) for ANY y in s)`.
-            Ast::AllOp { left, compare_op: BinaryOperator::NotEq, right } => (true, self.any(left, "=", right, false)),
-            Ast::AllOp { left, compare_op, right } => (true, self.any(left, &symbol(compare_op)?, right, true)),
-            Ast::Like { negated, any: false, expr, pattern, escape_char } => {
-                (*negated, self.like("~~", expr, pattern, escape_char.as_ref()))
+        match whole {
+            Ast::AExpr(operation) => self.named_operation(operation),
+            Ast::BoolExpr(logical) => {
+                let (kind, name) = match logical.boolop {
+                    BoolExprType::And => (ExprKind::And, "AND"),
+                    BoolExprType::Or => (ExprKind::Or, "OR"),
+                    BoolExprType::Not => (ExprKind::Not, "NOT"),
+                };
+                Ok(Expr::new(kind, logical.args.iter().map(|operand| self.boolean(operand, name)).collect::<Result<_>>()?, Type::Bool))
             }
-            Ast::ILike { negated, any: false, expr, pattern, escape_char } => {
-                (*negated, self.like("~~*", expr, pattern, escape_char.as_ref()))
+            Ast::NullTest(test) => self.null_test(&test.arg, test.nulltesttype == NullTestType::Null),
+            Ast::BooleanTest(test) => {
+                let value = self.boolean(&test.arg, "IS")?;
+                Ok(match test.booltesttype {
+                    BoolTestType::True => value.or_else(Expr::literal(false, Type::Bool)),
+                    BoolTestType::NotTrue => !value.or_else(Expr::literal(false, Type::Bool)),
+                    BoolTestType::False => !value.or_else(Expr::literal(true, Type::Bool)),
+                    BoolTestType::NotFalse => value.or_else(Expr::literal(true, Type::Bool)),
+                    BoolTestType::Unknown => value.null_test(),
+                    BoolTestType::NotUnknown => !value.null_test(),
+                })
             }
-            Ast::SimilarTo { negated, expr, pattern, escape_char } => (*negated, self.like("~", expr, pattern, escape_char.as_ref())),
-            Ast::GroupingSets(_) => return Err(Error::unsupported("GROUPING SETS")),
-            Ast::Rollup(_) => return Err(Error::unsupported("ROLLUP")),
-            Ast::Cube(_) => return Err(Error::unsupported("CUBE")),
-            _ => return Err(Error::unsupported(format_args!("the expression {whole}"))),
-        };
-        expr.map(|expr| negate_if(negated, expr))
+            Ast::SubLink(link) => self.subquery(link),
+            _ => Err(whole.unsupported()),
+        }
     }
 
-    /// Binds a chain of `AND` or `OR` as one node.
-    fn logical(&mut self, operator: &BinaryOperator, mut chain: &Ast) -> Result<Expr> {
-        let mut operands = Vec::new();
-        while let Ast::BinaryOp { left, op, right } = chain
-            && op == operator
-        {
-            operands.push(&**right);
-            chain = left;
+    fn named_operation(&mut self, operation: &ast::AExpr) -> Result<Expr> {
+        use AExprKind::*;
+        let (left, right, symbol) = (&operation.lexpr, &operation.rexpr, builtin(&operation.name, "operator")?);
+        match operation.kind {
+            Op if left.given().is_none() => self.expr(right).and_then(|operand| self.operator(symbol, vec![operand])),
+            Op | Like | ILike | Similar => self.infix(symbol, left, right),
+            Any | All => {
+                let ((symbol, negated), left, right) = (quantified(symbol, operation.kind == All), self.expr(left)?, self.expr(right)?);
+                Ok(negate_if(operation.kind == All, self.any_element(left, symbol, right, negated)?))
+            }
+            Distinct | NotDistinct => Ok(negate_if(operation.kind == Distinct, self.not_distinct(left, right)?)),
+            NullIf => self.null_if(left, right),
+            In => Ok(negate_if(symbol == "<>", self.in_list(operation)?)),
+            Between | NotBetween => Ok(negate_if(operation.kind == NotBetween, self.between(left, right.items(), false)?)),
+            BetweenSymmetric | NotBetweenSymmetric => {
+                Ok(negate_if(operation.kind == NotBetweenSymmetric, self.between(left, right.items(), true)?))
+            }
         }
-        operands.push(chain);
-        let (kind, name) = if *operator == BinaryOperator::And { (ExprKind::And, "AND") } else { (ExprKind::Or, "OR") };
-        Ok(Expr::new(kind, operands.into_iter().rev().map(|operand| self.boolean(operand, name)).collect::<Result<_>>()?, Type::Bool))
     }
 
     fn infix(&mut self, symbol: &str, left: &Ast, right: &Ast) -> Result<Expr> {
         let left = self.expr(left)?;
-        let right = match unparenthesized(right) {
-            Ast::Subquery(query) if is_row_constructor(&left) => super::scalar::row(self.row_subquery(query)?),
+        let right = match right {
+            Ast::SubLink(link) if link.sub_link_type == SubLinkType::Expr && is_row_constructor(&left) => {
+                super::scalar::row(self.row_subquery(&link.subselect)?)
+            }
             _ => self.expr(right)?,
         };
         self.binary(symbol, left, right)
@@ -142,8 +134,13 @@ impl Binder<'_> {
         })
     }
 
-    fn truth_test(&mut self, expr: &Ast, if_null: bool) -> Result<Expr> {
-        Ok(self.boolean(expr, "IS")?.or_else(Expr::literal(if_null, Type::Bool)))
+    fn null_if(&mut self, value: &Ast, other: &Ast) -> Result<Expr> {
+        let operands = self.exprs([value, other])?;
+        self.evaluate_once(operands, |binder, args| {
+            let ty = resolve_operator("=", &types_of(args))?.args[0];
+            let arms = vec![binder.test("=", &args[0], &args[1])?, Expr::literal(Datum::Null, ty), binder.coerce(args[0].clone(), ty)?];
+            Ok(Expr::new(ExprKind::Case, arms, ty))
+        })
     }
 
     fn not_distinct(&mut self, left: &Ast, right: &Ast) -> Result<Expr> {
@@ -163,28 +160,24 @@ impl Binder<'_> {
         tests.collect::<Result<_>>().map(Expr::and)
     }
 
-    fn between(&mut self, value: &Ast, low: &Ast, high: &Ast) -> Result<Expr> {
-        let (value, low, high) = (self.expr(value)?, self.expr(low)?, self.expr(high)?);
-        Ok(Expr::and(vec![self.test(">=", &value, &low)?, self.binary("<=", value, high)?]))
-    }
-
-    fn like(&mut self, symbol: &str, value: &Ast, pattern: &Ast, escape: Option<&ast::ValueWithSpan>) -> Result<Expr> {
-        let (value, pattern) = (self.expr(value)?, self.expr(pattern)?);
-        let pattern = match escape.map(|escape| self.value(escape)).transpose()? {
-            escape if symbol == "~" => self.call("similar_to_escape", [pattern].into_iter().chain(escape).collect())?,
-            Some(escape) => self.call("like_escape", vec![pattern, escape])?,
-            None => pattern,
-        };
-        self.operator(symbol, vec![value, pattern])
+    fn between(&mut self, value: &Ast, bounds: &[Ast], is_symmetric: bool) -> Result<Expr> {
+        let (value, low, high) = (self.expr(value)?, self.expr(&bounds[0])?, self.expr(&bounds[1])?);
+        let mut ranges = Vec::new();
+        for (low, high) in [(&low, &high), (&high, &low)].into_iter().take(1 + usize::from(is_symmetric)) {
+            ranges.push(Expr::and(vec![self.test(">=", &value, low)?, self.test("<=", &value, high)?]));
+        }
+        Ok(Expr::or(ranges))
     }
 
     /// As in PostgreSQL, the items that read no column become one array if they have a common type with the value.
-    fn in_list(&mut self, value: &Ast, list: &[Ast]) -> Result<Expr> {
-        let value = self.expr(value)?;
-        let (constants, mut others): (Vec<_>, Vec<_>) = self.exprs(list)?.into_iter().partition(|item| item.columns().is_empty());
+    fn in_list(&mut self, operation: &ast::AExpr) -> Result<Expr> {
+        let (value, items) = (self.expr(&operation.lexpr)?, self.exprs(operation.rexpr.items())?);
+        let (constants, mut others): (Vec<_>, Vec<_>) = items.into_iter().partition(|item| item.columns().is_empty());
         let mut tests = Vec::new();
         match common_type("IN", &[vec![value.ty], types_of(&constants)].concat()) {
             Ok(ty) if constants.len() > 1 && ty != Type::Record && ty.element().is_none() => {
+                let compared = resolve_operator("=", &[value.ty, ty])?.args[1];
+                self.note(|notes| notes.lists.extend(others.is_empty().then_some((operation.location.0, (ty, compared)))));
                 let elements = constants.into_iter().map(|item| self.coerce(item, ty)).collect::<Result<_>>()?;
                 let value = self.copy(&value)?;
                 tests.push(self.any_element(value, "=", array(elements, ty)?, false)?);
@@ -197,20 +190,12 @@ impl Binder<'_> {
         Ok(Expr::or(tests))
     }
 
-    /// Whether the operator, or with `negated` its negation, holds for any row or element of `right`.
-    fn any(&mut self, left: &Ast, symbol: &str, right: &Ast, negated: bool) -> Result<Expr> {
-        if let Ast::Subquery(query) = unparenthesized(right) {
-            return self.any_row(left, symbol, query, negated);
-        }
-        let (left, right) = (self.expr(left)?, self.expr(right)?);
-        self.any_element(left, symbol, right, negated)
-    }
-
+    /// Whether the operator, or with `negated` its negation, holds for any element of the array.
     fn any_element(&mut self, left: Expr, symbol: &str, mut array: Expr, negated: bool) -> Result<Expr> {
         let element = if array.ty == Type::Unknown { Some(Type::Unknown) } else { array.ty.element() };
         let element = element.ok_or_else(|| Error::new(sqlstate::WRONG_OBJECT_TYPE, "op ANY/ALL (array) requires array on right side"))?;
         let types = resolve_operator(symbol, &[left.ty, element])?.args;
-        if element == Type::Unknown || !cast_is_noop(element, types[1]) {
+        if element == Type::Unknown || array.as_literal().is_some() || !cast_is_noop(element, types[1]) {
             array = self.coerce(array, types[1].array()?)?;
         }
         let test = negate_if(negated, self.operator(symbol, vec![Expr::column(0, types[0]), Expr::column(1, types[1])])?);
@@ -219,7 +204,7 @@ impl Binder<'_> {
         Ok(Expr::new(kind, vec![self.coerce_operand(left, types[0])?, array], Type::Bool))
     }
 
-    fn any_row(&mut self, left: &Ast, symbol: &str, query: &ast::Query, negated: bool) -> Result<Expr> {
+    fn any_row(&mut self, left: &Ast, symbol: &str, query: &ast::SelectStmt, negated: bool) -> Result<Expr> {
         let (left, mut selection) = (fields(self.expr(left)?), self.subquery_selection(query)?);
         let width = left.len();
         if width != selection.items.len() {
@@ -239,27 +224,41 @@ impl Binder<'_> {
         Ok(Expr::subquery(kind, self.project(selection)?, operands, Type::Bool))
     }
 
-    fn subquery_selection(&mut self, query: &ast::Query) -> Result<Selection> {
+    fn subquery_selection(&mut self, query: &ast::SelectStmt) -> Result<Selection> {
         reject(&[(self.catalog.is_none(), "a subquery in a default, constraint or index")])?;
         let selection = self.selection(query)?;
         self.forbid_recursion(&selection.plan, "a subquery")?;
         Ok(selection)
     }
 
-    pub(super) fn subquery(&mut self, kind: SubqueryKind, query: &ast::Query) -> Result<Expr> {
-        if let Some((_, _, known)) = self.level.subqueries.iter().find(|known| known.0 == kind && known.1 == *query) {
-            return Ok(known.clone());
+    fn subquery(&mut self, link: &ast::SubLink) -> Result<Expr> {
+        // The operand of a repeated `IN` may be an aggregate, which this clause must reject.
+        let may_repeat = link.testexpr.given().is_none() || !matches!(self.level.clause, Clause::Plain(_));
+        if let Some((earlier, known)) = self.level.subqueries.iter().find(|known| may_repeat && known.0 == *link) {
+            let (earlier, known) = (earlier.location.0, known.clone());
+            self.note(|notes| notes.repeats.extend((earlier != link.location.0).then_some((link.location.0, earlier))));
+            return Ok(known);
         }
-        let selection = self.subquery_selection(query)?;
-        let value = self.subquery_value(kind.clone(), selection)?;
+        let mut whole = |kind| self.subquery_selection(&link.subselect).and_then(|selection| self.subquery_value(kind, selection));
+        let value = match link.sub_link_type {
+            SubLinkType::Expr => whole(SubqueryKind::Scalar)?,
+            SubLinkType::Exists => whole(SubqueryKind::Exists)?,
+            SubLinkType::Array => whole(SubqueryKind::Array)?,
+            SubLinkType::Any | SubLinkType::All => {
+                let symbol = if link.oper_name.is_empty() { "=" } else { builtin(&link.oper_name, "operator")? };
+                let is_all = link.sub_link_type == SubLinkType::All;
+                let (symbol, negated) = quantified(symbol, is_all);
+                negate_if(is_all, self.any_row(&link.testexpr, symbol, &link.subselect, negated)?)
+            }
+        };
         if self.level.clause == Clause::Output && !value.is_volatile() {
-            self.level.subqueries.push((kind, query.clone(), value.clone()));
+            self.level.subqueries.push((link.clone(), value.clone()));
         }
         Ok(value)
     }
 
     /// One scalar subquery for each column of a query.
-    pub(super) fn row_subquery(&mut self, query: &ast::Query) -> Result<Vec<Expr>> {
+    pub(super) fn row_subquery(&mut self, query: &ast::SelectStmt) -> Result<Vec<Expr>> {
         let Selection { plan, items } = self.subquery_selection(query)?;
         reject(&[(plan.is_volatile(), "a volatile subquery with several result columns")])?;
         items

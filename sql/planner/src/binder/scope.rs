@@ -1,13 +1,15 @@
 //! Resolves column and relation names.
 
-use sql_types::{Datum, Error, Result, Type, sqlstate};
-use sqlparser::ast;
+use std::ops::Range;
+use std::sync::Arc;
 
+use sql_syntax::ast::{self, Node as Ast};
+use sql_types::{Datum, Error, Result, Type, sqlstate};
+
+use super::notes::{Qualifier, Spelling, column_key};
 use super::{Binder, ColumnInfo, reject};
 use crate::schema::Table;
-use crate::{
-    AccessKind, AggregateCall, ColumnId, Expr, ExprKind, OutputColumn, SubqueryKind, TableScan, WindowCall, identifier, qualified_name,
-};
+use crate::{AccessKind, AggregateCall, ColumnId, Expr, ExprKind, OutputColumn, TableScan, WindowCall};
 
 const SYSTEM_COLUMNS: [&str; 6] = ["ctid", "xmin", "xmax", "cmin", "cmax", "tableoid"];
 
@@ -18,11 +20,13 @@ pub(super) struct Item {
     pub(super) expr: Expr,
     /// The access and the column position to record when the value is read.
     pub(super) source: Option<(usize, usize)>,
+    /// Set in a definition.
+    pub(super) spelling: Option<Box<Spelling>>,
 }
 
 impl Item {
     pub(super) fn new(name: impl Into<String>, expr: Expr) -> Self {
-        Self { name: name.into(), expr, source: None }
+        Self { name: name.into(), expr, source: None, spelling: None }
     }
 
     pub(super) fn from_columns(columns: &[OutputColumn]) -> Vec<Self> {
@@ -39,12 +43,18 @@ pub(super) struct Relation {
     pub(super) kind: RelationKind,
     /// Whether an outer join may replace its rows with NULLs.
     pub(super) nullable: bool,
+    /// The table or view, if it is one.
+    pub(super) table: Option<Arc<Table>>,
+    /// The accesses that reading it makes.
+    pub(super) accesses: Range<usize>,
+    /// Set in a definition.
+    pub(super) qualifier: Qualifier,
 }
 
 pub(super) enum RelationKind {
     Stored(TableScan),
-    /// A view, subquery or aliased join.
-    Derived,
+    /// A view or subquery, with the result of [`super::locks::lockable`].
+    Derived(Result<Vec<TableScan>, &'static str>),
     /// A function with one column, for which the relation's name also stands.
     ScalarFunction,
     Other,
@@ -59,7 +69,9 @@ pub(super) struct Scope {
 
 impl Scope {
     pub(super) fn new(name: String, columns: Vec<Item>, kind: RelationKind) -> Self {
-        Self { relations: vec![Relation { schema: None, name, columns: columns.clone(), kind, nullable: false }], columns }
+        let (table, accesses, qualifier) = (None, 0..0, Qualifier::None);
+        let relation = Relation { schema: None, name, columns: columns.clone(), kind, nullable: false, table, accesses, qualifier };
+        Self { relations: vec![relation], columns }
     }
 }
 
@@ -87,8 +99,8 @@ pub(super) struct Level {
     pub(super) aggregates: Vec<(ColumnId, AggregateCall)>,
     pub(super) windows: Vec<(ColumnId, WindowCall)>,
     /// The subqueries of the select list. A repetition in `GROUP BY` or `ORDER BY` must be recognized as the same value.
-    pub(super) subqueries: Vec<(SubqueryKind, ast::Query, Expr)>,
-    pub(super) named_windows: Vec<(String, ast::WindowSpec)>,
+    pub(super) subqueries: Vec<(ast::SubLink, Expr)>,
+    pub(super) named_windows: Vec<ast::WindowDef>,
 }
 
 impl Level {
@@ -120,6 +132,19 @@ fn undefined_column(name: &str, shown: String) -> Error {
         return Error::unsupported(format_args!("the system column {name}"));
     }
     Error::new(sqlstate::UNDEFINED_COLUMN, format!("column {shown} does not exist"))
+}
+
+/// The reference, if the expression is `*` or `relation.*`.
+pub(super) fn as_wildcard(expr: &Ast) -> Option<&ast::ColumnRef> {
+    if let Ast::ColumnRef(reference) = expr { (reference.fields.last() == Some(&Ast::Star)).then_some(reference) } else { None }
+}
+
+/// The name, if the expression is nothing else.
+pub(super) fn bare_name(expr: &Ast) -> Option<&str> {
+    match expr {
+        Ast::ColumnRef(reference) if let [Ast::String(name)] = &reference.fields[..] => Some(name),
+        _ => None,
+    }
 }
 
 impl Binder<'_> {
@@ -156,6 +181,7 @@ impl Binder<'_> {
             name: column.name.clone(),
             expr: Expr::column(first + position, column.ty),
             source: Some((access, position)),
+            spelling: None,
         });
         let mut scope = Scope::new(name, items.collect(), RelationKind::Other);
         scope.relations[0].schema = Some(table.schema.clone());
@@ -186,49 +212,69 @@ impl Binder<'_> {
         {
             self.accesses[access].columns.push(position);
         }
-        Item { source: None, ..item }
+        Item { source: None, spelling: None, ..item }
     }
 
-    pub(super) fn column(&mut self, parts: &[ast::Ident]) -> Result<Expr> {
-        let parts: Vec<_> = parts.iter().map(identifier).collect();
-        let item = match &parts[..] {
-            [name] => {
-                let found = self.levels().find_map(|level| find_item(level.columns(), name).transpose()).transpose()?;
-                if found.is_none() && self.relation(None, name).is_ok() {
-                    return self.whole_row(None, name);
+    pub(super) fn column(&mut self, reference: &ast::ColumnRef) -> Result<Expr> {
+        let item = match &reference.fields[..] {
+            [Ast::String(name)] => match self.find_column(name) {
+                Err(error) if error.code != sqlstate::AMBIGUOUS_COLUMN && self.relation(None, name).is_ok() => {
+                    return self.whole_row(reference, &reference.fields);
                 }
-                found.ok_or_else(|| undefined_column(name, format!("\"{name}\"")))?
+                found => found?,
+            },
+            [qualifier @ .., Ast::String(name)] => {
+                let relation = self.qualified_relation(qualifier)?;
+                find_item(&relation.columns, name)?.ok_or_else(|| undefined_column(name, format!("{}.{name}", relation.name)))?
             }
-            [schema @ .., table, name] if schema.len() <= 1 => {
-                let relation = self.relation(schema.first().map(String::as_str), table)?;
-                find_item(&relation.columns, name)?.ok_or_else(|| undefined_column(name, format!("{table}.{name}")))?
-            }
-            _ => return Err(Error::unsupported("a database-qualified column name")),
+            parts => return self.whole_row(reference, &parts[..parts.len() - 1]),
         };
+        self.note(|notes| _ = notes.columns.insert(column_key(reference), vec![item.spelling()]));
         Ok(self.read(item).expr)
     }
 
+    pub(super) fn find_column(&self, name: &str) -> Result<Item> {
+        let found = self.levels().find_map(|level| find_item(level.columns(), name).transpose());
+        found.unwrap_or_else(|| Err(undefined_column(name, format!("\"{name}\""))))
+    }
+
+    fn qualified_relation(&self, qualifier: &[Ast]) -> Result<&Relation> {
+        let names = ast::Names::of(qualifier).unwrap_or_default();
+        let (schema, name) = names.split()?;
+        self.relation(schema, name)
+    }
+
     /// Expands `*` or `relation.*`.
-    pub(super) fn wildcard(&mut self, relation: Option<&ast::ObjectName>) -> Result<Vec<Item>> {
-        let items = match relation.map(qualified_name).transpose()? {
-            Some((schema, name)) => self.relation(schema.as_deref(), &name)?.columns.clone(),
-            None if self.level.scopes.is_empty() => return Err(Error::syntax("SELECT * with no tables specified is not valid")),
-            None => self.level.columns().cloned().collect(),
-        };
+    pub(super) fn wildcard(&mut self, reference: &ast::ColumnRef) -> Result<Vec<Item>> {
+        let items: Vec<_> = match &reference.fields[..reference.fields.len() - 1] {
+            [] if self.level.scopes.is_empty() => Err(Error::syntax("SELECT * with no tables specified is not valid")),
+            [] => Ok(self.level.columns().cloned().collect()),
+            qualifier => self.qualified_relation(qualifier).map(|relation| relation.columns.clone()),
+        }
+        .map_err(|error| reference.location.blame(error))?;
+        self.note(|notes| _ = notes.columns.insert(column_key(reference), items.iter().map(Item::spelling).collect()));
         Ok(items.into_iter().map(|item| self.read(item)).collect())
     }
 
-    /// A relation's row as one value.
-    pub(super) fn whole_row(&mut self, schema: Option<&str>, name: &str) -> Result<Expr> {
-        let relation = self.relation(schema, name)?;
+    /// A relation's row as one value. The fields of a table or view keep their names under column aliases.
+    fn whole_row(&mut self, reference: &ast::ColumnRef, qualifier: &[Ast]) -> Result<Expr> {
+        let relation = self.qualified_relation(qualifier)?;
         let key = match &relation.kind {
-            RelationKind::ScalarFunction => return Ok(relation.columns[0].expr.clone()),
             RelationKind::Stored(scan) if relation.nullable => Some(Expr::column(scan.first + scan.table.key_position(), Type::Bytea)),
             _ => None,
         };
-        reject(&[(relation.nullable && key.is_none(), "a whole-row reference to an outer-joined subquery or view")])?;
-        let columns = relation.columns.clone();
-        let (names, values) = columns.into_iter().map(|item| (item.name.as_str().into(), self.read(item).expr)).unzip();
+        let is_scalar = matches!(relation.kind, RelationKind::ScalarFunction);
+        reject(&[(relation.nullable && key.is_none() && !is_scalar, "a whole-row reference to an outer-joined subquery or view")])?;
+        let names = match &relation.table {
+            Some(table) => table.visible_columns().map(|(_, column)| column.name.as_str().into()).collect(),
+            None => relation.columns.iter().map(|item| item.name.as_str().into()).collect(),
+        };
+        let (columns, qualifier) = (relation.columns.clone(), relation.qualifier.clone());
+        self.note(|notes| _ = notes.rows.insert(column_key(reference), qualifier));
+        let mut values: Vec<_> = columns.into_iter().map(|item| self.read(item).expr).collect();
+        if is_scalar {
+            return Ok(values.remove(0));
+        }
         let row = Expr::new(ExprKind::Row(names), values, Type::Record);
         Ok(match key {
             Some(key) => Expr::new(ExprKind::Case, vec![key.null_test(), Expr::literal(Datum::Null, Type::Record), row], Type::Record),

@@ -5,8 +5,8 @@ use super::{Connection, row_tag};
 use crate::wire::{Body, decode_value, violation};
 use pgwire::messages::data::ParameterDescription;
 use pgwire::messages::extendedquery::{BindComplete, CloseComplete, ParseComplete, PortalSuspended};
-use sql_executor::{Outcome, Prepared, Row, Rows, Status};
-use sql_types::{Datum, Error, Result, Type, sqlstate};
+use sql_executor::{Outcome, Prepared, Row, Rows, Status, is_plain, leave_io_thread};
+use sql_types::{Budget, Datum, Error, Result, Type, sqlstate};
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
@@ -23,6 +23,8 @@ pub(super) struct Portal {
     statement: Statement,
     formats: Formats,
     state: State,
+    /// The reservation for the parameters or rows.
+    budget: Budget,
 }
 
 enum State {
@@ -31,7 +33,6 @@ enum State {
     Fetching {
         command: &'static str,
         rows: VecDeque<Row>,
-        bytes: usize,
     },
     Finished,
 }
@@ -48,7 +49,7 @@ impl Connection {
         self.wire.send(&ParseComplete::new())
     }
 
-    pub(super) fn bind(&mut self, mut body: Body<'_>) -> Result<()> {
+    pub(super) async fn bind(&mut self, mut body: Body<'_>) -> Result<()> {
         let (name, statement) = (body.text()?, self.statement(body.text()?)?);
         let types = statement.prepared.parameters();
         let (input, values) = (Formats::parse(&mut body, Some(types.len()))?, body.list(Body::value)?);
@@ -62,13 +63,17 @@ impl Connection {
             )));
         }
         reserve_name(&mut self.portals, name, "portal", sqlstate::DUPLICATE_CURSOR, PORTALS_MAX)?;
-        let env = self.client.session.environment();
+        if !types.iter().copied().all(is_plain) {
+            leave_io_thread().await;
+        }
+        let (env, mut budget) = (self.client.session.environment(), self.client.session.memory().budget());
         let parameters = values.into_iter().enumerate().map(|(index, value)| {
             let datum = decode_value(value, types[index], input.is_binary(index), &*env);
+            let datum = datum.and_then(|datum| budget.charge_bytes(datum.memory_size()).map(|()| datum));
             datum.map_err(|error| error.with_context(format!("parameter ${}", index + 1)))
         });
         let state = State::Bound(parameters.collect::<Result<_>>()?);
-        self.portals.insert(name.to_owned(), Portal { statement, formats, state });
+        self.portals.insert(name.to_owned(), Portal { statement, formats, state, budget });
         self.wire.send(&BindComplete::new())
     }
 
@@ -126,29 +131,14 @@ impl Connection {
         let outcome = self.client.audit(&portal.statement.sql, result).await?;
         portal.state = match outcome {
             Outcome::Rows { rows, command, .. } if limit.is_some() => {
-                portal.state = self.buffer(rows, command).await?;
+                portal.state = buffer(rows, command, &mut portal.budget).await?;
                 return self.fetch(portal, limit).await;
             }
-            Outcome::Rows { command, .. } => State::Fetching { command, rows: VecDeque::new(), bytes: 0 },
+            Outcome::Rows { command, .. } => State::Fetching { command, rows: VecDeque::new() },
             _ => State::Finished,
         };
         let tag = self.send_outcome(outcome, &portal.formats).await?;
         self.complete(tag)
-    }
-
-    async fn buffer(&mut self, mut source: Rows, command: &'static str) -> Result<State> {
-        let others: usize =
-            self.portals.values().map(|portal| if let State::Fetching { bytes, .. } = portal.state { bytes } else { 0 }).sum();
-        let (mut rows, mut bytes) = (VecDeque::new(), 0);
-        while let Some(batch) = source.next_batch().await? {
-            bytes += size_of_val(&*batch) + batch.iter().flatten().map(Datum::memory_size).sum::<usize>();
-            if others + bytes > self.client.memory_bytes_max() {
-                let error = Error::new(sqlstate::OUT_OF_MEMORY, "the rows of open portals exceed sql-query-memory-mb");
-                return Err(error.with_hint("Without a fetch size, rows are streamed."));
-            }
-            rows.extend(batch);
-        }
-        Ok(State::Fetching { command, rows, bytes })
     }
 
     async fn fetch(&mut self, portal: &mut Portal, limit: Option<usize>) -> Result<()> {
@@ -159,10 +149,23 @@ impl Connection {
         let (State::Fetching { command, rows, .. }, Some(columns)) = (&mut portal.state, portal.statement.prepared.columns()) else {
             return Err(Error::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "portal cannot be run"));
         };
-        let batch = rows.drain(..rows.len().min(limit.unwrap_or(usize::MAX))).collect();
+        let batch: Vec<_> = rows.drain(..rows.len().min(limit.unwrap_or(usize::MAX))).collect();
+        if batch.len() > 1 {
+            leave_io_thread().await;
+        }
+        batch.iter().for_each(|row| portal.budget.release(row));
         let count = self.send_rows(Rows::Ready(batch), columns, &portal.formats).await?;
         if Some(count) == limit { self.wire.send(&PortalSuspended::new()) } else { self.complete(Some(row_tag(command, count))) }
     }
+}
+
+async fn buffer(mut source: Rows, command: &'static str, budget: &mut Budget) -> Result<State> {
+    let mut rows = VecDeque::new();
+    while let Some(batch) = source.next_batch().await? {
+        batch.iter().try_for_each(|row| budget.charge(row)).map_err(|error| error.with_hint("Without a fetch size, rows are streamed."))?;
+        rows.extend(batch);
+    }
+    Ok(State::Fetching { command, rows })
 }
 
 fn parameter_type(body: &mut Body<'_>) -> Result<Option<Type>> {

@@ -60,8 +60,9 @@ impl Connection {
 
     pub(super) fn describe_rows(&mut self, columns: Option<&[OutputColumn]>, formats: &Formats) -> Result<()> {
         let Some(columns) = columns else { return self.wire.send(&NoData::new()) };
-        let fields = columns.iter().enumerate().map(|(index, OutputColumn { name, ty, typmod, .. })| {
-            FieldDescription::new(name.clone(), 0, 0, ty.oid(), ty.size(), *typmod, formats.is_binary(index).into())
+        let fields = columns.iter().enumerate().map(|(index, OutputColumn { name, ty, typmod, origin, .. })| {
+            let (table, column) = origin.unwrap_or_default();
+            FieldDescription::new(name.clone(), table as i32, column, ty.oid(), ty.size(), *typmod, formats.is_binary(index).into())
         });
         self.wire.send(&RowDescription::new(fields.collect()))
     }
@@ -87,7 +88,9 @@ impl Connection {
         let (env, mut decoder) = (self.client.session.environment(), Decoder::new(target.table(), layout));
         let (mut batch, mut bytes, mut is_done) = (Vec::new(), 0, false);
         while !is_done {
-            match self.receive().await? {
+            let (kind, message) = self.receive().await?;
+            let (data, _budget) = message?;
+            match (kind, data) {
                 (b'd', data) => {
                     bytes += data.len();
                     decoder.push(&data);

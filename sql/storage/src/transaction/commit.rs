@@ -3,6 +3,7 @@
 use super::{BLOCK, Transaction};
 use crate::database::Position;
 use crate::link::{Delivery, serialization_failure};
+use crate::moves::{Move, compose};
 use crate::resp::Args;
 use crate::write_buffer::{Mark, WriteBuffer};
 use sql_types::{Error, Result, sqlstate};
@@ -49,10 +50,16 @@ impl Transaction {
     /// Commits atomically. The transaction ends even on failure, unless [`Transaction::finish_statement`] fails.
     /// With SQLSTATE 08007 the outcome is unknown; any other error means that nothing was written.
     pub async fn commit(&self) -> Result<()> {
+        self.commit_unless(&|| Ok(())).await
+    }
+
+    /// Like [`Transaction::commit`], but rolls back if `check` fails while a large transaction is still being sent.
+    #[doc(hidden)]
+    pub async fn commit_unless(&self, check: &(dyn Fn() -> Result<()> + Sync)) -> Result<()> {
         self.finish_statement().await?;
         let writes = take(&mut self.open_state()?.writes);
         let result = if !writes.is_empty() {
-            Box::pin(self.write(writes)).await
+            Box::pin(self.write(writes, check)).await
         } else if self.state().used_sequence {
             let position = self.state().position;
             self.sync(position).await
@@ -77,7 +84,7 @@ impl Transaction {
         }
     }
 
-    async fn write(&self, writes: WriteBuffer) -> Result<()> {
+    async fn write(&self, mut writes: WriteBuffer, check: &(dyn Fn() -> Result<()> + Sync)) -> Result<()> {
         let database = &self.0.database;
         let (stage, commit) = if writes.frees_memory() { ("SQL.FORCESTAGE", "SQL.FORCECOMMIT") } else { ("SQL.STAGE", "SQL.COMMIT") };
         let (mut position, is_registered, reads) = {
@@ -88,15 +95,24 @@ impl Transaction {
             state.needs_release = true;
             (state.position, state.is_registered, state.reads.take())
         };
+        let is_level_4 = database.is_level_4();
+        let tables = if is_level_4 && writes.is_large() { writes.tables(&reads) } else { Vec::new() };
+        let moves = writes.take_moves();
         let (mut parts, mut staged) = (writes.into_parts(), 0);
         let mut last = parts.next().unwrap_or_default();
         for next in parts {
+            check()?;
             let args = Args::default().flag(is_registered).number(staged).append(&last);
             database.call(stage, position, &args, Delivery::Exclusive).await?;
             (last, staged) = (next, staged + 1);
         }
         let args = Args::of(&BLOCK).flag(is_registered).number(staged).append(&last);
         let args = reads.iter().fold(args, |args, range| args.arg("READ").arg(&range.start).arg(&range.end));
+        let args = tables.iter().filter(|_| staged > 0).fold(args, |args, range| args.arg("HOLD").arg(&range.start).arg(&range.end));
+        // The engine does not follow the rows of a large commit, and restarts the statements that waited for them.
+        let is_tracked = is_level_4 && (staged == 0 || moves.is_empty());
+        let report = |args: Args, (from, to): Move| args.arg("MOVE").arg(from).arg(to.unwrap_or_default());
+        let args = if is_tracked { compose(moves).fold(args, report).arg("TRACKED") } else { args };
         while let validated @ 1.. = database.call(commit, position, &args, Delivery::AtMostOnce).await?.result.unsigned()? {
             position.snapshot = validated;
         }

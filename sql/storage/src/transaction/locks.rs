@@ -44,6 +44,26 @@ pub struct Locked {
     pub skipped: bool,
 }
 
+/// The newest version of a row, which is now locked.
+pub struct LockedRow {
+    /// Its key, which another transaction may have changed.
+    pub key: Bytes,
+    /// Its value.
+    pub value: Bytes,
+    /// It differs from the version in the snapshot. With `KeyShare`, only a new key counts.
+    pub changed: bool,
+}
+
+/// The result for one key, and for a row that was followed, its new key. That is empty if the engine does not know it.
+type Answer = (Locked, Option<Bytes>);
+
+const WAITS: [&str; 3] = ["WAIT", "NOWAIT", "SKIP"];
+const ROW_WAITS: [&str; 3] = ["ROWWAIT", "ROWNOWAIT", "ROWSKIP"];
+
+fn concurrent_update() -> Error {
+    Error::new(sqlstate::SERIALIZATION_FAILURE, "could not serialize access due to concurrent update")
+}
+
 impl Transaction {
     /// Limits the duration of each lock request.
     pub fn set_lock_timeout(&self, timeout: Option<Duration>) {
@@ -63,20 +83,62 @@ impl Transaction {
         if self.isolation() == Isolation::ReadCommitted {
             return self.lock_keys(keys, mode, wait).await;
         }
-        // As in PostgreSQL, the snapshot is from before any wait for a row.
-        if self.state().position.snapshot == 0 {
-            self.take_guards().await?;
-            self.take_snapshot().await?;
-        }
+        self.snapshot_before_waiting().await?;
         let rows = self.lock_keys(keys, mode, wait).await?;
         let mut state = self.state();
         for (key, row) in keys.iter().zip(&rows).filter(|(_, row)| !row.skipped) {
             if row.changed {
-                return Err(Error::new(sqlstate::SERIALIZATION_FAILURE, "could not serialize access due to concurrent update"));
+                return Err(concurrent_update());
             }
             state.note_read(View::Statement, || KeyRange::key(key));
         }
         Ok(rows)
+    }
+
+    /// Above READ COMMITTED, as in PostgreSQL, the snapshot is from before any wait for a row.
+    async fn snapshot_before_waiting(&self) -> Result<()> {
+        if self.isolation() != Isolation::ReadCommitted && self.state().position.snapshot == 0 {
+            self.take_guards().await?;
+            self.take_snapshot().await?;
+        }
+        Ok(())
+    }
+
+    /// Locks the rows that had these keys in the snapshot, wherever they are now. A row that is gone or skipped is `None` and is not
+    /// locked. The whole result is `None` if the engine cannot tell whether a row was deleted or moved.
+    /// Above READ COMMITTED, it fails if a row changed after the snapshot.
+    #[doc(hidden)]
+    pub async fn follow_rows(&self, keys: &[Bytes], mode: LockMode, wait: LockWait) -> Result<Option<Vec<Option<LockedRow>>>> {
+        self.snapshot_before_waiting().await?;
+        let is_level_4 = self.0.database.is_level_4();
+        let is_own: Vec<_> = keys.iter().map(|key| self.state().writes.get(key, View::Statement).is_some()).collect();
+        let policy = |index: usize| if is_level_4 && !is_own[index] { ROW_WAITS } else { WAITS }[wait as usize];
+        let answers = self.request_locks(keys, mode, &policy).await?;
+        let (mut state, mut rows) = (self.state(), Vec::with_capacity(keys.len()));
+        for ((key, (locked, new_key)), is_own) in keys.iter().zip(answers).zip(is_own) {
+            let is_lost = locked.changed && locked.value.is_none() && (!is_level_4 || new_key.is_some());
+            let changed = locked.changed && (mode != LockMode::KeyShare || locked.value.is_none() || new_key.is_some());
+            if changed && state.isolation != Isolation::ReadCommitted {
+                return Err(concurrent_update());
+            } else if is_lost && wait != LockWait::SkipLocked {
+                return Ok(None);
+            } else if !locked.skipped {
+                state.note_read(View::Statement, || KeyRange::key(key));
+            }
+            let key = new_key.unwrap_or_else(|| key.clone());
+            let own = state.writes.get(&key, View::Latest).filter(|_| !locked.skipped && (is_own || locked.value.is_some()));
+            let changed = changed && own.is_none();
+            rows.push(own.unwrap_or(locked.value).map(|value| LockedRow { key, value, changed }));
+        }
+        Ok(Some(rows))
+    }
+
+    /// Locks those of the keys that are free, in order to add them. For one that is in use, it only waits until nobody is removing it.
+    /// Before feature level 4, every key is locked in the `fallback` mode.
+    #[doc(hidden)]
+    pub async fn lock_new_keys(&self, keys: &[Bytes], fallback: LockMode) -> Result<Vec<Locked>> {
+        let (mode, policy) = if self.0.database.is_level_4() { (LockMode::NoKeyUpdate, "NEW") } else { (fallback, "WAIT") };
+        Ok(self.with_own_writes(keys, self.request_locks(keys, mode, &|_| policy).await?))
     }
 
     /// Like [`Transaction::lock_keys`], but a transaction without a snapshot stays without one.
@@ -92,34 +154,43 @@ impl Transaction {
 
     /// Locks keys, which need not exist, and reads them.
     pub async fn lock_keys(&self, keys: &[Bytes], mode: LockMode, wait: LockWait) -> Result<Vec<Locked>> {
+        Ok(self.with_own_writes(keys, self.request_locks(keys, mode, &|_| WAITS[wait as usize]).await?))
+    }
+
+    fn with_own_writes(&self, keys: &[Bytes], answers: Vec<Answer>) -> Vec<Locked> {
+        let state = self.state();
+        let results = keys.iter().zip(answers).map(|(key, (locked, _))| match state.writes.get(key, View::Latest) {
+            Some(value) => Locked { value, changed: false, ..locked },
+            None => locked,
+        });
+        results.collect()
+    }
+
+    /// Also takes the pending guards. `policy` gives the engine's policy for the key at each position.
+    async fn request_locks(&self, keys: &[Bytes], mode: LockMode, policy: &(dyn Fn(usize) -> &'static str + Sync)) -> Result<Vec<Answer>> {
         keys.iter().try_for_each(|key| check_key(key))?;
         let _locking = self.0.locking.lock().await;
-        let (mode, wait) = (["KEYSHARE", "SHARE", "NOKEYUPDATE", "UPDATE"][mode as usize], ["WAIT", "NOWAIT", "SKIP"][wait as usize]);
+        let mode = ["KEYSHARE", "SHARE", "NOKEYUPDATE", "UPDATE"][mode as usize];
         let guards = self.state().pending_guards.clone();
         let shared: Vec<usize> = (0..keys.len()).filter(|index| !self.state().is_known_empty(&keys[*index])).collect();
         let mut wanted: Vec<_> = guards.iter().map(|key| ("KEYSHARE", "GUARD", key)).collect();
-        wanted.extend(shared.iter().map(|index| (mode, wait, &keys[*index])));
+        wanted.extend(shared.iter().map(|index| (mode, policy(*index), &keys[*index])));
         let mut replies = Vec::with_capacity(wanted.len());
         while replies.len() < wanted.len() {
             replies.extend(self.lock_batch(&wanted[replies.len()..]).await?);
         }
         let (mut replies, state) = (replies.into_iter().map(parse), &mut *self.state());
         for (key, guard) in guards.into_iter().zip(&mut replies) {
-            if guard?.changed {
+            if guard?.0.changed {
                 let can_replan = state.isolation == Isolation::ReadCommitted;
                 return Err(if can_replan { stale_catalog() } else { serialization_failure("the table's definition changed") });
             }
             state.pending_guards.retain(|pending| *pending != key);
             state.held_guards.insert(key, state.savepoints);
         }
-        let mut results = vec![Locked::default(); keys.len()];
+        let mut results = vec![Answer::default(); keys.len()];
         for (index, locked) in shared.into_iter().zip(replies) {
             results[index] = locked?;
-        }
-        for (key, locked) in keys.iter().zip(&mut results) {
-            if let Some(own) = state.writes.get(key, View::Latest) {
-                (locked.value, locked.changed) = (own, false);
-            }
         }
         Ok(results)
     }
@@ -150,7 +221,9 @@ impl Transaction {
     }
 }
 
-fn parse(reply: Reply) -> Result<Locked> {
-    let Some([value, changed]) = reply.optional(Reply::fields)? else { return Ok(Locked { skipped: true, ..Locked::default() }) };
-    Ok(Locked { value: value.optional(Reply::bytes)?, changed: changed.flag()?, skipped: false })
+fn parse(reply: Reply) -> Result<Answer> {
+    let Some(mut fields) = reply.optional(Reply::list)? else { return Ok((Locked { skipped: true, ..Locked::default() }, None)) };
+    let new_key = fields.drain(fields.len().min(2)..).next().map(Reply::bytes).transpose()?;
+    let [value, changed] = Reply::Array(fields).fields()?;
+    Ok((Locked { value: value.optional(Reply::bytes)?, changed: changed.flag()?, skipped: false }, new_key))
 }

@@ -38,6 +38,7 @@ pub struct Scan {
     remaining: KeyRange,
     options: ScanOptions,
     page_keys: usize,
+    sees_own_writes: bool,
 }
 
 impl Transaction {
@@ -76,7 +77,13 @@ impl Transaction {
         // The engine keeps the catalog version under the empty key.
         range.start = range.start.max(Bytes::from_static(&[0]));
         let page_keys = if options.first_page == 0 { BATCH_KEYS_MAX } else { options.first_page.min(BATCH_KEYS_MAX) };
-        Scan { transaction: self.clone(), remaining: range, options, page_keys }
+        Scan { transaction: self.clone(), remaining: range, options, page_keys, sees_own_writes: true }
+    }
+
+    /// Scans the snapshot without the transaction's own writes.
+    #[doc(hidden)]
+    pub fn scan_committed(&self, range: KeyRange) -> Scan {
+        Scan { sees_own_writes: false, ..self.scan(range, ScanOptions::default()) }
     }
 }
 
@@ -87,7 +94,7 @@ impl Scan {
         while self.remaining.start < self.remaining.end {
             let mut window = self.window()?;
             let stored = self.fetch(&mut window).await?;
-            let page = self.overlay(stored, &window);
+            let page = if self.sees_own_writes { self.overlay(stored, &window) } else { stored };
             if self.options.reverse {
                 self.remaining.end = window.start;
             } else {

@@ -30,6 +30,9 @@ pub use resolve::{function_kind, resolve_function, resolve_operator};
 use crate::limits::check_size;
 use crate::{Datum, Env, Error, Interval, Json, Numeric, Result, Type};
 
+/// A call on larger values takes longer than checking for an interrupt.
+const LARGE_VALUE_BYTES: usize = 256;
+
 /// The rows of a set-returning function, produced on demand.
 pub type Rows = Box<dyn Iterator<Item = Result<Vec<Datum>>> + Send>;
 
@@ -91,7 +94,11 @@ impl Function {
             (Body::Comparison(test), [left, right]) => Ok(test(left.cmp(right)).into()),
             (Body::Scalar(body), _) => {
                 let result = body(&Call { function: self, args, env })?;
-                check_size(result.memory_size()).map(|()| result)
+                let bytes = result.memory_size();
+                if bytes > LARGE_VALUE_BYTES || args.iter().any(is_large) {
+                    env.check_interrupt()?;
+                }
+                check_size(bytes).map(|()| result)
             }
             _ => Err(self.misused()),
         }
@@ -115,6 +122,11 @@ impl Function {
     pub fn columns(&self) -> Vec<(&'static str, Type)> {
         if self.overload.columns.is_empty() { vec![(self.name, self.ret)] } else { self.overload.columns.clone() }
     }
+}
+
+/// Measuring a container would take as long as the call, so each counts as large.
+fn is_large(value: &Datum) -> bool {
+    matches!(value, Datum::Jsonb(_) | Datum::Array(_) | Datum::Record(_)) || value.memory_size() > LARGE_VALUE_BYTES
 }
 
 fn single_column(values: impl IntoIterator<Item = Result<Datum>, IntoIter: Send + 'static>) -> Rows {

@@ -1,0 +1,122 @@
+//! Locking the rows that a statement found in its snapshot, and finding their newest versions.
+
+use bytes::Bytes;
+use sql_planner::locking::{LockStrength, TableLock};
+use sql_planner::schema::Table;
+use sql_planner::{Expr, RowLock};
+use sql_storage::{Isolation, LockMode, LockWait, LockedRow};
+use sql_types::{Datum, Error, Result};
+
+use crate::access::{AccessPath, Keys};
+use crate::context::restart;
+use crate::{Context, Row, layout};
+
+pub(crate) type Request = (LockMode, LockWait);
+
+/// What became of a row.
+pub enum Fate {
+    /// It is as the snapshot has it.
+    Unchanged,
+    /// Its newest version, with its storage key.
+    Changed(Row),
+    /// It was deleted or skipped.
+    Absent,
+}
+
+pub(crate) fn request(strength: LockStrength, wait: sql_planner::LockWait) -> Request {
+    let mode = match strength {
+        LockStrength::KeyShare => LockMode::KeyShare,
+        LockStrength::Share => LockMode::Share,
+        LockStrength::NoKeyUpdate => LockMode::NoKeyUpdate,
+        LockStrength::Update => LockMode::Update,
+    };
+    let wait = match wait {
+        sql_planner::LockWait::Block => LockWait::Block,
+        sql_planner::LockWait::SkipLocked => LockWait::SkipLocked,
+        sql_planner::LockWait::NoWait => LockWait::NoWait,
+    };
+    (mode, wait)
+}
+
+fn storage_key(value: &Datum) -> Result<Bytes> {
+    match value {
+        Datum::Bytea(key) => Ok(Bytes::copy_from_slice(key)),
+        _ => Err(Error::unsupported("locking the nullable side of an outer join")),
+    }
+}
+
+fn decode(table: &Table, row: &LockedRow) -> Result<Row> {
+    layout::decode_row(table, &row.key, &row.value, |_| true)
+}
+
+impl Context {
+    /// `None` for a row that is gone, skipped, or already changed by another part of the statement.
+    async fn follow(&self, keys: &[Bytes], (mode, wait): Request) -> Result<Vec<Option<LockedRow>>> {
+        match self.transaction().follow_rows(keys, mode, wait).await? {
+            Some(rows) => Ok(rows.into_iter().map(|row| row.filter(|row| !self.has_written(&row.key))).collect()),
+            // A row may have moved to another primary key, where only a new snapshot finds it.
+            None => Err(restart()),
+        }
+    }
+
+    /// Locks rows by storage key, and returns false for each skipped one. The caller must pass an error on unchanged: if a row has changed,
+    /// it makes the session run the statement again.
+    pub async fn lock_rows(&self, keys: &[Datum], lock: RowLock) -> Result<Vec<bool>> {
+        let keys = keys.iter().map(storage_key).collect::<Result<Vec<_>>>()?;
+        let rows = self.follow(&keys, request(if lock.exclusive { LockStrength::Update } else { LockStrength::Share }, lock.wait)).await?;
+        if rows.iter().flatten().any(|row| row.changed) { Err(restart()) } else { Ok(rows.iter().map(Option::is_some).collect()) }
+    }
+
+    /// Locks one row by storage key. The caller must pass an error on unchanged.
+    #[doc(hidden)]
+    pub async fn lock_row(&self, key: &Datum, lock: &TableLock) -> Result<Fate> {
+        Ok(match self.follow(&[storage_key(key)?], request(lock.strength, lock.wait)).await?.pop().flatten() {
+            Some(row) if row.changed => Fate::Changed(decode(&lock.scan.table, &row)?),
+            Some(_) => Fate::Unchanged,
+            None => Fate::Absent,
+        })
+    }
+}
+
+impl AccessPath {
+    /// Locks and reads the row in one round trip, if the filter only names its key. At higher isolation levels the snapshot decides whether
+    /// there is a row to lock, so this returns `None`.
+    pub(crate) async fn lock_directly(&self, context: &Context, request: Request) -> Result<Option<Vec<Row>>> {
+        if !self.is_primary_key_lookup()
+            || context.transaction().isolation() != Isolation::ReadCommitted
+            || context.compound.get().is_some()
+        {
+            return Ok(None);
+        }
+        let Keys::Points(keys) = self.keys(context).await? else { return Ok(None) };
+        let rows = context.follow(&keys, request).await?;
+        let found = keys.iter().zip(&rows).filter_map(|(key, row)| row.as_ref().filter(|row| row.key == key));
+        found.map(|row| decode(self.table(), row)).collect::<Result<_>>().map(Some)
+    }
+}
+
+/// Locks rows that passed `filter` in the snapshot, and returns the newest versions of those that still pass. Values that follow the key,
+/// such as joined columns, are kept.
+pub(crate) async fn lock_and_recheck(
+    context: &Context,
+    table: &Table,
+    filter: Option<&Expr>,
+    candidates: Vec<Row>,
+    request: Request,
+) -> Result<Vec<Row>> {
+    let keys = candidates.iter().map(|row| layout::row_key(table, row)).collect::<Result<Vec<_>>>()?;
+    let mut rows = Vec::with_capacity(keys.len());
+    for (candidate, locked) in candidates.into_iter().zip(context.follow(&keys, request).await?) {
+        let Some(locked) = locked else { continue };
+        if request.0 == LockMode::KeyShare && !locked.changed {
+            rows.push(candidate);
+            continue;
+        }
+        let mut row = decode(table, &locked)?;
+        row.extend(candidate.into_iter().skip(row.len()));
+        if !locked.changed || context.passes(filter, &row).await? {
+            rows.push(row);
+        }
+    }
+    Ok(rows)
+}

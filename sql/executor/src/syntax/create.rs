@@ -1,0 +1,187 @@
+//! The definitions of tables, views and indexes.
+
+use sql_planner::binder::{bind_type, check_collation};
+use sql_planner::schema::{Identity, ReferentialAction};
+use sql_syntax::ast::{self, Node, SortByDir, SortByNulls};
+use sql_types::{Error, NO_TYPMOD, Result, Type};
+
+use super::options::{check_storage, sequence_options};
+use super::{
+    ColumnDefinition, ConstraintDefinition, Ddl, IndexDefinition, KeyDefinition, Name, ObjectKind, QueryDefinition, Reference,
+    RelationDefinition, Rule, TableElement, ValueSource, reject,
+};
+
+pub(super) fn relation(name: &ast::RangeVar, if_not_exists: bool, definition: RelationDefinition) -> Result<Ddl> {
+    reject(&[(name.relpersistence == "t", "TEMPORARY")])?;
+    Ok(Ddl::CreateRelation { name: name.into(), if_not_exists, definition })
+}
+
+fn check_on_commit(name: &ast::RangeVar, action: &str) -> Result<()> {
+    let is_allowed = action == "ONCOMMIT_NOOP" || name.relpersistence == "t";
+    ensure!(is_allowed, INVALID_TABLE_DEFINITION, "ON COMMIT can only be used on temporary tables");
+    Ok(())
+}
+
+pub(super) fn table(table: ast::CreateStmt) -> Result<Ddl> {
+    check_storage(&table.options, &table.access_method, &table.tablespacename)?;
+    check_on_commit(&table.relation, &table.oncommit)?;
+    let (mut elements, mut constraints) = (Vec::new(), Vec::new());
+    for element in table.table_elts {
+        match element {
+            Node::ColumnDef(definition) => elements.push(TableElement::Column(column(*definition, &mut constraints)?)),
+            Node::Constraint(definition) => constraints.push(constraint(*definition, None)?),
+            Node::TableLikeClause(like) => elements.push(TableElement::Like(Name::from(&like.relation), like.options)),
+            other => return Err(other.unsupported()),
+        }
+    }
+    relation(&table.relation, table.if_not_exists, RelationDefinition::Table(elements, constraints))
+}
+
+/// `CREATE TABLE AS`, `SELECT INTO` or `CREATE MATERIALIZED VIEW`.
+pub(super) fn table_as(into: ast::IntoClause, query: Box<ast::SelectStmt>, is_view: bool, if_not_exists: bool) -> Result<Ddl> {
+    check_storage(&into.options, &into.access_method, &into.table_space_name)?;
+    check_on_commit(&into.rel, &into.on_commit)?;
+    let kind = if is_view { ObjectKind::MaterializedView } else { ObjectKind::Table };
+    let definition = QueryDefinition { kind, columns: into.col_names.0, query, replace: false, with_data: !into.skip_data };
+    relation(&into.rel, if_not_exists, RelationDefinition::Query(definition))
+}
+
+pub(super) fn view(view: ast::ViewStmt) -> Result<Ddl> {
+    reject(&[(view.with_check_option != "NO_CHECK_OPTION", "WITH CHECK OPTION"), (!view.options.is_empty(), "a view option")])?;
+    let (kind, query) = (ObjectKind::View, Box::new(view.query));
+    let definition = QueryDefinition { kind, columns: view.aliases.0, query, replace: view.replace, with_data: false };
+    relation(&view.view, false, RelationDefinition::Query(definition))
+}
+
+pub(super) fn index(index: ast::IndexStmt) -> Result<Ddl> {
+    if index.access_method != "btree" {
+        return Err(Error::unsupported(format!("the index method {}", index.access_method)));
+    }
+    check_storage(&index.options, "", &index.table_space)?;
+    let keys = index.index_params.into_iter().map(|key| {
+        check_collation(&key.collation)?;
+        let descending = key.ordering == SortByDir::Descending;
+        Ok(KeyDefinition {
+            expr: if key.name.is_empty() { key.expr } else { column_reference(&key.name) },
+            operator_class: key.opclass.last().cloned(),
+            descending,
+            nulls_first: key.nulls_ordering == SortByNulls::First || (key.nulls_ordering == SortByNulls::Default && descending),
+        })
+    });
+    Ok(Ddl::CreateIndex(Box::new(IndexDefinition {
+        name: Some(index.idxname).filter(|name| !name.is_empty()),
+        table: Name::from(&index.relation),
+        unique: index.unique,
+        if_not_exists: index.if_not_exists,
+        keys: keys.collect::<Result<_>>()?,
+        predicate: Some(index.where_clause).filter(|condition| condition.given().is_some()),
+    })))
+}
+
+pub(crate) fn column_reference(name: &str) -> Node {
+    Node::ColumnRef(Box::new(ast::ColumnRef { fields: vec![Node::String(name.to_owned())], location: ast::Location::UNKNOWN }))
+}
+
+pub(super) fn column_type(definition: &ast::ColumnDef) -> Result<(Type, i32)> {
+    definition.coll_clause.iter().try_for_each(|collate| check_collation(&collate.collname))?;
+    bind_type(&definition.type_name)
+}
+
+fn serial_type(name: &ast::TypeName) -> Option<Type> {
+    match (name.names.name(), name.array_bounds.is_empty()) {
+        ("smallserial" | "serial2", true) => Some(Type::Int2),
+        ("serial" | "serial4", true) => Some(Type::Int4),
+        ("bigserial" | "serial8", true) => Some(Type::Int8),
+        _ => None,
+    }
+}
+
+pub(super) fn identity(definition: &ast::Constraint) -> Identity {
+    if definition.generated_when == "a" { Identity::Always } else { Identity::ByDefault }
+}
+
+/// Adds the column's table constraints to `constraints`.
+pub(super) fn column(definition: ast::ColumnDef, constraints: &mut Vec<ConstraintDefinition>) -> Result<ColumnDefinition> {
+    let (ty, mut sources) = match serial_type(&definition.type_name) {
+        Some(ty) => ((ty, NO_TYPMOD), vec![ValueSource::Sequence(None, Vec::new())]),
+        None => (column_type(&definition)?, Vec::new()),
+    };
+    let (name, mut nullable, mut not_null) = (definition.colname, false, false);
+    for item in with_attributes(definition.constraints)? {
+        match item.contype.trim_start_matches("CONSTR_") {
+            "NOTNULL" => not_null = true,
+            "NULL" => nullable = true,
+            "DEFAULT" => sources.push(ValueSource::Default(item.raw_expr)),
+            "GENERATED" if item.generated_kind == "s" => sources.push(ValueSource::Generated(item.raw_expr)),
+            "GENERATED" => return Err(Error::unsupported("a virtual generated column")),
+            "IDENTITY" => sources.push(ValueSource::Sequence(Some(identity(&item)), sequence_options(&item.options)?)),
+            _ => constraints.push(constraint(item, Some(&name))?),
+        }
+    }
+    not_null |= matches!(sources[..], [ValueSource::Sequence(..)]);
+    ensure!(!(nullable && not_null), SYNTAX_ERROR, "conflicting NULL/NOT NULL declarations for column \"{name}\"");
+    ensure!(sources.len() <= 1, SYNTAX_ERROR, "multiple default values specified for column \"{name}\"");
+    Ok(ColumnDefinition { name, ty, not_null, source: sources.pop() })
+}
+
+/// In a column's list, `DEFERRABLE` and similar words are items of their own. This applies them to the constraint before them.
+fn with_attributes(items: Vec<ast::Constraint>) -> Result<Vec<ast::Constraint>> {
+    let (mut merged, mut is_immediate) = (Vec::<ast::Constraint>::new(), false);
+    for item in items {
+        let Some(attribute) = item.contype.strip_prefix("CONSTR_ATTR_") else {
+            is_immediate = false;
+            merged.push(item);
+            continue;
+        };
+        let target = merged.last_mut().filter(|last| matches!(&last.contype[7..], "PRIMARY" | "UNIQUE" | "FOREIGN"));
+        let target = target.ok_or_else(|| item.location.blame(Error::syntax("misplaced constraint attribute")))?;
+        match attribute {
+            "DEFERRABLE" => target.deferrable = true,
+            "NOT_DEFERRABLE" => is_immediate = true,
+            "DEFERRED" => (target.deferrable, target.initdeferred) = (true, true),
+            "IMMEDIATE" | "ENFORCED" => {}
+            _ => return Err(Error::unsupported("NOT ENFORCED")),
+        }
+        ensure!(!(is_immediate && target.deferrable), SYNTAX_ERROR, "conflicting constraint properties");
+    }
+    Ok(merged)
+}
+
+/// A constraint of `column`, or of the table if there is none.
+pub(super) fn constraint(definition: ast::Constraint, column: Option<&str>) -> Result<ConstraintDefinition> {
+    let kind = definition.contype.trim_start_matches("CONSTR_");
+    check_storage(&definition.options, "", &definition.indexspace)?;
+    reject(&[
+        (definition.deferrable && kind != "FOREIGN", "DEFERRABLE on a constraint other than a foreign key"),
+        (!definition.is_enforced && matches!(kind, "CHECK" | "FOREIGN"), "NOT ENFORCED"),
+        (definition.is_no_inherit, "NO INHERIT"),
+    ])?;
+    let columns = |listed: &ast::Names| column.map_or_else(|| listed.to_vec(), |name| vec![name.to_owned()]);
+    let (columns, rule) = match kind {
+        "CHECK" => (Vec::new(), Rule::Check(definition.raw_expr)),
+        "PRIMARY" | "UNIQUE" => (columns(&definition.keys), Rule::Unique { primary: kind == "PRIMARY" }),
+        "FOREIGN" => (columns(&definition.fk_attrs), Rule::References(reference(&definition))),
+        _ => return Err(Error::unsupported("NOT NULL as a table constraint")),
+    };
+    let name = Some(definition.conname).filter(|name| !name.is_empty());
+    Ok(ConstraintDefinition { name, columns, rule, validate: !definition.skip_validation })
+}
+
+fn reference(definition: &ast::Constraint) -> Reference {
+    let action = |code: &str| match code {
+        "r" => ReferentialAction::Restrict,
+        "c" => ReferentialAction::Cascade,
+        "n" => ReferentialAction::SetNull,
+        "d" => ReferentialAction::SetDefault,
+        _ => ReferentialAction::NoAction,
+    };
+    Reference {
+        table: Name::from(&definition.pktable),
+        columns: definition.pk_attrs.to_vec(),
+        on_delete: action(&definition.fk_del_action),
+        on_update: action(&definition.fk_upd_action),
+        match_full: definition.fk_matchtype == "f",
+        deferrable: definition.deferrable,
+        initially_deferred: definition.initdeferred,
+    }
+}

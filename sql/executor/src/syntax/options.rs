@@ -1,0 +1,75 @@
+//! Lists of named options.
+
+use sql_planner::binder::bind_type;
+use sql_syntax::ast::{DefElem, Node, Value};
+use sql_types::{Error, Result};
+
+use super::{Name, SequenceOption, reject};
+use crate::settings::parse_bool;
+
+/// A word, string or number as text.
+pub(super) fn text(value: &Node) -> Result<String> {
+    Ok(match value {
+        Node::String(text) | Node::Number(text) => text.clone(),
+        Node::Boolean(flag) => flag.to_string(),
+        Node::Star => "*".to_owned(),
+        Node::TypeName(name) => name.names.join("."),
+        Node::Const(constant, _) => match &**constant {
+            Value::String(text) | Value::Number(text) => text.clone(),
+            Value::Integer(number) => number.to_string(),
+            _ => return Err(value.unsupported()),
+        },
+        _ => return Err(value.unsupported()),
+    })
+}
+
+/// An option without a value is on.
+pub(super) fn is_enabled(option: &DefElem) -> Result<bool> {
+    let value = option.arg.given().map(text).transpose()?;
+    value.map_or(Some(true), |value| parse_bool(&value)).ok_or_else(|| error!(SYNTAX_ERROR, "{} requires a Boolean value", option.defname))
+}
+
+/// Accepts what only tunes PostgreSQL's page layout and vacuuming.
+pub(super) fn check_storage(parameters: &[DefElem], method: &str, tablespace: &str) -> Result<()> {
+    for parameter in parameters {
+        let name = parameter.defname.as_str();
+        let is_tuning = matches!(name, "fillfactor" | "deduplicate_items" | "parallel_workers" | "toast_tuple_target")
+            || name.starts_with("autovacuum_")
+            || name.starts_with("vacuum_");
+        if !is_tuning && (name != "oids" || is_enabled(parameter)?) {
+            return Err(Error::unsupported(format!("the storage parameter {name}")));
+        }
+    }
+    reject(&[(!matches!(method, "" | "heap"), "a table access method"), (!matches!(tablespace, "" | "pg_default"), "TABLESPACE")])
+}
+
+pub(super) fn sequence_options<'a>(options: impl IntoIterator<Item = &'a DefElem>) -> Result<Vec<SequenceOption>> {
+    let mut parsed: Vec<SequenceOption> = Vec::new();
+    for option in options {
+        let number = || {
+            let text = text(&option.arg)?;
+            text.parse().map_err(|_| error!(NUMERIC_VALUE_OUT_OF_RANGE, "value \"{text}\" is out of range for type bigint"))
+        };
+        let optional_number = || option.arg.given().map(|_| number()).transpose();
+        let new = match (option.defname.as_str(), &option.arg) {
+            ("as", Node::TypeName(name)) => SequenceOption::Type(bind_type(name)?.0),
+            ("increment", _) => SequenceOption::Increment(number()?),
+            ("start", _) => SequenceOption::Start(number()?),
+            ("cache", _) => SequenceOption::Cache(number()?),
+            ("restart", _) => SequenceOption::Restart(optional_number()?),
+            ("minvalue", _) => SequenceOption::Min(optional_number()?),
+            ("maxvalue", _) => SequenceOption::Max(optional_number()?),
+            ("cycle", _) => SequenceOption::Cycle(is_enabled(option)?),
+            ("owned_by", owner) if owner.items() == [Node::String("none".to_owned())] => SequenceOption::OwnedBy(None),
+            ("owned_by", owner) => SequenceOption::OwnedBy(Some(Name::with_member(owner)?)),
+            ("sequence_name", name) => SequenceOption::Name(Name::of(name)?),
+            ("logged" | "unlogged", _) => continue,
+            (name, _) => bail!(SYNTAX_ERROR, "invalid sequence option {name}"),
+        };
+        if parsed.iter().any(|other| std::mem::discriminant(other) == std::mem::discriminant(&new)) {
+            return Err(option.location.blame(Error::syntax("conflicting or redundant options")));
+        }
+        parsed.push(new);
+    }
+    Ok(parsed)
+}

@@ -1,0 +1,96 @@
+//! Row locking clauses, and what is evaluated again when a locked row turns out to have changed.
+
+use std::collections::BTreeSet;
+
+pub use sql_syntax::ast::LockStrength;
+use sql_types::{Datum, Type};
+
+use crate::{ColumnId, Expr, ExprKind, JoinKind, LockWait, Node, Plan, Query, RowLock, SubqueryKind, TableScan};
+
+/// The lock that a query takes on the rows of one table.
+#[derive(Clone, Debug)]
+pub struct TableLock {
+    /// The table.
+    pub scan: TableScan,
+    /// The lock mode.
+    pub strength: LockStrength,
+    /// What to do about a row that another transaction has locked.
+    pub wait: LockWait,
+}
+
+impl TableLock {
+    /// Builds a [`Node::Lock`]. The released [`RowLock`] has only two modes, so a table is listed twice for the weaker form of each.
+    pub(crate) fn encode(locks: Vec<Self>) -> Node {
+        let entries = locks.into_iter().flat_map(|Self { scan, strength, wait }| {
+            let is_weak = matches!(strength, LockStrength::KeyShare | LockStrength::NoKeyUpdate);
+            std::iter::repeat_n((scan, RowLock { exclusive: strength >= LockStrength::NoKeyUpdate, wait }), 1 + usize::from(is_weak))
+        });
+        Node::Lock(entries.collect())
+    }
+
+    /// The locks of a [`Node::Lock`].
+    pub fn decode(entries: &[(TableScan, RowLock)]) -> Vec<Self> {
+        let locks = entries.chunk_by(|a, b| a.0.first == b.0.first).map(|run| {
+            let (scan, RowLock { exclusive, wait }) = run[0].clone();
+            let strength = match (exclusive, run.len()) {
+                (true, 1) => LockStrength::Update,
+                (true, _) => LockStrength::NoKeyUpdate,
+                (false, 1) => LockStrength::Share,
+                (false, _) => LockStrength::KeyShare,
+            };
+            Self { scan, strength, wait }
+        });
+        locks.collect()
+    }
+}
+
+/// One step in deriving a result row again, from newer versions of the locked rows and the same rows of all other inputs.
+pub enum Recheck {
+    /// The row is left out unless this is true.
+    Require(Expr),
+    /// A column gets a new value.
+    Assign(ColumnId, Expr),
+}
+
+/// The steps for the rows of `plan`, in order.
+pub fn recheck(plan: &Plan, locks: &[TableLock]) -> Vec<Recheck> {
+    let mut changing = locks.iter().flat_map(|lock| lock.scan.columns()).map(|(id, _)| id).collect();
+    let mut steps = Vec::new();
+    add_steps(plan, &mut changing, &mut steps);
+    steps
+}
+
+fn add_steps(plan: &Plan, changing: &mut BTreeSet<ColumnId>, steps: &mut Vec<Recheck>) {
+    for input in &plan.inputs {
+        if input.columns().keys().any(|id| changing.contains(id)) {
+            add_steps(input, changing, steps);
+        }
+    }
+    let changes = |expr: &Expr, changing: &BTreeSet<ColumnId>| !expr.columns().is_disjoint(changing);
+    match &plan.node {
+        Node::Filter(condition) | Node::Join(JoinKind::Inner, condition) => {
+            steps.extend(condition.conjuncts().into_iter().filter(|test| changes(test, changing)).cloned().map(Recheck::Require));
+        }
+        Node::Join(kind @ (JoinKind::Semi | JoinKind::Anti), condition) => {
+            let matches = Query { plan: plan.inputs[1].clone().filter([condition.clone()]), columns: Vec::new() };
+            let exists = Expr::subquery(SubqueryKind::Exists, matches, Vec::new(), Type::Bool);
+            steps.extend(changes(&exists, changing).then(|| Recheck::Require(if *kind == JoinKind::Semi { exists } else { !exists })));
+        }
+        Node::Join(JoinKind::Left, condition) if changes(condition, changing) => {
+            for (id, ty) in plan.inputs[1].columns() {
+                let arms = vec![condition.clone(), Expr::column(id, ty), Expr::literal(Datum::Null, ty)];
+                steps.push(Recheck::Assign(id, Expr::new(ExprKind::Case, arms, ty)));
+                changing.insert(id);
+            }
+        }
+        Node::Map(columns) => {
+            for (id, value) in columns {
+                if changes(value, changing) {
+                    steps.push(Recheck::Assign(*id, value.clone()));
+                    changing.insert(*id);
+                }
+            }
+        }
+        _ => {}
+    }
+}

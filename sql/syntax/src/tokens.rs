@@ -1,0 +1,83 @@
+//! Measures a statement without allocating, so that the memory for its tree can be reserved before it is parsed.
+
+/// An upper bound on the words, constants and operators in `sql`. Commas and closing brackets add no node, and are not counted.
+pub fn count_tokens(sql: &str) -> usize {
+    let (mut rest, mut count) = (sql.as_bytes(), 0);
+    while !rest.is_empty() {
+        let (length, is_counted) = match rest {
+            [b' ' | b'\t'..=b'\r' | b',' | b')' | b']', ..] => (1, false),
+            [b'-', b'-', ..] => (line_length(rest), false),
+            [b'/', b'*', ..] => (comment_length(rest), false),
+            [b'e' | b'E', b'\'', ..] => (1 + escape_string_length(&rest[1..]), true),
+            [quote @ (b'\'' | b'"'), body @ ..] => (body.iter().position(|byte| byte == quote).map_or(rest.len(), |end| end + 2), true),
+            [b'$', digits @ ..] if span(digits, u8::is_ascii_digit) > 0 => (1 + span(digits, u8::is_ascii_digit), true),
+            [b'$', ..] => (dollar_string_length(rest).unwrap_or(1), true),
+            // In `1$a$`, unlike in `x$a$`, the dollar sign starts a string.
+            [b'0'..=b'9', ..] => (span(rest, is_word), true),
+            [first, ..] if is_word(first) => (span(rest, |byte| is_word(byte) || *byte == b'$'), true),
+            _ => (1, true),
+        };
+        rest = &rest[length.min(rest.len())..];
+        count += usize::from(is_counted);
+    }
+    count
+}
+
+fn is_word(byte: &u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'_' | 0x80..)
+}
+
+fn span(text: &[u8], test: impl Fn(&u8) -> bool) -> usize {
+    text.iter().take_while(|byte| test(byte)).count()
+}
+
+fn line_length(text: &[u8]) -> usize {
+    span(text, |byte| !matches!(byte, b'\n' | b'\r'))
+}
+
+fn comment_length(text: &[u8]) -> usize {
+    let (mut end, mut depth) = (2, 1);
+    while depth > 0 && end < text.len() {
+        (end, depth) = match text[end..] {
+            [b'/', b'*', ..] => (end + 2, depth + 1),
+            [b'*', b'/', ..] => (end + 2, depth - 1),
+            _ => (end + 1, depth),
+        };
+    }
+    end
+}
+
+/// A string that follows on a later line continues the first, and has backslash escapes too.
+fn escape_string_length(text: &[u8]) -> usize {
+    let mut end = 1;
+    while end < text.len() {
+        end += match text[end..] {
+            [b'\\', ..] | [b'\'', b'\'', ..] => 2,
+            [b'\'', ..] => match continuation_length(&text[end + 1..]) {
+                Some(length) => length + 1,
+                None => return end + 1,
+            },
+            _ => 1,
+        };
+    }
+    end
+}
+
+fn continuation_length(text: &[u8]) -> Option<usize> {
+    let mut end = 0;
+    loop {
+        end += match text[end..] {
+            [b' ' | b'\t'..=b'\r', ..] => 1,
+            [b'-', b'-', ..] => line_length(&text[end..]),
+            [b'\'', ..] if line_length(text) < end => return Some(end + 1),
+            _ => return None,
+        };
+    }
+}
+
+fn dollar_string_length(text: &[u8]) -> Option<usize> {
+    let tag = text.get(..span(&text[1..], is_word) + 2).filter(|tag| tag.ends_with(b"$"))?;
+    let body = &text[tag.len()..];
+    let end = (0..body.len()).find(|start| body[*start] == b'$' && body[start + 1..].iter().zip(&tag[1..]).all(|(a, b)| a == b));
+    Some(end.map_or(text.len(), |end| end + 2 * tag.len()))
+}
