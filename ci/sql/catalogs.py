@@ -4,11 +4,10 @@ import difflib
 
 from judge.sql import Endpoint, Postgres, SqlServer
 
-# Expressions are written as PostgreSQL prints them, because we show them as written.
 SCHEMA = """
 CREATE SCHEMA sales;
 CREATE TABLE customers (
-    id serial PRIMARY KEY, obsolete int, email varchar(80) NOT NULL UNIQUE, name text DEFAULT 'none'::text, country char(2),
+    id serial PRIMARY KEY, obsolete int, email varchar(80) NOT NULL UNIQUE, name text DEFAULT 'none', country char(2),
     age smallint CHECK (age > 0), balance numeric(12,2) DEFAULT 0, joined timestamptz(3) DEFAULT now(), tags text[], profile jsonb
 );
 ALTER TABLE customers DROP COLUMN obsolete;
@@ -47,7 +46,7 @@ COMMANDS = r"""
 \d+ customers
 \d orders
 \d sales."Returns"
-\d adults
+\d+ adults
 \d totals
 \d recent
 \d customers_lower_idx
@@ -80,14 +79,14 @@ VIEWS = {
 
 
 def view_queries(server: Endpoint) -> str:
-    """Leaves out the text of views, and the check constraints that PostgreSQL derives from NOT NULL."""
+    """Leaves out the check constraints that PostgreSQL derives from NOT NULL."""
     script = "SET search_path = public, information_schema;\n"
     with server.connect() as connection:
         connection.execute(script)
         for schema, views in VIEWS.items():
             for view in views.split():
                 description = connection.execute(f"SELECT * FROM {view}").description or []
-                columns = ", ".join(column.name for column in description if not column.name.endswith("definition"))
+                columns = ", ".join(column.name for column in description)
                 declared = "AND constraint_name NOT LIKE '%not_null'" if "constraint_name" in columns else ""
                 script += f"SELECT {columns} FROM {view} WHERE {schema} IN ('public', 'sales') {declared} ORDER BY {columns};\n"
     return script
@@ -108,8 +107,8 @@ def main() -> None:
         expected, actual = psql(reference, script), psql(ours, script)
         assert actual == expected, "\n".join(difflib.unified_diff(expected, actual, "PostgreSQL", "ours", lineterm=""))
 
-        output = "\n".join(psql(ours, "\\l\n\\du\n\\d+ adults\nANALYZE;\n\\dt+"))
-        for text in (" postgres ", " shop ", "Superuser", "FROM customers WHERE age > 17;", "0 bytes | People"):
+        output = "\n".join(psql(ours, "\\l\n\\du\nANALYZE;\n\\dt+"))
+        for text in (" postgres ", " shop ", "Superuser", "0 bytes | People"):
             assert text in output, (text, output)
     print(f"{len(expected)} lines of psql output match PostgreSQL's")
 

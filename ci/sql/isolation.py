@@ -72,7 +72,24 @@ SCHEDULES = {
     "DO NOTHING blocks no update": f"a INSERT INTO t VALUES (1, 0) ON CONFLICT DO NOTHING; b {put(1, 12)}",
     "table lock": f"a {put(1, 11)}; b! LOCK t; a COMMIT; b {get(1)}",
     "index build waits for writers": "a INSERT INTO t VALUES (3, 10); b! CREATE UNIQUE INDEX ON t (v)",
+    "a waiting DELETE ignores new rows": "a DELETE FROM t WHERE k = 1; a INSERT INTO t VALUES (3, 30); b! DELETE FROM t",
+    "row replaced": f"a DELETE FROM t WHERE k = 1; a INSERT INTO t VALUES (1, 30); b! {put(1, 12)}",
+    "key moved from under a lookup": f"a UPDATE t SET k = 3 WHERE k = 1; b! {put(1, 12)}",
+    "keys swapped": "a UPDATE t SET k = k + 2; a UPDATE t SET k = 5 - k; b! UPDATE t SET v = v + k WHERE v = 10 RETURNING *",
+    "locked row has moved": "a UPDATE t SET k = 3 WHERE k = 1; b! SELECT * FROM t WHERE v = 10 FOR UPDATE",
+    "recheck of a join": f"a {put(1, 11)}; a INSERT INTO t VALUES (3, 30); b! SELECT * FROM t JOIN t x USING (k) ORDER BY k FOR UPDATE OF t",
+    "recheck drops a joined row": f"a {put(1, 11)}; b! SELECT * FROM t JOIN t x USING (v) ORDER BY 1 FOR UPDATE OF t",
+    "recheck below LIMIT": f"a {put(1, 0)}; b! SELECT * FROM t WHERE v > 0 ORDER BY k LIMIT 1 FOR UPDATE",
+    "an uncommitted row is not waited for": f"a INSERT INTO t VALUES (3, 30); b {put(3, 31)}; b {get(3)} FOR UPDATE",
+    "missing keys are not locked": "a DELETE FROM t WHERE k = 3; b DELETE FROM t WHERE k = 4; a INSERT INTO t VALUES (4, 0); a ROLLBACK",
+    "children, then their parent": f"a INSERT INTO child VALUES (1); b INSERT INTO child VALUES (1); a {get(1)} FOR NO KEY UPDATE; "
+    f"b! {get(1)} FOR NO KEY UPDATE",
+    "unrelated DDL": "a TRUNCATE child; b CREATE TABLE unrelated (k int); b ROLLBACK",
+    "one name created twice": "a CREATE TABLE unrelated (k int); b! CREATE TABLE unrelated (k int); a ROLLBACK; b ROLLBACK",
+    "KEY SHARE beside an update": f"a {get(1)} FOR KEY SHARE; b {put(1, 12)}; b COMMIT; c! DELETE FROM t WHERE k = 1",
 }
+MODES = ["KEY SHARE", "SHARE", "NO KEY UPDATE", "UPDATE"]
+SCHEDULES |= {f"{held}, {wanted}": f"a {get(1)} FOR {held}; b {get(1)} FOR {wanted} NOWAIT" for held in MODES for wanted in MODES}
 
 
 def collect(session: Connection) -> Any:

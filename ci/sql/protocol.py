@@ -122,13 +122,14 @@ class RawClient:
 
 class Protocol(unittest.TestCase):
     server: SqlServer
+    reference: Postgres
     clients: list[RawClient]
     maxDiff = None
 
     @classmethod
     def setUpClass(cls) -> None:
-        cls.server = cls.enterClassContext(SqlServer())
-        cls.clients = [RawClient(cls.server), RawClient(cls.enterClassContext(Postgres()))]
+        cls.server, cls.reference = cls.enterClassContext(SqlServer()), cls.enterClassContext(Postgres())
+        cls.clients = [RawClient(cls.server), RawClient(cls.reference)]
         for client in cls.clients:
             cls.addClassCleanup(client.close)
 
@@ -205,6 +206,27 @@ class Protocol(unittest.TestCase):
                 self.assertEqual(result.result(), "57014")
             holder.close()
             self.assertEqual(outcome(waiter, "DELETE FROM w RETURNING k"), [(1,)])
+
+    def test_errors_have_positions(self) -> None:
+        cases = ["SELECT 'é', FROM", "SELECT 'é', 1, missing", "SELECT 1; SELECT 2 FROM missing", "SELECT 10 + nothing(1)", "SELECT 1 + true"]
+        with self.server.connect() as ours, self.reference.connect() as reference:
+            for sql in [*cases, "SELECT 'x'::int", "SELECT 1::nothing"]:
+                results = [connection.pgconn.exec_(sql.encode()) for connection in (ours, reference)]
+                actual, expected = (result.error_field(psycopg.pq.DiagnosticField.STATEMENT_POSITION) for result in results)
+                self.assertEqual(actual, expected, sql)
+
+    def test_row_descriptions_name_their_source(self) -> None:
+        with self.server.connect() as connection:
+            connection.execute("CREATE TABLE source (a int, b int)")
+            [(oid,)] = outcome(connection, "SELECT 'source'::regclass::oid")
+            for sql in ("SELECT b, a + 1, a FROM (TABLE source) s", "INSERT INTO source VALUES (1, 2) RETURNING b, a + 1, a"):
+                result = connection.pgconn.exec_(sql.encode())
+                self.assertEqual([(result.ftable(column), result.ftablecol(column)) for column in range(3)], [(oid, 2), (0, 0), (oid, 1)])
+
+    def test_copy_leaves_out_generated_columns(self) -> None:
+        self.server.tool("psql", "-c", "CREATE TABLE doubled (a int, b int GENERATED ALWAYS AS (a * 2) STORED)")
+        script = "COPY doubled FROM STDIN;\n5\n\\.\nCOPY doubled TO STDOUT"
+        self.assertEqual(self.server.tool("psql", "--quiet", stdin=script), "5\n")
 
     def test_node_postgres(self) -> None:
         subprocess.run(["node", Path(__file__).with_name("node_client.cjs")], env=self.server.env(), check=True)

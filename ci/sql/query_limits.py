@@ -41,7 +41,6 @@ NESTED = [
     ("", "select * from (", "select 1", " limit 1) s", 80),
     ("select ", "", "1", " * 1", 900),
     ("select ", "", "1", "::int", 900),
-    ("select 1 where ", "", "true", " or 1 = 2", 2000),
     ("", "", "select 1", " union all select 1 where false", 900),
     ("select ", "nullif(", "1", ", 2)", 10),
 ]
@@ -49,7 +48,7 @@ NESTED = [
 
 def nesting(connection: Connection) -> None:
     for prefix, opening, core, closing, depth in NESTED:
-        for count, expected in ((depth, [(1,)]), (6000, "54001")):
+        for count, expected in ((depth, [(1,)]), (10_000 if opening == "(" else 6000, "54001")):
             actual = outcome(
                 connection, prefix + opening * count + core + closing * count
             )
@@ -57,9 +56,7 @@ def nesting(connection: Connection) -> None:
     assert (
         outcome(connection, "select " + "nullif(" * 60 + "1" + ", 2)" * 60) == "54001"
     )
-    assert (
-        outcome(connection, "select " + "position(" * 60 + "1 1" + ")" * 60) == "54001"
-    )
+    assert outcome(connection, "select " + "position(" * 60 + "1 1" + ")" * 60) == "42601"
     assert (
         outcome(connection, "select 1" + " + 1" * 4990 + " is distinct from 1")
         == "54001"
@@ -70,6 +67,7 @@ def nesting(connection: Connection) -> None:
         )
         == "54001"
     )
+    assert outcome(connection, "select 1 where true" + " or 1 = 2" * 6000) == [(1,)]
     doubling = "".join(
         f", t{n + 1} as (select x.* from t{n} x, t{n} y)" for n in range(50)
     )

@@ -43,7 +43,6 @@ UNSUPPORTED = {
     "ALTER TABLE x ENABLE ROW LEVEL SECURITY": "ENABLE",
     "GRANT SELECT (a) ON x TO ann": "column privilege",
     "SET work_mem = 1000": "work_mem",
-    'CREATE VIEW x AS SELECT 1 AS "a""""b"': "double quote",
     "SET DateStyle = German": "DateStyle",
     "COPY x FROM 'rows.csv'": "server file",
 }

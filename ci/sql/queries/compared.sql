@@ -205,3 +205,6 @@ select "current_date" = current_date, u = user, n from current_date, user u, loc
 select * from current_schema
 select * from "current_date"
 select count(v), min(v::text) from (select pg_sleep(0) v from a offset 0) s
+select distinct i in (select j from b) from a order by i in (select j from b)
+select i > all (select j from b), count(*) from a group by i > all (select j from b)
+select sum(i) in (select j from b) from a where sum(i) in (select j from b)
