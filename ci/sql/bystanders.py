@@ -3,7 +3,7 @@
 import os
 import sys
 import unittest
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
 from judge.replica_set import wait_for
@@ -20,6 +20,14 @@ SLOW = [
 
 def insert_values(count: int) -> str:
     return "INSERT INTO t VALUES " + ",".join(f"({number},1)" for number in range(count))
+
+
+def cancel(connection: Connection, result: Future[object]) -> None:
+    def is_cancelled() -> bool:
+        connection.cancel_safe()
+        return result.done()
+
+    wait_for("the cancellation", is_cancelled)
 
 
 def peak_mib(server: SqlServer) -> int:
@@ -45,7 +53,7 @@ class Bystanders(unittest.TestCase):
                 answers = [outcome(other, "INSERT INTO other VALUES (1)") for _ in range(20)]
                 self.assertEqual(answers, ["INSERT 0 1"] * 20)
                 for connection, result in zip(busy, running, strict=True):
-                    wait_for("the cancellation", lambda c=connection, r=result: c.cancel_safe() or r.done())
+                    cancel(connection, result)
                 self.assertEqual({result.result() for result in running}, {"57014"})
 
     def test_text_trees_and_writes_count_toward_the_statement_limit(self) -> None:

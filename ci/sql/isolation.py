@@ -77,7 +77,7 @@ SCHEDULES = {
     "key moved from under a lookup": f"a UPDATE t SET k = 3 WHERE k = 1; b! {put(1, 12)}",
     "keys swapped": "a UPDATE t SET k = k + 2; a UPDATE t SET k = 5 - k; b! UPDATE t SET v = v + k WHERE v = 10 RETURNING *",
     "locked row has moved": "a UPDATE t SET k = 3 WHERE k = 1; b! SELECT * FROM t WHERE v = 10 FOR UPDATE",
-    "recheck of a join": f"a {put(1, 11)}; a INSERT INTO t VALUES (3, 30); b! SELECT * FROM t JOIN t x USING (k) ORDER BY k FOR UPDATE OF t",
+    "rechecked join": f"a {put(1, 11)}; a INSERT INTO t VALUES (3, 30); b! SELECT * FROM t JOIN t x USING (k) ORDER BY k FOR UPDATE OF t",
     "recheck drops a joined row": f"a {put(1, 11)}; b! SELECT * FROM t JOIN t x USING (v) ORDER BY 1 FOR UPDATE OF t",
     "recheck below LIMIT": f"a {put(1, 0)}; b! SELECT * FROM t WHERE v > 0 ORDER BY k LIMIT 1 FOR UPDATE",
     "an uncommitted row is not waited for": f"a INSERT INTO t VALUES (3, 30); b {put(3, 31)}; b {get(3)} FOR UPDATE",

@@ -208,9 +208,9 @@ class Protocol(unittest.TestCase):
             self.assertEqual(outcome(waiter, "DELETE FROM w RETURNING k"), [(1,)])
 
     def test_errors_have_positions(self) -> None:
-        cases = ["SELECT 'é', FROM", "SELECT 'é', 1, missing", "SELECT 1; SELECT 2 FROM missing", "SELECT 10 + nothing(1)", "SELECT 1 + true"]
+        cases = ["SELECT 'é', FROM", "SELECT 'é', 1, missing", "SELECT 1; SELECT 2 FROM missing", "SELECT 10 + nothing(1)"]
         with self.server.connect() as ours, self.reference.connect() as reference:
-            for sql in [*cases, "SELECT 'x'::int", "SELECT 1::nothing"]:
+            for sql in [*cases, "SELECT 1 + true", "SELECT 'x'::int", "SELECT 1::nothing"]:
                 results = [connection.pgconn.exec_(sql.encode()) for connection in (ours, reference)]
                 actual, expected = (result.error_field(psycopg.pq.DiagnosticField.STATEMENT_POSITION) for result in results)
                 self.assertEqual(actual, expected, sql)

@@ -42,7 +42,7 @@ impl Moves {
     /// Also stands for a commit that did not report its moves.
     pub(crate) fn forget_through(&mut self, revision: Revision) {
         self.lost_through = self.lost_through.max(revision);
-        while let Some(id) = self.by_age.pop_front_if(|(_, moved)| *moved <= revision) {
+        for id in self.by_age.drain(..self.by_age.partition_point(|(_, moved)| *moved <= revision)) {
             self.bytes -= self.by_key.remove(&id).map_or(0, |moved| MOVE_BYTES + id.0.len() + moved.to.len());
         }
     }
