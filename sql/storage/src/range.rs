@@ -72,6 +72,10 @@ impl ReadSet {
         }
     }
 
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        self.0.iter().any(|range| range.contains(key))
+    }
+
     /// Removes the ranges, sorted and disjoint.
     pub(crate) fn take(&mut self) -> Vec<KeyRange> {
         let mut ranges = std::mem::take(&mut self.0);

@@ -114,6 +114,11 @@ impl Transaction {
         Transaction(Arc::new(Shared { database, state: state.into(), taking_snapshot: ().into(), locking: ().into() }))
     }
 
+    /// Whether a serializable transaction depends on the key's value in its snapshot.
+    pub fn has_read(&self, key: &[u8]) -> bool {
+        self.state().reads.contains(key)
+    }
+
     /// The isolation level.
     pub fn isolation(&self) -> Isolation {
         self.state().isolation

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sql_planner::schema::Privilege;
-use sql_storage::{Isolation, LockMode, LockWait, Locked};
+use sql_storage::{LockMode, LockWait, Locked};
 use sql_types::{Datum, Result, Type};
 
 use super::concurrent_update;
@@ -166,8 +166,8 @@ impl Writer {
             if old != new
                 && let Some(Locked { value: Some(_), changed, .. }) = self.claimed.get(&entry.key)
             {
-                // A serializable transaction must not observe a key that its snapshot lacks.
-                let is_invisible = *changed && self.context.transaction().isolation() == Isolation::Serializable;
+                // A serializable transaction has seen that the key was free.
+                let is_invisible = *changed && self.context.transaction().has_read(&entry.key);
                 return Err(if is_invisible {
                     concurrent_update()
                 } else {
