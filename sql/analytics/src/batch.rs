@@ -31,7 +31,7 @@ pub(crate) fn data_type(ty: Type) -> DataType {
     match ty {
         Type::Bool => DataType::Boolean,
         Type::Int2 | Type::Int4 | Type::Int8 | Type::Date | Type::Time | Type::Timestamp | Type::TimestampTz => DataType::Int64,
-        Type::Oid | Type::RegClass | Type::RegType | Type::RegNamespace | Type::RegProc | Type::RegRole => DataType::Int64,
+        _ if ty.is_oid() => DataType::Int64,
         Type::Float4 | Type::Float8 => DataType::Float64,
         Type::Text | Type::Varchar | Type::Name | Type::Char | Type::Json => DataType::Utf8View,
         _ => DataType::BinaryView,
@@ -68,7 +68,7 @@ pub(crate) fn to_array(values: &mut dyn Iterator<Item = &Datum>, ty: Type) -> Ar
             for value in values {
                 match value {
                     Datum::Null => builder.append_null(),
-                    Datum::Bytea(raw) => builder.append_value(raw),
+                    Datum::Bytea(raw) if ty == Type::Bytea => builder.append_value(raw),
                     _ => {
                         bytes.clear();
                         encode_value(value, &mut bytes);

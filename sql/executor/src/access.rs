@@ -12,6 +12,7 @@ use sql_planner::{Comparison, Expr, ExprKind, SortKey};
 use sql_storage::KeyRange;
 use sql_types::{Datum, Result, Type};
 
+use crate::partitions::{position_in, translate};
 use crate::rules::{BoundIndex, Rules};
 use crate::{Context, layout};
 
@@ -81,7 +82,7 @@ impl AccessPath {
         let conjuncts = filter.as_ref().map(Expr::conjuncts).unwrap_or_default();
         let (mut choice, mut lowest_cost) = (Choice::default(), 1.0);
         for (position, index) in rules.indexes.iter().enumerate() {
-            if index.covers(&conjuncts) {
+            if rules.partitions.is_none() && index.covers(&conjuncts) {
                 let candidate = Choice::new(&rules, position, &conjuncts, order);
                 let cost = candidate.cost(&rules.table, index, limited);
                 if cost < lowest_cost {
@@ -148,8 +149,35 @@ impl AccessPath {
         let direction = if self.is_backward() { " Backward" } else { "" };
         match self.index() {
             Some(index) => format!("Index Scan{direction} using {} on {}", index.definition.name, self.table().name),
+            None if self.rules.partitions.is_some() => format!("Append on {}", self.table().name),
             None => format!("Seq Scan on {}", self.table().name),
         }
+    }
+
+    /// The paths through the partitions that may have matching rows.
+    pub(crate) async fn partitions(&self, context: &Context) -> Result<Vec<Arc<Self>>> {
+        let Some(partitions) = &self.rules.partitions else { return Ok(Vec::new()) };
+        let conjuncts = self.filter.as_ref().map(Expr::conjuncts).unwrap_or_default();
+        let found: Vec<_> = conjuncts
+            .iter()
+            .filter_map(|conjunct| Condition::new(&partitions.key[0], 0, conjunct))
+            .filter(|found| found.form != Form::Pattern)
+            .collect();
+        let mut conditions = Vec::new();
+        for Condition { comparison, operand, form, .. } in found {
+            let value = context.value(&operand, &[]).await?;
+            conditions.push((comparison, if form == Form::List { value.as_array().unwrap_or_default().to_vec() } else { vec![value] }));
+        }
+        let paths = partitions.candidates(&conditions).into_iter().map(|oid| {
+            let rules = context.catalog().rules(oid)?;
+            let filter = self.filter.clone().map(|filter| translate(filter, self.table(), &rules.table));
+            let columns: Vec<_> = (0..self.wanted.len())
+                .filter(|position| self.wanted[*position])
+                .map(|position| position_in(&rules.table, self.table(), position))
+                .collect();
+            Ok(Arc::new(Self::new(rules, filter, columns)))
+        });
+        paths.collect()
     }
 
     pub(crate) async fn keys(&self, context: &Context) -> Result<Keys> {
@@ -158,8 +186,8 @@ impl AccessPath {
         for condition in &self.choice.equalities {
             match context.value(&condition.operand, &[]).await? {
                 Datum::Null => return Ok(Keys::Points(Vec::new())),
-                Datum::Array(list) if condition.form == Form::List => {
-                    let values: BTreeSet<_> = list.iter().filter(|value| !value.is_null()).map(encoded).collect();
+                list if condition.form == Form::List => {
+                    let values: BTreeSet<_> = list.as_array().into_iter().flatten().filter(|value| !value.is_null()).map(encoded).collect();
                     exact = prefixes.len() == 1 || prefixes.len() * values.len() <= COMBINATIONS_MAX;
                     if !exact {
                         break;
@@ -312,7 +340,7 @@ fn encoded(value: &Datum) -> Vec<u8> {
 
 /// The condition `column = ANY (values)`.
 pub(crate) fn column_in(table: &Table, position: usize, values: Vec<Datum>) -> Expr {
-    let ty = table.columns[position].ty;
+    let ty = table.columns[position].ty.base();
     let list = Expr::new(ExprKind::Literal(values.into()), Vec::new(), ty.array().unwrap_or(ty));
     Expr::new(ExprKind::CompareAny(Comparison::Eq), vec![Expr::column(position, ty), list], Type::Bool)
 }

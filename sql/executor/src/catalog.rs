@@ -2,22 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
+use sql_planner::objects::{Object, Objects};
 use sql_planner::schema::{Constraint, Database, ForeignKey, Index, Oid, Privilege, Schema, Table};
 use sql_storage::Transaction;
-use sql_types::Result;
+use sql_types::{Result, Type};
 
 use crate::layout::{self, FORMAT_VERSION, record};
 use crate::privileges::PUBLIC;
-use crate::rules::Rules;
+use crate::rules::{Domain, Rules};
 use crate::stored::{self, Relations};
 use crate::{QueryEngine, lock};
 
 const PUBLIC_SCHEMA: Oid = 2200;
 
-/// The schemas and relations of a database.
+/// The schemas, relations and other objects of a database.
 pub struct Catalog {
     /// The committed version that this equals, apart from `changed`. `None` before loading.
     pub(crate) version: Option<u64>,
@@ -30,11 +31,18 @@ pub struct Catalog {
     names: HashMap<String, HashMap<Arc<str>, Oid>>,
     /// The committed table records with their parsed form, which the next load reuses.
     records: Arc<HashMap<Oid, (Bytes, Arc<Table>)>>,
+    objects: Arc<Objects>,
+    /// The committed records of `objects`.
+    object_records: HashMap<Oid, Bytes>,
+    /// Whether any definition may be declared with a user-defined type.
+    pub(crate) uses_types: bool,
     /// Set in a transaction's private copy: what it was made from.
     base: Option<Arc<Catalog>>,
     /// The objects that the transaction has created, changed or dropped.
     changed: BTreeSet<Oid>,
     rules: Mutex<HashMap<Oid, Arc<Rules>>>,
+    domains: Mutex<HashMap<Oid, Arc<Domain>>>,
+    by_storage: OnceLock<HashMap<u32, Oid>>,
 }
 
 impl Catalog {
@@ -59,6 +67,11 @@ impl Catalog {
             base: None,
             changed: BTreeSet::new(),
             rules: Mutex::default(),
+            objects: Arc::default(),
+            object_records: HashMap::new(),
+            uses_types: false,
+            domains: Mutex::default(),
+            by_storage: OnceLock::new(),
         }
     }
 
@@ -72,7 +85,11 @@ impl Catalog {
                 match layout::split_catalog_key(&key) {
                     Some((record::FORMAT, _)) => {
                         let format: u32 = layout::decode_record(&value)?;
-                        ensure!(format == FORMAT_VERSION, FEATURE_NOT_SUPPORTED, "SQL storage format {format} needs a newer corewheel-sql");
+                        ensure!(
+                            (layout::FIRST_FORMAT..=FORMAT_VERSION).contains(&format),
+                            FEATURE_NOT_SUPPORTED,
+                            "SQL storage format {format} needs a newer corewheel-sql"
+                        );
                         catalog.schemas.clear();
                     }
                     Some((record::SCHEMA, _)) => catalog.put_schema(layout::decode_record(&value)?),
@@ -83,11 +100,17 @@ impl Catalog {
                         catalog.put_table(table.clone());
                         records.insert(oid, (value, table));
                     }
+                    Some((record::OBJECT, oid)) => {
+                        let known = self.objects.get(oid).filter(|_| self.object_records.get(&oid) == Some(&value)).cloned();
+                        catalog.put_object(known.map_or_else(|| layout::decode_record(&value).map(Arc::new), Ok)?);
+                        catalog.object_records.insert(oid, value);
+                    }
                     Some((record::STATISTICS, oid)) => statistics.push((oid, layout::decode_record(&value)?)),
                     _ => bail!(DATA_CORRUPTED, "invalid catalog key {key:?}"),
                 }
             }
         }
+        catalog.link();
         for oid in decoded {
             if let Some(table) = (Relations { catalog: &catalog, engine }).upgrade(&catalog.tables[&oid]).map(Arc::new) {
                 records.entry(oid).and_modify(|record| record.1 = table.clone());
@@ -104,7 +127,8 @@ impl Catalog {
     pub(crate) fn fork(self: &Arc<Self>) -> Self {
         let (schemas, tables, names, changed) = (self.schemas.clone(), self.tables.clone(), self.names.clone(), self.changed.clone());
         let base = Some(self.committed().clone());
-        Self { version: self.version, schemas, tables, names, base, changed, ..Self::new(self.database.clone()) }
+        let (objects, uses_types) = (self.objects.clone(), self.uses_types);
+        Self { version: self.version, schemas, tables, names, base, changed, objects, uses_types, ..Self::new(self.database.clone()) }
     }
 
     /// This catalog without the transaction's changes.
@@ -123,10 +147,45 @@ impl Catalog {
         for &oid in &self.changed {
             catalog.remove_schema(oid);
             catalog.remove_table(oid);
+            catalog.remove_object(oid);
         }
         self.schemas().filter(|schema| self.changed.contains(&schema.oid)).for_each(|schema| catalog.put_schema(schema.clone()));
         self.changed.iter().filter_map(|oid| self.table(*oid)).for_each(|table| catalog.put_table(table.clone()));
+        self.changed.iter().filter_map(|oid| self.objects.get(*oid)).for_each(|object| catalog.put_object(object.clone()));
+        catalog.link();
         Arc::new(catalog)
+    }
+
+    /// Gives every declaration the present definition of its type.
+    pub(crate) fn link(&mut self) {
+        if !self.uses_types {
+            return;
+        }
+        let mut known = HashMap::new();
+        let mut relink = |types: Vec<&mut Type>| {
+            let mut has_changed = false;
+            for ty in types.into_iter().filter(|ty| ty.user_type().is_some()) {
+                let current = *known.entry(ty.oid()).or_insert_with(|| self.objects.current(*ty, &|oid| self.tables.get(&oid).cloned()));
+                has_changed |= std::mem::replace(ty, current).version() != current.version();
+            }
+            has_changed
+        };
+        let typed = self
+            .tables
+            .values()
+            .filter(|table| table.columns.iter().any(|column| column.ty.user_type().is_some()))
+            .map(|table| Table::clone(table));
+        let tables: Vec<_> = typed
+            .filter_map(|mut table| relink(table.columns.iter_mut().map(|column| &mut column.ty).collect()).then_some(table))
+            .collect();
+        let typed = self
+            .objects
+            .all()
+            .filter(|object| object.types().iter().any(|ty| ty.user_type().is_some()))
+            .map(|object| Object::clone(object));
+        let objects: Vec<_> = typed.filter_map(|mut object| relink(object.types_mut()).then_some(object)).collect();
+        self.tables.extend(tables.into_iter().map(|table| (table.oid, Arc::new(table))));
+        objects.into_iter().for_each(|object| Arc::make_mut(&mut self.objects).insert(Arc::new(object)));
     }
 
     /// Whether any DDL has been committed.
@@ -144,6 +203,41 @@ impl Catalog {
         changed.map(|(_, (_, table))| table)
     }
 
+    /// Like [`Self::tables_changed_from`], for the other objects.
+    pub(crate) fn objects_changed_from<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Arc<Object>> {
+        self.objects.all().filter(|object| self.object_records.get(&object.oid) != other.object_records.get(&object.oid))
+    }
+
+    pub(crate) fn put_object(&mut self, object: Arc<Object>) {
+        self.changed.insert(object.oid);
+        self.uses_types |= object.types().iter().any(|ty| ty.user_type().is_some());
+        Arc::make_mut(&mut self.objects).insert(object);
+    }
+
+    pub(crate) fn remove_object(&mut self, oid: Oid) {
+        if self.objects.get(oid).is_some() {
+            self.changed.insert(oid);
+            Arc::make_mut(&mut self.objects).remove(oid);
+        }
+    }
+
+    /// The types, routines, triggers and so on.
+    #[doc(hidden)]
+    pub fn objects(&self) -> &Objects {
+        &self.objects
+    }
+
+    /// The table that stores the row with this key.
+    pub(crate) fn table_of_row(&self, key: &[u8]) -> Option<&Arc<Table>> {
+        let tables = self.by_storage.get_or_init(|| self.tables().map(|table| (table.storage, table.oid)).collect());
+        self.table(*tables.get(&u32::from_be_bytes(*key.first_chunk()?))?)
+    }
+
+    /// A table and all its partitions, each before its own.
+    pub(crate) fn family(&self, table: Oid) -> Vec<Oid> {
+        std::iter::once(table).chain(self.objects.partitions(table).flat_map(|partition| self.family(partition))).collect()
+    }
+
     pub(crate) fn put_schema(&mut self, schema: Schema) {
         self.remove_schema(schema.oid);
         self.schemas.insert(schema.name.clone(), schema);
@@ -156,6 +250,7 @@ impl Catalog {
 
     pub(crate) fn put_table(&mut self, table: Arc<Table>) {
         self.remove_table(table.oid);
+        self.uses_types |= table.columns.iter().any(|column| column.ty.user_type().is_some());
         let names = table.indexes.iter().map(|index| &index.name).chain([&table.name]);
         self.names.entry(table.schema.clone()).or_default().extend(names.map(|name| (name.as_str().into(), table.oid)));
         self.tables.insert(table.oid, table);
@@ -231,5 +326,31 @@ impl Catalog {
         let rules = Arc::new(Rules::compile(self, self.require(oid)?.clone())?);
         lock(&self.rules).insert(oid, rules.clone());
         Ok(rules)
+    }
+
+    pub(crate) fn domain(&self, oid: Oid) -> Result<Arc<Domain>> {
+        if let Some(domain) = lock(&self.domains).get(&oid) {
+            return Ok(domain.clone());
+        }
+        Domain::compile(self, oid).map(Arc::new).inspect(|domain| _ = lock(&self.domains).insert(oid, domain.clone()))
+    }
+}
+
+/// Stored definitions name nothing but OIDs.
+impl sql_planner::Catalog for Catalog {
+    fn relation(&self, _: Option<&str>, _: &str) -> Option<Arc<Table>> {
+        None
+    }
+
+    fn relation_in_view(&self, _: &Table, _: Option<&str>, _: &str) -> Option<Arc<Table>> {
+        None
+    }
+
+    fn relation_by_oid(&self, oid: Oid) -> Option<Arc<Table>> {
+        self.table(oid).cloned()
+    }
+
+    fn objects(&self) -> &Objects {
+        &self.objects
     }
 }

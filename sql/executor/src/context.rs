@@ -1,80 +1,27 @@
 //! Everything that one execution of a statement reads: its transaction, catalog, parameters and session.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
+use sql_planner::binder::Variables;
+use sql_planner::objects::{Object, Objects};
 use sql_planner::schema::{Database, Oid, Privilege, Table};
-use sql_planner::{Budget, Expr, Memory, SubqueryCache};
+use sql_planner::{Budget, Expr, ExprKind, Memory, SubqueryCache};
 use sql_storage::{Transaction, User};
 use sql_types::{Datum, Error, Result};
 
-use crate::dml::{Compound, DeferredChecks};
-use crate::instance::OpenDatabase;
-use crate::interrupt::Interrupt;
+use crate::dml::{AfterEvents, Compound};
 use crate::layout::{self, record};
-use crate::settings::{Settings, Values};
+use crate::scope::{Scope, SessionState};
+use crate::settings::Values;
 use crate::stored::Relations;
 use crate::syntax::Name;
-use crate::{Catalog, Instance, Notice, Row, lock};
+use crate::{Catalog, Row};
 
+/// Stands for the session's own temporary schema, whose name is this and a number.
+pub(crate) const TEMPORARY_SCHEMA: &str = "pg_temp";
 const RESTART_MESSAGE: &str = "could not serialize access because what the statement uses kept changing";
-
-/// The part of a session that its running statements share.
-pub(crate) struct SessionState {
-    pub(crate) instance: Arc<Instance>,
-    pub(crate) database: Arc<OpenDatabase>,
-    pub(crate) user: User,
-    pub(crate) process_id: i32,
-    /// Counts the session's parsed statements and messages.
-    pub(crate) memory: Memory,
-    pub(crate) variables: Mutex<Variables>,
-}
-
-/// Session state that statements change.
-pub(crate) struct Variables {
-    pub(crate) settings: Settings,
-    pub(crate) notices: Vec<Notice>,
-    pub(crate) deferred: DeferredChecks,
-    /// The results of `currval`.
-    pub(crate) sequence_values: HashMap<Oid, i64>,
-    pub(crate) last_sequence: Option<Oid>,
-}
-
-impl SessionState {
-    pub(crate) fn variables(&self) -> MutexGuard<'_, Variables> {
-        lock(&self.variables)
-    }
-
-    pub(crate) fn settings(&self) -> Arc<Values> {
-        self.variables().settings.current.clone()
-    }
-
-    pub(crate) fn notify(&self, severity: &'static str, error: Error) {
-        if !matches!((self.settings().get("client_min_messages"), severity), (Ok("error"), _) | (Ok("warning"), "NOTICE")) {
-            self.variables().notices.push(Notice { severity, error });
-        }
-    }
-}
-
-/// Where and when a statement runs.
-#[derive(Clone)]
-pub(crate) struct Scope {
-    pub(crate) session: Arc<SessionState>,
-    pub(crate) transaction: Transaction,
-    pub(crate) catalog: Arc<Catalog>,
-    pub(crate) interrupt: Interrupt,
-    pub(crate) memory: Memory,
-    pub(crate) transaction_time: i64,
-    pub(crate) statement_time: i64,
-}
-
-impl Scope {
-    /// Changes a run-time parameter; `None` restores its default.
-    pub(crate) fn set(&self, name: &str, value: Option<&str>, local: bool) -> Result<()> {
-        self.session.variables().settings.set(name, value, local)?;
-        self.transaction.set_isolation(self.session.settings().isolation)
-    }
-}
 
 /// The environment in which a statement is bound and evaluated.
 pub struct Context {
@@ -83,6 +30,11 @@ pub struct Context {
     pub(crate) subqueries: SubqueryCache,
     /// Set if the statement has data-modifying `WITH` queries.
     pub(crate) compound: OnceLock<Compound>,
+    /// The `AFTER` triggers that fire when the statement ends.
+    pub(crate) after: Mutex<AfterEvents>,
+    /// Whether a routine or trigger that can write has run.
+    pub(crate) has_nested: AtomicBool,
+    system_rows: Mutex<HashMap<Oid, Arc<[Row]>>>,
     parameters: Vec<Datum>,
     this: Weak<Self>,
 }
@@ -91,7 +43,17 @@ impl Context {
     pub(crate) fn new(scope: Scope, parameters: Vec<Datum>) -> Arc<Self> {
         let settings = scope.session.settings();
         let subqueries = SubqueryCache::new(scope.memory.clone());
-        Arc::new_cyclic(|this| Self { scope, settings, subqueries, compound: OnceLock::new(), parameters, this: this.clone() })
+        Arc::new_cyclic(|this| Self {
+            scope,
+            settings,
+            subqueries,
+            compound: OnceLock::new(),
+            after: Mutex::default(),
+            has_nested: AtomicBool::new(false),
+            system_rows: Mutex::default(),
+            parameters,
+            this: this.clone(),
+        })
     }
 
     pub(crate) fn relations(&self) -> Relations<'_> {
@@ -120,14 +82,14 @@ impl Context {
         &self.scope.catalog
     }
 
-    /// The name of the session's user.
+    /// The role whose privileges apply.
     pub fn user(&self) -> &str {
-        &self.session().user.name
+        &self.settings.identity.role
     }
 
     /// Whether the user bypasses privilege checks.
     pub fn is_superuser(&self) -> bool {
-        self.session().user.is_superuser
+        self.settings.identity.is_superuser
     }
 
     /// Every run-time parameter with its value.
@@ -138,6 +100,17 @@ impl Context {
     /// The statement's memory use and limit.
     pub fn memory(&self) -> &Memory {
         &self.scope.memory
+    }
+
+    /// The rows of a system table, which a statement computes only once.
+    #[doc(hidden)]
+    pub async fn system_rows(&self, table: Oid, compute: impl Future<Output = Result<Vec<Row>>>) -> Result<Arc<[Row]>> {
+        if let Some(rows) = crate::lock(&self.system_rows).get(&table) {
+            return Ok(rows.clone());
+        }
+        let rows: Arc<[Row]> = compute.await?.into();
+        crate::lock(&self.system_rows).insert(table, rows.clone());
+        Ok(rows)
     }
 
     /// The server's databases.
@@ -162,11 +135,31 @@ impl Context {
 
     /// The schemas in which to look for a name with this qualifier.
     pub(crate) fn searched_schemas<'a>(&'a self, qualifier: Option<&'a str>) -> Vec<&'a str> {
+        let expand = |name: &'a str| match (name, self.temporary_schema()) {
+            (TEMPORARY_SCHEMA, Some(own)) => own,
+            _ => name,
+        };
         if let Some(schema) = qualifier {
-            return vec![schema];
+            return vec![expand(schema)];
         }
-        let names = self.settings.search_path.iter().map(|name| if name == "$user" { self.user() } else { name });
-        names.filter(|name| is_system_schema(name) || self.require_schema(name, Privilege::Usage).is_ok()).collect()
+        let path = self.settings.search_path.iter().map(|name| if name == "$user" { self.user() } else { expand(name) });
+        let temporary = self.temporary_schema().filter(|_| !self.settings.search_path.iter().any(|name| name == TEMPORARY_SCHEMA));
+        temporary
+            .into_iter()
+            .chain(path)
+            .filter(|name| is_system_schema(name) || self.require_schema(name, Privilege::Usage).is_ok())
+            .collect()
+    }
+
+    /// The schemas of the search path without the implicit ones. New objects go to the first.
+    pub(crate) fn listed_schemas(&self) -> Vec<&str> {
+        let mut schemas = self.searched_schemas(None);
+        schemas.retain(|name| !is_temporary_schema(name) || self.settings.search_path.iter().any(|name| name == TEMPORARY_SCHEMA));
+        schemas
+    }
+
+    pub(crate) fn temporary_schema(&self) -> Option<&str> {
+        self.session().temporary_schema.get().map(|schema| schema.name.as_str())
     }
 
     /// Looks up a user or system relation.
@@ -188,7 +181,7 @@ impl Context {
 
     /// Looks up the user relation that a utility statement names.
     pub(crate) fn require_relation(&self, name: &Name) -> Result<Arc<Table>> {
-        if let Some(schema) = &name.schema {
+        if let Some(schema) = name.schema.as_ref().filter(|schema| *schema != TEMPORARY_SCHEMA) {
             self.require_schema(schema, Privilege::Usage)?;
         }
         let table = self.resolve(name.schema.as_deref(), &name.name);
@@ -216,12 +209,26 @@ impl Context {
 
     pub(crate) async fn passes(&self, filter: Option<&Expr>, row: &[Datum]) -> Result<bool> {
         let Some(filter) = filter else { return Ok(true) };
-        Ok(self.value(filter, row).await?.as_bool() == Some(true))
+        if !matches!(filter.kind, ExprKind::And) {
+            return Ok(self.value(filter, row).await?.as_bool() == Some(true));
+        }
+        // No condition may see a row that a policy before it has not passed.
+        for condition in filter.conjuncts() {
+            if self.value(condition, row).await?.as_bool() != Some(true) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Keeps DDL away from a relation until the transaction ends. The lock travels with the next request.
     pub(crate) fn guard(&self, relation: Oid) {
         self.transaction().guard(layout::catalog_key(record::TABLE, relation));
+    }
+
+    /// Runs I/O from synchronous code, on a thread that serves no other session.
+    pub(crate) fn wait<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        self.scope.interrupt.wait(work)
     }
 
     pub(crate) fn budget(&self) -> Budget {
@@ -245,6 +252,41 @@ impl sql_planner::Catalog for Context {
     fn check_interrupt(&self) -> Result<()> {
         self.scope.interrupt.check()
     }
+
+    fn objects(&self) -> &Objects {
+        self.catalog().objects()
+    }
+
+    fn schemas(&self, qualifier: Option<&str>) -> Result<Vec<String>> {
+        if let Some(name) = qualifier.filter(|name| !is_system_schema(name) && !matches!(*name, TEMPORARY_SCHEMA | "pg_oid")) {
+            self.require_schema(name, Privilege::Usage)?;
+        }
+        Ok(self.searched_schemas(qualifier).into_iter().map(str::to_owned).collect())
+    }
+
+    fn policies(&self, table: &Table, through_view: Option<&Table>) -> Result<Option<Vec<Arc<Object>>>> {
+        let role = through_view.map_or(self.user(), |view| &view.owner);
+        if !self.is_restricted(role, table) {
+            return Ok(None);
+        }
+        ensure!(
+            self.settings.row_security,
+            INSUFFICIENT_PRIVILEGE,
+            "query would be affected by row-level security policy for table \"{}\"",
+            table.name
+        );
+        let applies =
+            |object: &&Arc<Object>| object.policy().is_some_and(|policy| policy.roles.iter().any(|named| self.inherits(role, named)));
+        Ok(Some(self.catalog().objects().of_relation(table.oid).filter(applies).cloned().collect()))
+    }
+
+    fn variables(&self) -> Option<&dyn Variables> {
+        self.scope.bindings.as_deref().map(|bindings| bindings as &dyn Variables)
+    }
+}
+
+pub(crate) fn is_temporary_schema(name: &str) -> bool {
+    name.starts_with(TEMPORARY_SCHEMA)
 }
 
 pub(crate) fn is_system_schema(name: &str) -> bool {

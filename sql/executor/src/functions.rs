@@ -7,11 +7,12 @@ use async_trait::async_trait;
 use sql_planner::schema::{Oid, Privilege, Sequence, Table};
 use sql_planner::{Query, Runtime, SubqueryCache};
 use sql_storage::SequenceOptions;
-use sql_types::{Datum, Env, Function, Result, TimeZone};
+use sql_types::{Datum, Env, Error, Function, OutputStyle, Result, TimeZone, Type};
 
+use crate::context::is_temporary_schema;
 use crate::plan::QueryPlan;
 use crate::settings::SERVER_VERSION;
-use crate::{Context, Row};
+use crate::{Context, Row, lock};
 
 impl Env for Context {
     fn time_zone(&self) -> TimeZone {
@@ -30,14 +31,23 @@ impl Env for Context {
         self.scope.interrupt.check()
     }
 
+    fn output_style(&self) -> OutputStyle {
+        self.settings.style
+    }
+
+    fn call_routine(&self, function: &Function, args: &[Datum]) -> Result<Datum> {
+        crate::routines::call(self, function, args, None)
+    }
+
     fn call(&self, name: &str, args: &[Datum]) -> Result<Datum> {
         let session = self.session();
         Ok(match (name, args) {
             ("current_user", _) => self.user().into(),
             ("current_database", _) => self.catalog().database().name.as_str().into(),
-            ("current_schema", _) => self.searched_schemas(None).first().copied().into(),
+            ("session_user", _) => (*self.settings.identity.session).into(),
+            ("current_schema", _) => self.listed_schemas().first().copied().into(),
             ("current_schemas", [Datum::Bool(implicit)]) => {
-                let schemas = self.searched_schemas(None);
+                let schemas = if *implicit { self.searched_schemas(None) } else { self.listed_schemas() };
                 let first = (*implicit && !schemas.contains(&"pg_catalog")).then_some("pg_catalog");
                 Datum::Array(first.into_iter().chain(schemas).map(Datum::from).collect())
             }
@@ -55,6 +65,50 @@ impl Env for Context {
                 let last = session.variables().last_sequence.filter(|oid| self.catalog().table(*oid).is_some());
                 let oid = last.ok_or_else(|| error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "lastval is not yet defined in this session"))?;
                 self.current_value(oid.into())?.into()
+            }
+            _ => self.session_function(name, args)?,
+        })
+    }
+}
+
+impl Context {
+    fn session_function(&self, name: &str, args: &[Datum]) -> Result<Datum> {
+        let session = self.session();
+        Ok(match (name, args) {
+            ("domain_check", [value, Datum::Int(oid), ..]) => {
+                let ty = sql_planner::binder::type_by_oid(self, *oid as Oid).ok_or_else(|| Error::internal("a domain is missing"))?;
+                self.check_domains(ty, value).map(|()| value.clone())?
+            }
+            ("pg_row_table", [Datum::Bytea(key)]) => self.catalog().table_of_row(key).map(|table| table.oid).into(),
+            ("pg_notify", [channel, payload]) => {
+                self.send_notification(channel.as_str().unwrap_or(""), payload.as_str().unwrap_or("")).map(|()| "")?.into()
+            }
+            ("pg_listening_channels", _) => Datum::Array(self.listening_channels().into_iter().map(Datum::from).collect()),
+            _ if name.contains("_advisory_") => self.advisory_lock(name, args)?,
+            ("pg_cancel_backend" | "pg_terminate_backend", [Datum::Int(id), ..]) => {
+                self.signal(*id, name == "pg_terminate_backend")?.into()
+            }
+            ("pg_trigger_depth", _) => i64::from(self.scope.depth.1).into(),
+            ("pg_postmaster_start_time", _) => Datum::Timestamp(session.instance.start_time),
+            ("current_query", _) => lock(&session.activity).query.as_str().into(),
+            ("inet_client_addr", _) => lock(&session.activity)
+                .client
+                .map(|client| Datum::from_text(&client.ip().to_string(), Type::Inet, self))
+                .transpose()?
+                .into(),
+            ("inet_client_port", _) => lock(&session.activity).client.map(|client| i64::from(client.port())).into(),
+            ("pg_my_temp_schema", _) => {
+                self.temporary_schema().and_then(|name| self.catalog().schema(name)).map_or(0, |schema| schema.oid).into()
+            }
+            ("pg_is_other_temp_schema", [oid]) => {
+                let mut others = self
+                    .catalog()
+                    .schemas()
+                    .filter(|schema| is_temporary_schema(&schema.name) && self.temporary_schema() != Some(&schema.name));
+                others.any(|schema| *oid == schema.oid.into()).into()
+            }
+            ("row_security_active", [Datum::Int(oid)]) => {
+                self.catalog().table(*oid as Oid).is_some_and(|table| self.is_restricted(self.user(), table)).into()
             }
             _ => session.instance.engine.call(name, args, self)?,
         })

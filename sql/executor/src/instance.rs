@@ -2,7 +2,7 @@
 //!
 //! Each database is one store, named after its OID. The store `databases` maps names to records; `postgres` always exists and has none.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -13,6 +13,8 @@ use sql_planner::schema::{Database, Oid, Table};
 use sql_storage::{Isolation, LockMode, LockWait, ScanOptions, SequenceOptions, Storage, Transaction, User};
 use sql_types::{Datum, MemoryPool, Result};
 
+use crate::notifications::Listeners;
+use crate::scope::SessionState;
 use crate::{Catalog, Context, RowStream, layout, leave_io_thread, lock};
 
 const DEFAULT_DATABASE: &str = "postgres";
@@ -60,6 +62,9 @@ pub struct Instance {
     pub(crate) limits: Limits,
     pub(crate) pool: Arc<MemoryPool>,
     open: Mutex<HashMap<Oid, Weak<OpenDatabase>>>,
+    /// By process ID.
+    pub(crate) sessions: Mutex<BTreeMap<i32, Weak<SessionState>>>,
+    pub(crate) start_time: i64,
 }
 
 /// A database with at least one session in this process.
@@ -67,6 +72,7 @@ pub(crate) struct OpenDatabase {
     pub(crate) store: sql_storage::Database,
     /// The newest committed catalog that a session has loaded.
     pub(crate) catalog: Mutex<Arc<Catalog>>,
+    pub(crate) listeners: Listeners,
 }
 
 impl Instance {
@@ -78,7 +84,7 @@ impl Instance {
     /// Also limits the memory of all sessions together.
     #[doc(hidden)]
     pub fn with_pool(storage: Storage, engine: Arc<dyn QueryEngine>, limits: Limits, pool: Arc<MemoryPool>) -> Arc<Self> {
-        Arc::new(Self { storage, engine, limits, pool, open: Mutex::default() })
+        Arc::new(Self { storage, engine, limits, pool, open: Mutex::default(), sessions: Mutex::default(), start_time: sql_types::now() })
     }
 
     pub(crate) async fn open(&self, name: &str) -> Result<Arc<OpenDatabase>> {
@@ -87,7 +93,11 @@ impl Instance {
         open.retain(|_, database| database.strong_count() > 0);
         let slot = open.entry(database.oid).or_default();
         let opened = slot.upgrade().unwrap_or_else(|| {
-            Arc::new(OpenDatabase { store: self.store(database.oid), catalog: Mutex::new(Arc::new(Catalog::new(database))) })
+            Arc::new(OpenDatabase {
+                store: self.store(database.oid),
+                catalog: Mutex::new(Arc::new(Catalog::new(database))),
+                listeners: Listeners::default(),
+            })
         });
         *slot = Arc::downgrade(&opened);
         Ok(opened)
@@ -175,7 +185,13 @@ impl Instance {
 
 /// Allocates an object or storage identifier.
 pub(crate) async fn next_oid(transaction: &Transaction) -> Result<Oid> {
-    let options = SequenceOptions { start: FIRST_USER_OID, increment: 1, min: FIRST_USER_OID, max: i32::MAX.into(), cycle: false };
+    let options = SequenceOptions {
+        start: FIRST_USER_OID,
+        increment: 1,
+        min: FIRST_USER_OID,
+        max: (sql_types::ARRAY_OID_OFFSET - 1).into(),
+        cycle: false,
+    };
     let allocated = transaction.next_values(b"oid", &options, 1).await?;
     allocated.map(|(oid, _)| oid as Oid).ok_or_else(|| error!(PROGRAM_LIMIT_EXCEEDED, "out of object identifiers"))
 }

@@ -73,6 +73,11 @@ impl Interrupt {
         }
     }
 
+    /// Like [`Self::run`], for synchronous code. It blocks a thread that serves no other session.
+    pub(crate) fn wait<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        crate::offload::block_on(self.run(Box::pin(work)))
+    }
+
     pub(crate) fn stream(&self, rows: RowStream) -> RowStream {
         let batches = futures::stream::try_unfold((self.clone(), rows), |(interrupt, mut rows)| async move {
             interrupt.check()?;

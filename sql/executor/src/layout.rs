@@ -1,6 +1,7 @@
 //! The stored format of a database.
 //!
-//! Every key starts with a 4-byte big-endian storage identifier, which is never reused. Identifier 0 is the catalog.
+//! Every key starts with a 4-byte big-endian storage identifier, which is never reused. Identifier 0 is the catalog, and 1 holds recent
+//! notifications.
 //!
 //! | Key after the identifier | Value |
 //! | --- | --- |
@@ -18,9 +19,12 @@ use sql_types::{Datum, Error, Result, encoding};
 
 use crate::Row;
 
-/// Covers the catalog records and the key and row encodings.
-pub(crate) const FORMAT_VERSION: u32 = 1;
+/// Covers the catalog records and the key and row encodings. A database stays in the first format, which older releases read, until it
+/// gets an object or a column type of the second. Each format has a record of its own.
+pub(crate) const FIRST_FORMAT: u32 = 1;
+pub(crate) const FORMAT_VERSION: u32 = 2;
 pub(crate) const CATALOG: u32 = 0;
+pub(crate) const NOTIFICATIONS: u32 = 1;
 pub(crate) const PREFIX_BYTES: usize = 4;
 
 /// The kinds of catalog record, in key order.
@@ -32,6 +36,12 @@ pub(crate) mod record {
     pub(crate) const TABLE: u8 = 2;
     /// Separate from the table's record, so that `ANALYZE` does not conflict with writers.
     pub(crate) const STATISTICS: u8 = 3;
+    /// Any other object. It is locked under `TABLE`.
+    pub(crate) const OBJECT: u8 = 4;
+    /// Never stored. A session locks the key of its temporary schema for as long as it lives.
+    pub(crate) const TEMPORARY: u8 = 0xfd;
+    /// Never stored.
+    pub(crate) const ADVISORY_LOCK: u8 = 0xfe;
     /// Never stored. Its keys lock the names of new objects.
     pub(crate) const NAME: u8 = 0xff;
 }
@@ -89,7 +99,11 @@ pub(crate) fn row_key(table: &Table, row: &[Datum]) -> Result<Bytes> {
 pub(crate) fn encode_row(table: &Table, row: &[Datum], buffer: &mut Vec<u8>) -> Bytes {
     buffer.clear();
     for (column, value) in table.columns.iter().zip(row) {
-        encoding::encode_value(if column.dropped { &Datum::Null } else { value }, buffer);
+        match column.ty.user_type() {
+            _ if column.dropped => encoding::encode_value(&Datum::Null, buffer),
+            Some(_) => encoding::encode_value(&column.ty.to_stored(value), buffer),
+            None => encoding::encode_value(value, buffer),
+        }
     }
     Bytes::copy_from_slice(buffer)
 }
@@ -102,6 +116,9 @@ pub(crate) fn decode_row(table: &Table, key: &[u8], mut value: &[u8], wanted: im
         row.push(if is_wanted { encoding::decode_value(&mut value)? } else { encoding::skip_value(&mut value).map(|()| Datum::Null)? });
     }
     row.resize(table.columns.len(), Datum::Null);
+    for (value, column) in row.iter_mut().zip(&table.columns).filter(|(_, column)| column.ty.user_type().is_some()) {
+        *value = column.ty.restore(value);
+    }
     row.push(if wanted(row.len()) { Datum::Bytea(key.into()) } else { Datum::Null });
     Ok(row)
 }

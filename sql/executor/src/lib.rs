@@ -17,21 +17,29 @@ macro_rules! ensure {
 }
 
 mod access;
+mod activity;
+mod advisory;
 mod catalog;
 mod context;
 mod ddl;
 mod dml;
 mod functions;
+mod inheritance;
 mod instance;
 mod interrupt;
 mod layout;
+mod notifications;
 mod offload;
 mod outcome;
+mod partitions;
 mod plan;
 mod privileges;
+mod roles;
+mod routines;
 mod row_locks;
 mod rules;
 mod scan;
+mod scope;
 mod select;
 mod session;
 mod settings;
@@ -39,11 +47,17 @@ mod short;
 mod stored;
 mod syntax;
 
+#[doc(hidden)]
+pub use crate::activity::{Activity, Events, HeldLock};
 pub use crate::catalog::Catalog;
 pub use crate::context::Context;
 pub use crate::dml::CopyIn;
+#[doc(hidden)]
+pub use crate::inheritance::{inherited_constraint, inherited_index};
 pub use crate::instance::{Instance, Limits, QueryEngine};
 pub use crate::interrupt::Canceller;
+#[doc(hidden)]
+pub use crate::notifications::Notification;
 #[doc(hidden)]
 pub use crate::offload::{leave_io_thread, return_to_io_thread, with_offloading};
 pub use crate::outcome::{CopyOptions, Field, Notice, Outcome, Row, RowStream, Rows, Tag};
@@ -53,6 +67,8 @@ pub use crate::scan::Scan;
 pub use crate::session::{Login, Parsed, Prepared, Session, Status};
 #[doc(hidden)]
 pub use crate::short::is_plain;
+#[doc(hidden)]
+pub use crate::stored::{object_references, references};
 
 /// Locks a mutex whose data stays usable if another session panicked.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {

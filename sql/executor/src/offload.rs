@@ -42,6 +42,11 @@ pub async fn leave_io_thread() {
     .await;
 }
 
+/// Runs a future from synchronous code. The thread's other tasks move to another first.
+pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> T {
+    tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(work))
+}
+
 /// Takes effect when the task next waits.
 pub fn return_to_io_thread() {
     HAS_LEFT.set(HAS_LEFT.get().map(|_| false));

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use sql_planner::effects::{Program, RowCheck};
 use sql_planner::{Access, BoundStatement, Query, Subquery, binder};
 use sql_syntax::ast::{self, Node};
-use sql_types::{Result, Type};
+use sql_types::{Function, Result, Type};
 
-use crate::context::Scope;
-use crate::dml::{Insert, Modify, copied_columns};
+use crate::dml::{Insert, Merge, Modify, copied_columns};
+use crate::scope::Scope;
 use crate::select::Select;
 use crate::short::is_plain;
 use crate::syntax::{Name, Planned, column_reference};
@@ -24,47 +25,81 @@ pub(crate) struct Plan {
     pub(crate) is_generic: bool,
     /// Whether it takes a short time for each row.
     pub(crate) is_short: bool,
+    /// For `CALL`, the procedure and the positions of its output arguments. Running the plan only computes its input.
+    pub(crate) call: Option<(Function, Vec<usize>)>,
     operation: Operation,
     /// Data-modifying `WITH` queries, each with the subquery through which its result is read.
     ctes: Vec<(Operation, Option<Arc<Subquery>>)>,
     generation: u64,
     search_path: Arc<[String]>,
+    /// Whose policies were applied, and whether they may be.
+    security: (Arc<str>, bool),
 }
 
 enum Operation {
     Query { plan: QueryPlan, is_volatile: bool },
     Insert(Box<Insert>),
     Modify(Box<Modify>),
+    Merge(Box<Merge>),
 }
 
 impl Plan {
     pub(crate) fn new(context: &Context, statement: &Planned, declared: &[Option<Type>]) -> Result<Self> {
         let catalog = context.catalog();
-        let bound = match statement {
+        let Program { bound, checks, merge, call } = match statement {
             Planned::Tree(tree) => binder::bind(tree, context, declared)?,
             Planned::Table(name, columns) => binder::bind(&copied_rows(context, name, columns)?, context, declared)?,
         };
         let mut inferred = bound.parameters.iter().enumerate().filter(|(position, _)| declared.get(*position).copied().flatten().is_none());
         let has_plain_input = bound.modifying_ctes.is_empty() && inferred.all(|(_, ty)| is_plain(*ty));
-        let operation = Operation::new(catalog, bound.statement)?;
-        let ctes = bound.modifying_ctes.into_iter().map(|cte| Ok((Operation::new(catalog, cte.statement)?, cte.result)));
+        let mut checks = checks.into_iter();
+        let ctes = bound
+            .modifying_ctes
+            .into_iter()
+            .map(|cte| Ok((Operation::new(catalog, cte.statement, checks.next().unwrap_or_default())?, cte.result)));
+        let (ctes, checks) = (ctes.collect::<Result<_>>()?, checks.next().unwrap_or_default());
+        let operation = match (bound.statement, merge) {
+            (BoundStatement::Query(query), Some(merge)) => Operation::Merge(Box::new(Merge::new(catalog, &query, merge, checks)?)),
+            (statement, _) => Operation::new(catalog, statement, checks)?,
+        };
         let mut indexes = bound.accesses.iter().filter_map(|access| catalog.table(access.relation)).flat_map(|table| &table.indexes);
         let matches_literals = indexes.any(|index| index.predicate.is_some() || index.columns().is_none());
         Ok(Self {
             parameters: bound.parameters,
-            columns: (!bound.columns.is_empty() || matches!(operation, Operation::Query { .. })).then(|| bound.columns.into()),
+            columns: (!bound.columns.is_empty() || (call.is_none() && matches!(operation, Operation::Query { .. })))
+                .then(|| bound.columns.into()),
             accesses: bound.accesses,
             is_generic: !matches_literals && !matches!(operation, Operation::Query { plan: QueryPlan::General(_), .. }),
-            is_short: has_plain_input && operation.is_short(),
+            is_short: has_plain_input && call.is_none() && operation.is_short(),
             operation,
-            ctes: ctes.collect::<Result<_>>()?,
+            ctes,
+            call,
+            security: (context.settings.identity.role.clone(), context.settings.row_security),
             generation: catalog.generation,
             search_path: context.settings.search_path.clone(),
         })
     }
 
     pub(crate) fn is_valid(&self, scope: &Scope) -> bool {
-        self.generation == scope.catalog.generation && self.search_path == scope.session.variables().settings.current.search_path
+        let settings = &scope.session.variables().settings.current;
+        self.generation == scope.catalog.generation
+            && self.search_path == settings.search_path
+            && self.security.0 == settings.identity.role
+            && self.security.1 == settings.row_security
+    }
+
+    /// The only value of a query that needs neither a table nor I/O.
+    pub(crate) fn as_expression(&self) -> Option<&sql_planner::Expr> {
+        if let (Operation::Query { plan: QueryPlan::Simple(select), .. }, [], None) = (&self.operation, &self.ctes[..], &self.call) {
+            select.as_expression()
+        } else {
+            None
+        }
+    }
+
+    /// The input of `CALL`.
+    pub(crate) async fn arguments(&self, context: &Context) -> Result<crate::Row> {
+        Ok(self.operation.run(context).await?.2.collect(context).await?.pop().unwrap_or_default())
     }
 
     /// Whether the plan reads one table and depends on no other definition.
@@ -108,6 +143,7 @@ impl Plan {
             Operation::Query { plan, .. } => (Vec::new(), Some(plan)),
             Operation::Insert(insert) => insert.describe(),
             Operation::Modify(modify) => modify.describe(),
+            Operation::Merge(merge) => merge.describe(),
         };
         if let Some(QueryPlan::Simple(select)) = input {
             steps.extend(select.describe());
@@ -147,21 +183,21 @@ impl Plan {
 }
 
 impl Operation {
-    fn new(catalog: &Catalog, statement: BoundStatement) -> Result<Self> {
+    fn new(catalog: &Catalog, statement: BoundStatement, checks: Vec<RowCheck>) -> Result<Self> {
         Ok(match statement {
             BoundStatement::Query(query) => Self::Query { plan: QueryPlan::new(catalog, &query)?, is_volatile: query.plan.is_volatile() },
-            BoundStatement::Insert(insert) => Self::Insert(Box::new(Insert::new(catalog, insert)?)),
+            BoundStatement::Insert(insert) => Self::Insert(Box::new(Insert::new(catalog, insert, checks)?)),
             BoundStatement::Update(update) => {
-                Self::Modify(Box::new(Modify::new(catalog, update.target, Some(update.assignments), update.returning)?))
+                Self::Modify(Box::new(Modify::new(catalog, update.target, Some(update.assignments), update.returning, checks)?))
             }
-            BoundStatement::Delete(delete) => Self::Modify(Box::new(Modify::new(catalog, delete.target, None, delete.returning)?)),
+            BoundStatement::Delete(delete) => Self::Modify(Box::new(Modify::new(catalog, delete.target, None, delete.returning, checks)?)),
         })
     }
 
     fn is_short(&self) -> bool {
         match self {
             Self::Query { plan: QueryPlan::Simple(select), .. } => select.is_short(),
-            Self::Query { plan: QueryPlan::General(_), .. } => false,
+            Self::Query { plan: QueryPlan::General(_), .. } | Self::Merge(_) => false,
             Self::Insert(insert) => insert.is_short(),
             Self::Modify(modify) => modify.is_short(),
         }
@@ -181,6 +217,7 @@ impl Operation {
             }
             Self::Insert(insert) => ("INSERT 0", Box::pin(insert.run(context)).await?),
             Self::Modify(modify) => (modify.command(), Box::pin(modify.run(context)).await?),
+            Self::Merge(merge) => ("MERGE", (Box::pin(merge.run(context)).await?, Vec::new())),
         };
         Ok((command, count, Rows::Ready(rows)))
     }
@@ -192,7 +229,7 @@ fn copied_rows(context: &Context, name: &Name, columns: &[String]) -> Result<Nod
     let table = table.ok_or_else(|| error!(UNDEFINED_TABLE, "relation \"{name}\" does not exist"))?;
     let target = |position: usize| ast::ResTarget { val: column_reference(&table.columns[position].name), ..Default::default() };
     let target_list = copied_columns(&table, columns)?.into_iter().map(target).collect();
-    let source = ast::RangeVar { schemaname: table.schema.clone(), relname: table.name.clone(), ..Default::default() };
+    let source = ast::RangeVar { schemaname: table.schema.clone(), relname: table.name.clone(), inh: true, ..Default::default() };
     Ok(Node::SelectStmt(Box::new(ast::SelectStmt {
         target_list,
         from_clause: vec![Node::RangeVar(Box::new(source))],

@@ -1,18 +1,19 @@
 //! Privilege checks. Superusers and owners hold every privilege.
 
+use sql_planner::objects::Definition;
 use sql_planner::schema::{Grants, Privilege, Schema, Table};
 use sql_planner::{Access, AccessKind};
 use sql_types::{Error, Result};
 
-use crate::context::is_system_schema;
-use crate::syntax::{ObjectKind, Role};
+use crate::context::{is_system_schema, is_temporary_schema};
+use crate::syntax::ObjectKind;
 use crate::{Context, layout};
 
 /// The grantee that stands for every user.
 pub(crate) const PUBLIC: &str = "public";
 
 impl Context {
-    /// Whether `user` owns the relation or was granted the privilege. Only the session's own user is recognized as a superuser.
+    /// Whether `user` owns the relation or was granted the privilege.
     pub fn has_privilege(&self, user: &str, table: &Table, privilege: Privilege) -> bool {
         if is_system_schema(&table.schema) {
             privilege == Privilege::Select
@@ -21,9 +22,19 @@ impl Context {
         }
     }
 
-    fn holds(&self, user: &str, owner: &str, grants: &Grants, privilege: Privilege) -> bool {
-        let is_granted = |name| grants.get(name).is_some_and(|granted| granted.contains(&privilege));
-        (self.is_superuser() && user == self.user()) || user == owner || is_granted(user) || is_granted(PUBLIC)
+    /// Whether `user` has a privilege on an object with this owner and these grants.
+    #[doc(hidden)]
+    pub fn holds(&self, user: &str, owner: &str, grants: &Grants, privilege: Privilege) -> bool {
+        self.inherits(user, owner)
+            || self.is_superuser_role(user)
+            || grants.iter().any(|(role, granted)| granted.contains(&privilege) && self.inherits(user, role))
+    }
+
+    /// Whether `user` may create schemas and extensions.
+    #[doc(hidden)]
+    pub fn may_extend_database(&self, user: &str) -> bool {
+        let granted = self.catalog().objects().named("").find(|object| matches!(object.definition, Definition::Database));
+        self.holds(user, &self.catalog().database().owner, granted.map_or(&Grants::new(), |object| &object.grants), Privilege::Create)
     }
 
     /// Requires at least one of the privileges.
@@ -33,14 +44,14 @@ impl Context {
 
     pub(crate) fn require_schema(&self, name: &str, privilege: Privilege) -> Result<&Schema> {
         match self.catalog().schema(name) {
+            Some(schema) if is_temporary_schema(name) => {
+                ensure!(self.temporary_schema() == Some(name), FEATURE_NOT_SUPPORTED, "cannot access temporary objects of other sessions");
+                Ok(schema)
+            }
             Some(schema) if self.holds(self.user(), &schema.owner, &schema.grants, privilege) => Ok(schema),
             None if !is_system_schema(name) => bail!(INVALID_SCHEMA_NAME, "schema \"{name}\" does not exist"),
             _ => bail!(INSUFFICIENT_PRIVILEGE, "permission denied for schema {name}"),
         }
-    }
-
-    pub(crate) fn acts_as(&self, user: &str) -> bool {
-        self.is_superuser() || self.user() == user
     }
 
     pub(crate) fn require_writable(&self, command: &str) -> Result<()> {
@@ -64,38 +75,23 @@ impl Context {
             };
             if let Some(view) = access.through_view {
                 let owner = &self.catalog().require(view)?.owner;
-                if !self.has_privilege(owner, table, privilege)
-                    && !Box::pin(self.users()).await?.iter().any(|user| user.is_superuser && user.name == *owner)
-                {
+                if !self.has_privilege(owner, table, privilege) {
                     return Err(denied(table));
                 }
-            } else if !self.is_superuser() {
+            } else if !self.is_superuser() || is_temporary_schema(&table.schema) {
                 self.require_schema(&table.schema, Privilege::Usage)?;
                 self.require_privilege(table, &[privilege])?;
             }
             // After DDL, conflicting writes may go to other key ranges than those that this statement reads.
             self.transaction().note_read(|| layout::catalog_key(layout::record::TABLE, table.oid));
             if let Some(command) = command {
-                self.require_writable(command)?;
+                if !(is_temporary_schema(&table.schema) && self.session().user.can_write) {
+                    self.require_writable(command)?;
+                }
                 self.guard(table.oid);
             }
         }
         Ok(())
-    }
-
-    /// The name of an existing user.
-    pub(crate) async fn role_name(&self, role: &Role) -> Result<String> {
-        let Role::Named(name) = role else { return Ok(self.user().to_owned()) };
-        let exists = name == self.user() || self.users().await?.iter().any(|user| user.name == *name);
-        ensure!(exists, UNDEFINED_OBJECT, "role \"{name}\" does not exist");
-        Ok(name.clone())
-    }
-
-    /// Only superusers may give objects away.
-    pub(crate) async fn new_owner(&self, role: &Role) -> Result<String> {
-        let name = self.role_name(role).await?;
-        ensure!(self.acts_as(&name), INSUFFICIENT_PRIVILEGE, "must be member of role \"{name}\"");
-        Ok(name)
     }
 }
 

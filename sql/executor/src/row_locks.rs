@@ -45,11 +45,21 @@ fn storage_key(value: &Datum) -> Result<Bytes> {
     }
 }
 
-fn decode(table: &Table, row: &LockedRow) -> Result<Row> {
-    layout::decode_row(table, &row.key, &row.value, |_| true)
-}
-
 impl Context {
+    /// A row of the table or of one of its partitions. `None` if it has moved to another.
+    fn decode(&self, table: &Table, row: &LockedRow) -> Result<Option<Row>> {
+        if row.key.starts_with(&table.storage.to_be_bytes()) {
+            return layout::decode_row(table, &row.key, &row.value, |_| true).map(Some);
+        }
+        let holder = self
+            .catalog()
+            .table_of_row(&row.key)
+            .filter(|holder| self.catalog().objects().ancestors(holder.oid).any(|oid| oid == table.oid));
+        holder
+            .map(|holder| Ok(crate::partitions::convert(layout::decode_row(holder, &row.key, &row.value, |_| true)?, holder, table)))
+            .transpose()
+    }
+
     /// `None` for a row that is gone, skipped, or already changed by another part of the statement.
     async fn follow(&self, keys: &[Bytes], (mode, wait): Request) -> Result<Vec<Option<LockedRow>>> {
         match self.transaction().follow_rows(keys, mode, wait).await? {
@@ -71,7 +81,7 @@ impl Context {
     #[doc(hidden)]
     pub async fn lock_row(&self, key: &Datum, lock: &TableLock) -> Result<Fate> {
         Ok(match self.follow(&[storage_key(key)?], request(lock.strength, lock.wait)).await?.pop().flatten() {
-            Some(row) if row.changed => Fate::Changed(decode(&lock.scan.table, &row)?),
+            Some(row) if row.changed => self.decode(&lock.scan.table, &row)?.map_or(Fate::Absent, Fate::Changed),
             Some(_) => Fate::Unchanged,
             None => Fate::Absent,
         })
@@ -91,7 +101,7 @@ impl AccessPath {
         let Keys::Points(keys) = self.keys(context).await? else { return Ok(None) };
         let rows = context.follow(&keys, request).await?;
         let found = keys.iter().zip(&rows).filter_map(|(key, row)| row.as_ref().filter(|row| row.key == key));
-        found.map(|row| decode(self.table(), row)).collect::<Result<_>>().map(Some)
+        found.filter_map(|row| context.decode(self.table(), row).transpose()).collect::<Result<_>>().map(Some)
     }
 }
 
@@ -112,7 +122,7 @@ pub(crate) async fn lock_and_recheck(
             rows.push(candidate);
             continue;
         }
-        let mut row = decode(table, &locked)?;
+        let Some(mut row) = context.decode(table, &locked)? else { continue };
         row.extend(candidate.into_iter().skip(row.len()));
         if !locked.changed || context.passes(filter, &row).await? {
             rows.push(row);

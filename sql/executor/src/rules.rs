@@ -6,11 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sql_planner::binder::bind_stored;
 use sql_planner::definition::{self, Style};
-use sql_planner::schema::{Column, ConstraintKind, Index, IndexValue, Oid, Table};
+use sql_planner::objects::IndexOptions;
+use sql_planner::schema::{Column, ConstraintKind, Index, IndexKey, IndexValue, Oid, Table};
 use sql_planner::{Expr, ExprKind};
-use sql_types::{Datum, Error, NO_TYPMOD, Result, Type};
+use sql_types::{Datum, Error, NO_TYPMOD, Result, Type, UserKind};
 
-use crate::dml::Link;
+use crate::dml::{BoundTrigger, Link};
+use crate::partitions::Partitions;
 use crate::{Catalog, Context, layout};
 
 pub(crate) const CONDITION: Option<(Type, i32)> = Some((Type::Bool, NO_TYPMOD));
@@ -28,8 +30,17 @@ pub(crate) struct Rules {
     pub(crate) outgoing: Vec<Arc<Link>>,
     /// The foreign keys that reference it.
     pub(crate) incoming: Vec<Arc<Link>>,
+    pub(crate) partitions: Option<Partitions>,
+    /// The table of which this is a partition.
+    pub(crate) parent: Option<Oid>,
+    /// Its own, and the row triggers of its ancestors, sorted by name.
+    pub(crate) triggers: Vec<BoundTrigger>,
+    /// Whether a trigger of the table or of a partition runs before each row is written, and must see the rows before it.
+    pub(crate) is_row_wise: bool,
+    pub(crate) skips_foreign_keys: bool,
+    /// The columns whose values must meet the constraints of a domain.
+    constrained: Vec<usize>,
     generated: Vec<(usize, Expr)>,
-    /// Sorted by name, the order in which PostgreSQL checks them.
     checks: Vec<(String, Expr)>,
 }
 
@@ -43,6 +54,43 @@ pub(crate) struct BoundIndex {
     pub(crate) definition: Index,
     pub(crate) keys: Vec<Expr>,
     pub(crate) predicate: Option<Expr>,
+    pub(crate) options: IndexOptions,
+}
+
+/// The constraints of a domain, without those of the type under it.
+pub(crate) struct Domain {
+    not_null: bool,
+    checks: Vec<(String, Expr)>,
+}
+
+impl Domain {
+    pub(crate) fn compile(catalog: &Catalog, oid: Oid) -> Result<Self> {
+        let table = catalog
+            .objects()
+            .get(oid)
+            .and_then(|object| object.domain())
+            .ok_or_else(|| error!(UNDEFINED_OBJECT, "domain {oid} does not exist"))?;
+        Ok(Self { not_null: table.columns[0].not_null, checks: bind_checks(catalog, table)? })
+    }
+}
+
+/// Sorted by name, the order in which PostgreSQL checks them.
+fn bind_checks(catalog: &Catalog, table: &Table) -> Result<Vec<(String, Expr)>> {
+    let mut checks = Vec::new();
+    for constraint in &table.constraints {
+        if let ConstraintKind::Check(text) = &constraint.kind {
+            checks.push((constraint.name.clone(), bind_stored(text, table, CONDITION, catalog)?));
+        }
+    }
+    checks.sort_by(|a, b| a.0.cmp(&b.0));
+    Ok(checks)
+}
+
+pub(crate) fn bind_key(catalog: &Catalog, table: &Table, key: &IndexKey) -> Result<Expr> {
+    match &key.value {
+        IndexValue::Column(position) => Ok(Expr::column(*position, table.columns[*position].ty.base())),
+        IndexValue::Expression(text) => bind_stored(text, table, None, catalog),
+    }
 }
 
 /// A row's key in one index.
@@ -55,38 +103,52 @@ pub(crate) struct IndexEntry {
 
 impl Rules {
     pub(crate) fn compile(catalog: &Catalog, table: Arc<Table>) -> Result<Self> {
-        let (mut generated, mut checks) = (Vec::new(), Vec::new());
+        let (mut generated, options) = (Vec::new(), catalog.objects().options(table.oid));
         for (position, column) in table.visible_columns() {
             if let Some(text) = &column.generated {
-                generated.push((position, bind_stored(text, &table, Some((column.ty, column.typmod)))?));
+                generated.push((position, bind_stored(text, &table, Some((column.ty, column.typmod)), catalog)?));
             }
         }
-        for constraint in &table.constraints {
-            if let ConstraintKind::Check(text) = &constraint.kind {
-                checks.push((constraint.name.clone(), bind_stored(text, &table, CONDITION)?));
-            }
-        }
-        checks.sort_by(|a, b| a.0.cmp(&b.0));
         let defaults: Vec<_> = table.columns.iter().map(|column| bind_default(catalog, &table, column)).collect::<Result<_>>()?;
         let mut sequences = HashSet::new();
         let defaults_interact = defaults.iter().flatten().any(|default| match default {
             ColumnDefault::Sequence(sequence) => !sequences.insert(sequence.oid),
             ColumnDefault::Expression(expr) => uses_sequence(expr),
         });
-        let incoming = catalog.references_to(table.oid).into_iter().map(|(child, constraint, _)| Link::new(catalog, child, constraint));
+        // The partitions of a referencing table have copies of its foreign keys.
+        let incoming = catalog
+            .references_to(table.oid)
+            .into_iter()
+            .filter(|(child, ..)| !catalog.objects().is_partitioned(child.oid))
+            .map(|(child, constraint, _)| Link::new(catalog, child, constraint));
         Ok(Self {
-            indexes: table.indexes.iter().map(|index| BoundIndex::new(&table, index)).collect::<Result<_>>()?,
+            indexes: table
+                .indexes
+                .iter()
+                .map(|index| BoundIndex::new(catalog, &table, index, catalog.objects().index_options(table.oid, index.oid)))
+                .collect::<Result<_>>()?,
             defaults,
             defaults_interact,
             outgoing: table.foreign_keys().map(|(constraint, _)| Link::new(catalog, &table, constraint)).collect::<Result<_>>()?,
             incoming: incoming.collect::<Result<_>>()?,
+            partitions: Partitions::compile(catalog, &table)?,
+            parent: options.partition_of.as_ref().map(|(parent, _)| *parent),
+            triggers: BoundTrigger::compile_all(catalog, &table)?,
+            is_row_wise: BoundTrigger::any_before_row(catalog, table.oid),
+            skips_foreign_keys: options.skips_foreign_keys,
+            constrained: table.visible_columns().filter(|(_, column)| column.ty.has_domain()).map(|(position, _)| position).collect(),
             generated,
-            checks,
+            checks: bind_checks(catalog, &table)?,
             table,
         })
     }
 
-    /// Everything that writing a row may evaluate.
+    /// Whether writing a row evaluates nothing but [`Self::expressions`].
+    pub(crate) fn is_plain(&self) -> bool {
+        self.triggers.is_empty() && self.partitions.is_none() && self.parent.is_none() && self.constrained.is_empty()
+    }
+
+    /// The defaults, generated values, checks and index keys.
     pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expr> {
         let defaults =
             self.defaults.iter().filter_map(|default| if let Some(ColumnDefault::Expression(expr)) = default { Some(expr) } else { None });
@@ -101,7 +163,7 @@ impl Rules {
         Ok(())
     }
 
-    /// Enforces `NOT NULL` and the `CHECK` constraints whose names are `selected`.
+    /// Enforces domains, partition bounds, `NOT NULL` and the `CHECK` constraints whose names are `selected`.
     pub(crate) fn check(&self, context: &Context, row: &[Datum], selected: impl Fn(&str) -> bool) -> Result<()> {
         let table = &*self.table;
         let reject = |error| {
@@ -109,6 +171,7 @@ impl Rules {
             Err(context.violation(error, table, format!("Failing row contains ({values}).")))
         };
         let relation = &table.name;
+        self.constrained.iter().try_for_each(|position| context.check_domains(table.columns[*position].ty, &row[*position]))?;
         for (Column { name, not_null, .. }, value) in table.columns.iter().zip(row) {
             if *not_null && value.is_null() {
                 let error =
@@ -122,27 +185,26 @@ impl Rules {
                 return reject(error.with_constraint(name));
             }
         }
+        if !context.is_within_bounds(self, row)? {
+            return reject(error!(CHECK_VIOLATION, "new row for relation \"{relation}\" violates partition constraint"));
+        }
         Ok(())
     }
 }
 
 impl BoundIndex {
-    pub(crate) fn new(table: &Table, index: &Index) -> Result<Self> {
-        let keys = index.keys.iter().map(|key| match &key.value {
-            IndexValue::Column(position) => Ok(Expr::column(*position, table.columns[*position].ty)),
-            IndexValue::Expression(text) => bind_stored(text, table, None),
-        });
-        let keys: Vec<_> = keys.collect::<Result<_>>()?;
+    pub(crate) fn new(catalog: &Catalog, table: &Table, index: &Index, options: IndexOptions) -> Result<Self> {
+        let keys: Vec<_> = index.keys.iter().map(|key| bind_key(catalog, table, key)).collect::<Result<_>>()?;
         if let Some(key) = keys.iter().find(|key| !key.ty.is_ordered()) {
             bail!(UNDEFINED_OBJECT, "data type {} has no default operator class for access method \"btree\"", key.ty);
         }
-        let predicate = index.predicate.as_ref().map(|text| bind_stored(text, table, CONDITION)).transpose()?;
-        Ok(Self { definition: index.clone(), keys, predicate })
+        let predicate = index.predicate.as_ref().map(|text| bind_stored(text, table, CONDITION, catalog)).transpose()?;
+        Ok(Self { definition: index.clone(), keys, predicate, options })
     }
 
     /// Whether every row that meets the conditions has an entry. The predicate must appear among them literally.
     pub(crate) fn covers(&self, conjuncts: &[&Expr]) -> bool {
-        self.predicate.iter().flat_map(Expr::conjuncts).all(|required| conjuncts.contains(&required))
+        self.options.has_entries() && self.predicate.iter().flat_map(Expr::conjuncts).all(|required| conjuncts.contains(&required))
     }
 
     pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expr> {
@@ -154,11 +216,11 @@ impl BoundIndex {
         if self.definition.primary {
             return Ok(Some(IndexEntry { key: row_key.clone(), unique: true }));
         }
-        if !self.predicate.as_ref().map_or(Ok(true), |predicate| predicate.is_true(row, &context.eval()))? {
+        if !self.options.has_entries() || !self.predicate.as_ref().map_or(Ok(true), |predicate| predicate.is_true(row, &context.eval()))? {
             return Ok(None);
         }
         let values = self.values(context, row)?;
-        let unique = self.definition.unique && !values.iter().any(Datum::is_null);
+        let unique = self.definition.unique && self.can_conflict(&values);
         let mut key = layout::key(self.definition.storage, &values);
         if !unique {
             key.extend_from_slice(&row_key[layout::PREFIX_BYTES..]);
@@ -170,9 +232,15 @@ impl BoundIndex {
         let Index { name, keys, .. } = &self.definition;
         let labels = keys.iter().map(|key| match &key.value {
             IndexValue::Column(position) => sql_types::quote_ident(&table.columns[*position].name),
-            IndexValue::Expression(text) => {
-                definition::to_sql(text, table, &Style { relations: &|_| None, class_name: &|_| None, is_pretty: true })
-            }
+            IndexValue::Expression(text) => definition::to_sql(
+                text,
+                table,
+                &Style {
+                    catalog: context,
+                    class_name: &|oid| Some(sql_types::quote_ident(&context.catalog().objects().get(oid)?.name)),
+                    is_pretty: true,
+                },
+            ),
         });
         let values = self.values(context, row).unwrap_or_default();
         let values = format_values(context, values.iter().zip(self.keys.iter().map(|key| key.ty)));
@@ -180,16 +248,50 @@ impl BoundIndex {
         context.violation(error, table, format!("Key ({})=({values}) already exists.", labels.collect::<Vec<_>>().join(", ")))
     }
 
-    fn values(&self, context: &Context, row: &[Datum]) -> Result<Vec<Datum>> {
+    pub(crate) fn can_conflict(&self, values: &[Datum]) -> bool {
+        self.options.nulls_not_distinct || !values.iter().any(Datum::is_null)
+    }
+
+    pub(crate) fn values(&self, context: &Context, row: &[Datum]) -> Result<Vec<Datum>> {
         self.keys.iter().map(|key| key.eval(row, &context.eval())).collect()
     }
 }
 
 impl Context {
-    /// Attributes an error to a table. The detail reveals stored values, so it needs the `SELECT` privilege.
+    /// Enforces the constraints of every domain within a value of this type.
+    pub(crate) fn check_domains(&self, ty: Type, value: &Datum) -> Result<()> {
+        match ty {
+            _ if !ty.has_domain() => Ok(()),
+            Type::Array(element) => value.as_array().into_iter().flatten().try_for_each(|item| self.check_domains(*element, item)),
+            Type::User(user) if let UserKind::Domain(inner, _) = user.kind => {
+                let domain = self.check_domains(inner, value).and_then(|()| self.catalog().domain(user.oid))?;
+                ensure!(!(domain.not_null && value.is_null()), NOT_NULL_VIOLATION, "domain {ty} does not allow null values");
+                for (name, condition) in &domain.checks {
+                    if condition.eval(std::slice::from_ref(value), &self.eval())?.as_bool() == Some(false) {
+                        return Err(
+                            error!(CHECK_VIOLATION, "value for domain {ty} violates check constraint \"{name}\"").with_constraint(name)
+                        );
+                    }
+                }
+                Ok(())
+            }
+            _ => ty
+                .attributes()
+                .into_iter()
+                .flatten()
+                .zip(value.fields())
+                .try_for_each(|(attribute, field)| self.check_domains(attribute.ty, &field.value)),
+        }
+    }
+
+    /// Attributes an error to a table. The detail reveals stored values, so it needs the right to read every row.
     pub(crate) fn violation(&self, error: Error, table: &Table, detail: String) -> Error {
         let error = error.with_schema(&table.schema).with_table(&table.name);
-        if self.has_privilege(self.user(), table, sql_planner::schema::Privilege::Select) { error.with_detail(detail) } else { error }
+        if self.has_privilege(self.user(), table, sql_planner::schema::Privilege::Select) && !self.is_restricted(self.user(), table) {
+            error.with_detail(detail)
+        } else {
+            error
+        }
     }
 }
 
@@ -199,8 +301,11 @@ pub(crate) fn uses_sequence(expr: &Expr) -> bool {
 }
 
 fn bind_default(catalog: &Catalog, table: &Table, column: &Column) -> Result<Option<ColumnDefault>> {
-    let Some(text) = &column.default else { return Ok(None) };
-    let expr = bind_stored(text, table, Some((column.ty, column.typmod)))?;
+    let domain_of = |column: &Column| Some(&catalog.objects().get(column.ty.oid())?.domain()?.columns[0]);
+    let Some(text) = std::iter::successors(Some(column), |column| domain_of(column)).find_map(|column| column.default.as_ref()) else {
+        return Ok(None);
+    };
+    let expr = bind_stored(text, table, Some((column.ty, column.typmod)), catalog)?;
     let call = if matches!(expr.kind, ExprKind::Cast { .. }) { &expr.args[0] } else { &expr };
     let sequence = match (&call.kind, &call.args[..]) {
         (ExprKind::Call(function), [name]) if function.name == "nextval" && column.ty.is_integer() => {

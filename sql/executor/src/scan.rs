@@ -11,6 +11,7 @@ use sql_storage::{KeyRange, ScanOptions, View};
 use sql_types::{Datum, Result};
 
 use crate::access::{AccessPath, Keys, column_in};
+use crate::partitions::convert;
 use crate::rules::Rules;
 use crate::{Context, Row, RowStream, layout, leave_io_thread};
 
@@ -57,6 +58,13 @@ impl Scan {
 
     /// Counts the committed keys in range, and applies statistics for the rest of the filter.
     pub async fn estimated_rows(&self, context: &Context) -> Result<u64> {
+        if self.path.rules.partitions.is_some() {
+            let mut rows = 0;
+            for path in self.path.partitions(context).await? {
+                rows += Box::pin(Self { path, columns: Vec::new() }.estimated_rows(context)).await?;
+            }
+            return Ok(rows.max(1));
+        }
         let keys = match self.path.keys(context).await? {
             Keys::Points(keys) => keys.len() as f64,
             Keys::Ranges { ranges, .. } => {
@@ -93,24 +101,29 @@ pub(crate) struct Cursor {
     open: VecDeque<(Option<Page>, sql_storage::Scan)>,
     /// Entries read from a secondary index whose rows have not been fetched.
     entries: VecDeque<(Bytes, Bytes)>,
+    /// The partitions that are left to read.
+    partitions: VecDeque<Cursor>,
 }
 
 impl Cursor {
     /// `expected_rows` sizes the first request.
     pub(crate) fn new(path: Arc<AccessPath>, view: View, expected_rows: Option<usize>) -> Self {
         let first_page = expected_rows.unwrap_or(0).min(BATCH_ROWS);
-        let (points, ranges, open, entries) = Default::default();
-        Self { path, view, first_page, started: false, rows_read: 0, exact: true, points, ranges, open, entries }
+        let (points, ranges, open, entries, partitions) = Default::default();
+        Self { path, view, first_page, started: false, rows_read: 0, exact: true, points, ranges, open, entries, partitions }
     }
 
-    /// Reads the newest version of every row.
+    /// Reads the newest version of every row that the table itself stores.
     pub(crate) fn whole_table(rules: Arc<Rules>) -> Self {
         let columns = 0..=rules.table.key_position();
-        Self::new(Arc::new(AccessPath::new(rules, None, columns)), View::Latest, None)
+        Self { started: rules.partitions.is_some(), ..Self::new(Arc::new(AccessPath::new(rules, None, columns)), View::Latest, None) }
     }
 
     /// The next rows that pass the filter, possibly none, or `None` at the end.
     pub(crate) async fn next(&mut self, context: &Context) -> Result<Option<Vec<Row>>> {
+        if self.path.rules.partitions.is_some() {
+            return self.next_of_partitions(context).await;
+        }
         let Some(mut rows) = self.next_unfiltered(context).await? else { return Ok(None) };
         if let Some(filter) = if self.exact { &self.path.residual } else { &self.path.filter } {
             let needs_io = filter.needs_io();
@@ -121,6 +134,23 @@ impl Cursor {
             }
         }
         Ok(Some(rows))
+    }
+
+    fn next_of_partitions<'a>(&'a mut self, context: &'a Context) -> futures::future::BoxFuture<'a, Result<Option<Vec<Row>>>> {
+        Box::pin(async move {
+            if !std::mem::replace(&mut self.started, true) {
+                leave_io_thread().await;
+                let paths = self.path.partitions(context).await?;
+                self.partitions = paths.into_iter().map(|path| Self::new(path, self.view, Some(self.first_page))).collect();
+            }
+            while let Some(cursor) = self.partitions.front_mut() {
+                if let Some(rows) = cursor.next(context).await? {
+                    return Ok(Some(rows.into_iter().map(|row| convert(row, cursor.path.table(), self.path.table())).collect()));
+                }
+                self.partitions.pop_front();
+            }
+            Ok(None)
+        })
     }
 
     /// The next rows within the key ranges.

@@ -54,6 +54,13 @@ impl Select {
             && self.query.output.iter().all(|expr| expr.as_column().is_some())
     }
 
+    pub(crate) fn as_expression(&self) -> Option<&Expr> {
+        let SimpleSelect { table: None, filter: None, limit: None, offset: None, aggregates, output, .. } = &self.query else {
+            return None;
+        };
+        if let ([], [only]) = (&aggregates[..], &output[..]) { Some(only).filter(|only| !only.needs_io()) } else { None }
+    }
+
     pub(crate) fn is_short(&self) -> bool {
         let SimpleSelect { filter, aggregates, order, limit, offset, output, .. } = &self.query;
         let operands = aggregates.iter().flat_map(|call| call.args.iter().chain(&call.filter)).chain(order.iter().map(|key| &key.expr));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sql_storage::{Isolation, User};
-use sql_types::{Error, Result, TimeZone};
+use sql_types::{Error, IntervalStyle, OutputStyle, Result, TimeZone};
 
 /// The PostgreSQL version whose behaviour is implemented.
 pub(crate) const SERVER_VERSION: &str = "15.0";
@@ -37,6 +37,7 @@ enum Kind {
     Text,
     Bool,
     Duration,
+    Fraction,
     Choice(&'static [&'static str]),
     /// PostgreSQL has other values, which are not supported.
     Only(&'static [&'static str]),
@@ -49,36 +50,50 @@ const MESSAGE_LEVEL: Kind = Kind::Choice(&["debug5", "debug4", "debug3", "debug2
 
 const DEFINITIONS: &[(&str, &str, Kind)] = &[
     ("application_name", "", Kind::Text),
-    ("bytea_output", "hex", Kind::Fixed(&[])),
+    ("array_nulls", "on", Kind::Fixed(&["true"])),
+    ("block_size", "8192", Kind::ReadOnly),
+    ("bytea_output", "hex", Kind::Choice(&["hex", "escape"])),
     ("check_function_bodies", "on", Kind::Bool),
     ("client_encoding", "UTF8", Kind::Fixed(&["utf-8", "'utf-8'", "unicode", "sql_ascii"])),
     ("client_min_messages", "notice", MESSAGE_LEVEL),
     ("DateStyle", "ISO, MDY", Kind::Fixed(&["iso", "mdy", "iso,mdy", "iso, us"])),
     ("default_table_access_method", "heap", Kind::Fixed(&[])),
     ("default_tablespace", "", Kind::Fixed(&[])),
+    ("default_text_search_config", "pg_catalog.english", Kind::Only(&["english", "simple", "pg_catalog.english", "pg_catalog.simple"])),
+    ("default_with_oids", "off", Kind::Fixed(&["false"])),
     ("default_transaction_deferrable", "off", Kind::Bool),
     ("default_transaction_isolation", "read committed", ISOLATION),
     ("default_transaction_read_only", "off", Kind::Bool),
+    ("escape_string_warning", "on", Kind::Bool),
     ("extra_float_digits", "1", Kind::Only(&["1", "2", "3"])),
     ("idle_in_transaction_session_timeout", "0", Kind::Duration),
+    ("idle_session_timeout", "0", Kind::Fixed(&[])),
     ("in_hot_standby", "off", Kind::ReadOnly),
     ("integer_datetimes", "on", Kind::ReadOnly),
-    ("IntervalStyle", "postgres", Kind::Fixed(&[])),
+    ("IntervalStyle", "postgres", Kind::Only(&["postgres", "iso_8601"])),
     ("is_superuser", "off", Kind::ReadOnly),
     ("jit", "off", Kind::Bool),
     ("lc_collate", "C", Kind::ReadOnly),
     ("lc_ctype", "C", Kind::ReadOnly),
     ("lc_messages", "C", Kind::Fixed(&[])),
+    ("lc_monetary", "C", Kind::Fixed(&[])),
+    ("lc_numeric", "C", Kind::Fixed(&[])),
+    ("lc_time", "C", Kind::Fixed(&[])),
     ("lock_timeout", "0", Kind::Duration),
     ("max_identifier_length", "63", Kind::ReadOnly),
     ("max_index_keys", "32", Kind::ReadOnly),
     ("max_prepared_transactions", "0", Kind::ReadOnly),
+    ("pg_trgm.similarity_threshold", "0.3", Kind::Fraction),
+    ("pg_trgm.strict_word_similarity_threshold", "0.5", Kind::Fraction),
+    ("pg_trgm.word_similarity_threshold", "0.6", Kind::Fraction),
+    ("role", "none", Kind::ReadOnly),
     ("row_security", "on", Kind::Bool),
     ("search_path", "\"$user\", public", Kind::Text),
     ("server_encoding", "UTF8", Kind::ReadOnly),
     ("server_version", SERVER_VERSION, Kind::ReadOnly),
     ("server_version_num", "150000", Kind::ReadOnly),
     ("session_authorization", "", Kind::ReadOnly),
+    ("session_replication_role", "origin", Kind::Choice(&["origin", "replica", "local"])),
     ("standard_conforming_strings", "on", Kind::Fixed(&["true"])),
     ("statement_timeout", "0", Kind::Duration),
     ("synchronous_commit", "on", Kind::Choice(&["on", "off", "local", "remote_write", "remote_apply"])),
@@ -86,8 +101,47 @@ const DEFINITIONS: &[(&str, &str, Kind)] = &[
     ("transaction_deferrable", "off", Kind::Bool),
     ("transaction_isolation", "read committed", ISOLATION),
     ("transaction_read_only", "off", Kind::Bool),
+    ("transaction_timeout", "0", Kind::Fixed(&[])),
     ("xmloption", "content", Kind::Fixed(&[])),
 ];
+
+/// These tune PostgreSQL's planner and memory. They never change a result, so any value is accepted and has no effect.
+const HINTS: &[(&str, &str)] = &[
+    ("cursor_tuple_fraction", "0.1"),
+    ("effective_cache_size", "4GB"),
+    ("enable_bitmapscan", "on"),
+    ("enable_hashagg", "on"),
+    ("enable_hashjoin", "on"),
+    ("enable_incremental_sort", "on"),
+    ("enable_indexonlyscan", "on"),
+    ("enable_indexscan", "on"),
+    ("enable_material", "on"),
+    ("enable_memoize", "on"),
+    ("enable_mergejoin", "on"),
+    ("enable_nestloop", "on"),
+    ("enable_seqscan", "on"),
+    ("enable_sort", "on"),
+    ("from_collapse_limit", "8"),
+    ("geqo", "on"),
+    ("join_collapse_limit", "8"),
+    ("maintenance_work_mem", "64MB"),
+    ("max_parallel_workers_per_gather", "0"),
+    ("plan_cache_mode", "auto"),
+    ("random_page_cost", "4"),
+    ("synchronize_seqscans", "on"),
+    ("temp_buffers", "8MB"),
+    ("work_mem", "4MB"),
+];
+
+/// Whose privileges apply.
+#[derive(Clone, Default)]
+pub(crate) struct Identity {
+    /// `session_user`.
+    pub(crate) session: Arc<str>,
+    /// `current_user`.
+    pub(crate) role: Arc<str>,
+    pub(crate) is_superuser: bool,
+}
 
 const TIME_UNITS: &[(&str, u64)] = &[("d", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("s", 1000), ("ms", 1), ("", 1)];
 
@@ -102,6 +156,10 @@ pub(crate) struct Values {
     pub(crate) idle_timeout: Option<Duration>,
     pub(crate) isolation: Isolation,
     pub(crate) read_only: bool,
+    pub(crate) row_security: bool,
+    pub(crate) is_replica: bool,
+    pub(crate) style: OutputStyle,
+    pub(crate) identity: Identity,
 }
 
 impl Values {
@@ -111,6 +169,14 @@ impl Values {
 
     pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &str)> {
         self.text.iter().map(|(name, value)| (&**name, &**value))
+    }
+
+    fn store_identity(&mut self, identity: Identity) -> Result<()> {
+        self.store("session_authorization", &identity.session)?;
+        self.store("role", if identity.role == identity.session { "none" } else { &identity.role })?;
+        self.store("is_superuser", format_bool(identity.is_superuser))?;
+        self.identity = identity;
+        Ok(())
     }
 
     fn store(&mut self, name: &str, value: &str) -> Result<()> {
@@ -126,6 +192,10 @@ impl Values {
             "lock_timeout" => self.lock_timeout = timeout(),
             "idle_in_transaction_session_timeout" => self.idle_timeout = timeout(),
             "transaction_read_only" => self.read_only = value == "on",
+            "row_security" => self.row_security = value == "on",
+            "session_replication_role" => self.is_replica = value == "replica",
+            "bytea_output" => self.style.escapes_bytes = value == "escape",
+            "IntervalStyle" => self.style.interval = if value == "iso_8601" { IntervalStyle::Iso8601 } else { IntervalStyle::Postgres },
             "transaction_isolation" => {
                 self.isolation = match value {
                     "serializable" => Isolation::Serializable,
@@ -163,16 +233,29 @@ impl Settings {
             idle_timeout: None,
             isolation: Isolation::ReadCommitted,
             read_only: false,
+            row_security: true,
+            is_replica: false,
+            style: OutputStyle::default(),
+            identity: Identity::default(),
         };
         DEFINITIONS.iter().try_for_each(|(name, default, _)| values.store(name, default))?;
-        values.store("session_authorization", &user.name)?;
-        values.store("is_superuser", format_bool(user.is_superuser))?;
+        HINTS.iter().try_for_each(|(name, default)| values.store(name, default))?;
+        values.store_identity(Identity {
+            session: user.name.as_str().into(),
+            role: user.name.as_str().into(),
+            is_superuser: user.is_superuser,
+        })?;
         values.store("statement_timeout", &format_milliseconds(statement_timeout_ms))?;
         let mut settings = Self::starting_with(Arc::new(values));
         settings.set("default_transaction_read_only", Some(format_bool(!user.can_write)), false)?;
         for (name, value) in options {
             if name == "options" { settings.apply_switches(value)? } else { settings.set(name, Some(value), false)? }
         }
+        ensure!(
+            user.is_superuser || !settings.current.is_replica,
+            INSUFFICIENT_PRIVILEGE,
+            "permission denied to set parameter \"session_replication_role\""
+        );
         Ok(Self::starting_with(settings.after_commit))
     }
 
@@ -211,9 +294,18 @@ impl Settings {
         Ok(())
     }
 
-    /// Resets everything except the modes of the open transaction.
+    pub(crate) fn set_identity(&mut self, identity: Identity, local: bool) -> Result<()> {
+        if !local {
+            Arc::make_mut(&mut self.after_commit).store_identity(identity.clone())?;
+        }
+        Arc::make_mut(&mut self.current).store_identity(identity)
+    }
+
+    /// Resets everything except the role and the modes of the open transaction.
     pub(crate) fn reset_all(&mut self) -> Result<()> {
         let previous = std::mem::replace(self, Self::starting_with(self.initial.clone()));
+        self.set_identity(previous.after_commit.identity.clone(), false)?;
+        self.set_identity(previous.current.identity.clone(), true)?;
         self.copy_transaction_modes(&previous.current)
     }
 
@@ -231,16 +323,21 @@ pub(crate) fn canonical_name(name: &str) -> String {
 }
 
 /// Validates a value and returns the spelling that `SHOW` prints.
-fn normalize(name: &str, value: &str) -> Result<String> {
+pub(crate) fn normalize(name: &str, value: &str) -> Result<String> {
     ensure!(name.len() + value.len() <= VALUE_BYTES_MAX, PROGRAM_LIMIT_EXCEEDED, "a parameter is limited to {VALUE_BYTES_MAX} bytes");
     let Some(&(_, default, kind)) = DEFINITIONS.iter().find(|(known, ..)| *known == name) else {
-        return if name.contains('.') { Ok(value.to_owned()) } else { Err(unrecognized(name)) };
+        return if name.contains('.') || HINTS.iter().any(|(hint, _)| *hint == name) {
+            Ok(value.to_owned())
+        } else {
+            Err(unrecognized(name))
+        };
     };
     let lower = value.to_lowercase();
     let normalized = match kind {
         Kind::ReadOnly => bail!(CANT_CHANGE_RUNTIME_PARAM, "parameter \"{name}\" cannot be changed"),
         Kind::Text => Some(value.to_owned()),
         Kind::Bool => parse_bool(value).map(|value| format_bool(value).to_owned()),
+        Kind::Fraction => value.parse::<f64>().ok().filter(|number| (0.0..=1.0).contains(number)).map(|number| number.to_string()),
         Kind::Duration => parse_milliseconds(value).map(format_milliseconds),
         Kind::Choice(choices) | Kind::Only(choices) if choices.contains(&lower.as_str()) => Some(lower),
         Kind::Choice(_) => None,

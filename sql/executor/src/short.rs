@@ -19,6 +19,7 @@ pub(crate) fn are_short<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> bool {
 fn is_short(expr: &Expr) -> bool {
     let has_small_operands = || expr.args.iter().all(|arg| arg.ty.size() > 0);
     match &expr.kind {
+        ExprKind::Call(function) if function.routine().is_some() || function.name.starts_with("pg_") => false,
         ExprKind::Call(function) if expr.ty == Type::Numeric => matches!(function.name, "+" | "-"),
         ExprKind::Call(_) => expr.ty.size() > 0 && has_small_operands(),
         // A declared length can pad a string.
@@ -27,4 +28,9 @@ fn is_short(expr: &Expr) -> bool {
         ExprKind::Subquery(_) | ExprKind::Let(_) | ExprKind::Any(_) | ExprKind::CompareAny(_) | ExprKind::Row(_) | ExprKind::Array => false,
         _ => true,
     }
+}
+
+/// Whether an expression calls a routine that can write, and can see the rows that the statement has changed so far.
+pub(crate) fn calls_volatile_routine(expr: &Expr) -> bool {
+    expr.descendants().any(|node| matches!(&node.kind, ExprKind::Call(function) if function.routine().is_some() && function.volatility == sql_types::Volatility::Volatile))
 }

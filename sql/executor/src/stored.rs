@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use sql_planner::binder::{define_scalar, define_view};
+use sql_planner::binder::{Place, define_scalar, define_view};
 use sql_planner::definition::{self, Style};
+use sql_planner::objects::{Callee, Definition, Object, Objects, RoutineKind};
 use sql_planner::schema::{ConstraintKind, IndexValue, Oid, Table, TableKind, ViewSource};
 use sql_types::{Datum, Env, Error, Result, Type, parse_qualified_name, quote_ident};
 
@@ -54,9 +55,44 @@ pub(crate) fn definitions(table: &mut Table) -> Vec<(&mut String, Target)> {
     found
 }
 
-/// The relations and indexes that the definitions of a relation name.
-pub(crate) fn references(table: &Table) -> BTreeSet<Oid> {
-    definitions(&mut table.clone()).into_iter().flat_map(|(text, _)| definition::references(text).into_keys()).collect()
+/// The objects that the columns and definitions of a relation name.
+pub fn references(table: &Table) -> BTreeSet<Oid> {
+    let types = table.visible_columns().filter_map(|(_, column)| type_reference(column.ty));
+    definitions(&mut table.clone()).into_iter().flat_map(|(text, _)| definition::references(text).into_keys()).chain(types).collect()
+}
+
+/// The type or relation that defines a type, unless it is built in.
+pub(crate) fn type_reference(ty: Type) -> Option<Oid> {
+    ty.user_type().map(|user| user.oid).or((ty.element().unwrap_or(ty) == Type::Citext).then(|| Type::Citext.oid()))
+}
+
+/// The stored expressions of an object.
+pub(crate) fn object_definitions(object: &Object) -> Vec<&String> {
+    match &object.definition {
+        Definition::Routine(routine) => routine.parameters.iter().flat_map(|parameter| &parameter.default).collect(),
+        Definition::Trigger(trigger) => trigger.condition.iter().collect(),
+        Definition::Policy(policy) => policy.using.iter().chain(&policy.with_check).collect(),
+        Definition::Options(options) => {
+            let keys = options.partitioning.iter().flat_map(|(_, keys)| keys);
+            keys.filter_map(|key| if let IndexValue::Expression(text) = &key.value { Some(text) } else { None }).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// What an object needs besides its schema and its relation.
+pub fn object_references(object: &Object) -> BTreeSet<Oid> {
+    let callees = match &object.definition {
+        Definition::Composite(table) | Definition::Domain(table, _) => return references(table),
+        Definition::Routine(routine) if let RoutineKind::Aggregate(aggregate) = &routine.kind => {
+            [&aggregate.step].into_iter().chain(&aggregate.finish).collect()
+        }
+        Definition::Trigger(trigger) => vec![&trigger.function],
+        _ => Vec::new(),
+    };
+    let callees = callees.into_iter().filter_map(|callee| if let Callee::Routine(oid) = callee { Some(*oid) } else { None });
+    let named = object_definitions(object).into_iter().flat_map(|text| definition::references(text).into_keys());
+    named.chain(callees).chain(object.types().into_iter().filter_map(type_reference)).collect()
 }
 
 pub(crate) fn decode(record: &[u8]) -> Result<Table> {
@@ -107,7 +143,8 @@ impl Relations<'_> {
             let is_bare = relation.schema == "public" && table.view().is_none();
             Some(if is_bare { String::new() } else { quote_ident(&relation.schema) + "." } + &quote_ident(&relation.name))
         };
-        let (style, mut plain) = (Style { relations: &|oid| self.by_oid(oid), class_name: &class_name, is_pretty: true }, table.clone());
+        let (style, mut plain) =
+            (Style { catalog: &PlainNames { relations: self, owner: table }, class_name: &class_name, is_pretty: true }, table.clone());
         let texts = definitions(&mut plain).into_iter().map(|(text, _)| std::mem::replace(text, definition::to_sql(text, table, &style)));
         let bound = texts.collect();
         layout::encode_record(&Record { plain: &plain, bound })
@@ -132,7 +169,7 @@ impl Relations<'_> {
             *text = bound;
         }
         for (text, target) in texts {
-            if let Ok((bound, _)) = sql_syntax::parse_expr(text).and_then(|expr| define_scalar(&expr, old, target, &resolver)) {
+            if let Ok((bound, _)) = sql_syntax::parse_expr(text).and_then(|expr| define_scalar(&expr, old, target, Place::Row, &resolver)) {
                 *text = bound;
             }
         }
@@ -153,6 +190,14 @@ impl sql_planner::Catalog for PlainNames<'_> {
 
     fn relation_in_view(&self, view: &Table, schema: Option<&str>, name: &str) -> Option<Arc<Table>> {
         self.relations.in_view(view, schema, name)
+    }
+
+    fn relation_by_oid(&self, oid: Oid) -> Option<Arc<Table>> {
+        self.relations.by_oid(oid)
+    }
+
+    fn objects(&self) -> &Objects {
+        self.relations.catalog.objects()
     }
 }
 

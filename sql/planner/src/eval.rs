@@ -172,10 +172,10 @@ impl Expr {
             }
             (ExprKind::Compare(comparison), [left, right]) => Ok(compare(*comparison, left, right)),
             (ExprKind::CompareAny(_) | ExprKind::Any(_), [_, Datum::Null]) => Ok(Datum::Null),
-            (ExprKind::CompareAny(comparison), [left, Datum::Array(elements)]) => {
+            (ExprKind::CompareAny(comparison), [left, array]) if let Some(elements) = array.as_array() => {
                 any(elements.iter().map(|element| Ok(compare(*comparison, left, element))))
             }
-            (ExprKind::Any(test), [left, Datum::Array(elements)]) => {
+            (ExprKind::Any(test), [left, array]) if let Some(elements) = array.as_array() => {
                 any(elements.iter().map(|element| test.eval(&[left.clone(), element.clone()], context)))
             }
             (ExprKind::Not, [value]) => Ok(value.as_bool().map(|value| !value).into()),
@@ -185,6 +185,9 @@ impl Expr {
             }
             (ExprKind::FieldsAreNull(null), _) => Ok(Datum::Bool(*null)),
             (ExprKind::Array, _) => Ok(Datum::Array(args.into())),
+            (ExprKind::Row(_), _) if self.ty != sql_types::Type::Record => {
+                Datum::record(self.ty.compose(args.iter().cloned()).fields().to_vec())
+            }
             (ExprKind::Row(names), _) => {
                 let fields = names.iter().cloned().chain((1..).map(|number| format!("f{number}").into())).zip(&self.args).zip(args);
                 Datum::record(fields.map(|((name, arg), value)| Field { name, ty: arg.ty, value: value.clone() }))

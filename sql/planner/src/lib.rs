@@ -7,10 +7,14 @@
 pub mod binder;
 #[doc(hidden)]
 pub mod definition;
+#[doc(hidden)]
+pub mod effects;
 mod eval;
 mod expr;
 #[doc(hidden)]
 pub mod locking;
+#[doc(hidden)]
+pub mod objects;
 mod plan;
 mod released;
 pub mod schema;

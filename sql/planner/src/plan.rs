@@ -221,7 +221,7 @@ impl WindowCall {
 impl TableScan {
     /// Every column, followed by the storage key.
     pub fn columns(&self) -> Vec<(ColumnId, Type)> {
-        (self.first..).zip(self.table.columns.iter().map(|column| column.ty).chain([Type::Bytea])).collect()
+        (self.first..).zip(self.table.columns.iter().map(|column| column.ty.base()).chain([Type::Bytea])).collect()
     }
 }
 

@@ -85,7 +85,12 @@ pub fn qualified_name(name: &ast::ObjectName) -> Result<(Option<String>, String)
 /// Binds a query, `INSERT`, `UPDATE` or `DELETE`. The types of undeclared parameters are inferred.
 pub fn bind(statement: &ast::Statement, catalog: &dyn Catalog, declared: &[Option<Type>]) -> Result<Bound> {
     let (_, tree) = sql_syntax::parse(&statement.to_string())?.pop().unwrap_or_default();
-    binder::bind(&tree, catalog, declared)
+    let program = binder::bind(&tree, catalog, declared)?;
+    if program.merge.is_some() || program.call.is_some() {
+        Err(Error::unsupported("MERGE or CALL in this function"))
+    } else {
+        Ok(program.bound)
+    }
 }
 
 /// Binds the query of a view, cursor or `CREATE TABLE AS`.
@@ -95,10 +100,10 @@ pub fn bind_query(query: &ast::Query, catalog: &dyn Catalog) -> Result<Bound> {
 
 /// Binds an expression of a table definition over that table's row, with an assignment cast to the `target` type and modifier.
 pub fn bind_scalar(expr: &ast::Expr, table: Option<&Table>, target: Option<(Type, i32)>) -> Result<Expr> {
-    binder::bind_scalar(&sql_syntax::parse_expr(&expr.to_string())?, table, target)
+    binder::bind_scalar(&sql_syntax::parse_expr(&expr.to_string())?, table, target, &binder::NoCatalog)
 }
 
 /// Resolves a type name to the type and its modifier.
 pub fn bind_type(data_type: &ast::DataType) -> Result<(Type, i32)> {
-    binder::bind_type(&*sql_syntax::parse_type(&data_type.to_string())?)
+    binder::bind_type(&*sql_syntax::parse_type(&data_type.to_string())?, &binder::NoCatalog)
 }

@@ -34,8 +34,9 @@ impl Query {
         let mut select = SimpleSelect { output: self.columns.iter().map(OutputColumn::expr).collect(), ..SimpleSelect::default() };
         let plan = select.take_presentation(&self.plan)?;
         let mut plan = select.take_aggregates(plan)?;
-        if let Node::Filter(condition) = &plan.node {
-            select.filter = Some(condition.clone());
+        while let Node::Filter(condition) = &plan.node {
+            // A policy is below the query's own conditions, and must be evaluated first.
+            select.filter = Some(Expr::and(std::iter::once(condition.clone()).chain(select.filter).collect()));
             plan = &plan.inputs[0];
         }
         let Node::Scan(scan) = &plan.node else { return plan.is_unit().then_some(select) };

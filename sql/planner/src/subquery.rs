@@ -108,6 +108,7 @@ impl Subquery {
             }
             SubqueryKind::Scalar => Ok(rows.first().map_or(Datum::Null, |row| row[0].clone())),
             SubqueryKind::Exists => Ok(Datum::Bool(!rows.is_empty())),
+            SubqueryKind::Array if matches!(self.query.columns[0].ty, sql_types::Type::Array(_)) => Datum::stack(&rows.concat()),
             SubqueryKind::Array => Ok(Datum::Array(rows.iter().map(|row| row[0].clone()).collect())),
             SubqueryKind::In => Ok(membership(operands, &rows)),
             SubqueryKind::Any(test) => any(rows.iter().map(|row| test.eval(&[operands, row].concat(), context))),

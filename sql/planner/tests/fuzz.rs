@@ -37,7 +37,7 @@ impl Catalog for AnyTable {
 
 fn check(sql: &str) -> Result<()> {
     for (_, statement) in sql_syntax::parse(sql)? {
-        if let BoundStatement::Query(query) = bind(&statement, &AnyTable, &[])?.statement {
+        if let BoundStatement::Query(query) = bind(&statement, &AnyTable, &[])?.bound.statement {
             let available = query.plan.columns();
             assert!(query.plan.outer_columns().is_empty(), "undefined column in {sql}");
             assert!(query.columns.iter().all(|column| available.get(&column.id) == Some(&column.ty)), "wrong result type in {sql}");

@@ -9,10 +9,10 @@ use crate::server::Client;
 use crate::wire::{Body, MESSAGE_BYTES_MAX, Wire, violation};
 use bytes::Bytes;
 use futures::FutureExt;
-use pgwire::messages::response::{CommandComplete, EmptyQueryResponse, ReadyForQuery, TransactionStatus};
+use pgwire::messages::response::{CommandComplete, EmptyQueryResponse, NotificationResponse, ReadyForQuery, TransactionStatus};
 use pgwire::messages::startup::ParameterStatus;
 use results::Formats;
-use sql_executor::{Outcome, Status, leave_io_thread, return_to_io_thread};
+use sql_executor::{Events, Outcome, Status, leave_io_thread, return_to_io_thread};
 use sql_types::{Budget, Error, Result, sqlstate};
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -26,14 +26,15 @@ type Message = (u8, Result<(Bytes, Budget)>);
 struct Connection {
     wire: Wire,
     client: Client,
+    events: Events,
     statements: HashMap<String, extended::Statement>,
     portals: HashMap<String, extended::Portal>,
 }
 
 pub(crate) async fn serve(wire: Wire, client: Client) {
-    let mut connection = Connection { wire, client, statements: HashMap::new(), portals: HashMap::new() };
+    let mut connection = Connection { wire, events: client.session.events(), client, statements: HashMap::new(), portals: HashMap::new() };
     let result = AssertUnwindSafe(connection.run()).catch_unwind().await;
-    connection.client.session.close().await;
+    connection.client.session.disconnect().await;
     drop(connection.client);
     if let Err(error) = result.unwrap_or_else(|_| Err(Error::internal("the session crashed; see the server's log"))) {
         connection.wire.close_with(&error).await;
@@ -82,9 +83,34 @@ impl Connection {
     }
 
     async fn next_request(&mut self) -> Result<Message> {
-        let Some(limit) = self.client.session.idle_timeout() else { return self.receive().await };
+        let Some(limit) = self.client.session.idle_timeout() else { return self.wait_for_request().await };
         let message = "terminating connection due to idle-in-transaction timeout";
-        tokio::time::timeout(limit, self.receive()).await.map_err(|_| Error::new(sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT, message))?
+        tokio::time::timeout(limit, self.wait_for_request())
+            .await
+            .map_err(|_| Error::new(sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT, message))?
+    }
+
+    /// Passes on notifications until the client sends something.
+    async fn wait_for_request(&mut self) -> Result<Message> {
+        while !self.wire.has_input() {
+            tokio::select! {
+             biased;
+             result = self.wire.peek() => result.map(drop)?,
+             () = self.client.revoked.cancelled() => break,
+             () = self.events.changed() => {
+              self.send_notifications()?;
+              self.wire.flush().await?;
+             }
+            }
+        }
+        self.receive().await
+    }
+
+    fn send_notifications(&mut self) -> Result<()> {
+        for event in self.events.take(self.client.session.status())? {
+            self.wire.send(&NotificationResponse::new(event.process_id, event.channel.clone(), event.payload.clone()))?;
+        }
+        Ok(())
     }
 
     async fn receive(&mut self) -> Result<Message> {
@@ -142,6 +168,7 @@ impl Connection {
         if matches!(error.code, sqlstate::CONNECTION_FAILURE | sqlstate::ADMIN_SHUTDOWN) {
             return Err(error);
         }
+        self.events.take(Status::Failed)?;
         self.client.session.fail().await;
         self.client.count_error(&error);
         self.send_notices()?;
@@ -154,6 +181,7 @@ impl Connection {
             self.fail(error).await?;
         }
         self.send_notices()?;
+        self.send_notifications()?;
         for (name, value) in self.client.session.take_parameter_changes() {
             self.wire.send(&ParameterStatus::new(name.to_owned(), value))?;
         }

@@ -83,7 +83,7 @@ async fn run_session(request: Request, server: &Arc<Server>, stream: &mut UnixSt
         result = run_statements(&mut client, &request.query) => result,
         never = cancel_when_unwanted => never,
     };
-    client.session.close().await;
+    client.session.disconnect().await;
     result.inspect_err(|error| client.count_error(error))
 }
 

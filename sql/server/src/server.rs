@@ -133,9 +133,9 @@ impl Client {
         let (process_id, user) = (server.next_process_id.fetch_add(1, Relaxed) & i32::MAX, identity.user.name.clone());
         let login = Login { user: identity.user.clone(), database: database.clone(), process_id, options };
         let session = Session::connect(&server.instance, login).await?;
+        session.set_client(peer);
         let too_many = |message| Err(Error::new(sqlstate::TOO_MANY_CONNECTIONS, message).with_hint("See --sql-max-connections."));
-        let is_half_full = server.clients().len() >= server.setup.connections_max / 2;
-        let needs_share = is_half_full && server.storage.users().await?.len() > 1;
+        let needs_share = server.storage.users().await?.len() > 1 && server.clients().len() >= server.setup.connections_max / 2;
         let (mut clients, total) = (server.clients(), server.setup.connections_max);
         if clients.len() >= total || clients.contains_key(&process_id) {
             return too_many("sorry, too many clients already".to_owned());
@@ -173,17 +173,24 @@ impl Client {
 
     /// Records schema changes, privilege changes and denials. The text ends before its first string literal, which may be a secret.
     pub(crate) async fn audit(&mut self, sql: &str, result: Result<Outcome>) -> Result<Outcome> {
+        for nested in self.session.take_nested_changes() {
+            self.record(&nested, "ok").await;
+        }
         let is_audited = |command: &str| AUDITED_COMMANDS.iter().any(|word| command.starts_with(word));
         let summary = match &result {
             Ok(Outcome::Done(tag)) if is_audited(tag.command) => "ok",
             Err(error) if error.code == sqlstate::INSUFFICIENT_PRIVILEGE => &error.message,
             _ => return result,
         };
+        self.record(sql, summary).await;
+        result
+    }
+
+    async fn record(&mut self, sql: &str, summary: &str) {
         let text = sql[..sql.floor_char_boundary(AUDITED_BYTES_MAX)].split(['\'', '$']).next().unwrap_or_default();
         if let Err(error) = Box::pin(self.server.storage.audit(&self.user, self.peer, &self.database, text.trim(), summary)).await {
             tracing::warn!(%error, "cannot audit a SQL statement");
         }
-        result
     }
 }
 

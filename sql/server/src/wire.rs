@@ -56,6 +56,11 @@ impl Wire {
         Ok((frame[0], frame.slice(5..)))
     }
 
+    /// Whether [`Wire::peek`] would return without waiting.
+    pub(crate) fn has_input(&self) -> bool {
+        self.input.len() >= 5
+    }
+
     /// The type and length of the next message. Cancel safe.
     pub(crate) async fn peek(&mut self) -> Result<(u8, usize)> {
         while self.input.len() < 5 {

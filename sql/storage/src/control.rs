@@ -51,6 +51,7 @@ struct Shared {
     node: Link,
     leader: Link,
     databases: Mutex<HashMap<String, Database>>,
+    users: Mutex<Arc<[User]>>,
     /// Leases are renewed on their own thread, which long queries cannot starve.
     renewals: Handle,
 }
@@ -64,7 +65,16 @@ impl Storage {
         let node_id = BuildHasherDefault::<DefaultHasher>::default().hash_one(&config.socket) >> 33;
         let (client, config) = (node_id << 32 | u64::from(std::process::id()), Arc::new(config));
         let (node, leader) = (Link::new(&config, Target::ThisNode), Link::new(&config, Target::Leader));
-        Ok(Storage(Arc::new(Shared { config, client, is_level_4: Arc::default(), node, leader, databases: Mutex::default(), renewals })))
+        Ok(Storage(Arc::new(Shared {
+            config,
+            client,
+            is_level_4: Arc::default(),
+            node,
+            leader,
+            databases: Mutex::default(),
+            users: Mutex::default(),
+            renewals,
+        })))
     }
 
     /// The database in the store of this name, which exists from its first write.
@@ -97,7 +107,15 @@ impl Storage {
     /// The users who may use SQL.
     pub async fn users(&self) -> Result<Vec<User>> {
         let reply = self.0.leader.call(&[Args::of(&["GATEWAY", "SQL", "USERS"]).request()], Delivery::Exclusive).await?;
-        reply.list()?.into_iter().map(parse_user).collect()
+        let users: Vec<_> = reply.list()?.into_iter().map(parse_user).collect::<Result<_>>()?;
+        *lock(&self.0.users) = users.as_slice().into();
+        Ok(users)
+    }
+
+    /// A user as the last call of [`Storage::users`] listed it.
+    #[doc(hidden)]
+    pub fn known_user(&self, name: &str) -> Option<User> {
+        lock(&self.0.users).iter().find(|user| user.name == name).cloned()
     }
 
     /// Whether the secret that `user` logged in with is a token that is no longer valid.

@@ -102,7 +102,9 @@ impl Database {
         Ok(())
     }
 
-    pub(crate) fn is_level_4(&self) -> bool {
+    /// Whether every node of the cluster is at feature level 4.
+    #[doc(hidden)]
+    pub fn is_level_4(&self) -> bool {
         self.0.is_level_4.load(Ordering::Relaxed)
     }
 
@@ -112,6 +114,24 @@ impl Database {
 
     pub(crate) async fn id_block(&self) -> tokio::sync::MutexGuard<'_, IdBlock> {
         self.0.ids.lock().await
+    }
+
+    pub(crate) fn epoch(&self) -> u64 {
+        lock(&self.0.state).epoch
+    }
+
+    /// Keeps a snapshot under a number that no transaction has.
+    pub(crate) fn pin(&self, snapshot: u64) -> u64 {
+        let mut state = lock(&self.0.state);
+        let number = NEXT_TRANSACTION.fetch_add(1, Ordering::Relaxed);
+        state.open.insert(number, snapshot);
+        number
+    }
+
+    pub(crate) fn move_pin(&self, pin: u64, transaction: u64) {
+        let open = &mut lock(&self.0.state).open;
+        let snapshot = open.remove(&pin).unwrap_or(0);
+        open.entry(transaction).and_modify(|pinned| *pinned = snapshot);
     }
 
     pub(crate) fn unpin(&self, transaction: u64) {

@@ -13,11 +13,11 @@ pub use control::{Identity, Storage, TlsSettings, User};
 pub use database::Database;
 pub use link::Config;
 pub use range::KeyRange;
-#[doc(hidden)]
-pub use transaction::LockedRow;
 pub use transaction::{
     Isolation, LockMode, LockWait, Locked, Savepoint, Scan, ScanOptions, SequenceOptions, Transaction, View, is_stale_catalog,
 };
+#[doc(hidden)]
+pub use transaction::{LockedRow, Nested};
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

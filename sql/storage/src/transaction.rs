@@ -2,11 +2,13 @@
 
 mod commit;
 mod locks;
+mod nested;
 mod reads;
 mod sequences;
 
 pub use commit::Savepoint;
 pub use locks::{LockMode, LockWait, Locked, LockedRow};
+pub use nested::Nested;
 pub use reads::{Scan, ScanOptions, View};
 pub use sequences::SequenceOptions;
 
@@ -112,11 +114,6 @@ impl Transaction {
     pub(crate) fn new(database: Database, number: u64, isolation: Isolation) -> Transaction {
         let state = State { isolation, position: Position { transaction: number, ..Position::default() }, ..State::default() };
         Transaction(Arc::new(Shared { database, state: state.into(), taking_snapshot: ().into(), locking: ().into() }))
-    }
-
-    /// Whether a serializable transaction depends on the key's value in its snapshot.
-    pub fn has_read(&self, key: &[u8]) -> bool {
-        self.state().reads.contains(key)
     }
 
     /// The isolation level.

@@ -46,6 +46,8 @@ pub(crate) struct Mark {
 pub(crate) struct WriteBuffer {
     published: Writes,
     pending: Writes,
+    /// The pending writes of the statements that enclose the current one, outermost first.
+    enclosing: Vec<Writes>,
     schema_changes: Vec<Operation>,
     moves: Vec<Move>,
     /// The replaced entries of `published`, from the first savepoint on.
@@ -118,15 +120,34 @@ impl WriteBuffer {
 
     /// The writes in a view, oldest first.
     pub(crate) fn layers(&self, view: View) -> impl DoubleEndedIterator<Item = &Writes> {
-        std::iter::once(&self.published).chain((view == View::Latest).then_some(&self.pending))
+        std::iter::once(&self.published).chain(&self.enclosing).chain((view == View::Latest).then_some(&self.pending))
     }
 
     pub(crate) fn get(&self, key: &[u8], view: View) -> Option<Option<Bytes>> {
         self.layers(view).rev().find_map(|writes| writes.get(key)).cloned()
     }
 
+    /// Starts a statement inside the current one, which sees all writes so far.
+    pub(crate) fn nest(&mut self) -> Mark {
+        self.enclosing.extend([std::mem::take(&mut self.pending), Writes::new()]);
+        Mark { undo: 0, schema_changes: self.schema_changes.len(), moves: self.moves.len(), bytes: self.bytes }
+    }
+
+    /// Ends a nested statement. Its writes become those of the enclosing one, unless they are rolled back to the mark.
+    pub(crate) fn unnest(&mut self, rollback: Option<Mark>) {
+        let (pending, published) = (std::mem::take(&mut self.pending), self.enclosing.pop().unwrap_or_default());
+        self.pending = self.enclosing.pop().unwrap_or_default();
+        match rollback {
+            Some(mark) => self.forget_since(mark),
+            None => self.pending.extend(published.into_iter().chain(pending)),
+        }
+    }
+
     pub(crate) fn publish(&mut self) {
         let mut pending = std::mem::take(&mut self.pending);
+        if let Some(published) = self.enclosing.last_mut() {
+            return published.extend(pending);
+        }
         match &mut self.undo {
             Some(undo) => undo.extend(pending.into_iter().map(|(key, value)| (key.clone(), self.published.insert(key, value)))),
             None if pending.len() > self.published.len() / 8 => self.published.append(&mut pending),
@@ -150,18 +171,23 @@ impl WriteBuffer {
         self.roll_back(self.statement_start);
     }
 
-    pub(crate) fn roll_back(&mut self, mark: Mark) {
-        self.pending.clear();
+    fn forget_since(&mut self, mark: Mark) {
         self.schema_changes.truncate(mark.schema_changes);
         self.moves.truncate(mark.moves);
         self.budget.iter_mut().for_each(|budget| budget.resize(mark.bytes));
+        self.bytes = mark.bytes;
+    }
+
+    pub(crate) fn roll_back(&mut self, mark: Mark) {
+        self.pending.clear();
+        self.forget_since(mark);
         while let Some((key, old)) = self.undo.as_mut().filter(|undo| undo.len() > mark.undo).and_then(Vec::pop) {
             match old {
                 Some(value) => self.published.insert(key, value),
                 None => self.published.remove(&key),
             };
         }
-        (self.bytes, self.statement_start) = (mark.bytes, mark);
+        self.statement_start = mark;
     }
 
     /// Whether committing drops a table or only deletes, and so must work when the server is out of memory.

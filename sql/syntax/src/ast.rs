@@ -118,7 +118,7 @@ impl Node {
         Error::unsupported(match kind {
             "CurrentOfExpr" => "WHERE CURRENT OF",
             "GroupingFunc" => "GROUPING",
-            "MergeStmt" => "MERGE",
+
             "RangeTableSample" => "TABLESAMPLE",
             "RangeTableFunc" | "XmlExpr" | "XmlSerialize" => "XML",
             _ if kind.starts_with("Json") => "SQL/JSON syntax",
@@ -204,6 +204,7 @@ pub mod frame {
     pub const EXCLUSIONS: i32 = 0x38000;
 }
 
+// `Store` is not a node of the library. It is the value of `target` after an assignment to one of its fields or elements.
 // Where the library has an enum with many values, of which few are implemented, the field is a string such as `OBJECT_TABLE`.
 nodes! {
     ParseResult { stmts: Vec<RawStmt> }
@@ -231,7 +232,16 @@ nodes! {
     AccessPriv { priv_name: String, cols: Names }
     AlterTableCmd { subtype: String, name: String, newowner: RoleSpec, def: Node, behavior: DropBehavior, missing_ok: bool }
     IndexElem { name: String, expr: Node, collation: Names, opclass: Names, ordering: SortByDir, nulls_ordering: SortByNulls }
-    RoleSpec { roletype: String, rolename: String }
+        MergeWhenClause {
+        match_kind: String, command_type: String, r#override: Overriding, condition: Node, target_list: Vec<ResTarget>, values: Vec<Node>,
+    }
+    PartitionBoundSpec {
+        strategy: String, is_default: bool, modulus: i32, remainder: i32, listdatums: Vec<Node>, lowerdatums: Vec<Node>,
+        upperdatums: Vec<Node>,
+    }
+    PartitionSpec { strategy: String, part_params: Vec<PartitionElem> }
+    PartitionElem { name: String, expr: Node, collation: Names }
+    TriggerTransition { name: String, is_new: bool, is_table: bool }
     VacuumRelation { relation: RangeVar, va_cols: Names }
     ;
     ColumnRef { fields: Vec<Node>, location: Location }
@@ -241,7 +251,7 @@ nodes! {
     BoolExpr { boolop: BoolExprType, args: Vec<Node>, location: Location }
     FuncCall {
         funcname: Names, args: Vec<Node>, agg_order: Vec<SortBy>, agg_filter: Node, over: Option<Box<WindowDef>>, agg_star: bool,
-        agg_distinct: bool, funcformat: CoercionForm, location: Location,
+        agg_distinct: bool, func_variadic: bool, funcformat: CoercionForm, location: Location,
     }
     AArrayExpr { elements: Vec<Node>, location: Location }
     AIndices { is_slice: bool, lidx: Node, uidx: Node }
@@ -259,14 +269,17 @@ nodes! {
     SetToDefault { location: Location }
     SqlValueFunction { op: String, typmod: i32, location: Location }
     SubLink { sub_link_type: SubLinkType, testexpr: Node, oper_name: Names, subselect: SelectStmt, location: Location }
-    TypeName { names: Names, typmods: Vec<Node>, array_bounds: Vec<Node>, location: Location }
+    TypeName { names: Names, typmods: Vec<Node>, array_bounds: Vec<Node>, setof: bool, pct_type: bool, location: Location }
+    Store { target: Node, indirection: Vec<Node>, value: Node }
 
     RangeVar { schemaname: String, relname: String, inh: bool, relpersistence: String, alias: Option<Alias>, location: Location }
     JoinExpr {
         jointype: JoinType, is_natural: bool, larg: Node, rarg: Node, using_clause: Names, join_using_alias: Option<Alias>, quals: Node,
         alias: Option<Alias>,
     }
-    RangeFunction { lateral: bool, ordinality: bool, is_rowsfrom: bool, functions: Vec<Node>, alias: Option<Alias> }
+    RangeFunction {
+        lateral: bool, ordinality: bool, is_rowsfrom: bool, functions: Vec<Node>, alias: Option<Alias>, coldeflist: Vec<Node>,
+    }
     RangeSubselect { lateral: bool, subquery: SelectStmt, alias: Option<Alias> }
 
     SelectStmt {
@@ -288,6 +301,16 @@ nodes! {
         relation: RangeVar, using_clause: Vec<Node>, where_clause: Node, returning_clause: ReturningClause, with_clause: Option<WithClause>,
     }
 
+    MergeStmt {
+        relation: RangeVar, source_relation: Node, join_condition: Node, merge_when_clauses: Vec<MergeWhenClause>,
+        with_clause: Option<WithClause>,
+    }
+
+    CallStmt { funccall: FuncCall }
+    DoStmt { args: Vec<DefElem> }
+    ListenStmt { conditionname: String }
+    NotifyStmt { conditionname: String, payload: String }
+    UnlistenStmt { conditionname: String }
     ClosePortalStmt { portalname: String }
     ConstraintsSetStmt { constraints: Vec<RangeVar>, deferred: bool }
     CopyStmt {
@@ -308,24 +331,60 @@ nodes! {
     VariableSetStmt { kind: String, name: String, args: Vec<Node>, is_local: bool }
     VariableShowStmt { name: String }
 
+    AlterDomainStmt { subtype: String, type_name: Names, name: String, def: Node, behavior: DropBehavior, missing_ok: bool }
+    AlterEnumStmt {
+        type_name: Names, old_val: Option<String>, new_val: String, new_val_neighbor: Option<String>, new_val_is_after: bool,
+        skip_if_new_val_exists: bool,
+    }
+    AlterFunctionStmt { objtype: String, func: ObjectWithArgs, actions: Vec<DefElem> }
+    AlterPolicyStmt { policy_name: String, table: RangeVar, roles: Vec<RoleSpec>, qual: Node, with_check: Node }
+    AlterRoleStmt { role: RoleSpec, options: Vec<DefElem>, action: i32 }
+    AtAlterConstraint { conname: String, alter_deferrability: bool, deferrable: bool, initdeferred: bool }
+    CompositeTypeStmt { typevar: RangeVar, coldeflist: Vec<ColumnDef> }
+    CreateDomainStmt { domainname: Names, type_name: TypeName, coll_clause: Option<CollateClause>, constraints: Vec<Constraint> }
+    CreateEnumStmt { type_name: Names, vals: Names }
+    CreateExtensionStmt { extname: String, if_not_exists: bool, options: Vec<DefElem> }
+    CreateFunctionStmt {
+        is_procedure: bool, replace: bool, funcname: Names, parameters: Vec<FunctionParameter>, return_type: Option<TypeName>,
+        options: Vec<DefElem>, sql_body: Node,
+    }
+    CreatePolicyStmt {
+        policy_name: String, table: RangeVar, cmd_name: String, permissive: bool, roles: Vec<RoleSpec>, qual: Node, with_check: Node,
+    }
+    CreateRoleStmt { stmt_type: String, role: String, options: Vec<DefElem> }
+    CreateTrigStmt {
+        replace: bool, isconstraint: bool, trigname: String, relation: RangeVar, funcname: Names, args: Names, row: bool, timing: i32,
+        events: i32, columns: Names, when_clause: Node, transition_rels: Vec<TriggerTransition>, deferrable: bool, initdeferred: bool,
+    }
+    DefineStmt { kind: String, oldstyle: bool, defnames: Names, args: Vec<Node>, definition: Vec<DefElem>, replace: bool }
+    DropRoleStmt { roles: Vec<RoleSpec>, missing_ok: bool }
+    FunctionParameter { name: String, arg_type: TypeName, mode: String, defexpr: Node }
+    GrantRoleStmt { granted_roles: Vec<AccessPriv>, grantee_roles: Vec<RoleSpec>, is_grant: bool, behavior: DropBehavior }
+    ObjectWithArgs { objname: Names, objargs: Vec<Node>, objfuncargs: Vec<FunctionParameter>, args_unspecified: bool }
+    PartitionCmd { name: RangeVar, bound: Option<PartitionBoundSpec>, concurrent: bool }
+    ReindexStmt { kind: String, relation: Option<RangeVar>, name: String, params: Vec<DefElem> }
+    RoleSpec { roletype: String, rolename: String }
     AlterObjectSchemaStmt { object_type: String, relation: Option<RangeVar>, object: Node, newschema: String, missing_ok: bool }
     AlterOwnerStmt { object_type: String, relation: Option<RangeVar>, object: Node, newowner: RoleSpec }
     AlterSeqStmt { sequence: RangeVar, options: Vec<DefElem>, missing_ok: bool }
     AlterTableStmt { relation: RangeVar, cmds: Vec<AlterTableCmd>, objtype: String, missing_ok: bool }
-    ColumnDef { colname: String, type_name: TypeName, raw_default: Node, coll_clause: Option<CollateClause>, constraints: Vec<Constraint> }
+    ColumnDef {
+        colname: String, type_name: TypeName, raw_default: Node, coll_clause: Option<CollateClause>, constraints: Vec<Constraint>,
+    }
     CommentStmt { objtype: String, object: Node, comment: String }
     Constraint {
         contype: String, conname: String, deferrable: bool, initdeferred: bool, is_enforced: bool, skip_validation: bool,
         is_no_inherit: bool, raw_expr: Node, generated_when: String, generated_kind: String, keys: Names, options: Vec<DefElem>,
         indexspace: String, access_method: String, pktable: RangeVar, fk_attrs: Names, pk_attrs: Names, fk_matchtype: String,
-        fk_upd_action: String, fk_del_action: String, location: Location,
+        fk_upd_action: String, fk_del_action: String, including: Names,
+        nulls_not_distinct: bool, indexname: String, location: Location,
     }
     CreatedbStmt { dbname: String, options: Vec<DefElem> }
     CreateSchemaStmt { schemaname: String, authrole: Option<RoleSpec>, if_not_exists: bool }
     CreateSeqStmt { sequence: RangeVar, options: Vec<DefElem>, if_not_exists: bool }
     CreateStmt {
         relation: RangeVar, table_elts: Vec<Node>, options: Vec<DefElem>, oncommit: String, tablespacename: String, access_method: String,
-        if_not_exists: bool,
+        if_not_exists: bool, inh_relations: Vec<RangeVar>, partbound: Option<PartitionBoundSpec>, partspec: Option<PartitionSpec>,
     }
     CreateTableAsStmt { query: Node, into: IntoClause, objtype: String, if_not_exists: bool }
     DropdbStmt { dbname: String, missing_ok: bool, options: Vec<DefElem> }
@@ -336,7 +395,8 @@ nodes! {
     }
     IndexStmt {
         idxname: String, relation: RangeVar, access_method: String, table_space: String, index_params: Vec<IndexElem>,
-        options: Vec<DefElem>, where_clause: Node, unique: bool, concurrent: bool, if_not_exists: bool,
+        options: Vec<DefElem>, where_clause: Node, unique: bool, concurrent: bool, if_not_exists: bool, index_including_params: Vec<IndexElem>,
+        nulls_not_distinct: bool,
     }
     RefreshMatViewStmt { concurrent: bool, skip_data: bool, relation: RangeVar }
     RenameStmt {

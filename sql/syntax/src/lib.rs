@@ -16,7 +16,7 @@ use sql_types::{Error, Result};
 
 use self::ast::{Node, ParseResult, SelectStmt, TypeName};
 use self::library::Mode;
-pub use self::tokens::count_tokens;
+pub use self::tokens::{count_tokens, tokens};
 
 /// Returns each non-empty statement with its bytes in `sql`.
 pub fn parse(sql: &str) -> Result<Vec<(Range<usize>, Node)>> {
@@ -40,6 +40,11 @@ pub fn parse_expr(sql: &str) -> Result<Node> {
         return Ok(target.val);
     }
     Err(Error::syntax("expected one expression"))
+}
+
+/// Parses a `SELECT` that lacks its keyword, as the expressions of PL/pgSQL do.
+pub fn parse_selection(sql: &str) -> Result<Node> {
+    only(parse_as(sql, Mode::Expression)?).ok_or_else(|| Error::syntax("expected one expression"))
 }
 
 /// Parses the name of a type.

@@ -1,11 +1,19 @@
-//! Measures a statement without allocating, so that the memory for its tree can be reserved before it is parsed.
+//! Splits text into tokens without allocating. This measures a statement before it is parsed, and finds the SQL inside PL/pgSQL.
+
+use std::ops::Range;
 
 /// An upper bound on the words, constants and operators in `sql`. Commas and closing brackets add no node, and are not counted.
 pub fn count_tokens(sql: &str) -> usize {
-    let (mut rest, mut count) = (sql.as_bytes(), 0);
-    while !rest.is_empty() {
-        let (length, is_counted) = match rest {
-            [b' ' | b'\t'..=b'\r' | b',' | b')' | b']', ..] => (1, false),
+    tokens(sql).filter(|token| !matches!(&sql[token.clone()], "," | ")" | "]")).count()
+}
+
+/// The bytes of each word, constant and punctuation character. A doubled quote ends one token and starts the next.
+pub fn tokens(sql: &str) -> impl Iterator<Item = Range<usize>> {
+    let mut end = 0;
+    let all = std::iter::from_fn(move || {
+        let rest = Some(&sql.as_bytes()[end..]).filter(|rest| !rest.is_empty())?;
+        let (length, is_token) = match rest {
+            [b' ' | b'\t'..=b'\r', ..] => (1, false),
             [b'-', b'-', ..] => (line_length(rest), false),
             [b'/', b'*', ..] => (comment_length(rest), false),
             [b'e' | b'E', b'\'', ..] => (1 + escape_string_length(&rest[1..]), true),
@@ -17,10 +25,11 @@ pub fn count_tokens(sql: &str) -> usize {
             [first, ..] if is_word(first) => (span(rest, |byte| is_word(byte) || *byte == b'$'), true),
             _ => (1, true),
         };
-        rest = &rest[length.min(rest.len())..];
-        count += usize::from(is_counted);
-    }
-    count
+        let start = end;
+        end += length.min(rest.len());
+        Some(is_token.then_some(start..end))
+    });
+    all.flatten()
 }
 
 fn is_word(byte: &u8) -> bool {

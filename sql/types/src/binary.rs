@@ -3,12 +3,21 @@
 use bigdecimal::num_bigint::BigInt;
 use bigdecimal::{BigDecimal, Zero};
 
+use crate::array::{self, Dimension};
 use crate::datetime::{DAY, check_date, check_timestamp};
 use crate::error::{ensure, error};
-use crate::{Datum, DefaultEnv, Error, Interval, Numeric, Result, Type, utf8};
+use crate::network::Network;
+use crate::range::{self, Bound};
+use crate::search::{Query, Vector};
+use crate::{Datum, DefaultEnv, Interval, Numeric, Result, Type, utf8};
 
 const JSONB_VERSION: u8 = 1;
 const NULL_LENGTH: i32 = -1;
+
+// The flags of a range. Those of the upper bound are the next higher bits.
+const RANGE_EMPTY: u8 = 0x01;
+const RANGE_LOWER_INCLUSIVE: u8 = 0x02;
+const RANGE_LOWER_UNBOUNDED: u8 = 0x08;
 
 // The sign field of a numeric.
 const POSITIVE: u16 = 0;
@@ -21,15 +30,29 @@ impl Datum {
     /// Parses the binary format of a type.
     pub fn from_binary(bytes: &[u8], ty: Type) -> Result<Datum> {
         let mut reader = Reader(bytes);
-        let value = reader.value(ty)?;
+        let value = reader.value(ty.base())?;
         ensure!(reader.0.is_empty(), INVALID_BINARY_REPRESENTATION, "incorrect binary data format for type {ty}");
         Ok(value)
     }
 
     /// Appends the binary format of a value of type `ty`, without a length.
     pub fn write_binary(&self, ty: Type, out: &mut Vec<u8>) {
+        let ty = ty.base();
         match self {
             Datum::Null => {}
+            _ if ty == Type::Citext || ty.labels().is_some() => out.extend(self.to_text(ty, &DefaultEnv).into_bytes()),
+            Datum::Text(text) if ty == Type::TsVector => Vector::parse(text).unwrap_or_default().write_binary(out),
+            Datum::Text(text) if ty == Type::TsQuery => Query::parse(text, None).unwrap_or(Query::Empty).write_binary(out),
+            Datum::Bytea(_)
+                if ty != Type::Bytea
+                    && let Ok(network) = Network::of(self) =>
+            {
+                out.extend([if network.width == 32 { 2 } else { 3 }, network.prefix, (ty == Type::Cidr).into(), network.width / 8]);
+                out.extend(network.octets());
+            }
+            Datum::Array(_) if let Some(subtype) = ty.subtype() => write_range(self, subtype, out),
+            Datum::Array(_) => write_array(self, ty, out),
+            Datum::Record(_) if ty.element().is_some() => write_array(self, ty, out),
             Datum::Bool(flag) => out.push((*flag).into()),
             Datum::Int(number) => out.extend_from_slice(&number.to_be_bytes()[8 - ty.size().clamp(2, 8) as usize..]),
             Datum::Float(number) if ty == Type::Float4 => out.extend((*number as f32).to_be_bytes()),
@@ -49,14 +72,6 @@ impl Datum {
                 out.push(JSONB_VERSION);
                 out.extend(json.to_string().into_bytes());
             }
-            Datum::Array(items) => {
-                let element = ty.element().unwrap_or(Type::Unknown);
-                write_ints(&[(!items.is_empty()).into(), items.contains(&Datum::Null).into(), element.oid() as i32], out);
-                if !items.is_empty() {
-                    write_ints(&[items.len() as i32, ty.lower_bound() as i32], out);
-                }
-                items.iter().for_each(|item| write_with_length(item, element, out));
-            }
             Datum::Record(fields) => {
                 write_ints(&[fields.len() as i32], out);
                 for field in fields.iter() {
@@ -66,6 +81,22 @@ impl Datum {
             }
         }
     }
+}
+
+fn write_array(value: &Datum, ty: Type, out: &mut Vec<u8>) {
+    let (element, items, dimensions) =
+        (ty.element().unwrap_or(Type::Unknown), value.as_array().unwrap_or_default(), array::dimensions(value, ty));
+    write_ints(&[dimensions.len() as i32, items.contains(&Datum::Null).into(), element.oid() as i32], out);
+    dimensions.iter().for_each(|each| write_ints(&[each.length as i32, each.lower as i32], out));
+    items.iter().for_each(|item| write_with_length(item, element, out));
+}
+
+fn write_range(value: &Datum, subtype: Type, out: &mut Vec<u8>) {
+    let Some(bounds) = range::bounds(value) else { return out.push(RANGE_EMPTY) };
+    let flag =
+        |bound: &Bound| if bound.infinity != 0 { RANGE_LOWER_UNBOUNDED } else { RANGE_LOWER_INCLUSIVE * u8::from(bound.offset == 0) };
+    out.push(flag(&bounds[0]) | flag(&bounds[1]) << 1);
+    bounds.iter().filter(|bound| bound.infinity == 0).for_each(|bound| write_with_length(&bound.value, subtype, out));
 }
 
 fn write_ints(values: &[i32], out: &mut Vec<u8>) {
@@ -154,6 +185,10 @@ impl Reader<'_> {
                 self.text(ty)?
             }
             _ if ty.is_oid() => (self.int()? as u32).into(),
+            Type::Inet | Type::Cidr => self.network(ty)?,
+            Type::TsVector | Type::TsQuery => return Err(crate::Error::unsupported(format_args!("binary input of type {ty}"))),
+            _ if let Some(subtype) = ty.subtype() => self.range(subtype)?,
+            Type::User(_) if ty.is_row() => self.composite(ty)?,
             _ => match ty.element() {
                 Some(element) => self.array(element, ty.lower_bound())?,
                 None => self.text(ty)?,
@@ -180,26 +215,68 @@ impl Reader<'_> {
         }
     }
 
-    fn array(&mut self, element: Type, lower_bound: i64) -> Result<Datum> {
-        let (dimensions, _has_nulls, oid) = (self.int()?, self.int()?, self.int()? as u32);
-        ensure!(oid == element.oid(), DATATYPE_MISMATCH, "binary data has array element type {oid} instead of expected {element}");
-        let (count, first) = match dimensions {
-            0 => (0, 0),
-            1 => (self.int()? as u32, self.int()?),
-            _ => return Err(Error::unsupported("a multidimensional array")),
-        };
-        if count > 0 && lower_bound != i64::from(first) {
-            return Err(Error::unsupported("an array with explicit bounds"));
+    fn with_length(&mut self, ty: Type) -> Result<Datum> {
+        let length = self.int()?;
+        if length == NULL_LENGTH {
+            return Ok(Datum::Null);
         }
-        Datum::collect((0..count).map(|_| match self.int()? {
-            NULL_LENGTH => Ok(Datum::Null),
-            length => {
-                let bytes = self
-                    .0
-                    .split_off(..length as usize)
-                    .ok_or_else(|| error!(INVALID_BINARY_REPRESENTATION, "insufficient data left in message"))?;
-                Datum::from_binary(bytes, element)
-            }
-        }))
+        let bytes = self.0.split_off(..length as usize);
+        Datum::from_binary(bytes.ok_or_else(|| error!(INVALID_BINARY_REPRESENTATION, "insufficient data left in message"))?, ty)
+    }
+
+    fn network(&mut self, ty: Type) -> Result<Datum> {
+        let ([family, prefix, _, length], octets) = (self.take()?, std::mem::take(&mut self.0));
+        let is_valid = matches!((family, length, octets.len()), (2, 4, 4) | (3, 16, 16)) && prefix <= 8 * length;
+        let network = Network::from_octets(octets, prefix);
+        ensure!(
+            is_valid && (ty == Type::Inet || network == network.masked()),
+            INVALID_BINARY_REPRESENTATION,
+            "invalid external \"{ty}\" value"
+        );
+        Ok(network.into())
+    }
+
+    fn range(&mut self, subtype: Type) -> Result<Datum> {
+        let [flags] = self.take()?;
+        let mut bound = |flags: u8, side| {
+            let value = if flags & RANGE_LOWER_UNBOUNDED == 0 { self.with_length(subtype)? } else { Datum::Null };
+            Result::Ok(Bound::new(value, flags & RANGE_LOWER_INCLUSIVE != 0, side))
+        };
+        if flags & RANGE_EMPTY == 0 { range::build(bound(flags, -1)?, bound(flags >> 1, 1)?, subtype) } else { Ok(range::pack(None)) }
+    }
+
+    fn composite(&mut self, ty: Type) -> Result<Datum> {
+        let (attributes, mut values) = (Vec::from_iter(ty.attributes().into_iter().flatten()), Vec::new());
+        ensure!(self.int()? as usize == attributes.len(), DATATYPE_MISMATCH, "wrong number of columns for type {ty}");
+        for attribute in attributes {
+            self.expect_type(attribute.ty)?;
+            values.push(self.with_length(attribute.ty)?.apply_typmod(attribute.ty, attribute.typmod, false)?);
+        }
+        Ok(ty.compose(values))
+    }
+
+    /// The OID of a user-defined type differs between databases, so any is accepted for one.
+    fn expect_type(&mut self, ty: Type) -> Result<()> {
+        let oid = self.int()? as u32;
+        ensure!(
+            oid == ty.base().oid() || (oid >= 10_000 && ty.oid() >= 10_000),
+            DATATYPE_MISMATCH,
+            "binary data has type {oid} instead of expected {ty}"
+        );
+        Ok(())
+    }
+
+    fn array(&mut self, element: Type, lower_bound: i64) -> Result<Datum> {
+        let (count, _has_nulls, ()) = (self.int()? as u32, self.int()?, self.expect_type(element)?);
+        let dimensions = (0..count.min(7))
+            .map(|_| Ok(Dimension { length: self.int()? as u32 as usize, lower: i64::from(self.int()?) + 1 - lower_bound }));
+        let dimensions = dimensions.collect::<Result<Vec<_>>>()?;
+        let items = Datum::collect((0..array::count(&dimensions)?).map(|_| self.with_length(element)))?;
+        ensure!(
+            lower_bound == 1 || dimensions.iter().eq(&array::dimensions(&items, Type::AnyArray)),
+            INVALID_BINARY_REPRESENTATION,
+            "a vector must start at 0"
+        );
+        array::build(items.as_array().unwrap_or_default(), &dimensions)
     }
 }

@@ -2,8 +2,9 @@
 
 use crate::datetime::{self, DAY, HOUR, MINUTE};
 use crate::error::{ensure, error};
+use crate::network::Network;
 use crate::types::Category;
-use crate::{Datum, Env, Interval, Json, Numeric, Result, TimeZone, Type, Volatility};
+use crate::{Datum, Env, Interval, Json, Numeric, Result, TimeZone, Type, Volatility, array};
 
 /// Where a cast is applied. Each context also allows the casts of those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -23,6 +24,7 @@ fn numeric_rank(ty: Type) -> Option<usize> {
 
 fn required_context(from: Type, to: Type) -> Option<CastContext> {
     use CastContext::{Assignment, Explicit, Implicit};
+    let (from, to) = (from.base(), to.base());
     if let (Some(from), Some(to)) = (numeric_rank(from), numeric_rank(to)) {
         return Some(if from <= to { Implicit } else { Assignment });
     } else if let (Some(from), Type::Array(to)) = (from.element(), to) {
@@ -30,6 +32,12 @@ fn required_context(from: Type, to: Type) -> Option<CastContext> {
     }
     Some(match (from, to) {
         _ if from == to || from == Type::Unknown => Implicit,
+        _ if from.is_row() && to.is_row() && [from, to].iter().any(|ty| ty.oid() == Type::Record.oid()) => Implicit,
+        (Type::Cidr, Type::Inet)
+        | (Type::Citext, Type::Text | Type::Varchar)
+        | (Type::RegProc, Type::RegProcedure)
+        | (Type::RegProcedure, Type::RegProc) => Implicit,
+        (Type::Inet, Type::Cidr) | (_, Type::Citext) => Assignment,
         (Type::Text | Type::Varchar | Type::Bpchar, _) if to.is_string() => Implicit,
         (Type::Name | Type::Char, Type::Text) | (Type::Text | Type::Varchar, Type::RegClass) => Implicit,
         (Type::Date, Type::Timestamp) | (Type::Date | Type::Timestamp, Type::TimestampTz) | (Type::Time, Type::Interval) => Implicit,
@@ -41,7 +49,7 @@ fn required_context(from: Type, to: Type) -> Option<CastContext> {
         (Type::Int4, Type::Bool | Type::Char) | (Type::Bool | Type::Char, Type::Int4) => Explicit,
         (Type::Jsonb, _) if to == Type::Bool || numeric_rank(to).is_some() => Explicit,
         _ if to.is_string() => Assignment,
-        _ if from.is_string() => Explicit,
+        _ if from.is_string() || from == Type::Citext => Explicit,
         _ => return None,
     })
 }
@@ -56,6 +64,8 @@ pub fn cast_is_noop(from: Type, to: Type) -> bool {
     match (from, to) {
         (Type::Int2, Type::Int4) | (Type::Int2 | Type::Int4, Type::Int8) | (Type::Float4, Type::Float8) => true,
         (Type::Text | Type::Varchar | Type::Name | Type::Char | Type::Unknown, Type::Text | Type::Varchar) => true,
+        (Type::Cidr, Type::Inet) => true,
+        (Type::User(_), Type::Record) => from.is_row(),
         _ => from == to || (from.is_oid() && to.is_oid()),
     }
 }
@@ -65,8 +75,15 @@ pub fn cast_volatility(from: Type, to: Type) -> Volatility {
     let (from, to) = (from.element().unwrap_or(from), to.element().unwrap_or(to));
     let either = |test: fn(Type) -> bool| test(from) || test(to);
     let uses_text = either(|ty| ty.is_string() || ty == Type::Unknown);
-    let text_varies = either(|ty| ty.category() == Category::DateTime || ty == Type::Record || (ty.is_oid() && ty != Type::Oid));
-    if from != to && (either(|ty| ty == Type::TimestampTz) || (uses_text && text_varies)) {
+    let text_varies = either(|ty| {
+        ty.category() == Category::DateTime
+            || ty.is_row()
+            || ty.subtype().is_some_and(|bound| bound.category() == Category::DateTime)
+            || (ty.is_oid() && !matches!(ty, Type::Oid | Type::RegConfig))
+    });
+    // A label can be renamed.
+    let prints_label = from.labels().is_some();
+    if from != to && (either(|ty| ty == Type::TimestampTz) || (uses_text && text_varies) || prints_label) {
         Volatility::Stable
     } else {
         Volatility::Immutable
@@ -79,8 +96,12 @@ pub fn common_type(construct: &str, types: &[Type]) -> Result<Type> {
     let mut known = types.iter().copied().filter(|&ty| ty != Type::Unknown);
     let mut common = known.next().unwrap_or(Type::Text);
     for ty in known {
-        ensure!(ty.category() == common.category(), DATATYPE_MISMATCH, "{construct} types {common} and {ty} cannot be matched");
-        if !common.is_preferred() && implicit(common, ty) && !implicit(ty, common) {
+        ensure!(
+            ty.category() == common.category() || (ty.is_row() && common.is_row()),
+            DATATYPE_MISMATCH,
+            "{construct} types {common} and {ty} cannot be matched"
+        );
+        if (!common.is_preferred() && implicit(common, ty) && !implicit(ty, common)) || (ty == Type::Record && common.is_row()) {
             common = ty;
         }
     }
@@ -116,10 +137,23 @@ pub(crate) fn float_to_int(value: f64) -> Option<i64> {
 
 /// Converts a value. The caller has checked [`can_cast`].
 pub fn cast(value: Datum, from: Type, to: Type, env: &dyn Env) -> Result<Datum> {
+    let (from, to) = (from.base(), to.base());
     if value.is_null() || cast_is_noop(from, to) {
         return Ok(value);
     }
     Ok(match (&value, to) {
+        (Datum::Bytea(_), Type::Cidr) if from == Type::Inet => Network::of(&value)?.masked().into(),
+        (Datum::Bytea(_), Type::Text | Type::Varchar) if from == Type::Inet => Network::of(&value)?.format(Type::Cidr).into(),
+        (Datum::Record(fields), Type::User(_)) if from.is_row() => cast_row(fields, to, env)?,
+        (_, Type::Array(element)) if let Some(source) = from.element() => {
+            let items = value.map_items(|item| cast(item.clone(), source, *element, env))?;
+            if from.lower_bound() == 1 {
+                items
+            } else {
+                array::build(items.as_array().unwrap_or_default(), &array::dimensions(&value, from))?
+            }
+        }
+        (_, Type::Citext) => Datum::citext(cast(value, from, Type::Text, env)?.as_str().unwrap_or_default()),
         (Datum::Bool(flag), Type::Int4) => i64::from(*flag).into(),
         (Datum::Bool(flag), Type::Text | Type::Varchar | Type::Bpchar) => Datum::from_text(&flag.to_string(), to, env)?,
         (Datum::Bpchar(text), _) if to.is_string() => Datum::from_text(text.trim_end_matches(' '), to, env)?,
@@ -146,11 +180,21 @@ pub fn cast(value: Datum, from: Type, to: Type, env: &dyn Env) -> Result<Datum> 
             Json::Number(number) if to != Type::Bool => cast(number.clone().into(), Type::Numeric, to, env)?,
             _ => return Err(error!(INVALID_PARAMETER_VALUE, "cannot cast jsonb value {json} to type {to}")),
         },
-        (Datum::Array(items), Type::Array(element)) => {
-            Datum::collect(items.iter().map(|item| cast(item.clone(), from.element().unwrap_or(from), *element, env)))?
-        }
         _ => Datum::from_text(&value.to_text(from, env), to, env)?,
     })
+}
+
+fn cast_row(fields: &[crate::Field], to: Type, env: &dyn Env) -> Result<Datum> {
+    let attributes = Vec::from_iter(to.attributes().into_iter().flatten());
+    let mismatch = |detail: String| error!(CANNOT_COERCE, "cannot cast type record to {to}").with_detail(detail);
+    if fields.len() != attributes.len() {
+        return Err(mismatch(format!("Input has too {} columns.", if fields.len() < attributes.len() { "few" } else { "many" })));
+    }
+    let values = fields.iter().zip(attributes).map(|(field, target)| match can_cast(field.ty, target.ty, CastContext::Explicit) {
+        true => cast(field.value.clone(), field.ty, target.ty, env)?.apply_typmod(target.ty, target.typmod, false),
+        false => Err(mismatch(format!("Cannot cast type {} to {} in column \"{}\".", field.ty, target.ty, target.name))),
+    });
+    Ok(to.compose(values.collect::<Result<Vec<_>>>()?))
 }
 
 fn cast_integer(number: i64, from: Type, to: Type) -> Result<Datum> {
@@ -182,6 +226,7 @@ fn cast_timestamp(micros: i64, from: Type, to: Type, env: &dyn Env) -> Result<Da
 impl Datum {
     /// Enforces a declared length or precision. An explicit cast truncates a long string, while an assignment rejects it.
     pub fn apply_typmod(self, ty: Type, typmod: i32, explicit: bool) -> Result<Datum> {
+        let (ty, typmod) = ty.base_with(typmod);
         let ty = ty.element().unwrap_or(ty);
         let Some((precision, scale)) = ty.decode_typmod(typmod) else { return Ok(self) };
         let length = precision as usize;
@@ -190,7 +235,7 @@ impl Datum {
             micros.saturating_add(micros.signum() * unit / 2) / unit * unit
         };
         Ok(match &self {
-            Datum::Array(items) => Datum::collect(items.iter().map(|item| item.clone().apply_typmod(ty, typmod, explicit)))?,
+            Datum::Array(_) | Datum::Record(_) => self.map_items(|item| item.clone().apply_typmod(ty, typmod, explicit))?,
             Datum::Text(text) if text.len() <= length => self,
             Datum::Text(text) | Datum::Bpchar(text) => {
                 let (head, excess) = text.split_at(text.char_indices().nth(length).map_or(text.len(), |(index, _)| index));

@@ -81,9 +81,9 @@ impl Datum {
         if let Datum::Text(text) | Datum::Bpchar(text) = self { Some(text) } else { None }
     }
 
-    /// The elements of an array.
+    /// The elements of an array, in row-major order.
     pub fn as_array(&self) -> Option<&[Datum]> {
-        if let Datum::Array(items) = self { Some(items) } else { None }
+        if let Datum::Array(items) = self { Some(items) } else { crate::array::shaped(self).map(|(items, _)| &**items) }
     }
 
     /// Approximate bytes of memory, counting shared data in full.
@@ -94,10 +94,25 @@ impl Datum {
             Datum::Bytea(bytes) => bytes.len(),
             Datum::Jsonb(json) => json.memory_size(),
             Datum::Array(items) => items.iter().map(Datum::memory_size).sum(),
-            Datum::Record(fields) => fields.iter().map(|field| size_of::<Field>() + field.value.memory_size()).sum(),
+            Datum::Record(fields) => fields.iter().map(|field| size_of::<Field>() + field.name.len() + field.value.memory_size()).sum(),
             _ => 0,
         };
         size_of::<Datum>() + heap
+    }
+
+    /// A `citext` is a record whose one field is named by the text, and holds it in lower case. Only that part is compared.
+    pub(crate) fn citext(text: &str) -> Datum {
+        Datum::Record([Field { name: text.into(), ty: Type::Text, value: text.to_ascii_lowercase().into() }].into())
+    }
+
+    pub(crate) fn as_citext(&self) -> Option<&str> {
+        if let Datum::Record(fields) = self { fields.first().map(|field| &*field.name) } else { None }
+    }
+
+    /// The fields of a row value. NULL has none.
+    #[doc(hidden)]
+    pub fn fields(&self) -> &[Field] {
+        if let Datum::Record(fields) = self { fields } else { &[] }
     }
 
     /// Collects an array, and stops at the size limit.

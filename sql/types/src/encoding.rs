@@ -43,6 +43,8 @@ const KEY_NULL_LAST: u8 = 0xfe;
 /// Integer keys start with this byte plus their length, or, if negative, with the byte before it minus their length.
 const KEY_INT_ZERO: u8 = 0x80;
 const KEY_END: u8 = 0x00;
+/// Ends the items of an array that has its dimensions after them.
+const KEY_SHAPE: u8 = 0x01;
 
 /// Appends the index key of a value. Its first byte is 0x00 or 0xFE for NULL, and between those otherwise.
 pub fn encode_key(value: &Datum, descending: bool, nulls_first: bool, out: &mut Vec<u8>) {
@@ -69,6 +71,11 @@ pub fn encode_key(value: &Datum, descending: bool, nulls_first: bool, out: &mut 
         Datum::Jsonb(json) if **json == Json::Array(Vec::new()) => out.extend([tag::JSONB, KEY_END]),
         Datum::Jsonb(json) => json_key(json, tagged(tag::JSONB, out)),
         Datum::Array(items) => list_key(items.iter(), tagged(tag::ARRAY, out)),
+        Datum::Record(_) if let Some((items, shape)) = crate::array::shaped(value) => {
+            out.push(tag::ARRAY);
+            items.iter().for_each(|item| encode_key(item, false, false, out));
+            encode_key(shape, false, false, tagged(KEY_SHAPE, out));
+        }
         Datum::Record(fields) => list_key(fields.iter().map(|field| &field.value), tagged(tag::RECORD, out)),
     }
     if descending {
@@ -186,7 +193,8 @@ pub fn encode_value(value: &Datum, out: &mut Vec<u8>) {
         Datum::Record(fields) => put_nested(tag::RECORD, out, |out| {
             for field in fields.iter() {
                 put_bytes(field.name.as_bytes(), out);
-                put_varint(field.ty.oid().into(), out);
+                // A table holds no record with a field of a user-defined type; see `Type::to_stored`.
+                put_varint(field.ty.transient_id(), out);
                 encode_value(&field.value, out);
             }
         }),
@@ -261,7 +269,7 @@ fn decode_payload(tag: u8, payload: &mut &[u8], depth: usize) -> Option<Datum> {
     check_depth(depth).ok()?;
     let take_field = |input: &mut &[u8]| {
         let name = str::from_utf8(take_bytes(input)?).ok()?.into();
-        Some(Field { name, ty: Type::from_oid(take_varint(input)?)?, value: take_value(input, depth + 1)? })
+        Some(Field { name, ty: Type::from_transient_id(take_varint(input)?)?, value: take_value(input, depth + 1)? })
     };
     Some(match tag {
         tag::TEXT => str::from_utf8(payload).ok()?.into(),

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use crate::{Datum, Error, Result, TimeZone, now};
+use crate::{Datum, Error, Function, Result, TimeZone, now};
 
 /// The session in which an expression is evaluated.
 pub trait Env: Send + Sync {
@@ -27,12 +27,43 @@ pub trait Env: Send + Sync {
         Ok(())
     }
 
+    /// The settings that change how values are printed.
+    #[doc(hidden)]
+    fn output_style(&self) -> OutputStyle {
+        OutputStyle::default()
+    }
+
+    /// Evaluates a user-defined function. A set is returned as an array, and an aggregate gets the arguments of each row as one.
+    #[doc(hidden)]
+    fn call_routine(&self, _function: &Function, _args: &[Datum]) -> Result<Datum> {
+        Err(Error::unsupported("a user-defined function in this context"))
+    }
+
     /// Evaluates a function that reads the session or the catalog. `functions/system.rs` declares the signatures.
     ///
     /// Object identifier types are converted from and to text by `regclassin`, `regclassout` and so on.
     fn call(&self, name: &str, _args: &[Datum]) -> Result<Datum> {
         Err(Error::unsupported(format_args!("function {name} in this context")))
     }
+}
+
+/// How values are printed.
+#[derive(Clone, Copy, Default)]
+pub struct OutputStyle {
+    /// `IntervalStyle`.
+    pub interval: IntervalStyle,
+    /// Whether `bytea_output` is `escape`.
+    pub escapes_bytes: bool,
+}
+
+/// The formats of intervals.
+#[derive(Clone, Copy, Default)]
+pub enum IntervalStyle {
+    /// `1 day 02:00:00`
+    #[default]
+    Postgres,
+    /// `P1DT2H`
+    Iso8601,
 }
 
 /// An environment without a session, in UTC.

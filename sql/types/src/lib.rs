@@ -3,6 +3,7 @@
 //! Every scalar in the SQL server is typed and evaluated here, whichever engine runs the query. Values, result types and
 //! SQLSTATEs are those of PostgreSQL 15 with UTF-8 encoding and the C locale; `ci/sql/scalars.py` compares them.
 
+mod array;
 mod binary;
 mod cast;
 mod datetime;
@@ -11,23 +12,32 @@ pub mod encoding;
 mod env;
 mod error;
 mod functions;
+mod hash;
 mod json;
 mod limits;
 mod memory;
+mod network;
 mod numeric;
 mod quote;
+mod range;
+mod search;
 pub mod sqlstate;
 mod text;
 mod types;
+mod user;
 
 pub use cast::{CastContext, can_cast, cast, cast_is_noop, cast_volatility, common_type};
 pub use datetime::{Interval, TimeZone, now};
 pub use datum::{Datum, Field};
-#[doc(hidden)]
-pub use env::sort_interruptibly;
 pub use env::{DefaultEnv, Env};
+#[doc(hidden)]
+pub use env::{IntervalStyle, OutputStyle, sort_interruptibly};
 pub use error::{Error, ErrorFields, Result};
 pub use functions::{Accumulator, Function, FunctionKind, Rows, Volatility, function_kind, resolve_function, resolve_operator};
+#[doc(hidden)]
+pub use functions::{EXTENSIONS, Resolution, resolve_call, resolve_symbol};
+#[doc(hidden)]
+pub use hash::partition_hash;
 pub use json::Json;
 #[doc(hidden)]
 pub use memory::{Budget, Memory, MemoryPool, row_size};
@@ -35,3 +45,5 @@ pub use numeric::Numeric;
 pub use quote::{parse_qualified_name, quote_ident, quote_literal};
 pub use text::{number_literal, utf8};
 pub use types::{NO_TYPMOD, Type};
+#[doc(hidden)]
+pub use user::{ARRAY_OID_OFFSET, Attribute, UserKind, UserType};

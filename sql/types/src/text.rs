@@ -7,7 +7,9 @@ use std::str::FromStr;
 use crate::cast::fit_integer;
 use crate::error::{ensure, error};
 use crate::limits::truncate_name;
-use crate::{Datum, Env, Error, Field, Interval, Json, Numeric, Result, TimeZone, Type, datetime, json};
+use crate::network::Network;
+use crate::search::{Configuration, Query, Vector};
+use crate::{Datum, Env, Error, Interval, IntervalStyle, Json, Numeric, Result, TimeZone, Type, array, datetime, json, range};
 
 pub(crate) fn invalid_input(ty: Type, text: &str) -> Error {
     error!(INVALID_TEXT_REPRESENTATION, "invalid input syntax for type {ty}: \"{text}\"")
@@ -34,8 +36,9 @@ pub fn number_literal(text: &str) -> Result<(Type, Datum)> {
 impl Datum {
     /// Parses the text format of a type.
     pub fn from_text(text: &str, ty: Type, env: &dyn Env) -> Result<Datum> {
+        let ty = ty.base();
         Ok(match ty {
-            Type::Text | Type::Varchar | Type::Unknown => text.into(),
+            Type::Text | Type::Varchar | Type::Unknown | Type::RefCursor => text.into(),
             Type::Bpchar => Datum::Bpchar(text.into()),
             Type::Name => truncate_name(text).into(),
             Type::Char => parse_char(text)?.into(),
@@ -50,16 +53,31 @@ impl Datum {
             Type::Uuid => Datum::Uuid(parse_uuid(text).ok_or_else(|| invalid_input(ty, text))?),
             Type::Json => json::validate(text).map(|_| text)?.into(),
             Type::Jsonb => Json::parse(text)?.into(),
-            Type::RegClass | Type::RegType | Type::RegNamespace | Type::RegProc | Type::RegRole => match text.parse::<u32>() {
+            _ if ty.is_oid() => match text.parse::<u32>() {
                 Ok(oid) => oid.into(),
                 Err(_) if text == "-" => 0.into(),
-                Err(_) if ty == Type::RegType => Type::parse(text)?.0.oid().into(),
+                Err(_) if ty == Type::RegConfig => Configuration::oid_of(text)?.into(),
+                Err(_)
+                    if ty == Type::RegType
+                        && let Ok((found, _)) = Type::parse(text)
+                        && found.is_in_first_format() =>
+                {
+                    found.oid().into()
+                }
                 Err(_) => env.call(&format!("{ty}in"), &[text.into()])?,
             },
+            Type::Inet | Type::Cidr => Network::parse(text, ty)?.into(),
+            Type::TsVector => Vector::parse(text)?.into_datum()?,
+            Type::TsQuery => Query::parse(text, None)?.to_string().into(),
+            Type::Citext => Datum::citext(text),
             Type::Int2Vector => Datum::collect(text.split_ascii_whitespace().map(|item| parse_integer(item, Type::Int2)))?,
             Type::OidVector => Datum::collect(text.split_ascii_whitespace().map(|item| parse_integer(item, Type::Oid)))?,
-            Type::Array(element) => parse_array(text, *element, env)?,
+            Type::Array(element) => array::parse(text, *element, env)?,
+            _ if let Some(subtype) = ty.subtype() => range::parse(text, subtype, env)?,
+            Type::User(_) if ty.is_row() => parse_composite(text, ty, env)?,
+            Type::User(_) => ty.parse_label(text)?,
             Type::Record => return Err(Error::unsupported("input of anonymous composite types")),
+            _ => return Err(Error::unsupported(format_args!("input of type {ty}"))),
         })
     }
 
@@ -72,8 +90,18 @@ impl Datum {
 
     /// Appends the text format of a value of type `ty`.
     pub fn write_text(&self, ty: Type, env: &dyn Env, out: &mut String) {
+        let ty = ty.base();
         match self {
             Datum::Null => {}
+            Datum::Float(order) if let Some(label) = ty.label(*order) => out.push_str(label),
+            Datum::Bytea(_) if ty != Type::Bytea => out.extend(Network::of(self).map(|network| network.format(ty))),
+            Datum::Bytea(bytes) if env.output_style().escapes_bytes => out.extend(bytes.iter().map(|byte| escape_byte(*byte, b' '..0x7f))),
+            Datum::Interval(interval) if matches!(env.output_style().interval, IntervalStyle::Iso8601) => {
+                out.push_str(&interval.to_iso_8601())
+            }
+            Datum::Array(_) | Datum::Record(_) if let Type::Array(element) = ty => out.push_str(&array::format(self, *element, env)),
+            Datum::Array(_) if let Some(subtype) = ty.subtype() => out.push_str(&range::format(self, subtype, env)),
+            Datum::Record(_) if ty == Type::Citext => out.extend(self.as_citext()),
             Datum::Bool(flag) => out.push(if *flag { 't' } else { 'f' }),
             Datum::Int(oid) if ty.is_oid() && ty != Type::Oid => {
                 out.push_str(&object_name(*oid, ty, env).unwrap_or_else(|| oid.to_string()))
@@ -89,15 +117,12 @@ impl Datum {
             Datum::Interval(interval) => _ = write!(out, "{interval}"),
             Datum::Uuid(bytes) => _ = write!(out, "{}", uuid::Uuid::from_bytes(*bytes)),
             Datum::Jsonb(json) => _ = write!(out, "{json}"),
-            Datum::Array(items) => match ty {
-                Type::Array(element) => {
-                    out.extend(["{", &items.iter().map(|item| format_element(item, *element, env)).collect::<Vec<_>>().join(","), "}"])
-                }
-                _ => out.push_str(&items.iter().map(|item| item.to_text(Type::Int8, env)).collect::<Vec<_>>().join(" ")),
-            },
-            Datum::Record(fields) => {
-                out.extend(["(", &fields.iter().map(|field| format_field(field, env)).collect::<Vec<_>>().join(","), ")"])
-            }
+            Datum::Array(items) => out.push_str(&items.iter().map(|item| item.to_text(Type::Int8, env)).collect::<Vec<_>>().join(" ")),
+            Datum::Record(fields) => out.extend([
+                "(",
+                &fields.iter().map(|field| quote_field(&field.value, field.ty, "()", env)).collect::<Vec<_>>().join(","),
+                ")",
+            ]),
         }
     }
 }
@@ -105,7 +130,8 @@ impl Datum {
 fn object_name(oid: i64, ty: Type, env: &dyn Env) -> Option<String> {
     match ty {
         _ if oid == 0 => Some("-".into()),
-        Type::RegType => Type::from_oid(oid as u32).map(|ty| ty.to_string()),
+        Type::RegType if let Some(ty) = Type::from_oid(oid as u32).filter(|ty| ty.is_in_first_format()) => Some(ty.to_string()),
+        Type::RegConfig => Configuration::from_oid(oid).ok().map(|(_, name)| name.into()),
         _ => env.call(&format!("{ty}out"), &[oid.into()]).ok()?.as_str().map(String::from),
     }
 }
@@ -220,66 +246,50 @@ fn parse_uuid(text: &str) -> Option<[u8; 16]> {
     hex::decode(text.replace('-', "")).ok().filter(|_| is_grouped)?.try_into().ok()
 }
 
-fn parse_array(text: &str, element: Type, env: &dyn Env) -> Result<Datum> {
-    let malformed = || error!(INVALID_TEXT_REPRESENTATION, "malformed array literal: \"{text}\"");
-    if text.starts_with('[') && text.contains("]=") {
-        return Err(Error::unsupported("an array with explicit bounds"));
+/// A byte as itself if it is in `plain`, or else in octal.
+pub(crate) fn escape_byte(byte: u8, plain: std::ops::Range<u8>) -> String {
+    match byte {
+        b'\\' => "\\\\".into(),
+        _ if plain.contains(&byte) => char::from(byte).into(),
+        _ => format!("\\{byte:03o}"),
     }
-    let body = text.trim_ascii().strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).ok_or_else(malformed)?.trim_ascii_start();
-    if body.starts_with('{') {
-        return Err(Error::unsupported("a multidimensional array"));
-    }
-    let mut rest = Some(body).filter(|body| !body.is_empty());
-    Datum::collect(std::iter::from_fn(|| {
-        let input = rest.take()?.trim_ascii_start();
-        let Some((item, tail)) = split_element(input) else { return Some(Err(malformed())) };
-        rest = tail.strip_prefix(',');
-        let is_null = input[..input.len() - tail.len()].trim_ascii().eq_ignore_ascii_case("null");
-        Some(if is_null { Ok(Datum::Null) } else { Datum::from_text(&item, element, env) })
-    }))
 }
 
-/// Unescapes the first array element. The remaining text is empty or starts with a comma.
-fn split_element(input: &str) -> Option<(String, &str)> {
-    let quoted = input.starts_with('"');
-    let mut chars = input[usize::from(quoted)..].chars();
-    let (mut item, mut significant) = (String::new(), 0);
+fn parse_composite(text: &str, ty: Type, env: &dyn Env) -> Result<Datum> {
+    let malformed = || error!(INVALID_TEXT_REPRESENTATION, "malformed record literal: \"{text}\"");
+    let (mut rest, mut values) = (text.trim_ascii().strip_prefix('(').ok_or_else(malformed)?, Vec::new());
+    for attribute in ty.attributes().into_iter().flatten() {
+        let field;
+        let start = if values.is_empty() { Some(rest) } else { rest.strip_prefix(',') };
+        (field, rest) = start.and_then(|start| split_field(start, ",)")).ok_or_else(malformed)?;
+        let value = field.map_or(Ok(Datum::Null), |field| Datum::from_text(&field, attribute.ty, env))?;
+        values.push(value.apply_typmod(attribute.ty, attribute.typmod, false)?);
+    }
+    if rest == ")" { Ok(ty.compose(values)) } else { Err(malformed()) }
+}
+
+/// Unescapes a field of a record or a bound of a range, up to one of `stops`. No text at all stands for NULL.
+pub(crate) fn split_field<'a>(text: &'a str, stops: &str) -> Option<(Option<String>, &'a str)> {
+    let (mut chars, mut field, mut quoted) = (text.chars(), String::new(), false);
     loop {
         let rest = chars.as_str();
-        match chars.next() {
-            Some('\\') => item.push(chars.next()?),
-            Some('"') if quoted => {
-                let tail = chars.as_str().trim_ascii_start();
-                return (tail.is_empty() || tail.starts_with(',')).then_some((item, tail));
-            }
-            None | Some(',') if !quoted => return (significant > 0).then(|| (item[..significant].to_owned(), rest)),
-            Some('"' | '{' | '}') if !quoted => return None,
-            other => item.push(other?),
-        }
-        if !rest.starts_with(|c: char| c.is_ascii_whitespace()) {
-            significant = item.len();
+        match chars.next()? {
+            '\\' => field.push(chars.next()?),
+            '"' if quoted && chars.as_str().starts_with('"') => field.extend(chars.next()),
+            '"' => quoted = !quoted,
+            next if !quoted && stops.contains(next) => return Some(((rest.len() < text.len()).then_some(field), rest)),
+            next => field.push(next),
         }
     }
 }
 
-fn needs_quotes(text: &str, brackets: [char; 2]) -> bool {
-    text.is_empty() || text.contains(brackets) || text.contains(|c| matches!(c, '"' | '\\' | ',' | ' ' | '\t'..='\r'))
+pub(crate) fn needs_quotes(text: &str, brackets: &str) -> bool {
+    text.is_empty() || text.contains(|c| brackets.contains(c) || matches!(c, '"' | '\\' | ',' | ' ' | '\t'..='\r'))
 }
 
-fn format_element(item: &Datum, ty: Type, env: &dyn Env) -> String {
-    let text = item.to_text(ty, env);
-    if item.is_null() {
-        "NULL".into()
-    } else if needs_quotes(&text, ['{', '}']) || text.eq_ignore_ascii_case("null") {
-        format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
-    } else {
-        text
-    }
-}
-
-fn format_field(field: &Field, env: &dyn Env) -> String {
-    let text = field.value.to_text(field.ty, env);
-    if !field.value.is_null() && needs_quotes(&text, ['(', ')']) {
+pub(crate) fn quote_field(value: &Datum, ty: Type, brackets: &str, env: &dyn Env) -> String {
+    let text = value.to_text(ty, env);
+    if !value.is_null() && needs_quotes(&text, brackets) {
         format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\"\""))
     } else {
         text

@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::error::{ensure, error};
+use crate::user::{ARRAY_OID_OFFSET, UserKind, UserType};
 use crate::{Error, Result};
 
 /// The type modifier of a type without a declared length or precision.
@@ -20,19 +21,31 @@ const INTERVAL_FIELDS: [(i32, &str); 6] = [(2, "year"), (1, "month"), (3, "day")
 const MAX_DECLARED_LENGTH: i32 = 10 << 20;
 
 /// PostgreSQL types that get 0A000 instead of "does not exist".
-const UNSUPPORTED: &str = "aclitem bit box cid cidr circle datemultirange daterange inet int4multirange int4range int8multirange int8range \
-    jsonpath line lseg macaddr macaddr8 money nummultirange numrange path pg_lsn pg_snapshot point polygon regcollation regconfig \
-    regdictionary regoper regoperator regprocedure tid timetz tsmultirange tsquery tsrange tstzmultirange tstzrange tsvector \
-    txid_snapshot varbit xid xid8 xml";
+const UNSUPPORTED: &str = "aclitem bit box cid circle datemultirange int4multirange int8multirange jsonpath line lseg macaddr macaddr8 money \
+    nummultirange path pg_lsn pg_snapshot point polygon regcollation regdictionary regoper regoperator tid timetz tsmultirange \
+    tstzmultirange txid_snapshot varbit xid xid8 xml event_trigger internal cstring anymultirange anycompatiblerange";
+/// Each range type, and the type of its bounds.
+const RANGES: [(Type, Type); 6] = [
+    (Type::Int4Range, Type::Int4),
+    (Type::Int8Range, Type::Int8),
+    (Type::NumRange, Type::Numeric),
+    (Type::DateRange, Type::Date),
+    (Type::TsRange, Type::Timestamp),
+    (Type::TsTzRange, Type::TimestampTz),
+];
 
 /// Groups of types that overload resolution treats as related.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Category {
     Array,
     Boolean,
+    Composite,
     DateTime,
+    Enum,
     Internal,
+    Network,
     Number,
+    Range,
     Other,
     Pseudo,
     String,
@@ -44,10 +57,14 @@ macro_rules! types {
     ($($variant:ident: $name:literal, $display:literal, $oid:literal, $array_oid:literal, $size:literal, $category:ident;)*) => {
         /// A SQL data type, without its modifier.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+        #[non_exhaustive]
         pub enum Type {
             $(#[doc = concat!("`", $display, "`")] $variant,)*
-            /// A one-dimensional array of any other type.
+            /// An array of any other type.
             Array(&'static Type),
+            /// An enum, composite type or domain.
+            #[doc(hidden)]
+            User(&'static UserType),
         }
 
         impl Type {
@@ -57,6 +74,9 @@ macro_rules! types {
             pub fn oid(self) -> u32 {
                 match self {
                     $(Type::$variant => $oid, Type::Array(Type::$variant) => $array_oid,)*
+                    Type::User(user) => user.oid,
+                    Type::Array(Type::User(user)) if user.oid == Type::Record.oid() => Type::Array(&Type::Record).oid(),
+                    Type::Array(Type::User(user)) => user.oid + ARRAY_OID_OFFSET,
                     Type::Array(inner) => inner.oid(),
                 }
             }
@@ -65,23 +85,38 @@ macro_rules! types {
             pub fn name(self) -> &'static str {
                 match self {
                     $(Type::$variant => $name, Type::Array(Type::$variant) => concat!("_", $name),)*
+                    Type::User(user) => &user.name,
+                    Type::Array(Type::User(user)) => &user.array_name,
                     Type::Array(inner) => inner.name(),
                 }
             }
 
             /// The size in bytes, or a negative number if it varies.
             pub fn size(self) -> i16 {
-                match self { $(Type::$variant => $size,)* Type::Array(_) => -1 }
+                match self.base() {
+                    $(Type::$variant => $size,)*
+                    ty if ty.labels().is_some() => 4,
+                    _ => -1,
+                }
             }
 
             pub(crate) fn category(self) -> Category {
-                match self { $(Type::$variant => Category::$category,)* Type::Array(_) => Category::Array }
+                match self.base() {
+                    $(Type::$variant => Category::$category,)*
+                    Type::Array(_) => Category::Array,
+                    ty if ty.labels().is_some() => Category::Enum,
+                    Type::User(_) => Category::Composite,
+                }
             }
         }
 
         impl fmt::Display for Type {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                match self { $(Type::$variant => f.write_str($display),)* Type::Array(element) => write!(f, "{element}[]") }
+                match self {
+                    $(Type::$variant => f.write_str($display),)*
+                    Type::Array(element) => write!(f, "{element}[]"),
+                    Type::User(user) => f.write_str(&crate::quote_ident(&user.name)),
+                }
             }
         }
     };
@@ -120,6 +155,28 @@ types! {
     Int2Vector: "int2vector", "int2vector", 22, 1006, -1, Array;
     OidVector: "oidvector", "oidvector", 30, 1013, -1, Array;
     Record: "record", "record", 2249, 2287, -1, Pseudo;
+    RegProcedure: "regprocedure", "regprocedure", 2202, 2207, 4, Number;
+    RegConfig: "regconfig", "regconfig", 3734, 3735, 4, Number;
+    Inet: "inet", "inet", 869, 1041, -1, Network;
+    Cidr: "cidr", "cidr", 650, 651, -1, Network;
+    TsVector: "tsvector", "tsvector", 3614, 3643, -1, Other;
+    TsQuery: "tsquery", "tsquery", 3615, 3645, -1, Other;
+    Int4Range: "int4range", "int4range", 3904, 3905, -1, Range;
+    Int8Range: "int8range", "int8range", 3926, 3927, -1, Range;
+    NumRange: "numrange", "numrange", 3906, 3907, -1, Range;
+    DateRange: "daterange", "daterange", 3912, 3913, -1, Range;
+    TsRange: "tsrange", "tsrange", 3908, 3909, -1, Range;
+    TsTzRange: "tstzrange", "tstzrange", 3910, 3911, -1, Range;
+    Citext: "citext", "citext", 13_500, 13_501, -1, String;
+    RefCursor: "refcursor", "refcursor", 1790, 2201, -1, Other;
+    Trigger: "trigger", "trigger", 2279, 0, 4, Pseudo;
+    AnyElement: "anyelement", "anyelement", 2283, 0, 4, Pseudo;
+    AnyArray: "anyarray", "anyarray", 2277, 0, -1, Pseudo;
+    AnyNonArray: "anynonarray", "anynonarray", 2776, 0, 4, Pseudo;
+    AnyEnum: "anyenum", "anyenum", 3500, 0, 4, Pseudo;
+    AnyRange: "anyrange", "anyrange", 3831, 0, -1, Pseudo;
+    AnyCompatible: "anycompatible", "anycompatible", 5077, 0, 4, Pseudo;
+    AnyCompatibleArray: "anycompatiblearray", "anycompatiblearray", 5078, 0, -1, Pseudo;
 }
 
 impl Type {
@@ -140,7 +197,14 @@ impl Type {
 
     /// The type of arrays of this type.
     pub fn array(self) -> Result<Type> {
-        let element = Self::SCALARS.iter().find(|ty| **ty == self).ok_or_else(|| Error::unsupported("a multidimensional array"))?;
+        if let Type::User(user) = self {
+            return if matches!(self.base(), Type::Array(_)) {
+                Err(Error::unsupported("an array of a domain over an array"))
+            } else {
+                Ok(user.array())
+            };
+        }
+        let element = Self::SCALARS.iter().find(|ty| **ty == self).unwrap_or(&Type::Unknown);
         ensure!(Type::Array(element).oid() != 0, UNDEFINED_OBJECT, "could not find array type for data type {self}");
         Ok(Type::Array(element))
     }
@@ -157,7 +221,36 @@ impl Type {
 
     /// The first subscript of an array or vector.
     pub(crate) fn lower_bound(self) -> i64 {
-        matches!(self, Type::Array(_)).into()
+        (!matches!(self, Type::Int2Vector | Type::OidVector)).into()
+    }
+
+    /// The type of a range's bounds.
+    #[doc(hidden)]
+    pub fn subtype(self) -> Option<Type> {
+        RANGES.iter().find(|(range, _)| *range == self).map(|(_, subtype)| *subtype)
+    }
+
+    pub(crate) fn range(self) -> Option<Type> {
+        RANGES.iter().find(|(_, subtype)| *subtype == self).map(|(range, _)| *range)
+    }
+
+    /// Whether no column can have this type.
+    #[doc(hidden)]
+    pub fn is_pseudo(self) -> bool {
+        let ty = self.element().unwrap_or(self);
+        matches!(ty.category(), Category::Pseudo | Category::Unknown) || ty.oid() == Type::Record.oid()
+    }
+
+    /// Whether it stands for a type that each call of a function determines.
+    #[doc(hidden)]
+    pub fn is_polymorphic(self) -> bool {
+        (Type::AnyElement..=Type::AnyCompatibleArray).contains(&self)
+    }
+
+    /// Whether the first SQL storage format has this type.
+    #[doc(hidden)]
+    pub fn is_in_first_format(self) -> bool {
+        self.element().unwrap_or(self) <= Type::Record
     }
 
     /// Whether this is `smallint`, `integer` or `bigint`.
@@ -167,22 +260,33 @@ impl Type {
 
     /// Whether this is `text`, `varchar`, `character` or `name`.
     pub fn is_string(self) -> bool {
-        self.category() == Category::String
+        matches!(self, Type::Text | Type::Varchar | Type::Bpchar | Type::Name)
     }
 
     /// Whether values can be compared, and therefore sorted, grouped and indexed.
     pub fn is_ordered(self) -> bool {
-        !matches!(self.element().unwrap_or(self), Type::Json | Type::Void)
+        !self.contains(&|ty| matches!(ty, Type::Json | Type::Void))
     }
 
     /// Whether this is `oid` or one of its aliases.
-    pub(crate) fn is_oid(self) -> bool {
-        matches!(self, Type::Oid | Type::RegClass | Type::RegType | Type::RegNamespace | Type::RegProc | Type::RegRole)
+    #[doc(hidden)]
+    pub fn is_oid(self) -> bool {
+        matches!(
+            self,
+            Type::Oid
+                | Type::RegClass
+                | Type::RegType
+                | Type::RegNamespace
+                | Type::RegProc
+                | Type::RegRole
+                | Type::RegProcedure
+                | Type::RegConfig
+        )
     }
 
     /// Whether overload resolution favors this type within its category.
     pub(crate) fn is_preferred(self) -> bool {
-        matches!(self, Type::Bool | Type::Float8 | Type::Oid | Type::Text | Type::TimestampTz | Type::Interval)
+        matches!(self, Type::Bool | Type::Float8 | Type::Oid | Type::Text | Type::TimestampTz | Type::Interval | Type::Inet)
     }
 
     /// The declared length or precision in a modifier of this type, and the scale of a numeric.
@@ -242,9 +346,7 @@ impl Type {
         let invalid = || error!(SYNTAX_ERROR, "invalid type name \"{sql}\"");
         let lower = sql.trim().to_ascii_lowercase();
         let array_suffix = lower.find(" array").or_else(|| lower.find('['));
-        if lower.matches('[').count() > 1 {
-            return Err(Error::unsupported("a multidimensional array"));
-        }
+
         let mut name = lower[..array_suffix.unwrap_or(lower.len())].to_owned();
         let mut modifiers = Vec::new();
         if let Some((head, rest)) = name.split_once('(') {
@@ -300,13 +402,21 @@ impl Type {
 
 impl Serialize for Type {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.name())
+        if self.user_type().is_some() {
+            serializer.serialize_str(&format!("#{}", self.oid()))
+        } else {
+            serializer.serialize_str(self.name())
+        }
     }
 }
 
 impl<'de> Deserialize<'de> for Type {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let name = String::deserialize(deserializer)?;
+        if let Some(Ok(oid)) = name.strip_prefix('#').map(str::parse::<u32>) {
+            let element = Type::define(oid % ARRAY_OID_OFFSET, "", UserKind::Unresolved);
+            return if oid < ARRAY_OID_OFFSET { Ok(element) } else { element.array().map_err(serde::de::Error::custom) };
+        }
         Type::from_name(&name).ok_or_else(|| serde::de::Error::custom(format_args!("unknown type {name}")))
     }
 }

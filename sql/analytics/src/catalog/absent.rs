@@ -1,84 +1,65 @@
-//! Catalogs of objects that cannot be created here. They are empty, but clients join them when they describe a table.
+//! Catalogs of objects that cannot be created here. They are empty, but clients join them when they describe or dump a database.
 
-use super::{Declaration, Source};
+use sql_planner::schema::Oid;
 
-pub(super) const TABLES: &[Declaration] = &[
-    Declaration {
-        oid: 1261,
-        name: "pg_auth_members",
-        columns: "roleid oid, member oid, grantor oid, admin_option bool",
-        source: Source::Empty,
-    },
-    Declaration {
-        oid: 3501,
-        name: "pg_enum",
-        columns: "oid oid, enumtypid oid, enumsortorder float4, enumlabel name",
-        source: Source::Empty,
-    },
-    Declaration {
-        oid: 3079,
-        name: "pg_extension",
-        columns: "oid oid, extname name, extowner oid, extnamespace oid, extrelocatable bool, extversion text",
-        source: Source::Empty,
-    },
-    Declaration { oid: 3118, name: "pg_foreign_table", columns: "ftrelid oid, ftserver oid, ftoptions _text", source: Source::Empty },
-    Declaration {
-        oid: 2611,
-        name: "pg_inherits",
-        columns: "inhrelid oid, inhparent oid, inhseqno int4, inhdetachpending bool",
-        source: Source::Empty,
-    },
-    Declaration {
-        oid: 3350,
-        name: "pg_partitioned_table",
-        columns: "partrelid oid, partstrat char, partnatts int2, partdefid oid, partattrs int2vector",
-        source: Source::Empty,
-    },
-    Declaration {
-        oid: 3256,
-        name: "pg_policy",
-        columns: "oid oid, polname name, polrelid oid, polcmd char, polpermissive bool, polroles _oid, polqual text, polwithcheck text",
-        source: Source::Empty,
-    },
-    Declaration {
-        oid: 6104,
-        name: "pg_publication",
-        columns: "oid oid, pubname name, pubowner oid, puballtables bool, pubinsert bool, pubupdate bool, pubdelete bool,
-            pubtruncate bool, pubviaroot bool",
-        source: Source::Empty,
-    },
-    Declaration { oid: 6237, name: "pg_publication_namespace", columns: "oid oid, pnpubid oid, pnnspid oid", source: Source::Empty },
-    Declaration {
-        oid: 6106,
-        name: "pg_publication_rel",
-        columns: "oid oid, prpubid oid, prrelid oid, prqual text, prattrs int2vector",
-        source: Source::Empty,
-    },
-    Declaration {
-        oid: 3541,
-        name: "pg_range",
-        columns: "rngtypid oid, rngsubtype oid, rngmultitypid oid, rngcollation oid, rngsubopc oid",
-        source: Source::Empty,
-    },
-    Declaration {
-        oid: 2618,
-        name: "pg_rewrite",
-        columns: "oid oid, rulename name, ev_class oid, ev_type char, ev_enabled char, is_instead bool",
-        source: Source::Empty,
-    },
-    Declaration { oid: 2396, name: "pg_shdescription", columns: "objoid oid, classoid oid, description text", source: Source::Empty },
-    Declaration {
-        oid: 3381,
-        name: "pg_statistic_ext",
-        columns: "oid oid, stxrelid oid, stxname name, stxnamespace oid, stxowner oid, stxstattarget int4, stxkeys int2vector,
-            stxkind _char",
-        source: Source::Empty,
-    },
-    Declaration {
-        oid: 2620,
-        name: "pg_trigger",
-        columns: "oid oid, tgrelid oid, tgparentid oid, tgname name, tgfoid oid, tgtype int2, tgenabled char, tgisinternal bool,
-            tgconstrrelid oid, tgconstrindid oid, tgconstraint oid, tgdeferrable bool, tginitdeferred bool",
-        source: Source::Empty,
-    },
+/// The OID, name and columns of each.
+pub(super) const TABLES: &[(Oid, &str, &str)] = &[
+    (2602, "pg_amop", "oid oid, amopfamily oid, amoplefttype oid, amoprighttype oid, amopstrategy int2, amopopr oid, amopmethod oid"),
+    (2603, "pg_amproc", "oid oid, amprocfamily oid, amproclefttype oid, amprocrighttype oid, amprocnum int2, amproc regproc"),
+    (2605, "pg_cast", "oid oid, castsource oid, casttarget oid, castfunc oid, castcontext char, castmethod char"),
+    (2607, "pg_conversion", "oid oid, conname name, connamespace oid, conowner oid"),
+    (2964, "pg_db_role_setting", "setdatabase oid, setrole oid, setconfig _text"),
+    (826, "pg_default_acl", "oid oid, defaclrole oid, defaclnamespace oid, defaclobjtype char, defaclacl _text"),
+    (3466, "pg_event_trigger", "oid oid, evtname name, evtevent name, evtowner oid, evtfoid oid, evtenabled char, evttags _text"),
+    (
+        2328,
+        "pg_foreign_data_wrapper",
+        "oid oid, fdwname name, fdwowner oid, fdwhandler oid, fdwvalidator oid, fdwacl _text, fdwoptions _text",
+    ),
+    (
+        1417,
+        "pg_foreign_server",
+        "oid oid, srvname name, srvowner oid, srvfdw oid, srvtype text, srvversion text, srvacl _text, srvoptions _text",
+    ),
+    (3118, "pg_foreign_table", "ftrelid oid, ftserver oid, ftoptions _text"),
+    (3394, "pg_init_privs", "objoid oid, classoid oid, objsubid int4, privtype char, initprivs _text"),
+    (2995, "pg_largeobject_metadata", "oid oid, lomowner oid, lomacl _text"),
+    (
+        2617,
+        "pg_operator",
+        "oid oid, oprname name, oprnamespace oid, oprowner oid, oprkind char, oprleft oid, oprright oid, oprresult oid, oprcode regproc",
+    ),
+    (2753, "pg_opfamily", "oid oid, opfmethod oid, opfname name, opfnamespace oid, opfowner oid"),
+    (
+        6104,
+        "pg_publication",
+        "oid oid, pubname name, pubowner oid, puballtables bool, pubinsert bool, pubupdate bool, pubdelete bool, pubtruncate bool, pubviaroot bool",
+    ),
+    (6237, "pg_publication_namespace", "oid oid, pnpubid oid, pnnspid oid"),
+    (6106, "pg_publication_rel", "oid oid, prpubid oid, prrelid oid, prqual text, prattrs int2vector"),
+    (
+        12030,
+        "pg_seclabels",
+        "objoid oid, classoid oid, objsubid int4, objtype text, objnamespace oid, objname text, provider text, label text",
+    ),
+    (3592, "pg_shseclabel", "objoid oid, classoid oid, provider text, label text"),
+    (
+        3381,
+        "pg_statistic_ext",
+        "oid oid, stxrelid oid, stxname name, stxnamespace oid, stxowner oid, stxstattarget int4, stxkeys int2vector, stxkind _char",
+    ),
+    (
+        6100,
+        "pg_subscription",
+        "oid oid, subdbid oid, subname name, subowner oid, subenabled bool, subbinary bool, substream bool, subtwophasestate char, subdisableonerr bool, subconninfo text, subslotname name, subsynccommit text, subpublications _text",
+    ),
+    (3576, "pg_transform", "oid oid, trftype oid, trflang oid, trffromsql regproc, trftosql regproc"),
+    (3602, "pg_ts_config", "oid oid, cfgname name, cfgnamespace oid, cfgowner oid, cfgparser oid"),
+    (3600, "pg_ts_dict", "oid oid, dictname name, dictnamespace oid, dictowner oid, dicttemplate oid, dictinitoption text"),
+    (
+        3601,
+        "pg_ts_parser",
+        "oid oid, prsname name, prsnamespace oid, prsstart regproc, prstoken regproc, prsend regproc, prsheadline regproc, prslextype regproc",
+    ),
+    (3764, "pg_ts_template", "oid oid, tmplname name, tmplnamespace oid, tmplinit regproc, tmpllexize regproc"),
 ];

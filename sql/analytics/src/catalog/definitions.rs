@@ -3,16 +3,31 @@
 use sql_executor::Context;
 use sql_planner::binder::bind_stored;
 use sql_planner::definition::{self, Style};
+use sql_planner::objects::{Deferral, IndexOptions};
 use sql_planner::schema::{Column, Constraint, ConstraintKind, ForeignKey, Index, IndexKey, IndexValue, ReferentialAction, Table};
 use sql_planner::{Expr, ExprKind};
 use sql_types::quote_ident;
 
-use super::{names, relation};
+use super::names;
 
 /// Prints a stored definition. Relations are qualified unless the search path finds them.
 pub(super) fn sql(context: &Context, table: &Table, stored: &str, is_pretty: bool) -> String {
-    let (relations, class_name) = (&|oid| relation(context, oid).cloned(), &|oid| names::format_class(context, oid));
-    definition::to_sql(stored, table, &Style { relations, class_name, is_pretty })
+    definition::to_sql(stored, table, &Style { catalog: context, class_name: &|oid| names::format_object(context, oid), is_pretty })
+}
+
+/// A string constant, for a session with `standard_conforming_strings`.
+pub(super) fn string(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+/// The name of the table in the definition of an index or trigger.
+pub(super) fn target(context: &Context, table: &Table, pretty: bool) -> String {
+    names::format_object(context, table.oid).filter(|_| pretty).unwrap_or_else(|| names::qualified(&table.schema, &table.name))
+}
+
+/// The index of a deferrable key is not unique itself.
+pub(super) fn is_unique(index: &Index, options: &IndexOptions) -> bool {
+    index.unique || options.deferral.is_some()
 }
 
 /// The default that the user declared. An identity column has none.
@@ -25,66 +40,98 @@ pub(super) fn view(context: &Context, table: &Table, pretty: bool) -> Option<Str
 }
 
 pub(super) fn index(context: &Context, table: &Table, index: &Index, pretty: bool) -> String {
-    let target = names::format_class(context, table.oid).filter(|_| pretty).unwrap_or_else(|| names::qualified(&table.schema, &table.name));
-    let keys: Vec<_> = index.keys.iter().map(|key| key_value(context, table, key, pretty) + &key_options(key)).collect();
-    let unique = if index.unique { "UNIQUE " } else { "" };
-    let filter = index.predicate.as_ref().map(|text| format!(" WHERE {}", sql(context, table, text, pretty))).unwrap_or_default();
-    format!("CREATE {unique}INDEX {} ON {target} USING btree ({}){filter}", quote_ident(&index.name), keys.join(", "))
+    let objects = context.catalog().objects();
+    let (name, target, options) = (quote_ident(&index.name), target(context, table, pretty), objects.index_options(table.oid, index.oid));
+    let keys: Vec<_> = index.keys.iter().map(|key| key_value(context, table, key, pretty) + &key_options(context, key)).collect();
+    let unique = if is_unique(index, &options) { "UNIQUE " } else { "" };
+    let only = if objects.is_partitioned(table.oid) { "ONLY " } else { "" };
+    let mut text = format!(
+        "CREATE {unique}INDEX {name} ON {only}{target} USING {} ({})",
+        options.method.as_deref().unwrap_or("btree"),
+        keys.join(", ")
+    );
+    text.extend([&*included(table, &options), nulls(&options)]);
+    text.extend(index.predicate.as_ref().map(|text| format!(" WHERE {}", sql(context, table, text, pretty))));
+    text
+}
+
+fn included(table: &Table, options: &IndexOptions) -> String {
+    if options.included.is_empty() { String::new() } else { format!(" INCLUDE ({})", column_list(table, &options.included)) }
+}
+
+fn nulls(options: &IndexOptions) -> &'static str {
+    if options.nulls_not_distinct { " NULLS NOT DISTINCT" } else { "" }
 }
 
 pub(super) fn key_value(context: &Context, table: &Table, key: &IndexKey, pretty: bool) -> String {
     let IndexValue::Expression(stored) = &key.value else { return column_list(table, key.column().as_slice()) };
     let text = sql(context, table, stored, pretty);
-    if bind_stored(stored, table, None).is_ok_and(|expr| called_function(&expr).is_some()) { text } else { format!("({text})") }
+    if bind_stored(stored, table, None, context).is_ok_and(|expr| called_function(context, &expr).is_some()) {
+        text
+    } else {
+        format!("({text})")
+    }
 }
 
 /// The name of the function, if the whole expression is written as a call.
-pub(super) fn called_function(expr: &Expr) -> Option<&'static str> {
+pub(super) fn called_function<'a>(context: &'a Context, expr: &Expr) -> Option<&'a str> {
     match &expr.kind {
-        ExprKind::Call(function) => {
-            Some(function.name).filter(|name| name.starts_with(char::is_alphabetic) && !name.starts_with("array_s"))
-        }
+        ExprKind::Call(function) if let Some(oid) = function.routine() => super::object(context, oid).map(|routine| &*routine.name),
+        ExprKind::Call(function) => Some(function.name)
+            .filter(|name| name.starts_with(char::is_alphabetic) && !name.starts_with("array_s") && *name != "record_field"),
         ExprKind::Coalesce if expr.ty != sql_types::Type::Bool => Some("coalesce"),
         _ => None,
     }
 }
 
-fn key_options(key: &IndexKey) -> String {
+fn key_options(context: &Context, key: &IndexKey) -> String {
     let order = match (key.descending, key.nulls_first) {
         (false, false) => "",
         (false, true) => " NULLS FIRST",
         (true, true) => " DESC",
         (true, false) => " DESC NULLS LAST",
     };
-    key.operator_class.as_ref().map(|class| format!(" {class}")).unwrap_or_default() + order
+    let extension = |class: &str| context.catalog().objects().extension("pg_trgm").filter(|_| class.ends_with("_trgm_ops"));
+    let prefix = |class: &str| extension(class).and_then(|extension| names::format_object(context, extension.oid)).unwrap_or_default();
+    key.operator_class.as_ref().map(|class| format!(" {}{class}", prefix(class))).unwrap_or_default() + order
 }
 
 pub(super) fn constraint(context: &Context, table: &Table, constraint: &Constraint, pretty: bool) -> Option<String> {
     let columns = column_list(table, &constraint.columns);
-    let rule = match &constraint.kind {
-        ConstraintKind::PrimaryKey(_) => format!("PRIMARY KEY ({columns})"),
-        ConstraintKind::Unique(_) => format!("UNIQUE ({columns})"),
+    let options = context.catalog().objects().index_options(table.oid, constraint.index().unwrap_or(0));
+    let mut text = match &constraint.kind {
+        ConstraintKind::PrimaryKey(_) => format!("PRIMARY KEY ({columns}){}", included(table, &options)),
+        ConstraintKind::Unique(_) => format!("UNIQUE{} ({columns}){}", nulls(&options), included(table, &options)),
         ConstraintKind::Check(text) => format!("CHECK ({})", sql(context, table, text, pretty)),
         ConstraintKind::ForeignKey(key) => format!("FOREIGN KEY ({columns}) REFERENCES {}", reference(context, key)?),
     };
-    Some(rule + if constraint.validated { "" } else { " NOT VALID" })
+    let deferral = deferral(context, table, constraint);
+    text.extend(deferral.deferrable.then_some(" DEFERRABLE"));
+    text.extend(deferral.initially_deferred.then_some(" INITIALLY DEFERRED"));
+    Some(text + if constraint.validated { "" } else { " NOT VALID" })
 }
 
-fn column_list(table: &Table, positions: &[usize]) -> String {
+pub(super) fn deferral(context: &Context, table: &Table, constraint: &Constraint) -> Deferral {
+    match &constraint.kind {
+        ConstraintKind::ForeignKey(key) => Deferral { deferrable: key.deferrable, initially_deferred: key.initially_deferred },
+        _ => context.catalog().objects().index_options(table.oid, constraint.index().unwrap_or(0)).deferral.unwrap_or_default(),
+    }
+}
+
+pub(super) fn column_list(table: &Table, positions: &[usize]) -> String {
     positions.iter().map(|&position| quote_ident(&table.columns[position].name)).collect::<Vec<_>>().join(", ")
 }
 
 fn reference(context: &Context, key: &ForeignKey) -> Option<String> {
     let mut text =
-        format!("{}({})", names::format_class(context, key.table)?, column_list(context.catalog().table(key.table)?, &key.columns));
+        format!("{}({})", names::format_object(context, key.table)?, column_list(context.catalog().table(key.table)?, &key.columns));
     text.extend(key.match_full.then_some(" MATCH FULL"));
     for (event, rule) in [(" ON UPDATE ", key.on_update), (" ON DELETE ", key.on_delete)] {
         if rule != ReferentialAction::NoAction {
             text.extend([event, action(rule).1]);
         }
     }
-    text.extend(key.deferrable.then_some(" DEFERRABLE"));
-    text.extend(key.initially_deferred.then_some(" INITIALLY DEFERRED"));
+
     Some(text)
 }
 

@@ -3,23 +3,28 @@
 use std::sync::Arc;
 
 use sql_executor::Context;
+use sql_planner::objects::{Object, RoutineKind};
 use sql_planner::schema::{Oid, Table, TableKind};
-use sql_types::{Datum, Error, Result, quote_ident, sqlstate};
+use sql_types::{Datum, Error, Result, parse_qualified_name, quote_ident, sqlstate};
 
-use super::server::TABLE_PRIVILEGES;
-use super::{builtin, definitions, names, relation};
+use super::builtin::{self, PG_COLLATION, PG_OPCLASS, PG_PROC, PG_TYPE};
+use super::{array, constraints, definitions, dependencies, names, object, partitions, privileges, relation, routines, triggers, types};
 
 /// Evaluates a catalog function. No argument is NULL.
 pub(crate) fn call(name: &str, args: &[Datum], context: &Context) -> Result<Datum> {
     Ok(match (name, args) {
-        ("regclassin", [Datum::Text(text)]) => names::parse_class(context, text)?.into(),
-        ("to_regclass", [Datum::Text(text)]) => match names::parse_class(context, text) {
-            Err(error) if error.code == sqlstate::UNDEFINED_TABLE => Datum::Null,
+        (_, [Datum::Text(text)]) if let Some(ty) = name.strip_suffix("in") => parse(context, ty, text)?.into(),
+        (_, [Datum::Text(text)]) if let Some(ty) = name.strip_prefix("to_") => match parse(context, ty, text) {
+            Err(error)
+                if matches!(
+                    error.code,
+                    sqlstate::UNDEFINED_TABLE | sqlstate::UNDEFINED_OBJECT | sqlstate::UNDEFINED_FUNCTION | sqlstate::INVALID_SCHEMA_NAME
+                ) =>
+            {
+                Datum::Null
+            }
             found => found?.into(),
         },
-        ("regnamespacein", [Datum::Text(text)]) => names::parse_schema(context, text)?.into(),
-        ("to_regnamespace", [Datum::Text(text)]) => names::parse_schema(context, text).ok().into(),
-        ("regprocin", [Datum::Text(text)]) => builtin::parse_function(text)?,
         ("pg_get_expr", [Datum::Text(stored), table, pretty @ ..]) => {
             let table = relation_argument(context, table)?.cloned().unwrap_or_default();
             definitions::sql(context, &table, stored, pretty == [true.into()]).into()
@@ -28,7 +33,10 @@ pub(crate) fn call(name: &str, args: &[Datum], context: &Context) -> Result<Datu
             relation_argument(context, view)?.and_then(|view| definitions::view(context, view, pretty == [true.into()])).into()
         }
         ("pg_get_serial_sequence", [table, Datum::Text(column)]) => serial_sequence(context, table, column)?.into(),
-        ("has_table_privilege", [table, Datum::Text(privileges)]) => has_privilege(context, table, privileges)?.into(),
+        ("acldefault", [Datum::Text(kind), Datum::Int(owner)]) => {
+            privileges::default_list(kind, &names::user_name(*owner as Oid).unwrap_or_else(|| owner.to_string()))?
+        }
+        _ if name.ends_with("_privilege") || name == "pg_has_role" => privileges::inquire(context, name, args)?.into(),
         (_, [Datum::Int(oid), options @ ..]) => describe(context, name, *oid as Oid, options)?,
         _ => return Err(unsupported(name)),
     })
@@ -38,30 +46,71 @@ fn unsupported(name: &str) -> Error {
     Error::unsupported(format_args!("function {name}"))
 }
 
+/// Reads a value of one of the aliases of `oid`.
+fn parse(context: &Context, ty: &str, text: &str) -> Result<Oid> {
+    match ty {
+        "regclass" => names::parse_class(context, text),
+        "regnamespace" => names::parse_schema(context, text),
+        "regtype" => names::parse_type(context, text),
+        "regproc" | "regprocedure" => names::parse_routine(context, text, ty == "regprocedure"),
+        "regrole" => names::parse_role(context, &parse_qualified_name(text)?.join(".")),
+        _ => Err(Error::new(sqlstate::INVALID_TEXT_REPRESENTATION, format!("invalid input syntax for type {ty}: \"{text}\""))),
+    }
+}
+
 /// Evaluates a function whose first argument is an OID.
 fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Result<Datum> {
     let pretty = options.last().and_then(Datum::as_bool).unwrap_or(false);
     let position = options.first().and_then(Datum::as_int).and_then(|number| (number as usize).checked_sub(1));
+    let (table, object, objects) = (relation(context, oid), object(context, oid), context.catalog().objects());
+    let routine = object.and_then(Object::routine);
+    let is_visible = |catalog| builtin::is_visible(catalog, oid).or_else(|| names::is_visible(context, oid)).into();
+    let is_in_tree = objects.is_partitioned(oid) || objects.options(oid).partition_of.is_some();
     Ok(match name {
-        "regclassout" => names::format_class(context, oid).into(),
+        "regclassout" => names::format_object(context, oid).into(),
         "regnamespaceout" => names::schema_name(context, oid).map(quote_ident).into(),
         "regroleout" => names::user_name(oid).as_deref().map(quote_ident).into(),
-        "regprocout" => builtin::field(builtin::PG_PROC, oid, "proname"),
+        "regtypeout" => types::format_oid(context, oid).into(),
+        "regprocout" if routine.is_some() => names::format_object(context, oid).into(),
+        "regprocout" => builtin::field(PG_PROC, oid, "proname"),
+        "regprocedureout" => routines::signature(context, oid).into(),
         "pg_get_userbyid" => names::user_name(oid).unwrap_or_else(|| format!("unknown (OID={oid})")).into(),
         "pg_table_is_visible" => names::is_visible(context, oid).into(),
-        "pg_type_is_visible" => builtin::is_visible(builtin::PG_TYPE, oid),
-        "pg_function_is_visible" => builtin::is_visible(builtin::PG_PROC, oid),
-        "pg_collation_is_visible" => builtin::is_visible(builtin::PG_COLLATION, oid),
+        "pg_type_is_visible" => is_visible(PG_TYPE),
+        "pg_function_is_visible" => is_visible(PG_PROC),
+        "pg_collation_is_visible" => builtin::is_visible(PG_COLLATION, oid).into(),
+        "pg_opclass_is_visible" => builtin::is_visible(PG_OPCLASS, oid).into(),
         "pg_get_indexdef" => index_definition(context, oid, position, pretty).into(),
-        "pg_get_constraintdef" => constraint_definition(context, oid, pretty).into(),
-        "obj_description" => comment(context, oid).into(),
-        "col_description" => relation(context, oid).and_then(|table| table.columns.get(position?)?.comment.as_deref()).into(),
-        "pg_relation_is_publishable" => relation(context, oid).map(|table| matches!(table.kind, TableKind::Table)).into(),
-        "pg_table_size" => relation(context, oid).and_then(|table| Some(table.statistics.as_ref()?.bytes as i64)).into(),
-        // These describe objects that cannot be created, so every OID is unknown.
-        "pg_get_triggerdef" | "pg_get_ruledef" | "pg_get_partkeydef" | "pg_get_statisticsobjdef_columns" | "shobj_description" => {
-            Datum::Null
+        "pg_get_constraintdef" => {
+            let found = constraints::all(context).find(|(_, _, constraint)| constraint.oid == oid);
+            found.and_then(|(_, table, constraint)| definitions::constraint(context, table, constraint, pretty)).into()
         }
+        "pg_get_triggerdef" => object.and_then(|trigger| triggers::definition(context, trigger, pretty)).into(),
+        "pg_get_partkeydef" => table.and_then(|table| partitions::key_definition(context, table)).into(),
+        "pg_partition_root" => objects.ancestors(oid).last().filter(|_| is_in_tree).into(),
+        "pg_partition_ancestors" => array(objects.ancestors(oid).filter(|_| is_in_tree)),
+        "pg_get_functiondef" if routine.is_some_and(|routine| matches!(routine.kind, RoutineKind::Aggregate(_))) => {
+            return Err(Error::new(sqlstate::WRONG_OBJECT_TYPE, "an aggregate function has no definition to print"));
+        }
+        "pg_get_functiondef" => object.zip(routine).map(|(object, routine)| routines::definition(context, object, routine)).into(),
+        "pg_get_function_result" => routine.and_then(|routine| routines::result(context, routine)).into(),
+        "pg_get_function_arguments" => routine.map(|routine| routines::arguments(context, routine, true)).into(),
+        "pg_get_function_identity_arguments" => routine.map(|routine| routines::arguments(context, routine, false)).into(),
+        "obj_description" => dependencies::comment(context, oid).into(),
+        "shobj_description" => dependencies::shared_comments(context).find(|(own, ..)| *own == oid).map(|(.., comment)| comment).into(),
+        "col_description" => table
+            .map(|table| &**table)
+            .or(object.and_then(Object::composite))
+            .and_then(|table| table.columns.get(position?)?.comment.as_deref())
+            .into(),
+        "pg_relation_is_publishable" => table.map(|table| matches!(table.kind, TableKind::Table)).into(),
+        "pg_table_size" | "pg_relation_size" | "pg_total_relation_size" => {
+            table.and_then(|table| Some(table.statistics.as_ref()?.bytes as i64)).into()
+        }
+        // Sizes come from `ANALYZE`, which does not measure indexes.
+        "pg_indexes_size" | "pg_get_partition_constraintdef" => Datum::Null,
+        // These describe objects that cannot be created, so every OID is unknown.
+        "pg_get_ruledef" | "pg_get_statisticsobjdef" | "pg_get_statisticsobjdef_columns" | "pg_get_function_sqlbody" => Datum::Null,
         _ => return Err(unsupported(name)),
     })
 }
@@ -74,42 +123,14 @@ fn relation_argument<'a>(context: &'a Context, argument: &Datum) -> Result<Optio
 
 fn index_definition(context: &Context, oid: Oid, key: Option<usize>, pretty: bool) -> Option<String> {
     let (table, index) = context.catalog().index(oid)?;
-    Some(match key {
-        None => definitions::index(context, table, index, pretty),
-        Some(key) => index.keys.get(key).map(|key| definitions::key_value(context, table, key, pretty)).unwrap_or_default(),
-    })
-}
-
-fn constraint_definition(context: &Context, oid: Oid, pretty: bool) -> Option<String> {
-    context.catalog().tables().find_map(|table| {
-        let constraint = table.constraints.iter().find(|constraint| constraint.oid == oid)?;
-        definitions::constraint(context, table, constraint, pretty)
-    })
-}
-
-fn comment(context: &Context, oid: Oid) -> Option<&str> {
-    let catalog = context.catalog();
-    let comment = catalog.table(oid).map(|table| &table.comment).or_else(|| catalog.index(oid).map(|(_, index)| &index.comment));
-    comment.or_else(|| catalog.schemas().find(|schema| schema.oid == oid).map(|schema| &schema.comment))?.as_deref()
+    let Some(position) = key else { return Some(definitions::index(context, table, index, pretty)) };
+    let keys = super::relations::keys_and_included(context, table, index);
+    Some(keys.get(position).map(|key| definitions::key_value(context, table, key, pretty)).unwrap_or_default())
 }
 
 fn serial_sequence(context: &Context, table: &Datum, column: &str) -> Result<Option<String>> {
     let Some(table) = relation_argument(context, table)? else { return Ok(None) };
-    let missing = || Error::new(sqlstate::UNDEFINED_COLUMN, format!("column \"{column}\" of relation \"{}\" does not exist", table.name));
-    let owner = Some((table.oid, table.column(column).ok_or_else(missing)?));
+    let owner = Some((table.oid, names::require_column(table, column)?));
     let sequence = context.catalog().tables().find(|table| table.sequence().is_some_and(|sequence| sequence.owned_by == owner));
     Ok(sequence.map(|sequence| names::qualified(&sequence.schema, &sequence.name)))
-}
-
-/// Whether the session's user holds any privilege of a comma-separated list.
-fn has_privilege(context: &Context, table: &Datum, privileges: &str) -> Result<Option<bool>> {
-    let Some(table) = relation_argument(context, table)? else { return Ok(None) };
-    let mut holds_any = false;
-    for name in privileges.split(',').map(str::trim) {
-        let known = TABLE_PRIVILEGES.iter().find(|privilege| format!("{privilege:?}").eq_ignore_ascii_case(name));
-        let privilege =
-            known.ok_or_else(|| Error::new(sqlstate::INVALID_PARAMETER_VALUE, format!("unrecognized privilege type: \"{name}\"")))?;
-        holds_any |= context.has_privilege(context.user(), table, *privilege);
-    }
-    Ok(Some(holds_any))
 }

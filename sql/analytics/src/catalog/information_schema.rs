@@ -1,13 +1,15 @@
 //! The standard views. They list the relations on which the user has some privilege.
 
 use sql_executor::{Context, Row};
+use sql_planner::binder::is_updatable;
+use sql_planner::objects::{Event, Language, Object, RoutineKind};
 use sql_planner::schema::{Column, Constraint, ConstraintKind, Identity, Privilege, Table, TableKind};
-use sql_types::{NO_TYPMOD, Type};
+use sql_types::{Datum, NO_TYPMOD, Type};
 
 use super::names::{BOOTSTRAP_USER, SYSTEM_SCHEMAS};
-use super::relations::is_identity_sequence;
-use super::server::TABLE_PRIVILEGES;
-use super::{Declaration, Source, all_relations, definitions, ordinal};
+use super::privileges::TABLE_PRIVILEGES;
+use super::relations::{is_identity_sequence, is_temporary};
+use super::{Declaration, PG_CATALOG, Source, all_relations, definitions, names, objects, ordinal, relation, triggers};
 
 pub(super) const TABLES: &[Declaration] = &[
     Declaration {
@@ -26,8 +28,8 @@ pub(super) const TABLES: &[Declaration] = &[
     Declaration {
         oid: 13_003,
         name: "views",
-        columns: "table_catalog name, table_schema name, table_name name, view_definition varchar, check_option varchar=NONE,
-            is_updatable varchar=NO, is_insertable_into varchar=NO",
+        columns: "table_catalog name, table_schema name, table_name name, view_definition varchar, check_option varchar,
+                  is_updatable varchar, is_insertable_into varchar",
         source: Source::Catalog(views),
     },
     Declaration {
@@ -36,9 +38,12 @@ pub(super) const TABLES: &[Declaration] = &[
         columns: "table_catalog name, table_schema name, table_name name, column_name name, ordinal_position int4,
             column_default varchar, is_nullable varchar, data_type varchar, character_maximum_length int4, numeric_precision int4,
             numeric_precision_radix int4, numeric_scale int4, datetime_precision int4, character_set_name name=null,
-            collation_name name=null, domain_schema name=null, domain_name name=null, udt_catalog name,
-            udt_schema name=pg_catalog, udt_name name, is_identity varchar, identity_generation varchar, is_generated varchar,
-            generation_expression varchar",
+            collation_name name=null, domain_schema name, domain_name name, udt_catalog name,
+            udt_schema name, udt_name name, is_identity varchar, identity_generation varchar, is_generated varchar,
+            generation_expression varchar, character_octet_length int4=null,
+                  interval_type varchar=null, interval_precision int4=null, collation_schema name=null, identity_start varchar,
+                  identity_increment varchar, identity_maximum varchar, identity_minimum varchar, identity_cycle varchar,
+                  is_updatable varchar",
         source: Source::Catalog(columns),
     },
     Declaration {
@@ -84,11 +89,30 @@ pub(super) const TABLES: &[Declaration] = &[
             constraint_schema name, constraint_name name",
         source: Source::Catalog(constraint_column_usage),
     },
+    Declaration {
+        oid: 13_011,
+        name: "routines",
+        columns: "specific_catalog name, specific_schema name, specific_name name, routine_catalog name, routine_schema name,
+                  routine_name name, routine_type varchar, data_type varchar, routine_body varchar, routine_definition varchar,
+                  external_language varchar, is_deterministic varchar, security_type varchar",
+        source: Source::PerObject(routine),
+    },
+    Declaration {
+        oid: 13_012,
+        name: "triggers",
+        columns: "trigger_catalog name, trigger_schema name, trigger_name name, event_manipulation varchar, event_object_catalog name,
+                  event_object_schema name, event_object_table name, action_condition varchar, action_statement varchar,
+                  action_orientation varchar, action_timing varchar",
+        source: Source::Catalog(|context| objects(context).filter_map(|object| trigger_events(context, object)).flatten().collect()),
+    },
 ];
 
 fn accessible(context: &Context) -> impl Iterator<Item = &Table> {
     let privileges = || TABLE_PRIVILEGES.iter().chain(&[Privilege::Usage]);
-    all_relations(context).filter(move |table| privileges().any(|&privilege| context.has_privilege(context.user(), table, privilege)))
+    let is_own = |table: &&Table| !is_temporary(table) || context.search_path().contains(&table.schema);
+    all_relations(context)
+        .filter(is_own)
+        .filter(move |table| privileges().any(|&privilege| context.has_privilege(context.user(), table, privilege)))
 }
 
 fn tables_and_views(context: &Context) -> impl Iterator<Item = &Table> {
@@ -119,28 +143,95 @@ fn schemata(context: &Context) -> Vec<Row> {
 }
 
 fn tables(context: &Context) -> Vec<Row> {
-    let kind = |table: &Table| if matches!(table.kind, TableKind::Table) { row!["BASE TABLE", "YES"] } else { row!["VIEW", "NO"] };
+    let kind = |table: &Table| match table.kind {
+        TableKind::Table => row![if is_temporary(table) { "LOCAL TEMPORARY" } else { "BASE TABLE" }, "YES"],
+        _ => row!["VIEW", is_writable(context, table)],
+    };
     tables_and_views(context).map(|table| named(context, table, kind(table))).collect()
 }
 
+fn is_writable(context: &Context, table: &Table) -> &'static str {
+    let is_simple = || table.view().and(relation(context, table.oid)).is_some_and(|view| is_updatable(view, context));
+    yes_or_no(matches!(table.kind, TableKind::Table) || is_simple())
+}
+
 fn views(context: &Context) -> Vec<Row> {
-    tables_and_views(context).filter_map(|table| Some(named(context, table, row![definitions::view(context, table, false)?]))).collect()
+    let describe = |table: &Table| {
+        let (query, is_writable) = (definitions::view(context, table, false)?, is_writable(context, table));
+        let check = context.catalog().objects().options(table.oid).view.get("check_option").map_or("none", String::as_str);
+        Some(named(context, table, row![query, check.to_uppercase(), is_writable, is_writable]))
+    };
+    tables_and_views(context).filter_map(describe).collect()
+}
+
+fn data_type(ty: Type) -> String {
+    match ty.base() {
+        Type::User(_) | Type::Citext => "USER-DEFINED".to_owned(),
+        ty if ty.element().is_some() => "ARRAY".to_owned(),
+        ty => ty.to_string(),
+    }
+}
+
+fn routine(context: &Context, object: &Object) -> Option<Row> {
+    let routine = object.routine().filter(|_| context.holds(context.user(), &object.owner, &object.grants, Privilege::Usage))?;
+    let kind = match routine.kind {
+        RoutineKind::Function => Some("FUNCTION"),
+        RoutineKind::Procedure => Some("PROCEDURE"),
+        RoutineKind::Aggregate(_) => None,
+    };
+    let (body, language) = if routine.language == Language::Sql { ("SQL", "SQL") } else { ("EXTERNAL", "PLPGSQL") };
+    let (database, schema) = (&*context.catalog().database().name, &*object.schema);
+    Some(row![
+        database,
+        schema,
+        format!("{}_{}", object.name, object.oid),
+        database,
+        schema,
+        &*object.name,
+        kind,
+        (routine.kind != RoutineKind::Procedure).then(|| data_type(routine.result)),
+        body,
+        &*routine.body,
+        language,
+        yes_or_no(routine.volatility == 'i'),
+        if routine.is_security_definer { "DEFINER" } else { "INVOKER" }
+    ])
+}
+
+fn trigger_events(context: &Context, object: &Object) -> Option<Vec<Row>> {
+    let (trigger, table) = (object.trigger()?, triggers::table_of(context, object)?);
+    let condition = trigger.condition.as_ref().map(|text| definitions::sql(context, table, text, false));
+    let level = if trigger.is_per_row { "ROW" } else { "STATEMENT" };
+    let action = named(context, table, row![condition, triggers::action(context, object), level, triggers::timing(trigger.timing)]);
+    let events = trigger.events.iter().filter(|event| **event != Event::Truncate);
+    Some(events.map(|event| [path(context, table, &object.name), row![triggers::event(*event)], action.clone()].concat()).collect())
 }
 
 fn columns(context: &Context) -> Vec<Row> {
+    let sequences = context.catalog().tables().filter_map(|table| table.sequence());
+    let sequences: std::collections::HashMap<_, _> = sequences.filter_map(|sequence| Some((sequence.owned_by?, sequence))).collect();
     let mut rows = Vec::new();
     for table in tables_and_views(context) {
-        rows.extend(
-            table.visible_columns().map(|(position, column)| named(context, table, describe_column(context, table, position, column))),
-        );
+        let is_writable = is_writable(context, table);
+        for (position, column) in table.visible_columns() {
+            let sequence = column.identity.and(sequences.get(&(table.oid, position)));
+            let numbers = sequence.map(|own| [own.start, own.increment, own.max, own.min].map(|number| Datum::from(number.to_string())));
+            let last = row![yes_or_no(sequence.is_some_and(|sequence| sequence.cycle)), is_writable];
+            rows.push(named(
+                context,
+                table,
+                [describe_column(context, table, position, column), numbers.unwrap_or_default().into(), last].concat(),
+            ));
+        }
     }
     rows
 }
 
 fn describe_column(context: &Context, table: &Table, position: usize, column: &Column) -> Row {
-    let ty = column.ty;
-    let declared = ty.decode_typmod(column.typmod).map(|(size, _)| size);
-    let [precision, radix, scale] = numeric_format(ty, column.typmod);
+    let (ty, typmod) = if column.ty.element().is_some() { (column.ty, NO_TYPMOD) } else { column.ty.base_with(column.typmod) };
+    let (domain_schema, domain) = names::location(context, column.ty.oid()).filter(|_| ty != column.ty).unzip();
+    let declared = ty.decode_typmod(typmod).map(|(size, _)| size);
+    let [precision, radix, scale] = numeric_format(ty, typmod);
     let fraction_digits = match ty {
         Type::Date => Some(0),
         Type::Time | Type::Timestamp | Type::TimestampTz | Type::Interval => declared.or(Some(6)),
@@ -151,13 +242,16 @@ fn describe_column(context: &Context, table: &Table, position: usize, column: &C
         ordinal(position),
         definitions::default(column).map(|text| definitions::sql(context, table, text, false)),
         yes_or_no(!column.not_null),
-        if ty.element().is_some() { "ARRAY".into() } else { ty.to_string() },
+        data_type(ty),
         declared.filter(|_| ty.is_string()),
         precision,
         radix,
         scale,
         fraction_digits,
+        domain_schema,
+        domain,
         &*context.catalog().database().name,
+        names::location(context, ty.element().unwrap_or(ty).oid()).map_or(PG_CATALOG, |(schema, _)| schema),
         ty.name(),
         yes_or_no(column.identity.is_some()),
         column.identity.map(|identity| if identity == Identity::Always { "ALWAYS" } else { "BY DEFAULT" }),
@@ -194,8 +288,8 @@ fn sequences(context: &Context) -> Vec<Row> {
 
 fn table_constraints(context: &Context) -> Vec<Row> {
     let rows = constraints(context).map(|(table, constraint)| {
-        let (_, kind, key) = definitions::constraint_kind(constraint);
-        let [deferrable, deferred] = key.map_or([false; 2], |key| [key.deferrable, key.initially_deferred]).map(yes_or_no);
+        let ((_, kind, _), deferral) = (definitions::constraint_kind(constraint), definitions::deferral(context, table, constraint));
+        let [deferrable, deferred] = [deferral.deferrable, deferral.initially_deferred].map(yes_or_no);
         [path(context, table, &constraint.name), named(context, table, row![kind, deferrable, deferred])].concat()
     });
     rows.collect()

@@ -7,14 +7,27 @@ macro_rules! row {
     ($($value:expr),* $(,)?) => { vec![$(sql_types::Datum::from($value)),*] };
 }
 
+/// Builds pairs of a column name and a value, for [`builtin::derive`].
+macro_rules! fields {
+    ($($name:ident: $value:expr),* $(,)?) => { [$((stringify!($name), sql_types::Datum::from($value))),*] };
+}
+
 mod absent;
+mod activity;
 mod builtin;
+mod constraints;
 mod definitions;
+mod dependencies;
 mod functions;
 mod information_schema;
 mod names;
+mod partitions;
+mod privileges;
 mod relations;
+mod routines;
 mod server;
+mod triggers;
+mod types;
 mod views;
 
 use std::collections::BTreeMap;
@@ -22,6 +35,7 @@ use std::sync::{Arc, LazyLock};
 
 use futures::future::BoxFuture;
 use sql_executor::{Context, Row};
+use sql_planner::objects::Object;
 use sql_planner::schema::{Column, Oid, Table, TableKind};
 use sql_types::{Datum, DefaultEnv, Error, Result, Type};
 
@@ -46,6 +60,8 @@ enum Source {
     Catalog(fn(&Context) -> Vec<Row>),
     /// Called for each relation that users have created.
     PerRelation(fn(&Context, &Table) -> Vec<Row>),
+    /// Called for each type, routine, trigger and so on.
+    PerObject(fn(&Context, &Object) -> Option<Row>),
     /// Needs a request to the engine.
     Engine(fn(&Context) -> BoxFuture<'_, Result<Vec<Row>>>),
     Builtin(builtin::Export),
@@ -58,9 +74,30 @@ struct SystemTable {
 }
 
 static TABLES: LazyLock<BTreeMap<Oid, SystemTable>> = LazyLock::new(|| {
-    let catalogs = [absent::TABLES, builtin::TABLES, relations::TABLES, server::TABLES, views::TABLES].into_iter().flatten();
+    let catalogs = [
+        activity::TABLES,
+        builtin::TABLES,
+        constraints::TABLES,
+        dependencies::TABLES,
+        partitions::TABLES,
+        relations::TABLES,
+        routines::TABLES,
+        server::TABLES,
+        triggers::TABLES,
+        types::TABLES,
+        views::TABLES,
+    ];
+    let empty =
+        absent::TABLES.iter().map(|&(oid, name, columns)| Declaration { oid, name, columns, source: Source::Empty }.build(PG_CATALOG));
     let standard = information_schema::TABLES.iter().map(|table| table.build(INFORMATION_SCHEMA));
-    catalogs.map(|table| table.build(PG_CATALOG)).chain(standard).map(|system| (system.table.oid, system)).collect()
+    catalogs
+        .into_iter()
+        .flatten()
+        .map(|table| table.build(PG_CATALOG))
+        .chain(empty)
+        .chain(standard)
+        .map(|system| (system.table.oid, system))
+        .collect()
 });
 
 impl Declaration {
@@ -94,14 +131,19 @@ pub(crate) fn table_by_oid(oid: Oid) -> Option<Arc<Table>> {
 }
 
 /// All rows of a system table.
-pub(crate) async fn rows(table: &Table, context: &Arc<Context>) -> Result<Vec<Row>> {
+pub(crate) async fn rows(table: &Table, context: &Context) -> Result<Arc<[Row]>> {
+    context.system_rows(table.oid, compute_rows(table, context)).await
+}
+
+async fn compute_rows(table: &Table, context: &Context) -> Result<Vec<Row>> {
     let system = TABLES.get(&table.oid).ok_or_else(|| Error::internal(format_args!("{} is not a system table", table.name)))?;
     let rows = match system.source {
         Source::Empty => Vec::new(),
         Source::Catalog(rows) => rows(context),
         Source::PerRelation(rows) => context.catalog().tables().flat_map(|relation| rows(context, relation)).collect(),
         Source::Engine(rows) => rows(context).await?,
-        Source::Builtin(_) => builtin::rows(table.oid).to_vec(),
+        Source::PerObject(row) => objects(context).filter_map(|object| row(context, object)).collect(),
+        Source::Builtin(export) => return Ok([builtin::rows(table.oid), &(export.added)(context)].concat()),
     };
     let complete = |row: Row| {
         let mut values = row.into_iter();
@@ -114,6 +156,20 @@ pub(crate) async fn rows(table: &Table, context: &Arc<Context>) -> Result<Vec<Ro
 /// System tables and the users' relations.
 fn all_relations(context: &Context) -> impl Iterator<Item = &Table> {
     TABLES.values().map(|system| &*system.table).chain(context.catalog().tables().map(|table| &**table))
+}
+
+fn objects(context: &Context) -> impl Iterator<Item = &Object> {
+    context.catalog().objects().all().map(|object| &**object)
+}
+
+fn object(context: &Context, oid: Oid) -> Option<&Object> {
+    context.catalog().objects().get(oid).map(|object| &**object)
+}
+
+/// NULL if there are no items.
+fn optional_array(items: impl IntoIterator<Item: Into<Datum>>) -> Datum {
+    let mut items = items.into_iter().peekable();
+    if items.peek().is_some() { array(items) } else { Datum::Null }
 }
 
 fn relation(context: &Context, oid: Oid) -> Option<&Arc<Table>> {

@@ -1,14 +1,18 @@
-//! Maps between the names and OIDs of users, schemas and relations.
+//! Maps between the names and OIDs of roles, schemas, relations, types and routines.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::{Mutex, PoisonError};
 
 use sql_executor::Context;
-use sql_planner::schema::Oid;
-use sql_types::{Error, Result, parse_qualified_name, quote_ident, sqlstate};
+use sql_planner::Catalog as _;
+use sql_planner::binder::bind_type;
+use sql_planner::objects::{Definition, Object};
+use sql_planner::schema::{Oid, Table};
+use sql_syntax::ast::{Names, Node};
+use sql_types::{ARRAY_OID_OFFSET, Datum, Error, Result, Type, parse_qualified_name, quote_ident, sqlstate};
 
-use super::{INFORMATION_SCHEMA, PG_CATALOG};
+use super::{INFORMATION_SCHEMA, PG_CATALOG, builtin, object};
 
 /// Owns the built-in objects.
 pub(super) const BOOTSTRAP_USER: &str = "default";
@@ -39,6 +43,17 @@ pub(super) fn user_name(oid: Oid) -> Option<String> {
     }
 }
 
+pub(super) fn parse_role(context: &Context, name: &str) -> Result<Oid> {
+    let missing = || Error::new(sqlstate::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"));
+    context.role_exists(name).then(|| user_oid(name)).ok_or_else(missing)
+}
+
+/// A role given by OID or by name.
+pub(super) fn role_argument(context: &Context, argument: &Datum) -> Result<Option<String>> {
+    let named = argument.as_str().map(|name| parse_role(context, name)).transpose()?;
+    Ok(named.or(argument.as_int().map(|oid| oid as Oid)).and_then(user_name))
+}
+
 fn schemas(context: &Context) -> impl Iterator<Item = (Oid, &str)> {
     context.catalog().schemas().map(|schema| (schema.oid, &*schema.name)).chain(SYSTEM_SCHEMAS)
 }
@@ -51,32 +66,57 @@ pub(super) fn schema_name(context: &Context, oid: Oid) -> Option<&str> {
     schemas(context).find(|schema| schema.0 == oid).map(|(_, name)| name)
 }
 
-/// Looks up a relation or an index.
+/// The objects with a name in the schemas that are searched for it, in that order.
+fn search<'a>(context: &'a Context, schema: Option<&str>, name: &'a str) -> impl Iterator<Item = &'a Object> + use<'a> {
+    let in_schema = move |schema: String| context.catalog().objects().named(name).filter(move |object| object.schema == schema);
+    context.schemas(schema).into_iter().flatten().flat_map(in_schema).map(|object| &**object)
+}
+
+/// Looks up a relation, index or composite type.
 fn class_oid(context: &Context, schema: Option<&str>, name: &str) -> Option<Oid> {
-    let index_in = |schema: &str| context.catalog().index_named(schema, name).map(|(_, index)| index.oid);
-    let index = || schema.map_or_else(|| context.search_path().iter().find_map(|schema| index_in(schema)), index_in);
-    context.resolve(schema, name).map(|table| table.oid).or_else(index)
+    let index =
+        || context.schemas(schema).ok()?.iter().find_map(|schema| context.catalog().index_named(schema, name)).map(|(_, index)| index.oid);
+    let composite = || search(context, schema, name).find(|object| object.composite().is_some()).map(|object| object.oid);
+    context.resolve(schema, name).map(|table| table.oid).or_else(index).or_else(composite)
 }
 
-/// The schema and name of a relation or an index.
-fn class_name(context: &Context, oid: Oid) -> Option<(&str, &str)> {
+/// The schema and name of a relation, index, routine or type that is not built in.
+pub(super) fn location(context: &Context, oid: Oid) -> Option<(&str, &str)> {
+    let found = if oid == Type::Citext.oid() {
+        context.catalog().objects().extension(Type::Citext.name()).map(|own| &**own)
+    } else {
+        object(context, oid)
+    };
     let index = || context.catalog().index(oid).map(|(table, index)| (&*table.schema, &*index.name));
-    super::relation(context, oid).map(|table| (&*table.schema, &*table.name)).or_else(index)
+    let relation = super::relation(context, oid).map(|table| (&*table.schema, &*table.name));
+    relation.or(found.map(|object| (&*object.schema, &*object.name))).or_else(index)
 }
 
-/// Whether the unqualified name of a relation or index refers to it.
+/// Whether the unqualified name of such an object refers to it.
 pub(super) fn is_visible(context: &Context, oid: Oid) -> Option<bool> {
-    Some(class_oid(context, None, class_name(context, oid)?.1) == Some(oid))
+    let oid = if oid == Type::Array(&Type::Citext).oid() { Type::Citext.oid() } else { oid % ARRAY_OID_OFFSET };
+    let (_, name) = location(context, oid)?;
+    let found = match object(context, oid).map(|object| &object.definition) {
+        Some(Definition::Routine(routine)) => find_routine(context, None, name, Some(&routine.signature())),
+        None if oid != Type::Citext.oid() => class_oid(context, None, name),
+        _ => parse_type(context, &quote_ident(name)).ok(),
+    };
+    Some(found == Some(oid))
 }
 
 pub(super) fn qualified(schema: &str, name: &str) -> String {
     format!("{}.{}", quote_ident(schema), quote_ident(name))
 }
 
-/// The text form of a `regclass`, which is qualified only if necessary.
-pub(super) fn format_class(context: &Context, oid: Oid) -> Option<String> {
-    let (schema, name) = class_name(context, oid)?;
-    Some(if is_visible(context, oid)? { quote_ident(name) } else { qualified(schema, name) })
+/// The name of such an object, which is qualified only if necessary. For an extension it is what precedes the names of its members.
+pub(super) fn format_object(context: &Context, oid: Oid) -> Option<String> {
+    let (schema, name) = location(context, oid)?;
+    Some(match object(context, oid).map(|object| &object.definition) {
+        Some(Definition::Extension) if context.search_path().iter().any(|searched| searched == schema) => String::new(),
+        Some(Definition::Extension) => quote_ident(schema) + ".",
+        _ if is_visible(context, oid)? => quote_ident(name),
+        _ => qualified(schema, name),
+    })
 }
 
 pub(super) fn parse_class(context: &Context, text: &str) -> Result<Oid> {
@@ -94,6 +134,47 @@ pub(super) fn parse_class(context: &Context, text: &str) -> Result<Oid> {
 }
 
 pub(super) fn parse_schema(context: &Context, text: &str) -> Result<Oid> {
-    let name = parse_qualified_name(text)?.join(".");
-    schema_oid(context, &name).ok_or_else(|| Error::new(sqlstate::INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist")))
+    require_schema(context, &parse_qualified_name(text)?.join("."))
+}
+
+pub(super) fn require_schema(context: &Context, name: &str) -> Result<Oid> {
+    schema_oid(context, name).ok_or_else(|| Error::new(sqlstate::INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist")))
+}
+
+pub(super) fn require_column(table: &Table, name: &str) -> Result<usize> {
+    let missing = || Error::new(sqlstate::UNDEFINED_COLUMN, format!("column \"{name}\" of relation \"{}\" does not exist", table.name));
+    table.column(name).ok_or_else(missing)
+}
+
+pub(super) fn parse_type(context: &Context, text: &str) -> Result<Oid> {
+    // A position in this text would point at the wrong place in the statement.
+    let bound = sql_syntax::parse_type(text).and_then(|name| bind_type(&name, context));
+    bound.map(|(ty, _)| ty.oid()).map_err(|error| Error::new(error.code, &error.message))
+}
+
+fn find_routine(context: &Context, schema: Option<&str>, name: &str, types: Option<&[Type]>) -> Option<Oid> {
+    let fits = |object: &&Object| object.routine().is_some_and(|routine| types.is_none_or(|types| routine.signature() == types));
+    let builtin = builtin::function(name, types).filter(|_| matches!(schema, None | Some(PG_CATALOG)));
+    builtin.or_else(|| search(context, schema, name).find(fits).map(|object| object.oid))
+}
+
+/// Parses a `regproc`, or with `has_arguments` a `regprocedure`.
+pub(super) fn parse_routine(context: &Context, text: &str, has_arguments: bool) -> Result<Oid> {
+    let (name, types) = if has_arguments { parse_signature(context, text)? } else { (Names(parse_qualified_name(text)?), Vec::new()) };
+    let (schema, name) = name.split()?;
+    let found = find_routine(context, schema, name, has_arguments.then_some(&types));
+    found.ok_or_else(|| Error::new(sqlstate::UNDEFINED_FUNCTION, format!("function \"{text}\" does not exist")))
+}
+
+fn parse_signature(context: &Context, text: &str) -> Result<(Names, Vec<Type>)> {
+    // The grammar has signatures only inside statements.
+    if let Ok([(_, Node::DropStmt(statement))]) = sql_syntax::parse(&format!("DROP FUNCTION {text}")).as_deref()
+        && let [Node::ObjectWithArgs(routine)] = &statement.objects[..]
+        && !routine.args_unspecified
+    {
+        let names = routine.objargs.iter().filter_map(|ty| if let Node::TypeName(name) = ty { Some(name) } else { None });
+        let types = names.map(|name| bind_type(name, context).map(|(ty, _)| ty).map_err(|error| Error::new(error.code, &error.message)));
+        return Ok((routine.objname.clone(), types.collect::<Result<_>>()?));
+    }
+    Err(Error::new(sqlstate::INVALID_TEXT_REPRESENTATION, format!("invalid function signature \"{text}\"")))
 }

@@ -1,59 +1,64 @@
-//! Catalogs of relations and their columns, indexes and constraints.
+//! Catalogs of relations and their columns and indexes.
 
+use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 
 use sql_executor::{Context, Row};
-use sql_planner::schema::{Column, Constraint, ConstraintKind, Identity, Index, IndexKey, IndexValue, Oid, Table, TableKind};
-use sql_types::{Datum, Type};
+use sql_planner::schema::{Column, ConstraintKind, Identity, Index, IndexKey, IndexValue, Oid, Table, TableKind};
+use sql_types::{ARRAY_OID_OFFSET, Type};
 
+use super::builtin::{self, HEAP};
 use super::names::{schema_oid, user_oid};
-use super::server::{PG_NAMESPACE, SEQUENCE_PRIVILEGES, TABLE_PRIVILEGES, access_list};
-use super::{Declaration, Source, all_relations, array, builtin, definitions, ordinal};
+use super::privileges::{SEQUENCE_PRIVILEGES, TABLE_PRIVILEGES, access_list};
+use super::{Declaration, Source, all_relations, array, definitions, objects, optional_array, ordinal, partitions, types};
 
-const PG_CLASS: Oid = 1259;
+pub(super) const PG_CLASS: Oid = 1259;
+pub(super) const PG_ATTRDEF: Oid = 2604;
+
 /// `reltuples` of a relation that has not been analyzed.
 const UNKNOWN_ROW_COUNT: f64 = -1.0;
+const PAGE_BYTES: u64 = 8192;
 
 pub(super) const TABLES: &[Declaration] = &[
     Declaration {
         oid: PG_CLASS,
         name: "pg_class",
-        columns: "oid oid, relname name, relnamespace oid, reltype oid=0, reloftype oid=0, relowner oid, relam oid, relfilenode oid,
-            reltablespace oid=0, reltuples float4, reltoastrelid oid=0, relhasindex bool, relisshared bool=f,
-            relpersistence char=p, relkind char, relnatts int2, relchecks int2, relhasrules bool=f, relhastriggers bool,
-            relhassubclass bool=f, relrowsecurity bool=f, relforcerowsecurity bool=f, relispopulated bool, relreplident char,
-            relispartition bool=f, relacl _text, reloptions _text=null, relpartbound text=null",
-        source: Source::Catalog(classes),
+        columns: "oid oid, relname name, relnamespace oid, reltype oid, reloftype oid=0, relowner oid, relam oid, relfilenode oid,
+                  reltablespace oid=0, reltuples float4, reltoastrelid oid=0, relhasindex bool, relisshared bool=f, relpersistence char,
+                  relkind char, relnatts int2, relchecks int2, relhasrules bool, relhastriggers bool, relhassubclass bool,
+                  relrowsecurity bool, relforcerowsecurity bool, relispopulated bool, relreplident char, relispartition bool, relacl _text,
+                  reloptions _text, relpartbound text, relpages int4, relallvisible int4=0, relrewrite oid=0, relfrozenxid int8=0,
+                  relminmxid int8=0",
+        source: Source::Catalog(|context| {
+            let with_triggers = tables_with_triggers(context);
+            classes(context).iter().map(|class| class_row(context, class, with_triggers.contains(&class.table.oid))).collect()
+        }),
     },
     Declaration {
         oid: 1249,
         name: "pg_attribute",
-        columns: "attrelid oid, attname name, atttypid oid, attstattarget int4=-1, attlen int2, attnum int2, attndims int4,
-            atttypmod int4, attstorage char, attcompression char=, attnotnull bool, atthasdef bool, atthasmissing bool=f,
-            attidentity char, attgenerated char, attisdropped bool, attislocal bool=t, attinhcount int4=0, attcollation oid,
-            attacl _text=null, attoptions _text=null, attfdwoptions _text=null",
+        columns: "attrelid oid, attname name, atttypid oid, attstattarget int4=-1, attlen int2, attnum int2, attndims int4, atttypmod int4,
+                  attstorage char, attcompression char=, attnotnull bool, atthasdef bool, atthasmissing bool=f, attidentity char,
+                  attgenerated char, attisdropped bool, attislocal bool, attinhcount int4, attcollation oid, attacl _text=null,
+                  attoptions _text=null, attfdwoptions _text=null, attalign char, attbyval bool, attmissingval _text=null",
         source: Source::Catalog(attributes),
     },
-    Declaration { oid: 2604, name: "pg_attrdef", columns: "adrelid oid, adnum int2, adbin text", source: Source::PerRelation(defaults) },
+    Declaration {
+        oid: PG_ATTRDEF,
+        name: "pg_attrdef",
+        columns: "adrelid oid, adnum int2, adbin text, oid oid",
+        source: Source::Catalog(|context| {
+            defaults(context).map(|(oid, table, position, stored)| row![table.oid, ordinal(position), stored, oid]).collect()
+        }),
+    },
     Declaration {
         oid: 2610,
         name: "pg_index",
-        columns: "indexrelid oid, indrelid oid, indnatts int2, indnkeyatts int2, indisunique bool, indnullsnotdistinct bool=f,
-            indisprimary bool, indisexclusion bool=f, indimmediate bool=t, indisclustered bool=f, indisvalid bool=t,
-            indcheckxmin bool=f, indisready bool=t, indislive bool=t, indisreplident bool=f, indkey int2vector,
-            indcollation oidvector, indclass oidvector, indoption int2vector, indexprs text, indpred text",
-        source: Source::PerRelation(|_, table| table.indexes.iter().map(|index| index_row(table, index)).collect()),
-    },
-    Declaration {
-        oid: 2606,
-        name: "pg_constraint",
-        columns: "oid oid, conname name, connamespace oid, contype char, condeferrable bool, condeferred bool, convalidated bool,
-            conrelid oid, contypid oid=0, conindid oid, conparentid oid=0, confrelid oid, confupdtype char, confdeltype char,
-            confmatchtype char, conislocal bool=t, coninhcount int4=0, connoinherit bool, conkey _int2, confkey _int2,
-            confdelsetcols _int2=null, conexclop _oid=null, conbin text",
-        source: Source::PerRelation(|context, table| {
-            table.constraints.iter().map(|constraint| constraint_row(context, table, constraint)).collect()
-        }),
+        columns: "indexrelid oid, indrelid oid, indnatts int2, indnkeyatts int2, indisunique bool, indnullsnotdistinct bool,
+                  indisprimary bool, indisexclusion bool=f, indimmediate bool, indisclustered bool=f, indisvalid bool=t,
+                  indcheckxmin bool=f, indisready bool=t, indislive bool=t, indisreplident bool=f, indkey int2vector,
+                  indcollation oidvector, indclass oidvector, indoption int2vector, indexprs text, indpred text",
+        source: Source::PerRelation(|context, table| table.indexes.iter().map(|index| index_row(context, table, index)).collect()),
     },
     Declaration {
         oid: 2224,
@@ -61,98 +66,135 @@ pub(super) const TABLES: &[Declaration] = &[
         columns: "seqrelid oid, seqtypid oid, seqstart int8, seqincrement int8, seqmax int8, seqmin int8, seqcache int8, seqcycle bool",
         source: Source::PerRelation(sequences),
     },
-    Declaration {
-        oid: 2608,
-        name: "pg_depend",
-        columns: "classid oid, objid oid, objsubid int4=0, refclassid oid, refobjid oid, refobjsubid int4, deptype char",
-        source: Source::PerRelation(|context, table| Vec::from_iter(sequence_owner(context, table))),
-    },
-    Declaration {
-        oid: 2609,
-        name: "pg_description",
-        columns: "objoid oid, classoid oid, objsubid int4, description text",
-        source: Source::Catalog(descriptions),
-    },
 ];
 
-/// The tables on either side of a foreign key. PostgreSQL gives them triggers, and `psql` looks for keys only if it sees that.
+/// Includes the tables on either side of a foreign key. PostgreSQL gives them triggers, and `psql` looks for keys only if it sees that.
 pub(super) fn tables_with_triggers(context: &Context) -> HashSet<Oid> {
-    context.catalog().tables().flat_map(|table| table.foreign_keys().flat_map(|(_, key)| [table.oid, key.table])).collect()
+    let with_keys = context.catalog().tables().flat_map(|table| table.foreign_keys().flat_map(|(_, key)| [table.oid, key.table]));
+    with_keys.chain(objects(context).filter_map(|object| object.trigger().and(object.relation))).collect()
 }
 
-fn classes(context: &Context) -> Vec<Row> {
-    let with_triggers = tables_with_triggers(context);
-    let mut rows = Vec::new();
+/// A row of `pg_class`.
+struct Class<'a> {
+    table: Cow<'a, Table>,
+    kind: &'static str,
+    method: Oid,
+    is_partition: bool,
+}
+
+fn classes(context: &Context) -> Vec<Class<'_>> {
+    let composite = |table| Class { table: Cow::Owned(table), kind: "c", method: 0, is_partition: false };
+    let mut classes = Vec::new();
     for table in all_relations(context) {
+        let is_partitioned = context.catalog().objects().is_partitioned(table.oid);
         let (kind, method) = match table.kind {
-            TableKind::Table | TableKind::System => ("r", builtin::HEAP),
-            TableKind::MaterializedView(_) => ("m", builtin::HEAP),
+            TableKind::Table if is_partitioned => ("p", 0),
+            TableKind::Table | TableKind::System => ("r", HEAP),
+            TableKind::MaterializedView(_) => ("m", HEAP),
             TableKind::View(_) => ("v", 0),
             TableKind::Sequence(_) => ("S", 0),
         };
-        rows.push(class_row(context, table, kind, method, with_triggers.contains(&table.oid)));
-        rows.extend(table.indexes.iter().map(|index| class_row(context, &index_relation(table, index), "i", builtin::BTREE, false)));
+        classes.push(Class { table: Cow::Borrowed(table), kind, method, is_partition: partitions::parent(context, table).is_some() });
+        classes.extend(table.indexes.iter().map(|index| Class {
+            table: Cow::Owned(index_relation(context, table, index)),
+            kind: if is_partitioned { "I" } else { "i" },
+            method: index_method(context, table, index),
+            is_partition: partitions::parent_index(context, table, index).is_some(),
+        }));
     }
-    rows
+    classes.extend(types::composite_relations(context).map(composite));
+    classes
 }
 
-fn class_row(context: &Context, table: &Table, kind: &str, method: Oid, has_triggers: bool) -> Row {
+fn class_row(context: &Context, &Class { ref table, kind, method, is_partition }: &Class, has_triggers: bool) -> Row {
+    let options = context.catalog().objects().options(table.oid);
     row![
         table.oid,
         &*table.name,
         schema_oid(context, &table.schema),
+        if matches!(kind, "i" | "I" | "S") || matches!(table.kind, TableKind::System) { 0 } else { table.oid },
         user_oid(&table.owner),
         method,
         table.storage,
         table.statistics.as_ref().map_or(UNKNOWN_ROW_COUNT, |statistics| f64::from(statistics.rows as f32)),
         !table.indexes.is_empty(),
+        if is_temporary(table) { "t" } else { "p" },
         kind,
         table.columns.len() as i64,
         table.constraints.iter().filter(|constraint| matches!(constraint.kind, ConstraintKind::Check(_))).count() as i64,
+        table.view().is_some(),
         has_triggers,
+        context.catalog().objects().partitions(table.oid).next().is_some(),
+        options.has_row_security,
+        options.forces_row_security,
         !matches!(&table.kind, TableKind::MaterializedView(view) if !view.populated),
-        if method == builtin::HEAP { "d" } else { "n" },
-        access_list(&table.owner, &table.grants, if table.sequence().is_some() { SEQUENCE_PRIVILEGES } else { TABLE_PRIVILEGES }),
+        if matches!(kind, "r" | "p" | "m") { "d" } else { "n" },
+        is_partition,
+        access_list(&table.owner, &table.grants, if kind == "S" { SEQUENCE_PRIVILEGES } else { TABLE_PRIVILEGES }),
+        optional_array(options.view.iter().map(|(name, value)| format!("{name}={value}"))),
+        partitions::bound(context, table),
+        table.statistics.as_ref().map_or(0, |statistics| statistics.bytes.div_ceil(PAGE_BYTES) as i64),
     ]
 }
 
+pub(super) fn is_temporary(table: &Table) -> bool {
+    table.schema.starts_with("pg_temp")
+}
+
+fn index_method(context: &Context, table: &Table, index: &Index) -> Oid {
+    builtin::access_method(context.catalog().objects().index_options(table.oid, index.oid).method.as_deref().unwrap_or("btree"))
+}
+
+pub(super) fn keys_and_included(context: &Context, table: &Table, index: &Index) -> Vec<IndexKey> {
+    let key = |position| IndexKey { value: IndexValue::Column(position), descending: false, nulls_first: false, operator_class: None };
+    index
+        .keys
+        .iter()
+        .cloned()
+        .chain(context.catalog().objects().index_options(table.oid, index.oid).included.into_iter().map(key))
+        .collect()
+}
+
 /// The catalogs list an index as a relation whose columns are its keys.
-fn index_relation(table: &Table, index: &Index) -> Table {
+fn index_relation(context: &Context, table: &Table, index: &Index) -> Table {
     Table {
         oid: index.oid,
         schema: table.schema.clone(),
         name: index.name.clone(),
         owner: table.owner.clone(),
-        columns: index.keys.iter().map(|key| key_column(table, key)).collect(),
+        columns: keys_and_included(context, table, index).iter().map(|key| key_column(context, table, key)).collect(),
         storage: index.storage,
         ..Table::default()
     }
 }
 
-fn key_column(table: &Table, key: &IndexKey) -> Column {
+pub(super) fn key_column(context: &Context, table: &Table, key: &IndexKey) -> Column {
     match &key.value {
         IndexValue::Column(position) => {
             let column = &table.columns[*position];
             Column { typmod: column.typmod, ..Column::new(&column.name, column.ty) }
         }
         IndexValue::Expression(text) => {
-            let bound = sql_planner::binder::bind_stored(text, table, None).ok();
-            Column::new(
-                bound.as_ref().and_then(definitions::called_function).unwrap_or("expr"),
-                bound.map_or(Type::Unknown, |expr| expr.ty),
-            )
+            let bound = sql_planner::binder::bind_stored(text, table, None, context).ok();
+            let name = bound.as_ref().and_then(|expr| definitions::called_function(context, expr));
+            Column::new(name.unwrap_or("expr"), bound.map_or(Type::Unknown, |expr| expr.ty))
         }
     }
 }
 
+pub(super) fn key_expressions(keys: &[IndexKey]) -> Option<String> {
+    let stored: Vec<_> =
+        keys.iter().filter_map(|key| if let IndexValue::Expression(text) = &key.value { Some(&**text) } else { None }).collect();
+    (!stored.is_empty()).then(|| sql_planner::definition::join(&stored))
+}
+
 fn attributes(context: &Context) -> Vec<Row> {
-    let indexes: Vec<_> = all_relations(context).flat_map(|table| table.indexes.iter().map(|index| index_relation(table, index))).collect();
-    let (mut rows, mut type_fields) = (Vec::new(), HashMap::new());
-    for table in all_relations(context).chain(&indexes) {
+    let (mut rows, mut properties) = (Vec::new(), HashMap::new());
+    for Class { table, is_partition, .. } in classes(context) {
         for (position, column) in table.columns.iter().enumerate() {
             let (number, ty) = (ordinal(position), column.ty);
-            let [storage, collation] =
-                type_fields.entry(ty).or_insert_with(|| ["typstorage", "typcollation"].map(|name| type_field(ty, name))).clone();
+            let look_up = || ["typstorage", "typcollation", "typalign", "typbyval"].map(|name| types::property(ty, name));
+            let [storage, collation, alignment, is_by_value] = properties.entry(ty).or_insert_with(look_up).clone();
             let (name, type_oid) =
                 if column.dropped { (format!("........pg.dropped.{number}........"), 0) } else { (column.name.clone(), ty.oid()) };
             rows.push(row![
@@ -169,15 +211,15 @@ fn attributes(context: &Context) -> Vec<Row> {
                 column.identity.map_or("", |identity| if identity == Identity::Always { "a" } else { "d" }),
                 if column.generated.is_some() { "s" } else { "" },
                 column.dropped,
+                !is_partition,
+                i64::from(is_partition),
                 collation,
+                alignment,
+                is_by_value,
             ]);
         }
     }
     rows
-}
-
-fn type_field(ty: Type, name: &str) -> Datum {
-    builtin::field(builtin::PG_TYPE, ty.oid(), name)
 }
 
 /// What `pg_attrdef` holds for a column.
@@ -185,52 +227,32 @@ fn expression(column: &Column) -> Option<&str> {
     column.generated.as_deref().or(definitions::default(column))
 }
 
-fn defaults(_: &Context, table: &Table) -> Vec<Row> {
-    table.visible_columns().filter_map(|(position, column)| Some(row![table.oid, ordinal(position), expression(column)?])).collect()
+/// The OID, table, column and expression of each default. They have no stored OIDs, so they are numbered.
+pub(super) fn defaults(context: &Context) -> impl Iterator<Item = (Oid, &Table, usize, &str)> {
+    let columns =
+        context.catalog().tables().flat_map(|table| table.visible_columns().map(move |(position, column)| (&**table, position, column)));
+    let defaults = columns.filter_map(|(table, position, column)| Some((table, position, expression(column)?)));
+    (ARRAY_OID_OFFSET..).zip(defaults).map(|(oid, (table, position, stored))| (oid, table, position, stored))
 }
 
-fn index_row(table: &Table, index: &Index) -> Row {
-    let keys = || index.keys.iter();
-    let expressions: Vec<_> =
-        keys().filter_map(|key| if let IndexValue::Expression(text) = &key.value { Some(&**text) } else { None }).collect();
+fn index_row(context: &Context, table: &Table, index: &Index) -> Row {
+    let (options, method) = (context.catalog().objects().index_options(table.oid, index.oid), index_method(context, table, index));
+    let (all, keys) = (keys_and_included(context, table, index), || index.keys.iter().map(|key| (key, key_column(context, table, key).ty)));
     row![
         index.oid,
         table.oid,
-        keys().len() as i64,
-        keys().len() as i64,
-        index.unique,
-        index.primary,
-        array(keys().map(|key| key.column().map_or(0, ordinal))),
-        array(keys().map(|key| type_field(key_column(table, key).ty, "typcollation"))),
-        array(keys().map(|key| builtin::operator_class(key.operator_class.as_deref(), key_column(table, key).ty))),
-        array(keys().map(|key| i64::from(key.descending) | (i64::from(key.nulls_first) << 1))),
-        (!expressions.is_empty()).then(|| sql_planner::definition::join(&expressions)),
+        all.len() as i64,
+        index.keys.len() as i64,
+        definitions::is_unique(index, &options),
+        options.nulls_not_distinct,
+        table.constraints.iter().any(|constraint| matches!(constraint.kind, ConstraintKind::PrimaryKey(oid) if oid == index.oid)),
+        options.deferral.is_none(),
+        array(all.iter().map(|key| key.column().map_or(0, ordinal))),
+        array(keys().map(|(_, ty)| types::property(ty, "typcollation"))),
+        array(keys().map(|(key, ty)| builtin::operator_class(method, key.operator_class.as_deref(), ty))),
+        array(index.keys.iter().map(|key| i64::from(key.descending) | (i64::from(key.nulls_first) << 1))),
+        key_expressions(&index.keys),
         index.predicate.as_deref(),
-    ]
-}
-
-fn constraint_row(context: &Context, table: &Table, constraint: &Constraint) -> Row {
-    let (kind, _, key) = definitions::constraint_kind(constraint);
-    let check = if let ConstraintKind::Check(text) = &constraint.kind { Some(&**text) } else { None };
-    let numbers = |columns: &[usize]| (!columns.is_empty()).then(|| array(columns.iter().copied().map(ordinal)));
-    row![
-        constraint.oid,
-        &*constraint.name,
-        schema_oid(context, &table.schema),
-        kind,
-        key.is_some_and(|key| key.deferrable),
-        key.is_some_and(|key| key.initially_deferred),
-        constraint.validated,
-        table.oid,
-        constraint.index().or(key.map(|key| key.index)).unwrap_or(0),
-        key.map_or(0, |key| key.table),
-        key.map_or(" ", |key| definitions::action(key.on_update).0),
-        key.map_or(" ", |key| definitions::action(key.on_delete).0),
-        key.map_or(" ", |key| if key.match_full { "f" } else { "s" }),
-        check.is_none(),
-        numbers(&constraint.columns),
-        key.map(|key| numbers(&key.columns)),
-        check,
     ]
 }
 
@@ -242,19 +264,4 @@ fn sequences(_: &Context, table: &Table) -> Vec<Row> {
 pub(super) fn is_identity_sequence(context: &Context, table: &Table) -> bool {
     let owner = table.sequence().and_then(|sequence| sequence.owned_by);
     owner.and_then(|(owner, position)| context.catalog().table(owner)?.columns[position].identity).is_some()
-}
-
-fn sequence_owner(context: &Context, table: &Table) -> Option<Row> {
-    let (owner, position) = table.sequence()?.owned_by?;
-    Some(row![PG_CLASS, table.oid, PG_CLASS, owner, ordinal(position), if is_identity_sequence(context, table) { "i" } else { "a" }])
-}
-
-fn descriptions(context: &Context) -> Vec<Row> {
-    let mut objects: Vec<_> = context.catalog().schemas().map(|schema| (schema.oid, PG_NAMESPACE, 0, &schema.comment)).collect();
-    for table in context.catalog().tables() {
-        objects.push((table.oid, PG_CLASS, 0, &table.comment));
-        objects.extend(table.visible_columns().map(|(position, column)| (table.oid, PG_CLASS, ordinal(position), &column.comment)));
-        objects.extend(table.indexes.iter().map(|index| (index.oid, PG_CLASS, 0, &index.comment)));
-    }
-    objects.into_iter().filter_map(|(oid, class, part, comment)| Some(row![oid, class, part, comment.as_deref()?])).collect()
 }

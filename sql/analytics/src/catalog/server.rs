@@ -1,24 +1,30 @@
-//! Catalogs of databases, schemas, users and settings.
+//! Catalogs of databases, schemas, roles, extensions and settings.
 
 use sql_executor::{Context, Row};
-use sql_planner::schema::Privilege::{self, Create, Delete, Insert, References, Select, Trigger, Truncate, Update, Usage};
-use sql_planner::schema::{Grants, Oid};
-use sql_types::{Datum, Result};
+use sql_planner::objects::Definition;
+use sql_planner::schema::Oid;
+use sql_planner::schema::Privilege::{Create, Usage};
+use sql_types::{Datum, EXTENSIONS, Result};
 
-use super::names::{BOOTSTRAP_USER, SYSTEM_SCHEMAS, user_oid};
-use super::{Declaration, Source, array};
+use super::names::{BOOTSTRAP_USER, SYSTEM_SCHEMAS, schema_oid, user_oid};
+use super::privileges::{access_list, database_access_list};
+use super::{Declaration, PG_CATALOG, Source, objects};
 
+pub(super) const PG_DATABASE: Oid = 1262;
+pub(super) const PG_EXTENSION: Oid = 3079;
 pub(super) const PG_NAMESPACE: Oid = 2615;
-pub(super) const TABLE_PRIVILEGES: &[Privilege] = &[Insert, Select, Update, Delete, Truncate, References, Trigger];
-pub(super) const SEQUENCE_PRIVILEGES: &[Privilege] = &[Select, Update, Usage];
+
+/// Clients expect PL/pgSQL to be an extension that is always installed.
+pub(super) const PLPGSQL_EXTENSION: Oid = 13_601;
+const PLPGSQL: (&str, &str) = ("plpgsql", "1.0");
 
 pub(super) const TABLES: &[Declaration] = &[
     Declaration {
-        oid: 1262,
+        oid: PG_DATABASE,
         name: "pg_database",
         columns: "oid oid, datname name, datdba oid, encoding int4=6, datlocprovider char=c, datistemplate bool=f, datallowconn bool=t,
             datconnlimit int4=-1, dattablespace oid=1663, datcollate text=C, datctype text=C, daticulocale text=null,
-            datcollversion text=null, datacl _text=null",
+            datcollversion text=null, datacl _text, datfrozenxid int8=0, datminmxid int8=0",
         source: Source::Engine(|context| Box::pin(databases(context))),
     },
     Declaration {
@@ -30,10 +36,39 @@ pub(super) const TABLES: &[Declaration] = &[
     Declaration {
         oid: 12_000,
         name: "pg_roles",
-        columns: "rolname name, rolsuper bool, rolinherit bool=t, rolcreaterole bool=f, rolcreatedb bool, rolcanlogin bool=t,
+        columns: "rolname name, rolsuper bool, rolinherit bool, rolcreaterole bool=f, rolcreatedb bool, rolcanlogin bool,
             rolreplication bool=f, rolconnlimit int4=-1, rolpassword text=********, rolvaliduntil timestamptz=null,
-            rolbypassrls bool=f, rolconfig _text=null, oid oid",
+            rolbypassrls bool, rolconfig _text=null, oid oid",
         source: Source::Engine(|context| Box::pin(roles(context))),
+    },
+    Declaration {
+        oid: 1261,
+        name: "pg_auth_members",
+        columns: "roleid oid, member oid, grantor oid=10, admin_option bool=f",
+        source: Source::Catalog(|context| {
+            let roles = objects(context).filter_map(|object| Some((user_oid(&object.name), object.role()?)));
+            roles.flat_map(|(oid, role)| role.members.iter().map(move |member| row![oid, user_oid(member)])).collect()
+        }),
+    },
+    Declaration {
+        oid: PG_EXTENSION,
+        name: "pg_extension",
+        columns: "oid oid, extname name, extowner oid, extnamespace oid, extrelocatable bool, extversion text, extconfig _oid=null,
+                  extcondition _text=null",
+        source: Source::Catalog(extensions),
+    },
+    Declaration {
+        oid: 12_003,
+        name: "pg_available_extensions",
+        columns: "name name, default_version text, installed_version text, comment text=null",
+        source: Source::Catalog(|context| {
+            let is_installed = |name| name == PLPGSQL.0 || context.catalog().objects().extension(name).is_some();
+            EXTENSIONS
+                .into_iter()
+                .chain([PLPGSQL])
+                .map(|(name, version)| row![name, version, is_installed(name).then_some(version)])
+                .collect()
+        }),
     },
     Declaration {
         oid: 12_001,
@@ -51,11 +86,37 @@ pub(super) const TABLES: &[Declaration] = &[
 ];
 
 async fn databases(context: &Context) -> Result<Vec<Row>> {
-    Ok(context.databases().await?.into_iter().map(|database| row![database.oid, database.name, user_oid(&database.owner)]).collect())
+    let own = objects(context).find(|object| matches!(object.definition, Definition::Database));
+    let rows = context.databases().await?.into_iter().map(|database| {
+        let own = own.filter(|_| database.oid == context.catalog().database().oid);
+        row![database.oid, database.name, user_oid(&database.owner), own.and_then(|own| database_access_list(&database.owner, &own.grants))]
+    });
+    Ok(rows.collect())
 }
 
+/// The server's users, and the roles that this database defines.
 async fn roles(context: &Context) -> Result<Vec<Row>> {
-    Ok(context.users().await?.iter().map(|user| row![&*user.name, user.is_superuser, user.is_superuser, user_oid(&user.name)]).collect())
+    let users = context.users().await?;
+    let defined = objects(context).filter(|object| object.role().is_some() && users.iter().all(|user| user.name != object.name));
+    let all = users.iter().map(|user| (&user.name, Some(user.is_superuser))).chain(defined.map(|object| (&object.name, None)));
+    let rows = all.map(|(name, user)| {
+        let (role, is_superuser) = (context.catalog().objects().role(name).and_then(|object| object.role()), user == Some(true));
+        let [inherits, can_login, bypasses] =
+            role.map_or([true, true, false], |role| [role.inherits, role.can_login, role.bypasses_row_security]);
+        row![&**name, is_superuser, inherits, is_superuser, can_login || user.is_some(), bypasses || is_superuser, user_oid(name)]
+    });
+    Ok(rows.collect())
+}
+
+fn extensions(context: &Context) -> Vec<Row> {
+    let installed = EXTENSIONS.into_iter().filter_map(|(name, version)| {
+        let extension = context.catalog().objects().extension(name)?;
+        Some(row![extension.oid, name, user_oid(&extension.owner), schema_oid(context, &extension.schema), true, version])
+    });
+    [row![PLPGSQL_EXTENSION, PLPGSQL.0, user_oid(BOOTSTRAP_USER), schema_oid(context, PG_CATALOG), false, PLPGSQL.1]]
+        .into_iter()
+        .chain(installed)
+        .collect()
 }
 
 async fn users(context: &Context) -> Result<Vec<Row>> {
@@ -68,26 +129,4 @@ fn namespaces(context: &Context) -> Vec<Row> {
         rows.push(row![schema.oid, &*schema.name, user_oid(&schema.owner), access_list(&schema.owner, &schema.grants, &[Usage, Create])]);
     }
     rows
-}
-
-/// Items of the form `grantee=privileges/grantor`, starting with the owner's. An object without grants has no list.
-pub(super) fn access_list(owner: &str, grants: &Grants, all: &[Privilege]) -> Option<Datum> {
-    let item = |user: &str, letters: String| format!("{}={letters}/{owner}", if user == "public" { "" } else { user });
-    let granted = grants.iter().filter(|(user, privileges)| *user != owner && !privileges.is_empty());
-    let items = granted.map(|(user, privileges)| item(user, privileges.iter().map(letter).collect()));
-    (!grants.is_empty()).then(|| array([item(owner, all.iter().map(letter).collect())].into_iter().chain(items)))
-}
-
-fn letter(privilege: &Privilege) -> char {
-    match privilege {
-        Insert => 'a',
-        Select => 'r',
-        Update => 'w',
-        Delete => 'd',
-        Truncate => 'D',
-        References => 'x',
-        Trigger => 't',
-        Usage => 'U',
-        Create => 'C',
-    }
 }

@@ -12,7 +12,7 @@ pub(super) const TABLES: &[Declaration] = &[
         oid: 12_010,
         name: "pg_tables",
         columns: "schemaname name, tablename name, tableowner name, tablespace name=null, hasindexes bool, hasrules bool=f,
-            hastriggers bool, rowsecurity bool=f",
+            hastriggers bool, rowsecurity bool",
         source: Source::Catalog(tables),
     },
     Declaration {
@@ -51,7 +51,8 @@ fn named(table: &Table, rest: Row) -> Row {
 fn tables(context: &Context) -> Vec<Row> {
     let with_triggers = tables_with_triggers(context);
     let tables = all_relations(context).filter(|table| matches!(table.kind, TableKind::Table | TableKind::System));
-    tables.map(|table| named(table, row![!table.indexes.is_empty(), with_triggers.contains(&table.oid)])).collect()
+    let is_secured = |table: &Table| context.catalog().objects().options(table.oid).has_row_security;
+    tables.map(|table| named(table, row![!table.indexes.is_empty(), with_triggers.contains(&table.oid), is_secured(table)])).collect()
 }
 
 fn views(context: &Context, table: &Table) -> Vec<Row> {

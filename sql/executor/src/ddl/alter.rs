@@ -1,15 +1,24 @@
 //! `ALTER` and `COMMENT`.
 
-use sql_planner::schema::{Oid, Privilege, Schema, Table};
+use sql_planner::objects::{Definition, Object};
+use sql_planner::schema::{Oid, Schema, Table};
 use sql_types::{Error, Result};
 
 use super::columns::require_unused_column_name;
 use super::constraints::require_unused_constraint_name;
 use super::{Editor, column_position, find_constraint};
-use crate::syntax::{Alteration, ColumnChange, Name, ObjectKind};
+use crate::Context;
+use crate::syntax::{Alteration, ColumnChange, Name, ObjectKind, Rule};
 
 impl Editor {
-    pub(super) async fn alter(&mut self, kind: ObjectKind, name: &Name, if_exists: bool, actions: &[Alteration]) -> Result<()> {
+    pub(super) async fn alter(
+        &mut self,
+        kind: ObjectKind,
+        name: &Name,
+        if_exists: bool,
+        recurses: bool,
+        actions: &[Alteration],
+    ) -> Result<()> {
         let found = match kind {
             ObjectKind::Schema => return self.alter_schema(self.owned_schema(name)?, actions).await,
             ObjectKind::Table => self.owned_object(name),
@@ -18,16 +27,78 @@ impl Editor {
         let Some((table, index)) = self.skip_if(if_exists, found)? else { return Ok(()) };
         self.require_no_pending_checks(&table)?;
         self.lock(table.oid).await?;
-        require_independent_conversions(&table, actions)?;
+        require_independent_conversions(&self.context, &table, actions)?;
         for action in actions {
             match (index, action) {
-                (None, _) => self.alter_relation(self.table(table.oid)?, action).await?,
+                (None, _) => Box::pin(self.alter_family(table.oid, action, recurses)).await?,
+                (Some(index), Alteration::Partition(name, _)) => {
+                    let (partition, own) = self.owned(name, &[ObjectKind::Index])?;
+                    let copy = crate::inherited_index(&self.catalog(), &table, &table.indexes[index], &partition).map(|copy| copy.oid);
+                    let fits = self.parent(partition.oid) == Some(table.oid) && copy == own.map(|own| partition.indexes[own].oid);
+                    ensure!(
+                        fits,
+                        INVALID_OBJECT_DEFINITION,
+                        "cannot attach index \"{name}\" as a partition of index \"{}\"",
+                        table.indexes[index].name
+                    );
+                }
                 (Some(index), Alteration::Rename(new)) => self.rename_index(self.table(table.oid)?, table.indexes[index].oid, new).await?,
                 (Some(_), _) => bail!(WRONG_OBJECT_TYPE, "an index can only be renamed"),
             }
         }
         // Every stored expression must still bind.
         self.catalog().rules(table.oid).map(drop)
+    }
+
+    /// Applies an action to a table, and to its partitions if they share what it changes.
+    async fn alter_family(&mut self, oid: Oid, action: &Alteration, recurses: bool) -> Result<()> {
+        use ColumnChange::{Default, DropExpression, NotNull, Rename, Type};
+        let (old, partitions) = (self.table(oid)?, self.catalog().family(oid).split_off(1));
+        let is_structural = matches!(
+            action,
+            Alteration::AddColumn { .. } | Alteration::DropColumn { .. } | Alteration::Column(_, Rename(_) | Type(..) | DropExpression)
+        );
+        ensure!(
+            !is_structural || self.parent(oid).is_none(),
+            INVALID_TABLE_DEFINITION,
+            "the columns of partition \"{}\" can only be changed through its parent",
+            old.name
+        );
+        let is_shared = is_structural
+            || matches!(action, Alteration::Column(_, NotNull(_)))
+            || matches!(action, Alteration::AddConstraint(new) if !matches!(new.rule, Rule::Unique(_)));
+        ensure!(
+            recurses || !is_shared || partitions.is_empty(),
+            INVALID_TABLE_DEFINITION,
+            "the partitions of \"{}\" must be changed too, so ONLY is not allowed",
+            old.name
+        );
+        self.alter_relation(old.clone(), action).await?;
+        let new = self.table(oid)?;
+        let added = new.constraints.iter().filter(|own| old.constraints.iter().all(|known| known.oid != own.oid));
+        let added: Vec<_> = added.map(|constraint| constraint.index().unwrap_or(constraint.oid)).collect();
+        for member in partitions.into_iter().filter(|_| recurses) {
+            let partition = self.table(member)?;
+            self.require_no_pending_checks(&partition)?;
+            match action {
+                Alteration::AddColumn { .. } | Alteration::AddConstraint(_) => {
+                    self.inherit(oid, member, &|oid| added.contains(&oid)).await?
+                }
+                Alteration::DropColumn { name, cascade, .. } if let Some(position) = partition.column(name) => {
+                    self.drop_column(member, position, *cascade).await?
+                }
+                Alteration::Column(_, Rename(_) | Type(..) | DropExpression | NotNull(_) | Default(_)) => {
+                    self.alter_relation(partition, action).await?
+                }
+                Alteration::RenameConstraint(name, _) | Alteration::ValidateConstraint(name)
+                    if find_constraint(&partition, name).is_ok_and(|own| own.index().is_none()) =>
+                {
+                    self.alter_relation(partition, action).await?
+                }
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     async fn alter_relation(&mut self, table: Table, action: &Alteration) -> Result<()> {
@@ -37,7 +108,7 @@ impl Editor {
             Alteration::Rename(new) => self.move_relation(oid, &table.schema, Some(new)).await?,
             Alteration::SetSchema(schema) if *schema == table.schema => {}
             Alteration::SetSchema(schema) => {
-                self.context.require_schema(schema, Privilege::Create)?;
+                self.require_movable(&table.schema, schema)?;
                 for oid in with_sequences {
                     self.move_relation(oid, schema, None).await?;
                 }
@@ -52,6 +123,10 @@ impl Editor {
             Alteration::Column(name, change @ ColumnChange::Rename(_)) if table.view().is_some() => {
                 self.alter_column(table, name, change).await?
             }
+            Alteration::Column(name, change @ ColumnChange::Default(_)) if kind == ObjectKind::View => {
+                self.alter_column(table, name, change).await?
+            }
+            Alteration::ViewOptions(changes) if kind == ObjectKind::View => self.set_view_options(oid, changes).await?,
             _ if kind != ObjectKind::Table => {
                 bail!(WRONG_OBJECT_TYPE, "this ALTER action cannot be performed on {kind} \"{}\"", table.name)
             }
@@ -66,12 +141,31 @@ impl Editor {
             }
             Alteration::DropColumn { name, if_exists, cascade } => {
                 if let Some(position) = self.skip_if(*if_exists, column_position(&table, name))? {
+                    self.require_row_type_unused(oid, true)?;
                     self.drop_column(oid, position, *cascade).await?;
                 }
             }
             Alteration::AddConstraint(constraint) => self.add_constraint(oid, constraint).await?,
+            Alteration::ViewOptions(_) => bail!(INVALID_PARAMETER_VALUE, "table \"{}\" cannot have the options of a view", table.name),
+            Alteration::ConstraintTiming(name, deferral) => self.set_constraint_timing(&table, name, *deferral).await?,
+            Alteration::Partition(name, bound) => {
+                let (partition, _) = self.owned(name, &[ObjectKind::Table])?;
+                self.require_no_pending_checks(&partition)?;
+                match bound {
+                    Some(bound) => self.attach(oid, partition.oid, bound).await?,
+                    None => self.detach(&table, &partition).await?,
+                }
+            }
+            Alteration::EnableTriggers(name, with_keys, state) => self.enable_triggers(&table, name.as_deref(), *with_keys, *state).await?,
+            &Alteration::RowSecurity { is_forced, is_on } => {
+                self.update_options(oid, |options| {
+                    *if is_forced { &mut options.forces_row_security } else { &mut options.has_row_security } = is_on
+                })
+                .await?
+            }
             Alteration::DropConstraint { name, if_exists, cascade } => {
                 if let Some(constraint) = self.skip_if(*if_exists, find_constraint(&table, name))? {
+                    self.require_own_constraint(&table, name)?;
                     self.drop_constraint(oid, constraint, *cascade).await?;
                 }
             }
@@ -90,10 +184,13 @@ impl Editor {
         match actions {
             [Alteration::SetOwner(role)] => self.save_schema(Schema { owner: self.context.new_owner(role).await?, ..schema }).await,
             [Alteration::Rename(new)] => {
-                ensure!(!new.starts_with("pg_"), RESERVED_NAME, "unacceptable schema name \"{new}\"");
+                ensure!(!new.starts_with("pg_") && !schema.name.starts_with("pg_"), RESERVED_NAME, "unacceptable schema name \"{new}\"");
                 self.require_new_schema_name(new)?;
                 for oid in self.relations_in(&schema.name) {
                     self.move_relation(oid, new, None).await?;
+                }
+                for object in self.catalog().objects().all().filter(|object| object.schema == schema.name) {
+                    self.save_object(Object { schema: new.clone(), ..Object::clone(object) }).await?;
                 }
                 self.save_schema(Schema { name: new.clone(), ..schema }).await
             }
@@ -105,11 +202,16 @@ impl Editor {
         self.context.catalog().tables().filter(|table| table.schema == schema).map(|table| table.oid).collect()
     }
 
+    pub(super) fn objects_in(&self, schema: &str) -> Vec<Oid> {
+        self.context.catalog().objects().all().filter(|object| object.schema == schema).map(|object| object.oid).collect()
+    }
+
     /// Changes a relation's schema or name.
     async fn move_relation(&mut self, oid: Oid, schema: &str, name: Option<&String>) -> Result<()> {
         let old = self.table(oid)?;
         let new = Table { schema: schema.to_owned(), name: name.unwrap_or(&old.name).clone(), ..old.clone() };
         self.require_unused_name(schema, &new.name)?;
+        self.require_unused_type_name(schema, &new.name)?;
         if schema != old.schema {
             old.indexes.iter().try_for_each(|index| self.require_unused_name(schema, &index.name))?;
         }
@@ -144,6 +246,14 @@ impl Editor {
         if kind == ObjectKind::Schema {
             return self.save_schema(Schema { comment, ..self.owned_schema(name)? }).await;
         }
+        if let Some(column) = column
+            && let Ok(mut object) = self.owned_type(name)
+            && let Definition::Composite(attributes) = &mut object.definition
+        {
+            let position = column_position(attributes, column)?;
+            attributes.columns[position].comment = comment;
+            return self.save_object(object).await;
+        }
         let kinds = if column.is_some() { &[kind, ObjectKind::View, ObjectKind::MaterializedView][..] } else { &[kind] };
         let (mut table, index) = self.owned(name, kinds)?;
         match (index, column.map(|column| column_position(&table, column)).transpose()?) {
@@ -156,11 +266,11 @@ impl Editor {
 }
 
 /// Actions run one after another, whereas PostgreSQL evaluates every `USING` on the original row.
-fn require_independent_conversions(table: &Table, actions: &[Alteration]) -> Result<()> {
+fn require_independent_conversions(context: &Context, table: &Table, actions: &[Alteration]) -> Result<()> {
     let mut converted = std::collections::BTreeSet::new();
     for action in actions {
         if let Alteration::Column(name, ColumnChange::Type(_, using)) = action {
-            let inputs = using.as_ref().map(|expr| sql_planner::binder::bind_scalar(expr, Some(table), None)).transpose()?;
+            let inputs = using.as_ref().map(|expr| sql_planner::binder::bind_scalar(expr, Some(table), None, context)).transpose()?;
             if inputs.is_some_and(|expr| !expr.columns().is_disjoint(&converted)) || !converted.insert(column_position(table, name)?) {
                 return Err(Error::unsupported("a type change that reads a column converted by the same statement"));
             }

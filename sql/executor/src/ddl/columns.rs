@@ -1,13 +1,15 @@
 //! Adding and changing columns.
 
-use sql_planner::binder::{bind_scalar, bind_stored, define_scalar};
+use sql_planner::binder::{Place, bind_scalar, bind_stored, bind_type, define_scalar};
 use sql_planner::schema::{Column, ConstraintKind, Oid, Table};
 use sql_syntax::ast::Node;
 use sql_types::{NO_TYPMOD, Result, Type};
 
 use super::constraints::{require_comparable, require_immutable};
+use super::partitions::inherited_column;
 use super::storage::Transform;
 use super::{Editor, column_position};
+use crate::Catalog;
 use crate::syntax::{ColumnChange, ColumnDefinition, SequenceOption, ValueSource, column_reference};
 
 const COLUMNS_MAX: usize = 1600;
@@ -22,7 +24,13 @@ impl Editor {
                 Some(ValueSource::Default(expr)) => table.columns[position].default = self.default_text(table, position, expr)?,
                 Some(ValueSource::Sequence(identity, options)) => self.attach_sequence(table, position, *identity, options).await?,
                 Some(ValueSource::Generated(expr)) => {
-                    let (text, bound) = define_scalar(expr, table, Some(definition.ty), &*self.context)?;
+                    let (text, bound) = define_scalar(
+                        expr,
+                        table,
+                        Some((table.columns[position].ty, table.columns[position].typmod)),
+                        Place::Row,
+                        &*self.context,
+                    )?;
                     require_immutable(&bound, "a generation expression")?;
                     inputs.extend(bound.columns());
                     table.columns[position].generated = Some(text);
@@ -35,22 +43,42 @@ impl Editor {
         Ok(())
     }
 
-    fn default_text(&self, table: &Table, position: usize, expr: &Node) -> Result<Option<String>> {
+    /// The column without the source of its values.
+    pub(super) fn column(&self, definition: &ColumnDefinition) -> Result<Column> {
+        ensure!(!definition.ty.setof, INVALID_TABLE_DEFINITION, "column \"{}\" cannot be declared SETOF", definition.name);
+        let (ty, typmod) = bind_type(&definition.ty, &*self.context)?;
+        Ok(Column { typmod, not_null: definition.not_null, ..Column::new(&definition.name, ty) })
+    }
+
+    pub(super) fn default_text(&self, table: &Table, position: usize, expr: &Node) -> Result<Option<String>> {
         let column = &table.columns[position];
-        let (text, bound) = define_scalar(expr, table, Some((column.ty, column.typmod)), &*self.context)?;
+        let (text, bound) = define_scalar(expr, table, Some((column.ty, column.typmod)), Place::Row, &*self.context)?;
         ensure!(bound.columns().is_empty(), FEATURE_NOT_SUPPORTED, "cannot use column reference in DEFAULT expression");
         Ok(Some(text).filter(|_| !bound.as_literal().is_some_and(|value| value.is_null())))
     }
 
     pub(super) async fn add_column(&mut self, mut table: Table, definition: &ColumnDefinition) -> Result<()> {
-        let position = table.columns.len();
-        push_column(&mut table, definition.column())?;
+        let (oid, position, family) = (table.oid, table.columns.len(), self.catalog().family(table.oid));
+        push_column(&mut table, self.column(definition)?)?;
         self.define_sources(&mut table, &[(position, definition)]).await?;
-        if definition.source.is_some() || definition.not_null {
-            self.rewrite(table, Transform::FillDefault(position)).await
-        } else {
-            self.save(table).await
+        let column = table.columns[position].clone();
+        ensure!(
+            column.identity.is_none() || family.len() == 1,
+            INVALID_TABLE_DEFINITION,
+            "cannot recursively add identity column to table that has child tables"
+        );
+        let needs_values = definition.source.is_some() || definition.not_null || column.ty.has_domain();
+        self.require_row_type_unused(oid, !needs_values)?;
+        for member in family {
+            let mut own = if member == oid { table.clone() } else { self.table(member)? };
+            if member != oid {
+                let copy = inherited_column(&table, &column, &own);
+                push_column(&mut own, copy)?;
+            }
+            let last = own.columns.len() - 1;
+            if needs_values { self.rewrite(own, Transform::FillDefault(last)).await? } else { self.save(own).await? }
         }
+        Ok(())
     }
 
     pub(super) async fn alter_column(&mut self, mut table: Table, name: &str, change: &ColumnChange) -> Result<()> {
@@ -62,7 +90,13 @@ impl Editor {
                 require_unused_column_name(&table, new)?;
                 table.columns[position].name.clone_from(new);
             }
-            ColumnChange::Type(ty, using) => return self.change_type(table, position, *ty, using.as_ref()).await,
+            ColumnChange::Type(ty, using) => {
+                return self.change_type(table, position, bind_type(ty, &*self.context)?, using.as_ref()).await;
+            }
+            ColumnChange::DropExpression => {
+                ensure!(column.generated.is_some(), OBJECT_NOT_IN_PREREQUISITE_STATE, "{subject} is not a stored generated column");
+                table.columns[position].generated = None;
+            }
             ColumnChange::NotNull(true) => {
                 self.update(oid, |table| table.columns[position].not_null = true).await?;
                 return self.validate(oid, None).await;
@@ -71,7 +105,16 @@ impl Editor {
                 bail!(SYNTAX_ERROR, "{subject} is an identity column")
             }
             ColumnChange::NotNull(false) => {
-                let is_key = table.primary_key().and_then(|index| index.columns()).is_some_and(|key| key.contains(&position));
+                let parent = self.parent(oid).map(|parent| self.table(parent)).transpose()?;
+                ensure!(
+                    !parent.is_some_and(|parent| parent.column(name).is_some_and(|own| parent.columns[own].not_null)),
+                    INVALID_TABLE_DEFINITION,
+                    "column \"{name}\" is marked NOT NULL in parent table"
+                );
+                let is_key = table
+                    .constraints
+                    .iter()
+                    .any(|key| matches!(key.kind, ConstraintKind::PrimaryKey(_)) && key.columns.contains(&position));
                 ensure!(!is_key, INVALID_TABLE_DEFINITION, "{subject} is in a primary key");
                 table.columns[position].not_null = false;
             }
@@ -98,7 +141,7 @@ impl Editor {
             ColumnChange::DropIdentity { .. } => {
                 (table.columns[position].identity, table.columns[position].default) = (None, None);
                 self.save(table).await?;
-                return self.drop_relations(self.owned_sequences(oid, Some(position)), false).await;
+                return self.drop_all(self.owned_sequences(oid, Some(position)), false).await;
             }
         }
         self.save(table).await
@@ -115,11 +158,19 @@ impl Editor {
 
     async fn change_type(&mut self, mut table: Table, position: usize, (ty, typmod): (Type, i32), using: Option<&Node>) -> Result<()> {
         let (oid, old) = (table.oid, table.columns[position].clone());
-        let is_unused = self.dependent_views(oid, Some(position)).is_empty() && generated_from(&table, position)?.is_empty();
+        let is_unused =
+            self.dependent_views(oid, Some(position)).is_empty() && generated_from(&self.catalog(), &table, position)?.is_empty();
+        self.require_outside_partition_key(&table, position, "alter")?;
+        self.require_row_type_unused(oid, false)?;
+        ensure!(
+            self.objects_reading(oid, position).is_empty(),
+            FEATURE_NOT_SUPPORTED,
+            "cannot alter type of a column used in a trigger or policy definition"
+        );
         ensure!(is_unused, FEATURE_NOT_SUPPORTED, "cannot alter type of a column used by a view or a generated column");
-        require_storable(&old.name, ty)?;
+        require_storable(&table, &old.name, ty)?;
         let itself = column_reference(&old.name);
-        let conversion = bind_scalar(using.unwrap_or(&itself), Some(&table), Some((ty, typmod)))?;
+        let conversion = bind_scalar(using.unwrap_or(&itself), Some(&table), Some((ty, typmod)), &*self.context)?;
         if old.identity.is_some() {
             self.alter_identity(oid, position, &[SequenceOption::Type(ty)]).await?;
         }
@@ -128,7 +179,13 @@ impl Editor {
         // An expression may have another value for the new type, as a cast to text does.
         let has_expressions = table.indexes.iter().any(|index| index.predicate.is_some() || index.columns().is_none())
             || table.constraints.iter().any(|each| matches!(each.kind, ConstraintKind::Check(_)) && each.columns.contains(&position));
-        if using.is_none() && only_widens && (ty == old.ty || !has_expressions) && sql_types::cast_is_noop(old.ty, ty) {
+        if using.is_none()
+            && only_widens
+            && (ty == old.ty || !has_expressions)
+            && !ty.has_domain()
+            && sql_types::cast_is_noop(old.ty.base(), ty)
+            && (old.ty == Type::Citext) == (ty == Type::Citext)
+        {
             self.save(table).await?;
         } else {
             self.rewrite(table, Transform::Compute(position, conversion)).await?;
@@ -158,17 +215,10 @@ impl Editor {
     }
 }
 
-impl ColumnDefinition {
-    /// The column without the source of its values.
-    pub(super) fn column(&self) -> Column {
-        Column { typmod: self.ty.1, not_null: self.not_null, ..Column::new(&self.name, self.ty.0) }
-    }
-}
-
 pub(super) fn push_column(table: &mut Table, column: Column) -> Result<()> {
     ensure!(table.columns.len() < COLUMNS_MAX, TOO_MANY_COLUMNS, "tables can have at most {COLUMNS_MAX} columns");
     require_unused_column_name(table, &column.name)?;
-    require_storable(&column.name, column.ty)?;
+    require_storable(table, &column.name, column.ty)?;
     table.columns.push(column);
     Ok(())
 }
@@ -178,18 +228,23 @@ pub(super) fn require_unused_column_name(table: &Table, name: &str) -> Result<()
     Ok(())
 }
 
-fn require_storable(name: &str, ty: Type) -> Result<()> {
-    let is_pseudo = matches!(ty.element().unwrap_or(ty), Type::Unknown | Type::Void | Type::Record);
-    ensure!(!is_pseudo, INVALID_TABLE_DEFINITION, "column \"{name}\" has pseudo-type {ty}");
+pub(super) fn require_storable(table: &Table, name: &str, ty: Type) -> Result<()> {
+    ensure!(!ty.is_pseudo(), INVALID_TABLE_DEFINITION, "column \"{name}\" has pseudo-type {ty}");
+    ensure!(
+        !ty.contains(&|part| part.user_type().is_some_and(|user| user.oid == table.oid)),
+        INVALID_TABLE_DEFINITION,
+        "composite type {} cannot be made a member of itself",
+        table.name
+    );
     Ok(())
 }
 
 /// The generated columns that read a column.
-pub(super) fn generated_from(table: &Table, input: usize) -> Result<Vec<usize>> {
+pub(super) fn generated_from(catalog: &Catalog, table: &Table, input: usize) -> Result<Vec<usize>> {
     let mut found = Vec::new();
     for (position, column) in table.visible_columns() {
         if let Some(text) = &column.generated
-            && bind_stored(text, table, None)?.columns().contains(&input)
+            && bind_stored(text, table, None, catalog)?.columns().contains(&input)
         {
             found.push(position);
         }

@@ -1,61 +1,20 @@
-//! Creating indexes and constraints.
+//! Creating constraints.
 
 use std::collections::BTreeSet;
 
-use sql_planner::binder::{column_name, define_scalar};
+use sql_planner::binder::{Place, define_scalar};
+use sql_planner::objects::{Deferral, IndexOptions};
 use sql_planner::schema::{Constraint, ConstraintKind, ForeignKey, Index, IndexKey, IndexValue, Oid, Privilege, ReferentialAction, Table};
 use sql_planner::{Expr, ExprKind};
+use sql_syntax::ast::Node;
 use sql_types::{CastContext, Error, Result, Type, Volatility, can_cast};
 
-use super::storage::Transform;
 use super::{Editor, column_positions, find_constraint};
-use crate::Context;
+use crate::context::is_temporary_schema;
 use crate::rules::CONDITION;
-use crate::syntax::{ConstraintDefinition, IndexDefinition, KeyDefinition, ObjectKind, Reference, Rule};
-
-const INDEX_KEYS_MAX: usize = 32;
+use crate::syntax::{ConstraintDefinition, ObjectKind, Reference, Rule, UniqueKey};
 
 impl Editor {
-    pub(super) async fn create_index(&mut self, definition: &IndexDefinition) -> Result<()> {
-        let (table, _) = self.owned(&definition.table, &[ObjectKind::Table, ObjectKind::MaterializedView])?;
-        let (keys, labels): (Vec<_>, Vec<_>) =
-            definition.keys.iter().map(|key| index_key(&self.context, &table, key)).collect::<Result<_>>()?;
-        let mut predicate = None;
-        if let Some(condition) = &definition.predicate {
-            let (text, bound) = define_scalar(condition, &table, CONDITION, &*self.context)?;
-            require_immutable(&bound, "an index predicate")?;
-            predicate = Some(text);
-        }
-        let name = definition.name.clone().unwrap_or_else(|| self.generate_name(&table, &labels, "idx"));
-        if self.skip_if(definition.if_not_exists, self.require_unused_name(&table.schema, &name))?.is_none() {
-            return Ok(());
-        }
-        self.add_index(table, Index { unique: definition.unique, predicate, ..self.new_index(name, keys).await? }).await
-    }
-
-    pub(super) async fn new_index(&self, name: String, keys: Vec<IndexKey>) -> Result<Index> {
-        ensure!(keys.len() <= INDEX_KEYS_MAX, TOO_MANY_COLUMNS, "cannot use more than {INDEX_KEYS_MAX} columns in an index");
-        let oid = self.new_storage().await?;
-        Ok(Index { oid, name, keys, unique: true, primary: false, predicate: None, storage: oid, comment: None })
-    }
-
-    pub(super) async fn add_index(&mut self, mut table: Table, index: Index) -> Result<()> {
-        if index.primary {
-            ensure!(
-                table.primary_key().is_none(),
-                INVALID_TABLE_DEFINITION,
-                "multiple primary keys for table \"{}\" are not allowed",
-                table.name
-            );
-            index.keys.iter().filter_map(IndexKey::column).for_each(|position| table.columns[position].not_null = true);
-            table.indexes.push(Index { storage: table.storage, ..index });
-            return self.rewrite(table, Transform::Keep).await;
-        }
-        self.build_index(&table, &index).await?;
-        table.indexes.push(index);
-        self.save(table).await
-    }
-
     pub(super) async fn add_constraint(&mut self, oid: Oid, definition: &ConstraintDefinition) -> Result<()> {
         let table = self.table(oid)?;
         let mut columns = column_positions(&table, &definition.columns)?;
@@ -64,38 +23,110 @@ impl Editor {
             None => Ok(self.generate_name(&table, columns, label)),
         };
         let (name, kind) = match &definition.rule {
-            &Rule::Unique { primary } => {
-                definition.name.iter().try_for_each(|name| self.require_unused_name(&table.schema, name))?;
-                let name = if primary { choose_name(&[], "pkey") } else { choose_name(&definition.columns, "key") }?;
-                let key = |position: &usize| IndexKey {
-                    value: IndexValue::Column(*position),
-                    descending: false,
-                    nulls_first: false,
-                    operator_class: None,
-                };
-                let index = Index { primary, ..self.new_index(name.clone(), columns.iter().map(key).collect()).await? };
-                let kind = if primary { ConstraintKind::PrimaryKey(index.oid) } else { ConstraintKind::Unique(index.oid) };
-                self.add_index(table, index).await?;
-                (name, kind)
-            }
+            Rule::Unique(key) => return self.add_key(table, definition.name.as_deref(), columns, key).await,
             Rule::Check(condition) => {
-                let (text, bound) = define_scalar(condition, &table, CONDITION, &*self.context)?;
-                ensure!(!bound.needs_io(), FEATURE_NOT_SUPPORTED, "a check constraint with side effects is not supported");
+                let (text, bound) = self.define_check(condition, &table)?;
                 columns.extend(bound.columns());
                 let label = if let [only] = columns[..] { std::slice::from_ref(&table.columns[only].name) } else { &[] };
                 (choose_name(label, "check")?, ConstraintKind::Check(text))
             }
             Rule::References(reference) => {
                 let (name, key) = (choose_name(&definition.columns, "fkey")?, self.foreign_key(&table, &columns, reference)?);
-                // Saving the parent stops writers whose snapshot lacks the constraint.
-                self.update(key.table, |_| {}).await?;
+                self.touch(Some(key.table)).await?;
                 (name, ConstraintKind::ForeignKey(key))
             }
         };
         let constraint = Constraint { oid: self.new_oid().await?, name: name.clone(), columns, kind, validated: definition.validate };
-        let needs_scan = definition.validate && constraint.index().is_none();
+
         self.update(oid, |table| table.constraints.push(constraint)).await?;
-        if needs_scan { self.validate(oid, Some(&name)).await } else { Ok(()) }
+        if definition.validate { self.validate(oid, Some(&name)).await } else { Ok(()) }
+    }
+
+    pub(super) fn define_check(&self, condition: &Node, table: &Table) -> Result<(String, Expr)> {
+        let (text, bound) = define_scalar(condition, table, CONDITION, Place::Row, &*self.context)?;
+        ensure!(!bound.needs_io(), FEATURE_NOT_SUPPORTED, "a check constraint with side effects is not supported");
+        Ok((text, bound))
+    }
+
+    /// Adds a primary key or a unique constraint.
+    async fn add_key(&mut self, mut table: Table, name: Option<&str>, mut columns: Vec<usize>, key: &UniqueKey) -> Result<()> {
+        let deferral = Some(key.deferral).filter(|deferral| deferral.deferrable);
+        let mut options = IndexOptions {
+            method: None,
+            included: column_positions(&table, &key.included)?,
+            nulls_not_distinct: key.nulls_not_distinct,
+            deferral,
+        };
+        if let Some(name) = &key.index {
+            let index = table
+                .indexes
+                .iter()
+                .find(|index| index.name == *name)
+                .ok_or_else(|| error!(UNDEFINED_OBJECT, "index \"{name}\" does not exist"))?;
+            let is_free = table.constraints.iter().all(|constraint| constraint.index() != Some(index.oid));
+            ensure!(is_free, OBJECT_NOT_IN_PREREQUISITE_STATE, "index \"{name}\" is already associated with a constraint");
+            let found = index.columns().filter(|_| index.unique && index.predicate.is_none());
+            columns = found.ok_or_else(|| error!(WRONG_OBJECT_TYPE, "\"{name}\" is not a unique index on columns of the whole table"))?;
+            options = IndexOptions { deferral, ..self.catalog().objects().index_options(table.oid, index.oid) };
+            self.drop_index(table.oid, index.oid, false).await?;
+            table = self.table(table.oid)?;
+        }
+        let name = match name.or(key.index.as_deref()) {
+            Some(name) => self
+                .require_unused_name(&table.schema, name)
+                .and_then(|()| require_unused_constraint_name(&table, name))
+                .map(|()| name.to_owned())?,
+            None if key.primary => self.generate_name(&table, &[], "pkey"),
+            None => self.generate_name(
+                &table,
+                &columns.iter().chain(&options.included).map(|position| table.columns[*position].name.clone()).collect::<Vec<_>>(),
+                "key",
+            ),
+        };
+        let part = |position: &usize| IndexKey {
+            value: IndexValue::Column(*position),
+            descending: false,
+            nulls_first: false,
+            operator_class: None,
+        };
+        let index = self.new_index(name, columns.iter().map(part).collect()).await?;
+        self.add_key_index(table, index, options, key.primary).await
+    }
+
+    /// Adds a constraint together with the index that enforces it.
+    pub(super) async fn add_key_index(&mut self, mut table: Table, index: Index, options: IndexOptions, primary: bool) -> Result<()> {
+        let (oid, columns, is_immediate) = (table.oid, index.columns().unwrap_or_default(), options.deferral.is_none());
+        if primary {
+            let is_first = !table.constraints.iter().any(|constraint| matches!(constraint.kind, ConstraintKind::PrimaryKey(_)));
+            ensure!(is_first, INVALID_TABLE_DEFINITION, "multiple primary keys for table \"{}\" are not allowed", table.name);
+            columns.iter().for_each(|position| table.columns[*position].not_null = true);
+        }
+        let kind = if primary { ConstraintKind::PrimaryKey(index.oid) } else { ConstraintKind::Unique(index.oid) };
+        let constraint = Constraint { oid: self.new_oid().await?, name: index.name.clone(), columns, kind, validated: true };
+        self.add_index(table, Index { unique: is_immediate, primary: primary && is_immediate, ..index }, options).await?;
+        self.update(oid, |table| table.constraints.push(constraint)).await?;
+        if primary && !is_immediate { self.validate(oid, None).await } else { Ok(()) }
+    }
+
+    pub(super) async fn set_constraint_timing(&mut self, table: &Table, name: &str, deferral: Deferral) -> Result<()> {
+        let (catalog, constraint) = (self.catalog(), find_constraint(table, name)?);
+        ensure!(
+            matches!(constraint.kind, ConstraintKind::ForeignKey(_)),
+            WRONG_OBJECT_TYPE,
+            "constraint \"{name}\" is not a foreign key constraint"
+        );
+        for member in catalog.family(table.oid) {
+            let copy = crate::inherited_constraint(&catalog, table, constraint, catalog.require(member)?).map(|copy| copy.oid);
+            self.update(member, |table| {
+                for own in table.constraints.iter_mut().filter(|own| Some(own.oid) == copy) {
+                    if let ConstraintKind::ForeignKey(key) = &mut own.kind {
+                        (key.deferrable, key.initially_deferred) = (deferral.deferrable, deferral.initially_deferred);
+                    }
+                }
+            })
+            .await?;
+        }
+        Ok(())
     }
 
     fn foreign_key(&self, table: &Table, own_columns: &[usize], reference: &Reference) -> Result<ForeignKey> {
@@ -103,6 +134,17 @@ impl Editor {
         let parent = self.context.require_relation(name)?;
         ensure!(ObjectKind::of(&parent) == ObjectKind::Table, WRONG_OBJECT_TYPE, "referenced relation \"{name}\" is not a table");
         self.context.require_privilege(&parent, &[Privilege::References])?;
+        ensure!(
+            is_temporary_schema(&table.schema) == is_temporary_schema(&parent.schema),
+            INVALID_TABLE_DEFINITION,
+            "a foreign key cannot join a temporary and a permanent table"
+        );
+        ensure!(
+            !self.catalog().objects().is_partitioned(parent.oid),
+            FEATURE_NOT_SUPPORTED,
+            "a foreign key to a partitioned table is not supported"
+        );
+
         let columns = match parent.primary_key().and_then(Index::columns) {
             _ if !columns.is_empty() => column_positions(&parent, columns)?,
             Some(key) => key,
@@ -125,24 +167,6 @@ impl Editor {
         ensure!(!(assigns && is_generated), SYNTAX_ERROR, "invalid action for foreign key constraint containing generated column");
         Ok(ForeignKey { table: parent.oid, columns, index: index.oid, on_delete, on_update, match_full, deferrable, initially_deferred })
     }
-}
-
-/// Returns a key part and its contribution to a generated index name.
-fn index_key(context: &Context, table: &Table, definition: &KeyDefinition) -> Result<(IndexKey, String)> {
-    let &KeyDefinition { ref expr, ref operator_class, descending, nulls_first } = definition;
-    let (text, bound) = define_scalar(expr, table, None, context)?;
-    require_immutable(&bound, "an index expression")?;
-    if let Some(class) = operator_class {
-        // With C collation, the pattern classes order strings as the default class does.
-        let ty = class.strip_suffix("_pattern_ops").or_else(|| class.strip_suffix("_ops"));
-        let fits = ty == Some(bound.ty.name()) || (bound.ty.is_string() && matches!(ty, Some("text" | "varchar")));
-        ensure!(fits, FEATURE_NOT_SUPPORTED, "operator class {class} for type {} is not supported", bound.ty);
-    }
-    let (value, label) = match bound.as_column() {
-        Some(position) => (IndexValue::Column(position), table.columns[position].name.clone()),
-        None => (IndexValue::Expression(text), column_name(expr, &bound).unwrap_or_else(|| "expr".to_owned())),
-    };
-    Ok((IndexKey { value, descending, nulls_first, operator_class: operator_class.clone() }, label))
 }
 
 pub(super) fn require_immutable(expr: &Expr, place: &str) -> Result<()> {
@@ -177,7 +201,7 @@ pub(super) fn require_comparable(child: &Table, columns: &[usize], parent: &Tabl
         Type::Varchar => Type::Text,
         other => other,
     };
-    for (from, to) in columns.iter().zip(referenced).map(|(from, to)| (child.columns[*from].ty, parent.columns[*to].ty)) {
+    for (from, to) in columns.iter().zip(referenced).map(|(from, to)| (child.columns[*from].ty.base(), parent.columns[*to].ty.base())) {
         if family(from) != family(to) {
             ensure!(
                 can_cast(from, to, CastContext::Implicit),

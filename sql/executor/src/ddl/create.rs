@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use sql_planner::binder::{bind_query, bind_view, define_view};
+use sql_planner::binder::{bind_query, bind_view, define_view, is_updatable};
 use sql_planner::schema::{Column, Grants, Oid, Privilege, Schema, Table, TableKind, View};
 use sql_planner::{Bound, BoundStatement, OutputColumn, definition};
 use sql_types::{Error, Result};
 
-use super::Editor;
 use super::columns::push_column;
-use crate::context::is_system_schema;
+use super::partitions::inherited_column;
+use super::{Editor, column_position};
+use crate::context::{TEMPORARY_SCHEMA, is_system_schema, is_temporary_schema};
 use crate::dml::Writer;
 use crate::plan::QueryPlan;
-use crate::syntax::{ConstraintDefinition, Name, ObjectKind, QueryDefinition, RelationDefinition, Role, Rule, TableElement};
+use crate::syntax::{Name, ObjectKind, QueryDefinition, RelationDefinition, Role, Rule, TableDefinition, TableElement};
 
 const RELATIONS_MAX: usize = 20_000;
 
@@ -30,7 +31,12 @@ impl Editor {
 
     pub(super) fn require_new_schema_name(&self, name: &str) -> Result<()> {
         let database = self.context.catalog().database();
-        ensure!(self.context.acts_as(&database.owner), INSUFFICIENT_PRIVILEGE, "permission denied for database {}", database.name);
+        ensure!(
+            self.context.is_superuser() || self.context.may_extend_database(self.context.user()),
+            INSUFFICIENT_PRIVILEGE,
+            "permission denied for database {}",
+            database.name
+        );
         ensure!(self.catalog().schema(name).is_none() && !is_system_schema(name), DUPLICATE_SCHEMA, "schema \"{name}\" already exists");
         Ok(())
     }
@@ -41,9 +47,19 @@ impl Editor {
         if_not_exists: bool,
         definition: &RelationDefinition,
     ) -> Result<Option<u64>> {
-        let schema = self.context.searched_schemas(name.schema.as_deref()).first().map(ToString::to_string);
-        let schema = schema.ok_or_else(|| error!(INVALID_SCHEMA_NAME, "no schema has been selected to create in"))?;
-        self.context.require_schema(&schema, Privilege::Create)?;
+        let mut name = name.clone();
+        if let RelationDefinition::Query(query) = definition
+            && query.kind != ObjectKind::Table
+            && self.reads_temporary(query)?
+        {
+            ensure!(query.kind == ObjectKind::View, FEATURE_NOT_SUPPORTED, "materialized views must not use temporary tables or views");
+            ensure!(
+                is_temporary_schema(name.schema.get_or_insert(TEMPORARY_SCHEMA.to_owned())),
+                INVALID_TABLE_DEFINITION,
+                "cannot create temporary relation in non-temporary schema"
+            );
+        }
+        let schema = self.creation_schema(&name).await?;
         let unused = self.require_unused_name(&schema, &name.name);
         if let (Err(_), RelationDefinition::Query(query @ QueryDefinition { replace: true, .. })) = (&unused, definition) {
             let (view, _) = self.owned(&Name { schema: Some(schema), name: name.name.clone() }, &[ObjectKind::View])?;
@@ -52,12 +68,24 @@ impl Editor {
         if self.skip_if(if_not_exists, unused)?.is_none() {
             return Ok(None);
         }
+        self.require_unused_type_name(&schema, &name.name)?;
         let table = self.new_relation(schema, name.name.clone()).await?;
         match definition {
-            RelationDefinition::Table(columns, constraints) => self.create_table(table, columns, constraints).await.map(|()| None),
+            RelationDefinition::Table(definition) => self.create_table(table, definition).await.map(|()| None),
             RelationDefinition::Sequence(options) => self.create_sequence(table, options, None).await.map(|()| None),
             RelationDefinition::Query(query) => self.create_from_query(table, query).await,
         }
+    }
+
+    fn reads_temporary(&self, definition: &QueryDefinition) -> Result<bool> {
+        if self.context.temporary_schema().is_none() {
+            return Ok(false);
+        }
+        let (catalog, (query, _)) = (self.catalog(), define_view(&definition.query, &*self.context, &*self.context)?);
+        Ok(definition::references(&query)
+            .into_keys()
+            .filter_map(|oid| catalog.table(oid))
+            .any(|source| is_temporary_schema(&source.schema)))
     }
 
     pub(super) async fn new_relation(&mut self, schema: String, name: String) -> Result<Table> {
@@ -71,33 +99,54 @@ impl Editor {
         Ok(Table { oid, schema, name, owner: self.context.user().to_owned(), storage: oid, ..Table::default() })
     }
 
-    async fn create_table(&mut self, mut table: Table, elements: &[TableElement], constraints: &[ConstraintDefinition]) -> Result<()> {
-        let oid = table.oid;
+    async fn create_table(&mut self, mut table: Table, definition: &TableDefinition) -> Result<()> {
+        let (oid, TableDefinition { elements, constraints, on_commit, partitioning, partition_of }) = (table.oid, definition);
+        let parent = partition_of.as_ref().map(|(name, _)| self.partitioned_table(name)).transpose()?;
+        if let Some(parent) = &parent {
+            table.columns = parent.visible_columns().map(|(_, column)| column.clone()).collect();
+            table.columns = table.columns.iter().map(|column| inherited_column(parent, column, &table)).collect();
+        }
         let (mut columns, mut templates) = (Vec::new(), Vec::new());
         for element in elements {
             match element {
+                TableElement::Column(definition) if parent.is_some() => {
+                    let position = column_position(&table, &definition.name)?;
+                    table.columns[position].not_null |= definition.not_null;
+                    columns.push((position, definition));
+                }
                 TableElement::Column(definition) => {
                     columns.push((table.columns.len(), definition));
-                    push_column(&mut table, definition.column())?;
+                    push_column(&mut table, self.column(definition)?)?;
                 }
                 TableElement::Like(source, options) => templates.push(self.copy_columns(&mut table, source, *options).await?),
             }
         }
         self.define_sources(&mut table, &columns).await?;
         self.save(table).await?;
+        self.update_options(oid, |options| options.on_commit = *on_commit).await?;
+        if let Some(spec) = partitioning {
+            self.set_partition_key(oid, spec).await?;
+        }
+        if let Some((parent, (_, bound))) = parent.zip(partition_of.as_ref()) {
+            Box::pin(self.attach(parent.oid, oid, bound)).await?;
+        }
         for template in &templates {
             self.copy_constraints(oid, template).await?;
         }
         // A foreign key may reference a key of the same table.
         let mut constraints: Vec<_> = constraints.iter().collect();
-        constraints.sort_by_key(|constraint| match constraint.rule {
-            Rule::Unique { primary } => u8::from(!primary),
+        constraints.sort_by_key(|constraint| match &constraint.rule {
+            Rule::Unique(key) => u8::from(!key.primary),
             Rule::Check(_) | Rule::References(_) => 2,
         });
         let mut keys = BTreeSet::new();
         for constraint in constraints {
-            let is_redundant = match constraint.rule {
-                Rule::Unique { primary } => !keys.insert(&constraint.columns) && !primary && constraint.name.is_none(),
+            let is_redundant = match &constraint.rule {
+                Rule::Unique(key) => {
+                    !keys.insert((&constraint.columns, &key.included, key.deferral.deferrable, key.nulls_not_distinct))
+                        && !key.primary
+                        && constraint.name.is_none()
+                }
                 _ => false,
             };
             if !is_redundant {
@@ -115,6 +164,7 @@ impl Editor {
             ensure!(bound.parameters.is_empty(), FEATURE_NOT_SUPPORTED, "a parameter in the definition of a relation is not supported");
             add_result_columns(&mut table, &definition.columns, &bound.columns)?;
             self.save(table).await?;
+            self.update_options(oid, |options| options.on_commit = definition.on_commit).await?;
             return if definition.with_data { self.populate(oid, &bound).await.map(Some) } else { Ok(None) };
         }
         let (query, columns) = define_view(&definition.query, &*context, &*context)?;
@@ -123,8 +173,25 @@ impl Editor {
         let view = View { query, sources: Vec::new(), populated: definition.with_data || definition.kind == ObjectKind::View };
         table.kind = if definition.kind == ObjectKind::View { TableKind::View(view) } else { TableKind::MaterializedView(view) };
         self.save(table).await?;
+        self.update_options(oid, |options| options.view.clear()).await?;
+        self.set_view_options(oid, &definition.view_options).await?;
         let bound = bind_view(self.catalog().require(oid)?, &*self.context)?;
         if definition.with_data { self.populate(oid, &bound).await.map(Some) } else { Ok(None) }
+    }
+
+    pub(super) async fn set_view_options(&mut self, oid: Oid, changes: &[(String, Option<String>)]) -> Result<()> {
+        let is_checked = changes.iter().any(|(name, value)| name == "check_option" && value.is_some());
+        ensure!(
+            !is_checked || is_updatable(self.catalog().require(oid)?, &*self.context),
+            FEATURE_NOT_SUPPORTED,
+            "WITH CHECK OPTION is supported only on automatically updatable views"
+        );
+        self.update_options(oid, |options| {
+            for (name, value) in changes {
+                _ = if let Some(value) = value { options.view.insert(name.clone(), value.clone()) } else { options.view.remove(name) };
+            }
+        })
+        .await
     }
 
     fn check_view_sources(&self, view: &Table, query: &str) -> Result<()> {

@@ -1,7 +1,8 @@
 //! `GRANT` and `REVOKE`.
 
 use sql_planner::schema::{Grants, Privilege};
-use sql_types::Result;
+use sql_syntax::ast;
+use sql_types::{Error, Result};
 
 use super::Editor;
 use crate::privileges::PUBLIC;
@@ -9,14 +10,7 @@ use crate::syntax::{Grant, Name, ObjectKind, Role};
 
 impl Editor {
     pub(super) async fn grant(&mut self, grant: &Grant) -> Result<()> {
-        let mut users = Vec::new();
-        for role in &grant.roles {
-            users.push(match role {
-                // Deleting a server user leaves its privileges, which must remain revocable.
-                Role::Named(name) if name == PUBLIC || (grant.revoke && self.is_grantee(name)) => name.clone(),
-                role => self.context.role_name(role).await?,
-            });
-        }
+        let users = self.grantees(&grant.roles, grant.revoke).await?;
         let kinds = [ObjectKind::Table, ObjectKind::View, ObjectKind::MaterializedView, ObjectKind::Sequence];
         for name in self.grant_targets(grant)? {
             if grant.kind == ObjectKind::Schema {
@@ -32,6 +26,55 @@ impl Editor {
         Ok(())
     }
 
+    pub(super) async fn grantees(&self, roles: &[Role], revoke: bool) -> Result<Vec<String>> {
+        let mut users = Vec::new();
+        for role in roles {
+            users.push(match role {
+                // Deleting a server user leaves its privileges, which must remain revocable.
+                Role::Named(name) if name == PUBLIC || (revoke && self.is_grantee(name)) => name.clone(),
+                role => self.context.role_name(role).await?,
+            });
+        }
+        Ok(users)
+    }
+
+    /// Privileges on routines, types and the database. Everyone may connect, create temporary objects and use types.
+    pub(super) async fn grant_on_objects(&mut self, grant: &ast::GrantStmt) -> Result<()> {
+        let kind = grant.objtype.trim_start_matches("OBJECT_");
+        let users = self.grantees(&grant.grantees.iter().map(Role::from).collect::<Vec<_>>(), !grant.is_grant).await?;
+        let (stored, universal): (Option<(&str, Privilege)>, &[&str]) = match kind {
+            "DATABASE" => (Some(("create", Privilege::Create)), &["connect", "temp", "temporary"]),
+            "TYPE" | "DOMAIN" => (None, &["usage"]),
+            _ => (Some(("execute", Privilege::Usage)), &[]),
+        };
+        let names = |name: &str| grant.privileges.is_empty() || grant.privileges.iter().any(|privilege| privilege.priv_name == name);
+        if let Some(invalid) = grant
+            .privileges
+            .iter()
+            .map(|privilege| privilege.priv_name.as_str())
+            .find(|name| !universal.contains(name) && stored.is_none_or(|(own, _)| own != *name))
+        {
+            bail!(INVALID_GRANT_OPERATION, "invalid privilege type {invalid} for {}", kind.to_lowercase());
+        }
+        if let Some(name) = universal.iter().find(|name| names(name) && !grant.is_grant && users.iter().any(|user| user == PUBLIC)) {
+            return Err(Error::unsupported(format!("revoking {} on a {} from PUBLIC", name.to_uppercase(), kind.to_lowercase())));
+        }
+        let mut targets = Vec::new();
+        for object in &grant.objects {
+            if grant.targtype == "ACL_TARGET_ALL_IN_SCHEMA" {
+                targets.extend(self.owned_routines_in(&Name::of(object)?.name, kind)?);
+            } else {
+                targets.push(self.owned_of_kind(kind, object).await?);
+            }
+        }
+        for (mut object, (_, privilege)) in targets.into_iter().filter_map(|object| Some((object, stored.filter(|(name, _)| names(name))?)))
+        {
+            change(&mut object.grants, privilege, &users, !grant.is_grant);
+            self.save_object(object).await?;
+        }
+        Ok(())
+    }
+
     fn grant_targets(&self, grant: &Grant) -> Result<Vec<Name>> {
         if !grant.all_in_schema {
             return Ok(grant.names.clone());
@@ -42,9 +85,11 @@ impl Editor {
         Ok(in_schemas.map(|table| Name { schema: Some(table.schema.clone()), name: table.name.clone() }).collect())
     }
 
-    fn is_grantee(&self, name: &str) -> bool {
+    pub(super) fn is_grantee(&self, name: &str) -> bool {
         let catalog = self.context.catalog();
-        catalog.tables().any(|table| table.grants.contains_key(name)) || catalog.schemas().any(|schema| schema.grants.contains_key(name))
+        catalog.objects().all().any(|object| object.grants.contains_key(name))
+            || catalog.tables().any(|table| table.grants.contains_key(name))
+            || catalog.schemas().any(|schema| schema.grants.contains_key(name))
     }
 }
 
@@ -57,11 +102,15 @@ fn apply(grant: &Grant, kind: ObjectKind, users: &[String], grants: &mut Grants)
     };
     for privilege in grant.privileges.as_deref().unwrap_or(applicable) {
         ensure!(applicable.contains(privilege), INVALID_GRANT_OPERATION, "invalid privilege type {privilege:?} for {kind}");
-        for user in users {
-            let held = grants.entry(user.clone()).or_default();
-            _ = if grant.revoke { held.remove(privilege) } else { held.insert(*privilege) };
-        }
+        change(grants, *privilege, users, grant.revoke);
+    }
+    Ok(())
+}
+
+fn change(grants: &mut Grants, privilege: Privilege, users: &[String], revoke: bool) {
+    for user in users {
+        let held = grants.entry(user.clone()).or_default();
+        _ = if revoke { held.remove(&privilege) } else { held.insert(privilege) };
     }
     grants.retain(|_, held| !held.is_empty());
-    Ok(())
 }

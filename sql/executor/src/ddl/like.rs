@@ -1,12 +1,14 @@
 //! `CREATE TABLE ... (LIKE source)`.
 
 use sql_planner::definition::move_columns;
-use sql_planner::schema::{Column, Constraint, ConstraintKind, Index, IndexValue, Oid, Privilege, Table};
+use sql_planner::objects::IndexOptions;
+use sql_planner::schema::{Column, Constraint, ConstraintKind, Index, Oid, Privilege, Table};
 use sql_types::Result;
 
 use super::Editor;
 use super::columns::push_column;
 use super::constraints::require_unused_constraint_name;
+use crate::inheritance::moved_keys;
 use crate::syntax::{Name, ObjectKind, SequenceOption};
 
 /// The bits of PostgreSQL's `TableLikeOption`.
@@ -81,40 +83,43 @@ impl Editor {
             }
         }
         for original in template.source.indexes.iter().filter(|_| template.options & INDEXES != 0) {
-            let constraint = template.source.constraints.iter().find(|constraint| constraint.index() == Some(original.oid));
-            let index = self.copy_index(oid, template, original, constraint.is_some()).await?;
-            let (name, kind) =
-                (index.name.clone(), if index.primary { ConstraintKind::PrimaryKey } else { ConstraintKind::Unique }(index.oid));
-            self.add_index(self.table(oid)?, index).await?;
-            if let Some(constraint) = constraint {
-                let key = Constraint { name, ..copy(constraint, self.new_oid().await?, kind) };
-                self.update(oid, |table| table.constraints.push(key)).await?;
-            }
+            self.copy_index(oid, &template.source, original, &|position| template.position(position), template.options & COMMENTS != 0)
+                .await?;
         }
         Ok(())
     }
 
-    async fn copy_index(&self, oid: Oid, template: &Template, original: &Index, is_constraint: bool) -> Result<Index> {
-        let (table, mut keys) = (self.table(oid)?, original.keys.clone());
-        for key in &mut keys {
-            key.value = match &key.value {
-                IndexValue::Column(position) => IndexValue::Column(template.position(*position)),
-                IndexValue::Expression(text) => IndexValue::Expression(template.definition(text)),
-            };
-        }
+    /// Gives a table an index of another, with its constraint. `moved` maps the positions of columns.
+    pub(super) async fn copy_index(
+        &mut self,
+        oid: Oid,
+        source: &Table,
+        original: &Index,
+        moved: &(dyn Fn(usize) -> usize + Sync),
+        with_comment: bool,
+    ) -> Result<()> {
+        let (table, keys) = (self.table(oid)?, moved_keys(&original.keys, moved));
+        let constraint = source.constraints.iter().find(|constraint| constraint.index() == Some(original.oid));
+        let is_primary = constraint.is_some_and(|constraint| matches!(constraint.kind, ConstraintKind::PrimaryKey(_)));
         let labels: Vec<_> =
             keys.iter().map(|key| key.column().map_or("expr", |position| &table.columns[position].name).to_owned()).collect();
-        let name = match (original.primary, is_constraint) {
-            (true, _) => self.generate_name(&table, &[], "pkey"),
-            (false, true) => self.generate_name(&table, &labels, "key"),
-            (false, false) => self.generate_name(&table, &labels, "idx"),
+        let name = match constraint {
+            _ if is_primary => self.generate_name(&table, &[], "pkey"),
+            Some(_) => self.generate_name(&table, &labels, "key"),
+            None => self.generate_name(&table, &labels, "idx"),
         };
-        Ok(Index {
+        let index = Index {
             unique: original.unique,
-            primary: original.primary,
-            predicate: original.predicate.as_deref().map(|text| template.definition(text)),
-            comment: template.included(COMMENTS, &original.comment),
+            predicate: original.predicate.as_deref().map(|text| move_columns(text, moved)),
+            comment: original.comment.clone().filter(|_| with_comment),
             ..self.new_index(name, keys).await?
-        })
+        };
+        let options = self.catalog().objects().index_options(source.oid, original.oid);
+        let options = IndexOptions { included: options.included.iter().copied().map(moved).collect(), ..options };
+        if constraint.is_some() {
+            self.add_key_index(table, index, options, is_primary).await
+        } else {
+            self.add_index(table, index, options).await
+        }
     }
 }

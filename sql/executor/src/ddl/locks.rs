@@ -7,13 +7,14 @@
 use std::collections::{BTreeSet, HashSet};
 
 use bytes::Bytes;
+use sql_planner::objects::{Definition, Object};
 use sql_planner::schema::{Oid, Table};
 use sql_storage::{Isolation, LockMode, LockWait};
 use sql_types::Result;
 
 use super::Editor;
 use crate::context::restart;
-use crate::layout::{self, FORMAT_VERSION, record};
+use crate::layout::{self, FIRST_FORMAT, FORMAT_VERSION, record};
 use crate::{Catalog, stored};
 
 /// What a statement has locked.
@@ -22,15 +23,36 @@ pub(super) struct Footprint {
     pub(super) changed: HashSet<Oid>,
     used: HashSet<Oid>,
     names: HashSet<Bytes>,
+    has_second_format: bool,
 }
 
 /// The relations and the schema that must outlive a relation.
 fn dependencies(catalog: &Catalog, table: &Table) -> BTreeSet<Oid> {
     let mut oids = stored::references(table);
+    let roles = table.grants.keys().chain([&table.owner]).filter_map(|name| catalog.objects().role(name));
+    oids.extend(roles.map(|role| role.oid));
     oids.extend(table.foreign_keys().map(|(_, key)| key.table));
     oids.extend(table.sequence().and_then(|sequence| sequence.owned_by).map(|(owner, _)| owner));
     oids.extend(catalog.schema(&table.schema).map(|schema| schema.oid));
     oids
+}
+
+fn object_dependencies(catalog: &Catalog, object: &Object) -> BTreeSet<Oid> {
+    let mut oids = stored::object_references(object);
+    oids.extend(object.relation.into_iter().chain(catalog.schema(&object.schema).map(|schema| schema.oid)));
+    let roles = object.grants.keys().chain([&object.owner]).chain(object.policy().into_iter().flat_map(|policy| &policy.roles));
+    oids.extend(roles.filter_map(|name| catalog.objects().role(name)).map(|role| role.oid));
+    oids
+}
+
+/// A type shares its name with relations. The lock on a relation covers the names of the objects that belong to it.
+fn object_name_key(object: &Object) -> Option<Bytes> {
+    Some(match object.definition {
+        _ if object.is_type() => layout::name_key(&object.schema, &object.name),
+        Definition::Routine(_) => layout::name_key(&object.schema, &format!("{}\0", object.name)),
+        _ if object.relation.is_none() => layout::name_key("pg_", &object.name),
+        _ => return None,
+    })
 }
 
 fn name_keys(table: &Table) -> impl Iterator<Item = Bytes> {
@@ -49,7 +71,37 @@ impl Editor {
             }
         }
         self.transaction().change_catalog();
-        self.transaction().put(key, layout::encode_record(&FORMAT_VERSION)?)
+        self.transaction().put(key, layout::encode_record(&FIRST_FORMAT)?)
+    }
+
+    /// Marks the database as one that older releases cannot open.
+    pub(super) async fn use_second_format(&mut self) -> Result<()> {
+        if std::mem::replace(&mut self.footprint.has_second_format, true) {
+            return Ok(());
+        }
+        let session = self.context.session();
+        Box::pin(session.instance.storage.check_feature_level()).await?;
+        ensure!(
+            session.database.store.is_level_4(),
+            OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "this definition needs SQL storage format {FORMAT_VERSION}, which is available once every node is upgraded"
+        );
+        self.transaction().put(layout::catalog_key(record::FORMAT, 1), layout::encode_record(&FORMAT_VERSION)?)
+    }
+
+    /// Like [`Self::lock_definition`], for any other object.
+    pub(super) async fn lock_object(&mut self, object: &Object) -> Result<()> {
+        self.lock(object.oid).await?;
+        if let Some(relation) = object.relation {
+            self.lock(relation).await?;
+        }
+        if let Some(key) = object_name_key(object) {
+            self.lock_name(key).await?;
+        }
+        for oid in object_dependencies(&self.catalog(), object) {
+            self.depend_on(oid).await?;
+        }
+        Ok(())
     }
 
     /// Locks a relation or schema for changing it. This waits for the transactions that have written to it or depend on it.
@@ -93,13 +145,18 @@ impl Editor {
     /// Fails if a transaction that committed after the snapshot changed what this statement relies on.
     pub(super) async fn verify(&self) -> Result<()> {
         let (session, own) = (self.context.session(), self.catalog());
-        let (old, Footprint { changed, used, names }) = (own.committed(), &self.footprint);
+        let (old, Footprint { changed, used, names, .. }) = (own.committed(), &self.footprint);
         let lookup = session.database.store.begin(Isolation::ReadCommitted);
         let new = Box::pin(session.instance.catalog(&session.database, &lookup)).await?;
         let is_locked = |oid| changed.contains(&oid) || used.contains(&oid);
         let conflicts = |(before, after): (&Catalog, &Catalog)| {
             let mut schemas = after.schemas().filter(|schema| !before.has_schema_like(schema));
             schemas.any(|schema| is_locked(schema.oid) || names.contains(&layout::name_key("", &schema.name)))
+                || after.objects_changed_from(before).any(|object| {
+                    is_locked(object.oid)
+                        || object_name_key(object).is_some_and(|key| names.contains(&key))
+                        || object_dependencies(after, object).iter().any(|oid| changed.contains(oid))
+                })
                 || after.tables_changed_from(before).any(|table| {
                     is_locked(table.oid)
                         || name_keys(table).any(|key| names.contains(&key))

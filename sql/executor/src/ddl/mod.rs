@@ -8,39 +8,63 @@ mod analyze;
 mod columns;
 mod constraints;
 mod create;
+mod dependents;
+mod domains;
 mod drop;
 mod grants;
+mod indexes;
 mod like;
 mod locks;
+mod objects;
+mod partitions;
+mod policies;
+mod roles;
+mod routines;
 mod sequences;
 mod storage;
+mod temporary;
+mod triggers;
+mod types;
 
 use std::sync::Arc;
 
-use sql_planner::schema::{Constraint, Oid, Schema, Table};
+use sql_planner::objects::{Definition, Object, RelationOptions};
+use sql_planner::schema::{Constraint, Oid, Privilege, Schema, Table};
 use sql_storage::Transaction;
-use sql_types::{Error, Result, sqlstate};
+use sql_types::{Error, Result, Type, sqlstate};
 
 use self::locks::Footprint;
-use crate::context::Scope;
+use crate::context::{TEMPORARY_SCHEMA, is_temporary_schema};
 use crate::layout::{self, record};
+use crate::scope::Scope;
 use crate::syntax::{Ddl, Name, ObjectKind};
 use crate::{Catalog, Context, instance};
 
 const NAME_BYTES_MAX: usize = 63;
+const OBJECTS_MAX: usize = 50_000;
 
-/// Returns the changed catalog, and the number of rows if the statement created a relation from a query.
-pub(crate) async fn execute(context: Arc<Context>, ddl: &Ddl) -> Result<(Arc<Catalog>, Option<u64>)> {
-    let mut editor = Editor { context, footprint: Footprint::default() };
-    if !matches!(ddl, Ddl::Maintain { analyze: false, .. }) {
+/// Gives `scope` the changed catalog. Returns the number of rows if the statement created a relation from a query.
+pub(crate) async fn execute(scope: &mut Scope, ddl: &Ddl, command: &str) -> Result<Option<u64>> {
+    let is_write = !matches!(ddl, Ddl::Maintain { analyze: false, .. });
+    if is_write {
+        scope.context().require_writable(command)?;
+    }
+    Type::check_capacity()?;
+    scope.refresh_catalog().await?;
+    // The routines that this statement calls must see its catalog.
+    let outer = scope.session.variables().changed_catalog.take();
+    let mut editor = Editor { context: scope.context(), footprint: Footprint::default() };
+    if is_write {
         editor.begin().await?;
     }
-    let result = editor.apply(ddl).await;
+    let result = Box::pin(editor.apply(ddl)).await;
+    let nested = std::mem::replace(&mut scope.session.variables().changed_catalog, outer);
+    ensure!(nested.is_none(), FEATURE_NOT_SUPPORTED, "DDL in a routine that {command} calls is not supported");
     // A failure, too, may be due to a definition that has changed since the snapshot.
     if result.as_ref().err().is_none_or(|error| !matches!(&error.code[..2], "08" | "40" | "57")) {
         editor.verify().await?;
     }
-    result.map(|rows| (editor.catalog(), rows))
+    result.inspect(|_| scope.catalog = editor.catalog())
 }
 
 /// Applies one statement's changes to the stored catalog and to the copy in its context.
@@ -55,7 +79,9 @@ impl Editor {
             Ddl::CreateSchema { name, owner, if_not_exists } => self.create_schema(name.as_deref(), owner, *if_not_exists).await?,
             Ddl::CreateRelation { name, if_not_exists, definition } => return self.create_relation(name, *if_not_exists, definition).await,
             Ddl::CreateIndex(definition) => self.create_index(definition).await?,
-            Ddl::Alter { kind, name, if_exists, actions } => self.alter(*kind, name, *if_exists, actions).await?,
+            Ddl::Alter { kind, name, if_exists, recurses, actions } => self.alter(*kind, name, *if_exists, *recurses, actions).await?,
+            Ddl::Object(tree) => Box::pin(self.apply_to_object(tree)).await?,
+            Ddl::DiscardTemporary => self.discard_temporary_schema().await?,
             Ddl::Drop { kind, names, if_exists, cascade } => self.drop_objects(*kind, names, *if_exists, *cascade).await?,
             Ddl::Truncate { names, restart_identity, cascade } => self.truncate(names, *restart_identity, *cascade).await?,
             Ddl::Refresh { name, with_data } => self.refresh(name, *with_data).await?,
@@ -85,9 +111,90 @@ impl Editor {
 
     async fn save(&mut self, mut table: Table) -> Result<()> {
         Box::pin(self.lock_definition(&table)).await?;
+        if table.columns.iter().any(|column| needs_second_format(column.ty)) {
+            self.use_second_format().await?;
+        }
+
         self.transaction().put(layout::catalog_key(record::TABLE, table.oid), self.context.relations().encode(&mut table)?)?;
         self.change_catalog(|catalog| catalog.put_table(Arc::new(table)));
+        self.check_type_sizes()
+    }
+
+    /// An object that the current role owns.
+    async fn new_object(&self, schema: &str, name: &str, relation: Option<Oid>, definition: Definition) -> Result<Object> {
+        ensure!(
+            self.catalog().objects().all().nth(OBJECTS_MAX - 1).is_none(),
+            PROGRAM_LIMIT_EXCEEDED,
+            "a database can have at most {OBJECTS_MAX} types, routines, triggers, policies, roles and partitions"
+        );
+        let owner = if relation.is_some() { String::new() } else { self.context.user().to_owned() };
+        Ok(Object {
+            oid: self.new_oid().await?,
+            schema: schema.to_owned(),
+            name: name.to_owned(),
+            owner,
+            grants: Default::default(),
+            comment: None,
+            relation,
+            definition,
+        })
+    }
+
+    async fn save_object(&mut self, object: Object) -> Result<()> {
+        self.use_second_format().await?;
+        Box::pin(self.lock_object(&object)).await?;
+        self.touch(object.relation).await?;
+        self.transaction().put(layout::catalog_key(record::OBJECT, object.oid), layout::encode_record(&object)?)?;
+        self.change_catalog(|catalog| catalog.put_object(Arc::new(object)));
+        self.check_type_sizes()
+    }
+
+    /// Saves a relation unchanged, which stops the writers whose snapshot lacks a new rule for it.
+    async fn touch(&mut self, relation: Option<Oid>) -> Result<()> {
+        for oid in relation.into_iter().flat_map(|oid| self.catalog().family(oid)).collect::<Vec<_>>() {
+            self.update(oid, |_| {}).await?;
+        }
         Ok(())
+    }
+
+    fn options(&self, relation: Oid) -> &RelationOptions {
+        self.context.catalog().objects().options(relation)
+    }
+
+    /// Stores nothing if `change` leaves the options as they are.
+    async fn update_options(&mut self, relation: Oid, change: impl FnOnce(&mut RelationOptions)) -> Result<()> {
+        let mut options = self.options(relation).clone();
+        change(&mut options);
+        if layout::encode_record(&options)? == layout::encode_record(self.options(relation))? {
+            return Ok(());
+        }
+        let definition = Definition::Options(options);
+        let known = self.catalog().objects().of_relation(relation).find(|object| object.options().is_some()).cloned();
+        let object = match known {
+            Some(known) => Object { definition, ..Object::clone(&known) },
+            None => self.new_object("", "", Some(relation), definition).await?,
+        };
+        Box::pin(self.save_object(object)).await
+    }
+
+    /// The schema in which to create an object with this name.
+    async fn creation_schema(&mut self, name: &Name) -> Result<String> {
+        let first = self.context.settings.search_path.first().map(String::as_str);
+        if name.schema.as_deref().or(first) == Some(TEMPORARY_SCHEMA) {
+            return Box::pin(self.temporary_schema()).await;
+        }
+        let schema = name.schema.as_deref().or_else(|| self.context.listed_schemas().first().copied());
+        let schema = schema.ok_or_else(|| error!(INVALID_SCHEMA_NAME, "no schema has been selected to create in"))?;
+        self.context.require_schema(schema, Privilege::Create).map(|schema| schema.name.clone())
+    }
+
+    fn require_movable(&self, from: &str, to: &str) -> Result<()> {
+        ensure!(
+            !is_temporary_schema(from) && !is_temporary_schema(to),
+            FEATURE_NOT_SUPPORTED,
+            "cannot move objects into or out of temporary schemas"
+        );
+        self.context.require_schema(to, Privilege::Create).map(drop)
     }
 
     async fn update(&mut self, oid: Oid, change: impl FnOnce(&mut Table)) -> Result<()> {
@@ -107,6 +214,7 @@ impl Editor {
     fn change_catalog(&mut self, change: impl FnOnce(&mut Catalog)) {
         let mut catalog = self.context.catalog().fork();
         change(&mut catalog);
+        catalog.link();
         self.context = Context::new(Scope { catalog: Arc::new(catalog), ..self.context.scope.clone() }, Vec::new());
     }
 
@@ -142,6 +250,14 @@ impl Editor {
     }
 
     fn require_no_pending_checks(&self, table: &Table) -> Result<()> {
+        let is_written = self
+            .context
+            .session()
+            .variables()
+            .writing
+            .iter()
+            .any(|written| self.catalog().objects().ancestors(table.oid).any(|oid| oid == *written));
+        ensure!(!is_written, OBJECT_IN_USE, "cannot change \"{}\" because it is being used by active queries in this session", table.name);
         let is_pending = self.context.session().variables().deferred.is_pending_for(table.oid);
         ensure!(!is_pending, OBJECT_IN_USE, "cannot change \"{}\" because it has pending trigger events", table.name);
         Ok(())
@@ -181,6 +297,31 @@ impl Editor {
             suffix = format!("{label}{number}");
         }
     }
+}
+
+fn needs_second_format(ty: Type) -> bool {
+    use Type::{
+        Cidr, Citext, DateRange, Inet, Int4Range, Int8Range, NumRange, RefCursor, RegConfig, RegProcedure, TsQuery, TsRange, TsTzRange,
+        TsVector, User,
+    };
+    matches!(
+        ty.element().unwrap_or(ty),
+        User(_)
+            | Citext
+            | Inet
+            | Cidr
+            | TsVector
+            | TsQuery
+            | RegConfig
+            | RegProcedure
+            | RefCursor
+            | Int4Range
+            | Int8Range
+            | NumRange
+            | DateRange
+            | TsRange
+            | TsTzRange
+    )
 }
 
 fn column_position(table: &Table, name: &str) -> Result<usize> {

@@ -20,6 +20,7 @@ impl Editor {
         let name = options.iter().find_map(|option| if let SequenceOption::Name(name) = option { Some(name.name.clone()) } else { None });
         let name = name.unwrap_or_else(|| self.generate_name(table, std::slice::from_ref(&table.columns[position].name), "seq"));
         self.require_unused_name(&table.schema, &name)?;
+        self.require_unused_type_name(&table.schema, &name)?;
         ensure!(name != table.name, DUPLICATE_TABLE, "relation \"{name}\" already exists");
         let sequence = Table { owner: table.owner.clone(), ..self.new_relation(table.schema.clone(), name).await? };
         table.columns[position].default = Some(definition::of_nextval(sequence.oid));
@@ -119,7 +120,7 @@ impl Editor {
 
     /// The tables and columns whose defaults name a relation, as `nextval` does.
     pub(super) fn sequence_users(&self, relation: &Table) -> Vec<(Oid, usize)> {
-        let uses = |text: &String| text.contains(&relation.oid.to_string()) && definition::references(text).contains_key(&relation.oid);
+        let uses = |text: &String| super::dependents::mentions(text, relation.oid);
         let users = self.context.catalog().tables().flat_map(|table| {
             let columns = table.visible_columns().filter(|(_, column)| column.default.as_ref().is_some_and(uses));
             columns.map(|(position, _)| (table.oid, position))

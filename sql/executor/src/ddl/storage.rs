@@ -4,12 +4,13 @@ use std::collections::{BTreeSet, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use sql_planner::Expr;
+use sql_planner::objects::{Event, IndexOptions};
 use sql_planner::schema::{Index, Oid, Privilege, Table};
 use sql_storage::{Isolation, ScanOptions, View};
 use sql_types::{Result, sqlstate};
 
 use super::Editor;
-use crate::dml::{Link, Writer, default_values};
+use crate::dml::{Link, Occasion, Writer, default_values};
 use crate::layout;
 use crate::rules::BoundIndex;
 use crate::scan::Cursor;
@@ -82,13 +83,22 @@ impl Editor {
         Ok(())
     }
 
-    pub(super) async fn build_index(&mut self, table: &Table, index: &Index) -> Result<()> {
-        let (bound, mut cursor, mut seen) = (BoundIndex::new(table, index)?, self.scan(table.oid).await?, HashSet::new());
+    pub(super) async fn build_index(&mut self, table: &Table, index: &Index, options: IndexOptions) -> Result<()> {
+        let (bound, mut cursor, mut seen) =
+            (BoundIndex::new(&self.catalog(), table, index, options)?, self.scan(table.oid).await?, HashSet::new());
         while let Some(rows) = cursor.next(&self.context).await? {
             for row in rows {
                 let key = layout::row_key(table, &row)?;
                 let Some(entry) = bound.entry(&self.context, &row, &key)? else { continue };
-                if entry.unique && !seen.insert(entry.key.clone()) {
+                let values = bound
+                    .options
+                    .deferral
+                    .map(|_| bound.values(&self.context, &row))
+                    .transpose()?
+                    .filter(|values| bound.can_conflict(values));
+                let unique_key =
+                    if entry.unique { Some(entry.key.clone()) } else { values.map(|values| layout::key(index.storage, &values).into()) };
+                if unique_key.is_some_and(|key| !seen.insert(key)) {
                     let mut error = bound.duplicate_error(&self.context, table, &row);
                     error.message = format!("could not create unique index \"{}\"", index.name);
                     return Err(error);
@@ -145,24 +155,37 @@ impl Editor {
     pub(super) async fn truncate(&mut self, names: &[Name], restart_identity: bool, cascade: bool) -> Result<()> {
         let catalog = self.catalog();
         let mut pending = names.iter().rev().map(|name| self.context.require_relation(name)).collect::<Result<Vec<_>>>()?;
-        let mut included: BTreeSet<_> = pending.iter().map(|table| table.oid).collect();
+        let mut included: BTreeSet<_> = pending.iter().flat_map(|table| catalog.family(table.oid)).collect();
+        let mut emptied = Vec::new();
         while let Some(table) = pending.pop() {
             ensure!(ObjectKind::of(&table) == ObjectKind::Table, WRONG_OBJECT_TYPE, "\"{}\" is not a table", table.name);
             self.context.require_privilege(&table, &[Privilege::Truncate])?;
-            self.require_no_pending_checks(&table)?;
-            for (child, ..) in catalog.references_to(table.oid) {
-                if included.insert(child.oid) {
+            let family = catalog.family(table.oid);
+            for (child, ..) in family.iter().flat_map(|member| catalog.references_to(*member)) {
+                if !included.contains(&child.oid) {
+                    included.extend(catalog.family(child.oid));
                     ensure!(cascade, FEATURE_NOT_SUPPORTED, "cannot truncate a table referenced by a foreign key of \"{}\"", child.name);
                     self.notice(format!("truncate cascades to table \"{}\"", child.name));
                     pending.push(child.clone());
                 }
             }
-            self.replace_storage(self.table(table.oid)?).await?;
-            for sequence in if restart_identity { self.owned_sequences(table.oid, None) } else { Vec::new() } {
+            emptied.extend(family.into_iter().filter(|member| !emptied.contains(member)).collect::<Vec<_>>());
+        }
+        let occasion = Occasion { event: Event::Truncate, assigned: &[], old: None, transitions: None };
+        for &oid in &emptied {
+            self.lock(oid).await?;
+            self.context.fire_before(&*catalog.rules(oid)?, occasion, None)?;
+        }
+        for &oid in &emptied {
+            let table = self.table(oid)?;
+            self.require_no_pending_checks(&table)?;
+            for sequence in if restart_identity { self.owned_sequences(oid, None) } else { Vec::new() } {
                 ensure!(self.context.acts_as(&table.owner), INSUFFICIENT_PRIVILEGE, "must be owner of table {}", table.name);
                 self.alter_sequence(sequence, &[SequenceOption::Restart(None)]).await?;
             }
+            self.replace_storage(table).await?;
         }
-        Ok(())
+        emptied.iter().try_for_each(|oid| self.context.queue_after(&*self.catalog().rules(*oid)?, occasion, None))?;
+        self.context.fire_after()
     }
 }

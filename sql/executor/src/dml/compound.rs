@@ -20,7 +20,8 @@ pub(crate) struct Compound {
 impl Compound {
     pub(crate) async fn finish(&self, context: &Context) -> Result<()> {
         let changes = std::mem::take(&mut *lock(&self.key_changes));
-        enforce(context, changes).await
+        enforce(context, changes).await?;
+        context.fire_after()
     }
 }
 

@@ -8,14 +8,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use sql_planner::objects::{self, Deferral};
 use sql_planner::schema::{Constraint, ConstraintKind, ForeignKey, Oid, ReferentialAction, Table};
 use sql_planner::{Budget, Expr};
 use sql_storage::{Isolation, LockMode, LockWait, View};
 use sql_types::encoding::encode_row;
 use sql_types::{Datum, Error, Result};
 
+use super::deferred::{Pending, Work, verify_unique};
 use super::writer::Change;
-use super::{Writer, concurrent_update, default_values};
+use super::{Returning, Target, concurrent_update, default_values};
 use crate::access::{AccessPath, column_in};
 use crate::rules::{Rules, format_values};
 use crate::scan::{Cursor, project};
@@ -23,7 +25,7 @@ use crate::{Catalog, Context, Row, layout, leave_io_thread};
 
 /// A foreign key with both of its tables.
 pub(crate) struct Link {
-    oid: Oid,
+    pub(super) oid: Oid,
     name: String,
     child: Arc<Table>,
     columns: Vec<usize>,
@@ -36,20 +38,11 @@ pub(crate) struct Link {
 
 /// Why key values need checking.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Event {
+pub(super) enum Event {
     Referenced,
     Removed,
     /// Removed under `RESTRICT`, which no replacement row satisfies.
     Restricted,
-}
-
-struct Check {
-    child: Oid,
-    constraint: Oid,
-    /// The table whose change caused the check.
-    source: Oid,
-    event: Event,
-    values: BTreeSet<Row>,
 }
 
 /// The key values that a statement changed in one table.
@@ -57,21 +50,42 @@ pub(super) struct KeyChanges {
     rules: Arc<Rules>,
     /// By position in `rules.outgoing`.
     referenced: BTreeMap<usize, BTreeSet<Row>>,
-    /// By position in `rules.incoming`: old values and their replacements. A writer either deletes or updates.
+    /// By position in `rules.incoming`: old values and their replacements. `None` stands for a deletion.
     removed: BTreeMap<usize, BTreeMap<Row, Option<Row>>>,
+    /// By position in `rules.indexes`, the rows with a new value of a deferrable key.
+    unchecked: BTreeMap<usize, Vec<Row>>,
+    is_enforced: bool,
     budget: Budget,
 }
-
 impl KeyChanges {
     pub(super) fn new(context: &Context, rules: Arc<Rules>) -> Self {
-        Self { rules, referenced: BTreeMap::new(), removed: BTreeMap::new(), budget: context.budget() }
+        let is_enforced = !rules.skips_foreign_keys && !context.settings.is_replica;
+        Self {
+            rules,
+            referenced: BTreeMap::new(),
+            removed: BTreeMap::new(),
+            unchecked: BTreeMap::new(),
+            is_enforced,
+            budget: context.budget(),
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.referenced.is_empty() && self.removed.is_empty()
+        self.referenced.is_empty() && self.removed.is_empty() && self.unchecked.is_empty()
     }
 
     pub(super) fn record(&mut self, change: &Change) -> Result<()> {
+        for (position, _) in self.rules.indexes.iter().enumerate().filter(|(_, index)| index.options.deferral.is_some()) {
+            if let ([old, new], Some(version)) = (change.entries(position), &change.new)
+                && old != new
+            {
+                self.budget.charge(&version.row)?;
+                self.unchecked.entry(position).or_default().push(version.row.clone());
+            }
+        }
+        if !self.is_enforced {
+            return Ok(());
+        }
         let values = |columns| [&change.old, &change.new].map(|version| version.as_ref().map(|version| project(&version.row, columns)));
         for (position, link) in self.rules.outgoing.iter().enumerate() {
             // A row that moves in the table or in an index could escape the scan of a transaction that is removing its parent.
@@ -112,20 +126,38 @@ fn is_identical(a: &[Datum], b: &[Datum]) -> bool {
 /// Runs referential actions until no more keys change, then verifies or defers the checks.
 pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Result<()> {
     let (mut queue, mut checks) = (VecDeque::from(changes), Vec::new());
-    while let Some(KeyChanges { rules, referenced, removed, .. }) = queue.pop_front() {
+    while let Some(KeyChanges { rules, referenced, removed, unchecked, .. }) = queue.pop_front() {
         context.check_interrupt()?;
-        for (position, replacements) in removed {
+        for (position, rows) in unchecked {
+            let (index, source) = (&rules.indexes[position], rules.table.oid);
+            let constraint = rules.table.constraints.iter().find(|own| own.index() == Some(index.definition.oid)).map_or(0, |own| own.oid);
+            let pending = Pending {
+                constraint,
+                deferral: index.options.deferral.unwrap_or_default(),
+                source,
+                work: Work::Unique(index.definition.oid, rows),
+            };
+            let due = context.session().variables().deferred.postpone(pending);
+            if let Some(Work::Unique(index, rows)) = due {
+                verify_unique(context, &rules, index, &rows).await?;
+            }
+        }
+        for (position, changed) in removed {
             let link = &rules.incoming[position];
             context.guard(link.child.oid);
-            let values = replacements.keys().cloned().collect();
-            let action = if replacements.values().all(Option::is_none) { link.key.on_delete } else { link.key.on_update };
-            if !matches!(action, ReferentialAction::NoAction | ReferentialAction::Restrict) {
-                queue.push_back(link.propagate(context, action, &values, &replacements).await?);
-            }
-            match action {
-                ReferentialAction::NoAction | ReferentialAction::SetDefault => checks.push((link.clone(), Event::Removed, values)),
-                ReferentialAction::Restrict => checks.push((link.clone(), Event::Restricted, values)),
-                ReferentialAction::Cascade | ReferentialAction::SetNull => {}
+            let (deleted, updated): (BTreeMap<_, _>, BTreeMap<_, _>) = changed.into_iter().partition(|(_, new)| new.is_none());
+            for (action, replacements) in
+                [(link.key.on_delete, deleted), (link.key.on_update, updated)].into_iter().filter(|(_, all)| !all.is_empty())
+            {
+                let values = replacements.keys().cloned().collect();
+                if !matches!(action, ReferentialAction::NoAction | ReferentialAction::Restrict) {
+                    queue.extend(link.propagate(context, action, &values, &replacements).await?);
+                }
+                match action {
+                    ReferentialAction::NoAction | ReferentialAction::SetDefault => checks.push((link.clone(), Event::Removed, values)),
+                    ReferentialAction::Restrict => checks.push((link.clone(), Event::Restricted, values)),
+                    ReferentialAction::Cascade | ReferentialAction::SetNull => {}
+                }
             }
         }
         for (position, values) in referenced {
@@ -134,11 +166,12 @@ pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Resu
         }
     }
     for (link, event, values) in checks {
-        if event != Event::Restricted && context.session().variables().deferred.timing.defers(&link) {
-            let source = if event == Event::Referenced { link.child.oid } else { link.parent.oid };
-            let check = Check { child: link.child.oid, constraint: link.oid, source, event, values };
-            context.session().variables().deferred.checks.push(Arc::new(check));
-        } else {
+        let source = if event == Event::Referenced { link.child.oid } else { link.parent.oid };
+        let deferral =
+            Deferral { deferrable: link.key.deferrable && event != Event::Restricted, initially_deferred: link.key.initially_deferred };
+        let pending = Pending { constraint: link.oid, deferral, source, work: Work::ForeignKey(link.child.oid, event, values) };
+        let due = context.session().variables().deferred.postpone(pending);
+        if let Some(Work::ForeignKey(.., values)) = due {
             link.verify(context, event, values).await?;
         }
     }
@@ -174,7 +207,7 @@ impl Link {
         values.iter().map(|value| layout::key(self.index_storage, self.index_order.iter().map(|part| &value[*part])).into()).collect()
     }
 
-    async fn verify(&self, context: &Context, event: Event, mut values: BTreeSet<Row>) -> Result<()> {
+    pub(super) async fn verify(&self, context: &Context, event: Event, mut values: BTreeSet<Row>) -> Result<()> {
         let transaction = context.transaction();
         if event == Event::Referenced && self.index_storage != self.parent.storage {
             // FOR UPDATE locks only the parent's row, not its index entries.
@@ -209,10 +242,12 @@ impl Link {
         action: ReferentialAction,
         values: &BTreeSet<Row>,
         replacements: &BTreeMap<Row, Option<Row>>,
-    ) -> Result<KeyChanges> {
+    ) -> Result<Vec<KeyChanges>> {
         leave_io_thread().await;
-        let mut writer = Writer::new(context, context.catalog().rules(self.child.oid)?);
-        let deletes = action == ReferentialAction::Cascade && replacements.values().all(Option::is_none);
+        let (rules, deletes) =
+            (context.catalog().rules(self.child.oid)?, action == ReferentialAction::Cascade && replacements.values().all(Option::is_none));
+        let event = if deletes { objects::Event::Delete } else { objects::Event::Update };
+        let mut target = Target::new(context, rules.clone(), Arc::default(), &[event], self.columns.clone())?;
         let mode = if deletes { LockMode::Update } else { LockMode::NoKeyUpdate };
         // The cursor sees this statement's writes, so nothing is written until it ends.
         let (mut cursor, mut changes, mut budget) = (self.children(context, values)?, Vec::new(), context.budget());
@@ -223,22 +258,29 @@ impl Link {
                 }
                 budget.charge(&old)?;
                 let replacement = replacements[&project(&old, &self.columns)].as_ref();
-                let new = if deletes { None } else { Some(self.redirect(&writer, action, old.clone(), replacement).await?) };
-                changes.push(writer.replacement(old, new)?);
+                let new = if deletes { None } else { Some(self.redirect(context, &rules, action, old.clone(), replacement).await?) };
+                changes.push((old, new));
             }
         }
-        writer.write(&changes).await?;
-        Ok(writer.key_changes)
+        target.change(changes, &mut Returning::new(context, &[])).await?;
+        target.end()
     }
 
-    async fn redirect(&self, writer: &Writer, action: ReferentialAction, mut row: Row, replacement: Option<&Row>) -> Result<Row> {
+    async fn redirect(
+        &self,
+        context: &Context,
+        rules: &Rules,
+        action: ReferentialAction,
+        mut row: Row,
+        replacement: Option<&Row>,
+    ) -> Result<Row> {
         for (part, &position) in self.columns.iter().enumerate() {
             let (from, to) = (&self.parent.columns[self.key.columns[part]], &self.child.columns[position]);
             row[position] = match (action, replacement) {
                 (ReferentialAction::Cascade, Some(value)) => {
-                    sql_types::cast(value[part].clone(), from.ty, to.ty, &*writer.context)?.apply_typmod(to.ty, to.typmod, false)?
+                    sql_types::cast(value[part].clone(), from.ty, to.ty, context)?.apply_typmod(to.ty, to.typmod, false)?
                 }
-                (ReferentialAction::SetDefault, _) => default_values(&writer.context, &writer.rules, position, 1).await?.remove(0),
+                (ReferentialAction::SetDefault, _) => default_values(context, rules, position, 1).await?.remove(0),
                 _ => Datum::Null,
             };
         }
@@ -283,83 +325,4 @@ impl Link {
         let error = context.violation(error!(FOREIGN_KEY_VIOLATION, "{message}"), table, format!("Key ({names})=({values}) {problem}."));
         error.with_schema(&self.child.schema).with_table(child).with_constraint(name)
     }
-}
-
-/// The effect of `SET CONSTRAINTS`.
-#[derive(Clone, Default)]
-struct Timing {
-    all: Option<bool>,
-    named: BTreeMap<Oid, bool>,
-}
-
-impl Timing {
-    fn defers(&self, link: &Link) -> bool {
-        link.key.deferrable && self.named.get(&link.oid).copied().or(self.all).unwrap_or(link.key.initially_deferred)
-    }
-}
-
-/// A transaction's postponed checks. The list only grows, so a savepoint is a position in it.
-#[derive(Default)]
-pub(crate) struct DeferredChecks {
-    checks: Vec<Arc<Check>>,
-    first_pending: usize,
-    timing: Timing,
-}
-
-/// The state of [`DeferredChecks`] at a savepoint.
-#[derive(Clone)]
-pub(crate) struct DeferredMark {
-    pending: std::ops::Range<usize>,
-    timing: Timing,
-}
-
-impl DeferredChecks {
-    pub(crate) fn mark(&self) -> DeferredMark {
-        DeferredMark { pending: self.first_pending..self.checks.len(), timing: self.timing.clone() }
-    }
-
-    pub(crate) fn restore(&mut self, mark: DeferredMark) {
-        self.checks.truncate(mark.pending.end);
-        (self.first_pending, self.timing) = (mark.pending.start, mark.timing);
-    }
-
-    /// Sets the timing of some constraints, or of all.
-    pub(crate) fn set_timing(&mut self, constraints: Option<Vec<Oid>>, deferred: bool) {
-        match constraints {
-            Some(constraints) => self.timing.named.extend(constraints.into_iter().map(|oid| (oid, deferred))),
-            None => self.timing = Timing { all: Some(deferred), named: BTreeMap::new() },
-        }
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.first_pending == self.checks.len()
-    }
-
-    pub(crate) fn is_pending_for(&self, table: Oid) -> bool {
-        self.checks[self.first_pending..].iter().any(|check| check.source == table)
-    }
-}
-
-/// Verifies the pending checks whose constraints are no longer deferred.
-pub(crate) async fn verify_deferred(context: &Context) -> Result<()> {
-    let mut due = BTreeMap::new();
-    {
-        let deferred = &mut context.session().variables().deferred;
-        for position in std::mem::replace(&mut deferred.first_pending, deferred.checks.len())..deferred.checks.len() {
-            let check = deferred.checks[position].clone();
-            // The constraint may have been dropped since.
-            let rules = context.catalog().table(check.child).map(|table| context.catalog().rules(table.oid)).transpose()?;
-            let Some(link) = rules.iter().flat_map(|rules| &rules.outgoing).find(|link| link.oid == check.constraint) else { continue };
-            if deferred.timing.defers(link) {
-                deferred.checks.push(check);
-            } else {
-                let (_, values) = due.entry((link.oid, check.event)).or_insert_with(|| (link.clone(), BTreeSet::new()));
-                values.extend(check.values.iter().cloned());
-            }
-        }
-    }
-    for ((_, event), (link, values)) in due {
-        link.verify(context, event, values).await?;
-    }
-    Ok(())
 }

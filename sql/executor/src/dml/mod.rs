@@ -1,21 +1,33 @@
 //! Statements that change rows.
 //!
-//! Every change goes through [`Writer`], which maintains indexes and enforces constraints.
+//! A [`Target`] fires triggers and routes rows to partitions. Every change then goes through a [`Writer`], which maintains indexes and
+//! enforces constraints.
 
 mod compound;
+mod copy;
+mod deferred;
 mod foreign_keys;
 mod insert;
+mod merge;
 mod modify;
+mod target;
+mod triggers;
+mod upsert;
 mod writer;
 
 use sql_planner::{Assignment, Budget, Expr};
 use sql_types::{Datum, Error, Result};
 
 pub(crate) use self::compound::Compound;
-pub(crate) use self::foreign_keys::{DeferredChecks, DeferredMark, Link, verify_deferred};
-pub use self::insert::CopyIn;
-pub(crate) use self::insert::{Insert, copied_columns};
+pub use self::copy::CopyIn;
+pub(crate) use self::copy::copied_columns;
+pub(crate) use self::deferred::{DeferredChecks, DeferredMark, verify_deferred, verify_unique};
+pub(crate) use self::foreign_keys::Link;
+pub(crate) use self::insert::Insert;
+pub(crate) use self::merge::Merge;
 pub(crate) use self::modify::Modify;
+use self::target::Target;
+pub(crate) use self::triggers::{AfterEvents, BoundTrigger, Occasion, TriggerCall};
 pub(crate) use self::writer::{Writer, default_values};
 use crate::rules::Rules;
 use crate::{Context, Row};
@@ -54,6 +66,10 @@ async fn assign(context: &Context, rules: &Rules, assignments: &[Assignment], ol
         };
     }
     Ok(new)
+}
+
+fn assigned_columns(assignments: &[Assignment]) -> Vec<usize> {
+    assignments.iter().map(|assignment| assignment.column).collect()
 }
 
 fn concurrent_update() -> Error {

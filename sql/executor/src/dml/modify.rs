@@ -3,17 +3,19 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use sql_planner::{Assignment, Expr, Target};
+use sql_planner::effects::RowCheck;
+use sql_planner::objects::Event;
+use sql_planner::{Assignment, Expr};
 use sql_storage::{LockMode, LockWait, View};
 use sql_types::Result;
 
-use super::{Returning, Writer, assign};
+use super::{Returning, Target, assign, assigned_columns};
 use crate::access::AccessPath;
 use crate::plan::QueryPlan;
 use crate::row_locks::lock_and_recheck;
 use crate::rules::Rules;
 use crate::scan::Cursor;
-use crate::short::are_short;
+use crate::short::{are_short, calls_volatile_routine};
 use crate::{Catalog, Context, Row};
 
 pub(crate) struct Modify {
@@ -23,23 +25,33 @@ pub(crate) struct Modify {
     /// `None` for `DELETE`.
     assignments: Option<Vec<Assignment>>,
     returning: Vec<Expr>,
+    checks: Arc<[RowCheck]>,
+    /// Whether each row is locked and written before the next is looked at.
+    is_row_wise: bool,
 }
-
 enum Source {
     Table(Arc<AccessPath>),
     Join(QueryPlan),
 }
 
 impl Modify {
-    pub(crate) fn new(catalog: &Catalog, target: Target, assignments: Option<Vec<Assignment>>, returning: Vec<Expr>) -> Result<Self> {
-        let Target { table, filter, join } = target;
+    pub(crate) fn new(
+        catalog: &Catalog,
+        target: sql_planner::Target,
+        assignments: Option<Vec<Assignment>>,
+        returning: Vec<Expr>,
+        checks: Vec<RowCheck>,
+    ) -> Result<Self> {
+        let sql_planner::Target { table, filter, join } = target;
 
         let rules = catalog.rules(table.oid)?;
         let source = match join {
             Some(query) => Source::Join(QueryPlan::new(catalog, &query)?),
             None => Source::Table(Arc::new(AccessPath::new(rules.clone(), filter.clone(), [table.key_position()]))),
         };
-        Ok(Self { rules, source, filter, assignments, returning })
+        let is_row_wise = rules.is_row_wise
+            || assignments.iter().flatten().flat_map(|assignment| &assignment.value).chain(&returning).any(calls_volatile_routine);
+        Ok(Self { rules, source, filter, assignments, returning, checks: checks.into(), is_row_wise })
     }
 
     pub(crate) fn command(&self) -> &'static str {
@@ -49,6 +61,8 @@ impl Modify {
     pub(crate) fn is_short(&self) -> bool {
         let values = self.assignments.iter().flatten().flat_map(|assignment| &assignment.value);
         matches!(self.source, Source::Table(_))
+            && self.rules.is_plain()
+            && self.checks.is_empty()
             && are_short(values.chain(&self.filter).chain(&self.returning).chain(self.rules.expressions()))
     }
 
@@ -63,35 +77,59 @@ impl Modify {
 
     /// Returns the number of affected rows and the result of `RETURNING`.
     pub(crate) async fn run(&self, context: &Context) -> Result<(u64, Vec<Row>)> {
-        let (mut writer, mut returning) = (Writer::new(context, self.rules.clone()), Returning::new(context, &self.returning));
+        let (event, assigned) =
+            self.assignments.as_ref().map_or((Event::Delete, Vec::new()), |assignments| (Event::Update, assigned_columns(assignments)));
+        let (mut target, mut returning) =
+            (Target::new(context, self.rules.clone(), self.checks.clone(), &[event], assigned)?, Returning::new(context, &self.returning));
         if let Source::Table(path) = &self.source
+            && self.rules.triggers.is_empty()
             && let Some(rows) = path.lock_directly(context, (self.lock_mode(), LockWait::Block)).await?
         {
-            self.change(context, rows, &mut writer, &mut returning).await?;
+            self.change(context, rows, &mut target, &mut returning).await?;
         } else {
-            Box::pin(self.search_and_change(context, &mut writer, &mut returning)).await?;
+            Box::pin(self.search_and_change(context, &mut target, &mut returning)).await?;
         }
-        writer.finish().await?;
+        target.finish().await?;
         Ok((returning.count, returning.rows))
     }
 
-    async fn search_and_change(&self, context: &Context, writer: &mut Writer, returning: &mut Returning<'_>) -> Result<()> {
+    async fn search_and_change(&self, context: &Context, target: &mut Target, returning: &mut Returning<'_>) -> Result<()> {
         let table = &self.rules.table;
-        let lock = |rows| lock_and_recheck(context, table, self.filter.as_ref(), rows, (self.lock_mode(), LockWait::Block));
         match &self.source {
             Source::Table(path) => {
                 let mut cursor = Cursor::new(path.clone(), View::Statement, None);
                 while let Some(rows) = cursor.next(context).await? {
-                    self.change(context, lock(rows).await?, writer, returning).await?;
+                    self.lock_and_change(context, rows, target, returning).await?;
                 }
             }
             Source::Join(query) => {
                 let (mut joined, mut seen) = (query.run(context).await?, HashSet::new());
                 while let Some(mut rows) = joined.next_batch().await? {
+                    if table.view().is_some() {
+                        self.change(context, rows, target, returning).await?;
+                        continue;
+                    }
                     rows.retain(|row| seen.insert(row[table.key_position()].clone()));
-                    self.change(context, lock(rows).await?, writer, returning).await?;
+                    self.lock_and_change(context, rows, target, returning).await?;
                 }
             }
+        }
+        Ok(())
+    }
+
+    async fn lock_and_change(
+        &self,
+        context: &Context,
+        mut rows: Vec<Row>,
+        target: &mut Target,
+        returning: &mut Returning<'_>,
+    ) -> Result<()> {
+        let table = &self.rules.table;
+        for batch in rows.chunks_mut(if self.is_row_wise { 1 } else { usize::MAX }) {
+            batch.iter().try_for_each(|row| target.require_unwritten(row))?;
+            let batch = batch.iter_mut().map(std::mem::take).collect();
+            let locked = lock_and_recheck(context, table, self.filter.as_ref(), batch, (self.lock_mode(), LockWait::Block)).await?;
+            self.change(context, locked, target, returning).await?;
         }
         Ok(())
     }
@@ -100,20 +138,16 @@ impl Modify {
         if self.assignments.is_some() { LockMode::NoKeyUpdate } else { LockMode::Update }
     }
 
-    async fn change(&self, context: &Context, rows: Vec<Row>, writer: &mut Writer, returning: &mut Returning<'_>) -> Result<()> {
-        let (mut changes, mut budget) = (Vec::with_capacity(rows.len()), context.budget());
+    async fn change(&self, context: &Context, rows: Vec<Row>, target: &mut Target, returning: &mut Returning<'_>) -> Result<()> {
+        let (mut edits, mut budget) = (Vec::with_capacity(rows.len()), context.budget());
         for old in rows {
             let new = match &self.assignments {
                 Some(assignments) => Some(assign(context, &self.rules, assignments, &old).await?),
                 None => None,
             };
-            let change = writer.replacement(old, new)?;
-            if let Some(version) = change.new.as_ref().or(change.old.as_ref()) {
-                budget.charge(&version.row)?;
-                returning.add(context, &version.row).await?;
-            }
-            changes.push(change);
+            budget.charge(new.as_ref().unwrap_or(&old))?;
+            edits.push((old, new));
         }
-        writer.write_batch(&changes).await
+        target.change(edits, returning).await
     }
 }

@@ -19,7 +19,7 @@ use sql_storage::{LockMode, LockWait, Locked};
 use sql_types::{Datum, Result, Type};
 
 use super::concurrent_update;
-use super::foreign_keys::{KeyChanges, enforce};
+use super::foreign_keys::KeyChanges;
 use crate::rules::{ColumnDefault, IndexEntry, Rules};
 use crate::{Context, Row, layout, lock};
 
@@ -54,13 +54,15 @@ pub(crate) struct Writer {
     /// The current state of the unique keys locked for this batch.
     pub(super) claimed: HashMap<Bytes, Locked>,
     pub(super) key_changes: KeyChanges,
+    /// The key of the row that was last written.
+    pub(super) last_key: Option<Bytes>,
     buffer: Vec<u8>,
 }
 
 impl Writer {
     pub(crate) fn new(context: &Context, rules: Arc<Rules>) -> Self {
         let key_changes = KeyChanges::new(context, rules.clone());
-        Self { context: context.shared(), rules, claimed: HashMap::new(), key_changes, buffer: Vec::new() }
+        Self { context: context.shared(), rules, claimed: HashMap::new(), key_changes, last_key: None, buffer: Vec::new() }
     }
 
     /// Fills new storage with rows during DDL. Foreign keys and checks that are `NOT VALID` are not enforced.
@@ -68,7 +70,12 @@ impl Writer {
         let mut writer = Self::new(context, rules.clone());
         let is_validated = |name: &str| rules.table.constraints.iter().any(|constraint| constraint.name == name && constraint.validated);
         let changes = writer.insertions(rows, is_validated).await?;
-        writer.write(&changes).await
+        writer.write(&changes).await?;
+        let rows: Vec<_> = changes.into_iter().filter_map(|change| Some(change.new?.row)).collect();
+        for index in rules.indexes.iter().filter(|index| index.options.deferral.is_some()) {
+            super::verify_unique(context, rules, index.definition.oid, &rows).await?;
+        }
+        Ok(())
     }
 
     /// Validates new rows and assigns their keys.
@@ -124,11 +131,6 @@ impl Writer {
             self.claimed.extend(keys.into_iter().zip(locked));
         }
         Ok(())
-    }
-
-    pub(super) async fn write_batch(&mut self, changes: &[Change]) -> Result<()> {
-        self.claimed.clear();
-        self.write(changes).await
     }
 
     /// Applies changes in order. Deleted rows must be locked with `Update`.
@@ -187,6 +189,7 @@ impl Writer {
             }
             let value = layout::encode_row(&rules.table, &new.row, &mut self.buffer);
             self.store(&new.key, Some(value))?;
+            self.last_key = Some(new.key.clone());
         }
         if let Some(compound) = self.context.compound.get() {
             lock(&compound.written).extend(change.old.iter().chain(&change.new).map(|version| version.key.clone()));
@@ -202,16 +205,6 @@ impl Writer {
             Some(value) => self.context.transaction().put(key.clone(), value),
             None => self.context.transaction().delete(key.clone()),
         }
-    }
-
-    /// Runs referential actions and foreign key checks.
-    pub(super) async fn finish(self) -> Result<()> {
-        if let Some(compound) = self.context.compound.get() {
-            lock(&compound.key_changes).push(self.key_changes);
-        } else if !self.key_changes.is_empty() {
-            Box::pin(enforce(&self.context, vec![self.key_changes])).await?;
-        }
-        Ok(())
     }
 }
 

@@ -12,7 +12,7 @@ use crate::{Field, Row};
 const CURSORS_MAX: usize = 1000;
 
 #[derive(Default)]
-pub(super) struct Cursors {
+pub(crate) struct Cursors {
     open: BTreeMap<String, Cursor>,
     declared: u64,
 }
@@ -28,7 +28,7 @@ struct Cursor {
 }
 
 impl Cursors {
-    pub(super) fn declare(&mut self, name: &str, hold: bool, columns: Arc<[Field]>, rows: Vec<Row>, mut budget: Budget) -> Result<()> {
+    pub(crate) fn declare(&mut self, name: &str, hold: bool, columns: Arc<[Field]>, rows: Vec<Row>, mut budget: Budget) -> Result<()> {
         ensure!(!self.open.contains_key(name), DUPLICATE_CURSOR, "cursor \"{name}\" already exists");
         ensure!(self.open.len() < CURSORS_MAX, PROGRAM_LIMIT_EXCEEDED, "a session can have at most {CURSORS_MAX} cursors");
         rows.iter().try_for_each(|row| budget.charge(row))?;
@@ -37,11 +37,11 @@ impl Cursors {
         Ok(())
     }
 
-    pub(super) fn columns(&self, name: &str) -> Option<Arc<[Field]>> {
+    pub(crate) fn columns(&self, name: &str) -> Option<Arc<[Field]>> {
         self.open.get(name).map(|cursor| cursor.columns.clone())
     }
 
-    pub(super) fn fetch(&mut self, name: &str, direction: Direction) -> Result<(Arc<[Field]>, Vec<Row>)> {
+    pub(crate) fn fetch(&mut self, name: &str, direction: Direction) -> Result<(Arc<[Field]>, Vec<Row>)> {
         let cursor = self.open.get_mut(name).ok_or_else(|| unknown(name))?;
         let (from, end) = (cursor.position, cursor.rows.len() as i64 + 1);
         let target = match direction {
@@ -59,19 +59,19 @@ impl Cursors {
         Ok((cursor.columns.clone(), rows))
     }
 
-    pub(super) fn close(&mut self, name: &str) -> Result<()> {
+    pub(crate) fn close(&mut self, name: &str) -> Result<()> {
         self.open.remove(name).map(drop).ok_or_else(|| unknown(name))
     }
 
-    pub(super) fn mark(&self) -> u64 {
+    pub(crate) fn mark(&self) -> u64 {
         self.declared
     }
 
-    pub(super) fn close_since(&mut self, mark: u64) {
+    pub(crate) fn close_since(&mut self, mark: u64) {
         self.open.retain(|_, cursor| cursor.number < mark);
     }
 
-    pub(super) fn end_transaction(&mut self) {
+    pub(crate) fn end_transaction(&mut self) {
         self.open.retain(|_, cursor| cursor.hold);
     }
 }

@@ -6,6 +6,7 @@ mod cursors;
 mod parsing;
 mod prepared;
 mod statement;
+mod temporary;
 mod transaction;
 mod utility;
 
@@ -16,12 +17,14 @@ use std::time::Duration;
 use sql_storage::{Isolation, User};
 use sql_types::{Datum, Result, Type};
 
-use self::cursors::Cursors;
+pub(crate) use self::cursors::Cursors;
 use self::parsing::StatementCache;
+pub(crate) use self::parsing::reserve;
 use self::prepared::{Arguments, Source};
 pub use self::prepared::{Parsed, Prepared};
 use self::transaction::OpenTransaction;
-use crate::context::{Scope, SessionState, Variables};
+use crate::activity::{Activity, Events};
+use crate::scope::{Scope, SessionState, Variables};
 use crate::settings::{REPORTED, Settings, Values};
 use crate::{Canceller, Context, CopyIn, Field, Instance, Notice, Outcome, Row, Tag, lock};
 
@@ -55,11 +58,9 @@ pub struct Session {
     open: Option<OpenTransaction>,
     /// The running statement is one of several in a simple query.
     in_batch: bool,
-    canceller: Canceller,
     cache: StatementCache,
     /// The statements of SQL-level `PREPARE`.
     named: HashMap<String, Arc<Prepared>>,
-    cursors: Cursors,
     /// The parameter values that the client knows.
     reported: Option<Arc<Values>>,
 }
@@ -68,39 +69,96 @@ impl Session {
     /// Fails if the database does not exist or an option is invalid.
     pub async fn connect(instance: &Arc<Instance>, login: Login) -> Result<Self> {
         let Login { user, database, process_id, options } = login;
-        let variables = Mutex::new(Variables {
-            settings: Settings::new(&user, instance.limits.statement_timeout_ms, &options)?,
-            notices: Vec::new(),
-            deferred: Default::default(),
-            sequence_values: HashMap::new(),
-            last_sequence: None,
-        });
+        let variables = Mutex::new(Variables::new(Settings::new(&user, instance.limits.statement_timeout_ms, &options)?));
         instance.storage.check_feature_level().await?;
         let (database, memory) = (instance.open(&database).await?, instance.pool.memory(&user.name, instance.limits.memory_bytes));
         let transaction = database.store.begin(Isolation::ReadCommitted);
         transaction.rollback().await;
         let catalog = lock(&database.catalog).clone();
-        let session = Arc::new(SessionState { instance: instance.clone(), database, user, process_id, memory: memory.clone(), variables });
-        let (canceller, now) = (Canceller::default(), sql_types::now());
+        let (canceller, now, name) = (Canceller::default(), sql_types::now(), (catalog.database().oid, catalog.database().name.clone()));
+        let activity = Activity {
+            process_id,
+            database: name,
+            user: user.name.clone(),
+            backend_start: now,
+            state_change: now,
+            idle: Some(Status::Idle),
+            ..Activity::default()
+        };
+        let (interrupt, (events, routines, temporary_schema)) = (canceller.start_statement(None), Default::default());
+        let session = Arc::new(SessionState {
+            instance: instance.clone(),
+            database,
+            user,
+            process_id,
+            memory: memory.clone(),
+            variables,
+            canceller,
+            events,
+            activity: Mutex::new(activity),
+            routines,
+            temporary_schema,
+        });
+        let mut sessions = lock(&instance.sessions);
+        sessions.retain(|_, session| session.strong_count() > 0);
+        sessions.insert(process_id, Arc::downgrade(&session));
         let scope = Scope {
             session,
             transaction,
             catalog,
-            interrupt: canceller.start_statement(None),
+            interrupt,
             memory,
             transaction_time: now,
             statement_time: now,
+            depth: (0, 0),
+            bindings: None,
         };
-        Ok(Self {
-            scope,
-            open: None,
-            in_batch: false,
-            canceller,
-            cache: StatementCache::default(),
-            named: HashMap::new(),
-            cursors: Cursors::default(),
-            reported: None,
-        })
+        Ok(Self { scope, open: None, in_batch: false, cache: StatementCache::default(), named: HashMap::new(), reported: None })
+    }
+
+    /// Rolls back, and gives up the session's channels, locks and temporary tables.
+    #[doc(hidden)]
+    pub async fn disconnect(&mut self) {
+        self.close().await;
+        let session = self.scope.session.clone();
+        session.listen_on(Default::default()).await;
+        session.variables().locks.unlock_all();
+        _ = self.environment().release_unused_locks().await;
+        if let Some(schema) = session.temporary_schema.get() {
+            // After a failure, the next session that needs a temporary schema drops this one.
+            _ = Box::pin(self.drop_temporary_schema()).await;
+            self.close().await;
+            schema.holder.rollback().await;
+        }
+        lock(&session.instance.sessions).remove(&session.process_id);
+    }
+
+    /// Sets the address that `pg_stat_activity` shows.
+    #[doc(hidden)]
+    pub fn set_client(&self, address: std::net::SocketAddr) {
+        lock(&self.scope.session.activity).client = Some(address);
+    }
+
+    /// What the client must be told between statements.
+    #[doc(hidden)]
+    pub fn events(&self) -> Events {
+        self.scope.session.events.clone()
+    }
+
+    /// The DDL that routines have run since the last call.
+    #[doc(hidden)]
+    pub fn take_nested_changes(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.scope.session.variables().nested_changes)
+    }
+
+    /// A built-in or user-defined type.
+    #[doc(hidden)]
+    pub async fn type_by_oid(&self, oid: u32) -> Result<Type> {
+        let found = match Type::from_oid(oid) {
+            Some(ty) => Some(ty),
+            None => sql_planner::binder::type_by_oid(&*self.scope.with_latest_catalog().await?.context(), oid),
+        };
+        found.map(Type::base).ok_or_else(|| sql_types::Error::unsupported(format!("the type with OID {oid}")))
     }
 
     /// Runs one statement of a simple query.
@@ -139,10 +197,17 @@ impl Session {
     }
 
     async fn fail_on_error<T>(&mut self, result: Result<T>) -> Result<T> {
+        self.adopt_changes();
         if result.is_err() {
             Box::pin(self.fail()).await;
         }
         result
+    }
+
+    /// Takes over the DDL that routines ran during the statement.
+    fn adopt_changes(&mut self) {
+        let changed = self.scope.session.variables().changed_catalog.take();
+        changed.into_iter().for_each(|catalog| self.scope.catalog = catalog);
     }
 
     /// Counts what the session holds between statements.
@@ -153,7 +218,7 @@ impl Session {
 
     /// A handle that cancels this session's statements.
     pub fn canceller(&self) -> Canceller {
-        self.canceller.clone()
+        self.scope.session.canceller.clone()
     }
 
     /// The notices raised since the last call.
@@ -189,6 +254,6 @@ impl Session {
 
     /// The columns of a cursor, which clients describe as a portal.
     pub fn cursor_columns(&self, name: &str) -> Option<Arc<[Field]>> {
-        self.cursors.columns(name)
+        self.scope.session.variables().cursors.columns(name)
     }
 }

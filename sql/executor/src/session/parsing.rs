@@ -28,6 +28,12 @@ pub(super) struct Text {
 
 type Statements = (Arc<Text>, Vec<(Range<usize>, Statement)>);
 
+/// Reserves the memory for the trees and plans of a routine's text.
+pub(crate) fn reserve(sql: &str, memory: &Memory) -> Result<Budget> {
+    let mut budget = memory.budget();
+    budget.charge_bytes(sql_syntax::count_tokens(sql) * PARSING_BYTES[0] + sql.len() * PARSING_BYTES[1]).map(|()| budget)
+}
+
 /// Reserves memory, and returns the work of parsing.
 fn start(sql: &str, memory: &Memory) -> Result<impl FnOnce() -> Result<Statements> + use<>> {
     let (tokens, mut budget) = (sql_syntax::count_tokens(sql), memory.budget());
@@ -129,7 +135,7 @@ impl Session {
         if sql.len() <= LARGE_TEXT_BYTES {
             return parse();
         }
-        let interrupt = self.canceller.start_statement(self.scope.session.settings().statement_timeout);
+        let interrupt = self.scope.session.canceller.start_statement(self.scope.session.settings().statement_timeout);
         interrupt.run(Box::pin(async { tokio::task::spawn_blocking(parse).await.map_err(Error::internal)? })).await
     }
 

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use sql_types::{Datum, Error, Result, Type};
 
 use super::parsing::{Text, parse_one};
-use crate::context::Scope;
 use crate::plan::Plan;
+use crate::scope::Scope;
 use crate::syntax::{Destination, Statement};
 use crate::{Context, Field, lock};
 

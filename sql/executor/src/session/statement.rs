@@ -8,18 +8,16 @@ use std::sync::Arc;
 
 use sql_planner::AccessKind;
 use sql_planner::binder::bind_scalar;
-use sql_storage::is_stale_catalog;
+
 use sql_syntax::ast::Node;
-use sql_types::{Error, NO_TYPMOD, Result, Type, sqlstate};
+use sql_types::{Error, NO_TYPMOD, Result, Type};
 
 use super::utility::show_columns;
 use super::{Arguments, Prepared, Session, Source};
-use crate::context::is_restart;
 use crate::plan::Plan;
+use crate::scope::RESTARTS_MAX;
 use crate::syntax::{Ddl, Destination, Statement, Utility};
-use crate::{Context, Field, Outcome, Rows, Tag, ddl, leave_io_thread};
-
-const RESTARTS_MAX: usize = 1000;
+use crate::{Context, Field, Outcome, Rows, Tag, ddl, leave_io_thread, routines};
 
 impl Session {
     pub(super) async fn run_statement(&mut self, source: &Source, arguments: &Arguments) -> Result<Outcome> {
@@ -30,7 +28,7 @@ impl Session {
         self.start_statement(source)?;
         let (interrupt, notices) = (self.scope.interrupt.clone(), self.scope.session.variables().notices.len());
         let locate = |error| sql_syntax::locate(error, &source.text.sql);
-        let mut restarts = 0;
+        let (mut restarts, mark) = (0, self.scope.session.variables().mark());
         loop {
             let result = match &source.statement {
                 Statement::Empty => return Ok(Outcome::Empty),
@@ -44,34 +42,25 @@ impl Session {
                 Err(error) if restarts < RESTARTS_MAX => interrupt.run(Box::pin(self.restart_after(error))).await?,
                 result => return result,
             }
-            self.scope.session.variables().notices.truncate(notices);
+            let mut variables = self.scope.session.variables();
+            variables.notices.truncate(notices);
+            variables.restore(mark.clone());
             restarts += 1;
         }
     }
 
     /// Prepares to run the statement again, or returns the error if that would not help.
     async fn restart_after(&mut self, error: Error) -> Result<()> {
-        let transaction = &self.scope.transaction;
-        // An error found before any request, such as an unknown column, may be due to the cached catalog.
-        let may_be_stale = !matches!(error.code, sqlstate::QUERY_CANCELED | sqlstate::LOCK_NOT_AVAILABLE)
-            && !matches!(&error.code[..2], "08" | "40" | "57");
-        let should_restart = is_restart(&error)
-            || is_stale_catalog(&error)
-            || (may_be_stale && transaction.finish_statement().await.is_err_and(|error| is_stale_catalog(&error)));
-        if !should_restart {
+        if !self.scope.should_restart(&error).await {
             return Err(error);
         }
-        transaction.undo_statement();
-        transaction.start_statement();
+        self.scope.transaction.undo_statement();
+        self.scope.transaction.start_statement();
         self.refresh_catalog().await
     }
 
-    /// Makes the session's catalog that of the statement's snapshot.
     pub(super) async fn refresh_catalog(&mut self) -> Result<()> {
-        let session = &self.scope.session;
-        let committed = Box::pin(session.instance.catalog(&session.database, &self.scope.transaction)).await?;
-        self.scope.catalog = self.scope.catalog.rebase(committed);
-        Ok(())
+        self.scope.refresh_catalog().await
     }
 
     async fn run_planned(&mut self, source: &Source, arguments: &Arguments, destination: &Destination) -> Result<Outcome> {
@@ -91,13 +80,30 @@ impl Session {
         let context = Context::new(self.scope.clone(), parameters);
         context.authorize(&plan.accesses).await?;
         let outcome = match destination {
+            Destination::Client if plan.call.is_some() => Box::pin(self.run_call(&plan, &context)).await?,
             Destination::Client => plan.run(&context).await?,
             _ => Box::pin(self.redirect(&plan, &context, destination)).await?,
         };
         self.scope.transaction.finish_statement().await?;
+        if plan.call.is_some() {
+            return Ok(outcome);
+        }
         let written = plan.accesses.iter().filter(|access| access.kind != AccessKind::Select);
         self.open().guarded.extend(written.map(|access| access.relation));
         Ok(outcome)
+    }
+
+    async fn run_call(&mut self, plan: &Plan, context: &Context) -> Result<Outcome> {
+        let arguments = plan.arguments(context).await?;
+        let result = plan.call.as_ref().map(|(procedure, _)| routines::call(context, procedure, &arguments, self.control())).transpose()?;
+        Ok(match plan.columns.clone().zip(result) {
+            Some((columns, row)) => Outcome::Rows {
+                columns,
+                rows: Rows::Ready(vec![row.fields().iter().map(|field| field.value.clone()).collect()]),
+                command: "CALL",
+            },
+            None => Outcome::done("CALL"),
+        })
     }
 
     /// Whether the plan only reads tables that the transaction has locked against DDL. Reading its own writes then needs no round trip.
@@ -122,7 +128,8 @@ impl Session {
                 Ok(Outcome::CopyOut { columns, rows, options: options.clone() })
             }
             (Destination::Cursor { name, hold }, Outcome::Rows { columns, rows, .. }) => {
-                self.cursors.declare(name, *hold, columns, rows.collect(context).await?, context.session().memory.budget())?;
+                let rows = rows.collect(context).await?;
+                context.session().variables().cursors.declare(name, *hold, columns, rows, context.session().memory.budget())?;
                 Ok(Outcome::done("DECLARE CURSOR"))
             }
             _ => bail!(FEATURE_NOT_SUPPORTED, "the statement must have a RETURNING clause"),
@@ -134,9 +141,11 @@ impl Session {
         let prepared = prepared.ok_or_else(|| error!(INVALID_SQL_STATEMENT_NAME, "prepared statement \"{name}\" does not exist"))?;
         ensure!(arguments.len() == prepared.parameters.len(), SYNTAX_ERROR, "wrong number of parameters for prepared statement \"{name}\"");
         self.refresh_catalog().await?;
-        let exprs = arguments.iter().zip(&prepared.parameters).map(|(argument, ty)| bind_scalar(argument, None, Some((*ty, NO_TYPMOD))));
+        let context = self.environment();
+        let exprs =
+            arguments.iter().zip(&prepared.parameters).map(|(argument, ty)| bind_scalar(argument, None, Some((*ty, NO_TYPMOD)), &*context));
         let exprs = exprs.collect::<Result<Vec<_>>>().map_err(|error| sql_syntax::locate(error, &source.text.sql))?;
-        let values = self.environment().values(&exprs, &[]).await?;
+        let values = context.values(&exprs, &[]).await?;
         self.run_planned(&prepared.source, &Arguments::Bound(prepared.clone(), values), &Destination::Client).await
     }
 
@@ -144,12 +153,7 @@ impl Session {
         if command == "VACUUM" {
             self.require_no_block(command)?;
         }
-        if !matches!(statement, Ddl::Maintain { analyze: false, .. }) {
-            self.environment().require_writable(command)?;
-        }
-        self.refresh_catalog().await?;
-        let rows;
-        (self.scope.catalog, rows) = ddl::execute(self.environment(), statement).await?;
+        let rows = ddl::execute(&mut self.scope, statement, command).await?;
         Ok(Outcome::Done(Tag { command: rows.map_or(command, |_| "SELECT"), rows }))
     }
 
@@ -175,7 +179,7 @@ impl Session {
             }
             Statement::Execute(name, _) => self.named.get(name).and_then(|prepared| prepared.columns.clone()),
             Statement::Utility(Utility::Show(name)) => Some(show_columns(name.as_deref())),
-            Statement::Utility(Utility::Fetch { cursor, returns_rows: true, .. }) => self.cursors.columns(cursor),
+            Statement::Utility(Utility::Fetch { cursor, returns_rows: true, .. }) => self.cursor_columns(cursor),
             _ => None,
         };
         Ok(Arc::new(Prepared { source, parameters, columns }))

@@ -7,10 +7,12 @@ use sql_planner::schema::Oid;
 use sql_types::Result;
 
 use super::{Session, Source, Status};
-use crate::dml::{DeferredMark, verify_deferred};
-use crate::settings::Settings;
+use crate::dml::verify_deferred;
+use crate::offload::block_on;
+use crate::routines::Control;
+use crate::scope::{Mark, Scope};
 use crate::syntax::{Statement, TransactionControl};
-use crate::{Catalog, Outcome, leave_io_thread};
+use crate::{Catalog, Outcome, leave_io_thread, lock};
 
 const SAVEPOINTS_MAX: usize = 100_000;
 
@@ -26,9 +28,8 @@ pub(super) struct OpenTransaction {
 /// The session state that a rollback restores.
 #[derive(Clone)]
 struct Checkpoint {
-    settings: Settings,
+    variables: Mark,
     catalog: Arc<Catalog>,
-    cursors: u64,
 }
 
 #[derive(Clone)]
@@ -37,7 +38,6 @@ struct Savepoint {
     storage: sql_storage::Savepoint,
     session: Checkpoint,
     guarded: BTreeSet<Oid>,
-    deferred: DeferredMark,
 }
 
 impl Session {
@@ -51,7 +51,16 @@ impl Session {
         if self.status() != Status::Idle {
             self.scope.transaction.release_snapshot();
         }
-        if self.open.is_some() && self.status() == Status::Idle { self.commit().await } else { Ok(()) }
+        let result = if self.open.is_some() && self.status() == Status::Idle { self.commit().await } else { Ok(()) };
+        let session = &self.scope.session;
+        if session.variables().locks.are_lost() {
+            session.events.end("its advisory locks were lost in a failover or restart");
+        }
+        let mut activity = lock(&session.activity);
+        if activity.idle.replace(self.status()).is_none() {
+            activity.state_change = sql_types::now();
+        }
+        result
     }
 
     /// Reacts to an error: rolls an implicit transaction back, or marks the block as failed.
@@ -81,16 +90,17 @@ impl Session {
             }
             self.scope.transaction.rollback().await;
             self.restore(open.start);
-            self.end_transaction();
+            self.end_transaction().await;
         }
     }
 
     /// The current transaction, which this starts if necessary.
     pub(super) fn open(&mut self) -> &mut OpenTransaction {
-        let Self { open, scope, cursors, .. } = self;
+        let Self { open, scope, .. } = self;
         open.get_or_insert_with(|| {
-            let start = Checkpoint::new(scope, cursors);
-            scope.transaction = scope.session.database.store.begin(start.settings.current.isolation);
+            let start = Checkpoint::new(scope);
+            scope.transaction = scope.session.database.store.begin(start.variables.settings.current.isolation);
+            lock(&scope.session.activity).transaction = Some(scope.transaction.clone());
             scope.transaction_time = scope.statement_time;
             OpenTransaction { status: Status::Idle, guarded: BTreeSet::new(), start, savepoints: Vec::new() }
         })
@@ -100,7 +110,10 @@ impl Session {
         let (settings, memory) = (self.scope.session.settings(), &self.scope.session.memory);
         self.scope.memory = memory.sibling(memory.limit(), source.text.budget.bytes());
         self.scope.statement_time = sql_types::now();
-        self.scope.interrupt = self.canceller.start_statement(settings.statement_timeout);
+        self.scope.interrupt = self.scope.session.canceller.start_statement(settings.statement_timeout);
+        self.scope.session.variables().writing.clear();
+        self.open();
+        lock(&self.scope.session.activity).start(&source.text.sql, self.scope.statement_time, self.scope.transaction_time);
         if self.open().status == Status::Failed {
             let recovers = matches!(
                 source.statement,
@@ -132,10 +145,9 @@ impl Session {
                     PROGRAM_LIMIT_EXCEEDED,
                     "at most {SAVEPOINTS_MAX} savepoints can be open"
                 );
-                let (storage, session) = (self.scope.transaction.savepoint(), Checkpoint::new(&self.scope, &self.cursors));
-                let deferred = self.scope.session.variables().deferred.mark();
+                let (storage, session) = (self.scope.transaction.savepoint(), Checkpoint::new(&self.scope));
                 let open = self.open();
-                open.savepoints.push(Savepoint { name: name.clone(), storage, session, guarded: open.guarded.clone(), deferred });
+                open.savepoints.push(Savepoint { name: name.clone(), storage, session, guarded: open.guarded.clone() });
                 "SAVEPOINT"
             }
             TransactionControl::Release(name) => {
@@ -149,7 +161,7 @@ impl Session {
                 let savepoint = self.open().savepoints[position].clone();
                 self.scope.transaction.rollback_to(&savepoint.storage).await?;
                 self.restore(savepoint.session);
-                self.scope.session.variables().deferred.restore(savepoint.deferred);
+
                 (self.open().guarded, self.open().status) = (savepoint.guarded, Status::InTransaction);
                 self.scope.transaction.set_isolation(self.scope.session.settings().isolation)?;
                 "ROLLBACK"
@@ -179,7 +191,7 @@ impl Session {
     async fn commit(&mut self) -> Result<()> {
         let result = self.verify_and_commit().await;
         match result {
-            Ok(()) => self.end_transaction(),
+            Ok(()) => self.end_transaction().await,
             Err(_) => Box::pin(self.close()).await,
         }
         result
@@ -191,23 +203,52 @@ impl Session {
             leave_io_thread().await;
         }
         if has_checks {
+            self.scope.transaction.start_statement();
             self.scope.session.variables().deferred.set_timing(None, false);
             self.scope.interrupt.run(Box::pin(verify_deferred(&self.environment()))).await?;
         }
-        self.scope.transaction.commit_unless(&|| self.scope.interrupt.check_cancelled()).await
+        self.adopt_changes();
+        if self.scope.session.temporary_schema.get().is_some() {
+            Box::pin(self.apply_commit_actions()).await?;
+        }
+        let signals = std::mem::take(&mut self.scope.session.variables().signals);
+        let channels = if signals.is_empty() {
+            None
+        } else {
+            Some(self.scope.interrupt.run(Box::pin(self.environment().write_signals(&signals))).await?)
+        };
+        self.scope.transaction.commit_unless(&|| self.scope.interrupt.check_cancelled()).await?;
+        if let Some(channels) = channels {
+            Box::pin(self.scope.session.listen_on(channels)).await;
+        }
+        Ok(())
     }
 
-    fn end_transaction(&mut self) {
+    /// Lets a procedure or `DO` block end the transaction, unless that belongs to a block or to several statements.
+    pub(super) fn control(&mut self) -> Option<&mut dyn Control> {
+        (self.status() == Status::Idle && !self.in_batch).then_some(self)
+    }
+
+    async fn end_transaction(&mut self) {
         (self.open, self.scope.catalog) = (None, self.scope.catalog.committed().clone());
-        self.cursors.end_transaction();
-        let mut variables = self.scope.session.variables();
-        variables.settings.end_transaction();
-        variables.deferred = Default::default();
+        let session = &self.scope.session;
+        let released = {
+            let mut variables = session.variables();
+            variables.cursors.end_transaction();
+            variables.settings.end_transaction();
+            variables.deferred = Default::default();
+            variables.locks.of_transaction.clear();
+            variables.locks.take_released()
+        };
+        for holder in released {
+            Box::pin(holder.rollback()).await;
+        }
+        let mut activity = lock(&session.activity);
+        (activity.transaction, activity.transaction_start) = (None, None);
     }
 
     fn restore(&mut self, checkpoint: Checkpoint) {
-        self.scope.session.variables().settings = checkpoint.settings;
-        self.cursors.close_since(checkpoint.cursors);
+        self.scope.session.variables().restore(checkpoint.variables);
         if !Arc::ptr_eq(&self.scope.catalog, self.scope.catalog.committed()) {
             self.scope.catalog = checkpoint.catalog;
         }
@@ -230,8 +271,31 @@ impl Session {
     }
 }
 
+impl Control for Session {
+    fn end(&mut self, commit: bool, chain: bool) -> Result<Scope> {
+        let modes = self.scope.session.settings();
+        self.adopt_changes();
+        let result = if commit {
+            block_on(self.commit())
+        } else {
+            block_on(async {
+                self.close().await;
+                Ok(())
+            })
+        };
+        if chain {
+            self.scope.session.variables().settings.copy_transaction_modes(&modes)?;
+        }
+        self.open();
+        self.scope.transaction_time = sql_types::now();
+        self.scope.transaction.set_lock_timeout(modes.lock_timeout);
+        self.scope.transaction.limit_writes(&self.scope.memory);
+        result.map(|()| self.scope.clone())
+    }
+}
+
 impl Checkpoint {
-    fn new(scope: &crate::context::Scope, cursors: &super::Cursors) -> Self {
-        Self { settings: scope.session.variables().settings.clone(), catalog: scope.catalog.clone(), cursors: cursors.mark() }
+    fn new(scope: &Scope) -> Self {
+        Self { variables: scope.session.variables().mark(), catalog: scope.catalog.clone() }
     }
 }

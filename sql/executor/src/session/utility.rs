@@ -3,69 +3,59 @@
 use std::sync::Arc;
 
 use sql_planner::schema::{ConstraintKind, Oid, Privilege};
-use sql_storage::{Isolation, LockMode, LockWait};
+use sql_storage::{LockMode, LockWait};
 use sql_types::{Result, Type, sqlstate};
 
 use super::{Session, Source};
 use crate::context::restart;
 use crate::dml::verify_deferred;
 use crate::layout::{self, record};
+use crate::notifications::Signal;
+use crate::scope::Scope;
 use crate::settings::canonical_name;
-use crate::syntax::{Destination, Name, ObjectKind, Planned, Role, Statement, Utility};
-use crate::{Context, CopyIn, Field, Outcome, Rows, Tag};
+use crate::syntax::{Ddl, Destination, Name, ObjectKind, Planned, Role, Statement, Utility};
+use crate::{Context, CopyIn, Field, Outcome, Rows, Tag, routines};
 
 const NAMED_STATEMENTS_MAX: usize = 10_000;
 
 impl Session {
     pub(super) async fn run_utility(&mut self, utility: &Utility, source: &Source) -> Result<Outcome> {
         let (result, tag) = match utility {
-            Utility::Set { assignments, local } => {
-                (assignments.iter().try_for_each(|(name, value)| self.scope.set(name, value.as_deref(), *local)), "SET")
-            }
-            Utility::Reset(Some(name)) => (self.scope.set(name, None, false), "RESET"),
-            Utility::Reset(None) => (self.scope.session.variables().settings.reset_all(), "RESET"),
-            Utility::SetConstraints { names, deferred } => (self.set_constraints(names.as_deref(), *deferred).await, "SET CONSTRAINTS"),
             Utility::Prepare { name, types, statement } => {
+                self.refresh_catalog().await?;
+                let context = self.environment();
+                let types = types
+                    .iter()
+                    .map(|name| Ok(Some(sql_planner::binder::bind_type(name, &*context)?.0.base()).filter(|ty| *ty != Type::Unknown)));
                 let statement = Statement::Planned(Planned::Tree(statement.clone()), Destination::Client);
-                (self.prepare_named(name, Source::new(statement, types, source.text.clone())).await, "PREPARE")
+                (
+                    self.prepare_named(name, Source::new(statement, &types.collect::<Result<Vec<_>>>()?, source.text.clone())).await,
+                    "PREPARE",
+                )
             }
-            Utility::Close(Some(name)) => (self.cursors.close(name), "CLOSE CURSOR"),
-            Utility::Close(None) => {
-                self.cursors.close_since(0);
-                (Ok(()), "CLOSE CURSOR ALL")
+            Utility::Do(body) => {
+                self.refresh_catalog().await?;
+                (routines::run_block(&self.environment(), body, self.control()), "DO")
             }
-            Utility::Lock { tables, mode, wait } => (self.lock_tables(tables, *mode, *wait).await, "LOCK TABLE"),
+            Utility::Lock { .. } if !self.in_batch && self.status() == super::Status::Idle => (self.require_block("LOCK TABLE"), ""),
+            Utility::DiscardTemporary => (self.discard_temporary().await, "DISCARD TEMP"),
             Utility::CreateDatabase { name, owner } => (self.create_database(name, owner.as_ref()).await, "CREATE DATABASE"),
             Utility::DropDatabase { name, if_exists, force } => (self.drop_database(name, *if_exists, *force).await, "DROP DATABASE"),
-            Utility::Show(name) => return self.show(name.as_deref()),
-            Utility::DiscardAll => return self.discard_all(),
+            Utility::DiscardAll => return self.discard_all().await,
             Utility::Deallocate(name) => return Ok(self.deallocate(name.as_ref())),
-            Utility::Fetch { cursor, direction, returns_rows } => {
-                let (columns, rows) = self.cursors.fetch(cursor, *direction)?;
-                let moved = Tag { command: "MOVE", rows: Some(rows.len() as u64) };
-                return Ok(if *returns_rows {
-                    Outcome::Rows { columns, rows: Rows::Ready(rows), command: "FETCH" }
-                } else {
-                    Outcome::Done(moved)
-                });
-            }
             Utility::CopyFrom { table, columns, options } => {
                 self.refresh_catalog().await?;
                 let target = CopyIn::new(&self.environment(), table, columns)?;
                 self.scope.transaction.finish_statement().await?;
                 return Ok(Outcome::CopyIn { target, options: options.clone() });
             }
+            _ => return self.scope.run_utility(utility).await,
         };
         result.map(|()| Outcome::done(tag))
     }
 
-    fn show(&self, name: Option<&str>) -> Result<Outcome> {
-        let settings = self.scope.session.settings();
-        let rows = match name {
-            Some(name) => vec![vec![settings.get(name)?.into()]],
-            None => settings.all().map(|(name, value)| vec![name.into(), value.into(), "".into()]).collect(),
-        };
-        Ok(Outcome::Rows { columns: show_columns(name), rows: Rows::Ready(rows), command: "SHOW" })
+    async fn discard_temporary(&mut self) -> Result<()> {
+        if self.scope.session.temporary_schema.get().is_some() { self.run_internal(Ddl::DiscardTemporary).await } else { Ok(()) }
     }
 
     async fn prepare_named(&mut self, name: &str, source: Arc<Source>) -> Result<()> {
@@ -90,52 +80,18 @@ impl Session {
         Outcome::Deallocate(name.cloned(), tag)
     }
 
-    fn discard_all(&mut self) -> Result<Outcome> {
+    async fn discard_all(&mut self) -> Result<Outcome> {
         self.require_no_block("DISCARD ALL")?;
         self.named.clear();
-        self.cursors.close_since(0);
+        self.scope.set("session_authorization", None, false)?;
+        self.discard_temporary().await?;
+        self.environment().signal_at_commit(Signal::Unlisten(None))?;
         let mut variables = self.scope.session.variables();
+        variables.cursors.close_since(0);
         variables.sequence_values.clear();
+        variables.locks.unlock_all();
         variables.settings.reset_all()?;
         Ok(Outcome::Deallocate(None, Tag { command: "DISCARD ALL", rows: None }))
-    }
-
-    async fn set_constraints(&mut self, names: Option<&[Name]>, deferred: bool) -> Result<()> {
-        let mut constraints: Option<Vec<Oid>> = None;
-        for name in names.unwrap_or_default() {
-            self.refresh_catalog().await?;
-            constraints.get_or_insert_default().extend(find_constraints(&self.environment(), name, deferred)?);
-        }
-        self.scope.session.variables().deferred.set_timing(constraints, deferred);
-        if deferred { Ok(()) } else { verify_deferred(&self.environment()).await }
-    }
-
-    async fn lock_tables(&mut self, names: &[Name], mode: LockMode, wait: LockWait) -> Result<()> {
-        if !self.in_batch {
-            self.require_block("LOCK TABLE")?;
-        }
-        // Names are resolved outside the transaction, so that its snapshot is taken after the wait.
-        let mut scope = self.scope.clone();
-        let lookup = scope.session.database.store.begin(Isolation::ReadCommitted);
-        scope.catalog = scope.catalog.rebase(scope.session.instance.catalog(&scope.session.database, &lookup).await?);
-        let context = Context::new(scope, Vec::new());
-        let mut keys = Vec::new();
-        for name in names {
-            let table = context.require_relation(name)?;
-            ensure!(
-                ObjectKind::of(&table) == ObjectKind::Table,
-                FEATURE_NOT_SUPPORTED,
-                "LOCK TABLE on \"{name}\", which is not a table, is not supported"
-            );
-            let privileges = [Privilege::Select, Privilege::Insert, Privilege::Update, Privilege::Delete, Privilege::Truncate];
-            context.require_privilege(&table, if mode == LockMode::KeyShare { &privileges } else { &privileges[2..] })?;
-            if mode != LockMode::KeyShare {
-                context.require_writable("LOCK TABLE")?;
-            }
-            keys.push(layout::catalog_key(record::TABLE, table.oid));
-        }
-        let locked = context.transaction().lock_tables(&keys, mode, wait).await?;
-        if locked.iter().any(|record| record.value.is_none()) { Err(restart()) } else { Ok(()) }
     }
 
     async fn create_database(&self, name: &str, owner: Option<&Role>) -> Result<()> {
@@ -161,15 +117,111 @@ impl Session {
     }
 }
 
+impl Scope {
+    /// Runs a statement that routines may use too.
+    pub(crate) async fn run_utility(&mut self, utility: &Utility) -> Result<Outcome> {
+        let session = self.session.clone();
+        let (result, tag) = match utility {
+            Utility::Set { assignments, local } => {
+                let names_role =
+                    assignments.iter().any(|(name, value)| matches!(name.as_str(), "role" | "session_authorization") && value.is_some());
+                let scope =
+                    if names_role { session.instance.storage.users().await.and(self.with_latest_catalog().await)? } else { self.clone() };
+                (assignments.iter().try_for_each(|(name, value)| scope.set(name, value.as_deref(), *local)), "SET")
+            }
+            Utility::Reset(Some(name)) => (self.set(name, None, false), "RESET"),
+            Utility::Reset(None) => (session.variables().settings.reset_all(), "RESET"),
+            Utility::SetConstraints { names, deferred } => (self.set_constraints(names.as_deref(), *deferred).await, "SET CONSTRAINTS"),
+            Utility::Close(Some(name)) => (session.variables().cursors.close(name), "CLOSE CURSOR"),
+            Utility::Close(None) => {
+                session.variables().cursors.close_since(0);
+                (Ok(()), "CLOSE CURSOR ALL")
+            }
+            Utility::Lock { tables, mode, wait } => (self.lock_tables(tables, *mode, *wait).await, "LOCK TABLE"),
+            Utility::Notify { channel, payload } => (self.context().send_notification(channel, payload), "NOTIFY"),
+            Utility::Listen(channel) => (self.context().signal_at_commit(Signal::Listen(channel.clone())), "LISTEN"),
+            Utility::Unlisten(channel) => (self.context().signal_at_commit(Signal::Unlisten(channel.clone())), "UNLISTEN"),
+            Utility::DiscardSequences => {
+                session.variables().sequence_values.clear();
+                (Ok(()), "DISCARD SEQUENCES")
+            }
+            // A plan is dropped whenever it is out of date.
+            Utility::DiscardPlans => (Ok(()), "DISCARD PLANS"),
+            Utility::Show(name) => return self.show(name.as_deref()),
+            Utility::Fetch { cursor, direction, returns_rows } => {
+                let (columns, rows) = session.variables().cursors.fetch(cursor, *direction)?;
+                let moved = Tag { command: "MOVE", rows: Some(rows.len() as u64) };
+                return Ok(if *returns_rows {
+                    Outcome::Rows { columns, rows: Rows::Ready(rows), command: "FETCH" }
+                } else {
+                    Outcome::Done(moved)
+                });
+            }
+            _ => bail!(FEATURE_NOT_SUPPORTED, "this statement is not supported in a routine"),
+        };
+        result.map(|()| Outcome::done(tag))
+    }
+
+    fn show(&self, name: Option<&str>) -> Result<Outcome> {
+        let settings = self.session.settings();
+        let rows = match name {
+            Some(name) => vec![vec![settings.get(name)?.into()]],
+            None => settings.all().map(|(name, value)| vec![name.into(), value.into(), "".into()]).collect(),
+        };
+        Ok(Outcome::Rows { columns: show_columns(name), rows: Rows::Ready(rows), command: "SHOW" })
+    }
+
+    async fn set_constraints(&mut self, names: Option<&[Name]>, deferred: bool) -> Result<()> {
+        let mut constraints: Option<Vec<Oid>> = None;
+        for name in names.unwrap_or_default() {
+            self.refresh_catalog().await?;
+            constraints.get_or_insert_default().extend(find_constraints(&self.context(), name, deferred)?);
+        }
+        self.session.variables().deferred.set_timing(constraints, deferred);
+        if deferred { Ok(()) } else { verify_deferred(&self.context()).await }
+    }
+
+    async fn lock_tables(&self, names: &[Name], mode: LockMode, wait: LockWait) -> Result<()> {
+        // The transaction's snapshot is taken after the wait.
+        let (context, mut keys) = (self.with_latest_catalog().await?.context(), Vec::new());
+        for name in names {
+            let table = context.require_relation(name)?;
+            ensure!(
+                ObjectKind::of(&table) == ObjectKind::Table,
+                FEATURE_NOT_SUPPORTED,
+                "LOCK TABLE on \"{name}\", which is not a table, is not supported"
+            );
+            let privileges = [Privilege::Select, Privilege::Insert, Privilege::Update, Privilege::Delete, Privilege::Truncate];
+            context.require_privilege(&table, if mode == LockMode::KeyShare { &privileges } else { &privileges[2..] })?;
+            if mode != LockMode::KeyShare {
+                context.require_writable("LOCK TABLE")?;
+            }
+            keys.extend(context.catalog().family(table.oid).into_iter().map(|oid| layout::catalog_key(record::TABLE, oid)));
+        }
+        let locked = context.transaction().lock_tables(&keys, mode, wait).await?;
+        if locked.iter().any(|record| record.value.is_none()) { Err(restart()) } else { Ok(()) }
+    }
+}
+
 /// The constraints with this name in the first schema that has any.
 fn find_constraints(context: &Context, name: &Name, must_be_deferrable: bool) -> Result<Vec<Oid>> {
     for schema in context.searched_schemas(name.schema.as_deref()) {
-        let constraints = context.catalog().tables().filter(|table| table.schema == schema).flat_map(|table| &table.constraints);
-        let mut found = Vec::new();
-        for constraint in constraints.filter(|constraint| constraint.name == name.name) {
-            let is_deferrable = matches!(&constraint.kind, ConstraintKind::ForeignKey(key) if key.deferrable);
-            ensure!(is_deferrable || !must_be_deferrable, WRONG_OBJECT_TYPE, "constraint \"{name}\" is not deferrable");
-            found.push(constraint.oid);
+        let (mut found, objects) = (Vec::new(), context.catalog().objects());
+        for table in context.catalog().tables().filter(|table| table.schema == schema) {
+            let keys =
+                table.constraints.iter().filter(|constraint| constraint.name == name.name).map(|constraint| match &constraint.kind {
+                    ConstraintKind::ForeignKey(key) => (constraint.oid, key.deferrable),
+                    _ => {
+                        (constraint.oid, constraint.index().is_some_and(|index| objects.index_options(table.oid, index).deferral.is_some()))
+                    }
+                });
+            let triggers = objects.of_relation(table.oid).filter(|object| object.name == name.name);
+            for (oid, is_deferrable) in
+                keys.chain(triggers.filter_map(|object| Some((object.oid, object.trigger()?.constraint?.deferrable))))
+            {
+                ensure!(is_deferrable || !must_be_deferrable, WRONG_OBJECT_TYPE, "constraint \"{name}\" is not deferrable");
+                found.push(oid);
+            }
         }
         if !found.is_empty() {
             return Ok(found);

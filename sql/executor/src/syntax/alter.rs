@@ -1,11 +1,12 @@
 //! The actions of `ALTER TABLE`.
 
+use sql_planner::objects::Deferral;
 use sql_planner::schema::Identity;
 use sql_syntax::ast::{self, DropBehavior, Node};
 use sql_types::{Error, Result};
 
-use super::options::{check_storage, sequence_options, text};
-use super::{Alteration, ColumnChange, Role, create};
+use super::options::{check_storage, sequence_options, text, view_options};
+use super::{Alteration, ColumnChange, Name, Role, create};
 
 /// `None` for an action that has no effect here.
 pub(super) fn action(command: ast::AlterTableCmd) -> Result<Option<Alteration>> {
@@ -31,14 +32,47 @@ pub(super) fn action(command: ast::AlterTableCmd) -> Result<Option<Alteration>> 
         ("DropConstraint", _) => return Ok(Some(Alteration::DropConstraint { name, if_exists, cascade })),
         ("ValidateConstraint", _) => return Ok(Some(Alteration::ValidateConstraint(name))),
         ("ChangeOwner", _) => return Ok(Some(Alteration::SetOwner(Role::from(&newowner)))),
+        ("AlterConstraint", Node::AtAlterConstraint(change)) => {
+            return Ok(Some(Alteration::ConstraintTiming(
+                change.conname,
+                Deferral { deferrable: change.deferrable, initially_deferred: change.initdeferred },
+            )));
+        }
+        ("AttachPartition" | "DetachPartition", Node::PartitionCmd(command)) => {
+            return Ok(Some(Alteration::Partition(Name::from(&command.name), command.bound)));
+        }
+        _ if subtype.contains("Trig") => {
+            let state = [("Disable", 'D'), ("EnableAlways", 'A'), ("EnableReplica", 'R')]
+                .into_iter()
+                .find(|(prefix, _)| subtype.starts_with(prefix));
+            return Ok(Some(Alteration::EnableTriggers(
+                Some(name).filter(|name| !name.is_empty()),
+                subtype.ends_with("All"),
+                state.map_or('O', |(_, letter)| letter),
+            )));
+        }
+        _ if subtype.ends_with("RowSecurity") => {
+            return Ok(Some(Alteration::RowSecurity {
+                is_forced: subtype.contains("Force"),
+                is_on: subtype.starts_with("Enable") || subtype.starts_with("Force"),
+            }));
+        }
+        ("SetRelOptions" | "ResetRelOptions", list)
+            if let Ok(changes) = view_options(&options(list.items()), subtype == "ResetRelOptions") =>
+        {
+            return Ok(Some(Alteration::ViewOptions(changes)));
+        }
         ("SetRelOptions" | "ResetRelOptions", list) => return check_storage(&options(list.items()), "", "").map(|()| None),
-        ("SetLogged" | "SetUnLogged" | "DropOids", _) => return Ok(None),
+        ("SetLogged" | "SetUnLogged" | "DropOids" | "SetStatistics" | "SetStorage" | "DropCluster", _) => return Ok(None),
         ("ColumnDefault", default) => ColumnChange::Default(given(default)),
         ("SetNotNull" | "DropNotNull", _) => ColumnChange::NotNull(subtype == "SetNotNull"),
-        ("AlterColumnType", Node::ColumnDef(column)) => ColumnChange::Type(create::column_type(&column)?, given(column.raw_default)),
+        ("AlterColumnType", Node::ColumnDef(column)) => {
+            ColumnChange::Type(Box::new(create::column_type(&column)?), given(column.raw_default))
+        }
         ("AddIdentity", Node::Constraint(identity)) => {
             ColumnChange::AddIdentity(create::identity(&identity), sequence_options(&identity.options)?)
         }
+        ("DropExpression", _) => ColumnChange::DropExpression,
         ("DropIdentity", _) => ColumnChange::DropIdentity { if_exists },
         ("SetIdentity", list) => {
             let (generated, sequence): (Vec<_>, _) = options(list.items()).into_iter().partition(|option| option.defname == "generated");

@@ -1,30 +1,45 @@
 //! The definitions of tables, views and indexes.
 
-use sql_planner::binder::{bind_type, check_collation};
+use sql_planner::binder::check_collation;
+use sql_planner::objects::{Deferral, OnCommit};
 use sql_planner::schema::{Identity, ReferentialAction};
 use sql_syntax::ast::{self, Node, SortByDir, SortByNulls};
-use sql_types::{Error, NO_TYPMOD, Result, Type};
+use sql_types::{Error, Result, Type};
 
-use super::options::{check_storage, sequence_options};
+use super::options::{check_storage, sequence_options, view_options};
 use super::{
     ColumnDefinition, ConstraintDefinition, Ddl, IndexDefinition, KeyDefinition, Name, ObjectKind, QueryDefinition, Reference,
-    RelationDefinition, Rule, TableElement, ValueSource, reject,
+    RelationDefinition, Rule, TableDefinition, TableElement, UniqueKey, ValueSource, reject,
 };
+use crate::context::{TEMPORARY_SCHEMA, is_temporary_schema};
 
 pub(super) fn relation(name: &ast::RangeVar, if_not_exists: bool, definition: RelationDefinition) -> Result<Ddl> {
-    reject(&[(name.relpersistence == "t", "TEMPORARY")])?;
-    Ok(Ddl::CreateRelation { name: name.into(), if_not_exists, definition })
+    let mut own = Name::from(name);
+    if name.relpersistence == "t" {
+        ensure!(
+            is_temporary_schema(own.schema.get_or_insert(TEMPORARY_SCHEMA.to_owned())),
+            INVALID_TABLE_DEFINITION,
+            "cannot create temporary relation in non-temporary schema"
+        );
+    }
+    Ok(Ddl::CreateRelation { name: own, if_not_exists, definition })
 }
 
-fn check_on_commit(name: &ast::RangeVar, action: &str) -> Result<()> {
-    let is_allowed = action == "ONCOMMIT_NOOP" || name.relpersistence == "t";
+fn on_commit(name: &ast::RangeVar, action: &str) -> Result<Option<OnCommit>> {
+    let is_allowed = action == "ONCOMMIT_NOOP" || name.relpersistence == "t" || is_temporary_schema(&name.schemaname);
     ensure!(is_allowed, INVALID_TABLE_DEFINITION, "ON COMMIT can only be used on temporary tables");
-    Ok(())
+    Ok(match action {
+        "ONCOMMIT_DELETE_ROWS" => Some(OnCommit::DeleteRows),
+        "ONCOMMIT_DROP" => Some(OnCommit::Drop),
+        _ => None,
+    })
 }
 
 pub(super) fn table(table: ast::CreateStmt) -> Result<Ddl> {
     check_storage(&table.options, &table.access_method, &table.tablespacename)?;
-    check_on_commit(&table.relation, &table.oncommit)?;
+    reject(&[(!table.inh_relations.is_empty() && table.partbound.is_none(), "INHERITS")])?;
+    let (on_commit, partition_of) =
+        (on_commit(&table.relation, &table.oncommit)?, table.inh_relations.first().map(Name::from).zip(table.partbound));
     let (mut elements, mut constraints) = (Vec::new(), Vec::new());
     for element in table.table_elts {
         match element {
@@ -34,29 +49,57 @@ pub(super) fn table(table: ast::CreateStmt) -> Result<Ddl> {
             other => return Err(other.unsupported()),
         }
     }
-    relation(&table.relation, table.if_not_exists, RelationDefinition::Table(elements, constraints))
+    relation(
+        &table.relation,
+        table.if_not_exists,
+        RelationDefinition::Table(Box::new(TableDefinition {
+            elements,
+            constraints,
+            on_commit,
+            partitioning: table.partspec,
+            partition_of,
+        })),
+    )
 }
 
 /// `CREATE TABLE AS`, `SELECT INTO` or `CREATE MATERIALIZED VIEW`.
 pub(super) fn table_as(into: ast::IntoClause, query: Box<ast::SelectStmt>, is_view: bool, if_not_exists: bool) -> Result<Ddl> {
     check_storage(&into.options, &into.access_method, &into.table_space_name)?;
-    check_on_commit(&into.rel, &into.on_commit)?;
+    let on_commit = on_commit(&into.rel, &into.on_commit)?;
     let kind = if is_view { ObjectKind::MaterializedView } else { ObjectKind::Table };
-    let definition = QueryDefinition { kind, columns: into.col_names.0, query, replace: false, with_data: !into.skip_data };
+    let definition = QueryDefinition {
+        kind,
+        columns: into.col_names.0,
+        query,
+        replace: false,
+        with_data: !into.skip_data,
+        on_commit,
+        view_options: Vec::new(),
+    };
     relation(&into.rel, if_not_exists, RelationDefinition::Query(definition))
 }
 
 pub(super) fn view(view: ast::ViewStmt) -> Result<Ddl> {
-    reject(&[(view.with_check_option != "NO_CHECK_OPTION", "WITH CHECK OPTION"), (!view.options.is_empty(), "a view option")])?;
+    let mut view_options = view_options(&view.options, false)?;
+    let checks = view.with_check_option.strip_suffix("_CHECK_OPTION").filter(|level| *level != "NO");
+    view_options.extend(checks.map(|level| ("check_option".to_owned(), Some(level.to_lowercase()))));
     let (kind, query) = (ObjectKind::View, Box::new(view.query));
-    let definition = QueryDefinition { kind, columns: view.aliases.0, query, replace: view.replace, with_data: false };
+    let definition =
+        QueryDefinition { kind, columns: view.aliases.0, query, replace: view.replace, with_data: false, on_commit: None, view_options };
     relation(&view.view, false, RelationDefinition::Query(definition))
 }
 
 pub(super) fn index(index: ast::IndexStmt) -> Result<Ddl> {
-    if index.access_method != "btree" {
-        return Err(Error::unsupported(format!("the index method {}", index.access_method)));
-    }
+    let method = index.access_method;
+    ensure!(
+        matches!(method.as_str(), "btree" | "hash" | "gin" | "gist" | "spgist" | "brin"),
+        UNDEFINED_OBJECT,
+        "access method \"{method}\" does not exist"
+    );
+    reject(&[
+        (index.unique && method != "btree", "a unique index of this method"),
+        (index.index_including_params.iter().any(|key| key.name.is_empty()), "an expression in INCLUDE"),
+    ])?;
     check_storage(&index.options, "", &index.table_space)?;
     let keys = index.index_params.into_iter().map(|key| {
         check_collation(&key.collation)?;
@@ -75,6 +118,10 @@ pub(super) fn index(index: ast::IndexStmt) -> Result<Ddl> {
         if_not_exists: index.if_not_exists,
         keys: keys.collect::<Result<_>>()?,
         predicate: Some(index.where_clause).filter(|condition| condition.given().is_some()),
+        method,
+        included: index.index_including_params.into_iter().map(|key| key.name).collect(),
+        nulls_not_distinct: index.nulls_not_distinct,
+        recurses: index.relation.inh,
     })))
 }
 
@@ -82,9 +129,9 @@ pub(crate) fn column_reference(name: &str) -> Node {
     Node::ColumnRef(Box::new(ast::ColumnRef { fields: vec![Node::String(name.to_owned())], location: ast::Location::UNKNOWN }))
 }
 
-pub(super) fn column_type(definition: &ast::ColumnDef) -> Result<(Type, i32)> {
+pub(super) fn column_type(definition: &ast::ColumnDef) -> Result<ast::TypeName> {
     definition.coll_clause.iter().try_for_each(|collate| check_collation(&collate.collname))?;
-    bind_type(&definition.type_name)
+    Ok(definition.type_name.clone())
 }
 
 fn serial_type(name: &ast::TypeName) -> Option<Type> {
@@ -101,9 +148,12 @@ pub(super) fn identity(definition: &ast::Constraint) -> Identity {
 }
 
 /// Adds the column's table constraints to `constraints`.
-pub(super) fn column(definition: ast::ColumnDef, constraints: &mut Vec<ConstraintDefinition>) -> Result<ColumnDefinition> {
+pub(crate) fn column(definition: ast::ColumnDef, constraints: &mut Vec<ConstraintDefinition>) -> Result<ColumnDefinition> {
     let (ty, mut sources) = match serial_type(&definition.type_name) {
-        Some(ty) => ((ty, NO_TYPMOD), vec![ValueSource::Sequence(None, Vec::new())]),
+        Some(ty) => (
+            ast::TypeName { names: ast::Names(vec![ty.name().to_owned()]), ..Default::default() },
+            vec![ValueSource::Sequence(None, Vec::new())],
+        ),
         None => (column_type(&definition)?, Vec::new()),
     };
     let (name, mut nullable, mut not_null) = (definition.colname, false, false);
@@ -148,18 +198,23 @@ fn with_attributes(items: Vec<ast::Constraint>) -> Result<Vec<ast::Constraint>> 
 }
 
 /// A constraint of `column`, or of the table if there is none.
-pub(super) fn constraint(definition: ast::Constraint, column: Option<&str>) -> Result<ConstraintDefinition> {
+pub(crate) fn constraint(definition: ast::Constraint, column: Option<&str>) -> Result<ConstraintDefinition> {
     let kind = definition.contype.trim_start_matches("CONSTR_");
     check_storage(&definition.options, "", &definition.indexspace)?;
-    reject(&[
-        (definition.deferrable && kind != "FOREIGN", "DEFERRABLE on a constraint other than a foreign key"),
-        (!definition.is_enforced && matches!(kind, "CHECK" | "FOREIGN"), "NOT ENFORCED"),
-        (definition.is_no_inherit, "NO INHERIT"),
-    ])?;
+    reject(&[(!definition.is_enforced && matches!(kind, "CHECK" | "FOREIGN"), "NOT ENFORCED"), (definition.is_no_inherit, "NO INHERIT")])?;
     let columns = |listed: &ast::Names| column.map_or_else(|| listed.to_vec(), |name| vec![name.to_owned()]);
     let (columns, rule) = match kind {
         "CHECK" => (Vec::new(), Rule::Check(definition.raw_expr)),
-        "PRIMARY" | "UNIQUE" => (columns(&definition.keys), Rule::Unique { primary: kind == "PRIMARY" }),
+        "PRIMARY" | "UNIQUE" => (
+            columns(&definition.keys),
+            Rule::Unique(UniqueKey {
+                primary: kind == "PRIMARY",
+                deferral: Deferral { deferrable: definition.deferrable, initially_deferred: definition.initdeferred },
+                included: definition.including.to_vec(),
+                nulls_not_distinct: definition.nulls_not_distinct,
+                index: Some(definition.indexname).filter(|name| !name.is_empty()),
+            }),
+        ),
         "FOREIGN" => (columns(&definition.fk_attrs), Rule::References(reference(&definition))),
         _ => return Err(Error::unsupported("NOT NULL as a table constraint")),
     };

@@ -15,7 +15,61 @@ struct Object {
     drop: &'static str,
 }
 
-/// `None` for a kind that cannot be created.
+macro_rules! tags {
+    ($($kind:literal $word:literal),*) => { &[$((concat!("OBJECT_", $kind), concat!("ALTER ", $word), concat!("DROP ", $word))),*] };
+}
+
+/// The kinds of [`Ddl::Object`], with the command tags for altering and dropping them.
+const OTHER_OBJECTS: &[(&str, &str, &str)] = tags!(
+    "AGGREGATE" "AGGREGATE", "ATTRIBUTE" "TYPE", "DATABASE" "DATABASE", "DOMAIN" "DOMAIN", "DOMCONSTRAINT" "DOMAIN", "EXTENSION" "EXTENSION", "FUNCTION" "FUNCTION",
+    "POLICY" "POLICY", "PROCEDURE" "PROCEDURE", "ROLE" "ROLE", "ROUTINE" "ROUTINE", "TRIGGER" "TRIGGER", "TYPE" "TYPE"
+);
+
+/// The command tag of a [`Ddl::Object`], if the statement is one.
+fn object_tag(tree: &Node) -> Option<&'static str> {
+    let tags = |kind: &str| OTHER_OBJECTS.iter().find(|(own, ..)| *own == kind);
+    Some(match tree {
+        Node::CreateFunctionStmt(routine) => {
+            if routine.is_procedure {
+                "CREATE PROCEDURE"
+            } else {
+                "CREATE FUNCTION"
+            }
+        }
+        Node::DefineStmt(definition) if definition.kind == "OBJECT_AGGREGATE" => "CREATE AGGREGATE",
+        Node::CreateEnumStmt(_) | Node::CompositeTypeStmt(_) => "CREATE TYPE",
+        Node::CreateDomainStmt(_) => "CREATE DOMAIN",
+        Node::CreateTrigStmt(_) => "CREATE TRIGGER",
+        Node::CreatePolicyStmt(_) => "CREATE POLICY",
+        Node::CreateRoleStmt(_) => "CREATE ROLE",
+        Node::CreateExtensionStmt(_) => "CREATE EXTENSION",
+        Node::AlterEnumStmt(_) => "ALTER TYPE",
+        Node::AlterDomainStmt(_) => "ALTER DOMAIN",
+        Node::AlterPolicyStmt(_) => "ALTER POLICY",
+        Node::AlterRoleStmt(_) => "ALTER ROLE",
+        Node::DropRoleStmt(_) => "DROP ROLE",
+        Node::GrantRoleStmt(grant) => {
+            if grant.is_grant {
+                "GRANT ROLE"
+            } else {
+                "REVOKE ROLE"
+            }
+        }
+        Node::GrantStmt(grant) => tags(&grant.objtype).map(|_| if grant.is_grant { "GRANT" } else { "REVOKE" })?,
+        Node::CommentStmt(comment) => {
+            (comment.objtype == "OBJECT_TABCONSTRAINT" || tags(&comment.objtype).is_some()).then_some("COMMENT")?
+        }
+        Node::AlterFunctionStmt(change) => tags(&change.objtype)?.1,
+        Node::AlterTableStmt(change) => tags(&change.objtype)?.1,
+        Node::AlterObjectSchemaStmt(change) => tags(&change.object_type)?.1,
+        Node::AlterOwnerStmt(change) => tags(&change.object_type).filter(|(kind, ..)| *kind != "OBJECT_DATABASE")?.1,
+        Node::RenameStmt(change) => tags(&change.rename_type).filter(|(kind, ..)| !matches!(*kind, "OBJECT_DATABASE" | "OBJECT_ROLE"))?.1,
+        Node::DropStmt(drop) => tags(&drop.remove_type)?.2,
+        _ => return None,
+    })
+}
+
+/// `None` for a kind that is not a schema, relation or index.
 fn object(name: &str) -> Option<Object> {
     let (kind, alter, drop) = match name.trim_start_matches("OBJECT_") {
         "TABLE" | "TABCONSTRAINT" => (ObjectKind::Table, "ALTER TABLE", "DROP TABLE"),
@@ -34,6 +88,7 @@ type Tagged = Option<(Ddl, &'static str)>;
 /// Returns the statement with its command tag, or `None` if it is not implemented.
 pub(super) fn statement(tree: Node) -> Result<Tagged> {
     Ok(Some(match tree {
+        _ if let Some(tag) = object_tag(&tree) => (Ddl::Object(tree), tag),
         Node::CreateStmt(table) => (create::table(*table)?, "CREATE TABLE"),
         Node::ViewStmt(view) => (create::view(*view)?, "CREATE VIEW"),
         Node::IndexStmt(index) => (create::index(*index)?, "CREATE INDEX"),
@@ -64,6 +119,14 @@ pub(super) fn statement(tree: Node) -> Result<Tagged> {
         Node::RefreshMatViewStmt(refresh) => {
             (Ddl::Refresh { name: Name::from(&refresh.relation), with_data: !refresh.skip_data }, "REFRESH MATERIALIZED VIEW")
         }
+        // An index never needs rebuilding, so this only checks the name.
+        Node::ReindexStmt(reindex) => (
+            Ddl::Maintain {
+                names: reindex.relation.iter().filter(|_| reindex.kind.ends_with("TABLE")).map(Name::from).collect(),
+                analyze: false,
+            },
+            "REINDEX",
+        ),
         Node::GrantStmt(change) => (grant(&change)?, if change.is_grant { "GRANT" } else { "REVOKE" }),
         Node::CommentStmt(text) => return comment(*text),
         _ => return alteration(tree),
@@ -99,7 +162,7 @@ fn alteration(tree: Node) -> Result<Tagged> {
     };
     let Some(Object { kind, alter: tag, .. }) = object(&kind) else { return Ok(None) };
     let name = relation.as_ref().map_or_else(|| Name::of(&other), |name| Ok(Name::from(name)))?;
-    Ok(Some((Ddl::Alter { kind, name, if_exists, actions }, tag)))
+    Ok(Some((Ddl::Alter { kind, name, if_exists, recurses: relation.is_none_or(|name| name.inh), actions }, tag)))
 }
 
 fn grant(grant: &ast::GrantStmt) -> Result<Ddl> {

@@ -13,8 +13,10 @@ use std::ops::Range;
 use sql_syntax::ast::{self, Node};
 use sql_types::{Error, Result};
 
-pub(crate) use self::create::column_reference;
+pub(crate) use self::create::{column, column_reference};
+pub(crate) use self::options::text;
 pub(crate) use self::tree::*;
+pub(crate) use self::utility::setting;
 
 /// Parses each non-empty statement of `sql`, and returns it with its bytes.
 pub(crate) fn parse(sql: &str) -> Result<Vec<(Range<usize>, Statement)>> {
@@ -26,7 +28,7 @@ pub(crate) fn parse(sql: &str) -> Result<Vec<(Range<usize>, Statement)>> {
 }
 
 /// Fails with the name of the first feature that is present.
-fn reject(features: &[(bool, &str)]) -> Result<()> {
+pub(crate) fn reject(features: &[(bool, &str)]) -> Result<()> {
     features.iter().find(|(present, _)| *present).map_or(Ok(()), |(_, name)| Err(Error::unsupported(name)))
 }
 
@@ -45,20 +47,19 @@ fn unsupported(text: &str) -> Error {
 }
 
 impl From<&ast::RangeVar> for Name {
-    /// `ONLY` has no effect, since there is no inheritance.
     fn from(name: &ast::RangeVar) -> Self {
         Self { schema: name.schema().map(str::to_owned), name: name.relname.clone() }
     }
 }
 
 impl Name {
-    fn from_parts(parts: &[String]) -> Result<Self> {
+    pub(crate) fn from_parts(parts: &[String]) -> Result<Self> {
         ensure!(!parts.is_empty(), SYNTAX_ERROR, "column name must be qualified");
         ast::Names(parts.to_vec()).split().map(|(schema, name)| Self { schema: schema.map(str::to_owned), name: name.to_owned() })
     }
 
     /// The name of an object, in any of the forms that statements give it.
-    fn of(object: &Node) -> Result<Self> {
+    pub(crate) fn of(object: &Node) -> Result<Self> {
         match object {
             Node::RangeVar(name) => Ok(Self::from(&**name)),
             _ => Self::from_parts(&ast::Names::of(object.items()).ok_or_else(|| object.unsupported())?),
@@ -66,7 +67,7 @@ impl Name {
     }
 
     /// Splits the name of a column or constraint into that of its table and its own.
-    fn with_member(object: &Node) -> Result<(Self, String)> {
+    pub(crate) fn with_member(object: &Node) -> Result<(Self, String)> {
         let ast::Names(mut parts) = ast::Names::of(object.items()).ok_or_else(|| object.unsupported())?;
         let member = parts.pop().unwrap_or_default();
         Ok((Self::from_parts(&parts)?, member))
@@ -78,6 +79,7 @@ impl From<&ast::RoleSpec> for Role {
         match role.roletype.as_str() {
             "ROLESPEC_CSTRING" => Self::Named(role.rolename.clone()),
             "ROLESPEC_PUBLIC" => Self::Named(crate::privileges::PUBLIC.to_owned()),
+            "ROLESPEC_SESSION_USER" => Self::Session,
             _ => Self::Current,
         }
     }
@@ -127,7 +129,7 @@ mod tests {
         for (sql, feature) in [
             ("-- a rule\ncreate or replace rule r as on insert to t do nothing", "CREATE OR REPLACE RULE"),
             ("drop event trigger e", "DROP EVENT TRIGGER"),
-            ("create table t (a int) inherits (u)", "an inherited table or partition"),
+            ("create table t (a int) inherits (u)", "INHERITS"),
             ("create table t (a int, exclude (a with =))", "an EXCLUDE constraint"),
             ("alter table t set tablespace x", "ALTER ... SET TABLE SPACE"),
         ] {

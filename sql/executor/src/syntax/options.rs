@@ -1,6 +1,6 @@
 //! Lists of named options.
 
-use sql_planner::binder::bind_type;
+use sql_planner::binder::{NoCatalog, bind_type};
 use sql_syntax::ast::{DefElem, Node, Value};
 use sql_types::{Error, Result};
 
@@ -8,7 +8,7 @@ use super::{Name, SequenceOption, reject};
 use crate::settings::parse_bool;
 
 /// A word, string or number as text.
-pub(super) fn text(value: &Node) -> Result<String> {
+pub(crate) fn text(value: &Node) -> Result<String> {
     Ok(match value {
         Node::String(text) | Node::Number(text) => text.clone(),
         Node::Boolean(flag) => flag.to_string(),
@@ -33,8 +33,17 @@ pub(super) fn is_enabled(option: &DefElem) -> Result<bool> {
 pub(super) fn check_storage(parameters: &[DefElem], method: &str, tablespace: &str) -> Result<()> {
     for parameter in parameters {
         let name = parameter.defname.as_str();
-        let is_tuning = matches!(name, "fillfactor" | "deduplicate_items" | "parallel_workers" | "toast_tuple_target")
-            || name.starts_with("autovacuum_")
+        let is_tuning = matches!(
+            name,
+            "fillfactor"
+                | "deduplicate_items"
+                | "parallel_workers"
+                | "toast_tuple_target"
+                | "fastupdate"
+                | "gin_pending_list_limit"
+                | "buffering"
+                | "pages_per_range"
+        ) || name.starts_with("autovacuum_")
             || name.starts_with("vacuum_");
         if !is_tuning && (name != "oids" || is_enabled(parameter)?) {
             return Err(Error::unsupported(format!("the storage parameter {name}")));
@@ -52,7 +61,7 @@ pub(super) fn sequence_options<'a>(options: impl IntoIterator<Item = &'a DefElem
         };
         let optional_number = || option.arg.given().map(|_| number()).transpose();
         let new = match (option.defname.as_str(), &option.arg) {
-            ("as", Node::TypeName(name)) => SequenceOption::Type(bind_type(name)?.0),
+            ("as", Node::TypeName(name)) => SequenceOption::Type(bind_type(name, &NoCatalog)?.0),
             ("increment", _) => SequenceOption::Increment(number()?),
             ("start", _) => SequenceOption::Start(number()?),
             ("cache", _) => SequenceOption::Cache(number()?),
@@ -72,4 +81,22 @@ pub(super) fn sequence_options<'a>(options: impl IntoIterator<Item = &'a DefElem
         parsed.push(new);
     }
     Ok(parsed)
+}
+
+pub(super) fn view_options(options: &[DefElem], resets: bool) -> Result<Vec<(String, Option<String>)>> {
+    let parsed = options.iter().map(|option| {
+        let value = match option.defname.as_str() {
+            "security_barrier" | "security_invoker" | "check_option" if resets => None,
+            "security_barrier" | "security_invoker" => Some(is_enabled(option)?.to_string()),
+            "check_option"
+                if let Ok(value) = text(&option.arg)
+                    && matches!(value.as_str(), "local" | "cascaded") =>
+            {
+                Some(value)
+            }
+            name => bail!(INVALID_PARAMETER_VALUE, "invalid view option \"{name}\""),
+        };
+        Ok((option.defname.clone(), value))
+    });
+    parsed.collect()
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use sql_planner::objects::{Deferral, OnCommit};
 use sql_planner::schema::{Identity, Privilege, ReferentialAction, Table, TableKind};
 use sql_storage::{LockMode, LockWait};
 use sql_syntax::ast;
@@ -40,6 +41,16 @@ pub(crate) enum Statement {
     Ddl(Box<Ddl>, &'static str),
 }
 
+impl Statement {
+    pub(crate) fn query(tree: ast::Node) -> Self {
+        Self::Planned(Planned::Tree(tree), Destination::Client)
+    }
+
+    pub(crate) fn modifies(&self) -> bool {
+        matches!(self, Self::Planned(Planned::Tree(tree), _) if !matches!(tree, ast::Node::SelectStmt(_)))
+    }
+}
+
 pub(crate) enum Planned {
     Tree(ast::Node),
     /// The table and columns of `COPY TO`.
@@ -68,7 +79,14 @@ pub(crate) enum Utility {
     Show(Option<String>),
     SetConstraints { names: Option<Vec<Name>>, deferred: bool },
     DiscardAll,
-    Prepare { name: String, types: Vec<Option<Type>>, statement: ast::Node },
+    DiscardPlans,
+    DiscardSequences,
+    DiscardTemporary,
+    Do(String),
+    Listen(String),
+    Unlisten(Option<String>),
+    Notify { channel: String, payload: String },
+    Prepare { name: String, types: Vec<ast::TypeName>, statement: ast::Node },
     Deallocate(Option<String>),
     Fetch { cursor: String, direction: Direction, returns_rows: bool },
     Close(Option<String>),
@@ -88,6 +106,7 @@ pub(crate) enum Direction {
 
 pub(crate) enum Role {
     Current,
+    Session,
     Named(String),
 }
 
@@ -142,6 +161,8 @@ pub(crate) enum Ddl {
         kind: ObjectKind,
         name: Name,
         if_exists: bool,
+        /// Whether partitions are changed too, as they are without `ONLY`.
+        recurses: bool,
         actions: Vec<Alteration>,
     },
     Drop {
@@ -166,7 +187,11 @@ pub(crate) enum Ddl {
         column: Option<String>,
         text: Option<String>,
     },
-    /// `VACUUM` and `ANALYZE`.
+    /// A statement about an object other than a schema, relation or index.
+    Object(ast::Node),
+    /// Drops the session's temporary schema.
+    DiscardTemporary,
+    /// `VACUUM`, `ANALYZE` and `REINDEX`.
     Maintain {
         names: Vec<Name>,
         analyze: bool,
@@ -174,9 +199,17 @@ pub(crate) enum Ddl {
 }
 
 pub(crate) enum RelationDefinition {
-    Table(Vec<TableElement>, Vec<ConstraintDefinition>),
+    Table(Box<TableDefinition>),
     Sequence(Vec<SequenceOption>),
     Query(QueryDefinition),
+}
+
+pub(crate) struct TableDefinition {
+    pub(crate) elements: Vec<TableElement>,
+    pub(crate) constraints: Vec<ConstraintDefinition>,
+    pub(crate) on_commit: Option<OnCommit>,
+    pub(crate) partitioning: Option<ast::PartitionSpec>,
+    pub(crate) partition_of: Option<(Name, ast::PartitionBoundSpec)>,
 }
 
 pub(crate) enum TableElement {
@@ -192,11 +225,14 @@ pub(crate) struct QueryDefinition {
     pub(crate) query: Box<ast::SelectStmt>,
     pub(crate) replace: bool,
     pub(crate) with_data: bool,
+    pub(crate) on_commit: Option<OnCommit>,
+    pub(crate) view_options: Vec<(String, Option<String>)>,
 }
 
 pub(crate) struct ColumnDefinition {
     pub(crate) name: String,
-    pub(crate) ty: (Type, i32),
+    /// It has no name in the definition of a partition.
+    pub(crate) ty: ast::TypeName,
     pub(crate) not_null: bool,
     pub(crate) source: Option<ValueSource>,
 }
@@ -217,9 +253,18 @@ pub(crate) struct ConstraintDefinition {
 }
 
 pub(crate) enum Rule {
-    Unique { primary: bool },
+    Unique(UniqueKey),
     Check(ast::Node),
     References(Reference),
+}
+
+pub(crate) struct UniqueKey {
+    pub(crate) primary: bool,
+    pub(crate) deferral: Deferral,
+    pub(crate) included: Vec<String>,
+    pub(crate) nulls_not_distinct: bool,
+    /// `USING INDEX`.
+    pub(crate) index: Option<String>,
 }
 
 pub(crate) struct Reference {
@@ -239,6 +284,10 @@ pub(crate) struct IndexDefinition {
     pub(crate) if_not_exists: bool,
     pub(crate) keys: Vec<KeyDefinition>,
     pub(crate) predicate: Option<ast::Node>,
+    pub(crate) method: String,
+    pub(crate) included: Vec<String>,
+    pub(crate) nulls_not_distinct: bool,
+    pub(crate) recurses: bool,
 }
 
 pub(crate) struct KeyDefinition {
@@ -266,20 +315,44 @@ pub(crate) enum Alteration {
     SetSchema(String),
     SetOwner(Role),
     Sequence(Vec<SequenceOption>),
-    AddColumn { column: ColumnDefinition, constraints: Vec<ConstraintDefinition>, if_not_exists: bool },
-    DropColumn { name: String, if_exists: bool, cascade: bool },
+    AddColumn {
+        column: ColumnDefinition,
+        constraints: Vec<ConstraintDefinition>,
+        if_not_exists: bool,
+    },
+    DropColumn {
+        name: String,
+        if_exists: bool,
+        cascade: bool,
+    },
     Column(String, ColumnChange),
     AddConstraint(ConstraintDefinition),
-    DropConstraint { name: String, if_exists: bool, cascade: bool },
+    DropConstraint {
+        name: String,
+        if_exists: bool,
+        cascade: bool,
+    },
     RenameConstraint(String, String),
     ValidateConstraint(String),
+    ConstraintTiming(String, Deferral),
+    /// With a bound it attaches, and without one it detaches.
+    Partition(Name, Option<ast::PartitionBoundSpec>),
+    /// The triggers with this name, or those of users, or with `true` the foreign keys too. The letter is that of `pg_trigger`.
+    EnableTriggers(Option<String>, bool, char),
+    RowSecurity {
+        is_forced: bool,
+        is_on: bool,
+    },
+    /// `None` resets an option.
+    ViewOptions(Vec<(String, Option<String>)>),
 }
 
 pub(crate) enum ColumnChange {
     Rename(String),
     NotNull(bool),
     Default(Option<ast::Node>),
-    Type((Type, i32), Option<ast::Node>),
+    Type(Box<ast::TypeName>, Option<ast::Node>),
+    DropExpression,
     AddIdentity(Identity, Vec<SequenceOption>),
     SetIdentity(Option<Identity>, Vec<SequenceOption>),
     DropIdentity { if_exists: bool },

@@ -1,6 +1,5 @@
 //! Transaction control and utility statements.
 
-use sql_planner::binder::bind_type;
 use sql_storage::{LockMode, LockWait};
 use sql_syntax::ast::{self, Node, Value};
 use sql_types::{Datum, DefaultEnv, Error, Result, Type, quote_ident};
@@ -23,7 +22,9 @@ pub(super) fn statement(tree: Node, sql: &str) -> Result<Statement> {
                 None => planned(Node::SelectStmt(query), Destination::Client),
             });
         }
-        Node::InsertStmt(_) | Node::UpdateStmt(_) | Node::DeleteStmt(_) => return Ok(planned(tree, Destination::Client)),
+        Node::InsertStmt(_) | Node::UpdateStmt(_) | Node::DeleteStmt(_) | Node::MergeStmt(_) | Node::CallStmt(_) => {
+            return Ok(planned(tree, Destination::Client));
+        }
         Node::TransactionStmt(control) => return transaction_control(*control).map(Statement::Transaction),
         Node::ExecuteStmt(execute) => return Ok(Statement::Execute(execute.name, execute.params)),
         Node::ExplainStmt(options) => return explain(*options),
@@ -39,11 +40,21 @@ pub(super) fn statement(tree: Node, sql: &str) -> Result<Statement> {
             let names = Some(timing.constraints.iter().map(Name::from).collect::<Vec<_>>()).filter(|names| !names.is_empty());
             Utility::SetConstraints { names, deferred: timing.deferred }
         }
-        Node::DiscardStmt(discard) if discard.target == "DISCARD_ALL" => Utility::DiscardAll,
-        Node::PrepareStmt(prepare) => {
-            let types = prepare.argtypes.iter().map(|name| Ok(Some(bind_type(name)?.0).filter(|ty| *ty != Type::Unknown)));
-            Utility::Prepare { types: types.collect::<Result<_>>()?, name: prepare.name, statement: prepare.query }
+        Node::DiscardStmt(discard) => match discard.target.as_str() {
+            "DISCARD_ALL" => Utility::DiscardAll,
+            "DISCARD_PLANS" => Utility::DiscardPlans,
+            "DISCARD_SEQUENCES" => Utility::DiscardSequences,
+            _ => Utility::DiscardTemporary,
+        },
+        Node::DoStmt(block) => {
+            let option = |name| block.args.iter().find(|option| option.defname == name).map(|option| text(&option.arg)).transpose();
+            reject(&[(option("language")?.is_some_and(|language| language != "plpgsql"), "DO in a language other than plpgsql")])?;
+            Utility::Do(option("as")?.unwrap_or_default())
         }
+        Node::ListenStmt(listen) => Utility::Listen(listen.conditionname),
+        Node::UnlistenStmt(unlisten) => Utility::Unlisten(optional(unlisten.conditionname)),
+        Node::NotifyStmt(notify) => Utility::Notify { channel: notify.conditionname, payload: notify.payload },
+        Node::PrepareStmt(prepare) => Utility::Prepare { types: prepare.argtypes, name: prepare.name, statement: prepare.query },
         Node::DeallocateStmt(deallocate) => Utility::Deallocate(optional(deallocate.name)),
         Node::FetchStmt(fetch) => Utility::Fetch { direction: direction(&fetch), returns_rows: !fetch.ismove, cursor: fetch.portalname },
         Node::ClosePortalStmt(close) => Utility::Close(optional(close.portalname)),
@@ -91,7 +102,7 @@ fn transaction_modes<'a>(modes: impl IntoIterator<Item = &'a ast::DefElem>, pref
 
 fn set(set: &ast::VariableSetStmt) -> Result<Utility> {
     let (name, local) = (set.name.clone(), set.is_local);
-    reject(&[(name == "role", "SET ROLE"), (name == "session_authorization", "SET SESSION AUTHORIZATION")])?;
+
     let modes = set.args.iter().filter_map(|mode| if let Node::DefElem(mode) = mode { Some(&**mode) } else { None });
     let value = match (set.kind.as_str(), name.as_str()) {
         ("VAR_RESET", _) => return Ok(Utility::Reset(Some(name))),
@@ -101,10 +112,14 @@ fn set(set: &ast::VariableSetStmt) -> Result<Utility> {
             return Ok(Utility::Set { assignments: transaction_modes(modes, "default_")?, local });
         }
         ("VAR_SET_DEFAULT", _) => None,
-        ("VAR_SET_VALUE", _) => Some(set.args.iter().map(|value| setting_value(&name, value)).collect::<Result<Vec<_>>>()?.join(", ")),
+        ("VAR_SET_VALUE", _) => Some(setting(set)?),
         _ => return Err(Error::unsupported("SET FROM CURRENT or SET TRANSACTION SNAPSHOT")),
     };
     Ok(Utility::Set { assignments: vec![(name, value)], local })
+}
+
+pub(crate) fn setting(set: &ast::VariableSetStmt) -> Result<String> {
+    Ok(set.args.iter().map(|value| setting_value(&set.name, value)).collect::<Result<Vec<_>>>()?.join(", "))
 }
 
 fn setting_value(name: &str, value: &Node) -> Result<String> {
@@ -155,8 +170,9 @@ fn explain(explain: ast::ExplainStmt) -> Result<Statement> {
             name => bail!(SYNTAX_ERROR, "unrecognized EXPLAIN option \"{name}\""),
         }
     }
-    let is_planned = matches!(explain.query, Node::SelectStmt(_) | Node::InsertStmt(_) | Node::UpdateStmt(_) | Node::DeleteStmt(_));
-    reject(&[(!is_planned, "EXPLAIN of a statement other than a query, INSERT, UPDATE or DELETE")])?;
+    let is_planned =
+        matches!(explain.query, Node::SelectStmt(_) | Node::InsertStmt(_) | Node::UpdateStmt(_) | Node::DeleteStmt(_) | Node::MergeStmt(_));
+    reject(&[(!is_planned, "EXPLAIN of a statement other than a query or DML")])?;
     Ok(planned(explain.query, Destination::Explain { analyze, verbose }))
 }
 

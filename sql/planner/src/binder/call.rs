@@ -4,9 +4,10 @@ use sql_syntax::ast::{self, Node as Ast, SortByDir, SortByNulls};
 use sql_types::{Error, Function, FunctionKind, NO_TYPMOD, Result, Type, function_kind, resolve_function, sqlstate};
 
 use super::coerce::types_of;
-use super::names::builtin;
+use super::routines::Call;
 use super::scope::Clause;
 use super::{Binder, reject};
+use crate::objects::RoutineKind;
 use crate::{AggregateCall, Expr, ExprKind, SortKey};
 
 /// The built-in functions whose parameters have names.
@@ -23,26 +24,45 @@ const PARAMETER_NAMES: &[(&str, &str)] = &[
 impl Binder<'_> {
     pub(super) fn function(&mut self, function: &ast::FuncCall) -> Result<Expr> {
         let ast::FuncCall { funcname, args, agg_order: order, agg_filter: filter, over, agg_star: star, agg_distinct, .. } = function;
-        let name = builtin(funcname, "function")?;
+        let name = funcname.name();
         let modified = *star || *agg_distinct || !order.is_empty() || filter.given().is_some() || over.is_some();
         let wrong_kind = |problem: &str| Err(Error::new(sqlstate::WRONG_OBJECT_TYPE, format!("function {name} {problem}")));
-        match function_kind(name) {
-            Some(FunctionKind::Window) if over.is_none() => return wrong_kind("requires an OVER clause"),
-            Some(FunctionKind::Aggregate) if args.is_empty() && !star && name == "count" => {
-                return wrong_kind("must be called as count(*)");
-            }
-            Some(FunctionKind::Aggregate | FunctionKind::Window) => {}
-            Some(_) if modified => return wrong_kind("is not an aggregate or window function"),
-            _ if modified => {}
-            _ => return self.arguments(name, args).and_then(|args| self.call(name, args)),
+        let objects = self.catalog.objects();
+        let by_oid = name.parse().ok().and_then(|oid| objects.get(oid));
+        let is_aggregate = objects
+            .named(name)
+            .chain(by_oid)
+            .filter_map(|object| object.routine())
+            .any(|routine| matches!(routine.kind, RoutineKind::Aggregate(_)));
+        let clause = match (over, function_kind(name)) {
+            (Some(_), _) => Clause::Grouped("window function arguments"),
+            (_, kind) if is_aggregate || kind == Some(FunctionKind::Aggregate) => Clause::Plain("aggregate arguments"),
+            _ => self.level.clause,
+        };
+        let Call { function: resolved, args: bound, .. } =
+            match (self.in_clause(clause, |binder| binder.resolve(function, false)), &args[..]) {
+                // A type name used as a function is a cast.
+                (Err(_), [only]) if !modified && let Some(ty) = Type::from_name(name) => {
+                    return self.expr(only).and_then(|value| self.explicit_cast(value, (ty, NO_TYPMOD)));
+                }
+                (resolved, _) => resolved?,
+            };
+        match resolved.kind {
+            FunctionKind::Window if over.is_none() => return wrong_kind("requires an OVER clause"),
+            FunctionKind::Aggregate if args.is_empty() && !star => return wrong_kind(&format!("must be called as {name}(*)")),
+            FunctionKind::Aggregate | FunctionKind::Window => {}
+            _ if modified => return wrong_kind("is not an aggregate or window function"),
+            kind => return self.check_allowed(kind).map(|()| Expr::new(ExprKind::Call(resolved.clone()), bound, resolved.ret)),
         }
-        let clause = if over.is_some() { Clause::Grouped("window function arguments") } else { Clause::Plain("aggregate arguments") };
         let call = self.in_clause(clause, |binder| {
-            let args = binder.arguments(name, args)?;
-            let function = resolve_function(name, &types_of(&args))?;
-            let args = binder.apply(function.clone(), args)?.args;
             let filter = filter.given().map(|filter| binder.boolean(filter, "FILTER")).transpose()?;
-            Ok::<_, Error>(AggregateCall { function, args, distinct: *agg_distinct, order: binder.sort_keys(order)?, filter })
+            Ok::<_, Error>(AggregateCall {
+                function: resolved,
+                args: bound,
+                distinct: *agg_distinct,
+                order: binder.sort_keys(order)?,
+                filter,
+            })
         })?;
         match over {
             Some(window) => self.window(call, window),
@@ -51,7 +71,9 @@ impl Binder<'_> {
     }
 
     /// Returns the arguments in the order of the function's parameters.
-    pub(super) fn arguments(&mut self, function: &str, args: &[Ast]) -> Result<Vec<Expr>> {
+    pub(super) fn builtin_arguments(&mut self, call: &ast::FuncCall) -> Result<Vec<Expr>> {
+        let (function, args) = (call.funcname.name(), &call.args);
+        reject(&[(call.func_variadic, "VARIADIC in a call of a built-in function")])?;
         let positional = args.iter().take_while(|arg| !matches!(arg, Ast::NamedArgExpr(_))).count();
         let mut bound: Vec<_> = self.exprs(&args[..positional])?.into_iter().map(Some).collect();
         let mismatch =
@@ -69,17 +91,11 @@ impl Binder<'_> {
         bound.into_iter().map(|arg| arg.or_else(|| default.clone()).ok_or_else(mismatch)).collect()
     }
 
-    /// Calls a scalar or set-returning function.
-    pub(super) fn call(&mut self, name: &str, mut args: Vec<Expr>) -> Result<Expr> {
-        match (resolve_function(name, &types_of(&args)), Type::from_name(name)) {
-            (Ok(function), _) => {
-                self.check_allowed(function.kind)?;
-                self.apply(function, args)
-            }
-            // A type name used as a function is a cast.
-            (Err(_), Some(ty)) if args.len() == 1 => self.explicit_cast(args.remove(0), (ty, NO_TYPMOD)),
-            (Err(error), _) => Err(error),
-        }
+    /// Calls a built-in scalar or set-returning function.
+    pub(super) fn call(&mut self, name: &str, args: Vec<Expr>) -> Result<Expr> {
+        let function = resolve_function(name, &types_of(&args))?;
+        self.check_allowed(function.kind)?;
+        self.apply(function, args)
     }
 
     /// Casts the arguments to the types that the function takes.

@@ -10,7 +10,7 @@ use crate::{Context, Expr, ExprKind};
 impl Binder<'_> {
     /// Applies a cast that is known to be allowed.
     fn convert(&mut self, expr: Expr, ty: Type, typmod: i32, explicit: bool) -> Result<Expr> {
-        let source = expr.source();
+        let (source, (ty, typmod)) = (expr.source(), ty.base_with(typmod));
         if !explicit {
             self.note_cast(source, expr.ty, ty);
         }
@@ -76,10 +76,15 @@ impl Binder<'_> {
         if !can_cast(expr.ty, ty, CastContext::Explicit) {
             return Err(Error::new(sqlstate::CANNOT_COERCE, format!("cannot cast type {} to {ty}", expr.ty)));
         }
-        self.convert(expr, ty, typmod, true)
+        let value = self.convert(expr, ty, typmod, true)?;
+        if ty.has_domain() {
+            super::fields::typed_call("domain_check", vec![value, Expr::literal(ty.oid(), Type::Oid)], ty.base())
+        } else {
+            Ok(value)
+        }
     }
 
-    /// Converts a value for storage in a column.
+    /// Converts a value for storage in a column, which checks the constraints of its domain itself.
     pub(super) fn assign(&mut self, expr: Expr, ty: Type, typmod: i32, column: Option<&str>) -> Result<Expr> {
         if !can_cast(expr.ty, ty, CastContext::Assignment) {
             let target = column.map_or("the target".to_owned(), |name| format!("column \"{name}\""));

@@ -1,42 +1,35 @@
 //! Binds `INSERT`, `UPDATE` and `DELETE`.
-//!
-//! The target's columns are allocated before any others, so that their identifiers are their positions in its row.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use sql_syntax::ast::{self, Node as Ast, OnConflictAction, Overriding, SubLinkType};
-use sql_types::{Error, Result, sqlstate};
+use sql_types::{Datum, Error, Result, sqlstate};
 
 use super::query::{has_tail, row_width};
-use super::scope::{Clause, Item, RelationKind, Scope, as_wildcard};
-use super::{Binder, check_collation, reject};
-use crate::schema::{Column, Identity, Table, TableKind};
+use super::scope::{Clause, Item, Scope, as_wildcard};
+use super::target::Destination;
+use super::{Binder, check_collation};
+use crate::effects::Subject;
+use crate::schema::Identity;
 use crate::{
     AccessKind, Assignment, BoundStatement, ConflictTarget, ConflictUpdate, Delete, Expr, Insert, InsertSource, JoinKind, Node, OnConflict,
-    OutputColumn, Plan, Query, TableScan, Target, Update,
+    OutputColumn, Plan, Query, Target, Update,
 };
 
 type Described = (BoundStatement, Vec<OutputColumn>);
 
-fn target_column(table: &Table, target: &ast::ResTarget) -> Result<usize> {
-    let name = &target.name;
-    let missing = || Error::new(sqlstate::UNDEFINED_COLUMN, format!("column \"{name}\" of relation \"{}\" does not exist", table.name));
-    let position = table.column(name).ok_or_else(|| target.location.blame(missing()))?;
-    reject(&[(!target.indirection.is_empty(), "assignment to a field or element of a column")])?;
-    Ok(position)
-}
-
 /// Describes the affected rows, and rewrites `exprs` to read the joined columns after the table's row.
-fn affected_rows(table: Arc<Table>, joined: Plan, mut filter: Option<Expr>, exprs: Vec<&mut Expr>) -> Target {
-    if joined.is_unit() && !filter.iter().any(Expr::tests_membership) {
+fn affected_rows(destination: Destination, policy: Option<Expr>, joined: Plan, condition: Option<Expr>, exprs: Vec<&mut Expr>) -> Target {
+    let (scan, table) = (destination.scan(), destination.table);
+    let conditions: Vec<_> = policy.iter().cloned().chain(destination.filters.clone()).chain(condition.clone()).collect();
+    let mut filter = (!conditions.is_empty()).then(|| Expr::and(conditions));
+    if joined.is_unit() && destination.view_rows.is_none() && !filter.iter().any(Expr::tests_membership) {
         return Target { table, filter, join: None };
     }
-    let scan = TableScan { table: table.clone(), first: 0 };
     let mut columns = BTreeMap::from_iter(scan.columns());
     columns.extend(exprs.iter().map(|expr| &**expr).chain(&filter).flat_map(Expr::typed_columns));
-    let scan = Plan::leaf(Node::Scan(scan));
-    let plan = if joined.is_unit() { scan } else { scan.join(JoinKind::Inner, joined, Vec::new()) }.filter(filter.clone());
+    let rows = destination.view_rows.unwrap_or_else(|| Plan::leaf(Node::Scan(scan))).filter(policy).filter(destination.filters);
+    let plan = if joined.is_unit() { rows } else { rows.join(JoinKind::Inner, joined, Vec::new()) }.filter(condition);
     let layout: Vec<_> = columns.keys().copied().collect();
     exprs.into_iter().for_each(|expr| expr.reposition(&layout));
     filter.iter_mut().for_each(|expr| expr.reposition(&layout));
@@ -46,41 +39,18 @@ fn affected_rows(table: Arc<Table>, joined: Plan, mut filter: Option<Expr>, expr
 
 impl Binder<'_> {
     pub(super) fn statement(&mut self, statement: &Ast) -> Result<Described> {
-        let described = match statement {
-            Ast::InsertStmt(insert) => self.insert(insert)?,
-            Ast::UpdateStmt(update) => self.update(update)?,
-            Ast::DeleteStmt(delete) => self.delete(delete)?,
-            Ast::SelectStmt(query) => {
-                let query = self.query(query)?;
-                let columns = query.columns.clone();
-                return Ok((BoundStatement::Query(query), columns));
-            }
-            other => return Err(other.unsupported()),
-        };
-        // The first access reads the target, which takes the SELECT privilege only if a column is used.
-        if self.accesses[0].columns.is_empty() {
-            self.accesses.remove(0);
+        match statement {
+            Ast::InsertStmt(insert) => self.insert(insert),
+            Ast::UpdateStmt(update) => self.update(update),
+            Ast::DeleteStmt(delete) => self.delete(delete),
+            Ast::SelectStmt(query) => self.query(query).map(|query| (BoundStatement::Query(query.clone()), query.columns)),
+            Ast::MergeStmt(_) => Err(Error::unsupported("MERGE in a WITH query")),
+            other => Err(other.unsupported()),
         }
-        Ok(described)
     }
 
-    fn target_table(&mut self, name: &ast::RangeVar, kind: AccessKind) -> Result<(Arc<Table>, Scope)> {
-        let table = self.lookup(name)?;
-        let unchangeable = |kind| Err(Error::new(sqlstate::WRONG_OBJECT_TYPE, format!("cannot change {kind} \"{}\"", table.name)));
-        match table.kind {
-            TableKind::Table => {}
-            TableKind::View(_) => return Err(Error::unsupported("changing rows through a view")),
-            TableKind::System => return Err(Error::unsupported("changing a system catalog")),
-            TableKind::MaterializedView(_) => return unchangeable("materialized view"),
-            TableKind::Sequence(_) => return unchangeable("sequence"),
-        }
-        let (_, scope) = self.table_scope(&table, name.alias.as_ref().map_or(&table.name, |alias| &alias.aliasname).clone());
-        self.access(&table, kind);
-        Ok((table, scope))
-    }
-
-    /// Makes the target of an `UPDATE` or `DELETE` visible, and binds the relations joined to it.
-    fn joined_relations(&mut self, target: Scope, joined: &[Ast]) -> Result<Plan> {
+    /// Makes the target visible, and binds the relations joined to it.
+    pub(super) fn joined_relations(&mut self, target: Scope, joined: &[Ast]) -> Result<Plan> {
         self.level.scopes.push(target);
         self.with_visible(0, |binder| binder.join_list(joined))
     }
@@ -96,69 +66,121 @@ impl Binder<'_> {
     }
 
     /// Binds the values for some columns. `DEFAULT` gives `None`.
-    fn values_or_defaults(&mut self, list: &[Ast], clause: &'static str) -> Result<Vec<Option<Expr>>> {
+    pub(super) fn values_or_defaults(&mut self, list: &[Ast], clause: &'static str) -> Result<Vec<Option<Expr>>> {
         let mut values = Vec::with_capacity(list.len());
         for value in list {
             match (value, as_wildcard(value)) {
                 (Ast::SetToDefault(_), _) => values.push(None),
                 (_, Some(reference)) => values.extend(self.wildcard(reference)?.into_iter().map(|item| Some(item.expr))),
+                _ if let Some(fields) = self.expanded_row(value)? => values.extend(fields.into_iter().map(|(_, item)| Some(item.expr))),
                 (_, None) => values.push(Some(self.expr_in(Clause::Plain(clause), value)?)),
             }
         }
         Ok(values)
     }
 
-    fn store(&mut self, value: Expr, column: &Column, overriding: bool) -> Result<Expr> {
-        if column.generated.is_some() || (column.identity == Some(Identity::Always) && !overriding) {
-            let message = format!("cannot assign a non-DEFAULT value to column \"{}\"", column.name);
-            return Err(Error::new(sqlstate::GENERATED_ALWAYS, message).with_detail("The column is defined as GENERATED ALWAYS."));
+    /// Adds an assignment to a list. Those to parts of one column are merged. `overriding` is set for an insert.
+    fn store(
+        &mut self,
+        destination: &Destination,
+        list: &mut Vec<Assignment>,
+        target: &ast::ResTarget,
+        value: Option<Expr>,
+        overriding: Option<Overriding>,
+    ) -> Result<()> {
+        let (position, name) = (destination.position(target)?, &target.name);
+        let (column, earlier) = (&destination.table.columns[position], list.iter().position(|earlier| earlier.column == position));
+        let value = match (value, earlier, &target.indirection[..]) {
+            (_, Some(_), []) if overriding.is_some() => {
+                return Err(target
+                    .location
+                    .blame(Error::new(sqlstate::DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once"))));
+            }
+            (_, Some(_), []) => return Err(Error::syntax(format!("multiple assignments to same column \"{name}\""))),
+            (None, _, []) => None,
+            (None, ..) => return Err(Error::unsupported("setting a field or element to DEFAULT")),
+            (Some(_), ..) if column.identity.is_some() && overriding == Some(Overriding::UserValue) => None,
+            (Some(_), ..)
+                if column.generated.is_some()
+                    || (column.identity == Some(Identity::Always) && overriding != Some(Overriding::SystemValue)) =>
+            {
+                let error = Error::new(sqlstate::GENERATED_ALWAYS, format!("cannot assign a non-DEFAULT value to column \"{name}\""));
+                return Err(error.with_detail("The column is defined as GENERATED ALWAYS."));
+            }
+            (Some(value), _, chain) => {
+                let own = if overriding.is_some() {
+                    Expr::literal(Datum::Null, column.ty.base())
+                } else {
+                    Expr::column(position, column.ty.base())
+                };
+                let old = earlier.and_then(|earlier| list.remove(earlier).value).unwrap_or(own);
+                Some(self.assign_part(old, (column.ty, column.typmod), chain, value, name)?)
+            }
+        };
+        list.push(Assignment { column: position, value });
+        Ok(())
+    }
+
+    pub(super) fn inserted_row(
+        &mut self,
+        destination: &Destination,
+        names: &[ast::ResTarget],
+        values: Vec<Option<Expr>>,
+        overriding: Overriding,
+    ) -> Result<Vec<Assignment>> {
+        let unnamed = destination.named.visible_columns().take(if names.is_empty() { values.len() } else { 0 });
+        let unnamed: Vec<_> = unnamed
+            .map(|(_, column)| ast::ResTarget { name: column.name.clone(), location: ast::Location::UNKNOWN, ..Default::default() })
+            .collect();
+        let (names, mut row) = (if names.is_empty() { &unnamed } else { names }, Vec::with_capacity(values.len()));
+        names.iter().try_for_each(|name| destination.position(name).map(drop))?;
+        match values.len().cmp(&names.len()) {
+            std::cmp::Ordering::Greater => return Err(Error::syntax("INSERT has more expressions than target columns")),
+            std::cmp::Ordering::Less => return Err(Error::syntax("INSERT has more target columns than expressions")),
+            std::cmp::Ordering::Equal => {}
         }
-        self.assign(value, column.ty, column.typmod, Some(&column.name))
+        names.iter().zip(values).try_for_each(|(name, value)| self.store(destination, &mut row, name, value, Some(overriding)))?;
+        Ok(row)
     }
 
     fn insert(&mut self, insert: &ast::InsertStmt) -> Result<Described> {
-        let (table, scope) = self.target_table(&insert.relation, AccessKind::Insert)?;
-        // The proposed row of ON CONFLICT follows the existing row.
-        self.columns.extend_from_within(..);
+        let updates = insert.on_conflict_clause.as_ref().is_some_and(|clause| clause.action == OnConflictAction::Update);
+        let (destination, scope) =
+            self.destination(&insert.relation, &[AccessKind::Insert, AccessKind::Update][..1 + usize::from(updates)])?;
         self.define_ctes(insert.with_clause.as_ref(), insert)?;
         let (columns, source) = match &insert.select_stmt {
-            Some(query) => self.insert_source(&table, &insert.cols, query, insert.r#override)?,
+            Some(query) => self.insert_source(&destination, &insert.cols, query, insert.r#override)?,
             None => (Vec::new(), InsertSource::Values(vec![Vec::new()])),
         };
         self.level.scopes.push(scope);
-        let on_conflict = insert.on_conflict_clause.as_ref().map(|clause| self.on_conflict(&table, clause)).transpose()?;
+        let on_conflict = insert.on_conflict_clause.as_ref().map(|clause| self.on_conflict(&destination, clause)).transpose()?;
         let (returning, described) = self.returning(&insert.returning_clause)?;
-        Ok((BoundStatement::Insert(Insert { table, columns, source, on_conflict, returning }), described))
+        self.finish_destination(&destination, &[Subject::Inserted, Subject::ToUpdate, Subject::Updated][..if updates { 3 } else { 1 }])?;
+        Ok((BoundStatement::Insert(Insert { table: destination.table, columns, source, on_conflict, returning }), described))
     }
 
     fn insert_source(
         &mut self,
-        table: &Table,
+        destination: &Destination,
         names: &[ast::ResTarget],
         query: &ast::SelectStmt,
         overriding: Overriding,
     ) -> Result<(Vec<usize>, InsertSource)> {
-        let is_ignored = |position: usize| overriding == Overriding::UserValue && table.columns[position].identity.is_some();
-        let overrides = overriding != Overriding::None;
         if !query.values_lists.is_empty() && query.with_clause.is_none() && !has_tail(query) {
             let mut rows =
                 query.values_lists.iter().map(|row| self.values_or_defaults(row.items(), "VALUES")).collect::<Result<Vec<_>>>()?;
-            let columns = insert_columns(table, names, row_width(&rows)?)?;
-            for (value, &position) in rows.iter_mut().flat_map(|row| row.iter_mut().zip(&columns)) {
-                let stored = value.take().map(|value| self.store(value, &table.columns[position], overrides)).transpose()?;
-                *value = stored.filter(|_| !is_ignored(position));
+            let mut columns = Vec::with_capacity(row_width(&rows)?);
+            for row in &mut rows {
+                let assignments = self.inserted_row(destination, names, std::mem::take(row), overriding)?;
+                (columns, *row) = assignments.into_iter().map(|assignment| (assignment.column, assignment.value)).unzip();
             }
             return Ok((columns, InsertSource::Values(rows)));
         }
         let mut selection = self.selection(query)?;
-        let mut columns = Vec::new();
-        for (position, item) in insert_columns(table, names, selection.items.len())?.into_iter().zip(std::mem::take(&mut selection.items)) {
-            let expr = self.store(item.expr, &table.columns[position], overrides)?;
-            if !is_ignored(position) {
-                columns.push(position);
-                selection.items.push(Item { expr, ..item });
-            }
-        }
+        let values = selection.items.drain(..).map(|item| Some(item.expr)).collect();
+        let given = self.inserted_row(destination, names, values, overriding)?.into_iter();
+        let columns;
+        (columns, selection.items) = given.filter_map(|assignment| Some((assignment.column, Item::new("", assignment.value?)))).unzip();
         Ok((columns, InsertSource::Query(self.project(selection)?)))
     }
 
@@ -173,7 +195,7 @@ impl Binder<'_> {
         }
     }
 
-    fn on_conflict(&mut self, table: &Table, clause: &ast::OnConflictClause) -> Result<OnConflict> {
+    fn on_conflict(&mut self, destination: &Destination, clause: &ast::OnConflictClause) -> Result<OnConflict> {
         let target = match &clause.infer {
             Some(infer) if infer.conname.is_empty() => {
                 let keys = infer.index_elems.iter().map(|key| self.conflict_key(key)).collect::<Result<_>>()?;
@@ -187,18 +209,15 @@ impl Binder<'_> {
         } else if clause.infer.is_none() {
             return Err(Error::syntax("ON CONFLICT DO UPDATE requires inference specification or constraint name"));
         }
-        self.access(table, AccessKind::Update);
-        let first = table.key_position() + 1;
-        let excluded = table.visible_columns().map(|(position, column)| Item::new(&column.name, Expr::column(first + position, column.ty)));
-        self.level.scopes.push(Scope::new("excluded".into(), excluded.collect(), RelationKind::Other));
-        let assignments = self.assignments(table, &clause.target_list)?;
+        self.level.scopes.push(destination.scope("excluded", destination.table.key_position() + 1));
+        let assignments = self.assignments(destination, &clause.target_list)?;
         let update = ConflictUpdate { assignments, filter: self.condition(&clause.where_clause, "WHERE")? };
         self.level.scopes.pop();
         Ok(OnConflict { target, update: Some(update) })
     }
 
-    fn assignments(&mut self, table: &Table, list: &[ast::ResTarget]) -> Result<Vec<Assignment>> {
-        let (mut assignments, mut row): (Vec<Assignment>, _) = (Vec::new(), Vec::new());
+    pub(super) fn assignments(&mut self, destination: &Destination, list: &[ast::ResTarget]) -> Result<Vec<Assignment>> {
+        let (mut assignments, mut row) = (Vec::new(), Vec::new());
         for target in list {
             let value = match &target.val {
                 // `SET (a, b) = ...` arrives as one item for each column, all with the same source.
@@ -214,12 +233,7 @@ impl Binder<'_> {
                 Ast::SetToDefault(_) => None,
                 value => Some(self.expr_in(Clause::Plain("UPDATE"), value)?),
             };
-            let column = target_column(table, target)?;
-            if assignments.iter().any(|earlier| earlier.column == column) {
-                return Err(Error::syntax(format!("multiple assignments to same column \"{}\"", target.name)));
-            }
-            assignments
-                .push(Assignment { column, value: value.map(|value| self.store(value, &table.columns[column], false)).transpose()? });
+            self.store(destination, &mut assignments, target, value, None)?;
         }
         Ok(assignments)
     }
@@ -235,45 +249,28 @@ impl Binder<'_> {
     }
 
     fn update(&mut self, update: &ast::UpdateStmt) -> Result<Described> {
-        let (table, scope) = self.target_table(&update.relation, AccessKind::Update)?;
+        let (destination, scope) = self.destination(&update.relation, &[AccessKind::Update])?;
         self.define_ctes(update.with_clause.as_ref(), update)?;
         let joined = self.joined_relations(scope, &update.from_clause)?;
         let filter = self.condition(&update.where_clause, "WHERE")?;
         let (mut returning, described) = self.returning(&update.returning_clause)?;
-        let mut assignments = self.assignments(&table, &update.target_list)?;
+        let mut assignments = self.assignments(&destination, &update.target_list)?;
+        let policy = self.policies_for(&destination, AccessKind::Update, false)?;
+        self.finish_destination(&destination, &[Subject::Updated])?;
         let exprs = assignments.iter_mut().filter_map(|assignment| assignment.value.as_mut()).chain(&mut returning).collect();
-        let target = affected_rows(table, joined, filter, exprs);
+        let target = affected_rows(destination, policy, joined, filter, exprs);
         Ok((BoundStatement::Update(Update { target, assignments, returning }), described))
     }
 
     fn delete(&mut self, delete: &ast::DeleteStmt) -> Result<Described> {
-        let (table, scope) = self.target_table(&delete.relation, AccessKind::Delete)?;
+        let (destination, scope) = self.destination(&delete.relation, &[AccessKind::Delete])?;
         self.define_ctes(delete.with_clause.as_ref(), delete)?;
         let joined = self.joined_relations(scope, &delete.using_clause)?;
         let filter = self.condition(&delete.where_clause, "WHERE")?;
         let (mut returning, described) = self.returning(&delete.returning_clause)?;
-        let target = affected_rows(table, joined, filter, returning.iter_mut().collect());
+        let policy = self.policies_for(&destination, AccessKind::Delete, false)?;
+        self.finish_destination(&destination, &[])?;
+        let target = affected_rows(destination, policy, joined, filter, returning.iter_mut().collect());
         Ok((BoundStatement::Delete(Delete { target, returning }), described))
-    }
-}
-
-/// The positions of the columns that receive `width` values.
-fn insert_columns(table: &Table, names: &[ast::ResTarget], width: usize) -> Result<Vec<usize>> {
-    let mut columns = Vec::new();
-    for name in names {
-        let position = target_column(table, name)?;
-        if columns.contains(&position) {
-            let message = format!("column \"{}\" specified more than once", table.columns[position].name);
-            return Err(name.location.blame(Error::new(sqlstate::DUPLICATE_COLUMN, message)));
-        }
-        columns.push(position);
-    }
-    if names.is_empty() {
-        columns.extend(table.visible_columns().map(|(position, _)| position).take(width));
-    }
-    match width.cmp(&columns.len()) {
-        std::cmp::Ordering::Greater => Err(Error::syntax("INSERT has more expressions than target columns")),
-        std::cmp::Ordering::Less => Err(Error::syntax("INSERT has more target columns than expressions")),
-        std::cmp::Ordering::Equal => Ok(columns),
     }
 }

@@ -1,6 +1,5 @@
 //! Binds the `FROM` clause. Each item returns its plan and pushes its names onto the current level's scopes.
 
-use std::mem::take;
 use std::sync::Arc;
 
 use sql_syntax::ast::{self, JoinType, Node as Ast};
@@ -8,9 +7,9 @@ use sql_types::{Error, Result, Type, sqlstate};
 
 use super::locks::lockable;
 use super::notes::{Qualifier, TableUse, join_key};
-use super::scalar::returns_set;
-use super::scope::{Clause, Item, Relation, RelationKind, Scope, find_item};
-use super::{Binder, MAX_JOINED_RELATIONS, column_name, reject, without_position};
+
+use super::scope::{Item, Relation, RelationKind, Scope, find_item};
+use super::{Binder, MAX_JOINED_RELATIONS};
 use crate::definition::{self, OID_SCHEMA};
 use crate::schema::{Table, TableKind};
 use crate::{AccessKind, Expr, ExprKind, JoinKind, Node, Plan, Query, TableScan, too_complex};
@@ -104,11 +103,11 @@ impl Binder<'_> {
 
     pub(super) fn lookup(&self, name: &ast::RangeVar) -> Result<Arc<Table>> {
         let (schema, relation) = (name.schema(), name.relname.as_str());
-        let found = self.catalog.and_then(|catalog| match &self.view {
-            Some(_) if schema == Some(OID_SCHEMA) => catalog.relation_by_oid(relation.parse().ok()?),
-            Some(view) => catalog.relation_in_view(view, schema, relation),
-            None => catalog.relation(schema, relation),
-        });
+        let found = match &self.view {
+            _ if self.is_stored && schema == Some(OID_SCHEMA) => relation.parse().ok().and_then(|oid| self.catalog.relation_by_oid(oid)),
+            Some(view) => self.catalog.relation_in_view(view, schema, relation),
+            None => self.catalog.relation(schema, relation),
+        };
         found.ok_or_else(|| {
             let prefix = schema.map_or_else(String::new, |schema| format!("{schema}."));
             name.location.blame(Error::new(sqlstate::UNDEFINED_TABLE, format!("relation \"{prefix}{relation}\" does not exist")))
@@ -121,8 +120,13 @@ impl Binder<'_> {
         {
             return Ok((selection.plan, Scope::new(name.relname.clone(), selection.items, RelationKind::Other)));
         }
-        let table = self.lookup(name)?;
-        let (plan, mut scope) = if matches!(table.kind, TableKind::View(_)) && self.notes.is_none() {
+        if name.schema().is_none()
+            && let Some(rows) = self.variables().and_then(|variables| variables.table(&name.relname))
+        {
+            return self.transition_table(rows, &name.relname);
+        }
+        let (table, is_kept) = (self.lookup(name)?, std::mem::take(&mut self.keeps_relation) || self.notes.is_some());
+        let (plan, mut scope) = if matches!(table.kind, TableKind::View(_)) && !is_kept {
             self.expand_view(&table)?
         } else {
             let (first, mut scope) = self.table_scope(&table, table.name.clone());
@@ -130,20 +134,24 @@ impl Binder<'_> {
             if !matches!(table.kind, TableKind::System | TableKind::Sequence(_)) {
                 scope.relations[0].kind = RelationKind::Stored(scan.clone());
             }
-            (Plan::leaf(Node::Scan(scan)), scope)
+            let policy = if is_kept { None } else { self.policy(&scan, self.definer(), AccessKind::Select, false)? };
+            (Plan::leaf(Node::Scan(scan)).filter(self.only(name, &table)).filter(policy), scope)
         };
         scope.relations[0].table = Some(table);
         Ok((plan, scope))
     }
 
+    /// A partitioned table has no rows of its own for `ONLY` to select.
+    pub(super) fn only(&self, name: &ast::RangeVar, table: &Table) -> Option<Expr> {
+        (!name.inh && self.catalog.objects().is_partitioned(table.oid)).then(|| Expr::literal(false, Type::Bool))
+    }
+
     pub(super) fn view_query(&mut self, table: &Arc<Table>) -> Result<Query> {
         let view = table.view().ok_or_else(|| Error::internal("the relation has no query"))?;
-        let text = definition::to_bind(&view.query, table, &|oid| self.catalog?.relation_by_oid(oid));
-        // No name of the referring statement is visible inside the view.
-        let saved = (self.view.replace(table.clone()), take(&mut self.level), take(&mut self.outer_levels), take(&mut self.ctes));
-        let query = sql_syntax::parse_query(&text).and_then(|query| self.query(&query));
-        (self.view, self.level, self.outer_levels, self.ctes) = saved;
-        query.map_err(without_position)
+        let (text, outer) = (definition::to_bind(&view.query, table, self.catalog), self.view.replace(table.clone()));
+        let query = self.isolated(|binder| binder.query(&*sql_syntax::parse_query(&text)?));
+        self.view = outer;
+        query
     }
 
     fn expand_view(&mut self, table: &Arc<Table>) -> Result<(Plan, Scope)> {
@@ -155,45 +163,9 @@ impl Binder<'_> {
         }
         let mut scope = Scope::new(table.name.clone(), items, RelationKind::Derived(lockable(&query.plan)));
         scope.relations[0].schema = Some(table.schema.clone());
-        Ok((query.plan, scope))
-    }
-
-    /// Binds one function in `FROM`. `unnest` of several arrays stands for one call on each.
-    fn table_function(&mut self, function: &Ast) -> Result<Vec<Expr>> {
-        let [expr, Ast::None] = function.items() else { return Err(Error::unsupported("a column definition list")) };
-        let calls = self.in_clause(Clause::Sets("functions in FROM"), |binder| match expr {
-            Ast::FuncCall(call) if call.funcname.name() == "unnest" && call.args.len() > 1 => {
-                binder.exprs(&call.args)?.into_iter().map(|array| binder.call("unnest", vec![array])).collect()
-            }
-            _ => binder.exprs([expr]),
-        })?;
-        reject(&[(calls.iter().flat_map(|call| &call.args).any(returns_set), "a set-returning function below the top level of FROM")])?;
-        Ok(calls)
-    }
-
-    fn table_functions(&mut self, from: &ast::RangeFunction) -> Result<(Plan, Scope)> {
-        let (mut calls, mut items, mut names) = (Vec::new(), Vec::new(), Vec::new());
-        for function in &from.functions {
-            for call in self.table_function(function)? {
-                let name = column_name(&function.items()[0], &call).unwrap_or_default();
-                let columns: Vec<(&str, Type)> = call.as_set_function().map_or(vec![(&*name, call.ty)], |function| function.columns());
-                reject(&[(columns.iter().any(|(_, ty)| *ty == Type::Record), "a function that returns record in FROM")])?;
-                let ids: Vec<_> = columns.iter().map(|_| self.new_column()).collect();
-                items.extend(columns.iter().zip(&ids).map(|((name, ty), id)| Item::new(*name, Expr::column(*id, *ty))));
-                calls.push((ids, call));
-                names.push(name);
-            }
-        }
-        let name = names.swap_remove(0);
-        if let ([item], Some(alias)) = (&mut items[..], &from.alias)
-            && item.name == name
-        {
-            item.name.clone_from(&alias.aliasname);
-        }
-        let ordinality = from.ordinality.then(|| self.new_column());
-        items.extend(ordinality.map(|id| Item::new("ordinality", Expr::column(id, Type::Int8))));
-        let kind = if items.len() == 1 { RelationKind::ScalarFunction } else { RelationKind::Other };
-        Ok((Plan::default().then(Node::Expand(calls, ordinality)), Scope::new(name, items, kind)))
+        // No condition moves below a limit.
+        let is_barrier = self.catalog.objects().options(table.oid).view.get("security_barrier").is_some_and(|value| value == "true");
+        Ok((if is_barrier { query.plan.then(Node::Limit(None, None)) } else { query.plan }, scope))
     }
 
     fn join(&mut self, join: &ast::JoinExpr) -> Result<Plan> {

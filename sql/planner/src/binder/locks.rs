@@ -23,7 +23,7 @@ pub(super) fn lockable(plan: &Plan) -> Result<Vec<TableScan>, &'static str> {
 }
 
 impl Binder<'_> {
-    pub(super) fn lock_rows(&mut self, plan: Plan, clauses: &[ast::LockingClause]) -> Result<Plan> {
+    pub(super) fn lock_rows(&mut self, mut plan: Plan, clauses: &[ast::LockingClause]) -> Result<Plan> {
         let mut locks: Vec<TableLock> = Vec::new();
         for ast::LockingClause { locked_rels: names, strength, wait_policy } in clauses {
             let wait = match wait_policy {
@@ -37,6 +37,9 @@ impl Binder<'_> {
                     None => locks.push(TableLock { scan, strength: *strength, wait }),
                 }
             }
+        }
+        for lock in &locks {
+            plan = plan.filter(self.policy(&lock.scan, self.definer(), AccessKind::Update, false)?);
         }
         Ok(if locks.is_empty() { plan } else { plan.then(TableLock::encode(locks)) })
     }
@@ -60,13 +63,13 @@ impl Binder<'_> {
             let tables = match &relation.kind {
                 RelationKind::Stored(scan) => lockable(&Plan::leaf(Node::Scan(scan.clone()))).map_err(Error::unsupported)?,
                 RelationKind::Derived(tables) => tables.clone().map_err(Error::unsupported)?,
-                RelationKind::ScalarFunction | RelationKind::Other if names.is_empty() => continue,
+                RelationKind::Function(_) | RelationKind::Other if names.is_empty() => continue,
                 _ => return Err(Error::unsupported("row locking in a function, WITH query or join")),
             };
             reject(&[(relation.nullable && !tables.is_empty(), "row locking on the nullable side of an outer join")])?;
             let is_locked = |access: &&Access| {
                 tables.iter().any(|scan| scan.table.oid == access.relation)
-                    || self.catalog.and_then(|catalog| catalog.relation_by_oid(access.relation)).is_some_and(|table| table.view().is_some())
+                    || self.catalog.relation_by_oid(access.relation).is_some_and(|table| table.view().is_some())
             };
             accesses.extend(self.accesses[relation.accesses.clone()].iter().filter(is_locked).cloned());
             scans.extend(tables);

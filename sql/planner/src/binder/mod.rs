@@ -5,29 +5,39 @@
 mod call;
 mod coerce;
 mod dml;
+mod fields;
 mod from;
 mod locks;
+mod merge;
 mod names;
 pub(crate) mod notes;
 mod operator;
+mod policies;
 mod query;
+mod routines;
 mod scalar;
 mod scope;
 mod select;
+mod table_functions;
+mod target;
+mod types;
 mod window;
 mod with;
 
 use std::sync::Arc;
 
 use sql_syntax::ast::{self, Node as Ast};
-use sql_types::{Error, NO_TYPMOD, Result, Type, sqlstate};
+use sql_types::{Env, Error, NO_TYPMOD, Result, Type};
 
 pub(crate) use self::names::value_function;
 pub use self::names::{check_collation, column_name};
 use self::notes::Notes;
 pub(crate) use self::query::has_tail;
 use self::scope::{Clause, Level};
+pub use self::types::{bind_type, type_by_oid};
 use self::with::Cte;
+use crate::effects::{Program, RowCheck};
+use crate::objects::{Object, Objects};
 use crate::schema::{Oid, Table};
 use crate::{Access, AccessKind, Bound, BoundStatement, ColumnId, Expr, ModifyingCte, OutputColumn, definition, too_complex};
 
@@ -61,69 +71,147 @@ pub trait Catalog {
     fn check_interrupt(&self) -> Result<()> {
         Ok(())
     }
+
+    /// The types, routines and other objects.
+    #[doc(hidden)]
+    fn objects(&self) -> &Objects {
+        Objects::none()
+    }
+
+    /// The schemas in which to look for a type or routine with this qualifier.
+    #[doc(hidden)]
+    fn schemas(&self, qualifier: Option<&str>) -> Result<Vec<String>> {
+        Ok(Vec::from_iter(qualifier.map(str::to_owned)))
+    }
+
+    /// The policies that restrict the user, or the owner of a view. `None` if they do not apply to that role.
+    #[doc(hidden)]
+    fn policies(&self, _table: &Table, _through_view: Option<&Table>) -> Result<Option<Vec<Arc<Object>>>> {
+        Ok(None)
+    }
+
+    /// The variables of the routine to which the statement belongs.
+    #[doc(hidden)]
+    fn variables(&self) -> Option<&dyn Variables> {
+        None
+    }
 }
 
-/// Binds a query, `INSERT`, `UPDATE` or `DELETE`. The types of undeclared parameters are inferred.
-pub fn bind(statement: &Ast, catalog: &dyn Catalog, declared: &[Option<Type>]) -> Result<Bound> {
+/// The variables of a routine.
+pub trait Variables {
+    /// The variable that the first one or two of these names mean, and how many of them it takes.
+    fn variable(&self, names: &[&str]) -> Result<Option<(Expr, usize)>>;
+
+    /// A transition table of a trigger, as an array of rows.
+    fn table(&self, name: &str) -> Option<Expr>;
+
+    /// Whether a variable hides a column of its name, or is hidden by it. `None` makes the name ambiguous.
+    fn hides_columns(&self) -> Option<bool>;
+}
+
+/// Knows only what is built in.
+pub struct NoCatalog;
+
+impl Catalog for NoCatalog {
+    fn relation(&self, _: Option<&str>, _: &str) -> Option<Arc<Table>> {
+        None
+    }
+
+    fn relation_in_view(&self, _: &Table, _: Option<&str>, _: &str) -> Option<Arc<Table>> {
+        None
+    }
+}
+
+/// What an expression of a table's definition may use.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Place {
+    /// The row.
+    Row,
+    /// The row, and subqueries.
+    Policy,
+    /// `old` followed by `new`.
+    Trigger,
+}
+
+/// Binds a query, DML or `CALL`. The types of undeclared parameters are inferred.
+pub fn bind(statement: &Ast, catalog: &dyn Catalog, declared: &[Option<Type>]) -> Result<Program> {
     let parameters = declared.iter().map(|ty| ty.unwrap_or(Type::Unknown)).collect();
-    let mut binder = Binder { catalog: Some(catalog), parameters, at_top_level: true, ..Binder::default() };
-    let (statement, columns) = binder.statement(statement)?;
-    Ok(binder.into_bound(statement, columns))
+    let mut binder = Binder { parameters, at_top_level: true, ..Binder::new(catalog) };
+    let (mut merge, mut call) = (None, None);
+    let (statement, columns) = match statement {
+        Ast::MergeStmt(tree) => {
+            let (query, bound) = binder.merge(tree)?;
+            merge = Some(bound);
+            (BoundStatement::Query(query), Vec::new())
+        }
+        Ast::CallStmt(tree) => {
+            let (query, procedure, outputs) = binder.procedure_call(&tree.funccall).map_err(|error| tree.funccall.location.blame(error))?;
+            let fields = procedure.ret.attributes().into_iter().flatten().map(|field| OutputColumn::new(0, &field.name, field.ty.base()));
+            call = Some((procedure, outputs));
+            (BoundStatement::Query(query), fields.collect())
+        }
+        _ => binder.statement(statement)?,
+    };
+    Ok(Program { checks: std::mem::take(&mut binder.checks), bound: binder.into_bound(statement, columns), merge, call })
 }
 
 /// Binds the query of `CREATE TABLE AS`.
 pub fn bind_query(query: &ast::SelectStmt, catalog: &dyn Catalog) -> Result<Bound> {
-    let mut binder = Binder { catalog: Some(catalog), literal_casts: Some(Vec::new()), ..Binder::default() };
+    let mut binder = Binder { literal_casts: Some(Vec::new()), ..Binder::new(catalog) };
     let query = binder.query(query)?;
     Ok(binder.into_bound(BoundStatement::Query(query.clone()), query.columns))
 }
 
 /// Binds the stored query of a view or materialized view.
 pub fn bind_view(view: &Arc<Table>, catalog: &dyn Catalog) -> Result<Bound> {
-    let mut binder = Binder { catalog: Some(catalog), ..Binder::default() };
+    let mut binder = Binder::new(catalog);
     let query = binder.view_query(view)?;
     Ok(binder.into_bound(BoundStatement::Query(query.clone()), query.columns))
 }
 
+/// Whether rows can be changed through a view without a trigger.
+pub fn is_updatable(view: &Arc<Table>, catalog: &dyn Catalog) -> bool {
+    Binder::new(catalog)
+        .simple_view(view)
+        .is_ok_and(|found| found.is_some_and(|simple| simple.columns.iter().any(|column| column.as_column().is_some())))
+}
+
 /// Checks the query of a new view, and returns its stored form and its columns.
-pub fn define_view(query: &ast::SelectStmt, catalog: &dyn Catalog, env: &dyn sql_types::Env) -> Result<(String, Vec<OutputColumn>)> {
-    let mut binder = Binder { catalog: Some(catalog), notes: Some(Box::default()), ..Binder::default() };
+pub fn define_view(query: &ast::SelectStmt, catalog: &dyn Catalog, env: &dyn Env) -> Result<(String, Vec<OutputColumn>)> {
+    let mut binder = Binder { notes: Some(Box::default()), ..Binder::new(catalog) };
     let columns = binder.query(query)?.columns;
     Ok((definition::of_query(query, &binder.notes.unwrap_or_default(), &binder.accesses, env)?, columns))
 }
 
 /// Binds an expression over a table's row, with an assignment cast to the `target` type and modifier.
-pub fn bind_scalar(expr: &Ast, table: Option<&Table>, target: Option<(Type, i32)>) -> Result<Expr> {
-    Binder::default().scalar(expr, table, target)
+pub fn bind_scalar(expr: &Ast, table: Option<&Table>, target: Option<(Type, i32)>, catalog: &dyn Catalog) -> Result<Expr> {
+    Binder::new(catalog).scalar(expr, table, target, Place::Row)
 }
 
 /// Like [`bind_scalar`], and also returns the stored form.
-pub fn define_scalar(expr: &Ast, table: &Table, target: Option<(Type, i32)>, env: &dyn sql_types::Env) -> Result<(String, Expr)> {
-    let mut binder = Binder { notes: Some(Box::default()), ..Binder::default() };
-    let bound = binder.scalar(expr, Some(table), target)?;
-    Ok((definition::of_scalar(expr, &binder.notes.unwrap_or_default(), env)?, bound))
+pub fn define_scalar(
+    expr: &Ast,
+    table: &Table,
+    target: Option<(Type, i32)>,
+    place: Place,
+    names: &(impl Catalog + Env),
+) -> Result<(String, Expr)> {
+    let mut binder = Binder { notes: Some(Box::default()), ..Binder::new(names) };
+    let bound = binder.scalar(expr, Some(table), target, place)?;
+    binder.accesses.retain(|access| access.relation != table.oid);
+    Ok((definition::of_scalar(expr, &binder.notes.unwrap_or_default(), &binder.accesses, names)?, bound))
 }
 
 /// Binds the stored form of one of a table's expressions.
-pub fn bind_stored(stored: &str, table: &Table, target: Option<(Type, i32)>) -> Result<Expr> {
-    let expr = sql_syntax::parse_expr(&definition::to_bind(stored, table, &|_| None));
-    expr.and_then(|expr| bind_scalar(&expr, Some(table), target)).map_err(without_position)
+pub fn bind_stored(stored: &str, table: &Table, target: Option<(Type, i32)>, catalog: &dyn Catalog) -> Result<Expr> {
+    bind_stored_in(stored, table, target, Place::Row, catalog)
 }
 
-/// Resolves a type name to the type and its modifier.
-pub fn bind_type(name: &ast::TypeName) -> Result<(Type, i32)> {
-    let modifier = |node: &Ast| match node {
-        Ast::Const(value, _) if let ast::Value::Integer(number) = **value => Ok(number),
-        _ => Err(Error::syntax("type modifiers must be integer constants")),
-    };
-    let resolve = || {
-        let (ty, typmod) = match name.names.split()? {
-            (None | Some("pg_catalog"), ty) => Type::with_modifiers(ty, &name.typmods.iter().map(modifier).collect::<Result<Vec<_>>>()?)?,
-            _ => return Err(Error::new(sqlstate::UNDEFINED_OBJECT, format!("type \"{}\" does not exist", name.names.join(".")))),
-        };
-        Ok((if name.array_bounds.is_empty() { ty } else { ty.array()? }, typmod))
-    };
-    resolve().map_err(|error| name.location.blame(error))
+/// Like [`bind_stored`], for an expression that reads more than one row.
+pub fn bind_stored_in(stored: &str, table: &Table, target: Option<(Type, i32)>, place: Place, catalog: &dyn Catalog) -> Result<Expr> {
+    let expr = sql_syntax::parse_expr(&definition::to_bind(stored, table, catalog));
+    expr.and_then(|expr| Binder { is_stored: true, ..Binder::new(catalog) }.scalar(&expr, Some(table), target, place))
+        .map_err(without_position)
 }
 
 /// For an error in stored text, which the client has not sent.
@@ -146,8 +234,16 @@ struct ColumnInfo {
 
 #[derive(Default)]
 struct Binder<'a> {
-    /// Absent where subqueries and parameters are not allowed.
-    catalog: Option<&'a dyn Catalog>,
+    catalog: &'a dyn Catalog,
+    /// Subqueries and parameters are not allowed.
+    is_scalar_only: bool,
+    /// A stored definition is being bound, which sees neither the search path nor variables.
+    is_stored: bool,
+    /// The next relation in `FROM` is what a view writes to, so it is neither expanded nor restricted by policies.
+    keeps_relation: bool,
+    /// The tables whose policies are being bound.
+    secured: Vec<Oid>,
+    checks: Vec<Vec<RowCheck>>,
     /// The view whose query is being bound.
     view: Option<Arc<Table>>,
     /// The query being bound.
@@ -173,7 +269,38 @@ struct Binder<'a> {
     copied_nodes: usize,
 }
 
-impl Binder<'_> {
+impl Default for &dyn Catalog {
+    fn default() -> Self {
+        &NoCatalog
+    }
+}
+
+impl<'a> Binder<'a> {
+    fn new(catalog: &'a dyn Catalog) -> Self {
+        Self { catalog, ..Self::default() }
+    }
+
+    fn variables(&self) -> Option<&'a dyn Variables> {
+        self.catalog.variables().filter(|_| !self.is_stored && self.notes.is_none())
+    }
+
+    /// Runs `bind` on stored text, in which no name of the statement is visible.
+    fn isolated<T>(&mut self, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        use std::mem::{replace, take};
+        let saved = (replace(&mut self.is_stored, true), take(&mut self.level), take(&mut self.outer_levels), take(&mut self.ctes));
+        let at_top_level = take(&mut self.at_top_level);
+        let result = self.nested(bind).map_err(without_position);
+        ((self.is_stored, self.level, self.outer_levels, self.ctes), self.at_top_level) = (saved, at_top_level);
+        result
+    }
+
+    /// The view with whose owner's privileges relations are accessed.
+    fn definer(&self) -> Option<Arc<Table>> {
+        self.view
+            .clone()
+            .filter(|view| self.catalog.objects().options(view.oid).view.get("security_invoker").is_none_or(|value| value != "true"))
+    }
+
     fn into_bound(self, statement: BoundStatement, columns: Vec<OutputColumn>) -> Bound {
         let parameters = self.parameters.into_iter().map(|ty| if ty == Type::Unknown { Type::Text } else { ty }).collect();
         Bound {
@@ -186,10 +313,12 @@ impl Binder<'_> {
         }
     }
 
-    fn scalar(&mut self, expr: &Ast, table: Option<&Table>, target: Option<(Type, i32)>) -> Result<Expr> {
-        if let Some(table) = table {
-            let (_, mut scope) = self.table_scope(table, table.name.clone());
-            self.spell(&mut scope, notes::Qualifier::Own);
+    fn scalar(&mut self, expr: &Ast, table: Option<&Table>, target: Option<(Type, i32)>, place: Place) -> Result<Expr> {
+        self.is_scalar_only = place != Place::Policy;
+        let rows = if place == Place::Trigger { &[Some("old"), Some("new")][..] } else { &[None] };
+        for (table, row) in table.into_iter().flat_map(|table| rows.iter().map(move |row| (table, row))) {
+            let (_, mut scope) = self.table_scope(table, row.unwrap_or(&table.name).to_owned());
+            self.spell(&mut scope, row.map_or(notes::Qualifier::Own, notes::Qualifier::Row));
             self.level.scopes.push(scope);
         }
         let expr = self.expr_in(Clause::Plain("this expression"), expr)?;
@@ -210,12 +339,7 @@ impl Binder<'_> {
 
     /// Records a use of a relation and returns its position in `accesses`.
     fn access(&mut self, table: &Table, kind: AccessKind) -> usize {
-        self.accesses.push(Access {
-            relation: table.oid,
-            kind,
-            through_view: self.view.as_ref().map(|view| view.oid),
-            columns: Vec::new(),
-        });
+        self.accesses.push(Access { relation: table.oid, kind, through_view: self.definer().map(|view| view.oid), columns: Vec::new() });
         self.accesses.len() - 1
     }
 
@@ -225,7 +349,9 @@ impl Binder<'_> {
             return Err(too_complex(format_args!("expressions and queries are nested more than {MAX_DEPTH} deep")));
         }
         self.steps = self.steps.wrapping_add(1);
-        self.catalog.filter(|_| self.steps == 0).map_or(Ok(()), Catalog::check_interrupt)?;
+        if self.steps == 0 {
+            self.catalog.check_interrupt()?;
+        }
         self.depth += 1;
         let result = step(self);
         self.depth -= 1;

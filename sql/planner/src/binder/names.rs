@@ -1,7 +1,7 @@
 //! The names of result columns, functions, operators and collations.
 
 use sql_syntax::ast::{self, AExprKind, MinMaxOp, Node as Ast, SubLinkType};
-use sql_types::{Error, Result, sqlstate};
+use sql_types::{Error, Result};
 
 use crate::{Expr, ExprKind};
 
@@ -51,14 +51,6 @@ fn inherited_name(expr: &Ast, bound: &Expr) -> Option<String> {
 /// The name of a function that is called without parentheses, such as `current_date`.
 pub(crate) fn value_function(function: &ast::SqlValueFunction) -> String {
     function.op.trim_start_matches("SVFOP_").trim_end_matches("_N").to_ascii_lowercase()
-}
-
-/// The name of a built-in function or operator, without its schema.
-pub(super) fn builtin<'a>(name: &'a ast::Names, kind: &str) -> Result<&'a str> {
-    match name.split()? {
-        (None | Some("pg_catalog" | "information_schema"), name) => Ok(name),
-        _ => Err(Error::new(sqlstate::UNDEFINED_FUNCTION, format!("{kind} {} does not exist", name.join(".")))),
-    }
 }
 
 /// Accepts the collations that order by code point, as all text does here.

@@ -4,7 +4,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use sql_syntax::ast::{ColumnRef, JoinExpr, Location, Node};
+use sql_syntax::ast::{ColumnRef, JoinExpr, Location, Node, TypeName};
 use sql_types::Type;
 
 use super::Binder;
@@ -36,6 +36,12 @@ pub(crate) struct Notes {
     pub(crate) locked: HashMap<i32, Qualifier>,
     /// The earlier subquery that one repeats.
     pub(crate) repeats: HashMap<i32, i32>,
+    /// By [`type_key`].
+    pub(crate) types: HashMap<usize, (Type, i32)>,
+    /// The routine that a call means, or with `true` the extension of its function.
+    pub(crate) callees: HashMap<i32, (Oid, bool)>,
+    /// The values and names that `(row).*` in a select list stands for.
+    pub(crate) expansions: HashMap<i32, Vec<(Node, String)>>,
 }
 
 /// A table or view in `FROM`.
@@ -60,6 +66,8 @@ pub(crate) enum Qualifier {
     None,
     /// The table to which the expression belongs.
     Own,
+    /// `old` or `new`, which are rows of that table.
+    Row(&'static str),
     /// The table or view at this location.
     Table(i32),
     Name(String),
@@ -68,6 +76,10 @@ pub(crate) enum Qualifier {
 /// The grammar generates some references, which have no location.
 pub(crate) fn column_key(reference: &ColumnRef) -> usize {
     usize::try_from(reference.location.0).unwrap_or(std::ptr::from_ref(reference).addr())
+}
+
+pub(crate) fn type_key(name: &TypeName) -> usize {
+    usize::try_from(name.location.0).unwrap_or(std::ptr::from_ref(name).addr())
 }
 
 pub(crate) fn join_key(join: &JoinExpr) -> usize {

@@ -1,10 +1,10 @@
 //! Binds operators, predicates and subquery expressions.
 
 use sql_syntax::ast::{self, AExprKind, BoolExprType, BoolTestType, Node as Ast, NullTestType, SubLinkType};
-use sql_types::{Datum, Error, Result, Type, cast_is_noop, common_type, resolve_operator, sqlstate};
+use sql_types::{Datum, Error, Result, Type, cast_is_noop, common_type, resolve_symbol, sqlstate};
 
 use super::coerce::types_of;
-use super::names::builtin;
+
 use super::query::Selection;
 use super::scalar::{array, fields, is_row_constructor, negate_if};
 use super::scope::Clause;
@@ -55,7 +55,7 @@ impl Binder<'_> {
 
     fn named_operation(&mut self, operation: &ast::AExpr) -> Result<Expr> {
         use AExprKind::*;
-        let (left, right, symbol) = (&operation.lexpr, &operation.rexpr, builtin(&operation.name, "operator")?);
+        let (left, right, symbol) = (&operation.lexpr, &operation.rexpr, operation.name.name());
         match operation.kind {
             Op if left.given().is_none() => self.expr(right).and_then(|operand| self.operator(symbol, vec![operand])),
             Op | Like | ILike | Similar => self.infix(symbol, left, right),
@@ -92,12 +92,17 @@ impl Binder<'_> {
     }
 
     fn operator(&mut self, symbol: &str, args: Vec<Expr>) -> Result<Expr> {
-        let function = resolve_operator(symbol, &types_of(&args))?;
+        let function = self.resolve_operator(symbol, &types_of(&args))?;
         let Some(comparison) = Comparison::from_symbol(symbol).filter(|_| function.is_plain_comparison()) else {
             return self.apply(function, args);
         };
         let args = args.into_iter().zip(&function.args).map(|(arg, ty)| self.coerce_operand(arg, *ty)).collect::<Result<_>>()?;
         Ok(Expr::new(ExprKind::Compare(comparison), args, Type::Bool))
+    }
+
+    /// The operators of an extension are found whichever schema it is in.
+    fn resolve_operator(&self, symbol: &str, args: &[Type]) -> Result<sql_types::Function> {
+        resolve_symbol(symbol, args, &|extension| extension.is_none_or(|name| self.catalog.objects().extension(name).is_some()))
     }
 
     /// Applies an operator to copies of the operands.
@@ -129,7 +134,7 @@ impl Binder<'_> {
     fn null_test(&mut self, expr: &Ast, null: bool) -> Result<Expr> {
         let expr = self.expr(expr)?;
         Ok(match expr.ty {
-            Type::Record => Expr::new(ExprKind::FieldsAreNull(null), vec![expr], Type::Bool),
+            ty if ty.is_row() => Expr::new(ExprKind::FieldsAreNull(null), vec![expr], Type::Bool),
             _ => negate_if(!null, expr.null_test()),
         })
     }
@@ -137,7 +142,7 @@ impl Binder<'_> {
     fn null_if(&mut self, value: &Ast, other: &Ast) -> Result<Expr> {
         let operands = self.exprs([value, other])?;
         self.evaluate_once(operands, |binder, args| {
-            let ty = resolve_operator("=", &types_of(args))?.args[0];
+            let ty = binder.resolve_operator("=", &types_of(args))?.args[0];
             let arms = vec![binder.test("=", &args[0], &args[1])?, Expr::literal(Datum::Null, ty), binder.coerce(args[0].clone(), ty)?];
             Ok(Expr::new(ExprKind::Case, arms, ty))
         })
@@ -175,8 +180,8 @@ impl Binder<'_> {
         let (constants, mut others): (Vec<_>, Vec<_>) = items.into_iter().partition(|item| item.columns().is_empty());
         let mut tests = Vec::new();
         match common_type("IN", &[vec![value.ty], types_of(&constants)].concat()) {
-            Ok(ty) if constants.len() > 1 && ty != Type::Record && ty.element().is_none() => {
-                let compared = resolve_operator("=", &[value.ty, ty])?.args[1];
+            Ok(ty) if constants.len() > 1 && !ty.is_row() && ty.element().is_none() => {
+                let compared = self.resolve_operator("=", &[value.ty, ty])?.args[1];
                 self.note(|notes| notes.lists.extend(others.is_empty().then_some((operation.location.0, (ty, compared)))));
                 let elements = constants.into_iter().map(|item| self.coerce(item, ty)).collect::<Result<_>>()?;
                 let value = self.copy(&value)?;
@@ -194,7 +199,7 @@ impl Binder<'_> {
     fn any_element(&mut self, left: Expr, symbol: &str, mut array: Expr, negated: bool) -> Result<Expr> {
         let element = if array.ty == Type::Unknown { Some(Type::Unknown) } else { array.ty.element() };
         let element = element.ok_or_else(|| Error::new(sqlstate::WRONG_OBJECT_TYPE, "op ANY/ALL (array) requires array on right side"))?;
-        let types = resolve_operator(symbol, &[left.ty, element])?.args;
+        let types = self.resolve_operator(symbol, &[left.ty, element])?.args;
         if element == Type::Unknown || array.as_literal().is_some() || !cast_is_noop(element, types[1]) {
             array = self.coerce(array, types[1].array()?)?;
         }
@@ -213,7 +218,7 @@ impl Binder<'_> {
         let (mut operands, mut pairs) = (Vec::new(), Vec::new());
         for (position, (operand, item)) in left.into_iter().zip(&mut selection.items).enumerate() {
             let value = self.resolve_unknown(item.expr.clone())?;
-            let types = resolve_operator(symbol, &[operand.ty, value.ty])?.args;
+            let types = self.resolve_operator(symbol, &[operand.ty, value.ty])?.args;
             operands.push(self.coerce_operand(operand, types[0])?);
             item.expr = self.coerce_operand(value, types[1])?;
             pairs.push((Expr::column(position, types[0]), Expr::column(width + position, types[1])));
@@ -225,7 +230,7 @@ impl Binder<'_> {
     }
 
     fn subquery_selection(&mut self, query: &ast::SelectStmt) -> Result<Selection> {
-        reject(&[(self.catalog.is_none(), "a subquery in a default, constraint or index")])?;
+        reject(&[(self.is_scalar_only, "a subquery in a default, constraint or index")])?;
         let selection = self.selection(query)?;
         self.forbid_recursion(&selection.plan, "a subquery")?;
         Ok(selection)
@@ -245,7 +250,7 @@ impl Binder<'_> {
             SubLinkType::Exists => whole(SubqueryKind::Exists)?,
             SubLinkType::Array => whole(SubqueryKind::Array)?,
             SubLinkType::Any | SubLinkType::All => {
-                let symbol = if link.oper_name.is_empty() { "=" } else { builtin(&link.oper_name, "operator")? };
+                let symbol = if link.oper_name.is_empty() { "=" } else { link.oper_name.name() };
                 let is_all = link.sub_link_type == SubLinkType::All;
                 let (symbol, negated) = quantified(symbol, is_all);
                 negate_if(is_all, self.any_row(&link.testexpr, symbol, &link.subselect, negated)?)
@@ -281,7 +286,8 @@ impl Binder<'_> {
         let query = self.project(Selection { plan, items })?;
         let ty = match kind {
             SubqueryKind::Scalar => query.columns[0].ty,
-            SubqueryKind::Array => array(Vec::new(), query.columns[0].ty)?.ty,
+            SubqueryKind::Array if matches!(query.columns[0].ty, Type::Array(_)) => query.columns[0].ty,
+            SubqueryKind::Array => query.columns[0].ty.array()?,
             _ => Type::Bool,
         };
         Ok(Expr::subquery(kind, query, Vec::new(), ty))

@@ -5,7 +5,7 @@ use sql_types::{Datum, Error, Result, Type, number_literal, sqlstate};
 
 use super::query::check_width;
 use super::scope::{Clause, as_wildcard};
-use super::{Binder, bind_type, check_collation, reject, value_function};
+use super::{Binder, check_collation, reject, value_function};
 use crate::{Expr, ExprKind};
 
 /// The protocol counts parameters in 16 bits.
@@ -69,7 +69,7 @@ impl Binder<'_> {
             Ast::Const(value, _) => constant(value),
             Ast::ColumnRef(reference) => self.column(reference),
             Ast::ParamRef(parameter) => self.parameter(parameter.number as usize),
-            Ast::TypeCast(cast) => self.cast(&cast.arg, bind_type(&cast.type_name)?),
+            Ast::TypeCast(cast) => self.declared_type(&cast.type_name).and_then(|ty| self.cast(&cast.arg, ty)),
             Ast::CollateClause(collate) => self.collate(collate),
             Ast::FuncCall(function) => self.function(function),
             Ast::SqlValueFunction(function) => {
@@ -91,10 +91,14 @@ impl Binder<'_> {
             }
             Ast::AArrayExpr(list) => {
                 let (elements, ty) = self.exprs(&list.elements).and_then(|elements| self.unify("ARRAY", elements))?;
-                array(elements, ty)
+                if matches!(ty, Type::Array(_)) { self.call("array_stack", elements) } else { array(elements, ty) }
             }
             Ast::RowExpr(list) => self.expanded(&list.args).map(row),
-            Ast::AIndirection(access) => self.subscripts(access),
+            Ast::AIndirection(access) => self.expr(&access.arg).and_then(|value| self.follow(value, &access.indirection)),
+            Ast::Store(store) => {
+                let (old, value) = (self.expr(&store.target)?, self.expr(&store.value)?);
+                self.assign_part(old.clone(), (old.ty, sql_types::NO_TYPMOD), &store.indirection, value, "the variable")
+            }
             Ast::SetToDefault(_) => Err(Error::syntax("DEFAULT is not allowed in this context")),
             _ => self.operation(expr),
         }
@@ -107,6 +111,7 @@ impl Binder<'_> {
             self.note_listed(item);
             match as_wildcard(item) {
                 Some(reference) => values.extend(self.wildcard(reference)?.into_iter().map(|item| item.expr)),
+                None if let Some(fields) = self.expanded_row(item)? => values.extend(fields.into_iter().map(|(_, field)| field.expr)),
                 None => values.push(self.expr(item)?),
             }
             check_width(values.len())?;
@@ -115,7 +120,16 @@ impl Binder<'_> {
     }
 
     fn parameter(&mut self, number: usize) -> Result<Expr> {
-        if !(1..=MAX_PARAMETERS).contains(&number) || self.catalog.is_none() || self.view.is_some() || self.notes.is_some() {
+        if let Some(variables) = self.variables()
+            && let Some((value, _)) = variables.variable(&[&format!("${number}")])?
+        {
+            return Ok(value);
+        } else if !(1..=MAX_PARAMETERS).contains(&number)
+            || self.is_scalar_only
+            || self.is_stored
+            || self.notes.is_some()
+            || self.variables().is_some()
+        {
             return Err(Error::new(sqlstate::UNDEFINED_PARAMETER, format!("there is no parameter ${number}")));
         }
         self.parameters.resize(number.max(self.parameters.len()), Type::Unknown);
@@ -123,10 +137,23 @@ impl Binder<'_> {
     }
 
     fn cast(&mut self, expr: &Ast, (ty, typmod): (Type, i32)) -> Result<Expr> {
-        let value = match (expr, ty) {
+        let value = match (expr, ty.base()) {
+            (Ast::AArrayExpr(list), Type::Array(_)) if list.elements.iter().any(|item| matches!(item, Ast::AArrayExpr(_))) => {
+                let inner =
+                    list.elements.iter().map(|item| self.nested(|binder| binder.cast(item, (ty.base(), typmod)))).collect::<Result<_>>()?;
+                self.call("array_stack", inner)?
+            }
             (Ast::AArrayExpr(list), Type::Array(element)) => {
-                reject(&[(list.elements.iter().any(|item| matches!(item, Ast::AArrayExpr(_))), "a multidimensional array")])?;
-                array(list.elements.iter().map(|item| self.cast(item, (*element, typmod))).collect::<Result<_>>()?, *element)?
+                let items = self.exprs(&list.elements)?;
+                let target = if items.iter().any(|item| matches!(item.ty, Type::Array(_))) { ty.base() } else { *element };
+                let items = items.into_iter().map(|item| {
+                    if item.ty == Type::Unknown {
+                        self.note_cast(item.source(), item.ty, target);
+                    }
+                    self.explicit_cast(item, (target, typmod))
+                });
+                let items = items.collect::<Result<_>>()?;
+                if target == *element { array(items, target)? } else { self.call("array_stack", items)? }
             }
             (Ast::Const(value, location), Type::Interval) if let Value::String(text) = &**value => {
                 Expr::literal(interval_with_unit(text, typmod), Type::Unknown).with_source(*location)
@@ -142,7 +169,7 @@ impl Binder<'_> {
     fn collate(&mut self, collate: &ast::CollateClause) -> Result<Expr> {
         let expr = self.expr(&collate.arg)?;
         check_collation(&collate.collname)?;
-        if expr.ty != Type::Unknown && !expr.ty.element().unwrap_or(expr.ty).is_string() {
+        if expr.ty != Type::Unknown && !Some(expr.ty.element().unwrap_or(expr.ty)).is_some_and(|ty| ty.is_string() || ty == Type::Citext) {
             return Err(Error::new(sqlstate::DATATYPE_MISMATCH, format!("collations are not supported by type {}", expr.ty)));
         }
         Ok(expr)
@@ -193,36 +220,10 @@ impl Binder<'_> {
         expr.inline(&definitions);
         Ok(expr)
     }
-
-    fn subscripts(&mut self, access: &ast::AIndirection) -> Result<Expr> {
-        let value = self.expr(&access.arg)?;
-        reject(&[(access.indirection.len() > 1 && value.ty.element().is_some(), "a multidimensional array subscript")])?;
-        self.subscript_chain(value, &access.indirection)
-    }
-
-    fn subscript_chain(&mut self, value: Expr, chain: &[Ast]) -> Result<Expr> {
-        let Some((access, rest)) = chain.split_first() else { return Ok(value) };
-        let Ast::AIndices(subscript) = access else { return Err(Error::unsupported("selecting a field of a composite value")) };
-        if value.ty != Type::Jsonb && value.ty.element().is_none() {
-            return Err(Error::new(sqlstate::DATATYPE_MISMATCH, format!("cannot subscript type {}", value.ty)));
-        }
-        let mut position = |index: &Ast, default: i32| match index.given() {
-            Some(index) => self.expr(index).and_then(|index| self.require(index, Type::Int4, "an array subscript")),
-            None => Ok(Expr::literal(default, Type::Int4)),
-        };
-        let (name, args) = match subscript.is_slice {
-            true => ("array_slice", vec![value, position(&subscript.lidx, 0)?, position(&subscript.uidx, i32::MAX)?]),
-            false if value.ty == Type::Jsonb => ("array_subscript", vec![value, self.expr(&subscript.uidx)?]),
-            false => ("array_subscript", vec![value, position(&subscript.uidx, 0)?]),
-        };
-        let value = self.call(name, args)?;
-        self.nested(|binder| binder.subscript_chain(value, rest))
-    }
 }
 
 /// An array of values that already have the element type.
 pub(super) fn array(elements: Vec<Expr>, element: Type) -> Result<Expr> {
-    reject(&[(matches!(element, Type::Array(_)), "a multidimensional array")])?;
     Ok(match elements.iter().map(|element| element.as_literal().cloned()).collect::<Option<Vec<_>>>() {
         Some(values) => Expr::literal(values, element.array()?),
         None => Expr::new(ExprKind::Array, elements, element.array()?),

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use sql_syntax::ast::{self, Node as Ast};
 use sql_types::{Datum, Error, Result, Type, sqlstate};
 
+use super::fields::{field, fields_of, typed_call};
 use super::notes::{Qualifier, Spelling, column_key};
 use super::{Binder, ColumnInfo, reject};
-use crate::schema::Table;
+use crate::objects::row_type;
+use crate::schema::{Table, TableKind};
 use crate::{AccessKind, AggregateCall, ColumnId, Expr, ExprKind, OutputColumn, TableScan, WindowCall};
 
-const SYSTEM_COLUMNS: [&str; 6] = ["ctid", "xmin", "xmax", "cmin", "cmax", "tableoid"];
+const SYSTEM_COLUMNS: [&str; 4] = ["xmin", "xmax", "cmin", "cmax"];
 
 /// A value with a column name.
 #[derive(Clone)]
@@ -45,6 +47,8 @@ pub(super) struct Relation {
     pub(super) nullable: bool,
     /// The table or view, if it is one.
     pub(super) table: Option<Arc<Table>>,
+    /// The storage key of a table's row.
+    pub(super) key: Option<ColumnId>,
     /// The accesses that reading it makes.
     pub(super) accesses: Range<usize>,
     /// Set in a definition.
@@ -55,8 +59,8 @@ pub(super) enum RelationKind {
     Stored(TableScan),
     /// A view or subquery, with the result of [`super::locks::lockable`].
     Derived(Result<Vec<TableScan>, &'static str>),
-    /// A function with one column, for which the relation's name also stands.
-    ScalarFunction,
+    /// A function with one result, for which the relation's name stands.
+    Function(Expr),
     Other,
 }
 
@@ -70,7 +74,8 @@ pub(super) struct Scope {
 impl Scope {
     pub(super) fn new(name: String, columns: Vec<Item>, kind: RelationKind) -> Self {
         let (table, accesses, qualifier) = (None, 0..0, Qualifier::None);
-        let relation = Relation { schema: None, name, columns: columns.clone(), kind, nullable: false, table, accesses, qualifier };
+        let relation =
+            Relation { schema: None, name, columns: columns.clone(), kind, nullable: false, table, key: None, accesses, qualifier };
         Self { relations: vec![relation], columns }
     }
 }
@@ -175,16 +180,26 @@ impl Binder<'_> {
     pub(super) fn table_scope(&mut self, table: &Table, name: String) -> (ColumnId, Scope) {
         let (first, access) = (self.columns.len(), self.access(table, AccessKind::Select));
         let numbered = table.columns.iter().zip(1..);
-        self.columns.extend(numbered.map(|(column, number)| ColumnInfo { typmod: column.typmod, origin: Some((table.oid, number)) }));
+        self.columns.extend(
+            numbered.map(|(column, number)| ColumnInfo { typmod: column.ty.base_with(column.typmod).1, origin: Some((table.oid, number)) }),
+        );
         self.new_column();
         let items = table.visible_columns().map(|(position, column)| Item {
             name: column.name.clone(),
-            expr: Expr::column(first + position, column.ty),
+            expr: Expr::column(first + position, column.ty.base()),
             source: Some((access, position)),
             spelling: None,
         });
         let mut scope = Scope::new(name, items.collect(), RelationKind::Other);
         scope.relations[0].schema = Some(table.schema.clone());
+        scope.relations[0].table = Some(
+            self.catalog
+                .relation_by_oid(table.oid)
+                .filter(|known| std::ptr::eq(&**known, table))
+                .unwrap_or_else(|| Arc::new(table.clone())),
+        );
+        scope.relations[0].key =
+            matches!(table.kind, TableKind::Table | TableKind::MaterializedView(_)).then_some(first + table.key_position());
         (first, scope)
     }
 
@@ -216,21 +231,73 @@ impl Binder<'_> {
     }
 
     pub(super) fn column(&mut self, reference: &ast::ColumnRef) -> Result<Expr> {
+        let column = self.table_column(reference);
+        let Some((variable, hides_columns)) = self.variable(&reference.fields, column.is_ok())? else { return column };
+        match (column, hides_columns) {
+            (Ok(_), None) => {
+                let name = ast::Names::of(&reference.fields).unwrap_or_default().join(".");
+                let error = Error::new(sqlstate::AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"));
+                Err(error.with_detail("It could refer to either a PL/pgSQL variable or a table column."))
+            }
+            (Err(error), None | Some(false)) if error.code == sqlstate::AMBIGUOUS_COLUMN => Err(error),
+            _ => Ok(variable),
+        }
+    }
+
+    /// A variable of the enclosing routine or a field of one, and whether it hides a column.
+    fn variable(&self, parts: &[Ast], is_column: bool) -> Result<Option<(Expr, Option<bool>)>> {
+        let Some(variables) = self.variables().filter(|variables| !is_column || variables.hides_columns() != Some(false)) else {
+            return Ok(None);
+        };
+        let names: Vec<_> = parts.iter().filter_map(|part| if let Ast::String(name) = part { Some(name.as_str()) } else { None }).collect();
+        let found = variables
+            .variable(&names)
+            .and_then(|found| found.map(|(value, taken)| names[taken..].iter().try_fold(value, |row, name| field(&row, name))).transpose());
+        Ok(found.or_else(|error| if is_column { Ok(None) } else { Err(error) })?.map(|value| (value, variables.hides_columns())))
+    }
+
+    fn table_column(&mut self, reference: &ast::ColumnRef) -> Result<Expr> {
         let item = match &reference.fields[..] {
             [Ast::String(name)] => match self.find_column(name) {
                 Err(error) if error.code != sqlstate::AMBIGUOUS_COLUMN && self.relation(None, name).is_ok() => {
                     return self.whole_row(reference, &reference.fields);
                 }
+                Err(error) => {
+                    return self
+                        .levels()
+                        .flat_map(Level::relations)
+                        .find_map(|relation| self.system_column(relation, name))
+                        .unwrap_or(Err(error));
+                }
                 found => found?,
             },
             [qualifier @ .., Ast::String(name)] => {
                 let relation = self.qualified_relation(qualifier)?;
-                find_item(&relation.columns, name)?.ok_or_else(|| undefined_column(name, format!("{}.{name}", relation.name)))?
+                match find_item(&relation.columns, name)? {
+                    Some(item) => item,
+                    None => {
+                        return self
+                            .system_column(relation, name)
+                            .unwrap_or_else(|| Err(undefined_column(name, format!("{}.{name}", relation.name))));
+                    }
+                }
             }
             parts => return self.whole_row(reference, &parts[..parts.len() - 1]),
         };
         self.note(|notes| _ = notes.columns.insert(column_key(reference), vec![item.spelling()]));
         Ok(self.read(item).expr)
+    }
+
+    /// `tableoid`, or `ctid`, which is the storage key.
+    fn system_column(&self, relation: &Relation, name: &str) -> Option<Result<Expr>> {
+        let (table, key) = (relation.table.as_ref()?, relation.key.map(|id| Expr::column(id, Type::Bytea)));
+        let value = match (name, key) {
+            ("ctid", Some(key)) => Ok(key),
+            ("tableoid", Some(key)) => typed_call("pg_row_table", vec![key], Type::Oid),
+            ("tableoid", None) if matches!(table.kind, TableKind::System) => Ok(Expr::literal(table.oid, Type::Oid)),
+            _ => return None,
+        };
+        Some(reject(&[(self.notes.is_some(), "a system column in a stored definition")]).and(value))
     }
 
     pub(super) fn find_column(&self, name: &str) -> Result<Item> {
@@ -246,7 +313,14 @@ impl Binder<'_> {
 
     /// Expands `*` or `relation.*`.
     pub(super) fn wildcard(&mut self, reference: &ast::ColumnRef) -> Result<Vec<Item>> {
-        let items: Vec<_> = match &reference.fields[..reference.fields.len() - 1] {
+        let qualifier = &reference.fields[..reference.fields.len() - 1];
+        if !qualifier.is_empty()
+            && self.qualified_relation(qualifier).is_err()
+            && let Some((row, _)) = self.variable(qualifier, false)?
+        {
+            return fields_of(&row);
+        }
+        let items: Vec<_> = match qualifier {
             [] if self.level.scopes.is_empty() => Err(Error::syntax("SELECT * with no tables specified is not valid")),
             [] => Ok(self.level.columns().cloned().collect()),
             qualifier => self.qualified_relation(qualifier).map(|relation| relation.columns.clone()),
@@ -259,26 +333,26 @@ impl Binder<'_> {
     /// A relation's row as one value. The fields of a table or view keep their names under column aliases.
     fn whole_row(&mut self, reference: &ast::ColumnRef, qualifier: &[Ast]) -> Result<Expr> {
         let relation = self.qualified_relation(qualifier)?;
-        let key = match &relation.kind {
-            RelationKind::Stored(scan) if relation.nullable => Some(Expr::column(scan.first + scan.table.key_position(), Type::Bytea)),
-            _ => None,
-        };
-        let is_scalar = matches!(relation.kind, RelationKind::ScalarFunction);
-        reject(&[(relation.nullable && key.is_none() && !is_scalar, "a whole-row reference to an outer-joined subquery or view")])?;
-        let names = match &relation.table {
-            Some(table) => table.visible_columns().map(|(_, column)| column.name.as_str().into()).collect(),
-            None => relation.columns.iter().map(|item| item.name.as_str().into()).collect(),
+        let key = relation.key.filter(|_| relation.nullable).map(|id| Expr::column(id, Type::Bytea));
+        let result = if let RelationKind::Function(result) = &relation.kind { Some(result.clone()) } else { None };
+        reject(&[(relation.nullable && key.is_none() && result.is_none(), "a whole-row reference to an outer-joined subquery or view")])?;
+        let (names, ty) = match &relation.table {
+            Some(table) => {
+                let has_type = self.catalog.relation_by_oid(table.oid).is_some_and(|known| Arc::ptr_eq(&known, table))
+                    && Type::check_capacity().is_ok();
+                (
+                    table.visible_columns().map(|(_, column)| column.name.as_str().into()).collect(),
+                    if has_type { row_type(table) } else { Type::Record },
+                )
+            }
+            None => (relation.columns.iter().map(|item| item.name.as_str().into()).collect(), Type::Record),
         };
         let (columns, qualifier) = (relation.columns.clone(), relation.qualifier.clone());
         self.note(|notes| _ = notes.rows.insert(column_key(reference), qualifier));
-        let mut values: Vec<_> = columns.into_iter().map(|item| self.read(item).expr).collect();
-        if is_scalar {
-            return Ok(values.remove(0));
-        }
-        let row = Expr::new(ExprKind::Row(names), values, Type::Record);
+        let row = Expr::new(ExprKind::Row(names), columns.into_iter().map(|item| self.read(item).expr).collect(), ty);
         Ok(match key {
-            Some(key) => Expr::new(ExprKind::Case, vec![key.null_test(), Expr::literal(Datum::Null, Type::Record), row], Type::Record),
-            None => row,
+            Some(key) => Expr::new(ExprKind::Case, vec![key.null_test(), Expr::literal(Datum::Null, ty), row], ty),
+            None => result.unwrap_or(row),
         })
     }
 }

@@ -78,6 +78,13 @@ impl Binder<'_> {
         for target in list {
             if let Some(reference) = as_wildcard(&target.val) {
                 items.extend(self.wildcard(reference)?);
+            } else if let Some(fields) = self.expanded_row(&target.val)? {
+                self.note(|notes| {
+                    _ = notes
+                        .expansions
+                        .insert(target.location.0, fields.iter().map(|(value, item)| (value.clone(), item.name.clone())).collect())
+                });
+                items.extend(fields.into_iter().map(|(_, item)| item));
             } else {
                 self.note_listed(&target.val);
                 let expr = self.expr(&target.val)?;
@@ -201,10 +208,12 @@ impl Binder<'_> {
     }
 
     fn extract_sets(&mut self, expr: &mut Expr, calls: &mut Vec<(Vec<ColumnId>, Expr)>) -> Result<()> {
-        let Some(function) = expr.as_set_function().filter(|_| !expr.args.iter().any(returns_set)) else {
+        if expr.as_set_function().is_none() || expr.args.iter().any(returns_set) {
             return expr.args.iter_mut().try_for_each(|arg| self.extract_sets(arg, calls));
-        };
-        reject(&[(function.columns().len() > 1, "a function with several result columns in the select list")])?;
+        } else if let Some((ids, _)) = calls.iter().find(|(_, call)| call == expr) {
+            *expr = Expr::column(ids[0], expr.ty);
+            return Ok(());
+        }
         let column = self.describe(String::new(), expr);
         calls.push((vec![column.id], std::mem::replace(expr, column.expr())));
         Ok(())

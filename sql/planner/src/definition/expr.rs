@@ -4,8 +4,9 @@ use sql_syntax::ast::{self, AExprKind, BoolExprType, BoolTestType, CoercionForm,
 use sql_types::{Datum, DefaultEnv, NO_TYPMOD, Result, Type, number_literal, quote_ident};
 
 use super::{Name, Piece, Printer, quote_string};
-use crate::binder::notes::{Qualifier, Spelling, column_key};
-use crate::binder::{bind_type, value_function};
+use crate::binder::notes::{Qualifier, Spelling, column_key, type_key};
+use crate::binder::value_function;
+use crate::objects::Constant;
 
 /// The outermost operation of an expression that needs parentheses.
 #[derive(Clone, Copy, PartialEq)]
@@ -78,8 +79,23 @@ impl Printer<'_> {
     fn cast(&mut self, ty: Type, typmod: i32, print: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
         self.pieces.push(Piece::Optional('('));
         print(self)?;
-        self.pieces.extend([Piece::Optional(')'), Piece::Text(format!("::{}", ty.format(typmod)))]);
+        self.pieces.push(Piece::Optional(')'));
+        self.type_name("::", (ty, typmod));
         Ok(())
+    }
+
+    pub(super) fn type_name(&mut self, before: &str, (ty, typmod): (Type, i32)) {
+        let element = if let Type::Array(element) = ty { *element } else { ty };
+        self.text(before);
+        if element.user_type().is_none() && element != Type::Citext {
+            return self.text(ty.format(typmod));
+        }
+        self.pieces.push(Piece::Object(element.oid()));
+        self.text(if element == ty { "" } else { "[]" });
+    }
+
+    pub(super) fn declared(&self, name: &ast::TypeName) -> Result<(Type, i32)> {
+        self.notes.types.get(&type_key(name)).copied().map_or_else(|| crate::binder::bind_type(name, &crate::binder::NoCatalog), Ok)
     }
 
     fn enclosed(&mut self, shape: Shape, place: Place, print: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
@@ -109,7 +125,7 @@ impl Printer<'_> {
         match expr {
             Ast::Const(value, _) => self.constant(value, self.conversion(expr).map_or(Type::Unknown, |(_, to)| to), NO_TYPMOD),
             Ast::ColumnRef(reference) => self.reference(reference),
-            Ast::TypeCast(cast) => self.explicit_cast(&cast.arg, bind_type(&cast.type_name)?),
+            Ast::TypeCast(cast) => self.explicit_cast(&cast.arg, self.declared(&cast.type_name)?),
             Ast::AExpr(operation) => self.operation(operation, place),
             Ast::BoolExpr(logical) => self.enclosed(Shape::Logical(logical.boolop), place, |printer| {
                 printer.text(if logical.boolop == BoolExprType::Not { "NOT " } else { "" });
@@ -155,22 +171,31 @@ impl Printer<'_> {
         };
         let text = value.to_text(ty, &DefaultEnv);
         let is_unsigned = text.starts_with(|first: char| first.is_ascii_digit());
-        let label = if ty == Type::Unknown { String::new() } else { format!("::{}", ty.format(typmod)) };
-        self.pieces.push(match value {
-            Datum::Int(oid) if ty == Type::RegClass => Piece::Class(oid as u32),
-            Datum::Null => Piece::Text(format!("NULL{label}")),
-            Datum::Bool(flag) => Piece::Text(flag.to_string()),
-            Datum::Int(_) if ty == Type::Int4 && is_unsigned => Piece::Text(text),
-            Datum::Numeric(_) if is_unsigned && text.contains('.') && typmod == NO_TYPMOD => Piece::Text(text),
-            _ => Piece::Text(quote_string(&text) + &label),
-        });
+        let (piece, needs_cast) = match value {
+            Datum::Int(oid) if ty == Type::RegClass => (Piece::Class(oid as u32), false),
+            Datum::Null => (Piece::Text("NULL".to_owned()), true),
+            _ if ty.user_type().is_some() && !is_kept_as_written(ty, typmod) => {
+                (Piece::Value(ty.oid(), Constant(ty.to_stored(&value))), true)
+            }
+            Datum::Bool(flag) => (Piece::Text(flag.to_string()), false),
+            Datum::Int(_) if ty == Type::Int4 && is_unsigned => (Piece::Text(text), false),
+            Datum::Numeric(_) if is_unsigned && text.contains('.') && typmod == NO_TYPMOD => (Piece::Text(text), false),
+            _ => (Piece::Text(quote_string(&text)), true),
+        };
+        self.pieces.push(piece);
+        if needs_cast && ty != Type::Unknown {
+            self.type_name("::", (ty, typmod));
+        }
         Ok(())
     }
 
     fn explicit_cast(&mut self, operand: &Ast, (ty, typmod): (Type, i32)) -> Result<()> {
         match operand {
             Ast::Const(value, _) if matches!(**value, Value::String(_) | Value::Null) => self.constant(value, ty, typmod),
-            Ast::AArrayExpr(array) if array.elements.is_empty() => self.items("ARRAY[]::", &[], &ty.format(typmod)),
+            Ast::AArrayExpr(array) if array.elements.is_empty() => {
+                self.type_name("ARRAY[]::", (ty, typmod));
+                Ok(())
+            }
             _ => self.cast(ty, typmod, |printer| printer.bare(operand, TIGHT)),
         }
     }
@@ -181,7 +206,11 @@ impl Printer<'_> {
             return self.list(spellings, ", ", |printer, spelling| Ok(_ = printer.column(spelling)));
         }
         match self.notes.rows.get(&key) {
-            Some(Qualifier::Own) => Err(sql_types::Error::unsupported("a whole-row reference in a table's definition")),
+            Some(Qualifier::Own) => {
+                self.pieces.push(Piece::Owner);
+                self.text(".*");
+                Ok(())
+            }
             Some(qualifier) => {
                 // A bare name would be captured by a new column of that name.
                 let (before, after) = if self.notes.listed.contains(&key) { ("COALESCE(", ".*)") } else { ("", ".*") };
@@ -200,7 +229,9 @@ impl Printer<'_> {
     /// Returns whether it printed anything.
     pub(super) fn qualifier(&mut self, qualifier: &Qualifier) -> bool {
         self.pieces.push(match qualifier {
+            Qualifier::Own if self.indent > 0 => Piece::Owner,
             Qualifier::None | Qualifier::Own => return false,
+            Qualifier::Row(name) => Piece::Text((*name).to_owned()),
             Qualifier::Table(id) => Piece::Qualifier(*id),
             Qualifier::Name(name) => Piece::Text(quote_ident(name)),
         });
@@ -213,7 +244,7 @@ impl Printer<'_> {
             self.text(".");
         }
         let name = match spelling.qualifier {
-            Qualifier::Own => Name::Own(spelling.position),
+            Qualifier::Own | Qualifier::Row(_) => Name::Own(spelling.position),
             Qualifier::Table(id) if !self.has_fixed_names(id) => Name::Column(self.notes.tables[&id].oid, spelling.position),
             _ => Name::Fixed(spelling.name.clone()),
         };
@@ -310,7 +341,14 @@ impl Printer<'_> {
             }
         }
         let modifier = if call.agg_distinct { "DISTINCT " } else { ["", "*"][usize::from(call.agg_star)] };
-        self.items(format!("{}({modifier}", quote_ident(name)), &call.args, "")?;
+        self.pieces.push(match self.notes.callees.get(&call.location.0) {
+            Some(&(oid, true)) => Piece::Member(oid, name.to_owned()),
+            Some(&(oid, false)) => Piece::Object(oid),
+            None => Piece::Text(quote_ident(name)),
+        });
+        let (listed, array) = call.args.split_at(call.args.len() - usize::from(call.func_variadic));
+        self.items(format!("({modifier}"), listed, if listed.is_empty() || array.is_empty() { "" } else { ", " })?;
+        self.items(if array.is_empty() { "" } else { "VARIADIC " }, array, "")?;
         self.sort_keys(" ORDER BY ", &call.agg_order, &Self::value)?;
         self.text(")");
         call.agg_filter.given().map_or(Ok(()), |filter| self.fill(" FILTER (WHERE {})", &[filter], Place::Free))?;
@@ -335,11 +373,15 @@ impl Printer<'_> {
     }
 
     fn subscripts(&mut self, access: &ast::AIndirection) -> Result<()> {
-        let is_column = matches!(access.arg, Ast::ColumnRef(_));
+        let is_column = matches!((&access.arg, &access.indirection[0]), (Ast::ColumnRef(_), Ast::AIndices(_)));
         self.text(if is_column { "" } else { "(" });
         self.value(&access.arg)?;
         self.text(if is_column { "" } else { ")" });
         for subscript in &access.indirection {
+            if let Ast::String(field) = subscript {
+                self.text(format!(".{}", quote_ident(field)));
+                continue;
+            }
             let Ast::AIndices(subscript) = subscript else { return Err(subscript.unsupported()) };
             self.items("[", subscript.lidx.items(), if subscript.is_slice { ":" } else { "" })?;
             self.items("", subscript.uidx.items(), "]")?;
@@ -374,7 +416,8 @@ impl Printer<'_> {
 
 /// Whether the text of a constant says more than its value would: it has the name of an object, or takes its unit from the modifier.
 fn is_kept_as_written(ty: Type, typmod: i32) -> bool {
-    matches!(ty, Type::RegNamespace | Type::RegProc | Type::RegRole) || (ty == Type::Interval && typmod != NO_TYPMOD)
+    matches!(ty, Type::RegNamespace | Type::RegProc | Type::RegRole | Type::RegType | Type::RegProcedure)
+        || (ty == Type::Interval && typmod != NO_TYPMOD)
 }
 
 fn truth_words(test: BoolTestType) -> &'static str {

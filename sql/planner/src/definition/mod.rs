@@ -8,20 +8,18 @@ mod expr;
 mod query;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use sql_syntax::ast;
-use sql_types::{Env, Error, Result, quote_ident};
+use sql_types::{DefaultEnv, Env, Error, Result, quote_ident};
 
-use crate::Access;
 use crate::binder::notes::{Notes, Qualifier};
+use crate::objects::Constant;
 use crate::schema::{Oid, Table};
+use crate::{Access, Catalog};
 
-/// The schema under which text for the binder names a relation by its OID.
+/// The schema under which text for the binder names an object by its OID.
 pub(crate) const OID_SCHEMA: &str = "pg_oid";
-
-type Relations<'a> = &'a dyn Fn(Oid) -> Option<Arc<Table>>;
 
 #[derive(Clone, Serialize, Deserialize)]
 enum Piece {
@@ -51,6 +49,14 @@ enum Piece {
     },
     /// A `regclass` constant.
     Class(Oid),
+    /// The name of a type or routine.
+    Object(Oid),
+    /// The name of a function of an extension.
+    Member(Oid, String),
+    /// A constant of a user-defined type, without its cast.
+    Value(Oid, Constant),
+    /// The name of the table that has the definition.
+    Owner,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -106,14 +112,20 @@ impl<'a> Printer<'a> {
     }
 }
 
-pub(crate) fn of_scalar(expr: &ast::Node, notes: &Notes, env: &dyn Env) -> Result<String> {
-    Printer::run(notes, env, |printer| printer.value(expr))
+pub(crate) fn of_scalar(expr: &ast::Node, notes: &Notes, accesses: &[Access], env: &dyn Env) -> Result<String> {
+    Printer::run(notes, env, |printer| {
+        printer.pieces.extend(reads(accesses));
+        printer.value(expr)
+    })
+}
+
+fn reads(accesses: &[Access]) -> impl Iterator<Item = Piece> {
+    accesses.iter().flat_map(|access| access.columns.iter().map(|position| Piece::Uses(access.relation, *position)))
 }
 
 pub(crate) fn of_query(query: &ast::SelectStmt, notes: &Notes, accesses: &[Access], env: &dyn Env) -> Result<String> {
     Printer::run(notes, env, |printer| {
-        let reads = accesses.iter().flat_map(|access| access.columns.iter().map(|position| Piece::Uses(access.relation, *position)));
-        printer.pieces.extend(reads);
+        printer.pieces.extend(reads(accesses));
         printer.query(query, true)
     })
 }
@@ -143,12 +155,14 @@ pub fn join(stored: &[&str]) -> String {
     serde_json::json!(stored.iter().map(|stored| pieces(stored)).collect::<Vec<_>>().join(&Piece::Text(", ".to_owned()))).to_string()
 }
 
-/// The relations and indexes that a definition names, each with the columns that it reads.
+/// The objects that a definition names, each with the columns that it reads.
 pub fn references(stored: &str) -> BTreeMap<Oid, BTreeSet<usize>> {
     let mut found = BTreeMap::<Oid, BTreeSet<usize>>::new();
     for piece in pieces(stored) {
         match piece {
-            Piece::Relation { oid, .. } | Piece::Class(oid) => _ = found.entry(oid).or_default(),
+            Piece::Relation { oid, .. } | Piece::Class(oid) | Piece::Object(oid) | Piece::Member(oid, _) => {
+                _ = found.entry(oid).or_default()
+            }
             Piece::Uses(oid, position) => _ = found.entry(oid).or_default().insert(position),
             _ => {}
         }
@@ -156,11 +170,16 @@ pub fn references(stored: &str) -> BTreeMap<Oid, BTreeSet<usize>> {
     found
 }
 
+/// The columns of its own table that a definition reads.
+pub fn own_columns(stored: &str) -> BTreeSet<usize> {
+    pieces(stored).into_iter().filter_map(|piece| if let Piece::Own(position) = piece { Some(position) } else { None }).collect()
+}
+
 /// How to print a definition for people.
 pub struct Style<'a> {
-    /// Finds the relations in `FROM`.
-    pub relations: Relations<'a>,
-    /// The quoted name of a relation or index, with its schema where that is needed.
+    /// Finds relations and types by OID.
+    pub catalog: &'a dyn Catalog,
+    /// The quoted name of an object, with its schema where that is needed. For an extension it is what precedes the names of its members.
     pub class_name: &'a dyn Fn(Oid) -> Option<String>,
     /// Leaves out the parentheses that are not needed.
     pub is_pretty: bool,
@@ -172,24 +191,33 @@ pub fn to_sql(stored: &str, owner: &Table, style: &Style) -> String {
 }
 
 /// Text that binds to the same objects in any session.
-pub(crate) fn to_bind(stored: &str, owner: &Table, relations: Relations) -> String {
-    render(&pieces(stored), owner, &Style { relations, class_name: &|_| None, is_pretty: false }, true)
+pub(crate) fn to_bind(stored: &str, owner: &Table, catalog: &dyn Catalog) -> String {
+    render(&pieces(stored), owner, &Style { catalog, class_name: &|_| None, is_pretty: false }, true)
 }
 
 fn render(pieces: &[Piece], owner: &Table, style: &Style, is_for_binder: bool) -> String {
-    let column = |oid, position: usize| (style.relations)(oid).and_then(|table| Some(table.columns.get(position)?.name.clone()));
+    let column =
+        |oid, position: usize| style.catalog.relation_by_oid(oid).and_then(|table| Some(table.columns.get(position)?.name.clone()));
     let name = |name: &Name| match name {
         Name::Fixed(name) => Some(name.clone()),
         Name::Own(position) => owner.columns.get(*position).map(|column| column.name.clone()),
         Name::Column(oid, position) => column(*oid, *position),
     };
-    let aliases = aliases(pieces, style.relations);
+    let aliases = aliases(pieces, owner, style.catalog);
+    let object = |oid| (style.class_name)(oid).unwrap_or_else(|| format!("{OID_SCHEMA}.\"{oid}\""));
     let listed = pieces.iter().flat_map(|piece| if let Piece::Relation { columns, .. } = piece { &columns[..] } else { &[] });
     let fixed_names = listed.map(|(_, name)| name.as_str()).collect();
     let texts = pieces.iter().filter_map(|piece| match piece {
         Piece::Text(text) => Some(text.clone()),
         Piece::Optional(parenthesis) => (!style.is_pretty).then(|| parenthesis.to_string()),
         Piece::Alias(_) | Piece::Uses(..) => None,
+        Piece::Object(oid) => Some(object(*oid)),
+        Piece::Member(oid, name) => Some((style.class_name)(*oid).unwrap_or_else(|| format!("{OID_SCHEMA}.")) + &quote_ident(name)),
+        Piece::Value(oid, Constant(value)) => {
+            crate::binder::type_by_oid(style.catalog, *oid).map(|ty| quote_string(&ty.restore(value).to_text(ty, &DefaultEnv)))
+        }
+        Piece::Owner => Some(quote_ident(&owner.name)),
+        Piece::Own(_) if owner.name.is_empty() => Some("VALUE".to_owned()),
         Piece::Own(position) => name(&Name::Own(*position)).as_deref().map(quote_ident),
         Piece::Column(oid, position) => column(*oid, *position).as_deref().map(quote_ident),
         Piece::Qualifier(id) => aliases.get(id).map(|alias| quote_ident(alias)),
@@ -199,8 +227,8 @@ fn render(pieces: &[Piece], owner: &Table, style: &Style, is_for_binder: bool) -
         }
         Piece::Class(oid) => Some(format!("{}::regclass", quote_string(&(style.class_name)(*oid).unwrap_or_else(|| oid.to_string())))),
         Piece::Relation { id, oid, columns, .. } => {
-            let mut text = (style.class_name)(*oid).unwrap_or_else(|| format!("{OID_SCHEMA}.\"{oid}\""));
-            let (table, alias) = ((style.relations)(*oid).unwrap_or_default(), &aliases[id]);
+            let mut text = object(*oid);
+            let (table, alias) = (style.catalog.relation_by_oid(*oid).unwrap_or_default(), &aliases[id]);
             let names = column_aliases(&table, columns, &fixed_names, is_for_binder);
             if is_for_binder || !names.is_empty() || *alias != table.name {
                 text += &format!(" {}", quote_ident(alias));
@@ -234,16 +262,17 @@ fn numbered(name: &str) -> impl Iterator<Item = String> {
 }
 
 /// The name of each relation in `FROM`: its alias, or else its present name, numbered if something else has it.
-fn aliases(pieces: &[Piece], relations: Relations) -> HashMap<i32, String> {
+fn aliases(pieces: &[Piece], owner: &Table, catalog: &dyn Catalog) -> HashMap<i32, String> {
     let declared = pieces.iter().filter_map(|piece| match piece {
         Piece::Alias(name) | Piece::Relation { alias: Some(name), .. } => Some(name.clone()),
+        Piece::Owner => Some(owner.name.clone()),
         _ => None,
     });
     let (mut taken, mut names) = (HashSet::<String>::from_iter(declared), HashMap::new());
     for piece in pieces {
         let Piece::Relation { id, oid, alias, .. } = piece else { continue };
         names.entry(*id).or_insert_with(|| {
-            let base = relations(*oid).map_or_else(|| oid.to_string(), |table| table.name.clone());
+            let base = catalog.relation_by_oid(*oid).map_or_else(|| oid.to_string(), |table| table.name.clone());
             alias.clone().or_else(|| numbered(&base).find(|name| taken.insert(name.clone()))).unwrap_or_default()
         });
     }

@@ -126,6 +126,17 @@ impl Printer<'_> {
     fn outputs(&mut self, target: &ast::ResTarget, outputs: &mut Vec<Output>) -> Result<()> {
         let spellings = if let Ast::ColumnRef(reference) = &target.val { self.notes.columns.get(&column_key(reference)) } else { None };
         let label = Some(&target.name).filter(|name| !name.is_empty()).or(self.notes.labels.get(&target.location.0));
+        if let Some(fields) = self.notes.expansions.get(&target.location.0) {
+            for (value, name) in fields {
+                outputs.push(Output {
+                    pieces: self.capture(|printer| printer.value(value))?,
+                    natural: None,
+                    label: Some(name.clone()),
+                    is_key: true,
+                });
+            }
+            return Ok(());
+        }
         let Some(spellings) = spellings else {
             let is_key = !matches!(target.val, Ast::Const(..) | Ast::ColumnRef(_) | Ast::TypeCast(_));
             let (pieces, is_generated) = (self.capture(|printer| printer.value(&target.val))?, target.location.0 < 0);
@@ -257,6 +268,7 @@ impl Printer<'_> {
                 Some(table) => {
                     let (id, alias) = (name.location.0, name.alias.as_ref().map(|alias| alias.aliasname.clone()));
                     let columns = if self.has_fixed_names(id) { table.columns.clone() } else { Vec::new() };
+                    self.text(if name.inh { "" } else { "ONLY " });
                     self.pieces.push(Piece::Relation { id, oid: table.oid, alias, columns });
                     &None
                 }
@@ -268,6 +280,18 @@ impl Printer<'_> {
             Ast::RangeSubselect(derived) => {
                 self.text(if derived.lateral { "LATERAL " } else { "" });
                 self.subquery(&derived.subquery).map(|()| &derived.alias)?
+            }
+            Ast::RangeFunction(from) if !from.coldeflist.is_empty() => {
+                self.functions(from)?;
+                self.text(" AS");
+                from.alias.iter().for_each(|alias| self.alias(" ", &alias.aliasname, &[]));
+                self.text("(");
+                self.list(&from.coldeflist, ", ", |printer, column| {
+                    let Ast::ColumnDef(column) = column else { return Err(column.unsupported()) };
+                    printer.declared(&column.type_name).map(|ty| printer.type_name(&(quote_ident(&column.colname) + " "), ty))
+                })?;
+                self.text(")");
+                &None
             }
             Ast::RangeFunction(from) => self.functions(from).map(|()| &from.alias)?,
             Ast::JoinExpr(join) => self.join(join, is_leading && join.alias.is_none()).map(|()| &join.alias)?,
@@ -282,8 +306,9 @@ impl Printer<'_> {
         self.text(if from.is_rowsfrom { "ROWS FROM(" } else { "" });
         self.list(&from.functions, ", ", |printer, function| match &function.items()[0] {
             Ast::TypeCast(cast) => {
-                let (ty, typmod) = crate::binder::bind_type(&cast.type_name)?;
-                printer.items("CAST(", cast.arg.items(), &format!(" AS {})", ty.format(typmod)))
+                printer.items("CAST(", cast.arg.items(), "")?;
+                printer.type_name(" AS ", printer.declared(&cast.type_name)?);
+                printer.items(")", &[], "")
             }
             call => printer.value(call),
         })?;

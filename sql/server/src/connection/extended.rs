@@ -39,8 +39,13 @@ enum State {
 
 impl Connection {
     pub(super) async fn parse(&mut self, mut body: Body<'_>) -> Result<()> {
-        let (name, sql, types) = (body.text()?, body.text()?, body.list(parameter_type)?);
+        let (name, sql, oids) = (body.text()?, body.text()?, body.list(|body| body.i32().map(|oid| oid as u32))?);
         body.finish()?;
+        let mut types = Vec::with_capacity(oids.len());
+        for oid in oids {
+            let is_given = oid != 0 && oid != Type::Unknown.oid();
+            types.push(if is_given { Some(self.client.session.type_by_oid(oid).await?) } else { None });
+        }
         reserve_name(&mut self.statements, name, "prepared statement", sqlstate::DUPLICATE_PREPARED_STATEMENT, STATEMENTS_MAX)?;
         match self.client.session.prepare(sql, &types).await {
             Ok(prepared) => self.statements.insert(name.to_owned(), Statement { sql: sql.trim_start().into(), prepared }),
@@ -166,12 +171,6 @@ async fn buffer(mut source: Rows, command: &'static str, budget: &mut Budget) ->
         rows.extend(batch);
     }
     Ok(State::Fetching { command, rows })
-}
-
-fn parameter_type(body: &mut Body<'_>) -> Result<Option<Type>> {
-    let oid = body.i32()? as u32;
-    let is_given = oid != 0 && oid != Type::Unknown.oid();
-    is_given.then(|| Type::from_oid(oid).ok_or_else(|| Error::unsupported(format!("the type with OID {oid}")))).transpose()
 }
 
 /// Checks that `name` can be added. The unnamed statement or portal is replaced.

@@ -36,7 +36,7 @@ impl Formats {
 
 /// The command tag of a statement that returned rows.
 pub(crate) fn row_tag(command: &str, rows: usize) -> String {
-    if matches!(command, "SHOW" | "EXPLAIN") { command.to_owned() } else { format!("{command} {rows}") }
+    if matches!(command, "SHOW" | "EXPLAIN" | "CALL") { command.to_owned() } else { format!("{command} {rows}") }
 }
 
 impl Connection {

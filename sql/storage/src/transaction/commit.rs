@@ -30,18 +30,22 @@ impl Transaction {
 
     /// Discards the later writes and releases the later locks.
     pub async fn rollback_to(&self, savepoint: &Savepoint) -> Result<()> {
+        self.state().writes.roll_back(savepoint.writes);
+        self.state().forget_checks();
+        self.release_since(savepoint.number).await
+    }
+
+    pub(super) async fn release_since(&self, savepoint: u64) -> Result<()> {
         let position = {
             let mut state = self.state();
-            state.writes.roll_back(savepoint.writes);
-            state.forget_checks();
-            state.held_guards.retain(|_, taken| *taken < savepoint.number);
+            state.held_guards.retain(|_, taken| *taken < savepoint);
             if !state.needs_release {
                 return Ok(());
             }
             state.unanswered_releases += 1;
             state.position
         };
-        let released = self.0.database.release(position, savepoint.number).await;
+        let released = self.0.database.release(position, savepoint).await;
         released.map_err(|error| if error.code == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN { locks_in_doubt() } else { error })?;
         self.state().unanswered_releases -= 1;
         Ok(())

@@ -78,6 +78,18 @@ impl Transaction {
         }
     }
 
+    /// The descriptors on which [`Transaction::guard`] holds a lock.
+    #[doc(hidden)]
+    pub fn guarded_keys(&self) -> Vec<Bytes> {
+        self.state().held_guards.keys().cloned().collect()
+    }
+
+    /// Whether a lock request is unanswered.
+    #[doc(hidden)]
+    pub fn is_waiting_for_lock(&self) -> bool {
+        self.0.locking.try_lock().is_err()
+    }
+
     /// Like [`Transaction::lock_keys`]. Above READ COMMITTED, it fails if a row changed after the snapshot.
     pub async fn lock_rows(&self, keys: &[Bytes], mode: LockMode, wait: LockWait) -> Result<Vec<Locked>> {
         if self.isolation() == Isolation::ReadCommitted {

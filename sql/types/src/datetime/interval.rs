@@ -1,4 +1,4 @@
-//! The `interval` type: arithmetic, input in the PostgreSQL, SQL and ISO 8601 styles, and output in the PostgreSQL style.
+//! The `interval` type: arithmetic, input in the PostgreSQL, SQL and ISO 8601 styles, and output.
 
 use std::fmt;
 
@@ -88,6 +88,16 @@ impl Interval {
             instant = zone.to_utc(timestamp(self.days.into(), zone.to_local(instant))?)?;
         }
         check_timestamp(i128::from(instant) + i128::from(self.micros))
+    }
+
+    pub(crate) fn to_iso_8601(self) -> String {
+        let part = |count: i64, unit| if count == 0 { String::new() } else { format!("{count}{unit}") };
+        let date = part((self.months / 12).into(), 'Y') + &part((self.months % 12).into(), 'M') + &part(self.days.into(), 'D');
+        let mut time = part(self.micros / HOUR, 'H') + &part(self.micros % HOUR / MINUTE, 'M');
+        if self.micros % MINUTE != 0 || (date.is_empty() && time.is_empty()) {
+            time += &format!("{}S", (self.micros % MINUTE) as f64 / 1e6);
+        }
+        format!("P{date}{}{time}", if time.is_empty() { "" } else { "T" })
     }
 
     pub(crate) fn parse(text: &str) -> Result<Self> {

@@ -5,6 +5,7 @@ use super::registry::{Body, Registry, Scalar};
 use super::string::join;
 use super::{Call, Function, json_build};
 use crate::cast::fit_float;
+use crate::error::ensure;
 use crate::limits::check_size;
 use crate::{Datum, DefaultEnv, Env, Numeric, Result, Type, cast};
 
@@ -78,7 +79,8 @@ impl Accumulator {
     pub fn finish(&self, env: &dyn Env) -> Result<Datum> {
         match (self.aggregate()?, self.partials.first()) {
             (Aggregate::Count, _) => Ok(self.count.into()),
-            (_, None) => Ok(Datum::Null),
+            (_, None) if self.function.routine.is_none() => Ok(Datum::Null),
+            (Aggregate::Reduce { .. }, None) => Ok(Datum::Null),
             (Aggregate::Reduce { finish, .. }, Some(partial)) => self.run(finish, &[partial.clone(), self.count.into()], env),
             (Aggregate::Collect { finish, .. }, _) => self.run(finish, &self.partials, env),
         }
@@ -124,7 +126,8 @@ pub(super) fn register(r: &mut Registry) {
     r.add("sum(T) int8 for int2 int4; sum(int8) numeric", reduce(add, |c| cast(exact(c, 0)?.into(), Type::Numeric, c.ret(), c.env)));
     r.add("avg(T) numeric for int2 int4 int8 numeric; avg(T) float8 for float4 float8; avg(interval) interval", reduce(add, average));
     for signature in [
-        "(T) T for int2 int4 int8 float4 float8 numeric text bpchar date time timestamp timestamptz interval oid",
+        "(T) T for int2 int4 int8 float4 float8 numeric text bpchar date time timestamp timestamptz interval oid inet citext",
+        "(anyenum) anyenum",
         "(anyarray) anyarray ordered",
     ] {
         // Of equal values, such as 1.0 and 1.00, the last is returned.
@@ -145,9 +148,23 @@ pub(super) fn register(r: &mut Registry) {
         Body::Aggregate(Aggregate::Reduce { map: float_moments, combine: add_float_moments, finish: float_variance }),
     );
 
-    r.add("array_agg(anyelement) anyarray nullable", collect(first, all));
+    r.add("array_agg(anynonarray) anyarray nullable", collect(first, all));
+    r.add(
+        "array_agg(anyarray) anyarray nullable",
+        collect(first, |c| {
+            ensure!(!c.args.iter().any(Datum::is_null), NULL_VALUE_NOT_ALLOWED, "cannot accumulate null arrays");
+            ensure!(c.args[0].as_array() != Some(&[]), ARRAY_SUBSCRIPT_ERROR, "cannot accumulate empty arrays");
+            Datum::stack(c.args)
+        }),
+    );
     r.add("string_agg(text, text) text", collect(all, string_agg));
-    r.add("string_agg(bytea, bytea) bytea", Body::Unsupported);
+    r.add(
+        "string_agg(bytea, bytea) bytea",
+        collect(all, |c| {
+            let pieces = c.args.iter().filter_map(Datum::as_array).flat_map(|row| row.iter().rev()).skip(1);
+            Ok(Datum::Bytea(pieces.flat_map(|piece| if let Datum::Bytea(bytes) = piece { &bytes[..] } else { &[] }).copied().collect()))
+        }),
+    );
     r.add(
         "json_agg(anyelement) json nullable stable; jsonb_agg(anyelement) jsonb nullable stable",
         collect(|c| Ok(json_build::value(c, 0).into()), json_agg),
@@ -244,7 +261,7 @@ fn string_agg(c: &Call) -> Result<Datum> {
 
 /// Rows and arrays start on a new line.
 fn json_agg(c: &Call) -> Result<Datum> {
-    let is_structured = c.ty(0) == Type::Record || c.ty(0).element().is_some();
+    let is_structured = c.ty(0).is_row() || c.ty(0).element().is_some();
     let items = c.args.iter().filter_map(Datum::as_str).enumerate();
     let items = items.map(|(index, item)| [if is_structured && index > 0 && item != "null" { "\n " } else { "" }, item].concat());
     json_build::document(c, &format!("[{}]", join(items, ", ")?))

@@ -12,7 +12,9 @@ const SIGNATURES: &[&str] = &[
     "(name, T) bool for text name",
     "(float4, T) bool for float4 float8",
     "(float8, T) bool for float4 float8",
-    "(T, T) bool for bool numeric bpchar char bytea date time timestamp timestamptz interval uuid jsonb oid record",
+    "(T, T) bool for bool numeric bpchar char bytea date time timestamp timestamptz interval uuid jsonb oid record inet citext tsvector tsquery",
+    "(anyenum, anyenum) bool",
+    "(anyrange, anyrange) bool",
     "(anyarray, anyarray) bool ordered",
 ];
 

@@ -8,7 +8,7 @@ use crate::datetime::format_timestamp;
 use crate::error::{ensure, error};
 use crate::json::quote;
 use crate::limits::{check_depth, check_size};
-use crate::{Datum, Env, Json, Result, TimeZone, Type};
+use crate::{Datum, Env, Json, Result, TimeZone, Type, array};
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar("to_json(anyelement) json stable; to_jsonb(anyelement) jsonb stable; row_to_json(record) json stable; array_to_json(anyarray) json stable", |c| document(c, &value(c, 0)));
@@ -41,6 +41,8 @@ pub(super) fn register(r: &mut Registry) {
     r.scalar("jsonb_insert(jsonb, _text, jsonb, bool?) jsonb", |c| {
         edited(c, c.array(1)?, Edit::Insert { value: c.jsonb(2)?, after: c.optional_bool(3).unwrap_or(false) })
     });
+    r.scalar("jsonb_assign(jsonb, jsonb, any...) jsonb nullable", assign);
+    r.scalar("json_object(_text, _text?) json; jsonb_object(_text, _text?) jsonb", object_of_texts);
     r.scalar("jsonb_strip_nulls(jsonb) jsonb", |c| Ok(strip_nulls(c.jsonb(0)?).into()));
     r.scalar("jsonb_pretty(jsonb) text", |c| {
         let mut out = String::new();
@@ -60,8 +62,7 @@ pub(super) fn value(c: &Call, index: usize) -> String {
 
 /// Two consecutive arguments as the text of an object member.
 pub(super) fn member(c: &Call, index: usize) -> Result<Datum> {
-    let is_scalar =
-        c.ty(index) != Type::Json && !matches!(c.args[index], Datum::Null | Datum::Array(_) | Datum::Record(_) | Datum::Jsonb(_));
+    let is_scalar = !(c.args[index].is_null() || matches!(c.ty(index), Type::Json | Type::Jsonb | Type::Array(_)) || c.ty(index).is_row());
     ensure!(is_scalar, INVALID_PARAMETER_VALUE, "key value must be scalar, not null, array, composite, or json");
     let key = value(c, index);
     Ok(format!("{} : {}", if key.starts_with('"') { key } else { quote(&key) }, value(c, index + 1)).into())
@@ -72,16 +73,15 @@ fn to_json(value: &Datum, ty: Type, env: &dyn Env) -> String {
         Datum::Null => return "null".into(),
         Datum::Bool(flag) => return flag.to_string(),
         Datum::Timestamp(micros) => return quote(&format_timestamp(*micros, TimeZone::of(ty, env), true)),
-        Datum::Array(items) => {
-            let items: Vec<_> = items.iter().map(|item| to_json(item, ty.element().unwrap_or(ty), env)).collect();
-            return format!("[{}]", items.join(","));
+        _ if let (Some(element), Some(items)) = (ty.element(), value.as_array()) => {
+            return array::nest(items, &array::dimensions(value, ty), ['[', ']'], &|item| to_json(item, element, env));
         }
-        Datum::Record(fields) => {
+        Datum::Record(fields) if ty.is_row() => {
             let members: Vec<_> =
                 fields.iter().map(|field| format!("{}:{}", quote(&field.name), to_json(&field.value, field.ty, env))).collect();
             return format!("{{{}}}", members.join(","));
         }
-        Datum::Float(number) => number.is_finite(),
+        Datum::Float(number) => number.is_finite() && ty.labels().is_none(),
         Datum::Numeric(number) => number.finite().is_some(),
         _ => ty.is_integer() || matches!(ty, Type::Json | Type::Jsonb),
     };
@@ -149,6 +149,54 @@ fn apply(json: &mut Json, path: &[Datum], edit: Edit) -> Result<()> {
         _ => {}
     }
     Ok(())
+}
+
+/// `document[key]... = value`. Missing containers are created, and arrays are padded.
+fn assign(c: &Call) -> Result<Datum> {
+    check_depth(c.args.len())?;
+    let mut document = c.jsonb(0).ok().cloned().unwrap_or(Json::Null);
+    let (mut target, mut is_new) = (&mut document, c.args[0].is_null());
+    for index in 2..c.args.len() {
+        let step = c.output(index).ok_or_else(|| error!(NULL_VALUE_NOT_ALLOWED, "jsonb subscript in assignment must not be null"))?;
+        if is_new {
+            *target = if c.ty(index).is_integer() { Json::Array(Vec::new()) } else { Json::Object(Vec::new()) };
+        }
+        target = match target {
+            Json::Object(members) => {
+                let found = members.binary_search_by_key(&(step.len(), &step), |(key, _)| (key.len(), key));
+                is_new = found.inspect_err(|at| members.insert(*at, (step.clone(), Json::Null))).is_err();
+                &mut members[found.unwrap_or_else(|at| at)].1
+            }
+            Json::Array(items) => {
+                let index: i32 =
+                    step.parse().map_err(|_| error!(INVALID_TEXT_REPRESENTATION, "path element is not an integer: \"{step}\""))?;
+                let at = usize::try_from(index).ok().or(position(index.into(), items.len()));
+                let at = at.ok_or_else(|| error!(INVALID_PARAMETER_VALUE, "path element is out of range: {index}"))?;
+                check_size(at * size_of::<Json>())?;
+                is_new = at >= items.len();
+                items.resize(items.len().max(at + 1), Json::Null);
+                &mut items[at]
+            }
+            _ => return Err(error!(INVALID_PARAMETER_VALUE, "cannot replace existing key")),
+        };
+    }
+    *target = c.jsonb(1).ok().cloned().unwrap_or(Json::Null);
+    checked(document)
+}
+
+/// From alternating keys and values, or from an array of each.
+fn object_of_texts(c: &Call) -> Result<Datum> {
+    let (first, shape) = (c.array(0)?, array::dimensions(&c.args[0], c.ty(0)));
+    let pairs: Vec<_> = match (c.array(1), &shape[..]) {
+        (Ok(values), [] | [_]) if values.len() == first.len() => first.iter().zip(values).collect(),
+        (Err(_), [] | [_] | [_, array::Dimension { length: 2, .. }]) if first.len() % 2 == 0 => {
+            first.chunks(2).map(|pair| (&pair[0], &pair[1])).collect()
+        }
+        _ => return Err(error!(ARRAY_SUBSCRIPT_ERROR, "the arrays must hold one value for each key")),
+    };
+    ensure!(pairs.iter().all(|(key, _)| !key.is_null()), NULL_VALUE_NOT_ALLOWED, "null value not allowed for object key");
+    let members = pairs.iter().map(|(key, value)| format!("{} : {}", to_json(key, Type::Text, c.env), to_json(value, Type::Text, c.env)));
+    document(c, &format!("{{{}}}", join(members, ", ")?))
 }
 
 fn strip_nulls(json: &Json) -> Json {

@@ -28,7 +28,7 @@ pub(super) fn register(r: &mut Registry) {
     r.scalar("? jsonb_exists(jsonb, text) bool", |c| Ok(has_keys(c.jsonb(0)?, &c.args[1..]).any(|found| found).into()));
     r.scalar("?|(jsonb, _text) bool", |c| Ok(has_keys(c.jsonb(0)?, c.array(1)?).any(|found| found).into()));
     r.scalar("?&(jsonb, _text) bool", |c| Ok(has_keys(c.jsonb(0)?, c.array(1)?).all(|found| found).into()));
-    r.add("@? @@(any, any) bool", Body::Unsupported);
+    r.add("@? @@(jsonb, any) bool", Body::Unsupported);
     r.scalar("json_typeof(json) text; jsonb_typeof(jsonb) text", |c| Ok(root(c)?.kind().into()));
     r.scalar("json_array_length(json) int4; jsonb_array_length(jsonb) int4", |c| Ok((entries(c, "array")?.len() as i64).into()));
     r.set(

@@ -5,33 +5,42 @@
 
 mod aggregate;
 mod array;
+mod array_edit;
 mod cbrt;
 mod compare;
+mod crypto;
 mod datetime;
 mod extract;
 mod json_build;
 mod json_query;
+mod json_record;
 mod math;
+mod network;
 mod pattern;
+mod range;
 mod regex;
 mod registry;
 mod resolve;
+mod row;
+mod search;
 mod string;
 mod submatch;
 mod system;
 mod template;
-
-use std::sync::Arc;
+mod trigram;
 
 pub use aggregate::Accumulator;
 use registry::{Body, Overload};
-pub use resolve::{function_kind, resolve_function, resolve_operator};
+pub use resolve::{Resolution, function_kind, resolve_call, resolve_function, resolve_operator, resolve_symbol};
 
 use crate::limits::check_size;
 use crate::{Datum, Env, Error, Interval, Json, Numeric, Result, Type};
 
 /// A call on larger values takes longer than checking for an interrupt.
 const LARGE_VALUE_BYTES: usize = 256;
+
+/// The extensions that can be created, with their versions. Their functions are built in.
+pub const EXTENSIONS: [(&str, &str); 4] = [("citext", "1.6"), ("pg_trgm", "1.6"), ("pgcrypto", "1.3"), ("uuid-ossp", "1.1")];
 
 /// The rows of a set-returning function, produced on demand.
 pub type Rows = Box<dyn Iterator<Item = Result<Vec<Datum>>> + Send>;
@@ -76,9 +85,45 @@ pub struct Function {
     /// Whether results can be reused.
     pub volatility: Volatility,
     overload: &'static Overload,
+    /// The OID of a user-defined function.
+    routine: Option<u32>,
 }
 
 impl Function {
+    /// A call of a user-defined function, which [`Env::call_routine`] evaluates.
+    #[doc(hidden)]
+    pub fn of_routine(oid: u32, args: Vec<Type>, ret: Type, kind: FunctionKind, strict: bool, volatility: Volatility) -> Self {
+        let overload = registry::ROUTINES.iter().find(|overload| overload.kind() == kind).unwrap_or(&registry::ROUTINES[0]);
+        Self { name: overload.name, args, ret, kind, strict, volatility, overload, routine: Some(oid) }
+    }
+
+    /// The OID of a user-defined function.
+    #[doc(hidden)]
+    pub fn routine(&self) -> Option<u32> {
+        self.routine
+    }
+
+    /// The extension to which a built-in function belongs.
+    #[doc(hidden)]
+    pub fn extension(&self) -> Option<&'static str> {
+        self.overload.extension
+    }
+
+    /// Makes a function with several columns return each row as one value.
+    #[doc(hidden)]
+    pub fn packed(self) -> Self {
+        let columns = self
+            .overload
+            .columns
+            .iter()
+            .map(|(name, ty)| ((*name).to_owned(), if *ty == Type::AnyElement { self.args[0].element().unwrap_or(*ty) } else { *ty }));
+        if self.overload.columns.len() > 1 { Self { ret: Type::record_of(columns), ..self } } else { self }
+    }
+
+    fn is_packed(&self) -> bool {
+        self.overload.columns.len() > 1 && self.ret != Type::Record
+    }
+
     fn skips(&self, args: &[Datum]) -> bool {
         self.strict && args.iter().any(Datum::is_null)
     }
@@ -113,6 +158,10 @@ impl Function {
     pub fn rows(&self, args: &[Datum], env: &dyn Env) -> Result<Rows> {
         match self.overload.body {
             _ if self.skips(args) => Ok(single_column([])),
+            Body::Set(body) if self.is_packed() => {
+                let ty = self.ret;
+                Ok(single_column(body(&Call { function: self, args, env })?.map(move |row| Ok(ty.compose(row?)))))
+            }
             Body::Set(body) => body(&Call { function: self, args, env }),
             _ => Err(self.misused()),
         }
@@ -120,7 +169,7 @@ impl Function {
 
     /// The names and types of the columns of [`Function::rows`].
     pub fn columns(&self) -> Vec<(&'static str, Type)> {
-        if self.overload.columns.is_empty() { vec![(self.name, self.ret)] } else { self.overload.columns.clone() }
+        if self.overload.columns.is_empty() || self.is_packed() { vec![(self.name, self.ret)] } else { self.overload.columns.clone() }
     }
 }
 
@@ -163,7 +212,11 @@ impl<'a> Call<'a> {
         micros -> i64: Datum::Time(micros) | Datum::Timestamp(micros) => *micros;
         interval -> Interval: Datum::Interval(interval) => *interval;
         jsonb -> &'a Json: Datum::Jsonb(json) => json;
-        array -> &'a Arc<[Datum]>: Datum::Array(items) => items;
+
+    }
+
+    fn array(&self, index: usize) -> Result<&'a [Datum]> {
+        self.args.get(index).and_then(Datum::as_array).ok_or_else(|| self.function.misused())
     }
 
     /// An argument that may be omitted or NULL.

@@ -20,6 +20,13 @@ pub(super) fn register(r: &mut Registry) {
         outcome(c, single(c)?.is_match(c.text(0)?))
     });
     r.scalar("~* !~*(T, text) bool for text bpchar name", |c| outcome(c, Regex::cached(c.text(1)?, "i")?.is_match(c.text(0)?)));
+    r.scalar("~~ !~~ ~~* !~~*(citext, T) bool for citext text", |c| {
+        let [text, pattern] = [0, 1].map(|index| c.output(index).unwrap_or_default().to_ascii_lowercase());
+        outcome(c, like(c, &text, &pattern)?)
+    });
+    r.scalar("~ !~ ~* !~*(citext, T) bool for citext text", |c| {
+        outcome(c, Regex::cached(&c.output(1).unwrap_or_default(), "i")?.is_match(c.args[0].as_citext().unwrap_or_default()))
+    });
     r.scalar("like_escape(text, text) text", like_escape);
     r.scalar("similar_to_escape(text, text?) text", similar_to_regex);
     r.scalar("substring(text, text) text", |c| {

@@ -6,6 +6,7 @@
 //! - `abs(T) T for int4 int8` is repeated for each listed type.
 //! - `concat(any...) text nullable stable` is variadic, is called with NULL arguments too, and is not immutable.
 //! - `json_each(json) key:text,value:json` names its output columns.
+//! - `similarity(text, text) float4 in:pg_trgm` belongs to an extension.
 //!
 //! Types have their `pg_type` names. Semicolons separate declarations that share a body.
 
@@ -37,12 +38,29 @@ pub(super) enum Parameter {
     Exact(Type),
     Any,
     NonArray,
-    /// `Element` and `Array` parameters must have the same element type.
+    /// This and the next three must have the same element type.
     Element,
     Array,
+    Enum,
+    Range,
     /// `Compatible` and `CompatibleArray` parameters are converted to a common element type.
     Compatible,
     CompatibleArray,
+}
+
+impl From<Type> for Parameter {
+    fn from(ty: Type) -> Self {
+        match ty {
+            Type::AnyNonArray => Self::NonArray,
+            Type::AnyElement => Self::Element,
+            Type::AnyArray => Self::Array,
+            Type::AnyEnum => Self::Enum,
+            Type::AnyRange => Self::Range,
+            Type::AnyCompatible => Self::Compatible,
+            Type::AnyCompatibleArray => Self::CompatibleArray,
+            _ => Self::Exact(ty.base()),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -57,10 +75,20 @@ pub(super) struct Overload {
     /// Whether the arguments must be comparable.
     pub(super) ordered: bool,
     pub(super) volatility: Volatility,
+    pub(super) extension: Option<&'static str>,
     pub(super) body: Body,
 }
 
 impl Overload {
+    /// Stands for a user-defined function during resolution.
+    pub(super) fn taking(types: &[Type]) -> Self {
+        Self {
+            parameters: types.iter().copied().map(Parameter::from).collect(),
+            required: types.len(),
+            ..parse("routine", "() void", "", Body::Unsupported)
+        }
+    }
+
     pub(super) fn accepts_count(&self, count: usize) -> bool {
         count >= self.required && (self.variadic || count <= self.parameters.len())
     }
@@ -93,6 +121,16 @@ impl Hash for Overload {
     }
 }
 
+/// The bodies of user-defined functions of each kind.
+pub(super) static ROUTINES: LazyLock<[Overload; 3]> = LazyLock::new(|| {
+    fn call(c: &Call) -> Result<Datum> {
+        c.env.call_routine(c.function, c.args)
+    }
+    let aggregate = Aggregate::Collect { map: |c| Ok(c.args.to_vec().into()), finish: call };
+    [Body::Scalar(call), Body::Set(|c| call(c).map(super::array::unnest)), Body::Aggregate(aggregate)]
+        .map(|body| parse("routine", "() void", "", body))
+});
+
 #[derive(Default)]
 pub(super) struct Registry(HashMap<&'static str, Vec<Overload>>);
 
@@ -101,6 +139,14 @@ pub(super) static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
     super::aggregate::register(&mut registry);
     super::array::register(&mut registry);
     super::compare::register(&mut registry);
+    super::array_edit::register(&mut registry);
+    super::crypto::register(&mut registry);
+    super::json_record::register(&mut registry);
+    super::network::register(&mut registry);
+    super::range::register(&mut registry);
+    super::row::register(&mut registry);
+    super::search::register(&mut registry);
+    super::trigram::register(&mut registry);
     super::datetime::register(&mut registry);
     super::extract::register(&mut registry);
     super::json_build::register(&mut registry);
@@ -143,12 +189,7 @@ fn parse(name: &'static str, signature: &'static str, variable: &str, body: Body
     let exact = |word: &str| Type::from_name(if word == "T" { variable } else { word }).expect("a declaration names known types");
     let parameter = |word: &str| match word.trim_end_matches(['?', '.']) {
         "any" => Parameter::Any,
-        "anynonarray" => Parameter::NonArray,
-        "anyelement" => Parameter::Element,
-        "anyarray" => Parameter::Array,
-        "anycompatible" => Parameter::Compatible,
-        "anycompatiblearray" => Parameter::CompatibleArray,
-        word => Parameter::Exact(exact(word)),
+        word => exact(word).into(),
     };
     let (list, tail) = signature[1..].split_once(") ").expect("a declaration has a result type");
     let (result, flags) = tail.split_once(' ').unwrap_or((tail, ""));
@@ -168,6 +209,7 @@ fn parse(name: &'static str, signature: &'static str, variable: &str, body: Body
         columns,
         strict: !flags.contains("nullable"),
         ordered: flags.contains("ordered"),
+        extension: flags.split(' ').find_map(|flag| flag.strip_prefix("in:")),
         volatility: volatility.map_or(Volatility::Immutable, |(_, volatility)| volatility),
         body,
     }

@@ -11,22 +11,49 @@ pub fn function_kind(name: &str) -> Option<FunctionKind> {
     REGISTRY.overloads(name).first().map(Overload::kind)
 }
 
+/// The function that a call means.
+pub enum Resolution {
+    /// One of this crate.
+    Builtin(Function),
+    /// The user-defined one at this position, and the type that its polymorphic parameters stand for.
+    Routine(usize, Option<Type>),
+}
+
 /// Picks the overload of a function. Untyped literals and parameters are passed as [`Type::Unknown`].
 pub fn resolve_function(name: &str, args: &[Type]) -> Result<Function> {
-    if function_kind(name).is_none() && system::is_unsupported(name) {
+    match resolve_call(name, args, &|extension| extension.is_none(), &[])? {
+        Resolution::Builtin(function) => Ok(function),
+        Resolution::Routine(..) => Err(Error::internal("there is no routine to choose")),
+    }
+}
+
+/// Picks among the built-in functions that are visible, going by their extensions, and routines with these parameter types.
+pub fn resolve_call(name: &str, args: &[Type], is_visible: &dyn Fn(Option<&str>) -> bool, routines: &[Vec<Type>]) -> Result<Resolution> {
+    let builtins: Vec<_> = REGISTRY.overloads(name).iter().filter(|overload| is_visible(overload.extension)).collect();
+    if builtins.is_empty() && routines.is_empty() && is_visible(None) && system::is_unsupported(name) {
         return Err(Error::unsupported(format_args!("function {name}")));
     }
+    let routines: Vec<_> = routines.iter().map(|types| Overload::taking(types)).collect();
     let call = || format!("function {name}({})", args.iter().map(Type::to_string).collect::<Vec<_>>().join(", "));
-    match candidates(name, args, args)[..] {
-        [Overload { body: Body::Unsupported, .. }] => Err(Error::unsupported(call())),
-        [overload] => instantiate(overload, args),
-        [] => Err(error!(UNDEFINED_FUNCTION, "{} does not exist", call()).with_hint(CAST_HINT)),
-        _ => Err(error!(AMBIGUOUS_FUNCTION, "{} is not unique", call()).with_hint(CAST_HINT)),
+    let chosen = match candidates(builtins.iter().copied().chain(&routines), args, args)[..] {
+        [chosen] => chosen,
+        [] => return Err(error!(UNDEFINED_FUNCTION, "{} does not exist", call()).with_hint(CAST_HINT)),
+        _ => return Err(error!(AMBIGUOUS_FUNCTION, "{} is not unique", call()).with_hint(CAST_HINT)),
+    };
+    match (builtins.into_iter().find(|own| *own == chosen), routines.iter().position(|own| own == chosen)) {
+        (_, Some(position)) => Ok(Resolution::Routine(position, element_type(chosen, args)?)),
+        (Some(overload), _) if !matches!(overload.body, Body::Unsupported) => instantiate(overload, args).map(Resolution::Builtin),
+        _ => Err(Error::unsupported(call())),
     }
 }
 
 /// Picks the overload of a prefix or infix operator.
 pub fn resolve_operator(symbol: &str, args: &[Type]) -> Result<Function> {
+    resolve_symbol(symbol, args, &|extension| extension.is_none())
+}
+
+/// Like [`resolve_operator`], with the operators of some extensions.
+pub fn resolve_symbol(symbol: &str, args: &[Type], is_visible: &dyn Fn(Option<&str>) -> bool) -> Result<Function> {
     let exact = match *args {
         [Type::Unknown, known] | [known, Type::Unknown] => &[known, known],
         _ => args,
@@ -35,7 +62,7 @@ pub fn resolve_operator(symbol: &str, args: &[Type]) -> Result<Function> {
         [left, right] => format!("{left} {symbol} {right}"),
         _ => args.iter().fold(symbol.to_owned(), |text, ty| format!("{text} {ty}")),
     };
-    match candidates(symbol, args, exact)[..] {
+    match candidates(REGISTRY.overloads(symbol).iter().filter(|overload| is_visible(overload.extension)), args, exact)[..] {
         [Overload { body: Body::Unsupported, .. }] => Err(Error::unsupported(format_args!("operator {}", call()))),
         [overload] => instantiate(overload, args),
         [] => Err(error!(UNDEFINED_FUNCTION, "operator does not exist: {}", call()).with_hint(CAST_HINT)),
@@ -46,8 +73,8 @@ pub fn resolve_operator(symbol: &str, args: &[Type]) -> Result<Function> {
 const CAST_HINT: &str = "You might need to add explicit type casts.";
 
 /// The best overloads. One that takes precisely the types in `exact` wins at once.
-fn candidates(name: &str, args: &[Type], exact: &[Type]) -> Vec<&'static Overload> {
-    let overloads = REGISTRY.overloads(name).iter().filter(|overload| overload.accepts_count(args.len()));
+fn candidates<'a>(overloads: impl Iterator<Item = &'a Overload> + Clone, args: &[Type], exact: &[Type]) -> Vec<&'a Overload> {
+    let overloads = overloads.filter(|overload| overload.accepts_count(args.len()));
     let is_exact = |parameter, ty| parameter == Parameter::Exact(ty);
     if let Some(overload) = overloads.clone().find(|overload| count(overload, exact, is_exact) == args.len()) {
         return vec![overload];
@@ -99,6 +126,8 @@ fn resolve_unknowns(candidates: &mut Vec<&Overload>, args: &[Type]) {
 fn accepts(overload: &Overload, args: &[Type]) -> bool {
     let fits = |parameter, ty: Type| match parameter {
         Parameter::Exact(target) => can_cast(ty, target, CastContext::Implicit),
+        Parameter::Enum => ty == Type::Unknown || ty.labels().is_some(),
+        Parameter::Range => ty == Type::Unknown || ty.subtype().is_some(),
         Parameter::Array | Parameter::CompatibleArray => ty == Type::Unknown || ty.element().is_some(),
         Parameter::NonArray => ty.element().is_none(),
         Parameter::Any | Parameter::Element | Parameter::Compatible => true,
@@ -112,7 +141,8 @@ fn element_type(overload: &Overload, args: &[Type]) -> Result<Option<Type>> {
     let (mut identical, mut compatible) = (Vec::new(), Vec::new());
     for (index, &ty) in args.iter().enumerate() {
         match overload.parameter(index) {
-            Parameter::Element | Parameter::NonArray if ty != Type::Unknown => identical.push(ty),
+            Parameter::Element | Parameter::NonArray | Parameter::Enum if ty != Type::Unknown => identical.push(ty),
+            Parameter::Range => identical.extend(ty.subtype()),
             Parameter::Array => identical.extend(ty.element()),
             Parameter::Compatible => compatible.push(ty),
             Parameter::CompatibleArray => compatible.push(ty.element().unwrap_or(ty)),
@@ -120,14 +150,12 @@ fn element_type(overload: &Overload, args: &[Type]) -> Result<Option<Type>> {
         }
     }
     ensure!(identical.iter().all(|&ty| ty == identical[0]), DATATYPE_MISMATCH, "polymorphic arguments are not all alike");
-    let construct = overload.name.trim_end_matches("_construct");
+    let construct = overload.name.trim_end_matches("_construct").trim_end_matches("_stack");
     if compatible.is_empty() { Ok(identical.pop()) } else { common_type(&construct.to_uppercase(), &compatible).map(Some) }
 }
 
 fn instantiate(overload: &'static Overload, args: &[Type]) -> Result<Function> {
     let element = element_type(overload, args)?;
-    let known_element =
-        || element.ok_or_else(|| error!(DATATYPE_MISMATCH, "could not determine polymorphic type because input has type unknown"));
     if let Some(ty) = element {
         ensure!(!overload.ordered || ty.is_ordered(), UNDEFINED_FUNCTION, "could not identify a comparison function for type {ty}");
     }
@@ -135,8 +163,7 @@ fn instantiate(overload: &'static Overload, args: &[Type]) -> Result<Function> {
         Parameter::Exact(ty) => Ok(ty),
         Parameter::Any | Parameter::Array if actual != Type::Unknown => Ok(actual),
         Parameter::Any => Ok(if overload.name == "pg_typeof" { actual } else { Type::Text }),
-        Parameter::Element | Parameter::NonArray | Parameter::Compatible => known_element(),
-        Parameter::Array | Parameter::CompatibleArray => known_element()?.array(),
+        _ => parameter.concrete(element),
     };
     Ok(Function {
         name: overload.name,
@@ -146,5 +173,26 @@ fn instantiate(overload: &'static Overload, args: &[Type]) -> Result<Function> {
         strict: overload.strict,
         volatility: overload.volatility,
         overload,
+        routine: None,
     })
+}
+
+impl Parameter {
+    fn concrete(self, element: Option<Type>) -> Result<Type> {
+        let known = element.ok_or_else(|| error!(DATATYPE_MISMATCH, "could not determine polymorphic type because input has type unknown"));
+        match self {
+            Self::Exact(ty) => Ok(ty),
+            Self::Array | Self::CompatibleArray => known?.array(),
+            Self::Range => known?.range().ok_or_else(|| error!(DATATYPE_MISMATCH, "could not determine the polymorphic range type")),
+            _ => known,
+        }
+    }
+}
+
+impl Type {
+    /// What this declared type means in a call whose polymorphic parameters stand for `element`.
+    #[doc(hidden)]
+    pub fn instantiate(self, element: Option<Type>) -> Result<Type> {
+        if self.is_polymorphic() { Parameter::from(self).concrete(element) } else { Ok(self) }
+    }
 }

@@ -12,7 +12,7 @@ use super::registry::{Body, Registry};
 use crate::cast::fit_integer;
 use crate::error::{ensure, error};
 use crate::limits::check_size;
-use crate::text::{decode_hex, unescape_bytes};
+use crate::text::{decode_hex, escape_byte, unescape_bytes};
 use crate::{Datum, Error, Result, Type, quote_ident, quote_literal, utf8};
 
 /// Base64 output has a line break after every 76 characters, which encode this many bytes.
@@ -116,6 +116,10 @@ fn register_bytes(r: &mut Registry) {
     });
     r.scalar("md5(T) text for text bytea", |c| Ok(hex::encode(md5::Md5::digest(octets(c)?)).into()));
     r.scalar("sha256(bytea) bytea", |c| Ok(sha2::Sha256::digest(octets(c)?)[..].into()));
+    r.scalar("sha224(bytea) bytea", |c| Ok(sha2::Sha224::digest(octets(c)?)[..].into()));
+    r.scalar("sha384(bytea) bytea", |c| Ok(sha2::Sha384::digest(octets(c)?)[..].into()));
+    r.scalar("hashtext(text) int4; hashint4(int4) int4; hashint8(int8) int4", |c| Ok((crate::hash::hash(&c.args[0], 0) as i32).into()));
+    r.scalar("hashtextextended(text, int8) int8", |c| Ok((crate::hash::hash(&c.args[0], c.int(1)? as u64) as i64).into()));
     r.scalar("sha512(bytea) bytea", |c| Ok(sha2::Sha512::digest(octets(c)?)[..].into()));
     r.scalar("encode(bytea, text) text", |c| Ok(encode(c.bytes(0)?, c.text(1)?)?.into()));
     r.scalar("decode(text, text) bytea", |c| Ok(decode(c.text(0)?, c.text(1)?)?[..].into()));
@@ -132,7 +136,7 @@ fn as_text(c: &Call, index: usize) -> Result<String> {
     Ok(c.cast(index, Type::Text)?.to_text(Type::Text, c.env))
 }
 
-fn octets<'a>(c: &Call<'a>) -> Result<&'a [u8]> {
+pub(super) fn octets<'a>(c: &Call<'a>) -> Result<&'a [u8]> {
     c.optional_text(0).map_or_else(|| c.bytes(0), |text| Ok(text.as_bytes()))
 }
 
@@ -227,14 +231,9 @@ fn require_utf8(encoding: &str) -> Result<()> {
 }
 
 fn encode(bytes: &[u8], format: &str) -> Result<String> {
-    let escape = |&byte: &u8| match byte {
-        b'\\' => "\\\\".into(),
-        1..0x80 => char::from(byte).to_string(),
-        _ => format!("\\{byte:03o}"),
-    };
     match format.to_ascii_lowercase().as_str() {
         "hex" => Ok(hex::encode(bytes)),
-        "escape" => Ok(bytes.iter().map(escape).collect()),
+        "escape" => Ok(bytes.iter().map(|byte| escape_byte(*byte, 1..0x80)).collect()),
         "base64" => Ok(bytes
             .chunks(BASE64_LINE_BYTES)
             .map(|line| STANDARD.encode(line) + if line.len() == BASE64_LINE_BYTES { "\n" } else { "" })

@@ -1,0 +1,59 @@
+//! The catalog of the constraints of tables and domains.
+
+use sql_executor::{Context, Row};
+use sql_planner::objects::Object;
+use sql_planner::schema::{Constraint, ConstraintKind, Oid, Table};
+
+use super::names::schema_oid;
+use super::{Declaration, Source, definitions, objects, optional_array, ordinal, partitions};
+
+pub(super) const PG_CONSTRAINT: Oid = 2606;
+
+pub(super) const TABLES: &[Declaration] = &[Declaration {
+    oid: PG_CONSTRAINT,
+    name: "pg_constraint",
+    columns: "oid oid, conname name, connamespace oid, contype char, condeferrable bool, condeferred bool, convalidated bool, conrelid oid,
+              contypid oid, conindid oid, conparentid oid, confrelid oid, confupdtype char, confdeltype char, confmatchtype char,
+              conislocal bool, coninhcount int4, connoinherit bool, conkey _int2, confkey _int2, confdelsetcols _int2=null,
+              conexclop _oid=null, conbin text",
+    source: Source::Catalog(|context| {
+        all(context).map(|(domain, table, constraint)| describe(context, domain, table, constraint)).collect()
+    }),
+}];
+
+/// Every constraint with its domain, if any, and its table.
+pub(super) fn all(context: &Context) -> impl Iterator<Item = (Option<&Object>, &Table, &Constraint)> {
+    let domains = objects(context).filter_map(|object| Some((Some(object), object.domain()?)));
+    let tables = context.catalog().tables().map(|table| (None, &**table)).chain(domains);
+    tables.flat_map(|(domain, table)| table.constraints.iter().map(move |constraint| (domain, table, constraint)))
+}
+
+fn describe(context: &Context, domain: Option<&Object>, table: &Table, constraint: &Constraint) -> Row {
+    let (kind, _, key) = definitions::constraint_kind(constraint);
+    let check = if let ConstraintKind::Check(text) = &constraint.kind { Some(&**text) } else { None };
+    let numbers = |columns: &[usize]| optional_array(columns.iter().copied().map(ordinal).filter(|_| domain.is_none()));
+    let (deferral, parent) = (definitions::deferral(context, table, constraint), partitions::parent_constraint(context, table, constraint));
+    row![
+        constraint.oid,
+        &*constraint.name,
+        schema_oid(context, domain.map_or(&table.schema, |domain| &domain.schema)),
+        kind,
+        deferral.deferrable,
+        deferral.initially_deferred,
+        constraint.validated,
+        table.oid,
+        domain.map_or(0, |domain| domain.oid),
+        constraint.index().or(key.map(|key| key.index)).unwrap_or(0),
+        parent.filter(|_| check.is_none()).unwrap_or(0),
+        key.map_or(0, |key| key.table),
+        key.map_or(" ", |key| definitions::action(key.on_update).0),
+        key.map_or(" ", |key| definitions::action(key.on_delete).0),
+        key.map_or(" ", |key| if key.match_full { "f" } else { "s" }),
+        parent.is_none(),
+        i64::from(parent.is_some()),
+        check.is_none() && parent.is_none(),
+        numbers(&constraint.columns),
+        key.map(|key| numbers(&key.columns)),
+        check,
+    ]
+}

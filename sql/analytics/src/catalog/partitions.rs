@@ -1,0 +1,107 @@
+//! Catalogs of partitioned tables, and the SQL text of their keys and bounds.
+
+use sql_executor::{Context, Row, inherited_constraint, inherited_index};
+use sql_planner::objects::{Constant, PartitionBound, RangeLimit, Strategy};
+use sql_planner::schema::{Constraint, Index, Oid, Table};
+use sql_types::{Datum, Type};
+
+use super::builtin::{self, BTREE};
+use super::relations::{key_column, key_expressions};
+use super::{Declaration, Source, array, definitions, ordinal, types};
+
+pub(super) const TABLES: &[Declaration] = &[
+    Declaration {
+        oid: 2611,
+        name: "pg_inherits",
+        columns: "inhrelid oid, inhparent oid, inhseqno int4=1, inhdetachpending bool=f",
+        source: Source::PerRelation(|context, table| {
+            let indexes = table.indexes.iter().filter_map(|index| Some(row![index.oid, parent_index(context, table, index)?]));
+            parent(context, table).map(|parent| row![table.oid, parent.oid]).into_iter().chain(indexes).collect()
+        }),
+    },
+    Declaration {
+        oid: 3350,
+        name: "pg_partitioned_table",
+        columns: "partrelid oid, partstrat char, partnatts int2, partdefid oid, partattrs int2vector, partclass oidvector,
+                  partcollation oidvector, partexprs text",
+        source: Source::PerRelation(|context, table| Vec::from_iter(describe(context, table))),
+    },
+];
+
+pub(super) fn parent<'a>(context: &'a Context, table: &Table) -> Option<&'a Table> {
+    context.catalog().table(context.catalog().objects().options(table.oid).partition_of.as_ref()?.0).map(|parent| &**parent)
+}
+
+pub(super) fn parent_index(context: &Context, table: &Table, index: &Index) -> Option<Oid> {
+    let parent = parent(context, table)?;
+    let is_source = |own: &&Index| inherited_index(context.catalog(), parent, own, table).is_some_and(|copy| copy.oid == index.oid);
+    parent.indexes.iter().find(is_source).map(|own| own.oid)
+}
+
+pub(super) fn parent_constraint(context: &Context, table: &Table, constraint: &Constraint) -> Option<Oid> {
+    let parent = parent(context, table)?;
+    let is_source =
+        |own: &&Constraint| inherited_constraint(context.catalog(), parent, own, table).is_some_and(|copy| copy.oid == constraint.oid);
+    parent.constraints.iter().find(is_source).map(|own| own.oid)
+}
+
+fn strategy_name(strategy: Strategy) -> String {
+    format!("{strategy:?}").to_uppercase()
+}
+
+fn describe(context: &Context, table: &Table) -> Option<Row> {
+    let objects = context.catalog().objects();
+    let (strategy, keys) = objects.options(table.oid).partitioning.as_ref()?;
+    let default =
+        objects.partitions(table.oid).find(|oid| matches!(objects.options(*oid).partition_of, Some((_, PartitionBound::Default))));
+    let method = if *strategy == Strategy::Hash { builtin::access_method("hash") } else { BTREE };
+    let key_types = || keys.iter().map(|key| key_column(context, table, key).ty);
+    Some(row![
+        table.oid,
+        strategy_name(*strategy)[..1].to_lowercase(),
+        keys.len() as i64,
+        default.unwrap_or(0),
+        array(keys.iter().map(|key| key.column().map_or(0, ordinal))),
+        array(key_types().map(|ty| builtin::operator_class(method, None, ty))),
+        array(key_types().map(|ty| types::property(ty, "typcollation"))),
+        key_expressions(keys),
+    ])
+}
+
+pub(super) fn key_definition(context: &Context, table: &Table) -> Option<String> {
+    let (strategy, keys) = context.catalog().objects().options(table.oid).partitioning.as_ref()?;
+    let keys: Vec<_> = keys.iter().map(|key| definitions::key_value(context, table, key, false)).collect();
+    Some(format!("{} ({})", strategy_name(*strategy), keys.join(", ")))
+}
+
+/// The `FOR VALUES` clause of a partition.
+pub(super) fn bound(context: &Context, table: &Table) -> Option<String> {
+    let (objects, parent) = (context.catalog().objects(), parent(context, table)?);
+    let (_, keys) = objects.options(parent.oid).partitioning.as_ref()?;
+    let value = |Constant(value): &Constant, part: usize| literal(context, value, key_column(context, parent, &keys[part]).ty.base());
+    let limit = |(part, limit): (usize, &RangeLimit)| match limit {
+        RangeLimit::Min => "MINVALUE".to_owned(),
+        RangeLimit::Value(constant) => value(constant, part),
+        RangeLimit::Max => "MAXVALUE".to_owned(),
+    };
+    Some(match &objects.options(table.oid).partition_of.as_ref()?.1 {
+        PartitionBound::Default => "DEFAULT".to_owned(),
+        PartitionBound::List(values) => {
+            format!("FOR VALUES IN ({})", values.iter().map(|own| value(own, 0)).collect::<Vec<_>>().join(", "))
+        }
+        PartitionBound::Range(ends) => {
+            let [lower, upper] = ends.each_ref().map(|end| end.iter().enumerate().map(limit).collect::<Vec<_>>().join(", "));
+            format!("FOR VALUES FROM ({lower}) TO ({upper})")
+        }
+        PartitionBound::Hash { modulus, remainder } => format!("FOR VALUES WITH (modulus {modulus}, remainder {remainder})"),
+    })
+}
+
+fn literal(context: &Context, value: &Datum, ty: Type) -> String {
+    match (value, ty) {
+        (Datum::Null, _) => "NULL".to_owned(),
+        (Datum::Bool(flag), _) => flag.to_string(),
+        (Datum::Int(number @ 0..), Type::Int4) => number.to_string(),
+        _ => definitions::string(&value.to_text(ty, context)),
+    }
+}

@@ -1,0 +1,155 @@
+//! Access lists, and the functions that ask whether a role has a privilege.
+
+use sql_executor::Context;
+use sql_planner::objects::Object;
+use sql_planner::schema::Privilege::{self, Create, Delete, Insert, References, Select, Trigger, Truncate, Update, Usage};
+use sql_planner::schema::{Grants, Oid};
+use sql_types::{Datum, Error, Result, sqlstate};
+
+use super::{array, names, object, relation};
+
+/// The grantee that stands for every role.
+pub(super) const PUBLIC: &str = "public";
+
+pub(super) const TABLE_PRIVILEGES: &[Privilege] = &[Insert, Select, Update, Delete, Truncate, References, Trigger];
+pub(super) const SEQUENCE_PRIVILEGES: &[Privilege] = &[Select, Update, Usage];
+
+/// `grantee=privileges/grantor`.
+fn item(grantee: &str, letters: &str, owner: &str) -> String {
+    let quote = |name: &str| {
+        let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        if is_plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
+    };
+    format!("{}={letters}/{}", quote(if grantee == PUBLIC { "" } else { grantee }), quote(owner))
+}
+
+fn letters<'a>(privileges: impl IntoIterator<Item = &'a Privilege>) -> String {
+    let letter = |privilege: &Privilege| match privilege {
+        Insert => 'a',
+        Select => 'r',
+        Update => 'w',
+        Delete => 'd',
+        Truncate => 'D',
+        References => 'x',
+        Trigger => 't',
+        Usage => 'U',
+        Create => 'C',
+    };
+    privileges.into_iter().map(letter).collect()
+}
+
+fn granted<'a>(owner: &'a str, grants: &'a Grants, spell: impl Fn(String) -> String + 'a) -> impl Iterator<Item = String> + 'a {
+    let others = grants.iter().filter(move |(role, privileges)| *role != owner && !privileges.is_empty());
+    others.map(move |(role, privileges)| item(role, &spell(letters(privileges)), owner))
+}
+
+/// Starts with the owner's item. An object without grants has no list.
+pub(super) fn access_list(owner: &str, grants: &Grants, all: &[Privilege]) -> Option<Datum> {
+    (!grants.is_empty()).then(|| array([item(owner, &letters(all), owner)].into_iter().chain(granted(owner, grants, |letters| letters))))
+}
+
+/// By default everyone may execute a routine, and it has no list.
+pub(super) fn routine_access_list(Object { owner, grants, .. }: &Object) -> Option<Datum> {
+    (!grants.keys().eq([PUBLIC])).then(|| array([item(owner, "X", owner)].into_iter().chain(granted(owner, grants, |_| "X".to_owned()))))
+}
+
+pub(super) fn database_access_list(owner: &str, grants: &Grants) -> Option<Datum> {
+    let universal = [item(PUBLIC, "Tc", owner), item(owner, "CTc", owner)];
+    (!grants.is_empty()).then(|| array(universal.into_iter().chain(granted(owner, grants, |letters| letters))))
+}
+
+/// The list that a missing one stands for.
+pub(super) fn default_list(kind: &str, owner: &str) -> Result<Datum> {
+    let (public, own) = match kind {
+        "c" => ("", ""),
+        "r" => ("", "arwdDxt"),
+        "s" => ("", "rwU"),
+        "d" => ("Tc", "CTc"),
+        "f" => ("X", "X"),
+        "l" | "T" => ("U", "U"),
+        "L" => ("", "rw"),
+        "n" => ("", "UC"),
+        "t" => ("", "C"),
+        "F" | "S" => ("", "U"),
+        _ => return Err(Error::new(sqlstate::INVALID_PARAMETER_VALUE, format!("unrecognized object type abbreviation: {kind}"))),
+    };
+    let items = [(PUBLIC, public), (owner, own)].into_iter().filter(|(_, letters)| !letters.is_empty());
+    Ok(array(items.map(|(grantee, letters)| item(grantee, letters, owner))))
+}
+
+/// Evaluates `has_*_privilege` or `pg_has_role`: whether a role holds any privilege of a comma-separated list.
+pub(super) fn inquire(context: &Context, function: &str, args: &[Datum]) -> Result<Option<bool>> {
+    let has_role = args.len() > if function == "has_column_privilege" { 3 } else { 2 };
+    let role = match &args[0] {
+        _ if !has_role => Some(context.user().to_owned()),
+        Datum::Text(name) if **name == *PUBLIC => Some(PUBLIC.to_owned()),
+        role => names::role_argument(context, role)?,
+    };
+    let (Some(role), [target, column @ .., Datum::Text(list)]) = (role, &args[usize::from(has_role)..]) else { return Ok(None) };
+    let Some(held) = held(context, function, &role, target, column.first())? else { return Ok(None) };
+    let mut holds_any = false;
+    for name in list.split(',').map(str::trim) {
+        let lower = name.to_ascii_lowercase();
+        let bare = lower.trim_end_matches(" with grant option").trim_end_matches(" with admin option");
+        let unknown = || Error::new(sqlstate::INVALID_PARAMETER_VALUE, format!("unrecognized privilege type: \"{name}\""));
+        let is_held = held.privileges.iter().find(|(known, _)| known == bare).ok_or_else(unknown)?.1;
+        // There are no grant options, so only owners can pass a privilege on.
+        holds_any |= if bare == lower { is_held } else { context.is_superuser_role(&role) || context.inherits(&role, &held.owner) };
+    }
+    Ok(Some(holds_any))
+}
+
+/// What a role may do with one object.
+struct Held {
+    owner: String,
+    privileges: Vec<(String, bool)>,
+}
+
+fn held(context: &Context, function: &str, role: &str, target: &Datum, column: Option<&Datum>) -> Result<Option<Held>> {
+    let oid = |parse: fn(&Context, &str) -> Result<Oid>| {
+        target.as_str().map_or(Ok(target.as_int().unwrap_or(0) as Oid), |name| parse(context, name))
+    };
+    let list = |owner: &str, privileges: &[(&str, bool)]| Held {
+        owner: owner.to_owned(),
+        privileges: privileges.iter().map(|(name, is_held)| (name.to_lowercase(), *is_held)).collect(),
+    };
+    let (database, is_superuser) = (context.catalog().database(), context.is_superuser_role(role));
+    Ok(match function {
+        "pg_has_role" => names::role_argument(context, target)?.map(|other| {
+            list(
+                "",
+                &[("usage", is_superuser || context.inherits(role, &other)), ("member", is_superuser || context.is_member(role, &other))],
+            )
+        }),
+        "has_database_privilege" => {
+            let is_own = *target == database.oid.into() || target.as_str() == Some(&database.name);
+            let may_create = if is_own { context.may_extend_database(role) } else { is_superuser };
+            Some(list(&database.owner, &[("create", may_create), ("connect", true), ("temp", true), ("temporary", true)]))
+        }
+        "has_schema_privilege" => {
+            let oid = oid(names::require_schema)?;
+            names::schema_name(context, oid).map(|name| match context.catalog().schema(name) {
+                Some(schema) => {
+                    let holds = |privilege| context.holds(role, &schema.owner, &schema.grants, privilege);
+                    list(&schema.owner, &[("usage", holds(Usage)), ("create", holds(Create))])
+                }
+                None => list(names::BOOTSTRAP_USER, &[("usage", true), ("create", false)]),
+            })
+        }
+        "has_function_privilege" => Some(match object(context, oid(|context, name| names::parse_routine(context, name, true))?) {
+            Some(routine) => list(&routine.owner, &[("execute", context.holds(role, &routine.owner, &routine.grants, Usage))]),
+            None => list(names::BOOTSTRAP_USER, &[("execute", true)]),
+        }),
+        "has_type_privilege" => Some(list(object(context, oid(names::parse_type)?).map_or("", |ty| &ty.owner), &[("usage", true)])),
+        _ => {
+            let Some(table) = relation(context, oid(names::parse_class)?) else { return Ok(None) };
+            if let Some(name) = column.and_then(Datum::as_str) {
+                names::require_column(table, name)?;
+            }
+            let known = if function == "has_sequence_privilege" { SEQUENCE_PRIVILEGES } else { TABLE_PRIVILEGES };
+            let privileges =
+                known.iter().map(|privilege| (format!("{privilege:?}").to_lowercase(), context.has_privilege(role, table, *privilege)));
+            Some(Held { owner: table.owner.clone(), privileges: privileges.collect() })
+        }
+    })
+}

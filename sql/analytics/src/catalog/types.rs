@@ -1,0 +1,112 @@
+//! Catalogs of enums, composite types, domains, row types and the types of extensions.
+
+use sql_executor::{Context, Row};
+use sql_planner::binder::type_by_oid;
+use sql_planner::objects::row_type;
+use sql_planner::schema::{Oid, Table};
+use sql_types::{ARRAY_OID_OFFSET, Datum, NO_TYPMOD, Type, UserKind};
+
+use super::builtin::{self, PG_TYPE};
+use super::names::{schema_oid, user_oid};
+use super::{Declaration, Source, definitions, object, objects};
+
+pub(super) const TABLES: &[Declaration] = &[Declaration {
+    oid: 3501,
+    name: "pg_enum",
+    columns: "oid oid, enumtypid oid, enumsortorder float4, enumlabel name",
+    source: Source::Catalog(labels),
+}];
+
+/// Every type that is not built in, with its schema and owner.
+pub(super) fn defined(context: &Context) -> impl Iterator<Item = (Type, &str, &str)> {
+    let declared =
+        objects(context).filter(|object| object.is_type()).filter_map(|object| Some((type_by_oid(context, object.oid)?, object)));
+    let citext = context.catalog().objects().extension(Type::Citext.name()).map(|extension| (Type::Citext, &**extension));
+    let tables = context.catalog().tables().filter(|table| table.sequence().is_none());
+    let declared = declared.chain(citext).map(|(ty, object)| (ty, &*object.schema, &*object.owner));
+    declared.chain(tables.map(|table| (row_type(table), &*table.schema, &*table.owner)))
+}
+
+/// A column of `pg_type` that follows from how values are stored.
+pub(super) fn property(ty: Type, column: &str) -> Datum {
+    match template(ty) {
+        Type::Array(_) if column == "typcollation" => property(ty.base().element().unwrap_or(Type::Int4), column),
+        template => builtin::field(PG_TYPE, template.oid(), column),
+    }
+}
+
+/// The built-in type that is most like this one.
+fn template(ty: Type) -> Type {
+    match ty.base() {
+        Type::Citext => Type::Text,
+        Type::Array(Type::User(_) | Type::Citext) => Type::Array(&Type::Text),
+        ty if ty.labels().is_some() => Type::Int4,
+        ty if ty.is_row() => Type::Record,
+        ty => ty,
+    }
+}
+
+pub(super) fn rows(context: &Context) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for (element, schema, owner) in defined(context) {
+        let array = element.array().ok();
+        for ty in [element].into_iter().chain(array) {
+            let is_array = ty != element;
+            let common = fields![
+                oid: ty.oid(), typname: ty.name(), typnamespace: schema_oid(context, schema), typowner: user_oid(owner),
+                typispreferred: false, typcollation: property(ty, "typcollation"), typelem: if is_array { element.oid() } else { 0 },
+                typarray: array.filter(|_| !is_array).map_or(0, Type::oid),
+            ];
+            let template = if is_array { Type::Array(&Type::Text) } else { template(ty) };
+            rows.push(builtin::derive(PG_TYPE, template.oid(), common.into_iter().chain(particulars(context, ty))));
+        }
+    }
+    rows
+}
+
+fn particulars(context: &Context, ty: Type) -> Vec<(&'static str, Datum)> {
+    let (Type::User(user), function) = (ty, |name| builtin::function(name, None)) else { return Vec::new() };
+    match (&user.kind, object(context, user.oid).and_then(|object| object.domain())) {
+        (UserKind::Domain(inner, typmod), Some(table)) => {
+            let column = &table.columns[0];
+            Vec::from(fields![
+                typtype: "d", typinput: function("domain_in"), typbasetype: inner.oid(), typtypmod: *typmod, typnotnull: column.not_null,
+                typndims: i64::from(matches!(inner, Type::Array(_))), typdefaultbin: column.default.as_deref(),
+                typdefault: column.default.as_ref().map(|text| definitions::sql(context, table, text, false)),
+            ])
+        }
+        (UserKind::Enum(_), _) => {
+            fields![typtype: "e", typcategory: "E", typinput: function("enum_in"), typoutput: function("enum_out")].into()
+        }
+        _ => fields![typtype: "c", typcategory: "C", typrelid: user.oid].into(),
+    }
+}
+
+/// The catalogs list a composite type as a relation too.
+pub(super) fn composite_relations(context: &Context) -> impl Iterator<Item = Table> {
+    objects(context).filter_map(|object| {
+        let (oid, schema, name, owner) = (object.oid, object.schema.clone(), object.name.clone(), object.owner.clone());
+        Some(Table { oid, schema, name, owner, ..object.composite()?.clone() })
+    })
+}
+
+/// A label has no stored OID, so they are numbered.
+fn labels(context: &Context) -> Vec<Row> {
+    let enums = objects(context).filter_map(|object| Some((object.oid, type_by_oid(context, object.oid)?.labels()?)));
+    let labels = enums.flat_map(|(oid, labels)| labels.iter().zip(1_u32..).map(move |((label, _), order)| (oid, order, label)));
+    labels.zip(ARRAY_OID_OFFSET..).map(|((ty, order, label), oid)| row![oid, ty, f64::from(order), label.as_str()]).collect()
+}
+
+/// The SQL spelling of a type, which is qualified only if necessary.
+pub(super) fn format(context: &Context, ty: Type) -> String {
+    match ty {
+        Type::Array(element) => format(context, *element) + "[]",
+        Type::User(_) | Type::Citext if let Some(name) = super::names::format_object(context, ty.oid()) => name,
+        Type::Bpchar => ty.to_string(),
+        _ => ty.format(NO_TYPMOD),
+    }
+}
+
+pub(super) fn format_oid(context: &Context, oid: Oid) -> Option<String> {
+    type_by_oid(context, oid).map(|ty| format(context, ty))
+}

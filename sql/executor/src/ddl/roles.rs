@@ -1,0 +1,124 @@
+//! Creating and changing the roles of a database, which only superusers may do.
+
+use sql_planner::objects::{self, Definition, Object};
+use sql_syntax::ast::{self, Node};
+use sql_types::{Error, Result};
+
+use super::Editor;
+use crate::privileges::PUBLIC;
+use crate::syntax::Role;
+
+const ACL_HINT: &str = "Passwords and superusers belong to the users of the server, which ACL SETUSER defines.";
+
+impl Editor {
+    fn require_superuser(&self) -> Result<()> {
+        ensure!(self.context.is_superuser(), INSUFFICIENT_PRIVILEGE, "permission denied: only a superuser can manage roles");
+        Ok(())
+    }
+
+    /// A role to change and save. A user of the server has no definition until it needs one.
+    pub(super) async fn role(&self, role: &Role) -> Result<Object> {
+        self.require_superuser()?;
+        let name = self.context.role_name(role).await?;
+        match self.catalog().objects().role(&name) {
+            Some(known) => Ok(Object::clone(known)),
+            None => self.new_role(&name, true).await,
+        }
+    }
+
+    async fn new_role(&self, name: &str, can_login: bool) -> Result<Object> {
+        let role = objects::Role { inherits: true, can_login, ..Default::default() };
+        Ok(Object { owner: String::new(), ..self.new_object("", name, None, Definition::Role(role)).await? })
+    }
+
+    pub(super) async fn create_role(&mut self, create: &ast::CreateRoleStmt) -> Result<()> {
+        let name = &create.role;
+        self.require_superuser()?;
+        ensure!(!name.starts_with("pg_") && name != PUBLIC, RESERVED_NAME, "role name \"{name}\" is reserved");
+        self.context.users().await?;
+        ensure!(!self.context.role_exists(name), DUPLICATE_OBJECT, "role \"{name}\" already exists");
+        self.configure_role(self.new_role(name, create.stmt_type == "ROLESTMT_USER").await?, &create.options, true).await
+    }
+
+    pub(super) async fn alter_role(&mut self, change: &ast::AlterRoleStmt) -> Result<()> {
+        self.configure_role(self.role(&Role::from(&change.role)).await?, &change.options, change.action >= 0).await
+    }
+
+    async fn configure_role(&mut self, mut object: Object, options: &[ast::DefElem], adds_members: bool) -> Result<()> {
+        let (own, mut memberships) = (|| Role::Named(object.name.clone()), Vec::new());
+        let Definition::Role(role) = &mut object.definition else { return Err(Error::internal("the object is not a role")) };
+        for option in options {
+            let listed =
+                option.arg.items().iter().filter_map(|node| if let Node::RoleSpec(spec) = node { Some(Role::from(&**spec)) } else { None });
+            match (option.defname.as_str(), &option.arg) {
+                ("inherit", Node::Boolean(flag)) => role.inherits = *flag,
+                ("canlogin", Node::Boolean(flag)) => role.can_login = *flag,
+                ("bypassrls", Node::Boolean(flag)) => role.bypasses_row_security = *flag,
+                ("superuser" | "createdb" | "createrole" | "isreplication", Node::Boolean(false)) | ("password", Node::None) => {}
+                ("addroleto", _) => memberships.extend(listed.map(|group| (group, own()))),
+                ("rolemembers", _) => memberships.extend(listed.map(|member| (own(), member))),
+                (name, _) => return Err(Error::unsupported(format!("the role option {}", name.to_uppercase())).with_hint(ACL_HINT)),
+            }
+        }
+        self.save_object(object).await?;
+        for (group, member) in memberships {
+            self.set_membership(&group, &member, adds_members).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn grant_roles(&mut self, grant: &ast::GrantRoleStmt) -> Result<()> {
+        for group in &grant.granted_roles {
+            for member in &grant.grantee_roles {
+                self.set_membership(&Role::Named(group.priv_name.clone()), &Role::from(member), grant.is_grant).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn set_membership(&mut self, group: &Role, member: &Role, is_member: bool) -> Result<()> {
+        let mut object = self.role(group).await?;
+        let member = match member {
+            // A deleted user of the server can still be listed.
+            Role::Named(name) if !is_member && object.role().is_some_and(|role| role.members.contains(name)) => name.clone(),
+            member => self.context.role_name(member).await?,
+        };
+        ensure!(
+            !(is_member && self.context.is_member(&object.name, &member)),
+            INVALID_GRANT_OPERATION,
+            "role \"{}\" is a member of role \"{member}\"",
+            object.name
+        );
+        if let Definition::Role(role) = &mut object.definition {
+            _ = if is_member { role.members.insert(member) } else { role.members.remove(&member) };
+        }
+        self.save_object(object).await
+    }
+
+    pub(super) async fn drop_roles(&mut self, drop: &ast::DropRoleStmt) -> Result<()> {
+        for role in &drop.roles {
+            let found = self.role(&Role::from(role)).await;
+            let Some(Object { oid, name, .. }) = self.skip_if(drop.missing_ok, found)? else { continue };
+            let (catalog, users) = (self.catalog(), self.context.users().await?);
+            ensure!(
+                users.iter().all(|user| user.name != name),
+                OBJECT_IN_USE,
+                "role \"{name}\" is a user of the server, which ACL DELUSER deletes"
+            );
+            let is_named = |object: &Object| object.owner == name || object.policy().is_some_and(|policy| policy.roles.contains(&name));
+            let is_needed = catalog.tables().any(|table| table.owner == name)
+                || catalog.schemas().any(|schema| schema.owner == name)
+                || catalog.objects().all().any(|object| is_named(object));
+            ensure!(
+                !self.is_grantee(&name) && !is_needed,
+                DEPENDENT_OBJECTS_STILL_EXIST,
+                "role \"{name}\" cannot be dropped because some objects depend on it"
+            );
+            for group in catalog.objects().all().filter(|object| object.role().is_some_and(|role| role.members.contains(&name))) {
+                self.set_membership(&Role::Named(group.name.clone()), &Role::Named(name.clone()), false).await?;
+            }
+            self.drop_all(vec![oid], false).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,122 @@
+//! Roles and their members. Every user of the server is a role, and a database can define more.
+
+use std::collections::BTreeSet;
+
+use sql_planner::schema::Table;
+use sql_types::Result;
+
+use crate::Context;
+use crate::privileges::PUBLIC;
+use crate::settings::Identity;
+use crate::syntax::Role;
+
+impl Context {
+    /// Whether `member` has the privileges of `role` without `SET ROLE`.
+    #[doc(hidden)]
+    pub fn inherits(&self, member: &str, role: &str) -> bool {
+        member == role || role == PUBLIC || self.reaches(member, role, true)
+    }
+
+    /// Whether `member` was granted `role`, directly or not.
+    #[doc(hidden)]
+    pub fn is_member(&self, member: &str, role: &str) -> bool {
+        member == role || self.reaches(member, role, false)
+    }
+
+    fn reaches(&self, member: &str, role: &str, must_inherit: bool) -> bool {
+        let definition = |name: &str| self.catalog().objects().role(name).and_then(|object| object.role());
+        let (mut pending, mut seen) = (Vec::from_iter(definition(role)), BTreeSet::new());
+        while let Some(role) = pending.pop() {
+            for name in role
+                .members
+                .iter()
+                .filter(|name| seen.insert(*name) && !(must_inherit && definition(name).is_some_and(|own| !own.inherits)))
+            {
+                if name == member {
+                    return true;
+                }
+                pending.extend(definition(name));
+            }
+        }
+        false
+    }
+
+    /// Only users of the server are superusers.
+    #[doc(hidden)]
+    pub fn is_superuser_role(&self, name: &str) -> bool {
+        let session = self.session();
+        if name == session.user.name {
+            session.user.is_superuser
+        } else {
+            session.instance.storage.known_user(name).is_some_and(|user| user.is_superuser)
+        }
+    }
+
+    pub(crate) fn acts_as(&self, role: &str) -> bool {
+        self.is_superuser() || self.inherits(self.user(), role)
+    }
+
+    /// Whether the policies of a table apply to a role.
+    pub(crate) fn is_restricted(&self, role: &str, table: &Table) -> bool {
+        let objects = self.catalog().objects();
+        let (options, bypasses) =
+            (objects.options(table.oid), objects.role(role).and_then(|role| role.role()).is_some_and(|role| role.bypasses_row_security));
+        options.has_row_security
+            && !bypasses
+            && !self.is_superuser_role(role)
+            && (options.forces_row_security || !self.inherits(role, &table.owner))
+    }
+
+    /// The server's users are as last listed.
+    #[doc(hidden)]
+    pub fn role_exists(&self, name: &str) -> bool {
+        name == self.session().user.name
+            || self.catalog().objects().role(name).is_some()
+            || self.session().instance.storage.known_user(name).is_some()
+    }
+
+    /// The name of an existing role.
+    pub(crate) async fn role_name(&self, role: &Role) -> Result<String> {
+        let name = match role {
+            Role::Named(name) => name,
+            Role::Current => return Ok(self.user().to_owned()),
+            Role::Session => return Ok(self.settings.identity.session.to_string()),
+        };
+        if *name != self.session().user.name && self.catalog().objects().role(name).is_none() {
+            self.users().await?;
+        }
+        ensure!(self.role_exists(name), UNDEFINED_OBJECT, "role \"{name}\" does not exist");
+        Ok(name.clone())
+    }
+
+    /// Only superusers may give objects to a role of which they are not a member.
+    pub(crate) async fn new_owner(&self, role: &Role) -> Result<String> {
+        let name = self.role_name(role).await?;
+        ensure!(self.is_superuser() || self.is_member(self.user(), &name), INSUFFICIENT_PRIVILEGE, "must be member of role \"{name}\"");
+        Ok(name)
+    }
+
+    pub(crate) fn identity_of(&self, role: &str) -> Identity {
+        Identity { session: self.settings.identity.session.clone(), role: role.into(), is_superuser: self.is_superuser_role(role) }
+    }
+
+    pub(crate) fn set_role(&self, name: Option<&str>, local: bool) -> Result<()> {
+        let session = &*self.settings.identity.session;
+        let name = name.filter(|name| *name != "none").unwrap_or(session);
+        ensure!(name == session || self.role_exists(name), INVALID_PARAMETER_VALUE, "role \"{name}\" does not exist");
+        ensure!(
+            self.is_superuser_role(session) || self.is_member(session, name),
+            INSUFFICIENT_PRIVILEGE,
+            "permission denied to set role \"{name}\""
+        );
+        self.session().variables().settings.set_identity(self.identity_of(name), local)
+    }
+
+    pub(crate) fn set_session_user(&self, name: Option<&str>, local: bool) -> Result<()> {
+        let login = &self.session().user;
+        let name = name.unwrap_or(&login.name);
+        ensure!(self.role_exists(name), INVALID_PARAMETER_VALUE, "role \"{name}\" does not exist");
+        ensure!(login.is_superuser || name == login.name, INSUFFICIENT_PRIVILEGE, "permission denied to set session authorization");
+        self.session().variables().settings.set_identity(Identity { session: name.into(), ..self.identity_of(name) }, local)
+    }
+}

@@ -1,0 +1,117 @@
+//! The loops and cursors of PL/pgSQL. A query is read to its end before its first row is used.
+
+use std::ops::ControlFlow;
+
+use sql_types::{Datum, Result, Type};
+
+use super::interpreter::{Flow, Interpreter};
+use super::program::{Loop, Path, Source, Sql, Steps};
+use crate::syntax::Direction;
+
+impl Interpreter<'_> {
+    pub(super) fn repeat(&mut self, label: &str, kind: &Loop, steps: &Steps) -> Result<Flow> {
+        match kind {
+            Loop::While(condition) => {
+                while condition.as_ref().map_or(Ok(true), |condition| self.is_true(condition))? {
+                    if let ControlFlow::Break(flow) = self.iterate(label, steps)? {
+                        return Ok(flow);
+                    }
+                }
+                Ok(Flow::Next)
+            }
+            Loop::Integers { name, is_reverse, bounds, step } => {
+                let mut integer = |expr| {
+                    self.evaluate_as(expr, Type::Int4)?
+                        .as_int()
+                        .ok_or_else(|| error!(NULL_VALUE_NOT_ALLOWED, "a bound or step of a FOR loop cannot be null"))
+                };
+                let (first, last, step) = (integer(&bounds[0])?, integer(&bounds[1])?, step.as_ref().map_or(Ok(1), integer)?);
+                ensure!(step > 0, INVALID_PARAMETER_VALUE, "BY value of FOR loop must be greater than zero");
+                let (position, sign) = (self.frame.declare(name, Type::Int4, Datum::Null), if *is_reverse { -1 } else { 1 });
+                let values = (0..=(last - first) * sign).step_by(step as usize).map(|distance| first + distance * sign);
+                self.for_each(label, steps, values, |own, value| own.frame.store(&own.context, position, value.into(), Type::Int4))
+            }
+            Loop::Rows(targets, source) => {
+                let (mut executed, mut packed) = (self.query(source)?, None);
+                let columns = executed.columns.take().unwrap_or_default();
+                if let Source::Cursor(..) = source {
+                    self.frame.declare(&targets[0][0], Type::Record, Datum::Null);
+                }
+                self.for_each(label, steps, executed.rows.drain(..), |own, row| own.assign_row(targets, &columns, &mut packed, row))
+            }
+            Loop::Elements { targets, slice, array } => {
+                let (array, ty) = self.evaluate(array)?;
+                ensure!(!array.is_null(), NULL_VALUE_NOT_ALLOWED, "FOREACH expression must not be null");
+                let element =
+                    ty.element().ok_or_else(|| error!(DATATYPE_MISMATCH, "FOREACH expression must yield an array, not type {ty}"))?;
+                let (items, ty) =
+                    if *slice == 0 { (array.as_array().unwrap_or_default().to_vec(), element) } else { (array.slices(*slice)?, ty) };
+                self.for_each(label, steps, items.into_iter(), |own, item| match &targets[..] {
+                    [only] => own.frame.assign(&own.context, only, item, ty),
+                    _ => targets
+                        .iter()
+                        .zip(item.fields())
+                        .try_for_each(|(target, field)| own.frame.assign(&own.context, target, field.value.clone(), field.ty)),
+                })
+            }
+        }
+    }
+
+    fn for_each<T>(
+        &mut self,
+        label: &str,
+        steps: &Steps,
+        items: impl Iterator<Item = T>,
+        mut assign: impl FnMut(&mut Self, T) -> Result<()>,
+    ) -> Result<Flow> {
+        let (mut is_found, mut outcome) = (false, Flow::Next);
+        for item in items {
+            is_found = true;
+            assign(self, item)?;
+            if let ControlFlow::Break(flow) = self.iterate(label, steps)? {
+                outcome = flow;
+                break;
+            }
+        }
+        self.frame.set_found(is_found);
+        Ok(outcome)
+    }
+
+    fn iterate(&mut self, label: &str, steps: &Steps) -> Result<ControlFlow<Flow>> {
+        Ok(match self.steps(steps)? {
+            Flow::Next => ControlFlow::Continue(()),
+            Flow::Exit(continues, target) if target.as_ref().is_none_or(|target| target == label) => {
+                if continues {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(Flow::Next)
+                }
+            }
+            flow => ControlFlow::Break(flow),
+        })
+    }
+
+    pub(super) fn cursor_name(&self, cursor: &Path) -> Result<String> {
+        let name = self.frame.variables[self.frame.require(cursor)?.0].value.as_str();
+        name.map(str::to_owned).ok_or_else(|| error!(NULL_VALUE_NOT_ALLOWED, "cursor variable \"{}\" is null", cursor.join(".")))
+    }
+
+    pub(super) fn open(&mut self, cursor: &Path, source: &Source) -> Result<()> {
+        let (mut executed, session) = (self.query(source)?, self.scope.session.clone());
+        let name = self.cursor_name(cursor).unwrap_or_else(|_| format!("<unnamed portal {}>", session.variables().cursors.mark() + 1));
+        let (columns, rows) = (executed.columns.take().unwrap_or_default(), std::mem::take(&mut executed.rows));
+        session.variables().cursors.declare(&name, false, columns, rows, session.memory.budget())?;
+        self.frame.assign(&self.context, cursor, name.into(), Type::RefCursor)
+    }
+
+    pub(super) fn fetch(&mut self, cursor: &Path, direction: fn(i64) -> Direction, count: &Sql, into: &[Path]) -> Result<()> {
+        let count = self
+            .evaluate_as(count, Type::Int8)?
+            .as_int()
+            .ok_or_else(|| error!(NULL_VALUE_NOT_ALLOWED, "relative or absolute cursor position is null"))?;
+        let (columns, mut rows) = self.scope.session.variables().cursors.fetch(&self.cursor_name(cursor)?, direction(count))?;
+        self.count(rows.len() as u64);
+        ensure!(into.is_empty() || rows.len() <= 1, FEATURE_NOT_SUPPORTED, "FETCH statement cannot return multiple rows");
+        self.assign_row(into, &columns, &mut None, rows.pop().unwrap_or_default())
+    }
+}

@@ -1,0 +1,66 @@
+//! What happens to temporary tables when a transaction or the session ends.
+
+use sql_planner::objects::OnCommit;
+use sql_types::Result;
+
+use super::Session;
+use crate::syntax::{Ddl, Name, ObjectKind};
+use crate::{ddl, layout};
+
+impl Session {
+    /// Applies the `ON COMMIT` clauses, as the last step of the transaction.
+    pub(super) async fn apply_commit_actions(&mut self) -> Result<()> {
+        let (catalog, transaction, mut emptied, mut dropped) =
+            (self.scope.catalog.clone(), self.scope.transaction.clone(), Vec::new(), Vec::new());
+        let schema = self.scope.session.temporary_schema.get().map(|schema| &schema.name);
+        for table in catalog.tables().filter(|table| Some(&table.schema) == schema) {
+            let name = || Name { schema: Some(table.schema.clone()), name: table.name.clone() };
+            let has_rows = |oid| catalog.table(oid).is_some_and(|member| transaction.has_written(&layout::range(member.storage)));
+            match catalog.objects().options(table.oid).on_commit {
+                Some(OnCommit::DeleteRows) if catalog.family(table.oid).into_iter().any(has_rows) => emptied.push(name()),
+                Some(OnCommit::Drop) => dropped.push(name()),
+                _ => {}
+            }
+        }
+        if !emptied.is_empty() {
+            self.run_internal(Ddl::Truncate { names: emptied, restart_identity: false, cascade: true }).await?;
+        }
+        if !dropped.is_empty() {
+            self.run_internal(Ddl::Drop { kind: ObjectKind::Table, names: dropped, if_exists: true, cascade: true }).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn drop_temporary_schema(&mut self) -> Result<()> {
+        self.scope.interrupt = self.scope.session.canceller.start_statement(Some(std::time::Duration::from_secs(30)));
+        self.open();
+        self.run_internal(Ddl::DiscardTemporary).await?;
+        self.sync().await
+    }
+
+    /// Runs DDL that the client did not send, without its notices and whatever the current role is.
+    pub(super) async fn run_internal(&mut self, statement: Ddl) -> Result<()> {
+        let session = self.scope.session.clone();
+        let (settings, notices) = {
+            let variables = &mut *session.variables();
+            let saved = (variables.settings.clone(), variables.notices.len());
+            variables.settings.set_identity(crate::settings::Identity { is_superuser: true, ..saved.0.current.identity.clone() }, true)?;
+            variables.settings.set("transaction_read_only", Some("off"), true)?;
+            variables.writing.clear();
+            saved
+        };
+        let mut restarts = 0..crate::scope::RESTARTS_MAX;
+        let result = loop {
+            self.scope.transaction.start_statement();
+            match self.scope.interrupt.clone().run(Box::pin(ddl::execute(&mut self.scope, &statement, "DROP"))).await {
+                Err(error) if restarts.next().is_some() && self.scope.should_restart(&error).await => {
+                    self.scope.transaction.undo_statement()
+                }
+                result => break result.map(drop),
+            }
+        };
+        session.variables().notices.truncate(notices);
+        session.variables().settings = settings;
+        result
+    }
+}

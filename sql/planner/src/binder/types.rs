@@ -1,0 +1,80 @@
+//! Resolves the names of types.
+
+use sql_syntax::ast::{self, Node as Ast};
+use sql_types::{Error, NO_TYPMOD, Result, Type, sqlstate};
+
+use super::notes::type_key;
+use super::{Binder, Catalog};
+use crate::definition::OID_SCHEMA;
+use crate::schema::Oid;
+
+/// The present definition of a built-in or user-defined type.
+pub fn type_by_oid(catalog: &dyn Catalog, oid: Oid) -> Option<Type> {
+    catalog.objects().type_of(oid, &|oid| catalog.relation_by_oid(oid))
+}
+
+/// Resolves a type name to the type and its modifier.
+pub fn bind_type(name: &ast::TypeName, catalog: &dyn Catalog) -> Result<(Type, i32)> {
+    let resolve = || {
+        let (ty, typmod) = if name.pct_type { column_type(&name.names, catalog)? } else { element_type(name, catalog)? };
+        Ok((if name.array_bounds.is_empty() || matches!(ty, Type::Array(_)) { ty } else { ty.array()? }, typmod))
+    };
+    resolve().map_err(|error| name.location.blame(error))
+}
+
+fn element_type(name: &ast::TypeName, catalog: &dyn Catalog) -> Result<(Type, i32)> {
+    let modifier = |node: &Ast| match node {
+        Ast::Const(value, _) if let ast::Value::Integer(number) = **value => Ok(number),
+        _ => Err(Error::syntax("type modifiers must be integer constants")),
+    };
+    let (schema, bare) = name.names.split()?;
+    let mut error = Error::new(sqlstate::UNDEFINED_OBJECT, format!("type \"{}\" does not exist", name.names.join(".")));
+    if matches!(schema, None | Some("pg_catalog")) && bare.trim_start_matches('_') != Type::Citext.name() {
+        match Type::with_modifiers(bare, &name.typmods.iter().map(modifier).collect::<Result<Vec<_>>>()?) {
+            Err(missing) if Type::from_name(bare).is_none() => error = missing,
+            builtin => return builtin,
+        }
+    }
+    let found = match schema {
+        Some(OID_SCHEMA) => bare.parse().ok().and_then(|oid| type_by_oid(catalog, oid)),
+        _ => user_type(schema, bare, catalog)?.or_else(|| user_type(schema, bare.strip_prefix('_')?, catalog).ok()??.array().ok()),
+    };
+    let ty = found.ok_or(error)?;
+    if name.typmods.is_empty() {
+        Ok((ty, NO_TYPMOD))
+    } else {
+        Err(Error::syntax(format!("type modifier is not allowed for type \"{bare}\"")))
+    }
+}
+
+fn user_type(qualifier: Option<&str>, name: &str, catalog: &dyn Catalog) -> Result<Option<Type>> {
+    let (objects, relation) = (catalog.objects(), catalog.relation(qualifier, name).filter(|table| table.sequence().is_none()));
+    for schema in catalog.schemas(qualifier)? {
+        if let Some(object) = objects.named(name).find(|object| object.is_type() && object.schema == schema) {
+            return Ok(type_by_oid(catalog, object.oid));
+        } else if name == Type::Citext.name() && objects.extension(name).is_some_and(|extension| extension.schema == schema) {
+            return Ok(Some(Type::Citext));
+        } else if relation.as_ref().is_some_and(|table| table.schema == schema) {
+            break;
+        }
+    }
+    relation.map(|table| Type::check_capacity().map(|()| crate::objects::row_type(&table))).transpose()
+}
+
+/// `table.column%TYPE`.
+fn column_type(names: &[String], catalog: &dyn Catalog) -> Result<(Type, i32)> {
+    let Some((column, table @ [_, ..])) = names.split_last() else { return Err(Error::syntax("improper %TYPE reference")) };
+    let table = ast::Names(table.to_vec());
+    let (schema, name) = table.split()?;
+    let table = catalog
+        .relation(schema, name)
+        .ok_or_else(|| Error::new(sqlstate::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist")))?;
+    let found = table.column(column).map(|position| (table.columns[position].ty, table.columns[position].typmod));
+    found.ok_or_else(|| Error::new(sqlstate::UNDEFINED_COLUMN, format!("column \"{column}\" of relation \"{name}\" does not exist")))
+}
+
+impl Binder<'_> {
+    pub(super) fn declared_type(&mut self, name: &ast::TypeName) -> Result<(Type, i32)> {
+        bind_type(name, self.catalog).inspect(|found| self.note(|notes| _ = notes.types.insert(type_key(name), *found)))
+    }
+}

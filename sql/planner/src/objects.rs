@@ -1,0 +1,346 @@
+//! Definitions of the objects other than schemas and relations: types, routines, triggers, policies, roles and extensions.
+//!
+//! These types are part of the stored catalog format (JSON), so a new field needs a default. Expressions are [definitions](crate::definition).
+
+mod set;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use sql_types::{Datum, Result, Type, Volatility, encoding};
+
+pub use self::set::{Objects, row_type};
+use crate::AccessKind;
+use crate::schema::{Grants, IndexKey, Oid, Table};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Object {
+    pub oid: Oid,
+    /// Empty unless it is a type, routine or extension.
+    pub schema: String,
+    pub name: String,
+    pub owner: String,
+    /// `Usage` stands for `EXECUTE` on a routine.
+    pub grants: Grants,
+    pub comment: Option<String>,
+    /// The relation with which it is dropped.
+    pub relation: Option<Oid>,
+    pub definition: Definition,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Definition {
+    /// Labels in ascending order, each with the number that stands for it in rows.
+    Enum(Vec<(String, f64)>),
+    /// Its attributes are the columns.
+    Composite(Table),
+    /// One column, named `value`, and its constraints.
+    Domain(Table, BTreeMap<Oid, String>),
+    Routine(Routine),
+    Trigger(Trigger),
+    Policy(Policy),
+    Options(RelationOptions),
+    Role(Role),
+    Extension,
+    /// Holds the comment and privileges of the database.
+    Database,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Routine {
+    pub kind: RoutineKind,
+    pub parameters: Vec<Parameter>,
+    /// `record` if there are several output parameters.
+    pub result: Type,
+    pub returns_set: bool,
+    pub language: Language,
+    pub body: String,
+    /// `i`, `s` or `v`, as in `pg_proc`.
+    pub volatility: char,
+    /// `s`, `r` or `u`, as in `pg_proc`. It has no effect.
+    pub parallel: char,
+    pub is_strict: bool,
+    pub is_security_definer: bool,
+    pub settings: Vec<(String, String)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum RoutineKind {
+    Function,
+    Procedure,
+    Aggregate(Aggregate),
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Aggregate {
+    pub state: Type,
+    pub initial: Option<String>,
+    pub step: Callee,
+    pub finish: Option<Callee>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Callee {
+    Builtin(String),
+    Routine(Oid),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Language {
+    Sql,
+    PlPgSql,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Parameter {
+    /// May be empty.
+    pub name: String,
+    pub ty: Type,
+    pub mode: Mode,
+    pub default: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Mode {
+    In,
+    Out,
+    InOut,
+    Variadic,
+    /// A column of `RETURNS TABLE`.
+    Table,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Trigger {
+    pub timing: Timing,
+    pub events: BTreeSet<Event>,
+    pub is_per_row: bool,
+    /// Of `UPDATE OF`.
+    pub columns: Vec<usize>,
+    pub condition: Option<String>,
+    pub function: Callee,
+    pub arguments: Vec<String>,
+    /// The names of `OLD TABLE` and `NEW TABLE`.
+    pub transition_tables: [Option<String>; 2],
+    /// Set for a constraint trigger.
+    pub constraint: Option<Deferral>,
+    /// `O`, `D`, `R` or `A`, as in `pg_trigger`.
+    pub enabled: char,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Timing {
+    Before,
+    After,
+    InsteadOf,
+}
+
+/// In the order of their bits in `pg_trigger`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Event {
+    Insert,
+    Delete,
+    Update,
+    Truncate,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Deferral {
+    pub deferrable: bool,
+    pub initially_deferred: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Policy {
+    /// `*`, `r`, `a`, `w` or `d`, as in `pg_policy`.
+    pub command: char,
+    pub is_permissive: bool,
+    pub roles: Vec<String>,
+    pub using: Option<String>,
+    pub with_check: Option<String>,
+}
+
+/// A role of one database. The server's users are roles too, and need no definition.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Role {
+    pub members: BTreeSet<String>,
+    pub inherits: bool,
+    pub can_login: bool,
+    pub bypasses_row_security: bool,
+}
+
+/// The properties of a relation that [`Table`] has no place for.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RelationOptions {
+    pub partitioning: Option<(Strategy, Vec<IndexKey>)>,
+    pub partition_of: Option<(Oid, PartitionBound)>,
+    pub on_commit: Option<OnCommit>,
+    pub has_row_security: bool,
+    pub forces_row_security: bool,
+    /// `DISABLE TRIGGER ALL` also turns off the checks of foreign keys.
+    pub skips_foreign_keys: bool,
+    /// The options of a view, such as `check_option`.
+    pub view: BTreeMap<String, String>,
+    pub indexes: BTreeMap<Oid, IndexOptions>,
+    pub constraint_comments: BTreeMap<Oid, String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct IndexOptions {
+    /// Unless it is `btree`.
+    pub method: Option<String>,
+    pub included: Vec<usize>,
+    pub nulls_not_distinct: bool,
+    /// Set if it enforces a deferrable key. The index itself is then neither unique nor primary.
+    pub deferral: Option<Deferral>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub enum OnCommit {
+    DeleteRows,
+    Drop,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Strategy {
+    List,
+    Range,
+    Hash,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum PartitionBound {
+    Default,
+    List(Vec<Constant>),
+    Range([Vec<RangeLimit>; 2]),
+    Hash { modulus: u64, remainder: u64 },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum RangeLimit {
+    Min,
+    Value(Constant),
+    Max,
+}
+
+/// A value that is stored in the row encoding.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Constant(pub Datum);
+
+impl Serialize for Constant {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut bytes = Vec::new();
+        encoding::encode_value(&self.0, &mut bytes);
+        bytes.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Constant {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        encoding::decode_value(&mut &Vec::deserialize(deserializer)?[..]).map(Self).map_err(serde::de::Error::custom)
+    }
+}
+
+macro_rules! accessors {
+    ($($name:ident: $variant:ident -> $ty:ty),*) => {$(
+        pub fn $name(&self) -> Option<&$ty> {
+            if let Definition::$variant(inner, ..) = &self.definition { Some(inner) } else { None }
+        }
+    )*};
+}
+
+impl Object {
+    accessors!(routine: Routine -> Routine, trigger: Trigger -> Trigger, policy: Policy -> Policy, role: Role -> Role);
+    accessors!(options: Options -> RelationOptions, domain: Domain -> Table, composite: Composite -> Table);
+
+    pub fn is_type(&self) -> bool {
+        matches!(self.definition, Definition::Enum(_) | Definition::Composite(_) | Definition::Domain(..))
+    }
+
+    /// Every type that it is declared with.
+    pub fn types(&self) -> Vec<Type> {
+        match &self.definition {
+            Definition::Composite(table) | Definition::Domain(table, _) => table.visible_columns().map(|(_, column)| column.ty).collect(),
+            Definition::Routine(Routine { kind, parameters, result, .. }) => {
+                let state = if let RoutineKind::Aggregate(aggregate) = kind { Some(aggregate.state) } else { None };
+                parameters.iter().map(|parameter| parameter.ty).chain([*result]).chain(state).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    pub fn types_mut(&mut self) -> Vec<&mut Type> {
+        match &mut self.definition {
+            Definition::Composite(table) | Definition::Domain(table, _) => table.columns.iter_mut().map(|column| &mut column.ty).collect(),
+            Definition::Routine(Routine { kind, parameters, result, .. }) => {
+                let state = if let RoutineKind::Aggregate(aggregate) = kind { Some(&mut aggregate.state) } else { None };
+                parameters.iter_mut().map(|parameter| &mut parameter.ty).chain([result]).chain(state).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+}
+
+impl Routine {
+    pub fn inputs(&self) -> impl Iterator<Item = &Parameter> + Clone {
+        self.parameters.iter().filter(|parameter| parameter.is_input())
+    }
+
+    pub fn outputs(&self) -> impl Iterator<Item = &Parameter> + Clone {
+        self.parameters.iter().filter(|parameter| parameter.is_output())
+    }
+
+    /// The types that tell it from other routines of its name.
+    pub fn signature(&self) -> Vec<Type> {
+        self.inputs().map(|parameter| parameter.ty).collect()
+    }
+
+    pub fn volatility(&self) -> Volatility {
+        match self.volatility {
+            'i' => Volatility::Immutable,
+            's' => Volatility::Stable,
+            _ => Volatility::Volatile,
+        }
+    }
+
+    /// The type of a call in which the polymorphic parameters stand for `element`.
+    pub fn result_for(&self, element: Option<Type>) -> Result<Type> {
+        if self.outputs().count() <= usize::from(self.kind != RoutineKind::Procedure) {
+            return self.result.instantiate(element);
+        }
+        let name = |output: &Parameter, number| if output.name.is_empty() { format!("column{number}") } else { output.name.clone() };
+        let fields = self.outputs().zip(1..).map(|(output, number)| Ok((name(output, number), output.ty.instantiate(element)?)));
+        fields.collect::<Result<Vec<_>>>().map(Type::record_of)
+    }
+}
+
+impl Parameter {
+    pub fn is_input(&self) -> bool {
+        !matches!(self.mode, Mode::Out | Mode::Table)
+    }
+
+    pub fn is_output(&self) -> bool {
+        !matches!(self.mode, Mode::In | Mode::Variadic)
+    }
+}
+
+impl Policy {
+    pub fn applies_to(&self, kind: AccessKind) -> bool {
+        let code = match kind {
+            AccessKind::Select => 'r',
+            AccessKind::Insert => 'a',
+            AccessKind::Update => 'w',
+            AccessKind::Delete => 'd',
+        };
+        self.command == '*' || self.command == code
+    }
+}
+
+impl IndexOptions {
+    /// The other methods are recorded, and have no entries.
+    pub fn has_entries(&self) -> bool {
+        matches!(self.method.as_deref(), None | Some("hash"))
+    }
+}

@@ -1,0 +1,132 @@
+//! The objects of one database, and the types that they define.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::{Arc, LazyLock};
+
+use sql_types::{ARRAY_OID_OFFSET, Attribute, Type, UserKind};
+
+use super::{Definition, IndexOptions, Object, RelationOptions};
+use crate::schema::{Column, Oid, Table};
+
+#[derive(Clone, Default)]
+pub struct Objects {
+    by_oid: BTreeMap<Oid, Arc<Object>>,
+    by_name: HashMap<String, BTreeSet<Oid>>,
+    /// The triggers, policies and options of each relation, and the options of its partitions.
+    by_relation: HashMap<Oid, BTreeSet<Oid>>,
+}
+
+type Tables<'a> = &'a dyn Fn(Oid) -> Option<Arc<Table>>;
+
+impl Objects {
+    pub fn none() -> &'static Self {
+        static NONE: LazyLock<Objects> = LazyLock::new(Objects::default);
+        &NONE
+    }
+
+    pub fn insert(&mut self, object: Arc<Object>) {
+        self.remove(object.oid);
+        self.by_name.entry(object.name.clone()).or_default().insert(object.oid);
+        relations(&object).for_each(|relation| _ = self.by_relation.entry(relation).or_default().insert(object.oid));
+        self.by_oid.insert(object.oid, object);
+    }
+
+    pub fn remove(&mut self, oid: Oid) {
+        if let Some(object) = self.by_oid.remove(&oid) {
+            self.by_name.entry(object.name.clone()).or_default().remove(&oid);
+            relations(&object).for_each(|relation| _ = self.by_relation.entry(relation).or_default().remove(&oid));
+        }
+    }
+
+    /// In order of creation.
+    pub fn all(&self) -> impl Iterator<Item = &Arc<Object>> {
+        self.by_oid.values()
+    }
+
+    pub fn get(&self, oid: Oid) -> Option<&Arc<Object>> {
+        self.by_oid.get(&oid)
+    }
+
+    /// Of any kind, in any schema.
+    pub fn named(&self, name: &str) -> impl Iterator<Item = &Arc<Object>> + use<'_> {
+        self.by_name.get(name).into_iter().flatten().map(|oid| &self.by_oid[oid])
+    }
+
+    fn related(&self, relation: Oid) -> impl Iterator<Item = &Arc<Object>> {
+        self.by_relation.get(&relation).into_iter().flatten().map(|oid| &self.by_oid[oid])
+    }
+
+    pub fn of_relation(&self, relation: Oid) -> impl Iterator<Item = &Arc<Object>> {
+        self.related(relation).filter(move |object| object.relation == Some(relation))
+    }
+
+    pub fn options(&self, relation: Oid) -> &RelationOptions {
+        static DEFAULT: LazyLock<RelationOptions> = LazyLock::new(RelationOptions::default);
+        self.of_relation(relation).find_map(|object| object.options()).unwrap_or(&DEFAULT)
+    }
+
+    pub fn index_options(&self, table: Oid, index: Oid) -> IndexOptions {
+        self.options(table).indexes.get(&index).cloned().unwrap_or_default()
+    }
+
+    pub fn is_partitioned(&self, table: Oid) -> bool {
+        self.options(table).partitioning.is_some()
+    }
+
+    /// The direct partitions of a table.
+    pub fn partitions(&self, table: Oid) -> impl Iterator<Item = Oid> {
+        self.related(table).filter_map(move |object| object.relation.filter(|own| *own != table))
+    }
+
+    /// A table, its parent and so on.
+    pub fn ancestors(&self, table: Oid) -> impl Iterator<Item = Oid> {
+        std::iter::successors(Some(table), |child| self.options(*child).partition_of.as_ref().map(|(parent, _)| *parent))
+    }
+
+    pub fn extension(&self, name: &str) -> Option<&Arc<Object>> {
+        self.named(name).find(|object| matches!(object.definition, Definition::Extension))
+    }
+
+    pub fn role(&self, name: &str) -> Option<&Arc<Object>> {
+        self.named(name).find(|object| object.role().is_some())
+    }
+
+    /// The present definition of the type with this OID.
+    pub fn type_of(&self, oid: Oid, tables: Tables) -> Option<Type> {
+        if oid >= ARRAY_OID_OFFSET {
+            return self.type_of(oid - ARRAY_OID_OFFSET, tables)?.array().ok();
+        }
+        let Some(object) = self.get(oid) else {
+            return Type::from_oid(oid)
+                .or_else(|| tables(oid).map(|table| composite(oid, &table.name, &table.columns, |ty| self.current(ty, tables))));
+        };
+        Some(match &object.definition {
+            Definition::Enum(labels) => Type::define(oid, &object.name, UserKind::Enum(labels.clone())),
+            Definition::Composite(table) => composite(oid, &object.name, &table.columns, |ty| self.current(ty, tables)),
+            Definition::Domain(table, _) => {
+                Type::define(oid, &object.name, UserKind::Domain(self.current(table.columns[0].ty, tables), table.columns[0].typmod))
+            }
+            _ => return None,
+        })
+    }
+
+    /// The present definition of a type that may have been altered, or only just read from a record.
+    pub fn current(&self, ty: Type, tables: Tables) -> Type {
+        ty.user_type().and_then(|_| self.type_of(ty.oid(), tables)).unwrap_or(ty)
+    }
+}
+
+fn relations(object: &Object) -> impl Iterator<Item = Oid> {
+    object.relation.into_iter().chain(object.options().and_then(|options| Some(options.partition_of.as_ref()?.0)))
+}
+
+fn composite(oid: Oid, name: &str, columns: &[Column], current: impl Fn(Type) -> Type) -> Type {
+    let attribute =
+        |column: &Column| (!column.dropped).then(|| Attribute { name: column.name.clone(), ty: current(column.ty), typmod: column.typmod });
+    Type::define(oid, name, UserKind::Composite(columns.iter().map(attribute).collect()))
+}
+
+/// The type of the rows of a relation.
+pub fn row_type(table: &Table) -> Type {
+    composite(table.oid, &table.name, &table.columns, |ty| ty)
+}

@@ -1,0 +1,75 @@
+//! Functions that turn JSON objects into rows.
+
+use std::collections::HashMap;
+
+use super::registry::Registry;
+use super::{Call, Rows, single_column};
+use crate::error::{ensure, error};
+use crate::json::Shallow;
+use crate::{Datum, Result, Type};
+
+pub(super) fn register(r: &mut Registry) {
+    // The binder takes the result type of those that return `record` from the column definition list.
+    r.scalar(
+        "json_to_record(json) record stable; jsonb_to_record(jsonb) record stable;
+        json_populate_record(anyelement, json) anyelement nullable stable; jsonb_populate_record(anyelement, jsonb) anyelement nullable stable",
+        |c| input(c)?.map_or(Ok(base(c).clone()), |text| row(c, &text)),
+    );
+    r.set(
+        "json_to_recordset(json) record stable; jsonb_to_recordset(jsonb) record stable;
+        json_populate_recordset(anyelement, json) anyelement nullable stable; jsonb_populate_recordset(anyelement, jsonb) anyelement nullable stable",
+        rows,
+    );
+}
+
+fn input(c: &Call) -> Result<Option<String>> {
+    ensure!(c.ret() != Type::Record, FEATURE_NOT_SUPPORTED, "could not determine row type for result of {}", c.function.name);
+    ensure!(c.ret().is_row(), DATATYPE_MISMATCH, "first argument of {} must be a row type", c.function.name);
+    Ok(c.output(c.args.len() - 1))
+}
+
+/// Supplies the fields that an object lacks.
+fn base<'a>(c: &Call<'a>) -> &'a Datum {
+    if c.args.len() > 1 { &c.args[0] } else { &Datum::Null }
+}
+
+fn rows(c: &Call) -> Result<Rows> {
+    let Some(text) = input(c)? else { return Ok(single_column([])) };
+    let Shallow::Array(items) = Shallow::parse(&text)? else {
+        return Err(error!(INVALID_PARAMETER_VALUE, "cannot call {} on a non-array", c.function.name));
+    };
+    Datum::collect(items.iter().map(|item| row(c, item.get()))).map(super::array::unnest)
+}
+
+fn row(c: &Call, text: &str) -> Result<Datum> {
+    ensure!(
+        text.trim_start().starts_with('{'),
+        INVALID_PARAMETER_VALUE,
+        "cannot call {} on a value that is not an object",
+        c.function.name
+    );
+    convert(c, text, c.ret(), base(c))
+}
+
+fn convert(c: &Call, text: &str, ty: Type, base: &Datum) -> Result<Datum> {
+    match (Shallow::parse(text)?, ty.attributes()) {
+        _ if text.trim() == "null" => Ok(Datum::Null),
+        _ if matches!(ty, Type::Json | Type::Jsonb) => Datum::from_text(text, ty, c.env),
+        (Shallow::Object(members), Some(attributes)) => {
+            let members = HashMap::<_, _>::from_iter(members);
+            let values = attributes.enumerate().map(|(position, attribute)| {
+                let old = base.fields().get(position).map_or(&Datum::Null, |field| &field.value);
+                let Some(text) = members.get(&attribute.name) else { return Ok(old.clone()) };
+                convert(c, text.get(), attribute.ty.base(), old)?.apply_typmod(attribute.ty, attribute.typmod, false)
+            });
+            Ok(ty.compose(values.collect::<Result<Vec<_>>>()?))
+        }
+        (Shallow::Array(items), _) if let Type::Array(element) = ty => {
+            let is_nested = !matches!(element, Type::Json | Type::Jsonb) && items.first().is_some_and(|first| first.get().starts_with('['));
+            let values =
+                Datum::collect(items.iter().map(|item| convert(c, item.get(), if is_nested { ty } else { *element }, &Datum::Null)))?;
+            if is_nested { Datum::stack(values.as_array().unwrap_or_default()) } else { Ok(values) }
+        }
+        _ => Datum::from_text(&serde_json::from_str::<String>(text).unwrap_or_else(|_| text.to_owned()), ty, c.env),
+    }
+}

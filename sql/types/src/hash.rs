@@ -1,0 +1,67 @@
+//! The hashes by which PostgreSQL assigns rows to partitions. Its dumps load each partition directly, so ours must be the same.
+//!
+//! The algorithm is Bob Jenkins's public-domain lookup3, with PostgreSQL's initial state.
+
+use crate::Datum;
+use crate::encoding::encode_key;
+
+const PARTITION_SEED: u64 = 0x7A5B_2236_7996_DCFD;
+
+/// Combines the hashes of a partition key. NULLs take no part.
+pub fn partition_hash(key: &[Datum]) -> u64 {
+    key.iter()
+        .filter(|value| !value.is_null())
+        .map(|value| hash(value, PARTITION_SEED))
+        .fold(0, |sum, next| sum ^ next.wrapping_add(0x49a0_f4dd_15e5_a8e3).wrapping_add(sum << 54).wrapping_add(sum >> 7))
+}
+
+/// Equal to PostgreSQL's hash for booleans, integers, strings, bytes, UUIDs, dates and times.
+pub(crate) fn hash(value: &Datum, seed: u64) -> u64 {
+    let integer = |number: i64| (number as u32 ^ (if number < 0 { !number } else { number } >> 32) as u32).to_le_bytes();
+    match value {
+        Datum::Bool(flag) => hash_bytes(&integer((*flag).into()), seed),
+        Datum::Int(number) | Datum::Time(number) | Datum::Timestamp(number) => hash_bytes(&integer(*number), seed),
+        Datum::Date(days) => hash_bytes(&days.to_le_bytes(), seed),
+        Datum::Text(text) => hash_bytes(text.as_bytes(), seed),
+        Datum::Bpchar(text) => hash_bytes(text.trim_end_matches(' ').as_bytes(), seed),
+        Datum::Bytea(bytes) => hash_bytes(bytes, seed),
+        Datum::Uuid(bytes) => hash_bytes(bytes, seed),
+        _ => {
+            let mut key = Vec::new();
+            encode_key(value, false, false, &mut key);
+            hash_bytes(&key, seed)
+        }
+    }
+}
+
+fn hash_bytes(bytes: &[u8], seed: u64) -> u64 {
+    let mut state = [(bytes.len() as u32).wrapping_add(0x9e37_79b9 + 3_923_095); 3];
+    let add = |state: &mut [u32; 3], words: [u32; 3]| state.iter_mut().zip(words).for_each(|(own, word)| *own = own.wrapping_add(word));
+    let words = |block: &[u8; 12]| [0, 1, 2].map(|index| u32::from_le_bytes(block.as_chunks().0[index]));
+    if seed != 0 {
+        add(&mut state, [(seed >> 32) as u32, seed as u32, 0]);
+        mix(&mut state);
+    }
+    let (blocks, tail) = bytes.as_chunks();
+    for block in blocks {
+        add(&mut state, words(block));
+        mix(&mut state);
+    }
+    let mut last = [0; 12];
+    last[..tail.len()].copy_from_slice(tail);
+    let [a, b, c] = words(&last);
+    add(&mut state, [a, b, c << 8]);
+    for (step, bits) in [14, 11, 25, 16, 4, 14, 24].into_iter().enumerate() {
+        let (target, source) = ((step + 2) % 3, state[(step + 1) % 3]);
+        state[target] = (state[target] ^ source).wrapping_sub(source.rotate_left(bits));
+    }
+    u64::from(state[1]) << 32 | u64::from(state[2])
+}
+
+fn mix(state: &mut [u32; 3]) {
+    for (step, bits) in [4, 6, 8, 16, 19, 4].into_iter().enumerate() {
+        let (target, next, source) = (step % 3, (step + 1) % 3, (step + 2) % 3);
+        state[target] = state[target].wrapping_sub(state[source]) ^ state[source].rotate_left(bits);
+        state[source] = state[source].wrapping_add(state[next]);
+    }
+}
