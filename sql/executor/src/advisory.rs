@@ -55,6 +55,8 @@ impl SessionLocks {
 impl Context {
     /// Evaluates `pg_advisory_lock` or one of its relatives.
     pub(crate) fn advisory_lock(&self, function: &str, args: &[Datum]) -> Result<Datum> {
+        // A restart would repeat the call, so the catalog that the statement was planned with is verified first.
+        self.wait(self.transaction().finish_statement())?;
         let key = match *args {
             [Datum::Int(key)] => [(key >> 32) as u32, key as u32, 1],
             [Datum::Int(high), Datum::Int(low)] => [high as u32, low as u32, 2],

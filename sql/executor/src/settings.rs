@@ -107,6 +107,7 @@ const DEFINITIONS: &[(&str, &str, Kind)] = &[
 
 /// These tune PostgreSQL's planner and memory. They never change a result, so any value is accepted and has no effect.
 const HINTS: &[(&str, &str)] = &[
+    ("constraint_exclusion", "partition"),
     ("cursor_tuple_fraction", "0.1"),
     ("effective_cache_size", "4GB"),
     ("enable_bitmapscan", "on"),
@@ -119,10 +120,13 @@ const HINTS: &[(&str, &str)] = &[
     ("enable_memoize", "on"),
     ("enable_mergejoin", "on"),
     ("enable_nestloop", "on"),
+    ("enable_partition_pruning", "on"),
     ("enable_seqscan", "on"),
     ("enable_sort", "on"),
     ("from_collapse_limit", "8"),
     ("geqo", "on"),
+    ("geqo_threshold", "12"),
+    ("hash_mem_multiplier", "2"),
     ("join_collapse_limit", "8"),
     ("maintenance_work_mem", "64MB"),
     ("max_parallel_workers_per_gather", "0"),

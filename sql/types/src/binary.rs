@@ -9,7 +9,7 @@ use crate::error::{ensure, error};
 use crate::network::Network;
 use crate::range::{self, Bound};
 use crate::search::{Query, Vector};
-use crate::{Datum, DefaultEnv, Interval, Numeric, Result, Type, utf8};
+use crate::{Datum, DefaultEnv, Interval, Numeric, Result, Type, bits, utf8};
 
 const JSONB_VERSION: u8 = 1;
 const NULL_LENGTH: i32 = -1;
@@ -41,6 +41,7 @@ impl Datum {
         match self {
             Datum::Null => {}
             _ if ty == Type::Citext || ty.labels().is_some() => out.extend(self.to_text(ty, &DefaultEnv).into_bytes()),
+            Datum::Text(text) if ty.is_bits() => bits::write_binary(text, out),
             Datum::Text(text) if ty == Type::TsVector => Vector::parse(text).unwrap_or_default().write_binary(out),
             Datum::Text(text) if ty == Type::TsQuery => Query::parse(text, None).unwrap_or(Query::Empty).write_binary(out),
             Datum::Bytea(_)
@@ -74,8 +75,9 @@ impl Datum {
             }
             Datum::Record(fields) => {
                 write_ints(&[fields.len() as i32], out);
+                let mut declared = ty.attributes().into_iter().flatten();
                 for field in fields.iter() {
-                    out.extend(field.ty.oid().to_be_bytes());
+                    out.extend(declared.next().map_or(field.ty, |attribute| attribute.ty).oid().to_be_bytes());
                     write_with_length(&field.value, field.ty, out);
                 }
             }
@@ -185,6 +187,7 @@ impl Reader<'_> {
                 self.text(ty)?
             }
             _ if ty.is_oid() => (self.int()? as u32).into(),
+            Type::Bit | Type::VarBit => bits::read_binary(self.int()?, std::mem::take(&mut self.0))?,
             Type::Inet | Type::Cidr => self.network(ty)?,
             Type::TsVector | Type::TsQuery => return Err(crate::Error::unsupported(format_args!("binary input of type {ty}"))),
             _ if let Some(subtype) = ty.subtype() => self.range(subtype)?,

@@ -4,7 +4,7 @@ use crate::datetime::{self, DAY, HOUR, MINUTE};
 use crate::error::{ensure, error};
 use crate::network::Network;
 use crate::types::Category;
-use crate::{Datum, Env, Interval, Json, Numeric, Result, TimeZone, Type, Volatility, array};
+use crate::{Datum, Env, Interval, Json, Numeric, Result, TimeZone, Type, Volatility, array, bits};
 
 /// Where a cast is applied. Each context also allows the casts of those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,6 +33,8 @@ fn required_context(from: Type, to: Type) -> Option<CastContext> {
     Some(match (from, to) {
         _ if from == to || from == Type::Unknown => Implicit,
         _ if from.is_row() && to.is_row() && [from, to].iter().any(|ty| ty.oid() == Type::Record.oid()) => Implicit,
+        _ if from.is_bits() && to.is_bits() => Implicit,
+        (Type::Bit, Type::Int4 | Type::Int8) => Explicit,
         (Type::Cidr, Type::Inet)
         | (Type::Citext, Type::Text | Type::Varchar)
         | (Type::RegProc, Type::RegProcedure)
@@ -64,7 +66,7 @@ pub fn cast_is_noop(from: Type, to: Type) -> bool {
     match (from, to) {
         (Type::Int2, Type::Int4) | (Type::Int2 | Type::Int4, Type::Int8) | (Type::Float4, Type::Float8) => true,
         (Type::Text | Type::Varchar | Type::Name | Type::Char | Type::Unknown, Type::Text | Type::Varchar) => true,
-        (Type::Cidr, Type::Inet) => true,
+        (Type::Cidr, Type::Inet) | (Type::Bit, Type::VarBit) | (Type::VarBit, Type::Bit) => true,
         (Type::User(_), Type::Record) => from.is_row(),
         _ => from == to || (from.is_oid() && to.is_oid()),
     }
@@ -157,6 +159,7 @@ pub fn cast(value: Datum, from: Type, to: Type, env: &dyn Env) -> Result<Datum> 
         (Datum::Bool(flag), Type::Int4) => i64::from(*flag).into(),
         (Datum::Bool(flag), Type::Text | Type::Varchar | Type::Bpchar) => Datum::from_text(&flag.to_string(), to, env)?,
         (Datum::Bpchar(text), _) if to.is_string() => Datum::from_text(text.trim_end_matches(' '), to, env)?,
+        (Datum::Text(text), Type::Int4 | Type::Int8) if from == Type::Bit => bits::to_integer(text, to)?,
         (Datum::Text(text), Type::Int4) if from == Type::Char => text.bytes().next().map_or(0, i64::from).into(),
         (Datum::Text(text), _) => Datum::from_text(text, to, env)?,
         (Datum::Int(number), _) if !to.is_string() => cast_integer(*number, from, to)?,
@@ -236,6 +239,7 @@ impl Datum {
         };
         Ok(match &self {
             Datum::Array(_) | Datum::Record(_) => self.map_items(|item| item.clone().apply_typmod(ty, typmod, explicit))?,
+            Datum::Text(text) if ty.is_bits() => bits::fit(text, ty, length, explicit)?,
             Datum::Text(text) if text.len() <= length => self,
             Datum::Text(text) | Datum::Bpchar(text) => {
                 let (head, excess) = text.split_at(text.char_indices().nth(length).map_or(text.len(), |(index, _)| index));

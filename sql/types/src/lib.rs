@@ -5,6 +5,7 @@
 
 mod array;
 mod binary;
+mod bits;
 mod cast;
 mod datetime;
 mod datum;

@@ -67,6 +67,7 @@ impl Datum {
                 Err(_) => env.call(&format!("{ty}in"), &[text.into()])?,
             },
             Type::Inet | Type::Cidr => Network::parse(text, ty)?.into(),
+            Type::Bit | Type::VarBit => crate::bits::parse(text)?,
             Type::TsVector => Vector::parse(text)?.into_datum()?,
             Type::TsQuery => Query::parse(text, None)?.to_string().into(),
             Type::Citext => Datum::citext(text),

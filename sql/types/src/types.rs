@@ -21,9 +21,9 @@ const INTERVAL_FIELDS: [(i32, &str); 6] = [(2, "year"), (1, "month"), (3, "day")
 const MAX_DECLARED_LENGTH: i32 = 10 << 20;
 
 /// PostgreSQL types that get 0A000 instead of "does not exist".
-const UNSUPPORTED: &str = "aclitem bit box cid circle datemultirange int4multirange int8multirange jsonpath line lseg macaddr macaddr8 money \
+const UNSUPPORTED: &str = "aclitem box cid circle datemultirange int4multirange int8multirange jsonpath line lseg macaddr macaddr8 money \
     nummultirange path pg_lsn pg_snapshot point polygon regcollation regdictionary regoper regoperator tid timetz tsmultirange \
-    tstzmultirange txid_snapshot varbit xid xid8 xml event_trigger internal cstring anymultirange anycompatiblerange";
+    tstzmultirange txid_snapshot xid xid8 xml event_trigger internal cstring anymultirange anycompatiblerange";
 /// Each range type, and the type of its bounds.
 const RANGES: [(Type, Type); 6] = [
     (Type::Int4Range, Type::Int4),
@@ -38,6 +38,7 @@ const RANGES: [(Type, Type); 6] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Category {
     Array,
+    Bits,
     Boolean,
     Composite,
     DateTime,
@@ -168,6 +169,8 @@ types! {
     TsRange: "tsrange", "tsrange", 3908, 3909, -1, Range;
     TsTzRange: "tstzrange", "tstzrange", 3910, 3911, -1, Range;
     Citext: "citext", "citext", 13_500, 13_501, -1, String;
+    Bit: "bit", "bit", 1560, 1561, -1, Bits;
+    VarBit: "varbit", "bit varying", 1562, 1563, -1, Bits;
     RefCursor: "refcursor", "refcursor", 1790, 2201, -1, Other;
     Trigger: "trigger", "trigger", 2279, 0, 4, Pseudo;
     AnyElement: "anyelement", "anyelement", 2283, 0, 4, Pseudo;
@@ -263,6 +266,10 @@ impl Type {
         matches!(self, Type::Text | Type::Varchar | Type::Bpchar | Type::Name)
     }
 
+    pub(crate) fn is_bits(self) -> bool {
+        matches!(self, Type::Bit | Type::VarBit)
+    }
+
     /// Whether values can be compared, and therefore sorted, grouped and indexed.
     pub fn is_ordered(self) -> bool {
         !self.contains(&|ty| matches!(ty, Type::Json | Type::Void))
@@ -286,13 +293,14 @@ impl Type {
 
     /// Whether overload resolution favors this type within its category.
     pub(crate) fn is_preferred(self) -> bool {
-        matches!(self, Type::Bool | Type::Float8 | Type::Oid | Type::Text | Type::TimestampTz | Type::Interval | Type::Inet)
+        matches!(self, Type::Bool | Type::Float8 | Type::Oid | Type::Text | Type::TimestampTz | Type::Interval | Type::Inet | Type::VarBit)
     }
 
     /// The declared length or precision in a modifier of this type, and the scale of a numeric.
     pub fn decode_typmod(self, typmod: i32) -> Option<(i32, i32)> {
         match self {
             Type::Varchar | Type::Bpchar if typmod >= TYPMOD_OFFSET => Some((typmod - TYPMOD_OFFSET, 0)),
+            Type::Bit | Type::VarBit if typmod > 0 => Some((typmod, 0)),
             // The scale is a signed 11-bit number.
             Type::Numeric if typmod >= TYPMOD_OFFSET => Some(((typmod - TYPMOD_OFFSET) >> 16, (typmod - TYPMOD_OFFSET) << 21 >> 21)),
             Type::Time | Type::Timestamp | Type::TimestampTz | Type::Interval if typmod >= 0 => Some(((typmod & 0xffff).min(6), 0)),
@@ -305,6 +313,7 @@ impl Type {
         match (self, self.decode_typmod(typmod)) {
             (Type::Array(element), _) => format!("{}[]", element.format(typmod)),
             (Type::Bpchar, None) => self.name().into(),
+            (Type::Bit, None) => "\"bit\"".into(),
             (_, None) => self.to_string(),
             (Type::Interval, Some((digits, _))) => {
                 let fields = match Self::interval_fields(typmod)[..] {
@@ -369,7 +378,7 @@ impl Type {
             ("int", _) => "int4",
             ("dec" | "decimal", _) => "numeric",
             ("time with time zone", _) => "timetz",
-            ("bit varying", _) => "varbit",
+
             _ => spelling.trim_start_matches("pg_catalog.").trim_start_matches("\"pg_catalog\".").trim_matches('"'),
         };
         match Self::from_name(name).or_else(|| Self::all().find(|ty| ty.to_string() == spelling)) {
@@ -385,7 +394,8 @@ impl Type {
         match (self, modifiers) {
             (_, []) => Ok(NO_TYPMOD),
             (Type::Varchar | Type::Bpchar, [length @ 1..=MAX_DECLARED_LENGTH]) => Ok(length + TYPMOD_OFFSET),
-            (Type::Varchar | Type::Bpchar, _) => {
+            (Type::Bit | Type::VarBit, &[length @ 1..=MAX_DECLARED_LENGTH]) => Ok(length),
+            (Type::Varchar | Type::Bpchar | Type::Bit | Type::VarBit, _) => {
                 Err(error!(INVALID_PARAMETER_VALUE, "length for type {self} must be between 1 and {MAX_DECLARED_LENGTH}"))
             }
             (Type::Numeric, &[precision]) => self.encode_typmod(&[precision, 0]),

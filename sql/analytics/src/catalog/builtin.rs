@@ -126,6 +126,13 @@ fn load(all: &PgCatalogStaticTables, system: &SystemTable, functions: &[Row]) ->
     rows
 }
 
+/// The rows of `pg_get_keywords`, each as an array.
+pub(super) static KEYWORDS: LazyLock<Datum> = LazyLock::new(|| {
+    let all = PgCatalogStaticTables::try_new().expect("the embedded catalogs are valid");
+    let rows = all.pg_get_keywords.data().iter().flat_map(|batch| (0..batch.num_rows()).map(move |row| (batch, row)));
+    super::array(rows.map(|(batch, row)| super::array(["word", "catcode", "catdesc"].map(|column| cell(batch, row, column)))))
+});
+
 fn cell(batch: &RecordBatch, row: usize, column: &str) -> Option<String> {
     array_value_to_string(batch.column_by_name(column).filter(|values| values.is_valid(row))?, row).ok()
 }
@@ -162,8 +169,8 @@ fn find_named(rows: &[Row], name: &str) -> Option<Datum> {
 }
 
 /// The OID of the first function with this name and, if they are given, these argument types.
-pub(super) fn function(name: &str, types: Option<&[Type]>) -> Option<Oid> {
-    let types = types.map(|types| super::array(types.iter().map(|ty| ty.oid())));
+pub(super) fn function(name: &str, types: Option<&[Oid]>) -> Option<Oid> {
+    let types = types.map(|types| super::array(types.iter().copied()));
     let found = rows(PG_PROC).iter().find(|row| row[1].as_str() == Some(name) && types.as_ref().is_none_or(|types| row[10] == *types));
     Some(found?[0].as_int()? as Oid)
 }

@@ -177,9 +177,10 @@ fn comments(context: &Context) -> impl Iterator<Item = (Address, &str)> {
         .chain(constraints.flatten().map(|(oid, text)| ((PG_CONSTRAINT, *oid, 0), &**text)))
 }
 
-pub(super) fn comment(context: &Context, oid: Oid) -> Option<&str> {
+/// A table and its row type have the same OID, so the name of the catalog matters.
+pub(super) fn comment<'a>(context: &'a Context, oid: Oid, catalog: Option<&str>) -> Option<&'a str> {
     match context.catalog().table(oid) {
-        Some(table) => table.comment.as_deref(),
+        Some(table) => table.comment.as_deref().filter(|_| matches!(catalog, None | Some("pg_class"))),
         None => comments(context).find(|((_, own, part), _)| (*own, *part) == (oid, 0)).map(|(_, text)| text),
     }
 }

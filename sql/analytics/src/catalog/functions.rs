@@ -33,6 +33,7 @@ pub(crate) fn call(name: &str, args: &[Datum], context: &Context) -> Result<Datu
             relation_argument(context, view)?.and_then(|view| definitions::view(context, view, pretty == [true.into()])).into()
         }
         ("pg_get_serial_sequence", [table, Datum::Text(column)]) => serial_sequence(context, table, column)?.into(),
+        ("pg_get_keywords", []) => builtin::KEYWORDS.clone(),
         ("acldefault", [Datum::Text(kind), Datum::Int(owner)]) => {
             privileges::default_list(kind, &names::user_name(*owner as Oid).unwrap_or_else(|| owner.to_string()))?
         }
@@ -96,7 +97,7 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
         "pg_get_function_result" => routine.and_then(|routine| routines::result(context, routine)).into(),
         "pg_get_function_arguments" => routine.map(|routine| routines::arguments(context, routine, true)).into(),
         "pg_get_function_identity_arguments" => routine.map(|routine| routines::arguments(context, routine, false)).into(),
-        "obj_description" => dependencies::comment(context, oid).into(),
+        "obj_description" => dependencies::comment(context, oid, options.first().and_then(Datum::as_str)).into(),
         "shobj_description" => dependencies::shared_comments(context).find(|(own, ..)| *own == oid).map(|(.., comment)| comment).into(),
         "col_description" => table
             .map(|table| &**table)

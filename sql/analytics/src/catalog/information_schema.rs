@@ -40,7 +40,7 @@ pub(super) const TABLES: &[Declaration] = &[
             numeric_precision_radix int4, numeric_scale int4, datetime_precision int4, character_set_name name=null,
             collation_name name=null, domain_schema name, domain_name name, udt_catalog name,
             udt_schema name, udt_name name, is_identity varchar, identity_generation varchar, is_generated varchar,
-            generation_expression varchar, character_octet_length int4=null,
+            generation_expression varchar, character_octet_length int4,
                   interval_type varchar=null, interval_precision int4=null, collation_schema name=null, identity_start varchar,
                   identity_increment varchar, identity_maximum varchar, identity_minimum varchar, identity_cycle varchar,
                   is_updatable varchar",
@@ -243,7 +243,7 @@ fn describe_column(context: &Context, table: &Table, position: usize, column: &C
         definitions::default(column).map(|text| definitions::sql(context, table, text, false)),
         yes_or_no(!column.not_null),
         data_type(ty),
-        declared.filter(|_| ty.is_string()),
+        declared.filter(|_| ty.is_string() || matches!(ty, Type::Bit | Type::VarBit)),
         precision,
         radix,
         scale,
@@ -257,6 +257,7 @@ fn describe_column(context: &Context, table: &Table, position: usize, column: &C
         column.identity.map(|identity| if identity == Identity::Always { "ALWAYS" } else { "BY DEFAULT" }),
         if column.generated.is_some() { "ALWAYS" } else { "NEVER" },
         column.generated.as_ref().map(|text| definitions::sql(context, table, text, false)),
+        (ty.is_string() && ty != Type::Name).then(|| declared.map_or(1 << 30, |characters| 4 * characters)),
     ]
 }
 

@@ -26,6 +26,7 @@ mod privileges;
 mod relations;
 mod routines;
 mod server;
+mod statistics;
 mod triggers;
 mod types;
 mod views;
@@ -83,6 +84,7 @@ static TABLES: LazyLock<BTreeMap<Oid, SystemTable>> = LazyLock::new(|| {
         relations::TABLES,
         routines::TABLES,
         server::TABLES,
+        statistics::TABLES,
         triggers::TABLES,
         types::TABLES,
         views::TABLES,

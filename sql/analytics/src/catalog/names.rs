@@ -7,9 +7,9 @@ use std::sync::{Mutex, PoisonError};
 use sql_executor::Context;
 use sql_planner::Catalog as _;
 use sql_planner::binder::bind_type;
-use sql_planner::objects::{Definition, Object};
+use sql_planner::objects::{Definition, Object, Routine};
 use sql_planner::schema::{Oid, Table};
-use sql_syntax::ast::{Names, Node};
+use sql_syntax::ast::{Names, Node, TypeName};
 use sql_types::{ARRAY_OID_OFFSET, Datum, Error, Result, Type, parse_qualified_name, quote_ident, sqlstate};
 
 use super::{INFORMATION_SCHEMA, PG_CATALOG, builtin, object};
@@ -97,7 +97,7 @@ pub(super) fn is_visible(context: &Context, oid: Oid) -> Option<bool> {
     let oid = if oid == Type::Array(&Type::Citext).oid() { Type::Citext.oid() } else { oid % ARRAY_OID_OFFSET };
     let (_, name) = location(context, oid)?;
     let found = match object(context, oid).map(|object| &object.definition) {
-        Some(Definition::Routine(routine)) => find_routine(context, None, name, Some(&routine.signature())),
+        Some(Definition::Routine(routine)) => find_routine(context, None, name, Some(&signature(routine))),
         None if oid != Type::Citext.oid() => class_oid(context, None, name),
         _ => parse_type(context, &quote_ident(name)).ok(),
     };
@@ -147,13 +147,30 @@ pub(super) fn require_column(table: &Table, name: &str) -> Result<usize> {
 }
 
 pub(super) fn parse_type(context: &Context, text: &str) -> Result<Oid> {
-    // A position in this text would point at the wrong place in the statement.
-    let bound = sql_syntax::parse_type(text).and_then(|name| bind_type(&name, context));
-    bound.map(|(ty, _)| ty.oid()).map_err(|error| Error::new(error.code, &error.message))
+    type_oid(context, &*sql_syntax::parse_type(text).map_err(without_position)?)
 }
 
-fn find_routine(context: &Context, schema: Option<&str>, name: &str, types: Option<&[Type]>) -> Option<Oid> {
-    let fits = |object: &&Object| object.routine().is_some_and(|routine| types.is_none_or(|types| routine.signature() == types));
+fn type_oid(context: &Context, name: &TypeName) -> Result<Oid> {
+    match name.names.name() {
+        // Only the signatures of built-in functions have these.
+        "cstring" => Ok(2275),
+        "internal" => Ok(2281),
+        _ => bind_type(name, context).map(|(ty, _)| ty.oid()).map_err(without_position),
+    }
+}
+
+/// A position in a string constant would point at the wrong place in the statement.
+fn without_position(mut error: Error) -> Error {
+    error.position = None;
+    error
+}
+
+fn signature(routine: &Routine) -> Vec<Oid> {
+    routine.signature().into_iter().map(Type::oid).collect()
+}
+
+fn find_routine(context: &Context, schema: Option<&str>, name: &str, types: Option<&[Oid]>) -> Option<Oid> {
+    let fits = |object: &&Object| object.routine().is_some_and(|routine| types.is_none_or(|types| signature(routine) == types));
     let builtin = builtin::function(name, types).filter(|_| matches!(schema, None | Some(PG_CATALOG)));
     builtin.or_else(|| search(context, schema, name).find(fits).map(|object| object.oid))
 }
@@ -166,14 +183,14 @@ pub(super) fn parse_routine(context: &Context, text: &str, has_arguments: bool) 
     found.ok_or_else(|| Error::new(sqlstate::UNDEFINED_FUNCTION, format!("function \"{text}\" does not exist")))
 }
 
-fn parse_signature(context: &Context, text: &str) -> Result<(Names, Vec<Type>)> {
+fn parse_signature(context: &Context, text: &str) -> Result<(Names, Vec<Oid>)> {
     // The grammar has signatures only inside statements.
     if let Ok([(_, Node::DropStmt(statement))]) = sql_syntax::parse(&format!("DROP FUNCTION {text}")).as_deref()
         && let [Node::ObjectWithArgs(routine)] = &statement.objects[..]
         && !routine.args_unspecified
     {
         let names = routine.objargs.iter().filter_map(|ty| if let Node::TypeName(name) = ty { Some(name) } else { None });
-        let types = names.map(|name| bind_type(name, context).map(|(ty, _)| ty).map_err(|error| Error::new(error.code, &error.message)));
+        let types = names.map(|name| type_oid(context, name));
         return Ok((routine.objname.clone(), types.collect::<Result<_>>()?));
     }
     Err(Error::new(sqlstate::INVALID_TEXT_REPRESENTATION, format!("invalid function signature \"{text}\"")))

@@ -54,7 +54,8 @@ impl Editor {
         let column = &table.columns[position];
         let (text, bound) = define_scalar(expr, table, Some((column.ty, column.typmod)), Place::Row, &*self.context)?;
         ensure!(bound.columns().is_empty(), FEATURE_NOT_SUPPORTED, "cannot use column reference in DEFAULT expression");
-        Ok(Some(text).filter(|_| !bound.as_literal().is_some_and(|value| value.is_null())))
+        // NULL overrides the default of a domain.
+        Ok(Some(text).filter(|_| column.ty != column.ty.base() || !bound.as_literal().is_some_and(|value| value.is_null())))
     }
 
     pub(super) async fn add_column(&mut self, mut table: Table, definition: &ColumnDefinition) -> Result<()> {

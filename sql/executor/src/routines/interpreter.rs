@@ -108,7 +108,7 @@ impl<'a> Interpreter<'a> {
             last = self.run_sql_statement(sql, None)?;
         }
         if result == Type::Void {
-            return Ok(if returns_set { Vec::new().into() } else { "".into() });
+            return Ok(if returns_set { Vec::new().into() } else { Datum::Null });
         }
         let columns = last.columns.take().filter(|columns| fits(columns, result)).ok_or_else(|| mismatch(result))?;
         let mut values =

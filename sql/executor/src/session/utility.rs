@@ -215,6 +215,11 @@ fn find_constraints(context: &Context, name: &Name, must_be_deferrable: bool) ->
                         (constraint.oid, constraint.index().is_some_and(|index| objects.index_options(table.oid, index).deferral.is_some()))
                     }
                 });
+            for constraint in table.constraints.iter().filter(|constraint| constraint.name == name.name) {
+                let partitions = context.catalog().family(table.oid).into_iter().skip(1).filter_map(|oid| context.catalog().table(oid));
+                found
+                    .extend(partitions.filter_map(|own| Some(crate::inherited_constraint(context.catalog(), table, constraint, own)?.oid)));
+            }
             let triggers = objects.of_relation(table.oid).filter(|object| object.name == name.name);
             for (oid, is_deferrable) in
                 keys.chain(triggers.filter_map(|object| Some((object.oid, object.trigger()?.constraint?.deferrable))))

@@ -63,7 +63,8 @@ pub(super) fn action(command: ast::AlterTableCmd) -> Result<Option<Alteration>> 
             return Ok(Some(Alteration::ViewOptions(changes)));
         }
         ("SetRelOptions" | "ResetRelOptions", list) => return check_storage(&options(list.items()), "", "").map(|()| None),
-        ("SetLogged" | "SetUnLogged" | "DropOids" | "SetStatistics" | "SetStorage" | "DropCluster", _) => return Ok(None),
+        ("SetLogged" | "SetUnLogged" | "DropOids" | "SetStatistics" | "SetStorage" | "SetCompression", _) => return Ok(None),
+        ("SetOptions" | "ResetOptions" | "ClusterOn" | "DropCluster" | "ReplicaIdentity", _) => return Ok(None),
         ("ColumnDefault", default) => ColumnChange::Default(given(default)),
         ("SetNotNull" | "DropNotNull", _) => ColumnChange::NotNull(subtype == "SetNotNull"),
         ("AlterColumnType", Node::ColumnDef(column)) => {

@@ -72,7 +72,10 @@ impl Binder<'_> {
         if expr.ty == Type::Unknown { self.coerce(expr, Type::Text) } else { Ok(expr) }
     }
 
-    pub(super) fn explicit_cast(&mut self, expr: Expr, (ty, typmod): (Type, i32)) -> Result<Expr> {
+    pub(super) fn explicit_cast(&mut self, mut expr: Expr, (ty, typmod): (Type, i32)) -> Result<Expr> {
+        if let (Type::Int4 | Type::Int8, (Type::Bit, length)) = (expr.ty, ty.base_with(typmod)) {
+            expr = self.call("bits_of_integer", vec![expr, Expr::literal(length, Type::Int4)])?;
+        }
         if !can_cast(expr.ty, ty, CastContext::Explicit) {
             return Err(Error::new(sqlstate::CANNOT_COERCE, format!("cannot cast type {} to {ty}", expr.ty)));
         }

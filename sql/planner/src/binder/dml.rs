@@ -90,7 +90,7 @@ impl Binder<'_> {
     ) -> Result<()> {
         let (position, name) = (destination.position(target)?, &target.name);
         let (column, earlier) = (&destination.table.columns[position], list.iter().position(|earlier| earlier.column == position));
-        let value = match (value, earlier, &target.indirection[..]) {
+        let value = match (value.or_else(|| destination.defaults.get(&position).cloned()), earlier, &target.indirection[..]) {
             (_, Some(_), []) if overriding.is_some() => {
                 return Err(target
                     .location
@@ -140,6 +140,11 @@ impl Binder<'_> {
             std::cmp::Ordering::Equal => {}
         }
         names.iter().zip(values).try_for_each(|(name, value)| self.store(destination, &mut row, name, value, Some(overriding)))?;
+        for (&column, default) in &destination.defaults {
+            if row.iter().all(|given| given.column != column) {
+                row.push(Assignment { column, value: Some(default.clone()) });
+            }
+        }
         Ok(row)
     }
 
@@ -150,7 +155,10 @@ impl Binder<'_> {
         self.define_ctes(insert.with_clause.as_ref(), insert)?;
         let (columns, source) = match &insert.select_stmt {
             Some(query) => self.insert_source(&destination, &insert.cols, query, insert.r#override)?,
-            None => (Vec::new(), InsertSource::Values(vec![Vec::new()])),
+            None => (
+                destination.defaults.keys().copied().collect(),
+                InsertSource::Values(vec![destination.defaults.values().cloned().map(Some).collect()]),
+            ),
         };
         self.level.scopes.push(scope);
         let on_conflict = insert.on_conflict_clause.as_ref().map(|clause| self.on_conflict(&destination, clause)).transpose()?;

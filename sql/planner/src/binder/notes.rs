@@ -40,6 +40,10 @@ pub(crate) struct Notes {
     pub(crate) types: HashMap<usize, (Type, i32)>,
     /// The routine that a call means, or with `true` the extension of its function.
     pub(crate) callees: HashMap<i32, (Oid, bool)>,
+    /// The extension to which an operator belongs.
+    pub(crate) operators: HashMap<i32, Oid>,
+    /// That of the operator that was bound last.
+    pub(super) last_operator: Option<Oid>,
     /// The values and names that `(row).*` in a select list stands for.
     pub(crate) expansions: HashMap<i32, Vec<(Node, String)>>,
 }

@@ -27,7 +27,9 @@ fn pair_fields(left: Vec<Expr>, right: Vec<Expr>) -> Result<Vec<(Expr, Expr)>> {
 impl Binder<'_> {
     pub(super) fn operation(&mut self, whole: &Ast) -> Result<Expr> {
         match whole {
-            Ast::AExpr(operation) => self.named_operation(operation),
+            Ast::AExpr(operation) => self.named_operation(operation).inspect(|_| {
+                self.note(|notes| notes.operators.extend(notes.last_operator.take().map(|oid| (operation.location.0, oid))));
+            }),
             Ast::BoolExpr(logical) => {
                 let (kind, name) = match logical.boolop {
                     BoolExprType::And => (ExprKind::And, "AND"),
@@ -93,6 +95,9 @@ impl Binder<'_> {
 
     fn operator(&mut self, symbol: &str, args: Vec<Expr>) -> Result<Expr> {
         let function = self.resolve_operator(symbol, &types_of(&args))?;
+        let extension = function.extension().or(function.args.contains(&Type::Citext).then(|| Type::Citext.name()));
+        let extension = extension.and_then(|name| self.catalog.objects().extension(name));
+        self.note(|notes| notes.last_operator = extension.map(|extension| extension.oid));
         let Some(comparison) = Comparison::from_symbol(symbol).filter(|_| function.is_plain_comparison()) else {
             return self.apply(function, args);
         };
@@ -199,7 +204,10 @@ impl Binder<'_> {
     fn any_element(&mut self, left: Expr, symbol: &str, mut array: Expr, negated: bool) -> Result<Expr> {
         let element = if array.ty == Type::Unknown { Some(Type::Unknown) } else { array.ty.element() };
         let element = element.ok_or_else(|| Error::new(sqlstate::WRONG_OBJECT_TYPE, "op ANY/ALL (array) requires array on right side"))?;
-        let types = self.resolve_operator(symbol, &[left.ty, element])?.args;
+        let sql_types::Function { args: types, ret, .. } = self.resolve_operator(symbol, &[left.ty, element])?;
+        if ret != Type::Bool {
+            return Err(Error::new(sqlstate::WRONG_OBJECT_TYPE, "op ANY/ALL (array) requires operator to yield boolean"));
+        }
         if element == Type::Unknown || array.as_literal().is_some() || !cast_is_noop(element, types[1]) {
             array = self.coerce(array, types[1].array()?)?;
         }

@@ -95,10 +95,18 @@ impl<'a> Binder<'a> {
     }
 
     pub(super) fn resolve(&mut self, call: &ast::FuncCall, is_procedure: bool) -> Result<Call> {
+        // JDBC passes a parameter of type `void` in place of each output parameter.
+        let is_void = |arg: &Ast| matches!(arg, Ast::ParamRef(own) if self.parameters.get((own.number as usize).wrapping_sub(1)) == Some(&Type::Void));
+        if !is_procedure && call.args.iter().any(is_void) {
+            return self
+                .resolve(&ast::FuncCall { args: call.args.iter().filter(|arg| !is_void(arg)).cloned().collect(), ..call.clone() }, false);
+        }
         let ((qualifier, name), objects) = (call.funcname.split()?, self.catalog.objects());
         let sees_builtins = matches!(qualifier, None | Some("pg_catalog" | "information_schema"));
-        let schemas =
+        let mut schemas =
             if self.is_stored || objects.all().next().is_none() && sees_builtins { Vec::new() } else { self.catalog.schemas(qualifier)? };
+        // A temporary function must not replace the one that a privileged routine calls.
+        schemas.retain(|schema| qualifier.is_some() || !schema.starts_with("pg_temp"));
         let is_visible = |extension: Option<&str>| match extension {
             Some(name) => objects.extension(name).is_some_and(|found| qualifier == Some(OID_SCHEMA) || schemas.contains(&found.schema)),
             None => sees_builtins,

@@ -26,7 +26,7 @@ fn constant(value: &Value) -> Result<Expr> {
         Value::Integer(value) => Expr::literal(*value, Type::Int4),
         Value::Number(text) => number_literal(text).map(|(ty, value)| Expr::literal(value, ty))?,
         Value::String(text) => Expr::literal(text.as_str(), Type::Unknown),
-        Value::Bits(_) => return Err(Error::unsupported("a bit string")),
+        Value::Bits(text) => Expr::literal(Datum::from_text(text, Type::Bit, &sql_types::DefaultEnv)?, Type::Bit),
     })
 }
 

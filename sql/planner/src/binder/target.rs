@@ -3,6 +3,7 @@
 //! The columns of that table are allocated before any others, so that their identifiers are their positions in its row. The proposed
 //! row of `ON CONFLICT` follows.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sql_syntax::ast;
@@ -28,6 +29,8 @@ pub(super) struct Destination {
     /// The conditions of the views in between.
     pub(super) filters: Vec<Expr>,
     pub(super) checks: Vec<RowCheck>,
+    /// The defaults that those views have, by position in `table`.
+    pub(super) defaults: BTreeMap<usize, Expr>,
     /// The rows of `table`, if it is a view.
     pub(super) view_rows: Option<Plan>,
     through_view: Option<Arc<Table>>,
@@ -104,7 +107,16 @@ impl Binder<'_> {
             TableKind::Sequence(_) => return unchangeable("sequence"),
         };
         let columns = table.columns.iter().enumerate().map(|(position, column)| Expr::column(position, column.ty.base())).collect();
-        Ok(Destination { named: table.clone(), table, columns, filters: Vec::new(), checks: Vec::new(), view_rows, through_view: None })
+        Ok(Destination {
+            named: table.clone(),
+            table,
+            columns,
+            filters: Vec::new(),
+            checks: Vec::new(),
+            defaults: BTreeMap::new(),
+            view_rows,
+            through_view: None,
+        })
     }
 
     fn has_instead_trigger(&self, view: &Table, kind: AccessKind) -> bool {
@@ -138,6 +150,11 @@ impl Binder<'_> {
             inner.checks.extend([Subject::Inserted, Subject::Updated].map(check));
         }
         inner.filters.extend(filters);
+        for (position, column) in view.visible_columns() {
+            if let (Some(stored), Some(target)) = (&column.default, columns[position].as_column()) {
+                inner.defaults.insert(target, super::bind_stored(stored, &view, Some((column.ty, column.typmod)), self.catalog)?);
+            }
+        }
         let through_view =
             if source.oid == inner.table.oid { access.through_view.map(|_| view.clone()) } else { inner.through_view.clone() };
         Ok(Destination { named: view, columns, through_view, ..inner })

@@ -65,7 +65,7 @@ impl Printer<'_> {
 
     fn operand(&mut self, expr: &Ast, place: Place) -> Result<()> {
         match self.conversion(expr) {
-            Some((from, to)) if from != to && !(from == Type::Unknown && matches!(expr, Ast::Const(..))) => {
+            Some((from, to)) if from != to && to != Type::Record && !(from == Type::Unknown && matches!(expr, Ast::Const(..))) => {
                 self.cast(to, NO_TYPMOD, |printer| printer.bare(expr, TIGHT))
             }
             _ => self.bare(expr, place),
@@ -167,7 +167,8 @@ impl Printer<'_> {
             Value::Number(text) => number_literal(text)?,
             Value::String(text) if is_kept_as_written(target, typmod) => (target, text.as_str().into()),
             Value::String(text) => (target, Datum::from_text(text, target, self.env)?),
-            Value::Null | Value::Bits(_) => (target, Datum::Null),
+            Value::Bits(text) => (Type::Bit, Datum::from_text(text, Type::Bit, self.env)?),
+            Value::Null => (target, Datum::Null),
         };
         let text = value.to_text(ty, &DefaultEnv);
         let is_unsigned = text.starts_with(|first: char| first.is_ascii_digit());
@@ -260,23 +261,30 @@ impl Printer<'_> {
         self.has_bare_names || self.notes.tables[&table].has_column_aliases || self.notes.frozen.contains(&table)
     }
 
-    fn infix(&mut self, left: &Ast, symbol: &str, right: &Ast, place: Place) -> Result<()> {
+    fn symbol(&mut self, operation: &ast::AExpr, symbol: &str) {
+        let extension = self.notes.operators.get(&operation.location.0);
+        self.text(" ");
+        self.pieces.push(extension.map_or_else(|| Piece::Text(symbol.to_owned()), |oid| Piece::Operator(*oid, symbol.to_owned())));
+        self.text(" ");
+    }
+
+    fn infix(&mut self, operation: &ast::AExpr, symbol: &str, right: &Ast, place: Place) -> Result<()> {
         let shape = operator_shape(symbol);
         self.enclosed(shape, place, |printer| {
-            printer.operand(left, Place::Left(shape))?;
-            printer.text(format!(" {symbol} "));
+            printer.operand(&operation.lexpr, Place::Left(shape))?;
+            printer.symbol(operation, symbol);
             printer.operand(right, Place::Right(shape))
         })
     }
 
     /// Prints comparisons of one value, joined by `AND` or `OR`.
-    fn comparisons(&mut self, value: &Ast, tests: &[(&str, &Ast)], join: BoolExprType, place: Place) -> Result<()> {
+    fn comparisons(&mut self, operation: &ast::AExpr, tests: &[(&str, &Ast)], join: BoolExprType, place: Place) -> Result<()> {
         if let [(symbol, other)] = tests {
-            return self.infix(value, symbol, other, place);
+            return self.infix(operation, symbol, other, place);
         }
         let (shape, separator) = (Shape::Logical(join), if join == BoolExprType::And { " AND " } else { " OR " });
         self.enclosed(shape, place, |printer| {
-            printer.list(tests, separator, |printer, (symbol, other)| printer.infix(value, symbol, other, Place::Left(shape)))
+            printer.list(tests, separator, |printer, (symbol, other)| printer.infix(operation, symbol, other, Place::Left(shape)))
         })
     }
 
@@ -286,7 +294,9 @@ impl Printer<'_> {
         let items = right.items();
         let quantified = |printer: &mut Self, is_all: bool, array: &dyn Fn(&mut Self) -> Result<()>| {
             printer.enclosed(Shape::Quantified, place, |printer| {
-                printer.fill(&format!("{{}} {symbol} {} (", if is_all { "ALL" } else { "ANY" }), &[left], TIGHT)?;
+                printer.operand(left, TIGHT)?;
+                printer.symbol(operation, symbol);
+                printer.text(if is_all { "ALL (" } else { "ANY (" });
                 array(printer).map(|()| printer.text(")"))
             })
         };
@@ -295,7 +305,7 @@ impl Printer<'_> {
         };
         match operation.kind {
             Op if left.given().is_none() => words(self, &format!("{symbol} {{}}"), &[right]),
-            Op | Like | ILike | Similar => self.infix(left, symbol, right, place),
+            Op | Like | ILike | Similar => self.infix(operation, symbol, right, place),
             Any | All => quantified(self, operation.kind == All, &|printer| printer.item(right)),
             Distinct => words(self, "{} IS DISTINCT FROM {}", &[left, right]),
             NotDistinct => words(self, "{} IS NOT DISTINCT FROM {}", &[left, right]),
@@ -307,11 +317,11 @@ impl Printer<'_> {
                 }),
                 None => {
                     let tests: Vec<_> = items.iter().map(|item| (symbol, item)).collect();
-                    self.comparisons(left, &tests, if symbol == "=" { BoolExprType::Or } else { BoolExprType::And }, place)
+                    self.comparisons(operation, &tests, if symbol == "=" { BoolExprType::Or } else { BoolExprType::And }, place)
                 }
             },
-            Between => self.comparisons(left, &[(">=", &items[0]), ("<=", &items[1])], BoolExprType::And, place),
-            NotBetween => self.comparisons(left, &[("<", &items[0]), (">", &items[1])], BoolExprType::Or, place),
+            Between => self.comparisons(operation, &[(">=", &items[0]), ("<=", &items[1])], BoolExprType::And, place),
+            NotBetween => self.comparisons(operation, &[("<", &items[0]), (">", &items[1])], BoolExprType::Or, place),
             BetweenSymmetric | NotBetweenSymmetric => words(self, &format!("{{}} {symbol} {{}} AND {{}}"), &[left, &items[0], &items[1]]),
         }
     }

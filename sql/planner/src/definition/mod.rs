@@ -53,6 +53,8 @@ enum Piece {
     Object(Oid),
     /// The name of a function of an extension.
     Member(Oid, String),
+    /// An operator of an extension.
+    Operator(Oid, String),
     /// A constant of a user-defined type, without its cast.
     Value(Oid, Constant),
     /// The name of the table that has the definition.
@@ -160,7 +162,7 @@ pub fn references(stored: &str) -> BTreeMap<Oid, BTreeSet<usize>> {
     let mut found = BTreeMap::<Oid, BTreeSet<usize>>::new();
     for piece in pieces(stored) {
         match piece {
-            Piece::Relation { oid, .. } | Piece::Class(oid) | Piece::Object(oid) | Piece::Member(oid, _) => {
+            Piece::Relation { oid, .. } | Piece::Class(oid) | Piece::Object(oid) | Piece::Member(oid, _) | Piece::Operator(oid, _) => {
                 _ = found.entry(oid).or_default()
             }
             Piece::Uses(oid, position) => _ = found.entry(oid).or_default().insert(position),
@@ -213,6 +215,11 @@ fn render(pieces: &[Piece], owner: &Table, style: &Style, is_for_binder: bool) -
         Piece::Alias(_) | Piece::Uses(..) => None,
         Piece::Object(oid) => Some(object(*oid)),
         Piece::Member(oid, name) => Some((style.class_name)(*oid).unwrap_or_else(|| format!("{OID_SCHEMA}.")) + &quote_ident(name)),
+        Piece::Operator(oid, symbol) => Some(
+            (style.class_name)(*oid)
+                .filter(|schema| !schema.is_empty())
+                .map_or_else(|| symbol.clone(), |schema| format!("OPERATOR({schema}{symbol})")),
+        ),
         Piece::Value(oid, Constant(value)) => {
             crate::binder::type_by_oid(style.catalog, *oid).map(|ty| quote_string(&ty.restore(value).to_text(ty, &DefaultEnv)))
         }

@@ -43,7 +43,7 @@ pub(super) fn register(r: &mut Registry) {
         "json_each(json) key:text,value:json; json_each_text(json) key:text,value:text; \
          jsonb_each(jsonb) key:text,value:jsonb; jsonb_each_text(jsonb) key:text,value:text",
         |c| {
-            let ty = c.function.columns()[1].1;
+            let ty = c.function.overload.columns[1].1;
             let rows: Vec<_> =
                 entries(c, "object")?.into_iter().map(|(key, node)| Ok(vec![key.as_ref().into(), node.to_datum(ty)?])).collect();
             Ok(Box::new(rows.into_iter()))

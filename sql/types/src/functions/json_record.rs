@@ -48,7 +48,8 @@ fn row(c: &Call, text: &str) -> Result<Datum> {
         "cannot call {} on a value that is not an object",
         c.function.name
     );
-    convert(c, text, c.ret(), base(c))
+    let row = convert(c, text, c.ret(), base(c))?;
+    if c.ret().has_domain() { c.env.call("domain_check", &[row, c.ret().oid().into()]) } else { Ok(row) }
 }
 
 fn convert(c: &Call, text: &str, ty: Type, base: &Datum) -> Result<Datum> {

@@ -6,6 +6,7 @@
 mod aggregate;
 mod array;
 mod array_edit;
+mod bits;
 mod cbrt;
 mod compare;
 mod crypto;

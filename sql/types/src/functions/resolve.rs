@@ -29,7 +29,8 @@ pub fn resolve_function(name: &str, args: &[Type]) -> Result<Function> {
 
 /// Picks among the built-in functions that are visible, going by their extensions, and routines with these parameter types.
 pub fn resolve_call(name: &str, args: &[Type], is_visible: &dyn Fn(Option<&str>) -> bool, routines: &[Vec<Type>]) -> Result<Resolution> {
-    let builtins: Vec<_> = REGISTRY.overloads(name).iter().filter(|overload| is_visible(overload.extension)).collect();
+    let mut builtins: Vec<_> = REGISTRY.overloads(name).iter().filter(|overload| is_visible(overload.extension)).collect();
+    builtins.sort_by_key(|overload| overload.extension.is_some());
     if builtins.is_empty() && routines.is_empty() && is_visible(None) && system::is_unsupported(name) {
         return Err(Error::unsupported(format_args!("function {name}")));
     }

@@ -3,7 +3,7 @@
 use super::Call;
 use super::registry::Registry;
 use crate::error::{ensure, error};
-use crate::search::{Configuration, DEFAULT_WEIGHTS, Query, Vector, parse_weight, rank, rank_by_cover};
+use crate::search::{Configuration, DEFAULT_WEIGHTS, Query, Vector, headline, parse_weight, rank, rank_by_cover};
 use crate::{Datum, Json, Result, Type};
 
 pub(super) fn register(r: &mut Registry) {
@@ -34,6 +34,10 @@ pub(super) fn register(r: &mut Registry) {
     r.scalar("!!(tsquery) tsquery", |c| stored(Query::Not(Box::new(query(c, 0)?)).cleaned()));
     r.scalar("numnode(tsquery) int4", |c| Ok((query(c, 0)?.nodes() as i64).into()));
     r.scalar("ts_rank ts_rank_cd(tsvector, tsquery, int4?) float4; ts_rank ts_rank_cd(_float4, tsvector, tsquery, int4?) float4", ranked);
+    r.scalar("ts_headline(regconfig, text, tsquery, text?) text; ts_headline(text, tsquery, text?) text stable", |c| {
+        let first = usize::from(c.ty(0) == Type::RegConfig);
+        Ok(headline(c.text(first)?, &query(c, first + 1)?, configuration(c)?, c.optional_text(first + 2).unwrap_or(""), c.env)?.into())
+    });
     register_vectors(r);
 }
 

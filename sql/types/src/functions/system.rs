@@ -43,7 +43,7 @@ const PRIVILEGE_FUNCTIONS: &str = "has_table_privilege has_any_column_privilege 
     has_database_privilege has_function_privilege has_type_privilege";
 
 /// PostgreSQL functions that get 0A000 instead of "does not exist". A trailing underscore stands for a family.
-const UNSUPPORTED: &str = "acosd acosh array_ asind asinh atan2d atand atanh bit_count convert corr cosd cotd covar_ current_time \
+const UNSUPPORTED: &str = "acosd acosh array_ asind asinh atan2d atand atanh convert corr cosd cotd covar_ current_time \
     factorial get_bit has_ inet_ json_ jsonb_ lo_ min_scale mode normalize overlaps parse_ident percentile_ pg_ point range_ regexp_ \
     regr_ set_bit set_byte setseed sind tand timeofday to_ ts_ txid_ unistr xmlagg xpath xml_ is_normalized similar_escape";
 
@@ -85,6 +85,12 @@ pub(super) fn register(r: &mut Registry) {
     r.scalar("current_catalog() name stable", |c| c.env.call("current_database", &[]));
     r.set("pg_partition_ancestors(regclass) relid:regclass stable; pg_listening_channels() text stable", |c| {
         c.env.call(c.function.name, c.args).map(super::array::unnest)
+    });
+    r.set("pg_get_keywords() word:text,catcode:char,catdesc:text stable", |c| {
+        let rows = c.env.call(c.function.name, &[])?;
+        Ok(Box::new(
+            Vec::from_iter(rows.as_array().into_iter().flatten().map(|row| Ok(row.as_array().unwrap_or_default().to_vec()))).into_iter(),
+        ))
     });
     r.scalar("name_subscript(name, int4) char", |c| {
         let byte = usize::try_from(c.int(1)?).ok().and_then(|position| c.args[0].as_str()?.as_bytes().get(position));

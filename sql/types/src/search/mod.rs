@@ -1,10 +1,12 @@
 //! Text search. Values of `tsvector` and `tsquery` are stored as their canonical text.
 
+mod headline;
 mod query;
 mod rank;
 mod vector;
 mod words;
 
+pub(crate) use self::headline::headline;
 pub(crate) use self::query::{Query, Term};
 pub(crate) use self::rank::{DEFAULT_WEIGHTS, rank, rank_by_cover};
 pub(crate) use self::vector::{Vector, parse_weight};

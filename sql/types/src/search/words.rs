@@ -50,6 +50,17 @@ impl Configuration {
     }
 }
 
+/// The byte range of each word, without the compounds that several form.
+pub(super) fn word_ranges(text: &str) -> impl Iterator<Item = std::ops::Range<usize>> {
+    let mut rest = text;
+    let tokens = std::iter::from_fn(move || (!rest.is_empty()).then(|| next_tokens(&mut rest)));
+    let words = tokens.flat_map(|tokens| {
+        let compounds = usize::from(tokens.len() > 1);
+        tokens.into_iter().skip(compounds)
+    });
+    words.map(|word| (word.as_ptr().addr() - text.as_ptr().addr(), word.len())).map(|(start, length)| start..start + length)
+}
+
 fn is_letter(c: char) -> bool {
     c.is_ascii_alphabetic() || !c.is_ascii()
 }
