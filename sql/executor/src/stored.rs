@@ -63,7 +63,7 @@ pub fn references(table: &Table) -> BTreeSet<Oid> {
 
 /// The type or relation that defines a type, unless it is built in.
 pub(crate) fn type_reference(ty: Type) -> Option<Oid> {
-    ty.user_type().map(|user| user.oid).or((ty.element().unwrap_or(ty) == Type::Citext).then(|| Type::Citext.oid()))
+    ty.user_type().map(|user| user.oid).or(ty.is_extension().then(|| ty.element().unwrap_or(ty).oid()))
 }
 
 /// The stored expressions of an object.

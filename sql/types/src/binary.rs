@@ -9,7 +9,7 @@ use crate::error::{ensure, error};
 use crate::network::Network;
 use crate::range::{self, Bound};
 use crate::search::{Query, Vector};
-use crate::{Datum, DefaultEnv, Interval, Numeric, Result, Type, bits, utf8};
+use crate::{Datum, DefaultEnv, Interval, Numeric, Result, Type, bits, hstore, utf8};
 
 const JSONB_VERSION: u8 = 1;
 const NULL_LENGTH: i32 = -1;
@@ -69,6 +69,12 @@ impl Datum {
                 write_ints(&[interval.days, interval.months], out);
             }
             Datum::Uuid(bytes) => out.extend(bytes),
+            Datum::Jsonb(json) if ty == Type::Hstore => {
+                write_ints(&[hstore::pairs(json).len() as i32], out);
+                hstore::pairs(json)
+                    .flat_map(|(key, value)| [Some(key), value])
+                    .for_each(|text| write_with_length(&text.into(), Type::Text, out));
+            }
             Datum::Jsonb(json) => {
                 out.push(JSONB_VERSION);
                 out.extend(json.to_string().into_bytes());
@@ -188,6 +194,7 @@ impl Reader<'_> {
             }
             _ if ty.is_oid() => (self.int()? as u32).into(),
             Type::Bit | Type::VarBit => bits::read_binary(self.int()?, std::mem::take(&mut self.0))?,
+            Type::Hstore => (0..self.int()?).map(|_| self.pair()).collect::<Result<Vec<_>>>().map(hstore::build)?,
             Type::Inet | Type::Cidr => self.network(ty)?,
             Type::TsVector | Type::TsQuery => return Err(crate::Error::unsupported(format_args!("binary input of type {ty}"))),
             _ if let Some(subtype) = ty.subtype() => self.range(subtype)?,
@@ -225,6 +232,11 @@ impl Reader<'_> {
         }
         let bytes = self.0.split_off(..length as usize);
         Datum::from_binary(bytes.ok_or_else(|| error!(INVALID_BINARY_REPRESENTATION, "insufficient data left in message"))?, ty)
+    }
+
+    fn pair(&mut self) -> Result<(String, Option<String>)> {
+        let mut text = || self.with_length(Type::Text).map(|text| text.as_str().map(str::to_owned));
+        Ok((text()?.ok_or_else(|| error!(NULL_VALUE_NOT_ALLOWED, "null value not allowed for hstore key"))?, text()?))
     }
 
     fn network(&mut self, ty: Type) -> Result<Datum> {

@@ -34,7 +34,7 @@ fn required_context(from: Type, to: Type) -> Option<CastContext> {
         _ if from == to || from == Type::Unknown => Implicit,
         _ if from.is_row() && to.is_row() && [from, to].iter().any(|ty| ty.oid() == Type::Record.oid()) => Implicit,
         _ if from.is_bits() && to.is_bits() => Implicit,
-        (Type::Bit, Type::Int4 | Type::Int8) => Explicit,
+        (Type::Bit, Type::Int4 | Type::Int8) | (Type::Hstore, Type::Json | Type::Jsonb) => Explicit,
         (Type::Cidr, Type::Inet)
         | (Type::Citext, Type::Text | Type::Varchar)
         | (Type::RegProc, Type::RegProcedure)
@@ -156,6 +156,7 @@ pub fn cast(value: Datum, from: Type, to: Type, env: &dyn Env) -> Result<Datum> 
             }
         }
         (_, Type::Citext) => Datum::citext(cast(value, from, Type::Text, env)?.as_str().unwrap_or_default()),
+        (Datum::Jsonb(_), Type::Json | Type::Jsonb) if from == Type::Hstore => cast(value, Type::Jsonb, to, env)?,
         (Datum::Bool(flag), Type::Int4) => i64::from(*flag).into(),
         (Datum::Bool(flag), Type::Text | Type::Varchar | Type::Bpchar) => Datum::from_text(&flag.to_string(), to, env)?,
         (Datum::Bpchar(text), _) if to.is_string() => Datum::from_text(text.trim_end_matches(' '), to, env)?,

@@ -14,6 +14,7 @@ mod env;
 mod error;
 mod functions;
 mod hash;
+mod hstore;
 mod json;
 mod limits;
 mod memory;

@@ -71,6 +71,7 @@ impl Datum {
             Type::TsVector => Vector::parse(text)?.into_datum()?,
             Type::TsQuery => Query::parse(text, None)?.to_string().into(),
             Type::Citext => Datum::citext(text),
+            Type::Hstore => crate::hstore::parse(text)?,
             Type::Int2Vector => Datum::collect(text.split_ascii_whitespace().map(|item| parse_integer(item, Type::Int2)))?,
             Type::OidVector => Datum::collect(text.split_ascii_whitespace().map(|item| parse_integer(item, Type::Oid)))?,
             Type::Array(element) => array::parse(text, *element, env)?,
@@ -117,6 +118,7 @@ impl Datum {
             Datum::Timestamp(micros) => out.push_str(&datetime::format_timestamp(*micros, TimeZone::of(ty, env), false)),
             Datum::Interval(interval) => _ = write!(out, "{interval}"),
             Datum::Uuid(bytes) => _ = write!(out, "{}", uuid::Uuid::from_bytes(*bytes)),
+            Datum::Jsonb(json) if ty == Type::Hstore => out.push_str(&crate::hstore::format(json)),
             Datum::Jsonb(json) => _ = write!(out, "{json}"),
             Datum::Array(items) => out.push_str(&items.iter().map(|item| item.to_text(Type::Int8, env)).collect::<Vec<_>>().join(" ")),
             Datum::Record(fields) => out.extend([

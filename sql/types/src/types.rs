@@ -169,6 +169,7 @@ types! {
     TsRange: "tsrange", "tsrange", 3908, 3909, -1, Range;
     TsTzRange: "tstzrange", "tstzrange", 3910, 3911, -1, Range;
     Citext: "citext", "citext", 13_500, 13_501, -1, String;
+    Hstore: "hstore", "hstore", 13_502, 13_503, -1, Other;
     Bit: "bit", "bit", 1560, 1561, -1, Bits;
     VarBit: "varbit", "bit varying", 1562, 1563, -1, Bits;
     RefCursor: "refcursor", "refcursor", 1790, 2201, -1, Other;
@@ -248,6 +249,12 @@ impl Type {
     #[doc(hidden)]
     pub fn is_polymorphic(self) -> bool {
         (Type::AnyElement..=Type::AnyCompatibleArray).contains(&self)
+    }
+
+    /// Whether it, or its element, belongs to the extension of the same name.
+    #[doc(hidden)]
+    pub fn is_extension(self) -> bool {
+        matches!(self.element().unwrap_or(self), Type::Citext | Type::Hstore)
     }
 
     /// Whether the first SQL storage format has this type.

@@ -73,9 +73,9 @@ impl Dependencies<'_> {
     }
 
     fn needs(&mut self, from: Address, oid: Oid, part: i64) {
-        let citext = (oid == Type::Citext.oid()).then_some((PG_TYPE, oid, 0));
+        let member = Type::from_oid(oid).is_some_and(Type::is_extension).then_some((PG_TYPE, oid, 0));
         let relation = self.context.catalog().table(oid).map(|_| (PG_CLASS, oid, part));
-        if let Some(to) = citext.or(relation).or_else(|| address(object(self.context, oid)?)) {
+        if let Some(to) = member.or(relation).or_else(|| address(object(self.context, oid)?)) {
             self.add(from, to, "n");
         }
     }
@@ -122,7 +122,7 @@ impl Dependencies<'_> {
             ty.array().into_iter().for_each(|array| self.add((PG_TYPE, array.oid(), 0), own, "i"));
             if context.catalog().table(ty.oid()).is_some() {
                 self.add(own, (PG_CLASS, ty.oid(), 0), "i");
-            } else if let Some(extension) = context.catalog().objects().extension(ty.name()).filter(|_| ty == Type::Citext) {
+            } else if let Some(extension) = context.catalog().objects().extension(ty.name()).filter(|_| ty.is_extension()) {
                 self.add(own, (PG_EXTENSION, extension.oid, 0), "e");
             }
         }

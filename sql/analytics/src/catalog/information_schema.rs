@@ -166,7 +166,7 @@ fn views(context: &Context) -> Vec<Row> {
 
 fn data_type(ty: Type) -> String {
     match ty.base() {
-        Type::User(_) | Type::Citext => "USER-DEFINED".to_owned(),
+        Type::User(_) | Type::Citext | Type::Hstore => "USER-DEFINED".to_owned(),
         ty if ty.element().is_some() => "ARRAY".to_owned(),
         ty => ty.to_string(),
     }

@@ -82,11 +82,8 @@ fn class_oid(context: &Context, schema: Option<&str>, name: &str) -> Option<Oid>
 
 /// The schema and name of a relation, index, routine or type that is not built in.
 pub(super) fn location(context: &Context, oid: Oid) -> Option<(&str, &str)> {
-    let found = if oid == Type::Citext.oid() {
-        context.catalog().objects().extension(Type::Citext.name()).map(|own| &**own)
-    } else {
-        object(context, oid)
-    };
+    let extension = || context.catalog().objects().extension(Type::from_oid(oid)?.name()).map(|own| &**own);
+    let found = object(context, oid).or_else(extension);
     let index = || context.catalog().index(oid).map(|(table, index)| (&*table.schema, &*index.name));
     let relation = super::relation(context, oid).map(|table| (&*table.schema, &*table.name));
     relation.or(found.map(|object| (&*object.schema, &*object.name))).or_else(index)
@@ -94,11 +91,12 @@ pub(super) fn location(context: &Context, oid: Oid) -> Option<(&str, &str)> {
 
 /// Whether the unqualified name of such an object refers to it.
 pub(super) fn is_visible(context: &Context, oid: Oid) -> Option<bool> {
-    let oid = if oid == Type::Array(&Type::Citext).oid() { Type::Citext.oid() } else { oid % ARRAY_OID_OFFSET };
+    let member = Type::from_oid(oid).map(|ty| ty.element().unwrap_or(ty).oid());
+    let oid = member.unwrap_or(oid % ARRAY_OID_OFFSET);
     let (_, name) = location(context, oid)?;
     let found = match object(context, oid).map(|object| &object.definition) {
         Some(Definition::Routine(routine)) => find_routine(context, None, name, Some(&signature(routine))),
-        None if oid != Type::Citext.oid() => class_oid(context, None, name),
+        None if member.is_none() => class_oid(context, None, name),
         _ => parse_type(context, &quote_ident(name)).ok(),
     };
     Some(found == Some(oid))

@@ -21,9 +21,9 @@ pub(super) const TABLES: &[Declaration] = &[Declaration {
 pub(super) fn defined(context: &Context) -> impl Iterator<Item = (Type, &str, &str)> {
     let declared =
         objects(context).filter(|object| object.is_type()).filter_map(|object| Some((type_by_oid(context, object.oid)?, object)));
-    let citext = context.catalog().objects().extension(Type::Citext.name()).map(|extension| (Type::Citext, &**extension));
+    let members = Type::all().filter_map(|ty| Some((ty, &**context.catalog().objects().extension(ty.name())?)));
     let tables = context.catalog().tables().filter(|table| table.sequence().is_none());
-    let declared = declared.chain(citext).map(|(ty, object)| (ty, &*object.schema, &*object.owner));
+    let declared = declared.chain(members).map(|(ty, object)| (ty, &*object.schema, &*object.owner));
     declared.chain(tables.map(|table| (row_type(table), &*table.schema, &*table.owner)))
 }
 
@@ -39,7 +39,8 @@ pub(super) fn property(ty: Type, column: &str) -> Datum {
 fn template(ty: Type) -> Type {
     match ty.base() {
         Type::Citext => Type::Text,
-        Type::Array(Type::User(_) | Type::Citext) => Type::Array(&Type::Text),
+        Type::Hstore => Type::Jsonb,
+        Type::Array(Type::User(_) | Type::Citext | Type::Hstore) => Type::Array(&Type::Text),
         ty if ty.labels().is_some() => Type::Int4,
         ty if ty.is_row() => Type::Record,
         ty => ty,
@@ -101,7 +102,7 @@ fn labels(context: &Context) -> Vec<Row> {
 pub(super) fn format(context: &Context, ty: Type) -> String {
     match ty {
         Type::Array(element) => format(context, *element) + "[]",
-        Type::User(_) | Type::Citext if let Some(name) = super::names::format_object(context, ty.oid()) => name,
+        Type::User(_) | Type::Citext | Type::Hstore if let Some(name) = super::names::format_object(context, ty.oid()) => name,
         Type::Bpchar => ty.to_string(),
         _ => ty.format(NO_TYPMOD),
     }

@@ -93,9 +93,12 @@ impl Editor {
     /// What is dropped with an object even without `CASCADE`.
     fn parts_of(&self, oid: Oid) -> Vec<Oid> {
         let objects = self.context.catalog().objects();
-        let is_citext = objects.extension(Type::Citext.name()).is_some_and(|extension| extension.oid == oid);
+        let member = objects
+            .get(oid)
+            .filter(|object| matches!(object.definition, sql_planner::objects::Definition::Extension))
+            .and_then(|object| Type::from_name(&object.name));
         let parts = objects.of_relation(oid).map(|object| object.oid).chain(objects.partitions(oid));
-        parts.chain(self.owned_sequences(oid, None)).chain(is_citext.then(|| Type::Citext.oid())).collect()
+        parts.chain(self.owned_sequences(oid, None)).chain(member.map(Type::oid)).collect()
     }
 
     pub(super) async fn drop_column(&mut self, oid: Oid, position: usize, cascade: bool) -> Result<()> {
@@ -229,7 +232,7 @@ impl Editor {
                 Some(relation) => format!("{} {} on {}", super::objects::noun(object), object.name, self.describe(relation)),
                 None => format!("{} {}", super::objects::noun(object), super::objects::label(object)),
             },
-            _ => format!("type {}", Type::Citext),
+            _ => format!("type {}", Type::from_oid(oid).unwrap_or(Type::Unknown)),
         }
     }
 }

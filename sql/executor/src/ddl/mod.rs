@@ -111,7 +111,7 @@ impl Editor {
 
     async fn save(&mut self, mut table: Table) -> Result<()> {
         Box::pin(self.lock_definition(&table)).await?;
-        if table.columns.iter().any(|column| needs_second_format(column.ty)) {
+        if table.columns.iter().any(|column| !column.ty.is_in_first_format()) {
             self.use_second_format().await?;
         }
 
@@ -297,31 +297,6 @@ impl Editor {
             suffix = format!("{label}{number}");
         }
     }
-}
-
-fn needs_second_format(ty: Type) -> bool {
-    use Type::{
-        Cidr, Citext, DateRange, Inet, Int4Range, Int8Range, NumRange, RefCursor, RegConfig, RegProcedure, TsQuery, TsRange, TsTzRange,
-        TsVector, User,
-    };
-    matches!(
-        ty.element().unwrap_or(ty),
-        User(_)
-            | Citext
-            | Inet
-            | Cidr
-            | TsVector
-            | TsQuery
-            | RegConfig
-            | RegProcedure
-            | RefCursor
-            | Int4Range
-            | Int8Range
-            | NumRange
-            | DateRange
-            | TsRange
-            | TsTzRange
-    )
 }
 
 fn column_position(table: &Table, name: &str) -> Result<usize> {

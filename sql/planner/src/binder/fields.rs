@@ -60,6 +60,10 @@ impl Binder<'_> {
         let (value, rest) = match (leading_subscripts(chain), chain) {
             (_, []) => return Ok(value),
             (_, [Ast::String(name), rest @ ..]) => (field(&value, name)?, rest),
+            ((subscripts, _), [_, rest @ ..]) if value.ty == Type::Hstore && !subscripts.is_empty() => {
+                let key = self.json_subscript(subscripts[0])?;
+                (self.binary("->", value, key)?, rest)
+            }
             ((subscripts, _), [_, rest @ ..]) if value.ty == Type::Jsonb && !subscripts.is_empty() => {
                 let args = vec![value, self.json_subscript(subscripts[0])?];
                 (self.call("array_subscript", args)?, rest)

@@ -95,7 +95,7 @@ impl Binder<'_> {
 
     fn operator(&mut self, symbol: &str, args: Vec<Expr>) -> Result<Expr> {
         let function = self.resolve_operator(symbol, &types_of(&args))?;
-        let extension = function.extension().or(function.args.contains(&Type::Citext).then(|| Type::Citext.name()));
+        let extension = function.extension().or(function.args.iter().find(|ty| ty.is_extension()).map(|ty| ty.name()));
         let extension = extension.and_then(|name| self.catalog.objects().extension(name));
         self.note(|notes| notes.last_operator = extension.map(|extension| extension.oid));
         let Some(comparison) = Comparison::from_symbol(symbol).filter(|_| function.is_plain_comparison()) else {

@@ -29,7 +29,7 @@ fn element_type(name: &ast::TypeName, catalog: &dyn Catalog) -> Result<(Type, i3
     };
     let (schema, bare) = name.names.split()?;
     let mut error = Error::new(sqlstate::UNDEFINED_OBJECT, format!("type \"{}\" does not exist", name.names.join(".")));
-    if matches!(schema, None | Some("pg_catalog")) && bare.trim_start_matches('_') != Type::Citext.name() {
+    if matches!(schema, None | Some("pg_catalog")) && !Type::from_name(bare).is_some_and(Type::is_extension) {
         match Type::with_modifiers(bare, &name.typmods.iter().map(modifier).collect::<Result<Vec<_>>>()?) {
             Err(missing) if Type::from_name(bare).is_none() => error = missing,
             builtin => return builtin,
@@ -52,8 +52,10 @@ fn user_type(qualifier: Option<&str>, name: &str, catalog: &dyn Catalog) -> Resu
     for schema in catalog.schemas(qualifier)? {
         if let Some(object) = objects.named(name).find(|object| object.is_type() && object.schema == schema) {
             return Ok(type_by_oid(catalog, object.oid));
-        } else if name == Type::Citext.name() && objects.extension(name).is_some_and(|extension| extension.schema == schema) {
-            return Ok(Some(Type::Citext));
+        } else if let Some(ty) = Type::from_name(name)
+            && objects.extension(name).is_some_and(|extension| extension.schema == schema)
+        {
+            return Ok(Some(ty));
         } else if relation.as_ref().is_some_and(|table| table.schema == schema) {
             break;
         }

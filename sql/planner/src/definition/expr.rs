@@ -87,7 +87,7 @@ impl Printer<'_> {
     pub(super) fn type_name(&mut self, before: &str, (ty, typmod): (Type, i32)) {
         let element = if let Type::Array(element) = ty { *element } else { ty };
         self.text(before);
-        if element.user_type().is_none() && element != Type::Citext {
+        if element.user_type().is_none() && !element.is_extension() {
             return self.text(ty.format(typmod));
         }
         self.pieces.push(Piece::Object(element.oid()));

@@ -13,7 +13,7 @@ const SIGNATURES: &[&str] = &[
     "(float4, T) bool for float4 float8",
     "(float8, T) bool for float4 float8",
     "(T, T) bool for bool numeric bpchar char bytea date time timestamp timestamptz interval uuid jsonb oid record inet citext tsvector tsquery",
-    "(T, T) bool for bit varbit",
+    "(T, T) bool for bit varbit hstore",
     "(anyenum, anyenum) bool",
     "(anyrange, anyrange) bool",
     "(anyarray, anyarray) bool ordered",

@@ -72,6 +72,7 @@ fn to_json(value: &Datum, ty: Type, env: &dyn Env) -> String {
     let is_bare = match value {
         Datum::Null => return "null".into(),
         Datum::Bool(flag) => return flag.to_string(),
+        Datum::Jsonb(json) => return json.to_string(),
         Datum::Timestamp(micros) => return quote(&format_timestamp(*micros, TimeZone::of(ty, env), true)),
         _ if let (Some(element), Some(items)) = (ty.element(), value.as_array()) => {
             return array::nest(items, &array::dimensions(value, ty), ['[', ']'], &|item| to_json(item, element, env));
@@ -83,7 +84,7 @@ fn to_json(value: &Datum, ty: Type, env: &dyn Env) -> String {
         }
         Datum::Float(number) => number.is_finite() && ty.labels().is_none(),
         Datum::Numeric(number) => number.finite().is_some(),
-        _ => ty.is_integer() || matches!(ty, Type::Json | Type::Jsonb),
+        _ => ty.is_integer() || ty == Type::Json,
     };
     if is_bare { value.to_text(ty, env) } else { quote(&value.to_text(ty, env)) }
 }

@@ -12,6 +12,7 @@ mod compare;
 mod crypto;
 mod datetime;
 mod extract;
+mod hstore;
 mod json_build;
 mod json_query;
 mod json_record;
@@ -41,7 +42,8 @@ use crate::{Datum, Env, Error, Interval, Json, Numeric, Result, Type};
 const LARGE_VALUE_BYTES: usize = 256;
 
 /// The extensions that can be created, with their versions. Their functions are built in.
-pub const EXTENSIONS: [(&str, &str); 4] = [("citext", "1.6"), ("pg_trgm", "1.6"), ("pgcrypto", "1.3"), ("uuid-ossp", "1.1")];
+pub const EXTENSIONS: [(&str, &str); 5] =
+    [("citext", "1.6"), ("hstore", "1.8"), ("pg_trgm", "1.6"), ("pgcrypto", "1.3"), ("uuid-ossp", "1.1")];
 
 /// The rows of a set-returning function, produced on demand.
 pub type Rows = Box<dyn Iterator<Item = Result<Vec<Datum>>> + Send>;

@@ -141,6 +141,7 @@ pub(super) static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
     super::compare::register(&mut registry);
     super::array_edit::register(&mut registry);
     super::bits::register(&mut registry);
+    super::hstore::register(&mut registry);
     super::crypto::register(&mut registry);
     super::json_record::register(&mut registry);
     super::network::register(&mut registry);

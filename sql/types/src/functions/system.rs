@@ -108,7 +108,7 @@ pub(super) fn register(r: &mut Registry) {
 
 fn format_type(c: &Call) -> Result<Datum> {
     let Some(oid) = c.optional_int(0) else { return Ok(Datum::Null) };
-    Ok(match (Type::from_oid(oid as u32).filter(|ty| ty.element().unwrap_or(*ty) != Type::Citext), c.optional_int(1)) {
+    Ok(match (Type::from_oid(oid as u32).filter(|ty| !ty.is_extension()), c.optional_int(1)) {
         (Some(ty), Some(typmod)) => ty.format(typmod.try_into().unwrap_or(NO_TYPMOD)).into(),
         (Some(ty), None) => ty.to_string().into(),
         (None, _) if oid == 0 => "-".into(),
