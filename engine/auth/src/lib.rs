@@ -15,6 +15,7 @@ mod lockout;
 mod password;
 mod roles;
 mod round_robin;
+mod scram;
 mod secret;
 mod settings;
 mod text_file;

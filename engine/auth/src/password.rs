@@ -2,8 +2,9 @@
 //!
 //! The default is unsalted SHA-256, for compatibility with Redis ACL files and tools; a stolen hash is cheap to attack. With
 //! `acl-password-hash argon2id`, new passwords are salted and take about 20 MB and 20 ms to verify. Both kinds can coexist.
-//! Argon2id logins run outside the event loop; see [`super::Verifier`].
+//! A rule can also give a SCRAM verifier, for SQL clients. Logins with either slow kind run outside the event loop; see [`super::Verifier`].
 
+use super::scram::Scram;
 use argon2::{Algorithm, Argon2, Params, Version};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -16,13 +17,22 @@ use std::fmt;
 pub enum Password {
     /// Unsalted SHA-256.
     Sha256([u8; 32]),
-    /// Salted, and slow to compute.
+    /// Salted, and slow to compute: Argon2id, or a SCRAM verifier.
     Argon2id(Argon2Hash),
 }
 
-/// An Argon2id hash with its salt and cost parameters.
+/// A slow hash with its salt and cost parameters.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Argon2Hash {
+pub struct Argon2Hash(SlowHash);
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum SlowHash {
+    Argon2(Argon2Parts),
+    Scram(Scram),
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Argon2Parts {
     memory_kib: u32,
     passes: u32,
     lanes: u32,
@@ -50,15 +60,18 @@ impl Password {
     pub fn argon2id(word: &[u8]) -> Password {
         let mut salt = vec![0; SALT_BYTES];
         SystemRandom::new().fill(&mut salt).expect("the system RNG is available");
-        let mut slow = Argon2Hash { memory_kib: 19 * 1024, passes: 2, lanes: 1, salt, hash: vec![0; HASH_BYTES] };
+        let mut slow = Argon2Parts { memory_kib: 19 * 1024, passes: 2, lanes: 1, salt, hash: vec![0; HASH_BYTES] };
         slow.hash = slow.compute(word);
-        Password::Argon2id(slow)
+        Password::Argon2id(Argon2Hash(SlowHash::Argon2(slow)))
     }
 
-    /// Parses the text after `#` in a rule: 64 lowercase hexadecimal digits, or `$argon2id$v=19$m=…,t=…,p=…$salt$hash`.
+    /// Parses the text after `#` in a rule: 64 lowercase hexadecimal digits, `$argon2id$v=19$m=…,t=…,p=…$salt$hash`, or
+    /// `SCRAM-SHA-256$iterations:salt$stored key:server key`.
     pub fn parse(text: &[u8]) -> Option<Password> {
-        if text.starts_with(b"$") {
-            return Argon2Hash::parse(std::str::from_utf8(text).ok()?).map(Password::Argon2id);
+        if text.contains(&b'$') {
+            let text = std::str::from_utf8(text).ok()?;
+            let slow = Argon2Parts::parse(text).map(SlowHash::Argon2).or_else(|| Scram::parse(text).map(SlowHash::Scram))?;
+            return Some(Password::Argon2id(Argon2Hash(slow)));
         }
         let digit = |byte: u8| match byte {
             b'0'..=b'9' => Some(byte - b'0'),
@@ -79,11 +92,17 @@ impl Password {
     pub fn text(&self) -> String {
         match self {
             Password::Sha256(hash) => hash.iter().map(|byte| format!("{byte:02x}")).collect(),
-            Password::Argon2id(Argon2Hash { memory_kib, passes, lanes, salt, hash }) => {
+            Password::Argon2id(Argon2Hash(SlowHash::Scram(verifier))) => verifier.to_string(),
+            Password::Argon2id(Argon2Hash(SlowHash::Argon2(Argon2Parts { memory_kib, passes, lanes, salt, hash }))) => {
                 let (salt, hash) = (STANDARD_NO_PAD.encode(salt), STANDARD_NO_PAD.encode(hash));
                 format!("$argon2id$v=19$m={memory_kib},t={passes},p={lanes}${salt}${hash}")
             }
         }
+    }
+
+    /// Whether this is a SCRAM verifier.
+    pub fn is_scram(&self) -> bool {
+        matches!(self, Password::Argon2id(Argon2Hash(SlowHash::Scram(_))))
     }
 
     /// Compares two SHA-256 hashes in constant time.
@@ -98,16 +117,17 @@ impl Password {
     pub fn is_of(&self, word: &[u8]) -> bool {
         match self {
             Password::Sha256(_) => self.is_same(&Password::sha256(word)),
-            Password::Argon2id(slow) => constant_time_eq(&slow.hash, &slow.compute(word)),
+            Password::Argon2id(Argon2Hash(SlowHash::Argon2(slow))) => constant_time_eq(&slow.hash, &slow.compute(word)),
+            Password::Argon2id(Argon2Hash(SlowHash::Scram(verifier))) => verifier.accepts(word),
         }
     }
 }
 
-fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
+pub(super) fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && one.iter().zip(other).fold(0, |difference, (one, other)| difference | (one ^ other)) == 0
 }
 
-impl Argon2Hash {
+impl Argon2Parts {
     fn compute(&self, word: &[u8]) -> Vec<u8> {
         let params = Params::new(self.memory_kib, self.passes, self.lanes, Some(self.hash.len())).expect("parsing validated the costs");
         let mut hash = vec![0; self.hash.len()];
@@ -116,7 +136,7 @@ impl Argon2Hash {
         hash
     }
 
-    fn parse(text: &str) -> Option<Argon2Hash> {
+    fn parse(text: &str) -> Option<Argon2Parts> {
         let ["", "argon2id", "v=19", costs, salt, hash] = text.split('$').collect::<Vec<_>>()[..] else { return None };
         let [memory, passes, lanes] = costs.split(',').collect::<Vec<_>>()[..] else { return None };
         let cost = |text: &str, name: &str, max: u32| text.strip_prefix(name)?.parse().ok().filter(|cost| (1..=max).contains(cost));
@@ -125,7 +145,7 @@ impl Argon2Hash {
         let (salt, hash) = (STANDARD_NO_PAD.decode(salt).ok()?, STANDARD_NO_PAD.decode(hash).ok()?);
         let is_sound = (8..=64).contains(&salt.len()) && (16..=64).contains(&hash.len());
         let is_possible = Params::new(memory_kib, passes, lanes, Some(hash.len())).is_ok();
-        (is_sound && is_possible).then_some(Argon2Hash { memory_kib, passes, lanes, salt, hash })
+        (is_sound && is_possible).then_some(Argon2Parts { memory_kib, passes, lanes, salt, hash })
     }
 }
 

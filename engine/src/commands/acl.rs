@@ -203,6 +203,9 @@ fn check_level(users: &Users, before: &Users, level: FeatureLevel) -> Result<(),
     if let Some(user) = users.newly_limiting_roles(before).map(<[u8]>::escape_ascii) {
         return Err(format!("limiting the roles of user '{user}' with db= {UPGRADE}; until then, put db= in the role").into_bytes());
     }
+    if users.iter().any(|user| user.passwords.keys().any(auth::Password::is_scram)) {
+        return Err(format!("a SCRAM password {UPGRADE}").into_bytes());
+    }
     match users.unknown_namespaces().first() {
         Some(name) => Err(format!("there is no namespace '{name:.64}', and naming a future one {UPGRADE}").into_bytes()),
         None => Ok(()),

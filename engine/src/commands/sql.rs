@@ -16,6 +16,7 @@ use shards::{Db, Slot};
 /// - `LEVEL` returns the feature level.
 /// - `LOGIN` follows `GATEWAY AS`. It returns the caller, and when its token expires or 0.
 /// - `USERS` lists those who may use SQL.
+/// - `SCRAM user` returns the SCRAM verifier that the user was given last, or null.
 /// - `REVOKED user secret` returns whether a session's secret is a token that is no longer valid.
 /// - `MAYDROP user` returns whether the user's ACL allows dropping a database.
 /// - `AUDIT user origin result database statement` adds to the audit log.
@@ -53,6 +54,11 @@ pub(super) fn serve<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
             reply.array(users.len());
             users.into_iter().for_each(|user| describe(user, args, &mut reply));
         }
+        (b"SCRAM", 4) if !ctx.knows_users() => reply.error("LOADING Corewheel is loading the dataset in memory"),
+        (b"SCRAM", 4) => match ctx.users().get(args.get(3)).and_then(|user| user.passwords.keys().filter(|kept| kept.is_scram()).last()) {
+            Some(verifier) => reply.bulk(verifier.text().as_bytes()),
+            None => reply.null(),
+        },
         (b"REVOKED", 5) => reply.integer((ctx.knows_users() && is_token_revoked(ctx, args.get(3), args.get(4))).into()),
         (b"MAYDROP", 4) => reply.integer(ctx.users().get(args.get(3)).is_some_and(|user| may_run(user, b"sql.destroy", args)).into()),
         (b"AUDIT", 8) => {
