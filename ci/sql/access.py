@@ -40,6 +40,24 @@ class Access(unittest.TestCase):
         with self.assertRaisesRegex(psycopg.OperationalError, reason):
             server.connect(**options)
 
+    def test_scram(self) -> None:
+        server = self.enterContext(SqlServer())
+        engine, admin = self.enterContext(server.engine.client()), self.enterContext(server.connect())
+        engine.call("ACL", "SETUSER", "cache", "on", ">kept", "+get")
+        self.assertEqual(outcome(admin, "CREATE USER cache PASSWORD 'taken'"), "42710")
+        admin.execute("CREATE USER app PASSWORD 'pä ss'")
+        scram = {"user": "app", "require_auth": "scram-sha-256"}
+        app = self.enterContext(server.connect(password="pä ss", **scram))
+        self.assertEqual(outcome(app, "SELECT current_user"), [("app",)])
+        self.assertEqual(outcome(app, "ALTER USER \"default\" PASSWORD 'mine'"), "42501")
+        self.assert_rejected(server, "password authentication failed", password="pa ss", **scram)
+        hashed = admin.pgconn.encrypt_password(b"second", b"app").decode()
+        admin.execute(f"ALTER USER app PASSWORD '{hashed}'")
+        server.restart()
+        self.assert_rejected(server, "password authentication failed", password="pä ss", **scram)
+        server.connect(password="second", **scram).close()
+        self.assertEqual(request(server, "/v1/sql", {"query": "SELECT 1"}, "app:second")[0], 200)
+
     def test_users_privileges_and_audit(self) -> None:
         log = self.folder / "audit"
         server = self.enterContext(SqlServer("--audit-log", str(log)))

@@ -83,6 +83,7 @@ const DEFINITIONS: &[(&str, &str, Kind)] = &[
     ("max_identifier_length", "63", Kind::ReadOnly),
     ("max_index_keys", "32", Kind::ReadOnly),
     ("max_prepared_transactions", "0", Kind::ReadOnly),
+    ("password_encryption", "scram-sha-256", Kind::Fixed(&[])),
     ("pg_trgm.similarity_threshold", "0.3", Kind::Fraction),
     ("pg_trgm.strict_word_similarity_threshold", "0.5", Kind::Fraction),
     ("pg_trgm.word_similarity_threshold", "0.6", Kind::Fraction),

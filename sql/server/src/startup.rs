@@ -5,7 +5,8 @@ use crate::wire::{Body, Wire, disconnected, violation};
 use pgwire::messages::response::SslResponse;
 use pgwire::messages::startup::{Authentication, BackendKeyData, NegotiateProtocolVersion, SecretKey};
 use sql_storage::Identity;
-use sql_types::{Error, Result, sqlstate};
+use sql_storage::scram::{Exchange, MECHANISM};
+use sql_types::{Error, Result, sqlstate, utf8};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -110,7 +111,7 @@ impl Handshake<'_> {
         Ok(client)
     }
 
-    /// The password travels as it is, because the server's password hashes cannot answer a SCRAM or MD5 challenge.
+    /// Without a SCRAM verifier the password travels as it is, because the other hashes cannot answer a challenge.
     async fn authenticate(&mut self, user: &str) -> Result<Identity> {
         let storage = &self.server.storage;
         if self.certificate_user.as_deref() == Some(user) {
@@ -123,14 +124,33 @@ impl Handshake<'_> {
                 result => return result,
             }
         }
-        self.wire.send(&Authentication::CleartextPassword)?;
-        self.wire.flush().await?;
-        let (b'p', password) = self.wire.receive(PACKET_BYTES_MAX).await? else { return Err(violation("expected password response")) };
-        let password = Body(&password).text()?;
-        self.token = may_contain_token(password).then(|| password.to_owned());
-        storage.log_in(self.peer, &[user, password]).await.map_err(|error| match error.code {
+        let (secret, signature) = match storage.scram_verifier(user).await? {
+            Some(verifier) => self.scram(&verifier).await.map(|(secret, signature)| (secret, Some(signature)))?,
+            None => (Body(&self.ask(Authentication::CleartextPassword).await?).text()?.to_owned(), None),
+        };
+        self.token = (signature.is_none() && may_contain_token(&secret)).then(|| secret.clone());
+        let identity = storage.log_in(self.peer, &[user, &secret]).await.map_err(|error| match error.code {
             sqlstate::INVALID_PASSWORD => Error::new(error.code, format!("password authentication failed for user \"{user}\"")),
             _ => error,
-        })
+        })?;
+        signature.map_or(Ok(()), |signature| self.wire.send(&Authentication::SASLFinal(signature.into()))).map(|()| identity)
+    }
+
+    async fn scram(&mut self, verifier: &str) -> Result<(String, String)> {
+        let first = self.ask(Authentication::SASL(vec![MECHANISM.to_owned()])).await?;
+        let mut body = Body(&first);
+        if body.text()? != MECHANISM || body.i32()? as usize != body.0.len() {
+            return Err(violation("invalid SASL initial response"));
+        }
+        let exchange = Exchange::start(verifier, utf8(body.0)?)?;
+        let last = self.ask(Authentication::SASLContinue(exchange.challenge.clone().into())).await?;
+        exchange.finish(utf8(&last)?)
+    }
+
+    async fn ask(&mut self, request: Authentication) -> Result<bytes::Bytes> {
+        self.wire.send(&request)?;
+        self.wire.flush().await?;
+        let (kind, answer) = self.wire.receive(PACKET_BYTES_MAX).await?;
+        if kind == b'p' { Ok(answer) } else { Err(violation("expected password response")) }
     }
 }

@@ -3,7 +3,7 @@
 use crate::link::{Delivery, Link, Target};
 use crate::resp::{Args, Reply, malformed};
 use crate::{Config, Database, lock};
-use sql_types::Result;
+use sql_types::{Error, Result, sqlstate};
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
@@ -102,6 +102,38 @@ impl Storage {
         let requests = [caller.request(), Args::of(&["GATEWAY", "SQL", "LOGIN"]).request()];
         let [user, expiry_s] = self.0.leader.call(&requests, Delivery::Exclusive).await?.fields()?;
         Ok(Identity { user: parse_user(user)?, expiry_s: Some(expiry_s.unsigned()?).filter(|time| *time > 0) })
+    }
+
+    /// The SCRAM verifier of a user who has one.
+    #[doc(hidden)]
+    pub async fn scram_verifier(&self, user: &str) -> Result<Option<String>> {
+        self.check_feature_level().await?;
+        if !self.0.is_level_4.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        self.0.leader.call(&[Args::of(&["GATEWAY", "SQL", "SCRAM", user]).request()], Delivery::Exclusive).await?.optional(Reply::text)
+    }
+
+    /// Replaces a user's password, as `caller` connected from `origin`. A user who does not exist is created with the right to use SQL.
+    #[doc(hidden)]
+    pub async fn set_password(&self, (caller, origin): (&str, SocketAddr), user: &str, password: &str) -> Result<()> {
+        let run = async |command: Args| {
+            self.0
+                .leader
+                .call(&[Args::of(&["GATEWAY", "AS", "0", &origin.to_string(), caller]).request(), command.request()], Delivery::Exclusive)
+                .await
+        };
+        let mut rules = Args::of(&["ACL", "SETUSER", user, "resetpass", &format!("#{}", crate::scram::verifier(password))]);
+        if self.known_user(user).is_none() {
+            if !matches!(run(Args::of(&["ACL", "GETUSER", user])).await?, Reply::Null) {
+                return Err(Error::new(
+                    sqlstate::DUPLICATE_OBJECT,
+                    format!("the server already has a user \"{user}\", who may not use SQL"),
+                ));
+            }
+            rules = rules.append(&Args::of(&["on", "+sql.get", "+sql.commit"]));
+        }
+        run(rules).await.map(drop)
     }
 
     /// The users who may use SQL.

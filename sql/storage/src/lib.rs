@@ -6,6 +6,8 @@ mod link;
 mod moves;
 mod range;
 mod resp;
+#[doc(hidden)]
+pub mod scram;
 mod transaction;
 mod write_buffer;
 

@@ -8,7 +8,7 @@ use super::Editor;
 use crate::privileges::PUBLIC;
 use crate::syntax::Role;
 
-const ACL_HINT: &str = "Passwords and superusers belong to the users of the server, which ACL SETUSER defines.";
+const ACL_HINT: &str = "A superuser is a user of the server whom ACL SETUSER allows everything.";
 
 impl Editor {
     fn require_superuser(&self) -> Result<()> {
@@ -46,6 +46,7 @@ impl Editor {
 
     async fn configure_role(&mut self, mut object: Object, options: &[ast::DefElem], adds_members: bool) -> Result<()> {
         let (own, mut memberships) = (|| Role::Named(object.name.clone()), Vec::new());
+        let mut password = None;
         let Definition::Role(role) = &mut object.definition else { return Err(Error::internal("the object is not a role")) };
         for option in options {
             let listed =
@@ -54,17 +55,31 @@ impl Editor {
                 ("inherit", Node::Boolean(flag)) => role.inherits = *flag,
                 ("canlogin", Node::Boolean(flag)) => role.can_login = *flag,
                 ("bypassrls", Node::Boolean(flag)) => role.bypasses_row_security = *flag,
-                ("superuser" | "createdb" | "createrole" | "isreplication", Node::Boolean(false)) | ("password", Node::None) => {}
+                ("superuser" | "createdb" | "createrole" | "isreplication", Node::Boolean(false)) => {}
+                ("password", Node::String(text)) if !text.is_empty() => password = Some(text),
+                ("password", _) if self.context.session().instance.storage.known_user(&object.name).is_none() => {}
+                ("password", _) => return Err(Error::unsupported("removing a password").with_hint("Use ACL SETUSER with resetpass.")),
                 ("addroleto", _) => memberships.extend(listed.map(|group| (group, own()))),
                 ("rolemembers", _) => memberships.extend(listed.map(|member| (own(), member))),
                 (name, _) => return Err(Error::unsupported(format!("the role option {}", name.to_uppercase())).with_hint(ACL_HINT)),
             }
         }
+        ensure!(password.is_none() || role.can_login, FEATURE_NOT_SUPPORTED, "a password for a role without LOGIN is not supported");
+        let name = object.name.clone();
         self.save_object(object).await?;
         for (group, member) in memberships {
             self.set_membership(&group, &member, adds_members).await?;
         }
-        Ok(())
+        if let Some(password) = password { self.set_password(&name, password).await } else { Ok(()) }
+    }
+
+    /// This changes a user of the server at once, whether or not the transaction commits.
+    async fn set_password(&self, name: &str, password: &str) -> Result<()> {
+        let (session, is_md5) = (self.context.session(), password.len() == 35 && password.starts_with("md5"));
+        ensure!(!is_md5, FEATURE_NOT_SUPPORTED, "an MD5 password is not supported");
+        let origin = crate::lock(&session.activity).client.unwrap_or((std::net::Ipv4Addr::LOCALHOST, 0).into());
+        self.transaction().finish_statement().await?;
+        session.instance.storage.set_password((&session.user.name, origin), name, password).await
     }
 
     pub(super) async fn grant_roles(&mut self, grant: &ast::GrantRoleStmt) -> Result<()> {
