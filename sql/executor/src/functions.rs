@@ -72,6 +72,16 @@ impl Env for Context {
 }
 
 impl Context {
+    /// Transactions have no number of their own, so one is taken from a sequence.
+    fn transaction_id(&self) -> Result<i64> {
+        if let Some(id) = self.session().variables().transaction_id {
+            return Ok(id);
+        }
+        let options = SequenceOptions { start: 1, increment: 1, min: 1, max: i64::MAX, cycle: true };
+        let id = self.wait(self.transaction().next_values(b"txid", &options, 1))?.map_or(0, |(id, _)| id);
+        Ok(*self.session().variables().transaction_id.get_or_insert(id))
+    }
+
     fn session_function(&self, name: &str, args: &[Datum]) -> Result<Datum> {
         let session = self.session();
         Ok(match (name, args) {
@@ -88,6 +98,7 @@ impl Context {
             ("pg_cancel_backend" | "pg_terminate_backend", [Datum::Int(id), ..]) => {
                 self.signal(*id, name == "pg_terminate_backend")?.into()
             }
+            ("txid_current", _) => self.transaction_id()?.into(),
             ("pg_trigger_depth", _) => i64::from(self.scope.depth.1).into(),
             ("pg_postmaster_start_time", _) => Datum::Timestamp(session.instance.start_time),
             ("current_query", _) => lock(&session.activity).query.as_str().into(),

@@ -301,10 +301,8 @@ pub(crate) fn uses_sequence(expr: &Expr) -> bool {
 }
 
 fn bind_default(catalog: &Catalog, table: &Table, column: &Column) -> Result<Option<ColumnDefault>> {
-    let domain_of = |column: &Column| Some(&catalog.objects().get(column.ty.oid())?.domain()?.columns[0]);
-    let Some(text) = std::iter::successors(Some(column), |column| domain_of(column)).find_map(|column| column.default.as_ref()) else {
-        return Ok(None);
-    };
+    let of_domain = || catalog.objects().get(column.ty.oid())?.domain()?.columns[0].default.as_ref();
+    let Some(text) = column.default.as_ref().or_else(of_domain) else { return Ok(None) };
     let expr = bind_stored(text, table, Some((column.ty, column.typmod)), catalog)?;
     let call = if matches!(expr.kind, ExprKind::Cast { .. }) { &expr.args[0] } else { &expr };
     let sequence = match (&call.kind, &call.args[..]) {

@@ -65,6 +65,8 @@ pub(crate) struct Variables {
     pub(crate) changed_catalog: Option<Arc<Catalog>>,
     /// The text of the DDL that routines have run, for the audit log.
     pub(crate) nested_changes: Vec<String>,
+    /// Assigned by the first call of `txid_current` in the transaction.
+    pub(crate) transaction_id: Option<i64>,
     /// The tables to which running statements write.
     pub(crate) writing: Vec<Oid>,
 }
@@ -95,6 +97,7 @@ impl Variables {
             locks,
             changed_catalog,
             nested_changes,
+            transaction_id: None,
             writing,
         }
     }

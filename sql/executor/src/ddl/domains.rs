@@ -26,7 +26,8 @@ impl Editor {
         let (name, (ty, typmod)) = (Name::from_parts(&create.domainname)?, bind_type(&create.type_name, &*self.context)?);
         create.coll_clause.iter().try_for_each(|collate| check_collation(&collate.collname))?;
         ensure!(!ty.is_pseudo(), DATATYPE_MISMATCH, "\"{ty}\" is not a valid base type for a domain");
-        let mut table = Table { columns: vec![Column { typmod, ..Column::new("value", ty) }], ..Table::default() };
+        let default = self.catalog().objects().get(ty.oid()).and_then(|inner| inner.domain()?.columns[0].default.clone());
+        let mut table = Table { columns: vec![Column { typmod, default, ..Column::new("value", ty) }], ..Table::default() };
         for constraint in &create.constraints {
             self.constrain(&mut table, &name.name, constraint).await?;
         }
@@ -75,7 +76,10 @@ impl Editor {
         for (user, _) in users {
             self.update(user, |_| {}).await?;
             if validates {
-                self.validate(user, None).await?;
+                self.validate(user, None).await.map_err(|mut error| {
+                    error.constraint = None;
+                    error
+                })?;
             }
         }
         Ok(())

@@ -91,9 +91,9 @@ impl Editor {
 
     /// Like [`Self::lock_definition`], for any other object.
     pub(super) async fn lock_object(&mut self, object: &Object) -> Result<()> {
-        self.lock(object.oid).await?;
-        if let Some(relation) = object.relation {
-            self.lock(relation).await?;
+        // The relation comes first, as in the statements that change it.
+        for oid in object.relation.into_iter().chain([object.oid]) {
+            self.lock(oid).await?;
         }
         if let Some(key) = object_name_key(object) {
             self.lock_name(key).await?;

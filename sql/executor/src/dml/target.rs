@@ -205,7 +205,8 @@ impl Target {
         self.writer(&to).claimed.clear();
         let added = self.writer(&to).insertions(vec![new], |_| true).await?;
         self.writer(&to).write(&added).await?;
-        for version in added.into_iter().filter_map(|change| change.new) {
+        for mut version in added.into_iter().filter_map(|change| change.new) {
+            version.row[to.table.key_position()] = version.key[..].into();
             self.context.transaction().place_row(Some(&layout::row_key(&from.table, &old)?), &version.key);
             self.context.queue_after(&to, self.occasion(Event::Insert, None), Some(&version.row))?;
             let (old, new) = (convert(old.clone(), &from.table, &self.rules.table), convert(version.row, &to.table, &self.rules.table));

@@ -236,7 +236,7 @@ impl Session {
             let mut variables = session.variables();
             variables.cursors.end_transaction();
             variables.settings.end_transaction();
-            variables.deferred = Default::default();
+            (variables.deferred, variables.transaction_id) = Default::default();
             variables.locks.of_transaction.clear();
             variables.locks.take_released()
         };

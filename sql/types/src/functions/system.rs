@@ -7,7 +7,7 @@ use crate::{Datum, NO_TYPMOD, Result, Type};
 const SESSION_FUNCTIONS: &str = "
     current_database current_schema session_user() name stable; current_schemas(bool) _name stable; version current_query() text stable;
     current_setting(text, bool?) text stable; set_config(text, text, bool) text nullable volatile;
-    pg_backend_pid pg_trigger_depth() int4 stable; txid_current() int8 stable; pg_sleep(float8) void volatile;
+    pg_backend_pid pg_trigger_depth() int4 stable; txid_current() int8 volatile; pg_sleep(float8) void volatile;
     nextval currval(regclass) int8 volatile; setval(regclass, int8, bool?) int8 volatile; lastval() int8 volatile;
     pg_notify(text, text) void nullable volatile; pg_my_temp_schema() oid stable; pg_is_other_temp_schema(oid) bool stable;
     pg_cancel_backend(int4) bool volatile; pg_terminate_backend(int4, int8?) bool volatile; pg_advisory_unlock_all() void volatile;
