@@ -48,7 +48,7 @@ class Endpoint:
     """A port that speaks the PostgreSQL protocol."""
 
     def __init__(self, port: int, user: str = "default") -> None:
-        self.port, self.user = port, user
+        self.port, self.user, self.password = port, user, ""
 
     @staticmethod
     def enable(node: Node) -> "Endpoint":
@@ -60,7 +60,7 @@ class Endpoint:
         return f"postgresql://{self.user}@{LOOPBACK}:{self.port}/{dbname}"
 
     def env(self) -> dict[str, str]:
-        return dict(os.environ, PGHOST=LOOPBACK, PGPORT=str(self.port), PGUSER=self.user, PGDATABASE="postgres")
+        return dict(os.environ, PGHOST=LOOPBACK, PGPORT=str(self.port), PGUSER=self.user, PGPASSWORD=self.password, PGDATABASE="postgres")
 
     def connect(self, **options: Any) -> Connection:
         options.setdefault("autocommit", True)

@@ -216,8 +216,6 @@ QUERY_TEMPLATES = """
 
 # PostgreSQL answers these. We must refuse them with 0A000.
 UNSUPPORTED = [
-    "'{{1},{2}}'::int[]",
-    "'[0:1]={1,2}'::int[]",
     "'12:00+01'::timetz",
     "'1'::money",
     "substring('aaa' FROM '(a+?){0,2}')",
@@ -225,7 +223,7 @@ UNSUPPORTED = [
     "'ab' ~ 'a(?=b)'",
     "to_char(now(), 'DDth')",
     "to_char(1, 'RN')",
-    "to_tsvector('a')",
+    "to_tsvector('french', 'a')",
     "jsonb_path_exists('1', '$')",
 ]
 

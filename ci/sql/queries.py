@@ -19,10 +19,8 @@ UNSUPPORTED = {
     "select sum(i) over (order by n range 1 preceding) from a": "RANGE",
     'select t collate "en_US" from a': "en_US",
     "select (select max(a.i)) from a": "enclosing query",
-    "select ctid from a": "ctid",
-    "select array[[1], [2]]": "multidimensional",
+    "select xmin from a": "xmin",
     "select * from w for update": "row locking",
-    "update w set i = 1": "view",
 }
 PARAMETERS = [
     "select $1, $2 + 1, $3::date, coalesce($4, n) from a where v = $5 and id = any ($6) limit $7",

@@ -21,7 +21,11 @@ from judge.sql import Connection, Postgres, SqlServer, outcome
 
 HERE = Path(__file__).resolve().parent
 FIXTURE = HERE.parent / "fixtures/sql"
+# Each storage format, with the suffix of its scripts.
+FORMATS = {1: "", 2: "_v2"}
 QUICK = "--quick" in sys.argv
+# The OIDs of the types that are not built in differ between servers.
+USER_TYPES = 10_000
 VALUES = {
     "a": ["-1", "0", "1", "2", "255", "256", "70000"],
     "b": ["''", "'a'", "'a '", "'ab'", "'b'", "'é'"],
@@ -34,15 +38,14 @@ INDEXES = [
     "CREATE UNIQUE INDEX ON r (b, c); CREATE INDEX ON r (c) WHERE a > 0; CREATE INDEX ON r (b)",
 ]
 UNSUPPORTED = {
-    "CREATE TEMP TABLE x (a int)": "TEMP",
-    "CREATE TABLE x (a int) PARTITION BY RANGE (a)": "PARTITION BY",
-    "CREATE TABLE x (a int UNIQUE DEFERRABLE)": "DEFERRABLE",
+    "CREATE TABLE x (a int) INHERITS (y)": "INHERITS",
+    "CREATE TABLE x (a int, EXCLUDE (a WITH =))": "EXCLUDE",
     'CREATE TABLE x (a text COLLATE "en_US")': "collation",
-    "CREATE INDEX ON x USING gin (a)": "gin",
-    "CREATE TRIGGER x BEFORE INSERT ON x EXECUTE FUNCTION f()": "TRIGGER",
-    "ALTER TABLE x ENABLE ROW LEVEL SECURITY": "ENABLE",
+    "CREATE RULE x AS ON INSERT TO x DO NOTHING": "CREATE RULE",
+    "CREATE FUNCTION f() RETURNS int LANGUAGE c AS 'f'": "language",
+    "CREATE EXTENSION postgis": "postgis",
     "GRANT SELECT (a) ON x TO ann": "column privilege",
-    "SET work_mem = 1000": "work_mem",
+    "SET logical_decoding_work_mem = 1000": "work_mem",
     "SET DateStyle = German": "DateStyle",
     "COPY x FROM 'rows.csv'": "server file",
 }
@@ -61,7 +64,7 @@ def observe(connection: Connection, sql: str) -> tuple[object, str]:
     status = connection.pgconn.transaction_status
     if code := result.error_field(pq.DiagnosticField.SQLSTATE):
         return (code, result.error_field(pq.DiagnosticField.CONSTRAINT_NAME), status), result.get_error_message()
-    columns = [(result.fname(column), result.ftype(column)) for column in range(result.nfields)]
+    columns = [(result.fname(column), min(result.ftype(column), USER_TYPES)) for column in range(result.nfields)]
     rows = [[result.get_value(row, column) for column in range(result.nfields)] for row in range(result.ntuples)]
     is_ordered = re.search(r"(?i)^fetch|^select.* order by ", sql)
     return (result.command_status, columns, rows if is_ordered else sorted(rows, key=repr), status), ""
@@ -202,19 +205,21 @@ class Tables(unittest.TestCase):
         for sql, feature in UNSUPPORTED.items():
             self.assertRegex(str(observe(connection, sql)), f"0A000.*{feature}")
 
-    def test_format_1_opens(self) -> None:
-        sessions, server = self.database("fixture"), SqlServer()
-        subprocess.run(["tar", "-C", server.engine.folder.name, "-xf", FIXTURE / "v1.tar.xz"], check=True)
-        add_user(self.enterContext(server))
-        sessions["admin"][0] = self.enterContext(server.connect(dbname="fixture"))
-        sessions["ann"][0] = self.enterContext(server.connect(dbname="fixture", user="ann", password="pw"))
-        sessions["admin"][1].execute((FIXTURE / "contents.sql").read_text())
-        self.compare(sessions, list(script(FIXTURE / "checks.sql")))
+    def test_every_format_opens(self) -> None:
+        for version, suffix in FORMATS.items():
+            sessions, server = self.database(f"format{version}"), SqlServer()
+            subprocess.run(["tar", "-C", server.engine.folder.name, "-xf", FIXTURE / f"v{version}.tar.xz"], check=True)
+            add_user(self.enterContext(server))
+            sessions["admin"][0] = self.enterContext(server.connect(dbname="fixture"))
+            sessions["ann"][0] = self.enterContext(server.connect(dbname="fixture", user="ann", password="pw"))
+            self.reference.tool("psql", "-v", "ON_ERROR_STOP=1", "-f", f"{FIXTURE}/contents{suffix}.sql", f"format{version}")
+            self.compare(sessions, list(script(FIXTURE / f"checks{suffix}.sql")))
 
 
 def record(archive: str) -> None:
     with SqlServer() as server:
-        server.tool("psql", "-v", "ON_ERROR_STOP=1", "-c", "CREATE DATABASE fixture", "-c", r"\c fixture", "-f", f"{FIXTURE}/contents.sql")
+        contents = f"{FIXTURE}/contents{FORMATS[max(FORMATS)]}.sql"
+        server.tool("psql", "-v", "ON_ERROR_STOP=1", "-c", "CREATE DATABASE fixture", "-c", r"\c fixture", "-f", contents)
         server.engine.stop()
         subprocess.run(["tar", "-C", server.engine.folder.name, "--sparse", "-cJf", archive, "data"], check=True)
 

@@ -1,0 +1,61 @@
+"""pg_dump and pg_restore move a database between us and PostgreSQL, in both directions and formats, and nothing changes.
+
+Further arguments name SQL files to load instead of the built-in schema, such as those of the Pagila sample database.
+"""
+
+import difflib
+import sys
+import tempfile
+from pathlib import Path
+
+from judge.sql import Endpoint, Postgres, SqlServer
+
+CONTENTS = Path(__file__).resolve().parents[1] / "fixtures/sql/contents_v2.sql"
+
+
+def create(endpoint: Endpoint, database: str, script: str = "") -> None:
+    endpoint.tool("psql", "-c", f"CREATE DATABASE {database}")
+    endpoint.tool("psql", "-v", "ON_ERROR_STOP=1", database, stdin=script)
+
+
+def copy(source: tuple[Endpoint, str], target: tuple[Endpoint, str], is_plain: bool) -> None:
+    if is_plain:
+        return create(*target, source[0].tool("pg_dump", source[1]))
+    with tempfile.NamedTemporaryFile() as archive:
+        source[0].tool("pg_dump", "--format=custom", "--file", archive.name, source[1])
+        create(*target)
+        target[0].tool("pg_restore", "--exit-on-error", "--jobs=2", "--dbname", target[1], archive.name)
+
+
+def contents(endpoint: Endpoint, database: str) -> list[str]:
+    """The lines of a dump, sorted because the order of rows is not defined."""
+    return sorted(line for line in endpoint.tool("pg_dump", database).splitlines() if not line.startswith(("--", "\\")))
+
+
+def main() -> None:
+    files = [Path(argument) for argument in sys.argv[1:] if argument != "--quick"] or [CONTENTS]
+    script = "ALTER SCHEMA public OWNER TO CURRENT_USER;" + "".join(path.read_text() for path in files)
+    with SqlServer() as ours, Postgres() as reference:
+        # Both servers need the same owner.
+        with ours.engine.client() as engine:
+            engine.call("ACL", "SETUSER", reference.user, "on", "nopass", "role=admin")
+        ours.user, ours.password = reference.user, "any"
+        create(reference, "original", script)
+        create(ours, "original", script)
+        sources = ["original"]
+        for name, is_plain in (("plain", True), ("custom", False)):
+            copy((reference, "original"), (ours, name), is_plain)
+            sources.append(name)
+        # PostgreSQL prints some expressions differently after it has read its own dump.
+        copy((reference, "original"), (reference, "expected"), is_plain=True)
+        expected = contents(reference, "expected")
+        for name in sources:
+            copy((ours, name), (reference, f"from_{name}"), is_plain=name != "custom")
+            actual = contents(reference, f"from_{name}")
+            assert actual == expected, "\n".join(difflib.unified_diff(expected, actual, "PostgreSQL", name, n=0, lineterm=""))
+        copy((ours, "original"), (ours, "again"), is_plain=False)
+        assert contents(ours, "again") == contents(ours, "original")
+
+
+if __name__ == "__main__":
+    main()

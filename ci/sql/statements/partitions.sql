@@ -1,0 +1,26 @@
+create table p (id int, day date, note text, primary key (id, day)) partition by range (day); create unique index on p (id);
+create table p1 partition of p for values from (minvalue) to ('2020-01-01'); insert into p values (1, '2021-01-01');
+create table p2 partition of p for values from ('2019-01-01') to ('2021-01-01');
+create table p2 partition of p for values from ('2020-01-01') to ('2021-01-01') partition by hash (id);
+create table p2a partition of p2 for values with (modulus 2, remainder 0); create table p2b partition of p2 for values with (modulus 2, remainder 1);
+create table rest partition of p default; insert into p select n, date '2019-06-01' + 100 * n from generate_series(1, 9) n;
+select tableoid::regclass, * from p; select count(*) from only p; select id from p where day >= '2020-06-01' and day < '2021-02-01';
+insert into p1 values (1, '2022-01-01'); update p1 set day = '2022-01-01'; update p set day = day + 365 returning id, tableoid::regclass;
+insert into p values (9, '2022-11-17', 'again') on conflict (id, day) do update set note = excluded.note returning *;
+create table p3 partition of p for values from ('2021-01-01') to ('2022-01-01');
+create table late (note text, day date not null, id int not null); insert into late values ('x', '2030-01-01', 1);
+alter table p attach partition late for values from ('2031-01-01') to (maxvalue); alter table p attach partition late for values from ('2030-01-01') to (maxvalue);
+alter table p add extra int default 1 check (extra > 0); create index on p (note); update late set extra = 0; select * from p where day > '2025-01-01';
+select relname, relkind, relispartition, pg_get_expr(relpartbound, oid), pg_get_partkeydef(oid) from pg_class where relnamespace = 'public'::regnamespace;
+select inhrelid::regclass, inhparent::regclass from pg_inherits; alter table p drop day; alter table p1 drop note; drop index p1_note_idx;
+alter table p detach partition late; table late; truncate p2; select count(*) from p; drop table p; table p1;
+create table l (k text, place int, unique (k, place) deferrable) partition by list (k); create table la partition of l for values in ('a', null);
+begin; set constraints l_k_place_key deferred; insert into l values ('a', 1), ('a', 1), (null, 1); commit;
+-- LIKE and temporary tables
+create table model (id int generated always as identity primary key, a text default 'x' check (a <> '')); comment on column model.a is 'c';
+create table full_copy (like model including all); insert into full_copy default values returning *; insert into full_copy (a) values ('');
+create table bare_copy (like model); insert into bare_copy values (1), (1) returning *; select col_description('full_copy'::regclass, 2);
+create temp table model (b int); insert into model values (1); table model; table public.model; create view over_temp as table model;
+ann: table model; create temp table model (c int); table model;
+discard temp; table model; table over_temp; create temp table kept (a int) on commit delete rows; insert into kept values (1); table kept;
+begin; create temp table gone on commit drop as select 1; table gone; commit; table gone; create table public.bad (a int references kept (a));
