@@ -21,6 +21,7 @@ TOO_LARGE = [
     f"with s as materialized {WIDE} select count(*) from s",
     "with recursive r (t) as (select repeat('x', 100000) union select t || 'x' from r) select count(*) from r",
     "select string_agg(repeat('x', 100), '') over (order by g) from generate_series(1, 10000) g",
+    f"do $$ declare r record; begin for r in select * from {WIDE} s loop end loop; end $$",
 ]
 ENDLESS = [
     "select count(*) from generate_series(1, 1000000000000)",
@@ -31,6 +32,7 @@ ENDLESS = [
     "select max(g::numeric) over (order by g rows between current row and unbounded following) from generate_series(1, 50000) g",
     "with recursive r (n) as (select 1 union all select n from r) select count(*) from r",
     "select (select count(*) from generate_series(g, 1000000000000)) from generate_series(1, 2) g",
+    "do $$ begin loop begin perform 1; exception when others or query_canceled then end; end loop; end $$",
 ]
 # A prefix, an opening and a closing part that repeat around a core, and a number of repetitions that must work.
 NESTED = [
@@ -74,6 +76,14 @@ def nesting(connection: Connection) -> None:
     assert outcome(
         connection, f"with t0 as (select 1){doubling} select * from t50"
     ) == [(1,)]
+
+
+def nested_routines(connection: Connection) -> None:
+    """Recursion stops while the stack still has room for the most complex statement."""
+    body = "begin " * 150 + "execute sql; return " + "abs(" * 400 + "recurse(sql)" + ")" * 400 + ";" + " end;" * 150
+    connection.execute(f"create function recurse(sql text) returns int language plpgsql as $$ {body} $$")
+    for prefix, opening, core, closing, depth in NESTED:
+        assert outcome(connection, "select recurse(%s)", [prefix + opening * depth + core + closing * depth]) == "54001", (opening, closing)
 
 
 def shared_memory(connection: Connection) -> None:
@@ -165,6 +175,7 @@ def main() -> None:
         assert outcome(connection, grouped) == [(100000, 1)]
         shared_memory(connection)
         nesting(connection)
+        nested_routines(connection)
         files(connection)
         interruption(connection, other)
 

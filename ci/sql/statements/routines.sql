@@ -34,3 +34,11 @@ ann: select peek(); select try(); drop function peek; create function pg_temp.pe
 revoke execute on function peek from public;
 ann: select peek(); select has_function_privilege('public.peek()', 'execute');
 prepare q (int) as select note from t where id = $1; execute q (2); execute q (1, 2); deallocate q; execute q (1);
+-- An owner's code never gets the privileges of its caller
+create schema ann authorization ann;
+ann: create function ann.climb() returns name language plpgsql security definer as $$ begin reset role\; return current_user\; end $$;
+ann: create function ann.who() returns name language sql as 'select current_user'; create materialized view ann.seen as select ann.who();
+select ann.climb(); refresh materialized view ann.seen; table ann.seen; select current_user = 'ann';
+ann: create function ann.raid() returns trigger language plpgsql as $$ begin drop table public.made\; return null\; end $$;
+ann: create temp table bait (a int) on commit delete rows; create trigger t before truncate on bait execute function ann.raid(); insert into bait values (1);
+table made;

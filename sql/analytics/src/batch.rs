@@ -146,3 +146,21 @@ pub(crate) fn compact(array: &ArrayRef) -> Result<ArrayRef> {
         _ => copy,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use sql_types::DefaultEnv;
+
+    use super::*;
+
+    #[test]
+    fn values_survive_a_batch() {
+        let samples =
+            ["bytea=\\x00", "inet=::1", "regconfig=simple", "date=2020-01-01", "numeric=1.50", "citext=A", "_int4={{1}}", "bit=01"];
+        for (name, text) in samples.map(|sample| sample.split_once('=').unwrap()) {
+            let columns = [(0, Type::from_name(name).unwrap())];
+            let rows = vec![vec![Datum::from_text(text, columns[0].1, &DefaultEnv).unwrap()], vec![Datum::Null]];
+            assert_eq!(to_rows(&from_rows(&rows, &columns).unwrap(), &columns).unwrap(), rows, "{name}");
+        }
+    }
+}

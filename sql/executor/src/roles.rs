@@ -7,7 +7,7 @@ use sql_types::Result;
 
 use crate::Context;
 use crate::privileges::PUBLIC;
-use crate::settings::Identity;
+use crate::settings::{Identity, Origin};
 use crate::syntax::Role;
 
 impl Context {
@@ -96,11 +96,31 @@ impl Context {
         Ok(name)
     }
 
-    pub(crate) fn identity_of(&self, role: &str) -> Identity {
-        Identity { session: self.settings.identity.session.clone(), role: role.into(), is_superuser: self.is_superuser_role(role) }
+    fn identity_of(&self, role: &str) -> Identity {
+        Identity {
+            session: self.settings.identity.session.clone(),
+            role: role.into(),
+            is_superuser: self.is_superuser_role(role),
+            origin: Origin::Session,
+        }
+    }
+
+    /// The identity with which an owner's code runs on behalf of another role.
+    pub(crate) fn borrowed_identity(&self, owner: &str) -> Identity {
+        Identity { origin: Origin::Owner, ..self.identity_of(owner) }
+    }
+
+    fn require_own_identity(&self) -> Result<()> {
+        ensure!(
+            self.settings.identity.origin == Origin::Session,
+            INSUFFICIENT_PRIVILEGE,
+            "cannot change the role within a security-definer function"
+        );
+        Ok(())
     }
 
     pub(crate) fn set_role(&self, name: Option<&str>, local: bool) -> Result<()> {
+        self.require_own_identity()?;
         let session = &*self.settings.identity.session;
         let name = name.filter(|name| *name != "none").unwrap_or(session);
         ensure!(name == session || self.role_exists(name), INVALID_PARAMETER_VALUE, "role \"{name}\" does not exist");
@@ -113,6 +133,7 @@ impl Context {
     }
 
     pub(crate) fn set_session_user(&self, name: Option<&str>, local: bool) -> Result<()> {
+        self.require_own_identity()?;
         let login = &self.session().user;
         let name = name.unwrap_or(&login.name);
         ensure!(self.role_exists(name), INVALID_PARAMETER_VALUE, "role \"{name}\" does not exist");

@@ -146,6 +146,18 @@ pub(crate) struct Identity {
     /// `current_user`.
     pub(crate) role: Arc<str>,
     pub(crate) is_superuser: bool,
+    pub(crate) origin: Origin,
+}
+
+/// Why an identity applies.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(crate) enum Origin {
+    #[default]
+    Session,
+    /// The owner's code is running, and must not take the role of its caller.
+    Owner,
+    /// The server is cleaning up with every privilege, so no user's code may run.
+    Server,
 }
 
 const TIME_UNITS: &[(&str, u64)] = &[("d", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("s", 1000), ("ms", 1), ("", 1)];
@@ -249,6 +261,7 @@ impl Settings {
             session: user.name.as_str().into(),
             role: user.name.as_str().into(),
             is_superuser: user.is_superuser,
+            origin: Origin::Session,
         })?;
         values.store("statement_timeout", &format_milliseconds(statement_timeout_ms))?;
         let mut settings = Self::starting_with(Arc::new(values));
@@ -404,4 +417,31 @@ pub(crate) fn split_identifiers(text: &str, separator: char) -> Option<Vec<Strin
         }
     }
     (!quoted).then_some(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(options: &str) -> Result<Settings> {
+        Settings::new(&User { name: "app".into(), is_superuser: false, can_write: true }, 0, &[("options".into(), options.into())])
+    }
+
+    #[test]
+    fn local_values_end_with_the_transaction_and_reset_restores_startup_options() {
+        let mut settings = settings("-c lock_timeout=60000").unwrap();
+        settings.set("LOCK_TIMEOUT", Some("1500ms"), false).and(settings.set("lock_timeout", Some("0"), true)).unwrap();
+        assert_eq!(settings.current.lock_timeout, None);
+        settings.end_transaction();
+        assert_eq!(settings.current.get("lock_timeout"), Ok("1500ms"));
+        settings.reset_all().unwrap();
+        assert_eq!(settings.current.get("lock_timeout"), Ok("1min"));
+    }
+
+    #[test]
+    fn startup_options_cannot_raise_privileges() {
+        for option in ["role=default", "session_authorization=default", "is_superuser=on", "session_replication_role=replica"] {
+            assert!(settings(&format!("-c {option}")).is_err(), "{option}");
+        }
+    }
 }

@@ -239,3 +239,36 @@ impl WriteBuffer {
         }))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn put(buffer: &mut WriteBuffer, key: &'static str, value: Option<&'static str>) {
+        buffer.write(key.into(), value.map(Bytes::from)).unwrap();
+    }
+
+    #[test]
+    fn a_statement_does_not_see_its_own_writes() {
+        let mut buffer = WriteBuffer::default();
+        put(&mut buffer, "a", Some("1"));
+        buffer.publish();
+        put(&mut buffer, "a", None);
+        assert_eq!([View::Statement, View::Latest].map(|view| buffer.get(b"a", view)), [Some(Some("1".into())), Some(None)]);
+        buffer.undo_statement();
+        assert_eq!(buffer.get(b"a", View::Latest), Some(Some("1".into())));
+    }
+
+    #[test]
+    fn a_savepoint_can_be_restored_repeatedly() {
+        let mut buffer = WriteBuffer::default();
+        put(&mut buffer, "a", Some("1"));
+        let mark = buffer.savepoint();
+        for _ in 0..2 {
+            ["a", "b"].into_iter().for_each(|key| put(&mut buffer, key, Some("2")));
+            buffer.publish();
+            buffer.roll_back(mark);
+            assert_eq!([b"a", b"b"].map(|key| buffer.get(key, View::Latest)), [Some(Some("1".into())), None]);
+        }
+    }
+}

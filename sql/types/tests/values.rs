@@ -24,6 +24,16 @@ const SAMPLES: &[(&str, &str)] = &[
     ("text[]", r#"{a,NULL,"b \"c"}|{}|{ a\,b , "" }"#),
     ("numeric(5,2)[]", "{1.0,-2}|{1,NULL}"),
     ("int2vector", "1 2 3"),
+    ("integer[]", "{{1,2},{3,NULL}}|[0:1]={5,6}|[-1:-1][2:3]={{7,8}}|{1}"),
+    ("int4range", "[1,5]|(,3)|empty|(,)|[2147483646,2147483647)"),
+    ("numrange", r#"(1.5,2]|["1",)|[0,0]|(-inf,NaN)"#),
+    ("inet", "10.1.2.3/8|::ffff:1.2.3.4|fe80::1/64|0.0.0.0/0|255.255.255.255"),
+    ("cidr", "10.0.0.0/8|192.168.1|2001:db8::/32"),
+    ("varbit", "10110|xA5f||b1"),
+    ("hstore", r#"b=>NULL, "a a" => "x \"y\""|k=>v,k=>w|""=>"null""#),
+    ("citext", "Né|nÉ|A|"),
+    ("tsvector", r"dog:1A,3 'big cat':2|a\'b c:16383D|"),
+    ("tsquery", "dog:*AB & !(cat <2> 'a b')|a <-> b|!!a"),
 ];
 
 fn mutate(input: &[u8], rng: &mut StdRng) -> Vec<u8> {
@@ -86,8 +96,10 @@ fn formats_round_trip_and_reject_damage() {
             let row = written(|out| encode_row(&[value.clone(), value.clone()], out));
             let mut second = &row[..];
             skip_value(&mut second).unwrap();
+            // Text search values have a binary format only for output.
+            let from_binary = Some(Datum::from_binary(&binary, ty)).filter(|_| !matches!(ty, Type::TsVector | Type::TsQuery));
             for copy in
-                [Datum::from_text(&text, ty, &DefaultEnv), Datum::from_binary(&binary, ty), decode_row(second).map(|row| row[0].clone())]
+                [Datum::from_text(&text, ty, &DefaultEnv), decode_row(second).map(|row| row[0].clone())].into_iter().chain(from_binary)
             {
                 assert_eq!(copy.map(|copy| (copy.to_text(ty, &DefaultEnv), copy)), Ok((text.clone(), value.clone())));
             }
@@ -130,6 +142,11 @@ fn malformed_patterns_and_names_are_user_errors() {
         accepted(TimeZone::parse(&fuzz("<+05:30>-05:30|UTC+3|-7.5")));
         accepted(parse_qualified_name(&fuzz(r#"a."b""c" . d"#)));
         accepted(call("~~", &[text("añb%"), text(fuzz(r"a_%\%"))]));
+        let (english, words) = ((Type::RegConfig, Datum::Int(13_200)), fuzz("Dogs <b>ran</b> well-fed to a.b.org/é?x &amp; -1.5 me@a.org"));
+        accepted(call("to_tsvector", &[english.clone(), text(&*words)]));
+        let query = call("websearch_to_tsquery", &[english.clone(), text(fuzz(r#""dog ran" or -fed well"#))]).unwrap();
+        let options = text(fuzz(r#"MaxFragments=2, MinWords=1 MaxWords=3, StartSel="é ", ShortWord=0|HighlightAll=on|"#));
+        accepted(call("ts_headline", &[english, text(words), (Type::TsQuery, query), options]));
         accepted(call("similar_to_escape", &[text(fuzz(r"(a[b%]\_)"))]));
         accepted(call(
             "regexp_replace",

@@ -186,3 +186,20 @@ fn array(items: impl IntoIterator<Item: Into<Datum>>) -> Datum {
 fn ordinal(position: usize) -> i64 {
     position as i64 + 1
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_built_in_type_is_listed() {
+        let is_listed = |ty: &Type| builtin::field(builtin::PG_TYPE, ty.oid(), "typname") == ty.name().into();
+        assert_eq!(Vec::from_iter(Type::all().filter(|ty| !ty.is_extension() && !is_listed(ty))), []);
+    }
+
+    #[test]
+    fn system_tables_have_distinct_names() {
+        assert!(TABLES.values().all(|system| table(&system.table.schema, &system.table.name).unwrap().oid == system.table.oid));
+        assert!(absent::TABLES.iter().all(|(oid, name, _)| table_by_oid(*oid).unwrap().name == *name));
+    }
+}

@@ -215,8 +215,20 @@ impl Editor {
         };
         view.populated = with_data;
         let (oid, bound) = (table.oid, bind_view(self.catalog().require(table.oid)?, &*self.context)?);
+        let (caller, owner) = (self.context.settings.identity.clone(), self.context.borrowed_identity(&table.owner));
         self.replace_storage(table).await?;
-        if with_data { self.populate(oid, &bound).await.map(drop) } else { Ok(()) }
+        if with_data {
+            self.act_as(owner)?;
+            self.populate(oid, &bound).await?;
+            self.act_as(caller)?;
+        }
+        Ok(())
+    }
+
+    fn act_as(&mut self, identity: crate::settings::Identity) -> Result<()> {
+        self.context.session().variables().settings.set_identity(identity, true)?;
+        self.context = self.context.scope.context();
+        Ok(())
     }
 
     async fn populate(&self, oid: Oid, bound: &Bound) -> Result<u64> {

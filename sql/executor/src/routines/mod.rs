@@ -30,6 +30,8 @@ use crate::scope::Scope;
 use crate::{Context, lock};
 
 const DEPTH_MAX: u16 = 256;
+/// What the most deeply nested statement of one routine may need.
+const STACK_RESERVE: usize = sql_planner::STACK_SIZE / 4 * 3;
 /// Per session. A full cache is emptied.
 const CACHED_PROGRAMS_MAX: usize = 256;
 
@@ -101,7 +103,7 @@ fn run(
     let (before, is_configured) = (session.settings(), routine.is_security_definer || !routine.settings.is_empty());
     let configure = || {
         if routine.is_security_definer {
-            session.variables().settings.set_identity(context.identity_of(&object.owner), true)?;
+            session.variables().settings.set_identity(context.borrowed_identity(&object.owner), true)?;
         }
         routine.settings.iter().try_for_each(|(name, value)| scope.set(name, Some(value), true))
     };
@@ -128,6 +130,8 @@ fn run(
 fn enter(context: &Context) -> Result<Scope> {
     let scope = &context.scope;
     ensure!(scope.depth.0 < DEPTH_MAX, STATEMENT_TOO_COMPLEX, "stack depth limit exceeded: routines are nested more than {DEPTH_MAX} deep");
+    let has_room = stacker::remaining_stack().is_none_or(|bytes| bytes > STACK_RESERVE);
+    ensure!(has_room, STATEMENT_TOO_COMPLEX, "stack depth limit exceeded: the nested routines are too complex");
     Ok(Scope { depth: (scope.depth.0 + 1, scope.depth.1), bindings: None, ..scope.clone() })
 }
 

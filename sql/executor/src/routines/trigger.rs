@@ -14,6 +14,9 @@ pub(crate) fn fire(context: &Context, call: &TriggerCall) -> Result<Datum> {
     let (table, ty) = (&call.table, row_type(&call.table));
     let record = |row: Option<&Row>| row.map(|row| ty.compose(table.visible_columns().map(|(position, _)| row[position].clone()))).into();
     let Callee::Routine(oid) = trigger.function else { return update_search_column(context, call, trigger).map(|row| record(Some(&row))) };
+    if context.settings.identity.origin == crate::settings::Origin::Server {
+        return Ok(Datum::Null);
+    }
     let (object, routine) = definition(context, oid)?;
     let timing = match trigger.timing {
         Timing::Before => "BEFORE",

@@ -44,7 +44,14 @@ impl Session {
         let (settings, notices) = {
             let variables = &mut *session.variables();
             let saved = (variables.settings.clone(), variables.notices.len());
-            variables.settings.set_identity(crate::settings::Identity { is_superuser: true, ..saved.0.current.identity.clone() }, true)?;
+            variables.settings.set_identity(
+                crate::settings::Identity {
+                    is_superuser: true,
+                    origin: crate::settings::Origin::Server,
+                    ..saved.0.current.identity.clone()
+                },
+                true,
+            )?;
             variables.settings.set("transaction_read_only", Some("off"), true)?;
             variables.writing.clear();
             saved

@@ -86,6 +86,9 @@ impl<'a> Input<'a> {
 
     /// Strings on consecutive lines are one.
     pub(super) fn string(&mut self) -> Result<String> {
+        if !self.is_at_string() {
+            return Err(self.unexpected());
+        }
         let start = self.offset();
         while self.is_at_string() {
             self.next += 1;
