@@ -32,7 +32,8 @@ class AcrossNodes(unittest.TestCase):
         for listener in (self.second, self.third):
             listener.execute("LISTEN jobs")
         self.first.execute("BEGIN; NOTIFY jobs, 'undone'; ROLLBACK")
-        self.first.execute("BEGIN; NOTIFY jobs, 'a'; NOTIFY other, 'x'; SAVEPOINT s; NOTIFY jobs, 'b'; ROLLBACK TO s; NOTIFY jobs, 'a'; COMMIT")
+        self.first.execute("BEGIN; NOTIFY jobs, 'a'; NOTIFY other, 'x'; SAVEPOINT s; NOTIFY jobs, 'b'")
+        self.first.execute("ROLLBACK TO s; NOTIFY jobs, 'a'; COMMIT")
         self.first.execute("SELECT pg_notify('jobs', n::text) FROM generate_series(1, 200) n")
         for listener in (self.second, self.third):
             self.assertEqual(receive(listener, 201), ["a", *map(str, range(1, 201))])
@@ -67,7 +68,8 @@ class AcrossNodes(unittest.TestCase):
         listed = "SELECT state, query, objid, granted FROM pg_stat_activity JOIN pg_locks USING (pid) WHERE wait_event_type = 'Lock'"
         with ThreadPoolExecutor() as pool:
             waiting = pool.submit(waiter.execute, "SELECT pg_advisory_lock(7)")
-            self.assertEqual(wait_for("the wait", lambda: outcome(self.first, listed)), [("active", "SELECT pg_advisory_lock(7)", 7, False)])
+            rows = wait_for("the wait", lambda: outcome(self.first, listed))
+            self.assertEqual(rows, [("active", "SELECT pg_advisory_lock(7)", 7, False)])
             self.first.execute("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'waiter'")
             self.assertIsInstance(waiting.exception(TIMEOUT_S), psycopg.errors.AdminShutdown)
 

@@ -53,7 +53,7 @@ impl Activity {
     }
 }
 
-/// What a session must tell its client while it is idle.
+/// What a session must send to its client while it is idle.
 #[derive(Clone, Default)]
 pub struct Events(Arc<(Mutex<Queue>, Notify)>);
 

@@ -45,7 +45,7 @@ pub(crate) struct SessionState {
 pub(crate) struct TemporarySchema {
     pub(crate) oid: Oid,
     pub(crate) name: String,
-    /// Holds the lock that tells other sessions that the schema is in use.
+    /// Holds the lock that shows other sessions that the schema is in use.
     pub(crate) holder: Transaction,
 }
 

@@ -292,7 +292,7 @@ impl Routine {
         self.parameters.iter().filter(|parameter| parameter.is_output())
     }
 
-    /// The types that tell it from other routines of its name.
+    /// The types that distinguish it from other routines of its name.
     pub fn signature(&self) -> Vec<Type> {
         self.inputs().map(|parameter| parameter.ty).collect()
     }

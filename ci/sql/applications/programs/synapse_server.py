@@ -29,7 +29,8 @@ SERVER = [sys.executable, "-m", "synapse.app.homeserver", "-c", "homeserver.yaml
 
 def call(method: str, path: str, body: object = None, token: str = "") -> Any:
     data, headers = None if body is None else json.dumps(body).encode(), {"Authorization": f"Bearer {token}"} if token else {}
-    with urllib.request.urlopen(urllib.request.Request(f"http://{LOOPBACK}:{PORT}/_matrix/client/{path}", data, headers, method=method)) as reply:
+    request = urllib.request.Request(f"http://{LOOPBACK}:{PORT}/_matrix/client/{path}", data, headers, method=method)
+    with urllib.request.urlopen(request) as reply:
         return json.load(reply)
 
 

@@ -139,7 +139,7 @@ impl Session {
         lock(&self.scope.session.activity).client = Some(address);
     }
 
-    /// What the client must be told between statements.
+    /// What the client must be sent between statements.
     #[doc(hidden)]
     pub fn events(&self) -> Events {
         self.scope.session.events.clone()

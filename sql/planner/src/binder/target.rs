@@ -91,7 +91,7 @@ impl Binder<'_> {
         Ok((destination, scope))
     }
 
-    /// `is_checked` says that an enclosing view has `WITH CASCADED CHECK OPTION`.
+    /// `is_checked` means that an enclosing view has `WITH CASCADED CHECK OPTION`.
     fn resolve_destination(&mut self, table: Arc<Table>, kinds: &[AccessKind], is_checked: bool) -> Result<Destination> {
         let unchangeable = |kind| Err(Error::new(sqlstate::WRONG_OBJECT_TYPE, format!("cannot change {kind} \"{}\"", table.name)));
         let view_rows = match table.kind {

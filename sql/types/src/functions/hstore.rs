@@ -68,7 +68,7 @@ fn get<'a>(store: &'a Json, key: &Datum) -> Option<Option<&'a str>> {
     store.member(key.as_str()?).map(|value| if let Json::String(text) = value { Some(text.as_str()) } else { None })
 }
 
-/// The keys or the values, as the name of the function says.
+/// The keys or the values, depending on the name of the function.
 fn side(c: &Call) -> Result<Vec<Datum>> {
     Ok(pairs(c.jsonb(0)?).map(|(key, value)| if c.function.name.ends_with("keys") { key.into() } else { value.into() }).collect())
 }
