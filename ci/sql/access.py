@@ -58,6 +58,17 @@ class Access(unittest.TestCase):
         server.connect(password="second", **scram).close()
         self.assertEqual(request(server, "/v1/sql", {"query": "SELECT 1"}, "app:second")[0], 200)
 
+    def test_the_right_to_connect(self) -> None:
+        server = self.enterContext(SqlServer())
+        admin, login = self.enterContext(server.connect()), {"user": "app", "password": "pw", "dbname": "shop"}
+        for sql in ("CREATE USER app PASSWORD 'pw'", "CREATE DATABASE shop", "REVOKE ALL ON DATABASE shop FROM PUBLIC"):
+            admin.execute(sql)
+        self.assert_rejected(server, "permission denied for database shop", **login)
+        elsewhere = self.enterContext(server.connect(user="app", password="pw"))
+        self.assertEqual(outcome(elsewhere, "GRANT ALL ON DATABASE shop TO app"), "42501")
+        admin.execute("GRANT ALL PRIVILEGES ON DATABASE shop TO app")
+        self.assertEqual(outcome(self.enterContext(server.connect(**login)), "CREATE SCHEMA own"), "CREATE SCHEMA")
+
     def test_users_privileges_and_audit(self) -> None:
         log = self.folder / "audit"
         server = self.enterContext(SqlServer("--audit-log", str(log)))

@@ -17,3 +17,14 @@ ann: table doc; alter table doc force row level security; table doc;
 revoke clerk from ann;
 ann: table doc;
 drop table doc cascade; drop role staff, clerk; drop role if exists staff; set role staff;
+-- Default and database privileges
+create schema s; grant usage on schema s to ann; alter default privileges in schema s grant select on tables to ann;
+alter default privileges grant usage on sequences to public; alter default privileges revoke execute on functions from public;
+create table s.open (id serial); create table closed (id int); create function s.f() returns int language sql as 'select 1';
+ann: table s.open; table closed; select nextval('s.open_id_seq'); select s.f(); alter default privileges for role pg_monitor grant all on tables to ann;
+ann: select grantee, table_name, privilege_type from information_schema.role_table_grants;
+select defaclobjtype, defaclnamespace = 0, grantee = 0, privilege_type from pg_default_acl, aclexplode(defaclacl) where grantee <> grantor;
+alter default privileges grant execute on functions to public; drop schema s cascade; select defaclobjtype from pg_default_acl;
+revoke temp on database roles from public; grant select on closed to pg_monitor; grant pg_monitor to ann;
+ann: create temp table t (); table closed; select has_database_privilege('roles', 'temp'), has_database_privilege('roles', 'connect');
+revoke pg_monitor from ann;

@@ -44,3 +44,6 @@ select each(pairs), pairs @> 'b=>NULL', hstore(array['k'], array['v']), hstore(r
 select digest('a', 'sha1'), hmac('a', 'k', 'sha256'), crypt('a', crypt('a', gen_salt('bf', 4))) like '$2a$04$%', length(gen_random_bytes(3));
 select similarity('word', 'words'), 'word' % 'words', show_trgm('ab'), uuid_generate_v5(uuid_ns_dns(), 'example.org');
 drop extension citext; drop extension citext cascade; table e; select extname from pg_extension;
+select to_char(timestamptz '2020-01-01 00:00+05:30', 'TZH:TZM'), 'a'::information_schema.sql_identifier::text;
+select pg_relation_is_updatable('b'::regclass, true), pg_index_column_has_property('m_pkey'::regclass, 1, 'nulls_last');
+select typname from pg_class join pg_type on pg_type.oid = reltype where relname = 'pg_class';

@@ -116,7 +116,7 @@ impl Context {
                 activity.is_waiting_for_lock = transaction.is_waiting_for_lock();
             }
             activity.is_waiting_for_lock |= activity.locks.iter().any(|held| matches!(held, HeldLock::Advisory(.., false)));
-            if !self.may_signal(&session) {
+            if !self.may_signal(&session) && !self.inherits(self.user(), crate::privileges::MONITOR) {
                 (activity.query, activity.client) = ("<insufficient privilege>".to_owned(), None);
             }
             activity

@@ -1,6 +1,5 @@
 //! Privilege checks. Superusers and owners hold every privilege.
 
-use sql_planner::objects::Definition;
 use sql_planner::schema::{Grants, Privilege, Schema, Table};
 use sql_planner::{Access, AccessKind};
 use sql_types::{Error, Result};
@@ -11,6 +10,8 @@ use crate::{Context, layout};
 
 /// The grantee that stands for every user.
 pub(crate) const PUBLIC: &str = "public";
+/// The only predefined role. Its members see the statements of all sessions.
+pub(crate) const MONITOR: &str = "pg_monitor";
 
 impl Context {
     /// Whether `user` owns the relation or was granted the privilege.
@@ -30,11 +31,17 @@ impl Context {
             || grants.iter().any(|(role, granted)| granted.contains(&privilege) && self.inherits(user, role))
     }
 
-    /// Whether `user` may create schemas and extensions.
+    /// Whether `user` has a privilege on the database.
     #[doc(hidden)]
-    pub fn may_extend_database(&self, user: &str) -> bool {
-        let granted = self.catalog().objects().named("").find(|object| matches!(object.definition, Definition::Database));
-        self.holds(user, &self.catalog().database().owner, granted.map_or(&Grants::new(), |object| &object.grants), Privilege::Create)
+    pub fn has_database_privilege(&self, user: &str, privilege: Privilege) -> bool {
+        self.holds(user, &self.catalog().database().owner, self.catalog().objects().database_grants(), privilege)
+    }
+
+    pub(crate) fn require_database_privilege(&self, privilege: Privilege) -> Result<()> {
+        let (is_allowed, name) =
+            (self.is_superuser() || self.has_database_privilege(self.user(), privilege), &self.catalog().database().name);
+        ensure!(is_allowed, INSUFFICIENT_PRIVILEGE, "permission denied for database {name}");
+        Ok(())
     }
 
     /// Requires at least one of the privileges.

@@ -71,6 +71,7 @@ impl Context {
     #[doc(hidden)]
     pub fn role_exists(&self, name: &str) -> bool {
         name == self.session().user.name
+            || name == crate::privileges::MONITOR
             || self.catalog().objects().role(name).is_some()
             || self.session().instance.storage.known_user(name).is_some()
     }

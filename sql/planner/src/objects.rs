@@ -11,7 +11,11 @@ use sql_types::{Datum, Result, Type, Volatility, encoding};
 
 pub use self::set::{Objects, row_type};
 use crate::AccessKind;
-use crate::schema::{Grants, IndexKey, Oid, Table};
+use crate::schema::{Grants, IndexKey, Oid, Privilege, Table};
+
+/// The privileges that stand for these two on a database.
+pub const CONNECT: Privilege = Privilege::Usage;
+pub const TEMPORARY: Privilege = Privilege::Trigger;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Object {
@@ -42,8 +46,10 @@ pub enum Definition {
     Options(RelationOptions),
     Role(Role),
     Extension,
-    /// Holds the comment and privileges of the database.
+    /// Holds the comment of the database and its privileges: `Create`, [`CONNECT`] and [`TEMPORARY`].
     Database,
+    /// Its grants go to the objects that its owner creates, of a kind as in `pg_default_acl`, in one schema or else in any.
+    DefaultGrants(char, Option<Oid>),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -389,6 +389,7 @@ nodes! {
     CreateTableAsStmt { query: Node, into: IntoClause, objtype: String, if_not_exists: bool }
     DropdbStmt { dbname: String, missing_ok: bool, options: Vec<DefElem> }
     DropStmt { objects: Vec<Node>, remove_type: String, behavior: DropBehavior, missing_ok: bool, concurrent: bool }
+    AlterDefaultPrivilegesStmt { options: Vec<DefElem>, action: GrantStmt }
     GrantStmt {
         is_grant: bool, targtype: String, objtype: String, objects: Vec<Node>, privileges: Vec<AccessPriv>, grantees: Vec<RoleSpec>,
         behavior: DropBehavior,

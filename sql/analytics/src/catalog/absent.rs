@@ -9,7 +9,6 @@ pub(super) const TABLES: &[(Oid, &str, &str)] = &[
     (2605, "pg_cast", "oid oid, castsource oid, casttarget oid, castfunc oid, castcontext char, castmethod char"),
     (2607, "pg_conversion", "oid oid, conname name, connamespace oid, conowner oid"),
     (2964, "pg_db_role_setting", "setdatabase oid, setrole oid, setconfig _text"),
-    (826, "pg_default_acl", "oid oid, defaclrole oid, defaclnamespace oid, defaclobjtype char, defaclacl _text"),
     (3466, "pg_event_trigger", "oid oid, evtname name, evtevent name, evtowner oid, evtfoid oid, evtenabled char, evttags _text"),
     (
         2328,

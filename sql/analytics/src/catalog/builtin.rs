@@ -48,7 +48,7 @@ pub(super) const TABLES: &[Declaration] = &[
         oid: PG_COLLATION,
         name: "pg_collation",
         columns: "oid oid, collname name, collnamespace oid, collowner oid, collprovider char, collisdeterministic bool,
-            collencoding int4, collcollate text, collctype text",
+            collencoding int4, collcollate text, collctype text, collversion text=null",
         source: Source::Builtin(Export {
             table: |all| &all.pg_collation,
             key: "collname",

@@ -56,7 +56,7 @@ fn address(object: &Object) -> Option<Address> {
         Definition::Trigger(_) => PG_TRIGGER,
         Definition::Policy(_) => PG_POLICY,
         Definition::Extension => PG_EXTENSION,
-        Definition::Options(_) | Definition::Role(_) | Definition::Database => return None,
+        Definition::Options(_) | Definition::Role(_) | Definition::Database | Definition::DefaultGrants(..) => return None,
     };
     Some((class, object.oid, 0))
 }

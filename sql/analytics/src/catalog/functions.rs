@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use sql_executor::Context;
-use sql_planner::objects::{Object, RoutineKind};
-use sql_planner::schema::{Oid, Table, TableKind};
+use sql_planner::objects::{Event, Object, RoutineKind, Timing};
+use sql_planner::schema::{IndexKey, Oid, Table, TableKind};
 use sql_types::{Datum, Error, Result, parse_qualified_name, quote_ident, sqlstate};
 
 use super::builtin::{self, PG_COLLATION, PG_OPCLASS, PG_PROC, PG_TYPE};
@@ -34,6 +34,12 @@ pub(crate) fn call(name: &str, args: &[Datum], context: &Context) -> Result<Datu
         }
         ("pg_get_serial_sequence", [table, Datum::Text(column)]) => serial_sequence(context, table, column)?.into(),
         ("pg_get_keywords", []) => builtin::KEYWORDS.clone(),
+        ("aclexplode", [items]) => privileges::explode(context, items.as_array().unwrap_or_default())?,
+        ("pg_database_size", [database]) => {
+            let own = context.catalog().database();
+            let sizes = context.catalog().tables().filter_map(|table| Some(table.statistics.as_ref()?.bytes as i64));
+            (*database == own.oid.into() || database.as_str() == Some(&own.name)).then(|| sizes.sum::<i64>()).into()
+        }
         ("acldefault", [Datum::Text(kind), Datum::Int(owner)]) => {
             privileges::default_list(kind, &names::user_name(*owner as Oid).unwrap_or_else(|| owner.to_string()))?
         }
@@ -97,6 +103,14 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
         "pg_get_function_result" => routine.and_then(|routine| routines::result(context, routine)).into(),
         "pg_get_function_arguments" => routine.map(|routine| routines::arguments(context, routine, true)).into(),
         "pg_get_function_identity_arguments" => routine.map(|routine| routines::arguments(context, routine, false)).into(),
+        "pg_get_function_arg_default" => {
+            let default = routine.and_then(|routine| routine.parameters.get(position?)?.default.as_ref());
+            default.map(|stored| definitions::sql(context, &Table::default(), stored, false)).into()
+        }
+        "pg_relation_is_updatable" => table.map_or(0, |table| writable_events(context, table, pretty)).into(),
+        "pg_index_column_has_property" => {
+            context.catalog().index(oid).and_then(|(_, index)| key_property(index.keys.get(position?)?, options[1].as_str()?)).into()
+        }
         "obj_description" => dependencies::comment(context, oid, options.first().and_then(Datum::as_str)).into(),
         "shobj_description" => dependencies::shared_comments(context).find(|(own, ..)| *own == oid).map(|(.., comment)| comment).into(),
         "col_description" => table
@@ -127,6 +141,31 @@ fn index_definition(context: &Context, oid: Oid, key: Option<usize>, pretty: boo
     let Some(position) = key else { return Some(definitions::index(context, table, index, pretty)) };
     let keys = super::relations::keys_and_included(context, table, index);
     Some(keys.get(position).map(|key| definitions::key_value(context, table, key, pretty)).unwrap_or_default())
+}
+
+/// A bit for each of `UPDATE` (4), `INSERT` (8) and `DELETE` (16).
+fn writable_events(context: &Context, table: &Arc<Table>, counts_triggers: bool) -> i64 {
+    let triggers = context.catalog().objects().of_relation(table.oid).filter_map(|object| object.trigger());
+    let events = triggers.filter(|trigger| counts_triggers && trigger.timing == Timing::InsteadOf).flat_map(|trigger| &trigger.events);
+    match table.kind {
+        TableKind::Table => 28,
+        TableKind::View(_) if sql_planner::binder::is_updatable(table, context) => 28,
+        _ => events.fold(0, |bits, event| {
+            bits | match event {
+                Event::Update => 4,
+                Event::Insert => 8,
+                _ => 16,
+            }
+        }),
+    }
+}
+
+fn key_property(key: &IndexKey, name: &str) -> Option<bool> {
+    match &*name.to_ascii_lowercase() {
+        name @ ("asc" | "desc") => Some(key.descending == (name == "desc")),
+        name @ ("nulls_first" | "nulls_last") => Some(key.nulls_first == (name == "nulls_first")),
+        _ => None,
+    }
 }
 
 fn serial_sequence(context: &Context, table: &Datum, column: &str) -> Result<Option<String>> {

@@ -7,9 +7,12 @@ use sql_planner::schema::{Column, Constraint, ConstraintKind, Identity, Privileg
 use sql_types::{Datum, NO_TYPMOD, Type};
 
 use super::names::{BOOTSTRAP_USER, SYSTEM_SCHEMAS};
-use super::privileges::TABLE_PRIVILEGES;
+use super::privileges::{PUBLIC, TABLE_PRIVILEGES};
 use super::relations::{is_identity_sequence, is_temporary};
 use super::{Declaration, PG_CATALOG, Source, all_relations, definitions, names, objects, ordinal, relation, triggers};
+
+const GRANT_COLUMNS: &str = "grantor name, grantee name, table_catalog name, table_schema name, table_name name, privilege_type varchar,
+    is_grantable varchar, with_hierarchy varchar";
 
 pub(super) const TABLES: &[Declaration] = &[
     Declaration {
@@ -96,6 +99,20 @@ pub(super) const TABLES: &[Declaration] = &[
                   routine_name name, routine_type varchar, data_type varchar, routine_body varchar, routine_definition varchar,
                   external_language varchar, is_deterministic varchar, security_type varchar",
         source: Source::PerObject(routine),
+    },
+    Declaration { oid: 13_013, name: "table_privileges", columns: GRANT_COLUMNS, source: Source::Catalog(|context| grants(context, true)) },
+    Declaration {
+        oid: 13_014,
+        name: "role_table_grants",
+        columns: GRANT_COLUMNS,
+        source: Source::Catalog(|context| grants(context, false)),
+    },
+    Declaration {
+        oid: 13_015,
+        name: "parameters",
+        columns: "specific_catalog name, specific_schema name, specific_name name, ordinal_position int4, parameter_mode varchar,
+                  parameter_name name, data_type varchar, udt_name name, parameter_default varchar",
+        source: Source::Catalog(|context| objects(context).flat_map(|object| parameters(context, object)).collect()),
     },
     Declaration {
         oid: 13_012,
@@ -196,6 +213,38 @@ fn routine(context: &Context, object: &Object) -> Option<Row> {
         yes_or_no(routine.volatility == 'i'),
         if routine.is_security_definer { "DEFINER" } else { "INVOKER" }
     ])
+}
+
+fn parameters(context: &Context, object: &Object) -> Vec<Row> {
+    let all = object.routine().iter().flat_map(|routine| &routine.parameters).collect::<Vec<_>>();
+    let rows = all.into_iter().enumerate().map(|(position, parameter)| {
+        let (name, mode) =
+            (Some(&*parameter.name).filter(|name| !name.is_empty()), super::routines::mode(parameter).1.replace("VARIADIC", "IN"));
+        let default = parameter.default.as_ref().map(|stored| definitions::sql(context, &Table::default(), stored, false));
+        let (database, routine) = (&*context.catalog().database().name, format!("{}_{}", object.name, object.oid));
+        row![database, &*object.schema, routine, ordinal(position), mode, name, data_type(parameter.ty), parameter.ty.name(), default]
+    });
+    rows.collect()
+}
+
+/// The privileges that the user's roles have given or received.
+fn grants(context: &Context, includes_public: bool) -> Vec<Row> {
+    let is_own = |role: &str| context.is_superuser() || (context.inherits(context.user(), role) && (includes_public || role != PUBLIC));
+    let mut rows = Vec::new();
+    for table in tables_and_views(context).filter(|table| !matches!(table.kind, TableKind::System)) {
+        let granted = table
+            .grants
+            .iter()
+            .filter(|(role, _)| **role != table.owner)
+            .flat_map(|(role, held)| held.iter().map(move |privilege| (role, privilege)));
+        let all = TABLE_PRIVILEGES.iter().map(|privilege| (&table.owner, privilege)).chain(granted);
+        for (role, privilege) in all.filter(|(role, _)| is_own(role) || is_own(&table.owner)) {
+            let rest =
+                row![format!("{privilege:?}").to_uppercase(), yes_or_no(*role == table.owner), yes_or_no(*privilege == Privilege::Select)];
+            rows.push([row![&*table.owner, if role == PUBLIC { "PUBLIC" } else { role }], named(context, table, rest)].concat());
+        }
+    }
+    rows
 }
 
 fn trigger_events(context: &Context, object: &Object) -> Option<Vec<Row>> {

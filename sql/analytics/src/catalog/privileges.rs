@@ -1,7 +1,7 @@
 //! Access lists, and the functions that ask whether a role has a privilege.
 
-use sql_executor::Context;
-use sql_planner::objects::Object;
+use sql_executor::{Context, Row};
+use sql_planner::objects::{CONNECT, Definition, Object, TEMPORARY};
 use sql_planner::schema::Privilege::{self, Create, Delete, Insert, References, Select, Trigger, Truncate, Update, Usage};
 use sql_planner::schema::{Grants, Oid};
 use sql_types::{Datum, Error, Result, sqlstate};
@@ -53,9 +53,55 @@ pub(super) fn routine_access_list(Object { owner, grants, .. }: &Object) -> Opti
     (!grants.keys().eq([PUBLIC])).then(|| array([item(owner, "X", owner)].into_iter().chain(granted(owner, grants, |_| "X".to_owned()))))
 }
 
-pub(super) fn database_access_list(owner: &str, grants: &Grants) -> Option<Datum> {
-    let universal = [item(PUBLIC, "Tc", owner), item(owner, "CTc", owner)];
-    (!grants.is_empty()).then(|| array(universal.into_iter().chain(granted(owner, grants, |letters| letters))))
+pub(super) fn database_access_list(owner: &str, grants: &Grants) -> Datum {
+    let spell = |letters: String| {
+        [('C', 'C'), ('t', 'T'), ('U', 'c')].iter().filter(|(stored, _)| letters.contains(*stored)).map(|(_, shown)| shown).collect()
+    };
+    array([item(owner, "CTc", owner)].into_iter().chain(granted(owner, grants, spell)))
+}
+
+/// A row of `pg_default_acl`. The list for one schema is an addition, so it lacks the owner.
+pub(super) fn default_grants(Object { oid, owner, grants, definition, .. }: &Object) -> Option<Row> {
+    let &Definition::DefaultGrants(kind, schema) = definition else { return None };
+    let own = match kind {
+        'r' => "arwdDxt",
+        'S' => "rwU",
+        'n' => "UC",
+        _ => "X",
+    };
+    let others = granted(owner, grants, move |letters| if kind == 'f' { own.to_owned() } else { letters });
+    let list = array(schema.is_none().then(|| item(owner, own, owner)).into_iter().chain(others));
+    Some(row![*oid, names::user_oid(owner), schema.unwrap_or(0), kind.to_string(), list])
+}
+
+/// The rows of `aclexplode`, each as an array.
+pub(super) fn explode(context: &Context, items: &[Datum]) -> Result<Datum> {
+    const NAMES: &str = "aINSERT rSELECT wUPDATE dDELETE DTRUNCATE xREFERENCES tTRIGGER XEXECUTE UUSAGE CCREATE TTEMPORARY cCONNECT";
+    let role = |name: String| if name.is_empty() { Ok(0) } else { names::parse_role(context, &name) };
+    let mut rows = Vec::new();
+    for mut text in items.iter().filter_map(Datum::as_str) {
+        let invalid = move || Error::new(sqlstate::INVALID_TEXT_REPRESENTATION, format!("invalid access list item \"{text}\""));
+        let [grantee, letters, grantor] = ['=', '/', '/'].map(|stop| take_name(&mut text, stop));
+        let (grantee, grantor) = (role(grantee)?, role(grantor)?);
+        for letter in letters.chars() {
+            let name = NAMES.split(' ').find_map(|entry| entry.strip_prefix(letter)).ok_or_else(invalid)?;
+            rows.push(array(row![grantor, grantee, name, false]));
+        }
+    }
+    Ok(array(rows))
+}
+
+/// Unquotes the text before the first `stop` outside quotes, and consumes both.
+fn take_name(text: &mut &str, stop: char) -> String {
+    let mut is_quoted = false;
+    let (name, rest) = text
+        .split_once(|next| {
+            is_quoted ^= next == '"';
+            next == stop && !is_quoted
+        })
+        .unwrap_or((text, ""));
+    *text = rest;
+    name.strip_prefix('"').and_then(|name| name.strip_suffix('"')).unwrap_or(name).replace("\"\"", "\"")
 }
 
 /// The list that a missing one stands for.
@@ -123,8 +169,11 @@ fn held(context: &Context, function: &str, role: &str, target: &Datum, column: O
         }),
         "has_database_privilege" => {
             let is_own = *target == database.oid.into() || target.as_str() == Some(&database.name);
-            let may_create = if is_own { context.may_extend_database(role) } else { is_superuser };
-            Some(list(&database.owner, &[("create", may_create), ("connect", true), ("temp", true), ("temporary", true)]))
+            // The grants of another database are not at hand, so its defaults are assumed.
+            let holds =
+                |privilege| if is_own { context.has_database_privilege(role, privilege) } else { is_superuser || privilege != Create };
+            let names = [("create", Create), ("connect", CONNECT), ("temp", TEMPORARY), ("temporary", TEMPORARY)];
+            Some(list(&database.owner, &names.map(|(name, privilege)| (name, holds(privilege)))))
         }
         "has_schema_privilege" => {
             let oid = oid(names::require_schema)?;

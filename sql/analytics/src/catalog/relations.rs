@@ -112,7 +112,7 @@ fn class_row(context: &Context, &Class { ref table, kind, method, is_partition }
         table.oid,
         &*table.name,
         schema_oid(context, &table.schema),
-        if matches!(kind, "i" | "I" | "S") || matches!(table.kind, TableKind::System) { 0 } else { table.oid },
+        if matches!(kind, "i" | "I" | "S") { 0 } else { table.oid },
         user_oid(&table.owner),
         method,
         table.storage,

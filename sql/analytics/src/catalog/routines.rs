@@ -66,18 +66,19 @@ fn describe(context: &Context, object: &Object, routine: &Routine) -> Row {
     let variadic = parameters().find(|parameter| parameter.mode == Mode::Variadic).and_then(|parameter| parameter.ty.element());
     let has_modes = parameters().any(|parameter| parameter.mode != Mode::In);
     let has_names = parameters().any(|parameter| !parameter.name.is_empty());
+    let defaults: Vec<_> = parameters().filter_map(|parameter| parameter.default.as_deref()).collect();
     let values = fields![
         oid: object.oid, proname: &*object.name, pronamespace: schema_oid(context, &object.schema), proowner: user_oid(&object.owner),
         prokind: kind, proisstrict: routine.is_strict, proretset: routine.returns_set, provolatile: routine.volatility.to_string(),
         pronargs: routine.inputs().count() as i64, prorettype: routine.result.oid(), prolang: language, procost: 100.0,
         proargtypes: array(routine.signature().into_iter().map(Type::oid)), prorows: if routine.returns_set { 1000.0 } else { 0.0 },
         provariadic: variadic.map_or(0, Type::oid), prosecdef: routine.is_security_definer, proparallel: routine.parallel.to_string(),
-        pronargdefaults: parameters().filter(|parameter| parameter.default.is_some()).count() as i64,
+        pronargdefaults: defaults.len() as i64,
         proallargtypes: has_modes.then(|| array(parameters().map(|parameter| parameter.ty.oid()))),
         proargmodes: has_modes.then(|| array(parameters().map(|parameter| mode(parameter).0))),
         proargnames: has_names.then(|| array(parameters().map(|parameter| &*parameter.name))),
         proconfig: optional_array(routine.settings.iter().map(|(name, value)| format!("{name}={value}"))),
-        prosrc: &*routine.body, proacl: privileges::routine_access_list(object),
+        proargdefaults: (!defaults.is_empty()).then(|| sql_planner::definition::join(&defaults)), prosrc: &*routine.body, proacl: privileges::routine_access_list(object),
     ];
     builtin::derive(PG_PROC, TEMPLATE, values)
 }

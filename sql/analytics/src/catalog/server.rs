@@ -1,7 +1,7 @@
 //! Catalogs of databases, schemas, roles, extensions and settings.
 
 use sql_executor::{Context, Row};
-use sql_planner::objects::Definition;
+
 use sql_planner::schema::Oid;
 use sql_planner::schema::Privilege::{Create, Usage};
 use sql_types::{Datum, EXTENSIONS, Result};
@@ -71,6 +71,12 @@ pub(super) const TABLES: &[Declaration] = &[
         }),
     },
     Declaration {
+        oid: 826,
+        name: "pg_default_acl",
+        columns: "oid oid, defaclrole oid, defaclnamespace oid, defaclobjtype char, defaclacl _text",
+        source: Source::PerObject(|_, object| super::privileges::default_grants(object)),
+    },
+    Declaration {
         oid: 12_001,
         name: "pg_user",
         columns: "usename name, usesysid oid, usecreatedb bool, usesuper bool, userepl bool=f, usebypassrls bool=f,
@@ -86,10 +92,10 @@ pub(super) const TABLES: &[Declaration] = &[
 ];
 
 async fn databases(context: &Context) -> Result<Vec<Row>> {
-    let own = objects(context).find(|object| matches!(object.definition, Definition::Database));
+    let own = context.catalog().objects().database();
     let rows = context.databases().await?.into_iter().map(|database| {
         let own = own.filter(|_| database.oid == context.catalog().database().oid);
-        row![database.oid, database.name, user_oid(&database.owner), own.and_then(|own| database_access_list(&database.owner, &own.grants))]
+        row![database.oid, database.name, user_oid(&database.owner), own.map(|own| database_access_list(&database.owner, &own.grants))]
     });
     Ok(rows.collect())
 }
@@ -97,13 +103,14 @@ async fn databases(context: &Context) -> Result<Vec<Row>> {
 /// The server's users, and the roles that this database defines.
 async fn roles(context: &Context) -> Result<Vec<Row>> {
     let users = context.users().await?;
-    let defined = objects(context).filter(|object| object.role().is_some() && users.iter().all(|user| user.name != object.name));
-    let all = users.iter().map(|user| (&user.name, Some(user.is_superuser))).chain(defined.map(|object| (&object.name, None)));
+    let defined = objects(context).filter(|object| object.role().is_some()).map(|object| &*object.name).chain(["pg_monitor"]);
+    let defined: std::collections::BTreeSet<_> = defined.filter(|name| users.iter().all(|user| user.name != *name)).collect();
+    let all = users.iter().map(|user| (&*user.name, Some(user.is_superuser))).chain(defined.into_iter().map(|name| (name, None)));
     let rows = all.map(|(name, user)| {
         let (role, is_superuser) = (context.catalog().objects().role(name).and_then(|object| object.role()), user == Some(true));
         let [inherits, can_login, bypasses] =
-            role.map_or([true, true, false], |role| [role.inherits, role.can_login, role.bypasses_row_security]);
-        row![&**name, is_superuser, inherits, is_superuser, can_login || user.is_some(), bypasses || is_superuser, user_oid(name)]
+            role.map_or([true, false, false], |role| [role.inherits, role.can_login, role.bypasses_row_security]);
+        row![name, is_superuser, inherits, is_superuser, can_login || user.is_some(), bypasses || is_superuser, user_oid(name)]
     });
     Ok(rows.collect())
 }

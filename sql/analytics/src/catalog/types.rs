@@ -22,7 +22,7 @@ pub(super) fn defined(context: &Context) -> impl Iterator<Item = (Type, &str, &s
     let declared =
         objects(context).filter(|object| object.is_type()).filter_map(|object| Some((type_by_oid(context, object.oid)?, object)));
     let members = Type::all().filter_map(|ty| Some((ty, &**context.catalog().objects().extension(ty.name())?)));
-    let tables = context.catalog().tables().filter(|table| table.sequence().is_none());
+    let tables = super::all_relations(context).filter(|table| table.sequence().is_none());
     let declared = declared.chain(members).map(|(ty, object)| (ty, &*object.schema, &*object.owner));
     declared.chain(tables.map(|table| (row_type(table), &*table.schema, &*table.owner)))
 }

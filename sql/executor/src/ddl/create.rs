@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use sql_planner::binder::{bind_query, bind_view, define_view, is_updatable};
-use sql_planner::schema::{Column, Grants, Oid, Privilege, Schema, Table, TableKind, View};
+use sql_planner::schema::{Column, Oid, Privilege, Schema, Table, TableKind, View};
 use sql_planner::{Bound, BoundStatement, OutputColumn, definition};
 use sql_types::{Error, Result};
 
@@ -23,20 +23,14 @@ impl Editor {
         let name = &name.unwrap_or(&owner).to_owned();
         ensure!(!name.starts_with("pg_"), RESERVED_NAME, "unacceptable schema name \"{name}\"");
         if self.skip_if(if_not_exists, self.require_new_schema_name(name))?.is_some() {
-            self.save_schema(Schema { oid: self.new_oid().await?, name: name.to_owned(), owner, grants: Grants::new(), comment: None })
-                .await?;
+            let grants = self.default_grants(&owner, 'n', "");
+            self.save_schema(Schema { oid: self.new_oid().await?, name: name.to_owned(), owner, grants, comment: None }).await?;
         }
         Ok(())
     }
 
     pub(super) fn require_new_schema_name(&self, name: &str) -> Result<()> {
-        let database = self.context.catalog().database();
-        ensure!(
-            self.context.is_superuser() || self.context.may_extend_database(self.context.user()),
-            INSUFFICIENT_PRIVILEGE,
-            "permission denied for database {}",
-            database.name
-        );
+        self.context.require_database_privilege(sql_planner::schema::Privilege::Create)?;
         ensure!(self.catalog().schema(name).is_none() && !is_system_schema(name), DUPLICATE_SCHEMA, "schema \"{name}\" already exists");
         Ok(())
     }
@@ -69,7 +63,7 @@ impl Editor {
             return Ok(None);
         }
         self.require_unused_type_name(&schema, &name.name)?;
-        let table = self.new_relation(schema, name.name.clone()).await?;
+        let table = self.new_relation(schema, name.name.clone(), matches!(definition, RelationDefinition::Sequence(_))).await?;
         match definition {
             RelationDefinition::Table(definition) => self.create_table(table, definition).await.map(|()| None),
             RelationDefinition::Sequence(options) => self.create_sequence(table, options, None).await.map(|()| None),
@@ -88,7 +82,7 @@ impl Editor {
             .any(|source| is_temporary_schema(&source.schema)))
     }
 
-    pub(super) async fn new_relation(&mut self, schema: String, name: String) -> Result<Table> {
+    pub(super) async fn new_relation(&mut self, schema: String, name: String, is_sequence: bool) -> Result<Table> {
         ensure!(
             self.catalog().tables().count() < RELATIONS_MAX,
             PROGRAM_LIMIT_EXCEEDED,
@@ -96,7 +90,8 @@ impl Editor {
         );
         let oid = self.new_storage().await?;
         self.footprint.changed.insert(oid);
-        Ok(Table { oid, schema, name, owner: self.context.user().to_owned(), storage: oid, ..Table::default() })
+        let grants = self.default_grants(self.context.user(), if is_sequence { 'S' } else { 'r' }, &schema);
+        Ok(Table { oid, schema, name, owner: self.context.user().to_owned(), grants, storage: oid, ..Table::default() })
     }
 
     async fn create_table(&mut self, mut table: Table, definition: &TableDefinition) -> Result<()> {

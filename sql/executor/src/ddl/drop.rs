@@ -50,7 +50,7 @@ impl Editor {
         self.lock(schema.oid).await?;
         let members = [self.relations_in(&schema.name), self.objects_in(&schema.name)].concat();
         members.iter().try_for_each(|oid| self.cascade_to(&self.describe(*oid), &format!("schema {}", schema.name), cascade))?;
-        self.drop_all(members, cascade).await?;
+        self.drop_all([members, self.default_grants_in(schema.oid)].concat(), cascade).await?;
         self.change_catalog(|catalog| catalog.remove_schema(schema.oid));
         self.transaction().delete(layout::catalog_key(record::SCHEMA, schema.oid))
     }

@@ -1,5 +1,6 @@
 //! `GRANT` and `REVOKE`.
 
+use sql_planner::objects::{CONNECT, TEMPORARY};
 use sql_planner::schema::{Grants, Privilege};
 use sql_syntax::ast;
 use sql_types::{Error, Result};
@@ -38,27 +39,10 @@ impl Editor {
         Ok(users)
     }
 
-    /// Privileges on routines, types and the database. Everyone may connect, create temporary objects and use types.
+    /// Privileges on routines, types and the database.
     pub(super) async fn grant_on_objects(&mut self, grant: &ast::GrantStmt) -> Result<()> {
-        let kind = grant.objtype.trim_start_matches("OBJECT_");
+        let (kind, privileges) = (grant.objtype.trim_start_matches("OBJECT_"), object_privileges(grant)?);
         let users = self.grantees(&grant.grantees.iter().map(Role::from).collect::<Vec<_>>(), !grant.is_grant).await?;
-        let (stored, universal): (Option<(&str, Privilege)>, &[&str]) = match kind {
-            "DATABASE" => (Some(("create", Privilege::Create)), &["connect", "temp", "temporary"]),
-            "TYPE" | "DOMAIN" => (None, &["usage"]),
-            _ => (Some(("execute", Privilege::Usage)), &[]),
-        };
-        let names = |name: &str| grant.privileges.is_empty() || grant.privileges.iter().any(|privilege| privilege.priv_name == name);
-        if let Some(invalid) = grant
-            .privileges
-            .iter()
-            .map(|privilege| privilege.priv_name.as_str())
-            .find(|name| !universal.contains(name) && stored.is_none_or(|(own, _)| own != *name))
-        {
-            bail!(INVALID_GRANT_OPERATION, "invalid privilege type {invalid} for {}", kind.to_lowercase());
-        }
-        if let Some(name) = universal.iter().find(|name| names(name) && !grant.is_grant && users.iter().any(|user| user == PUBLIC)) {
-            return Err(Error::unsupported(format!("revoking {} on a {} from PUBLIC", name.to_uppercase(), kind.to_lowercase())));
-        }
         let mut targets = Vec::new();
         for object in &grant.objects {
             if grant.targtype == "ACL_TARGET_ALL_IN_SCHEMA" {
@@ -67,9 +51,8 @@ impl Editor {
                 targets.push(self.owned_of_kind(kind, object).await?);
             }
         }
-        for (mut object, (_, privilege)) in targets.into_iter().filter_map(|object| Some((object, stored.filter(|(name, _)| names(name))?)))
-        {
-            change(&mut object.grants, privilege, &users, !grant.is_grant);
+        for mut object in targets.into_iter().filter(|_| !privileges.is_empty()) {
+            privileges.iter().for_each(|privilege| change(&mut object.grants, *privilege, &users, !grant.is_grant));
             self.save_object(object).await?;
         }
         Ok(())
@@ -93,7 +76,28 @@ impl Editor {
     }
 }
 
-fn apply(grant: &Grant, kind: ObjectKind, users: &[String], grants: &mut Grants) -> Result<()> {
+/// The privileges to store. There are none for a type, which everyone may use.
+pub(super) fn object_privileges(grant: &ast::GrantStmt) -> Result<Vec<Privilege>> {
+    let kind = grant.objtype.trim_start_matches("OBJECT_").to_lowercase();
+    let is_type = matches!(&*kind, "type" | "domain");
+    let known: &[_] = match &*kind {
+        "database" => &[("create", Privilege::Create), ("connect", CONNECT), ("temp", TEMPORARY), ("temporary", TEMPORARY)],
+        _ => &[(if is_type { "usage" } else { "execute" }, Privilege::Usage)],
+    };
+    let names = grant.privileges.iter().map(|privilege| privilege.priv_name.as_str());
+    if let Some(invalid) = names.clone().find(|name| known.iter().all(|(own, _)| own != name)) {
+        bail!(INVALID_GRANT_OPERATION, "invalid privilege type {invalid} for {kind}");
+    } else if is_type
+        && !grant.is_grant
+        && grant.grantees.iter().any(|role| matches!(Role::from(role), Role::Named(name) if name == PUBLIC))
+    {
+        return Err(Error::unsupported("revoking the use of a type from PUBLIC"));
+    }
+    let listed = known.iter().filter(|(own, _)| !is_type && (grant.privileges.is_empty() || names.clone().any(|name| name == *own)));
+    Ok(listed.map(|(_, privilege)| *privilege).collect())
+}
+
+pub(super) fn apply(grant: &Grant, kind: ObjectKind, users: &[String], grants: &mut Grants) -> Result<()> {
     use Privilege::{Create, Delete, Insert, References, Select, Trigger, Truncate, Update, Usage};
     let applicable: &[Privilege] = match kind {
         ObjectKind::Schema => &[Usage, Create],
@@ -107,7 +111,7 @@ fn apply(grant: &Grant, kind: ObjectKind, users: &[String], grants: &mut Grants)
     Ok(())
 }
 
-fn change(grants: &mut Grants, privilege: Privilege, users: &[String], revoke: bool) {
+pub(super) fn change(grants: &mut Grants, privilege: Privilege, users: &[String], revoke: bool) {
     for user in users {
         let held = grants.entry(user.clone()).or_default();
         _ = if revoke { held.remove(&privilege) } else { held.insert(privilege) };

@@ -40,6 +40,7 @@ fn dependencies(catalog: &Catalog, table: &Table) -> BTreeSet<Oid> {
 fn object_dependencies(catalog: &Catalog, object: &Object) -> BTreeSet<Oid> {
     let mut oids = stored::object_references(object);
     oids.extend(object.relation.into_iter().chain(catalog.schema(&object.schema).map(|schema| schema.oid)));
+    oids.extend(if let Definition::DefaultGrants(_, schema) = object.definition { schema } else { None });
     let roles = object.grants.keys().chain([&object.owner]).chain(object.policy().into_iter().flat_map(|policy| &policy.roles));
     oids.extend(roles.filter_map(|name| catalog.objects().role(name)).map(|role| role.oid));
     oids

@@ -8,6 +8,7 @@ mod analyze;
 mod columns;
 mod constraints;
 mod create;
+mod default_grants;
 mod dependents;
 mod domains;
 mod drop;

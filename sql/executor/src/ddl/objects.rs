@@ -23,6 +23,7 @@ pub(super) fn noun(object: &Object) -> &'static str {
         Definition::Extension => "extension",
         Definition::Database => "database",
         Definition::Options(_) => "options",
+        Definition::DefaultGrants(..) => "default privileges",
         Definition::Enum(_) | Definition::Composite(_) | Definition::Domain(..) => "type",
     }
 }
@@ -57,6 +58,7 @@ impl Editor {
             Node::GrantRoleStmt(grant) => self.grant_roles(grant).await,
             Node::CreateExtensionStmt(create) => self.create_extension(create).await,
             Node::GrantStmt(grant) => self.grant_on_objects(grant).await,
+            Node::AlterDefaultPrivilegesStmt(change) => self.alter_default_grants(change).await,
             Node::CommentStmt(comment) => self.comment_on_object(comment).await,
             Node::RenameStmt(rename) => self.rename_object(rename).await,
             Node::DropStmt(drop) => self.drop_named(drop).await,
@@ -106,9 +108,10 @@ impl Editor {
                     "changing a database other than the current one is not supported"
                 );
                 ensure!(self.context.acts_as(&database.owner), INSUFFICIENT_PRIVILEGE, "must be owner of database {}", database.name);
-                match catalog.objects().named("").find(|object| matches!(object.definition, Definition::Database)) {
+                let (owner, grants) = (database.owner.clone(), catalog.objects().database_grants().clone());
+                match catalog.objects().database() {
                     Some(known) => Ok(Object::clone(known)),
-                    None => Ok(Object { owner: database.owner.clone(), ..self.new_object("", "", None, Definition::Database).await? }),
+                    None => Ok(Object { owner, grants, ..self.new_object("", "", None, Definition::Database).await? }),
                 }
             }
         }
@@ -224,8 +227,7 @@ impl Editor {
             return Err(error!(FEATURE_NOT_SUPPORTED, "extension \"{name}\" is not available")
                 .with_hint(format!("The available extensions are {available}.")));
         };
-        let is_allowed = self.context.is_superuser() || self.context.may_extend_database(self.context.user());
-        ensure!(is_allowed, INSUFFICIENT_PRIVILEGE, "permission denied to create extension \"{name}\"");
+        self.context.require_database_privilege(sql_planner::schema::Privilege::Create)?;
         let mut schema = None;
         for option in &create.options {
             match option.defname.as_str() {

@@ -22,7 +22,7 @@ impl Editor {
         let name = self.context.role_name(role).await?;
         match self.catalog().objects().role(&name) {
             Some(known) => Ok(Object::clone(known)),
-            None => self.new_role(&name, true).await,
+            None => self.new_role(&name, name != crate::privileges::MONITOR).await,
         }
     }
 

@@ -9,7 +9,7 @@ use sql_types::{Datum, Error, NO_TYPMOD, Resolution, Result, Type, resolve_call}
 
 use super::Editor;
 use super::objects::{call_label, label, noun};
-use crate::privileges::PUBLIC;
+
 use crate::syntax::{Name, reject, setting, text};
 use crate::{routines, settings};
 
@@ -177,11 +177,8 @@ impl Editor {
             .filter_map(|object| Some((object, object.routine()?)));
         let Some((object, old)) = namesakes.find(|(_, old)| old.signature() == routine.signature()) else {
             let object = self.new_object(&schema, &name.name, None, Definition::Routine(routine)).await?;
-            let oid = object.oid;
-            return self
-                .save_under_new_name(Object { grants: [(PUBLIC.to_owned(), [Privilege::Usage].into())].into(), ..object })
-                .await
-                .map(|()| oid);
+            let (oid, grants) = (object.oid, self.default_grants(&object.owner, 'f', &schema));
+            return self.save_under_new_name(Object { grants, ..object }).await.map(|()| oid);
         };
         let object = self.require_owner(object)?;
         ensure!(

@@ -22,7 +22,7 @@ impl Editor {
         self.require_unused_name(&table.schema, &name)?;
         self.require_unused_type_name(&table.schema, &name)?;
         ensure!(name != table.name, DUPLICATE_TABLE, "relation \"{name}\" already exists");
-        let sequence = Table { owner: table.owner.clone(), ..self.new_relation(table.schema.clone(), name).await? };
+        let sequence = Table { owner: table.owner.clone(), ..self.new_relation(table.schema.clone(), name, true).await? };
         table.columns[position].default = Some(definition::of_nextval(sequence.oid));
         table.columns[position].identity = identity;
         self.create_sequence(sequence, options, Some((table, position))).await

@@ -12,6 +12,7 @@ use crate::scope::TemporarySchema;
 impl Editor {
     /// The name of the session's temporary schema, which is created on first use.
     pub(super) async fn temporary_schema(&mut self) -> Result<String> {
+        self.context.require_database_privilege(sql_planner::objects::TEMPORARY)?;
         let session = self.context.scope.session.clone();
         let own = match session.temporary_schema.get() {
             Some(own) => own,

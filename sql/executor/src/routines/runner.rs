@@ -210,6 +210,7 @@ impl Interpreter<'_> {
                 }
                 plan.run(&context).await?
             }
+            Statement::Execute(..) => bail!(FEATURE_NOT_SUPPORTED, "running a prepared statement in a routine is not supported"),
             _ => bail!(FEATURE_NOT_SUPPORTED, "this statement is not supported in a routine"),
         };
         let executed = match outcome {

@@ -99,9 +99,8 @@ impl Session {
             routines,
             temporary_schema,
         });
-        let mut sessions = lock(&instance.sessions);
-        sessions.retain(|_, session| session.strong_count() > 0);
-        sessions.insert(process_id, Arc::downgrade(&session));
+        lock(&instance.sessions).retain(|_, session| session.strong_count() > 0);
+        lock(&instance.sessions).insert(process_id, Arc::downgrade(&session));
         let scope = Scope {
             session,
             transaction,
@@ -113,6 +112,9 @@ impl Session {
             depth: (0, 0),
             bindings: None,
         };
+        if !scope.session.user.is_superuser {
+            scope.with_latest_catalog().await?.context().require_database_privilege(sql_planner::objects::CONNECT)?;
+        }
         Ok(Self { scope, open: None, in_batch: false, cache: StatementCache::default(), named: HashMap::new(), reported: None })
     }
 

@@ -13,7 +13,7 @@ use sql_syntax::ast::Node;
 use sql_types::{Error, NO_TYPMOD, Result, Type};
 
 use super::utility::show_columns;
-use super::{Arguments, Prepared, Session, Source};
+use super::{Arguments, Login, Prepared, Session, Source};
 use crate::plan::Plan;
 use crate::scope::RESTARTS_MAX;
 use crate::syntax::{Ddl, Destination, Statement, Utility};
@@ -153,8 +153,28 @@ impl Session {
         if command == "VACUUM" {
             self.require_no_block(command)?;
         }
+        if let Ddl::Object(Node::GrantStmt(grant)) = statement
+            && let ("OBJECT_DATABASE", [Node::String(database)]) = (grant.objtype.as_str(), &grant.objects[..])
+            && *database != self.scope.catalog.database().name
+        {
+            return Box::pin(self.run_in_database(database, statement, command)).await;
+        }
         let rows = ddl::execute(&mut self.scope, statement, command).await?;
         Ok(Outcome::Done(Tag { command: rows.map_or(command, |_| "SELECT"), rows }))
+    }
+
+    /// Privileges on a database are stored in it, so they are changed in a transaction of their own.
+    async fn run_in_database(&self, database: &str, statement: &Ddl, command: &'static str) -> Result<Outcome> {
+        let (session, context) = (&self.scope.session, self.environment());
+        context.require_writable(command)?;
+        ensure!(context.user() == session.user.name, FEATURE_NOT_SUPPORTED, "changing another database after SET ROLE is not supported");
+        // No client has a negative process ID.
+        let login =
+            Login { user: session.user.clone(), database: database.to_owned(), process_id: !session.process_id, options: Vec::new() };
+        let mut other = Session::connect(&session.instance, login).await?;
+        other.open();
+        ddl::execute(&mut other.scope, statement, command).await?;
+        other.sync().await.map(|()| Outcome::done(command))
     }
 
     pub(super) async fn describe(&mut self, source: Arc<Source>) -> Result<Arc<Prepared>> {

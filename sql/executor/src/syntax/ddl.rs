@@ -44,6 +44,7 @@ fn object_tag(tree: &Node) -> Option<&'static str> {
         Node::CreateRoleStmt(_) => "CREATE ROLE",
         Node::CreateExtensionStmt(_) => "CREATE EXTENSION",
         Node::AlterEnumStmt(_) => "ALTER TYPE",
+        Node::AlterDefaultPrivilegesStmt(_) => "ALTER DEFAULT PRIVILEGES",
         Node::AlterDomainStmt(_) => "ALTER DOMAIN",
         Node::AlterPolicyStmt(_) => "ALTER POLICY",
         Node::AlterRoleStmt(_) => "ALTER ROLE",
@@ -127,7 +128,7 @@ pub(super) fn statement(tree: Node) -> Result<Tagged> {
             },
             "REINDEX",
         ),
-        Node::GrantStmt(change) => (grant(&change)?, if change.is_grant { "GRANT" } else { "REVOKE" }),
+        Node::GrantStmt(change) => (Ddl::Grant(grant(&change)?), if change.is_grant { "GRANT" } else { "REVOKE" }),
         Node::CommentStmt(text) => return comment(*text),
         _ => return alteration(tree),
     }))
@@ -165,7 +166,7 @@ fn alteration(tree: Node) -> Result<Tagged> {
     Ok(Some((Ddl::Alter { kind, name, if_exists, recurses: relation.is_none_or(|name| name.inh), actions }, tag)))
 }
 
-fn grant(grant: &ast::GrantStmt) -> Result<Ddl> {
+pub(crate) fn grant(grant: &ast::GrantStmt) -> Result<Grant> {
     let kind = object(&grant.objtype).map(|object| object.kind);
     let kind = kind.ok_or_else(|| Error::unsupported(format!("a privilege on a {}", grant.objtype[7..].to_lowercase())))?;
     let privileges = grant.privileges.iter().map(|privilege| {
@@ -186,14 +187,14 @@ fn grant(grant: &ast::GrantStmt) -> Result<Ddl> {
             name => bail!(SYNTAX_ERROR, "unrecognized privilege type \"{name}\""),
         })
     });
-    Ok(Ddl::Grant(Grant {
+    Ok(Grant {
         revoke: !grant.is_grant,
         privileges: Some(privileges.collect::<Result<Vec<_>>>()?).filter(|listed| !listed.is_empty()),
         kind,
         all_in_schema: grant.targtype == "ACL_TARGET_ALL_IN_SCHEMA",
         names: grant.objects.iter().map(Name::of).collect::<Result<_>>()?,
         roles: grant.grantees.iter().map(Role::from).collect(),
-    }))
+    })
 }
 
 fn comment(comment: ast::CommentStmt) -> Result<Tagged> {

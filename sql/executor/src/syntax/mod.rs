@@ -14,6 +14,7 @@ use sql_syntax::ast::{self, Node};
 use sql_types::{Error, Result};
 
 pub(crate) use self::create::{column, column_reference};
+pub(crate) use self::ddl::grant;
 pub(crate) use self::options::text;
 pub(crate) use self::tree::*;
 pub(crate) use self::utility::setting;
@@ -43,7 +44,11 @@ fn unsupported(text: &str) -> Error {
             break;
         }
     }
-    Error::unsupported(phrase.join(" "))
+    match &*phrase.join(" ") {
+        // The other forms of this statement are implemented.
+        "ALTER ROLE" | "ALTER USER" => Error::unsupported("renaming a role or giving it settings"),
+        phrase => Error::unsupported(phrase),
+    }
 }
 
 impl From<&ast::RangeVar> for Name {

@@ -8,6 +8,10 @@ use super::{Binder, Catalog};
 use crate::definition::OID_SCHEMA;
 use crate::schema::Oid;
 
+/// The domains of `information_schema`, without their constraints.
+const STANDARD_DOMAINS: [(&str, Type); 4] =
+    [("cardinal_number", Type::Int4), ("character_data", Type::Varchar), ("sql_identifier", Type::Name), ("yes_or_no", Type::Varchar)];
+
 /// The present definition of a built-in or user-defined type.
 pub fn type_by_oid(catalog: &dyn Catalog, oid: Oid) -> Option<Type> {
     catalog.objects().type_of(oid, &|oid| catalog.relation_by_oid(oid))
@@ -28,6 +32,9 @@ fn element_type(name: &ast::TypeName, catalog: &dyn Catalog) -> Result<(Type, i3
         _ => Err(Error::syntax("type modifiers must be integer constants")),
     };
     let (schema, bare) = name.names.split()?;
+    if let Some((_, ty)) = STANDARD_DOMAINS.iter().find(|(own, _)| schema == Some("information_schema") && *own == bare) {
+        return Ok((*ty, NO_TYPMOD));
+    }
     let mut error = Error::new(sqlstate::UNDEFINED_OBJECT, format!("type \"{}\" does not exist", name.names.join(".")));
     if matches!(schema, None | Some("pg_catalog")) && !Type::from_name(bare).is_some_and(Type::is_extension) {
         match Type::with_modifiers(bare, &name.typmods.iter().map(modifier).collect::<Result<Vec<_>>>()?) {

@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use sql_types::{ARRAY_OID_OFFSET, Attribute, Type, UserKind};
 
 use super::{Definition, IndexOptions, Object, RelationOptions};
-use crate::schema::{Column, Oid, Table};
+use crate::schema::{Column, Grants, Oid, Table};
 
 #[derive(Clone, Default)]
 pub struct Objects {
@@ -85,6 +85,15 @@ impl Objects {
 
     pub fn extension(&self, name: &str) -> Option<&Arc<Object>> {
         self.named(name).find(|object| matches!(object.definition, Definition::Extension))
+    }
+
+    pub fn database(&self) -> Option<&Arc<Object>> {
+        self.named("").find(|object| matches!(object.definition, Definition::Database))
+    }
+
+    pub fn database_grants(&self) -> &Grants {
+        static DEFAULT: LazyLock<Grants> = LazyLock::new(|| [("public".to_owned(), [super::CONNECT, super::TEMPORARY].into())].into());
+        self.database().map_or(&DEFAULT, |object| &object.grants)
     }
 
     pub fn role(&self, name: &str) -> Option<&Arc<Object>> {

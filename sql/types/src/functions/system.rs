@@ -37,7 +37,9 @@ const CATALOG_FUNCTIONS: &str = "
     to_regclass(text) regclass stable; to_regnamespace(text) regnamespace stable; to_regtype(text) regtype stable;
     to_regproc(text) regproc stable; to_regprocedure(text) regprocedure stable; to_regrole(text) regrole stable;
     pg_table_size pg_total_relation_size pg_indexes_size(regclass) int8 stable; pg_relation_size(regclass, text?) int8 stable;
-    pg_partition_root(regclass) regclass stable; acldefault(char, oid) _text stable";
+    pg_partition_root(regclass) regclass stable; acldefault(char, oid) _text stable;
+    pg_database_size(T) int8 stable for oid name; pg_get_function_arg_default(oid, int4) text stable;
+    pg_relation_is_updatable(regclass, bool) int4 stable; pg_index_column_has_property(regclass, int4, text) bool stable";
 /// Each takes an optional user, an object and a list of privileges.
 const PRIVILEGE_FUNCTIONS: &str = "has_table_privilege has_any_column_privilege has_sequence_privilege has_schema_privilege
     has_database_privilege has_function_privilege has_type_privilege";
@@ -86,8 +88,10 @@ pub(super) fn register(r: &mut Registry) {
     r.set("pg_partition_ancestors(regclass) relid:regclass stable; pg_listening_channels() text stable", |c| {
         c.env.call(c.function.name, c.args).map(super::array::unnest)
     });
-    r.set("pg_get_keywords() word:text,catcode:char,catdesc:text stable", |c| {
-        let rows = c.env.call(c.function.name, &[])?;
+    let tables = "pg_get_keywords() word:text,catcode:char,catdesc:text stable;
+        aclexplode(_text) grantor:oid,grantee:oid,privilege_type:text,is_grantable:bool stable";
+    r.set(tables, |c| {
+        let rows = c.env.call(c.function.name, c.args)?;
         Ok(Box::new(
             Vec::from_iter(rows.as_array().into_iter().flatten().map(|row| Ok(row.as_array().unwrap_or_default().to_vec()))).into_iter(),
         ))

@@ -114,6 +114,8 @@ fn format_field(c: &Call, spelling: &str, padded: bool) -> Result<String> {
         "US" | "FF6" => format!("{:06}", time % SECOND),
         "TZ" if c.ty(0) == Type::Timestamp => String::new(),
         "TZ" => word(&zone(c, 0).abbreviation_at(c.micros(0)?), 0),
+        "TZH" => format_offset(zone(c, 0).offset_at(c.micros(0)?), true)[..3].to_owned(),
+        "TZM" => format!("{:02}", zone(c, 0).offset_at(c.micros(0)?).abs() / 60 % 60),
         "OF" if padded => format_offset(zone(c, 0).offset_at(c.micros(0)?) / 60 * 60, false),
         _ => return Err(unsupported(spelling)),
     })
