@@ -24,3 +24,5 @@ create temp table model (b int); insert into model values (1); table model; tabl
 ann: table model; create temp table model (c int); table model;
 discard temp; table model; table over_temp; create temp table kept (a int) on commit delete rows; insert into kept values (1); table kept;
 begin; create temp table gone on commit drop as select 1; table gone; commit; table gone; create table public.bad (a int references kept (a));
+create temp table whole (a int) partition by list (a) on commit delete rows; create temp table part partition of whole default;
+insert into whole values (1); table whole;

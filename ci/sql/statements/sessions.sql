@@ -31,3 +31,4 @@ declare c cursor for select 1; begin; declare c scroll cursor for select a from 
 delete from t; fetch c; fetch 2 from c; fetch prior from c; move 1 in c; fetch all c; fetch backward 2 c; fetch absolute -2 c; fetch 0 c;
 fetch first c; fetch relative 9 c; commit; fetch c; fetch h; close h; close h;
 begin; create table ids as select txid_current(); select txid_current = txid_current() from ids; commit; select txid_current < txid_current() from ids;
+begin; savepoint s; set transaction read only; release s; show transaction_read_only; rollback;

@@ -168,6 +168,14 @@ impl Editor {
             INVALID_FUNCTION_DEFINITION,
             "cannot determine result data type: a polymorphic result needs a polymorphic argument"
         );
+        let is_compatible = |ty: &Type| matches!(ty, Type::AnyCompatible | Type::AnyCompatibleArray);
+        let (compatible, exact): (Vec<_>, Vec<_>) =
+            routine.signature().into_iter().filter(|ty| ty.is_polymorphic()).partition(is_compatible);
+        ensure!(
+            compatible.is_empty() || exact.is_empty(),
+            FEATURE_NOT_SUPPORTED,
+            "mixing anyelement and anycompatible parameters is not supported"
+        );
         let (name, catalog) = (Name::from_parts(names)?, self.catalog());
         let schema = self.creation_schema(&name).await?;
         let mut namesakes = catalog

@@ -15,9 +15,9 @@ impl Session {
         let schema = self.scope.session.temporary_schema.get().map(|schema| &schema.name);
         for table in catalog.tables().filter(|table| Some(&table.schema) == schema) {
             let name = || Name { schema: Some(table.schema.clone()), name: table.name.clone() };
-            let has_rows = |oid| catalog.table(oid).is_some_and(|member| transaction.has_written(&layout::range(member.storage)));
+
             match catalog.objects().options(table.oid).on_commit {
-                Some(OnCommit::DeleteRows) if catalog.family(table.oid).into_iter().any(has_rows) => emptied.push(name()),
+                Some(OnCommit::DeleteRows) if transaction.has_written(&layout::range(table.storage)) => emptied.push(name()),
                 Some(OnCommit::Drop) => dropped.push(name()),
                 _ => {}
             }

@@ -152,6 +152,9 @@ impl Session {
             }
             TransactionControl::Release(name) => {
                 let position = self.find_savepoint(name, "RELEASE SAVEPOINT")?;
+                // The access mode belongs to the savepoint, unlike other settings.
+                let before = self.open().savepoints[position].session.variables.settings.current.clone();
+                self.scope.session.variables().settings.copy_transaction_modes(&before)?;
                 self.open().savepoints.truncate(position);
                 "RELEASE"
             }
