@@ -46,6 +46,7 @@ mod settings;
 mod short;
 mod stored;
 mod syntax;
+mod table_scan;
 
 #[doc(hidden)]
 pub use crate::activity::{Activity, Events, HeldLock};
@@ -63,12 +64,12 @@ pub use crate::offload::{leave_io_thread, return_to_io_thread, with_offloading};
 pub use crate::outcome::{CopyOptions, Field, Notice, Outcome, Row, RowStream, Rows, Tag};
 #[doc(hidden)]
 pub use crate::row_locks::Fate;
-pub use crate::scan::Scan;
 pub use crate::session::{Login, Parsed, Prepared, Session, Status};
 #[doc(hidden)]
 pub use crate::short::is_plain;
 #[doc(hidden)]
 pub use crate::stored::{object_references, references};
+pub use crate::table_scan::Scan;
 
 /// Locks a mutex whose data stays usable if another session panicked.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
