@@ -41,6 +41,12 @@ macro_rules! command {
 
 const COMMANDS: &[Command] = &[
     command!(
+        Command::read("sql.changes", 11, reads::changes),
+        " start end since examined",
+        "Lists the keys of a range that changed between a revision and the snapshot.",
+        "O(N) in the database's changes"
+    ),
+    command!(
         Command::write("sql.commit", -11, commit::commit).blocking(),
         " BLOCK ms registered staged [operation...]",
         "Validates and commits a transaction.",
@@ -73,6 +79,12 @@ const COMMANDS: &[Command] = &[
         " oldest-snapshot [open...]",
         "Renews the lease on a client's locks and snapshots.",
         "O(N) in open transactions"
+    ),
+    command!(
+        Command::read("sql.sample", -9, reads::sample),
+        " start end [position...]",
+        "Reads the rows at positions within a range.",
+        "O(log N) per position"
     ),
     command!(Command::read("sql.scan", 12, reads::scan), " latest start end reverse limit", "Reads a page of a range.", "O(log N + limit)"),
     command!(

@@ -348,3 +348,45 @@ fn random_requests_keep_the_follower_in_step() {
     db.0.advance(3 * LEASE_MS);
     assert_eq!(db.0.stores().due(), None);
 }
+
+/// The result of a request, with packed strings listed in brackets.
+fn unpacked(db: &mut Database, snapshot: u64, request: &str) -> String {
+    let line = line(1, snapshot, request);
+    let reply = db.0.call(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    let Ok(Value::Array(fields)) = reply else { panic!("{reply:?}") };
+    let Some(Value::Array(result)) = fields.last() else { panic!("{fields:?}") };
+    let text = |value: &Value| match value {
+        Value::Bytes(packed) => format!("[{}]", unpack(packed).map(String::from_utf8_lossy).collect::<Vec<_>>().join(" ")),
+        other => other.to_string(),
+    };
+    result.iter().map(text).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_sample_has_the_rows_at_positions_within_its_range() {
+    let mut db = Database::new();
+    db.write("PUT c 3 PUT d 4 PUT e 5");
+    assert_eq!(unpacked(&mut db, 0, "sample b e 2 0 3"), "[d 4 b 1] 3");
+}
+
+#[test]
+fn changes_lists_the_keys_between_two_revisions_in_either_order() {
+    let (mut db, null) = (Database::new(), Value::Null);
+    ["PUT b 2 PUT z 1", "PUT c 1", "PUT d 1"].into_iter().for_each(|operations| db.write(operations));
+    assert_eq!(unpacked(&mut db, 4, "changes b y 2 0"), format!("4 [b c] {null}"));
+    assert_eq!(unpacked(&mut db, 3, "changes b y 5 0"), format!("3 [c d] {null}"));
+    assert_eq!(unpacked(&mut db, 0, "changes b y 2 4"), format!("5 [d] {null}"));
+    assert_eq!(unpacked(&mut db, 0, "changes b y 0 0"), format!("5 {null} {null}"));
+    (0..20).for_each(|_| db.0.advance(1000));
+    assert_eq!(unpacked(&mut db, 0, "changes b y 2 0"), format!("5 {null} {null}"));
+    assert_eq!(unpacked(&mut db, 0, "changes b y 5 0"), format!("5 [] {null}"));
+}
+
+#[test]
+fn changes_stops_after_a_bounded_number_of_whole_revisions() {
+    let mut db = Database::new();
+    (0..21).for_each(|_| db.write(&(0..500).map(|key| format!("PUT z{key} 1")).collect::<Vec<_>>().join(" ")));
+    db.write("PUT c 1");
+    assert_eq!(unpacked(&mut db, 0, "changes b y 2 0"), "24 [] 22");
+    assert_eq!(unpacked(&mut db, 0, "changes b y 2 22"), format!("24 [c] {}", Value::Null));
+}

@@ -227,6 +227,12 @@ impl Store {
         self.table(Table::Current).range(range).len()
     }
 
+    /// The current key at a position within a range. O(log n).
+    #[doc(hidden)]
+    pub fn nth(&self, range: &KeyRange, position: usize) -> Option<Entry<'_>> {
+        self.table(Table::Current).range(range).nth(position).map(Entry::of)
+    }
+
     /// Fails with `COMPACTED` or `FUTUREREV` unless `revision` can be read.
     pub fn check_revision(&self, revision: Revision) -> Result<()> {
         if revision > self.revision() {
