@@ -1,19 +1,19 @@
 //! A table's stored expressions in bound form: defaults, checks and index keys.
 
+mod index;
+
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use sql_planner::binder::bind_stored;
-use sql_planner::definition::{self, Style};
-use sql_planner::objects::IndexOptions;
-use sql_planner::schema::{Column, ConstraintKind, Index, IndexKey, IndexValue, Oid, Table};
+use sql_planner::schema::{Column, ConstraintKind, Oid, Table};
 use sql_planner::{Expr, ExprKind};
 use sql_types::{Datum, Error, NO_TYPMOD, Result, Type, UserKind};
 
+pub(crate) use self::index::{BoundIndex, IndexEntry, bind_key};
 use crate::dml::{BoundTrigger, Link};
 use crate::partitions::Partitions;
-use crate::{Catalog, Context, layout};
+use crate::{Catalog, Context};
 
 pub(crate) const CONDITION: Option<(Type, i32)> = Some((Type::Bool, NO_TYPMOD));
 
@@ -50,13 +50,6 @@ pub(crate) enum ColumnDefault {
     Expression(Expr),
 }
 
-pub(crate) struct BoundIndex {
-    pub(crate) definition: Index,
-    pub(crate) keys: Vec<Expr>,
-    pub(crate) predicate: Option<Expr>,
-    pub(crate) options: IndexOptions,
-}
-
 /// The constraints of a domain, without those of the type under it.
 pub(crate) struct Domain {
     not_null: bool,
@@ -84,21 +77,6 @@ fn bind_checks(catalog: &Catalog, table: &Table) -> Result<Vec<(String, Expr)>> 
     }
     checks.sort_by(|a, b| a.0.cmp(&b.0));
     Ok(checks)
-}
-
-pub(crate) fn bind_key(catalog: &Catalog, table: &Table, key: &IndexKey) -> Result<Expr> {
-    match &key.value {
-        IndexValue::Column(position) => Ok(Expr::column(*position, table.columns[*position].ty.base())),
-        IndexValue::Expression(text) => bind_stored(text, table, None, catalog),
-    }
-}
-
-/// A row's key in one index.
-#[derive(PartialEq)]
-pub(crate) struct IndexEntry {
-    pub(crate) key: Bytes,
-    /// Whether another row could have the same key, which would violate the index.
-    pub(crate) unique: bool,
 }
 
 impl Rules {
@@ -189,71 +167,6 @@ impl Rules {
             return reject(error!(CHECK_VIOLATION, "new row for relation \"{relation}\" violates partition constraint"));
         }
         Ok(())
-    }
-}
-
-impl BoundIndex {
-    pub(crate) fn new(catalog: &Catalog, table: &Table, index: &Index, options: IndexOptions) -> Result<Self> {
-        let keys: Vec<_> = index.keys.iter().map(|key| bind_key(catalog, table, key)).collect::<Result<_>>()?;
-        if let Some(key) = keys.iter().find(|key| !key.ty.is_ordered()) {
-            bail!(UNDEFINED_OBJECT, "data type {} has no default operator class for access method \"btree\"", key.ty);
-        }
-        let predicate = index.predicate.as_ref().map(|text| bind_stored(text, table, CONDITION, catalog)).transpose()?;
-        Ok(Self { definition: index.clone(), keys, predicate, options })
-    }
-
-    /// Whether every row that meets the conditions has an entry. The predicate must appear among them literally.
-    pub(crate) fn covers(&self, conjuncts: &[&Expr]) -> bool {
-        self.options.has_entries() && self.predicate.iter().flat_map(Expr::conjuncts).all(|required| conjuncts.contains(&required))
-    }
-
-    pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expr> {
-        self.keys.iter().chain(&self.predicate)
-    }
-
-    /// The entry for a row stored at `row_key`, unless the predicate excludes it.
-    pub(crate) fn entry(&self, context: &Context, row: &[Datum], row_key: &Bytes) -> Result<Option<IndexEntry>> {
-        if self.definition.primary {
-            return Ok(Some(IndexEntry { key: row_key.clone(), unique: true }));
-        }
-        if !self.options.has_entries() || !self.predicate.as_ref().map_or(Ok(true), |predicate| predicate.is_true(row, &context.eval()))? {
-            return Ok(None);
-        }
-        let values = self.values(context, row)?;
-        let unique = self.definition.unique && self.can_conflict(&values);
-        let mut key = layout::key(self.definition.storage, &values);
-        if !unique {
-            key.extend_from_slice(&row_key[layout::PREFIX_BYTES..]);
-        }
-        Ok(Some(IndexEntry { key: key.into(), unique }))
-    }
-
-    pub(crate) fn duplicate_error(&self, context: &Context, table: &Table, row: &[Datum]) -> Error {
-        let Index { name, keys, .. } = &self.definition;
-        let labels = keys.iter().map(|key| match &key.value {
-            IndexValue::Column(position) => sql_types::quote_ident(&table.columns[*position].name),
-            IndexValue::Expression(text) => definition::to_sql(
-                text,
-                table,
-                &Style {
-                    catalog: context,
-                    class_name: &|oid| Some(sql_types::quote_ident(&context.catalog().objects().get(oid)?.name)),
-                    is_pretty: true,
-                },
-            ),
-        });
-        let values = self.values(context, row).unwrap_or_default();
-        let values = format_values(context, values.iter().zip(self.keys.iter().map(|key| key.ty)));
-        let error = error!(UNIQUE_VIOLATION, "duplicate key value violates unique constraint \"{name}\"").with_constraint(name);
-        context.violation(error, table, format!("Key ({})=({values}) already exists.", labels.collect::<Vec<_>>().join(", ")))
-    }
-
-    pub(crate) fn can_conflict(&self, values: &[Datum]) -> bool {
-        self.options.nulls_not_distinct || !values.iter().any(Datum::is_null)
-    }
-
-    pub(crate) fn values(&self, context: &Context, row: &[Datum]) -> Result<Vec<Datum>> {
-        self.keys.iter().map(|key| key.eval(row, &context.eval())).collect()
     }
 }
 
