@@ -10,6 +10,7 @@ use sql_planner::schema::{Constraint, Database, ForeignKey, Index, Oid, Privileg
 use sql_storage::Transaction;
 use sql_types::{Result, Type};
 
+use crate::access::ScanMethods;
 use crate::layout::{self, FORMAT_VERSION, record};
 use crate::privileges::PUBLIC;
 use crate::rules::{Domain, Rules};
@@ -43,6 +44,9 @@ pub struct Catalog {
     rules: Mutex<HashMap<Oid, Arc<Rules>>>,
     domains: Mutex<HashMap<Oid, Arc<Domain>>>,
     by_storage: OnceLock<HashMap<u32, Oid>>,
+    /// What the access paths made from its rules may use.
+    pub(crate) scan_methods: ScanMethods,
+    variants: Mutex<HashMap<ScanMethods, Arc<Catalog>>>,
 }
 
 impl Catalog {
@@ -72,6 +76,8 @@ impl Catalog {
             uses_types: false,
             domains: Mutex::default(),
             by_storage: OnceLock::new(),
+            scan_methods: ScanMethods::ALL,
+            variants: Mutex::default(),
         }
     }
 
@@ -129,6 +135,15 @@ impl Catalog {
         let base = Some(self.committed().clone());
         let (objects, uses_types) = (self.objects.clone(), self.uses_types);
         Self { version: self.version, schemas, tables, names, base, changed, objects, uses_types, ..Self::new(self.database.clone()) }
+    }
+
+    /// The same definitions, for planning with other scan methods.
+    pub(crate) fn with_scan_methods(self: &Arc<Self>, scan_methods: ScanMethods) -> Arc<Self> {
+        if scan_methods == self.scan_methods {
+            return self.clone();
+        }
+        let variant = || Arc::new(Self { scan_methods, generation: self.generation, base: None, ..self.fork() });
+        lock(&self.variants).entry(scan_methods).or_insert_with(variant).clone()
     }
 
     /// This catalog without the transaction's changes.

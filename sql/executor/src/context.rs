@@ -82,6 +82,11 @@ impl Context {
         &self.scope.catalog
     }
 
+    /// The catalog from which to make access paths, which then obey `enable_seqscan` and similar settings.
+    pub(crate) fn planning_catalog(&self) -> Arc<Catalog> {
+        self.catalog().with_scan_methods(self.settings.scan_methods)
+    }
+
     /// The role whose privileges apply.
     pub fn user(&self) -> &str {
         &self.settings.identity.role

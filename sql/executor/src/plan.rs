@@ -31,6 +31,7 @@ pub(crate) struct Plan {
     /// Data-modifying `WITH` queries, each with the subquery through which its result is read.
     ctes: Vec<(Operation, Option<Arc<Subquery>>)>,
     generation: u64,
+    scan_methods: crate::access::ScanMethods,
     search_path: Arc<[String]>,
     /// Whose policies were applied, and whether they may be.
     security: (Arc<str>, bool),
@@ -45,7 +46,7 @@ enum Operation {
 
 impl Plan {
     pub(crate) fn new(context: &Context, statement: &Planned, declared: &[Option<Type>]) -> Result<Self> {
-        let catalog = context.catalog();
+        let catalog = &context.planning_catalog();
         let Program { bound, checks, merge, call } = match statement {
             Planned::Tree(tree) => binder::bind(tree, context, declared)?,
             Planned::Table(name, columns) => binder::bind(&copied_rows(context, name, columns)?, context, declared)?,
@@ -76,6 +77,7 @@ impl Plan {
             call,
             security: (context.settings.identity.role.clone(), context.settings.row_security),
             generation: catalog.generation,
+            scan_methods: catalog.scan_methods,
             search_path: context.settings.search_path.clone(),
         })
     }
@@ -83,6 +85,7 @@ impl Plan {
     pub(crate) fn is_valid(&self, scope: &Scope) -> bool {
         let settings = &scope.session.variables().settings.current;
         self.generation == scope.catalog.generation
+            && self.scan_methods == settings.scan_methods
             && self.search_path == settings.search_path
             && self.security.0 == settings.identity.role
             && self.security.1 == settings.row_security

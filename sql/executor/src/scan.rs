@@ -1,9 +1,10 @@
 //! Reading the rows of one table.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use sql_planner::Budget;
 use sql_planner::schema::TableKind;
 use sql_storage::{KeyRange, ScanOptions, View};
 use sql_types::{Datum, Result};
@@ -37,6 +38,8 @@ pub(crate) struct Cursor {
     open: VecDeque<(Option<Page>, sql_storage::Scan)>,
     /// Entries read from a secondary index whose rows have not been fetched.
     entries: VecDeque<(Bytes, Bytes)>,
+    /// The keys of the rows found so far, if the path can find one twice.
+    seen: Option<(HashSet<Bytes>, Budget)>,
     /// The partitions that are left to read.
     partitions: VecDeque<Cursor>,
 }
@@ -45,8 +48,8 @@ impl Cursor {
     /// `expected_rows` sizes the first request.
     pub(crate) fn new(path: Arc<AccessPath>, view: View, expected_rows: Option<usize>) -> Self {
         let first_page = expected_rows.unwrap_or(0).min(BATCH_ROWS);
-        let (points, ranges, open, entries, partitions) = Default::default();
-        Self { path, view, first_page, started: false, rows_read: 0, exact: true, points, ranges, open, entries, partitions }
+        let (points, ranges, open, entries, seen, partitions) = Default::default();
+        Self { path, view, first_page, started: false, rows_read: 0, exact: true, points, ranges, open, entries, seen, partitions }
     }
 
     /// Reads the newest version of every row that the table itself stores.
@@ -107,8 +110,8 @@ impl Cursor {
                 },
             }
         }
-        let page =
-            if self.path.is_secondary() { Box::pin(self.next_indexed_rows(context)).await? } else { self.next_page(context).await? };
+        let is_indirect = self.path.is_secondary() || self.path.may_repeat();
+        let page = if is_indirect { Box::pin(self.next_indexed_rows(context)).await? } else { self.next_page(context).await? };
         self.rows_read += page.as_ref().map_or(0, Vec::len);
         if self.rows_read > SHORT_SCAN_ROWS {
             leave_io_thread().await;
@@ -125,8 +128,21 @@ impl Cursor {
             self.entries = page.into();
         }
         let entries = self.entries.drain(..self.entries.len().min(BATCH_ROWS));
-        let keys = entries.map(|(_, entry)| layout::referenced_key(self.path.table(), &entry)).collect();
-        fetch(context, keys, self.view).await.map(Some)
+        let (table, mut rows, mut keys) = (self.path.table(), Page::new(), Vec::with_capacity(entries.len()));
+        for (key, value) in entries {
+            let is_row = key.starts_with(&table.storage.to_be_bytes());
+            let key = if is_row { key } else { layout::referenced_key(table, &value) };
+            if self.path.may_repeat() {
+                let (seen, budget) = self.seen.get_or_insert_with(|| (HashSet::new(), context.budget()));
+                if !seen.insert(Bytes::copy_from_slice(&key)) {
+                    continue;
+                }
+                budget.charge_bytes(key.len() + 2 * size_of::<Bytes>())?;
+            }
+            if is_row { rows.push((key, value)) } else { keys.push(key) }
+        }
+        rows.extend(fetch(context, keys, self.view).await?);
+        Ok(Some(rows))
     }
 
     async fn next_page(&mut self, context: &Context) -> Result<Option<Page>> {

@@ -9,6 +9,8 @@ use std::time::Duration;
 use sql_storage::{Isolation, User};
 use sql_types::{Error, IntervalStyle, OutputStyle, Result, TimeZone};
 
+use crate::access::ScanMethods;
+
 /// The PostgreSQL version whose behaviour is implemented.
 pub(crate) const SERVER_VERSION: &str = "15.0";
 const SETTINGS_MAX: usize = 1000;
@@ -64,6 +66,9 @@ const DEFINITIONS: &[(&str, &str, Kind)] = &[
     ("default_transaction_deferrable", "off", Kind::Bool),
     ("default_transaction_isolation", "read committed", ISOLATION),
     ("default_transaction_read_only", "off", Kind::Bool),
+    ("enable_bitmapscan", "on", Kind::Bool),
+    ("enable_indexscan", "on", Kind::Bool),
+    ("enable_seqscan", "on", Kind::Bool),
     ("escape_string_warning", "on", Kind::Bool),
     ("extra_float_digits", "1", Kind::Only(&["1", "2", "3"])),
     ("idle_in_transaction_session_timeout", "0", Kind::Duration),
@@ -111,18 +116,15 @@ const HINTS: &[(&str, &str)] = &[
     ("constraint_exclusion", "partition"),
     ("cursor_tuple_fraction", "0.1"),
     ("effective_cache_size", "4GB"),
-    ("enable_bitmapscan", "on"),
     ("enable_hashagg", "on"),
     ("enable_hashjoin", "on"),
     ("enable_incremental_sort", "on"),
     ("enable_indexonlyscan", "on"),
-    ("enable_indexscan", "on"),
     ("enable_material", "on"),
     ("enable_memoize", "on"),
     ("enable_mergejoin", "on"),
     ("enable_nestloop", "on"),
     ("enable_partition_pruning", "on"),
-    ("enable_seqscan", "on"),
     ("enable_sort", "on"),
     ("from_collapse_limit", "8"),
     ("geqo", "on"),
@@ -175,6 +177,7 @@ pub(crate) struct Values {
     pub(crate) read_only: bool,
     pub(crate) row_security: bool,
     pub(crate) is_replica: bool,
+    pub(crate) scan_methods: ScanMethods,
     pub(crate) style: OutputStyle,
     pub(crate) identity: Identity,
 }
@@ -211,6 +214,9 @@ impl Values {
             "transaction_read_only" => self.read_only = value == "on",
             "row_security" => self.row_security = value == "on",
             "session_replication_role" => self.is_replica = value == "replica",
+            "enable_seqscan" => self.scan_methods.sequential = value == "on",
+            "enable_indexscan" => self.scan_methods.index = value == "on",
+            "enable_bitmapscan" => self.scan_methods.bitmap = value == "on",
             "bytea_output" => self.style.escapes_bytes = value == "escape",
             "IntervalStyle" => self.style.interval = if value == "iso_8601" { IntervalStyle::Iso8601 } else { IntervalStyle::Postgres },
             "transaction_isolation" => {
@@ -252,6 +258,7 @@ impl Settings {
             read_only: false,
             row_security: true,
             is_replica: false,
+            scan_methods: ScanMethods::ALL,
             style: OutputStyle::default(),
             identity: Identity::default(),
         };

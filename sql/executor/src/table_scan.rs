@@ -24,7 +24,7 @@ pub struct Scan {
 impl Scan {
     /// Chooses an index for `filter`, which is applied exactly. The rows consist of `columns`.
     pub fn new(context: &Context, table: Arc<Table>, filter: Option<Expr>, columns: Vec<usize>) -> Result<Self> {
-        Ok(Self { path: Arc::new(AccessPath::new(context.catalog().rules(table.oid)?, filter, columns.iter().copied())), columns })
+        Ok(Self { path: Arc::new(AccessPath::new(context.planning_catalog().rules(table.oid)?, filter, columns.iter().copied())), columns })
     }
 
     /// Reads at most `limit` rows in the statement's snapshot.

@@ -201,6 +201,14 @@ pub struct IndexOptions {
     pub nulls_not_distinct: bool,
     /// Set if it enforces a deferrable key. The index itself is then neither unique nor primary.
     pub deferral: Option<Deferral>,
+    /// Whether the entries are stored in the declared order of each key part, rather than ascending.
+    pub is_directed: bool,
+    /// Set until a concurrent build has finished. Writers maintain the index, and queries ignore it.
+    pub is_invalid: bool,
+    /// For an exclusion constraint, the operator of each key part. Its constraint is a unique one, and the index is not unique.
+    pub exclusion: Vec<String>,
+    /// Those of `WITH`, which have no effect.
+    pub parameters: Vec<(String, String)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]

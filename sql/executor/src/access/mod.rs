@@ -1,7 +1,11 @@
 //! Index selection.
 //!
-//! An access path is chosen once per plan, without parameter values. It uses equalities on a prefix of an index and bounds on the next key
-//! part. Each execution evaluates those operands to keys or key ranges.
+//! An access path is chosen once per plan, without parameter values. Each execution evaluates its operands to keys or key ranges.
+
+mod btree;
+mod choice;
+mod condition;
+mod selectivity;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,18 +16,15 @@ use sql_planner::{Comparison, Expr, ExprKind, SortKey};
 use sql_storage::KeyRange;
 use sql_types::{Datum, Result, Type};
 
+pub(crate) use self::choice::ScanMethods;
+use self::choice::{Choice, Demand};
+use self::condition::{Condition, Form, RowComparison};
 use crate::partitions::{position_in, translate};
 use crate::rules::{BoundIndex, Rules};
 use crate::{Context, layout};
 
-/// The most key combinations that several `IN` lists expand to. Beyond it, later lists are applied as filters.
-const COMBINATIONS_MAX: usize = 10_000;
-/// The cost of reading a row through a secondary index, relative to scanning it.
-const INDEX_FETCH_COST: f64 = 3.0;
-const DEFAULT_SELECTIVITY: f64 = 0.25;
-const DEFAULT_DISTINCT_VALUES: u64 = 200;
-/// Greater than the first byte of every encoded value.
-const AFTER_ALL_VALUES: u8 = 0xFF;
+/// The most keys and ranges of a union. Beyond it, the table is scanned.
+const UNION_KEYS_MAX: usize = 1 << 20;
 
 /// How to find the rows of one table that pass a filter.
 pub(crate) struct AccessPath {
@@ -36,33 +37,7 @@ pub(crate) struct AccessPath {
     choice: Choice,
 }
 
-#[derive(Default)]
-struct Choice {
-    index: Option<usize>,
-    equalities: Vec<Condition>,
-    bounds: Vec<Condition>,
-    /// Set if the index yields the requested order; true if it must be read backward.
-    backward: Option<bool>,
-}
-
-/// A conjunct that compares a key part with a value that is the same for all rows.
-struct Condition {
-    conjunct: usize,
-    comparison: Comparison,
-    operand: Expr,
-    form: Form,
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum Form {
-    Value,
-    /// An array of alternatives.
-    List,
-    /// A `LIKE` pattern. Its literal prefix bounds the key, and the conjunct stays in the filter.
-    Pattern,
-}
-
-/// The keys that one execution reads, in scan order.
+/// The keys that one execution reads, in scan order. Each belongs to the table or to one of its indexes.
 pub(crate) enum Keys {
     Points(Vec<Bytes>),
     /// `exact` is false if the ranges do not imply all the index conditions.
@@ -70,6 +45,10 @@ pub(crate) enum Keys {
         ranges: Vec<KeyRange>,
         exact: bool,
     },
+}
+
+impl Keys {
+    const NONE: Self = Self::Points(Vec::new());
 }
 
 impl AccessPath {
@@ -80,25 +59,9 @@ impl AccessPath {
     /// Prefers an index that yields `order`, strongly so if only the first rows are needed.
     pub(crate) fn ordered(rules: Arc<Rules>, filter: Option<Expr>, mut columns: BTreeSet<usize>, order: &[SortKey], limited: bool) -> Self {
         let conjuncts = filter.as_ref().map(Expr::conjuncts).unwrap_or_default();
-        let (mut choice, mut lowest_cost) = (Choice::default(), 1.0);
-        for (position, index) in rules.indexes.iter().enumerate() {
-            if rules.partitions.is_none() && index.covers(&conjuncts) {
-                let candidate = Choice::new(&rules, position, &conjuncts, order);
-                let cost = candidate.cost(&rules.table, index, limited);
-                if cost < lowest_cost {
-                    (choice, lowest_cost) = (candidate, cost);
-                }
-            }
-        }
-        let is_used = |position| {
-            choice
-                .equalities
-                .iter()
-                .chain(&choice.bounds)
-                .any(|condition| condition.conjunct == position && condition.form != Form::Pattern)
-        };
-        let rest: Vec<_> =
-            (0..conjuncts.len()).filter(|&position| !is_used(position)).map(|position| conjuncts[position].clone()).collect();
+        let choice = Demand { rules: &rules, order, limited }.choose(&conjuncts);
+        let rest = (0..conjuncts.len()).filter(|position| choice.used.get(position) != Some(&true));
+        let rest: Vec<_> = rest.map(|position| conjuncts[position].clone()).collect();
         columns.extend(filter.iter().flat_map(Expr::columns));
         let wanted = (0..=rules.table.key_position()).map(|position| columns.contains(&position)).collect();
         Self { residual: (!rest.is_empty()).then(|| Expr::and(rest)), rules, filter, wanted, choice }
@@ -108,12 +71,34 @@ impl AccessPath {
         &self.rules.table
     }
 
-    fn index(&self) -> Option<&BoundIndex> {
-        self.choice.index.map(|position| &self.rules.indexes[position])
+    fn conjuncts(&self) -> Vec<&Expr> {
+        self.filter.as_ref().map(Expr::conjuncts).unwrap_or_default()
+    }
+
+    fn indexes(&self) -> impl Iterator<Item = &BoundIndex> {
+        self.choice.searches.iter().map(|search| &self.rules.indexes[search.index])
+    }
+
+    /// Whether it reads any index, which may be the primary key.
+    pub(crate) fn uses_index(&self) -> bool {
+        !self.choice.searches.is_empty()
+    }
+
+    /// The conjuncts that narrow the keys. Those that the keys do not imply are in the residual filter too.
+    #[allow(dead_code, reason = "for EXPLAIN")]
+    pub(crate) fn index_conditions(&self) -> Vec<Expr> {
+        let conjuncts = self.conjuncts();
+        let used = self.choice.used.keys().map(|position| conjuncts[*position]);
+        used.map(|conjunct| RowComparison::new(conjunct).map_or_else(|| conjunct.clone(), |row| row.to_expr())).collect()
     }
 
     pub(crate) fn is_secondary(&self) -> bool {
-        self.index().is_some_and(|index| !index.definition.primary)
+        self.indexes().any(|index| !index.definition.primary)
+    }
+
+    /// Whether several of its keys can lead to one row.
+    pub(crate) fn may_repeat(&self) -> bool {
+        self.choice.searches.len() > 1
     }
 
     pub(crate) fn is_ordered(&self) -> bool {
@@ -124,52 +109,53 @@ impl AccessPath {
         self.choice.backward == Some(true)
     }
 
-    /// Whether the filter says nothing but which primary key the row has.
+    /// Whether the filter only names the row's primary key.
     pub(crate) fn is_primary_key_lookup(&self) -> bool {
-        let is_point = self.index().is_some_and(|index| index.definition.primary && self.choice.is_point(index));
-        is_point && self.residual.is_none() && self.choice.equalities.iter().all(|condition| condition.form == Form::Value)
+        let [search] = &self.choice.searches[..] else { return false };
+        let index = &self.rules.indexes[search.index];
+        index.definition.primary && self.residual.is_none() && search.method.reads_one_point(index)
     }
 
-    /// Whether the index is searched by equality on one of these columns.
+    /// Whether every index is searched by equality on one of these columns.
     pub(crate) fn searches_any(&self, columns: &[usize]) -> bool {
-        let keys = self.index().map_or(&[][..], |index| &index.definition.keys[..self.choice.equalities.len()]);
-        keys.iter().any(|key| key.column().is_some_and(|column| columns.contains(&column)))
+        self.uses_index()
+            && self.choice.searches.iter().zip(self.indexes()).all(|(search, index)| {
+                let keys = &index.definition.keys[..search.method.equal_parts()];
+                keys.iter().any(|key| key.column().is_some_and(|column| columns.contains(&column)))
+            })
     }
 
-    /// The estimated fraction of rows that pass the residual filter.
+    /// The estimated fraction of the rows within the keys that pass the filter.
     pub(crate) fn residual_selectivity(&self) -> f64 {
-        let selectivity = |conjunct: &Expr| match conjunct.kind {
-            ExprKind::Compare(Comparison::Eq) => equality_selectivity(self.table(), conjunct),
-            _ => DEFAULT_SELECTIVITY,
-        };
-        self.residual.iter().flat_map(Expr::conjuncts).map(selectivity).product()
+        let unused = self.conjuncts().into_iter().enumerate().filter(|(position, _)| !self.choice.used.contains_key(position));
+        unused.map(|(_, conjunct)| selectivity::filter_selectivity(self.table(), conjunct)).product()
     }
 
     pub(crate) fn describe(&self) -> String {
-        let direction = if self.is_backward() { " Backward" } else { "" };
-        match self.index() {
-            Some(index) => format!("Index Scan{direction} using {} on {}", index.definition.name, self.table().name),
-            None if self.rules.partitions.is_some() => format!("Append on {}", self.table().name),
-            None => format!("Seq Scan on {}", self.table().name),
+        let names = Vec::from_iter(BTreeSet::from_iter(self.indexes().map(|index| index.definition.name.as_str()))).join(", ");
+        let table = &self.table().name;
+        match () {
+            () if self.may_repeat() => format!("Bitmap Index Scan using {names} on {table}"),
+            () if self.is_backward() => format!("Index Scan Backward using {names} on {table}"),
+            () if self.uses_index() => format!("Index Scan using {names} on {table}"),
+            () if self.rules.partitions.is_some() => format!("Append on {table}"),
+            () => format!("Seq Scan on {table}"),
         }
     }
 
     /// The paths through the partitions that may have matching rows.
     pub(crate) async fn partitions(&self, context: &Context) -> Result<Vec<Arc<Self>>> {
         let Some(partitions) = &self.rules.partitions else { return Ok(Vec::new()) };
-        let conjuncts = self.filter.as_ref().map(Expr::conjuncts).unwrap_or_default();
-        let found: Vec<_> = conjuncts
-            .iter()
-            .filter_map(|conjunct| Condition::new(&partitions.key[0], 0, conjunct))
-            .filter(|found| found.form != Form::Pattern)
-            .collect();
+        let found: Vec<_> =
+            Condition::all(&partitions.key[0], &self.conjuncts()).filter(|found| matches!(found.form, Form::Value | Form::List)).collect();
         let mut conditions = Vec::new();
         for Condition { comparison, operand, form, .. } in found {
             let value = context.value(&operand, &[]).await?;
             conditions.push((comparison, if form == Form::List { value.as_array().unwrap_or_default().to_vec() } else { vec![value] }));
         }
+        let catalog = context.planning_catalog();
         let paths = partitions.candidates(&conditions).into_iter().map(|oid| {
-            let rules = context.catalog().rules(oid)?;
+            let rules = catalog.rules(oid)?;
             let filter = self.filter.clone().map(|filter| translate(filter, self.table(), &rules.table));
             let columns: Vec<_> = (0..self.wanted.len())
                 .filter(|position| self.wanted[*position])
@@ -180,162 +166,42 @@ impl AccessPath {
         paths.collect()
     }
 
+    /// Evaluates the operands. One may be a volatile subquery, which then runs, once for the whole statement.
     pub(crate) async fn keys(&self, context: &Context) -> Result<Keys> {
-        let mut prefixes = vec![layout::key(self.index().map_or(self.table().storage, |index| index.definition.storage), [])];
-        let mut exact = true;
-        for condition in &self.choice.equalities {
-            match context.value(&condition.operand, &[]).await? {
-                Datum::Null => return Ok(Keys::Points(Vec::new())),
-                list if condition.form == Form::List => {
-                    let values: BTreeSet<_> = list.as_array().into_iter().flatten().filter(|value| !value.is_null()).map(encoded).collect();
-                    exact = prefixes.len() == 1 || prefixes.len() * values.len() <= COMBINATIONS_MAX;
-                    if !exact {
-                        break;
-                    }
-                    prefixes = prefixes.iter().flat_map(|prefix| values.iter().map(|value| [&prefix[..], value].concat())).collect();
-                }
-                value => prefixes.iter_mut().for_each(|prefix| layout::push_key(prefix, &value)),
-            }
-        }
-        if self.is_backward() {
-            prefixes.reverse();
-        }
-        if exact && self.index().is_some_and(|index| self.choice.is_point(index)) {
-            return Ok(Keys::Points(prefixes.into_iter().map(Bytes::from).collect()));
-        }
-        let bounds = if exact { &self.choice.bounds[..] } else { &[] };
-        let Some((start, end)) = key_bounds(context, bounds).await? else { return Ok(Keys::Points(Vec::new())) };
-        let range = |prefix: &Vec<u8>| KeyRange { start: [&prefix[..], &start].concat().into(), end: [&prefix[..], &end].concat().into() };
-        Ok(Keys::Ranges { ranges: prefixes.iter().map(range).collect(), exact })
-    }
-}
-
-impl Choice {
-    fn new(rules: &Rules, position: usize, conjuncts: &[&Expr], order: &[SortKey]) -> Self {
-        let index = &rules.indexes[position];
-        let mut choice = Self { index: Some(position), ..Self::default() };
-        for key in &index.keys {
-            let conditions = conjuncts.iter().enumerate().filter_map(|(number, conjunct)| Condition::new(key, number, conjunct));
-            let (equalities, bounds): (Vec<_>, _) = conditions.partition(|condition| condition.comparison == Comparison::Eq);
-            let Some(equality) = equalities.into_iter().min_by_key(|condition| condition.form == Form::List) else {
-                choice.bounds = bounds;
-                break;
-            };
-            choice.equalities.push(equality);
-        }
-        choice.backward = choice.direction(&rules.table, index, order);
-        choice
-    }
-
-    fn direction(&self, table: &Table, index: &BoundIndex, order: &[SortKey]) -> Option<bool> {
-        let fixed = &index.keys[..self.equalities.iter().take_while(|condition| condition.form == Form::Value).count()];
-        let backward = order.last()?.descending;
-        let mut keys = index.keys[fixed.len()..].iter();
-        let matches = order.iter().filter(|sort| !fixed.iter().any(|key| same_value(key, &sort.expr))).all(|sort| {
-            let is_not_null =
-                matches!(sort.expr.kind, ExprKind::Column(position) if table.columns.get(position).is_some_and(|c| c.not_null));
-            let is_next = keys.next().is_some_and(|key| same_value(key, &sort.expr));
-            is_next && sort.descending == backward && (sort.nulls_first == backward || is_not_null)
-        });
-        matches.then_some(backward)
-    }
-
-    fn is_point(&self, index: &BoundIndex) -> bool {
-        index.definition.unique && self.equalities.len() == index.keys.len()
-    }
-
-    /// The estimated cost, where a full scan costs 1.
-    fn cost(&self, table: &Table, index: &BoundIndex, limited: bool) -> f64 {
-        let matched: f64 = index.keys[..self.equalities.len()].iter().map(|key| equality_selectivity(table, key)).product();
-        let matched = if self.is_point(index) { f64::EPSILON } else { matched };
-        let restrictions = self.bounds.len().min(2) + usize::from(index.predicate.is_some());
-        let fetch = if index.definition.primary { 1.0 } else { INDEX_FETCH_COST };
-        let order = match (self.backward, limited) {
-            (None, _) => 1.0,
-            (Some(_), false) => 0.9,
-            (Some(_), true) => 0.1,
+        let mut keys = match &self.choice.searches[..] {
+            [] => Keys::Ranges { ranges: vec![layout::range(self.table().storage)], exact: true },
+            [search] => search.keys(context, &self.rules).await?,
+            _ => Box::pin(self.union_keys(context)).await?,
         };
-        matched * DEFAULT_SELECTIVITY.powi(restrictions as i32) * fetch * order
+        match &mut keys {
+            _ if !self.is_backward() => {}
+            Keys::Points(points) => points.reverse(),
+            Keys::Ranges { ranges, .. } => ranges.reverse(),
+        }
+        Ok(keys)
     }
-}
 
-impl Condition {
-    fn new(key: &Expr, conjunct: usize, expr: &Expr) -> Option<Self> {
-        let (comparison, operand, form) = match (&expr.kind, &expr.args[..]) {
-            (ExprKind::Compare(comparison), [left, right]) if same_value(key, left) => (*comparison, right, Form::Value),
-            (ExprKind::Compare(comparison), [left, right]) if same_value(key, right) => (comparison.flip(), left, Form::Value),
-            (ExprKind::CompareAny(Comparison::Eq), [left, right]) if same_value(key, left) => (Comparison::Eq, right, Form::List),
-            (ExprKind::Call(function), [left, pattern])
-                if function.name == "~~" && matches!(key.ty, Type::Text | Type::Varchar) && same_value(key, left) =>
-            {
-                if pattern.as_literal().is_some_and(|pattern| literal_prefix(pattern).is_empty()) {
-                    return None;
+    async fn union_keys(&self, context: &Context) -> Result<Keys> {
+        let (mut points, mut ranges, mut is_exact) = (BTreeSet::new(), BTreeSet::new(), true);
+        for search in &self.choice.searches {
+            context.check_interrupt()?;
+            match search.keys(context, &self.rules).await? {
+                Keys::Points(own) => points.extend(own),
+                Keys::Ranges { ranges: own, exact } => {
+                    ranges.extend(own);
+                    is_exact &= exact;
                 }
-                (Comparison::GtEq, pattern, Form::Pattern)
             }
-            (ExprKind::Or, alternatives) => return Self::any_of(key, conjunct, alternatives),
-            _ => return None,
-        };
-        let is_usable = comparison != Comparison::NotEq && operand.columns().is_empty() && !operand.is_volatile();
-        is_usable.then(|| Self { conjunct, comparison, operand: operand.clone(), form })
-    }
-
-    /// Treats `key = a OR key = b` as a list.
-    fn any_of(key: &Expr, conjunct: usize, alternatives: &[Expr]) -> Option<Self> {
-        let is_equality = |condition: &Self| condition.comparison == Comparison::Eq && condition.form == Form::Value;
-        let values = alternatives.iter().map(|alternative| Some(Self::new(key, conjunct, alternative).filter(is_equality)?.operand));
-        let operand = Expr::new(ExprKind::Array, values.collect::<Option<_>>()?, key.ty.array().ok()?);
-        Some(Self { conjunct, comparison: Comparison::Eq, operand, form: Form::List })
-    }
-}
-
-/// Whether `expr` is `key`, apart from casts that keep the value.
-fn same_value(key: &Expr, expr: &Expr) -> bool {
-    key.uncast() == expr.uncast()
-}
-
-fn literal_prefix(pattern: &Datum) -> &str {
-    pattern.as_str().and_then(|pattern| pattern.split(['%', '_', '\\']).next()).unwrap_or_default()
-}
-
-fn equality_selectivity(table: &Table, expr: &Expr) -> f64 {
-    let statistics = expr.columns().first().and_then(|position| table.statistics.as_ref()?.columns.get(*position));
-    // The cap keeps indexes in use for a table that was analyzed while nearly empty.
-    (1.0 / statistics.map_or(DEFAULT_DISTINCT_VALUES, |column| column.distinct) as f64).min(DEFAULT_SELECTIVITY)
-}
-
-/// The half-open range of key suffixes within the bounds, unless it is empty.
-async fn key_bounds(context: &Context, bounds: &[Condition]) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
-    let (mut start, mut end) = (Vec::new(), if bounds.is_empty() { vec![AFTER_ALL_VALUES] } else { encoded(&Datum::Null) });
-    for bound in bounds {
-        let value = context.value(&bound.operand, &[]).await?;
-        if value.is_null() {
-            return Ok(None);
-        }
-        if bound.form == Form::Pattern {
-            let mut prefix = literal_prefix(&value).to_owned();
-            start = start.max(encoded(&prefix.as_str().into()));
-            if let Some(successor) = prefix.pop().and_then(|last| (last..=char::MAX).nth(1)) {
-                end = end.min(encoded(&format!("{prefix}{successor}").into()));
+            if points.len() + ranges.len() > UNION_KEYS_MAX {
+                return Ok(Keys::Ranges { ranges: vec![layout::range(self.table().storage)], exact: false });
             }
-            continue;
         }
-        let mut key = encoded(&value);
-        if matches!(bound.comparison, Comparison::Gt | Comparison::LtEq) {
-            key.push(AFTER_ALL_VALUES);
+        if ranges.is_empty() {
+            return Ok(Keys::Points(points.into_iter().collect()));
         }
-        match bound.comparison {
-            Comparison::Gt | Comparison::GtEq => start = start.max(key),
-            _ => end = end.min(key),
-        }
+        ranges.extend(points.iter().map(|point| KeyRange::prefix(point)));
+        Ok(Keys::Ranges { ranges: ranges.into_iter().collect(), exact: is_exact })
     }
-    Ok((start < end).then_some((start, end)))
-}
-
-fn encoded(value: &Datum) -> Vec<u8> {
-    let mut key = Vec::new();
-    layout::push_key(&mut key, value);
-    key
 }
 
 /// The condition `column = ANY (values)`.

@@ -52,10 +52,10 @@ impl Editor {
     async fn add_key(&mut self, mut table: Table, name: Option<&str>, mut columns: Vec<usize>, key: &UniqueKey) -> Result<()> {
         let deferral = Some(key.deferral).filter(|deferral| deferral.deferrable);
         let mut options = IndexOptions {
-            method: None,
             included: column_positions(&table, &key.included)?,
             nulls_not_distinct: key.nulls_not_distinct,
             deferral,
+            ..IndexOptions::default()
         };
         if let Some(name) = &key.index {
             let index = table
@@ -67,7 +67,7 @@ impl Editor {
             ensure!(is_free, OBJECT_NOT_IN_PREREQUISITE_STATE, "index \"{name}\" is already associated with a constraint");
             let found = index.columns().filter(|_| index.unique && index.predicate.is_none());
             columns = found.ok_or_else(|| error!(WRONG_OBJECT_TYPE, "\"{name}\" is not a unique index on columns of the whole table"))?;
-            options = IndexOptions { deferral, ..self.catalog().objects().index_options(table.oid, index.oid) };
+            options = IndexOptions { deferral, is_directed: false, ..self.catalog().objects().index_options(table.oid, index.oid) };
             self.drop_index(table.oid, index.oid, false).await?;
             table = self.table(table.oid)?;
         }

@@ -35,7 +35,8 @@ impl Editor {
             method,
             included: column_positions(&table, &definition.included)?,
             nulls_not_distinct: definition.nulls_not_distinct,
-            deferral: None,
+            is_directed: definition.method == "btree" && has_mixed_order(&keys) && self.has_second_format().await?,
+            ..IndexOptions::default()
         };
         let index = Index { unique: definition.unique, predicate, ..self.new_index(name, keys).await? };
         let (catalog, added) = (self.catalog(), index.oid);
@@ -44,6 +45,12 @@ impl Editor {
             self.inherit(oid, partition, &|inherited| inherited == added).await?;
         }
         Ok(())
+    }
+
+    /// Whether every node can read the second storage format.
+    async fn has_second_format(&self) -> Result<bool> {
+        let session = self.context.session();
+        Box::pin(session.instance.storage.check_feature_level()).await.map(|()| session.database.store.is_level_4())
     }
 
     pub(super) async fn new_index(&self, name: String, keys: Vec<IndexKey>) -> Result<Index> {
@@ -102,4 +109,9 @@ impl Editor {
             (name, _) => name == Some(ty.name()),
         }
     }
+}
+
+/// Whether ascending entries yield the declared order in neither direction.
+fn has_mixed_order(keys: &[IndexKey]) -> bool {
+    keys.iter().any(|key| key.descending != keys[0].descending || key.nulls_first != key.descending)
 }

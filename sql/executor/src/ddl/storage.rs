@@ -96,8 +96,7 @@ impl Editor {
                     .map(|_| bound.values(&self.context, &row))
                     .transpose()?
                     .filter(|values| bound.can_conflict(values));
-                let unique_key =
-                    if entry.unique { Some(entry.key.clone()) } else { values.map(|values| layout::key(index.storage, &values).into()) };
+                let unique_key = if entry.unique { Some(entry.key.clone()) } else { values.map(|values| bound.prefix(&values).into()) };
                 if unique_key.is_some_and(|key| !seen.insert(key)) {
                     let mut error = bound.duplicate_error(&self.context, table, &row);
                     error.message = format!("could not create unique index \"{}\"", index.name);

@@ -11,7 +11,7 @@ use sql_types::Result;
 use super::foreign_keys::Event;
 use super::triggers::TriggerCall;
 use crate::rules::Rules;
-use crate::{Context, Row, layout};
+use crate::{Context, Row};
 
 pub(super) struct Pending {
     /// The constraint or constraint trigger.
@@ -136,7 +136,7 @@ pub(crate) async fn verify_unique(context: &Context, rules: &Rules, index: Oid, 
     let mut prefixes = BTreeMap::new();
     for row in rows {
         let values = index.values(context, row)?;
-        prefixes.extend(index.can_conflict(&values).then(|| (bytes::Bytes::from(layout::key(index.definition.storage, &values)), row)));
+        prefixes.extend(index.can_conflict(&values).then(|| (bytes::Bytes::from(index.prefix(&values)), row)));
     }
     context.transaction().lock_keys(&Vec::from_iter(prefixes.keys().cloned()), LockMode::Update, LockWait::Block).await?;
     for (prefix, row) in prefixes {

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sql_planner::objects::{self, Deferral};
-use sql_planner::schema::{Constraint, ConstraintKind, ForeignKey, Oid, ReferentialAction, Table};
+use sql_planner::objects::{self, Deferral, IndexOptions};
+use sql_planner::schema::{Constraint, ConstraintKind, ForeignKey, Index, Oid, ReferentialAction, Table};
 use sql_planner::{Budget, Expr};
 use sql_storage::{Isolation, LockMode, LockWait, View};
 use sql_types::encoding::encode_row;
@@ -19,7 +19,7 @@ use super::deferred::{Pending, Work, verify_unique};
 use super::writer::Change;
 use super::{Returning, Target, concurrent_update, default_values};
 use crate::access::{AccessPath, column_in};
-use crate::rules::{Rules, format_values};
+use crate::rules::{Rules, format_values, index_key};
 use crate::scan::{Cursor, project};
 use crate::{Catalog, Context, Row, layout, leave_io_thread};
 
@@ -31,7 +31,7 @@ pub(crate) struct Link {
     columns: Vec<usize>,
     parent: Arc<Table>,
     key: ForeignKey,
-    index_storage: u32,
+    index: (Index, IndexOptions),
     /// For each part of the parent's index, its position in a key value.
     index_order: Vec<usize>,
 }
@@ -186,8 +186,9 @@ impl Link {
         let parent = catalog.require(key.table)?.clone();
         let index = parent.indexes.iter().find(|index| index.oid == key.index).ok_or_else(broken)?;
         let order = index.keys.iter().map(|part| key.columns.iter().position(|column| Some(*column) == part.column()));
-        let (index_storage, index_order) = (index.storage, order.collect::<Option<_>>().ok_or_else(broken)?);
-        Ok(Arc::new(Self { oid, name, child: child.clone(), columns, parent, key, index_storage, index_order }))
+        let index_order = order.collect::<Option<_>>().ok_or_else(broken)?;
+        let index = (index.clone(), catalog.objects().index_options(parent.oid, index.oid));
+        Ok(Arc::new(Self { oid, name, child: child.clone(), columns, parent, key, index, index_order }))
     }
 
     /// Checks existing child rows during DDL, which has locked both tables.
@@ -204,12 +205,13 @@ impl Link {
     }
 
     fn parent_keys(&self, values: &BTreeSet<Row>) -> Vec<Bytes> {
-        values.iter().map(|value| layout::key(self.index_storage, self.index_order.iter().map(|part| &value[*part])).into()).collect()
+        let (index, options) = &self.index;
+        values.iter().map(|value| index_key(index, options, self.index_order.iter().map(|part| &value[*part])).into()).collect()
     }
 
     pub(super) async fn verify(&self, context: &Context, event: Event, mut values: BTreeSet<Row>) -> Result<()> {
         let transaction = context.transaction();
-        if event == Event::Referenced && self.index_storage != self.parent.storage {
+        if event == Event::Referenced && !self.index.0.primary {
             // FOR UPDATE locks only the parent's row, not its index entries.
             let entries = transaction.get(&self.parent_keys(&values), View::Latest).await?;
             let rows: Vec<_> = entries.iter().flatten().map(|entry| layout::referenced_key(&self.parent, entry)).collect();

@@ -1,12 +1,12 @@
 //! An index in bound form, and the entries that it has for a row.
 
 use bytes::Bytes;
-use sql_planner::Expr;
 use sql_planner::binder::bind_stored;
 use sql_planner::definition::{self, Style};
 use sql_planner::objects::IndexOptions;
 use sql_planner::schema::{Index, IndexKey, IndexValue, Table};
-use sql_types::{Datum, Error, Result};
+use sql_planner::{Expr, ExprKind};
+use sql_types::{Datum, Error, Result, encoding};
 
 use super::{CONDITION, format_values};
 use crate::{Catalog, Context, layout};
@@ -43,9 +43,32 @@ impl BoundIndex {
         Ok(Self { definition: index.clone(), keys, predicate, options })
     }
 
-    /// Whether every row that meets the conditions has an entry. The predicate must appear among them literally.
+    /// Whether every row that meets the conditions has an entry.
     pub(crate) fn covers(&self, conjuncts: &[&Expr]) -> bool {
-        self.options.has_entries() && self.predicate.iter().flat_map(Expr::conjuncts).all(|required| conjuncts.contains(&required))
+        let is_implied = |required| conjuncts.iter().any(|conjunct| implies(conjunct, required));
+        self.options.has_entries() && !self.options.is_invalid && self.predicate.iter().flat_map(Expr::conjuncts).all(is_implied)
+    }
+
+    /// Whether a key part is stored in descending order, and whether its NULLs come first.
+    pub(crate) fn stored_order(&self, part: usize) -> (bool, bool) {
+        stored_order(&self.definition, &self.options, part)
+    }
+
+    pub(crate) fn push_key(&self, key: &mut Vec<u8>, part: usize, value: &Datum) {
+        let (descending, nulls_first) = self.stored_order(part);
+        encoding::encode_key(value, descending, nulls_first, key);
+    }
+
+    /// Encodes the key parts from `first` on.
+    pub(crate) fn encode<'a>(&self, first: usize, values: impl IntoIterator<Item = &'a Datum>) -> Vec<u8> {
+        let mut key = Vec::new();
+        (first..).zip(values).for_each(|(part, value)| self.push_key(&mut key, part, value));
+        key
+    }
+
+    /// What the keys of all entries with these values start with.
+    pub(crate) fn prefix(&self, values: &[Datum]) -> Vec<u8> {
+        index_key(&self.definition, &self.options, values)
     }
 
     pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expr> {
@@ -62,7 +85,7 @@ impl BoundIndex {
         }
         let values = self.values(context, row)?;
         let unique = self.definition.unique && self.can_conflict(&values);
-        let mut key = layout::key(self.definition.storage, &values);
+        let mut key = self.prefix(&values);
         if !unique {
             key.extend_from_slice(&row_key[layout::PREFIX_BYTES..]);
         }
@@ -96,4 +119,30 @@ impl BoundIndex {
     pub(crate) fn values(&self, context: &Context, row: &[Datum]) -> Result<Vec<Datum>> {
         self.keys.iter().map(|key| key.eval(row, &context.eval())).collect()
     }
+}
+
+fn stored_order(index: &Index, options: &IndexOptions, part: usize) -> (bool, bool) {
+    if options.is_directed { (index.keys[part].descending, index.keys[part].nulls_first) } else { (false, false) }
+}
+
+/// The key of a unique B-tree's entry for these values.
+pub(crate) fn index_key<'a>(index: &Index, options: &IndexOptions, values: impl IntoIterator<Item = &'a Datum>) -> Vec<u8> {
+    let mut key = layout::key(index.storage, []);
+    for (part, value) in values.into_iter().enumerate() {
+        let (descending, nulls_first) = stored_order(index, options, part);
+        encoding::encode_key(value, descending, nulls_first, &mut key);
+    }
+    key
+}
+
+/// A condition implies itself, and that the operands of a comparison are not NULL.
+fn implies(condition: &Expr, required: &Expr) -> bool {
+    let operands = match condition.kind {
+        ExprKind::Compare(_) => &condition.args[..],
+        ExprKind::CompareAny(_) => &condition.args[..1],
+        _ => &[],
+    };
+    condition == required
+        || matches!((&required.kind, &required.args[..]), (ExprKind::Not, [test])
+            if test.kind == ExprKind::IsNull && operands.iter().any(|operand| operand.uncast() == test.args[0].uncast()))
 }

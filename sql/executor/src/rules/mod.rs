@@ -10,7 +10,8 @@ use sql_planner::schema::{Column, ConstraintKind, Oid, Table};
 use sql_planner::{Expr, ExprKind};
 use sql_types::{Datum, Error, NO_TYPMOD, Result, Type, UserKind};
 
-pub(crate) use self::index::{BoundIndex, IndexEntry, bind_key};
+pub(crate) use self::index::{BoundIndex, IndexEntry, bind_key, index_key};
+use crate::access::ScanMethods;
 use crate::dml::{BoundTrigger, Link};
 use crate::partitions::Partitions;
 use crate::{Catalog, Context};
@@ -38,6 +39,7 @@ pub(crate) struct Rules {
     /// Whether a trigger of the table or of a partition runs before each row is written, and must see the rows before it.
     pub(crate) is_row_wise: bool,
     pub(crate) skips_foreign_keys: bool,
+    pub(crate) scan_methods: ScanMethods,
     /// The columns whose values must meet the constraints of a domain.
     constrained: Vec<usize>,
     generated: Vec<(usize, Expr)>,
@@ -114,6 +116,7 @@ impl Rules {
             triggers: BoundTrigger::compile_all(catalog, &table)?,
             is_row_wise: BoundTrigger::any_before_row(catalog, table.oid),
             skips_foreign_keys: options.skips_foreign_keys,
+            scan_methods: catalog.scan_methods,
             constrained: table.visible_columns().filter(|(_, column)| column.ty.has_domain()).map(|(position, _)| position).collect(),
             generated,
             checks: bind_checks(catalog, &table)?,
