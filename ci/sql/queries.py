@@ -15,8 +15,6 @@ UNSUPPORTED = {
     "select mode() within group (order by i) from a": "WITHIN GROUP",
     "select * from a tablesample system (10)": "TABLESAMPLE",
     "select * from a order by i fetch first 1 row with ties": "WITH TIES",
-    "select sum(i) over (rows 1 preceding exclude current row) from a": "EXCLUDE",
-    "select sum(i) over (order by n range 1 preceding) from a": "RANGE",
     'select t collate "en_US" from a': "en_US",
     "select (select max(a.i)) from a": "enclosing query",
     "select xmin from a": "xmin",

@@ -20,7 +20,7 @@ TOO_LARGE = [
     f"select 'a' not in (select t from {WIDE} s)",
     f"with s as materialized {WIDE} select count(*) from s",
     "with recursive r (t) as (select repeat('x', 100000) union select t || 'x' from r) select count(*) from r",
-    "select string_agg(repeat('x', 100), '') over (order by g) from generate_series(1, 10000) g",
+    "select string_agg(repeat('x', 5000), '') over () from generate_series(1, 100000) g",
     f"do $$ declare r record; begin for r in select * from {WIDE} s loop end loop; end $$",
 ]
 ENDLESS = [
@@ -29,7 +29,7 @@ ENDLESS = [
     "select count(*) from generate_series(1, 5000) x, generate_series(1, 1000000000000) y",
     "select 1 from generate_series(1, 5000) x join generate_series(1, 1000000000000) y on x + y < 0",
     "select 1 from generate_series(1, 5000) x join generate_series(1, 1000000000000) y on x * 0 = y * 0 and x + y < 0",
-    "select max(g::numeric) over (order by g rows between current row and unbounded following) from generate_series(1, 50000) g",
+    "select count(x) from (select array_agg(g) over (rows 50000 preceding) x from generate_series(1, 1000000000) g) s",
     "with recursive r (n) as (select 1 union all select n from r) select count(*) from r",
     "select (select count(*) from generate_series(g, 1000000000000)) from generate_series(1, 2) g",
     "do $$ begin loop begin perform 1; exception when others or query_canceled then end; end loop; end $$",

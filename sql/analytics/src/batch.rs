@@ -11,7 +11,7 @@ use datafusion::arrow::array::{
 };
 use datafusion::arrow::compute::take;
 use datafusion::arrow::datatypes::{DataType, Field, Float64Type, Int64Type, Schema, SchemaRef};
-use datafusion::common::{Result, ScalarValue};
+use datafusion::common::Result;
 use sql_executor::Row;
 use sql_planner::ColumnId;
 use sql_types::encoding::{decode_value, encode_value};
@@ -79,10 +79,6 @@ pub(crate) fn to_array(values: &mut dyn Iterator<Item = &Datum>, ty: Type) -> Ar
             Arc::new(builder.finish())
         }
     }
-}
-
-pub(crate) fn to_scalar(value: &Datum, ty: Type) -> Result<ScalarValue> {
-    ScalarValue::try_from_array(&to_array(&mut std::iter::once(value), ty), 0)
 }
 
 pub(crate) fn value(array: &ArrayRef, ty: Type, row: usize) -> Result<Datum> {

@@ -12,6 +12,7 @@ mod lower;
 mod pool;
 mod rewrite;
 mod step;
+mod window;
 
 use std::sync::Arc;
 

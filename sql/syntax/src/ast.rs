@@ -201,7 +201,9 @@ pub mod frame {
     pub const UNBOUNDED_FOLLOWING: i32 = 0x80;
     pub const CURRENT_ROW: i32 = 0x200;
     pub const OFFSET_PRECEDING: i32 = 0x800;
-    pub const EXCLUSIONS: i32 = 0x38000;
+    pub const EXCLUDE_CURRENT_ROW: i32 = 0x8000;
+    pub const EXCLUDE_GROUP: i32 = 0x10000;
+    pub const EXCLUDE_TIES: i32 = 0x20000;
 }
 
 // `Store` is not a node of the library. It is the value of `target` after an assignment to one of its fields or elements.

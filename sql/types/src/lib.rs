@@ -37,7 +37,7 @@ pub use env::{IntervalStyle, OutputStyle, sort_interruptibly};
 pub use error::{Error, ErrorFields, Result};
 pub use functions::{Accumulator, Function, FunctionKind, Rows, Volatility, function_kind, resolve_function, resolve_operator};
 #[doc(hidden)]
-pub use functions::{EXTENSIONS, Resolution, resolve_call, resolve_symbol};
+pub use functions::{EXTENSIONS, FrameExclusion, Partial, Resolution, resolve_call, resolve_symbol};
 #[doc(hidden)]
 pub use hash::partition_hash;
 pub use json::Json;

@@ -1,7 +1,7 @@
 //! Binds window definitions and frames.
 
 use sql_syntax::ast::{self, Node as Ast, frame};
-use sql_types::{CastContext, Error, FunctionKind, Result, Type, can_cast, sqlstate};
+use sql_types::{CastContext, Error, FrameExclusion, FunctionKind, Result, Type, can_cast, sqlstate};
 
 use super::scope::Clause;
 use super::{Binder, reject};
@@ -9,6 +9,15 @@ use crate::{AggregateCall, Expr, FrameBound, FrameUnits, SortKey, WindowCall};
 
 fn window_error(message: impl Into<String>) -> Error {
     Error::new(sqlstate::WINDOWING_ERROR, message.into())
+}
+
+fn exclusion(options: i32) -> FrameExclusion {
+    match options & (frame::EXCLUDE_CURRENT_ROW | frame::EXCLUDE_GROUP | frame::EXCLUDE_TIES) {
+        frame::EXCLUDE_CURRENT_ROW => FrameExclusion::CurrentRow,
+        frame::EXCLUDE_GROUP => FrameExclusion::Group,
+        frame::EXCLUDE_TIES => FrameExclusion::Ties,
+        _ => FrameExclusion::NoOthers,
+    }
 }
 
 impl Binder<'_> {
@@ -61,6 +70,7 @@ impl Binder<'_> {
         let partition = keys.collect::<Result<_>>()?;
         let order = self.in_clause(clause, |binder| binder.sort_keys(&window.order_clause))?;
         let (units, bounds) = self.frame(&window, &order)?;
+        let call = AggregateCall { function: call.function.excluding(exclusion(window.frame_options)), ..call };
         let (ty, window) = (call.function.ret, WindowCall { call, partition, order, units, bounds });
         if let Some((id, _)) = self.level.windows.iter().find(|(_, other)| *other == window) {
             return Ok(Expr::column(*id, ty));
@@ -75,7 +85,6 @@ impl Binder<'_> {
     /// The grammar has checked that the frame does not start after its end.
     fn frame(&mut self, window: &ast::WindowDef, order: &[SortKey]) -> Result<(FrameUnits, [FrameBound; 2])> {
         let options = window.frame_options;
-        reject(&[(options & frame::EXCLUSIONS != 0, "EXCLUDE in a window frame")])?;
         let units = match options & (frame::ROWS | frame::GROUPS) {
             frame::GROUPS if order.is_empty() => return Err(window_error("GROUPS mode requires an ORDER BY clause")),
             frame::GROUPS => FrameUnits::Groups,
@@ -101,7 +110,9 @@ impl Binder<'_> {
         let [key] = order else { return Err(window_error("RANGE with offset PRECEDING/FOLLOWING requires exactly one ORDER BY column")) };
         let ty = match key.expr.ty {
             Type::Int2 | Type::Int4 | Type::Int8 => Type::Int8,
-            Type::Date | Type::Timestamp | Type::TimestampTz => Type::Interval,
+            Type::Float4 | Type::Float8 => Type::Float8,
+            Type::Numeric => Type::Numeric,
+            Type::Date | Type::Time | Type::Timestamp | Type::TimestampTz | Type::Interval => Type::Interval,
             ty => return Err(Error::unsupported(format_args!("RANGE with an offset over type {ty}"))),
         };
         if !can_cast(offset.ty, ty, CastContext::Implicit) {

@@ -233,6 +233,8 @@ impl Printer<'_> {
                 });
                 Ok(())
             })?;
+            let exclusions = [(frame::EXCLUDE_CURRENT_ROW, "CURRENT ROW"), (frame::EXCLUDE_GROUP, "GROUP"), (frame::EXCLUDE_TIES, "TIES")];
+            exclusions.iter().filter(|(bit, _)| has(*bit)).for_each(|(_, rows)| self.text(format!(" EXCLUDE {rows}")));
         }
         self.text(")");
         Ok(())

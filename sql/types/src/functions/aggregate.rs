@@ -35,39 +35,119 @@ pub struct Accumulator {
     bytes: usize,
 }
 
+/// The result of a [reducible](Function::is_reducible) aggregate for some adjacent rows, before its final step. The default has no rows.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Partial {
+    count: i64,
+    value: Option<Datum>,
+}
+
+/// The rows that `EXCLUDE` removes from a window frame.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum FrameExclusion {
+    /// None.
+    NoOthers,
+    /// The current row.
+    CurrentRow,
+    /// The current row and its peers.
+    Group,
+    /// The peers of the current row, but not the row itself.
+    Ties,
+}
+
+impl Partial {
+    /// Approximate bytes of memory.
+    pub fn memory_size(&self) -> usize {
+        size_of::<i64>() + self.value.as_ref().unwrap_or(&Datum::Null).memory_size()
+    }
+}
+
 impl Function {
     /// Starts a group of an aggregate function.
     pub fn accumulator(&self) -> Accumulator {
         Accumulator { function: self.clone(), count: 0, partials: Vec::new(), bytes: 0 }
     }
-}
 
-impl Accumulator {
     fn aggregate(&self) -> Result<Aggregate> {
-        if let Body::Aggregate(aggregate) = self.function.overload.body { Ok(aggregate) } else { Err(self.function.misused()) }
+        if let Body::Aggregate(aggregate) = self.overload.body { Ok(aggregate) } else { Err(self.misused()) }
     }
 
     fn run(&self, step: Scalar, args: &[Datum], env: &dyn Env) -> Result<Datum> {
-        step(&Call { function: &self.function, args, env })
+        step(&Call { function: self, args, env })
+    }
+}
+
+#[doc(hidden)]
+impl Function {
+    /// This function, as it is called over a frame with an `EXCLUDE` clause.
+    pub fn excluding(self, exclusion: FrameExclusion) -> Self {
+        Self { exclusion, ..self }
     }
 
+    /// The `EXCLUDE` clause of a window call.
+    pub fn exclusion(&self) -> FrameExclusion {
+        self.exclusion
+    }
+
+    /// Whether this is an aggregate with a state of fixed size, which [`Self::partial`] and [`Self::combine`] can compute.
+    pub fn is_reducible(&self) -> bool {
+        matches!(self.overload.body, Body::Aggregate(Aggregate::Count | Aggregate::Reduce { .. }))
+    }
+
+    /// Whether the last digits of this aggregate depend on how partial results are combined.
+    pub fn rounds(&self) -> bool {
+        matches!(self.ret, Type::Float4 | Type::Float8) && !matches!(self.name, "min" | "max")
+    }
+
+    /// The partial result of one row.
+    pub fn partial(&self, args: &[Datum], env: &dyn Env) -> Result<Partial> {
+        match self.aggregate()? {
+            _ if self.skips(args) => Ok(Partial::default()),
+            Aggregate::Count => Ok(Partial { count: 1, value: None }),
+            Aggregate::Reduce { map, .. } => Ok(Partial { count: 1, value: Some(self.run(map, args, env)?) }),
+            _ => Err(self.misused()),
+        }
+    }
+
+    /// The partial result of the `earlier` rows followed by the `later` ones.
+    pub fn combine(&self, earlier: Partial, later: Partial) -> Result<Partial> {
+        let value = match (self.aggregate()?, earlier.value, later.value) {
+            (Aggregate::Reduce { combine, .. }, Some(earlier), Some(later)) => Some(self.run(combine, &[earlier, later], &DefaultEnv)?),
+            (_, earlier, later) => earlier.or(later),
+        };
+        Ok(Partial { count: earlier.count + later.count, value })
+    }
+
+    /// The result for the rows of a partial result.
+    pub fn conclude(&self, Partial { count, value }: Partial, env: &dyn Env) -> Result<Datum> {
+        match (self.aggregate()?, value) {
+            (Aggregate::Count, _) => Ok(count.into()),
+            (Aggregate::Reduce { finish, .. }, Some(value)) => self.run(finish, &[value, count.into()], env),
+            _ => Ok(Datum::Null),
+        }
+    }
+}
+
+impl Accumulator {
     /// Adds a row. Most aggregates ignore one whose first argument is NULL.
     pub fn update(&mut self, args: &[Datum], env: &dyn Env) -> Result<()> {
         if self.function.strict && args.first().is_some_and(Datum::is_null) {
             return Ok(());
         }
         self.count += 1;
-        match self.aggregate()? {
+        match self.function.aggregate()? {
             Aggregate::Count => Ok(()),
-            Aggregate::Reduce { map, .. } | Aggregate::Collect { map, .. } => self.push(self.run(map, args, env)?),
+            Aggregate::Reduce { map, .. } | Aggregate::Collect { map, .. } => self.push(self.function.run(map, args, env)?),
         }
     }
 
     fn push(&mut self, mut partial: Datum) -> Result<()> {
-        if let Aggregate::Reduce { combine, .. } = self.aggregate()?
+        if let Aggregate::Reduce { combine, .. } = self.function.aggregate()?
             && let Some(previous) = self.partials.pop()
         {
-            partial = self.run(combine, &[previous, partial], &DefaultEnv)?;
+            partial = self.function.run(combine, &[previous, partial], &DefaultEnv)?;
             self.bytes = 0;
         }
         self.bytes += partial.memory_size();
@@ -77,12 +157,10 @@ impl Accumulator {
 
     /// The result for the rows so far.
     pub fn finish(&self, env: &dyn Env) -> Result<Datum> {
-        match (self.aggregate()?, self.partials.first()) {
-            (Aggregate::Count, _) => Ok(self.count.into()),
-            (_, None) if self.function.routine.is_none() => Ok(Datum::Null),
-            (Aggregate::Reduce { .. }, None) => Ok(Datum::Null),
-            (Aggregate::Reduce { finish, .. }, Some(partial)) => self.run(finish, &[partial.clone(), self.count.into()], env),
-            (Aggregate::Collect { finish, .. }, _) => self.run(finish, &self.partials, env),
+        match self.function.aggregate()? {
+            Aggregate::Collect { .. } if self.partials.is_empty() && self.function.routine.is_none() => Ok(Datum::Null),
+            Aggregate::Collect { finish, .. } => self.function.run(finish, &self.partials, env),
+            _ => self.function.conclude(Partial { count: self.count, value: self.partials.first().cloned() }, env),
         }
     }
 

@@ -31,7 +31,7 @@ mod system;
 mod template;
 mod trigram;
 
-pub use aggregate::Accumulator;
+pub use aggregate::{Accumulator, FrameExclusion, Partial};
 use registry::{Body, Overload};
 pub use resolve::{Resolution, function_kind, resolve_call, resolve_function, resolve_operator, resolve_symbol};
 
@@ -90,6 +90,7 @@ pub struct Function {
     overload: &'static Overload,
     /// The OID of a user-defined function.
     routine: Option<u32>,
+    exclusion: FrameExclusion,
 }
 
 impl Function {
@@ -97,7 +98,7 @@ impl Function {
     #[doc(hidden)]
     pub fn of_routine(oid: u32, args: Vec<Type>, ret: Type, kind: FunctionKind, strict: bool, volatility: Volatility) -> Self {
         let overload = registry::ROUTINES.iter().find(|overload| overload.kind() == kind).unwrap_or(&registry::ROUTINES[0]);
-        Self { name: overload.name, args, ret, kind, strict, volatility, overload, routine: Some(oid) }
+        Self { name: overload.name, args, ret, kind, strict, volatility, overload, routine: Some(oid), exclusion: FrameExclusion::NoOthers }
     }
 
     /// The OID of a user-defined function.

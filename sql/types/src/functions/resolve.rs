@@ -1,7 +1,7 @@
 //! Overload resolution, by PostgreSQL's type conversion rules.
 
 use super::registry::{Body, Overload, Parameter, REGISTRY};
-use super::{Function, FunctionKind, system};
+use super::{FrameExclusion, Function, FunctionKind, system};
 use crate::error::{ensure, error};
 use crate::types::Category;
 use crate::{CastContext, Error, Result, Type, can_cast, common_type};
@@ -175,6 +175,7 @@ fn instantiate(overload: &'static Overload, args: &[Type]) -> Result<Function> {
         volatility: overload.volatility,
         overload,
         routine: None,
+        exclusion: FrameExclusion::NoOthers,
     })
 }
 

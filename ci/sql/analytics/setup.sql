@@ -1,0 +1,9 @@
+create table m (id int primary key, p int, s smallint, i int, j bigint, n numeric, r real, f float8, t text, b bool, d date, tm time, ts timestamp, tz timestamptz, iv interval)
+insert into m select g, nullif(g % 4, 3), nullif(g * 7 % 13, 5), nullif(g * 5 % 17 - 8, 2), nullif(g * 11 % 23, 7) * 1000000000000, round(nullif(g * 3 % 19, 4) / 7.0, g % 3), nullif(g % 11, 6) / 3.0, nullif(g * 13 % 29, 9) / 7.0 - 2, (array['a', 'B', '', 'ab', 'a rather long value'])[g % 6], nullif(g % 3, 2) = 1, date '2020-01-28' + nullif(g * 3 % 67, 9), time '22:00' + nullif(g % 14, 3) * interval '20 minutes', timestamp '2020-01-28' + nullif(g * 5 % 71, 10) * interval '1 day', timestamptz '2021-03-12 07:00Z' + nullif(g % 31, 8) * interval '8 hours', nullif(g % 5, 1) * interval '1 month' - g % 7 * interval '10 days' from generate_series(1, 60) g
+create table extremes (id int primary key, j bigint, n numeric, f float8, d date, tm time, ts timestamp)
+insert into extremes values (1, -9223372036854775808, '-inf', '-inf', '-infinity', '00:00', '-infinity'), (2, -1, -1.5, -1e308, '2000-01-31', '00:00:01', '2000-01-31'), (3, 0, 0, '-0', '2000-02-29', '12:00', '2000-02-29'), (4, 0, 0.00, 0, '2000-03-31', '23:59', '2000-03-31 12:00'), (5, 9223372036854775807, 1e100, 1e308, 'infinity', '24:00', 'infinity'), (6, 9223372036854775806, 'inf', 'inf', 'infinity', null, 'infinity'), (7, null, 'nan', 'nan', null, null, null), (8, null, 'nan', 'nan', null, null, null), (9, null, null, null, null, null, null)
+create table nothing (like m)
+create table long as select g as id, g / 1300 as p, g / 7 as i, nullif(g * 7919 % 1009, 5) as j, (g * 31 % 64) / 8.0::float8 as f, 'text ' || g * 17 % 997 as t from generate_series(1, 3000) g
+create function append(text, int) returns text language sql as $$ select $1 || coalesce($2, 0) $$
+create aggregate digits(int) (sfunc = append, stype = text, initcond = '>')
+set timezone = 'America/New_York'
