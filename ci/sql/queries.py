@@ -10,9 +10,6 @@ from judge.sql import Connection, Postgres, SqlServer, outcome
 from psycopg import pq
 
 UNSUPPORTED = {
-    "select i from a group by rollup (i)": "ROLLUP",
-    "select i from a group by grouping sets ((i), ())": "GROUPING SETS",
-    "select mode() within group (order by i) from a": "WITHIN GROUP",
     "select * from a tablesample system (10)": "TABLESAMPLE",
     "select * from a order by i fetch first 1 row with ties": "WITH TIES",
     'select t collate "en_US" from a': "en_US",

@@ -109,7 +109,7 @@ impl Node {
             };
         }
         located!(ColumnRef ParamRef AExpr BoolExpr FuncCall TypeCast SubLink NullTest BooleanTest CaseExpr CoalesceExpr MinMaxExpr RowExpr
-            AArrayExpr SqlValueFunction CollateClause SetToDefault NamedArgExpr RangeVar)
+            AArrayExpr SqlValueFunction CollateClause SetToDefault NamedArgExpr RangeVar GroupingFunc)
     }
 
     /// The error for a node that cannot be used where it stands.
@@ -117,8 +117,6 @@ impl Node {
         let kind = if let Self::Other(kind) = self { kind.as_str() } else { "" };
         Error::unsupported(match kind {
             "CurrentOfExpr" => "WHERE CURRENT OF",
-            "GroupingFunc" => "GROUPING",
-
             "RangeTableSample" => "TABLESAMPLE",
             "RangeTableFunc" | "XmlExpr" | "XmlSerialize" => "XML",
             _ if kind.starts_with("Json") => "SQL/JSON syntax",
@@ -176,6 +174,7 @@ choices! {
     CoercionForm { Call: "COERCE_EXPLICIT_CALL", Cast: "COERCE_EXPLICIT_CAST", Implicit: "COERCE_IMPLICIT_CAST", Syntax: "COERCE_SQL_SYNTAX" }
     CteMaterialize { Default: "CTEMaterializeDefault", Always: "CTEMaterializeAlways", Never: "CTEMaterializeNever" }
     DropBehavior { Restrict: "DROP_RESTRICT", Cascade: "DROP_CASCADE" }
+    GroupingSetKind { Empty: "GROUPING_SET_EMPTY", Rollup: "GROUPING_SET_ROLLUP", Cube: "GROUPING_SET_CUBE", Sets: "GROUPING_SET_SETS" }
     JoinType { Inner: "JOIN_INNER", Left: "JOIN_LEFT", Right: "JOIN_RIGHT", Full: "JOIN_FULL" }
     LimitOption { None: "LIMIT_OPTION_DEFAULT", Count: "LIMIT_OPTION_COUNT", WithTies: "LIMIT_OPTION_WITH_TIES" }
     LockStrength { KeyShare: "LCS_FORKEYSHARE", Share: "LCS_FORSHARE", NoKeyUpdate: "LCS_FORNOKEYUPDATE", Update: "LCS_FORUPDATE" }
@@ -253,7 +252,7 @@ nodes! {
     BoolExpr { boolop: BoolExprType, args: Vec<Node>, location: Location }
     FuncCall {
         funcname: Names, args: Vec<Node>, agg_order: Vec<SortBy>, agg_filter: Node, over: Option<Box<WindowDef>>, agg_star: bool,
-        agg_distinct: bool, func_variadic: bool, funcformat: CoercionForm, location: Location,
+        agg_distinct: bool, agg_within_group: bool, func_variadic: bool, funcformat: CoercionForm, location: Location,
     }
     AArrayExpr { elements: Vec<Node>, location: Location }
     AIndices { is_slice: bool, lidx: Node, uidx: Node }
@@ -262,7 +261,8 @@ nodes! {
     CaseExpr { arg: Node, args: Vec<CaseWhen>, defresult: Node, location: Location }
     CoalesceExpr { args: Vec<Node>, location: Location }
     CollateClause { arg: Node, collname: Names, location: Location }
-    GroupingSet { kind: String, content: Vec<Node> }
+    GroupingFunc { args: Vec<Node>, location: Location }
+    GroupingSet { kind: GroupingSetKind, content: Vec<Node> }
     MinMaxExpr { op: MinMaxOp, args: Vec<Node>, location: Location }
     MultiAssignRef { source: Node, colno: usize, ncolumns: usize }
     NamedArgExpr { arg: Node, name: String, argnumber: i32, location: Location }

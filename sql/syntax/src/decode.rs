@@ -29,7 +29,6 @@ const IGNORED: &[&str] = &[
 ];
 /// The names under which fields that are not declared are refused.
 const CLAUSES: &[(&str, &str)] = &[
-    ("agg_within_group", "WITHIN GROUP"),
     ("catalogname", "a name qualified with a database"),
     ("compression", "COMPRESSION"),
     ("constrrel", "FROM in a constraint trigger"),

@@ -48,7 +48,7 @@ fn positions_count_characters() {
 
 #[test]
 fn a_clause_that_is_not_declared_is_refused_by_name() {
-    assert_eq!(failure("select mode() within group (order by 1)"), ("0A000", None, "WITHIN GROUP is not supported".into()));
+    assert_eq!(failure("select from a.b.c"), ("0A000", None, "a name qualified with a database is not supported".into()));
 }
 
 #[test]

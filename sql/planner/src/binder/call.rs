@@ -8,7 +8,7 @@ use super::routines::Call;
 use super::scope::Clause;
 use super::{Binder, reject};
 use crate::objects::RoutineKind;
-use crate::{AggregateCall, Expr, ExprKind, SortKey};
+use crate::{AggregateCall, ColumnId, Expr, ExprKind, SortKey};
 
 /// The built-in functions whose parameters have names.
 const PARAMETER_NAMES: &[(&str, &str)] = &[
@@ -23,6 +23,9 @@ const PARAMETER_NAMES: &[(&str, &str)] = &[
 
 impl Binder<'_> {
     pub(super) fn function(&mut self, function: &ast::FuncCall) -> Result<Expr> {
+        if function.agg_within_group {
+            return self.ordered_set(function);
+        }
         let ast::FuncCall { funcname, args, agg_order: order, agg_filter: filter, over, agg_star: star, agg_distinct, .. } = function;
         let name = funcname.name();
         let modified = *star || *agg_distinct || !order.is_empty() || filter.given().is_some() || over.is_some();
@@ -48,6 +51,7 @@ impl Binder<'_> {
                 (resolved, _) => resolved?,
             };
         match resolved.kind {
+            _ if resolved.is_ordered_set() => return wrong_kind("requires WITHIN GROUP"),
             FunctionKind::Window if over.is_none() => return wrong_kind("requires an OVER clause"),
             FunctionKind::Aggregate if args.is_empty() && !star => return wrong_kind(&format!("must be called as {name}(*)")),
             FunctionKind::Aggregate | FunctionKind::Window => {}
@@ -118,12 +122,19 @@ impl Binder<'_> {
         Err(Error::new(code, format!("{kind} functions are not allowed in {clause}")))
     }
 
-    /// Adds an aggregate to the current query and returns its result column.
-    fn aggregate(&mut self, call: AggregateCall) -> Result<Expr> {
-        let operands = call.args.iter().chain(&call.filter).chain(call.order.iter().map(|key| &key.expr));
+    /// Fails if an aggregate or `GROUPING` with these operands would belong to an enclosing query.
+    pub(super) fn reject_outer<'e>(&self, operands: impl Iterator<Item = &'e Expr>, what: &str) -> Result<()> {
         let columns: Vec<_> = operands.flat_map(Expr::columns).collect();
-        let is_outer = !columns.is_empty() && !columns.iter().any(|id| self.level.provides(*id));
-        reject(&[(is_outer, "an aggregate over only the columns of an enclosing query")])?;
+        let is_own = |id: &ColumnId| self.level.provides(*id) || self.level.aggregates.iter().any(|(own, _)| own == id);
+        if !columns.is_empty() && !columns.iter().any(is_own) {
+            return Err(Error::unsupported(format_args!("{what} over only the columns of an enclosing query")));
+        }
+        Ok(())
+    }
+
+    /// Adds an aggregate to the current query and returns its result column.
+    pub(super) fn aggregate(&mut self, call: AggregateCall) -> Result<Expr> {
+        self.reject_outer(call.args.iter().chain(&call.filter).chain(call.order.iter().map(|key| &key.expr)), "an aggregate")?;
         self.check_allowed(FunctionKind::Aggregate)?;
         if call.distinct {
             for arg in &call.args {

@@ -40,6 +40,7 @@ fn inherited_name(expr: &Ast, bound: &Expr) -> Option<String> {
         },
         Ast::AArrayExpr(_) => "array",
         Ast::RowExpr(_) => "row",
+        Ast::GroupingFunc(_) => "grouping",
         Ast::CoalesceExpr(_) => "coalesce",
         Ast::MinMaxExpr(extreme) if extreme.op == MinMaxOp::Greatest => "greatest",
         Ast::MinMaxExpr(_) => "least",

@@ -72,6 +72,7 @@ impl Binder<'_> {
             Ast::TypeCast(cast) => self.declared_type(&cast.type_name).and_then(|ty| self.cast(&cast.arg, ty)),
             Ast::CollateClause(collate) => self.collate(collate),
             Ast::FuncCall(function) => self.function(function),
+            Ast::GroupingFunc(call) => self.grouping(call),
             Ast::SqlValueFunction(function) => {
                 let precision = (function.typmod >= 0).then(|| Expr::literal(function.typmod, Type::Int4));
                 self.call(&value_function(function), Vec::from_iter(precision))

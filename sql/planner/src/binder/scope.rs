@@ -102,6 +102,8 @@ pub(super) struct Level {
     pub(super) hidden: usize,
     pub(super) clause: Clause,
     pub(super) aggregates: Vec<(ColumnId, AggregateCall)>,
+    /// The calls of `GROUPING`, with their arguments.
+    pub(super) groupings: Vec<(ColumnId, Vec<Expr>)>,
     pub(super) windows: Vec<(ColumnId, WindowCall)>,
     /// The subqueries of the select list. A repetition in `GROUP BY` or `ORDER BY` must be recognized as the same value.
     pub(super) subqueries: Vec<(ast::SubLink, Expr)>,

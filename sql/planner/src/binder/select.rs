@@ -1,4 +1,4 @@
-//! Binds `SELECT`: the select list, grouping, `DISTINCT`, ordering, locking and limits.
+//! Binds `SELECT`: the select list, `DISTINCT`, ordering, locking and limits.
 
 use std::mem::take;
 
@@ -7,14 +7,13 @@ use sql_types::{Error, Result, Type, sqlstate};
 
 use super::query::{Selection, check_width};
 use super::scalar::returns_set;
-use super::scope::{Clause, Item, Relation, RelationKind, as_wildcard, bare_name};
+use super::scope::{Clause, Item, as_wildcard, bare_name};
 use super::{Binder, column_name, reject};
-use crate::schema::Index;
-use crate::{ColumnId, Expr, Node, Plan, SortKey, TableScan};
+use crate::{ColumnId, Expr, Node, Plan, SortKey};
 
 /// The select list, followed by the values that only `ORDER BY` or `DISTINCT ON` needs.
-struct Targets {
-    items: Vec<Item>,
+pub(super) struct Targets {
+    pub(super) items: Vec<Item>,
     visible: usize,
     /// The position in `items` of each `ORDER BY` item.
     order: Vec<usize>,
@@ -48,7 +47,7 @@ fn invalid_reference(message: &str) -> Error {
 
 impl Binder<'_> {
     pub(super) fn select(&mut self, select: &ast::SelectStmt) -> Result<Selection> {
-        let (mut plan, group_by) = (self.join_list(&select.from_clause)?, &select.group_clause);
+        let mut plan = self.join_list(&select.from_clause)?;
         self.define_windows(&select.window_clause)?;
         let items = self.select_list(&select.target_list)?;
         plan = plan.filter(self.condition(&select.where_clause, "WHERE")?);
@@ -56,19 +55,15 @@ impl Binder<'_> {
         let having = having.map(|having| self.in_clause(Clause::Grouped("HAVING"), |binder| binder.boolean(having, "HAVING")));
         let mut upper: Vec<_> = having.transpose()?.map(Node::Filter).into_iter().collect();
         let mut targets = self.targets(items, select)?;
-        let mut keys = Vec::new();
-        self.group_keys(group_by, &targets, &mut keys)?;
-        let grouped = !group_by.is_empty() || !upper.is_empty() || !self.level.aggregates.is_empty();
+        let groups = self.group_by(select, &mut targets)?;
+        let grouped =
+            !select.group_clause.is_empty() || !upper.is_empty() || !self.level.aggregates.is_empty() || !self.level.groupings.is_empty();
         upper.extend(take(&mut self.level.windows).into_iter().map(|(id, window)| Node::Window(id, Box::new(window))));
         let combines_rows = grouped || !upper.is_empty() || !targets.distinct.is_empty();
         reject(&[(combines_rows && !select.locking_clause.is_empty(), "row locking with grouping, DISTINCT or window functions")])?;
         if grouped {
-            let input: Vec<_> = plan.columns().into_keys().collect();
-            for expr in targets.items.iter_mut().map(|item| &mut item.expr).chain(upper.iter_mut().flat_map(Node::expressions_mut)) {
-                self.read_groups(expr, &mut keys, &input)?;
-            }
-            plan = self.expand_sets(plan, keys.iter_mut().map(|(_, key)| key).collect())?;
-            plan = plan.then(Node::Aggregate(keys, take(&mut self.level.aggregates)));
+            let above = targets.items.iter_mut().map(|item| &mut item.expr).chain(upper.iter_mut().flat_map(Node::expressions_mut));
+            plan = self.group(plan, groups, above.collect())?;
         }
         self.present(upper.into_iter().fold(plan, Plan::then), targets, select)
     }
@@ -123,7 +118,7 @@ impl Binder<'_> {
         Ok(targets)
     }
 
-    fn referenced(&mut self, targets: &Targets, expr: &Ast, clause: &str) -> Result<Option<usize>> {
+    pub(super) fn referenced(&mut self, targets: &Targets, expr: &Ast, clause: &str) -> Result<Option<usize>> {
         let position = targets.referenced(expr, clause).map_err(|error| expr.location().blame(error))?;
         self.note(|notes| notes.targets.extend(position.map(|position| (expr.location().0, position))));
         Ok(position)
@@ -142,60 +137,8 @@ impl Binder<'_> {
         }))
     }
 
-    fn group_keys(&mut self, list: &[Ast], targets: &Targets, keys: &mut Vec<(ColumnId, Expr)>) -> Result<()> {
-        for key in list {
-            let position = match key {
-                Ast::RowExpr(row) if !row.args.is_empty() && row.row_format != ast::CoercionForm::Call => {
-                    self.group_keys(&row.args, targets, keys)?;
-                    continue;
-                }
-                Ast::GroupingSet(set) if set.kind == "GROUPING_SET_EMPTY" => continue,
-                Ast::GroupingSet(_) => return Err(Error::unsupported("GROUPING SETS, ROLLUP or CUBE")),
-                // Unlike in ORDER BY, an input column takes precedence over an output name.
-                _ if self.level.columns().any(|item| Some(&*item.name) == bare_name(key)) => None,
-                _ => self.referenced(targets, key, "GROUP BY")?,
-            };
-            let key = match position {
-                Some(position) => self.copy(&targets.items[position].expr)?,
-                None => self.expr_in(Clause::Sets("GROUP BY"), key)?,
-            };
-            let columns = key.columns();
-            if self.level.aggregates.iter().any(|(id, _)| columns.contains(id)) {
-                return Err(Error::new(sqlstate::GROUPING_ERROR, "aggregate functions are not allowed in GROUP BY"));
-            }
-            if self.level.windows.iter().any(|(id, _)| columns.contains(id)) {
-                return Err(Error::new(sqlstate::WINDOWING_ERROR, "window functions are not allowed in GROUP BY"));
-            }
-            keys.push((self.describe(String::new(), &key).id, self.comparable(key, "equality")?));
-            check_width(keys.len())?;
-        }
-        Ok(())
-    }
-
-    /// Rewrites an expression to read the group keys instead of the `input` columns.
-    fn read_groups(&mut self, expr: &mut Expr, keys: &mut Vec<(ColumnId, Expr)>, input: &[ColumnId]) -> Result<()> {
-        if let Some((id, _)) = keys.iter().find(|(_, key)| key == expr && !key.is_constant()) {
-            *expr = Expr::column(*id, expr.ty);
-            return Ok(());
-        }
-        let Some(id) = expr.as_column().filter(|id| input.contains(id)) else {
-            return expr.args.iter_mut().try_for_each(|arg| self.read_groups(arg, keys, input));
-        };
-        if !self.level.relations().any(|relation| primary_key_determines(relation, id, keys)) {
-            let mut columns = self.level.relations().flat_map(|relation| relation.columns.iter().map(move |item| (relation, item)));
-            let name = columns
-                .find(|(_, item)| item.expr == *expr)
-                .map_or("*".into(), |(relation, item)| format!("{}.{}", relation.name, item.name));
-            let message = format!("column \"{name}\" must appear in the GROUP BY clause or be used in an aggregate function");
-            return Err(expr.source().blame(Error::new(sqlstate::GROUPING_ERROR, message)));
-        }
-        let column = self.describe(String::new(), expr);
-        keys.push((column.id, std::mem::replace(expr, column.expr())));
-        Ok(())
-    }
-
     /// Moves the calls of set-returning functions into the plan, innermost first.
-    fn expand_sets(&mut self, mut plan: Plan, mut exprs: Vec<&mut Expr>) -> Result<Plan> {
+    pub(super) fn expand_sets(&mut self, mut plan: Plan, mut exprs: Vec<&mut Expr>) -> Result<Plan> {
         loop {
             let mut calls = Vec::new();
             exprs.iter_mut().try_for_each(|expr| self.extract_sets(expr, &mut calls))?;
@@ -264,12 +207,4 @@ impl Binder<'_> {
         }
         Ok(Selection { plan, items })
     }
-}
-
-/// Whether the column belongs to the relation and the group keys include the relation's primary key.
-fn primary_key_determines(relation: &Relation, column: ColumnId, keys: &[(ColumnId, Expr)]) -> bool {
-    let RelationKind::Stored(TableScan { table, first }) = &relation.kind else { return false };
-    let is_grouped = |position: &usize| keys.iter().any(|(_, key)| key.as_column() == Some(first + position));
-    (*first..=first + table.key_position()).contains(&column)
-        && table.primary_key().and_then(Index::columns).is_some_and(|positions| positions.iter().all(is_grouped))
 }

@@ -147,6 +147,7 @@ impl Printer<'_> {
                 self.items(value_function(function).to_uppercase(), &[], &precision)
             }
             Ast::CaseExpr(case) => self.case(case),
+            Ast::GroupingFunc(call) => self.items("GROUPING(", &call.args, ")"),
             Ast::CoalesceExpr(coalesce) => self.items("COALESCE(", &coalesce.args, ")"),
             Ast::MinMaxExpr(extreme) => {
                 self.items(if extreme.op == MinMaxOp::Greatest { "GREATEST(" } else { "LEAST(" }, &extreme.args, ")")
@@ -359,7 +360,7 @@ impl Printer<'_> {
         let (listed, array) = call.args.split_at(call.args.len() - usize::from(call.func_variadic));
         self.items(format!("({modifier}"), listed, if listed.is_empty() || array.is_empty() { "" } else { ", " })?;
         self.items(if array.is_empty() { "" } else { "VARIADIC " }, array, "")?;
-        self.sort_keys(" ORDER BY ", &call.agg_order, &Self::value)?;
+        self.sort_keys(if call.agg_within_group { ") WITHIN GROUP (ORDER BY " } else { " ORDER BY " }, &call.agg_order, &Self::value)?;
         self.text(")");
         call.agg_filter.given().map_or(Ok(()), |filter| self.fill(" FILTER (WHERE {})", &[filter], Place::Free))?;
         let Some(window) = &call.over else { return Ok(()) };

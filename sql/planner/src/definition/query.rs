@@ -1,7 +1,7 @@
 //! Prints queries as `pg_get_viewdef` does.
 
 use sql_syntax::ast::{
-    self, CteMaterialize, JoinType, LockStrength, LockWaitPolicy, Node as Ast, SetOperation, SortByDir, SortByNulls, frame,
+    self, CteMaterialize, GroupingSetKind, JoinType, LockStrength, LockWaitPolicy, Node as Ast, SetOperation, SortByDir, SortByNulls, frame,
 };
 use sql_types::{Result, quote_ident};
 
@@ -109,7 +109,7 @@ impl Printer<'_> {
         }
         self.clause("  ", "WHERE ", &select.where_clause)?;
         if !select.group_clause.is_empty() {
-            self.line("  ", "GROUP BY ");
+            self.line("  ", if select.group_distinct { "GROUP BY DISTINCT " } else { "GROUP BY " });
             self.list(&select.group_clause, ", ", |printer, item| printer.group_key(item, &outputs))?;
         }
         self.clause(" ", "HAVING ", &select.having_clause)?;
@@ -183,8 +183,23 @@ impl Printer<'_> {
             Ast::RowExpr(row) if row.row_format != ast::CoercionForm::Call => {
                 self.list(&row.args, ", ", |printer, key| printer.group_key(key, outputs))
             }
-            Ast::GroupingSet(_) => {
-                self.text("()");
+            Ast::GroupingSet(set) => {
+                self.text(match set.kind {
+                    GroupingSetKind::Empty => "(",
+                    GroupingSetKind::Rollup => "ROLLUP(",
+                    GroupingSetKind::Cube => "CUBE(",
+                    GroupingSetKind::Sets => "GROUPING SETS (",
+                });
+                self.list(&set.content, ", ", |printer, element| {
+                    let is_list = match element {
+                        Ast::GroupingSet(_) => false,
+                        Ast::RowExpr(row) if row.row_format != ast::CoercionForm::Call => true,
+                        _ => set.kind == GroupingSetKind::Sets,
+                    };
+                    printer.text(if is_list { "(" } else { "" });
+                    printer.group_key(element, outputs).map(|()| printer.text(if is_list { ")" } else { "" }))
+                })?;
+                self.text(")");
                 Ok(())
             }
             _ => self.key(key, outputs),

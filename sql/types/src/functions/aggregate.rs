@@ -1,5 +1,8 @@
 //! Aggregate functions, and the signatures of window functions.
 
+mod ordered_set;
+mod regression;
+
 use super::math::float_result;
 use super::registry::{Body, Registry, Scalar};
 use super::string::join;
@@ -8,6 +11,9 @@ use crate::cast::fit_float;
 use crate::error::ensure;
 use crate::limits::check_size;
 use crate::{Datum, DefaultEnv, Env, Numeric, Result, Type, cast};
+
+/// Adds the arguments of a row to a state.
+pub(super) type Step = fn(&Call, &mut Vec<Datum>) -> Result<()>;
 
 /// `map` turns the arguments of each row into a partial result.
 #[derive(Clone, Copy, Debug)]
@@ -22,6 +28,11 @@ pub(super) enum Aggregate {
     /// `finish` gets all partial results, in order.
     Collect {
         map: Scalar,
+        finish: Scalar,
+    },
+    /// An ordered-set aggregate. `finish` gets the state, which is empty without rows. States cannot be merged.
+    Sorted {
+        step: Step,
         finish: Scalar,
     },
 }
@@ -96,6 +107,11 @@ impl Function {
         matches!(self.overload.body, Body::Aggregate(Aggregate::Count | Aggregate::Reduce { .. }))
     }
 
+    /// Whether this is an aggregate that is called with `WITHIN GROUP`. It needs all rows in that order, in one accumulator.
+    pub fn is_ordered_set(&self) -> bool {
+        matches!(self.overload.body, Body::Aggregate(Aggregate::Sorted { .. }))
+    }
+
     /// Whether the last digits of this aggregate depend on how partial results are combined.
     pub fn rounds(&self) -> bool {
         matches!(self.ret, Type::Float4 | Type::Float8) && !matches!(self.name, "min" | "max")
@@ -131,15 +147,23 @@ impl Function {
 }
 
 impl Accumulator {
-    /// Adds a row. Most aggregates ignore one whose first argument is NULL.
+    /// Adds a row. Most aggregates ignore one with a NULL argument.
     pub fn update(&mut self, args: &[Datum], env: &dyn Env) -> Result<()> {
-        if self.function.strict && args.first().is_some_and(Datum::is_null) {
+        let aggregate = self.function.aggregate()?;
+        // The delimiter of `string_agg` may be NULL.
+        if self.function.skips(if matches!(aggregate, Aggregate::Collect { .. }) { &args[..args.len().min(1)] } else { args }) {
             return Ok(());
         }
         self.count += 1;
-        match self.function.aggregate()? {
+        match aggregate {
             Aggregate::Count => Ok(()),
             Aggregate::Reduce { map, .. } | Aggregate::Collect { map, .. } => self.push(self.function.run(map, args, env)?),
+            Aggregate::Sorted { step, .. } => {
+                let known = self.partials.len();
+                step(&Call { function: &self.function, args, env }, &mut self.partials)?;
+                self.bytes += self.partials[known..].iter().map(Datum::memory_size).sum::<usize>();
+                Ok(())
+            }
         }
     }
 
@@ -159,7 +183,7 @@ impl Accumulator {
     pub fn finish(&self, env: &dyn Env) -> Result<Datum> {
         match self.function.aggregate()? {
             Aggregate::Collect { .. } if self.partials.is_empty() && self.function.routine.is_none() => Ok(Datum::Null),
-            Aggregate::Collect { finish, .. } => self.function.run(finish, &self.partials, env),
+            Aggregate::Collect { finish, .. } | Aggregate::Sorted { finish, .. } => self.function.run(finish, &self.partials, env),
             _ => self.function.conclude(Partial { count: self.count, value: self.partials.first().cloned() }, env),
         }
     }
@@ -171,7 +195,9 @@ impl Accumulator {
 
     /// Adds the rows of another accumulator of the same function.
     pub fn merge(&mut self, state: &Datum) -> Result<()> {
-        let Some([Datum::Int(count), partials @ ..]) = state.as_array() else { return Err(self.function.misused()) };
+        let Some([Datum::Int(count), partials @ ..]) = state.as_array().filter(|_| !self.function.is_ordered_set()) else {
+            return Err(self.function.misused());
+        };
         self.count += count;
         partials.iter().try_for_each(|partial| self.push(partial.clone()))
     }
@@ -255,6 +281,8 @@ pub(super) fn register(r: &mut Registry) {
     r.add("row_number rank dense_rank() int8; percent_rank cume_dist() float8; ntile(int4) int4", Body::Window);
     r.add("lag lead(anyelement, int4?) anyelement; lag lead(anycompatible, int4, anycompatible) anycompatible", Body::Window);
     r.add("first_value last_value(anyelement) anyelement; nth_value(anyelement, int4) anyelement", Body::Window);
+    ordered_set::register(r);
+    regression::register(r);
 }
 
 fn exact(c: &Call, index: usize) -> Result<Numeric> {

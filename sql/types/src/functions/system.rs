@@ -45,9 +45,9 @@ const PRIVILEGE_FUNCTIONS: &str = "has_table_privilege has_any_column_privilege 
     has_database_privilege has_function_privilege has_type_privilege";
 
 /// PostgreSQL functions that get 0A000 instead of "does not exist". A trailing underscore stands for a family.
-const UNSUPPORTED: &str = "acosd acosh array_ asind asinh atan2d atand atanh convert corr cosd cotd covar_ current_time \
-    factorial get_bit has_ inet_ json_ jsonb_ lo_ min_scale mode normalize overlaps parse_ident percentile_ pg_ point range_ regexp_ \
-    regr_ set_bit set_byte setseed sind tand timeofday to_ ts_ txid_ unistr xmlagg xpath xml_ is_normalized similar_escape";
+const UNSUPPORTED: &str = "acosd acosh array_ asind asinh atan2d atand atanh convert cosd cotd current_time \
+    factorial get_bit has_ inet_ json_ jsonb_ lo_ min_scale normalize overlaps parse_ident pg_ point range_ regexp_ \
+    set_bit set_byte setseed sind tand timeofday to_ ts_ txid_ unistr xmlagg xpath xml_ is_normalized similar_escape";
 
 /// PostgreSQL's number for UTF-8, the only encoding of a database.
 const UTF8: i64 = 6;
