@@ -108,6 +108,11 @@ pub(crate) fn encode_row(table: &Table, row: &[Datum], buffer: &mut Vec<u8>) -> 
     Bytes::copy_from_slice(buffer)
 }
 
+/// The value of a column in the rows that were stored before it was added.
+pub(crate) fn missing_value(_table: &Table, _position: usize) -> Datum {
+    Datum::Null
+}
+
 /// Returns the table's columns followed by the key. Positions that are not `wanted` are NULL.
 pub(crate) fn decode_row(table: &Table, key: &[u8], mut value: &[u8], wanted: impl Fn(usize) -> bool) -> Result<Row> {
     let mut row = Vec::with_capacity(table.columns.len() + 1);
@@ -115,10 +120,12 @@ pub(crate) fn decode_row(table: &Table, key: &[u8], mut value: &[u8], wanted: im
         let is_wanted = wanted(row.len());
         row.push(if is_wanted { encoding::decode_value(&mut value)? } else { encoding::skip_value(&mut value).map(|()| Datum::Null)? });
     }
+    let stored = row.len();
     row.resize(table.columns.len(), Datum::Null);
     for (value, column) in row.iter_mut().zip(&table.columns).filter(|(_, column)| column.ty.user_type().is_some()) {
         *value = column.ty.restore(value);
     }
+    (stored..row.len()).filter(|position| wanted(*position)).for_each(|position| row[position] = missing_value(table, position));
     row.push(if wanted(row.len()) { Datum::Bytea(key.into()) } else { Datum::Null });
     Ok(row)
 }
