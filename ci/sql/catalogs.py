@@ -77,6 +77,28 @@ VIEWS = {
     "constraint_schema": "table_constraints check_constraints referential_constraints",
 }
 
+# Queries on the rows that describe built-in objects, each with the least number of rows.
+BUILTINS = [
+    (
+        """SELECT oid, typname, typnamespace, typlen, typbyval, typtype, typcategory, typispreferred, typdelim, typelem, typarray,
+        typinput::text, typoutput::text, typreceive::text, typsend::text, typalign, typstorage, typtypmod, typcollation
+        FROM pg_type WHERE typnamespace = 11 AND typtype <> 'c' AND typname NOT LIKE '\\_pg\\_%'""",
+        90,
+    ),
+    (
+        """SELECT proname, prokind, proretset, prorettype, proargtypes::text FROM pg_proc
+        WHERE proname IN ('lower', 'array_in', 'enum_in', 'int4send', 'numeric_recv', 'now', 'sum', 'rank', 'json_each') AND prorettype <> 2249""",
+        12,
+    ),
+    ("SELECT oprname, oprkind, oprleft, oprright, oprresult FROM pg_operator WHERE oprright IN (23, 1700) AND oprname IN ('=', '-')", 10),
+    ("SELECT castsource, casttarget, castcontext FROM pg_cast WHERE castsource IN (20, 23, 1082, 1700, 3802)", 30),
+    ("SELECT oid, amname, amtype FROM pg_am", 7),
+    ("SELECT opcmethod, opcname, opcintype, opcdefault FROM pg_opclass WHERE opcname ~ '^(int4|text|jsonb|array|range)_(p.*)?ops'", 15),
+    ("SELECT oid, collname, collprovider, collencoding, collcollate, collctype FROM pg_collation", 3),
+    ("SELECT rngtypid, rngsubtype, opcname FROM pg_range JOIN pg_opclass c ON c.oid = rngsubopc", 6),
+    ("SELECT word, catcode, catdesc FROM pg_get_keywords() WHERE word < 'error' AND word NOT IN ('absent', 'conditional', 'empty', 'enforced')", 120),
+]
+
 
 def view_queries(server: Endpoint) -> str:
     """Leaves out the check constraints that PostgreSQL derives from NOT NULL."""
@@ -92,6 +114,15 @@ def view_queries(server: Endpoint) -> str:
     return script
 
 
+def compare_builtins(ours: Endpoint, reference: Endpoint) -> None:
+    """Every built-in row of ours must be one of PostgreSQL's."""
+    with ours.connect() as mine, reference.connect() as theirs:
+        for query, rows_min in BUILTINS:
+            rows = set(mine.execute(query))
+            assert len(rows) >= rows_min, (query, len(rows))
+            assert not (extra := rows - set(theirs.execute(query))), (query, sorted(extra))
+
+
 def psql(server: Endpoint, script: str) -> list[str]:
     return server.tool("psql", "--no-psqlrc", "--echo-all", "--set=ON_ERROR_STOP=1", "shop", stdin=script).splitlines()
 
@@ -102,6 +133,7 @@ def main() -> None:
         reference = Endpoint(postgres.port, ours.user)
         for server in (ours, reference):
             server.tool("createdb", "shop")
+        compare_builtins(ours, reference)
         psql(reference, "ALTER SCHEMA public OWNER TO CURRENT_USER")
         script = SCHEMA + COMMANDS + view_queries(ours)
         expected, actual = psql(reference, script), psql(ours, script)

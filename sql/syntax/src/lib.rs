@@ -7,6 +7,7 @@
 
 pub mod ast;
 mod decode;
+mod keywords;
 mod library;
 mod tokens;
 
@@ -15,6 +16,7 @@ use std::ops::Range;
 use sql_types::{Error, Result};
 
 use self::ast::{Node, ParseResult, SelectStmt, TypeName};
+pub use self::keywords::{KeywordKind, keywords};
 use self::library::Mode;
 pub use self::tokens::{count_tokens, tokens};
 

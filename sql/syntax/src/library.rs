@@ -3,7 +3,6 @@
 
 use std::ffi::{CStr, CString, c_char, c_int};
 
-use pg_query as _;
 use sql_types::{Error, Result, sqlstate};
 
 /// `PgQueryParseMode`.

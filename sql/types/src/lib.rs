@@ -39,6 +39,8 @@ pub use functions::{Accumulator, Function, FunctionKind, Rows, Volatility, funct
 #[doc(hidden)]
 pub use functions::{EXTENSIONS, FrameExclusion, Partial, Resolution, resolve_call, resolve_symbol};
 #[doc(hidden)]
+pub use functions::{Signature, signatures, type_category};
+#[doc(hidden)]
 pub use hash::partition_hash;
 pub use json::Json;
 #[doc(hidden)]

@@ -6,7 +6,6 @@ use sql_planner::schema::Oid;
 pub(super) const TABLES: &[(Oid, &str, &str)] = &[
     (2602, "pg_amop", "oid oid, amopfamily oid, amoplefttype oid, amoprighttype oid, amopstrategy int2, amopopr oid, amopmethod oid"),
     (2603, "pg_amproc", "oid oid, amprocfamily oid, amproclefttype oid, amprocrighttype oid, amprocnum int2, amproc regproc"),
-    (2605, "pg_cast", "oid oid, castsource oid, casttarget oid, castfunc oid, castcontext char, castmethod char"),
     (2607, "pg_conversion", "oid oid, conname name, connamespace oid, conowner oid"),
     (2964, "pg_db_role_setting", "setdatabase oid, setrole oid, setconfig _text"),
     (3466, "pg_event_trigger", "oid oid, evtname name, evtevent name, evtowner oid, evtfoid oid, evtenabled char, evttags _text"),
@@ -23,11 +22,6 @@ pub(super) const TABLES: &[(Oid, &str, &str)] = &[
     (3118, "pg_foreign_table", "ftrelid oid, ftserver oid, ftoptions _text"),
     (3394, "pg_init_privs", "objoid oid, classoid oid, objsubid int4, privtype char, initprivs _text"),
     (2995, "pg_largeobject_metadata", "oid oid, lomowner oid, lomacl _text"),
-    (
-        2617,
-        "pg_operator",
-        "oid oid, oprname name, oprnamespace oid, oprowner oid, oprkind char, oprleft oid, oprright oid, oprresult oid, oprcode regproc",
-    ),
     (2753, "pg_opfamily", "oid oid, opfmethod oid, opfname name, opfnamespace oid, opfowner oid"),
     (
         6104,

@@ -32,10 +32,11 @@ mod types;
 mod views;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use futures::future::BoxFuture;
 use sql_executor::{Context, Row};
+use sql_planner::Expr;
 use sql_planner::objects::Object;
 use sql_planner::schema::{Column, Oid, Table, TableKind};
 use sql_types::{Datum, DefaultEnv, Error, Result, Type};
@@ -65,13 +66,15 @@ enum Source {
     PerObject(fn(&Context, &Object) -> Option<Row>),
     /// Needs a request to the engine.
     Engine(fn(&Context) -> BoxFuture<'_, Result<Vec<Row>>>),
-    Builtin(builtin::Export),
+    /// The rows of built-in objects, and those of the users' objects, which are made with [`builtin::derive`].
+    Builtin(fn() -> Vec<Row>, Option<fn(&Context) -> Vec<Row>>),
 }
 
 struct SystemTable {
     table: Arc<Table>,
     constants: Vec<Option<Datum>>,
     source: Source,
+    builtin: OnceLock<Vec<Row>>,
 }
 
 static TABLES: LazyLock<BTreeMap<Oid, SystemTable>> = LazyLock::new(|| {
@@ -107,7 +110,17 @@ impl Declaration {
         let (columns, constants) = self.columns.split(',').map(|column| parse_column(column).expect("a valid column declaration")).unzip();
         let (schema, name, owner) = (schema.into(), self.name.into(), names::BOOTSTRAP_USER.into());
         let table = Table { oid: self.oid, schema, name, owner, kind: TableKind::System, columns, ..Table::default() };
-        SystemTable { table: Arc::new(table), constants, source: self.source }
+        SystemTable { table: Arc::new(table), constants, source: self.source, builtin: OnceLock::new() }
+    }
+}
+
+impl SystemTable {
+    /// Adds the constant columns to a row of the source.
+    fn complete(&self, row: Row) -> Result<Row> {
+        let mut values = row.into_iter();
+        let row: Option<Row> = self.constants.iter().map(|constant| constant.clone().or_else(|| values.next())).collect();
+        let wrong_width = || Error::internal(format_args!("a row of {} has the wrong width", self.table.name));
+        row.filter(|_| values.next().is_none()).ok_or_else(wrong_width)
     }
 }
 
@@ -117,6 +130,7 @@ fn parse_column(declaration: &str) -> Option<(Column, Option<Datum>)> {
     let constant = match words.next() {
         None => None,
         Some("null") => Some(Datum::Null),
+        Some("comma") => Some(",".into()),
         Some(text) => Some(Datum::from_text(text, column.ty, &DefaultEnv).ok()?),
     };
     Some((column, constant))
@@ -132,8 +146,24 @@ pub(crate) fn table_by_oid(oid: Oid) -> Option<Arc<Table>> {
     TABLES.get(&oid).map(|system| system.table.clone())
 }
 
-/// All rows of a system table.
-pub(crate) async fn rows(table: &Table, context: &Context) -> Result<Arc<[Row]>> {
+/// Whether [`rows`] finds the rows that have given values in this column without computing the others.
+#[allow(dead_code, reason = "for the planning of index joins")]
+pub(crate) fn can_search(table: &Table, position: usize) -> bool {
+    let is_fixed = TABLES.get(&table.oid).is_some_and(|system| matches!(system.source, Source::Empty));
+    is_fixed && position < table.columns.len()
+}
+
+/// About how many rows a system table has.
+#[allow(dead_code, reason = "for the planning of joins")]
+pub(crate) fn estimated_rows(table: &Table, context: &Context) -> f64 {
+    match TABLES.get(&table.oid).map(|system| system.source) {
+        Some(Source::Empty) | None => 0.0,
+        _ => (builtin::rows(table.oid).len() + TABLES.len() + context.catalog().tables().size_hint().0) as f64,
+    }
+}
+
+/// The rows of a system table that pass `filter`, which reads the table's row, and possibly others.
+pub(crate) async fn rows(table: &Table, _filter: Option<&Expr>, context: &Context) -> Result<Arc<[Row]>> {
     context.system_rows(table.oid, compute_rows(table, context)).await
 }
 
@@ -145,14 +175,9 @@ async fn compute_rows(table: &Table, context: &Context) -> Result<Vec<Row>> {
         Source::PerRelation(rows) => context.catalog().tables().flat_map(|relation| rows(context, relation)).collect(),
         Source::Engine(rows) => rows(context).await?,
         Source::PerObject(row) => objects(context).filter_map(|object| row(context, object)).collect(),
-        Source::Builtin(export) => return Ok([builtin::rows(table.oid), &(export.added)(context)].concat()),
+        Source::Builtin(_, added) => return Ok([builtin::rows(table.oid), &added.map_or_else(Vec::new, |rows| rows(context))].concat()),
     };
-    let complete = |row: Row| {
-        let mut values = row.into_iter();
-        let row: Option<Row> = system.constants.iter().map(|constant| constant.clone().or_else(|| values.next())).collect();
-        row.filter(|_| values.next().is_none()).ok_or_else(|| Error::internal(format_args!("a row of {} has the wrong width", table.name)))
-    };
-    rows.into_iter().map(complete).collect()
+    rows.into_iter().map(|row| system.complete(row)).collect()
 }
 
 /// System tables and the users' relations.
@@ -195,6 +220,13 @@ mod tests {
     fn every_built_in_type_is_listed() {
         let is_listed = |ty: &Type| builtin::field(builtin::PG_TYPE, ty.oid(), "typname") == ty.name().into();
         assert_eq!(Vec::from_iter(Type::all().filter(|ty| !ty.is_extension() && !is_listed(ty))), []);
+    }
+
+    #[test]
+    fn built_in_rows_have_distinct_oids() {
+        for table in builtin::TABLES {
+            assert!(builtin::rows(table.oid).windows(2).all(|pair| pair[0][0] < pair[1][0]), "{}", table.name);
+        }
     }
 
     #[test]

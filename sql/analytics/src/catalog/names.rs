@@ -151,8 +151,8 @@ pub(super) fn parse_type(context: &Context, text: &str) -> Result<Oid> {
 fn type_oid(context: &Context, name: &TypeName) -> Result<Oid> {
     match name.names.name() {
         // Only the signatures of built-in functions have these.
-        "cstring" => Ok(2275),
-        "internal" => Ok(2281),
+        "cstring" => Ok(builtin::CSTRING),
+        "internal" => Ok(builtin::INTERNAL),
         _ => bind_type(name, context).map(|(ty, _)| ty.oid()).map_err(without_position),
     }
 }

@@ -14,9 +14,6 @@ pub(super) const PLPGSQL: Oid = 13_600;
 const INTERNAL: Oid = 12;
 const SQL: Oid = 14;
 
-/// `boolin`, from which the rows of routines are derived.
-const TEMPLATE: Oid = 1242;
-
 pub(super) const TABLES: &[Declaration] = &[
     Declaration {
         oid: PG_LANGUAGE,
@@ -80,7 +77,8 @@ fn describe(context: &Context, object: &Object, routine: &Routine) -> Row {
         proconfig: optional_array(routine.settings.iter().map(|(name, value)| format!("{name}={value}"))),
         proargdefaults: (!defaults.is_empty()).then(|| sql_planner::definition::join(&defaults)), prosrc: &*routine.body, proacl: privileges::routine_access_list(object),
     ];
-    builtin::derive(PG_PROC, TEMPLATE, values)
+    // Every column that differs between built-in rows is replaced.
+    builtin::derive(PG_PROC, builtin::rows(PG_PROC)[0][0].as_int().unwrap_or_default() as Oid, values)
 }
 
 /// The code in `pg_proc`, and the SQL spelling.

@@ -24,7 +24,7 @@ async fn evaluate(exprs: &[Expr], context: &Context) -> sql_types::Result<Row> {
 
 async fn system_rows(table: &Table, filter: Option<&Expr>, positions: &[usize], context: &Arc<Context>) -> sql_types::Result<Vec<Row>> {
     let mut rows = Vec::new();
-    for row in catalog::rows(table, context).await?.iter() {
+    for row in catalog::rows(table, filter, context).await?.iter() {
         if let Some(filter) = filter
             && filter.eval_io(row, &context.eval(), &**context).await?.as_bool() != Some(true)
         {

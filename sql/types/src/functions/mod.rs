@@ -16,6 +16,7 @@ mod hstore;
 mod json_build;
 mod json_query;
 mod json_record;
+mod listing;
 mod math;
 mod network;
 mod pattern;
@@ -32,6 +33,7 @@ mod template;
 mod trigram;
 
 pub use aggregate::{Accumulator, FrameExclusion, Partial};
+pub use listing::{Signature, signatures, type_category};
 use registry::{Body, Overload};
 pub use resolve::{Resolution, function_kind, resolve_call, resolve_function, resolve_operator, resolve_symbol};
 

@@ -93,6 +93,11 @@ impl Overload {
         count >= self.required && (self.variadic || count <= self.parameters.len())
     }
 
+    /// The numbers of arguments, without repetitions of a variadic one.
+    pub(super) fn counts(&self) -> std::ops::RangeInclusive<usize> {
+        self.required..=self.parameters.len()
+    }
+
     pub(super) fn parameter(&self, index: usize) -> Parameter {
         self.parameters[index.min(self.parameters.len() - 1)]
     }
@@ -164,6 +169,10 @@ pub(super) static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
 impl Registry {
     pub(super) fn overloads(&self, name: &str) -> &[Overload] {
         self.0.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &Overload> {
+        self.0.values().flatten()
     }
 
     pub(super) fn scalar(&mut self, declarations: &'static str, body: Scalar) {

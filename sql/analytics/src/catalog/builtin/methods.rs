@@ -1,0 +1,69 @@
+//! The rows that describe access methods and operator classes.
+
+use sql_executor::Row;
+use sql_planner::schema::Oid;
+use sql_types::Type;
+
+use super::{BTREE, HEAP, numbered, types};
+
+const HASH: Oid = 405;
+const GIST: Oid = 783;
+const GIN: Oid = 2742;
+const BRIN: Oid = 3580;
+const SPGIST: Oid = 4000;
+
+/// The classes other than the defaults of ordered types: the methods, the name, the indexed type, and whether it is that type's default.
+const CLASSES: &[(&[Oid], &str, &str, bool)] = &[
+    (&[BTREE, HASH], "text_pattern_ops", "text", false),
+    (&[BTREE, HASH], "varchar_ops", "text", false),
+    (&[BTREE, HASH], "varchar_pattern_ops", "text", false),
+    (&[BTREE, HASH], "bpchar_pattern_ops", "bpchar", false),
+    (&[BTREE, HASH], "cidr_ops", "inet", false),
+    (&[GIN], "array_ops", "anyarray", true),
+    (&[GIN], "jsonb_ops", "jsonb", true),
+    (&[GIN], "jsonb_path_ops", "jsonb", false),
+    (&[GIN], "gin_trgm_ops", "text", false),
+    (&[GIN, GIST], "tsvector_ops", "tsvector", true),
+    (&[GIST], "tsquery_ops", "tsquery", true),
+    (&[GIST], "gist_trgm_ops", "text", false),
+    (&[GIST], "inet_ops", "inet", false),
+    (&[GIST], "point_ops", "point", true),
+    (&[GIST, SPGIST], "range_ops", "anyrange", true),
+    (&[SPGIST], "inet_ops", "inet", true),
+    (&[SPGIST], "text_ops", "text", true),
+    (&[SPGIST], "quad_point_ops", "point", true),
+    (&[SPGIST], "kd_point_ops", "point", false),
+];
+
+pub(super) fn rows() -> Vec<Row> {
+    let indexes = [(BTREE, "btree"), (HASH, "hash"), (GIST, "gist"), (GIN, "gin"), (BRIN, "brin"), (SPGIST, "spgist")];
+    indexes.into_iter().map(|(oid, name)| row![oid, name, "i"]).chain([row![HEAP, "heap", "t"]]).collect()
+}
+
+pub(super) fn classes() -> Vec<Row> {
+    let stored = types::scalars().filter(|ty| !ty.is_pseudo() && ty.is_ordered() && indexed_type(*ty) == *ty);
+    let ordered = stored.chain([Type::AnyArray, Type::AnyEnum, Type::AnyRange, Type::Record]).flat_map(|ty| {
+        let name = ty.name().trim_start_matches("any");
+        [(BTREE, "ops"), (HASH, "ops"), (BRIN, "minmax_ops")].map(|(method, suffix)| (method, format!("{name}_{suffix}"), ty, true))
+    });
+    let declared = CLASSES.iter().flat_map(|&(methods, name, ty, is_default)| {
+        methods.iter().filter_map(move |method| Some((*method, name.to_owned(), Type::from_name(ty)?, is_default)))
+    });
+    let describe =
+        |(method, name, ty, is_default): (Oid, String, Type, bool)| (format!("{method} {name}"), row![method, name, ty.oid(), is_default]);
+    numbered(ordered.chain(declared).map(describe))
+}
+
+/// The type whose operator classes apply to this one.
+pub(super) fn indexed_type(ty: Type) -> Type {
+    match ty.base() {
+        Type::Varchar | Type::Citext => Type::Text,
+        Type::Cidr => Type::Inet,
+        Type::Array(_) => Type::AnyArray,
+        ty if ty.is_oid() => Type::Oid,
+        ty if ty.labels().is_some() => Type::AnyEnum,
+        ty if ty.subtype().is_some() => Type::AnyRange,
+        ty if ty.is_row() => Type::Record,
+        ty => ty,
+    }
+}

@@ -1,0 +1,75 @@
+//! Describes the built-in functions, operators and types for the system catalogs.
+
+use super::registry::{Body, Overload, Parameter, REGISTRY};
+use super::{FunctionKind, Volatility};
+use crate::Type;
+use crate::types::Category;
+
+/// The OID of the pseudo-type `"any"`.
+const ANY: u32 = 2276;
+
+/// One way to call a built-in function or operator. Types are given by OID.
+pub struct Signature {
+    /// The name or operator symbol.
+    pub name: &'static str,
+    /// The types of the arguments.
+    pub parameters: Vec<u32>,
+    /// Whether the last parameter can be repeated.
+    pub is_variadic: bool,
+    /// The result type.
+    pub result: u32,
+    /// How it is evaluated.
+    pub kind: FunctionKind,
+    /// Whether a NULL argument makes the result NULL.
+    pub is_strict: bool,
+    /// Whether results can be reused.
+    pub volatility: Volatility,
+}
+
+/// The functions and operators that need no extension, in no particular order. Each optional parameter adds a signature.
+pub fn signatures() -> impl Iterator<Item = Signature> {
+    let listed = REGISTRY.all().filter(|overload| overload.extension.is_none() && !matches!(overload.body, Body::Unsupported));
+    listed.flat_map(|overload| overload.counts().map(|count| signature(overload, count)))
+}
+
+fn signature(overload: &Overload, count: usize) -> Signature {
+    Signature {
+        name: overload.name,
+        parameters: (0..count).map(|index| oid(overload.parameter(index))).collect(),
+        is_variadic: overload.accepts_count(usize::MAX),
+        result: oid(overload.result),
+        kind: overload.kind(),
+        is_strict: overload.strict,
+        volatility: overload.volatility,
+    }
+}
+
+fn oid(parameter: Parameter) -> u32 {
+    match parameter {
+        Parameter::Exact(ty) => ty.oid(),
+        _ => Type::all().find(|ty| Parameter::from(*ty) == parameter).map_or(ANY, Type::oid),
+    }
+}
+
+/// `typcategory` and `typispreferred` in `pg_type`.
+pub fn type_category(ty: Type) -> (&'static str, bool) {
+    let code = match ty.category() {
+        Category::Array if ty.is_pseudo() => "P",
+        Category::Array => "A",
+        Category::Bits => "V",
+        Category::Boolean => "B",
+        Category::Composite => "C",
+        Category::DateTime => "D",
+        Category::Enum => "E",
+        Category::Internal => "Z",
+        Category::Network => "I",
+        Category::Number => "N",
+        Category::Range => "R",
+        Category::Pseudo => "P",
+        Category::String => "S",
+        Category::Timespan => "T",
+        Category::Unknown => "X",
+        _ => "U",
+    };
+    (code, ty.is_preferred())
+}
