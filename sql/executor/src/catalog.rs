@@ -1,21 +1,29 @@
 //! An immutable snapshot of one database's definitions.
+//!
+//! Its maps are persistent, so a changed copy costs time and memory only for what differs.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+mod index;
+mod load;
+mod log;
+
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use sql_planner::objects::{Object, Objects};
+use rpds::{HashTrieMapSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
+use sql_planner::objects::{Object, Objects, counted};
 use sql_planner::schema::{Constraint, Database, ForeignKey, Index, Oid, Privilege, Schema, Table};
-use sql_storage::Transaction;
-use sql_types::{Result, Type};
+use sql_types::{ARRAY_OID_OFFSET, Result, Type};
 
+use self::index::Properties;
+pub use self::index::Property;
+pub(crate) use self::log::announce_change;
+use self::log::{Log, RecordId};
 use crate::access::ScanMethods;
-use crate::layout::{self, FORMAT_VERSION, record};
 use crate::privileges::PUBLIC;
 use crate::rules::{Domain, Rules};
-use crate::stored::{self, Relations};
-use crate::{QueryEngine, lock};
+use crate::{layout, lock};
 
 const PUBLIC_SCHEMA: Oid = 2200;
 
@@ -26,33 +34,45 @@ pub struct Catalog {
     /// Unique in the process. Cached plans are valid for one generation.
     pub(crate) generation: u64,
     database: Database,
-    schemas: BTreeMap<String, Schema>,
-    tables: BTreeMap<Oid, Arc<Table>>,
+    schemas: RedBlackTreeMapSync<Oid, Schema>,
+    schema_names: RedBlackTreeMapSync<String, Oid>,
+    tables: RedBlackTreeMapSync<Oid, Arc<Table>>,
     /// By schema, the relation that has a name or an index with that name.
-    names: HashMap<String, HashMap<Arc<str>, Oid>>,
-    /// The committed table records with their parsed form, which the next load reuses.
-    records: Arc<HashMap<Oid, (Bytes, Arc<Table>)>>,
-    objects: Arc<Objects>,
-    /// The committed records of `objects`.
-    object_records: HashMap<Oid, Bytes>,
-    /// Whether any definition may be declared with a user-defined type.
-    pub(crate) uses_types: bool,
+    names: HashTrieMapSync<String, HashTrieMapSync<String, Oid>>,
+    objects: Objects,
+    properties: Properties,
+    /// The records of the committed version.
+    records: HashTrieMapSync<RecordId, Bytes>,
+    log: Log,
     /// Set in a transaction's private copy: what it was made from.
     base: Option<Arc<Catalog>>,
     /// The objects that the transaction has created, changed or dropped.
-    changed: BTreeSet<Oid>,
+    changed: RedBlackTreeSetSync<Oid>,
+    /// Those that have changed since the last [`Self::link`].
+    unlinked: Vec<Oid>,
     rules: Mutex<HashMap<Oid, Arc<Rules>>>,
     domains: Mutex<HashMap<Oid, Arc<Domain>>>,
-    by_storage: OnceLock<HashMap<u32, Oid>>,
+    numbers: Mutex<Numbers>,
     /// What the access paths made from its rules may use.
     pub(crate) scan_methods: ScanMethods,
     variants: Mutex<HashMap<ScanMethods, Arc<Catalog>>>,
 }
 
+/// The OIDs that [`Catalog::number`] has handed out, and the owner of each.
+#[derive(Default)]
+struct Numbers {
+    by_part: HashMap<(Oid, usize), Oid>,
+    owners: Vec<Oid>,
+}
+
+fn next_generation() -> u64 {
+    static GENERATION: AtomicU64 = AtomicU64::new(0);
+    GENERATION.fetch_add(1, Ordering::Relaxed)
+}
+
 impl Catalog {
     /// The catalog of a database on which no DDL has run.
     pub(crate) fn new(database: Database) -> Self {
-        static GENERATION: AtomicU64 = AtomicU64::new(0);
         let public = Schema {
             oid: PUBLIC_SCHEMA,
             name: "public".to_owned(),
@@ -60,81 +80,61 @@ impl Catalog {
             grants: [(PUBLIC.to_owned(), [Privilege::Usage].into())].into(),
             comment: Some("standard public schema".to_owned()),
         };
-        Self {
-            version: None,
-            generation: GENERATION.fetch_add(1, Ordering::Relaxed),
+        let (schemas, schema_names, tables, names, objects, properties, records, log) = Default::default();
+        let (version, base, changed, unlinked, rules, domains, numbers) = Default::default();
+        let mut catalog = Self {
+            version,
+            generation: next_generation(),
             database,
-            schemas: [(public.name.clone(), public)].into(),
-            tables: BTreeMap::new(),
-            names: HashMap::new(),
-            records: Arc::default(),
+            schemas,
+            schema_names,
+            tables,
+            names,
+            objects,
+            properties,
+            records,
+            log,
+            base,
+            changed,
+            unlinked,
+            rules,
+            domains,
+            numbers,
+            scan_methods: ScanMethods::ALL,
+            variants: Mutex::default(),
+        };
+        catalog.put_schema(public);
+        Self { changed: Default::default(), ..catalog }
+    }
+
+    /// The same definitions, without what has been computed from them.
+    fn copy(&self) -> Self {
+        Self {
+            version: self.version,
+            generation: next_generation(),
+            database: self.database.clone(),
+            schemas: self.schemas.clone(),
+            schema_names: self.schema_names.clone(),
+            tables: self.tables.clone(),
+            names: self.names.clone(),
+            objects: self.objects.clone(),
+            properties: self.properties.clone(),
+            records: self.records.clone(),
+            log: self.log.clone(),
             base: None,
-            changed: BTreeSet::new(),
+            changed: self.changed.clone(),
+            unlinked: Vec::new(),
             rules: Mutex::default(),
-            objects: Arc::default(),
-            object_records: HashMap::new(),
-            uses_types: false,
             domains: Mutex::default(),
-            by_storage: OnceLock::new(),
+            numbers: Mutex::default(),
             scan_methods: ScanMethods::ALL,
             variants: Mutex::default(),
         }
     }
 
-    /// Reads the committed catalog in the snapshot of `transaction`, where it has `version`.
-    pub(crate) async fn reload(&self, transaction: &Transaction, version: u64, engine: &dyn QueryEngine) -> Result<Self> {
-        let mut catalog = Self::new(self.database.clone());
-        let (mut records, mut decoded, mut statistics) = (HashMap::new(), Vec::new(), Vec::new());
-        let mut scan = transaction.scan_committed(layout::range(layout::CATALOG));
-        while let Some(page) = scan.next_page().await? {
-            for (key, value) in page {
-                match layout::split_catalog_key(&key) {
-                    Some((record::FORMAT, _)) => {
-                        let format: u32 = layout::decode_record(&value)?;
-                        ensure!(
-                            (layout::FIRST_FORMAT..=FORMAT_VERSION).contains(&format),
-                            FEATURE_NOT_SUPPORTED,
-                            "SQL storage format {format} needs a newer corewheel-sql"
-                        );
-                        catalog.schemas.clear();
-                    }
-                    Some((record::SCHEMA, _)) => catalog.put_schema(layout::decode_record(&value)?),
-                    Some((record::TABLE, oid)) => {
-                        let known = self.records.get(&oid).filter(|(record, _)| *record == value).map(|(_, table)| table.clone());
-                        decoded.extend(known.is_none().then_some(oid));
-                        let table = known.map_or_else(|| stored::decode(&value).map(Arc::new), Ok)?;
-                        catalog.put_table(table.clone());
-                        records.insert(oid, (value, table));
-                    }
-                    Some((record::OBJECT, oid)) => {
-                        let known = self.objects.get(oid).filter(|_| self.object_records.get(&oid) == Some(&value)).cloned();
-                        catalog.put_object(known.map_or_else(|| layout::decode_record(&value).map(Arc::new), Ok)?);
-                        catalog.object_records.insert(oid, value);
-                    }
-                    Some((record::STATISTICS, oid)) => statistics.push((oid, layout::decode_record(&value)?)),
-                    _ => bail!(DATA_CORRUPTED, "invalid catalog key {key:?}"),
-                }
-            }
-        }
-        catalog.link();
-        for oid in decoded {
-            if let Some(table) = (Relations { catalog: &catalog, engine }).upgrade(&catalog.tables[&oid]).map(Arc::new) {
-                records.entry(oid).and_modify(|record| record.1 = table.clone());
-                catalog.tables.insert(oid, table);
-            }
-        }
-        for (oid, statistics) in statistics {
-            catalog.tables.entry(oid).and_modify(|table| Arc::make_mut(table).statistics = Some(statistics));
-        }
-        Ok(Self { version: Some(version), records: Arc::new(records), changed: BTreeSet::new(), ..catalog })
-    }
-
     /// A copy to which DDL applies its changes.
     pub(crate) fn fork(self: &Arc<Self>) -> Self {
-        let (schemas, tables, names, changed) = (self.schemas.clone(), self.tables.clone(), self.names.clone(), self.changed.clone());
-        let base = Some(self.committed().clone());
-        let (objects, uses_types) = (self.objects.clone(), self.uses_types);
-        Self { version: self.version, schemas, tables, names, base, changed, objects, uses_types, ..Self::new(self.database.clone()) }
+        Self { base: Some(self.committed().clone()), ..self.copy() }
     }
 
     /// The same definitions, for planning with other scan methods.
@@ -142,7 +142,7 @@ impl Catalog {
         if scan_methods == self.scan_methods {
             return self.clone();
         }
-        let variant = || Arc::new(Self { scan_methods, generation: self.generation, base: None, ..self.fork() });
+        let variant = || Arc::new(Self { scan_methods, generation: self.generation, ..self.copy() });
         lock(&self.variants).entry(scan_methods).or_insert_with(variant).clone()
     }
 
@@ -164,43 +164,39 @@ impl Catalog {
             catalog.remove_table(oid);
             catalog.remove_object(oid);
         }
-        self.schemas().filter(|schema| self.changed.contains(&schema.oid)).for_each(|schema| catalog.put_schema(schema.clone()));
-        self.changed.iter().filter_map(|oid| self.table(*oid)).for_each(|table| catalog.put_table(table.clone()));
-        self.changed.iter().filter_map(|oid| self.objects.get(*oid)).for_each(|object| catalog.put_object(object.clone()));
+        for &oid in &self.changed {
+            self.schema_by_oid(oid).into_iter().for_each(|schema| catalog.put_schema(schema.clone()));
+            self.table(oid).into_iter().for_each(|table| catalog.put_table(table.clone()));
+            self.objects.get(oid).into_iter().for_each(|object| catalog.put_object(object.clone()));
+        }
         catalog.link();
         Arc::new(catalog)
     }
 
-    /// Gives every declaration the present definition of its type.
+    /// Gives the declarations that have changed, and those whose types have, the present definitions of their types.
     pub(crate) fn link(&mut self) {
-        if !self.uses_types {
-            return;
-        }
-        let mut known = HashMap::new();
+        let (unlinked, mut known) = (std::mem::take(&mut self.unlinked), HashMap::new());
+        let affected = self.with_type_users(unlinked);
         let mut relink = |types: Vec<&mut Type>| {
             let mut has_changed = false;
             for ty in types.into_iter().filter(|ty| ty.user_type().is_some()) {
-                let current = *known.entry(ty.oid()).or_insert_with(|| self.objects.current(*ty, &|oid| self.tables.get(&oid).cloned()));
+                let current = *known.entry(ty.oid()).or_insert_with(|| self.objects.current(*ty, &|oid| self.table(oid).cloned()));
                 has_changed |= std::mem::replace(ty, current).version() != current.version();
             }
             has_changed
         };
-        let typed = self
-            .tables
-            .values()
+        let tables: Vec<_> = (affected.iter().filter_map(|oid| self.table(*oid)))
             .filter(|table| table.columns.iter().any(|column| column.ty.user_type().is_some()))
-            .map(|table| Table::clone(table));
-        let tables: Vec<_> = typed
+            .map(|table| Table::clone(table))
             .filter_map(|mut table| relink(table.columns.iter_mut().map(|column| &mut column.ty).collect()).then_some(table))
             .collect();
-        let typed = self
-            .objects
-            .all()
+        let objects: Vec<_> = (affected.iter().filter_map(|oid| self.objects.get(*oid)))
             .filter(|object| object.types().iter().any(|ty| ty.user_type().is_some()))
-            .map(|object| Object::clone(object));
-        let objects: Vec<_> = typed.filter_map(|mut object| relink(object.types_mut()).then_some(object)).collect();
-        self.tables.extend(tables.into_iter().map(|table| (table.oid, Arc::new(table))));
-        objects.into_iter().for_each(|object| Arc::make_mut(&mut self.objects).insert(Arc::new(object)));
+            .map(|object| Object::clone(object))
+            .filter_map(|mut object| relink(object.types_mut()).then_some(object))
+            .collect();
+        tables.into_iter().for_each(|table| self.tables.insert_mut(table.oid, Arc::new(table)));
+        objects.into_iter().for_each(|object| self.objects.insert(Arc::new(object)));
     }
 
     /// Whether any DDL has been committed.
@@ -212,27 +208,21 @@ impl Catalog {
         self.schema(&schema.name).is_some_and(|own| layout::encode_record(own) == layout::encode_record(schema))
     }
 
-    /// Of two committed versions, the relations that this one has and the other lacks or defines differently.
-    pub(crate) fn tables_changed_from<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Arc<Table>> {
-        let changed = self.records.iter().filter(|(oid, (record, _))| other.records.get(oid).is_none_or(|(known, _)| known != record));
-        changed.map(|(_, (_, table))| table)
-    }
-
-    /// Like [`Self::tables_changed_from`], for the other objects.
-    pub(crate) fn objects_changed_from<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Arc<Object>> {
-        self.objects.all().filter(|object| self.object_records.get(&object.oid) != other.object_records.get(&object.oid))
+    fn note_change(&mut self, oid: Oid, properties: HashSet<Property>) {
+        self.changed.insert_mut(oid);
+        self.unlinked.push(oid);
+        self.properties.set(oid, properties);
     }
 
     pub(crate) fn put_object(&mut self, object: Arc<Object>) {
-        self.changed.insert(object.oid);
-        self.uses_types |= object.types().iter().any(|ty| ty.user_type().is_some());
-        Arc::make_mut(&mut self.objects).insert(object);
+        self.note_change(object.oid, index::of_object(&object));
+        self.objects.insert(object);
     }
 
     pub(crate) fn remove_object(&mut self, oid: Oid) {
         if self.objects.get(oid).is_some() {
-            self.changed.insert(oid);
-            Arc::make_mut(&mut self.objects).remove(oid);
+            self.note_change(oid, HashSet::new());
+            self.objects.remove(oid);
         }
     }
 
@@ -242,10 +232,20 @@ impl Catalog {
         &self.objects
     }
 
-    /// The table that stores the row with this key.
-    pub(crate) fn table_of_row(&self, key: &[u8]) -> Option<&Arc<Table>> {
-        let tables = self.by_storage.get_or_init(|| self.tables().map(|table| (table.storage, table.oid)).collect());
-        self.table(*tables.get(&u32::from_be_bytes(*key.first_chunk()?))?)
+    /// An OID for a part of a definition that has no stored one, such as a default. It is valid in this snapshot.
+    #[doc(hidden)]
+    pub fn number(&self, owner: Oid, part: usize) -> Oid {
+        let Numbers { by_part, owners } = &mut *lock(&self.numbers);
+        *by_part.entry((owner, part)).or_insert_with(|| {
+            owners.push(owner);
+            ARRAY_OID_OFFSET + owners.len() as Oid - 1
+        })
+    }
+
+    /// The definition for which [`Self::number`] returned this OID.
+    #[doc(hidden)]
+    pub fn numbered_owner(&self, oid: Oid) -> Option<Oid> {
+        lock(&self.numbers).owners.get(oid.checked_sub(ARRAY_OID_OFFSET)? as usize).copied()
     }
 
     /// A table and all its partitions, each before its own.
@@ -255,26 +255,47 @@ impl Catalog {
 
     pub(crate) fn put_schema(&mut self, schema: Schema) {
         self.remove_schema(schema.oid);
-        self.schemas.insert(schema.name.clone(), schema);
+        self.note_change(schema.oid, index::of_schema(&schema));
+        self.schema_names.insert_mut(schema.name.clone(), schema.oid);
+        self.schemas.insert_mut(schema.oid, schema);
     }
 
     pub(crate) fn remove_schema(&mut self, oid: Oid) {
-        self.changed.insert(oid);
-        self.schemas.retain(|_, schema| schema.oid != oid);
+        let Some(name) = self.schema_by_oid(oid).map(|schema| schema.name.clone()) else { return };
+        self.note_change(oid, HashSet::new());
+        self.schemas.remove_mut(&oid);
+        // While several changes are applied, another schema may already have taken the name.
+        if self.schema_names.get(&name) == Some(&oid) {
+            self.schema_names.remove_mut(&name);
+        }
     }
 
     pub(crate) fn put_table(&mut self, table: Arc<Table>) {
-        self.remove_table(table.oid);
-        self.uses_types |= table.columns.iter().any(|column| column.ty.user_type().is_some());
-        let names = table.indexes.iter().map(|index| &index.name).chain([&table.name]);
-        self.names.entry(table.schema.clone()).or_default().extend(names.map(|name| (name.as_str().into(), table.oid)));
-        self.tables.insert(table.oid, table);
+        self.release_names(table.oid);
+        self.note_change(table.oid, index::of_table(&table));
+        let mut names = self.names.get(&table.schema).cloned().unwrap_or_default();
+        relation_names(&table).for_each(|name| names.insert_mut(name.clone(), table.oid));
+        self.names.insert_mut(table.schema.clone(), names);
+        self.tables.insert_mut(table.oid, table);
     }
 
     pub(crate) fn remove_table(&mut self, oid: Oid) {
-        self.changed.insert(oid);
-        if let Some(names) = self.tables.remove(&oid).and_then(|table| self.names.get_mut(&table.schema)) {
-            names.retain(|_, owner| *owner != oid);
+        self.release_names(oid);
+        if self.tables.remove_mut(&oid) {
+            self.note_change(oid, HashSet::new());
+        }
+    }
+
+    fn release_names(&mut self, oid: Oid) {
+        let Some(table) = self.tables.get(&oid) else { return };
+        let Some(names) = self.names.get_mut(&table.schema) else { return };
+        for name in relation_names(table) {
+            if names.get(name) == Some(&oid) {
+                names.remove_mut(name);
+            }
+        }
+        if names.is_empty() {
+            self.names.remove_mut(&table.schema);
         }
     }
 
@@ -285,17 +306,41 @@ impl Catalog {
 
     /// The user schemas, by name.
     pub fn schemas(&self) -> impl Iterator<Item = &Schema> {
-        self.schemas.values()
+        self.schemas_from("")
+    }
+
+    /// The user schemas whose names start with `prefix`.
+    pub(crate) fn schemas_from(&self, prefix: &'static str) -> impl Iterator<Item = &Schema> {
+        let names = self.schema_names.range(prefix.to_owned()..).take_while(move |(name, _)| name.starts_with(prefix));
+        counted(names).map(|(_, oid)| &self.schemas[oid])
+    }
+
+    /// Looks up a user schema.
+    #[doc(hidden)]
+    pub fn schema_by_oid(&self, oid: Oid) -> Option<&Schema> {
+        self.schemas.get(&oid)
+    }
+
+    /// The number of user schemas.
+    #[doc(hidden)]
+    pub fn schema_count(&self) -> usize {
+        self.schemas.size()
+    }
+
+    /// The number of user relations.
+    #[doc(hidden)]
+    pub fn table_count(&self) -> usize {
+        self.tables.size()
     }
 
     /// Looks up a user schema.
     pub fn schema(&self, name: &str) -> Option<&Schema> {
-        self.schemas.get(name)
+        self.schemas.get(self.schema_names.get(name)?)
     }
 
     /// The user relations, in order of creation.
     pub fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
-        self.tables.values()
+        counted(self.tables.values())
     }
 
     /// Looks up a user relation.
@@ -310,7 +355,7 @@ impl Catalog {
 
     /// Looks up an index and its table.
     pub fn index(&self, oid: Oid) -> Option<(&Arc<Table>, &Index)> {
-        self.tables().find_map(|table| Some((table, table.indexes.iter().find(|index| index.oid == oid)?)))
+        self.tables_with(&Property::Part(oid)).find_map(|table| Some((table, table.indexes.iter().find(|index| index.oid == oid)?)))
     }
 
     /// Looks up an index and its table by the index's name.
@@ -330,7 +375,8 @@ impl Catalog {
 
     /// The foreign keys that point at a table.
     pub(crate) fn references_to(&self, oid: Oid) -> Vec<(&Arc<Table>, &Constraint, &ForeignKey)> {
-        let all = self.tables().flat_map(|table| table.foreign_keys().map(move |(constraint, key)| (table, constraint, key)));
+        let users = self.tables_with(&Property::Uses(oid));
+        let all = users.flat_map(|table| table.foreign_keys().map(move |(constraint, key)| (table, constraint, key)));
         all.filter(|(.., key)| key.table == oid).collect()
     }
 
@@ -349,6 +395,10 @@ impl Catalog {
         }
         Domain::compile(self, oid).map(Arc::new).inspect(|domain| _ = lock(&self.domains).insert(oid, domain.clone()))
     }
+}
+
+fn relation_names(table: &Table) -> impl Iterator<Item = &String> {
+    table.indexes.iter().map(|index| &index.name).chain([&table.name])
 }
 
 /// Stored definitions name nothing but OIDs.

@@ -111,12 +111,9 @@ impl Context {
             ("pg_my_temp_schema", _) => {
                 self.temporary_schema().and_then(|name| self.catalog().schema(name)).map_or(0, |schema| schema.oid).into()
             }
-            ("pg_is_other_temp_schema", [oid]) => {
-                let mut others = self
-                    .catalog()
-                    .schemas()
-                    .filter(|schema| is_temporary_schema(&schema.name) && self.temporary_schema() != Some(&schema.name));
-                others.any(|schema| *oid == schema.oid.into()).into()
+            ("pg_is_other_temp_schema", [Datum::Int(oid)]) => {
+                let schema = self.catalog().schema_by_oid(*oid as Oid);
+                schema.is_some_and(|schema| is_temporary_schema(&schema.name) && self.temporary_schema() != Some(&schema.name)).into()
             }
             ("row_security_active", [Datum::Int(oid)]) => {
                 self.catalog().table(*oid as Oid).is_some_and(|table| self.is_restricted(self.user(), table)).into()

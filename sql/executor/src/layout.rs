@@ -1,11 +1,12 @@
 //! The stored format of a database.
 //!
-//! Every key starts with a 4-byte big-endian storage identifier, which is never reused. Identifier 0 is the catalog, and 1 holds recent
-//! notifications.
+//! Every key starts with a 4-byte big-endian storage identifier, which is never reused. Identifier 0 is the catalog, 1 holds recent
+//! notifications, and 2 the log of catalog changes.
 //!
 //! | Key after the identifier | Value |
 //! | --- | --- |
 //! | Catalog: record kind, OID | JSON |
+//! | Catalog log: nothing; entry number | The last entry's number; the kinds and OIDs of the changed records, as JSON |
 //! | Row: primary key, or a generated row number | The column values; columns added later are absent and read as NULL |
 //! | Unique index entry without NULLs: indexed values | The row's key without its identifier |
 //! | Other index entry: indexed values, row's key | The same |
@@ -25,6 +26,7 @@ pub(crate) const FIRST_FORMAT: u32 = 1;
 pub(crate) const FORMAT_VERSION: u32 = 2;
 pub(crate) const CATALOG: u32 = 0;
 pub(crate) const NOTIFICATIONS: u32 = 1;
+pub(crate) const CATALOG_LOG: u32 = 2;
 pub(crate) const PREFIX_BYTES: usize = 4;
 
 /// The kinds of catalog record, in key order.

@@ -51,6 +51,8 @@ mod table_scan;
 #[doc(hidden)]
 pub use crate::activity::{Activity, Events, HeldLock};
 pub use crate::catalog::Catalog;
+#[doc(hidden)]
+pub use crate::catalog::Property;
 pub use crate::context::Context;
 pub use crate::dml::CopyIn;
 #[doc(hidden)]

@@ -2,6 +2,7 @@
 //!
 //! These types are part of the stored catalog format (JSON), so a new field needs a default. Expressions are [definitions](crate::definition).
 
+mod groups;
 mod set;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sql_types::{Datum, Result, Type, Volatility, encoding};
 
+pub use self::groups::{Groups, counted, entries_visited};
 pub use self::set::{Objects, row_type};
 use crate::AccessKind;
 use crate::schema::{Grants, IndexKey, Oid, Privilege, Table};

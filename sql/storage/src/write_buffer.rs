@@ -1,5 +1,6 @@
 //! A transaction's uncommitted writes. The current statement's are kept apart, because its own scans must not see them.
 
+use crate::Transaction;
 use crate::moves::Move;
 use crate::range::{KEY_BYTES_MAX, whole_tables};
 use crate::resp::Args;
@@ -7,6 +8,7 @@ use crate::{KeyRange, View};
 use bytes::Bytes;
 use sql_types::{Budget, Error, Memory, Result, sqlstate};
 use std::collections::BTreeMap;
+use std::pin::Pin;
 
 /// Leaves room for the rest of a staged part within the store's 2 MiB.
 const VALUE_BYTES_MAX: usize = 2_000_000;
@@ -26,11 +28,16 @@ const CATALOG: &[u8] = &[0; 4];
 /// `None` deletes the key.
 type Writes = BTreeMap<Bytes, Option<Bytes>>;
 
+/// Adds a transaction's last writes.
+pub(crate) type CommitHook = for<'a> fn(&'a Transaction) -> Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
+
 pub(crate) enum Operation {
     Write(Bytes, Option<Bytes>),
     DropRange(KeyRange),
     DropSequence(Vec<u8>),
     ChangeCatalog,
+    /// Runs in this process, and is not sent.
+    BeforeCommit(CommitHook),
 }
 
 /// A state to which the buffer can return.
@@ -209,6 +216,12 @@ impl WriteBuffer {
         whole_tables(written.chain(catalog).chain(ranges.map(|range| (&range.start[..], range.last_table()))))
     }
 
+    /// Removes the hooks, and returns one. They are all the same.
+    pub(crate) fn take_hook(&mut self) -> Option<CommitHook> {
+        let hooks = self.schema_changes.extract_if(.., |change| matches!(change, Operation::BeforeCommit(_)));
+        if let Some(Operation::BeforeCommit(hook)) = hooks.last() { Some(hook) } else { None }
+    }
+
     pub(crate) fn take_moves(&mut self) -> Vec<Move> {
         std::mem::take(&mut self.moves)
     }
@@ -230,6 +243,7 @@ impl WriteBuffer {
                     Operation::DropRange(range) => part.arg("DROP").arg(range.start).arg(range.end),
                     Operation::DropSequence(id) => part.arg("DROPSEQUENCE").arg(id),
                     Operation::ChangeCatalog => part.arg("CATALOG"),
+                    Operation::BeforeCommit(_) => part,
                 };
                 if part.bytes() >= PART_BYTES {
                     break;

@@ -15,7 +15,7 @@ use sql_planner::schema::Oid;
 use sql_syntax::KeywordKind;
 use sql_types::{Datum, Type};
 
-use super::{Declaration, Source, array, routines};
+use super::{Declaration, Source, SystemTable, array, routines};
 
 pub(super) const PG_TYPE: Oid = 1247;
 pub(super) const PG_PROC: Oid = 1255;
@@ -133,8 +133,7 @@ pub(super) static KEYWORDS: LazyLock<Datum> = LazyLock::new(|| {
 
 /// In the order of their OIDs.
 pub(super) fn rows(table: Oid) -> &'static [Row] {
-    let system = &super::TABLES[&table];
-    let Source::Builtin(rows, _) = system.source else { return &[] };
+    let Some(system @ &SystemTable { source: Source::Builtin(rows, _), .. }) = super::TABLES.get(&table) else { return &[] };
     system.builtin.get_or_init(|| {
         let mut rows: Vec<_> = rows().into_iter().map(|row| system.complete(row).expect("built-in rows have the declared width")).collect();
         rows.sort();

@@ -5,7 +5,7 @@ use sql_planner::objects::Object;
 use sql_planner::schema::{Constraint, ConstraintKind, Oid, Table};
 
 use super::names::schema_oid;
-use super::{Declaration, Source, definitions, objects, optional_array, ordinal, partitions};
+use super::{Declaration, Selection, Source, definitions, optional_array, ordinal, partitions};
 
 pub(super) const PG_CONSTRAINT: Oid = 2606;
 
@@ -16,15 +16,15 @@ pub(super) const TABLES: &[Declaration] = &[Declaration {
               contypid oid, conindid oid, conparentid oid, confrelid oid, confupdtype char, confdeltype char, confmatchtype char,
               conislocal bool, coninhcount int4, connoinherit bool, conkey _int2, confkey _int2, confdelsetcols _int2=null,
               conexclop _oid=null, conbin text",
-    source: Source::Catalog(|context| {
-        all(context).map(|(domain, table, constraint)| describe(context, domain, table, constraint)).collect()
+    source: Source::Selected(|selection| {
+        all(selection).map(|(domain, table, constraint)| describe(selection.context, domain, table, constraint)).collect()
     }),
 }];
 
-/// Every constraint with its domain, if any, and its table.
-pub(super) fn all(context: &Context) -> impl Iterator<Item = (Option<&Object>, &Table, &Constraint)> {
-    let domains = objects(context).filter_map(|object| Some((Some(object), object.domain()?)));
-    let tables = context.catalog().tables().map(|table| (None, &**table)).chain(domains);
+/// Every selected constraint with its domain, if any, and its table.
+pub(super) fn all<'a>(selection: &Selection<'a>) -> impl Iterator<Item = (Option<&'a Object>, &'a Table, &'a Constraint)> + use<'a> {
+    let domains = selection.objects().filter_map(|object| Some((Some(object), object.domain()?)));
+    let tables = selection.tables().map(|table| (None, table)).chain(domains);
     tables.flat_map(|(domain, table)| table.constraints.iter().map(move |constraint| (domain, table, constraint)))
 }
 

@@ -13,7 +13,7 @@ use super::relations::{self, PG_ATTRDEF, PG_CLASS};
 use super::routines::{PG_LANGUAGE, PLPGSQL};
 use super::server::{PG_DATABASE, PG_EXTENSION, PG_NAMESPACE, PLPGSQL_EXTENSION};
 use super::triggers::{PG_POLICY, PG_TRIGGER};
-use super::{Declaration, Source, object, objects, ordinal, partitions, types};
+use super::{Declaration, Selection, Source, object, ordinal, partitions, types};
 
 const PG_AUTHID: Oid = 1260;
 const PG_REWRITE: Oid = 2618;
@@ -23,7 +23,7 @@ pub(super) const TABLES: &[Declaration] = &[
         oid: 2608,
         name: "pg_depend",
         columns: "classid oid, objid oid, objsubid int4, refclassid oid, refobjid oid, refobjsubid int4, deptype char",
-        source: Source::Catalog(|context| Dependencies { context, rows: Vec::new() }.collect()),
+        source: Source::Selected(|selection| Dependencies { context: selection.context, rows: Vec::new() }.collect(selection)),
     },
     // The rule that stands for the query of a view has the OID of the view.
     Declaration {
@@ -36,7 +36,7 @@ pub(super) const TABLES: &[Declaration] = &[
         oid: 2609,
         name: "pg_description",
         columns: "objoid oid, classoid oid, objsubid int4, description text",
-        source: Source::Catalog(|context| comments(context).map(|((class, oid, part), text)| row![oid, class, part, text]).collect()),
+        source: Source::Selected(|selection| comments(selection).map(|((class, oid, part), text)| row![oid, class, part, text]).collect()),
     },
     Declaration {
         oid: 2396,
@@ -92,15 +92,15 @@ impl Dependencies<'_> {
         }
     }
 
-    fn collect(mut self) -> Vec<Row> {
+    fn collect(mut self, selection: &Selection) -> Vec<Row> {
         let context = self.context;
         self.add((PG_LANGUAGE, PLPGSQL, 0), (PG_EXTENSION, PLPGSQL_EXTENSION, 0), "e");
-        context.catalog().tables().for_each(|table| self.of_relation(table));
-        for (oid, table, position, stored) in relations::defaults(context) {
+        selection.tables().for_each(|table| self.of_relation(table));
+        for (oid, table, position, stored) in relations::defaults(selection) {
             self.add((PG_ATTRDEF, oid, 0), (PG_CLASS, table.oid, ordinal(position)), "a");
             self.needs_all_in((PG_ATTRDEF, oid, 0), stored);
         }
-        for (domain, table, constraint) in constraints::all(context) {
+        for (domain, table, constraint) in constraints::all(selection) {
             let own = (PG_CONSTRAINT, constraint.oid, 0);
             self.add(own, domain.and_then(address).unwrap_or((PG_CLASS, table.oid, 0)), "a");
             match &constraint.kind {
@@ -111,13 +111,13 @@ impl Dependencies<'_> {
                 ConstraintKind::PrimaryKey(index) | ConstraintKind::Unique(index) => self.add((PG_CLASS, *index, 0), own, "i"),
             }
         }
-        for object in objects(context) {
+        for object in selection.objects() {
             let Some(own) = address(object).or(object.relation.map(|oid| (PG_CLASS, oid, 0))) else { continue };
             self.in_schema(own, &object.schema);
             object.relation.filter(|oid| *oid != own.1).into_iter().for_each(|oid| self.add(own, (PG_CLASS, oid, 0), "a"));
             object_references(object).into_iter().for_each(|oid| self.needs(own, oid, 0));
         }
-        for (ty, ..) in types::defined(context) {
+        for (ty, ..) in types::defined(selection) {
             let own = (PG_TYPE, ty.oid(), 0);
             ty.array().into_iter().for_each(|array| self.add((PG_TYPE, array.oid(), 0), own, "i"));
             if context.catalog().table(ty.oid()).is_some() {
@@ -156,18 +156,17 @@ impl Dependencies<'_> {
     }
 }
 
-fn comments(context: &Context) -> impl Iterator<Item = (Address, &str)> {
-    let catalog = context.catalog();
-    let schemas = catalog.schemas().map(|schema| ((PG_NAMESPACE, schema.oid, 0), &schema.comment));
-    let tables = catalog.tables().map(|table| ((PG_CLASS, table.oid, 0), &table.comment));
-    let indexes = catalog.tables().flat_map(|table| &table.indexes).map(|index| ((PG_CLASS, index.oid, 0), &index.comment));
-    let others = objects(context).filter_map(|object| Some((address(object)?, &object.comment)));
+fn comments<'a>(selection: &Selection<'a>) -> impl Iterator<Item = (Address, &'a str)> + use<'a> {
+    let schemas = selection.schemas().map(|schema| ((PG_NAMESPACE, schema.oid, 0), &schema.comment));
+    let tables = selection.tables().map(|table| ((PG_CLASS, table.oid, 0), &table.comment));
+    let indexes = selection.tables().flat_map(|table| &table.indexes).map(|index| ((PG_CLASS, index.oid, 0), &index.comment));
+    let others = selection.objects().filter_map(|object| Some((address(object)?, &object.comment)));
     let with_columns =
-        catalog.tables().map(|table| (table.oid, &**table)).chain(objects(context).filter_map(|own| Some((own.oid, own.composite()?))));
+        selection.tables().map(|table| (table.oid, table)).chain(selection.objects().filter_map(|own| Some((own.oid, own.composite()?))));
     let columns = with_columns.flat_map(|(oid, table)| {
         table.visible_columns().map(move |(position, column)| ((PG_CLASS, oid, ordinal(position)), &column.comment))
     });
-    let constraints = objects(context).filter_map(|object| match &object.definition {
+    let constraints = selection.objects().filter_map(|object| match &object.definition {
         Definition::Domain(_, comments) => Some(comments),
         _ => object.options().map(|options| &options.constraint_comments),
     });
@@ -181,13 +180,14 @@ fn comments(context: &Context) -> impl Iterator<Item = (Address, &str)> {
 pub(super) fn comment<'a>(context: &'a Context, oid: Oid, catalog: Option<&str>) -> Option<&'a str> {
     match context.catalog().table(oid) {
         Some(table) => table.comment.as_deref().filter(|_| matches!(catalog, None | Some("pg_class"))),
-        None => comments(context).find(|((_, own, part), _)| (*own, *part) == (oid, 0)).map(|(_, text)| text),
+        None => comments(&Selection::of(context, oid)).find(|((_, own, part), _)| (*own, *part) == (oid, 0)).map(|(_, text)| text),
     }
 }
 
 /// The comments on this database and its roles, each with the OID and the catalog.
 pub(super) fn shared_comments(context: &Context) -> impl Iterator<Item = (Oid, Oid, &str)> {
-    objects(context).filter_map(|object| match (&object.definition, object.comment.as_deref()?) {
+    let objects = context.catalog().objects();
+    objects.database().into_iter().chain(objects.roles()).filter_map(|object| match (&object.definition, object.comment.as_deref()?) {
         (Definition::Database, text) => Some((context.catalog().database().oid, PG_DATABASE, text)),
         (Definition::Role(_), text) => Some((user_oid(&object.name), PG_AUTHID, text)),
         _ => None,

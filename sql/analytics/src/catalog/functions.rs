@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
-use sql_executor::Context;
+use sql_executor::{Context, Property};
 use sql_planner::objects::{Event, Object, RoutineKind, Timing};
 use sql_planner::schema::{IndexKey, Oid, Table, TableKind};
 use sql_types::{Datum, Error, Result, parse_qualified_name, quote_ident, sqlstate};
 
 use super::builtin::{self, PG_COLLATION, PG_OPCLASS, PG_PROC, PG_TYPE};
-use super::{array, constraints, definitions, dependencies, names, object, partitions, privileges, relation, routines, triggers, types};
+use super::{
+    Selection, array, constraints, definitions, dependencies, names, object, partitions, privileges, relation, routines, triggers, types,
+};
 
 /// Evaluates a catalog function. No argument is NULL.
 pub(crate) fn call(name: &str, args: &[Datum], context: &Context) -> Result<Datum> {
@@ -89,7 +91,7 @@ fn describe(context: &Context, name: &str, oid: Oid, options: &[Datum]) -> Resul
         "pg_opclass_is_visible" => builtin::is_visible(PG_OPCLASS, oid).into(),
         "pg_get_indexdef" => index_definition(context, oid, position, pretty).into(),
         "pg_get_constraintdef" => {
-            let found = constraints::all(context).find(|(_, _, constraint)| constraint.oid == oid);
+            let found = constraints::all(&Selection::of(context, oid)).find(|(_, _, constraint)| constraint.oid == oid);
             found.and_then(|(_, table, constraint)| definitions::constraint(context, table, constraint, pretty)).into()
         }
         "pg_get_triggerdef" => object.and_then(|trigger| triggers::definition(context, trigger, pretty)).into(),
@@ -171,6 +173,7 @@ fn key_property(key: &IndexKey, name: &str) -> Option<bool> {
 fn serial_sequence(context: &Context, table: &Datum, column: &str) -> Result<Option<String>> {
     let Some(table) = relation_argument(context, table)? else { return Ok(None) };
     let owner = Some((table.oid, names::require_column(table, column)?));
-    let sequence = context.catalog().tables().find(|table| table.sequence().is_some_and(|sequence| sequence.owned_by == owner));
+    let mut users = context.catalog().tables_with(&Property::Uses(table.oid));
+    let sequence = users.find(|table| table.sequence().is_some_and(|sequence| sequence.owned_by == owner));
     Ok(sequence.map(|sequence| names::qualified(&sequence.schema, &sequence.name)))
 }

@@ -1,6 +1,6 @@
 //! The standard views. They list the relations on which the user has some privilege.
 
-use sql_executor::{Context, Row};
+use sql_executor::{Context, Property, Row};
 use sql_planner::binder::is_updatable;
 use sql_planner::objects::{Event, Language, Object, RoutineKind};
 use sql_planner::schema::{Column, Constraint, ConstraintKind, Identity, Privilege, Table, TableKind};
@@ -9,7 +9,7 @@ use sql_types::{Datum, NO_TYPMOD, Type};
 use super::names::{BOOTSTRAP_USER, SYSTEM_SCHEMAS};
 use super::privileges::{PUBLIC, TABLE_PRIVILEGES};
 use super::relations::{is_identity_sequence, is_temporary};
-use super::{Declaration, PG_CATALOG, Source, all_relations, definitions, names, objects, ordinal, relation, triggers};
+use super::{Declaration, PG_CATALOG, Selection, Source, definitions, names, ordinal, relation, triggers};
 
 const GRANT_COLUMNS: &str = "grantor name, grantee name, table_catalog name, table_schema name, table_name name, privilege_type varchar,
     is_grantable varchar, with_hierarchy varchar";
@@ -19,21 +19,21 @@ pub(super) const TABLES: &[Declaration] = &[
         oid: 13_001,
         name: "schemata",
         columns: "catalog_name name, schema_name name, schema_owner name",
-        source: Source::Catalog(schemata),
+        source: Source::Selected(schemata),
     },
     Declaration {
         oid: 13_002,
         name: "tables",
         columns: "table_catalog name, table_schema name, table_name name, table_type varchar, is_insertable_into varchar,
             is_typed varchar=NO",
-        source: Source::Catalog(tables),
+        source: Source::Selected(tables),
     },
     Declaration {
         oid: 13_003,
         name: "views",
         columns: "table_catalog name, table_schema name, table_name name, view_definition varchar, check_option varchar,
                   is_updatable varchar, is_insertable_into varchar",
-        source: Source::Catalog(views),
+        source: Source::Selected(views),
     },
     Declaration {
         oid: 13_004,
@@ -47,7 +47,7 @@ pub(super) const TABLES: &[Declaration] = &[
                   interval_type varchar=null, interval_precision int4=null, collation_schema name=null, identity_start varchar,
                   identity_increment varchar, identity_maximum varchar, identity_minimum varchar, identity_cycle varchar,
                   is_updatable varchar",
-        source: Source::Catalog(columns),
+        source: Source::Selected(columns),
     },
     Declaration {
         oid: 13_005,
@@ -55,20 +55,20 @@ pub(super) const TABLES: &[Declaration] = &[
         columns: "sequence_catalog name, sequence_schema name, sequence_name name, data_type varchar, numeric_precision int4,
             numeric_precision_radix int4, numeric_scale int4, start_value varchar, minimum_value varchar, maximum_value varchar,
             increment varchar, cycle_option varchar",
-        source: Source::Catalog(sequences),
+        source: Source::Selected(sequences),
     },
     Declaration {
         oid: 13_006,
         name: "table_constraints",
         columns: "constraint_catalog name, constraint_schema name, constraint_name name, table_catalog name, table_schema name,
             table_name name, constraint_type varchar, is_deferrable varchar, initially_deferred varchar, enforced varchar=YES",
-        source: Source::Catalog(table_constraints),
+        source: Source::Selected(table_constraints),
     },
     Declaration {
         oid: 13_007,
         name: "check_constraints",
         columns: "constraint_catalog name, constraint_schema name, constraint_name name, check_clause varchar",
-        source: Source::Catalog(check_constraints),
+        source: Source::Selected(check_constraints),
     },
     Declaration {
         oid: 13_008,
@@ -76,21 +76,21 @@ pub(super) const TABLES: &[Declaration] = &[
         columns: "constraint_catalog name, constraint_schema name, constraint_name name, unique_constraint_catalog name,
             unique_constraint_schema name, unique_constraint_name name, match_option varchar, update_rule varchar,
             delete_rule varchar",
-        source: Source::Catalog(referential_constraints),
+        source: Source::Selected(referential_constraints),
     },
     Declaration {
         oid: 13_009,
         name: "key_column_usage",
         columns: "constraint_catalog name, constraint_schema name, constraint_name name, table_catalog name, table_schema name,
             table_name name, column_name name, ordinal_position int4, position_in_unique_constraint int4",
-        source: Source::Catalog(key_column_usage),
+        source: Source::Selected(key_column_usage),
     },
     Declaration {
         oid: 13_010,
         name: "constraint_column_usage",
         columns: "table_catalog name, table_schema name, table_name name, column_name name, constraint_catalog name,
             constraint_schema name, constraint_name name",
-        source: Source::Catalog(constraint_column_usage),
+        source: Source::Selected(constraint_column_usage),
     },
     Declaration {
         oid: 13_011,
@@ -100,19 +100,24 @@ pub(super) const TABLES: &[Declaration] = &[
                   external_language varchar, is_deterministic varchar, security_type varchar",
         source: Source::PerObject(routine),
     },
-    Declaration { oid: 13_013, name: "table_privileges", columns: GRANT_COLUMNS, source: Source::Catalog(|context| grants(context, true)) },
+    Declaration {
+        oid: 13_013,
+        name: "table_privileges",
+        columns: GRANT_COLUMNS,
+        source: Source::Selected(|selection| grants(selection, true)),
+    },
     Declaration {
         oid: 13_014,
         name: "role_table_grants",
         columns: GRANT_COLUMNS,
-        source: Source::Catalog(|context| grants(context, false)),
+        source: Source::Selected(|selection| grants(selection, false)),
     },
     Declaration {
         oid: 13_015,
         name: "parameters",
         columns: "specific_catalog name, specific_schema name, specific_name name, ordinal_position int4, parameter_mode varchar,
                   parameter_name name, data_type varchar, udt_name name, parameter_default varchar",
-        source: Source::Catalog(|context| objects(context).flat_map(|object| parameters(context, object)).collect()),
+        source: Source::Selected(|selection| selection.objects().flat_map(|object| parameters(selection.context, object)).collect()),
     },
     Declaration {
         oid: 13_012,
@@ -120,24 +125,28 @@ pub(super) const TABLES: &[Declaration] = &[
         columns: "trigger_catalog name, trigger_schema name, trigger_name name, event_manipulation varchar, event_object_catalog name,
                   event_object_schema name, event_object_table name, action_condition varchar, action_statement varchar,
                   action_orientation varchar, action_timing varchar",
-        source: Source::Catalog(|context| objects(context).filter_map(|object| trigger_events(context, object)).flatten().collect()),
+        source: Source::Selected(|selection| {
+            selection.objects().filter_map(|object| trigger_events(selection.context, object)).flatten().collect()
+        }),
     },
 ];
 
-fn accessible(context: &Context) -> impl Iterator<Item = &Table> {
+fn accessible<'a>(selection: &Selection<'a>) -> impl Iterator<Item = &'a Table> + use<'a> {
+    let context = selection.context;
     let privileges = || TABLE_PRIVILEGES.iter().chain(&[Privilege::Usage]);
     let is_own = |table: &&Table| !is_temporary(table) || context.search_path().contains(&table.schema);
-    all_relations(context)
+    selection
+        .relations()
         .filter(is_own)
         .filter(move |table| privileges().any(|&privilege| context.has_privilege(context.user(), table, privilege)))
 }
 
-fn tables_and_views(context: &Context) -> impl Iterator<Item = &Table> {
-    accessible(context).filter(|table| matches!(table.kind, TableKind::Table | TableKind::View(_) | TableKind::System))
+fn tables_and_views<'a>(selection: &Selection<'a>) -> impl Iterator<Item = &'a Table> + use<'a> {
+    accessible(selection).filter(|table| matches!(table.kind, TableKind::Table | TableKind::View(_) | TableKind::System))
 }
 
-fn constraints(context: &Context) -> impl Iterator<Item = (&Table, &Constraint)> {
-    accessible(context).flat_map(|table| table.constraints.iter().map(move |constraint| (table, constraint)))
+fn constraints<'a>(selection: &Selection<'a>) -> impl Iterator<Item = (&'a Table, &'a Constraint)> + use<'a> {
+    accessible(selection).flat_map(|table| table.constraints.iter().map(move |constraint| (table, constraint)))
 }
 
 /// The database, schema and name of an object in the same schema as `table`.
@@ -153,18 +162,20 @@ fn yes_or_no(flag: bool) -> &'static str {
     if flag { "YES" } else { "NO" }
 }
 
-fn schemata(context: &Context) -> Vec<Row> {
+fn schemata(selection: &Selection) -> Vec<Row> {
+    let context = selection.context;
     let system = SYSTEM_SCHEMAS.map(|(_, name)| (name, BOOTSTRAP_USER));
-    let schemas = context.catalog().schemas().map(|schema| (&*schema.name, &*schema.owner)).chain(system);
+    let schemas = selection.schemas().map(|schema| (&*schema.name, &*schema.owner)).chain(system);
     schemas.map(|(name, owner)| row![&*context.catalog().database().name, name, owner]).collect()
 }
 
-fn tables(context: &Context) -> Vec<Row> {
+fn tables(selection: &Selection) -> Vec<Row> {
+    let context = selection.context;
     let kind = |table: &Table| match table.kind {
         TableKind::Table => row![if is_temporary(table) { "LOCAL TEMPORARY" } else { "BASE TABLE" }, "YES"],
         _ => row!["VIEW", is_writable(context, table)],
     };
-    tables_and_views(context).map(|table| named(context, table, kind(table))).collect()
+    tables_and_views(selection).map(|table| named(context, table, kind(table))).collect()
 }
 
 fn is_writable(context: &Context, table: &Table) -> &'static str {
@@ -172,13 +183,14 @@ fn is_writable(context: &Context, table: &Table) -> &'static str {
     yes_or_no(matches!(table.kind, TableKind::Table) || is_simple())
 }
 
-fn views(context: &Context) -> Vec<Row> {
+fn views(selection: &Selection) -> Vec<Row> {
+    let context = selection.context;
     let describe = |table: &Table| {
         let (query, is_writable) = (definitions::view(context, table, false)?, is_writable(context, table));
         let check = context.catalog().objects().options(table.oid).view.get("check_option").map_or("none", String::as_str);
         Some(named(context, table, row![query, check.to_uppercase(), is_writable, is_writable]))
     };
-    tables_and_views(context).filter_map(describe).collect()
+    tables_and_views(selection).filter_map(describe).collect()
 }
 
 fn data_type(ty: Type) -> String {
@@ -228,10 +240,11 @@ fn parameters(context: &Context, object: &Object) -> Vec<Row> {
 }
 
 /// The privileges that the user's roles have given or received.
-fn grants(context: &Context, includes_public: bool) -> Vec<Row> {
+fn grants(selection: &Selection, includes_public: bool) -> Vec<Row> {
+    let context = selection.context;
     let is_own = |role: &str| context.is_superuser() || (context.inherits(context.user(), role) && (includes_public || role != PUBLIC));
     let mut rows = Vec::new();
-    for table in tables_and_views(context).filter(|table| !matches!(table.kind, TableKind::System)) {
+    for table in tables_and_views(selection).filter(|table| !matches!(table.kind, TableKind::System)) {
         let granted = table
             .grants
             .iter()
@@ -256,14 +269,14 @@ fn trigger_events(context: &Context, object: &Object) -> Option<Vec<Row>> {
     Some(events.map(|event| [path(context, table, &object.name), row![triggers::event(*event)], action.clone()].concat()).collect())
 }
 
-fn columns(context: &Context) -> Vec<Row> {
-    let sequences = context.catalog().tables().filter_map(|table| table.sequence());
-    let sequences: std::collections::HashMap<_, _> = sequences.filter_map(|sequence| Some((sequence.owned_by?, sequence))).collect();
+fn columns(selection: &Selection) -> Vec<Row> {
+    let context = selection.context;
     let mut rows = Vec::new();
-    for table in tables_and_views(context) {
+    for table in tables_and_views(selection) {
         let is_writable = is_writable(context, table);
         for (position, column) in table.visible_columns() {
-            let sequence = column.identity.and(sequences.get(&(table.oid, position)));
+            let users = column.identity.iter().flat_map(|_| context.catalog().tables_with(&Property::Uses(table.oid)));
+            let sequence = users.filter_map(|user| user.sequence()).find(|sequence| sequence.owned_by == Some((table.oid, position)));
             let numbers = sequence.map(|own| [own.start, own.increment, own.max, own.min].map(|number| Datum::from(number.to_string())));
             let last = row![yes_or_no(sequence.is_some_and(|sequence| sequence.cycle)), is_writable];
             rows.push(named(
@@ -322,7 +335,8 @@ fn numeric_format(ty: Type, typmod: i32) -> [Option<i32>; 3] {
     }
 }
 
-fn sequences(context: &Context) -> Vec<Row> {
+fn sequences(selection: &Selection) -> Vec<Row> {
+    let context = selection.context;
     let describe = |table: &Table| {
         let sequence = table.sequence().filter(|_| !is_identity_sequence(context, table))?;
         let [precision, radix, scale] = numeric_format(sequence.ty, NO_TYPMOD);
@@ -333,11 +347,12 @@ fn sequences(context: &Context) -> Vec<Row> {
             row![sequence.ty.to_string(), precision, radix, scale, start, min, max, step, yes_or_no(sequence.cycle)],
         ))
     };
-    accessible(context).filter_map(describe).collect()
+    accessible(selection).filter_map(describe).collect()
 }
 
-fn table_constraints(context: &Context) -> Vec<Row> {
-    let rows = constraints(context).map(|(table, constraint)| {
+fn table_constraints(selection: &Selection) -> Vec<Row> {
+    let context = selection.context;
+    let rows = constraints(selection).map(|(table, constraint)| {
         let ((_, kind, _), deferral) = (definitions::constraint_kind(constraint), definitions::deferral(context, table, constraint));
         let [deferrable, deferred] = [deferral.deferrable, deferral.initially_deferred].map(yes_or_no);
         [path(context, table, &constraint.name), named(context, table, row![kind, deferrable, deferred])].concat()
@@ -345,16 +360,18 @@ fn table_constraints(context: &Context) -> Vec<Row> {
     rows.collect()
 }
 
-fn check_constraints(context: &Context) -> Vec<Row> {
-    let rows = constraints(context).filter_map(|(table, constraint)| {
+fn check_constraints(selection: &Selection) -> Vec<Row> {
+    let context = selection.context;
+    let rows = constraints(selection).filter_map(|(table, constraint)| {
         let ConstraintKind::Check(text) = &constraint.kind else { return None };
         Some([path(context, table, &constraint.name), row![format!("({})", definitions::sql(context, table, text, false))]].concat())
     });
     rows.collect()
 }
 
-fn referential_constraints(context: &Context) -> Vec<Row> {
-    let rows = constraints(context).filter_map(|(table, constraint)| {
+fn referential_constraints(selection: &Selection) -> Vec<Row> {
+    let context = selection.context;
+    let rows = constraints(selection).filter_map(|(table, constraint)| {
         let ConstraintKind::ForeignKey(key) = &constraint.kind else { return None };
         let (target, index) = context.catalog().index(key.index)?;
         let rules =
@@ -364,9 +381,10 @@ fn referential_constraints(context: &Context) -> Vec<Row> {
     rows.collect()
 }
 
-fn key_column_usage(context: &Context) -> Vec<Row> {
+fn key_column_usage(selection: &Selection) -> Vec<Row> {
+    let context = selection.context;
     let mut rows = Vec::new();
-    for (table, constraint) in constraints(context).filter(|(_, constraint)| !matches!(constraint.kind, ConstraintKind::Check(_))) {
+    for (table, constraint) in constraints(selection).filter(|(_, constraint)| !matches!(constraint.kind, ConstraintKind::Check(_))) {
         let (.., key) = definitions::constraint_kind(constraint);
         for (part, &position) in constraint.columns.iter().enumerate() {
             let referenced_part = key.and_then(|key| {
@@ -381,9 +399,10 @@ fn key_column_usage(context: &Context) -> Vec<Row> {
 }
 
 /// For a foreign key these are the referenced columns.
-fn constraint_column_usage(context: &Context) -> Vec<Row> {
+fn constraint_column_usage(selection: &Selection) -> Vec<Row> {
+    let context = selection.context;
     let mut rows = Vec::new();
-    for (table, constraint) in constraints(context) {
+    for (table, constraint) in constraints(selection) {
         let (.., key) = definitions::constraint_kind(constraint);
         let referenced = key.and_then(|key| Some((&**context.catalog().table(key.table)?, &key.columns)));
         let (target, columns) = referenced.unwrap_or((table, &constraint.columns));

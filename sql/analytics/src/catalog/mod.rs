@@ -25,6 +25,7 @@ mod partitions;
 mod privileges;
 mod relations;
 mod routines;
+mod search;
 mod server;
 mod statistics;
 mod triggers;
@@ -41,7 +42,8 @@ use sql_planner::objects::Object;
 use sql_planner::schema::{Column, Oid, Table, TableKind};
 use sql_types::{Datum, DefaultEnv, Error, Result, Type};
 
-pub(crate) use functions::call;
+pub(crate) use self::functions::call;
+use self::search::{Key, Selection};
 
 const PG_CATALOG: &str = "pg_catalog";
 const INFORMATION_SCHEMA: &str = "information_schema";
@@ -60,20 +62,23 @@ enum Source {
     /// Describes a kind of object that cannot be created.
     Empty,
     Catalog(fn(&Context) -> Vec<Row>),
+    /// Describes the definitions that the scan has selected.
+    Selected(fn(&Selection) -> Vec<Row>),
     /// Called for each relation that users have created.
     PerRelation(fn(&Context, &Table) -> Vec<Row>),
     /// Called for each type, routine, trigger and so on.
     PerObject(fn(&Context, &Object) -> Option<Row>),
     /// Needs a request to the engine.
-    Engine(fn(&Context) -> BoxFuture<'_, Result<Vec<Row>>>),
+    Engine(for<'a> fn(&'a Selection<'a>) -> BoxFuture<'a, Result<Vec<Row>>>),
     /// The rows of built-in objects, and those of the users' objects, which are made with [`builtin::derive`].
-    Builtin(fn() -> Vec<Row>, Option<fn(&Context) -> Vec<Row>>),
+    Builtin(fn() -> Vec<Row>, Option<fn(&Selection) -> Vec<Row>>),
 }
 
 struct SystemTable {
     table: Arc<Table>,
     constants: Vec<Option<Datum>>,
     source: Source,
+    keys: search::Keys,
     builtin: OnceLock<Vec<Row>>,
 }
 
@@ -110,7 +115,7 @@ impl Declaration {
         let (columns, constants) = self.columns.split(',').map(|column| parse_column(column).expect("a valid column declaration")).unzip();
         let (schema, name, owner) = (schema.into(), self.name.into(), names::BOOTSTRAP_USER.into());
         let table = Table { oid: self.oid, schema, name, owner, kind: TableKind::System, columns, ..Table::default() };
-        SystemTable { table: Arc::new(table), constants, source: self.source, builtin: OnceLock::new() }
+        SystemTable { keys: search::keys(&table), table: Arc::new(table), constants, source: self.source, builtin: OnceLock::new() }
     }
 }
 
@@ -149,44 +154,53 @@ pub(crate) fn table_by_oid(oid: Oid) -> Option<Arc<Table>> {
 /// Whether [`rows`] finds the rows that have given values in this column without computing the others.
 #[allow(dead_code, reason = "for the planning of index joins")]
 pub(crate) fn can_search(table: &Table, position: usize) -> bool {
-    let is_fixed = TABLES.get(&table.oid).is_some_and(|system| matches!(system.source, Source::Empty));
-    is_fixed && position < table.columns.len()
+    let Some(system) = TABLES.get(&table.oid) else { return false };
+    // One schema can hold every definition.
+    matches!(system.source, Source::Empty) || system.keys.get(position).copied().flatten().is_some_and(|(key, _)| key != Key::Schema)
 }
 
 /// About how many rows a system table has.
 #[allow(dead_code, reason = "for the planning of joins")]
 pub(crate) fn estimated_rows(table: &Table, context: &Context) -> f64 {
-    match TABLES.get(&table.oid).map(|system| system.source) {
-        Some(Source::Empty) | None => 0.0,
-        _ => (builtin::rows(table.oid).len() + TABLES.len() + context.catalog().tables().size_hint().0) as f64,
-    }
+    let catalog = context.catalog();
+    let (relations, objects) = (TABLES.len() + catalog.table_count(), catalog.objects().count());
+    let defined = match (&*table.name, TABLES.get(&table.oid).map(|system| system.source)) {
+        (_, None | Some(Source::Empty | Source::Builtin(_, None))) => 0,
+        ("pg_namespace" | "schemata", _) => names::SYSTEM_SCHEMAS.len() + catalog.schema_count(),
+        ("pg_attribute" | "columns" | "pg_depend", _) => 10 * relations,
+        ("pg_proc", _) | (_, Some(Source::PerObject(_))) => objects,
+        ("pg_class" | "pg_type", _) => 2 * relations + objects,
+        (_, Some(Source::Selected(_) | Source::PerRelation(_))) => relations,
+        _ => 10,
+    };
+    (defined + builtin::rows(table.oid).len()) as f64
 }
 
 /// The rows of a system table that pass `filter`, which reads the table's row, and possibly others.
-pub(crate) async fn rows(table: &Table, _filter: Option<&Expr>, context: &Context) -> Result<Arc<[Row]>> {
-    context.system_rows(table.oid, compute_rows(table, context)).await
+pub(crate) async fn rows(table: &Table, filter: Option<&Expr>, context: &Context) -> Result<Arc<[Row]>> {
+    let system = TABLES.get(&table.oid).ok_or_else(|| Error::internal(format_args!("{} is not a system table", table.name)))?;
+    match filter.and_then(|filter| search::terms(filter, &system.keys, context)) {
+        Some(terms) => compute_rows(system, &Selection::new(context, terms)).await.map(Arc::from),
+        None => context.system_rows(table.oid, compute_rows(system, &Selection::all(context))).await,
+    }
 }
 
-async fn compute_rows(table: &Table, context: &Context) -> Result<Vec<Row>> {
-    let system = TABLES.get(&table.oid).ok_or_else(|| Error::internal(format_args!("{} is not a system table", table.name)))?;
+async fn compute_rows(system: &SystemTable, selection: &Selection<'_>) -> Result<Vec<Row>> {
+    let context = selection.context;
     let rows = match system.source {
         Source::Empty => Vec::new(),
         Source::Catalog(rows) => rows(context),
-        Source::PerRelation(rows) => context.catalog().tables().flat_map(|relation| rows(context, relation)).collect(),
-        Source::Engine(rows) => rows(context).await?,
-        Source::PerObject(row) => objects(context).filter_map(|object| row(context, object)).collect(),
-        Source::Builtin(_, added) => return Ok([builtin::rows(table.oid), &added.map_or_else(Vec::new, |rows| rows(context))].concat()),
+        Source::Selected(rows) => rows(selection),
+        Source::PerRelation(rows) => selection.tables().flat_map(|relation| rows(context, relation)).collect(),
+        Source::Engine(rows) => rows(selection).await?,
+        Source::PerObject(row) => selection.objects().filter_map(|object| row(context, object)).collect(),
+        Source::Builtin(_, added) => {
+            let mut rows = selection.matching(builtin::rows(system.table.oid));
+            rows.extend(added.into_iter().flat_map(|added| added(selection)));
+            return Ok(rows);
+        }
     };
     rows.into_iter().map(|row| system.complete(row)).collect()
-}
-
-/// System tables and the users' relations.
-fn all_relations(context: &Context) -> impl Iterator<Item = &Table> {
-    TABLES.values().map(|system| &*system.table).chain(context.catalog().tables().map(|table| &**table))
-}
-
-fn objects(context: &Context) -> impl Iterator<Item = &Object> {
-    context.catalog().objects().all().map(|object| &**object)
 }
 
 fn object(context: &Context, oid: Oid) -> Option<&Object> {

@@ -54,16 +54,14 @@ pub(super) fn role_argument(context: &Context, argument: &Datum) -> Result<Optio
     Ok(named.or(argument.as_int().map(|oid| oid as Oid)).and_then(user_name))
 }
 
-fn schemas(context: &Context) -> impl Iterator<Item = (Oid, &str)> {
-    context.catalog().schemas().map(|schema| (schema.oid, &*schema.name)).chain(SYSTEM_SCHEMAS)
-}
-
 pub(super) fn schema_oid(context: &Context, name: &str) -> Option<Oid> {
-    schemas(context).find(|schema| schema.1 == name).map(|(oid, _)| oid)
+    let system = || SYSTEM_SCHEMAS.into_iter().find(|schema| schema.1 == name).map(|(oid, _)| oid);
+    context.catalog().schema(name).map(|schema| schema.oid).or_else(system)
 }
 
 pub(super) fn schema_name(context: &Context, oid: Oid) -> Option<&str> {
-    schemas(context).find(|schema| schema.0 == oid).map(|(_, name)| name)
+    let system = || SYSTEM_SCHEMAS.into_iter().find(|schema| schema.0 == oid).map(|(_, name)| name);
+    context.catalog().schema_by_oid(oid).map(|schema| &*schema.name).or_else(system)
 }
 
 /// The objects with a name in the schemas that are searched for it, in that order.

@@ -1,16 +1,16 @@
 //! Catalogs of relations and their columns and indexes.
 
 use std::borrow::Cow;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
-use sql_executor::{Context, Row};
+use sql_executor::{Context, Property, Row};
 use sql_planner::schema::{Column, ConstraintKind, Identity, Index, IndexKey, IndexValue, Oid, Table, TableKind};
-use sql_types::{ARRAY_OID_OFFSET, Type};
+use sql_types::Type;
 
 use super::builtin::{self, HEAP};
 use super::names::{schema_oid, user_oid};
 use super::privileges::{SEQUENCE_PRIVILEGES, TABLE_PRIVILEGES, access_list};
-use super::{Declaration, Source, all_relations, array, definitions, objects, optional_array, ordinal, partitions, types};
+use super::{Declaration, Selection, Source, array, definitions, optional_array, ordinal, partitions, types};
 
 pub(super) const PG_CLASS: Oid = 1259;
 pub(super) const PG_ATTRDEF: Oid = 2604;
@@ -29,10 +29,7 @@ pub(super) const TABLES: &[Declaration] = &[
                   relrowsecurity bool, relforcerowsecurity bool, relispopulated bool, relreplident char, relispartition bool, relacl _text,
                   reloptions _text, relpartbound text, relpages int4, relallvisible int4=0, relrewrite oid=0, relfrozenxid int8=0,
                   relminmxid int8=0",
-        source: Source::Catalog(|context| {
-            let with_triggers = tables_with_triggers(context);
-            classes(context).iter().map(|class| class_row(context, class, with_triggers.contains(&class.table.oid))).collect()
-        }),
+        source: Source::Selected(|selection| classes(selection).iter().map(|class| class_row(selection.context, class)).collect()),
     },
     Declaration {
         oid: 1249,
@@ -41,14 +38,14 @@ pub(super) const TABLES: &[Declaration] = &[
                   attstorage char, attcompression char=, attnotnull bool, atthasdef bool, atthasmissing bool=f, attidentity char,
                   attgenerated char, attisdropped bool, attislocal bool, attinhcount int4, attcollation oid, attacl _text=null,
                   attoptions _text=null, attfdwoptions _text=null, attalign char, attbyval bool, attmissingval _text=null",
-        source: Source::Catalog(attributes),
+        source: Source::Selected(attributes),
     },
     Declaration {
         oid: PG_ATTRDEF,
         name: "pg_attrdef",
         columns: "adrelid oid, adnum int2, adbin text, oid oid",
-        source: Source::Catalog(|context| {
-            defaults(context).map(|(oid, table, position, stored)| row![table.oid, ordinal(position), stored, oid]).collect()
+        source: Source::Selected(|selection| {
+            defaults(selection).map(|(oid, table, position, stored)| row![table.oid, ordinal(position), stored, oid]).collect()
         }),
     },
     Declaration {
@@ -69,9 +66,11 @@ pub(super) const TABLES: &[Declaration] = &[
 ];
 
 /// Includes the tables on either side of a foreign key. PostgreSQL gives them triggers, and `psql` looks for keys only if it sees that.
-pub(super) fn tables_with_triggers(context: &Context) -> HashSet<Oid> {
-    let with_keys = context.catalog().tables().flat_map(|table| table.foreign_keys().flat_map(|(_, key)| [table.oid, key.table]));
-    with_keys.chain(objects(context).filter_map(|object| object.trigger().and(object.relation))).collect()
+pub(super) fn has_triggers(context: &Context, table: &Table) -> bool {
+    let catalog = context.catalog();
+    table.foreign_keys().next().is_some()
+        || catalog.objects().of_relation(table.oid).any(|object| object.trigger().is_some())
+        || catalog.tables_with(&Property::Uses(table.oid)).any(|user| user.foreign_keys().any(|(_, key)| key.table == table.oid))
 }
 
 /// A row of `pg_class`.
@@ -82,10 +81,11 @@ struct Class<'a> {
     is_partition: bool,
 }
 
-fn classes(context: &Context) -> Vec<Class<'_>> {
+fn classes<'a>(selection: &Selection<'a>) -> Vec<Class<'a>> {
+    let context = selection.context;
     let composite = |table| Class { table: Cow::Owned(table), kind: "c", method: 0, is_partition: false };
     let mut classes = Vec::new();
-    for table in all_relations(context) {
+    for table in selection.relations() {
         let is_partitioned = context.catalog().objects().is_partitioned(table.oid);
         let (kind, method) = match table.kind {
             TableKind::Table if is_partitioned => ("p", 0),
@@ -102,11 +102,11 @@ fn classes(context: &Context) -> Vec<Class<'_>> {
             is_partition: partitions::parent_index(context, table, index).is_some(),
         }));
     }
-    classes.extend(types::composite_relations(context).map(composite));
+    classes.extend(types::composite_relations(selection).map(composite));
     classes
 }
 
-fn class_row(context: &Context, &Class { ref table, kind, method, is_partition }: &Class, has_triggers: bool) -> Row {
+fn class_row(context: &Context, &Class { ref table, kind, method, is_partition }: &Class) -> Row {
     let options = context.catalog().objects().options(table.oid);
     row![
         table.oid,
@@ -123,7 +123,7 @@ fn class_row(context: &Context, &Class { ref table, kind, method, is_partition }
         table.columns.len() as i64,
         table.constraints.iter().filter(|constraint| matches!(constraint.kind, ConstraintKind::Check(_))).count() as i64,
         table.view().is_some(),
-        has_triggers,
+        has_triggers(context, table),
         context.catalog().objects().partitions(table.oid).next().is_some(),
         options.has_row_security,
         options.forces_row_security,
@@ -188,9 +188,9 @@ pub(super) fn key_expressions(keys: &[IndexKey]) -> Option<String> {
     (!stored.is_empty()).then(|| sql_planner::definition::join(&stored))
 }
 
-fn attributes(context: &Context) -> Vec<Row> {
+fn attributes(selection: &Selection) -> Vec<Row> {
     let (mut rows, mut properties) = (Vec::new(), HashMap::new());
-    for Class { table, is_partition, .. } in classes(context) {
+    for Class { table, is_partition, .. } in classes(selection) {
         for (position, column) in table.columns.iter().enumerate() {
             let (number, ty) = (ordinal(position), column.ty);
             let look_up = || ["typstorage", "typcollation", "typalign", "typbyval"].map(|name| types::property(ty, name));
@@ -228,11 +228,11 @@ fn expression(column: &Column) -> Option<&str> {
 }
 
 /// The OID, table, column and expression of each default. They have no stored OIDs, so they are numbered.
-pub(super) fn defaults(context: &Context) -> impl Iterator<Item = (Oid, &Table, usize, &str)> {
-    let columns =
-        context.catalog().tables().flat_map(|table| table.visible_columns().map(move |(position, column)| (&**table, position, column)));
-    let defaults = columns.filter_map(|(table, position, column)| Some((table, position, expression(column)?)));
-    (ARRAY_OID_OFFSET..).zip(defaults).map(|(oid, (table, position, stored))| (oid, table, position, stored))
+pub(super) fn defaults<'a>(selection: &Selection<'a>) -> impl Iterator<Item = (Oid, &'a Table, usize, &'a str)> + use<'a> {
+    let catalog = selection.context.catalog();
+    let columns = selection.tables().flat_map(|table| table.visible_columns().map(move |(position, column)| (table, position, column)));
+    columns
+        .filter_map(|(table, position, column)| expression(column).map(|text| (catalog.number(table.oid, position), table, position, text)))
 }
 
 fn index_row(context: &Context, table: &Table, index: &Index) -> Row {

@@ -7,7 +7,7 @@ use sql_types::{Datum, Type, quote_ident, quote_literal};
 
 use super::builtin::{self, PG_PROC};
 use super::names::{qualified, schema_oid, user_oid};
-use super::{Declaration, Source, array, definitions, objects, optional_array, privileges, types};
+use super::{Declaration, Selection, Source, array, definitions, optional_array, privileges, types};
 
 pub(super) const PG_LANGUAGE: Oid = 2612;
 pub(super) const PLPGSQL: Oid = 13_600;
@@ -48,8 +48,9 @@ pub(super) fn callee_oid(callee: &Callee) -> Oid {
     }
 }
 
-pub(super) fn rows(context: &Context) -> Vec<Row> {
-    objects(context).filter_map(|object| Some(describe(context, object, object.routine()?))).collect()
+pub(super) fn rows(selection: &Selection) -> Vec<Row> {
+    let context = selection.context;
+    selection.objects().filter_map(|object| Some(describe(context, object, object.routine()?))).collect()
 }
 
 fn describe(context: &Context, object: &Object, routine: &Routine) -> Row {

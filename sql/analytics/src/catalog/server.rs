@@ -8,7 +8,7 @@ use sql_types::{Datum, EXTENSIONS, Result};
 
 use super::names::{BOOTSTRAP_USER, SYSTEM_SCHEMAS, schema_oid, user_oid};
 use super::privileges::{access_list, database_access_list};
-use super::{Declaration, PG_CATALOG, Source, objects};
+use super::{Declaration, PG_CATALOG, Selection, Source};
 
 pub(super) const PG_DATABASE: Oid = 1262;
 pub(super) const PG_EXTENSION: Oid = 3079;
@@ -25,13 +25,13 @@ pub(super) const TABLES: &[Declaration] = &[
         columns: "oid oid, datname name, datdba oid, encoding int4=6, datlocprovider char=c, datistemplate bool=f, datallowconn bool=t,
             datconnlimit int4=-1, dattablespace oid=1663, datcollate text=C, datctype text=C, daticulocale text=null,
             datcollversion text=null, datacl _text, datfrozenxid int8=0, datminmxid int8=0",
-        source: Source::Engine(|context| Box::pin(databases(context))),
+        source: Source::Engine(|selection| Box::pin(databases(selection.context))),
     },
     Declaration {
         oid: PG_NAMESPACE,
         name: "pg_namespace",
         columns: "oid oid, nspname name, nspowner oid, nspacl _text",
-        source: Source::Catalog(namespaces),
+        source: Source::Selected(namespaces),
     },
     Declaration {
         oid: 12_000,
@@ -39,14 +39,14 @@ pub(super) const TABLES: &[Declaration] = &[
         columns: "rolname name, rolsuper bool, rolinherit bool, rolcreaterole bool=f, rolcreatedb bool, rolcanlogin bool,
             rolreplication bool=f, rolconnlimit int4=-1, rolpassword text=********, rolvaliduntil timestamptz=null,
             rolbypassrls bool, rolconfig _text=null, oid oid",
-        source: Source::Engine(|context| Box::pin(roles(context))),
+        source: Source::Engine(|selection| Box::pin(roles(selection.context))),
     },
     Declaration {
         oid: 1261,
         name: "pg_auth_members",
         columns: "roleid oid, member oid, grantor oid=10, admin_option bool=f",
         source: Source::Catalog(|context| {
-            let roles = objects(context).filter_map(|object| Some((user_oid(&object.name), object.role()?)));
+            let roles = context.catalog().objects().roles().filter_map(|object| Some((user_oid(&object.name), object.role()?)));
             roles.flat_map(|(oid, role)| role.members.iter().map(move |member| row![oid, user_oid(member)])).collect()
         }),
     },
@@ -81,7 +81,7 @@ pub(super) const TABLES: &[Declaration] = &[
         name: "pg_user",
         columns: "usename name, usesysid oid, usecreatedb bool, usesuper bool, userepl bool=f, usebypassrls bool=f,
             passwd text=********, valuntil timestamptz=null, useconfig _text=null",
-        source: Source::Engine(|context| Box::pin(users(context))),
+        source: Source::Engine(|selection| Box::pin(users(selection.context))),
     },
     Declaration {
         oid: 12_002,
@@ -103,7 +103,7 @@ async fn databases(context: &Context) -> Result<Vec<Row>> {
 /// The server's users, and the roles that this database defines.
 async fn roles(context: &Context) -> Result<Vec<Row>> {
     let users = context.users().await?;
-    let defined = objects(context).filter(|object| object.role().is_some()).map(|object| &*object.name).chain(["pg_monitor"]);
+    let defined = context.catalog().objects().roles().map(|object| &*object.name).chain(["pg_monitor"]);
     let defined: std::collections::BTreeSet<_> = defined.filter(|name| users.iter().all(|user| user.name != *name)).collect();
     let all = users.iter().map(|user| (&*user.name, Some(user.is_superuser))).chain(defined.into_iter().map(|name| (name, None)));
     let rows = all.map(|(name, user)| {
@@ -130,9 +130,9 @@ async fn users(context: &Context) -> Result<Vec<Row>> {
     Ok(context.users().await?.iter().map(|user| row![&*user.name, user_oid(&user.name), user.is_superuser, user.is_superuser]).collect())
 }
 
-fn namespaces(context: &Context) -> Vec<Row> {
+fn namespaces(selection: &Selection) -> Vec<Row> {
     let mut rows = SYSTEM_SCHEMAS.map(|(oid, name)| row![oid, name, user_oid(BOOTSTRAP_USER), Datum::Null]).to_vec();
-    for schema in context.catalog().schemas() {
+    for schema in selection.schemas() {
         rows.push(row![schema.oid, &*schema.name, user_oid(&schema.owner), access_list(&schema.owner, &schema.grants, &[Usage, Create])]);
     }
     rows

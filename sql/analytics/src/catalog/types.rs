@@ -2,28 +2,31 @@
 
 use sql_executor::{Context, Row};
 use sql_planner::binder::type_by_oid;
-use sql_planner::objects::row_type;
+use sql_planner::objects::{Definition, row_type};
 use sql_planner::schema::{Oid, Table};
-use sql_types::{ARRAY_OID_OFFSET, Datum, NO_TYPMOD, Type, UserKind};
+use sql_types::{Datum, NO_TYPMOD, Type, UserKind};
 
 use super::builtin::{self, PG_TYPE};
 use super::names::{schema_oid, user_oid};
-use super::{Declaration, Source, definitions, object, objects};
+use super::{Declaration, Selection, Source, definitions, object};
 
 pub(super) const TABLES: &[Declaration] = &[Declaration {
     oid: 3501,
     name: "pg_enum",
     columns: "oid oid, enumtypid oid, enumsortorder float4, enumlabel name",
-    source: Source::Catalog(labels),
+    source: Source::Selected(labels),
 }];
 
-/// Every type that is not built in, with its schema and owner.
-pub(super) fn defined(context: &Context) -> impl Iterator<Item = (Type, &str, &str)> {
-    let declared =
-        objects(context).filter(|object| object.is_type()).filter_map(|object| Some((type_by_oid(context, object.oid)?, object)));
-    let members = Type::all().filter_map(|ty| Some((ty, &**context.catalog().objects().extension(ty.name())?)));
-    let tables = super::all_relations(context).filter(|table| table.sequence().is_none());
-    let declared = declared.chain(members).map(|(ty, object)| (ty, &*object.schema, &*object.owner));
+/// Every selected type that is not built in, with its schema and owner.
+pub(super) fn defined<'a>(selection: &Selection<'a>) -> impl Iterator<Item = (Type, &'a str, &'a str)> + use<'a> {
+    let context = selection.context;
+    let declared = selection.objects().filter_map(|object| match object.definition {
+        Definition::Extension => Some((Type::from_name(&object.name)?, object)),
+        _ if object.is_type() => Some((type_by_oid(context, object.oid)?, object)),
+        _ => None,
+    });
+    let tables = selection.relations().filter(|table| table.sequence().is_none());
+    let declared = declared.map(|(ty, object)| (ty, &*object.schema, &*object.owner));
     declared.chain(tables.map(|table| (row_type(table), &*table.schema, &*table.owner)))
 }
 
@@ -47,9 +50,10 @@ fn template(ty: Type) -> Type {
     }
 }
 
-pub(super) fn rows(context: &Context) -> Vec<Row> {
+pub(super) fn rows(selection: &Selection) -> Vec<Row> {
+    let context = selection.context;
     let mut rows = Vec::new();
-    for (element, schema, owner) in defined(context) {
+    for (element, schema, owner) in defined(selection) {
         let array = element.array().ok();
         for ty in [element].into_iter().chain(array) {
             let is_array = ty != element;
@@ -84,18 +88,19 @@ fn particulars(context: &Context, ty: Type) -> Vec<(&'static str, Datum)> {
 }
 
 /// The catalogs list a composite type as a relation too.
-pub(super) fn composite_relations(context: &Context) -> impl Iterator<Item = Table> {
-    objects(context).filter_map(|object| {
+pub(super) fn composite_relations<'a>(selection: &Selection<'a>) -> impl Iterator<Item = Table> + use<'a> {
+    selection.objects().filter_map(|object| {
         let (oid, schema, name, owner) = (object.oid, object.schema.clone(), object.name.clone(), object.owner.clone());
         Some(Table { oid, schema, name, owner, ..object.composite()?.clone() })
     })
 }
 
 /// A label has no stored OID, so they are numbered.
-fn labels(context: &Context) -> Vec<Row> {
-    let enums = objects(context).filter_map(|object| Some((object.oid, type_by_oid(context, object.oid)?.labels()?)));
+fn labels(selection: &Selection) -> Vec<Row> {
+    let context = selection.context;
+    let enums = selection.objects().filter_map(|object| Some((object.oid, type_by_oid(context, object.oid)?.labels()?)));
     let labels = enums.flat_map(|(oid, labels)| labels.iter().zip(1_u32..).map(move |((label, _), order)| (oid, order, label)));
-    labels.zip(ARRAY_OID_OFFSET..).map(|((ty, order, label), oid)| row![oid, ty, f64::from(order), label.as_str()]).collect()
+    labels.map(|(ty, order, label)| row![context.catalog().number(ty, order as usize), ty, f64::from(order), label.as_str()]).collect()
 }
 
 /// The SQL spelling of a type, which is qualified only if necessary.

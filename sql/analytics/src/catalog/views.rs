@@ -4,8 +4,8 @@ use sql_executor::{Context, Row};
 use sql_planner::schema::{Index, Privilege, Table, TableKind};
 use sql_types::Result;
 
-use super::relations::tables_with_triggers;
-use super::{Declaration, Source, all_relations, definitions};
+use super::relations::has_triggers;
+use super::{Declaration, Selection, Source, definitions};
 
 pub(super) const TABLES: &[Declaration] = &[
     Declaration {
@@ -13,7 +13,7 @@ pub(super) const TABLES: &[Declaration] = &[
         name: "pg_tables",
         columns: "schemaname name, tablename name, tableowner name, tablespace name=null, hasindexes bool, hasrules bool=f,
             hastriggers bool, rowsecurity bool",
-        source: Source::Catalog(tables),
+        source: Source::Selected(tables),
     },
     Declaration {
         oid: 12_011,
@@ -39,7 +39,7 @@ pub(super) const TABLES: &[Declaration] = &[
         name: "pg_sequences",
         columns: "schemaname name, sequencename name, sequenceowner name, data_type regtype, start_value int8, min_value int8,
             max_value int8, increment_by int8, cycle bool, cache_size int8, last_value int8",
-        source: Source::Engine(|context| Box::pin(sequences(context))),
+        source: Source::Engine(|selection| Box::pin(sequences(selection))),
     },
 ];
 
@@ -48,11 +48,11 @@ fn named(table: &Table, rest: Row) -> Row {
     [row![&*table.schema, &*table.name, &*table.owner], rest].concat()
 }
 
-fn tables(context: &Context) -> Vec<Row> {
-    let with_triggers = tables_with_triggers(context);
-    let tables = all_relations(context).filter(|table| matches!(table.kind, TableKind::Table | TableKind::System));
+fn tables(selection: &Selection) -> Vec<Row> {
+    let context = selection.context;
+    let tables = selection.relations().filter(|table| matches!(table.kind, TableKind::Table | TableKind::System));
     let is_secured = |table: &Table| context.catalog().objects().options(table.oid).has_row_security;
-    tables.map(|table| named(table, row![!table.indexes.is_empty(), with_triggers.contains(&table.oid), is_secured(table)])).collect()
+    tables.map(|table| named(table, row![!table.indexes.is_empty(), has_triggers(context, table), is_secured(table)])).collect()
 }
 
 fn views(context: &Context, table: &Table) -> Vec<Row> {
@@ -70,9 +70,9 @@ fn indexes(context: &Context, table: &Table) -> Vec<Row> {
     table.indexes.iter().map(row).collect()
 }
 
-async fn sequences(context: &Context) -> Result<Vec<Row>> {
-    let mut rows = Vec::new();
-    for table in context.catalog().tables() {
+async fn sequences(selection: &Selection<'_>) -> Result<Vec<Row>> {
+    let (context, mut rows) = (selection.context, Vec::new());
+    for table in selection.tables() {
         let Some(sequence) = table.sequence() else { continue };
         let (value, is_called) = context.sequence_state(table).await?;
         let may_read =

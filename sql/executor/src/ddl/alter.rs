@@ -7,8 +7,8 @@ use sql_types::{Error, Result};
 use super::columns::require_unused_column_name;
 use super::constraints::require_unused_constraint_name;
 use super::{Editor, column_position, find_constraint};
-use crate::Context;
 use crate::syntax::{Alteration, ColumnChange, Name, ObjectKind, Rule};
+use crate::{Context, Property};
 
 impl Editor {
     pub(super) async fn alter(
@@ -189,7 +189,7 @@ impl Editor {
                 for oid in self.relations_in(&schema.name) {
                     self.move_relation(oid, new, None).await?;
                 }
-                for object in self.catalog().objects().all().filter(|object| object.schema == schema.name) {
+                for object in self.catalog().objects_with(&Property::Schema(schema.name.clone())) {
                     self.save_object(Object { schema: new.clone(), ..Object::clone(object) }).await?;
                 }
                 self.save_schema(Schema { name: new.clone(), ..schema }).await
@@ -199,11 +199,11 @@ impl Editor {
     }
 
     pub(super) fn relations_in(&self, schema: &str) -> Vec<Oid> {
-        self.context.catalog().tables().filter(|table| table.schema == schema).map(|table| table.oid).collect()
+        self.context.catalog().tables_with(&Property::Schema(schema.to_owned())).map(|table| table.oid).collect()
     }
 
     pub(super) fn objects_in(&self, schema: &str) -> Vec<Oid> {
-        self.context.catalog().objects().all().filter(|object| object.schema == schema).map(|object| object.oid).collect()
+        self.context.catalog().objects_with(&Property::Schema(schema.to_owned())).map(|object| object.oid).collect()
     }
 
     /// Changes a relation's schema or name.

@@ -84,7 +84,7 @@ impl Editor {
 
     pub(super) async fn new_relation(&mut self, schema: String, name: String, is_sequence: bool) -> Result<Table> {
         ensure!(
-            self.catalog().tables().count() < RELATIONS_MAX,
+            self.catalog().table_count() < RELATIONS_MAX,
             PROGRAM_LIMIT_EXCEEDED,
             "a database can have at most {RELATIONS_MAX} relations"
         );

@@ -6,7 +6,8 @@ use sql_planner::schema::{Column, ConstraintKind, IndexValue, Oid, Table};
 use sql_types::{Result, Type};
 
 use super::Editor;
-use crate::stored::{object_references, type_reference};
+use crate::Property;
+use crate::stored::type_reference;
 
 /// Whether a stored expression names an object. Searching for its number first avoids parsing most of them.
 pub(super) fn mentions(text: &str, oid: Oid) -> bool {
@@ -45,7 +46,7 @@ impl Editor {
     /// Adds the objects that cannot exist without `oid` to `going`, and changes those that can.
     pub(super) async fn drop_dependents(&mut self, oid: Oid, going: &mut Vec<Oid>, cascade: bool) -> Result<()> {
         let (catalog, described) = (self.catalog(), self.describe(oid));
-        for table in catalog.tables() {
+        for table in catalog.tables_with(&Property::Uses(oid)) {
             let (found, is_read) = (
                 uses(table, oid),
                 table.view().is_some_and(|view| view.sources.iter().any(|source| source.oid == oid) || mentions(&view.query, oid)),
@@ -62,7 +63,7 @@ impl Editor {
                 self.remove_use(table, part, &described, cascade).await?;
             }
         }
-        for object in self.catalog().objects().all().filter(|object| object_references(object).contains(&oid)) {
+        for object in self.catalog().objects_with(&Property::Uses(oid)) {
             if !going.contains(&object.oid) && !object.relation.is_some_and(|relation| going.contains(&relation)) {
                 let whole = object.relation.filter(|_| object.options().is_some()).unwrap_or(object.oid);
                 self.cascade_to(&self.describe(whole), &described, cascade)?;

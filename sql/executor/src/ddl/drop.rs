@@ -11,7 +11,7 @@ use super::columns::generated_from;
 use super::storage::Transform;
 use crate::layout::{self, record};
 use crate::syntax::{Name, ObjectKind};
-use crate::{inherited_constraint, inherited_index};
+use crate::{Property, inherited_constraint, inherited_index};
 
 impl Editor {
     pub(super) async fn drop_objects(&mut self, kind: ObjectKind, names: &[Name], if_exists: bool, cascade: bool) -> Result<()> {
@@ -135,7 +135,9 @@ impl Editor {
 
     /// The triggers and policies that read a column.
     pub(super) fn objects_reading(&self, table: Oid, position: usize) -> Vec<Oid> {
-        let readers = self.context.catalog().objects().all().filter(|object| {
+        let catalog = self.context.catalog();
+        let others = catalog.objects_with(&Property::Uses(table)).filter(|object| object.relation != Some(table));
+        let readers = catalog.objects().of_relation(table).chain(others).filter(|object| {
             let is_own = object.relation == Some(table);
             let reads = |text: &String| {
                 (is_own && definition::own_columns(text).contains(&position))
@@ -206,7 +208,7 @@ impl Editor {
 
     /// The views that read a relation, or one of its columns.
     pub(super) fn dependent_views(&self, oid: Oid, column: Option<usize>) -> Vec<Oid> {
-        let dependents = self.context.catalog().tables().filter(|table| {
+        let dependents = self.context.catalog().tables_with(&Property::Uses(oid)).filter(|table| {
             let mut sources = table.view().into_iter().flat_map(|view| &view.sources);
             sources.any(|source| source.oid == oid && column.is_none_or(|column| source.used_columns.contains(&column)))
         });

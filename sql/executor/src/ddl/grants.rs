@@ -6,6 +6,7 @@ use sql_syntax::ast;
 use sql_types::{Error, Result};
 
 use super::Editor;
+use crate::Property;
 use crate::privileges::PUBLIC;
 use crate::syntax::{Grant, Name, ObjectKind, Role};
 
@@ -63,16 +64,18 @@ impl Editor {
             return Ok(grant.names.clone());
         }
         grant.names.iter().try_for_each(|schema| self.context.require_schema(&schema.name, Privilege::Usage).map(drop))?;
-        let of_kind = self.context.catalog().tables().filter(|table| table.sequence().is_some() == (grant.kind == ObjectKind::Sequence));
-        let in_schemas = of_kind.filter(|table| grant.names.iter().any(|schema| schema.name == table.schema));
-        Ok(in_schemas.map(|table| Name { schema: Some(table.schema.clone()), name: table.name.clone() }).collect())
+        let members = grant.names.iter().flat_map(|schema| self.context.catalog().tables_with(&Property::Schema(schema.name.clone())));
+        let of_kind = members.filter(|table| table.sequence().is_some() == (grant.kind == ObjectKind::Sequence));
+        Ok(of_kind.map(|table| Name { schema: Some(table.schema.clone()), name: table.name.clone() }).collect())
     }
 
     pub(super) fn is_grantee(&self, name: &str) -> bool {
         let catalog = self.context.catalog();
-        catalog.objects().all().any(|object| object.grants.contains_key(name))
-            || catalog.tables().any(|table| table.grants.contains_key(name))
-            || catalog.schemas().any(|schema| schema.grants.contains_key(name))
+        catalog.find(&Property::Role(name.to_owned())).any(|oid| {
+            let of_object = catalog.objects().get(oid).map(|object| &object.grants);
+            let grants = of_object.or(catalog.table(oid).map(|table| &table.grants)).or(catalog.schema_by_oid(oid).map(|own| &own.grants));
+            grants.is_some_and(|grants| grants.contains_key(name))
+        })
     }
 }
 

@@ -15,7 +15,7 @@ use sql_types::Result;
 use super::Editor;
 use crate::context::restart;
 use crate::layout::{self, FIRST_FORMAT, FORMAT_VERSION, record};
-use crate::{Catalog, stored};
+use crate::{Catalog, catalog, stored};
 
 /// What a statement has locked.
 #[derive(Default)]
@@ -71,7 +71,7 @@ impl Editor {
                 self.save_schema(schema.clone()).await?;
             }
         }
-        self.transaction().change_catalog();
+        catalog::announce_change(self.transaction());
         self.transaction().put(key, layout::encode_record(&FIRST_FORMAT)?)
     }
 
@@ -150,21 +150,24 @@ impl Editor {
         let lookup = session.database.store.begin(Isolation::ReadCommitted);
         let new = Box::pin(session.instance.catalog(&session.database, &lookup)).await?;
         let is_locked = |oid| changed.contains(&oid) || used.contains(&oid);
-        let conflicts = |(before, after): (&Catalog, &Catalog)| {
-            let mut schemas = after.schemas().filter(|schema| !before.has_schema_like(schema));
-            schemas.any(|schema| is_locked(schema.oid) || names.contains(&layout::name_key("", &schema.name)))
-                || after.objects_changed_from(before).any(|object| {
-                    is_locked(object.oid)
+        let conflicts = |oid: Oid, before: &Catalog, after: &Catalog| {
+            after
+                .schema_by_oid(oid)
+                .filter(|schema| !before.has_schema_like(schema))
+                .is_some_and(|schema| is_locked(oid) || names.contains(&layout::name_key("", &schema.name)))
+                || after.objects().get(oid).is_some_and(|object| {
+                    is_locked(oid)
                         || object_name_key(object).is_some_and(|key| names.contains(&key))
                         || object_dependencies(after, object).iter().any(|oid| changed.contains(oid))
                 })
-                || after.tables_changed_from(before).any(|table| {
-                    is_locked(table.oid)
+                || after.table(oid).is_some_and(|table| {
+                    is_locked(oid)
                         || name_keys(table).any(|key| names.contains(&key))
                         || dependencies(after, table).iter().any(|oid| changed.contains(oid))
                 })
         };
-        if new.version == old.version || !(conflicts((old, &new)) || conflicts((&new, old))) {
+        if new.version == old.version || !new.differences(old).into_iter().any(|oid| conflicts(oid, old, &new) || conflicts(oid, &new, old))
+        {
             Ok(())
         } else if self.transaction().isolation() == Isolation::ReadCommitted {
             Err(restart())

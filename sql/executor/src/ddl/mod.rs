@@ -117,14 +117,15 @@ impl Editor {
         }
 
         self.transaction().put(layout::catalog_key(record::TABLE, table.oid), self.context.relations().encode(&mut table)?)?;
+        let oid = table.oid;
         self.change_catalog(|catalog| catalog.put_table(Arc::new(table)));
-        self.check_type_sizes()
+        self.check_type_sizes(oid)
     }
 
     /// An object that the current role owns.
     async fn new_object(&self, schema: &str, name: &str, relation: Option<Oid>, definition: Definition) -> Result<Object> {
         ensure!(
-            self.catalog().objects().all().nth(OBJECTS_MAX - 1).is_none(),
+            self.catalog().objects().count() < OBJECTS_MAX,
             PROGRAM_LIMIT_EXCEEDED,
             "a database can have at most {OBJECTS_MAX} types, routines, triggers, policies, roles and partitions"
         );
@@ -146,8 +147,9 @@ impl Editor {
         Box::pin(self.lock_object(&object)).await?;
         self.touch(object.relation).await?;
         self.transaction().put(layout::catalog_key(record::OBJECT, object.oid), layout::encode_record(&object)?)?;
+        let oid = object.oid;
         self.change_catalog(|catalog| catalog.put_object(Arc::new(object)));
-        self.check_type_sizes()
+        self.check_type_sizes(oid)
     }
 
     /// Saves a relation unchanged, which stops the writers whose snapshot lacks a new rule for it.

@@ -134,8 +134,11 @@ impl Editor {
     /// Saves an object that is new or has been renamed or moved.
     pub(super) async fn save_under_new_name(&mut self, mut object: Object) -> Result<()> {
         let catalog = self.catalog();
-        let mut namesakes =
-            catalog.objects().named(&object.name).filter(|other| other.schema == object.schema && other.relation == object.relation);
+        let siblings: Vec<_> = match object.relation {
+            Some(relation) => catalog.objects().of_relation(relation).collect(),
+            None => catalog.objects().named(&object.name).collect(),
+        };
+        let mut namesakes = siblings.into_iter().filter(|other| other.name == object.name && other.schema == object.schema);
         if let Some(routine) = object.routine() {
             let is_taken = namesakes.any(|other| other.routine().is_some_and(|other| other.signature() == routine.signature()));
             ensure!(!is_taken, DUPLICATE_FUNCTION, "function \"{}\" already exists with same argument types", object.name);

@@ -5,6 +5,7 @@ use sql_syntax::ast::{self, Node};
 use sql_types::{Error, Result};
 
 use super::Editor;
+use crate::Property;
 use crate::privileges::PUBLIC;
 use crate::syntax::Role;
 
@@ -121,15 +122,16 @@ impl Editor {
                 "role \"{name}\" is a user of the server, which ACL DELUSER deletes"
             );
             let is_named = |object: &Object| object.owner == name || object.policy().is_some_and(|policy| policy.roles.contains(&name));
-            let is_needed = catalog.tables().any(|table| table.owner == name)
-                || catalog.schemas().any(|schema| schema.owner == name)
-                || catalog.objects().all().any(|object| is_named(object));
+            let naming = Property::Role(name.clone());
+            let is_needed = catalog.tables_with(&naming).any(|table| table.owner == name)
+                || catalog.find(&naming).filter_map(|oid| catalog.schema_by_oid(oid)).any(|schema| schema.owner == name)
+                || catalog.objects_with(&naming).any(|object| is_named(object));
             ensure!(
                 !self.is_grantee(&name) && !is_needed,
                 DEPENDENT_OBJECTS_STILL_EXIST,
                 "role \"{name}\" cannot be dropped because some objects depend on it"
             );
-            for group in catalog.objects().all().filter(|object| object.role().is_some_and(|role| role.members.contains(&name))) {
+            for group in catalog.objects_with(&naming).filter(|object| object.role().is_some_and(|role| role.members.contains(&name))) {
                 self.set_membership(&Role::Named(group.name.clone()), &Role::Named(name.clone()), false).await?;
             }
             self.drop_all(vec![oid], false).await?;

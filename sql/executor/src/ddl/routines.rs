@@ -11,7 +11,7 @@ use super::Editor;
 use super::objects::{call_label, label, noun};
 
 use crate::syntax::{Name, reject, setting, text};
-use crate::{routines, settings};
+use crate::{Property, routines, settings};
 
 const PARAMETERS_MAX: usize = 100;
 
@@ -74,7 +74,8 @@ impl Editor {
     pub(super) fn owned_routines_in(&self, schema: &str, kind: &str) -> Result<Vec<Object>> {
         self.context.require_schema(schema, Privilege::Usage)?;
         let fits = |routine: &Routine| kind == "ROUTINE" || (kind == "PROCEDURE") == (routine.kind == RoutineKind::Procedure);
-        let members = self.context.catalog().objects().all().filter(|object| object.schema == schema && object.routine().is_some_and(fits));
+        let members =
+            self.context.catalog().objects_with(&Property::Schema(schema.to_owned())).filter(|object| object.routine().is_some_and(fits));
         members.map(|object| self.require_owner(object)).collect()
     }
 

@@ -5,6 +5,7 @@ use sql_planner::schema::{Column, Identity, Oid, Sequence, Table, TableKind};
 use sql_types::{Result, Type};
 
 use super::{Editor, column_position};
+use crate::Property;
 use crate::functions::sequence_of;
 use crate::syntax::{ObjectKind, SequenceOption};
 
@@ -109,7 +110,8 @@ impl Editor {
 
     /// The sequences owned by one column of a table, or by any.
     pub(super) fn owned_sequences(&self, table: Oid, column: Option<usize>) -> Vec<Oid> {
-        let owners = self.context.catalog().tables().filter_map(|relation| Some((relation.oid, relation.sequence()?.owned_by?)));
+        let users = self.context.catalog().tables_with(&Property::Uses(table));
+        let owners = users.filter_map(|relation| Some((relation.oid, relation.sequence()?.owned_by?)));
         owners.filter(|(_, owner)| owner.0 == table && column.is_none_or(|column| column == owner.1)).map(|(oid, _)| oid).collect()
     }
 
@@ -121,7 +123,7 @@ impl Editor {
     /// The tables and columns whose defaults name a relation, as `nextval` does.
     pub(super) fn sequence_users(&self, relation: &Table) -> Vec<(Oid, usize)> {
         let uses = |text: &String| super::dependents::mentions(text, relation.oid);
-        let users = self.context.catalog().tables().flat_map(|table| {
+        let users = self.context.catalog().tables_with(&Property::Uses(relation.oid)).flat_map(|table| {
             let columns = table.visible_columns().filter(|(_, column)| column.default.as_ref().is_some_and(uses));
             columns.map(|(position, _)| (table.oid, position))
         });

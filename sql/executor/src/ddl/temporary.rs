@@ -5,7 +5,7 @@ use sql_storage::{Isolation, LockMode, LockWait};
 use sql_types::Result;
 
 use super::Editor;
-use crate::context::{TEMPORARY_SCHEMA, is_temporary_schema};
+use crate::context::TEMPORARY_SCHEMA;
 use crate::layout::{self, record};
 use crate::scope::TemporarySchema;
 
@@ -33,7 +33,7 @@ impl Editor {
 
     /// Drops the temporary schemas of the sessions whose process died.
     async fn drop_abandoned_schemas(&mut self) -> Result<()> {
-        let others: Vec<_> = self.catalog().schemas().filter(|schema| is_temporary_schema(&schema.name)).cloned().collect();
+        let others: Vec<_> = self.catalog().schemas_from(TEMPORARY_SCHEMA).cloned().collect();
         if others.is_empty() || self.transaction().isolation() != Isolation::ReadCommitted {
             return Ok(());
         }

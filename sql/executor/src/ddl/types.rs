@@ -38,7 +38,8 @@ impl Editor {
     /// The stored relations with a column whose values contain those of a type, and the positions of those columns.
     pub(super) fn columns_containing(&self, oid: Oid) -> Vec<(Oid, usize)> {
         let contains = |ty: Type| ty.user_type().is_some() && ty.contains(&|part| part.user_type().is_some_and(|user| user.oid == oid));
-        let stored = self.context.catalog().tables().filter(|table| syntax::ObjectKind::of(table) != syntax::ObjectKind::View);
+        let users = self.context.catalog().with_type_users(vec![oid]).into_iter().filter_map(|user| self.context.catalog().table(user));
+        let stored = users.filter(|table| syntax::ObjectKind::of(table) != syntax::ObjectKind::View);
         stored
             .flat_map(|table| table.visible_columns().filter(|(_, column)| contains(column.ty)).map(|(position, _)| (table.oid, position)))
             .collect()
@@ -62,10 +63,11 @@ impl Editor {
     }
 
     /// Nesting could otherwise make a type exponentially large.
-    pub(super) fn check_type_sizes(&self) -> Result<()> {
+    pub(super) fn check_type_sizes(&self, changed: Oid) -> Result<()> {
         let catalog = self.context.catalog();
-        let of_types = catalog.objects().all().filter_map(|object| object.composite().or(object.domain()));
-        for table in catalog.tables().map(|table| &**table).chain(of_types).filter(|_| catalog.uses_types) {
+        let of_type = |oid| catalog.objects().get(oid).and_then(|object| object.composite().or(object.domain()));
+        let with_columns = |oid| catalog.table(oid).map(|table| &**table).or_else(|| of_type(oid));
+        for table in catalog.with_type_users(vec![changed]).into_iter().filter_map(with_columns) {
             let count = Cell::new(0);
             let is_too_large = table.columns.iter().any(|column| column.ty.contains(&|_| count.replace(count.get() + 1) == FIELDS_MAX));
             ensure!(!is_too_large, PROGRAM_LIMIT_EXCEEDED, "a type or row can have at most {FIELDS_MAX} fields, including nested ones");

@@ -5,7 +5,7 @@ use sql_types::Result;
 
 use super::Session;
 use crate::syntax::{Ddl, Name, ObjectKind};
-use crate::{ddl, layout};
+use crate::{Property, ddl, layout};
 
 impl Session {
     /// Applies the `ON COMMIT` clauses, as the last step of the transaction.
@@ -13,7 +13,7 @@ impl Session {
         let (catalog, transaction, mut emptied, mut dropped) =
             (self.scope.catalog.clone(), self.scope.transaction.clone(), Vec::new(), Vec::new());
         let schema = self.scope.session.temporary_schema.get().map(|schema| &schema.name);
-        for table in catalog.tables().filter(|table| Some(&table.schema) == schema) {
+        for table in schema.into_iter().flat_map(|schema| catalog.tables_with(&Property::Schema(schema.clone()))) {
             let name = || Name { schema: Some(table.schema.clone()), name: table.name.clone() };
 
             match catalog.objects().options(table.oid).on_commit {

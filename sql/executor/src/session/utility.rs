@@ -1,5 +1,6 @@
 //! Statements that neither have a plan nor change the catalog.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use sql_planner::schema::{ConstraintKind, Oid, Privilege};
@@ -14,7 +15,7 @@ use crate::notifications::Signal;
 use crate::scope::Scope;
 use crate::settings::canonical_name;
 use crate::syntax::{Ddl, Destination, Name, ObjectKind, Planned, Role, Statement, Utility};
-use crate::{Context, CopyIn, Field, Outcome, Rows, Tag, routines};
+use crate::{Context, CopyIn, Field, Outcome, Property, Rows, Tag, routines};
 
 const NAMED_STATEMENTS_MAX: usize = 10_000;
 
@@ -207,7 +208,9 @@ impl Scope {
 fn find_constraints(context: &Context, name: &Name, must_be_deferrable: bool) -> Result<Vec<Oid>> {
     for schema in context.searched_schemas(name.schema.as_deref()) {
         let (mut found, objects) = (Vec::new(), context.catalog().objects());
-        for table in context.catalog().tables().filter(|table| table.schema == schema) {
+        let namesakes = context.catalog().find(&Property::Name(name.name.clone()));
+        let holders: BTreeSet<_> = namesakes.map(|oid| objects.get(oid).and_then(|trigger| trigger.relation).unwrap_or(oid)).collect();
+        for table in holders.into_iter().filter_map(|oid| context.catalog().table(oid)).filter(|table| table.schema == schema) {
             let keys =
                 table.constraints.iter().filter(|constraint| constraint.name == name.name).map(|constraint| match &constraint.kind {
                     ConstraintKind::ForeignKey(key) => (constraint.oid, key.deferrable),

@@ -1,19 +1,24 @@
 //! The objects of one database, and the types that they define.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, LazyLock};
 
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use sql_types::{ARRAY_OID_OFFSET, Attribute, Type, UserKind};
 
-use super::{Definition, IndexOptions, Object, RelationOptions};
+use super::{Definition, Groups, IndexOptions, Object, RelationOptions, counted};
 use crate::schema::{Column, Grants, Oid, Table};
 
+/// A clone shares its memory with the original.
 #[derive(Clone, Default)]
 pub struct Objects {
-    by_oid: BTreeMap<Oid, Arc<Object>>,
-    by_name: HashMap<String, BTreeSet<Oid>>,
-    /// The triggers, policies and options of each relation, and the options of its partitions.
-    by_relation: HashMap<Oid, BTreeSet<Oid>>,
+    by_oid: RedBlackTreeMapSync<Oid, Arc<Object>>,
+    /// Those that belong to no relation.
+    by_name: Groups<String>,
+    /// The triggers, policies and options of each relation.
+    by_relation: Groups<Oid>,
+    roles: RedBlackTreeSetSync<Oid>,
+    /// The options of the partitions of each table.
+    by_parent: Groups<Oid>,
 }
 
 type Tables<'a> = &'a dyn Fn(Oid) -> Option<Arc<Table>>;
@@ -26,38 +31,48 @@ impl Objects {
 
     pub fn insert(&mut self, object: Arc<Object>) {
         self.remove(object.oid);
-        self.by_name.entry(object.name.clone()).or_default().insert(object.oid);
-        relations(&object).for_each(|relation| _ = self.by_relation.entry(relation).or_default().insert(object.oid));
-        self.by_oid.insert(object.oid, object);
+        match object.relation {
+            Some(relation) => self.by_relation.insert(relation, object.oid),
+            None => self.by_name.insert(object.name.clone(), object.oid),
+        }
+        parent(&object).into_iter().for_each(|parent| self.by_parent.insert(parent, object.oid));
+        if object.role().is_some() {
+            self.roles.insert_mut(object.oid);
+        }
+        self.by_oid.insert_mut(object.oid, object);
     }
 
     pub fn remove(&mut self, oid: Oid) {
-        if let Some(object) = self.by_oid.remove(&oid) {
-            self.by_name.entry(object.name.clone()).or_default().remove(&oid);
-            relations(&object).for_each(|relation| _ = self.by_relation.entry(relation).or_default().remove(&oid));
+        let Some(object) = self.get(oid).cloned() else { return };
+        match object.relation {
+            Some(relation) => self.by_relation.remove(&relation, oid),
+            None => self.by_name.remove(&object.name, oid),
         }
+        parent(&object).into_iter().for_each(|parent| self.by_parent.remove(&parent, oid));
+        self.roles.remove_mut(&oid);
+        self.by_oid.remove_mut(&oid);
     }
 
     /// In order of creation.
     pub fn all(&self) -> impl Iterator<Item = &Arc<Object>> {
-        self.by_oid.values()
+        counted(self.by_oid.values())
+    }
+
+    pub fn count(&self) -> usize {
+        self.by_oid.size()
     }
 
     pub fn get(&self, oid: Oid) -> Option<&Arc<Object>> {
         self.by_oid.get(&oid)
     }
 
-    /// Of any kind, in any schema.
+    /// In any schema, and of any kind that does not belong to a relation.
     pub fn named(&self, name: &str) -> impl Iterator<Item = &Arc<Object>> + use<'_> {
-        self.by_name.get(name).into_iter().flatten().map(|oid| &self.by_oid[oid])
-    }
-
-    fn related(&self, relation: Oid) -> impl Iterator<Item = &Arc<Object>> {
-        self.by_relation.get(&relation).into_iter().flatten().map(|oid| &self.by_oid[oid])
+        self.by_name.get(name).map(|oid| &self.by_oid[&oid])
     }
 
     pub fn of_relation(&self, relation: Oid) -> impl Iterator<Item = &Arc<Object>> {
-        self.related(relation).filter(move |object| object.relation == Some(relation))
+        self.by_relation.get(&relation).map(|oid| &self.by_oid[&oid])
     }
 
     pub fn options(&self, relation: Oid) -> &RelationOptions {
@@ -75,7 +90,7 @@ impl Objects {
 
     /// The direct partitions of a table.
     pub fn partitions(&self, table: Oid) -> impl Iterator<Item = Oid> {
-        self.related(table).filter_map(move |object| object.relation.filter(|own| *own != table))
+        self.by_parent.get(&table).filter_map(|oid| self.by_oid[&oid].relation)
     }
 
     /// A table, its parent and so on.
@@ -94,6 +109,10 @@ impl Objects {
     pub fn database_grants(&self) -> &Grants {
         static DEFAULT: LazyLock<Grants> = LazyLock::new(|| [("public".to_owned(), [super::CONNECT, super::TEMPORARY].into())].into());
         self.database().map_or(&DEFAULT, |object| &object.grants)
+    }
+
+    pub fn roles(&self) -> impl Iterator<Item = &Arc<Object>> {
+        self.roles.iter().map(|oid| &self.by_oid[oid])
     }
 
     pub fn role(&self, name: &str) -> Option<&Arc<Object>> {
@@ -125,8 +144,8 @@ impl Objects {
     }
 }
 
-fn relations(object: &Object) -> impl Iterator<Item = Oid> {
-    object.relation.into_iter().chain(object.options().and_then(|options| Some(options.partition_of.as_ref()?.0)))
+fn parent(object: &Object) -> Option<Oid> {
+    Some(object.options()?.partition_of.as_ref()?.0)
 }
 
 fn composite(oid: Oid, name: &str, columns: &[Column], current: impl Fn(Type) -> Type) -> Type {

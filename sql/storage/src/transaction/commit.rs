@@ -5,13 +5,15 @@ use crate::database::Position;
 use crate::link::{Delivery, serialization_failure};
 use crate::moves::{Move, compose};
 use crate::resp::Args;
-use crate::write_buffer::{Mark, WriteBuffer};
+use crate::write_buffer::{CommitHook, Mark, Operation, WriteBuffer};
 use sql_types::{Error, Result, sqlstate};
 use std::mem::take;
 use std::time::Duration;
 
 /// Without a leader a rollback does not wait longer, because the lease releases its locks anyway.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often a commit that waits in its hook looks for a cancellation.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A point to roll back to, any number of times.
 #[derive(Clone, Copy, Debug)]
@@ -61,6 +63,13 @@ impl Transaction {
     #[doc(hidden)]
     pub async fn commit_unless(&self, check: &(dyn Fn() -> Result<()> + Sync)) -> Result<()> {
         self.finish_statement().await?;
+        let hook = self.open_state()?.writes.take_hook();
+        if let Some(hook) = hook
+            && let Err(error) = Box::pin(self.run_hook(hook, check)).await
+        {
+            self.rollback().await;
+            return Err(error);
+        }
         let writes = take(&mut self.open_state()?.writes);
         let result = if !writes.is_empty() {
             Box::pin(self.write(writes, check)).await
@@ -72,6 +81,23 @@ impl Transaction {
         };
         self.rollback().await;
         result
+    }
+
+    /// Like [`Transaction::change_catalog`]. The commit first runs `hook`, which may read, lock and write.
+    #[doc(hidden)]
+    pub fn change_catalog_with(&self, hook: CommitHook) {
+        self.change_catalog();
+        self.state().writes.change_schema(Operation::BeforeCommit(hook));
+    }
+
+    async fn run_hook(&self, hook: CommitHook, check: &(dyn Fn() -> Result<()> + Sync)) -> Result<()> {
+        let mut running = hook(self);
+        loop {
+            match tokio::time::timeout(CHECK_INTERVAL, &mut running).await {
+                Ok(result) => return result,
+                Err(_) => check()?,
+            }
+        }
     }
 
     /// Ends the transaction and releases its locks.

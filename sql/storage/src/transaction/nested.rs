@@ -1,10 +1,14 @@
 //! Statements that functions and triggers run in the middle of another. The enclosing statement must not use the transaction meanwhile.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use sql_types::Result;
 
-use super::{Isolation, Transaction, View};
+use super::{BATCH_KEYS_MAX, Isolation, Transaction, View};
 use crate::KeyRange;
+use crate::link::Delivery;
+use crate::resp::{Args, Reply};
 use crate::write_buffer::Mark;
 
 /// A statement or block inside another. It sees every write so far, while the enclosing statement's scans never see its writes.
@@ -60,6 +64,26 @@ impl Transaction {
     /// Whether the transaction has written to any key of the range.
     pub fn has_written(&self, range: &KeyRange) -> bool {
         self.state().writes.layers(View::Latest).any(|writes| writes.range::<Bytes, _>(&range.start..&range.end).next().is_some())
+    }
+
+    /// Like [`Transaction::get`], without the transaction's own writes. A serializable commit does not depend on these keys.
+    pub async fn get_committed(&self, keys: &[Bytes], view: View) -> Result<Vec<Option<Bytes>>> {
+        let mut values = Vec::with_capacity(keys.len());
+        while values.len() < keys.len() {
+            let batch = keys[values.len()..].iter().take(BATCH_KEYS_MAX);
+            let args = batch.fold(Args::of(&[]).flag(view == View::Latest), |args, key| args.arg(key));
+            for value in self.request("SQL.GET", &args, Delivery::Pipelined).await?.list()? {
+                values.push(value.optional(Reply::bytes)?);
+            }
+        }
+        Ok(values)
+    }
+
+    /// The keys in a range that the transaction has written or deleted.
+    pub fn written_keys(&self, range: &KeyRange) -> BTreeSet<Bytes> {
+        let state = self.state();
+        let written = state.writes.layers(View::Latest).flat_map(|writes| writes.range::<Bytes, _>(&range.start..&range.end));
+        written.map(|(key, _)| key.clone()).collect()
     }
 
     /// Whether a serializable transaction depends on the key's value in its snapshot.
