@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | Catalog: record kind, OID | JSON |
 //! | Catalog log: nothing; entry number | The last entry's number; the kinds and OIDs of the changed records, as JSON |
-//! | Row: primary key, or a generated row number | The column values; columns added later are absent and read as NULL |
+//! | Row: primary key, or a generated row number | The column values; columns added later are absent, and read as their [`missing_value`] |
 //! | Unique index entry without NULLs: indexed values | The row's key without its identifier |
 //! | Other index entry: indexed values, row's key | The same |
 
@@ -21,7 +21,7 @@ use sql_types::{Datum, Error, Result, encoding};
 use crate::Row;
 
 /// Covers the catalog records and the key and row encodings. A database stays in the first format, which older releases read, until it
-/// gets an object or a column type of the second. Each format has a record of its own.
+/// gets an object, column type or missing value of the second. Each format has a record of its own.
 pub(crate) const FIRST_FORMAT: u32 = 1;
 pub(crate) const FORMAT_VERSION: u32 = 2;
 pub(crate) const CATALOG: u32 = 0;
@@ -111,8 +111,8 @@ pub(crate) fn encode_row(table: &Table, row: &[Datum], buffer: &mut Vec<u8>) -> 
 }
 
 /// The value of a column in the rows that were stored before it was added.
-pub(crate) fn missing_value(_table: &Table, _position: usize) -> Datum {
-    Datum::Null
+pub(crate) fn missing_value(table: &Table, position: usize) -> Datum {
+    table.columns[position].missing_value().unwrap_or(Datum::Null)
 }
 
 /// Returns the table's columns followed by the key. Positions that are not `wanted` are NULL.

@@ -2,6 +2,7 @@
 //!
 //! Its fields hold plain SQL, which every release reads. The [definitions](sql_planner::definition) follow in the field `bound`, in the
 //! order of [`definitions`]. A record that an older release wrote lacks that field, and is bound when it is loaded.
+//! From the second format on, `missing` has the values of columns in the rows that were stored before they were added.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,12 +26,17 @@ struct Record<'a> {
     #[serde(flatten)]
     plain: &'a Table,
     bound: Vec<String>,
+    /// Column positions, each with a value in the row encoding as hexadecimal digits.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    missing: Vec<(usize, &'a str)>,
 }
 
 #[derive(Deserialize)]
-struct Bound {
+struct Additions {
     #[serde(default)]
     bound: Vec<String>,
+    #[serde(default)]
+    missing: Vec<(usize, String)>,
 }
 
 /// Every expression of a relation, and its query.
@@ -96,8 +102,15 @@ pub fn object_references(object: &Object) -> BTreeSet<Oid> {
 }
 
 pub(crate) fn decode(record: &[u8]) -> Result<Table> {
-    let (mut table, Bound { bound }) = (layout::decode_record(record)?, layout::decode_record(record)?);
+    let (mut table, Additions { bound, missing }): (Table, _) = (layout::decode_record(record)?, layout::decode_record(record)?);
     definitions(&mut table).into_iter().zip(bound).for_each(|((text, _), bound)| *text = bound);
+    for (position, encoded) in missing {
+        let is_valid = table.columns.get_mut(position).is_some_and(|column| {
+            column.set_encoded_missing_value(Some(&encoded));
+            column.missing_value().is_some()
+        });
+        ensure!(is_valid, DATA_CORRUPTED, "invalid value for column {position} in the record of \"{}\"", table.name);
+    }
     Ok(table)
 }
 
@@ -147,7 +160,9 @@ impl Relations<'_> {
             (Style { catalog: &PlainNames { relations: self, owner: table }, class_name: &class_name, is_pretty: true }, table.clone());
         let texts = definitions(&mut plain).into_iter().map(|(text, _)| std::mem::replace(text, definition::to_sql(text, table, &style)));
         let bound = texts.collect();
-        layout::encode_record(&Record { plain: &plain, bound })
+        plain.columns.iter_mut().for_each(|column| column.set_encoded_missing_value(None));
+        let missing = table.columns.iter().enumerate().filter_map(|(position, column)| Some((position, column.encoded_missing_value()?)));
+        layout::encode_record(&Record { plain: &plain, bound, missing: missing.collect() })
     }
 
     fn sources(&self, references: BTreeMap<Oid, BTreeSet<usize>>) -> Vec<ViewSource> {

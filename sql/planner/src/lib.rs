@@ -13,6 +13,7 @@ mod eval;
 mod expr;
 #[doc(hidden)]
 pub mod locking;
+mod missing;
 #[doc(hidden)]
 pub mod objects;
 mod plan;

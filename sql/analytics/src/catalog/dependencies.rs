@@ -164,15 +164,16 @@ fn comments<'a>(selection: &Selection<'a>) -> impl Iterator<Item = (Address, &'a
     let with_columns =
         selection.tables().map(|table| (table.oid, table)).chain(selection.objects().filter_map(|own| Some((own.oid, own.composite()?))));
     let columns = with_columns.flat_map(|(oid, table)| {
-        table.visible_columns().map(move |(position, column)| ((PG_CLASS, oid, ordinal(position)), &column.comment))
+        table.visible_columns().filter_map(move |(position, column)| Some(((PG_CLASS, oid, ordinal(position)), column.description()?)))
     });
     let constraints = selection.objects().filter_map(|object| match &object.definition {
         Definition::Domain(_, comments) => Some(comments),
         _ => object.options().map(|options| &options.constraint_comments),
     });
-    let optional = schemas.chain(tables).chain(indexes).chain(others).chain(columns);
+    let optional = schemas.chain(tables).chain(indexes).chain(others);
     optional
         .filter_map(|(address, text)| Some((address, text.as_deref()?)))
+        .chain(columns)
         .chain(constraints.flatten().map(|(oid, text)| ((PG_CONSTRAINT, *oid, 0), &**text)))
 }
 

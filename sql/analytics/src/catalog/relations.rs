@@ -35,9 +35,9 @@ pub(super) const TABLES: &[Declaration] = &[
         oid: 1249,
         name: "pg_attribute",
         columns: "attrelid oid, attname name, atttypid oid, attstattarget int4=-1, attlen int2, attnum int2, attndims int4, atttypmod int4,
-                  attstorage char, attcompression char=, attnotnull bool, atthasdef bool, atthasmissing bool=f, attidentity char,
+                  attstorage char, attcompression char=, attnotnull bool, atthasdef bool, atthasmissing bool, attidentity char,
                   attgenerated char, attisdropped bool, attislocal bool, attinhcount int4, attcollation oid, attacl _text=null,
-                  attoptions _text=null, attfdwoptions _text=null, attalign char, attbyval bool, attmissingval _text=null",
+                  attoptions _text=null, attfdwoptions _text=null, attalign char, attbyval bool, attmissingval _text",
         source: Source::Selected(attributes),
     },
     Declaration {
@@ -192,7 +192,7 @@ fn attributes(selection: &Selection) -> Vec<Row> {
     let (mut rows, mut properties) = (Vec::new(), HashMap::new());
     for Class { table, is_partition, .. } in classes(selection) {
         for (position, column) in table.columns.iter().enumerate() {
-            let (number, ty) = (ordinal(position), column.ty);
+            let (number, ty, missing) = (ordinal(position), column.ty, column.missing_value());
             let look_up = || ["typstorage", "typcollation", "typalign", "typbyval"].map(|name| types::property(ty, name));
             let [storage, collation, alignment, is_by_value] = properties.entry(ty).or_insert_with(look_up).clone();
             let (name, type_oid) =
@@ -208,6 +208,7 @@ fn attributes(selection: &Selection) -> Vec<Row> {
                 storage,
                 column.not_null,
                 expression(column).is_some(),
+                missing.is_some(),
                 column.identity.map_or("", |identity| if identity == Identity::Always { "a" } else { "d" }),
                 if column.generated.is_some() { "s" } else { "" },
                 column.dropped,
@@ -216,6 +217,7 @@ fn attributes(selection: &Selection) -> Vec<Row> {
                 collation,
                 alignment,
                 is_by_value,
+                optional_array(missing.map(|value| value.to_text(ty, selection.context))),
             ]);
         }
     }

@@ -258,7 +258,7 @@ impl Editor {
         let (mut table, index) = self.owned(name, kinds)?;
         match (index, column.map(|column| column_position(&table, column)).transpose()?) {
             (Some(index), _) => table.indexes[index].comment = comment,
-            (None, Some(column)) => table.columns[column].comment = comment,
+            (None, Some(column)) => table.columns[column].set_description(comment.as_deref()),
             (None, None) => table.comment = comment,
         }
         self.save(table).await

@@ -3,16 +3,18 @@
 use sql_planner::binder::{Place, bind_scalar, bind_stored, bind_type, define_scalar};
 use sql_planner::schema::{Column, ConstraintKind, Oid, Table};
 use sql_syntax::ast::Node;
-use sql_types::{NO_TYPMOD, Result, Type};
+use sql_types::{Datum, Result, Type};
 
 use super::constraints::{require_comparable, require_immutable};
 use super::partitions::inherited_column;
 use super::storage::Transform;
-use super::{Editor, column_position};
+use super::{Editor, column_position, proofs};
 use crate::Catalog;
 use crate::syntax::{ColumnChange, ColumnDefinition, SequenceOption, ValueSource, column_reference};
 
 const COLUMNS_MAX: usize = 1600;
+/// A larger default is written to the rows instead of the table's record.
+const MISSING_VALUE_BYTES_MAX: usize = 8 << 10;
 
 impl Editor {
     /// Gives the columns at these positions their defaults, generation expressions and sequences.
@@ -70,6 +72,7 @@ impl Editor {
         );
         let needs_values = definition.source.is_some() || definition.not_null || column.ty.has_domain();
         self.require_row_type_unused(oid, !needs_values)?;
+        let missing = if needs_values { self.constant_default(&table, position).await? } else { Some(Datum::Null) };
         for member in family {
             let mut own = if member == oid { table.clone() } else { self.table(member)? };
             if member != oid {
@@ -77,9 +80,33 @@ impl Editor {
                 push_column(&mut own, copy)?;
             }
             let last = own.columns.len() - 1;
-            if needs_values { self.rewrite(own, Transform::FillDefault(last)).await? } else { self.save(own).await? }
+            match &missing {
+                Some(value) => {
+                    own.columns[last].set_missing_value(value);
+                    self.save(own).await?
+                }
+                None => self.rewrite(own, Transform::FillDefault(last)).await?,
+            }
         }
         Ok(())
+    }
+
+    /// The value that every existing row gets in a new column, if the table's record can stand in for it.
+    async fn constant_default(&self, table: &Table, position: usize) -> Result<Option<Datum>> {
+        let column = &table.columns[position];
+        if column.generated.is_some() || column.ty.has_domain() {
+            return Ok(None);
+        }
+        let default = column.default.as_ref().map(|text| bind_stored(text, table, Some((column.ty, column.typmod)), &*self.context));
+        let value = match default.transpose()? {
+            Some(expr) if expr.is_volatile() => return Ok(None),
+            Some(expr) => self.context.value(&expr, &[]).await?,
+            None => Datum::Null,
+        };
+        let session = self.context.session();
+        Box::pin(session.instance.storage.check_feature_level()).await?;
+        let is_storable = session.database.store.is_level_4() && value.memory_size() <= MISSING_VALUE_BYTES_MAX;
+        Ok(if value.is_null() { !column.not_null } else { is_storable }.then_some(value))
     }
 
     pub(super) async fn alter_column(&mut self, mut table: Table, name: &str, change: &ColumnChange) -> Result<()> {
@@ -100,7 +127,7 @@ impl Editor {
             }
             ColumnChange::NotNull(true) => {
                 self.update(oid, |table| table.columns[position].not_null = true).await?;
-                return self.validate(oid, None).await;
+                return if proofs::has_no_nulls(&self.context, &table, position)? { Ok(()) } else { self.validate(oid, None).await };
             }
             ColumnChange::NotNull(false) | ColumnChange::Default(_) if column.identity.is_some() => {
                 bail!(SYNTAX_ERROR, "{subject} is an identity column")
@@ -175,20 +202,12 @@ impl Editor {
         if old.identity.is_some() {
             self.alter_identity(oid, position, &[SequenceOption::Type(ty)]).await?;
         }
+        let keeps_rows = proofs::keeps_rows(&self.context, &table, position, &conversion, ty);
         (table.columns[position].ty, table.columns[position].typmod) = (ty, typmod);
-        let only_widens = typmod == NO_TYPMOD || (ty == Type::Varchar && old.ty == ty && (0..=typmod).contains(&old.typmod));
-        // An expression may have another value for the new type, as a cast to text does.
-        let has_expressions = table.indexes.iter().any(|index| index.predicate.is_some() || index.columns().is_none())
-            || table.constraints.iter().any(|each| matches!(each.kind, ConstraintKind::Check(_)) && each.columns.contains(&position));
-        if using.is_none()
-            && only_widens
-            && (ty == old.ty || !has_expressions)
-            && !ty.has_domain()
-            && sql_types::cast_is_noop(old.ty.base(), ty)
-            && (old.ty == Type::Citext) == (ty == Type::Citext)
-        {
+        if keeps_rows {
             self.save(table).await?;
         } else {
+            table.columns[position].set_encoded_missing_value(None);
             self.rewrite(table, Transform::Compute(position, conversion)).await?;
         }
         self.catalog()
@@ -197,10 +216,10 @@ impl Editor {
             .iter()
             .flat_map(|index| index.expressions())
             .try_for_each(|expr| require_immutable(expr, "an index"))?;
-        self.revalidate_foreign_keys(oid, position).await
+        self.revalidate_foreign_keys(oid, position, keeps_rows && (ty == old.ty || !proofs::is_timestamp(ty))).await
     }
 
-    async fn revalidate_foreign_keys(&mut self, oid: Oid, position: usize) -> Result<()> {
+    async fn revalidate_foreign_keys(&mut self, oid: Oid, position: usize, keeps_keys: bool) -> Result<()> {
         let catalog = self.catalog();
         let table = catalog.require(oid)?;
         let mut affected = catalog.references_to(oid);
@@ -208,7 +227,7 @@ impl Editor {
         affected.extend(table.foreign_keys().filter(|(own, _)| own.columns.contains(&position)).map(|(own, key)| (table, own, key)));
         for (child, constraint, key) in affected {
             require_comparable(child, &constraint.columns, catalog.require(key.table)?, &key.columns)?;
-            if constraint.validated {
+            if constraint.validated && !keeps_keys {
                 self.validate(child.oid, Some(&constraint.name)).await?;
             }
         }

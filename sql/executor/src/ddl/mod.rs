@@ -19,6 +19,7 @@ mod locks;
 mod objects;
 mod partitions;
 mod policies;
+mod proofs;
 mod roles;
 mod routines;
 mod sequences;
@@ -112,7 +113,11 @@ impl Editor {
 
     async fn save(&mut self, mut table: Table) -> Result<()> {
         Box::pin(self.lock_definition(&table)).await?;
-        if table.columns.iter().any(|column| !column.ty.is_in_first_format()) {
+        // New storage holds only complete rows.
+        if self.catalog().table(table.oid).is_none_or(|old| old.storage != table.storage) {
+            table.columns.iter_mut().for_each(|column| column.set_encoded_missing_value(None));
+        }
+        if table.columns.iter().any(|column| !column.ty.is_in_first_format() || column.encoded_missing_value().is_some()) {
             self.use_second_format().await?;
         }
 
