@@ -1,8 +1,10 @@
 """Compares psql's describe commands, the system catalogs and information_schema with PostgreSQL's."""
 
+import collections
 import difflib
+import random
 
-from judge.sql import Endpoint, Postgres, SqlServer
+from judge.sql import Connection, Endpoint, Postgres, SqlServer
 
 SCHEMA = """
 CREATE SCHEMA sales;
@@ -99,6 +101,28 @@ BUILTINS = [
     ("SELECT word, catcode, catdesc FROM pg_get_keywords() WHERE word < 'error' AND word NOT IN ('absent', 'conditional', 'empty', 'enforced')", 120),
 ]
 
+OID, NAME = 26, 19
+SEARCHED_IN_FULL = {"objid", "refobjid", "conindid", "confrelid", "inhparent", "typname", "typelem", "typarray", "objoid"}
+MORE_OBJECTS = """
+CREATE EXTENSION citext; CREATE TYPE mood AS ENUM ('ok'); CREATE DOMAIN positive AS int CHECK (VALUE > 0); CREATE TYPE pair AS (m mood);
+CREATE TABLE events (k positive PRIMARY KEY, who citext, p pair[], m mood DEFAULT 'ok') PARTITION BY LIST (k);
+CREATE TABLE events_1 PARTITION OF events DEFAULT; CREATE TABLE nothing (id int PRIMARY KEY);
+CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
+CREATE TRIGGER touch BEFORE UPDATE ON orders FOR EACH ROW EXECUTE FUNCTION touch();
+CREATE POLICY own ON orders USING (customer IN (SELECT id FROM customers));
+COMMENT ON CONSTRAINT orders_pkey ON orders IS 'Key'; COMMENT ON INDEX recent IS 'Recent'; COMMENT ON TYPE mood IS 'Mood';
+"""
+COLUMNS = "SELECT attrelid::regclass::text, attname, atttypid::regtype::text FROM pg_attribute WHERE attrelid > 16383 ORDER BY 1, 2"
+CHANGES = [
+    "ALTER TABLE customers RENAME TO x; ALTER TABLE orders RENAME TO customers; ALTER TABLE x RENAME TO orders",
+    "CREATE SCHEMA x; ALTER SCHEMA sales RENAME TO y; ALTER SCHEMA x RENAME TO sales",
+    "ALTER TYPE mood RENAME TO feeling; ALTER TYPE pair ADD ATTRIBUTE n int; ANALYZE",
+    "ALTER TABLE events ADD flag boolean DEFAULT true; DROP EXTENSION citext CASCADE",
+    # More records than one entry of the log holds.
+    "".join(f"CREATE SCHEMA s{number};" for number in range(1100)) + "DROP TABLE events",
+    "".join(f"DROP SCHEMA s{number};" for number in range(1100)),
+]
+
 
 def view_queries(server: Endpoint) -> str:
     """Leaves out the check constraints that PostgreSQL derives from NOT NULL."""
@@ -123,6 +147,47 @@ def compare_builtins(ours: Endpoint, reference: Endpoint) -> None:
             assert not (extra := rows - set(theirs.execute(query))), (query, sorted(extra))
 
 
+def check_searches(connection: Connection) -> None:
+    """A lookup by OID or name must return the rows that a full scan has for that value."""
+    rng = random.Random(1)
+    for (table,) in connection.execute("SELECT oid::regclass::text FROM pg_class WHERE oid < 16384 AND relname !~ 'activity|locks'").fetchall():
+        cursor = connection.execute(f"SELECT * FROM {table}")
+        keys = [column.name for column in cursor.description or [] if column.type_code in (OID, NAME)]
+        rows = connection.execute(f"SELECT {', '.join(keys)} FROM {table}").fetchall() if keys else []
+        for position, key in enumerate(keys):
+            counts = collections.Counter(row[position] for row in rows if row[position] is not None)
+            # The users' objects come last.
+            values = list(counts)[-40:] if key in SEARCHED_IN_FULL else rng.sample(list(counts), min(len(counts), 2))
+            for value in values:
+                found = connection.execute(f"SELECT count(*) FROM {table} WHERE {key} = %s", [str(value)]).fetchall()
+                assert found == [(counts[value],)], (table, key, value, found, counts[value])
+
+
+def check_reloading(server: SqlServer) -> None:
+    """A catalog that has followed changes, forward or back to an old snapshot, must equal one that is loaded whole."""
+
+    def dump() -> list[str]:
+        return [line for line in server.tool("pg_dump", "--schema-only", "shop").splitlines() if not line.startswith("\\")]
+
+    with server.connect(dbname="shop") as old, server.connect(dbname="shop") as new:
+        before = new.execute(COLUMNS).fetchall()
+        old.execute("SELECT 1")
+        for change in CHANGES:
+            new.execute("COMMENT ON VIEW adults IS NULL")
+            expected = new.execute(COLUMNS).fetchall()
+            # This takes a snapshot, but does not load its catalog.
+            old.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT * FROM nothing WHERE id = 1")
+            new.execute(change)
+            new.execute("SELECT 1")
+            assert old.execute(COLUMNS).fetchall() == expected, change
+            old.execute("COMMIT")
+        assert new.execute(COLUMNS).fetchall() != before
+    followed = dump()
+    server.restart()
+    server.wait_ready("shop").close()
+    assert dump() == followed
+
+
 def psql(server: Endpoint, script: str) -> list[str]:
     return server.tool("psql", "--no-psqlrc", "--echo-all", "--set=ON_ERROR_STOP=1", "shop", stdin=script).splitlines()
 
@@ -142,6 +207,11 @@ def main() -> None:
         output = "\n".join(psql(ours, "\\l\n\\du\nANALYZE;\n\\dt+"))
         for text in (" postgres ", " shop ", "Superuser", "0 bytes | People"):
             assert text in output, (text, output)
+
+        with ours.connect(dbname="shop") as connection:
+            connection.execute(MORE_OBJECTS)
+            check_searches(connection)
+        check_reloading(ours)
     print(f"{len(expected)} lines of psql output match PostgreSQL's")
 
 
