@@ -182,6 +182,9 @@ def check_reloading(server: SqlServer) -> None:
             assert old.execute(COLUMNS).fetchall() == expected, change
             old.execute("COMMIT")
         assert new.execute(COLUMNS).fetchall() != before
+    # A session on an idle database must not load the whole catalog again.
+    visits = [int(server.tool("psql", "-Atc", "SELECT pg_stat_get_catalog_visits()", "shop")) for _ in range(3)]
+    assert visits[2] - visits[1] < 10, visits
     followed = dump()
     server.restart()
     server.wait_ready("shop").close()

@@ -2,7 +2,7 @@
 //!
 //! Each database is one store, named after its OID. The store `databases` maps names to records; `postgres` always exists and has none.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -21,6 +21,8 @@ const DEFAULT_DATABASE: &str = "postgres";
 const DEFAULT_DATABASE_OID: Oid = 5;
 const FIRST_USER_OID: i64 = 16384;
 const DATABASES_MAX: usize = 1024;
+/// How many databases without a session keep their catalog, so that a short connection does not load all of it.
+const IDLE_CATALOGS_MAX: usize = 16;
 /// How long `DROP DATABASE` waits for sessions that are disconnecting.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -61,7 +63,8 @@ pub struct Instance {
     pub(crate) engine: Arc<dyn QueryEngine>,
     pub(crate) limits: Limits,
     pub(crate) pool: Arc<MemoryPool>,
-    open: Mutex<HashMap<Oid, Weak<OpenDatabase>>>,
+    /// The most recently opened come last.
+    open: Mutex<Vec<KnownDatabase>>,
     /// By process ID.
     pub(crate) sessions: Mutex<BTreeMap<i32, Weak<SessionState>>>,
     pub(crate) start_time: i64,
@@ -71,8 +74,20 @@ pub struct Instance {
 pub(crate) struct OpenDatabase {
     pub(crate) store: sql_storage::Database,
     /// The newest committed catalog that a session has loaded.
-    pub(crate) catalog: Mutex<Arc<Catalog>>,
+    pub(crate) catalog: Arc<Mutex<Arc<Catalog>>>,
     pub(crate) listeners: Listeners,
+}
+
+struct KnownDatabase {
+    oid: Oid,
+    open: Weak<OpenDatabase>,
+    catalog: Arc<Mutex<Arc<Catalog>>>,
+}
+
+impl KnownDatabase {
+    fn is_open(&self) -> bool {
+        self.open.strong_count() > 0
+    }
 }
 
 impl Instance {
@@ -89,17 +104,15 @@ impl Instance {
 
     pub(crate) async fn open(&self, name: &str) -> Result<Arc<OpenDatabase>> {
         let database = self.database(name).await?;
-        let mut open = lock(&self.open);
-        open.retain(|_, database| database.strong_count() > 0);
-        let slot = open.entry(database.oid).or_default();
-        let opened = slot.upgrade().unwrap_or_else(|| {
-            Arc::new(OpenDatabase {
-                store: self.store(database.oid),
-                catalog: Mutex::new(Arc::new(Catalog::new(database))),
-                listeners: Listeners::default(),
-            })
+        let (oid, mut all) = (database.oid, lock(&self.open));
+        let known = all.iter().position(|known| known.oid == oid).map(|position| all.remove(position));
+        let opened = known.as_ref().and_then(|known| known.open.upgrade()).unwrap_or_else(|| {
+            let catalog = known.map_or_else(|| Arc::new(Mutex::new(Arc::new(Catalog::new(database)))), |known| known.catalog);
+            Arc::new(OpenDatabase { store: self.store(oid), catalog, listeners: Listeners::default() })
         });
-        *slot = Arc::downgrade(&opened);
+        let excess = all.iter().filter(|known| !known.is_open()).count().saturating_sub(IDLE_CATALOGS_MAX);
+        all.extract_if(.., |known| !known.is_open()).take(excess).for_each(drop);
+        all.push(KnownDatabase { oid, open: Arc::downgrade(&opened), catalog: opened.catalog.clone() });
         Ok(opened)
     }
 
@@ -117,7 +130,7 @@ impl Instance {
         leave_io_thread().await;
         let loaded = Arc::new(cached.reload(transaction, version, &*self.engine).await?);
         let mut cached = lock(&database.catalog);
-        if cached.version < loaded.version {
+        if loaded.is_newer_than(&cached) {
             *cached = loaded.clone();
         }
         Ok(loaded)
@@ -159,12 +172,13 @@ impl Instance {
         let is_allowed = user.is_superuser || self.storage.may_drop_databases(&user.name).await?;
         ensure!(is_allowed, INSUFFICIENT_PRIVILEGE, "permission denied to drop database {name}: the ACL does not allow sql.destroy");
         let started = tokio::time::Instant::now();
-        while !force && lock(&self.open).get(&database.oid).is_some_and(|open| open.strong_count() > 0) {
+        while !force && lock(&self.open).iter().any(|known| known.oid == database.oid && known.is_open()) {
             ensure!(started.elapsed() < DISCONNECT_TIMEOUT, OBJECT_IN_USE, "database \"{name}\" is being accessed by other users");
             tokio::time::sleep(DISCONNECT_TIMEOUT / 100).await;
         }
         transaction.delete(key)?;
         transaction.commit().await?;
+        lock(&self.open).retain(|known| known.oid != database.oid);
         self.store(database.oid).destroy().await
     }
 

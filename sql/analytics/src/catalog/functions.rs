@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sql_executor::{Context, Property};
-use sql_planner::objects::{Event, Object, RoutineKind, Timing};
+use sql_planner::objects::{Event, Object, RoutineKind, Timing, entries_visited};
 use sql_planner::schema::{IndexKey, Oid, Table, TableKind};
 use sql_types::{Datum, Error, Result, parse_qualified_name, quote_ident, sqlstate};
 
@@ -35,6 +35,7 @@ pub(crate) fn call(name: &str, args: &[Datum], context: &Context) -> Result<Datu
             relation_argument(context, view)?.and_then(|view| definitions::view(context, view, pretty == [true.into()])).into()
         }
         ("pg_get_serial_sequence", [table, Datum::Text(column)]) => serial_sequence(context, table, column)?.into(),
+        ("pg_stat_get_catalog_visits", []) => (entries_visited() as i64).into(),
         ("pg_get_keywords", []) => builtin::KEYWORDS.clone(),
         ("aclexplode", [items]) => privileges::explode(context, items.as_array().unwrap_or_default())?,
         ("pg_database_size", [database]) => {

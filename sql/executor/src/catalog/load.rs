@@ -40,6 +40,11 @@ impl Catalog {
         Ok(Self { version: Some(version), log, changed: Default::default(), ..catalog })
     }
 
+    /// Whether this committed version, which has just been loaded, should replace the cached one. After a forced recovery it may be lower.
+    pub(crate) fn is_newer_than(&self, cached: &Self) -> bool {
+        self.version > cached.version || self.log.epoch != cached.log.epoch
+    }
+
     async fn read_all(&self, transaction: &Transaction) -> Result<Records> {
         let mut records: Records = self.records.keys().map(|id| (*id, None)).collect();
         let mut scan = transaction.scan_committed(layout::range(layout::CATALOG));

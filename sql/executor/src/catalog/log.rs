@@ -27,6 +27,8 @@ pub(super) type RecordId = (u8, Oid);
 /// What one committed version of the catalog knows of the log.
 #[derive(Clone, Default)]
 pub(super) struct Log {
+    /// A forced recovery can lose commits and reuse their numbers, so numbers are compared only within one epoch of the engine.
+    pub(super) epoch: u64,
     /// The number of its last commit, if that was logged.
     position: Option<u64>,
     entries: RedBlackTreeMapSync<u64, Vec<RecordId>>,
@@ -37,8 +39,11 @@ impl Log {
     pub(super) async fn read(&self, transaction: &Transaction) -> Result<Self> {
         let found = transaction.get_committed(&[format_key(), head_key()], View::Statement).await?;
         let position = found[1].as_deref().filter(|_| is_marked(&found[0])).map(layout::decode_record::<u64>).transpose()?;
-        let Some((old, new)) = self.position.zip(position).filter(|(old, new)| old < new && new - old <= ENTRIES_MAX) else {
-            return Ok(Self { position, ..Self::default() });
+        let epoch = transaction.epoch();
+        let Some((old, new)) =
+            self.position.zip(position).filter(|(old, new)| self.epoch == epoch && old < new && new - old <= ENTRIES_MAX)
+        else {
+            return Ok(Self { epoch, position, ..Self::default() });
         };
         let (mut entries, keys) = (self.entries.clone(), Vec::from_iter((old + 1..=new).map(entry_key)));
         for (number, entry) in (old + 1..).zip(transaction.get_committed(&keys, View::Statement).await?) {
@@ -47,12 +52,12 @@ impl Log {
                 entries.insert_mut(number, layout::decode_record(&entry)?);
             }
         }
-        Ok(Self { position, entries })
+        Ok(Self { epoch, position, entries })
     }
 
     /// The records that may differ between two versions, if the log shows them.
     pub(super) fn changes(&self, other: &Self) -> Option<BTreeSet<RecordId>> {
-        let (own, theirs) = self.position.zip(other.position).filter(|(own, theirs)| own != theirs)?;
+        let (own, theirs) = self.position.zip(other.position).filter(|(own, theirs)| self.epoch == other.epoch && own != theirs)?;
         let (entries, mut changes) = (if own > theirs { &self.entries } else { &other.entries }, BTreeSet::new());
         for number in own.min(theirs) + 1..=own.max(theirs) {
             changes.extend(entries.get(&number)?);
@@ -105,7 +110,7 @@ mod tests {
     use super::*;
 
     fn log(position: Option<u64>, numbers: &[u64]) -> Log {
-        Log { position, entries: numbers.iter().map(|number| (*number, vec![(record::TABLE, *number as Oid)])).collect() }
+        Log { epoch: 1, position, entries: numbers.iter().map(|number| (*number, vec![(record::TABLE, *number as Oid)])).collect() }
     }
 
     #[test]
@@ -115,5 +120,6 @@ mod tests {
         assert_eq!(old.changes(&new), new.changes(&old));
         assert_eq!(new.changes(&log(Some(1), &[])), None);
         assert_eq!(new.changes(&log(None, &[])), None);
+        assert_eq!(new.changes(&Log { epoch: 2, ..old }), None);
     }
 }

@@ -91,6 +91,11 @@ impl Transaction {
         self.state().reads.contains(key)
     }
 
+    /// Changes when the engine restarts or fails over. It is known once the transaction has a snapshot.
+    pub fn epoch(&self) -> u64 {
+        self.state().position.epoch
+    }
+
     /// Whether the engine has restarted or failed over since it granted this transaction's locks, as far as this process has learned.
     pub fn has_lost_locks(&self) -> bool {
         self.0.database.epoch() != self.state().position.epoch

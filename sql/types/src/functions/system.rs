@@ -39,6 +39,7 @@ const CATALOG_FUNCTIONS: &str = "
     pg_table_size pg_total_relation_size pg_indexes_size(regclass) int8 stable; pg_relation_size(regclass, text?) int8 stable;
     pg_partition_root(regclass) regclass stable; acldefault(char, oid) _text stable;
     pg_database_size(T) int8 stable for oid name; pg_get_function_arg_default(oid, int4) text stable;
+    pg_stat_get_catalog_visits() int8 volatile;
     pg_relation_is_updatable(regclass, bool) int4 stable; pg_index_column_has_property(regclass, int4, text) bool stable";
 /// Each takes an optional user, an object and a list of privileges.
 const PRIVILEGE_FUNCTIONS: &str = "has_table_privilege has_any_column_privilege has_sequence_privilege has_schema_privilege
