@@ -242,6 +242,7 @@ impl Datum {
             Datum::Array(_) | Datum::Record(_) => self.map_items(|item| item.clone().apply_typmod(ty, typmod, explicit))?,
             Datum::Text(text) if ty.is_bits() => bits::fit(text, ty, length, explicit)?,
             Datum::Text(text) if text.len() <= length => self,
+            Datum::Bpchar(text) if text.len() == length && text.is_ascii() => self,
             Datum::Text(text) | Datum::Bpchar(text) => {
                 let (head, excess) = text.split_at(text.char_indices().nth(length).map_or(text.len(), |(index, _)| index));
                 ensure!(

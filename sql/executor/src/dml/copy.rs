@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sql_planner::objects::Event;
 use sql_planner::schema::{Privilege, Table};
-use sql_types::Result;
+use sql_types::{Datum, NO_TYPMOD, Result};
 
 use super::insert::complete_rows;
 use super::{Returning, Target};
@@ -71,12 +71,19 @@ impl CopyIn {
     }
 
     pub(crate) async fn write(&mut self, mut rows: Vec<Row>) -> Result<()> {
-        for (value, column) in rows.iter_mut().flat_map(|row| row.iter_mut().zip(self.columns.iter())) {
-            *value = std::mem::take(value).apply_typmod(column.ty, column.typmod, false)?;
+        for (index, column) in self.columns.iter().enumerate().filter(|(_, column)| column.typmod != NO_TYPMOD) {
+            for row in &mut rows {
+                row[index] = std::mem::take(&mut row[index]).apply_typmod(column.ty, column.typmod, false)?;
+            }
         }
         let context = self.target.context.clone();
-        let (rows, mut returning) =
-            (complete_rows(&context, &self.target.rules, &self.positions, rows).await?, Returning::new(&context, &[]));
+        if self.positions.iter().copied().eq(0..self.target.rules.table.columns.len()) {
+            // Only the place of the key is missing.
+            rows.iter_mut().for_each(|row| row.push(Datum::Null));
+        } else {
+            rows = complete_rows(&context, &self.target.rules, &self.positions, rows).await?;
+        }
+        let mut returning = Returning::new(&context, &[]);
         self.target.insert(rows, None, &mut returning).await.map(|()| self.count += returning.count)
     }
 

@@ -8,6 +8,9 @@ use crate::{Datum, Env, Error, Result, Type, cast};
 pub(super) const MAX_INPUT_BYTES: usize = 256;
 
 pub(crate) fn parse(text: &str, ty: Type, env: &dyn Env) -> Result<Datum> {
+    if let Some(value) = parse_canonical(text.as_bytes(), ty, env) {
+        return Ok(value);
+    }
     let lower = text.trim_ascii().to_ascii_lowercase();
     let special = |micros| cast(Datum::Timestamp(micros), if ty == Type::Date { Type::Timestamp } else { ty }, ty, env);
     match (lower.as_str(), ty == Type::Time) {
@@ -23,6 +26,36 @@ pub(crate) fn parse(text: &str, ty: Type, env: &dyn Env) -> Result<Datum> {
             }
             parser.finish()
         }
+    }
+}
+
+/// Reads, without allocating, the usual form of what is printed for a date or timestamp: `YYYY-MM-DD[ HH:MM:SS[.ffffff][+HH]]`.
+fn parse_canonical(text: &[u8], ty: Type, env: &dyn Env) -> Option<Datum> {
+    let number = |digits: &[u8]| digits.iter().try_fold(0, |sum, digit| digit.is_ascii_digit().then(|| sum * 10 + i64::from(digit - b'0')));
+    let ([y0, y1, y2, y3, b'-', m0, m1, b'-', d0, d1], rest) = text.split_first_chunk()? else { return None };
+    let days = days_from_civil(number(&[*y0, *y1, *y2, *y3]).filter(|year| *year > 0)?, number(&[*m0, *m1])?, number(&[*d0, *d1])?)?;
+    if ty == Type::Date && rest.is_empty() {
+        return Some(Datum::Date(days as i32));
+    }
+    let ([b' ', h0, h1, b':', m0, m1, b':', s0, s1], rest) = rest.split_first_chunk()? else { return None };
+    let (fraction, offset) = match rest {
+        [fraction @ .., sign @ (b'+' | b'-'), tens, ones] => {
+            (fraction, Some(number(&[*tens, *ones]).filter(|hours| *hours <= 15)? * if *sign == b'+' { HOUR } else { -HOUR }))
+        }
+        _ => (rest, None),
+    };
+    let micros = match fraction {
+        [] => 0,
+        [b'.', digits @ ..] if (1..=6).contains(&digits.len()) => number(digits)? * 10i64.pow(6 - digits.len() as u32),
+        _ => return None,
+    };
+    let time = time_of_day(number(&[*h0, *h1])?, number(&[*m0, *m1])?, number(&[*s0, *s1])? * SECOND + micros)?;
+    let local = timestamp(days, time).ok()?;
+    match (ty, offset) {
+        (Type::Timestamp, _) => Some(Datum::Timestamp(local)),
+        (Type::TimestampTz, Some(offset)) => Some(Datum::Timestamp(local - offset)),
+        (Type::TimestampTz, None) => env.time_zone().to_utc(local).ok().map(Datum::Timestamp),
+        _ => None,
     }
 }
 
