@@ -46,7 +46,7 @@ EXCLUSIONS = ["", "", " exclude current row", " exclude group", " exclude ties"]
 # Each returns this many rows from an endless input, or from frames that would take too long to aggregate one by one.
 STREAMED = {
     "select sum(g) over (rows between 5 preceding and 5 following), lead(g) over () from generate_series(1, 1000000000000) g limit 10": 10,
-    "select distinct max(g) over (rows between current row and unbounded following exclude current row) from generate_series(1, 40000) g": 2,
+    "select distinct max(g) over (rows between 1 preceding and 99999 following exclude current row) from generate_series(1, 40000) g": 2,
 }
 PRINTED_ALIKE = [
     "select p, grouping(p, b), count(*) from m group by distinct rollup (p, (b, t)), cube (i), grouping sets (s, (s, j), ())",

@@ -2,13 +2,19 @@
 
 mod decode;
 mod encode;
+mod jsonl;
+mod parquet;
 
 pub(crate) use decode::Decoder;
+pub(crate) use encode::Encoder;
 
+use ::parquet::basic::Compression;
 use sql_executor::CopyOptions;
+use sql_planner::OutputColumn;
 use sql_types::{Error, Result, Type, sqlstate};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+const ROW_BYTES_MAX: usize = 16 << 20;
 const BINARY_SIGNATURE: &[u8] = b"PGCOPY\n\xff\r\n\0";
 const BINARY_TRAILER: &[u8] = b"\xff\xff";
 const END_MARKER: &[u8] = b"\\.";
@@ -26,6 +32,8 @@ enum Format {
     Text,
     Csv,
     Binary,
+    JsonLines,
+    Parquet,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,6 +47,7 @@ enum Header {
 struct Column {
     name: String,
     ty: Type,
+    typmod: i32,
     force_quote: bool,
     force_null: bool,
     force_not_null: bool,
@@ -53,6 +62,7 @@ pub(crate) struct Layout {
     delimiter: u8,
     quote: u8,
     escape: u8,
+    compression: Compression,
 }
 
 struct Options<'a>(BTreeMap<&'a str, &'a [String]>);
@@ -81,7 +91,7 @@ impl Options<'_> {
 }
 
 impl Layout {
-    pub(crate) fn new<'a>(columns: impl Iterator<Item = (&'a str, Type)>, given: &CopyOptions, direction: Direction) -> Result<Layout> {
+    pub(crate) fn new(columns: &[OutputColumn], given: &CopyOptions, direction: Direction) -> Result<Layout> {
         let options = Options(given.iter().map(|(name, values)| (name.as_str(), values.as_slice())).collect());
         if options.0.len() < given.len() {
             return Err(Error::syntax("conflicting or redundant options"));
@@ -90,7 +100,15 @@ impl Layout {
             "text" => (Format::Text, b'\t', "\\N"),
             "csv" => (Format::Csv, b',', ""),
             "binary" => (Format::Binary, b'\t', ""),
+            "jsonl" => (Format::JsonLines, b'\t', ""),
+            "parquet" => (Format::Parquet, b'\t', ""),
             other => return Err(Error::new(sqlstate::INVALID_PARAMETER_VALUE, format!("COPY format \"{other}\" not recognized"))),
+        };
+        let compression = match options.text("compression")?.unwrap_or("snappy") {
+            "none" => Compression::UNCOMPRESSED,
+            "snappy" => Compression::SNAPPY,
+            "zstd" => Compression::ZSTD(Default::default()),
+            other => return Err(Error::new(sqlstate::INVALID_PARAMETER_VALUE, format!("COPY compression \"{other}\" not recognized"))),
         };
         let header = match options.text("header")?.unwrap_or("false").to_ascii_lowercase().as_str() {
             "false" | "off" | "0" => Header::Absent,
@@ -98,20 +116,27 @@ impl Layout {
             "match" => Header::Match,
             _ => return Err(Error::syntax("header requires a Boolean value or \"match\"")),
         };
-        let columns = columns.map(|(name, ty)| {
+        let columns = columns.iter().map(|OutputColumn { name, ty, typmod, .. }| {
             let [force_quote, force_null, force_not_null] =
                 ["force_quote", "force_null", "force_not_null"].map(|list| options.selects(list, name));
-            Column { name: name.to_owned(), ty, force_quote, force_null, force_not_null }
+            Column { name: name.clone(), ty: *ty, typmod: *typmod, force_quote, force_null, force_not_null }
         });
         let (null, delimiter) = (options.text("null")?.unwrap_or(null).into(), options.byte("delimiter", delimiter)?);
         let quote = options.byte("quote", b'"')?;
-        let layout = Layout { columns: columns.collect(), format, header, null, delimiter, quote, escape: options.byte("escape", quote)? };
+        let escape = options.byte("escape", quote)?;
+        let layout = Layout { columns: columns.collect(), format, header, null, delimiter, quote, escape, compression };
         given.iter().try_for_each(|(name, values)| layout.check_option(name, values, direction))?;
+        layout.check_names()?;
         layout.check_characters().map(|()| layout)
     }
 
     pub(crate) fn is_binary(&self) -> bool {
-        self.format == Format::Binary
+        matches!(self.format, Format::Binary | Format::Parquet)
+    }
+
+    /// Whether the data identifies columns by name rather than by position.
+    fn has_names(&self) -> bool {
+        matches!(self.format, Format::JsonLines | Format::Parquet)
     }
 
     /// Builds the message that announces the format.
@@ -122,6 +147,8 @@ impl Layout {
     fn check_option(&self, name: &str, values: &[String], direction: Direction) -> Result<()> {
         let is_csv = self.format == Format::Csv;
         let applies = match name {
+            "delimiter" | "null" | "header" if self.has_names() => false,
+            "compression" => self.format == Format::Parquet && direction == Direction::To,
             "delimiter" | "null" if self.is_binary() => return Err(Error::syntax(format!("cannot specify {name} in BINARY mode"))),
             "encoding" if !values.concat().replace(['-', '_'], "").eq_ignore_ascii_case("utf8") => {
                 return Err(Error::unsupported("a COPY encoding other than UTF8"));
@@ -142,6 +169,15 @@ impl Layout {
         values.iter().find(is_unknown).map_or(Ok(()), |column| {
             Err(Error::new(sqlstate::INVALID_COLUMN_REFERENCE, format!("{name} column \"{column}\" not referenced by COPY")))
         })
+    }
+
+    fn check_names(&self) -> Result<()> {
+        let mut names = BTreeSet::new();
+        match self.columns.iter().find(|column| self.has_names() && !names.insert(&column.name)) {
+            Some(Column { name, .. }) => Err(Error::new(sqlstate::DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once"))),
+            None if self.format == Format::Parquet && self.columns.is_empty() => Err(Error::unsupported("a Parquet file without columns")),
+            None => Ok(()),
+        }
     }
 
     fn check_characters(&self) -> Result<()> {

@@ -10,7 +10,7 @@ use crate::limits::check_size;
 use crate::text::needs_quotes;
 use crate::{Datum, Env, Error, Field, Result, Type};
 
-const DIMENSIONS_MAX: usize = 6;
+pub(crate) const DIMENSIONS_MAX: usize = 6;
 
 /// The subscripts of one dimension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,17 +1,17 @@
 //! Sends a statement's rows, and runs the COPY subprotocol.
 
 use super::Connection;
-use crate::copy::{Decoder, Direction, Layout};
+use crate::copy::{Decoder, Direction, Encoder, Layout};
 use crate::wire::{Body, encode_row, violation};
 use pgwire::messages::copy::{CopyDone, CopyInResponse, CopyOutResponse, MESSAGE_TYPE_BYTE_COPY_DATA};
 use pgwire::messages::data::{FieldDescription, MESSAGE_TYPE_BYTE_DATA_ROW, NoData, RowDescription};
 use sql_executor::{CopyIn, CopyOptions, Outcome, Rows};
 use sql_planner::OutputColumn;
-use sql_types::{Error, Result, sqlstate};
+use sql_types::{Error, Result, row_size, sqlstate};
 
 /// COPY inserts a batch when it reaches either size.
 const COPY_BATCH_ROWS: usize = 2048;
-const COPY_BATCH_BYTES: usize = 1 << 20;
+const COPY_BATCH_BYTES: usize = 2 << 20;
 
 /// Whether values are binary: no flag for all text, one for all values, or one for each.
 #[derive(Clone, Default)]
@@ -82,19 +82,16 @@ impl Connection {
     }
 
     async fn copy_in(&mut self, mut target: CopyIn, options: &CopyOptions) -> Result<String> {
-        let layout = Layout::new(target.columns().iter().map(|column| (&*column.name, column.ty)), options, Direction::From)?;
+        let layout = Layout::new(target.columns(), options, Direction::From)?;
         self.wire.send(&layout.response(CopyInResponse::new))?;
         self.wire.flush().await?;
-        let (env, mut decoder) = (self.client.session.environment(), Decoder::new(target.table(), layout));
+        let mut decoder = Decoder::new(target.table(), layout, self.client.session.environment());
         let (mut batch, mut bytes, mut is_done) = (Vec::new(), 0, false);
         while !is_done {
             let (kind, message) = self.receive().await?;
             let (data, _budget) = message?;
             match (kind, data) {
-                (b'd', data) => {
-                    bytes += data.len();
-                    decoder.push(&data);
-                }
+                (b'd', data) => decoder.push(&data)?,
                 (b'c', _) => is_done = true,
                 (b'f', cause) => {
                     return Err(Error::new(sqlstate::QUERY_CANCELED, format!("COPY from stdin failed: {}", Body(&cause).text()?)));
@@ -102,7 +99,8 @@ impl Connection {
                 (b'H' | b'S', _) => continue,
                 (kind, _) => return Err(violation(format!("unexpected message type 0x{kind:02X} during COPY from stdin"))),
             }
-            while let Some(row) = decoder.next_row(is_done, &*env)? {
+            while let Some(row) = decoder.next_row(is_done)? {
+                bytes += row_size(&row);
                 batch.push(row);
                 if batch.len() >= COPY_BATCH_ROWS || bytes >= COPY_BATCH_BYTES {
                     self.client.session.copy_rows(&mut target, std::mem::take(&mut batch)).await?;
@@ -115,9 +113,10 @@ impl Connection {
     }
 
     async fn copy_out(&mut self, mut rows: Rows, columns: &[OutputColumn], options: &CopyOptions) -> Result<String> {
-        let layout = Layout::new(columns.iter().map(|column| (&*column.name, column.ty)), options, Direction::To)?;
+        let layout = Layout::new(columns, options, Direction::To)?;
+        let (env, mut count, mut data) = (self.client.session.environment(), 0, Vec::new());
+        let mut encoder = Encoder::start(&layout, env.memory(), &mut data)?;
         self.wire.send(&layout.response(CopyOutResponse::new))?;
-        let (env, mut count, mut data) = (self.client.session.environment(), 0, layout.header());
         // Clients expect a message per line, but the binary header in the same message as the first row.
         if !layout.is_binary() {
             self.send_copy_data(&mut data).await?;
@@ -125,11 +124,11 @@ impl Connection {
         while let Some(batch) = rows.next_batch().await? {
             count += batch.len();
             for row in batch {
-                layout.encode(&row, &*env, &mut data);
+                encoder.write(&row, &*env, &mut data)?;
                 self.send_copy_data(&mut data).await?;
             }
         }
-        data.extend_from_slice(layout.trailer());
+        encoder.finish(&mut data)?;
         self.send_copy_data(&mut data).await?;
         self.wire.send(&CopyDone::new())?;
         Ok(row_tag("COPY", count))

@@ -1,19 +1,29 @@
-//! Parses the input of COPY FROM, which arrives in arbitrary pieces.
+//! Parses the input of COPY FROM, which arrives in arbitrary pieces. Fields are borrowed from the input unless they have escapes.
 
-use super::{BINARY_SIGNATURE, BINARY_TRAILER, Column, END_MARKER, ESCAPES, Format, Header, Layout};
-use crate::wire::{Body, decode_value};
+use std::borrow::Cow;
+use std::ops::Range;
+use std::sync::Arc;
+
 use bytes::{Buf, BytesMut};
-use sql_executor::Row;
-use sql_types::{Env, Error, Result, sqlstate, utf8};
+use memchr::{memchr2, memchr3};
+use sql_executor::{Context, Row};
+use sql_types::{Datum, Env, Error, Result, Type, sqlstate, utf8};
 
-const LINE_BYTES_MAX: usize = 16 << 20;
+use super::jsonl::Members;
+use super::{BINARY_SIGNATURE, BINARY_TRAILER, Column, END_MARKER, ESCAPES, Format, Header, Layout, ROW_BYTES_MAX, parquet};
+use crate::wire::Body;
 
-type Field = Option<Vec<u8>>;
+type Field<'a> = Option<Cow<'a, str>>;
 
 pub(crate) struct Decoder {
     table: String,
     layout: Layout,
+    env: Arc<Context>,
+    members: Members,
+    parquet: Option<parquet::Reader>,
     input: BytesMut,
+    /// Where the next row starts in the input.
+    start: usize,
     /// Progress of the search for the end of the line.
     scanned: usize,
     is_quoted: bool,
@@ -29,67 +39,71 @@ fn bad_format(message: &str) -> Error {
 }
 
 impl Decoder {
-    pub(crate) fn new(table: &str, layout: Layout) -> Decoder {
-        let expects_header = layout.is_binary() || layout.header != Header::Absent;
+    pub(crate) fn new(table: &str, layout: Layout, env: Arc<Context>) -> Decoder {
         Decoder {
             table: table.to_owned(),
+            members: Members::new(&layout),
+            parquet: (layout.format == Format::Parquet).then(|| parquet::Reader::new(&layout, env.clone(), env.memory())),
+            expects_header: layout.format == Format::Binary || layout.header != Header::Absent,
             layout,
+            env,
             input: BytesMut::new(),
+            start: 0,
             scanned: 0,
             is_quoted: false,
             newline: None,
             line: 1,
-            expects_header,
             saw_end_marker: false,
         }
     }
 
-    pub(crate) fn push(&mut self, data: &[u8]) {
-        if !self.saw_end_marker {
+    pub(crate) fn push(&mut self, data: &[u8]) -> Result<()> {
+        if let Some(reader) = &mut self.parquet {
+            return reader.push(data);
+        } else if !self.saw_end_marker {
+            self.input.advance(std::mem::take(&mut self.start));
             self.input.extend_from_slice(data);
         }
+        Ok(())
     }
 
     /// Returns `None` if no whole row is left. `is_done` says that no more input follows.
-    pub(crate) fn next_row(&mut self, is_done: bool, env: &dyn Env) -> Result<Option<Row>> {
-        let fields = if self.layout.is_binary() { self.binary_fields(is_done) } else { self.line_fields(is_done) };
-        let at_line = |error: Error| error.with_context(format!("COPY {}, line {}", self.table, self.line));
-        let Some(fields) = fields.map_err(at_line)? else {
-            let too_long = || Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, format!("a COPY row exceeds {LINE_BYTES_MAX} bytes"));
-            return if self.input.len() > LINE_BYTES_MAX { Err(at_line(too_long())) } else { Ok(None) };
+    pub(crate) fn next_row(&mut self, is_done: bool) -> Result<Option<Row>> {
+        let row = match &mut self.parquet {
+            Some(reader) if is_done => reader.next_row(),
+            Some(_) => Ok(None),
+            None if self.layout.format == Format::Binary => self.binary_row(is_done),
+            None => self.line_row(is_done),
         };
-        if let Some(column) = self.layout.columns.get(fields.len()) {
-            return Err(at_line(bad_format(&format!("missing data for column \"{}\"", column.name))));
-        }
-        let values = fields.iter().zip(&self.layout.columns).map(|(field, column)| {
-            let value = decode_value(field.as_deref(), column.ty, self.layout.is_binary(), env);
-            value.map_err(|error| error.with_context(format!("COPY {}, line {}, column {}", self.table, self.line, column.name)))
-        });
-        let row = values.collect::<Result<_>>()?;
-        self.line += 1;
-        Ok(Some(row))
+        let mut error = match row {
+            Ok(None) if self.input.len() - self.start > ROW_BYTES_MAX => {
+                Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, format!("a COPY row exceeds {ROW_BYTES_MAX} bytes"))
+            }
+            Ok(row) => {
+                self.line += u64::from(row.is_some());
+                return Ok(row);
+            }
+            Err(error) => error,
+        };
+        let column = error.context.take().map_or(String::new(), |column| format!(", {column}"));
+        let unit = if self.parquet.is_some() { "row" } else { "line" };
+        Err(error.with_context(format!("COPY {}, {unit} {}{column}", self.table, self.line)))
     }
 
-    fn binary_fields(&mut self, is_done: bool) -> Result<Option<Vec<Field>>> {
-        let mut body = Body(&self.input);
-        match self.binary_row(&mut body) {
+    fn binary_row(&mut self, is_done: bool) -> Result<Option<Row>> {
+        let mut body = Body(&self.input[self.start..]);
+        match self.binary_fields(&mut body) {
             Ok(Some(fields)) => {
-                self.input.advance(self.input.len() - body.0.len());
-                self.expects_header = false;
-                Ok(Some(fields))
+                (self.start, self.expects_header) = (self.input.len() - body.0.len(), false);
+                self.layout.convert(fields, Datum::from_binary).map(Some)
             }
-            Err(truncated) if truncated.code == sqlstate::PROTOCOL_VIOLATION => {
-                if is_done {
-                    Err(bad_format("unexpected EOF in COPY data"))
-                } else {
-                    Ok(None)
-                }
-            }
-            other => other,
+            Err(truncated) if truncated.code == sqlstate::PROTOCOL_VIOLATION && is_done => Err(bad_format("unexpected EOF in COPY data")),
+            Err(error) if error.code != sqlstate::PROTOCOL_VIOLATION => Err(error),
+            _ => Ok(None),
         }
     }
 
-    fn binary_row(&self, body: &mut Body<'_>) -> Result<Option<Vec<Field>>> {
+    fn binary_fields<'a>(&self, body: &mut Body<'a>) -> Result<Option<Vec<Option<&'a [u8]>>>> {
         if self.expects_header {
             if body.bytes(BINARY_SIGNATURE.len())? != BINARY_SIGNATURE || body.i32()? >> 16 != 0 {
                 return Err(bad_format("COPY file signature not recognized"));
@@ -103,30 +117,39 @@ impl Decoder {
         if count as usize != expected {
             return Err(bad_format(&format!("row field count is {count}, expected {expected}")));
         }
-        let values = (0..count).map(|_| body.value()).collect::<Result<Vec<_>>>()?;
-        Ok(Some(values.into_iter().map(|value| value.map(Vec::from)).collect()))
+        (0..count).map(|_| body.value()).collect::<Result<_>>().map(Some)
     }
 
-    fn line_fields(&mut self, is_done: bool) -> Result<Option<Vec<Field>>> {
+    fn line_row(&mut self, is_done: bool) -> Result<Option<Row>> {
         while let Some(line) = self.next_line(is_done)? {
-            utf8(&line)?;
-            if !std::mem::take(&mut self.expects_header) {
-                return self.layout.split(&line).map(Some);
-            }
-            let names = self.layout.columns.iter().map(|column| Some(column.name.as_bytes()));
-            if self.layout.header == Header::Match && !self.layout.split(&line)?.iter().map(Option::as_deref).eq(names) {
-                let expected: Vec<_> = self.layout.columns.iter().map(|column| &column.name).collect();
-                return Err(bad_format(&format!("the header line {:?} does not match the columns {expected:?}", utf8(&line)?)));
+            let (line, layout, env): (_, _, &dyn Env) = (utf8(&self.input[line])?, &self.layout, &*self.env);
+            if layout.format == Format::JsonLines {
+                if !line.trim_ascii().is_empty() {
+                    return layout.convert(self.members.split(line)?, |json, ty| Datum::from_json(json, ty, env)).map(Some);
+                }
+            } else if !std::mem::take(&mut self.expects_header) {
+                return layout.convert(layout.split(line)?, |text, ty| Datum::from_text(&text, ty, env)).map(Some);
+            } else if layout.header == Header::Match {
+                let expected: Vec<_> = layout.columns.iter().map(|column| Some(column.name.as_str())).collect();
+                if !layout.split(line)?.iter().map(Option::as_deref).eq(expected.iter().copied()) {
+                    let expected: Vec<_> = expected.into_iter().flatten().collect();
+                    return Err(bad_format(&format!("the header line {line:?} does not match the columns {expected:?}")));
+                }
             }
             self.line += 1;
         }
         Ok(None)
     }
 
-    fn next_line(&mut self, is_done: bool) -> Result<Option<BytesMut>> {
-        let (quote, escape, input) = (self.layout.quote, self.layout.escape, &self.input[..]);
+    /// The position of the next line in the input, without its terminator.
+    fn next_line(&mut self, is_done: bool) -> Result<Option<Range<usize>>> {
+        let (quote, escape, input) = (self.layout.quote, self.layout.escape, &self.input[self.start..]);
         let is_csv = self.layout.format == Format::Csv;
         let newline: &[u8] = loop {
+            let rest = &input[self.scanned..];
+            let special =
+                if self.is_quoted { memchr2(quote, escape, rest) } else { memchr3(if is_csv { quote } else { b'\\' }, b'\r', b'\n', rest) };
+            self.scanned += special.unwrap_or(rest.len());
             self.scanned += match input[self.scanned..] {
                 // Each step looks one byte ahead.
                 [] | [_] if !is_done => return Ok(None),
@@ -148,60 +171,99 @@ impl Decoder {
         if !newline.is_empty() && *self.newline.get_or_insert(newline) != newline {
             return Err(bad_format("literal newline or carriage return found in data").with_hint("End all lines in the same way."));
         }
-        let line = self.input.split_to(std::mem::take(&mut self.scanned));
-        self.saw_end_marker = line == END_MARKER && !newline.is_empty();
-        self.input.advance(if self.saw_end_marker { self.input.len() } else { newline.len() });
+        let line = self.start..self.start + std::mem::take(&mut self.scanned);
+        self.saw_end_marker = self.input[line.clone()] == *END_MARKER && !newline.is_empty();
+        self.start = if self.saw_end_marker { self.input.len() } else { line.end + newline.len() };
         Ok((!self.saw_end_marker).then_some(line))
     }
 }
 
 impl Layout {
-    fn split(&self, mut line: &[u8]) -> Result<Vec<Field>> {
-        let mut fields = Vec::with_capacity(self.columns.len());
+    /// An error names its column in `context`.
+    fn convert<T>(&self, fields: Vec<Option<T>>, parse: impl Fn(T, Type) -> Result<Datum>) -> Result<Row> {
+        if let Some(column) = self.columns.get(fields.len()) {
+            return Err(bad_format(&format!("missing data for column \"{}\"", column.name)));
+        }
+        // The executor appends the row's key.
+        let mut row = Row::with_capacity(fields.len() + 1);
+        for (field, column) in fields.into_iter().zip(&self.columns) {
+            let value = field.map_or(Ok(Datum::Null), |field| parse(field, column.ty));
+            row.push(value.map_err(|error| error.with_context(format!("column {}", column.name)))?);
+        }
+        Ok(row)
+    }
+
+    /// The delimiter, quote and escape are ASCII, so the line is only cut between characters.
+    fn split<'a>(&self, mut line: &'a str) -> Result<Vec<Field<'a>>> {
+        let (mut fields, is_csv) = (Vec::with_capacity(self.columns.len()), self.format == Format::Csv);
+        let special = if is_csv { self.quote } else { b'\\' };
         for column in &self.columns {
-            if !fields.is_empty() && line.split_off_first().is_none() {
-                break;
+            if !fields.is_empty() {
+                let Some(rest) = line.get(1..) else { break };
+                line = rest;
             }
-            fields.push(if self.format == Format::Csv { self.csv_field(&mut line, column) } else { self.text_field(&mut line) }?);
+            let (plain, rest) = line.split_at(memchr2(self.delimiter, special, line.as_bytes()).unwrap_or(line.len()));
+            fields.push(match rest.as_bytes().first() {
+                Some(next) if *next == special && is_csv => self.quoted_field(&mut line, column)?,
+                Some(next) if *next == special => self.escaped_field(&mut line)?,
+                _ => {
+                    line = rest;
+                    (plain.as_bytes() != self.null || column.force_not_null).then_some(plain.into())
+                }
+            });
         }
         if line.is_empty() { Ok(fields) } else { Err(bad_format("extra data after last expected column")) }
     }
 
-    /// Reads up to the next delimiter.
-    fn text_field(&self, line: &mut &[u8]) -> Result<Field> {
-        let (start, mut value) = (*line, Vec::new());
+    /// Reads a field of the text format that has a backslash.
+    fn escaped_field<'a>(&self, line: &mut &'a str) -> Result<Field<'a>> {
+        let (mut rest, mut value) = (line.as_bytes(), Vec::new());
         loop {
-            let (byte, len) = match **line {
+            let (byte, len) = match *rest {
                 [b'\\'] => (None, 1),
                 [b'\\', b'.', ..] => return Err(bad_format("end-of-copy marker is not alone on its line")),
-                [b'\\', b'0'..=b'7', ..] => escaped_number(line, 1, 8),
-                [b'\\', b'x', digit, ..] if digit.is_ascii_hexdigit() => escaped_number(line, 2, 16),
+                [b'\\', b'0'..=b'7', ..] => escaped_number(rest, 1, 8),
+                [b'\\', b'x', digit, ..] if digit.is_ascii_hexdigit() => escaped_number(rest, 2, 16),
                 [b'\\', other, ..] => (Some(ESCAPES.iter().find(|(_, letter)| *letter == other).map_or(other, |(control, _)| *control)), 2),
                 [byte, ..] if byte != self.delimiter => (Some(byte), 1),
-                _ => return Ok((start[..start.len() - line.len()] != self.null).then_some(value)),
+                _ => break,
             };
-            value.extend_from_slice(byte.as_slice());
-            *line = &line[len..];
+            value.extend(byte);
+            rest = &rest[len..];
         }
+        let written;
+        (written, *line) = line.split_at(line.len() - rest.len());
+        if written.as_bytes() == self.null { Ok(None) } else { Ok(Some(utf8(&value)?.to_owned().into())) }
     }
 
-    fn csv_field(&self, line: &mut &[u8], column: &Column) -> Result<Field> {
-        let (mut value, mut is_quoted, mut saw_quote) = (Vec::new(), false, false);
+    /// Reads a CSV field that has a quote.
+    fn quoted_field<'a>(&self, line: &mut &'a str, column: &Column) -> Result<Field<'a>> {
+        let (mut value, mut is_quoted) = (Cow::from(""), false);
         loop {
-            match **line {
+            let stop = memchr2(self.quote, if is_quoted { self.escape } else { self.delimiter }, line.as_bytes());
+            let (plain, rest) = line.split_at(stop.unwrap_or(line.len()));
+            // Appending to an empty value only borrows.
+            value += plain;
+            *line = match *rest.as_bytes() {
                 [first, second, ..] if is_quoted && first == self.escape && (second == self.quote || second == self.escape) => {
-                    value.push(second);
-                    line.advance(1);
+                    value += &rest[1..2];
+                    &rest[2..]
                 }
-                [byte, ..] if byte == self.quote => (is_quoted, saw_quote) = (!is_quoted, true),
-                [byte, ..] if is_quoted || byte != self.delimiter => value.push(byte),
+                [byte, ..] if byte == self.quote => {
+                    is_quoted = !is_quoted;
+                    &rest[1..]
+                }
+                [_, ..] if is_quoted => {
+                    value += &rest[..1];
+                    &rest[1..]
+                }
                 [] if is_quoted => return Err(bad_format("unterminated CSV quoted field")),
-                _ => break,
-            }
-            line.advance(1);
+                _ => {
+                    *line = rest;
+                    return Ok((!column.force_null || value.as_bytes() != self.null).then_some(value));
+                }
+            };
         }
-        let is_null = value == self.null && if saw_quote { column.force_null } else { !column.force_not_null };
-        Ok((!is_null).then_some(value))
     }
 }
 

@@ -1,23 +1,50 @@
 //! Formats rows for COPY TO.
 
-use super::{BINARY_SIGNATURE, BINARY_TRAILER, END_MARKER, ESCAPES, Format, Header, Layout};
+use super::{BINARY_SIGNATURE, BINARY_TRAILER, END_MARKER, ESCAPES, Format, Header, Layout, jsonl, parquet};
 use crate::wire::encode_row;
-use sql_types::{Datum, Env};
+use sql_types::{Datum, Env, Memory, Result};
+
+/// Each method appends to `out` what is ready to be sent.
+pub(crate) enum Encoder<'a> {
+    /// One of PostgreSQL's formats.
+    Standard(&'a Layout),
+    JsonLines(jsonl::Writer),
+    Parquet(Box<parquet::Writer>),
+}
+
+impl<'a> Encoder<'a> {
+    pub(crate) fn start(layout: &'a Layout, memory: &Memory, out: &mut Vec<u8>) -> Result<Self> {
+        match layout.format {
+            Format::JsonLines => return jsonl::Writer::new(layout).map(Self::JsonLines),
+            Format::Parquet => return parquet::Writer::new(layout, memory).map(Box::new).map(Self::Parquet),
+            Format::Binary => out.extend(BINARY_SIGNATURE.iter().chain(&[0; 8])),
+            Format::Text | Format::Csv if layout.header == Header::Absent => {}
+            Format::Text | Format::Csv => layout.write_line(layout.columns.iter().map(|column| (Some(column.name.clone()), false)), out),
+        }
+        Ok(Self::Standard(layout))
+    }
+
+    pub(crate) fn write(&mut self, row: &[Datum], env: &dyn Env, out: &mut Vec<u8>) -> Result<()> {
+        match self {
+            Self::Standard(layout) => layout.encode(row, env, out),
+            Self::JsonLines(writer) => writer.write(row, env, out)?,
+            Self::Parquet(writer) => writer.write(row, env, out)?,
+        }
+        Ok(())
+    }
+
+    pub(crate) fn finish(self, out: &mut Vec<u8>) -> Result<()> {
+        match self {
+            Self::Standard(layout) if layout.is_binary() => out.extend_from_slice(BINARY_TRAILER),
+            Self::Parquet(writer) => writer.finish(out)?,
+            Self::Standard(_) | Self::JsonLines(_) => {}
+        }
+        Ok(())
+    }
+}
 
 impl Layout {
-    pub(crate) fn header(&self) -> Vec<u8> {
-        let mut out = if self.is_binary() { [BINARY_SIGNATURE, &[0; 8]].concat() } else { Vec::new() };
-        if self.header != Header::Absent {
-            self.write_line(self.columns.iter().map(|column| (Some(column.name.clone()), false)), &mut out);
-        }
-        out
-    }
-
-    pub(crate) fn trailer(&self) -> &'static [u8] {
-        if self.is_binary() { BINARY_TRAILER } else { b"" }
-    }
-
-    pub(crate) fn encode(&self, row: &[Datum], env: &dyn Env, out: &mut Vec<u8>) {
+    fn encode(&self, row: &[Datum], env: &dyn Env, out: &mut Vec<u8>) {
         if self.is_binary() {
             return encode_row(row, self.columns.iter().map(|column| (column.ty, true)), env, out);
         }

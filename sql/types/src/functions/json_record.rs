@@ -4,9 +4,10 @@ use std::collections::HashMap;
 
 use super::registry::Registry;
 use super::{Call, Rows, single_column};
+use crate::array::DIMENSIONS_MAX;
 use crate::error::{ensure, error};
 use crate::json::Shallow;
-use crate::{Datum, Result, Type};
+use crate::{Datum, Env, Result, Type};
 
 pub(super) fn register(r: &mut Registry) {
     // The binder takes the result type of those that return `record` from the column definition list.
@@ -48,29 +49,43 @@ fn row(c: &Call, text: &str) -> Result<Datum> {
         "cannot call {} on a value that is not an object",
         c.function.name
     );
-    let row = convert(c, text, c.ret(), base(c))?;
+    let row = convert(text, c.ret(), base(c), 0, c.env)?;
     if c.ret().has_domain() { c.env.call("domain_check", &[row, c.ret().oid().into()]) } else { Ok(row) }
 }
 
-fn convert(c: &Call, text: &str, ty: Type, base: &Datum) -> Result<Datum> {
+impl Datum {
+    /// Converts JSON as `json_populate_record` converts a member of an object.
+    #[doc(hidden)]
+    pub fn from_json(json: &str, ty: Type, env: &dyn Env) -> Result<Datum> {
+        convert(json, ty.base(), &Datum::Null, 0, env)
+    }
+}
+
+/// `dimensions` counts the enclosing arrays of the same value.
+fn convert(text: &str, ty: Type, base: &Datum, dimensions: usize, env: &dyn Env) -> Result<Datum> {
+    ensure!(
+        dimensions < DIMENSIONS_MAX,
+        PROGRAM_LIMIT_EXCEEDED,
+        "number of array dimensions exceeds the maximum allowed ({DIMENSIONS_MAX})"
+    );
     match (Shallow::parse(text)?, ty.attributes()) {
         _ if text.trim() == "null" => Ok(Datum::Null),
-        _ if matches!(ty, Type::Json | Type::Jsonb) => Datum::from_text(text, ty, c.env),
+        _ if matches!(ty, Type::Json | Type::Jsonb) => Datum::from_text(text, ty, env),
         (Shallow::Object(members), Some(attributes)) => {
             let members = HashMap::<_, _>::from_iter(members);
             let values = attributes.enumerate().map(|(position, attribute)| {
                 let old = base.fields().get(position).map_or(&Datum::Null, |field| &field.value);
                 let Some(text) = members.get(&attribute.name) else { return Ok(old.clone()) };
-                convert(c, text.get(), attribute.ty.base(), old)?.apply_typmod(attribute.ty, attribute.typmod, false)
+                convert(text.get(), attribute.ty.base(), old, 0, env)?.apply_typmod(attribute.ty, attribute.typmod, false)
             });
             Ok(ty.compose(values.collect::<Result<Vec<_>>>()?))
         }
         (Shallow::Array(items), _) if let Type::Array(element) = ty => {
             let is_nested = !matches!(element, Type::Json | Type::Jsonb) && items.first().is_some_and(|first| first.get().starts_with('['));
-            let values =
-                Datum::collect(items.iter().map(|item| convert(c, item.get(), if is_nested { ty } else { *element }, &Datum::Null)))?;
+            let (ty, dimensions) = if is_nested { (ty, dimensions + 1) } else { (*element, 0) };
+            let values = Datum::collect(items.iter().map(|item| convert(item.get(), ty, &Datum::Null, dimensions, env)))?;
             if is_nested { Datum::stack(values.as_array().unwrap_or_default()) } else { Ok(values) }
         }
-        _ => Datum::from_text(&serde_json::from_str::<String>(text).unwrap_or_else(|_| text.to_owned()), ty, c.env),
+        _ => Datum::from_text(&serde_json::from_str::<String>(text).unwrap_or_else(|_| text.to_owned()), ty, env),
     }
 }

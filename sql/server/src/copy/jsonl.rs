@@ -1,0 +1,74 @@
+//! The JSON Lines format of COPY: an object per row, with a member per column. Values convert as in `to_json` and `json_populate_record`.
+
+use std::collections::HashMap;
+use std::fmt;
+
+use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde_json::value::RawValue;
+use sql_types::{Datum, Env, Error, Function, Result, Type, resolve_function, sqlstate};
+
+use super::Layout;
+
+/// The position of each column, by name.
+pub(super) struct Members(HashMap<String, usize>);
+
+impl Members {
+    pub(super) fn new(layout: &Layout) -> Self {
+        Self(layout.columns.iter().enumerate().map(|(position, column)| (column.name.clone(), position)).collect())
+    }
+
+    /// The JSON text of each column that a line has.
+    pub(super) fn split<'a>(&self, line: &'a str) -> Result<Vec<Option<&'a str>>> {
+        let mut parser = serde_json::Deserializer::from_str(line);
+        let members = parser.deserialize_map(self).and_then(|members| parser.end().map(|()| members));
+        members.map_err(|cause| Error::new(sqlstate::BAD_COPY_FILE_FORMAT, "the line is not a JSON object").with_detail(cause.to_string()))
+    }
+}
+
+impl<'de> Visitor<'de> for &Members {
+    type Value = Vec<Option<&'de str>>;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let mut members = vec![None; self.0.len()];
+        while let Some(name) = map.next_key::<String>()? {
+            match self.0.get(&name) {
+                Some(position) => members[*position] = Some(map.next_value::<&RawValue>()?.get()),
+                None => _ = map.next_value::<IgnoredAny>()?,
+            }
+        }
+        Ok(members)
+    }
+}
+
+/// Each column's quoted name and type, and the function that converts it.
+pub(crate) struct Writer(Vec<(String, Type, Function)>);
+
+impl Writer {
+    pub(super) fn new(layout: &Layout) -> Result<Self> {
+        let columns = layout.columns.iter().map(|column| {
+            // An `hstore` is read from its text, not from an object.
+            let convert = resolve_function("to_json", &[if column.ty == Type::Hstore { Type::Text } else { column.ty }])?;
+            Ok((serde_json::Value::from(&*column.name).to_string(), column.ty, convert))
+        });
+        columns.collect::<Result<_>>().map(Self)
+    }
+
+    pub(super) fn write(&self, row: &[Datum], env: &dyn Env, out: &mut Vec<u8>) -> Result<()> {
+        out.push(b'{');
+        for (index, (value, (name, ty, convert))) in row.iter().zip(&self.0).enumerate() {
+            let value = if *ty == Type::Hstore && !value.is_null() { value.to_text(*ty, env).into() } else { value.clone() };
+            let json = convert.call(&[value], env)?;
+            out.extend((index > 0).then_some(b','));
+            out.extend_from_slice(name.as_bytes());
+            out.push(b':');
+            // A `json` value can have line breaks between its tokens.
+            out.extend(json.as_str().unwrap_or("null").bytes().map(|byte| if matches!(byte, b'\n' | b'\r') { b' ' } else { byte }));
+        }
+        out.extend_from_slice(b"}\n");
+        Ok(())
+    }
+}

@@ -1,0 +1,126 @@
+//! Reads the rows of a Parquet file. Its metadata comes last, so the whole file is received first, and counts toward the statement's memory.
+
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
+use sql_executor::Row;
+use sql_types::{Budget, Env, Error, Memory, Result, Type};
+
+use super::column::{self, Column};
+use super::damaged;
+use super::pages::{PageMemory, Pages, RowGroup};
+use super::schema::{Source, sources};
+use super::thrift::Struct;
+use crate::copy::Layout;
+
+const MAGIC: &[u8] = b"PAR1";
+const ENCRYPTED_MAGIC: &[u8] = b"PARE";
+
+// The fields of `FileMetaData`, `RowGroup` and `ColumnChunk`.
+const SCHEMA: usize = 2;
+const ROW_GROUPS: usize = 4;
+const CHUNKS: usize = 1;
+const ROW_COUNT: usize = 3;
+const CHUNK_PATH: usize = 1;
+const CHUNK_METADATA: usize = 3;
+
+pub(crate) struct Reader {
+    targets: Vec<(String, Type)>,
+    env: Arc<dyn Env>,
+    memory: Memory,
+    received: Vec<u8>,
+    file_memory: Budget,
+    /// Set once the first row is requested.
+    file: Option<File>,
+    /// The readers of the current row group.
+    columns: Vec<Column>,
+    rows_left: usize,
+}
+
+struct File {
+    bytes: Bytes,
+    sources: Vec<Source>,
+    /// The metadata of the unread row groups.
+    row_groups: Bytes,
+}
+
+impl File {
+    fn new(bytes: Bytes, targets: &[(String, Type)]) -> Result<Self> {
+        let body = bytes.strip_prefix(MAGIC).and_then(|rest| rest.strip_suffix(MAGIC)).and_then(<[u8]>::split_last_chunk);
+        let (body, length) = body.ok_or_else(|| damaged("it is truncated, and has no footer"))?;
+        let start =
+            body.len().checked_sub(u32::from_le_bytes(*length) as usize).ok_or_else(|| damaged("its footer is longer than the file"))?;
+        let metadata = Struct::read(&mut &body[start..])?;
+        Ok(Self { sources: sources(metadata.list(SCHEMA), targets)?, row_groups: bytes.slice_ref(metadata.list(ROW_GROUPS)), bytes })
+    }
+}
+
+impl Reader {
+    pub(crate) fn new(layout: &Layout, env: Arc<dyn Env>, memory: &Memory) -> Self {
+        let targets = layout.columns.iter().map(|column| (column.name.clone(), column.ty)).collect();
+        let (memory, file_memory) = (memory.clone(), memory.budget());
+        Self { targets, env, memory, received: Vec::new(), file_memory, file: None, columns: Vec::new(), rows_left: 0 }
+    }
+
+    pub(crate) fn push(&mut self, data: &[u8]) -> Result<()> {
+        let (len, capacity) = (self.received.len(), self.received.capacity());
+        if len + data.len() > capacity {
+            let more = data.len().max(capacity / 8);
+            self.file_memory.charge_bytes(len + more - capacity)?;
+            self.received.reserve_exact(more);
+        }
+        self.received.extend_from_slice(data);
+        match self.received.get(..MAGIC.len()) {
+            None | Some(MAGIC) => Ok(()),
+            Some(ENCRYPTED_MAGIC) => Err(Error::unsupported("an encrypted Parquet file")),
+            Some(_) => Err(damaged("it does not start with \"PAR1\"")),
+        }
+    }
+
+    /// Call it only after the whole file was pushed. An error names its column in `context`.
+    pub(crate) fn next_row(&mut self) -> Result<Option<Row>> {
+        let file = match &mut self.file {
+            Some(file) => file,
+            unread => unread.insert(File::new(std::mem::take(&mut self.received).into(), &self.targets)?),
+        };
+        while self.rows_left == 0 {
+            self.columns.clear();
+            if file.row_groups.is_empty() {
+                return Ok(None);
+            }
+            self.env.check_interrupt()?;
+            let mut rest = &file.row_groups[..];
+            let metadata = Struct::read(&mut rest)?;
+            self.rows_left = metadata.number(ROW_COUNT)?;
+            if self.rows_left > 0 {
+                let group = RowGroup { file: file.bytes.clone(), decompressed_bytes: Arc::default(), env: self.env.clone() };
+                self.columns = open_columns(&group, metadata.list(CHUNKS), &file.sources, &self.memory)?;
+            }
+            file.row_groups.advance(file.row_groups.len() - rest.len());
+        }
+        self.rows_left -= 1;
+        let (mut row, mut bytes) = (Row::with_capacity(self.columns.len() + 1), 0);
+        for ((column, source), (name, _)) in self.columns.iter_mut().zip(&file.sources).zip(&self.targets) {
+            row.push(column(source, &mut bytes, &*self.env).map_err(|error| error.with_context(format!("column {name}")))?);
+        }
+        Ok(Some(row))
+    }
+}
+
+fn open_columns(group: &RowGroup, mut chunks: &[u8], sources: &[Source], memory: &Memory) -> Result<Vec<Column>> {
+    let mut in_file_order = Vec::from_iter(sources.iter().enumerate());
+    in_file_order.sort_by_key(|(_, source)| source.position);
+    let (mut columns, mut position) = (Vec::new(), 0);
+    for (index, source) in in_file_order {
+        (position..source.position).try_for_each(|_| Struct::read(&mut chunks).map(drop))?;
+        position = source.position + 1;
+        let (chunk, memory) = (Struct::read(&mut chunks)?, PageMemory::new(memory.budget()));
+        if chunk.bytes(CHUNK_PATH).is_some_and(|path| !path.is_empty()) {
+            return Err(Error::unsupported("a Parquet column in another file"));
+        }
+        let pages = Pages::new(group.clone(), &chunk.child(CHUNK_METADATA)?, source.descriptor.clone(), memory.clone())?;
+        columns.push((index, column::open(source, pages, memory)));
+    }
+    columns.sort_by_key(|(index, _)| *index);
+    Ok(columns.into_iter().map(|(_, column)| column).collect())
+}
