@@ -2,7 +2,9 @@
 
 use crate::link::{Delivery, Link, Target};
 use crate::resp::{Args, Reply};
+use crate::transaction::{BATCH_KEYS_MAX, unpack};
 use crate::{Config, Isolation, KeyRange, Transaction, lock};
+use bytes::Bytes;
 use sql_types::Result;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -93,6 +95,23 @@ impl Database {
     pub async fn count(&self, range: &KeyRange) -> Result<u64> {
         let args = Args::default().arg(&range.start).arg(&range.end);
         self.call("SQL.COUNT", Position::default(), &args, Delivery::Pipelined).await?.result.unsigned()
+    }
+
+    /// The newest keys and values at positions within a range, until they exceed `bytes_max`. It needs feature level 4.
+    #[doc(hidden)]
+    pub async fn sample(&self, range: &KeyRange, mut positions: &[u64], bytes_max: usize) -> Result<Vec<(Bytes, Bytes)>> {
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        while !positions.is_empty() && bytes < bytes_max {
+            let args = positions.iter().take(BATCH_KEYS_MAX).fold(Args::default().arg(&range.start).arg(&range.end), Args::number);
+            let [packed, answered] = self.call("SQL.SAMPLE", Position::default(), &args, Delivery::Exclusive).await?.result.fields()?;
+            positions = positions.get(answered.unsigned()?.max(1) as usize..).unwrap_or_default();
+            let mut packed = packed.bytes()?;
+            bytes += packed.len();
+            while !packed.is_empty() {
+                rows.push((unpack(&mut packed)?, unpack(&mut packed)?));
+            }
+        }
+        Ok(rows)
     }
 
     /// Deletes all data. The store's name must not be used again.

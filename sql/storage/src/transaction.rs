@@ -1,14 +1,17 @@
 //! A transaction's state, statements and writes. Every future may be dropped, except that of [`Transaction::commit`].
 
+mod changes;
 mod commit;
 mod locks;
 mod nested;
 mod reads;
 mod sequences;
 
+pub use changes::RangeVersion;
 pub use commit::Savepoint;
 pub use locks::{LockMode, LockWait, Locked, LockedRow};
 pub use nested::Nested;
+pub(crate) use reads::unpack;
 pub use reads::{Scan, ScanOptions, View};
 pub use sequences::SequenceOptions;
 
@@ -25,7 +28,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// The engine's limit on the keys of a request.
-const BATCH_KEYS_MAX: usize = 512;
+pub(crate) const BATCH_KEYS_MAX: usize = 512;
 /// A blocked request is repeated at this interval, which is when the engine notices expired leases.
 const BLOCK: [&str; 2] = ["BLOCK", "500"];
 const STALE_CATALOG: &str = "could not serialize access due to a concurrent schema change";

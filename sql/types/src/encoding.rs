@@ -5,9 +5,13 @@
 //!
 //! A **row** is a sequence of values. Each is a tag, then nothing, a zigzag varint, or a varint length and that many bytes.
 
+mod borrowed;
+
 use bigdecimal::BigDecimal;
 use bigdecimal::num_bigint::{BigInt, Sign};
 
+#[doc(hidden)]
+pub use self::borrowed::{Borrowed, encode_scaled_key, take_borrowed};
 use crate::error::error;
 use crate::limits::check_depth;
 use crate::{Datum, Error, Field, Interval, Json, Numeric, Result, Type};
@@ -61,6 +65,7 @@ pub fn encode_key(value: &Datum, descending: bool, nulls_first: bool, out: &mut 
             let rank = if *number < 0.0 { -magnitude } else { magnitude };
             int_key(if number.is_nan() { i64::MAX } else { rank }, tagged(tag::FLOAT, out));
         }
+        Datum::Numeric(number) if let Some((digits, scale)) = number.as_scaled() => encode_scaled_key(digits, scale, out),
         Datum::Numeric(number) => numeric_key(number, tagged(tag::NUMERIC, out)),
         Datum::Text(text) => bytes_key(text.as_bytes(), tagged(tag::TEXT, out)),
         Datum::Bpchar(text) => bytes_key(text.trim_end_matches(' ').as_bytes(), tagged(tag::BPCHAR, out)),
@@ -235,6 +240,7 @@ pub fn decode_value(input: &mut &[u8]) -> Result<Datum> {
 }
 
 /// Advances past the first value without decoding it.
+#[inline]
 pub fn skip_value(input: &mut &[u8]) -> Result<()> {
     let skipped = input.split_off_first().and_then(|&tag| match tag {
         ..tag::INT => Some(()),
@@ -295,6 +301,7 @@ fn take_all<T>(mut input: &[u8], take: impl Fn(&mut &[u8]) -> Option<T>) -> Opti
     std::iter::from_fn(|| (!input.is_empty()).then(|| take(&mut input))).collect()
 }
 
+#[inline]
 fn take_varint<T: TryFrom<i64>>(input: &mut &[u8]) -> Option<T> {
     let (mut value, mut shift) = (0, 0);
     loop {
@@ -307,6 +314,7 @@ fn take_varint<T: TryFrom<i64>>(input: &mut &[u8]) -> Option<T> {
     }
 }
 
+#[inline]
 fn take_bytes<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length: usize = take_varint(input)?;
     input.split_off(..length)

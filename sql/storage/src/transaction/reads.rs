@@ -162,7 +162,7 @@ impl Scan {
     }
 }
 
-fn unpack(packed: &mut Bytes) -> Result<Bytes> {
+pub(crate) fn unpack(packed: &mut Bytes) -> Result<Bytes> {
     let len = packed.try_get_u32().map_err(|_| malformed())? as usize;
     if len <= packed.len() { Ok(packed.split_to(len)) } else { Err(malformed()) }
 }

@@ -2,6 +2,7 @@
 
 mod transcendental;
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
@@ -85,8 +86,28 @@ impl Numeric {
     }
 
     /// `digits / 10^scale`
-    pub(crate) fn from_scaled(digits: i128, scale: u8) -> Self {
+    #[doc(hidden)]
+    pub fn from_scaled(digits: i128, scale: u8) -> Self {
         Finite(Arc::new(BigDecimal::new(digits.into(), scale.into())))
+    }
+
+    /// The arguments of [`Self::from_scaled`], if they are small.
+    #[doc(hidden)]
+    pub fn as_scaled(&self) -> Option<(i64, u8)> {
+        let (digits, scale) = self.finite()?.as_bigint_and_scale();
+        Some((digits.to_i64()?, scale.try_into().ok()?))
+    }
+
+    /// The digits of two small values at the larger of their scales, and that scale. Their sum cannot overflow.
+    #[doc(hidden)]
+    #[inline]
+    pub fn align((a, scale_a): (i64, u8), (b, scale_b): (i64, u8)) -> Option<(i128, i128, u8)> {
+        let shifted = |digits: i64, places: u8| Some(i128::from(digits) * i128::from(10_i64.checked_pow(places.into())?));
+        match scale_a.cmp(&scale_b) {
+            Ordering::Equal => Some((a.into(), b.into(), scale_a)),
+            Ordering::Less => Some((shifted(a, scale_b - scale_a)?, b.into(), scale_b)),
+            Ordering::Greater => Some((a.into(), shifted(b, scale_a - scale_b)?, scale_a)),
+        }
     }
 
     pub(crate) fn parse(text: &str) -> Result<Self> {
@@ -159,11 +180,17 @@ impl Numeric {
     }
 
     pub(crate) fn add(&self, other: &Self) -> Result<Self> {
-        self.aligned(other, |a, b| a + b, |a, b| a + b)
+        match self.as_scaled().zip(other.as_scaled()).and_then(|(a, b)| Self::align(a, b)) {
+            Some((a, b, scale)) => Ok(Self::from_scaled(a + b, scale)),
+            None => self.aligned(other, |a, b| a + b, |a, b| a + b),
+        }
     }
 
     pub(crate) fn sub(&self, other: &Self) -> Result<Self> {
-        self.aligned(other, |a, b| a - b, |a, b| a - b)
+        match self.as_scaled().zip(other.as_scaled()).and_then(|(a, b)| Self::align(a, b)) {
+            Some((a, b, scale)) => Ok(Self::from_scaled(a - b, scale)),
+            None => self.aligned(other, |a, b| a - b, |a, b| a - b),
+        }
     }
 
     pub(crate) fn neg(&self) -> Result<Self> {
@@ -217,6 +244,12 @@ impl Numeric {
 
     /// Rounds to `numeric(precision, scale)`.
     pub(crate) fn fit(&self, precision: i32, scale: i32) -> Result<Self> {
+        if let Some((digits, own_scale)) = self.as_scaled()
+            && i32::from(own_scale) == scale
+            && digits.unsigned_abs().checked_ilog10().is_none_or(|exponent| (exponent as i32) < precision)
+        {
+            return Ok(self.clone());
+        }
         ensure!(!self.class().is_infinite(), NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow");
         let result = self.round(scale.into(), RoundingMode::HalfUp)?;
         let limit = precision - scale;
