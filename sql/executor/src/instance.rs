@@ -15,7 +15,8 @@ use sql_types::{Datum, MemoryPool, Result};
 
 use crate::notifications::Listeners;
 use crate::scope::SessionState;
-use crate::{Catalog, Context, RowStream, layout, leave_io_thread, lock};
+use crate::statistics::Samples;
+use crate::{Catalog, Context, PlanNode, RowStream, layout, leave_io_thread, lock};
 
 const DEFAULT_DATABASE: &str = "postgres";
 const DEFAULT_DATABASE_OID: Oid = 5;
@@ -34,6 +35,12 @@ pub trait QueryEngine: Send + Sync {
 
     /// Describes the plan of a query, after running it if `analyze` is set.
     async fn explain(&self, query: &Query, context: &Arc<Context>, analyze: bool, verbose: bool) -> Result<Vec<String>>;
+
+    /// Like [`Self::explain`], as a tree.
+    #[doc(hidden)]
+    async fn describe(&self, query: &Query, context: &Arc<Context>, analyze: bool) -> Result<PlanNode> {
+        Ok(PlanNode::new(&self.explain(query, context, analyze, false).await?.join("\n"), Default::default(), Vec::new()))
+    }
 
     /// Looks up a table of `pg_catalog` or `information_schema`.
     fn system_table(&self, schema: &str, name: &str) -> Option<Arc<Table>>;
@@ -68,6 +75,7 @@ pub struct Instance {
     /// By process ID.
     pub(crate) sessions: Mutex<BTreeMap<i32, Weak<SessionState>>>,
     pub(crate) start_time: i64,
+    pub(crate) samples: Samples,
 }
 
 /// A database with at least one session in this process.
@@ -99,7 +107,16 @@ impl Instance {
     /// Also limits the memory of all sessions together.
     #[doc(hidden)]
     pub fn with_pool(storage: Storage, engine: Arc<dyn QueryEngine>, limits: Limits, pool: Arc<MemoryPool>) -> Arc<Self> {
-        Arc::new(Self { storage, engine, limits, pool, open: Mutex::default(), sessions: Mutex::default(), start_time: sql_types::now() })
+        Arc::new(Self {
+            storage,
+            engine,
+            limits,
+            pool,
+            open: Mutex::default(),
+            sessions: Mutex::default(),
+            start_time: sql_types::now(),
+            samples: Samples::default(),
+        })
     }
 
     pub(crate) async fn open(&self, name: &str) -> Result<Arc<OpenDatabase>> {

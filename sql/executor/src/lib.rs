@@ -23,6 +23,7 @@ mod catalog;
 mod context;
 mod ddl;
 mod dml;
+mod explain;
 mod functions;
 mod inheritance;
 mod instance;
@@ -44,7 +45,9 @@ mod select;
 mod session;
 mod settings;
 mod short;
+mod statistics;
 mod stored;
+mod stored_rows;
 mod syntax;
 mod table_scan;
 
@@ -55,6 +58,8 @@ pub use crate::catalog::Catalog;
 pub use crate::catalog::Property;
 pub use crate::context::Context;
 pub use crate::dml::CopyIn;
+#[doc(hidden)]
+pub use crate::explain::{Estimate, ExplainOptions, Measurement, PlanNode, expr_text, sort_key_text};
 #[doc(hidden)]
 pub use crate::inheritance::{inherited_constraint, inherited_index};
 pub use crate::instance::{Instance, Limits, QueryEngine};
@@ -70,8 +75,14 @@ pub use crate::session::{Login, Parsed, Prepared, Session, Status};
 #[doc(hidden)]
 pub use crate::short::is_plain;
 #[doc(hidden)]
+pub use crate::statistics::{ColumnSummary, TableStatistics, selectivity};
+#[doc(hidden)]
 pub use crate::stored::{object_references, references};
+#[doc(hidden)]
+pub use crate::stored_rows::StoredRows;
 pub use crate::table_scan::Scan;
+#[doc(hidden)]
+pub use crate::table_scan::{Extent, REQUEST_COST, row_width};
 
 /// Locks a mutex whose data stays usable if another session panicked.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {

@@ -8,12 +8,13 @@ use sql_planner::{Access, BoundStatement, Query, Subquery, binder};
 use sql_syntax::ast::{self, Node};
 use sql_types::{Function, Result, Type};
 
+use crate::access::AccessPath;
 use crate::dml::{Insert, Merge, Modify, copied_columns};
 use crate::scope::Scope;
-use crate::select::Select;
+use crate::select::{Attempt, Select};
 use crate::short::is_plain;
 use crate::syntax::{Name, Planned, column_reference};
-use crate::{Catalog, Context, Field, Outcome, Rows, Tag};
+use crate::{Catalog, Context, Estimate, ExplainOptions, Field, Measurement, Outcome, PlanNode, Rows, Tag};
 
 /// A bound statement with its access paths.
 pub(crate) struct Plan {
@@ -140,34 +141,18 @@ impl Plan {
         Ok((command, count, Rows::Ready(rows)))
     }
 
-    pub(crate) async fn explain(&self, context: &Context, analyze: bool, verbose: bool) -> Result<Vec<String>> {
+    pub(crate) async fn explain(&self, context: &Context, options: ExplainOptions) -> Result<Vec<String>> {
         ensure!(self.ctes.is_empty(), FEATURE_NOT_SUPPORTED, "EXPLAIN of a data-modifying WITH query is not supported");
-        let (mut steps, input) = match &self.operation {
-            Operation::Query { plan, .. } => (Vec::new(), Some(plan)),
-            Operation::Insert(insert) => insert.describe(),
-            Operation::Modify(modify) => modify.describe(),
-            Operation::Merge(merge) => merge.describe(),
-        };
-        if let Some(QueryPlan::Simple(select)) = input {
-            steps.extend(select.describe());
+        context.transaction().finish_statement().await?;
+        let mut started = Instant::now();
+        let mut plan = self.operation.describe(context, options.analyze).await?;
+        // Only the query engine measures its operators.
+        if options.analyze && plan.actual.is_none() {
+            started = Instant::now();
+            let rows = self.count_rows(context).await?;
+            plan.actual = Some(Measurement { loops: 1, rows, startup: started.elapsed(), total: started.elapsed() });
         }
-        let indent = |(depth, step): (usize, String)| if depth == 0 { step } else { format!("{:1$}->  {step}", "", 6 * depth - 4) };
-        let mut lines: Vec<_> = steps.into_iter().enumerate().map(indent).collect();
-        if let Some(QueryPlan::General(query)) = input {
-            context.transaction().finish_statement().await?;
-            let inner = context.session().instance.engine.explain(query, &context.shared(), analyze && lines.is_empty(), verbose).await?;
-            if lines.is_empty() {
-                return Ok(inner);
-            }
-            lines.extend(inner.iter().map(|line| format!("  {line}")));
-        }
-        if analyze {
-            let started = Instant::now();
-            let count = self.count_rows(context).await?;
-            lines[0] += &format!(" (actual rows={count})");
-            lines.push(format!("Execution Time: {:.3} ms", started.elapsed().as_secs_f64() * 1000.0));
-        }
-        Ok(lines)
+        Ok(plan.render(options, options.analyze.then(|| started.elapsed())))
     }
 
     async fn count_rows(&self, context: &Context) -> Result<u64> {
@@ -206,6 +191,23 @@ impl Operation {
         }
     }
 
+    async fn describe(&self, context: &Context, analyze: bool) -> Result<PlanNode> {
+        let (operation, (table, input)) = match self {
+            Self::Query { plan, .. } => return plan.describe(context, analyze).await,
+            Self::Insert(insert) => ("Insert", insert.describe()),
+            Self::Modify(modify) => (if modify.command() == "UPDATE" { "Update" } else { "Delete" }, modify.describe()),
+            Self::Merge(merge) => ("Merge", merge.describe()),
+        };
+        let input = match input {
+            Input::Values => PlanNode::new("Result", Estimate { rows: 1.0, ..Estimate::default() }, Vec::new()),
+            Input::Table(path) => path.explain(context).await?,
+            Input::Query(query) => query.describe(context, false).await?,
+        };
+        let mut node = PlanNode::new("ModifyTable", input.estimate, vec![input]).on(table);
+        node.identity.push(("Operation", operation.into()));
+        Ok(PlanNode { title: format!("{operation} on {table}"), ..node })
+    }
+
     /// Returns the command tag, the number of rows changed, and the result.
     async fn run(&self, context: &Context) -> Result<(&'static str, u64, Rows)> {
         let (command, (count, rows)) = match self {
@@ -240,6 +242,13 @@ fn copied_rows(context: &Context, name: &Name, columns: &[String]) -> Result<Nod
     })))
 }
 
+/// Where a DML statement gets its rows.
+pub(crate) enum Input<'a> {
+    Values,
+    Table(&'a Arc<AccessPath>),
+    Query(&'a QueryPlan),
+}
+
 /// A query and the engine that runs it.
 pub(crate) enum QueryPlan {
     Simple(Arc<Select>),
@@ -255,13 +264,26 @@ impl QueryPlan {
     }
 
     pub(crate) async fn run(&self, context: &Context) -> Result<Rows> {
-        match self {
-            Self::Simple(select) => select.run(context).await,
-            Self::General(query) => {
-                // The stream may be read after the session's last chance to replan, so the catalog is verified first.
-                context.transaction().finish_statement().await?;
-                context.session().instance.engine.query(query, &context.shared()).await.map(Rows::Stream)
-            }
-        }
+        let query = match self {
+            Self::Simple(select) => match select.run(context).await? {
+                Attempt::Done(rows) => return Ok(rows),
+                Attempt::TooLarge(query) => query,
+            },
+            Self::General(query) => query,
+        };
+        // The stream may be read after the session's last chance to replan, so the catalog is verified first.
+        context.transaction().finish_statement().await?;
+        context.session().instance.engine.query(query, &context.shared()).await.map(Rows::Stream)
+    }
+
+    async fn describe(&self, context: &Context, analyze: bool) -> Result<PlanNode> {
+        let query = match self {
+            Self::Simple(select) => match select.describe(context).await? {
+                Attempt::Done(plan) => return Ok(plan),
+                Attempt::TooLarge(query) => query,
+            },
+            Self::General(query) => query,
+        };
+        context.session().instance.engine.describe(query, &context.shared(), analyze).await
     }
 }

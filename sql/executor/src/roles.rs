@@ -57,7 +57,8 @@ impl Context {
     }
 
     /// Whether the policies of a table apply to a role.
-    pub(crate) fn is_restricted(&self, role: &str, table: &Table) -> bool {
+    #[doc(hidden)]
+    pub fn is_restricted(&self, role: &str, table: &Table) -> bool {
         let objects = self.catalog().objects();
         let (options, bypasses) =
             (objects.options(table.oid), objects.role(role).and_then(|role| role.role()).is_some_and(|role| role.bypasses_row_security));

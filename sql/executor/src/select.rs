@@ -1,4 +1,6 @@
 //! Queries over at most one table, which run from a cached plan without the query engine.
+//!
+//! One that turns out to filter, sort or aggregate many rows is passed to the engine after all.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, HashSet, VecDeque};
@@ -8,13 +10,22 @@ use futures::{StreamExt, stream};
 use sql_planner::locking::TableLock;
 use sql_planner::{Budget, Expr, Node, Query, SimpleSelect, SortKey, row_count};
 use sql_storage::View;
-use sql_types::{Datum, Result, sort_interruptibly};
+use sql_types::{Datum, Result, quote_ident, sort_interruptibly};
 
 use crate::access::AccessPath;
 use crate::row_locks::{self, Request, lock_and_recheck};
 use crate::scan::{BATCH_ROWS, Cursor};
 use crate::short::are_short;
-use crate::{Catalog, Context, Row, Rows};
+use crate::{Catalog, Context, Estimate, PlanNode, Row, Rows, layout, sort_key_text};
+
+/// The most rows that are sorted or aggregated here, if the query engine can take over.
+const BLOCKING_ROWS_MAX: usize = 2048;
+
+pub(crate) enum Attempt<'a, T> {
+    Done(T),
+    /// The query engine must run this query instead.
+    TooLarge(&'a Query),
+}
 
 pub(crate) struct Select {
     query: SimpleSelect,
@@ -22,13 +33,15 @@ pub(crate) struct Select {
     lock: Option<Request>,
     /// The only aggregate is `min` or `max`, and the path yields that value first.
     reads_extreme: bool,
+    /// Set if it may read many rows before it returns any, and can be started again.
+    whole: Option<Box<Query>>,
 }
 
 impl Select {
     pub(crate) fn new(catalog: &Catalog, query: SimpleSelect, whole: &Query) -> Result<Self> {
         let locks = whole.plan.nodes().find_map(|node| if let Node::Lock(locks) = node { TableLock::decode(locks).pop() } else { None });
         let lock = locks.map(|lock| row_locks::request(lock.strength, lock.wait));
-        let Some(table) = &query.table else { return Ok(Self { query, path: None, lock, reads_extreme: false }) };
+        let Some(table) = &query.table else { return Ok(Self { query, path: None, lock, reads_extreme: false, whole: None }) };
         let mut columns: BTreeSet<_> = if query.aggregates.is_empty() {
             query.output.iter().chain(query.order.iter().map(|key| &key.expr)).flat_map(Expr::columns).collect()
         } else {
@@ -44,7 +57,13 @@ impl Select {
         };
         let (order, limited) = if extreme.is_some() { (extreme.as_slice(), true) } else { (&query.order[..], query.limit.is_some()) };
         let path = AccessPath::ordered(catalog.rules(table.oid)?, query.filter.clone(), columns, order, limited);
-        Ok(Self { reads_extreme: extreme.is_some() && path.is_ordered(), path: Some(Arc::new(path)), lock, query })
+        let reads_extreme = extreme.is_some() && path.is_ordered();
+        let blocks = (!query.aggregates.is_empty() && !reads_extreme) || (!query.order.is_empty() && !path.is_ordered());
+        let filters_all = !path.uses_index()
+            && query.limit.is_none()
+            && (query.filter.is_some() || query.distinct || query.output.iter().any(Expr::needs_io));
+        let whole = ((blocks || filters_all) && !whole.plan.is_volatile()).then(|| Box::new(whole.clone()));
+        Ok(Self { reads_extreme, path: Some(Arc::new(path)), lock, query, whole })
     }
 
     /// Whether the query returns columns of one row, found by its primary key.
@@ -72,22 +91,52 @@ impl Select {
         !self.query.order.is_empty() && self.path.as_ref().is_some_and(|path| !path.is_ordered())
     }
 
-    /// The operators, outermost first.
-    pub(crate) fn describe(&self) -> Vec<String> {
-        let query = &self.query;
-        let steps = [
-            ("Limit", query.limit.is_some() || query.offset.is_some()),
-            ("Unique", query.distinct),
-            ("LockRows", query.lock.is_some()),
-            ("Sort", self.needs_sort()),
-            ("Aggregate", !query.aggregates.is_empty()),
-        ];
-        let source = self.path.as_ref().map_or_else(|| "Result".to_owned(), |path| path.describe());
-        steps.iter().filter(|(_, used)| *used).map(|(name, _)| (*name).to_owned()).chain([source]).collect()
+    /// The query, if it would scan a table that is large enough for the query engine.
+    async fn large_scan(&self, context: &Context) -> Result<Option<&Query>> {
+        let Some((path, whole)) = self.path.as_ref().filter(|path| !path.uses_index()).zip(self.whole.as_deref()) else { return Ok(None) };
+        let rows = context.session().database.store.count(&layout::range(path.table().storage)).await?;
+        Ok((rows as f64 >= context.min_columnar_rows()).then_some(whole))
+    }
+
+    pub(crate) async fn describe(&self, context: &Context) -> Result<Attempt<'_, PlanNode>> {
+        let (query, one_row) = (&self.query, Estimate { rows: 1.0, ..Estimate::default() });
+        let mut node = match &self.path {
+            Some(path) => path.explain(context).await?,
+            None => PlanNode::new("Result", one_row, Vec::new()),
+        };
+        let is_large = node.estimate.rows > BLOCKING_ROWS_MAX as f64 && (self.needs_sort() || !query.aggregates.is_empty());
+        if let Some(whole) = self.large_scan(context).await?.or(self.whole.as_deref().filter(|_| is_large)) {
+            return Ok(Attempt::TooLarge(whole));
+        }
+        let blocking = Estimate { startup: node.estimate.total, ..node.estimate };
+        if !query.aggregates.is_empty() {
+            let total = if self.reads_extreme { node.estimate.startup } else { blocking.total };
+            node = PlanNode::new("Aggregate", Estimate { startup: total, total, ..one_row }, vec![node]);
+        } else if let (true, Some(table)) = (self.needs_sort(), &query.table) {
+            let name = |position: usize| table.columns.get(position).map(|column| quote_ident(&column.name)).unwrap_or_default();
+            let keys = query.order.iter().map(|key| sort_key_text(key, &name, context)).collect();
+            node = PlanNode { details: vec![("Sort Key", keys)], ..PlanNode::new("Sort", blocking, vec![node]) };
+        }
+        for (_, title) in [(query.lock.is_some(), "LockRows"), (query.distinct, "Unique")].into_iter().filter(|(is_used, _)| *is_used) {
+            node = PlanNode::new(title, node.estimate, vec![node]);
+        }
+        if query.limit.is_some() || query.offset.is_some() {
+            let count = |expr: &Option<Expr>| expr.as_ref()?.eval(&[], &context.eval()).ok()?.as_int().map(|count| count as f64);
+            let Estimate { rows, startup, total } = node.estimate;
+            let (limit, offset) = (count(&query.limit).unwrap_or(rows), count(&query.offset).unwrap_or(0.0));
+            let total = startup + (total - startup) * ((limit + offset) / rows).clamp(0.0, 1.0);
+            node = PlanNode::new("Limit", Estimate { rows: limit.min(rows - offset).max(1.0), startup, total }, vec![node]);
+        }
+        Ok(Attempt::Done(node))
     }
 
     /// Computes the first batch at once, and streams the rest.
-    pub(crate) async fn run(self: &Arc<Self>, context: &Context) -> Result<Rows> {
+    pub(crate) async fn run<'a>(self: &'a Arc<Self>, context: &Context) -> Result<Attempt<'a, Rows>> {
+        if self.whole.is_some()
+            && let Some(whole) = Box::pin(self.large_scan(context)).await?
+        {
+            return Ok(Attempt::TooLarge(whole));
+        }
         let count = |expr: &Option<Expr>, clause| expr.as_ref().map_or(Ok(None), |expr| row_count(expr, &context.eval(), clause));
         let mut execution = Execution {
             select: self.clone(),
@@ -99,24 +148,35 @@ impl Select {
             remaining: count(&self.query.limit, "LIMIT")?.unwrap_or(usize::MAX),
             seen: self.query.distinct.then(|| (HashSet::new(), context.budget())),
         };
-        if execution.remaining > 0 {
-            execution.start(context).await?;
+        if execution.remaining > 0
+            && let (false, Some(whole)) = (execution.start(context).await?, &self.whole)
+        {
+            return Ok(Attempt::TooLarge(whole));
         }
         let first = execution.next_batch(context).await?;
         if execution.remaining == 0 {
-            return Ok(Rows::Ready(first));
+            return Ok(Attempt::Done(Rows::Ready(first)));
         }
         let rest = stream::try_unfold((execution, context.shared()), |(mut execution, context)| async move {
             let rows = execution.next_batch(&context).await?;
             Ok((!rows.is_empty()).then_some((rows, (execution, context))))
         });
-        Ok(Rows::Stream(stream::iter([Ok(first)]).chain(rest).boxed()))
+        Ok(Attempt::Done(Rows::Stream(stream::iter([Ok(first)]).chain(rest).boxed())))
     }
 
-    async fn aggregate(&self, context: &Context, mut rows: Vec<Row>, mut cursor: Option<Cursor>) -> Result<Row> {
+    fn is_too_large(&self, rows: usize) -> bool {
+        rows > BLOCKING_ROWS_MAX && self.whole.is_some()
+    }
+
+    /// Returns `None` if there are too many rows, as does [`Self::sort`].
+    async fn aggregate(&self, context: &Context, mut rows: Vec<Row>, mut cursor: Option<Cursor>) -> Result<Option<Row>> {
         let mut accumulators: Vec<_> = self.query.aggregates.iter().map(|call| call.function.accumulator()).collect();
-        let mut budget = context.budget();
+        let (mut budget, mut count) = (context.budget(), 0);
         loop {
+            count += rows.len();
+            if self.is_too_large(count) {
+                return Ok(None);
+            }
             for row in &rows {
                 for (call, accumulator) in self.query.aggregates.iter().zip(&mut accumulators) {
                     if context.passes(call.filter.as_ref(), row).await? {
@@ -130,21 +190,25 @@ impl Select {
             budget.charge_bytes(accumulators.iter().map(|accumulator| accumulator.memory_size()).sum())?;
             match next_rows(&mut cursor, context).await? {
                 Some(next) => rows = next,
-                None => return accumulators.iter().map(|accumulator| accumulator.finish(context)).collect(),
+                None => return accumulators.iter().map(|accumulator| accumulator.finish(context)).collect::<Result<_>>().map(Some),
             }
         }
     }
 
     /// Returns the first `keep` rows in order, holding at most about twice as many.
-    async fn sort(&self, context: &Context, mut cursor: Option<Cursor>, keep: usize, budget: &mut Budget) -> Result<VecDeque<Row>> {
+    async fn sort(&self, context: &Context, mut cursor: Option<Cursor>, keep: usize, budget: &mut Budget) -> Result<Option<VecDeque<Row>>> {
         let order = &self.query.order;
         let trim = |rows: &mut Vec<Row>| {
             sort_interruptibly(rows, context, |a, b| compare(order, &a[a.len() - order.len()..], &b[b.len() - order.len()..]))?;
             rows.truncate(keep);
             Result::<()>::Ok(())
         };
-        let mut rows = Vec::new();
+        let (mut rows, mut count) = (Vec::new(), 0);
         while let Some(batch) = next_rows(&mut cursor, context).await? {
+            count += batch.len();
+            if self.is_too_large(count) {
+                return Ok(None);
+            }
             for mut row in batch {
                 row.reserve_exact(order.len());
                 for key in order {
@@ -160,7 +224,7 @@ impl Select {
             }
         }
         trim(&mut rows)?;
-        Ok(rows.into())
+        Ok(Some(rows.into()))
     }
 }
 
@@ -180,7 +244,8 @@ struct Execution {
 }
 
 impl Execution {
-    async fn start(&mut self, context: &Context) -> Result<()> {
+    /// Returns false if there are too many rows.
+    async fn start(&mut self, context: &Context) -> Result<bool> {
         let (select, query) = (&self.select, &self.select.query);
         let needed = self.skip.saturating_add(self.remaining);
         if let Some(path) = &select.path {
@@ -188,7 +253,7 @@ impl Execution {
                 && let Some(rows) = Box::pin(path.lock_directly(context, request)).await?
             {
                 self.pending = rows.into();
-                return Ok(());
+                return Ok(true);
             }
             let stops_early = query.limit.is_some() && query.aggregates.is_empty() && !select.needs_sort();
             let expected_rows = if select.reads_extreme { Some(1) } else { stops_early.then_some(needed) };
@@ -197,14 +262,15 @@ impl Execution {
         } else if context.passes(query.filter.as_ref(), &[]).await? {
             self.pending.push_back(Row::new());
         }
-        if !query.aggregates.is_empty() {
-            self.pending =
-                [Box::pin(select.aggregate(context, std::mem::take(&mut self.pending).into(), self.cursor.take())).await?].into();
+        let rows = if !query.aggregates.is_empty() {
+            Box::pin(select.aggregate(context, std::mem::take(&mut self.pending).into(), self.cursor.take())).await?.map(|row| [row].into())
         } else if select.needs_sort() {
             let keep = if query.distinct || self.must_lock { usize::MAX } else { needed };
-            self.pending = Box::pin(select.sort(context, self.cursor.take(), keep, &mut self.sorted)).await?;
-        }
-        Ok(())
+            Box::pin(select.sort(context, self.cursor.take(), keep, &mut self.sorted)).await?
+        } else {
+            return Ok(true);
+        };
+        Ok(rows.map(|rows| self.pending = rows).is_some())
     }
 
     async fn next_batch(&mut self, context: &Context) -> Result<Vec<Row>> {

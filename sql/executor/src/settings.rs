@@ -111,11 +111,15 @@ const DEFINITIONS: &[(&str, &str, Kind)] = &[
     ("xmloption", "content", Kind::Fixed(&[])),
 ];
 
-/// These tune PostgreSQL's planner and memory. They never change a result, so any value is accepted and has no effect.
+/// These tune the planner and its memory, or PostgreSQL's. They never change a result, so any value is accepted.
 const HINTS: &[(&str, &str)] = &[
     ("constraint_exclusion", "partition"),
     ("cursor_tuple_fraction", "0.1"),
+    ("debug_serialize_plans", "off"),
     ("effective_cache_size", "4GB"),
+    ("enable_cardinality_feedback", "on"),
+    ("enable_columnar_cache", "on"),
+    ("enable_decorrelation", "on"),
     ("enable_hashagg", "on"),
     ("enable_hashjoin", "on"),
     ("enable_incremental_sort", "on"),
@@ -126,18 +130,22 @@ const HINTS: &[(&str, &str)] = &[
     ("enable_nestloop", "on"),
     ("enable_partition_pruning", "on"),
     ("enable_sort", "on"),
+    ("enable_vectorization", "on"),
     ("from_collapse_limit", "8"),
     ("geqo", "on"),
     ("geqo_threshold", "12"),
     ("hash_mem_multiplier", "2"),
     ("join_collapse_limit", "8"),
     ("maintenance_work_mem", "64MB"),
-    ("max_parallel_workers_per_gather", "0"),
+    ("max_parallel_workers_per_gather", "8"),
+    ("min_columnar_table_rows", "256"),
+    ("min_parallel_table_rows", "100000"),
     ("plan_cache_mode", "auto"),
     ("random_page_cost", "4"),
     ("synchronize_seqscans", "on"),
     ("temp_buffers", "8MB"),
-    ("work_mem", "4MB"),
+    ("temp_file_limit", "-1"),
+    ("work_mem", "256MB"),
 ];
 
 /// Whose privileges apply.

@@ -39,6 +39,11 @@ impl MemoryPool {
         self.used.load(Relaxed)
     }
 
+    /// The limit in bytes.
+    pub fn limit(&self) -> usize {
+        self.limit
+    }
+
     /// A counter with its own limit, whose bytes also count toward the user's share of the pool.
     pub fn memory(self: &Arc<Self>, user: &str, limit: usize) -> Memory {
         let mut users = self.users.lock().unwrap_or_else(PoisonError::into_inner);

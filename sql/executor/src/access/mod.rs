@@ -85,7 +85,6 @@ impl AccessPath {
     }
 
     /// The conjuncts that narrow the keys. Those that the keys do not imply are in the residual filter too.
-    #[allow(dead_code, reason = "for EXPLAIN")]
     pub(crate) fn index_conditions(&self) -> Vec<Expr> {
         let conjuncts = self.conjuncts();
         let used = self.choice.used.keys().map(|position| conjuncts[*position]);
@@ -123,12 +122,6 @@ impl AccessPath {
                 let keys = &index.definition.keys[..search.method.equal_parts()];
                 keys.iter().any(|key| key.column().is_some_and(|column| columns.contains(&column)))
             })
-    }
-
-    /// The estimated fraction of the rows within the keys that pass the filter.
-    pub(crate) fn residual_selectivity(&self) -> f64 {
-        let unused = self.conjuncts().into_iter().enumerate().filter(|(position, _)| !self.choice.used.contains_key(position));
-        unused.map(|(_, conjunct)| selectivity::filter_selectivity(self.table(), conjunct)).product()
     }
 
     pub(crate) fn describe(&self) -> String {

@@ -25,10 +25,3 @@ pub(super) fn selectivity(table: &Table, key: &Expr, condition: &Condition) -> f
         _ => DEFAULT_SELECTIVITY,
     }
 }
-
-/// For any conjunct of a filter.
-pub(super) fn filter_selectivity(table: &Table, conjunct: &Expr) -> f64 {
-    let mut columns = conjunct.typed_columns().map(|(position, ty)| Expr::column(position, ty));
-    let found = columns.next().and_then(|key| Some(selectivity(table, &key, &Condition::new(&key, 0, conjunct)?)));
-    found.unwrap_or(DEFAULT_SELECTIVITY)
-}

@@ -9,7 +9,7 @@ use sql_types::{Datum, Result};
 
 use super::upsert::{Upsert, arbiters};
 use super::{Returning, Target, assigned_columns, default_values};
-use crate::plan::QueryPlan;
+use crate::plan::{Input, QueryPlan};
 use crate::rules::{Rules, uses_sequence};
 use crate::scan::BATCH_ROWS;
 use crate::short::{are_short, calls_volatile_routine};
@@ -73,9 +73,9 @@ impl Insert {
             && are_short(rows.iter().flatten().flatten().chain(update).chain(&self.returning).chain(self.rules.expressions()))
     }
 
-    /// The operators for `EXPLAIN`, and the query below them.
-    pub(crate) fn describe(&self) -> (Vec<String>, Option<&QueryPlan>) {
-        (vec![format!("Insert on {}", self.rules.table.name)], if let Source::Query(query) = &self.source { Some(query) } else { None })
+    /// For `EXPLAIN`: the table, and the query that supplies the rows.
+    pub(crate) fn describe(&self) -> (&str, Input<'_>) {
+        (&self.rules.table.name, if let Source::Query(query) = &self.source { Input::Query(query) } else { Input::Values })
     }
 
     /// Returns the number of affected rows and the result of `RETURNING`.

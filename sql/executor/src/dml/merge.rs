@@ -11,7 +11,7 @@ use sql_types::{Datum, Result};
 
 use super::insert::complete_rows;
 use super::{Returning, Target, assign, assigned_columns};
-use crate::plan::QueryPlan;
+use crate::plan::{Input, QueryPlan};
 use crate::row_locks::lock_and_recheck;
 use crate::rules::Rules;
 use crate::{Catalog, Context, Row};
@@ -28,9 +28,9 @@ impl Merge {
         Ok(Self { rules: catalog.rules(merge.table.oid)?, source: QueryPlan::new(catalog, query)?, merge, checks: checks.into() })
     }
 
-    /// The operators for `EXPLAIN`, and the query below them.
-    pub(crate) fn describe(&self) -> (Vec<String>, Option<&QueryPlan>) {
-        (vec![format!("Merge on {}", self.rules.table.name)], Some(&self.source))
+    /// For `EXPLAIN`: the table, and the query that supplies the rows.
+    pub(crate) fn describe(&self) -> (&str, Input<'_>) {
+        (&self.rules.table.name, Input::Query(&self.source))
     }
 
     /// Returns the number of affected rows.

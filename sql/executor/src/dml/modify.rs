@@ -11,7 +11,7 @@ use sql_types::Result;
 
 use super::{Returning, Target, assign, assigned_columns};
 use crate::access::AccessPath;
-use crate::plan::QueryPlan;
+use crate::plan::{Input, QueryPlan};
 use crate::row_locks::lock_and_recheck;
 use crate::rules::Rules;
 use crate::scan::Cursor;
@@ -66,13 +66,13 @@ impl Modify {
             && are_short(values.chain(&self.filter).chain(&self.returning).chain(self.rules.expressions()))
     }
 
-    /// The operators for `EXPLAIN`, and the query below them.
-    pub(crate) fn describe(&self) -> (Vec<String>, Option<&QueryPlan>) {
-        let title = format!("{} on {}", if self.assignments.is_some() { "Update" } else { "Delete" }, self.rules.table.name);
-        match &self.source {
-            Source::Table(path) => (vec![title, path.describe()], None),
-            Source::Join(query) => (vec![title], Some(query)),
-        }
+    /// For `EXPLAIN`: the table, and how its rows are found.
+    pub(crate) fn describe(&self) -> (&str, Input<'_>) {
+        let input = match &self.source {
+            Source::Table(path) => Input::Table(path),
+            Source::Join(query) => Input::Query(query),
+        };
+        (&self.rules.table.name, input)
     }
 
     /// Returns the number of affected rows and the result of `RETURNING`.

@@ -113,9 +113,9 @@ impl Session {
     }
 
     async fn redirect(&mut self, plan: &Plan, context: &Context, destination: &Destination) -> Result<Outcome> {
-        if let &Destination::Explain { analyze, verbose } = destination {
-            let rows = plan.explain(context, analyze, verbose).await?.into_iter().map(|line| vec![line.into()]).collect();
-            return Ok(Outcome::Rows { columns: explain_columns(), rows: Rows::Ready(rows), command: "EXPLAIN" });
+        if let &Destination::Explain(options) = destination {
+            let rows = plan.explain(context, options).await?.into_iter().map(|line| vec![line.into()]).collect();
+            return Ok(Outcome::Rows { columns: explain_columns(options.json), rows: Rows::Ready(rows), command: "EXPLAIN" });
         }
         if let Destination::Cursor { hold: false, .. } = destination
             && !self.in_batch
@@ -193,7 +193,7 @@ impl Session {
                 plan.parameters.clone_into(&mut parameters);
                 match destination {
                     Destination::Client => plan.columns.clone(),
-                    Destination::Explain { .. } => Some(explain_columns()),
+                    Destination::Explain(options) => Some(explain_columns(options.json)),
                     Destination::Copy(_) | Destination::Cursor { .. } => None,
                 }
             }
@@ -206,6 +206,6 @@ impl Session {
     }
 }
 
-fn explain_columns() -> Arc<[Field]> {
-    Arc::new([Field::new(0, "QUERY PLAN", Type::Text)])
+fn explain_columns(is_json: bool) -> Arc<[Field]> {
+    Arc::new([Field::new(0, "QUERY PLAN", if is_json { Type::Json } else { Type::Text })])
 }

@@ -60,7 +60,7 @@ pub(crate) enum Planned {
 /// What happens to the result of a planned statement.
 pub(crate) enum Destination {
     Client,
-    Explain { analyze: bool, verbose: bool },
+    Explain(crate::ExplainOptions),
     Copy(CopyOptions),
     Cursor { name: String, hold: bool },
 }

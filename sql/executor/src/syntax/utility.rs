@@ -160,20 +160,25 @@ fn create_database(create: ast::CreatedbStmt) -> Result<Utility> {
 }
 
 fn explain(explain: ast::ExplainStmt) -> Result<Statement> {
-    let (mut analyze, mut verbose) = (false, false);
+    let (mut options, mut summary) = (crate::ExplainOptions::new(false), None);
     for option in &explain.options {
         match option.defname.as_str() {
-            "analyze" => analyze = is_enabled(option)?,
-            "verbose" => verbose = is_enabled(option)?,
-            "format" if text(&option.arg)? != "text" => return Err(Error::unsupported(format!("EXPLAIN format {}", text(&option.arg)?))),
-            "format" | "costs" | "timing" | "summary" | "buffers" | "settings" | "wal" => {}
+            "analyze" => options.analyze = is_enabled(option)?,
+            "costs" => options.costs = is_enabled(option)?,
+            "timing" => options.timing = is_enabled(option)?,
+            "summary" => summary = Some(is_enabled(option)?),
+            "format" => match text(&option.arg)?.to_lowercase().as_str() {
+                format @ ("text" | "json") => options.json = format == "json",
+                other => return Err(Error::unsupported(format!("EXPLAIN format {other}"))),
+            },
+            "verbose" | "buffers" | "settings" | "wal" => {}
             name => bail!(SYNTAX_ERROR, "unrecognized EXPLAIN option \"{name}\""),
         }
     }
     let is_planned =
         matches!(explain.query, Node::SelectStmt(_) | Node::InsertStmt(_) | Node::UpdateStmt(_) | Node::DeleteStmt(_) | Node::MergeStmt(_));
     reject(&[(!is_planned, "EXPLAIN of a statement other than a query or DML")])?;
-    Ok(planned(explain.query, Destination::Explain { analyze, verbose }))
+    Ok(planned(explain.query, Destination::Explain(crate::ExplainOptions { summary: summary.unwrap_or(options.analyze), ..options })))
 }
 
 fn maintain(vacuum: &ast::VacuumStmt) -> Result<Statement> {

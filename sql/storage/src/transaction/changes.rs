@@ -19,12 +19,6 @@ pub struct RangeVersion {
 }
 
 impl Transaction {
-    /// Whether the statement sees writes of this transaction in a range.
-    #[doc(hidden)]
-    pub fn has_written(&self, range: &KeyRange) -> bool {
-        self.state().writes.layers(View::Statement).any(|writes| writes.range::<Bytes, _>(&range.start..&range.end).next().is_some())
-    }
-
     /// The version of one table's range in the snapshot and, if they are known, the keys in which it may differ from `other`.
     /// It counts as a read of the whole range, and needs feature level 4.
     #[doc(hidden)]

@@ -9,6 +9,9 @@ use bytes::{Buf, Bytes};
 use sql_types::Result;
 use std::collections::BTreeMap;
 
+/// A larger page would delay the point reads of other sessions on the shared connection.
+const PIPELINED_KEYS_MAX: usize = 64;
+
 type Page = Vec<(Bytes, Bytes)>;
 
 /// The data that a read sees.
@@ -132,7 +135,8 @@ impl Scan {
             return Ok(page);
         }
         let args = Args::of(&[]).flag(view == View::Latest).arg(&window.start).arg(&window.end).flag(reverse).number(self.page_keys);
-        let [packed, last] = self.transaction.request("SQL.SCAN", &args, Delivery::Exclusive).await?.fields()?;
+        let delivery = if self.page_keys <= PIPELINED_KEYS_MAX { Delivery::Pipelined } else { Delivery::Exclusive };
+        let [packed, last] = self.transaction.request("SQL.SCAN", &args, delivery).await?.fields()?;
         if let Some(last) = last.optional(Reply::bytes)? {
             self.end_at(window, &last);
         }

@@ -109,6 +109,20 @@ impl Function {
         self.routine
     }
 
+    /// The position of a built-in function among those of its name.
+    #[doc(hidden)]
+    pub fn overload_number(&self) -> Option<usize> {
+        registry::REGISTRY.overloads(self.name).iter().position(|overload| overload == self.overload)
+    }
+
+    /// The built-in function with an [overload number](Self::overload_number). The caller must set its types.
+    #[doc(hidden)]
+    pub fn numbered(name: &str, number: usize) -> Option<Self> {
+        let overload @ &Overload { name, strict, volatility, .. } = registry::REGISTRY.overloads(name).get(number)?;
+        let unknown = Self::of_routine(0, Vec::new(), Type::Unknown, overload.kind(), strict, volatility);
+        Some(Self { name, overload, routine: None, ..unknown })
+    }
+
     /// The extension to which a built-in function belongs.
     #[doc(hidden)]
     pub fn extension(&self) -> Option<&'static str> {
