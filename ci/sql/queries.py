@@ -95,6 +95,8 @@ def parameter_types(connection: Connection, sql: str) -> list[int]:
 
 
 def check_plans(ours: Connection) -> None:
+    # The table is so small that scanning the cache would be as fast as a lookup.
+    ours.execute("set enable_columnar_cache = off")
     for sql in SELECTIVE:
         plan = "\n".join(line for (line,) in ours.execute(f"explain analyze {sql}"))
         read = [
@@ -111,6 +113,7 @@ def check_plans(ours: Connection) -> None:
         )
     )
     assert "Hash Join" in plan and plan.count("Seq Scan on big") == 2, plan
+    ours.execute("reset enable_columnar_cache")
 
 
 def check_locks(server: SqlServer, ours: Connection) -> None:

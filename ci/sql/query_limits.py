@@ -9,12 +9,10 @@ from judge.sql import Connection, SqlServer, outcome
 
 WIDE = "(select g, repeat('x', 5000) || g as t from generate_series(1, 1000000000) g)"
 TOO_LARGE = [
-    f"select * from {WIDE} s order by t",
     f"select t, count(*) from {WIDE} s group by t",
     f"select g, max(t) from {WIDE} s group by g",
     f"select count(distinct t) from {WIDE} s",
     f"select string_agg(t, '' order by g) from {WIDE} s",
-    f"select count(*) from {WIDE} x join {WIDE} y using (t)",
     f"select count(*) from {WIDE} x join {WIDE} y on x.t < y.t",
     f"select t, count(*) over () from {WIDE} s",
     f"select 'a' not in (select t from {WIDE} s)",
@@ -23,6 +21,7 @@ TOO_LARGE = [
     "select string_agg(repeat('x', 5000), '') over () from generate_series(1, 100000) g",
     f"do $$ declare r record; begin for r in select * from {WIDE} s loop end loop; end $$",
 ]
+SPILLING = [f"select * from {WIDE} s order by t", f"select count(*) from {WIDE} x join {WIDE} y using (t)"]
 ENDLESS = [
     "select count(*) from generate_series(1, 1000000000000)",
     "select g from generate_series(1, 1000000000000) g where g < 0",
@@ -158,6 +157,9 @@ def main() -> None:
     ):
         for sql in TOO_LARGE:
             assert (actual := outcome(connection, sql)) == "53200", (sql, actual)
+        connection.execute("set temp_file_limit = '40MB'")
+        for sql in SPILLING:
+            assert (actual := outcome(connection, sql)) == "53400", (sql, actual)
         copies = ", ".join("t" * 300)
         assert (
             outcome(

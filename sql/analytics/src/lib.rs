@@ -1,42 +1,63 @@
 //! General SQL queries and system catalogs.
 //!
-//! `rewrite` moves the conditions of a bound plan toward its scans and orders its joins. `lower` then builds DataFusion's join,
-//! aggregation, sort, window and recursion operators from it. DataFusion only moves and compares values: they are computed by
-//! the planner's evaluator, which has PostgreSQL's semantics.
+//! `rewrite` turns subqueries into joins and moves conditions toward the scans. `optimizer` then chooses `operator`s by cost, and `run`
+//! executes them on batches of Arrow arrays, with DataFusion's hash tables and merges. Values are computed by the kernels in `vector` or
+//! by the planner's evaluator, which has PostgreSQL's semantics.
 
 mod batch;
+mod cache;
 mod catalog;
-mod estimate;
+mod codec;
+mod error;
 mod explain;
-mod lower;
-mod pool;
+mod operator;
+mod optimizer;
 mod rewrite;
-mod step;
+mod run;
+mod spill;
+mod tuning;
+mod vector;
 mod window;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Instant;
 
 use async_trait::async_trait;
-use datafusion::execution::TaskContext;
-use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
-use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
-use datafusion::prelude::SessionConfig;
-use futures::{StreamExt, TryStreamExt};
-use sql_executor::{Context, QueryEngine, RowStream};
+use futures::{StreamExt, TryStreamExt, stream};
+use sql_executor::{Context, ExplainOptions, PlanNode, QueryEngine, RowStream};
 pub use sql_planner::STACK_SIZE;
-use sql_planner::schema::{Oid, Table};
-use sql_planner::{Node, Query};
-use sql_types::{Datum, Result};
+use sql_planner::schema::{Oid, Table, TableKind};
+use sql_planner::{OutputColumn, Query};
+use sql_types::{Datum, MemoryPool, Result};
+use tokio::sync::Semaphore;
 
-use crate::estimate::Estimates;
-use crate::lower::Execution;
-use crate::pool::StatementPool;
-use crate::step::{Operator, from_datafusion};
+use crate::batch::Batches;
+use crate::cache::ColumnCache;
+use crate::operator::Tree;
+use crate::optimizer::Feedback;
+use crate::run::Execution;
 
 /// Runs the queries that the executor's single-table path does not cover.
-pub struct Analytics {
-    config: SessionConfig,
-    runtime: RuntimeEnv,
+pub struct Analytics(Arc<Resources>);
+
+/// What the queries of a process share.
+struct Resources {
+    cache: Arc<ColumnCache>,
+    feedback: Feedback,
+    /// The threads that queries may use in addition to their own, and those of them that are free.
+    worker_count: usize,
+    workers: Arc<Semaphore>,
+    /// Counts the bytes of temporary files.
+    disk: OnceLock<Arc<MemoryPool>>,
+}
+
+/// Locks a mutex whose data stays usable if another session panicked.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn is_system(table: &Table) -> bool {
+    matches!(table.kind, TableKind::System)
 }
 
 impl Default for Analytics {
@@ -46,47 +67,51 @@ impl Default for Analytics {
 }
 
 impl Analytics {
-    /// Creates the engine. It never spills to disk.
+    /// Creates the engine.
     pub fn new() -> Self {
-        let disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
-        let runtime =
-            RuntimeEnvBuilder::new().with_disk_manager_builder(disk).build().expect("a runtime without a disk needs no resources");
-        Self { config: SessionConfig::new().with_batch_size(batch::MAX_ROWS).with_target_partitions(1), runtime }
+        let worker_count = std::thread::available_parallelism().map_or(1, |cores| (cores.get() - 1).max(1));
+        let (cache, workers) = (Arc::new(ColumnCache::new()), Arc::new(Semaphore::new(worker_count)));
+        Self(Arc::new(Resources { cache, feedback: Feedback::default(), worker_count, workers, disk: OnceLock::new() }))
     }
 
-    async fn plan(&self, query: &Query, context: &Arc<Context>, explain: bool) -> Result<(Operator, Arc<TaskContext>)> {
-        let plan = rewrite::simplify(query.plan.clone(), &context.eval());
-        let needs_estimates = explain || plan.nodes().any(|node| matches!(node, Node::Join(..)));
-        let estimates = if needs_estimates { Estimates::collect(&plan, context).await? } else { Estimates::default() };
-        let plan = rewrite::order_joins(plan, &estimates);
-        let runtime = RuntimeEnv { memory_pool: Arc::new(StatementPool(context.memory().clone())), ..self.runtime.clone() };
-        let (session, scalar, higher_order, aggregate, window) = Default::default();
-        let task =
-            Arc::new(TaskContext::new(None, session, self.config.clone(), scalar, higher_order, aggregate, window, Arc::new(runtime)));
-        let execution = Execution { context: context.clone(), task: task.clone(), estimates: Arc::new(estimates), explain };
-        Ok((execution.lower_query(&plan, &query.columns).map_err(|error| from_datafusion(&error, context))?, task))
+    async fn plan(&self, query: &Query, context: &Arc<Context>, is_measured: bool) -> Result<(Tree, Arc<Execution>)> {
+        sql_executor::leave_io_thread().await;
+        let execution = Execution::new(context.clone(), self.0.clone(), is_measured);
+        let plan = optimizer::optimize(&query.plan, &execution).await?;
+        Ok((if execution.tuning.round_trip { codec::round_trip(&plan, &**context)? } else { plan }, execution))
     }
 }
 
-fn run(operator: &Operator, task: &Arc<TaskContext>, context: &Arc<Context>) -> RowStream {
-    let (context, columns) = (context.clone(), operator.columns.clone());
-    let rows = step::start(&operator.exec, task).map(move |batch| batch::to_rows(&batch?, &columns));
-    rows.map_err(move |error| from_datafusion(&error, &context)).boxed()
+fn run(query: &Query, plan: &Tree, execution: &Arc<Execution>) -> Result<Batches> {
+    Ok(execution.run(plan, &Vec::from_iter(query.columns.iter().map(OutputColumn::expr)))?)
 }
 
 #[async_trait]
 impl QueryEngine for Analytics {
     async fn query(&self, query: &Query, context: &Arc<Context>) -> Result<RowStream> {
-        let (operator, task) = self.plan(query, context, false).await?;
-        Ok(run(&operator, &task, context))
+        let (plan, execution) = self.plan(query, context, false).await?;
+        let (types, memory) = (Vec::from_iter(query.columns.iter().map(|column| column.ty)), context.memory().clone());
+        let pieces = run(query, &plan, &execution)?.map_ok(|batch| stream::iter(batch.split(batch::MAX_ROWS, batch::MAX_BYTES).map(Ok)));
+        let rows = pieces.try_flatten().map(move |batch: error::Result<batch::Batch>| {
+            let batch = batch?;
+            memory.check(batch.size())?;
+            Ok(batch.to_rows(&types)?)
+        });
+        Ok(rows.boxed())
     }
 
     async fn explain(&self, query: &Query, context: &Arc<Context>, analyze: bool, _verbose: bool) -> Result<Vec<String>> {
-        let (operator, task) = self.plan(query, context, true).await?;
+        let started = Instant::now();
+        let plan = self.describe(query, context, analyze).await?;
+        Ok(plan.render(ExplainOptions::new(analyze), Some(started.elapsed())))
+    }
+
+    async fn describe(&self, query: &Query, context: &Arc<Context>, analyze: bool) -> Result<PlanNode> {
+        let (plan, execution) = self.plan(query, context, analyze).await?;
         if analyze {
-            run(&operator, &task, context).try_for_each(|_| async { Ok(()) }).await?;
+            run(query, &plan, &execution)?.try_for_each(|_| async { Ok(()) }).await?;
         }
-        Ok(operator.profile.lines(analyze))
+        Ok(explain::explain(&plan, query.columns.iter().map(|column| (column.id, column.ty)).collect(), &execution)?)
     }
 
     fn system_table(&self, schema: &str, name: &str) -> Option<Arc<Table>> {

@@ -18,6 +18,7 @@ mod builtin;
 mod constraints;
 mod definitions;
 mod dependencies;
+mod distributions;
 mod functions;
 mod information_schema;
 mod names;
@@ -88,6 +89,7 @@ static TABLES: LazyLock<BTreeMap<Oid, SystemTable>> = LazyLock::new(|| {
         builtin::TABLES,
         constraints::TABLES,
         dependencies::TABLES,
+        distributions::TABLES,
         partitions::TABLES,
         relations::TABLES,
         routines::TABLES,
@@ -152,7 +154,6 @@ pub(crate) fn table_by_oid(oid: Oid) -> Option<Arc<Table>> {
 }
 
 /// Whether [`rows`] finds the rows that have given values in this column without computing the others.
-#[allow(dead_code, reason = "for the planning of index joins")]
 pub(crate) fn can_search(table: &Table, position: usize) -> bool {
     let Some(system) = TABLES.get(&table.oid) else { return false };
     // One schema can hold every definition.
@@ -160,7 +161,6 @@ pub(crate) fn can_search(table: &Table, position: usize) -> bool {
 }
 
 /// About how many rows a system table has.
-#[allow(dead_code, reason = "for the planning of joins")]
 pub(crate) fn estimated_rows(table: &Table, context: &Context) -> f64 {
     let catalog = context.catalog();
     let (relations, objects) = (TABLES.len() + catalog.table_count(), catalog.objects().count());

@@ -36,7 +36,7 @@ const SEARCHABLE: &[(&str, &str)] = &[
     ("pg_trigger", "oid tgrelid tgname"),
     ("pg_policy", "oid polrelid polname"),
     ("pg_policies", "tablename policyname"),
-    ("pg_tables", "tablename in:schemaname"),
+    ("pg_tables pg_stats", "tablename in:schemaname"),
     ("pg_views", "viewname in:schemaname"),
     ("pg_matviews", "matviewname in:schemaname"),
     ("pg_indexes", "tablename indexname in:schemaname"),

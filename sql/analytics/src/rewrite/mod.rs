@@ -2,40 +2,79 @@
 //!
 //! The right input of a lateral join is left alone. It is rewritten each time it runs, with constants for its outer columns.
 
-mod join_order;
+mod decorrelate;
 mod pushdown;
 mod semi_join;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use sql_planner::{ColumnId, Comparison, Context, Expr, ExprKind, Node, Plan};
-use sql_types::Type;
+use sql_executor::Context;
+use sql_planner::{ColumnId, Comparison, Expr, ExprKind, Node, Plan, SetKind};
+use sql_types::{NO_TYPMOD, Type};
 
-pub(crate) use self::join_order::order_joins;
-pub(crate) use self::pushdown::push_down;
+pub(crate) use self::pushdown::can_inline;
+use self::pushdown::push_down;
 
 pub(crate) type Columns = BTreeMap<ColumnId, Type>;
 
 /// Folds constants, turns subqueries into joins and moves conditions toward the scans.
-pub(crate) fn simplify(mut plan: Plan, context: &Context) -> Plan {
-    prepare(&mut plan, context);
+pub(crate) fn simplify(mut plan: Plan, context: &Context, decorrelation: bool) -> Plan {
+    // The recheck of a locked row must run its subqueries again, and a policy's subquery must stay below the query's own conditions.
+    let is_delicate = |node: &Node| match node {
+        Node::Scan(scan) => context.catalog().objects().options(scan.table.oid).has_row_security,
+        other => matches!(other, Node::Lock(_)),
+    };
+    let decorrelation = decorrelation && !plan.nodes().any(is_delicate);
+    prepare(&mut plan, context, decorrelation.then_some(&is_delicate));
     push_down(plan, Vec::new())
 }
 
-fn prepare(plan: &mut Plan, context: &Context) {
+fn prepare(plan: &mut Plan, context: &Context, is_delicate: Option<&dyn Fn(&Node) -> bool>) {
     if matches!(plan.node, Node::Filter(_)) {
         *plan = semi_join::convert(std::mem::take(plan));
     }
-    plan.node.expressions_mut().into_iter().for_each(|expr| expr.fold(context));
+    plan.node.expressions_mut().into_iter().for_each(|expr| expr.fold(&context.eval()));
+    let has_subquery = matches!(plan.node, Node::Filter(_) | Node::Map(_)) && plan.node.expressions().into_iter().any(Expr::needs_io);
+    if is_delicate.is_some_and(|is_delicate| has_subquery && !plan.nodes().any(is_delicate)) {
+        decorrelate::convert(plan, &context.eval());
+    }
     let rewritten = planned_inputs(plan);
-    plan.inputs[..rewritten].iter_mut().for_each(|input| prepare(input, context));
+    plan.inputs[..rewritten].iter_mut().for_each(|input| prepare(input, context, is_delicate));
+}
+
+/// Whether evaluating an expression on any row is harmless: it has no effect and raises no error.
+pub(crate) fn cannot_fail(expr: &Expr) -> bool {
+    expr.descendants().all(|expr| match (&expr.kind, &expr.args[..]) {
+        (ExprKind::Cast { typmod: NO_TYPMOD, .. }, [inner]) => {
+            sql_types::cast_is_noop(inner.ty, expr.ty)
+                || matches!(
+                    (inner.ty, expr.ty),
+                    (Type::Date, Type::Timestamp) | (Type::Bpchar, Type::Text) | (Type::Int4 | Type::Int8, Type::Numeric)
+                )
+        }
+        (kind, _) => {
+            use ExprKind::{And, Column, Compare, CompareAny, IsNull, Literal, Not, Or};
+            matches!(kind, Column(_) | Literal(_) | Compare(_) | CompareAny(_) | And | Or | Not | IsNull)
+        }
+    })
+}
+
+/// Whether the plan reads the previous iteration of a recursion that encloses it.
+pub(crate) fn reads_work_table(plan: &Plan) -> bool {
+    let defines = |id| plan.nodes().any(|node| matches!(node, Node::SetOperation(operation) if operation.kind == SetKind::Recursive(id)));
+    plan.nodes().any(|node| matches!(node, Node::WorkTable(id, _) if !defines(*id)))
 }
 
 /// An identifier that the binder, which counts from zero, never assigns.
 pub(crate) fn new_column() -> ColumnId {
+    new_columns(1)
+}
+
+/// The first of some consecutive new identifiers.
+pub(crate) fn new_columns(count: usize) -> ColumnId {
     static NEXT: AtomicUsize = AtomicUsize::new(1 << 32);
-    NEXT.fetch_add(1, Ordering::Relaxed)
+    NEXT.fetch_add(count, Ordering::Relaxed)
 }
 
 pub(crate) fn is_lateral(plan: &Plan) -> bool {
@@ -55,15 +94,19 @@ fn conjuncts(expr: &Expr) -> Vec<Expr> {
     expr.conjuncts().into_iter().cloned().collect()
 }
 
-/// Splits a join condition into equalities of a left and a right value, and the rest.
-pub(crate) fn split_keys(condition: &Expr, right: &Columns) -> (Vec<[Expr; 2]>, Vec<Expr>) {
-    let is_left = |expr: &Expr| !expr.columns().is_empty() && expr.typed_columns().all(|(id, _)| !right.contains_key(&id));
-    let is_right = |expr: &Expr| !expr.columns().is_empty() && reads_only(expr, right);
-    let (mut keys, mut rest) = (Vec::new(), Vec::new());
-    for test in condition.conjuncts() {
+/// Splits join conditions into the left and the right values of equalities, and the rest.
+pub(crate) fn split_keys<'a>(conditions: impl IntoIterator<Item = &'a Expr>, right: &Columns) -> (Vec<Vec<Expr>>, Vec<Expr>) {
+    let reads_any = |expr: &Expr| expr.typed_columns().next().is_some();
+    let is_left = |expr: &Expr| reads_any(expr) && expr.typed_columns().all(|(id, _)| !right.contains_key(&id));
+    let is_right = |expr: &Expr| reads_any(expr) && reads_only(expr, right);
+    let (mut keys, mut rest) = (vec![Vec::new(); 2], Vec::new());
+    for test in conditions {
         let is_equality = test.kind == ExprKind::Compare(Comparison::Eq) && !test.is_volatile();
         match &test.args[..] {
-            [left, right] | [right, left] if is_equality && is_left(left) && is_right(right) => keys.push([left.clone(), right.clone()]),
+            [left, right] | [right, left] if is_equality && is_left(left) && is_right(right) => {
+                keys[0].push(left.clone());
+                keys[1].push(right.clone());
+            }
             _ => rest.push(test.clone()),
         }
     }

@@ -3,13 +3,13 @@
 use sql_planner::{ColumnId, Expr, ExprKind, JoinKind, Node, Plan, SetKind};
 use sql_types::Datum;
 
-use super::{Columns, conjuncts, is_lateral, reads_only};
+use super::{Columns, cannot_fail, conjuncts, is_lateral, reads_only};
 
 /// A condition is not moved through a column definition with more nodes than this, nor once it has grown beyond it.
 const MAX_INLINED_NODES: usize = 100;
 
 /// Returns `plan` filtered by `conditions`, none of which may be volatile.
-pub(crate) fn push_down(mut plan: Plan, mut conditions: Vec<Expr>) -> Plan {
+pub(super) fn push_down(mut plan: Plan, mut conditions: Vec<Expr>) -> Plan {
     let below = match &plan.node {
         Node::Filter(filter) => {
             let (fixed, mut movable): (Vec<_>, Vec<_>) = conjuncts(filter).into_iter().flat_map(factor).partition(is_fixed);
@@ -58,11 +58,16 @@ fn push_into_join(mut kind: JoinKind, on: Vec<Expr>, mut plan: Plan, mut above: 
         return push_down(left.then(right.node).filter(on), above);
     }
     let (mut fixed, mut on): (Vec<_>, Vec<_>) = on.into_iter().flat_map(factor).partition(is_fixed);
+    on.retain(|test| test.as_literal() != Some(&Datum::Bool(true)));
     let (to_left, to_right) = match kind {
         JoinKind::Inner => {
             on.append(&mut above);
             above = std::mem::take(&mut fixed);
-            (take_within(&mut on, &left_columns), take_within(&mut on, &right_columns))
+            let mut sides = [&left_columns, &right_columns].map(|columns| take_within(&mut on, columns));
+            for (side, columns) in sides.iter_mut().zip([&left_columns, &right_columns]) {
+                side.extend(on.iter().filter_map(|test| implied(test, columns)));
+            }
+            sides.into()
         }
         JoinKind::Full => Default::default(),
         _ => (take_within(&mut above, &left_columns), take_within(&mut on, &right_columns)),
@@ -77,11 +82,6 @@ fn is_fixed(test: &Expr) -> bool {
     test.is_volatile() || test.descendants().any(|expr| matches!(&expr.kind, ExprKind::Subquery(subquery) if !subquery.outer.is_empty()))
 }
 
-fn cannot_fail(test: &Expr) -> bool {
-    test.descendants()
-        .all(|expr| matches!(expr.kind, ExprKind::Column(_) | ExprKind::Literal(_) | ExprKind::Compare(_) | ExprKind::CompareAny(_)))
-}
-
 /// Splits `(a AND b) OR (a AND c)` into `a` and the whole, so that `a` can serve as a join or index condition.
 fn factor(test: Expr) -> Vec<Expr> {
     let (ExprKind::Or, [first, others @ ..]) = (&test.kind, &test.args[..]) else { return vec![test] };
@@ -89,6 +89,16 @@ fn factor(test: Expr) -> Vec<Expr> {
     common.retain(|part| cannot_fail(part) && others.iter().all(|other| other.conjuncts().contains(&part)));
     common.push(test);
     common
+}
+
+/// What `(a.x = 1 AND b.y = 2) OR (a.x = 3 AND b.y = 4)` requires of some columns alone: `a.x = 1 OR a.x = 3`.
+fn implied(test: &Expr, columns: &Columns) -> Option<Expr> {
+    let own = |either: &Expr| {
+        let mut parts = conjuncts(either);
+        parts.retain(|part| cannot_fail(part) && reads_only(part, columns));
+        (!parts.is_empty()).then(|| Expr::and(parts))
+    };
+    (test.kind == ExprKind::Or && !test.args.is_empty()).then(|| test.args.iter().map(own).collect::<Option<_>>().map(Expr::or))?
 }
 
 /// Whether the condition cannot be true when all of `columns` are NULL.
@@ -105,7 +115,8 @@ fn plain_columns(exprs: &[Expr]) -> Columns {
     exprs.iter().filter_map(|expr| Some((expr.as_column()?, expr.ty))).collect()
 }
 
-fn can_inline(test: &Expr, definitions: &[(ColumnId, Expr)]) -> bool {
+/// Whether an expression may read the definitions of columns instead of their values.
+pub(crate) fn can_inline(test: &Expr, definitions: &[(ColumnId, Expr)]) -> bool {
     let is_small = |expr: &Expr| expr.descendants().nth(MAX_INLINED_NODES).is_none();
     let read = test.columns();
     let mut used = definitions.iter().filter(|(id, _)| read.contains(id));

@@ -40,12 +40,12 @@ fn as_join(test: &Expr) -> Option<(JoinKind, Plan, Expr)> {
     on.iter_mut().for_each(|test| test.inline(&actual));
     on.extend(operands.iter().zip(&subquery.query.columns).map(|(operand, column)| operand.clone().compare(Comparison::Eq, column.expr())));
     let on = Expr::and(on);
-    let is_hash_join = right.outer_columns().is_empty() && !split_keys(&on, &right.columns()).0.is_empty();
+    let is_hash_join = right.outer_columns().is_empty() && !split_keys(on.conjuncts(), &right.columns()).0[0].is_empty();
     (is_hash_join && !on.needs_io() && !on.is_volatile()).then_some((kind, right, on))
 }
 
 /// Removes the conditions of the plan's final filter that read outer columns.
-fn take_correlated(plan: &mut Plan) -> Vec<Expr> {
+pub(super) fn take_correlated(plan: &mut Plan) -> Vec<Expr> {
     let Node::Filter(condition) = &plan.node else { return Vec::new() };
     let columns = plan.columns();
     let (local, correlated): (Vec<_>, _) = conjuncts(condition).into_iter().partition(|test| reads_only(test, &columns));

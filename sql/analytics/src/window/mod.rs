@@ -12,9 +12,6 @@ mod range;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use datafusion::arrow::array::RecordBatch;
-use datafusion::arrow::datatypes::SchemaRef;
-use datafusion::common::Result;
 use futures::{StreamExt, TryStreamExt, stream};
 use sql_executor::{Context, Row};
 use sql_planner::{Budget, Expr, WindowCall};
@@ -22,15 +19,15 @@ use sql_types::{Datum, Error, Type};
 
 use self::call::Call;
 use self::partition::Partition;
-use crate::batch::{self, Column};
-use crate::step::{Batches, external};
+use crate::batch::{self, Batch, Batches};
+use crate::error::{Failure, Result};
 
 /// Appends one column per call to the input's columns.
 ///
 /// The calls have the same `PARTITION BY` and `ORDER BY`, by which the input is sorted. Their expressions are positions in the input,
-/// except for frame offsets, which read no column. `columns` describes the output.
-pub(crate) fn run(calls: Vec<WindowCall>, columns: Vec<Column>, input: Batches, context: Arc<Context>) -> Batches {
-    let start = async move { Window::new(calls, columns, input, context).await.map_err(external) };
+/// except for frame offsets, which read no column.
+pub(crate) fn run(calls: Vec<WindowCall>, input: Batches, context: Arc<Context>) -> Batches {
+    let start = async move { Window::new(calls, input, context).await.map_err(Failure) };
     stream::once(start).map_ok(|window| stream::try_unfold(window, Window::next_batch)).try_flatten().boxed()
 }
 
@@ -43,15 +40,14 @@ fn source(expr: &Expr) -> sql_types::Result<Source> {
 
 struct Window {
     context: Arc<Context>,
-    schema: SchemaRef,
     calls: Vec<Call>,
     /// `None` once it has ended.
     input: Option<Batches>,
     /// The input rows that have not been returned, with the bytes that each batch is charged.
-    pending: VecDeque<(RecordBatch, usize)>,
+    pending: VecDeque<(Batch, usize)>,
     pending_memory: Budget,
     /// The end of the newest batch, which has not been added to a partition.
-    unread: Option<RecordBatch>,
+    unread: Option<Batch>,
     unread_start: usize,
     /// The partition keys, followed by the order keys.
     keys: Vec<Source>,
@@ -69,7 +65,7 @@ struct Window {
 }
 
 impl Window {
-    async fn new(windows: Vec<WindowCall>, columns: Vec<Column>, input: Batches, context: Arc<Context>) -> sql_types::Result<Self> {
+    async fn new(windows: Vec<WindowCall>, input: Batches, context: Arc<Context>) -> sql_types::Result<Self> {
         let first = windows.first().ok_or_else(|| Error::internal("a window operator has no calls"))?;
         let keys = first.partition.iter().chain(first.order.iter().map(|key| &key.expr)).map(source).collect::<sql_types::Result<_>>()?;
         let (mut operands, mut calls) = (Vec::new(), Vec::new());
@@ -77,7 +73,6 @@ impl Window {
             calls.push(Call::new(window, &mut operands, &context).await?);
         }
         Ok(Self {
-            schema: batch::schema(&columns),
             input: Some(input),
             pending: VecDeque::new(),
             pending_memory: context.memory().budget(),
@@ -97,15 +92,15 @@ impl Window {
         })
     }
 
-    async fn next_batch(mut self) -> Result<Option<(RecordBatch, Self)>> {
+    async fn next_batch(mut self) -> Result<Option<(Batch, Self)>> {
         loop {
             let has_ended = self.input.is_none() && self.pending.is_empty();
-            let is_full = self.pending.front().is_some_and(|(batch, _)| batch.num_rows() == self.finished_rows);
+            let is_full = self.pending.front().is_some_and(|(batch, _)| batch.rows == self.finished_rows);
             if has_ended {
                 return Ok(None);
             } else if is_full || (self.finished_rows > 0 && self.result_bytes >= batch::MAX_BYTES) {
                 return Ok(Some((self.take_finished()?, self)));
-            } else if self.finish_row().map_err(external)? {
+            } else if self.finish_row()? {
                 continue;
             }
             if self.partition.is_complete {
@@ -151,10 +146,10 @@ impl Window {
             None => None,
         };
         match next {
-            Some(batch) if batch.num_rows() == 0 => {}
+            Some(batch) if batch.rows == 0 => {}
             Some(batch) => {
-                let bytes = batch.columns().iter().map(batch::content_size).sum();
-                self.pending_memory.charge_bytes(bytes).map_err(external)?;
+                let bytes = batch.size();
+                self.pending_memory.charge_bytes(bytes)?;
                 self.pending.push_back((batch.clone(), bytes));
                 (self.unread, self.unread_start) = (Some(batch), 0);
             }
@@ -164,11 +159,11 @@ impl Window {
     }
 
     /// Adds the unread rows of a batch to the partition, up to the first row of the next partition.
-    fn read(&mut self, batch: RecordBatch) -> Result<()> {
+    fn read(&mut self, batch: Batch) -> Result<()> {
         self.partition.drop_before(self.calls.iter().map(|call| call.first_needed(self.row)).fold(self.row, usize::min));
         let mut keys = Row::new();
-        for position in self.unread_start..batch.num_rows() {
-            let value = |(column, ty): &Source| batch::value(batch.column(*column), *ty, position);
+        for position in self.unread_start..batch.rows {
+            let value = |(column, ty): &Source| batch::value(&batch.arrays[*column], *ty, position);
             keys.clear();
             for key in &self.keys {
                 keys.push(value(key)?);
@@ -183,19 +178,19 @@ impl Window {
             for operand in &self.operands {
                 operands.push(value(operand)?);
             }
-            self.partition.push(operands, difference.is_some()).map_err(external)?;
+            self.partition.push(operands, difference.is_some())?;
             std::mem::swap(&mut keys, &mut self.last_keys);
         }
         Ok(())
     }
 
     /// Returns the finished rows, which all belong to the first pending batch.
-    fn take_finished(&mut self) -> Result<RecordBatch> {
+    fn take_finished(&mut self) -> Result<Batch> {
         let rows = std::mem::take(&mut self.finished_rows);
         let (first, bytes) = self.pending.pop_front().expect("a finished row is pending");
-        let mut arrays = first.slice(0, rows).columns().to_vec();
-        if rows < first.num_rows() {
-            self.pending.push_front((first.slice(rows, first.num_rows() - rows), bytes));
+        let mut arrays = first.slice(0, rows).arrays;
+        if rows < first.rows {
+            self.pending.push_front((first.slice(rows, first.rows - rows), bytes));
         } else {
             self.pending_memory.resize(self.pending_memory.bytes() - bytes);
         }
@@ -204,6 +199,6 @@ impl Window {
             results.drain(..rows);
         }
         self.result_bytes = 0;
-        batch::new(&self.schema, arrays, rows)
+        Ok(Batch { arrays, rows })
     }
 }

@@ -127,7 +127,7 @@ enum Annotation {
 }
 
 fn annotation(leaf: &Struct) -> Result<Annotation> {
-    let unit = |clock: &Struct| Result::Ok(clock.child(2)?.variant()?.map_or(0, |(unit, _)| unit));
+    let unit = |clock: &Struct| Result::<_>::Ok(clock.child(2)?.variant()?.map_or(0, |(unit, _)| unit));
     Ok(match (leaf.child(LOGICAL_TYPE)?.variant()?, leaf.integer(CONVERTED_TYPE)) {
         (Some((1 | 4 | 12, _)), _) | (None, Some(0 | 4 | 19)) => Annotation::Text,
         (Some((5, decimal)), _) => Annotation::Decimal(decimal.number(1)?),

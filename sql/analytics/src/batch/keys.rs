@@ -1,0 +1,58 @@
+//! Arrays that Arrow and DataFusion compare, hash and sort as SQL does the values.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, BinaryViewBuilder, StringViewArray};
+use arrow::datatypes::{DataType, Float64Type, Int64Type};
+use sql_types::Type;
+use sql_types::encoding::{encode_key, encode_scaled_key};
+
+use super::{data_type, decimal, value};
+use crate::error::Result;
+
+pub(crate) fn key_type(ty: Type) -> DataType {
+    match data_type(ty) {
+        DataType::Float64 => DataType::Int64,
+        other => other,
+    }
+}
+
+/// Most types are their own keys. The others lose what comparisons ignore: padding, the sign of zero, the scale of a numeric.
+pub(crate) fn key_array(array: &ArrayRef, ty: Type) -> Result<ArrayRef> {
+    let ty = ty.base();
+    Ok(match (array.data_type(), ty) {
+        (_, Type::Bpchar) => trimmed(array),
+        (DataType::Float64, _) => Arc::new(array.as_primitive::<Float64Type>().unary::<_, Int64Type>(rank)),
+        (DataType::BinaryView, _) if !matches!(ty, Type::Bytea | Type::Uuid) => {
+            let (mut keys, mut key) = (BinaryViewBuilder::with_capacity(array.len()), Vec::new());
+            for (row, view) in array.as_binary_view().views().iter().enumerate() {
+                key.clear();
+                match decimal::unpack(*view).filter(|_| ty == Type::Numeric) {
+                    Some((digits, scale)) => encode_scaled_key(digits, scale, &mut key),
+                    None => encode_key(&value(array, ty, row)?, false, false, &mut key),
+                }
+                keys.append_option(array.is_valid(row).then_some(&key));
+            }
+            Arc::new(keys.finish())
+        }
+        _ => array.clone(),
+    })
+}
+
+fn rank(number: f64) -> i64 {
+    let magnitude = number.abs().to_bits() as i64;
+    match number {
+        _ if number.is_nan() => i64::MAX,
+        ..0.0 => -magnitude,
+        _ => magnitude,
+    }
+}
+
+/// Strings without their trailing spaces.
+pub(crate) fn trimmed(array: &ArrayRef) -> ArrayRef {
+    let strings = array.as_string_view();
+    if !strings.bytes_iter().any(|bytes| bytes.ends_with(b" ")) {
+        return array.clone();
+    }
+    Arc::new(strings.iter().map(|text| text.map(|text| text.trim_end_matches(' '))).collect::<StringViewArray>())
+}

@@ -1,0 +1,364 @@
+//! Encodes operators, so that another process with the same catalog can run them.
+//!
+//! Tables and types are named by OID. Subqueries, lateral joins and row locks need the session, and cannot be encoded. The format is not
+//! stored, so it only has to agree between the processes of one version.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sql_executor::Estimate;
+use sql_planner::binder::type_by_oid;
+use sql_planner::schema::Table;
+use sql_planner::{
+    AggregateCall, Catalog, Comparison, Expr, ExprKind, FrameBound, FrameUnits, JoinKind, SetKind, SortKey, TableScan, WindowCall,
+};
+use sql_types::encoding::{decode_value, encode_value};
+use sql_types::{Datum, Error, Field, FrameExclusion, Function, FunctionKind, Result, Type, UserKind, Volatility, sqlstate};
+
+use crate::operator::{Aggregate, Join, JoinMethod, Kind, Operator, Sort, TableRead, Tree};
+
+const VERSION: usize = 1;
+const BYTES_MAX: usize = 64 << 20;
+/// Above the binder's limits on nesting.
+const DEPTH_MAX: usize = 12_000;
+
+pub(crate) fn encode(plan: &Operator) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    VERSION.put(&mut bytes).and_then(|()| plan.put(&mut bytes)).map(|()| bytes)
+}
+
+pub(crate) fn decode(bytes: &[u8], catalog: &dyn Catalog) -> Result<Operator> {
+    let mut input = Input { bytes, catalog, depth: 0 };
+    if bytes.len() > BYTES_MAX || usize::take(&mut input)? != VERSION {
+        return Err(malformed());
+    }
+    Some(Operator::take(&mut input)?).filter(|_| input.bytes.is_empty()).ok_or_else(malformed)
+}
+
+/// The same plan, with every part that another process could run encoded and decoded.
+pub(crate) fn round_trip(plan: &Tree, catalog: &dyn Catalog) -> Result<Tree> {
+    if plan.all(&Operator::is_self_contained) {
+        return decode(&encode(plan)?, catalog).map(Arc::new);
+    }
+    let inputs = plan.inputs.iter().map(|input| round_trip(input, catalog)).collect::<Result<_>>()?;
+    Ok(Arc::new(Operator { inputs, ..Operator::clone(plan) }))
+}
+
+fn malformed() -> Error {
+    Error::new(sqlstate::PROTOCOL_VIOLATION, "an encoded plan is malformed")
+}
+
+struct Input<'a> {
+    bytes: &'a [u8],
+    catalog: &'a dyn Catalog,
+    depth: usize,
+}
+
+impl Input<'_> {
+    fn nested<T>(&mut self, take: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        self.depth += 1;
+        let value = if self.depth <= DEPTH_MAX { take(self) } else { Err(malformed()) };
+        self.depth -= 1;
+        value
+    }
+}
+
+trait Wire: Sized {
+    fn put(&self, out: &mut Vec<u8>) -> Result<()>;
+
+    fn take(input: &mut Input) -> Result<Self>;
+}
+
+/// Types that are written as one value of the row encoding.
+macro_rules! values {
+    ($($ty:ty: |$own:ident| $to:expr, $pattern:pat => $from:expr;)*) => {$(
+        impl Wire for $ty {
+            fn put(&self, out: &mut Vec<u8>) -> Result<()> {
+                let $own = self;
+                encode_value(&$to, out);
+                if out.len() <= BYTES_MAX {
+                    return Ok(());
+                }
+                Err(Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, format!("an encoded plan exceeds {} MiB", BYTES_MAX >> 20)))
+            }
+
+            fn take(input: &mut Input) -> Result<Self> {
+                if let Ok($pattern) = decode_value(&mut input.bytes) { $from.ok_or_else(malformed) } else { Err(malformed()) }
+            }
+        }
+    )*};
+}
+
+values! {
+    bool: |flag| Datum::Bool(*flag), Datum::Bool(flag) => Some(flag);
+    i32: |number| Datum::from(*number), Datum::Int(number) => number.try_into().ok();
+    u32: |number| Datum::from(*number), Datum::Int(number) => number.try_into().ok();
+    u64: |number| Datum::Int(*number as i64), Datum::Int(number) => Some(number as u64);
+    usize: |number| Datum::Int(*number as i64), Datum::Int(number) => Some(number as usize);
+    f64: |number| Datum::Float(*number), Datum::Float(number) => Some(number);
+    Arc<str>: |text| Datum::Text(text.clone()), Datum::Text(text) => Some(text);
+}
+
+macro_rules! structs {
+    ($($ty:ident { $($field:ident),* })*) => {$(
+        impl Wire for $ty {
+            fn put(&self, out: &mut Vec<u8>) -> Result<()> {
+                $(self.$field.put(out)?;)*
+                Ok(())
+            }
+
+            fn take(input: &mut Input) -> Result<Self> {
+                Ok(Self { $($field: Wire::take(input)?),* })
+            }
+        }
+    )*};
+}
+
+structs! {
+    Operator { kind, inputs, estimate, signature }
+    Estimate { rows, startup, total }
+    TableRead { scan, filter, is_columnar, order, first_page, lookup }
+    TableScan { table, first }
+    Join { kind, method, keys, residual, right_columns }
+    Aggregate { keys, calls, presorted, is_partial }
+    Sort { order, presorted, fetch }
+    SortKey { expr, descending, nulls_first }
+    AggregateCall { function, args, distinct, order, filter }
+    WindowCall { call, partition, order, units, bounds }
+    Field { name, ty, value }
+}
+
+/// A variant is written as its name. One that is not listed cannot be encoded.
+macro_rules! enums {
+    ($($ty:ident { $($variant:ident $(($($item:ident),*))? $({ $($field:ident),* })?),* })*) => {$(
+        impl Wire for $ty {
+            #[allow(unreachable_patterns, reason = "most types list all their variants")]
+            fn put(&self, out: &mut Vec<u8>) -> Result<()> {
+                match self {
+                    $(Self::$variant $(($($item),*))? $({ $($field),* })? => {
+                        Arc::<str>::from(stringify!($variant)).put(out)?;
+                        $($($item.put(out)?;)*)?
+                        $($($field.put(out)?;)*)?
+                        Ok(())
+                    })*
+                    _ => Err(Error::unsupported("encoding a plan that needs its session")),
+                }
+            }
+
+            fn take(input: &mut Input) -> Result<Self> {
+                match &*Arc::<str>::take(input)? {
+                    $(stringify!($variant) => {
+                        $($(let $item = Wire::take(input)?;)*)?
+                        $($(let $field = Wire::take(input)?;)*)?
+                        Ok(Self::$variant $(($($item),*))? $({ $($field),* })?)
+                    })*
+                    _ => Err(malformed()),
+                }
+            }
+        }
+    )*};
+}
+
+enums! {
+    Kind {
+        Scan(read), Values(columns, rows), WorkTable(id, columns), Filter(condition), Map(columns), Expand(calls, columns, is_numbered),
+        Join(join), Aggregate(aggregate), Distinct(keys), Window(windows), Sort(sort), Limit(limit, offset), Append(columns, sides),
+        Merge(columns, sides, order), Repeat(kind, all, counts), Recursion(id, all, columns, sides), Gather(workers)
+    }
+    ExprKind {
+        Literal(value), Column(id), Parameter(position), Call(function), Cast { explicit, typmod }, Compare(comparison),
+        CompareAny(comparison), And, Or, Not, IsNull, FieldsAreNull(is_null), Case, Coalesce, Array, Row(names), Any(test), Let(body)
+    }
+    Comparison { Eq, NotEq, Lt, LtEq, Gt, GtEq }
+    JoinKind { Inner, Left, Full, Semi, Anti }
+    JoinMethod { BuildLeft, BuildRight, BuildRightInOrder, Lookup, LookupInOrder }
+    SetKind { Union, Intersect, Except, Recursive(id) }
+    FrameUnits { Rows, Range, Groups }
+    FrameBound { Preceding(offset), CurrentRow, Following(offset) }
+    FunctionKind { Scalar, Aggregate, Window, Set }
+    FrameExclusion { NoOthers, CurrentRow, Group, Ties }
+    Volatility { Immutable, Stable, Volatile }
+}
+
+fn put_all<'a, T: Wire + 'a>(items: impl ExactSizeIterator<Item = &'a T>, out: &mut Vec<u8>) -> Result<()> {
+    items.len().put(out)?;
+    items.into_iter().try_for_each(|item| item.put(out))
+}
+
+impl<T: Wire> Wire for Vec<T> {
+    fn put(&self, out: &mut Vec<u8>) -> Result<()> {
+        put_all(self.iter(), out)
+    }
+
+    fn take(input: &mut Input) -> Result<Self> {
+        input.nested(|input| (0..usize::take(input)?).map(|_| T::take(input)).collect())
+    }
+}
+
+/// Types that are written as another.
+macro_rules! conversions {
+    ($([$($parameter:ident),*] $ty:ty: |$own:ident, $out:ident| $put:expr, |$value:ident: $from:ty| $take:expr;)*) => {$(
+        impl<$($parameter: Wire),*> Wire for $ty {
+            fn put(&self, $out: &mut Vec<u8>) -> Result<()> {
+                let $own = self;
+                $put
+            }
+
+            fn take(input: &mut Input) -> Result<Self> {
+                let $value: $from = input.nested(Wire::take)?;
+                $take.ok_or_else(malformed)
+            }
+        }
+    )*};
+}
+
+conversions! {
+    [T] Option<T>: |own, out| put_all(own.iter(), out), |items: Vec<T>| Some(items.into_iter().next());
+    [T] [T; 2]: |own, out| put_all(own.iter(), out), |items: Vec<T>| items.try_into().ok();
+    [T] Box<T>: |own, out| T::put(own, out), |value: T| Some(Box::new(value));
+    [] Tree: |own, out| Operator::put(own, out), |value: Operator| Some(Arc::new(value));
+    [] Arc<BTreeMap<usize, Type>>: |own, out| Vec::from_iter(BTreeMap::clone(own)).put(out),
+        |items: Vec<(usize, Type)>| Some(Arc::new(items.into_iter().collect()));
+}
+
+impl<A: Wire, B: Wire> Wire for (A, B) {
+    fn put(&self, out: &mut Vec<u8>) -> Result<()> {
+        self.0.put(out).and_then(|()| self.1.put(out))
+    }
+
+    fn take(input: &mut Input) -> Result<Self> {
+        Ok((A::take(input)?, B::take(input)?))
+    }
+}
+
+impl Wire for Expr {
+    fn put(&self, out: &mut Vec<u8>) -> Result<()> {
+        self.kind.put(out).and_then(|()| self.args.put(out)).and_then(|()| self.ty.put(out))
+    }
+
+    fn take(input: &mut Input) -> Result<Self> {
+        Ok(Self::new(Wire::take(input)?, Wire::take(input)?, Wire::take(input)?))
+    }
+}
+
+/// The row encoding names the types of a record's fields in a way that only one process knows.
+impl Wire for Datum {
+    fn put(&self, out: &mut Vec<u8>) -> Result<()> {
+        match self {
+            Self::Array(items) => 0_usize.put(out).and_then(|()| put_all(items.iter(), out)),
+            Self::Record(fields) => 1_usize.put(out).and_then(|()| put_all(fields.iter(), out)),
+            _ => 2_usize.put(out).map(|()| encode_value(self, out)),
+        }
+    }
+
+    fn take(input: &mut Input) -> Result<Self> {
+        match usize::take(input)? {
+            0 => Ok(Self::Array(Vec::take(input)?.into())),
+            1 => Ok(Self::Record(Vec::take(input)?.into())),
+            _ => decode_value(&mut input.bytes).map_err(|_| malformed()),
+        }
+    }
+}
+
+/// An anonymous record type has no OID of its own, so its fields follow.
+impl Wire for Type {
+    fn put(&self, out: &mut Vec<u8>) -> Result<()> {
+        let (is_array, element) = if let Self::Array(element) = self { (true, **element) } else { (false, *self) };
+        let fields = element.user_type().filter(|user| user.oid == Self::Record.oid()).map(|user| match &user.kind {
+            UserKind::Composite(fields) => fields.iter().flatten().map(|field| (Arc::<str>::from(&*field.name), field.ty)).collect(),
+            _ => Vec::new(),
+        });
+        ((is_array, element.oid()), fields).put(out)
+    }
+
+    fn take(input: &mut Input) -> Result<Self> {
+        let (is_array, oid) = Wire::take(input)?;
+        let element = match <Option<Vec<(Arc<str>, Self)>> as Wire>::take(input)? {
+            Some(fields) => {
+                Self::check_capacity().map(|()| Self::record_of(fields.into_iter().map(|(name, ty)| (name.to_string(), ty))))?
+            }
+            None => Self::from_oid(oid).or_else(|| type_by_oid(input.catalog, oid)).ok_or_else(malformed)?,
+        };
+        if is_array { element.array() } else { Ok(element) }
+    }
+}
+
+impl Wire for Arc<Table> {
+    fn put(&self, out: &mut Vec<u8>) -> Result<()> {
+        (self.oid, (self.storage, self.columns.len())).put(out)
+    }
+
+    fn take(input: &mut Input) -> Result<Self> {
+        let (oid, shape) = Wire::take(input)?;
+        let table = input.catalog.relation_by_oid(oid).filter(|table| (table.storage, table.columns.len()) == shape);
+        table.ok_or_else(|| Error::new(sqlstate::SERIALIZATION_FAILURE, format!("relation {oid} differs from the one in an encoded plan")))
+    }
+}
+
+impl Wire for Function {
+    fn put(&self, out: &mut Vec<u8>) -> Result<()> {
+        ((Arc::<str>::from(self.name), self.overload_number()), self.routine()).put(out)?;
+        ((self.args.clone(), self.ret), ((self.kind, self.exclusion()), (self.strict, self.volatility))).put(out)
+    }
+
+    fn take(input: &mut Input) -> Result<Self> {
+        let ((name, number), routine): ((Arc<str>, Option<usize>), Option<u32>) = Wire::take(input)?;
+        let ((args, ret), ((kind, exclusion), (strict, volatility))) = Wire::take(input)?;
+        let mut function = match routine {
+            Some(oid) => Self::of_routine(oid, Vec::new(), ret, kind, strict, volatility),
+            None => number.and_then(|number| Self::numbered(&name, number)).ok_or_else(malformed)?,
+        };
+        (function.args, function.ret, function.kind, function.strict, function.volatility) = (args, ret, kind, strict, volatility);
+        Ok(function.excluding(exclusion))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sql_types::resolve_function;
+
+    use super::*;
+
+    struct NoTables;
+
+    impl Catalog for NoTables {
+        fn relation(&self, _: Option<&str>, _: &str) -> Option<Arc<Table>> {
+            None
+        }
+
+        fn relation_in_view(&self, _: &Table, _: Option<&str>, _: &str) -> Option<Arc<Table>> {
+            None
+        }
+    }
+
+    fn sample() -> Operator {
+        let operator = |kind, inputs| Operator { kind, inputs, estimate: Estimate::default(), signature: Some(u64::MAX) };
+        let record = Type::record_of([("a".to_owned(), Type::Int4)]);
+        let row = vec![Expr::literal("x", Type::Text), Expr::literal(record.compose([Datum::Int(1)]), record)];
+        let values = operator(Kind::Values(vec![(0, Type::Text), (1, record)], vec![row]), Vec::new());
+        let length =
+            Expr::new(ExprKind::Call(resolve_function("length", &[Type::Text]).unwrap()), vec![Expr::column(0, Type::Text)], Type::Int4);
+        operator(Kind::Filter(length.compare(Comparison::Lt, Expr::literal(5, Type::Int4))), vec![Arc::new(values)])
+    }
+
+    #[test]
+    fn a_plan_survives_encoding() {
+        let (plan, bytes) = (sample(), encode(&sample()).unwrap());
+        let decoded = decode(&bytes, &NoTables).unwrap();
+        assert_eq!(decoded.kind.expressions(), plan.kind.expressions());
+        assert_eq!(decoded.inputs[0].kind.expressions(), plan.inputs[0].kind.expressions());
+        assert_eq!(encode(&decoded).unwrap(), bytes);
+    }
+
+    #[test]
+    fn damaged_plans_fail_without_a_panic() {
+        let bytes = encode(&sample()).unwrap();
+        assert!((0..bytes.len()).all(|length| decode(&bytes[..length], &NoTables).is_err()));
+        let flipped = (0..8 * bytes.len()).filter(|bit| {
+            let mut damaged = bytes.clone();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            decode(&damaged, &NoTables).is_err()
+        });
+        assert!(flipped.count() > 4 * bytes.len());
+    }
+}

@@ -1,0 +1,133 @@
+//! Grouping. Each stream is aggregated by itself, so below a `Gather` the results are partial.
+
+use std::sync::Arc;
+
+use futures::TryStreamExt;
+use sql_planner::{AggregateCall, Budget, Expr};
+use sql_types::Type;
+
+use super::accumulators::{Accumulators, accumulators};
+use super::groups::{Groups, Runs};
+use super::{Execution, Frame, positions, project};
+use crate::batch::{self, Batch, Batches, Column, Sink, produce};
+use crate::error::Result;
+use crate::operator::{Aggregate, Tree, operands};
+
+/// The most groups in a batch of the result.
+const OUTPUT_ROWS: usize = 4096;
+
+/// The input's columns are the keys, followed by the operands.
+struct Spec {
+    execution: Arc<Execution>,
+    keys: Vec<Type>,
+    presorted: usize,
+    calls: Vec<AggregateCall>,
+    /// The position of each operand of each call. Equal operands share one.
+    operands: Vec<Vec<usize>>,
+}
+
+struct State {
+    groups: Groups,
+    /// The keys of each group's first row.
+    keys: Vec<Batch>,
+    key_bytes: usize,
+    accumulators: Vec<Box<dyn Accumulators>>,
+    budget: Budget,
+}
+
+impl Spec {
+    fn state(&self) -> Result<State> {
+        let Execution { context, tuning, .. } = &*self.execution;
+        Ok(State {
+            groups: Groups::new(self.keys.clone(), self.presorted > 0, context.memory())?,
+            keys: Vec::new(),
+            key_bytes: 0,
+            accumulators: self.calls.iter().map(|call| accumulators(call, context, tuning.vectorization)).collect(),
+            budget: context.memory().budget(),
+        })
+    }
+
+    fn add(&self, state: &mut State, batch: &Batch) -> Result<()> {
+        let keys = batch.project(0..self.keys.len());
+        let first_rows = state.groups.assign(&keys.arrays, batch.rows)?;
+        if !first_rows.is_empty() {
+            let keys = keys.take(&first_rows)?.compact()?;
+            state.key_bytes += keys.size();
+            state.keys.push(keys);
+        }
+        for (accumulators, operands) in state.accumulators.iter_mut().zip(&self.operands) {
+            accumulators.update(&batch.project(operands.iter().copied()), &state.groups.ids, state.groups.count)?;
+        }
+        let bytes = state.key_bytes + state.accumulators.iter().map(|accumulators| accumulators.size()).sum::<usize>();
+        Ok(state.budget.charge_bytes(bytes.saturating_sub(state.budget.bytes()))?)
+    }
+
+    async fn finish(&self, state: State, sink: &Sink) -> Result<()> {
+        let State { groups, keys, mut accumulators, budget, .. } = state;
+        // Without keys, there is a result even if there are no rows.
+        let keys = if self.keys.is_empty() { vec![Batch { arrays: Vec::new(), rows: 1 }] } else { keys };
+        drop(groups);
+        let mut next = 0;
+        for parts in keys.chunks(OUTPUT_ROWS / 64) {
+            for mut batch in Batch::concat(parts)?.split(OUTPUT_ROWS, batch::MAX_BYTES) {
+                let range = next..next + batch.rows;
+                next = range.end;
+                for accumulators in &mut accumulators {
+                    batch.arrays.push(accumulators.finish(range.clone())?);
+                }
+                sink.send(batch).await;
+            }
+        }
+        drop(budget);
+        Ok(())
+    }
+
+    async fn run(self: Arc<Self>, mut input: Batches, sink: Sink) -> Result<()> {
+        let (mut state, mut runs) = (self.state()?, Runs::new(self.keys[..self.presorted].iter().copied().enumerate()));
+        while let Some(batch) = input.try_next().await? {
+            let (complete, rest) = runs.split(batch)?;
+            if let Some(complete) = complete {
+                self.add(&mut state, &complete)?;
+                self.finish(std::mem::replace(&mut state, self.state()?), &sink).await?;
+            }
+            self.add(&mut state, &rest)?;
+        }
+        self.finish(state, &sink).await
+    }
+}
+
+impl Frame {
+    pub(super) fn aggregate(&self, aggregate: &Aggregate, input: &Tree, outputs: &[Column]) -> Result<Vec<Batches>> {
+        let Aggregate { keys, calls, presorted, is_partial } = aggregate;
+        let mut columns: Vec<_> = keys.iter().map(|(id, key)| (*id, key.ty)).collect();
+        let mut exprs: Vec<_> = keys.iter().map(|(_, key)| key.clone()).collect();
+        let mut spec = Spec {
+            execution: self.execution.clone(),
+            keys: batch::types(&columns),
+            presorted: *presorted,
+            calls: Vec::new(),
+            operands: Vec::new(),
+        };
+        for (id, call) in
+            calls.iter().filter(|(id, call)| outputs.iter().any(|(wanted, _)| wanted == id) || operands(call).any(Expr::is_volatile))
+        {
+            let place = |operand: &Expr| {
+                let position = exprs.iter().position(|known| known == operand && !operand.is_volatile()).unwrap_or(exprs.len());
+                exprs.extend((position == exprs.len()).then(|| operand.clone()));
+                position
+            };
+            spec.operands.push(operands(call).map(place).collect());
+            spec.calls.push(call.clone());
+            columns.push((*id, call.function.ret));
+        }
+        let (spec, places) = (Arc::new(spec), positions(outputs, &columns)?);
+        let inputs = if columns.is_empty() {
+            vec![Box::pin(futures::stream::empty()) as Batches]
+        } else {
+            self.with_streams(if *is_partial { self.streams } else { 1 }).values(input, &exprs)?
+        };
+        let mut streams: Vec<_> =
+            inputs.into_iter().map(|input| project(produce(|sink| spec.clone().run(input, sink)), places.clone())).collect();
+        Ok(if streams.len() == self.streams { streams } else { super::parallel::share(streams.remove(0), self.streams) })
+    }
+}

@@ -1,0 +1,61 @@
+//! `UNION ALL`, `DISTINCT` and recursive queries.
+
+use futures::{StreamExt, TryStreamExt, stream};
+use sql_planner::Expr;
+
+use super::groups::Groups;
+use super::{Frame, project, references};
+use crate::batch::{self, Batches, Column, produce};
+use crate::error::{Failure, Result};
+use crate::operator::{Kind, Tree};
+
+impl Frame {
+    pub(super) fn append(&self, inputs: &[Tree], sides: &[Vec<Expr>], positions: Vec<usize>) -> Result<Batches> {
+        let streams = inputs.iter().zip(sides).map(|(input, side)| {
+            let is_needed = |position: &usize| positions.contains(position) || side[*position].is_volatile();
+            let computed: Vec<_> = (0..side.len()).filter(is_needed).collect();
+            let values = self.stream(input, &Vec::from_iter(computed.iter().map(|position| side[*position].clone())))?;
+            Ok(project(values, positions.iter().map(|position| computed.partition_point(|own| own < position)).collect()))
+        });
+        Ok(stream::iter(streams.collect::<Result<Vec<_>>>()?).flatten().boxed())
+    }
+
+    pub(super) fn distinct(&self, input: &Tree, keys: &[Expr], outputs: &[Column]) -> Result<Batches> {
+        let (mut input, width) = (self.stream(input, &[&references(outputs)[..], keys].concat())?, outputs.len());
+        let mut seen = Groups::new(keys.iter().map(|key| key.ty).collect(), true, self.execution.context.memory())?;
+        Ok(produce(move |sink| async move {
+            while let Some(batch) = input.try_next().await? {
+                let new_rows = seen.assign(&batch.arrays[width..], batch.rows)?;
+                sink.send(batch.project(0..width).take(&new_rows)?).await;
+            }
+            Ok(())
+        }))
+    }
+
+    pub(super) fn recursion(&self, operator: &Tree) -> Batches {
+        let (frame, operator) = (self.clone(), operator.clone());
+        produce(|sink| async move {
+            let Kind::Recursion(id, all, columns, sides) = &operator.kind else { return Err(Failure::internal("not a recursion")) };
+            let memory = frame.execution.context.memory();
+            let mut seen = if *all { None } else { Some(Groups::new(batch::types(columns), true, memory)?) };
+            let (mut input, mut _previous) = (frame.stream(&operator.inputs[0], &sides[0])?, memory.budget());
+            loop {
+                let (mut found, mut budget) = (Vec::new(), memory.budget());
+                while let Some(mut batch) = input.try_next().await? {
+                    if let Some(seen) = &mut seen {
+                        batch = batch.take(&seen.assign(&batch.arrays, batch.rows)?)?;
+                    }
+                    budget.charge_bytes(batch.size())?;
+                    found.extend((batch.rows > 0).then(|| batch.compact()).transpose()?);
+                    sink.send(batch).await;
+                }
+                if found.is_empty() {
+                    return Ok(());
+                }
+                let mut next = frame.clone();
+                next.work_tables.push((*id, found.into()));
+                (input, _previous) = (next.stream(&operator.inputs[1], &sides[1])?, budget);
+            }
+        })
+    }
+}
