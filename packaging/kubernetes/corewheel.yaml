@@ -149,8 +149,10 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
+            - {name: temporary, mountPath: /tmp}
             - {name: password, mountPath: /run/secrets/corewheel, readOnly: true}
       volumes:
+        - {name: temporary, emptyDir: {}} # SQL sorts and joins that spill
         - name: password
           secret:
             secretName: corewheel

@@ -110,6 +110,7 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
+            - {name: temporary, mountPath: /tmp}
             - {name: password, mountPath: /run/secrets/corewheel, readOnly: true}
             {{- if .Values.tls.secret }}
             - {name: tls, mountPath: /run/secrets/tls, readOnly: true}
@@ -128,6 +129,7 @@ spec:
       affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
       volumes:
+        - {name: temporary, emptyDir: {}} # SQL sorts and joins that spill
         - name: password
           secret:
             secretName: {{ include "corewheel.secret" . }}
