@@ -120,15 +120,15 @@ impl Datum {
     }
 }
 
-/// Nests the texts of the items between brackets.
-pub(crate) fn nest(items: &[Datum], dimensions: &[Dimension], brackets: [char; 2], text: &dyn Fn(&Datum) -> String) -> String {
+/// Nests the texts of the items. `symbols` are the opening bracket, the delimiter and the closing bracket.
+pub(crate) fn nest(items: &[Datum], dimensions: &[Dimension], symbols: [char; 3], text: &dyn Fn(&Datum) -> String) -> String {
     let parts: Vec<_> = match dimensions {
         [outer, inner @ ..] if !inner.is_empty() => {
-            items.chunks(items.len() / outer.length).map(|part| nest(part, inner, brackets, text)).collect()
+            items.chunks(items.len() / outer.length).map(|part| nest(part, inner, symbols, text)).collect()
         }
         _ => items.iter().map(text).collect(),
     };
-    format!("{}{}{}", brackets[0], parts.join(","), brackets[1])
+    format!("{}{}{}", symbols[0], parts.join(&symbols[1].to_string()), symbols[2])
 }
 
 pub(crate) fn format_bounds(dimensions: &[Dimension]) -> String {
@@ -137,11 +137,11 @@ pub(crate) fn format_bounds(dimensions: &[Dimension]) -> String {
 
 pub(crate) fn format(value: &Datum, element: Type, env: &dyn Env) -> String {
     let dimensions = dimensions(value, Type::AnyArray);
-    let text = nest(value.as_array().unwrap_or_default(), &dimensions, ['{', '}'], &|item| {
+    let text = nest(value.as_array().unwrap_or_default(), &dimensions, ['{', element.delimiter(), '}'], &|item| {
         let text = item.to_text(element, env);
         if item.is_null() {
             "NULL".into()
-        } else if needs_quotes(&text, "{}") || text.eq_ignore_ascii_case("null") {
+        } else if (needs_quotes(&text, "{}") && element.delimiter() == ',') || text.eq_ignore_ascii_case("null") {
             format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
         } else {
             text
@@ -201,7 +201,7 @@ impl Parser<'_> {
         );
         let (mut length, mut inner) = (0, None);
         while !self.eat('}') {
-            if length > 0 && !self.eat(',') {
+            if length > 0 && !self.eat(self.element.delimiter()) {
                 return Err(self.malformed());
             }
             let own = if self.eat('{') { self.list(depth + 1)? } else { self.item().map(|()| Vec::new())? };
@@ -214,7 +214,7 @@ impl Parser<'_> {
     }
 
     fn item(&mut self) -> Result<()> {
-        let (text, rest) = split_item(self.rest).ok_or_else(|| self.malformed())?;
+        let (text, rest) = split_item(self.rest, self.element.delimiter()).ok_or_else(|| self.malformed())?;
         let is_null = self.rest[..self.rest.len() - rest.len()].trim_ascii().eq_ignore_ascii_case("null");
         let item = if is_null { Datum::Null } else { Datum::from_text(&text, self.element, self.env)? };
         (self.rest, self.bytes) = (rest, self.bytes + item.memory_size());
@@ -224,7 +224,7 @@ impl Parser<'_> {
 }
 
 /// Unescapes the first item, and returns the text after it.
-fn split_item(input: &str) -> Option<(String, &str)> {
+fn split_item(input: &str, delimiter: char) -> Option<(String, &str)> {
     let quoted = input.starts_with('"');
     let mut chars = input[usize::from(quoted)..].chars();
     let (mut item, mut significant) = (String::new(), 0);
@@ -233,7 +233,9 @@ fn split_item(input: &str) -> Option<(String, &str)> {
         match chars.next()? {
             '\\' => item.push(chars.next()?),
             '"' if quoted => return Some((item, chars.as_str())),
-            ',' | '}' if !quoted => return (significant > 0).then(|| (item[..significant].to_owned(), rest)),
+            next if !quoted && (next == delimiter || next == '}') => {
+                return (significant > 0).then(|| (item[..significant].to_owned(), rest));
+            }
             '"' | '{' if !quoted => return None,
             other => item.push(other),
         }

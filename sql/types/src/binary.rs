@@ -6,6 +6,7 @@ use bigdecimal::{BigDecimal, Zero};
 use crate::array::{self, Dimension};
 use crate::datetime::{DAY, check_date, check_timestamp};
 use crate::error::{ensure, error};
+use crate::geometry::{Point, Rectangle, coordinates, point};
 use crate::network::Network;
 use crate::range::{self, Bound};
 use crate::search::{Query, Vector};
@@ -52,6 +53,7 @@ impl Datum {
                 out.extend(network.octets());
             }
             Datum::Array(_) if let Some(subtype) = ty.subtype() => write_range(self, subtype, out),
+            Datum::Array(_) if ty.is_geometric() => out.extend(coordinates(self).flat_map(f64::to_be_bytes)),
             Datum::Array(_) => write_array(self, ty, out),
             Datum::Record(_) if ty.element().is_some() => write_array(self, ty, out),
             Datum::Bool(flag) => out.push((*flag).into()),
@@ -163,6 +165,10 @@ impl Reader<'_> {
         Datum::from_text(utf8(std::mem::take(&mut self.0))?, ty, &DefaultEnv)
     }
 
+    fn point(&mut self) -> Result<Point> {
+        Ok([f64::from_be_bytes(self.take()?), f64::from_be_bytes(self.take()?)])
+    }
+
     fn value(&mut self, ty: Type) -> Result<Datum> {
         Ok(match ty {
             Type::Bool => (self.take()? != [0]).into(),
@@ -195,6 +201,8 @@ impl Reader<'_> {
             _ if ty.is_oid() => (self.int()? as u32).into(),
             Type::Bit | Type::VarBit => bits::read_binary(self.int()?, std::mem::take(&mut self.0))?,
             Type::Hstore => (0..self.int()?).map(|_| self.pair()).collect::<Result<Vec<_>>>().map(hstore::build)?,
+            Type::Point => point(self.point()?),
+            Type::Box => Rectangle::new(self.point()?, self.point()?).to_datum(ty),
             Type::Inet | Type::Cidr => self.network(ty)?,
             Type::TsVector | Type::TsQuery => return Err(crate::Error::unsupported(format_args!("binary input of type {ty}"))),
             _ if let Some(subtype) = ty.subtype() => self.range(subtype)?,

@@ -2,6 +2,7 @@
 
 use crate::datetime::{self, DAY, HOUR, MINUTE};
 use crate::error::{ensure, error};
+use crate::geometry::{Rectangle, point};
 use crate::network::Network;
 use crate::types::Category;
 use crate::{Datum, Env, Interval, Json, Numeric, Result, TimeZone, Type, Volatility, array, bits};
@@ -39,7 +40,8 @@ fn required_context(from: Type, to: Type) -> Option<CastContext> {
         | (Type::Citext, Type::Text | Type::Varchar)
         | (Type::RegProc, Type::RegProcedure)
         | (Type::RegProcedure, Type::RegProc) => Implicit,
-        (Type::Inet, Type::Cidr) | (_, Type::Citext) => Assignment,
+        (Type::Box, Type::Point) => Explicit,
+        (Type::Inet, Type::Cidr) | (Type::Point, Type::Box) | (_, Type::Citext) => Assignment,
         (Type::Text | Type::Varchar | Type::Bpchar, _) if to.is_string() => Implicit,
         (Type::Name | Type::Char, Type::Text) | (Type::Text | Type::Varchar, Type::RegClass) => Implicit,
         (Type::Date, Type::Timestamp) | (Type::Date | Type::Timestamp, Type::TimestampTz) | (Type::Time, Type::Interval) => Implicit,
@@ -146,6 +148,8 @@ pub fn cast(value: Datum, from: Type, to: Type, env: &dyn Env) -> Result<Datum> 
     Ok(match (&value, to) {
         (Datum::Bytea(_), Type::Cidr) if from == Type::Inet => Network::of(&value)?.masked().into(),
         (Datum::Bytea(_), Type::Text | Type::Varchar) if from == Type::Inet => Network::of(&value)?.format(Type::Cidr).into(),
+        (_, Type::Box) if from == Type::Point => Rectangle::of(&value).to_datum(to),
+        (_, Type::Point) if from == Type::Box => point(Rectangle::of(&value).center()),
         (Datum::Record(fields), Type::User(_)) if from.is_row() => cast_row(fields, to, env)?,
         (_, Type::Array(element)) if let Some(source) = from.element() => {
             let items = value.map_items(|item| cast(item.clone(), source, *element, env))?;

@@ -1,5 +1,7 @@
 //! The hashes by which PostgreSQL assigns rows to partitions. Its dumps load each partition directly, so ours must be the same.
 //!
+//! The terms of indexes use the same function.
+//!
 //! The algorithm is Bob Jenkins's public-domain lookup3, with PostgreSQL's initial state.
 
 use crate::Datum;
@@ -34,7 +36,7 @@ pub(crate) fn hash(value: &Datum, seed: u64) -> u64 {
     }
 }
 
-fn hash_bytes(bytes: &[u8], seed: u64) -> u64 {
+pub(crate) fn hash_bytes(bytes: &[u8], seed: u64) -> u64 {
     let mut state = [(bytes.len() as u32).wrapping_add(0x9e37_79b9 + 3_923_095); 3];
     let add = |state: &mut [u32; 3], words: [u32; 3]| state.iter_mut().zip(words).for_each(|(own, word)| *own = own.wrapping_add(word));
     let words = |block: &[u8; 12]| [0, 1, 2].map(|index| u32::from_le_bytes(block.as_chunks().0[index]));

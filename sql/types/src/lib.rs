@@ -13,8 +13,11 @@ pub mod encoding;
 mod env;
 mod error;
 mod functions;
+mod geometry;
 mod hash;
 mod hstore;
+#[doc(hidden)]
+pub mod index;
 mod json;
 mod limits;
 mod memory;
@@ -25,6 +28,7 @@ mod range;
 mod search;
 pub mod sqlstate;
 mod text;
+mod trigram;
 mod types;
 mod user;
 

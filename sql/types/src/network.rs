@@ -84,7 +84,11 @@ impl Network {
     }
 
     pub(crate) fn host(self) -> String {
-        if self.width == 32 { Ipv4Addr::from_bits(self.address as u32).to_string() } else { Ipv6Addr::from_bits(self.address).to_string() }
+        match (self.width, self.address) {
+            (32, address) => Ipv4Addr::from_bits(address as u32).to_string(),
+            (_, compatible @ 0x1_0000..=0xffff_ffff) => format!("::{}", Ipv4Addr::from_bits(compatible as u32)),
+            (_, address) => Ipv6Addr::from_bits(address).to_string(),
+        }
     }
 
     pub(crate) fn format(self, ty: Type) -> String {

@@ -67,6 +67,7 @@ impl Datum {
                 Err(_) => env.call(&format!("{ty}in"), &[text.into()])?,
             },
             Type::Inet | Type::Cidr => Network::parse(text, ty)?.into(),
+            Type::Point | Type::Box => crate::geometry::parse(text, ty)?,
             Type::Bit | Type::VarBit => crate::bits::parse(text)?,
             Type::TsVector => Vector::parse(text)?.into_datum()?,
             Type::TsQuery => Query::parse(text, None)?.to_string().into(),
@@ -103,6 +104,7 @@ impl Datum {
             }
             Datum::Array(_) | Datum::Record(_) if let Type::Array(element) = ty => out.push_str(&array::format(self, *element, env)),
             Datum::Array(_) if let Some(subtype) = ty.subtype() => out.push_str(&range::format(self, subtype, env)),
+            Datum::Array(_) if ty.is_geometric() => out.push_str(&crate::geometry::format(self)),
             Datum::Record(_) if ty == Type::Citext => out.extend(self.as_citext()),
             Datum::Bool(flag) => out.push(if *flag { 't' } else { 'f' }),
             Datum::Int(oid) if ty.is_oid() && ty != Type::Oid => {
@@ -170,7 +172,7 @@ fn parse_integer(text: &str, ty: Type) -> Result<Datum> {
     if end == trimmed.len() { Ok(value) } else { Err(invalid_input(ty, text)) }
 }
 
-fn parse_float(text: &str, ty: Type) -> Result<f64> {
+pub(crate) fn parse_float(text: &str, ty: Type) -> Result<f64> {
     let parsed = if ty == Type::Float4 { text.trim_ascii().parse::<f32>().map(f64::from) } else { text.trim_ascii().parse() };
     let value = parsed.map_err(|_| invalid_input(ty, text))?;
     let has_digits = text.bytes().take_while(|byte| !matches!(byte, b'e' | b'E')).any(|byte| matches!(byte, b'1'..=b'9'));
@@ -178,7 +180,7 @@ fn parse_float(text: &str, ty: Type) -> Result<f64> {
     Ok(value)
 }
 
-fn format_float(value: f64, ty: Type) -> String {
+pub(crate) fn format_float(value: f64, ty: Type) -> String {
     if !value.is_finite() {
         return value.to_string().replace("inf", "Infinity");
     }

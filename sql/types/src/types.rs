@@ -21,8 +21,8 @@ const INTERVAL_FIELDS: [(i32, &str); 6] = [(2, "year"), (1, "month"), (3, "day")
 const MAX_DECLARED_LENGTH: i32 = 10 << 20;
 
 /// PostgreSQL types that get 0A000 instead of "does not exist".
-const UNSUPPORTED: &str = "aclitem box cid circle datemultirange int4multirange int8multirange jsonpath line lseg macaddr macaddr8 money \
-    nummultirange path pg_lsn pg_snapshot point polygon regcollation regdictionary regoper regoperator tid timetz tsmultirange \
+const UNSUPPORTED: &str = "aclitem cid circle datemultirange int4multirange int8multirange jsonpath line lseg macaddr macaddr8 money \
+    nummultirange path pg_lsn pg_snapshot polygon regcollation regdictionary regoper regoperator tid timetz tsmultirange \
     tstzmultirange txid_snapshot xid xid8 xml event_trigger internal cstring anymultirange anycompatiblerange";
 /// Each range type, and the type of its bounds.
 const RANGES: [(Type, Type); 6] = [
@@ -43,6 +43,7 @@ pub(crate) enum Category {
     Composite,
     DateTime,
     Enum,
+    Geometric,
     Internal,
     Network,
     Number,
@@ -173,6 +174,8 @@ types! {
     Bit: "bit", "bit", 1560, 1561, -1, Bits;
     VarBit: "varbit", "bit varying", 1562, 1563, -1, Bits;
     RefCursor: "refcursor", "refcursor", 1790, 2201, -1, Other;
+    Point: "point", "point", 600, 1017, 16, Geometric;
+    Box: "box", "box", 603, 1020, 32, Geometric;
     Trigger: "trigger", "trigger", 2279, 0, 4, Pseudo;
     AnyElement: "anyelement", "anyelement", 2283, 0, 4, Pseudo;
     AnyArray: "anyarray", "anyarray", 2277, 0, -1, Pseudo;
@@ -273,13 +276,23 @@ impl Type {
         matches!(self, Type::Text | Type::Varchar | Type::Bpchar | Type::Name)
     }
 
+    /// What separates the items of an array in its text.
+    #[doc(hidden)]
+    pub fn delimiter(self) -> char {
+        if self.element().unwrap_or(self).base() == Type::Box { ';' } else { ',' }
+    }
+
+    pub(crate) fn is_geometric(self) -> bool {
+        self.category() == Category::Geometric
+    }
+
     pub(crate) fn is_bits(self) -> bool {
         matches!(self, Type::Bit | Type::VarBit)
     }
 
     /// Whether values can be compared, and therefore sorted, grouped and indexed.
     pub fn is_ordered(self) -> bool {
-        !self.contains(&|ty| matches!(ty, Type::Json | Type::Void))
+        !self.contains(&|ty| matches!(ty, Type::Json | Type::Void | Type::Point | Type::Box))
     }
 
     /// Whether this is `oid` or one of its aliases.

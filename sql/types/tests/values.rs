@@ -34,6 +34,8 @@ const SAMPLES: &[(&str, &str)] = &[
     ("citext", "Né|nÉ|A|"),
     ("tsvector", r"dog:1A,3 'big cat':2|a\'b c:16383D|"),
     ("tsquery", "dog:*AB & !(cat <2> 'a b')|a <-> b|!!a"),
+    ("point", "(1.5,2)| -1e300 , NaN |(0,-Infinity)"),
+    ("box", "(3,4),(1.5,2)|((0,9),(NaN,-1))|(1,2,3,4)|1,1,1,1"),
 ];
 
 fn mutate(input: &[u8], rng: &mut StdRng) -> Vec<u8> {

@@ -38,7 +38,7 @@ pub(super) const TABLES: &[Declaration] = &[
         oid: PG_TYPE,
         name: "pg_type",
         columns: "oid oid, typname name, typnamespace oid=11, typowner oid=10, typlen int2, typbyval bool, typtype char, typcategory char,
-            typispreferred bool, typisdefined bool=t, typdelim char=comma, typrelid oid=0, typelem oid, typarray oid, typinput regproc,
+            typispreferred bool, typisdefined bool=t, typdelim char, typrelid oid=0, typelem oid, typarray oid, typinput regproc,
             typoutput regproc, typreceive regproc, typsend regproc, typalign char, typstorage char, typnotnull bool=f,
             typbasetype oid=0, typtypmod int4=-1, typndims int4=0, typcollation oid, typdefault text=null, typacl _text=null,
             typdefaultbin text=null, typsubscript regproc=0, typmodin regproc=0, typmodout regproc=0, typanalyze regproc=0",

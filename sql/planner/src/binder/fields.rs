@@ -72,6 +72,10 @@ impl Binder<'_> {
                 let (bounds, _) = self.array_subscripts(Type::Int2Vector, &subscripts)?;
                 (self.call("name_subscript", [vec![value], bounds].concat())?, rest)
             }
+            ((subscripts, rest), _) if matches!(value.ty, Type::Point | Type::Box) && subscripts.len() == 1 && !subscripts[0].is_slice => {
+                let (bounds, _) = self.array_subscripts(Type::Int2Vector, &subscripts)?;
+                (self.call("array_subscript", [vec![value], bounds].concat())?, rest)
+            }
             ((subscripts, rest), _) if !subscripts.is_empty() => {
                 let (bounds, is_slice) = self.array_subscripts(value.ty, &subscripts)?;
                 (self.call(if is_slice { "array_slice" } else { "array_subscript" }, [vec![value], bounds].concat())?, rest)

@@ -75,7 +75,7 @@ fn to_json(value: &Datum, ty: Type, env: &dyn Env) -> String {
         Datum::Jsonb(json) => return json.to_string(),
         Datum::Timestamp(micros) => return quote(&format_timestamp(*micros, TimeZone::of(ty, env), true)),
         _ if let (Some(element), Some(items)) = (ty.element(), value.as_array()) => {
-            return array::nest(items, &array::dimensions(value, ty), ['[', ']'], &|item| to_json(item, element, env));
+            return array::nest(items, &array::dimensions(value, ty), ['[', ',', ']'], &|item| to_json(item, element, env));
         }
         Datum::Record(fields) if ty.is_row() => {
             let members: Vec<_> =

@@ -61,6 +61,7 @@ pub fn type_category(ty: Type) -> (&'static str, bool) {
         Category::Composite => "C",
         Category::DateTime => "D",
         Category::Enum => "E",
+        Category::Geometric => "G",
         Category::Internal => "Z",
         Category::Network => "I",
         Category::Number => "N",

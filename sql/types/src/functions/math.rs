@@ -1,5 +1,7 @@
 //! Arithmetic and mathematical functions.
 
+mod geometry;
+
 use std::f64::consts::PI;
 use std::iter::successors;
 
@@ -17,6 +19,7 @@ const INTEGER_PAIRS: &[&str] =
 const FLOAT_PAIRS: &[&str] = &["(T, T) T for float4 float8", "(float4, float8) float8", "(float8, float4) float8"];
 
 pub(super) fn register(r: &mut Registry) {
+    geometry::register(r);
     register_integers(r);
     register_floats(r);
     register_numerics(r);

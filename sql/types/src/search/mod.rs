@@ -7,7 +7,7 @@ mod vector;
 mod words;
 
 pub(crate) use self::headline::headline;
-pub(crate) use self::query::{Query, Term};
+pub(crate) use self::query::{Operator, Query, Term};
 pub(crate) use self::rank::{DEFAULT_WEIGHTS, rank, rank_by_cover};
 pub(crate) use self::vector::{Vector, parse_weight};
 pub(crate) use self::words::Configuration;

@@ -1,0 +1,67 @@
+//! The terms of text: the lexemes of a `tsvector`, and trigrams.
+
+use std::collections::BTreeSet;
+
+use super::{Search, TERM_BYTES_MAX, Term};
+use crate::search::{Operator, Query, Vector};
+use crate::trigram::{threshold, words};
+use crate::{Datum, Env, Result};
+
+pub(super) fn lexeme_terms(vector: &Datum) -> Result<BTreeSet<Term>> {
+    Ok(Vector::parse(vector.as_str().unwrap_or_default())?.0.keys().map(|word| lexeme_term(word, false)).collect())
+}
+
+fn lexeme_term(word: &str, is_prefix: bool) -> Term {
+    word.bytes().take(TERM_BYTES_MAX).chain((!is_prefix).then_some(0)).collect()
+}
+
+pub(super) fn lexeme_search(query: &Datum) -> Result<Search> {
+    fn search(query: &Query) -> Search {
+        match query {
+            Query::Empty => Search::NOTHING,
+            Query::Term(term) => Search::term(lexeme_term(&term.word, term.is_prefix)),
+            Query::Not(_) => Search::Everything,
+            Query::Binary(Operator::Or, operands) => Search::any(operands.iter().map(search)),
+            Query::Binary(_, operands) => Search::all(operands.iter().map(search)),
+        }
+    }
+    Query::parse(query.as_str().unwrap_or_default(), None).map(|query| search(&query))
+}
+
+pub(super) fn trigram_terms(text: &Datum) -> Result<BTreeSet<Term>> {
+    Ok(words(text.as_str().unwrap_or_default())?.into_iter().flatten().map(Term::from).collect())
+}
+
+pub(super) fn trigram_search(operator: &str, operand: &Datum, env: &dyn Env) -> Result<Search> {
+    let is_pattern = operator.starts_with("~~");
+    let terms = if is_pattern { pattern_terms(operand.as_str().unwrap_or_default()) } else { trigram_terms(operand)? };
+    let fraction = match operator {
+        "%" => threshold(env, "similarity")?,
+        "%>" => threshold(env, "word_similarity")?,
+        "%>>" => threshold(env, "strict_word_similarity")?,
+        _ => return Ok(Search::all(terms.into_iter().map(Search::term))),
+    };
+    // No measure exceeds the share of the operand's trigrams that the text has. The factor allows for its rounding.
+    let needed = (fraction * 0.9999 * terms.len().max(1) as f64).ceil() as usize;
+    Ok(Search::AtLeast(needed, terms.into_iter().map(Search::term).collect()))
+}
+
+/// The trigrams of every text that matches a `LIKE` pattern. A word is padded only where the pattern shows that it starts or ends.
+fn pattern_terms(pattern: &str) -> BTreeSet<Term> {
+    let (mut terms, mut word, mut bytes) = (BTreeSet::new(), b"  ".to_vec(), pattern.bytes());
+    loop {
+        let next = bytes.next();
+        let is_wildcard = matches!(next, Some(b'%' | b'_'));
+        let literal = if next == Some(b'\\') { bytes.next() } else { next };
+        if let Some(letter) = literal.filter(u8::is_ascii_alphanumeric) {
+            word.push(letter.to_ascii_lowercase());
+            continue;
+        }
+        word.extend((!is_wildcard && word != b"  ").then_some(b' '));
+        terms.extend(word.windows(3).map(Term::from));
+        if next.is_none() {
+            return terms;
+        }
+        word = if is_wildcard { Vec::new() } else { b"  ".to_vec() };
+    }
+}
