@@ -23,7 +23,12 @@ impl Args {
 
     pub(crate) fn arg(mut self, arg: impl AsRef<[u8]>) -> Args {
         let arg = arg.as_ref();
-        _ = write!(self.encoded, "${}\r\n", arg.len());
+        match arg.len() {
+            // Formatting would take longer than copying a short argument.
+            short @ ..10 => self.encoded.extend_from_slice(&[b'$', b'0' + short as u8, b'\r', b'\n']),
+            short @ ..100 => self.encoded.extend_from_slice(&[b'$', b'0' + short as u8 / 10, b'0' + short as u8 % 10, b'\r', b'\n']),
+            long => _ = write!(self.encoded, "${long}\r\n"),
+        }
         self.encoded.extend_from_slice(arg);
         self.encoded.extend_from_slice(b"\r\n");
         self.count += 1;

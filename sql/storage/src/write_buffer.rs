@@ -71,6 +71,13 @@ pub(crate) fn check_key(key: &[u8]) -> Result<()> {
     check_size("index row", key.len(), KEY_BYTES_MAX)
 }
 
+/// Checks the sizes of a write, and returns its memory.
+fn write_bytes(key: &[u8], value: Option<&Bytes>) -> Result<usize> {
+    let value_bytes = value.map_or(0, Bytes::len);
+    check_key(key)?;
+    check_size("row", value_bytes, VALUE_BYTES_MAX).map(|()| WRITE_BYTES + key.len() + value_bytes)
+}
+
 fn check_size(what: &str, size: usize, max: usize) -> Result<()> {
     if size <= max {
         Ok(())
@@ -85,10 +92,20 @@ impl WriteBuffer {
     }
 
     pub(crate) fn write(&mut self, key: Bytes, value: Option<Bytes>) -> Result<()> {
-        let value_bytes = value.as_ref().map_or(0, Bytes::len);
-        check_key(&key)?;
-        check_size("row", value_bytes, VALUE_BYTES_MAX)?;
-        self.bytes += WRITE_BYTES + key.len() + value_bytes;
+        self.charge(write_bytes(&key, value.as_ref())?)?;
+        self.pending.insert(key, value);
+        Ok(())
+    }
+
+    /// Takes linear time if the keys are sorted.
+    pub(crate) fn write_all(&mut self, writes: Vec<(Bytes, Option<Bytes>)>) -> Result<()> {
+        self.charge(writes.iter().map(|(key, value)| write_bytes(key, value.as_ref())).sum::<Result<_>>()?)?;
+        self.pending.append(&mut Writes::from_iter(writes));
+        Ok(())
+    }
+
+    fn charge(&mut self, bytes: usize) -> Result<()> {
+        self.bytes += bytes;
         check_size("transaction", self.bytes, BUFFER_BYTES_MAX)?;
         if let Some((memory, start)) = &self.statement {
             if memory.used() + self.bytes.saturating_sub(*start) > memory.limit() {
@@ -99,7 +116,6 @@ impl WriteBuffer {
             let budget = self.budget.get_or_insert_with(|| memory.sibling(usize::MAX, 0).budget());
             budget.charge_bytes(self.bytes - budget.bytes())?;
         }
-        self.pending.insert(key, value);
         Ok(())
     }
 

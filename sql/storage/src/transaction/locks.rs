@@ -7,6 +7,7 @@ use crate::resp::{Args, Reply};
 use crate::write_buffer::check_key;
 use bytes::Bytes;
 use sql_types::{Error, Result, sqlstate};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// PostgreSQL's row-lock modes.
@@ -125,7 +126,7 @@ impl Transaction {
         let is_level_4 = self.0.database.is_level_4();
         let is_own: Vec<_> = keys.iter().map(|key| self.state().writes.get(key, View::Statement).is_some()).collect();
         let policy = |index: usize| if is_level_4 && !is_own[index] { ROW_WAITS } else { WAITS }[wait as usize];
-        let answers = self.request_locks(keys, mode, &policy).await?;
+        let answers = self.request_locks(keys, &|index| (mode, policy(index))).await?;
         let (mut state, mut rows) = (self.state(), Vec::with_capacity(keys.len()));
         for ((key, (locked, new_key)), is_own) in keys.iter().zip(answers).zip(is_own) {
             let is_lost = locked.changed && locked.value.is_none() && (!is_level_4 || new_key.is_some());
@@ -150,7 +151,7 @@ impl Transaction {
     #[doc(hidden)]
     pub async fn lock_new_keys(&self, keys: &[Bytes], fallback: LockMode) -> Result<Vec<Locked>> {
         let (mode, policy) = if self.0.database.is_level_4() { (LockMode::NoKeyUpdate, "NEW") } else { (fallback, "WAIT") };
-        Ok(self.with_own_writes(keys, self.request_locks(keys, mode, &|_| policy).await?))
+        Ok(self.with_own_writes(keys, self.request_locks(keys, &|_| (mode, policy)).await?))
     }
 
     /// Like [`Transaction::lock_keys`], but a transaction without a snapshot stays without one.
@@ -166,7 +167,14 @@ impl Transaction {
 
     /// Locks keys, which need not exist, and reads them.
     pub async fn lock_keys(&self, keys: &[Bytes], mode: LockMode, wait: LockWait) -> Result<Vec<Locked>> {
-        Ok(self.with_own_writes(keys, self.request_locks(keys, mode, &|_| WAITS[wait as usize]).await?))
+        Ok(self.with_own_writes(keys, self.request_locks(keys, &|_| (mode, WAITS[wait as usize])).await?))
+    }
+
+    /// Waits for each key in its own mode, in key order. Two such requests cannot deadlock with each other.
+    #[doc(hidden)]
+    pub async fn lock_each(&self, locks: BTreeMap<Bytes, LockMode>) -> Result<()> {
+        let (keys, modes): (Vec<_>, Vec<_>) = locks.into_iter().unzip();
+        self.request_locks(&keys, &|index| (modes[index], WAITS[LockWait::Block as usize])).await.map(drop)
     }
 
     fn with_own_writes(&self, keys: &[Bytes], answers: Vec<Answer>) -> Vec<Locked> {
@@ -178,15 +186,17 @@ impl Transaction {
         results.collect()
     }
 
-    /// Also takes the pending guards. `policy` gives the engine's policy for the key at each position.
-    async fn request_locks(&self, keys: &[Bytes], mode: LockMode, policy: &(dyn Fn(usize) -> &'static str + Sync)) -> Result<Vec<Answer>> {
+    /// Also takes the pending guards. `request` gives the mode and the engine's policy for the key at each position.
+    async fn request_locks(&self, keys: &[Bytes], request: &(dyn Fn(usize) -> (LockMode, &'static str) + Sync)) -> Result<Vec<Answer>> {
         keys.iter().try_for_each(|key| check_key(key))?;
         let _locking = self.0.locking.lock().await;
-        let mode = ["KEYSHARE", "SHARE", "NOKEYUPDATE", "UPDATE"][mode as usize];
         let guards = self.state().pending_guards.clone();
         let shared: Vec<usize> = (0..keys.len()).filter(|index| !self.state().is_known_empty(&keys[*index])).collect();
         let mut wanted: Vec<_> = guards.iter().map(|key| ("KEYSHARE", "GUARD", key)).collect();
-        wanted.extend(shared.iter().map(|index| (mode, policy(*index), &keys[*index])));
+        wanted.extend(shared.iter().map(|&index| {
+            let (mode, policy) = request(index);
+            (["KEYSHARE", "SHARE", "NOKEYUPDATE", "UPDATE"][mode as usize], policy, &keys[index])
+        }));
         let mut replies = Vec::with_capacity(wanted.len());
         while replies.len() < wanted.len() {
             replies.extend(self.lock_batch(&wanted[replies.len()..]).await?);
