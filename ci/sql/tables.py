@@ -39,7 +39,6 @@ INDEXES = [
 ]
 UNSUPPORTED = {
     "CREATE TABLE x (a int) INHERITS (y)": "INHERITS",
-    "CREATE TABLE x (a int, EXCLUDE (a WITH =))": "EXCLUDE",
     'CREATE TABLE x (a text COLLATE "en_US")': "collation",
     "CREATE RULE x AS ON INSERT TO x DO NOTHING": "CREATE RULE",
     "CREATE FUNCTION f() RETURNS int LANGUAGE c AS 'f'": "language",

@@ -21,7 +21,8 @@ pub fn inherited_index<'a>(catalog: &Catalog, parent: &Table, index: &Index, par
         let (moved, options) = (|position| position_in(partition, table, position), catalog.objects().index_options(table.oid, index.oid));
         let keys: Vec<_> = moved_keys(&index.keys, &moved).into_iter().map(|key| (key.value, key.descending, key.nulls_first)).collect();
         let constraint = table.constraints.iter().find(|constraint| constraint.index() == Some(index.oid));
-        let options = IndexOptions { included: options.included.iter().copied().map(moved).collect(), ..options };
+        let included = options.included.iter().copied().map(moved).collect();
+        let options = IndexOptions { included, is_directed: false, parameters: Vec::new(), ..options };
         (keys, index.predicate.as_deref().map(|text| move_columns(text, moved)), index.unique, constraint.is_some(), options)
     };
     let wanted = describe(parent, index);

@@ -10,6 +10,8 @@
 //! | Row: primary key, or a generated row number | The column values; columns added later are absent, and read as their [`missing_value`] |
 //! | Unique index entry without NULLs: indexed values | The row's key without its identifier |
 //! | Other index entry: indexed values, row's key | The same |
+//! | Either entry, with `INCLUDE` | 0xFF, the length of that key in 2 bytes, the key, and the row with NULL for other columns |
+//! | Entry of another method than B-tree: key part, [term](sql_types::index), row's key | The row's key without its identifier |
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -28,6 +30,9 @@ pub(crate) const CATALOG: u32 = 0;
 pub(crate) const NOTIFICATIONS: u32 = 1;
 pub(crate) const CATALOG_LOG: u32 = 2;
 pub(crate) const PREFIX_BYTES: usize = 4;
+/// Starts the value of an index entry that has columns. No encoded key starts with it.
+const COVERING: u8 = 0xFF;
+const COVERED_BYTES_MAX: usize = 2048;
 
 /// The kinds of catalog record, in key order.
 pub(crate) mod record {
@@ -87,7 +92,26 @@ pub(crate) fn push_key(key: &mut Vec<u8>, value: &Datum) {
 
 /// The key of the row that an index entry's value points to.
 pub(crate) fn referenced_key(table: &Table, entry: &[u8]) -> Bytes {
-    [&table.storage.to_be_bytes(), entry].concat().into()
+    [&table.storage.to_be_bytes(), split_entry(entry).0].concat().into()
+}
+
+/// The row encoding of the columns in an index entry's value. It is empty if the entry has none.
+pub(crate) fn covered_columns(entry: &[u8]) -> &[u8] {
+    split_entry(entry).1
+}
+
+fn split_entry(entry: &[u8]) -> (&[u8], &[u8]) {
+    match entry {
+        [COVERING, high, low, rest @ ..] => rest.split_at(rest.len().min(u16::from_be_bytes([*high, *low]).into())),
+        key => (key, &[]),
+    }
+}
+
+/// The value of an index entry that has these first columns of a row, unless they are too large.
+pub(crate) fn covering_entry(table: &Table, row_key: &[u8], columns: &[Datum]) -> Option<Bytes> {
+    let (key, columns) = (&row_key[PREFIX_BYTES..], encode_row(table, columns, &mut Vec::new()));
+    let length = u16::try_from(key.len()).ok().filter(|_| columns.len() <= COVERED_BYTES_MAX)?;
+    Some([&[COVERING][..], &length.to_be_bytes(), key, &columns].concat().into())
 }
 
 /// The storage key in a row's pseudo-column.

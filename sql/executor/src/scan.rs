@@ -9,7 +9,7 @@ use sql_planner::schema::TableKind;
 use sql_storage::{KeyRange, ScanOptions, View};
 use sql_types::{Datum, Result};
 
-use crate::access::{AccessPath, Keys};
+use crate::access::{AccessPath, Keys, Needs};
 use crate::partitions::convert;
 use crate::rules::Rules;
 use crate::{Context, Row, layout, leave_io_thread};
@@ -104,7 +104,7 @@ impl Cursor {
                 TableKind::MaterializedView(view) if !view.populated && matches!(self.view, View::Statement) => {
                     bail!(OBJECT_NOT_IN_PREREQUISITE_STATE, "materialized view \"{}\" has not been populated", table.name)
                 }
-                _ => match self.path.keys(context).await? {
+                _ => match self.path.keys_in(context, self.view).await? {
                     Keys::Points(keys) => self.points = keys.into(),
                     Keys::Ranges { ranges, exact } => (self.ranges, self.exact) = (ranges.into(), exact),
                 },
@@ -127,8 +127,14 @@ impl Cursor {
             let Some(page) = self.next_page(context).await? else { return Ok(None) };
             self.entries = page.into();
         }
-        let entries = self.entries.drain(..self.entries.len().min(BATCH_ROWS));
+        let entries: Page = self.entries.drain(..self.entries.len().min(BATCH_ROWS)).collect();
         let (table, mut rows, mut keys) = (self.path.table(), Page::new(), Vec::with_capacity(entries.len()));
+        // The rows that are fetched come last, so either all are or none.
+        let is_covered = self.exact
+            && match self.path.needs {
+                Needs::Entry => entries.iter().all(|(_, value)| !layout::covered_columns(value).is_empty()),
+                needs => needs == Needs::Key,
+            };
         for (key, value) in entries {
             let is_row = key.starts_with(&table.storage.to_be_bytes());
             let key = if is_row { key } else { layout::referenced_key(table, &value) };
@@ -139,7 +145,11 @@ impl Cursor {
                 }
                 budget.charge_bytes(key.len() + 2 * size_of::<Bytes>())?;
             }
-            if is_row { rows.push((key, value)) } else { keys.push(key) }
+            match () {
+                () if is_row => rows.push((key, value)),
+                () if is_covered => rows.push((key, value.slice_ref(layout::covered_columns(&value)))),
+                () => keys.push(key),
+            }
         }
         rows.extend(fetch(context, keys, self.view).await?);
         Ok(Some(rows))

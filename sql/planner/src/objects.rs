@@ -353,10 +353,3 @@ impl Policy {
         self.command == '*' || self.command == code
     }
 }
-
-impl IndexOptions {
-    /// The other methods are recorded, and have no entries.
-    pub fn has_entries(&self) -> bool {
-        matches!(self.method.as_deref(), None | Some("hash"))
-    }
-}

@@ -232,7 +232,6 @@ nodes! {
 
     AccessPriv { priv_name: String, cols: Names }
     AlterTableCmd { subtype: String, name: String, newowner: RoleSpec, def: Node, behavior: DropBehavior, missing_ok: bool }
-    IndexElem { name: String, expr: Node, collation: Names, opclass: Names, ordering: SortByDir, nulls_ordering: SortByNulls }
         MergeWhenClause {
         match_kind: String, command_type: String, r#override: Overriding, condition: Node, target_list: Vec<ResTarget>, values: Vec<Node>,
     }
@@ -378,7 +377,7 @@ nodes! {
         contype: String, conname: String, deferrable: bool, initdeferred: bool, is_enforced: bool, skip_validation: bool,
         is_no_inherit: bool, raw_expr: Node, generated_when: String, generated_kind: String, keys: Names, options: Vec<DefElem>,
         indexspace: String, access_method: String, pktable: RangeVar, fk_attrs: Names, pk_attrs: Names, fk_matchtype: String,
-        fk_upd_action: String, fk_del_action: String, including: Names,
+        fk_upd_action: String, fk_del_action: String, including: Names, exclusions: Vec<Node>, where_clause: Node,
         nulls_not_distinct: bool, indexname: String, location: Location,
     }
     CreatedbStmt { dbname: String, options: Vec<DefElem> }
@@ -395,6 +394,10 @@ nodes! {
     GrantStmt {
         is_grant: bool, targtype: String, objtype: String, objects: Vec<Node>, privileges: Vec<AccessPriv>, grantees: Vec<RoleSpec>,
         behavior: DropBehavior,
+    }
+    IndexElem {
+        name: String, expr: Node, collation: Names, opclass: Names, opclassopts: Vec<DefElem>, ordering: SortByDir,
+        nulls_ordering: SortByNulls,
     }
     IndexStmt {
         idxname: String, relation: RangeVar, access_method: String, table_space: String, index_params: Vec<IndexElem>,

@@ -33,7 +33,6 @@ const CLAUSES: &[(&str, &str)] = &[
     ("compression", "COMPRESSION"),
     ("constrrel", "FROM in a constraint trigger"),
     ("cycle_clause", "the CYCLE clause"),
-    ("exclusions", "an EXCLUDE constraint"),
     ("fk_del_set_cols", "a referential action with a column list"),
     ("grant_option", "a grant option"),
     ("grantor", "GRANTED BY"),

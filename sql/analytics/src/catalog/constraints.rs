@@ -30,6 +30,7 @@ pub(super) fn all<'a>(selection: &Selection<'a>) -> impl Iterator<Item = (Option
 
 fn describe(context: &Context, domain: Option<&Object>, table: &Table, constraint: &Constraint) -> Row {
     let (kind, _, key) = definitions::constraint_kind(constraint);
+    let kind = if definitions::is_exclusion(context, table, constraint) { "x" } else { kind };
     let check = if let ConstraintKind::Check(text) = &constraint.kind { Some(&**text) } else { None };
     let numbers = |columns: &[usize]| optional_array(columns.iter().copied().map(ordinal).filter(|_| domain.is_none()));
     let (deferral, parent) = (definitions::deferral(context, table, constraint), partitions::parent_constraint(context, table, constraint));

@@ -27,7 +27,7 @@ pub(super) fn target(context: &Context, table: &Table, pretty: bool) -> String {
 
 /// The index of a deferrable key is not unique itself.
 pub(super) fn is_unique(index: &Index, options: &IndexOptions) -> bool {
-    index.unique || options.deferral.is_some()
+    index.unique || (options.deferral.is_some() && options.exclusion.is_empty())
 }
 
 /// The default that the user declared. An identity column has none.
@@ -50,13 +50,29 @@ pub(super) fn index(context: &Context, table: &Table, index: &Index, pretty: boo
         options.method.as_deref().unwrap_or("btree"),
         keys.join(", ")
     );
-    text.extend([&*included(table, &options), nulls(&options)]);
+    text.extend([&*included(table, &options), nulls(&options), &*parameters(&options)]);
     text.extend(index.predicate.as_ref().map(|text| format!(" WHERE {}", sql(context, table, text, pretty))));
     text
 }
 
 fn included(table: &Table, options: &IndexOptions) -> String {
     if options.included.is_empty() { String::new() } else { format!(" INCLUDE ({})", column_list(table, &options.included)) }
+}
+
+fn parameters(options: &IndexOptions) -> String {
+    let print =
+        |(name, value): &(String, String)| format!("{name}={}", if quote_ident(value) == *value { value.clone() } else { string(value) });
+    let all: Vec<_> = options.parameters.iter().map(print).collect();
+    if all.is_empty() { String::new() } else { format!(" WITH ({})", all.join(", ")) }
+}
+
+fn exclusion(context: &Context, table: &Table, index: &Index, options: &IndexOptions, pretty: bool) -> String {
+    let element = |(key, operator)| format!("{}{} WITH {operator}", key_value(context, table, key, pretty), key_options(context, key));
+    let (method, elements) =
+        (options.method.as_deref().unwrap_or("btree"), Vec::from_iter(index.keys.iter().zip(&options.exclusion).map(element)));
+    let mut text = format!("EXCLUDE USING {method} ({}){}{}", elements.join(", "), included(table, options), parameters(options));
+    text.extend(index.predicate.as_ref().map(|text| format!(" WHERE ({})", sql(context, table, text, pretty))));
+    text
 }
 
 fn nulls(options: &IndexOptions) -> &'static str {
@@ -101,6 +117,9 @@ pub(super) fn constraint(context: &Context, table: &Table, constraint: &Constrai
     let options = context.catalog().objects().index_options(table.oid, constraint.index().unwrap_or(0));
     let mut text = match &constraint.kind {
         ConstraintKind::PrimaryKey(_) => format!("PRIMARY KEY ({columns}){}", included(table, &options)),
+        ConstraintKind::Unique(oid) if !options.exclusion.is_empty() => {
+            exclusion(context, table, table.indexes.iter().find(|index| index.oid == *oid)?, &options, pretty)
+        }
         ConstraintKind::Unique(_) => format!("UNIQUE{} ({columns}){}", nulls(&options), included(table, &options)),
         ConstraintKind::Check(text) => format!("CHECK ({})", sql(context, table, text, pretty)),
         ConstraintKind::ForeignKey(key) => format!("FOREIGN KEY ({columns}) REFERENCES {}", reference(context, key)?),
@@ -116,6 +135,10 @@ pub(super) fn deferral(context: &Context, table: &Table, constraint: &Constraint
         ConstraintKind::ForeignKey(key) => Deferral { deferrable: key.deferrable, initially_deferred: key.initially_deferred },
         _ => context.catalog().objects().index_options(table.oid, constraint.index().unwrap_or(0)).deferral.unwrap_or_default(),
     }
+}
+
+pub(super) fn is_exclusion(context: &Context, table: &Table, constraint: &Constraint) -> bool {
+    constraint.index().is_some_and(|index| !context.catalog().objects().index_options(table.oid, index).exclusion.is_empty())
 }
 
 pub(super) fn column_list(table: &Table, positions: &[usize]) -> String {

@@ -146,7 +146,8 @@ fn tables_and_views<'a>(selection: &Selection<'a>) -> impl Iterator<Item = &'a T
 }
 
 fn constraints<'a>(selection: &Selection<'a>) -> impl Iterator<Item = (&'a Table, &'a Constraint)> + use<'a> {
-    accessible(selection).flat_map(|table| table.constraints.iter().map(move |constraint| (table, constraint)))
+    let (context, all) = (selection.context, accessible(selection).flat_map(|table| table.constraints.iter().map(move |own| (table, own))));
+    all.filter(move |(table, constraint)| !definitions::is_exclusion(context, table, constraint))
 }
 
 /// The database, schema and name of an object in the same schema as `table`.

@@ -52,7 +52,7 @@ pub(super) const TABLES: &[Declaration] = &[
         oid: 2610,
         name: "pg_index",
         columns: "indexrelid oid, indrelid oid, indnatts int2, indnkeyatts int2, indisunique bool, indnullsnotdistinct bool,
-                  indisprimary bool, indisexclusion bool=f, indimmediate bool, indisclustered bool=f, indisvalid bool=t,
+                  indisprimary bool, indisexclusion bool, indimmediate bool, indisclustered bool=f, indisvalid bool,
                   indcheckxmin bool=f, indisready bool=t, indislive bool=t, indisreplident bool=f, indkey int2vector,
                   indcollation oidvector, indclass oidvector, indoption int2vector, indexprs text, indpred text",
         source: Source::PerRelation(|context, table| table.indexes.iter().map(|index| index_row(context, table, index)).collect()),
@@ -108,6 +108,9 @@ fn classes<'a>(selection: &Selection<'a>) -> Vec<Class<'a>> {
 
 fn class_row(context: &Context, &Class { ref table, kind, method, is_partition }: &Class) -> Row {
     let options = context.catalog().objects().options(table.oid);
+    let parameters =
+        context.catalog().index(table.oid).map(|(owner, _)| context.catalog().objects().index_options(owner.oid, table.oid).parameters);
+    let parameters = parameters.unwrap_or_default();
     row![
         table.oid,
         &*table.name,
@@ -131,7 +134,7 @@ fn class_row(context: &Context, &Class { ref table, kind, method, is_partition }
         if matches!(kind, "r" | "p" | "m") { "d" } else { "n" },
         is_partition,
         access_list(&table.owner, &table.grants, if kind == "S" { SEQUENCE_PRIVILEGES } else { TABLE_PRIVILEGES }),
-        optional_array(options.view.iter().map(|(name, value)| format!("{name}={value}"))),
+        optional_array(options.view.clone().into_iter().chain(parameters).map(|(name, value)| format!("{name}={value}"))),
         partitions::bound(context, table),
         table.statistics.as_ref().map_or(0, |statistics| statistics.bytes.div_ceil(PAGE_BYTES) as i64),
     ]
@@ -248,7 +251,9 @@ fn index_row(context: &Context, table: &Table, index: &Index) -> Row {
         definitions::is_unique(index, &options),
         options.nulls_not_distinct,
         table.constraints.iter().any(|constraint| matches!(constraint.kind, ConstraintKind::PrimaryKey(oid) if oid == index.oid)),
+        !options.exclusion.is_empty(),
         options.deferral.is_none(),
+        !options.is_invalid,
         array(all.iter().map(|key| key.column().map_or(0, ordinal))),
         array(keys().map(|(_, ty)| types::property(ty, "typcollation"))),
         array(keys().map(|(key, ty)| builtin::operator_class(method, key.operator_class.as_deref(), ty))),

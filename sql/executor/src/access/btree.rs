@@ -57,9 +57,9 @@ impl BtreeSearch {
         plain.chain(self.row_bounds.iter().map(|bound| (bound.conjunct, false)))
     }
 
-    /// The number of key parts that are searched by equality.
-    pub(super) fn equal_parts(&self) -> usize {
-        self.equalities.len()
+    /// The key parts that are searched by equality.
+    pub(super) fn equal_parts(&self) -> Vec<usize> {
+        (0..self.equalities.len()).collect()
     }
 
     /// Whether each combination of operands is a whole key, which at most one row has.

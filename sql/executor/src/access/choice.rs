@@ -3,16 +3,20 @@
 use std::collections::BTreeMap;
 
 use sql_planner::{Expr, ExprKind, SortKey};
+use sql_storage::View;
 use sql_types::Result;
 
 use super::Keys;
 use super::btree::BtreeSearch;
 use super::selectivity::DEFAULT_SELECTIVITY;
+use super::terms::TermSearch;
 use crate::Context;
 use crate::rules::Rules;
 
 /// The cost of reading a row through a secondary index, relative to scanning it.
 const INDEX_FETCH_COST: f64 = 3.0;
+/// The same for an index of terms, whose rows are checked again.
+const TERM_FETCH_COST: f64 = 3.5;
 /// How many levels of `OR` within `AND` are searched.
 const UNION_DEPTH_MAX: usize = 3;
 
@@ -44,7 +48,12 @@ pub(super) struct Choice {
 pub(super) struct IndexSearch {
     /// The position of the index.
     pub(super) index: usize,
-    pub(super) method: BtreeSearch,
+    pub(super) method: Method,
+}
+
+pub(super) enum Method {
+    Btree(BtreeSearch),
+    Terms(TermSearch),
 }
 
 /// What the rows of one table are wanted for.
@@ -60,6 +69,11 @@ impl Demand<'_> {
     pub(super) fn choose(self, conjuncts: &[&Expr]) -> Choice {
         let scan = Choice::scan(if self.rules.scan_methods.sequential { 1.0 } else { f64::INFINITY });
         if self.rules.partitions.is_some() { scan } else { self.improve(scan, conjuncts, 0) }
+    }
+
+    /// Uses one index if it helps at all.
+    pub(super) fn choose_index(self, position: usize, conjuncts: &[&Expr]) -> Choice {
+        self.search(position, conjuncts).unwrap_or(Choice::scan(1.0))
     }
 
     fn improve(self, mut best: Choice, conjuncts: &[&Expr], depth: usize) -> Choice {
@@ -80,10 +94,16 @@ impl Demand<'_> {
         if !index.covers(conjuncts) || !(methods.index || methods.bitmap) {
             return None;
         }
+        let partial = if index.predicate.is_some() { DEFAULT_SELECTIVITY } else { 1.0 };
+        if index.has_terms() {
+            let method = TermSearch::new(table, index, conjuncts);
+            let (used, cost) = (BTreeMap::from_iter(method.conjuncts()), method.selectivity() * partial * TERM_FETCH_COST);
+            let searches = vec![IndexSearch { index: position, method: Method::Terms(method) }];
+            return (methods.bitmap && !used.is_empty()).then_some(Choice { searches, used, backward: None, cost });
+        }
         let method = BtreeSearch::new(index, conjuncts);
         let (used, backward) =
             (BTreeMap::from_iter(method.conjuncts()), method.direction(table, index, self.order).filter(|_| methods.index));
-        let partial = if index.predicate.is_some() { DEFAULT_SELECTIVITY } else { 1.0 };
         let fetch = if index.definition.primary { 1.0 } else { INDEX_FETCH_COST };
         let order = match (backward, self.limited) {
             (None, _) if used.is_empty() && index.predicate.is_none() => return None,
@@ -92,7 +112,7 @@ impl Demand<'_> {
             (Some(_), true) => 0.1,
         };
         let cost = method.selectivity(table, index) * partial * fetch * order;
-        Some(Choice { searches: vec![IndexSearch { index: position, method }], used, backward, cost })
+        Some(Choice { searches: vec![IndexSearch { index: position, method: Method::Btree(method) }], used, backward, cost })
     }
 
     /// Searches for each alternative of one conjunct together with the plain conjuncts, if that costs less than `cost_max`.
@@ -125,7 +145,18 @@ impl Choice {
 }
 
 impl IndexSearch {
-    pub(super) async fn keys(&self, context: &Context, rules: &Rules) -> Result<Keys> {
-        self.method.keys(context, &rules.indexes[self.index]).await
+    pub(super) async fn keys(&self, context: &Context, rules: &Rules, view: View) -> Result<Keys> {
+        match &self.method {
+            Method::Btree(search) => search.keys(context, &rules.indexes[self.index]).await,
+            Method::Terms(search) => Box::pin(search.keys(context, &rules.table, &rules.indexes[self.index], view)).await,
+        }
+    }
+
+    /// The key parts that are searched by equality.
+    pub(super) fn equal_parts(&self) -> Vec<usize> {
+        match &self.method {
+            Method::Btree(search) => search.equal_parts(),
+            Method::Terms(search) => search.equal_parts(),
+        }
     }
 }

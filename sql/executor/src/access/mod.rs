@@ -6,6 +6,7 @@ mod btree;
 mod choice;
 mod condition;
 mod selectivity;
+mod terms;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,11 +14,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sql_planner::schema::Table;
 use sql_planner::{Comparison, Expr, ExprKind, SortKey};
-use sql_storage::KeyRange;
+use sql_storage::{KeyRange, View};
 use sql_types::{Datum, Result, Type};
 
 pub(crate) use self::choice::ScanMethods;
-use self::choice::{Choice, Demand};
+use self::choice::{Choice, Demand, Method};
 use self::condition::{Condition, Form, RowComparison};
 use crate::partitions::{position_in, translate};
 use crate::rules::{BoundIndex, Rules};
@@ -34,7 +35,18 @@ pub(crate) struct AccessPath {
     pub(crate) residual: Option<Expr>,
     /// By position, the columns to decode.
     pub(crate) wanted: Vec<bool>,
+    /// Enough unless the keys are not exact.
+    pub(crate) needs: Needs,
     choice: Choice,
+}
+
+/// What is needed of each row that a secondary index finds.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Needs {
+    Key,
+    /// Only the columns that the entries cover.
+    Entry,
+    Row,
 }
 
 /// The keys that one execution reads, in scan order. Each belongs to the table or to one of its indexes.
@@ -57,14 +69,32 @@ impl AccessPath {
     }
 
     /// Prefers an index that yields `order`, strongly so if only the first rows are needed.
-    pub(crate) fn ordered(rules: Arc<Rules>, filter: Option<Expr>, mut columns: BTreeSet<usize>, order: &[SortKey], limited: bool) -> Self {
+    pub(crate) fn ordered(rules: Arc<Rules>, filter: Option<Expr>, columns: BTreeSet<usize>, order: &[SortKey], limited: bool) -> Self {
         let conjuncts = filter.as_ref().map(Expr::conjuncts).unwrap_or_default();
         let choice = Demand { rules: &rules, order, limited }.choose(&conjuncts);
+        Self::with_choice(rules, filter, columns, choice)
+    }
+
+    /// Finds the keys of the rows with one index, or else with a scan.
+    pub(crate) fn through(rules: Arc<Rules>, index: usize, filter: Expr) -> Self {
+        let choice = Demand { rules: &rules, order: &[], limited: false }.choose_index(index, &filter.conjuncts());
+        Self::with_choice(rules.clone(), Some(filter), [rules.table.key_position()].into(), choice)
+    }
+
+    fn with_choice(rules: Arc<Rules>, filter: Option<Expr>, mut columns: BTreeSet<usize>, choice: Choice) -> Self {
+        let conjuncts = filter.as_ref().map(Expr::conjuncts).unwrap_or_default();
         let rest = (0..conjuncts.len()).filter(|position| choice.used.get(position) != Some(&true));
         let rest: Vec<_> = rest.map(|position| conjuncts[position].clone()).collect();
+        let mut read: BTreeSet<_> = rest.iter().flat_map(Expr::columns).chain(columns.iter().copied()).collect();
+        read.remove(&rules.table.key_position());
+        let needs = match &choice.searches[..] {
+            _ if read.is_empty() => Needs::Key,
+            [search] if read.is_subset(&rules.indexes[search.index].covered) => Needs::Entry,
+            _ => Needs::Row,
+        };
         columns.extend(filter.iter().flat_map(Expr::columns));
         let wanted = (0..=rules.table.key_position()).map(|position| columns.contains(&position)).collect();
-        Self { residual: (!rest.is_empty()).then(|| Expr::and(rest)), rules, filter, wanted, choice }
+        Self { residual: (!rest.is_empty()).then(|| Expr::and(rest)), rules, filter, wanted, needs, choice }
     }
 
     pub(crate) fn table(&self) -> &Table {
@@ -97,7 +127,7 @@ impl AccessPath {
 
     /// Whether several of its keys can lead to one row.
     pub(crate) fn may_repeat(&self) -> bool {
-        self.choice.searches.len() > 1
+        self.choice.searches.len() > 1 || self.indexes().any(BoundIndex::has_terms)
     }
 
     pub(crate) fn is_ordered(&self) -> bool {
@@ -112,25 +142,27 @@ impl AccessPath {
     pub(crate) fn is_primary_key_lookup(&self) -> bool {
         let [search] = &self.choice.searches[..] else { return false };
         let index = &self.rules.indexes[search.index];
-        index.definition.primary && self.residual.is_none() && search.method.reads_one_point(index)
+        index.definition.primary && self.residual.is_none() && matches!(&search.method, Method::Btree(own) if own.reads_one_point(index))
     }
 
     /// Whether every index is searched by equality on one of these columns.
     pub(crate) fn searches_any(&self, columns: &[usize]) -> bool {
         self.uses_index()
             && self.choice.searches.iter().zip(self.indexes()).all(|(search, index)| {
-                let keys = &index.definition.keys[..search.method.equal_parts()];
-                keys.iter().any(|key| key.column().is_some_and(|column| columns.contains(&column)))
+                search
+                    .equal_parts()
+                    .into_iter()
+                    .any(|part| index.definition.keys[part].column().is_some_and(|column| columns.contains(&column)))
             })
     }
 
     pub(crate) fn describe(&self) -> String {
         let names = Vec::from_iter(BTreeSet::from_iter(self.indexes().map(|index| index.definition.name.as_str()))).join(", ");
-        let table = &self.table().name;
+        let (table, only) = (&self.table().name, if self.needs == Needs::Entry { " Only" } else { "" });
+        let direction = if self.is_backward() { " Backward" } else { "" };
         match () {
             () if self.may_repeat() => format!("Bitmap Index Scan using {names} on {table}"),
-            () if self.is_backward() => format!("Index Scan Backward using {names} on {table}"),
-            () if self.uses_index() => format!("Index Scan using {names} on {table}"),
+            () if self.uses_index() => format!("Index{only} Scan{direction} using {names} on {table}"),
             () if self.rules.partitions.is_some() => format!("Append on {table}"),
             () => format!("Seq Scan on {table}"),
         }
@@ -161,10 +193,15 @@ impl AccessPath {
 
     /// Evaluates the operands. One may be a volatile subquery, which then runs, once for the whole statement.
     pub(crate) async fn keys(&self, context: &Context) -> Result<Keys> {
+        self.keys_in(context, View::Statement).await
+    }
+
+    /// The keys may leave out ranges that are empty in `view`.
+    pub(crate) async fn keys_in(&self, context: &Context, view: View) -> Result<Keys> {
         let mut keys = match &self.choice.searches[..] {
             [] => Keys::Ranges { ranges: vec![layout::range(self.table().storage)], exact: true },
-            [search] => search.keys(context, &self.rules).await?,
-            _ => Box::pin(self.union_keys(context)).await?,
+            [search] => search.keys(context, &self.rules, view).await?,
+            _ => Box::pin(self.union_keys(context, view)).await?,
         };
         match &mut keys {
             _ if !self.is_backward() => {}
@@ -174,11 +211,11 @@ impl AccessPath {
         Ok(keys)
     }
 
-    async fn union_keys(&self, context: &Context) -> Result<Keys> {
+    async fn union_keys(&self, context: &Context, view: View) -> Result<Keys> {
         let (mut points, mut ranges, mut is_exact) = (BTreeSet::new(), BTreeSet::new(), true);
         for search in &self.choice.searches {
             context.check_interrupt()?;
-            match search.keys(context, &self.rules).await? {
+            match search.keys(context, &self.rules, view).await? {
                 Keys::Points(own) => points.extend(own),
                 Keys::Ranges { ranges: own, exact } => {
                     ranges.extend(own);

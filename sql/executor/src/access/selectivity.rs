@@ -8,6 +8,8 @@ use super::condition::{Condition, Form};
 
 /// Also the most for an equality, which keeps indexes in use for a table that was analyzed while nearly empty.
 pub(super) const DEFAULT_SELECTIVITY: f64 = 0.25;
+/// For containment, overlap, text search and similar operators.
+pub(super) const MATCH_SELECTIVITY: f64 = 0.01;
 const DEFAULT_DISTINCT_VALUES: u64 = 200;
 
 /// For a condition on `key`.

@@ -216,6 +216,7 @@ impl Editor {
             .iter()
             .flat_map(|index| index.expressions())
             .try_for_each(|expr| require_immutable(expr, "an index"))?;
+        self.check_operator_classes(oid)?;
         self.revalidate_foreign_keys(oid, position, keeps_rows && (ty == old.ty || !proofs::is_timestamp(ty))).await
     }
 

@@ -11,8 +11,8 @@ use sql_types::{CastContext, Error, Result, Type, Volatility, can_cast};
 
 use super::{Editor, column_positions, find_constraint};
 use crate::context::is_temporary_schema;
-use crate::rules::CONDITION;
-use crate::syntax::{ConstraintDefinition, ObjectKind, Reference, Rule, UniqueKey};
+use crate::rules::{BoundIndex, CONDITION};
+use crate::syntax::{ConstraintDefinition, ExclusionDefinition, ObjectKind, Reference, Rule, UniqueKey};
 
 impl Editor {
     pub(super) async fn add_constraint(&mut self, oid: Oid, definition: &ConstraintDefinition) -> Result<()> {
@@ -24,6 +24,7 @@ impl Editor {
         };
         let (name, kind) = match &definition.rule {
             Rule::Unique(key) => return self.add_key(table, definition.name.as_deref(), columns, key).await,
+            Rule::Exclusion(exclusion) => return Box::pin(self.add_exclusion(table, definition.name.as_deref(), exclusion)).await,
             Rule::Check(condition) => {
                 let (text, bound) = self.define_check(condition, &table)?;
                 columns.extend(bound.columns());
@@ -55,6 +56,7 @@ impl Editor {
             included: column_positions(&table, &key.included)?,
             nulls_not_distinct: key.nulls_not_distinct,
             deferral,
+            parameters: self.recorded(&key.parameters).await?,
             ..IndexOptions::default()
         };
         if let Some(name) = &key.index {
@@ -65,6 +67,8 @@ impl Editor {
                 .ok_or_else(|| error!(UNDEFINED_OBJECT, "index \"{name}\" does not exist"))?;
             let is_free = table.constraints.iter().all(|constraint| constraint.index() != Some(index.oid));
             ensure!(is_free, OBJECT_NOT_IN_PREREQUISITE_STATE, "index \"{name}\" is already associated with a constraint");
+            let is_valid = !self.catalog().objects().index_options(table.oid, index.oid).is_invalid;
+            ensure!(is_valid, OBJECT_NOT_IN_PREREQUISITE_STATE, "index \"{name}\" is not valid");
             let found = index.columns().filter(|_| index.unique && index.predicate.is_none());
             columns = found.ok_or_else(|| error!(WRONG_OBJECT_TYPE, "\"{name}\" is not a unique index on columns of the whole table"))?;
             options = IndexOptions { deferral, is_directed: false, ..self.catalog().objects().index_options(table.oid, index.oid) };
@@ -93,9 +97,28 @@ impl Editor {
         self.add_key_index(table, index, options, key.primary).await
     }
 
+    async fn add_exclusion(&mut self, table: Table, name: Option<&str>, exclusion: &ExclusionDefinition) -> Result<()> {
+        let (index, options) = self.define_index(&table, &exclusion.shape, name, "excl").await?;
+        self.require_unused_name(&table.schema, &index.name).and_then(|()| require_unused_constraint_name(&table, &index.name))?;
+        let deferral = Some(exclusion.deferral).filter(|deferral| deferral.deferrable);
+        let options = IndexOptions { exclusion: exclusion.operators.clone(), deferral, ..options };
+        let bound = BoundIndex::new(&self.catalog(), &table, &index, options.clone())?;
+        for (part, (key, operator)) in bound.keys.iter().zip(&exclusion.operators).enumerate() {
+            sql_types::resolve_operator(operator, &[key.ty; 2])?;
+            let is_usable = match (bound.classes.get(part), operator.as_str()) {
+                (Some(class), "<>") => exclusion.shape.method == "gist" && (class.is_scalar() || matches!(key.ty, Type::Inet | Type::Cidr)),
+                (Some(class), "=" | "&&" | "-|-" | "~=") => class.supports(operator, key.ty),
+                (class, operator) => class.is_none() && operator == "=",
+            };
+            ensure!(is_usable, WRONG_OBJECT_TYPE, "operator {operator} is not a commutative operator of the index's class for {}", key.ty);
+        }
+        self.add_key_index(table, index, options, false).await
+    }
+
     /// Adds a constraint together with the index that enforces it.
     pub(super) async fn add_key_index(&mut self, mut table: Table, index: Index, options: IndexOptions, primary: bool) -> Result<()> {
-        let (oid, columns, is_immediate) = (table.oid, index.columns().unwrap_or_default(), options.deferral.is_none());
+        let (oid, columns) = (table.oid, Vec::from_iter(index.keys.iter().filter_map(IndexKey::column)));
+        let is_immediate = options.deferral.is_none() && options.exclusion.is_empty();
         if primary {
             let is_first = !table.constraints.iter().any(|constraint| matches!(constraint.kind, ConstraintKind::PrimaryKey(_)));
             ensure!(is_first, INVALID_TABLE_DEFINITION, "multiple primary keys for table \"{}\" are not allowed", table.name);
@@ -151,7 +174,8 @@ impl Editor {
             None => bail!(UNDEFINED_OBJECT, "there is no primary key for referenced table \"{name}\""),
         };
         let wanted = Some(BTreeSet::from_iter(columns.iter().copied()));
-        let mut unique = parent.indexes.iter().filter(|index| index.unique && index.predicate.is_none());
+        let is_valid = |index: &Index| !self.catalog().objects().index_options(parent.oid, index.oid).is_invalid;
+        let mut unique = parent.indexes.iter().filter(|index| index.unique && index.predicate.is_none() && is_valid(index));
         let Some(index) = unique.find(|index| index.columns().map(BTreeSet::from_iter) == wanted) else {
             bail!(INVALID_FOREIGN_KEY, "there is no unique constraint matching given keys for referenced table \"{name}\"");
         };

@@ -132,6 +132,7 @@ impl Editor {
         let mut constraints: Vec<_> = constraints.iter().collect();
         constraints.sort_by_key(|constraint| match &constraint.rule {
             Rule::Unique(key) => u8::from(!key.primary),
+            Rule::Exclusion(_) => 1,
             Rule::Check(_) | Rule::References(_) => 2,
         });
         let mut keys = BTreeSet::new();

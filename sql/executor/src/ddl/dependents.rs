@@ -46,6 +46,9 @@ impl Editor {
     /// Adds the objects that cannot exist without `oid` to `going`, and changes those that can.
     pub(super) async fn drop_dependents(&mut self, oid: Oid, going: &mut Vec<Oid>, cascade: bool) -> Result<()> {
         let (catalog, described) = (self.catalog(), self.describe(oid));
+        for (table, index) in self.indexes_of_extension(oid)?.into_iter().filter(|(table, _)| !going.contains(&table.oid)) {
+            self.remove_use(&table, Use::Index(index), &described, cascade).await?;
+        }
         for table in catalog.tables_with(&Property::Uses(oid)) {
             let (found, is_read) = (
                 uses(table, oid),

@@ -103,7 +103,9 @@ impl Editor {
         let is_primary = constraint.is_some_and(|constraint| matches!(constraint.kind, ConstraintKind::PrimaryKey(_)));
         let labels: Vec<_> =
             keys.iter().map(|key| key.column().map_or("expr", |position| &table.columns[position].name).to_owned()).collect();
+        let options = self.catalog().objects().index_options(source.oid, original.oid);
         let name = match constraint {
+            _ if !options.exclusion.is_empty() => self.generate_name(&table, &labels, "excl"),
             _ if is_primary => self.generate_name(&table, &[], "pkey"),
             Some(_) => self.generate_name(&table, &labels, "key"),
             None => self.generate_name(&table, &labels, "idx"),
@@ -114,8 +116,7 @@ impl Editor {
             comment: original.comment.clone().filter(|_| with_comment),
             ..self.new_index(name, keys).await?
         };
-        let options = self.catalog().objects().index_options(source.oid, original.oid);
-        let options = IndexOptions { included: options.included.iter().copied().map(moved).collect(), ..options };
+        let options = IndexOptions { included: options.included.iter().copied().map(moved).collect(), is_invalid: false, ..options };
         if constraint.is_some() {
             self.add_key_index(table, index, options, is_primary).await
         } else {

@@ -35,6 +35,7 @@ use sql_planner::schema::{Constraint, Oid, Privilege, Schema, Table};
 use sql_storage::Transaction;
 use sql_types::{Error, Result, Type, sqlstate};
 
+pub(crate) use self::indexes::run_concurrently;
 use self::locks::Footprint;
 use crate::context::{TEMPORARY_SCHEMA, is_temporary_schema};
 use crate::layout::{self, record};
@@ -81,6 +82,7 @@ impl Editor {
             Ddl::CreateSchema { name, owner, if_not_exists } => self.create_schema(name.as_deref(), owner, *if_not_exists).await?,
             Ddl::CreateRelation { name, if_not_exists, definition } => return self.create_relation(name, *if_not_exists, definition).await,
             Ddl::CreateIndex(definition) => self.create_index(definition).await?,
+            Ddl::Index(command) => Box::pin(self.change_index(command)).await?,
             Ddl::Alter { kind, name, if_exists, recurses, actions } => self.alter(*kind, name, *if_exists, *recurses, actions).await?,
             Ddl::Object(tree) => Box::pin(self.apply_to_object(tree)).await?,
             Ddl::DiscardTemporary => self.discard_temporary_schema().await?,

@@ -1,18 +1,16 @@
 //! DDL that reads or replaces stored rows. Each scan follows the table lock and reads the newest data.
 
-use std::collections::{BTreeSet, HashSet};
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::collections::BTreeSet;
 
 use sql_planner::Expr;
-use sql_planner::objects::{Event, IndexOptions};
-use sql_planner::schema::{Index, Oid, Privilege, Table};
-use sql_storage::{Isolation, ScanOptions, View};
+use sql_planner::objects::Event;
+use sql_planner::schema::{Oid, Privilege, Table};
+use sql_storage::Isolation;
 use sql_types::{Result, sqlstate};
 
 use super::Editor;
 use crate::dml::{Link, Occasion, Writer, default_values};
 use crate::layout;
-use crate::rules::BoundIndex;
 use crate::scan::Cursor;
 use crate::syntax::{Name, ObjectKind, SequenceOption};
 
@@ -83,37 +81,6 @@ impl Editor {
         Ok(())
     }
 
-    pub(super) async fn build_index(&mut self, table: &Table, index: &Index, options: IndexOptions) -> Result<()> {
-        let (bound, mut cursor, mut seen) =
-            (BoundIndex::new(&self.catalog(), table, index, options)?, self.scan(table.oid).await?, HashSet::new());
-        while let Some(rows) = cursor.next(&self.context).await? {
-            for row in rows {
-                let key = layout::row_key(table, &row)?;
-                let Some(entry) = bound.entry(&self.context, &row, &key)? else { continue };
-                let values = bound
-                    .options
-                    .deferral
-                    .map(|_| bound.values(&self.context, &row))
-                    .transpose()?
-                    .filter(|values| bound.can_conflict(values));
-                let unique_key = if entry.unique { Some(entry.key.clone()) } else { values.map(|values| bound.prefix(&values).into()) };
-                if unique_key.is_some_and(|key| !seen.insert(key)) {
-                    let mut error = bound.duplicate_error(&self.context, table, &row);
-                    error.message = format!("could not create unique index \"{}\"", index.name);
-                    return Err(error);
-                }
-                self.transaction().put(entry.key, key.slice(layout::PREFIX_BYTES..))?;
-            }
-        }
-        if self.transaction().isolation() != Isolation::ReadCommitted {
-            // The entries describe the newest rows, and this transaction will use them to find those of its snapshot.
-            self.transaction().publish_writes();
-            let is_unchanged = self.digest(table, View::Statement).await? == self.digest(table, View::Latest).await?;
-            ensure!(is_unchanged, SERIALIZATION_FAILURE, "could not serialize access: \"{}\" changed after the snapshot", table.name);
-        }
-        Ok(())
-    }
-
     /// Checks the existing rows against `NOT NULL` and the named constraint.
     pub(super) async fn validate(&mut self, oid: Oid, constraint: Option<&str>) -> Result<()> {
         let (rules, mut cursor) = (self.catalog().rules(oid)?, self.scan(oid).await?);
@@ -137,16 +104,7 @@ impl Editor {
         Ok(())
     }
 
-    async fn digest(&self, table: &Table, view: View) -> Result<u64> {
-        let mut hasher = DefaultHasher::new();
-        let mut scan = self.transaction().scan(layout::range(table.storage), ScanOptions { view, ..ScanOptions::default() });
-        while let Some(page) = scan.next_page().await? {
-            page.iter().for_each(|row| row.hash(&mut hasher));
-        }
-        Ok(hasher.finish())
-    }
-
-    async fn scan(&mut self, oid: Oid) -> Result<Cursor> {
+    pub(super) async fn scan(&mut self, oid: Oid) -> Result<Cursor> {
         self.lock(oid).await?;
         self.catalog().rules(oid).map(Cursor::whole_table)
     }

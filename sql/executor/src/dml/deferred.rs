@@ -3,15 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use sql_planner::objects::Deferral;
 use sql_planner::schema::Oid;
 use sql_storage::{KeyRange, LockMode, LockWait, ScanOptions, View};
 use sql_types::Result;
 
+use super::exclusion::Exclusion;
 use super::foreign_keys::Event;
 use super::triggers::TriggerCall;
-use crate::rules::Rules;
-use crate::{Context, Row};
+use crate::rules::{BoundIndex, Rules};
+use crate::{Context, Row, layout};
 
 pub(super) struct Pending {
     /// The constraint or constraint trigger.
@@ -25,8 +27,8 @@ pub(super) struct Pending {
 pub(super) enum Work {
     /// The referencing table, and key values of its foreign key.
     ForeignKey(Oid, Event, BTreeSet<Row>),
-    /// An index, and rows that may have a duplicate in it.
-    Unique(Oid, Vec<Row>),
+    /// An index, and the keys of rows that may violate its unique or exclusion constraint.
+    Index(Oid, Vec<Bytes>),
     Trigger(TriggerCall),
 }
 
@@ -113,8 +115,8 @@ pub(crate) async fn verify_deferred(context: &Context) -> Result<()> {
                 Work::ForeignKey(child, event, values) => {
                     keys.entry((*child, pending.constraint, *event)).or_insert_with(BTreeSet::new).extend(values.iter().cloned())
                 }
-                Work::Unique(index, rows) if let Some(rules) = rules(pending.source)? => {
-                    verify_unique(context, &rules, *index, rows).await?
+                Work::Index(index, keys) if let Some(rules) = rules(pending.source)? => {
+                    verify_written(context, &rules, *index, keys).await?
                 }
                 Work::Trigger(call) if context.catalog().objects().get(pending.constraint).is_some() => {
                     _ = crate::routines::fire(context, call)?
@@ -130,13 +132,40 @@ pub(crate) async fn verify_deferred(context: &Context) -> Result<()> {
     }
 }
 
+/// Checks the rows that the transaction has written under these keys, as they are now.
+pub(super) async fn verify_written(context: &Context, rules: &Arc<Rules>, index: Oid, keys: &[Bytes]) -> Result<()> {
+    let (mut rows, mut budget) = (Vec::new(), context.budget());
+    let Some(bound) = rules.indexes.iter().find(|own| own.definition.oid == index) else { return Ok(()) };
+    let wanted = bound.wanted_columns(&rules.table);
+    for key in keys {
+        if let Some(value) = context.transaction().own_write(key).flatten() {
+            let row = layout::decode_row(&rules.table, key, &value, |position| wanted[position] || position == rules.table.key_position())?;
+            budget.charge(&row)?;
+            rows.push(row);
+        }
+    }
+    verify_rows(context, rules, index, &rows).await
+}
+
+/// Checks stored rows, with their keys, against a deferrable key or an exclusion constraint.
+pub(crate) async fn verify_rows(context: &Context, rules: &Arc<Rules>, index: Oid, rows: &[Row]) -> Result<()> {
+    let Some(position) = rules.indexes.iter().position(|own| own.definition.oid == index) else { return Ok(()) };
+    if !rules.indexes[position].is_exclusion() {
+        return verify_unique(context, rules, &rules.indexes[position], rows).await;
+    }
+    let (exclusion, mut probes) = (Exclusion { context, rules, position }, Vec::new());
+    for row in rows {
+        probes.extend(exclusion.probe(row, Some(layout::row_key(&rules.table, row)?))?);
+    }
+    Box::pin(exclusion.find_conflict(&probes)).await?.map_or(Ok(()), |conflict| Err(conflict.error))
+}
+
 /// The index of a deferrable key has an entry for each row. Locking their common prefix makes concurrent checks of a value take turns.
-pub(crate) async fn verify_unique(context: &Context, rules: &Rules, index: Oid, rows: &[Row]) -> Result<()> {
-    let Some(index) = rules.indexes.iter().find(|own| own.definition.oid == index) else { return Ok(()) };
+async fn verify_unique(context: &Context, rules: &Rules, index: &BoundIndex, rows: &[Row]) -> Result<()> {
     let mut prefixes = BTreeMap::new();
     for row in rows {
         let values = index.values(context, row)?;
-        prefixes.extend(index.can_conflict(&values).then(|| (bytes::Bytes::from(index.prefix(&values)), row)));
+        prefixes.extend(index.can_conflict(&values).then(|| (Bytes::from(index.prefix(&values)), row)));
     }
     context.transaction().lock_keys(&Vec::from_iter(prefixes.keys().cloned()), LockMode::Update, LockWait::Block).await?;
     for (prefix, row) in prefixes {

@@ -15,7 +15,7 @@ use sql_storage::{Isolation, LockMode, LockWait, View};
 use sql_types::encoding::encode_row;
 use sql_types::{Datum, Error, Result};
 
-use super::deferred::{Pending, Work, verify_unique};
+use super::deferred::{Pending, Work, verify_written};
 use super::writer::Change;
 use super::{Returning, Target, concurrent_update, default_values};
 use crate::access::{AccessPath, column_in};
@@ -52,8 +52,8 @@ pub(super) struct KeyChanges {
     referenced: BTreeMap<usize, BTreeSet<Row>>,
     /// By position in `rules.incoming`: old values and their replacements. `None` stands for a deletion.
     removed: BTreeMap<usize, BTreeMap<Row, Option<Row>>>,
-    /// By position in `rules.indexes`, the rows with a new value of a deferrable key.
-    unchecked: BTreeMap<usize, Vec<Row>>,
+    /// By position in `rules.indexes`, the keys of the rows to check against a deferrable key or an exclusion constraint.
+    unchecked: BTreeMap<usize, Vec<Bytes>>,
     is_enforced: bool,
     budget: Budget,
 }
@@ -75,12 +75,12 @@ impl KeyChanges {
     }
 
     pub(super) fn record(&mut self, change: &Change) -> Result<()> {
-        for (position, _) in self.rules.indexes.iter().enumerate().filter(|(_, index)| index.options.deferral.is_some()) {
+        for (position, _) in self.rules.indexes.iter().enumerate().filter(|(_, index)| index.is_checked_later()) {
             if let ([old, new], Some(version)) = (change.entries(position), &change.new)
                 && old != new
             {
-                self.budget.charge(&version.row)?;
-                self.unchecked.entry(position).or_default().push(version.row.clone());
+                self.budget.charge_bytes(size_of::<Bytes>())?;
+                self.unchecked.entry(position).or_default().push(version.key.clone());
             }
         }
         if !self.is_enforced {
@@ -90,9 +90,10 @@ impl KeyChanges {
         for (position, link) in self.rules.outgoing.iter().enumerate() {
             // A row that moves in the table or in an index could escape the scan of a transaction that is removing its parent.
             let has_moved = change.has_moved()
-                || self.rules.table.indexes.iter().enumerate().any(|(number, index)| {
+                || self.rules.indexes.iter().enumerate().any(|(number, index)| {
                     let [old, new] = change.entries(number);
-                    old != new && index.keys[0].column().is_some_and(|column| link.columns.contains(&column))
+                    let searchable = &index.definition.keys[..if index.has_terms() { index.keys.len() } else { 1 }];
+                    old != new && searchable.iter().any(|key| key.column().is_some_and(|column| link.columns.contains(&column)))
                 });
             if let [old, Some(new)] = values(&link.columns)
                 && (has_moved || old.as_ref() != Some(&new))
@@ -128,18 +129,18 @@ pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Resu
     let (mut queue, mut checks) = (VecDeque::from(changes), Vec::new());
     while let Some(KeyChanges { rules, referenced, removed, unchecked, .. }) = queue.pop_front() {
         context.check_interrupt()?;
-        for (position, rows) in unchecked {
+        for (position, keys) in unchecked {
             let (index, source) = (&rules.indexes[position], rules.table.oid);
             let constraint = rules.table.constraints.iter().find(|own| own.index() == Some(index.definition.oid)).map_or(0, |own| own.oid);
             let pending = Pending {
                 constraint,
                 deferral: index.options.deferral.unwrap_or_default(),
                 source,
-                work: Work::Unique(index.definition.oid, rows),
+                work: Work::Index(index.definition.oid, keys),
             };
             let due = context.session().variables().deferred.postpone(pending);
-            if let Some(Work::Unique(index, rows)) = due {
-                verify_unique(context, &rules, index, &rows).await?;
+            if let Some(Work::Index(index, keys)) = due {
+                verify_written(context, &rules, index, &keys).await?;
             }
         }
         for (position, changed) in removed {

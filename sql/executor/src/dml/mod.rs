@@ -6,6 +6,7 @@
 mod compound;
 mod copy;
 mod deferred;
+mod exclusion;
 mod foreign_keys;
 mod insert;
 mod merge;
@@ -21,7 +22,7 @@ use sql_types::{Datum, Error, Result};
 pub(crate) use self::compound::Compound;
 pub use self::copy::CopyIn;
 pub(crate) use self::copy::copied_columns;
-pub(crate) use self::deferred::{DeferredChecks, DeferredMark, verify_deferred, verify_unique};
+pub(crate) use self::deferred::{DeferredChecks, DeferredMark, verify_deferred, verify_rows};
 pub(crate) use self::foreign_keys::Link;
 pub(crate) use self::insert::Insert;
 pub(crate) use self::merge::Merge;

@@ -9,12 +9,13 @@ use sql_planner::{ConflictTarget, Expr, OnConflict};
 use sql_storage::{Isolation, LockMode, View};
 use sql_types::Result;
 
+use super::exclusion::Exclusion;
 use super::writer::{Change, Version};
 use super::{Returning, Target, Writer, assign, concurrent_update};
 use crate::context::restart;
 use crate::partitions::{convert, translate};
-use crate::rules::Rules;
-use crate::{layout, lock};
+use crate::rules::{BoundIndex, Rules};
+use crate::{Context, layout, lock};
 
 /// One execution of an `ON CONFLICT` clause.
 pub(super) struct Upsert<'a> {
@@ -51,6 +52,11 @@ impl<'a> Upsert<'a> {
         returning: &mut Returning<'_>,
     ) -> Result<()> {
         let (context, named, arbiters) = (target.context.clone(), target.rules.clone(), &self.arbiters_in(&target.rules, rules)?);
+        ensure!(
+            self.clause.update.is_none() || !arbiters.iter().any(|position| rules.indexes[*position].is_exclusion()),
+            WRONG_OBJECT_TYPE,
+            "ON CONFLICT DO UPDATE not supported with exclusion constraints"
+        );
         for new in changes.iter().flat_map(|change| &change.new).filter(|_| target.has_checks()) {
             target.check(Subject::Inserted, &convert(new.row.clone(), &rules.table, &named.table)).await?;
         }
@@ -60,8 +66,10 @@ impl<'a> Upsert<'a> {
             // A trigger or function may have made the writer forget its claims.
             target.writer(rules).claim_new(keys(arbiters, std::slice::from_ref(&change))).await?;
             let Some(key) = conflicting_row(target.writer(rules), arbiters, proposed)? else {
-                lock(&self.written).insert(proposed.key.clone());
-                target.write(rules, vec![change], returning).await?;
+                if !is_excluded(&context, rules, arbiters, proposed).await? {
+                    lock(&self.written).insert(proposed.key.clone());
+                    target.write(rules, vec![change], returning).await?;
+                }
                 continue;
             };
             let Some(update) = &self.clause.update else { continue };
@@ -130,6 +138,18 @@ fn conflicting_row(writer: &Writer, arbiters: &[usize], proposed: &Version) -> R
     Ok(None)
 }
 
+/// Whether `proposed` would violate an exclusion constraint among the arbiters.
+async fn is_excluded(context: &Context, rules: &Arc<Rules>, arbiters: &[usize], proposed: &Version) -> Result<bool> {
+    for &position in arbiters.iter().filter(|position| rules.indexes[**position].is_exclusion()) {
+        let exclusion = Exclusion { context, rules, position };
+        if let Some(conflict) = Box::pin(exclusion.find_conflict(exclusion.probe(&proposed.row, None)?.as_slice())).await? {
+            let is_visible = !conflict.changed || context.transaction().isolation() == Isolation::ReadCommitted;
+            return if is_visible { Ok(true) } else { Err(concurrent_update()) };
+        }
+    }
+    Ok(false)
+}
+
 /// The value of a claimed key. Only READ COMMITTED may act on a version that is newer than the snapshot.
 fn visible_value<'a>(writer: &'a Writer, key: &Bytes) -> Result<Option<&'a Bytes>> {
     let Some(claimed) = writer.claimed.get(key).filter(|claimed| claimed.value.is_some()) else { return Ok(None) };
@@ -140,13 +160,14 @@ fn visible_value<'a>(writer: &'a Writer, key: &Bytes) -> Result<Option<&'a Bytes
 pub(super) fn arbiters(rules: &Rules, target: &ConflictTarget) -> Result<Vec<usize>> {
     let table = &rules.table;
     let is_deferrable = |position: &usize| rules.indexes[*position].options.deferral.is_some();
-    let unique = (0..table.indexes.len()).filter(|position| table.indexes[*position].unique || is_deferrable(position));
+    let unique = (0..table.indexes.len()).filter(|position| table.indexes[*position].unique || rules.indexes[*position].is_checked_later());
     let found: Vec<_> = match target {
         ConflictTarget::Any => unique.collect(),
         ConflictTarget::Keys(keys, predicate) => {
             let conjuncts = predicate.as_ref().map(Expr::conjuncts).unwrap_or_default();
             let has_keys = |own: &[Expr]| own.iter().all(|key| keys.contains(key)) && keys.iter().all(|key| own.contains(key));
-            unique.filter(|position| has_keys(&rules.indexes[*position].keys) && rules.indexes[*position].covers(&conjuncts)).collect()
+            let matches = |index: &BoundIndex| index.is_key() && has_keys(&index.keys) && index.covers(&conjuncts);
+            unique.filter(|position| matches(&rules.indexes[*position])).collect()
         }
         ConflictTarget::Constraint(name) => {
             let index = crate::ddl::find_constraint(table, name)?.index();
@@ -154,11 +175,10 @@ pub(super) fn arbiters(rules: &Rules, target: &ConflictTarget) -> Result<Vec<usi
             unique.filter(|position| Some(table.indexes[*position].oid) == index).collect()
         }
     };
-    ensure!(
-        !found.iter().any(is_deferrable),
-        OBJECT_NOT_IN_PREREQUISITE_STATE,
-        "ON CONFLICT does not support deferrable unique constraints as arbiters"
-    );
+    if let Some(position) = found.iter().copied().find(is_deferrable) {
+        let error = error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "ON CONFLICT does not support deferrable constraints as arbiters");
+        return Err(error.with_constraint(&table.indexes[position].name));
+    }
     ensure!(
         !found.is_empty() || matches!(target, ConflictTarget::Any),
         INVALID_COLUMN_REFERENCE,

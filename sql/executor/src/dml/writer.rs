@@ -9,18 +9,22 @@
 //! | Referencing a key | `KeyShare`, which conflicts only with `Update` |
 //!
 //! Entries of other indexes are covered by their row's lock.
+//!
+//! While a unique index is built concurrently, some rows lack their entry and may have duplicates. An entry is then removed only if it
+//! belongs to the row, and one that is written again is checked like a new one.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sql_planner::schema::Privilege;
+use sql_planner::schema::{Privilege, Table};
 use sql_storage::{LockMode, LockWait, Locked};
 use sql_types::{Datum, Result, Type};
 
 use super::concurrent_update;
+use super::deferred::verify_written;
 use super::foreign_keys::KeyChanges;
-use crate::rules::{ColumnDefault, IndexEntry, Rules};
+use crate::rules::{BoundIndex, ColumnDefault, IndexEntry, Rules};
 use crate::{Context, Row, layout, lock};
 
 /// One version of a row, with the keys under which it is stored.
@@ -44,6 +48,12 @@ impl Change {
 
     pub(super) fn entries(&self, index: usize) -> [Option<&IndexEntry>; 2] {
         [&self.old, &self.new].map(|version| version.as_ref()?.entries[index].as_ref())
+    }
+
+    /// Whether the old entry is removed and the new one added.
+    fn replaces_entry(&self, position: usize, index: &BoundIndex) -> bool {
+        let [old, new] = self.entries(position);
+        old != new || (index.options.is_invalid && (self.has_moved() || !index.covered.is_empty()))
     }
 }
 
@@ -71,9 +81,9 @@ impl Writer {
         let is_validated = |name: &str| rules.table.constraints.iter().any(|constraint| constraint.name == name && constraint.validated);
         let changes = writer.insertions(rows, is_validated).await?;
         writer.write(&changes).await?;
-        let rows: Vec<_> = changes.into_iter().filter_map(|change| Some(change.new?.row)).collect();
-        for index in rules.indexes.iter().filter(|index| index.options.deferral.is_some()) {
-            super::verify_unique(context, rules, index.definition.oid, &rows).await?;
+        let keys: Vec<_> = changes.into_iter().filter_map(|change| Some(change.new?.key)).collect();
+        for index in rules.indexes.iter().filter(|index| index.is_checked_later()) {
+            verify_written(context, rules, index.definition.oid, &keys).await?;
         }
         Ok(())
     }
@@ -137,11 +147,12 @@ impl Writer {
     pub(super) async fn write(&mut self, changes: &[Change]) -> Result<()> {
         let (mut removed, mut added) = (Vec::new(), Vec::new());
         for change in changes {
-            for (position, index) in self.rules.table.indexes.iter().enumerate() {
-                let [old, new] = change.entries(position);
-                if old != new && !(index.primary && new.is_none()) {
+            for (position, bound) in self.rules.indexes.iter().enumerate() {
+                let (index, [old, new]) = (&bound.definition, change.entries(position));
+                if index.unique && change.replaces_entry(position, bound) && !(index.primary && new.is_none()) {
                     // FOR KEY SHARE locks only the row, and protects every key that a foreign key could reference.
-                    let is_referable = index.unique && !index.primary && index.predicate.is_none() && index.columns().is_some();
+                    let is_referable =
+                        !index.primary && !bound.options.is_invalid && index.predicate.is_none() && index.columns().is_some();
                     removed.extend(change.old.iter().filter(|_| is_referable && new.is_some()).map(|version| version.key.clone()));
                     removed.extend(old.filter(|entry| entry.unique).map(|entry| entry.key.clone()));
                     added.extend(new.filter(|entry| entry.unique).map(|entry| entry.key.clone()));
@@ -149,36 +160,43 @@ impl Writer {
             }
         }
         if !removed.is_empty() {
-            self.context.transaction().lock_keys(&removed, LockMode::Update, LockWait::Block).await?;
+            let locked = self.context.transaction().lock_keys(&removed, LockMode::Update, LockWait::Block).await?;
+            if self.rules.indexes.iter().any(|index| index.options.is_invalid) {
+                self.claimed.extend(removed.into_iter().zip(locked));
+            }
         }
         self.claim_new(added).await?;
         changes.iter().try_for_each(|change| self.apply(change))
     }
 
+    fn apply_entry(&mut self, change: &Change, position: usize, index: &BoundIndex, table: &Table) -> Result<()> {
+        let ([old, new], is_replaced) = (change.entries(position), change.replaces_entry(position, index));
+        if index.has_terms() {
+            return if is_replaced { index.write_terms(&self.context, old, new).map(drop) } else { Ok(()) };
+        }
+        if let (Some(entry), Some(version), true) = (old, &change.old, is_replaced && !index.definition.primary) {
+            let holder = || Some(layout::referenced_key(table, self.claimed.get(&entry.key)?.value.as_ref()?));
+            if !(index.options.is_invalid && entry.unique) || holder().as_ref() == Some(&version.key) {
+                self.store(&entry.key, None)?;
+            }
+        }
+        let (Some(entry), Some(version)) = (new, &change.new) else { return Ok(()) };
+        if is_replaced && let Some(Locked { value: Some(_), changed, .. }) = self.claimed.get(&entry.key) {
+            // A serializable transaction has seen that the key was free.
+            let is_invisible = *changed && self.context.transaction().has_read(&entry.key);
+            return Err(if is_invisible { concurrent_update() } else { index.duplicate_error(&self.context, table, &version.row) });
+        }
+        let covered = |version: &Version| index.covering_value(table, &version.row, &version.key);
+        if !index.definition.primary && (is_replaced || change.has_moved() || change.old.as_ref().and_then(covered) != covered(version)) {
+            self.store(&entry.key, Some(index.entry_value(table, &version.row, &version.key)))?;
+        }
+        Ok(())
+    }
+
     fn apply(&mut self, change: &Change) -> Result<()> {
-        let rules = self.rules.clone();
-        let has_moved = change.has_moved();
+        let (rules, has_moved) = (self.rules.clone(), change.has_moved());
         for (position, index) in rules.indexes.iter().enumerate() {
-            let [old, new] = change.entries(position);
-            let is_secondary = !index.definition.primary;
-            if let Some(old) = old.filter(|_| is_secondary && old != new) {
-                self.store(&old.key, None)?;
-            }
-            let (Some(entry), Some(version)) = (new, &change.new) else { continue };
-            if old != new
-                && let Some(Locked { value: Some(_), changed, .. }) = self.claimed.get(&entry.key)
-            {
-                // A serializable transaction has seen that the key was free.
-                let is_invisible = *changed && self.context.transaction().has_read(&entry.key);
-                return Err(if is_invisible {
-                    concurrent_update()
-                } else {
-                    index.duplicate_error(&self.context, &rules.table, &version.row)
-                });
-            }
-            if is_secondary && (old != new || has_moved) {
-                self.store(&entry.key, Some(version.key.slice(layout::PREFIX_BYTES..)))?;
-            }
+            self.apply_entry(change, position, index, &rules.table)?;
         }
         if let Some(old) = change.old.as_ref().filter(|_| has_moved) {
             self.store(&old.key, None)?;

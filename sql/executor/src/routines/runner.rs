@@ -210,6 +210,9 @@ impl Interpreter<'_> {
                 }
                 plan.run(&context).await?
             }
+            Statement::Transaction(crate::syntax::TransactionControl::Concurrently(_, command)) => {
+                bail!(ACTIVE_SQL_TRANSACTION, "{command} CONCURRENTLY cannot be executed from a function")
+            }
             Statement::Execute(..) => bail!(FEATURE_NOT_SUPPORTED, "running a prepared statement in a routine is not supported"),
             _ => bail!(FEATURE_NOT_SUPPORTED, "this statement is not supported in a routine"),
         };

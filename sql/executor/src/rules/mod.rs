@@ -1,6 +1,7 @@
 //! A table's stored expressions in bound form: defaults, checks and index keys.
 
 mod index;
+mod terms;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -126,7 +127,11 @@ impl Rules {
 
     /// Whether writing a row evaluates nothing but [`Self::expressions`].
     pub(crate) fn is_plain(&self) -> bool {
-        self.triggers.is_empty() && self.partitions.is_none() && self.parent.is_none() && self.constrained.is_empty()
+        self.triggers.is_empty()
+            && self.partitions.is_none()
+            && self.parent.is_none()
+            && self.constrained.is_empty()
+            && self.indexes.iter().all(BoundIndex::is_plain)
     }
 
     /// The defaults, generated values, checks and index keys.

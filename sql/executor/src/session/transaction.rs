@@ -138,6 +138,16 @@ impl Session {
                 tag
             }
             TransactionControl::End { commit, chain } => self.end_block(*commit, *chain).await?,
+            TransactionControl::Concurrently(statement, tag) => {
+                self.require_no_block(&format!("{tag} CONCURRENTLY"))?;
+                leave_io_thread().await;
+                // A position would have to be converted with the statement's text.
+                Box::pin(crate::ddl::run_concurrently(&self.scope, statement, tag)).await.map_err(|mut error| {
+                    error.position = None;
+                    error
+                })?;
+                tag
+            }
             TransactionControl::Savepoint(name) => {
                 self.require_block("SAVEPOINT")?;
                 ensure!(

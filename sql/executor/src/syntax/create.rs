@@ -3,13 +3,13 @@
 use sql_planner::binder::check_collation;
 use sql_planner::objects::{Deferral, OnCommit};
 use sql_planner::schema::{Identity, ReferentialAction};
-use sql_syntax::ast::{self, Node, SortByDir, SortByNulls};
+use sql_syntax::ast::{self, Node};
 use sql_types::{Error, Result, Type};
 
 use super::options::{check_storage, sequence_options, view_options};
 use super::{
-    ColumnDefinition, ConstraintDefinition, Ddl, IndexDefinition, KeyDefinition, Name, ObjectKind, QueryDefinition, Reference,
-    RelationDefinition, Rule, TableDefinition, TableElement, UniqueKey, ValueSource, reject,
+    ColumnDefinition, ConstraintDefinition, Ddl, ExclusionDefinition, Name, ObjectKind, QueryDefinition, Reference, RelationDefinition,
+    Rule, TableDefinition, TableElement, UniqueKey, ValueSource, indexes, reject,
 };
 use crate::context::{TEMPORARY_SCHEMA, is_temporary_schema};
 
@@ -89,42 +89,6 @@ pub(super) fn view(view: ast::ViewStmt) -> Result<Ddl> {
     relation(&view.view, false, RelationDefinition::Query(definition))
 }
 
-pub(super) fn index(index: ast::IndexStmt) -> Result<Ddl> {
-    let method = index.access_method;
-    ensure!(
-        matches!(method.as_str(), "btree" | "hash" | "gin" | "gist" | "spgist" | "brin"),
-        UNDEFINED_OBJECT,
-        "access method \"{method}\" does not exist"
-    );
-    reject(&[
-        (index.unique && method != "btree", "a unique index of this method"),
-        (index.index_including_params.iter().any(|key| key.name.is_empty()), "an expression in INCLUDE"),
-    ])?;
-    check_storage(&index.options, "", &index.table_space)?;
-    let keys = index.index_params.into_iter().map(|key| {
-        check_collation(&key.collation)?;
-        let descending = key.ordering == SortByDir::Descending;
-        Ok(KeyDefinition {
-            expr: if key.name.is_empty() { key.expr } else { column_reference(&key.name) },
-            operator_class: key.opclass.last().cloned(),
-            descending,
-            nulls_first: key.nulls_ordering == SortByNulls::First || (key.nulls_ordering == SortByNulls::Default && descending),
-        })
-    });
-    Ok(Ddl::CreateIndex(Box::new(IndexDefinition {
-        name: Some(index.idxname).filter(|name| !name.is_empty()),
-        table: Name::from(&index.relation),
-        unique: index.unique,
-        if_not_exists: index.if_not_exists,
-        keys: keys.collect::<Result<_>>()?,
-        predicate: Some(index.where_clause).filter(|condition| condition.given().is_some()),
-        method,
-        included: index.index_including_params.into_iter().map(|key| key.name).collect(),
-        nulls_not_distinct: index.nulls_not_distinct,
-        recurses: index.relation.inh,
-    })))
-}
-
 pub(crate) fn column_reference(name: &str) -> Node {
     Node::ColumnRef(Box::new(ast::ColumnRef { fields: vec![Node::String(name.to_owned())], location: ast::Location::UNKNOWN }))
 }
@@ -200,16 +164,23 @@ fn with_attributes(items: Vec<ast::Constraint>) -> Result<Vec<ast::Constraint>> 
 /// A constraint of `column`, or of the table if there is none.
 pub(crate) fn constraint(definition: ast::Constraint, column: Option<&str>) -> Result<ConstraintDefinition> {
     let kind = definition.contype.trim_start_matches("CONSTR_");
-    check_storage(&definition.options, "", &definition.indexspace)?;
+    check_storage(&[], "", &definition.indexspace)?;
     reject(&[(!definition.is_enforced && matches!(kind, "CHECK" | "FOREIGN"), "NOT ENFORCED"), (definition.is_no_inherit, "NO INHERIT")])?;
     let columns = |listed: &ast::Names| column.map_or_else(|| listed.to_vec(), |name| vec![name.to_owned()]);
+    let deferral = Deferral { deferrable: definition.deferrable, initially_deferred: definition.initdeferred };
+    let (name, validate) = (Some(definition.conname.clone()).filter(|name| !name.is_empty()), !definition.skip_validation);
     let (columns, rule) = match kind {
+        "EXCLUSION" => {
+            let (shape, operators) = indexes::exclusion(definition)?;
+            (Vec::new(), Rule::Exclusion(Box::new(ExclusionDefinition { shape, operators, deferral })))
+        }
         "CHECK" => (Vec::new(), Rule::Check(definition.raw_expr)),
         "PRIMARY" | "UNIQUE" => (
             columns(&definition.keys),
             Rule::Unique(UniqueKey {
                 primary: kind == "PRIMARY",
-                deferral: Deferral { deferrable: definition.deferrable, initially_deferred: definition.initdeferred },
+                deferral,
+                parameters: indexes::parameters("btree", &definition.options)?,
                 included: definition.including.to_vec(),
                 nulls_not_distinct: definition.nulls_not_distinct,
                 index: Some(definition.indexname).filter(|name| !name.is_empty()),
@@ -218,8 +189,7 @@ pub(crate) fn constraint(definition: ast::Constraint, column: Option<&str>) -> R
         "FOREIGN" => (columns(&definition.fk_attrs), Rule::References(reference(&definition))),
         _ => return Err(Error::unsupported("NOT NULL as a table constraint")),
     };
-    let name = Some(definition.conname).filter(|name| !name.is_empty());
-    Ok(ConstraintDefinition { name, columns, rule, validate: !definition.skip_validation })
+    Ok(ConstraintDefinition { name, columns, rule, validate })
 }
 
 fn reference(definition: &ast::Constraint) -> Reference {

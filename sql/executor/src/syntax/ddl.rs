@@ -5,7 +5,7 @@ use sql_syntax::ast::{self, DropBehavior, Node};
 use sql_types::{Error, Result};
 
 use super::options::sequence_options;
-use super::{Alteration, ColumnChange, Ddl, Grant, Name, ObjectKind, RelationDefinition, Role, alter, create, reject};
+use super::{Alteration, ColumnChange, Ddl, Grant, Name, ObjectKind, RelationDefinition, Role, alter, create, indexes, reject};
 
 /// A kind of object and the command tags of its statements.
 #[derive(Clone, Copy)]
@@ -92,7 +92,7 @@ pub(super) fn statement(tree: Node) -> Result<Tagged> {
         _ if let Some(tag) = object_tag(&tree) => (Ddl::Object(tree), tag),
         Node::CreateStmt(table) => (create::table(*table)?, "CREATE TABLE"),
         Node::ViewStmt(view) => (create::view(*view)?, "CREATE VIEW"),
-        Node::IndexStmt(index) => (create::index(*index)?, "CREATE INDEX"),
+        Node::IndexStmt(index) => (indexes::create(*index)?, "CREATE INDEX"),
         Node::CreateTableAsStmt(table) => {
             let Node::SelectStmt(query) = table.query else { return Err(Error::unsupported("CREATE TABLE AS EXECUTE")) };
             let is_view = table.objtype == "OBJECT_MATVIEW";
@@ -120,14 +120,7 @@ pub(super) fn statement(tree: Node) -> Result<Tagged> {
         Node::RefreshMatViewStmt(refresh) => {
             (Ddl::Refresh { name: Name::from(&refresh.relation), with_data: !refresh.skip_data }, "REFRESH MATERIALIZED VIEW")
         }
-        // An index never needs rebuilding, so this only checks the name.
-        Node::ReindexStmt(reindex) => (
-            Ddl::Maintain {
-                names: reindex.relation.iter().filter(|_| reindex.kind.ends_with("TABLE")).map(Name::from).collect(),
-                analyze: false,
-            },
-            "REINDEX",
-        ),
+        Node::ReindexStmt(reindex) => (indexes::reindex(&reindex)?, "REINDEX"),
         Node::GrantStmt(change) => (Ddl::Grant(grant(&change)?), if change.is_grant { "GRANT" } else { "REVOKE" }),
         Node::CommentStmt(text) => return comment(*text),
         _ => return alteration(tree),

@@ -3,6 +3,7 @@
 mod alter;
 mod create;
 mod ddl;
+mod indexes;
 mod options;
 pub(crate) mod shape;
 mod tree;
@@ -22,7 +23,11 @@ pub(crate) use self::utility::setting;
 /// Parses each non-empty statement of `sql`, and returns it with its bytes.
 pub(crate) fn parse(sql: &str) -> Result<Vec<(Range<usize>, Statement)>> {
     let statements = sql_syntax::parse(sql)?.into_iter().map(|(range, tree)| {
-        let statement = utility::statement(tree, &sql[range.clone()]).map_err(|error| sql_syntax::locate(error, sql))?;
+        let is_concurrent = indexes::is_concurrent(&tree)?;
+        let statement = match utility::statement(tree, &sql[range.clone()]).map_err(|error| sql_syntax::locate(error, sql))? {
+            Statement::Ddl(ddl, tag) if is_concurrent => Statement::Transaction(TransactionControl::Concurrently(ddl, tag)),
+            statement => statement,
+        };
         Ok((range, statement))
     });
     statements.collect()

@@ -43,6 +43,7 @@ pub(super) fn check_storage(parameters: &[DefElem], method: &str, tablespace: &s
                 | "gin_pending_list_limit"
                 | "buffering"
                 | "pages_per_range"
+                | "autosummarize"
         ) || name.starts_with("autovacuum_")
             || name.starts_with("vacuum_");
         if !is_tuning && (name != "oids" || is_enabled(parameter)?) {

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use sql_planner::objects::{Deferral, OnCommit};
-use sql_planner::schema::{Identity, Privilege, ReferentialAction, Table, TableKind};
+use sql_planner::schema::{Identity, Oid, Privilege, ReferentialAction, Table, TableKind};
 use sql_storage::{LockMode, LockWait};
 use sql_syntax::ast;
 use sql_types::Type;
@@ -67,10 +67,15 @@ pub(crate) enum Destination {
 
 pub(crate) enum TransactionControl {
     Begin(Assignments, &'static str),
-    End { commit: bool, chain: bool },
+    End {
+        commit: bool,
+        chain: bool,
+    },
     Savepoint(String),
     Release(String),
     RollbackTo(String),
+    /// Creates, drops or rebuilds an index in several transactions of its own. It has its command tag.
+    Concurrently(Box<Ddl>, &'static str),
 }
 
 pub(crate) enum Utility {
@@ -157,6 +162,7 @@ pub(crate) enum Ddl {
         definition: RelationDefinition,
     },
     CreateIndex(Box<IndexDefinition>),
+    Index(IndexCommand),
     Alter {
         kind: ObjectKind,
         name: Name,
@@ -254,11 +260,13 @@ pub(crate) struct ConstraintDefinition {
 
 pub(crate) enum Rule {
     Unique(UniqueKey),
+    Exclusion(Box<ExclusionDefinition>),
     Check(ast::Node),
     References(Reference),
 }
 
 pub(crate) struct UniqueKey {
+    pub(crate) parameters: Vec<(String, String)>,
     pub(crate) primary: bool,
     pub(crate) deferral: Deferral,
     pub(crate) included: Vec<String>,
@@ -277,17 +285,52 @@ pub(crate) struct Reference {
     pub(crate) initially_deferred: bool,
 }
 
+pub(crate) struct ExclusionDefinition {
+    pub(crate) shape: IndexShape,
+    /// By key part.
+    pub(crate) operators: Vec<String>,
+    pub(crate) deferral: Deferral,
+}
+
+pub(crate) enum IndexCommand {
+    Reindex(ReindexTarget),
+    /// This and the rest are steps of [`TransactionControl::Concurrently`], and name indexes.
+    AddReplacement(Oid),
+    Replace {
+        old: Oid,
+        new: Oid,
+    },
+    Validate(Oid),
+    Discard(Oid),
+}
+
+pub(crate) enum ReindexTarget {
+    Index(Name),
+    Table(Name),
+    Schema(Name),
+    Database { name: String, is_system: bool },
+}
+
 pub(crate) struct IndexDefinition {
     pub(crate) name: Option<String>,
     pub(crate) table: Name,
     pub(crate) unique: bool,
     pub(crate) if_not_exists: bool,
-    pub(crate) keys: Vec<KeyDefinition>,
-    pub(crate) predicate: Option<ast::Node>,
-    pub(crate) method: String,
-    pub(crate) included: Vec<String>,
+    pub(crate) shape: IndexShape,
     pub(crate) nulls_not_distinct: bool,
+    /// Whether partitions get the index too.
     pub(crate) recurses: bool,
+    /// Whether later transactions will fill it.
+    pub(crate) is_concurrent: bool,
+}
+
+/// What an index stores, and how.
+pub(crate) struct IndexShape {
+    pub(crate) method: String,
+    pub(crate) keys: Vec<KeyDefinition>,
+    pub(crate) included: Vec<String>,
+    pub(crate) parameters: Vec<(String, String)>,
+    pub(crate) predicate: Option<ast::Node>,
 }
 
 pub(crate) struct KeyDefinition {

@@ -3,6 +3,7 @@
 use sql_executor::Row;
 use sql_planner::schema::Oid;
 use sql_types::Type;
+use sql_types::index::OperatorClass;
 
 use super::{BTREE, HEAP, numbered, types};
 
@@ -24,7 +25,10 @@ const CLASSES: &[(&[Oid], &str, &str, bool)] = &[
     (&[GIN], "jsonb_path_ops", "jsonb", false),
     (&[GIN], "gin_trgm_ops", "text", false),
     (&[GIN, GIST], "tsvector_ops", "tsvector", true),
-    (&[GIST], "tsquery_ops", "tsquery", true),
+    (&[GIN], "gin_hstore_ops", "hstore", true),
+    (&[GIST], "gist_hstore_ops", "hstore", true),
+    (&[GIST, SPGIST], "box_ops", "box", true),
+    (&[BRIN], "box_inclusion_ops", "box", true),
     (&[GIST], "gist_trgm_ops", "text", false),
     (&[GIST], "inet_ops", "inet", false),
     (&[GIST], "point_ops", "point", true),
@@ -46,12 +50,19 @@ pub(super) fn classes() -> Vec<Row> {
         let name = ty.name().trim_start_matches("any");
         [(BTREE, "ops"), (HASH, "ops"), (BRIN, "minmax_ops")].map(|(method, suffix)| (method, format!("{name}_{suffix}"), ty, true))
     });
+    let scalars = types::scalars().filter(|ty| !ty.is_pseudo() && indexed_type(*ty) == *ty);
+    let of_extensions = scalars.flat_map(|ty| {
+        let methods = [(GIN, "gin", ""), (GIST, "gist", "gist_")].into_iter();
+        let provided =
+            methods.filter(move |(_, name, _)| OperatorClass::resolve(name, None, ty).is_ok_and(|(_, extension)| extension.is_some()));
+        provided.map(move |(method, _, prefix)| (method, format!("{prefix}{}_ops", ty.name()), ty, true))
+    });
     let declared = CLASSES.iter().flat_map(|&(methods, name, ty, is_default)| {
         methods.iter().filter_map(move |method| Some((*method, name.to_owned(), Type::from_name(ty)?, is_default)))
     });
     let describe =
         |(method, name, ty, is_default): (Oid, String, Type, bool)| (format!("{method} {name}"), row![method, name, ty.oid(), is_default]);
-    numbered(ordered.chain(declared).map(describe))
+    numbered(ordered.chain(of_extensions).chain(declared).map(describe))
 }
 
 /// The type whose operator classes apply to this one.
