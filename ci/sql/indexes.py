@@ -376,6 +376,21 @@ class Servers(unittest.TestCase):
             )
             self.assertEqual(outcome(session, "SELECT currval('examined'), last_value FROM examined"), [(1, 1)], condition)
 
+    def test_joins_and_parameters(self) -> None:
+        ours, reference = self.connect(), self.connect(self.reference)
+        for session in (ours, reference):
+            session.execute("""CREATE TABLE many AS SELECT g AS id, 'k' || g % 900 AS code, ARRAY[g % 700, g % 11] AS tags,
+                    int4range(g, g + 3) AS span, g % 500 AS a FROM generate_series(1, 3000) g;
+                CREATE INDEX ON many USING hash (code); CREATE INDEX ON many USING gin (tags); CREATE INDEX ON many USING gist (span);
+                CREATE INDEX ON many (a) INCLUDE (id); CREATE TABLE few AS SELECT generate_series(100, 102) AS n; ANALYZE many, few""")
+        for condition in ["code = 'k' || n", "tags @> ARRAY[n]", "span @> n", "a = n"]:
+            sql = f"SELECT n, id FROM few JOIN many ON {condition} ORDER BY 1, 2"
+            self.assertRegex(self.plan(ours, sql), "Index (Only )?Scan|Searched Relations: many", sql)
+            self.assertEqual(outcome(ours, sql), outcome(reference, sql), sql)
+        sql = "SELECT id FROM many WHERE code = %s OR tags && %s::int[] OR span @> %s::int ORDER BY id"
+        for parameters in [("k5", [600, 601], 77), (None, [], None), ("none", None, 3002)]:
+            self.assertEqual(outcome(ours, sql, parameters), outcome(reference, sql, parameters))
+
     def test_serializable_searches_notice_phantoms(self) -> None:
         first, second = self.connect(), self.connect()
         first.execute("""CREATE TABLE phantom (tags int[], r int4range);
