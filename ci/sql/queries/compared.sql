@@ -208,3 +208,11 @@ select count(v), min(v::text) from (select pg_sleep(0) v from a offset 0) s
 select distinct i in (select j from b) from a order by i in (select j from b)
 select i > all (select j from b), count(*) from a group by i > all (select j from b)
 select sum(i) in (select j from b) from a where sum(i) in (select j from b)
+select g as x, g as y from generate_series(1, 3) g group by x, rollup (y)
+select g as x, g as y, count(*) from generate_series(1, 3) g group by rollup (y), x
+select g, g, count(*) from generate_series(1, 3) g group by 2
+select trim_scale(variance(a) * 1e1000) from (values (0), (3e-500), (-3e-500), (4e-500 - 1e-16383), (-4e-500 + 1e-16383)) v (a)
+select '15:36:39 America/New_York'::time
+select '2003-07-07 15:36:39 America/New_York'::time, '15:36:39 Etc/UTC'::time, '15:36:39 PST'::time
+create domain positive as int check (value > 0); create table counted (n positive, m int); insert into counted values (1, 1)
+select pg_typeof(n)::text, pg_typeof(n + 1), pg_typeof(m::positive)::text, pg_typeof(coalesce(n, n))::text, pg_typeof(coalesce(n, m)) from counted

@@ -22,6 +22,22 @@ const PARAMETER_NAMES: &[(&str, &str)] = &[
 ];
 
 impl Binder<'_> {
+    /// The domain that a value was declared with. Bound expressions have its base type.
+    fn domain_of(&self, written: &Ast, value: &Expr) -> Option<Type> {
+        let declared = match written {
+            Ast::TypeCast(cast) => super::bind_type(&cast.type_name, self.catalog).ok()?.0,
+            Ast::CoalesceExpr(list) => {
+                let mut domains = list.args.iter().zip(&value.args).map(|(written, value)| self.domain_of(written, value));
+                domains.next()?.filter(|first| domains.all(|other| other == Some(*first)))?
+            }
+            _ => {
+                let (table, number) = self.columns.get(value.as_column()?)?.origin?;
+                self.catalog.relation_by_oid(table)?.columns.get(usize::try_from(number - 1).ok()?)?.ty
+            }
+        };
+        (declared != declared.base() && declared.base() == value.ty).then_some(declared)
+    }
+
     pub(super) fn function(&mut self, function: &ast::FuncCall) -> Result<Expr> {
         if function.agg_within_group {
             return self.ordered_set(function);
@@ -42,7 +58,7 @@ impl Binder<'_> {
             (_, kind) if is_aggregate || kind == Some(FunctionKind::Aggregate) => Clause::Plain("aggregate arguments"),
             _ => self.level.clause,
         };
-        let Call { function: resolved, args: bound, .. } =
+        let Call { function: mut resolved, args: bound, .. } =
             match (self.in_clause(clause, |binder| binder.resolve(function, false)), &args[..]) {
                 // A type name used as a function is a cast.
                 (Err(_), [only]) if !modified && let Some(ty) = Type::from_name(name) => {
@@ -50,6 +66,9 @@ impl Binder<'_> {
                 }
                 (resolved, _) => resolved?,
             };
+        if let ("pg_typeof", [written], [value]) = (resolved.name, &args[..], &bound[..]) {
+            resolved.args[0] = self.domain_of(written, value).unwrap_or(value.ty);
+        }
         match resolved.kind {
             _ if resolved.is_ordered_set() => return wrong_kind("requires WITHIN GROUP"),
             FunctionKind::Window if over.is_none() => return wrong_kind("requires an OVER clause"),

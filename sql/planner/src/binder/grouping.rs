@@ -34,8 +34,8 @@ pub(super) struct Groups {
     sets: Vec<Set>,
     /// The keys that some set lacks.
     optional: Set,
-    /// The select list items that are constant keys, each with its key. Equal constants elsewhere are never NULL.
-    constants: Vec<(usize, ColumnId)>,
+    /// The select list items that are keys of their own, each with its key: constants, and items that the list has more than once.
+    own_keys: Vec<(usize, ColumnId)>,
 }
 
 fn grouping_error(message: impl Into<String>) -> Error {
@@ -85,9 +85,11 @@ impl Binder<'_> {
         }
         groups.sets = sets.into_iter().map(|set| &set | &common).collect();
         groups.optional = groups.keys.iter().map(|(id, _)| *id).filter(|id| groups.sets.iter().any(|set| !set.contains(id))).collect();
-        for (position, id) in groups.constants.iter().filter(|(_, id)| groups.optional.contains(id)) {
+        for (position, id) in groups.own_keys.iter().filter(|_| !groups.optional.is_empty()) {
             let expr = &mut targets.items[*position].expr;
-            *expr = Expr::column(*id, self.resolve_unknown(expr.clone())?.ty);
+            if groups.optional.contains(id) || !expr.is_constant() {
+                *expr = Expr::column(*id, self.resolve_unknown(expr.clone())?.ty);
+            }
         }
         Ok(groups)
     }
@@ -141,10 +143,12 @@ impl Binder<'_> {
         if self.level.windows.iter().any(|(id, _)| columns.contains(id)) {
             return Err(Error::new(sqlstate::WINDOWING_ERROR, "window functions are not allowed in GROUP BY"));
         }
-        let constant = key.is_constant().then(|| position.or_else(|| targets.items.iter().position(|item| item.expr == key))).flatten();
+        let own = key.is_constant().then(|| position.or_else(|| targets.items.iter().position(|item| item.expr == key))).flatten();
+        let is_repeated = |position: &usize| targets.items.iter().filter(|item| item.expr == targets.items[*position].expr).count() > 1;
+        let own = own.or(position.filter(is_repeated));
         let key = self.comparable(key, "equality")?;
-        let known = match constant {
-            Some(position) => groups.constants.iter().find(|(other, _)| *other == position).map(|(_, id)| *id),
+        let known = match own {
+            Some(position) => groups.own_keys.iter().find(|(other, _)| *other == position).map(|(_, id)| *id),
             None => groups.key(&key),
         };
         if let Some(id) = known {
@@ -152,7 +156,7 @@ impl Binder<'_> {
         }
         let id = self.describe(String::new(), &key).id;
         groups.keys.push((id, key));
-        groups.constants.extend(constant.map(|position| (position, id)));
+        groups.own_keys.extend(own.map(|position| (position, id)));
         check_width(groups.keys.len()).map(|()| Set::from([id]))
     }
 

@@ -218,6 +218,7 @@ impl Parser<'_> {
         };
         match self.ty {
             Type::Time if self.fields.time.is_none() => Err(self.invalid()),
+            Type::Time if self.fields.numbers.is_empty() && self.fields.zone.is_some_and(TimeZone::varies) => Err(self.invalid()),
             Type::Time if self.fields.numbers.is_empty() => Ok(Datum::Time(time)),
             Type::Time => self.date().map(|_| Datum::Time(time)),
             Type::Date => check_date(self.date()?).map(Datum::Date),

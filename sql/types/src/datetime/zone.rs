@@ -42,6 +42,11 @@ pub struct TimeZone {
 }
 
 impl TimeZone {
+    /// Whether its offset has depended on the date.
+    pub(super) fn varies(self) -> bool {
+        self.rules.is_some_and(|rules| rules.name().contains('/') && !rules.name().starts_with("Etc/"))
+    }
+
     /// Parses the `TimeZone` setting: a name, a number of hours east, or a POSIX offset, which counts west.
     pub fn parse(text: &str) -> Result<Self> {
         let hours = text.parse::<f64>().ok().filter(|hours| hours.abs() <= MAX_OFFSET_HOURS as f64);

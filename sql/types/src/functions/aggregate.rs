@@ -321,19 +321,19 @@ fn degrees_of_freedom(c: &Call) -> Result<Option<i64>> {
 /// The sum and the sum of squares.
 fn exact_moments(c: &Call) -> Result<Datum> {
     let value = exact(c, 0)?;
-    Datum::collect([Ok(value.clone().into()), value.mul(&value).map(Datum::from)])
+    Datum::collect([Ok(value.clone().into()), Numeric::from(0).add_product(&value, &value).map(Datum::from)])
 }
 
 fn add_exact_moments(c: &Call) -> Result<Datum> {
     let (a, b) = (unpack(c, 0)?, unpack(c, 1)?);
-    Datum::collect((0..2).map(|index| Ok(a.numeric(index)?.add(b.numeric(index)?)?.into())))
+    Datum::collect((0..2).map(|index| Ok(a.numeric(index)?.add_product(b.numeric(index)?, &1.into())?.into())))
 }
 
 fn exact_variance(c: &Call) -> Result<Datum> {
     let Some(degrees) = degrees_of_freedom(c)? else { return Ok(Datum::Null) };
     let (moments, count) = (unpack(c, 0)?, exact(c, 1)?);
     let (sum, squares) = (moments.numeric(0)?, moments.numeric(1)?);
-    let spread = count.mul(squares)?.sub(&sum.mul(sum)?)?;
+    let spread = Numeric::from(0).add_product(&count, squares)?.add_product(&sum.neg()?, sum)?;
     let variance = if spread <= 0.into() { 0.into() } else { spread.div(&count.mul(&degrees.into())?)? };
     Ok(if c.function.name.starts_with("stddev") { variance.sqrt_to_scale(variance.scale())? } else { variance }.into())
 }

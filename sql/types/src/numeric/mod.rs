@@ -206,6 +206,12 @@ impl Numeric {
         rounded(&(&**a * &**b), (self.scale() + other.scale()).min(MAX_SCALE))
     }
 
+    /// `self + a * b` with all its decimals, which may be more than a value can have. It is only for intermediate results.
+    pub(crate) fn add_product(&self, a: &Self, b: &Self) -> Result<Self> {
+        let (Finite(sum), Finite(x), Finite(y)) = (self, a, b) else { return self.add(&a.mul(b)?) };
+        Ok(Finite(Arc::new((&**sum + &**x * &**y).with_scale(self.scale().max(a.scale() + b.scale())))))
+    }
+
     fn check_divisor(&self, divisor: &Self) -> Result<()> {
         if divisor.class() == 0.0 && *self != Self::NaN { Err(Error::division_by_zero()) } else { Ok(()) }
     }
