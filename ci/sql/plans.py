@@ -25,6 +25,8 @@ MODES = {
 }
 MARKERS = {"Lookup Cond": "Lookup", "Columnar Cache Percent": "Columnar", "Temporary File kB": "Spill", "Searched Relations": "Lateral"}
 GENERATED = 400
+CORRELATED = """select (select 1 + count(*) from posts p where p.user_id = u.id), exists (select from posts p where p.rank = u.id)
+    from users u, spans s where s.id = u.team"""
 
 
 def nodes(plan):
@@ -77,6 +79,8 @@ class Modes(Case):
                     generated = [Generator(10_000 + number * GENERATED + seed).statement() for seed in range(GENERATED)]
                     self.assertEqual(compare(self.db, reference, generated, valid=True), 0)
                     self.assertEqual(compare(self.db, reference, written, valid=False), 0)
+                    joins = [node for node in explain(self.db, CORRELATED) if node.get("Join Type") == "Left"]
+                    self.assertEqual(len(joins), 0 if "enable_decorrelation=off" in settings else 2)
                     used = set().union(*(operators(self.db, sql) for sql in written))
                     self.assertEqual((required - used, forbidden & used), (set(), set()))
 
@@ -103,7 +107,8 @@ class Estimates(Case):
 
     def test_observed_rows_correct_later_estimates(self):
         self.db.execute("create table c as select g, g % 50 a, g % 50 b from generate_series(1, 5000) g")
-        for sql in ("select * from c where a = 1 and b = 1", "select 1 from c x join c y on x.g = y.g and x.a + 1 = y.b + 1"):
+        having = "select g from c group by g having sum(a) = sum(b)"
+        for sql in ("select * from c where a = 1 and b = 1", "select 1 from c x join c y on x.g = y.g and x.a + 1 = y.b + 1", having):
             first = explain(self.db, sql, analyze=True)[0]
             self.assertGreater(first["Actual Rows"], 10 * first["Plan Rows"])
             self.assertEqual(explain(self.other, sql)[0]["Plan Rows"], first["Actual Rows"])

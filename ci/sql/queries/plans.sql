@@ -60,3 +60,9 @@ select e.id, e.kind, p.rank from events e join posts p using (id) where e.id < 4
 select kind, count(*), min(id) from events where id > 1000 group by 1
 select min(id), max(id) from events
 select s.id, e.kind from spans s join events e on e.id = s.low * 5
+select id from users u where exists (select from posts p where p.rank = u.id and p.weight > 1) or team = 8
+select id, not exists (select 1 from posts p where p.rank = u.team and p.body > 'f') from users u where id < 40 or score < 5
+select count(*), count(p.id) from users u left join posts p on p.id = u.id and exists (select from spans s where s.low = p.user_id)
+select count(*) from users u left join posts p on p.id = u.id and exists (select from spans s where s.low = p.user_id and 1 = 0)
+select u.id, l.id from users u left join lateral (select * from spans s where s.low = u.id and s.high > 50) l on l.id > 2
+select count(*), max(id) from posts where rank > 3 and null

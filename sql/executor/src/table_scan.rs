@@ -21,7 +21,7 @@ const SAMPLED_RANGES: usize = 4;
 /// The cost of a round trip to the engine.
 pub const REQUEST_COST: f64 = 30.0;
 /// The costs of opening one more range, of reading and decoding a row in it, and of fetching a row by its key.
-const RANGE_COST: f64 = 5.0;
+const RANGE_COST: f64 = 12.0;
 const ROW_COST: f64 = 0.6;
 const FETCH_COST: f64 = 1.2;
 /// The assumed size of a value of variable length.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BinaryViewBuilder, StringViewArray};
+use arrow::array::{Array, ArrayRef, AsArray, BinaryViewBuilder, ByteView, StringViewArray, make_view};
 use arrow::datatypes::{DataType, Float64Type, Int64Type};
 use sql_types::Type;
 use sql_types::encoding::{encode_key, encode_scaled_key};
@@ -54,5 +54,11 @@ pub(crate) fn trimmed(array: &ArrayRef) -> ArrayRef {
     if !strings.bytes_iter().any(|bytes| bytes.ends_with(b" ")) {
         return array.clone();
     }
-    Arc::new(strings.iter().map(|text| text.map(|text| text.trim_end_matches(' '))).collect::<StringViewArray>())
+    let views = strings.bytes_iter().zip(strings.views().iter()).map(|(bytes, view)| {
+        let ByteView { buffer_index, offset, .. } = ByteView::from(*view);
+        make_view(&bytes[..bytes.iter().rposition(|byte| *byte != b' ').map_or(0, |last| last + 1)], buffer_index, offset)
+    });
+    // SAFETY: each view holds a prefix of its old string that ends at a character boundary. One that is too long to be inline had a
+    // buffer and an offset before, and keeps them.
+    Arc::new(unsafe { StringViewArray::new_unchecked(views.collect(), strings.data_buffers().to_vec(), strings.nulls().cloned()) })
 }

@@ -137,7 +137,6 @@ fn parse_column(declaration: &str) -> Option<(Column, Option<Datum>)> {
     let constant = match words.next() {
         None => None,
         Some("null") => Some(Datum::Null),
-        Some("comma") => Some(",".into()),
         Some(text) => Some(Datum::from_text(text, column.ty, &DefaultEnv).ok()?),
     };
     Some((column, constant))

@@ -4,7 +4,7 @@ use sql_executor::{Context, Row};
 
 use sql_planner::schema::Oid;
 use sql_planner::schema::Privilege::{Create, Usage};
-use sql_types::{Datum, EXTENSIONS, Result, index};
+use sql_types::{Datum, EXTENSIONS, Result};
 
 use super::names::{BOOTSTRAP_USER, SYSTEM_SCHEMAS, schema_oid, user_oid};
 use super::privileges::{access_list, database_access_list};
@@ -65,7 +65,6 @@ pub(super) const TABLES: &[Declaration] = &[
             let is_installed = |name| name == PLPGSQL.0 || context.catalog().objects().extension(name).is_some();
             EXTENSIONS
                 .into_iter()
-                .chain(index::EXTENSIONS)
                 .chain([PLPGSQL])
                 .map(|(name, version)| row![name, version, is_installed(name).then_some(version)])
                 .collect()
@@ -117,7 +116,7 @@ async fn roles(context: &Context) -> Result<Vec<Row>> {
 }
 
 fn extensions(context: &Context) -> Vec<Row> {
-    let installed = EXTENSIONS.into_iter().chain(index::EXTENSIONS).filter_map(|(name, version)| {
+    let installed = EXTENSIONS.into_iter().filter_map(|(name, version)| {
         let extension = context.catalog().objects().extension(name)?;
         Some(row![extension.oid, name, user_oid(&extension.owner), schema_oid(context, &extension.schema), true, version])
     });

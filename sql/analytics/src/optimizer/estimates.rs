@@ -7,11 +7,12 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 use sql_executor::{ColumnSummary, Estimate, Scan, TableStatistics, selectivity};
 use sql_planner::schema::Table;
-use sql_planner::{ColumnId, Expr, ExprKind, Node, Plan, TableScan};
+use sql_planner::{AggregateCall, ColumnId, Expr, ExprKind, Node, Plan, TableScan};
 use sql_types::Datum;
 
 use super::cost;
 use crate::error::Result;
+use crate::operator::operands;
 use crate::rewrite::planned_inputs;
 use crate::run::Execution;
 use crate::{catalog, is_system};
@@ -31,6 +32,8 @@ pub(super) struct Estimates<'a> {
     firsts: BTreeMap<ColumnId, usize>,
     /// The columns that are copies of others.
     copies: HashMap<ColumnId, ColumnId>,
+    /// The results of aggregates, with their functions and operands.
+    results: HashMap<ColumnId, Expr>,
 }
 
 /// What is known about a filtered table.
@@ -160,6 +163,7 @@ impl Relation {
 impl<'a> Estimates<'a> {
     pub(super) async fn collect(plan: &Plan, execution: &'a Execution) -> Result<Self> {
         let (mut pending, mut scans, mut firsts, mut copies) = (vec![plan], Vec::new(), BTreeMap::new(), HashMap::new());
+        let mut results = HashMap::new();
         while let Some(plan) = pending.pop() {
             if let Some((scan, filter)) = as_scan(plan) {
                 let address = std::ptr::from_ref(plan).addr();
@@ -170,9 +174,15 @@ impl<'a> Estimates<'a> {
                 copies
                     .extend(columns.iter().filter_map(|(id, expr)| Some((*id, expr.uncast().as_column().filter(|source| source != id)?))));
             }
+            if let Node::Aggregate(_, calls) = &plan.node {
+                let as_expr = |call: &AggregateCall| {
+                    Expr::new(ExprKind::Call(call.function.clone()), operands(call).cloned().collect(), call.function.ret)
+                };
+                results.extend(calls.iter().map(|(id, call)| (*id, as_expr(call))));
+            }
             pending.extend(&plan.inputs[..planned_inputs(plan)]);
         }
-        Ok(Self { execution, scans: try_join_all(scans).await?.into_iter().collect(), firsts, copies })
+        Ok(Self { execution, scans: try_join_all(scans).await?.into_iter().collect(), firsts, copies, results })
     }
 
     /// The scan from which a column comes, by its first column, and the column's position in its table.
@@ -215,7 +225,8 @@ impl<'a> Estimates<'a> {
 
     /// Adds conditions to a signature. Their order does not matter.
     pub(super) fn signature<'e>(&self, input: u64, conditions: impl IntoIterator<Item = &'e Expr>) -> Option<u64> {
-        let column = |id| self.source(id).and_then(|(_, relation, position)| Some(hash((relation.signature?, position))));
+        let stored = |id| self.source(id).and_then(|(_, relation, position)| Some(hash((relation.signature?, position))));
+        let column = |id| stored(id).or_else(|| fingerprint(self.results.get(&id)?, &stored));
         conditions.into_iter().try_fold(input, |all, condition| Some(all.wrapping_add(fingerprint(condition, &column)?)))
     }
 

@@ -19,6 +19,8 @@ type Set = u128;
 
 /// Larger graphs are split.
 const INPUTS_MAX: usize = 100;
+/// A larger input is not sorted before its joins. That would gain little, and lose much if a `LIMIT` were reached later than expected.
+const SORTED_INPUT_ROWS_MAX: f64 = 10_000.0;
 
 pub(super) struct Input<'a> {
     pub(super) plan: &'a Plan,
@@ -159,7 +161,10 @@ impl Optimizer<'_> {
             // The unmatched rows of a full join would break the order, and would not be restricted.
             _ if !goal.is_free() && graph.inputs.iter().any(|input| input.kind == JoinKind::Full) => None,
             (None, _) if own.order.is_empty() => self.search(input.plan, &own),
-            (None, _) => self.sorted(input.plan, &own.order, own.fraction),
+            (None, _) if self.search(input.plan, &ALL)?.estimate.rows <= SORTED_INPUT_ROWS_MAX => {
+                self.sorted(input.plan, &own.order, own.fraction)
+            }
+            (None, _) => self.search(input.plan, &own),
             // A semi join on equalities is an inner join with the distinct keys of its right input.
             (Some(_), JoinKind::Semi) if goal.is_free() && !input.is_lateral => {
                 let on = graph.conditions.iter().filter(|condition| condition.owner == Some(first)).map(|condition| condition.expr);

@@ -1,8 +1,9 @@
-//! Turns correlated aggregates, such as `(SELECT count(*) FROM b WHERE b.a_id = a.id)`, into left joins with a grouping.
+//! Turns correlated aggregates, such as `(SELECT count(*) FROM b WHERE b.a_id = a.id)`, and `EXISTS` outside a plain
+//! condition, into left joins with a grouping.
 //!
 //! The join also computes groups that no row asks for, so nothing in the subquery may be able to fail.
 
-use sql_planner::{Comparison, Context, Expr, ExprKind, JoinKind, Node, Plan, SubqueryKind};
+use sql_planner::{Comparison, Context, Expr, ExprKind, JoinKind, Node, OutputColumn, Plan, SubqueryKind};
 use sql_types::{Datum, Type};
 
 use super::semi_join::take_correlated;
@@ -27,6 +28,13 @@ fn fold(plan: &mut Plan, context: &Context) {
     plan.inputs.iter_mut().for_each(|input| fold(input, context));
 }
 
+/// Whether finding a first match takes a scan. With an index, that is cheaper than reading all matches.
+fn is_unindexed(plan: &Plan) -> bool {
+    let (Node::Filter(condition), [Plan { node: Node::Scan(scan), .. }]) = (&plan.node, &plan.inputs[..]) else { return false };
+    let read = condition.columns();
+    scan.table.indexes.iter().all(|index| index.keys[0].column().is_some_and(|position| !read.contains(&(scan.first + position))))
+}
+
 fn is_safe(node: &Node) -> bool {
     matches!(node, Node::Scan(_) | Node::Filter(_) | Node::Join(..)) && node.expressions().into_iter().all(cannot_fail)
 }
@@ -35,24 +43,32 @@ fn is_safe(node: &Node) -> bool {
 fn as_join(expr: &Expr, context: &Context) -> Option<(Plan, Vec<Expr>, Expr)> {
     let ExprKind::Subquery(subquery) = &expr.kind else { return None };
     let is_plain = subquery.outer.iter().copied().map(Some).eq(expr.args.iter().map(Expr::as_column));
-    if subquery.kind != SubqueryKind::Scalar || subquery.outer.is_empty() || !is_plain || subquery.is_volatile() {
+    if !matches!(subquery.kind, SubqueryKind::Scalar | SubqueryKind::Exists)
+        || subquery.outer.is_empty()
+        || !is_plain
+        || subquery.is_volatile()
+    {
         return None;
     }
-    let (mut value, mut plan) = (subquery.query.columns[0].expr(), &subquery.query.plan);
-    // The binder limits a scalar subquery to the rows that show whether there is exactly one.
+    let mut plan = &subquery.query.plan;
+    let mut value = subquery.query.columns.first().filter(|_| subquery.kind == SubqueryKind::Scalar).map(OutputColumn::expr);
+    if let Node::Map(columns) = &plan.node {
+        value.iter_mut().for_each(|value| value.inline(columns));
+        plan = &plan.inputs[0];
+    }
+    // The binder limits a subquery to the rows that decide its value.
     if matches!(&plan.node, Node::Limit(Some(limit), None) if limit.as_literal().and_then(Datum::as_int) > Some(0)) {
         plan = &plan.inputs[0];
     }
-    if let Node::Map(columns) = &plan.node {
-        value.inline(columns);
-        plan = &plan.inputs[0];
-    }
-    let Node::Aggregate(keys, calls) = &plan.node else { return None };
-    let (mut input, mut calls) = (plan.inputs[0].clone(), calls.clone());
+    let (mut input, mut calls) = match (&plan.node, &value) {
+        (Node::Aggregate(keys, calls), Some(_)) if keys.is_empty() => (plan.inputs[0].clone(), calls.clone()),
+        (_, None) if is_unindexed(plan) => (plan.clone(), Vec::new()),
+        _ => return None,
+    };
     fold(&mut input, context);
     let (columns, correlated) = (input.columns(), take_correlated(&mut input));
     let (mut sides, rest) = split_keys(&correlated, &columns);
-    if !keys.is_empty() || correlated.is_empty() || !rest.is_empty() || !input.outer_columns().is_empty() || !input.nodes().all(is_safe) {
+    if correlated.is_empty() || !rest.is_empty() || !input.outer_columns().is_empty() || !input.nodes().all(is_safe) {
         return None;
     }
     for (id, call) in &mut calls {
@@ -63,7 +79,7 @@ fn as_join(expr: &Expr, context: &Context) -> Option<(Plan, Vec<Expr>, Expr)> {
         if !is_known || call.function.routine().is_some() || !crate::operator::operands(call).all(is_own) {
             return None;
         } else if call.function.name == "count" {
-            value.inline(&[(*id, Expr::column(*id, Type::Int8).or_else(Expr::literal(0, Type::Int8)))]);
+            value.as_mut()?.inline(&[(*id, Expr::column(*id, Type::Int8).or_else(Expr::literal(0, Type::Int8)))]);
         }
     }
     if !sides.iter().flatten().all(cannot_fail) {
@@ -72,10 +88,11 @@ fn as_join(expr: &Expr, context: &Context) -> Option<(Plan, Vec<Expr>, Expr)> {
     // The same subquery may appear twice, so each join gets columns of its own.
     for (id, call) in &mut calls {
         let old = std::mem::replace(id, new_column());
-        value.inline(&[(old, Expr::column(*id, call.function.ret))]);
+        value.as_mut()?.inline(&[(old, Expr::column(*id, call.function.ret))]);
     }
     let groups: Vec<_> = sides.remove(1).into_iter().map(|key| (new_column(), key)).collect();
     let on = sides.remove(0).into_iter().zip(&groups).map(|(outer, (id, key))| outer.compare(Comparison::Eq, Expr::column(*id, key.ty)));
     let on = on.collect();
+    let value = value.unwrap_or_else(|| !Expr::column(groups[0].0, groups[0].1.ty).null_test());
     Some((input.then(Node::Aggregate(groups, calls)), on, value))
 }

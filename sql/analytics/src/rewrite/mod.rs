@@ -31,10 +31,17 @@ pub(crate) fn simplify(mut plan: Plan, context: &Context, decorrelation: bool) -
 }
 
 fn prepare(plan: &mut Plan, context: &Context, is_delicate: Option<&dyn Fn(&Node) -> bool>) {
+    if matches!(plan.node, Node::Join(..)) {
+        semi_join::separate(plan);
+    }
     if matches!(plan.node, Node::Filter(_)) {
         *plan = semi_join::convert(std::mem::take(plan));
     }
     plan.node.expressions_mut().into_iter().for_each(|expr| expr.fold(&context.eval()));
+    let is_false = |test: &&Expr| test.as_literal().is_some_and(|value| value.as_bool() != Some(true));
+    if matches!(&plan.node, Node::Filter(condition) if condition.conjuncts().iter().any(is_false)) {
+        plan.node = Node::Limit(Some(Expr::literal(0, Type::Int8)), None);
+    }
     let has_subquery = matches!(plan.node, Node::Filter(_) | Node::Map(_)) && plan.node.expressions().into_iter().any(Expr::needs_io);
     if is_delicate.is_some_and(|is_delicate| has_subquery && !plan.nodes().any(is_delicate)) {
         decorrelate::convert(plan, &context.eval());

@@ -19,6 +19,26 @@ pub(super) fn convert(mut filter: Plan) -> Plan {
     plan.filter(rest)
 }
 
+/// Moves conditions between a join and its right input, so that fewer of them need a query for each row.
+pub(super) fn separate(join: &mut Plan) {
+    let (Node::Join(JoinKind::Inner | JoinKind::Left, on), [_, right]) = (&mut join.node, &mut join.inputs[..]) else { return };
+    let mut tests = conjuncts(on);
+    if matches!(right.node, Node::Filter(_)) && !right.is_volatile() && !right.outer_columns().is_empty() {
+        let mut plain = right.clone();
+        let correlated = take_correlated(&mut plain);
+        if plain.outer_columns().is_empty() {
+            *right = plain;
+            tests.splice(..0, correlated);
+        }
+    }
+    if tests.iter().any(Expr::needs_io) {
+        let columns = right.columns();
+        let own: Vec<_> = tests.extract_if(.., |test| reads_only(test, &columns) && as_join(test).is_some()).collect();
+        *right = std::mem::take(right).filter(own);
+    }
+    *on = Expr::and(tests);
+}
+
 fn as_join(test: &Expr) -> Option<(JoinKind, Plan, Expr)> {
     let (kind, test) = if test.kind == ExprKind::Not { (JoinKind::Anti, &test.args[0]) } else { (JoinKind::Semi, test) };
     let ExprKind::Subquery(subquery) = &test.kind else { return None };

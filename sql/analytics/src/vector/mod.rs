@@ -73,7 +73,7 @@ mod tests {
         ("float8", "0;-0;1.5;-2;1e308;1e-308;NaN;Infinity"),
         ("numeric", "0;0.00;1.0;1.00;-2.5;9223372036854775807;1e-20;1e30;NaN"),
         ("text", ";a;a ;%;a%;%a;%a%b%;ab;ba;abab;a_;é%;éa;a rather long value"),
-        ("bpchar", ";a;a ;%;a%;%a;b"),
+        ("bpchar", ";a;a ;%;a%;%a;b;é              ;a rather long value  "),
         ("date", "2000-01-01;1999-12-31;infinity;-infinity;300000-01-01"),
     ];
 

@@ -225,9 +225,8 @@ impl Editor {
         {
             return Ok(());
         }
-        let known = [&sql_types::index::EXTENSIONS[..], &EXTENSIONS].concat();
-        let Some((_, version)) = known.iter().find(|(known, _)| *known == name) else {
-            let available = Vec::from_iter(known.iter().map(|(name, _)| *name)).join(", ");
+        let Some((_, version)) = EXTENSIONS.iter().find(|(known, _)| *known == name) else {
+            let available = Vec::from_iter(EXTENSIONS.iter().map(|(name, _)| *name)).join(", ");
             return Err(error!(FEATURE_NOT_SUPPORTED, "extension \"{name}\" is not available")
                 .with_hint(format!("The available extensions are {available}.")));
         };

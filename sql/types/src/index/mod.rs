@@ -15,9 +15,6 @@ use crate::error::{ensure, error};
 use crate::hash::hash_bytes;
 use crate::{Datum, Env, Result, Type};
 
-/// The extensions that provide nothing but operator classes, with their versions.
-pub const EXTENSIONS: [(&str, &str); 2] = [("btree_gin", "1.3"), ("btree_gist", "1.7")];
-
 pub type Term = Vec<u8>;
 
 /// Ordered values and lexemes are cut to this length.
