@@ -21,7 +21,13 @@ from judge.sql import Connection, Endpoint, Postgres, SqlServer, sql_process
 
 SOURCES = Path(__file__).with_suffix("")
 TABLES = ["region", "nation", "part", "supplier", "partsupp", "customer", "orders", "lineitem"]
-INDEXES = ["lineitem (l_partkey, l_suppkey)", "lineitem (l_suppkey)", "orders (o_custkey)", "partsupp (ps_suppkey)", "customer (c_nationkey)"]
+INDEXES = [
+    "lineitem (l_partkey, l_suppkey)",
+    "lineitem (l_suppkey)",
+    "orders (o_custkey)",
+    "partsupp (ps_suppkey)",
+    "customer (c_nationkey)",
+]
 Clock = Callable[[], float]
 
 
@@ -67,7 +73,8 @@ def median(clock: Clock, work: Callable[[], object], runs: int) -> float:
 
 
 def report(name: str, ours: float, postgres: float, duck: float | None = None) -> float:
-    print(f"| {name} | {1e3 * ours:,.1f} | {1e3 * postgres:,.1f} | {ours / postgres:.2f} | {f'{1e3 * duck:,.1f}' if duck else ''} |", flush=True)
+    beside = f"{1e3 * duck:,.1f}" if duck else ""
+    print(f"| {name} | {1e3 * ours:,.1f} | {1e3 * postgres:,.1f} | {ours / postgres:.2f} | {beside} |", flush=True)
     return ours / postgres
 
 
@@ -111,11 +118,11 @@ def main() -> None:
     parser.add_argument("--query", type=int, action="append", default=[], help="run this query (repeatable)")
     options = parser.parse_args()
     # Without workers, all of PostgreSQL's time is in one process, and none is spent on starting them.
-    settings = ["fsync=on", "shared_buffers=4GB", "max_wal_size=8GB", "work_mem=256MB", "max_parallel_workers=0", "max_parallel_workers_per_gather=0"]
+    settings = ["fsync=on", "shared_buffers=4GB", "max_wal_size=8GB", "work_mem=256MB", "max_parallel_workers_per_gather=0", "jit=off"]
     with (
         tempfile.TemporaryDirectory() as folder,
         SqlServer("--durability", "batch", "--cores", "1", "--sql-query-memory-mb", "4096", binary=options.server) as server,
-        Postgres(*settings, "jit=off") as postgres,
+        Postgres(*settings, "max_parallel_maintenance_workers=0") as postgres,
     ):
         generator = os.path.join(os.path.dirname(sys.executable), "tpchgen-cli")
         subprocess.run([generator, "csv", "--scale-factor", options.scale, "--output-dir", folder], check=True)

@@ -89,7 +89,8 @@ BUILTINS = [
     ),
     (
         """SELECT proname, prokind, proretset, prorettype, proargtypes::text FROM pg_proc
-        WHERE proname IN ('lower', 'array_in', 'enum_in', 'int4send', 'numeric_recv', 'now', 'sum', 'rank', 'json_each') AND prorettype <> 2249""",
+        WHERE proname IN ('lower', 'array_in', 'enum_in', 'int4send', 'numeric_recv', 'now', 'sum', 'rank', 'json_each')
+        AND prorettype <> 2249""",
         12,
     ),
     ("SELECT oprname, oprkind, oprleft, oprright, oprresult FROM pg_operator WHERE oprright IN (23, 1700) AND oprname IN ('=', '-')", 10),
@@ -100,7 +101,11 @@ BUILTINS = [
         AND NOT (opcmethod = 2742 AND opcname IN ('int4_ops', 'text_ops'))""", 15),
     ("SELECT oid, collname, collprovider, collencoding, collcollate, collctype FROM pg_collation", 3),
     ("SELECT rngtypid, rngsubtype, opcname FROM pg_range JOIN pg_opclass c ON c.oid = rngsubopc", 6),
-    ("SELECT word, catcode, catdesc FROM pg_get_keywords() WHERE word < 'error' AND word NOT IN ('absent', 'conditional', 'empty', 'enforced')", 120),
+    (
+        """SELECT word, catcode, catdesc FROM pg_get_keywords()
+        WHERE word < 'error' AND word NOT IN ('absent', 'conditional', 'empty', 'enforced')""",
+        120,
+    ),
 ]
 
 OID, NAME = 26, 19
@@ -152,7 +157,8 @@ def compare_builtins(ours: Endpoint, reference: Endpoint) -> None:
 def check_searches(connection: Connection) -> None:
     """A lookup by OID or name must return the rows that a full scan has for that value."""
     rng = random.Random(1)
-    for (table,) in connection.execute("SELECT oid::regclass::text FROM pg_class WHERE oid < 16384 AND relname !~ 'activity|locks'").fetchall():
+    tables = "SELECT oid::regclass::text FROM pg_class WHERE oid < 16384 AND relname !~ 'activity|locks'"
+    for (table,) in connection.execute(tables).fetchall():
         cursor = connection.execute(f"SELECT * FROM {table}")
         keys = [column.name for column in cursor.description or [] if column.type_code in (OID, NAME)]
         rows = connection.execute(f"SELECT {', '.join(keys)} FROM {table}").fetchall() if keys else []

@@ -4,9 +4,11 @@ import argparse
 import contextlib
 import sys
 import unittest
+from collections.abc import Iterator
+from typing import Any, TypeAlias
 
 from _query_generator import Generator
-from judge.sql import Postgres, SqlServer, outcome
+from judge.sql import Connection, Postgres, SqlServer, outcome
 from queries import compare, run, statements
 
 EVERYTHING = "min_columnar_table_rows=0 min_parallel_table_rows=0"
@@ -25,51 +27,53 @@ MODES = {
 }
 MARKERS = {"Lookup Cond": "Lookup", "Columnar Cache Percent": "Columnar", "Temporary File kB": "Spill", "Searched Relations": "Lateral"}
 GENERATED = 400
+Node: TypeAlias = dict[str, Any]
 CORRELATED = """select (select 1 + count(*) from posts p where p.user_id = u.id), exists (select from posts p where p.rank = u.id)
     from users u, spans s where s.id = u.team"""
 
 
-def nodes(plan):
+def nodes(plan: Node) -> Iterator[Node]:
     yield plan
     for child in plan.get("Plans", []):
         yield from nodes(child)
 
 
-def explain(connection, sql, analyze=False):
+def explain(connection: Connection, sql: str, analyze: bool = False) -> list[Node]:
     """The nodes of a plan, from the top."""
-    return list(nodes(connection.execute(f"explain (format json, analyze {analyze}) {sql}").fetchone()[0][0]["Plan"]))
+    return list(nodes(outcome(connection, f"explain (format json, analyze {analyze}) {sql}")[0][0][0]["Plan"]))
 
 
-def operators(connection, sql):
+def operators(connection: Connection, sql: str) -> set[str]:
     result, _ = run(connection, f"explain analyze {sql}")
     text = "\n".join(line.decode() for (line,) in result[2]) if isinstance(result, tuple) else ""
     names = {name for required, _ in MODES.values() for name in required} - set(MARKERS.values())
     return {name for name in names if name in text} | {name for marker, name in MARKERS.items() if marker in text}
 
 
-def apply(connection, settings):
+def apply(connection: Connection, settings: str) -> None:
     connection.execute("reset all")
     for setting in settings.split():
         connection.execute("select set_config(%s, %s, false)", setting.split("="))
 
 
 class Case(unittest.TestCase):
-    flags = ()
+    flags: tuple[str, ...] = ()
+    server: SqlServer
 
     @classmethod
-    def setUpClass(cls):
+    def setUpClass(cls) -> None:
         cls.server = cls.enterClassContext(SqlServer(*cls.flags))
         cls.server.wait_ready().close()
 
-    def setUp(self):
+    def setUp(self) -> None:
         self.db, self.other = self.connect(), self.connect()
 
-    def connect(self, **options):
-        return self.enterContext(contextlib.closing(self.server.connect(**options)))
+    def connect(self) -> Connection:
+        return self.enterContext(contextlib.closing(self.server.connect()))
 
 
 class Modes(Case):
-    def test_every_plan_type_gives_the_answers_of_postgresql(self):
+    def test_every_plan_type_gives_the_answers_of_postgresql(self) -> None:
         written = statements("plans.sql")
         with Postgres("jit=off") as postgres, postgres.connect() as reference:
             self.assertEqual(compare(self.db, reference, statements("setup.sql") + statements("plans_setup.sql"), valid=True), 0)
@@ -86,16 +90,17 @@ class Modes(Case):
 
 
 class Estimates(Case):
-    def assert_near(self, sql, factor=1.5):
+    def assert_near(self, sql: str, factor: float = 1.5) -> None:
         top = explain(self.db, sql, analyze=True)[0]
         self.assertLess(max(top["Plan Rows"], top["Actual Rows"]), factor * min(top["Plan Rows"], top["Actual Rows"]), (sql, top))
 
-    def test_histograms_and_common_values_follow_the_table_without_analyze(self):
+    def test_histograms_and_common_values_follow_the_table_without_analyze(self) -> None:
         self.db.execute("set enable_cardinality_feedback = off; create table s (n int, kind text, day date)")
         insert = "insert into s select {}, case when g % 10 < 7 then 'usual' when g % 10 < 9 then 'kind ' || g % 500 end, "
         insert += "date '2020-01-01' + g % 400 from generate_series(1, 4000) g"
         self.db.execute(insert.format("g * g / 1000"))
-        for condition in ("kind = 'usual'", "kind is null", "n < 1000", "n between 4000 and 9000", "kind like 'kind%'", "day > '2021-01-01'"):
+        conditions = "kind = 'usual'; kind is null; n < 1000; n between 4000 and 9000; kind like 'kind%'; day > '2021-01-01'"
+        for condition in conditions.split(";"):
             self.assert_near(f"select * from s where {condition}")
         self.assert_near("select day from s group by day")
         common = "select null_frac between 0.07 and 0.13, most_common_vals[1] from pg_stats where tablename = 's' and attname = 'kind'"
@@ -105,7 +110,7 @@ class Estimates(Case):
         self.db.execute(insert.format("-g"))
         self.assert_near("select * from s where n < 0")
 
-    def test_observed_rows_correct_later_estimates(self):
+    def test_observed_rows_correct_later_estimates(self) -> None:
         self.db.execute("create table c as select g, g % 50 a, g % 50 b from generate_series(1, 5000) g")
         having = "select g from c group by g having sum(a) = sum(b)"
         for sql in ("select * from c where a = 1 and b = 1", "select 1 from c x join c y on x.g = y.g and x.a + 1 = y.b + 1", having):
@@ -113,14 +118,15 @@ class Estimates(Case):
             self.assertGreater(first["Actual Rows"], 10 * first["Plan Rows"])
             self.assertEqual(explain(self.other, sql)[0]["Plan Rows"], first["Actual Rows"])
 
-    def test_explain_shows_conditions_and_costs_as_text_and_as_json(self):
+    def test_explain_shows_conditions_and_costs_as_text_and_as_json(self) -> None:
         self.db.execute('create table e (id int primary key, "Name" text); insert into e values (1, \'a\'), (2, \'b\')')
         sql = """select * from e where id = 1 and "Name" <> 'it''s "x"'"""
         text = ["Index Scan using e_pkey on e", "  Index Cond: (id = 1)", """  Filter: ("Name" <> 'it''s "x"'::text)"""]
         self.assertEqual([line for (line,) in self.db.execute(f"explain (costs off) {sql}")], text)
         self.assertRegex(outcome(self.db, f"explain {sql}")[0][0], r"\(cost=\d+\.\d\d\.\.\d+\.\d\d rows=1 width=36\)$")
         (scan,) = explain(self.db, sql, analyze=True)
-        self.assertEqual([scan[key] for key in ("Node Type", "Index Name", "Index Cond", "Actual Rows")], ["Index Scan", "e_pkey", "(id = 1)", 1])
+        expected = {"Node Type": "Index Scan", "Index Name": "e_pkey", "Index Cond": "(id = 1)", "Actual Rows": 1}
+        self.assertEqual({key: scan[key] for key in expected}, expected)
         join = explain(self.db, "select 1 from e x join e y on x.id = y.id + 1", analyze=True)
         self.assertEqual([node["Actual Rows"] for node in join], [1, 2, 2])
         self.assertEqual([node["Node Type"] for node in explain(self.db, "delete from e")], ["ModifyTable", "Seq Scan"])
@@ -128,12 +134,12 @@ class Estimates(Case):
 
 
 class Cache(Case):
-    def create(self, name):
+    def create(self, name: str) -> None:
         self.db.execute(f"create table {name} (id int primary key, n int); insert into {name} select g, 1 from generate_series(1, 13000) g")
         self.assertEqual(outcome(self.db, f"select sum(n) from {name}"), [(13000,)])
         self.assertEqual(explain(self.db, f"select sum(n) from {name}")[-1]["Columnar Cache Percent"], 100)
 
-    def test_each_snapshot_sees_its_own_rows(self):
+    def test_each_snapshot_sees_its_own_rows(self) -> None:
         self.create("t")
         total = "select sum(n), count(*) from t"
         self.other.execute("begin isolation level repeatable read; select 1 from t limit 1")
@@ -152,7 +158,7 @@ class Cache(Case):
         self.assertEqual(outcome(self.other, total), [(expected[0] + 100, expected[1])])
         self.assertEqual(outcome(self.db, total), [tuple(expected)])
 
-    def test_definitions_that_change_do_not_show_old_columns(self):
+    def test_definitions_that_change_do_not_show_old_columns(self) -> None:
         self.create("d")
         for change, sql, result in (
             ("begin; alter table d add m int default 7", "select sum(m) from d", 91000),
@@ -163,14 +169,14 @@ class Cache(Case):
             self.db.execute(change)
             self.assertEqual(outcome(self.db, sql), [(result,)], change)
 
-    def test_a_serializable_transaction_depends_on_cached_rows(self):
+    def test_a_serializable_transaction_depends_on_cached_rows(self) -> None:
         self.create("s")
         self.db.execute("begin isolation level serializable; select sum(n) from s")
         self.other.execute("update s set n = 0 where id = 7")
         self.db.execute("update s set n = 0 where id = 8")
         self.assertEqual(outcome(self.db, "commit"), "40001")
 
-    def test_privileges_and_policies_apply_to_rows_that_another_user_has_cached(self):
+    def test_privileges_and_policies_apply_to_rows_that_another_user_has_cached(self) -> None:
         self.create("p")
         self.db.execute("create role reader; alter table p enable row level security; create policy few on p using (id % 1000 = 0)")
         self.assertEqual(outcome(self.db, "select sum(n) from p where id > 0 or n > 0"), [(13000,)])
@@ -184,19 +190,19 @@ class SmallMemory(Case):
     flags = ("--sql-query-memory-mb", "8", "--sql-memory-mb", "16")
 
     @classmethod
-    def setUpClass(cls):
+    def setUpClass(cls) -> None:
         super().setUpClass()
         with cls.server.connect() as db:
             db.execute("create table wide (id int primary key, t text)")
             for first in range(0, 12000, 1000):
                 db.execute(f"insert into wide select g, repeat(md5(g::text), 30) from generate_series({first}, {first + 999}) g")
 
-    def test_a_table_larger_than_the_cache_is_cached_in_part(self):
+    def test_a_table_larger_than_the_cache_is_cached_in_part(self) -> None:
         sql = "select count(*) from wide where t like '%c%'"
         self.assertEqual(outcome(self.db, sql), outcome(self.db, sql))
         self.assertIn(explain(self.db, sql)[-1]["Columnar Cache Percent"], range(1, 50))
 
-    def test_sorts_and_joins_larger_than_the_memory_spill_up_to_a_limit(self):
+    def test_sorts_and_joins_larger_than_the_memory_spill_up_to_a_limit(self) -> None:
         for sql in (
             "select count(*) from (select t, lag(t) over (order by t) before from wide) s where coalesce(before < t, true)",
             "select count(*) from wide x join wide y on x.t = y.t",
