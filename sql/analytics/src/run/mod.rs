@@ -109,6 +109,8 @@ impl Execution {
 
     /// Every loop over batches calls this. It fails if the statement was interrupted.
     async fn pause(&self) -> Result<()> {
+        // A suspended portal resumes on an I/O thread.
+        sql_executor::leave_io_thread().await;
         if self.steps.fetch_add(1, Relaxed) % YIELD_INTERVAL == YIELD_INTERVAL - 1 {
             tokio::task::yield_now().await;
         }
