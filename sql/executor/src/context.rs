@@ -173,10 +173,7 @@ impl Context {
         if schema.is_none() && !schemas.contains(&"pg_catalog") {
             schemas.insert(0, "pg_catalog");
         }
-        let engine = &self.session().instance.engine;
-        schemas.into_iter().find_map(|schema| {
-            if is_system_schema(schema) { engine.system_table(schema, name) } else { self.catalog().table_named(schema, name).cloned() }
-        })
+        schemas.into_iter().find_map(|schema| self.catalog().table_named(schema, name).cloned().or_else(|| self.system_table(schema, name)))
     }
 
     /// Fails if a user schema exists and the user may not look up names in it.

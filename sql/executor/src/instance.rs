@@ -16,6 +16,7 @@ use sql_types::{Datum, MemoryPool, Result};
 use crate::notifications::Listeners;
 use crate::scope::SessionState;
 use crate::statistics::Samples;
+use crate::usage::{Advisor, Statements};
 use crate::{Catalog, Context, PlanNode, RowStream, layout, leave_io_thread, lock};
 
 const DEFAULT_DATABASE: &str = "postgres";
@@ -76,6 +77,8 @@ pub struct Instance {
     pub(crate) sessions: Mutex<BTreeMap<i32, Weak<SessionState>>>,
     pub(crate) start_time: i64,
     pub(crate) samples: Samples,
+    pub(crate) statements: Mutex<Statements>,
+    pub(crate) advisor: Mutex<Advisor>,
 }
 
 /// A database with at least one session in this process.
@@ -107,16 +110,8 @@ impl Instance {
     /// Also limits the memory of all sessions together.
     #[doc(hidden)]
     pub fn with_pool(storage: Storage, engine: Arc<dyn QueryEngine>, limits: Limits, pool: Arc<MemoryPool>) -> Arc<Self> {
-        Arc::new(Self {
-            storage,
-            engine,
-            limits,
-            pool,
-            open: Mutex::default(),
-            sessions: Mutex::default(),
-            start_time: sql_types::now(),
-            samples: Samples::default(),
-        })
+        let (open, sessions, statements, advisor, samples) = Default::default();
+        Arc::new(Self { storage, engine, limits, pool, open, sessions, start_time: sql_types::now(), statements, advisor, samples })
     }
 
     pub(crate) async fn open(&self, name: &str) -> Result<Arc<OpenDatabase>> {

@@ -50,6 +50,7 @@ mod stored;
 mod stored_rows;
 mod syntax;
 mod table_scan;
+mod usage;
 
 #[doc(hidden)]
 pub use crate::activity::{Activity, Events, HeldLock};
@@ -83,6 +84,8 @@ pub use crate::stored_rows::StoredRows;
 pub use crate::table_scan::Scan;
 #[doc(hidden)]
 pub use crate::table_scan::{Extent, REQUEST_COST, row_width};
+#[doc(hidden)]
+pub use crate::usage::{IndexAdvice, StatementFilter, StatementKey, StatementTotals};
 
 /// Locks a mutex whose data stays usable if another session panicked.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {

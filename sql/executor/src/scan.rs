@@ -12,6 +12,7 @@ use sql_types::{Datum, Result};
 use crate::access::{AccessPath, Keys, Needs};
 use crate::partitions::convert;
 use crate::rules::Rules;
+use crate::usage::ScanReport;
 use crate::{Context, Row, layout, leave_io_thread};
 
 /// The number of rows that are fetched, locked or written together.
@@ -42,14 +43,15 @@ pub(crate) struct Cursor {
     seen: Option<(HashSet<Bytes>, Budget)>,
     /// The partitions that are left to read.
     partitions: VecDeque<Cursor>,
+    report: ScanReport,
 }
 
 impl Cursor {
     /// `expected_rows` sizes the first request.
     pub(crate) fn new(path: Arc<AccessPath>, view: View, expected_rows: Option<usize>) -> Self {
         let first_page = expected_rows.unwrap_or(0).min(BATCH_ROWS);
-        let (points, ranges, open, entries, seen, partitions) = Default::default();
-        Self { path, view, first_page, started: false, rows_read: 0, exact: true, points, ranges, open, entries, seen, partitions }
+        let (points, ranges, open, entries, seen, partitions, report) = Default::default();
+        Self { path, view, first_page, started: false, rows_read: 0, exact: true, points, ranges, open, entries, seen, partitions, report }
     }
 
     /// Reads the newest version of every row that the table itself stores.
@@ -64,6 +66,7 @@ impl Cursor {
             return self.next_of_partitions(context).await;
         }
         let Some(mut rows) = self.next_unfiltered(context).await? else { return Ok(None) };
+        let rows_read = rows.len();
         if let Some(filter) = if self.exact { &self.path.residual } else { &self.path.filter } {
             let needs_io = filter.needs_io();
             for row in std::mem::take(&mut rows) {
@@ -72,7 +75,13 @@ impl Cursor {
                 }
             }
         }
+        self.count(context, rows_read, rows.len());
         Ok(Some(rows))
+    }
+
+    /// For index advice. A caller of [`Self::next_unfiltered`] says how many of its rows it needed.
+    pub(crate) fn count(&mut self, context: &Context, rows_read: usize, rows_returned: usize) {
+        self.report.add(context, &self.path, rows_read, rows_returned);
     }
 
     fn next_of_partitions<'a>(&'a mut self, context: &'a Context) -> futures::future::BoxFuture<'a, Result<Option<Vec<Row>>>> {

@@ -15,11 +15,11 @@ pub use control::{Identity, Storage, TlsSettings, User};
 pub use database::Database;
 pub use link::Config;
 pub use range::KeyRange;
-#[doc(hidden)]
-pub use transaction::RangeVersion;
 pub use transaction::{
     Isolation, LockMode, LockWait, Locked, Savepoint, Scan, ScanOptions, SequenceOptions, Transaction, View, is_stale_catalog,
 };
+#[doc(hidden)]
+pub use transaction::{KeyCounts, RangeVersion};
 #[doc(hidden)]
 pub use transaction::{LockedRow, Nested};
 

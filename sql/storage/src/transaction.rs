@@ -54,6 +54,14 @@ fn stale_catalog() -> Error {
     Error::new(sqlstate::SERIALIZATION_FAILURE, STALE_CATALOG)
 }
 
+/// How many keys a transaction has read or locked in the engine, and how many it has written.
+#[derive(Clone, Copy, Debug, Default)]
+#[allow(missing_docs, reason = "the fields are described above")]
+pub struct KeyCounts {
+    pub read: u64,
+    pub written: u64,
+}
+
 /// A transaction. Dropping its last clone rolls it back.
 #[derive(Clone)]
 pub struct Transaction(Arc<Shared>);
@@ -90,6 +98,7 @@ struct State {
     /// Such a request may still arrive and release locks that were taken after it, so the transaction must not write.
     unanswered_releases: u32,
     used_sequence: bool,
+    keys: KeyCounts,
 }
 
 impl State {
@@ -105,6 +114,11 @@ impl State {
         if self.isolation == Isolation::Serializable && view == View::Statement {
             self.reads.add(&range());
         }
+    }
+
+    fn write(&mut self, key: Bytes, value: Option<Bytes>) -> Result<()> {
+        self.keys.written += 1;
+        self.writes.write(key, value)
     }
 
     fn forget_checks(&mut self) {
@@ -197,12 +211,12 @@ impl Transaction {
 
     /// Buffers a write. The caller must hold a lock that covers the key, unless the key contains a fresh unique ID.
     pub fn put(&self, key: Bytes, value: Bytes) -> Result<()> {
-        self.state().writes.write(key, Some(value))
+        self.state().write(key, Some(value))
     }
 
     /// Buffers a deletion; see [`Transaction::put`].
     pub fn delete(&self, key: Bytes) -> Result<()> {
-        self.state().writes.write(key, None)
+        self.state().write(key, None)
     }
 
     /// Announces that a row is about to be written under a new key. `from` is its old key, unless it is a new row.
@@ -231,6 +245,18 @@ impl Transaction {
     /// Deletes a range in the background after commit. It must never be used again.
     pub fn drop_range(&self, range: KeyRange) {
         self.state().writes.change_schema(Operation::DropRange(range));
+    }
+
+    /// The work so far, including what was rolled back.
+    #[doc(hidden)]
+    pub fn key_counts(&self) -> KeyCounts {
+        self.state().keys
+    }
+
+    /// Adds to the keys read. A cache calls this for the rows that it supplies instead of the engine.
+    #[doc(hidden)]
+    pub fn count_reads(&self, keys: usize) {
+        self.state().keys.read += keys as u64;
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -58,6 +58,7 @@ impl Scan<'_> {
         let mut start = self.stored.range.start.clone();
         for chunk in std::mem::take(&mut self.entry.chunks) {
             self.read(KeyRange { start, end: chunk.range.start.clone() }).await?;
+            self.stored.transaction.count_reads(chunk.batch.rows);
             self.send(&chunk.batch).await;
             start = chunk.range.end.clone();
             self.entry.chunks.push(chunk);

@@ -10,6 +10,7 @@ use sql_types::{Datum, Error, Result, parse_qualified_name, quote_ident, sqlstat
 use super::builtin::{self, PG_COLLATION, PG_OPCLASS, PG_PROC, PG_TYPE};
 use super::{
     Selection, array, constraints, definitions, dependencies, names, object, partitions, privileges, relation, routines, triggers, types,
+    usage,
 };
 
 /// Evaluates a catalog function. No argument is NULL.
@@ -35,6 +36,8 @@ pub(crate) fn call(name: &str, args: &[Datum], context: &Context) -> Result<Datu
             relation_argument(context, view)?.and_then(|view| definitions::view(context, view, pretty == [true.into()])).into()
         }
         ("pg_get_serial_sequence", [table, Datum::Text(column)]) => serial_sequence(context, table, column)?.into(),
+        ("pg_stat_statements_reset", _) => usage::reset_statements(context, args).map(|()| "")?.into(),
+        ("pg_index_advice_reset", []) => context.reset_index_advice().map(|()| "")?.into(),
         ("pg_stat_get_catalog_visits", []) => (entries_visited() as i64).into(),
         ("pg_get_keywords", []) => builtin::KEYWORDS.clone(),
         ("aclexplode", [items]) => privileges::explode(context, items.as_array().unwrap_or_default())?,

@@ -31,6 +31,7 @@ mod server;
 mod statistics;
 mod triggers;
 mod types;
+mod usage;
 mod views;
 
 use std::collections::BTreeMap;
@@ -97,6 +98,7 @@ static TABLES: LazyLock<BTreeMap<Oid, SystemTable>> = LazyLock::new(|| {
         statistics::TABLES,
         triggers::TABLES,
         types::TABLES,
+        usage::TABLES,
         views::TABLES,
     ];
     let empty =

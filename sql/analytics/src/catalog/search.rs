@@ -171,7 +171,9 @@ impl<'a> Selection<'a> {
 
     /// System tables and the users' relations.
     pub(super) fn relations(&self) -> impl Iterator<Item = &'a Table> + use<'a> {
-        self.pick(TABLES.values().map(|system| &*system.table), |oid| TABLES.get(&oid).map(|system| &*system.table)).chain(self.tables())
+        let system = self.pick(TABLES.values().map(|system| &*system.table), |oid| TABLES.get(&oid).map(|system| &*system.table));
+        let context = self.context;
+        system.filter(|table| context.is_installed(table)).chain(self.tables())
     }
 
     pub(super) fn objects(&self) -> std::vec::IntoIter<&'a Object> {

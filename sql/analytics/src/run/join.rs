@@ -14,6 +14,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use sql_planner::{Budget, Expr, JoinKind};
 use sql_types::{Datum, Type};
 
+use super::advice::{Count, Tally, count};
 use super::hash_table::{ENTRY_BYTES, HashTable, Hasher, Pairs};
 use super::{Execution, Frame, columns_of, parallel, positional, references};
 use crate::batch::{self, Batch, Batches, Column, Sink, data_type, key_array, key_type, produce};
@@ -217,10 +218,14 @@ impl Frame {
                 (self.clone(), self.stream(&inputs[0], &exprs[left])?, (inputs[1].clone(), exprs[1 - left].clone()));
             return Ok(parallel::share(produce(|sink| frame.look_up(spec, left, outer, inner, sink)), self.streams));
         }
-        let held = spec.keyed(HELD, self.stream(&inputs[side(HELD)], &exprs[HELD])?);
-        let probes = self.values(&inputs[side(PROBE)], &exprs[PROBE])?.into_iter().map(|probe| spec.keyed(PROBE, probe)).collect();
+        let tallies = [HELD, PROBE].map(|role| Tally::of_join(&self.execution.context, join, inputs, side(role)));
+        let input =
+            |role: usize, rows| spec.keyed(role, count(count(rows, &tallies[role], Count::Read), &tallies[1 - role], Count::Sought));
+        let held = input(HELD, self.stream(&inputs[side(HELD)], &exprs[HELD])?);
+        let probes = self.values(&inputs[side(PROBE)], &exprs[PROBE])?.into_iter().map(|probe| input(PROBE, probe)).collect();
         let splits = if join.method == JoinMethod::BuildRightInOrder { 0 } else { SPLITS_MAX };
-        Ok(parallel::deferred(self.streams, spec.join(held, probes, splits)))
+        let results = parallel::deferred(self.streams, spec.join(held, probes, splits)).into_iter();
+        Ok(results.map(|rows| tallies.iter().fold(rows, |rows, tally| count(rows, tally, Count::Returned))).collect())
     }
 
     /// Joins each piece of the left input, which has the role `left`, with the right rows for its keys.

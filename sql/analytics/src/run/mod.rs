@@ -4,6 +4,7 @@
 //! result and can be read on different threads.
 
 mod accumulators;
+mod advice;
 mod aggregate;
 mod evaluate;
 mod groups;

@@ -8,6 +8,7 @@ use sql_executor::{Row, Scan};
 use sql_planner::{Comparison, Expr, ExprKind};
 use sql_types::{Datum, Type};
 
+use super::advice::{Count, Tally, count};
 use super::{Execution, Frame, columns_of, parallel, references};
 use crate::batch::{self, Batch, Batches, Column, Sink, produce};
 use crate::error::{Failure, Result};
@@ -49,7 +50,10 @@ impl Frame {
             let layout = columns_of(references(&outputs).iter().chain(&read.filter));
             let positions = layout.iter().map(|(position, _)| *position).collect();
             let chunks = execution.resources.cache.scan(&execution.context, table, positions, execution.tuning.columnar_cache);
-            return self.filter(parallel::share(chunks, self.streams), &layout, read.filter.as_ref(), &outputs);
+            let tally = Tally::of_scan(&execution.context, read);
+            let chunks = parallel::share(count(chunks, &tally, Count::Read), self.streams);
+            let streams = self.filter(chunks, &layout, read.filter.as_ref(), &outputs)?;
+            return Ok(streams.into_iter().map(|stream| count(stream, &tally, Count::Returned)).collect());
         }
         let (frame, mut filters) = (self.with_streams(1), self.filters(read));
         let is_lookup = filters.len() > 1;

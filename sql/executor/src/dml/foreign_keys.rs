@@ -231,6 +231,7 @@ impl Link {
         }
         let mut cursor = self.children(context, &values)?;
         while let Some(rows) = cursor.next_unfiltered(context).await? {
+            cursor.count(context, rows.len(), 0);
             if let Some((row, _)) = self.lock_children(context, rows, &values, LockMode::KeyShare).await?.first() {
                 return Err(self.violation(context, event, &project(row, &self.columns)));
             }
@@ -255,7 +256,9 @@ impl Link {
         // The cursor sees this statement's writes, so nothing is written until it ends.
         let (mut cursor, mut changes, mut budget) = (self.children(context, values)?, Vec::new(), context.budget());
         while let Some(rows) = cursor.next_unfiltered(context).await? {
-            for (old, changed) in self.lock_children(context, rows, values, mode).await? {
+            let (rows_read, children) = (rows.len(), self.lock_children(context, rows, values, mode).await?);
+            cursor.count(context, rows_read, children.len());
+            for (old, changed) in children {
                 if changed && context.transaction().isolation() != Isolation::ReadCommitted {
                     return Err(concurrent_update());
                 }

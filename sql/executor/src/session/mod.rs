@@ -26,6 +26,7 @@ use self::transaction::OpenTransaction;
 use crate::activity::{Activity, Events};
 use crate::scope::{Scope, SessionState, Variables};
 use crate::settings::{REPORTED, Settings, Values};
+use crate::usage::Execution;
 use crate::{Canceller, Context, CopyIn, Field, Instance, Notice, Outcome, Row, Tag, lock};
 
 /// An authenticated connection request.
@@ -63,6 +64,8 @@ pub struct Session {
     named: HashMap<String, Arc<Prepared>>,
     /// The parameter values that the client knows.
     reported: Option<Arc<Values>>,
+    /// The statistics of a `COPY` that is receiving rows.
+    copying: Option<Execution>,
 }
 
 impl Session {
@@ -115,7 +118,15 @@ impl Session {
         if !scope.session.user.is_superuser {
             scope.with_latest_catalog().await?.context().require_database_privilege(sql_planner::objects::CONNECT)?;
         }
-        Ok(Self { scope, open: None, in_batch: false, cache: StatementCache::default(), named: HashMap::new(), reported: None })
+        Ok(Self {
+            scope,
+            open: None,
+            in_batch: false,
+            cache: StatementCache::default(),
+            named: HashMap::new(),
+            reported: None,
+            copying: None,
+        })
     }
 
     /// Rolls back, and gives up the session's channels, locks and temporary tables.
@@ -166,7 +177,7 @@ impl Session {
     /// Runs one statement of a simple query.
     pub async fn run(&mut self, parsed: &Parsed) -> Result<Outcome> {
         self.in_batch = parsed.in_batch;
-        let result = self.run_statement(&parsed.source, &parsed.arguments).await;
+        let result = self.run_statement(&parsed.source, &parsed.arguments, parsed.original()).await;
         self.in_batch = false;
         self.fail_on_error(result).await
     }
@@ -182,7 +193,8 @@ impl Session {
 
     /// Runs a prepared statement with values of its parameters' types.
     pub async fn execute(&mut self, prepared: &Arc<Prepared>, parameters: Vec<Datum>) -> Result<Outcome> {
-        let result = self.run_statement(&prepared.source, &Arguments::Bound(prepared.clone(), parameters)).await;
+        let arguments = Arguments::Bound(prepared.clone(), parameters);
+        let result = self.run_statement(&prepared.source, &arguments, &prepared.source.text.sql).await;
         self.fail_on_error(result).await
     }
 
@@ -195,6 +207,9 @@ impl Session {
     /// Ends a `COPY` by checking its foreign keys.
     pub async fn finish_copy(&mut self, target: CopyIn) -> Result<Tag> {
         let result = self.scope.interrupt.run(Box::pin(target.finish())).await;
+        if let (Some(execution), Ok(rows)) = (self.copying.take(), &result) {
+            execution.finish(*rows);
+        }
         self.fail_on_error(result.map(|rows| Tag { command: "COPY", rows: Some(rows) })).await
     }
 

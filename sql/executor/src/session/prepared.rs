@@ -9,6 +9,7 @@ use super::parsing::{Text, parse_one};
 use crate::plan::Plan;
 use crate::scope::Scope;
 use crate::syntax::{Destination, Statement};
+use crate::usage::CachedEntry;
 use crate::{Context, Field, lock};
 
 /// One statement of a simple query.
@@ -24,6 +25,15 @@ impl Parsed {
     /// This statement's part of the query from which it was parsed.
     pub fn text<'a>(&self, sql: &'a str) -> &'a str {
         sql[self.range.clone()].trim().trim_end_matches(';')
+    }
+
+    /// The statement with its literals.
+    pub(super) fn original(&self) -> &str {
+        match &self.arguments {
+            Arguments::Extracted(_, original) => original,
+            _ if self.in_batch => &self.source.text.sql[self.range.clone()],
+            _ => &self.source.text.sql,
+        }
     }
 }
 
@@ -59,12 +69,13 @@ pub(super) struct Source {
     pub(super) statement: Statement,
     pub(super) declared: Vec<Option<Type>>,
     pub(super) text: Arc<Text>,
+    pub(super) statistics: CachedEntry,
     plan: Mutex<Option<Arc<Plan>>>,
 }
 
 impl Source {
     pub(super) fn new(statement: Statement, declared: &[Option<Type>], text: Arc<Text>) -> Arc<Self> {
-        Arc::new(Self { statement, declared: declared.to_vec(), text, plan: Mutex::default() })
+        Arc::new(Self { statement, declared: declared.to_vec(), text, statistics: CachedEntry::default(), plan: Mutex::default() })
     }
 
     pub(super) fn cached_plan(&self, scope: &Scope) -> Option<Arc<Plan>> {

@@ -17,15 +17,24 @@ use super::{Arguments, Login, Prepared, Session, Source};
 use crate::plan::Plan;
 use crate::scope::RESTARTS_MAX;
 use crate::syntax::{Ddl, Destination, Statement, Utility};
+use crate::usage::Execution;
 use crate::{Context, Field, Outcome, Rows, Tag, ddl, leave_io_thread, routines};
 
 impl Session {
-    pub(super) async fn run_statement(&mut self, source: &Source, arguments: &Arguments) -> Result<Outcome> {
+    /// `sql` is the statement as the client sent it.
+    pub(super) async fn run_statement(&mut self, source: &Source, arguments: &Arguments, sql: &str) -> Result<Outcome> {
         let is_long = matches!(source.statement, Statement::Ddl(..) | Statement::Execute(..) | Statement::Utility(_));
         if is_long || self.scope.transaction.is_large() {
             leave_io_thread().await;
         }
         self.start_statement(source)?;
+        let keys = self.scope.transaction.key_counts();
+        let mut outcome = self.run_until_done(source, arguments).await?;
+        self.copying = Execution::new(&self.scope, &source.statistics, sql, keys).and_then(|own| own.finish_with(&mut outcome));
+        Ok(outcome)
+    }
+
+    async fn run_until_done(&mut self, source: &Source, arguments: &Arguments) -> Result<Outcome> {
         let (interrupt, notices) = (self.scope.interrupt.clone(), self.scope.session.variables().notices.len());
         let locate = |error| sql_syntax::locate(error, &source.text.sql);
         let (mut restarts, mark) = (0, self.scope.session.variables().mark());

@@ -197,6 +197,7 @@ impl Transaction {
             let (mode, policy) = request(index);
             (["KEYSHARE", "SHARE", "NOKEYUPDATE", "UPDATE"][mode as usize], policy, &keys[index])
         }));
+        self.count_reads(shared.len());
         let mut replies = Vec::with_capacity(wanted.len());
         while replies.len() < wanted.len() {
             replies.extend(self.lock_batch(&wanted[replies.len()..]).await?);

@@ -68,6 +68,7 @@ impl Transaction {
 
     /// Like [`Transaction::get`], without the transaction's own writes. A serializable commit does not depend on these keys.
     pub async fn get_committed(&self, keys: &[Bytes], view: View) -> Result<Vec<Option<Bytes>>> {
+        self.count_reads(keys.len());
         let mut values = Vec::with_capacity(keys.len());
         while values.len() < keys.len() {
             let batch = keys[values.len()..].iter().take(BATCH_KEYS_MAX);

@@ -57,6 +57,7 @@ impl Transaction {
                 missing.push(index);
             }
         }
+        self.count_reads(missing.len());
         let mut missing = missing.into_iter();
         while !missing.as_slice().is_empty() {
             let batch = missing.as_slice().iter().take(BATCH_KEYS_MAX);
@@ -145,6 +146,7 @@ impl Scan {
         while !packed.is_empty() {
             page.push((unpack(&mut packed)?, unpack(&mut packed)?));
         }
+        self.transaction.count_reads(page.len());
         Ok(page)
     }
 

@@ -44,11 +44,12 @@ use crate::{Datum, Env, Error, Interval, Json, Numeric, Result, Type};
 const LARGE_VALUE_BYTES: usize = 256;
 
 /// The extensions that can be created, with their versions. Their functions are built in.
-pub const EXTENSIONS: [(&str, &str); 7] = [
+pub const EXTENSIONS: [(&str, &str); 8] = [
     ("btree_gin", "1.3"),
     ("btree_gist", "1.7"),
     ("citext", "1.6"),
     ("hstore", "1.8"),
+    ("pg_stat_statements", "1.10"),
     ("pg_trgm", "1.6"),
     ("pgcrypto", "1.3"),
     ("uuid-ossp", "1.1"),

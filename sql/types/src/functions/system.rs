@@ -14,6 +14,9 @@ const SESSION_FUNCTIONS: &str = "
     pg_postmaster_start_time() timestamptz stable; inet_client_addr() inet stable; inet_client_port() int4 stable;
     pg_has_role(T, text) bool stable for name oid; pg_has_role(name, T, text) bool stable for name oid;
     pg_has_role(oid, T, text) bool stable for name oid; row_security_active(regclass) bool stable; pg_row_table(bytea) oid stable";
+const STATISTICS_FUNCTIONS: &str = "
+    pg_stat_statements_reset(oid?, oid?, int8?) void volatile in:pg_stat_statements; pg_index_advice_reset() void volatile;
+    pg_stat_get_catalog_visits() int8 volatile";
 const ADVISORY_LOCKS: [(&str, [&str; 2]); 2] = [
     (
         "pg_advisory_lock pg_advisory_lock_shared pg_advisory_xact_lock pg_advisory_xact_lock_shared",
@@ -39,7 +42,6 @@ const CATALOG_FUNCTIONS: &str = "
     pg_table_size pg_total_relation_size pg_indexes_size(regclass) int8 stable; pg_relation_size(regclass, text?) int8 stable;
     pg_partition_root(regclass) regclass stable; acldefault(char, oid) _text stable;
     pg_database_size(T) int8 stable for oid name; pg_get_function_arg_default(oid, int4) text stable;
-    pg_stat_get_catalog_visits() int8 volatile;
     pg_relation_is_updatable(regclass, bool) int4 stable; pg_index_column_has_property(regclass, int4, text) bool stable";
 /// Each takes an optional user, an object and a list of privileges.
 const PRIVILEGE_FUNCTIONS: &str = "has_table_privilege has_any_column_privilege has_sequence_privilege has_schema_privilege
@@ -60,6 +62,7 @@ pub(super) fn is_unsupported(name: &str) -> bool {
 
 pub(super) fn register(r: &mut Registry) {
     r.scalar(SESSION_FUNCTIONS, |c| c.env.call(c.function.name, c.args));
+    r.scalar(STATISTICS_FUNCTIONS, |c| c.env.call(c.function.name, c.args));
     r.scalar(CATALOG_FUNCTIONS, |c| c.env.call(c.function.name, c.args));
     let privileges =
         ["(T, text) bool stable for oid text", "(name, T, text) bool stable for oid text", "(oid, T, text) bool stable for oid text"];
