@@ -134,8 +134,10 @@ impl Editor {
             Alteration::AddColumn { column, constraints, if_not_exists } => {
                 if self.skip_if(*if_not_exists, require_unused_column_name(&table, &column.name))?.is_some() {
                     self.add_column(table, column).await?;
+                    // A domain may have a default.
+                    let is_all_null = column.source.is_none() && !self.column(column)?.ty.has_domain();
                     for constraint in constraints {
-                        self.add_constraint(oid, constraint).await?;
+                        self.add_constraint_with(oid, constraint, is_all_null).await?;
                     }
                 }
             }

@@ -16,6 +16,11 @@ use crate::syntax::{ConstraintDefinition, ExclusionDefinition, ObjectKind, Refer
 
 impl Editor {
     pub(super) async fn add_constraint(&mut self, oid: Oid, definition: &ConstraintDefinition) -> Result<()> {
+        self.add_constraint_with(oid, definition, false).await
+    }
+
+    /// `is_all_null` says that its columns are NULL in every row, which satisfies a foreign key.
+    pub(super) async fn add_constraint_with(&mut self, oid: Oid, definition: &ConstraintDefinition, is_all_null: bool) -> Result<()> {
         let table = self.table(oid)?;
         let mut columns = column_positions(&table, &definition.columns)?;
         let choose_name = |columns: &[String], label| match &definition.name {
@@ -40,7 +45,8 @@ impl Editor {
         let constraint = Constraint { oid: self.new_oid().await?, name: name.clone(), columns, kind, validated: definition.validate };
 
         self.update(oid, |table| table.constraints.push(constraint)).await?;
-        if definition.validate { self.validate(oid, Some(&name)).await } else { Ok(()) }
+        let is_satisfied = is_all_null && matches!(definition.rule, Rule::References(_));
+        if definition.validate && !is_satisfied { self.validate(oid, Some(&name)).await } else { Ok(()) }
     }
 
     pub(super) fn define_check(&self, condition: &Node, table: &Table) -> Result<(String, Expr)> {
