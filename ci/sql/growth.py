@@ -60,9 +60,15 @@ def compare(ours: Endpoint, reference: Endpoint, dimension: Dimension, sizes: tu
 
 
 def main() -> None:
-    settings = ["shared_preload_libraries=pg_stat_statements", "pg_stat_statements.track_planning=on", "random_page_cost=1.1", "autovacuum=off"]
+    settings = [
+        "shared_preload_libraries=pg_stat_statements",
+        "pg_stat_statements.track_planning=on",
+        "random_page_cost=1.1",
+        "autovacuum=off",
+    ]
     with SqlServer() as ours, Postgres(*settings) as reference:
-        growing = compare(ours, reference, DATA, (2000, 8000) if QUICK else (10_000, 50_000), 0.05)
+        # The smaller size must exceed what a scan reads ahead.
+        growing = compare(ours, reference, DATA, (4000, 9000) if QUICK else (10_000, 50_000), 0.05)
         growing |= compare(ours, reference, SCHEMA, (20, 150) if QUICK else (100, 1000), 0.5)
     assert not growing - STILL_GROWING, f"these grow here but not on PostgreSQL: {sorted(growing - STILL_GROWING)}"
     assert not STILL_GROWING - growing, f"remove these from STILL_GROWING: {sorted(STILL_GROWING - growing)}"

@@ -60,7 +60,9 @@ class Statistics(unittest.TestCase):
             consistent = "min_exec_time <= mean_exec_time + 1e-9 AND mean_exec_time <= max_exec_time + 1e-9 AND stddev_exec_time >= 0"
             seen += outcome(connection, f"SELECT bool_and({consistent}) FROM pg_stat_statements")
             connection.execute("SELECT pg_stat_statements_reset(userid, dbid, queryid) FROM pg_stat_statements WHERE query LIKE 'INSERT%'")
-            seen += outcome(connection, "SELECT left(query, 6), count(*) FROM pg_stat_statements WHERE query ~ '^[IUD]' GROUP BY 1 ORDER BY 1")
+            seen += outcome(
+                connection, "SELECT left(query, 6), count(*) FROM pg_stat_statements WHERE query ~ '^[IUD]' GROUP BY 1 ORDER BY 1"
+            )
             connection.execute("DROP EXTENSION pg_stat_statements")
             results.append([*seen, outcome(connection, "SELECT * FROM pg_stat_statements")])
         self.maxDiff = None
