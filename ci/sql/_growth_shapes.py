@@ -42,7 +42,8 @@ CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; E
 """
 OBJECTS = """
 CREATE SCHEMA s{n}; CREATE TYPE e{n} AS ENUM ('a', 'b'); CREATE FUNCTION f{n}() RETURNS int LANGUAGE sql AS 'SELECT 1';
-CREATE TABLE t{n} (id serial PRIMARY KEY, name text UNIQUE, kind e{n} DEFAULT 'a', amount int, parent int REFERENCES t{previous} DEFERRABLE);
+CREATE TABLE t{n} (id serial PRIMARY KEY, name text UNIQUE, kind e{n} DEFAULT 'a', amount int,
+    parent int REFERENCES t{previous} DEFERRABLE);
 CREATE VIEW v{n} AS SELECT id, name FROM t{n}; CREATE TRIGGER touch BEFORE UPDATE ON t{n} FOR EACH ROW EXECUTE FUNCTION touch();
 """
 

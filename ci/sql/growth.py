@@ -11,7 +11,8 @@ from judge.sql import Connection, Endpoint, Postgres, SqlServer
 QUICK = "--quick" in sys.argv
 # The shapes that still grow. One that has stopped must be removed from here.
 STILL_GROWING = {"class by pattern", "cursor", "unique using an index"}
-WORK = "SELECT coalesce(sum(shared_blks_hit + shared_blks_read + shared_blks_dirtied * %s), 0) FROM pg_stat_statements WHERE query !~ 'pg_stat'"
+WORK = """SELECT coalesce(sum(shared_blks_hit + shared_blks_read + shared_blks_dirtied * %s), 0)
+    FROM pg_stat_statements WHERE query !~ 'pg_stat'"""
 
 
 def count_work(connection: Connection, dimension: Dimension, statements: list[str], is_ours: bool) -> int:
