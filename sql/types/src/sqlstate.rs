@@ -170,6 +170,7 @@ pub const INSUFFICIENT_RESOURCES: &str = "53000";
 pub const DISK_FULL: &str = "53100";
 pub const OUT_OF_MEMORY: &str = "53200";
 pub const TOO_MANY_CONNECTIONS: &str = "53300";
+#[doc(hidden)]
 pub const CONFIGURATION_LIMIT_EXCEEDED: &str = "53400";
 pub const PROGRAM_LIMIT_EXCEEDED: &str = "54000";
 pub const STATEMENT_TOO_COMPLEX: &str = "54001";
@@ -185,6 +186,7 @@ pub const QUERY_CANCELED: &str = "57014";
 pub const ADMIN_SHUTDOWN: &str = "57P01";
 pub const CANNOT_CONNECT_NOW: &str = "57P03";
 pub const SYSTEM_ERROR: &str = "58000";
+#[doc(hidden)]
 pub const IO_ERROR: &str = "58030";
 pub const SNAPSHOT_TOO_OLD: &str = "72000";
 #[doc(hidden)]

@@ -34,8 +34,5 @@ pub(crate) fn array(values: impl Iterator<Item = Option<Scaled>>, nulls: Option<
         is_complete &= value.is_some();
         pack(value.unwrap_or_default())
     }));
-    assert!(nulls.as_ref().is_none_or(|nulls| nulls.len() == views.len()));
-    // SAFETY: the lengths agree, and `pack` returns inline views of the full 12 bytes, which refer to no buffer and have no padding.
-    let array = unsafe { BinaryViewArray::new_unchecked(views.into(), Vec::new(), nulls) };
-    is_complete.then(|| Arc::new(array) as ArrayRef)
+    Some(Arc::new(is_complete.then(|| BinaryViewArray::try_new(views.into(), Vec::new(), nulls))?.ok()?))
 }

@@ -58,7 +58,5 @@ pub(crate) fn trimmed(array: &ArrayRef) -> ArrayRef {
         let ByteView { buffer_index, offset, .. } = ByteView::from(*view);
         make_view(&bytes[..bytes.iter().rposition(|byte| *byte != b' ').map_or(0, |last| last + 1)], buffer_index, offset)
     });
-    // SAFETY: each view holds a prefix of its old string that ends at a character boundary. One that is too long to be inline had a
-    // buffer and an offset before, and keeps them.
-    Arc::new(unsafe { StringViewArray::new_unchecked(views.collect(), strings.data_buffers().to_vec(), strings.nulls().cloned()) })
+    Arc::new(StringViewArray::new(views.collect(), strings.data_buffers().to_vec(), strings.nulls().cloned()))
 }
