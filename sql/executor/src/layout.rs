@@ -29,6 +29,8 @@ pub(crate) const FORMAT_VERSION: u32 = 2;
 pub(crate) const CATALOG: u32 = 0;
 pub(crate) const NOTIFICATIONS: u32 = 1;
 pub(crate) const CATALOG_LOG: u32 = 2;
+/// The state of [continuous views](crate::dml::continuous).
+pub(crate) const CONTINUOUS: u32 = 3;
 pub(crate) const PREFIX_BYTES: usize = 4;
 /// Starts the value of an index entry that has columns. No encoded key starts with it.
 const COVERING: u8 = 0xFF;

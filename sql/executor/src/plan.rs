@@ -273,7 +273,8 @@ impl QueryPlan {
         };
         // The stream may be read after the session's last chance to replan, so the catalog is verified first.
         context.transaction().finish_statement().await?;
-        context.session().instance.engine.query(query, &context.shared()).await.map(Rows::Stream)
+        let matched = Box::pin(crate::dml::continuous::read_views(context, query)).await?;
+        context.session().instance.engine.query(matched.as_ref().unwrap_or(query), &context.shared()).await.map(Rows::Stream)
     }
 
     async fn describe(&self, context: &Context, analyze: bool) -> Result<PlanNode> {
@@ -284,6 +285,7 @@ impl QueryPlan {
             },
             Self::General(query) => query,
         };
-        context.session().instance.engine.describe(query, &context.shared(), analyze).await
+        let matched = Box::pin(crate::dml::continuous::read_views(context, query)).await?;
+        context.session().instance.engine.describe(matched.as_ref().unwrap_or(query), &context.shared(), analyze).await
     }
 }

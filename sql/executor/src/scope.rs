@@ -11,6 +11,7 @@ use sql_types::{Error, Result, sqlstate};
 use crate::activity::{Activity, Events};
 use crate::advisory::SessionLocks;
 use crate::context::is_restart;
+use crate::dml::continuous::Maintainers;
 use crate::dml::{DeferredChecks, DeferredMark};
 use crate::instance::OpenDatabase;
 use crate::interrupt::Interrupt;
@@ -191,6 +192,7 @@ impl Scope {
     /// Makes the catalog that of the statement's snapshot.
     pub(crate) async fn refresh_catalog(&mut self) -> Result<()> {
         let committed = Box::pin(self.session.instance.catalog(&self.session.database, &self.transaction)).await?;
+        Maintainers::start(&self.session, &committed);
         self.catalog = self.catalog.rebase(committed);
         Ok(())
     }
@@ -199,6 +201,7 @@ impl Scope {
     pub(crate) async fn with_latest_catalog(&self) -> Result<Self> {
         let lookup = self.session.database.store.begin(Isolation::ReadCommitted);
         let committed = Box::pin(self.session.instance.catalog(&self.session.database, &lookup)).await?;
+        Maintainers::start(&self.session, &committed);
         Ok(Self { catalog: self.catalog.rebase(committed), ..self.clone() })
     }
 

@@ -69,6 +69,7 @@ const DEFINITIONS: &[(&str, &str, Kind)] = &[
     ("enable_bitmapscan", "on", Kind::Bool),
     ("enable_indexscan", "on", Kind::Bool),
     ("enable_seqscan", "on", Kind::Bool),
+    ("enable_matview_matching", "on", Kind::Bool),
     ("escape_string_warning", "on", Kind::Bool),
     ("extra_float_digits", "1", Kind::Only(&["1", "2", "3"])),
     ("idle_in_transaction_session_timeout", "0", Kind::Duration),

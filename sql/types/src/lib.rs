@@ -27,6 +27,7 @@ mod quote;
 mod range;
 mod search;
 pub mod sqlstate;
+mod tally;
 mod text;
 mod trigram;
 mod types;
@@ -51,6 +52,8 @@ pub use json::Json;
 pub use memory::{Budget, Memory, MemoryPool, row_size};
 pub use numeric::Numeric;
 pub use quote::{parse_qualified_name, quote_ident, quote_literal};
+#[doc(hidden)]
+pub use tally::Tally;
 pub use text::{number_literal, utf8};
 pub use types::{NO_TYPMOD, Type};
 #[doc(hidden)]

@@ -2,6 +2,7 @@
 
 use sql_executor::{Context, Row};
 use sql_planner::schema::{Table, TableKind};
+use sql_types::{Interval, Result};
 
 use super::{Declaration, Source};
 
@@ -19,7 +20,28 @@ pub(super) const TABLES: &[Declaration] = &[
     Declaration { oid: 12_043, name: "pg_statio_user_tables", columns: BLOCK_COLUMNS, source: Source::PerRelation(blocks) },
     Declaration { oid: 12_044, name: "pg_stat_all_indexes", columns: INDEX_COLUMNS, source: Source::PerRelation(indexes) },
     Declaration { oid: 12_045, name: "pg_stat_user_indexes", columns: INDEX_COLUMNS, source: Source::PerRelation(indexes) },
+    Declaration {
+        oid: 12_059,
+        name: "pg_stat_continuous_views",
+        columns: "relid oid, schemaname name, viewname name, source_relid oid, state text, pending_rows int8, lag interval,
+            recomputations int8, last_error text",
+        source: Source::Engine(|selection| Box::pin(continuous_views(selection.context))),
+    },
 ];
+
+async fn continuous_views(context: &Context) -> Result<Vec<Row>> {
+    let rows = context.continuous_views().await?.into_iter().filter_map(|status| {
+        let view = context.catalog().table(status.view)?;
+        let state = match status.pending_rows {
+            _ if status.has_failed => "failed",
+            Some(0) => "current",
+            _ => "behind",
+        };
+        let (pending, lag) = (status.pending_rows.map(|rows| rows as i64), Interval { months: 0, days: 0, micros: status.lag_micros });
+        Some(row![view.oid, &*view.schema, &*view.name, status.source, state, pending, lag, status.recomputations as i64, status.error])
+    });
+    Ok(rows.collect())
+}
 
 fn blocks(_: &Context, table: &Table) -> Vec<Row> {
     let is_stored = matches!(table.kind, TableKind::Table | TableKind::MaterializedView(_));

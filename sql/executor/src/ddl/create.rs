@@ -171,6 +171,7 @@ impl Editor {
         self.save(table).await?;
         self.update_options(oid, |options| options.view.clear()).await?;
         self.set_view_options(oid, &definition.view_options).await?;
+        self.context.check_continuous(oid)?;
         let bound = bind_view(self.catalog().require(oid)?, &*self.context)?;
         if definition.with_data { self.populate(oid, &bound).await.map(Some) } else { Ok(None) }
     }
@@ -230,6 +231,9 @@ impl Editor {
     async fn populate(&self, oid: Oid, bound: &Bound) -> Result<u64> {
         let BoundStatement::Query(query) = &bound.statement else { return Err(Error::unsupported("creating a relation from DML")) };
         self.context.authorize(&bound.accesses).await?;
+        if let Some(count) = Box::pin(self.context.populate_continuous(oid)).await? {
+            return Ok(count);
+        }
         let (mut rows, mut count) = (QueryPlan::new(&self.catalog(), query)?.run(&self.context).await?, 0);
         while let Some(batch) = rows.next_batch().await? {
             count += batch.len() as u64;

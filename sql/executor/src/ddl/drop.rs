@@ -71,7 +71,7 @@ impl Editor {
             for &oid in &going {
                 if let Some(table) = catalog.table(oid) {
                     self.require_no_pending_checks(table)?;
-                    self.free_storage(table);
+                    self.free_storage(table)?;
                     self.transaction().delete(layout::catalog_key(record::TABLE, oid))?;
                     self.transaction().delete(layout::catalog_key(record::STATISTICS, oid))?;
                 } else if let Some(object) = catalog.objects().get(oid) {

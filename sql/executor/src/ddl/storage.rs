@@ -28,7 +28,7 @@ impl Editor {
         Ok(storage)
     }
 
-    pub(super) fn free_storage(&self, table: &Table) {
+    pub(super) fn free_storage(&self, table: &Table) -> Result<()> {
         match ObjectKind::of(table) {
             ObjectKind::View => {}
             ObjectKind::Sequence => self.transaction().drop_sequence(&table.storage.to_be_bytes()),
@@ -37,11 +37,12 @@ impl Editor {
                 secondary.chain([table.storage]).for_each(|storage| self.transaction().drop_range(layout::range(storage)));
             }
         }
+        self.context.free_continuous(table)
     }
 
     /// Saves a relation with new, empty storage.
     pub(super) async fn replace_storage(&mut self, mut table: Table) -> Result<()> {
-        self.free_storage(&table);
+        self.free_storage(&table)?;
         table.storage = self.new_storage().await?;
         for index in &mut table.indexes {
             index.storage = if index.primary { table.storage } else { self.new_storage().await? };

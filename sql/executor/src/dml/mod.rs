@@ -4,6 +4,7 @@
 //! enforces constraints.
 
 mod compound;
+pub(crate) mod continuous;
 mod copy;
 mod deferred;
 mod exclusion;

@@ -94,6 +94,17 @@ impl Session {
         }
     }
 
+    /// The context of work that the server does in the user's name, in a transaction that the caller ends.
+    pub(crate) async fn background_context(&self, transaction: sql_storage::Transaction) -> Result<Arc<crate::Context>> {
+        let session = &self.scope.session;
+        let identity = self.environment().borrowed_identity(&session.user.name);
+        session.variables().settings.set_identity(identity, false)?;
+        let interrupt = session.canceller.start_statement(session.settings().statement_timeout);
+        let mut scope = Scope { transaction, interrupt, ..self.scope.clone() };
+        scope.transaction.limit_writes(&scope.memory);
+        scope.refresh_catalog().await.map(|()| scope.context())
+    }
+
     /// The current transaction, which this starts if necessary.
     pub(super) fn open(&mut self) -> &mut OpenTransaction {
         let Self { open, scope, .. } = self;

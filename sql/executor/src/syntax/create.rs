@@ -6,7 +6,7 @@ use sql_planner::schema::{Identity, ReferentialAction};
 use sql_syntax::ast::{self, Node};
 use sql_types::{Error, Result, Type};
 
-use super::options::{check_storage, sequence_options, view_options};
+use super::options::{check_storage, is_enabled, sequence_options, view_options};
 use super::{
     ColumnDefinition, ConstraintDefinition, Ddl, ExclusionDefinition, Name, ObjectKind, QueryDefinition, Reference, RelationDefinition,
     Rule, TableDefinition, TableElement, UniqueKey, ValueSource, indexes, reject,
@@ -63,19 +63,15 @@ pub(super) fn table(table: ast::CreateStmt) -> Result<Ddl> {
 }
 
 /// `CREATE TABLE AS`, `SELECT INTO` or `CREATE MATERIALIZED VIEW`.
-pub(super) fn table_as(into: ast::IntoClause, query: Box<ast::SelectStmt>, is_view: bool, if_not_exists: bool) -> Result<Ddl> {
+pub(super) fn table_as(mut into: ast::IntoClause, query: Box<ast::SelectStmt>, is_view: bool, if_not_exists: bool) -> Result<Ddl> {
+    let continuous = into.options.extract_if(.., |option| is_view && option.defname == crate::dml::continuous::OPTION);
+    let view_options =
+        continuous.map(|option| Ok((option.defname.clone(), Some(is_enabled(&option)?.to_string())))).collect::<Result<_>>()?;
     check_storage(&into.options, &into.access_method, &into.table_space_name)?;
     let on_commit = on_commit(&into.rel, &into.on_commit)?;
     let kind = if is_view { ObjectKind::MaterializedView } else { ObjectKind::Table };
-    let definition = QueryDefinition {
-        kind,
-        columns: into.col_names.0,
-        query,
-        replace: false,
-        with_data: !into.skip_data,
-        on_commit,
-        view_options: Vec::new(),
-    };
+    let definition =
+        QueryDefinition { kind, columns: into.col_names.0, query, replace: false, with_data: !into.skip_data, on_commit, view_options };
     relation(&into.rel, if_not_exists, RelationDefinition::Query(definition))
 }
 

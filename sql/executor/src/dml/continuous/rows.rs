@@ -1,0 +1,31 @@
+//! Changes the rows of a materialized view. The caller must be the only writer, so no row is locked.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sql_storage::View;
+use sql_types::Result;
+
+use crate::dml::Writer;
+use crate::rules::Rules;
+use crate::{Context, Row, layout};
+
+impl Writer {
+    /// Inserts rows, and returns their keys.
+    pub(super) async fn insert_derived(context: &Context, rules: &Arc<Rules>, rows: Vec<Row>) -> Result<Vec<Bytes>> {
+        let mut writer = Self::new(context, rules.clone());
+        let changes = writer.insertions(rows, |_| true).await?;
+        writer.write(&changes).await?;
+        Ok(changes.into_iter().filter_map(|change| Some(change.new?.key)).collect())
+    }
+
+    /// Deletes the rows with these keys.
+    pub(super) async fn delete_derived(context: &Context, rules: &Arc<Rules>, keys: &[Bytes]) -> Result<()> {
+        let (mut writer, mut changes) = (Self::new(context, rules.clone()), Vec::new());
+        for (key, value) in keys.iter().zip(context.transaction().get(keys, View::Statement).await?) {
+            let value = value.ok_or_else(|| error!(DATA_CORRUPTED, "a row of \"{}\" is missing", rules.table.name))?;
+            changes.push(writer.replacement(layout::decode_row(&rules.table, key, &value, |_| true)?, None)?);
+        }
+        writer.write(&changes).await
+    }
+}
