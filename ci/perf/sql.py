@@ -47,8 +47,8 @@ class Benchmark:
             settle(ours)
             with peer.connect() as connection:
                 [(size,)] = connection.execute("SELECT sum(pg_total_relation_size(relid))::bigint FROM pg_stat_user_tables")
-            for name, options in (("pgbench -S -M prepared", POINT_QUERY), ("pgbench", [])):
-                report(f"{name}, tps", self.tps(ours, *CLIENTS, *options), self.tps(peer, *CLIENTS, *options), "PostgreSQL", ">= 1")
+            for name, options, target in (("pgbench -S -M prepared", POINT_QUERY, ">= 1.2"), ("pgbench", [], ">= 2")):
+                report(f"{name}, tps", self.tps(ours, *CLIENTS, *options), self.tps(peer, *CLIENTS, *options), "PostgreSQL", target)
             resident = ours.engine.rss_bytes() + status_bytes(sql_process(ours.engine.pid), "VmRSS")
             report("Memory, MB", resident / 1e6, size / 1e6, "PostgreSQL's data", "<= 2")
             idle = self.get_p99_us(ours)
@@ -56,7 +56,7 @@ class Benchmark:
                 busy = pool.submit(self.get_p99_us, ours)
                 while not busy.done():
                     connection.execute("SELECT bid, sum(abalance) FROM pgbench_accounts GROUP BY bid")
-            report("GET p99 during full scans, µs", busy.result(), idle, "no scan", "<= 2")
+            report("GET p99 during full scans, µs", busy.result(), idle, "no scan", "<= 1.5")
 
     def get_p99_us(self, server: SqlServer) -> float:
         latencies: list[float] = []
@@ -77,7 +77,7 @@ class Benchmark:
                 self.workload.load(server)
                 results.append(self.workload.run(server, *CLIENTS, f"-T{2 * self.seconds}"))
                 self.workload.check(server)
-        report(f"TPC-C style, {self.workload.warehouses} warehouses, new orders/min", results[0], results[1], "PostgreSQL", ">= 0.5")
+        report(f"TPC-C style, {self.workload.warehouses} warehouses, new orders/min", results[0], results[1], "PostgreSQL", ">= 1")
 
     def scaling(self) -> None:
         costs = []
