@@ -79,7 +79,7 @@ impl Cursor {
         Ok(Some(rows))
     }
 
-    /// For index advice. A caller of [`Self::next_unfiltered`] says how many of its rows it needed.
+    /// For index advice. A caller of [`Self::next_unfiltered`] reports how many of its rows it needed.
     pub(crate) fn count(&mut self, context: &Context, rows_read: usize, rows_returned: usize) {
         self.report.add(context, &self.path, rows_read, rows_returned);
     }

@@ -86,7 +86,7 @@ pub(super) fn keys(table: &Table) -> Keys {
     keys
 }
 
-/// Says that a column has a value.
+/// A value that a column must have.
 pub(super) struct Term {
     key: Key,
     position: usize,

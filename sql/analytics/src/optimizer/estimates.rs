@@ -263,7 +263,7 @@ impl<'a> Estimates<'a> {
             let distinct = sides.each_ref().map(|(relation, columns)| relation.map(|relation| relation.distinct(columns)));
             let is_key = sides.each_ref().map(|(relation, columns)| relation.is_some_and(|relation| is_unique(&relation.table, columns)));
             match (distinct, is_key) {
-                // Assume a foreign key. A sample says less about the other side, whose equal values may be stored together.
+                // Assume a foreign key. A sample shows less about the other side, whose equal values may be stored together.
                 ([Some(keys), _], [true, false]) | ([_, Some(keys)], [false, true]) => keys,
                 ([Some(left), Some(right)], _) => left.max(right),
                 ([Some(known), None], _) => known.max(rows[1] / FEW_ROWS),

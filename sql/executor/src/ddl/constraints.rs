@@ -19,7 +19,7 @@ impl Editor {
         self.add_constraint_with(oid, definition, false).await
     }
 
-    /// `is_all_null` says that its columns are NULL in every row, which satisfies a foreign key.
+    /// `is_all_null` means that its columns are NULL in every row, which satisfies a foreign key.
     pub(super) async fn add_constraint_with(&mut self, oid: Oid, definition: &ConstraintDefinition, is_all_null: bool) -> Result<()> {
         let table = self.table(oid)?;
         let mut columns = column_positions(&table, &definition.columns)?;

@@ -60,7 +60,7 @@ fn fits(from: Declared, to: Declared) -> bool {
     }
 }
 
-/// Whether the column is `NOT NULL`, or a validated check constraint says so.
+/// Whether the column is `NOT NULL`, or a validated check constraint proves it.
 pub(super) fn has_no_nulls(context: &Context, table: &Table, position: usize) -> Result<bool> {
     let is_null_test = |expr: &Expr| expr.kind == ExprKind::IsNull && expr.args[0].as_column() == Some(position);
     for constraint in table.constraints.iter().filter(|constraint| constraint.validated && constraint.columns.contains(&position)) {

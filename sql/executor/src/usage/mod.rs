@@ -23,7 +23,7 @@ const EXTENSION: &str = "pg_stat_statements";
 /// A full table drops this fraction of one user's entries at once.
 const EVICTED_DIVISOR: usize = 20;
 
-/// Removes the least valuable entries of the user who has the most, so that nobody can push another user below an equal share.
+/// Removes the least valuable entries of the user who has the most, so that no user can push another below an equal share.
 fn evict<K: Clone + Eq + Hash, V, W: Ord>(entries: &mut HashMap<K, V>, user: impl Fn(&V) -> &str, value: impl Fn(&V) -> W) {
     let mut by_user = HashMap::<&str, Vec<(W, &K)>>::new();
     entries.iter().for_each(|(key, entry)| by_user.entry(user(entry)).or_default().push((value(entry), key)));

@@ -43,7 +43,7 @@ pub(super) fn normalize(sql: &str) -> (i64, String) {
     (hasher.finish() as i64, text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned())
 }
 
-/// What the preceding tokens say about the next one.
+/// What the preceding tokens imply about the next one.
 #[derive(Default)]
 struct Place<'a> {
     first: &'a str,

@@ -35,7 +35,7 @@ const VIEWS_MAX: usize = 100;
 const POSITIONS: u8 = 0;
 const GROUPS: u8 = 1;
 
-/// How far a view has followed its table. Whoever maintains the view locks this record.
+/// How far a view has followed its table. The maintainer locks this record.
 #[derive(Clone, Serialize, Deserialize)]
 struct Position {
     view: Oid,
