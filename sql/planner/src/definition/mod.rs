@@ -21,7 +21,7 @@ use crate::{Access, Catalog};
 /// The schema under which text for the binder names an object by its OID.
 pub(crate) const OID_SCHEMA: &str = "pg_oid";
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 enum Piece {
     Text(String),
     /// A parenthesis that is left out of pretty text.
@@ -61,7 +61,7 @@ enum Piece {
     Owner,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 enum Name {
     Fixed(String),
     Own(usize),

@@ -90,6 +90,12 @@ impl Printer<'_> {
     fn select(&mut self, select: &ast::SelectStmt, is_view: bool) -> Result<Vec<Output>> {
         let mut outputs = Vec::new();
         select.target_list.iter().try_for_each(|target| self.outputs(target, &mut outputs))?;
+        if select.group_clause.iter().any(|item| matches!(item, Ast::GroupingSet(_))) {
+            // Equal columns can be different grouping keys, so they are named by position.
+            for position in 0..outputs.len() {
+                outputs[position].is_key &= outputs.iter().filter(|other| other.pieces == outputs[position].pieces).count() == 1;
+            }
+        }
         let key = |printer: &mut Self, key| printer.key(key, &outputs);
         self.text(if select.distinct_clause.is_empty() { " SELECT" } else { " SELECT DISTINCT" });
         if select.distinct_clause.first().and_then(Ast::given).is_some() {
