@@ -108,7 +108,7 @@ impl PlanNode {
         let (mut lines, time) = (Vec::new(), execution_time.filter(|_| options.summary).map(milliseconds));
         if options.json {
             self.write_json(6, options, &mut lines);
-            let time = time.map(|time| format!(",\n    \"Execution Time\": {time}")).unwrap_or_default();
+            let time = time.map(|time| format!(",\n    \"Execution Time\": {time:.3}")).unwrap_or_default();
             return vec![format!("[\n  {{\n    \"Plan\": {{\n{}\n    }}{time}\n  }}\n]", lines.join("\n"))];
         }
         self.write_text(0, options, &mut lines);
