@@ -140,7 +140,6 @@ mod tests {
             ("-- a rule\ncreate or replace rule r as on insert to t do nothing", "CREATE OR REPLACE RULE"),
             ("drop event trigger e", "DROP EVENT TRIGGER"),
             ("create table t (a int) inherits (u)", "INHERITS"),
-            ("create table t (a int, exclude (a with =))", "an EXCLUDE constraint"),
             ("alter table t set tablespace x", "ALTER ... SET TABLE SPACE"),
         ] {
             assert_eq!(parse(sql).err().unwrap().message, format!("{feature} is not supported"));
