@@ -97,13 +97,16 @@ fn unauthenticated_client_can_only_authenticate() {
     let mut world = World::new(Recipe::new(8, 2).set("requirepass", "secret"));
     let mut anonymous = world.client();
     for (_, command) in commands().into_iter().filter(|(_, command)| !command.flags.has(Flags::NO_AUTH)) {
-        let reply = world.ask(&mut anonymous, &request(command));
-        // As in Redis, a longer request closes an unauthenticated connection.
+        // As in Redis, a longer request closes an unauthenticated connection. Bytes after its header would make that a reset, which
+        // can lose the reply.
         if command.arity.unsigned_abs() > 10 {
-            assert_eq!(reply.to_string(), "-ERR Protocol error: unauthenticated multibulk length");
+            anonymous.send_bytes(format!("*{}\r\n", command.arity.unsigned_abs()).as_bytes());
+            assert_eq!(world.reply(&mut anonymous).to_string(), "-ERR Protocol error: unauthenticated multibulk length");
+            world.closed(&mut anonymous);
             anonymous = world.client();
             continue;
         }
+        let reply = world.ask(&mut anonymous, &request(command));
         assert!(matches!(&reply, Value::Error(why) if why.contains("NOAUTH ")), "{}: {reply}", command.full_name);
     }
 }
