@@ -6,13 +6,13 @@ mod methods;
 mod types;
 
 use std::collections::{BTreeMap, HashSet};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 use std::sync::LazyLock;
 
 use sql_executor::Row;
 use sql_planner::schema::Oid;
 use sql_syntax::KeywordKind;
+use sql_types::index::hash_term;
 use sql_types::{Datum, Type};
 
 use super::{Declaration, Source, SystemTable, array, routines};
@@ -107,11 +107,11 @@ fn collations() -> Vec<Row> {
     named.into_iter().chain([row![DEFAULT_COLLATION, "default", "d", Datum::Null, Datum::Null]]).collect()
 }
 
-/// Puts an OID before each row. It comes from the row's key, so that adding a function renumbers few others.
+/// Puts an OID before each row. It comes from a fixed hash of the row's key, because `regproc` columns store it.
 fn numbered(rows: impl Iterator<Item = (String, Row)>) -> Vec<Row> {
     let mut taken = HashSet::new();
     let number = |(key, row): (String, Row)| {
-        let start = BuildHasherDefault::<DefaultHasher>::new().hash_one(key) % DERIVED_OIDS.len() as u64;
+        let start = hash_term([&key.into()]).iter().fold(0, |hash, byte| (hash << 8 | usize::from(*byte)) % DERIVED_OIDS.len());
         let mut candidates = (DERIVED_OIDS.start + start as Oid..DERIVED_OIDS.end).chain(DERIVED_OIDS);
         [row![candidates.find(|oid| taken.insert(*oid)).expect("the range has an OID for every built-in object")], row].concat()
     };

@@ -245,6 +245,11 @@ mod tests {
     }
 
     #[test]
+    fn function_oids_do_not_depend_on_the_build() {
+        assert_eq!(["now", "md5"].map(|name| builtin::function(name, None)), [Some(11139), Some(9767)]);
+    }
+
+    #[test]
     fn system_tables_have_distinct_names() {
         assert!(TABLES.values().all(|system| table(&system.table.schema, &system.table.name).unwrap().oid == system.table.oid));
         assert!(absent::TABLES.iter().all(|(oid, name, _)| table_by_oid(*oid).unwrap().name == *name));
