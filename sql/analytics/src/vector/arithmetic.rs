@@ -18,10 +18,6 @@ const MICROS_PER_DAY: i64 = 86_400_000_000;
 /// Dates within this many days of 2000-01-01 are valid timestamps.
 const DAYS_MAX: i64 = 2_000_000;
 
-fn is_integer(ty: Type) -> bool {
-    matches!(ty, Type::Int2 | Type::Int4 | Type::Int8)
-}
-
 /// Whether an integer is within the range of a type.
 fn fits(ty: Type) -> impl Fn(&i64) -> bool + Copy {
     let spare_bits = 64 - 8 * ty.size() as u32;
@@ -52,7 +48,7 @@ fn combine_decimals([left, right]: &[ArrayRef; 2], operation: impl Fn(Scaled, Sc
 
 pub(super) fn apply(symbol: &str, left: &Expr, right: &Expr, ty: Type, batch: &Batch) -> Option<ArrayRef> {
     let operands = || Some([evaluate(left, batch)?, evaluate(right, batch)?]);
-    if [left.ty, right.ty, ty].into_iter().all(is_integer) {
+    if [left.ty, right.ty, ty].into_iter().all(Type::is_integer) {
         let fits = fits(ty);
         return match symbol {
             "+" => combine::<Int64Type>(&operands()?, |a, b| a.checked_add(b).filter(fits)),
@@ -82,7 +78,7 @@ pub(super) fn apply(symbol: &str, left: &Expr, right: &Expr, ty: Type, batch: &B
 pub(super) fn cast(inner: &Expr, to: Type, batch: &Batch) -> Option<ArrayRef> {
     let is_supported = match inner.ty {
         Type::Date => to == Type::Timestamp,
-        from => is_integer(from) && (is_integer(to) || matches!(to, Type::Float8 | Type::Numeric)),
+        from => from.is_integer() && (to.is_integer() || matches!(to, Type::Float8 | Type::Numeric)),
     };
     let array = is_supported.then(|| evaluate(inner, batch))??;
     let integers = array.as_primitive::<Int64Type>();
