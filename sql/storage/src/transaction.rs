@@ -247,6 +247,12 @@ impl Transaction {
         self.state().writes.change_schema(Operation::DropRange(range));
     }
 
+    /// Like [`Transaction::put`] for each pair, in linear time if the keys are sorted.
+    #[doc(hidden)]
+    pub fn put_sorted(&self, pairs: impl Iterator<Item = (Bytes, Bytes)>) -> Result<()> {
+        self.state().writes.write_all(pairs.map(|(key, value)| (key, Some(value))).collect())
+    }
+
     /// The work so far, including what was rolled back.
     #[doc(hidden)]
     pub fn key_counts(&self) -> KeyCounts {

@@ -1,4 +1,4 @@
-//! Bulk writes, savepoints, commit and rollback.
+//! Savepoints, commit and rollback.
 
 use super::{BLOCK, Transaction};
 use crate::database::Position;
@@ -6,7 +6,6 @@ use crate::link::{Delivery, serialization_failure};
 use crate::moves::{Move, compose};
 use crate::resp::Args;
 use crate::write_buffer::{CommitHook, Mark, Operation, WriteBuffer};
-use bytes::Bytes;
 use sql_types::{Error, Result, sqlstate};
 use std::mem::take;
 use std::time::Duration;
@@ -24,12 +23,6 @@ pub struct Savepoint {
 }
 
 impl Transaction {
-    /// Like [`Transaction::put`] for each pair, in linear time if the keys are sorted.
-    #[doc(hidden)]
-    pub fn put_sorted(&self, pairs: impl Iterator<Item = (Bytes, Bytes)>) -> Result<()> {
-        self.state().writes.write_all(pairs.map(|(key, value)| (key, Some(value))).collect())
-    }
-
     /// Publishes the writes so far and marks this point.
     pub fn savepoint(&self) -> Savepoint {
         let mut state = self.state();
