@@ -203,6 +203,10 @@ class Continuous(unittest.TestCase):
         self.assertEqual(outcome(self.ours, "create materialized view v with (continuous = off) as select max(i) from t"), "SELECT 1")
         self.assertEqual(status(self.ours, "state"), [])
 
+    def test_the_number_of_views_is_limited(self) -> None:
+        results = [create(self.ours, f"v{number}", "select id from t") for number in range(101)]
+        self.assertEqual(results, ["SELECT 0"] * 100 + ["54000"])
+
     def test_failures_are_shown_and_retried(self) -> None:
         self.ours.execute("create role ann; create role bob; grant create on schema public to ann; grant select on t to ann; set role ann")
         create(self.ours, "v", "select sum(10 / i) from t")
