@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn eviction_takes_the_least_valuable_entries_of_the_largest_user() {
-        let mut entries: HashMap<_, _> = (0..50).map(|number| (number, (if number < 10 { "ann" } else { "bob" }, number))).collect();
+        let mut entries: HashMap<_, _> = (0..50).map(|number| (number, (if number < 10 { "small" } else { "large" }, number))).collect();
         evict(&mut entries, |entry| entry.0, |entry| entry.1);
         assert_eq!(Vec::from_iter((0..50).filter(|number| !entries.contains_key(number))), [10, 11]);
     }
