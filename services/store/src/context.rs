@@ -129,6 +129,19 @@ impl<'a> Context<'a> {
         self.check_size(key, KEY_BYTES_MAX, value).map(|()| self.apply(Op::Put { key, value, tag }))
     }
 
+    /// Writes versioned keys without a tag. It is faster than [`Context::put`] for new keys in ascending order.
+    /// The handler must pass an error on.
+    #[doc(hidden)]
+    pub fn put_all<'p>(&mut self, pairs: impl Iterator<Item = (&'p [u8], &'p [u8])>) -> Result<()> {
+        let mut ops = Vec::with_capacity(pairs.size_hint().1.unwrap_or(0));
+        for (key, value) in pairs {
+            self.check_size(key, KEY_BYTES_MAX, value)?;
+            ops.push(self.log(Op::Put { key, value, tag: 0 }));
+        }
+        self.transaction.apply_all(&ops);
+        Ok(())
+    }
+
     /// Deletes a versioned key. Returns whether it existed.
     pub fn delete(&mut self, key: &[u8]) -> bool {
         self.apply_if(self.get(key).is_some(), Op::Delete(key))
@@ -247,8 +260,13 @@ impl<'a> Context<'a> {
     }
 
     pub(crate) fn apply(&mut self, op: Op<'_>) {
+        self.log(op);
+        self.transaction.apply(op);
+    }
+
+    fn log<'o>(&mut self, op: Op<'o>) -> Op<'o> {
         assert!(self.is_writable, "a read command wrote to its store");
         op.encode(&mut self.ops);
-        self.transaction.apply(op);
+        op
     }
 }

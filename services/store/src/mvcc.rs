@@ -95,6 +95,11 @@ pub enum ChangeKind {
     Delete,
 }
 
+impl ChangeKind {
+    /// In the order of their stored numbers.
+    pub(crate) const ALL: [ChangeKind; 3] = [ChangeKind::Create, ChangeKind::Update, ChangeKind::Delete];
+}
+
 /// A change to one key. [`Store::get_at`] gives the versions before and after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Change<'a> {
@@ -123,7 +128,7 @@ impl<'a> Change<'a> {
         Some(Change {
             revision: u64::from_be_bytes(*revision),
             sequence: u32::from_be_bytes(sequence.try_into().ok()?),
-            kind: *[ChangeKind::Create, ChangeKind::Update, ChangeKind::Delete].get(take_number(&mut key)? as usize)?,
+            kind: *ChangeKind::ALL.get(take_number(&mut key)? as usize)?,
             time_ms: take_number(&mut key)?,
             key,
         })
@@ -248,7 +253,8 @@ impl Store {
     /// The version of a key at a retained revision.
     pub fn get_at<'a>(&'a self, key: &'a [u8], revision: Revision) -> Result<Option<Entry<'a>>> {
         self.check_revision(revision)?;
-        Ok(self.get(key).filter(|entry| entry.mod_revision <= revision).or_else(|| self.old_version(key, revision)))
+        let current = self.get(key).filter(|entry| entry.mod_revision <= revision);
+        Ok(if current.is_some() || revision == self.revision() { current } else { self.old_version(key, revision) })
     }
 
     /// The version at `revision`, if it has since been replaced or deleted.
@@ -419,9 +425,15 @@ impl Store {
     }
 }
 
+/// A key of [`Table::Changes`].
+pub(crate) fn change_position(revision: Revision, sequence: u32) -> [u8; 12] {
+    let [_, _, _, _, position @ ..] = (u128::from(revision) << 32 | u128::from(sequence)).to_be_bytes();
+    position
+}
+
 /// Orders by key, then revision: a zero byte in the key becomes `00 01`, and `00 00` ends the key.
 pub(crate) fn history_key(key: &[u8], replaced_at: Revision) -> Vec<u8> {
-    let mut out = Vec::with_capacity(key.len() + 10);
+    let mut out = Vec::with_capacity(key.len() + 20);
     for part in key.split(|byte| *byte == 0) {
         out.extend_from_slice(part);
         out.extend_from_slice(&[0, 1]);

@@ -68,10 +68,9 @@ pub(crate) fn load(store: &mut Store, mut chunk: &[u8]) -> Result<(), Corrupt> {
         return if take_number(&mut chunk) == Some(store.digest()) { Ok(()) } else { Err(Corrupt::Digest) };
     }
     let table = *Table::ALL.get(usize::from(kind)).ok_or(Corrupt::Malformed)?;
-    while !chunk.is_empty() {
-        let (key, value) = take_row(&mut chunk, table).ok_or(Corrupt::Malformed)?;
-        store.tables[table as usize].set(key, Some(value));
-    }
+    let rows = std::iter::from_fn(|| (!chunk.is_empty()).then(|| take_row(&mut chunk, table)));
+    let rows = rows.collect::<Option<Vec<_>>>().ok_or(Corrupt::Malformed)?;
+    store.tables[table as usize].extend(rows.into_iter().map(|(key, value)| (key, [value, &[]])));
     Ok(())
 }
 

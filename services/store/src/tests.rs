@@ -2,6 +2,7 @@
 
 use crate::mvcc::Table;
 use crate::testing::{Harness, Rng};
+use crate::transaction::{Op, Transaction};
 use crate::tree::Tree;
 use crate::*;
 use std::collections::BTreeMap;
@@ -43,6 +44,60 @@ fn tree_matches_a_btree_map_and_clones_are_isolated() {
             }
         }
     }
+}
+
+#[test]
+fn bulk_changes_to_a_tree_equal_single_ones() {
+    let (mut rng, mut bulk, mut single) = (Rng::new(1), Tree::default(), Tree::default());
+    for step in 0..1500 {
+        let (prefix, value) = (random_key(&mut rng, 3), vec![step as u8; rng.pick(&[0, 3, 9, 40, 900])]);
+        let mut keys: Vec<_> = (0..rng.below(40)).map(|_| [&prefix[..], &random_key(&mut rng, 3)].concat()).collect();
+        if step % 4 > 0 {
+            keys.sort();
+        }
+        bulk.extend(keys.iter().map(|key| (key, [&value[..], key])));
+        keys.iter().for_each(|key| _ = single.set(key, Some(&[&value[..], key].concat())));
+        assert!(keys.iter().all(|key| bulk.get(key) == single.get(key) && bulk.rank(key) == single.rank(key)));
+        if step % 20 == 0 {
+            let count = rng.below(single.len() + 1);
+            let removed = bulk.remove_first(count);
+            assert!(removed.iter().eq(single.iter().take(count)));
+            removed.iter().for_each(|(key, _)| _ = single.set(key, None));
+        }
+        assert!(bulk.iter().eq(single.iter()));
+        assert_eq!((bulk.bytes(), bulk.digest()), (single.bytes(), single.digest()));
+    }
+}
+
+#[test]
+fn batched_operations_equal_single_ones_and_roll_back() {
+    let (mut rng, mut store) = (Rng::new(1), Store::default());
+    for step in 0..400 {
+        let mut keys: Vec<_> = (0..rng.below(60)).map(|_| [vec![(step / 3) as u8], random_key(&mut rng, 4)].concat()).collect();
+        if step % 4 > 0 {
+            keys.sort();
+            keys.dedup();
+        }
+        let ops = keys.iter().map(|key| match rng.below(20) {
+            0 => Op::Delete(key),
+            1 => Op::EndRevision,
+            choice => Op::Put { key, value: key, tag: (choice == 2).into() },
+        });
+        let ops: Vec<_> = ops.chain([Op::Compact(store.revision().saturating_sub(5)), Op::Purge(step % 100 * 1024)]).collect();
+        let [mut batched, mut undone] = [store.clone(), store.clone()];
+        let mut transactions = [&mut batched, &mut undone].map(Transaction::begin);
+        transactions.iter_mut().for_each(|transaction| transaction.apply_all(&ops));
+        let [committing, failing] = transactions;
+        committing.commit(step);
+        failing.roll_back();
+        assert_eq!(undone.digest(), store.digest());
+        let mut single = Transaction::begin(&mut store);
+        ops.iter().for_each(|op| single.apply(*op));
+        single.commit(step);
+        assert_eq!(batched.digest(), store.digest());
+    }
+    // Members of different releases must reach the same state. This is the digest that format version 3 computes.
+    assert_eq!(store.digest(), 6_728_428_783_752_589_701);
 }
 
 #[test]

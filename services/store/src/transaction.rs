@@ -2,11 +2,14 @@
 //!
 //! A transaction's effects are encoded as `base revision | time | operation...`.
 
+mod write_set;
+
 use crate::codec::{put_bytes, put_numbers, take_bytes, take_number};
 use crate::limits::{KEY_BYTES_MAX, ROW_KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::mvcc::{Header, Table, history_key};
+use crate::mvcc::{Header, Table, change_position, history_key};
+use crate::tree::RemovedRows;
 use crate::{Change, ChangeKind, Entry, Retention, Revision, Store};
-use std::collections::BTreeMap;
+use write_set::WriteSet;
 
 /// A logged operation. Each is valid in any state.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -96,7 +99,7 @@ pub(crate) fn replay(store: &mut Store, mut effects: &[u8]) -> Option<bool> {
     // If `repair` discarded earlier entries, the later revisions keep their numbers.
     store.header.revision = store.header.revision.max(base);
     let mut transaction = Transaction::begin(store);
-    ops.iter().for_each(|op| transaction.apply(*op));
+    transaction.apply_all(&ops);
     transaction.commit(time_ms);
     Some(ops.contains(&Op::Destroy))
 }
@@ -106,19 +109,17 @@ pub(crate) struct Transaction<'a> {
     pub(crate) store: &'a mut Store,
     /// The header before the first write.
     pub(crate) base: Header,
-    undo: Vec<(Table, Vec<u8>, Option<Vec<u8>>)>,
-    /// Several writes to one versioned key make one change.
-    written: BTreeMap<Vec<u8>, Written>,
+    undo: Vec<Undo>,
+    written: WriteSet,
     /// The writes of the transaction's earlier revisions.
-    ended: Vec<BTreeMap<Vec<u8>, Written>>,
+    ended: Vec<WriteSet>,
     /// The earliest time for which a deadline was set.
     pub(crate) deadline_min: u64,
 }
 
-struct Written {
-    sequence: u32,
-    existed: bool,
-    exists: bool,
+enum Undo {
+    Row(Table, Vec<u8>, Option<Vec<u8>>),
+    PurgedChanges(RemovedRows),
 }
 
 /// The minimum cost of purging a change, which bounds the number of small changes in a slice.
@@ -126,16 +127,26 @@ const PURGE_COST_BYTES: usize = 1024;
 
 impl<'a> Transaction<'a> {
     pub(crate) fn begin(store: &'a mut Store) -> Transaction<'a> {
-        Transaction { base: store.header, store, undo: Vec::new(), written: BTreeMap::new(), ended: Vec::new(), deadline_min: u64::MAX }
+        Transaction { base: store.header, store, undo: Vec::new(), written: WriteSet::default(), ended: Vec::new(), deadline_min: u64::MAX }
     }
 
     pub(crate) fn next_revision(&self) -> Revision {
         self.base.revision + 1 + self.ended.len() as u64
     }
 
+    /// Has the effect of applying each operation, but is faster for puts of new keys in ascending order.
+    pub(crate) fn apply_all(&mut self, mut ops: &[Op<'_>]) {
+        while let Some(op) = ops.split_off_first() {
+            match *op {
+                Op::Put { key, value, tag } => ops = &ops[self.put(key, value, tag, ops)..],
+                other => self.apply(other),
+            }
+        }
+    }
+
     pub(crate) fn apply(&mut self, op: Op<'_>) {
         match op {
-            Op::Put { key, value, tag } => self.put(key, value, tag),
+            Op::Put { key, value, tag } => _ = self.put(key, value, tag, &[]),
             Op::Delete(key) => self.write_version(key, None),
             Op::DeleteAt { key, revision, now } => self.delete_at(key, revision, now),
             Op::PutRow(key, value) => _ = self.set(Table::Rows, key.to_vec(), Some(value)),
@@ -149,28 +160,42 @@ impl<'a> Transaction<'a> {
             Op::Purge(bytes) => self.purge(bytes as usize),
             Op::Forget(position) => self.forget(position),
             Op::SetRetention(retention) => self.store.header.retention = retention,
-            Op::EndRevision if !self.written.is_empty() => self.ended.push(std::mem::take(&mut self.written)),
+            Op::EndRevision if self.written.len() > 0 => self.ended.push(std::mem::take(&mut self.written)),
             Op::EndRevision | Op::Destroy => {}
         }
     }
 
-    fn put(&mut self, key: &[u8], value: &[u8], tag: i64) {
+    /// May also apply some leading puts of `next`, and returns their number.
+    fn put(&mut self, key: &[u8], value: &[u8], tag: i64, next: &[Op<'_>]) -> usize {
         let revision = self.next_revision();
-        let before = if self.written.contains_key(key) { self.store.old_version(key, revision - 1) } else { self.store.get(key) };
+        let before = if self.written.get(key).is_some() { self.store.old_version(key, revision - 1) } else { self.store.get(key) };
         let (create_revision, version) = before.map_or((revision, 1), |before| (before.create_revision, before.version + 1));
-        self.write_version(key, Some(&Entry { key, value, create_revision, mod_revision: revision, version, tag }.encode()));
+        let entry = Entry { key, value, create_revision, mod_revision: revision, version, tag };
+        if before.is_some() || !self.written.precedes(key) {
+            self.write_version(key, Some(&entry.encode()));
+            return 0;
+        }
+        let header = Entry { value: &[], ..entry }.encode();
+        let next = next.iter().map_while(|op| match *op {
+            Op::Put { key, value, tag } if tag == entry.tag => Some((key, value)),
+            _ => None,
+        });
+        let rows = std::iter::once((key, value)).chain(next).map(|(key, value)| (key, [&header[..], value]));
+        let count = self.store.tables[Table::Current as usize].insert_adjacent(&mut rows.clone().peekable());
+        rows.take(count).for_each(|(key, _)| self.written.push(key, false, true));
+        self.store.header.revision = revision;
+        count - 1
     }
 
     fn write_version(&mut self, key: &[u8], version: Option<&[u8]>) {
         let revision = self.next_revision();
         self.store.header.revision = revision;
         let old = self.store.tables[Table::Current as usize].set(key, version);
-        if let Some(written) = self.written.get_mut(key) {
+        if let Some(written) = self.written.get(key) {
             written.exists = version.is_some();
             return;
         }
-        let written = Written { sequence: self.written.len() as u32, existed: old.is_some(), exists: version.is_some() };
-        self.written.insert(key.to_vec(), written);
+        self.written.push(key, old.is_some(), version.is_some());
         if let Some(old) = old {
             self.store.tables[Table::History as usize].set(&history_key(key, revision), Some(&old));
         }
@@ -187,21 +212,28 @@ impl<'a> Transaction<'a> {
 
     /// The changes of the compacted revision itself stay visible to watchers; only the versions they replaced are freed.
     fn purge(&mut self, mut budget: usize) {
+        let Header { compacted, purged, .. } = &mut self.store.header;
+        let tables = self.store.tables.get_disjoint_mut([Table::Changes as usize, Table::History as usize]);
+        let [changes, history] = tables.expect("the tables differ");
+        let removable = changes.rank(&compacted.to_be_bytes());
+        let (mut unpurged, mut removed) = (changes.iter().skip(*purged as usize).map(Change::of), 0);
         while budget > 0 {
-            let Header { compacted, purged, .. } = self.store.header;
-            let changes = self.store.table(Table::Changes);
-            let mut freed = 0;
-            if let Some((position, _)) = changes.iter().next().filter(|row| purged > 0 && Change::of(*row).revision < compacted) {
-                self.set(Table::Changes, position.to_vec(), None);
-                self.store.header.purged -= 1;
-            } else if let Some(change) = changes.iter().nth(purged as usize).map(Change::of).filter(|change| change.revision <= compacted) {
-                freed = self.set(Table::History, history_key(change.key, change.revision), None).map_or(0, <[u8]>::len);
-                self.store.header.purged += 1;
+            if *purged > 0 && removed < removable {
+                (removed, *purged) = (removed + 1, *purged - 1);
+            } else if let Some(change) = unpurged.next().filter(|change| change.revision <= *compacted) {
+                if change.kind != ChangeKind::Create {
+                    let key = history_key(change.key, change.revision);
+                    let old = history.set(&key, None);
+                    budget = budget.saturating_sub(old.as_ref().map_or(0, Vec::len));
+                    self.undo.push(Undo::Row(Table::History, key, old));
+                }
+                *purged += 1;
             } else {
-                return;
+                break;
             }
-            budget = budget.saturating_sub(PURGE_COST_BYTES + freed);
+            budget = budget.saturating_sub(PURGE_COST_BYTES);
         }
+        self.undo.push(Undo::PurgedChanges(changes.remove_first(removed)));
     }
 
     fn forget(&mut self, position: &[u8]) {
@@ -216,31 +248,29 @@ impl<'a> Transaction<'a> {
 
     /// A purge budget that frees more than this transaction adds to the history. A change takes two purge steps.
     pub(crate) fn purge_share(&self, written_bytes: usize) -> u64 {
-        let changes: usize = self.ended.iter().chain([&self.written]).map(BTreeMap::len).sum();
+        let changes: usize = self.ended.iter().chain([&self.written]).map(WriteSet::len).sum();
         (3 * PURGE_COST_BYTES * changes + written_bytes) as u64
     }
 
     /// Writes a row and returns its previous value.
     pub(crate) fn set(&mut self, table: Table, key: Vec<u8>, value: Option<&[u8]>) -> Option<&[u8]> {
         let old = self.store.tables[table as usize].set(&key, value);
-        self.undo.push((table, key, old));
-        self.undo.last()?.2.as_deref()
+        self.undo.push(Undo::Row(table, key, old));
+        if let Some(Undo::Row(.., old)) = self.undo.last() { old.as_deref() } else { None }
     }
 
     pub(crate) fn commit(self, now: u64) {
         let time_ms = self.base.time_ms.max(now);
-        let revisions = (self.base.revision + 1..).zip(self.ended.into_iter().chain([self.written]));
-        let writes = revisions.flat_map(|(revision, written)| std::iter::repeat(revision).zip(written));
-        for (revision, (key, Written { sequence, existed, exists })) in writes {
-            let kind = match (existed, exists) {
-                (false, false) => continue,
-                (false, true) => ChangeKind::Create,
-                (true, true) => ChangeKind::Update,
-                (true, false) => ChangeKind::Delete,
-            };
-            let position = [&revision.to_be_bytes()[..], &sequence.to_be_bytes()].concat();
-            let change = Change { revision, sequence, time_ms, key: &key, kind };
-            self.store.tables[Table::Changes as usize].set(&position, Some(&change.encode()));
+        for (revision, written) in (self.base.revision + 1..).zip(self.ended.iter().chain([&self.written])) {
+            if written.iter().all(|(_, kind)| kind.is_none()) {
+                continue;
+            }
+            let headers = ChangeKind::ALL.map(|kind| Change { revision, sequence: 0, time_ms, key: &[], kind }.encode());
+            let changes = written
+                .iter()
+                .zip(0..)
+                .filter_map(|((key, kind), sequence)| Some((change_position(revision, sequence), [&headers[kind? as usize][..], key])));
+            self.store.tables[Table::Changes as usize].extend(changes);
             self.store.header.time_ms = time_ms;
         }
     }
@@ -250,13 +280,16 @@ impl<'a> Transaction<'a> {
         let tables = &mut self.store.tables;
         // The history is the undo log of versioned keys.
         for (index, written) in self.ended.iter().enumerate().rev() {
-            for key in written.keys() {
+            for (key, _) in written.iter() {
                 let old = tables[Table::History as usize].set(&history_key(key, self.base.revision + 1 + index as u64), None);
                 tables[Table::Current as usize].set(key, old.as_deref());
             }
         }
-        for (table, key, old) in self.undo.into_iter().rev() {
-            tables[table as usize].set(&key, old.as_deref());
+        for undo in self.undo.into_iter().rev() {
+            match undo {
+                Undo::Row(table, key, old) => _ = tables[table as usize].set(&key, old.as_deref()),
+                Undo::PurgedChanges(rows) => tables[Table::Changes as usize].extend(rows.iter().map(|(key, value)| (key, [value, &[]]))),
+            }
         }
         self.store.header = self.base;
     }

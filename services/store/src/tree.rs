@@ -3,6 +3,10 @@
 //! A leaf packs its rows into one allocation. Inner nodes count the rows below each child, so ranges are counted and skipped in
 //! O(log n). Cloning is O(1); a write then copies only its own path. Only a root leaf is ever empty.
 
+mod bulk;
+
+pub(crate) use bulk::RemovedRows;
+
 use crate::KeyRange;
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,6 +25,11 @@ pub(crate) type Row<'a> = (&'a [u8], &'a [u8]);
 #[derive(Clone, Default)]
 pub(crate) struct Tree {
     root: Arc<Node>,
+    totals: Totals,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Totals {
     len: usize,
     row_bytes: usize,
     /// The XOR of the rows' hashes.
@@ -36,9 +45,16 @@ enum Node {
 #[derive(Clone)]
 struct Child {
     /// A lower bound of the child's keys, above all keys of the previous child. Ignored for a first child.
-    separator: Box<[u8]>,
+    separator: Separator,
     len: usize,
     node: Arc<Node>,
+}
+
+#[derive(Clone)]
+struct Separator {
+    /// Decides most comparisons without the cache miss of reading the key.
+    head: u128,
+    key: Box<[u8]>,
 }
 
 /// Rows in key order, each as `key length u16 | key | value`.
@@ -50,16 +66,16 @@ struct Leaf {
 
 impl Tree {
     pub(crate) fn len(&self) -> usize {
-        self.len
+        self.totals.len
     }
 
     /// Estimated memory: the rows, plus a quarter for nodes, spare capacity and allocator rounding.
     pub(crate) fn bytes(&self) -> usize {
-        self.row_bytes + self.row_bytes / 4
+        self.totals.row_bytes + self.totals.row_bytes / 4
     }
 
     pub(crate) fn digest(&self) -> u64 {
-        self.digest
+        self.totals.digest
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<Row<'_>> {
@@ -73,15 +89,15 @@ impl Tree {
     }
 
     pub(crate) fn iter(&self) -> Rows<'_> {
-        self.by_rank(0..self.len)
+        self.by_rank(0..self.len())
     }
 
     pub(crate) fn iter_from(&self, start: &[u8]) -> Rows<'_> {
-        self.by_rank(self.rank(start)..self.len)
+        self.by_rank(self.rank(start)..self.len())
     }
 
     pub(crate) fn range(&self, range: &KeyRange) -> Rows<'_> {
-        self.by_rank(self.rank(&range.start)..range.end.as_ref().map_or(self.len, |end| self.rank(end)))
+        self.by_rank(self.rank(&range.start)..range.end.as_ref().map_or(self.len(), |end| self.rank(end)))
     }
 
     fn by_rank(&self, ranks: Range<usize>) -> Rows<'_> {
@@ -123,9 +139,18 @@ impl Tree {
 
     /// Inserts, replaces or, given `None`, removes a row. Returns the previous value. The key must be shorter than 64 KiB.
     pub(crate) fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> Option<Vec<u8>> {
-        let (old, siblings) = Arc::make_mut(&mut self.root).set(key, value);
+        let old = self.edit(key, |leaf, _| leaf.set(key, value));
+        let key_hash = seahash::hash(key);
+        value.into_iter().for_each(|value| self.totals.add(key_hash, (key, value)));
+        old.iter().for_each(|value| self.totals.remove(key_hash, (key, value)));
+        old
+    }
+
+    /// Changes the leaf for `key`. `change` also gets the bound that its keys must stay below, and returns its new right siblings.
+    fn edit<T>(&mut self, key: &[u8], change: impl FnOnce(&mut Leaf, Option<&[u8]>) -> (T, Vec<Child>)) -> T {
+        let (result, siblings, _) = Arc::make_mut(&mut self.root).edit(key, None, change);
         if !siblings.is_empty() {
-            let first = Child { separator: Box::default(), len: self.root.len(), node: self.root.clone() };
+            let first = Child { separator: Separator::new(&[]), len: self.root.len(), node: self.root.clone() };
             self.root = Arc::new(Node::Inner(std::iter::once(first).chain(siblings).collect()));
         }
         while let Node::Inner(children) = &*self.root
@@ -133,21 +158,25 @@ impl Tree {
         {
             self.root = children.first().map(|child| child.node.clone()).unwrap_or_default();
         }
-        let key_hash = seahash::hash(key);
-        let measure = |value: Option<&[u8]>| {
-            value.map_or((0, 0, 0), |value| {
-                (1, ROW_OVERHEAD_BYTES + key.len() + value.len(), hash_numbers([key_hash, seahash::hash(value)]))
-            })
-        };
-        let (added, removed) = (measure(value), measure(old.as_deref()));
-        self.len = self.len + added.0 - removed.0;
-        self.row_bytes = self.row_bytes + added.1 - removed.1;
-        self.digest ^= added.2 ^ removed.2;
-        old
+        result
     }
 
     pub(crate) fn into_leaves(self) -> Leaves {
         Leaves(vec![self.root])
+    }
+}
+
+impl Totals {
+    fn add(&mut self, key_hash: u64, (key, value): Row<'_>) {
+        self.len += 1;
+        self.row_bytes += ROW_OVERHEAD_BYTES + key.len() + value.len();
+        self.digest ^= hash_numbers([key_hash, seahash::hash(value)]);
+    }
+
+    fn remove(&mut self, key_hash: u64, (key, value): Row<'_>) {
+        self.len -= 1;
+        self.row_bytes -= ROW_OVERHEAD_BYTES + key.len() + value.len();
+        self.digest ^= hash_numbers([key_hash, seahash::hash(value)]);
     }
 }
 
@@ -157,7 +186,25 @@ pub(crate) fn hash_numbers<const N: usize>(numbers: [u64; N]) -> u64 {
 }
 
 fn child_for(children: &[Child], key: &[u8]) -> usize {
-    children[1..].partition_point(|child| *child.separator <= *key)
+    let head = head_of(key);
+    children[1..]
+        .partition_point(|Child { separator, .. }| if separator.head == head { *separator.key <= *key } else { separator.head < head })
+}
+
+/// The first bytes of a key, padded with zeros. A lower head means a lower key.
+fn head_of(key: &[u8]) -> u128 {
+    let padded = || {
+        let mut head = [0; 16];
+        head[..key.len()].copy_from_slice(key);
+        head
+    };
+    u128::from_be_bytes(key.first_chunk().copied().unwrap_or_else(padded))
+}
+
+impl Separator {
+    fn new(key: &[u8]) -> Separator {
+        Separator { head: head_of(key), key: key.into() }
+    }
 }
 
 impl Default for Node {
@@ -174,19 +221,30 @@ impl Node {
         }
     }
 
-    /// Returns the previous value, and the new right siblings if the node was split.
-    fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> (Option<Vec<u8>>, Vec<Child>) {
+    /// Also returns the new right siblings if the node was split, and the change in the number of rows.
+    fn edit<T>(
+        &mut self,
+        key: &[u8],
+        bound: Option<&[u8]>,
+        change: impl FnOnce(&mut Leaf, Option<&[u8]>) -> (T, Vec<Child>),
+    ) -> (T, Vec<Child>, isize) {
         let children = match self {
-            Node::Leaf(leaf) => return leaf.set(key, value),
+            Node::Leaf(leaf) => {
+                let before = leaf.offsets.len();
+                let (result, siblings) = change(leaf, bound);
+                let after = leaf.offsets.len() + siblings.iter().map(|sibling| sibling.len).sum::<usize>();
+                return (result, siblings, after as isize - before as isize);
+            }
             Node::Inner(children) => children,
         };
         let index = child_for(children, key);
-        let child = &mut children[index];
-        let (old, siblings) = Arc::make_mut(&mut child.node).set(key, value);
-        child.len = child.len + usize::from(value.is_some()) - usize::from(old.is_some());
+        let (child, later) = children[index..].split_first_mut().expect("the index is that of a child");
+        let bound = later.first().map(|next| &*next.separator.key).or(bound);
+        let (result, siblings, growth) = Arc::make_mut(&mut child.node).edit(key, bound, change);
+        child.len = child.len.strict_add_signed(growth);
         if child.len == 0 {
             children.remove(index);
-        } else if value.is_none() || !siblings.is_empty() {
+        } else if growth < 0 || !siblings.is_empty() {
             child.len -= siblings.iter().map(|sibling| sibling.len).sum::<usize>();
             let last = index + siblings.len();
             children.splice(index + 1..index + 1, siblings);
@@ -194,16 +252,16 @@ impl Node {
             merge_if_small(children, index);
         }
         if children.len() <= CHILDREN_MAX {
-            return (old, Vec::new());
+            return (result, Vec::new(), growth);
         }
         let right = children.split_off(children.len() / 2);
         children.shrink_to_fit();
-        (old, vec![Node::Inner(right).into_child()])
+        (result, vec![Node::Inner(right).into_child()], growth)
     }
 
     fn into_child(self) -> Child {
         let separator = match &self {
-            Node::Leaf(leaf) => leaf.row(0).0.into(),
+            Node::Leaf(leaf) => Separator::new(leaf.row(0).0),
             Node::Inner(children) => children[0].separator.clone(),
         };
         Child { separator, len: self.len(), node: Arc::new(self) }
@@ -245,6 +303,10 @@ impl Leaf {
 
     fn row(&self, index: usize) -> Row<'_> {
         split_row(&self.bytes[self.offset(index)..self.offset(index + 1)])
+    }
+
+    fn rows(&self) -> impl Iterator<Item = Row<'_>> {
+        (0..self.offsets.len()).map(|index| self.row(index))
     }
 
     fn search(&self, key: &[u8]) -> Result<usize, usize> {
@@ -293,10 +355,13 @@ impl Leaf {
         let total = old_total - (end - start) + len;
         if total > self.bytes.capacity() || total + 2 * LEAF_SLACK_BYTES < self.bytes.capacity() {
             // Not `shrink_to`: the allocator keeps a block that is still half used.
-            let mut bytes = vec![0; total + LEAF_SLACK_BYTES];
-            bytes[..start].copy_from_slice(&self.bytes[..start]);
-            bytes[start + len..total].copy_from_slice(&self.bytes[end..]);
+            let mut bytes = Vec::with_capacity(total + LEAF_SLACK_BYTES);
+            bytes.extend_from_slice(&self.bytes[..start]);
+            bytes.resize(start + len, 0);
+            bytes.extend_from_slice(&self.bytes[end..]);
             self.bytes = bytes;
+        } else if total == old_total {
+            return &mut self.bytes[start..end];
         } else {
             self.bytes.resize(total.max(old_total), 0);
             self.bytes.copy_within(end..old_total, start + len);
@@ -384,7 +449,7 @@ impl Leaves {
             match &*node {
                 Node::Inner(children) => self.0.extend(children.iter().rev().map(|child| child.node.clone())),
                 Node::Leaf(leaf) => {
-                    (0..leaf.offsets.len()).map(|index| leaf.row(index)).for_each(visit);
+                    leaf.rows().for_each(visit);
                     return true;
                 }
             }

@@ -1,7 +1,7 @@
 //! Finds the changes of a key range without scanning the whole history, and adds deletions to an existing revision.
 
 use crate::limits::SCAN_KEYS_MAX;
-use crate::mvcc::{Table, history_key};
+use crate::mvcc::{Table, change_position, history_key};
 use crate::transaction::{Op, Transaction};
 use crate::{Change, ChangeKind, Context, Entry, FeatureLevel, KeyRange, Revision, Store};
 
@@ -83,5 +83,5 @@ impl Transaction<'_> {
 
 /// The keys in the table of changes for one revision, from a sequence number on.
 fn positions(revision: Revision, sequence: u32) -> KeyRange {
-    KeyRange { start: [&revision.to_be_bytes()[..], &sequence.to_be_bytes()].concat(), ..KeyRange::prefix(&revision.to_be_bytes()) }
+    KeyRange { start: change_position(revision, sequence).into(), ..KeyRange::prefix(&revision.to_be_bytes()) }
 }
