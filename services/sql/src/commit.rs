@@ -2,9 +2,9 @@
 //! applied in slices while it [holds](crate::holds) its ranges.
 
 use crate::holds::{self, ACTIVE_MAX, Hold};
-use crate::layout::{CATALOG, DROPPED, SCRATCH, SEQUENCES, STAGED, pack, unpack};
+use crate::layout::{CATALOG, DROPPED, SCRATCH, SEQUENCES, STAGED, pack, take_packed, unpack};
 use crate::maintenance::Task;
-use crate::request::{Request, list, timeout_ms};
+use crate::request::{Request, timeout_ms};
 use crate::state::{release_locks, state};
 use store::limits::{Allocation, KEY_BYTES_MAX, SCAN_KEYS_MAX, VALUE_BYTES_MAX};
 use store::{Args, Context, Error, FeatureLevel, KeyRange, Result, Revision, Value, Wake};
@@ -29,6 +29,10 @@ enum Operation<'a> {
 }
 
 impl Operation<'_> {
+    fn as_put(&self) -> Option<(&[u8], &[u8])> {
+        if let Operation::Put(key, value) = self { Some((key, value)) } else { None }
+    }
+
     fn conflicts_with(&self, hold: &Hold) -> bool {
         match *self {
             Operation::Put(key, _) | Operation::Delete(key) => hold.contains(key),
@@ -45,7 +49,7 @@ pub(crate) fn commit(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value
     let mut request = Request::parse_write(ctx, args)?;
     let timeout_ms = timeout_ms(args)?;
     request.register(ctx, args)?;
-    let (staged, operations) = (args.unsigned("staged")?, parse(args)?);
+    let (staged, operations) = (args.unsigned("staged")?, parse(args, ctx.feature_level())?);
     let hold = if staged > 0 { Some(new_hold(ctx, &request, &operations)?) } else { None };
     let needs_all = hold.as_ref().is_some_and(|hold| hold.holds_everything() || request.active.len() >= ACTIVE_MAX);
     let is_in_the_way = |other: &&Hold| needs_all || other.id == request.id || operations.iter().any(|op| op.conflicts_with(other));
@@ -102,7 +106,10 @@ pub(crate) fn stage(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value>
     request.register(ctx, args)?;
     let key = [&request.id.after(STAGED)[..], &args.unsigned("index")?.to_be_bytes()].concat();
     // Nothing may fail once the transaction is committed, on whichever node applies it.
-    if parse(&mut { *args })?.iter().any(|operation| matches!(operation, Operation::Hold(..) | Operation::Move(..) | Operation::Tracked)) {
+    if parse(&mut { *args }, ctx.feature_level())?
+        .iter()
+        .any(|operation| matches!(operation, Operation::Hold(..) | Operation::Move(..) | Operation::Tracked))
+    {
         return Err(Error::syntax("HOLD, MOVE and TRACKED cannot be staged"));
     }
     let mut packed = Vec::new();
@@ -125,7 +132,11 @@ pub(crate) fn forced_stage_allocation(args: &mut Args<'_>) -> Result<Allocation>
 /// A transaction that drops a table may also insert rows, and must not fill the server that way. Its operations follow `skip` arguments.
 fn forced_allocation(args: &mut Args<'_>, skip: usize) -> Result<Allocation> {
     (0..skip).try_for_each(|_| args.bytes("argument").map(drop))?;
-    Ok(if parse(args)?.iter().any(|operation| matches!(operation, Operation::Put(..))) { Allocation::Reserve } else { Allocation::None })
+    Ok(if parse(args, FeatureLevel::LATEST)?.iter().any(|operation| matches!(operation, Operation::Put(..))) {
+        Allocation::Reserve
+    } else {
+        Allocation::None
+    })
 }
 
 pub(crate) fn sync(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
@@ -150,7 +161,7 @@ pub(crate) fn apply_staged(ctx: &mut Context<'_>) -> Result<()> {
     let revision = ctx.next_revision();
     let next = ctx.rows(&parts(&hold)).next().map(|(key, value)| (key.to_vec(), value.to_vec()));
     if let Some((key, packed)) = next {
-        apply(ctx, &parse(&mut Args::new(&unpack(&packed).collect::<Vec<_>>()))?)?;
+        apply(ctx, &parse(&mut Args::new(&unpack(&packed).collect::<Vec<_>>()), FeatureLevel::LATEST)?)?;
         ctx.delete_row(&key);
     }
     if ctx.rows(&parts(&hold)).next().is_none() {
@@ -165,14 +176,20 @@ pub(crate) fn apply_staged(ctx: &mut Context<'_>) -> Result<()> {
     Task::Apply.schedule(ctx)
 }
 
-fn parse<'a>(args: &mut Args<'a>) -> Result<Vec<Operation<'a>>> {
+fn parse<'a>(args: &mut Args<'a>, level: FeatureLevel) -> Result<Vec<Operation<'a>>> {
     let sized = |args: &mut Args<'a>, what, max: usize| {
         let bytes = args.bytes(what)?;
         if bytes.len() <= max { Ok(bytes) } else { Err(Error::too_large(format!("the {what} exceeds {max} bytes"))) }
     };
     let key = |args: &mut Args<'a>| sized(args, "key", KEY_BYTES_MAX);
-    list(args, OPERATIONS_MAX, |args| {
-        Ok(match args.bytes("operation")? {
+    let mut operations = Vec::new();
+    while !args.is_empty() && operations.len() <= OPERATIONS_MAX {
+        let operation = match args.bytes("operation")? {
+            b"PUTS" => {
+                level.require(FeatureLevel::V4, "packed rows")?;
+                parse_puts(args.bytes("rows")?, &mut operations)?;
+                continue;
+            }
             b"PUT" => Operation::Put(key(args)?, sized(args, "value", VALUE_BYTES_MAX)?),
             b"DEL" => Operation::Delete(key(args)?),
             b"DROP" => Operation::DropRange(key(args)?, key(args)?),
@@ -183,8 +200,25 @@ fn parse<'a>(args: &mut Args<'a>) -> Result<Vec<Operation<'a>>> {
             b"MOVE" => Operation::Move(key(args)?, key(args)?),
             b"TRACKED" => Operation::Tracked,
             _ => return Err(Error::syntax("unknown operation")),
-        })
-    })
+        };
+        operations.push(operation);
+    }
+    if operations.len() <= OPERATIONS_MAX {
+        Ok(operations)
+    } else {
+        Err(Error::too_large(format!("the request has more than {OPERATIONS_MAX} items")))
+    }
+}
+
+/// Reads packed keys and values.
+fn parse_puts<'a>(mut packed: &'a [u8], operations: &mut Vec<Operation<'a>>) -> Result<()> {
+    while !packed.is_empty() && operations.len() <= OPERATIONS_MAX {
+        let pair = take_packed(&mut packed).zip(take_packed(&mut packed));
+        let pair = pair.filter(|(key, value)| key.len() <= KEY_BYTES_MAX && value.len() <= VALUE_BYTES_MAX);
+        let (key, value) = pair.ok_or_else(|| Error::syntax("a packed row is truncated or too large"))?;
+        operations.push(Operation::Put(key, value));
+    }
+    Ok(())
 }
 
 /// Checks the read set against later changes. Returns the last revision checked if it stopped early.
@@ -213,9 +247,9 @@ fn validate(ctx: &mut Context<'_>, operations: &[Operation<'_>], snapshot: Revis
 }
 
 fn apply(ctx: &mut Context<'_>, operations: &[Operation<'_>]) -> Result<()> {
-    for operation in operations {
-        match *operation {
-            Operation::Put(key, value) => ctx.put(key, value, 0)?,
+    for run in operations.chunk_by(|a, b| a.as_put().and(b.as_put()).is_some()) {
+        match run[0] {
+            Operation::Put(..) => ctx.put_all(run.iter().filter_map(Operation::as_put))?,
             Operation::Delete(key) => _ = ctx.delete(key),
             Operation::DropRange(start, end) => {
                 let key = [DROPPED, start].concat();

@@ -7,7 +7,7 @@
 //! | `d` start | The end of a dropped range |
 //! | `f` | The format version |
 //! | `q` ID | A sequence's last value, and whether it was handed out |
-//! | `s` transaction ID, index | Staged operations, as packed arguments |
+//! | `s` transaction ID, index | Staged operations, as packed arguments. `PUTS` needs feature level 4 |
 //!
 //! Numbers are big-endian.
 
@@ -48,8 +48,10 @@ pub(crate) fn pack(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 pub(crate) fn unpack(mut packed: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || {
-        let len = u32::from_be_bytes(*packed.split_off(..4)?.first_chunk()?);
-        packed.split_off(..len as usize)
-    })
+    std::iter::from_fn(move || take_packed(&mut packed))
+}
+
+pub(crate) fn take_packed<'a>(packed: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let len = u32::from_be_bytes(*packed.split_off(..4)?.first_chunk()?);
+    packed.split_off(..len as usize)
 }

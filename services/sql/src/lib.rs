@@ -6,6 +6,7 @@
 mod commit;
 mod holds;
 mod layout;
+mod lock_runs;
 mod lock_table;
 mod locks;
 mod maintenance;
@@ -52,7 +53,7 @@ const COMMANDS: &[Command] = &[
         "Validates and commits a transaction.",
         "O(log N) per operation"
     ),
-    command!(Command::read("sql.count", 9, reads::count), " start end", "Counts the keys in a range.", "O(log N)"),
+    command!(Command::read("sql.count", -9, reads::count), " [TRY] start end", "Counts the keys in a range.", "O(log N)"),
     command!(Command::write("sql.destroy", 7, maintenance::destroy).allow_oom(), "", "Deletes a database.", "O(1)"),
     command!(
         Command::write("sql.forcecommit", -11, commit::commit).blocking().allow_oom().allocation(commit::forced_commit_allocation),
@@ -66,10 +67,10 @@ const COMMANDS: &[Command] = &[
         "Stores part of a large transaction even when memory is exhausted.",
         "O(N) in the operations"
     ),
-    command!(Command::read("sql.get", -8, reads::get), " latest [row...]", "Reads keys at a snapshot.", "O(log N) per key"),
+    command!(Command::read("sql.get", -8, reads::get), " [TRY] latest [row...]", "Reads keys at a snapshot.", "O(log N) per key"),
     command!(
         Command::write("sql.lock", -11, locks::lock).blocking().allow_oom().on_cancel(locks::cancel),
-        " BLOCK ms registered savepoint [(mode policy row)...]",
+        " (TRY | BLOCK ms) registered savepoint [(mode policy row)...]",
         "Locks and reads keys.",
         "O(log N) per key"
     ),
@@ -86,7 +87,12 @@ const COMMANDS: &[Command] = &[
         "Reads the rows at positions within a range.",
         "O(log N) per position"
     ),
-    command!(Command::read("sql.scan", 12, reads::scan), " latest start end reverse limit", "Reads a page of a range.", "O(log N + limit)"),
+    command!(
+        Command::read("sql.scan", -12, reads::scan),
+        " [TRY] latest start end reverse limit",
+        "Reads a page of a range.",
+        "O(log N + limit)"
+    ),
     command!(
         Command::write("sql.sequence", -9, sequences::run).allow_oom(),
         " id action [argument...]",

@@ -5,7 +5,10 @@
 
 use crate::BATCH_KEYS_MAX;
 use crate::layout::TransactionId;
+use crate::lock_runs::{Run, Runs};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 use store::{Error, Result, Revision};
 
@@ -50,6 +53,7 @@ pub(crate) struct Claim<'a> {
 struct Group {
     id: GroupId,
     savepoint: u64,
+    /// A run is listed by its first key.
     keys: Vec<Key>,
     bytes: usize,
 }
@@ -67,6 +71,7 @@ pub(crate) struct LockTable {
     transactions: BTreeMap<TransactionId, Vec<Group>>,
     owners: BTreeMap<GroupId, TransactionId>,
     grants: BTreeMap<Key, Vec<(GroupId, Mode)>>,
+    runs: Runs<(GroupId, Mode)>,
     waiters: BTreeMap<TransactionId, Waiter>,
     queues: BTreeMap<Key, Vec<TransactionId>>,
     /// The keys of released groups.
@@ -99,15 +104,36 @@ impl LockTable {
 
     /// Grants the lock if nothing is in its way. The transaction must be registered. `bytes_max` is what the memory limits allow.
     pub(crate) fn try_acquire(&mut self, claim: Claim<'_>, savepoint: u64, bytes_max: usize) -> Result<bool> {
-        let held = self.holders(claim.key).filter(|(id, _)| *id == claim.id).map(|(_, mode)| mode).max();
+        let (mut held, mut is_blocked) = (None, false);
+        for (id, mode) in self.holders(claim.key) {
+            if id == claim.id { held = held.max(Some(mode)) } else { is_blocked |= mode.conflicts_with(claim.mode) }
+        }
         if held >= Some(claim.mode) {
             return Ok(true);
         }
         // An upgrade skips the queue, and so does a request that would otherwise deadlock in it.
         let must_queue = || held.is_none() && self.queued_before(claim).next().is_some() && !self.closes_cycle(claim, true);
-        if self.is_blocked(claim) || must_queue() {
+        if is_blocked || must_queue() {
             return Ok(false);
         }
+        let (group, key) = self.add_to_group(claim, savepoint, 0, bytes_max)?;
+        self.grants.entry(key).or_insert_with(|| Vec::with_capacity(1)).push((group, claim.mode));
+        Ok(true)
+    }
+
+    /// Locks all keys of a run, unless any key from its first to its last has a lock or a queue. The claim's own key is ignored.
+    pub(crate) fn try_acquire_run(&mut self, claim: Claim<'_>, run: Run, savepoint: u64, bytes_max: usize) -> Result<bool> {
+        let span = (Bound::Included(run.first()), Bound::Included(run.last()));
+        let has_locks = self.grants.range::<[u8], _>(span).next().is_some() || self.runs.overlaps(&run);
+        if has_locks || self.queues.range::<[u8], _>(span).next().is_some() {
+            return Ok(false);
+        }
+        let (group, _) = self.add_to_group(Claim { key: run.first(), ..claim }, savepoint, run.bytes(), bytes_max)?;
+        self.runs.insert(run, (group, claim.mode));
+        Ok(true)
+    }
+
+    fn add_to_group(&mut self, claim: Claim<'_>, savepoint: u64, extra_bytes: usize, bytes_max: usize) -> Result<(GroupId, Key)> {
         let groups = self.transactions.get_mut(&claim.id).expect("the transaction is registered");
         let bytes_max = bytes_max.clamp(BYTES_MIN, BYTES_MAX);
         if self.bytes >= bytes_max && groups.iter().map(|group| group.bytes).sum::<usize>() >= GUARANTEED_BYTES {
@@ -119,11 +145,10 @@ impl LockTable {
             groups.push(Group { id: self.last_group, savepoint, keys: Vec::new(), bytes: 0 });
         }
         let (group, key) = (groups.last_mut().expect("a group was just added"), Key::from(claim.key));
-        self.bytes += LOCK_BYTES + key.len();
-        group.bytes += LOCK_BYTES + key.len();
-        self.grants.entry(key.clone()).or_insert_with(|| Vec::with_capacity(1)).push((group.id, claim.mode));
-        group.keys.push(key);
-        Ok(true)
+        self.bytes += LOCK_BYTES + key.len() + extra_bytes;
+        group.bytes += LOCK_BYTES + key.len() + extra_bytes;
+        group.keys.push(key.clone());
+        Ok((group.id, key))
     }
 
     /// Whether another transaction holds a conflicting lock.
@@ -183,11 +208,12 @@ impl LockTable {
         for _ in 0..2 * BATCH_KEYS_MAX {
             let Some(key) = self.garbage.last_mut().and_then(Vec::pop) else { break };
             self.garbage.pop_if(|keys| keys.is_empty());
-            self.bytes -= LOCK_BYTES + key.len();
-            if let Some(grants) = self.grants.get_mut(&key) {
-                grants.retain(|(group, _)| self.owners.contains_key(group));
-                if grants.is_empty() {
-                    self.grants.remove(&key);
+            let is_held = |(group, _): &(GroupId, Mode)| self.owners.contains_key(group);
+            self.bytes -= LOCK_BYTES + key.len() + self.runs.remove_if(&key, |grant| !is_held(grant)).map_or(0, |run| run.bytes());
+            if let Entry::Occupied(mut grants) = self.grants.entry(key) {
+                grants.get_mut().retain(is_held);
+                if grants.get().is_empty() {
+                    grants.remove();
                 }
             }
         }
@@ -216,7 +242,8 @@ impl LockTable {
     }
 
     fn holders(&self, key: &[u8]) -> impl Iterator<Item = (TransactionId, Mode)> {
-        self.grants.get(key).into_iter().flatten().filter_map(|(group, mode)| Some((*self.owners.get(group)?, *mode)))
+        let grants = self.grants.get(key).into_iter().flatten().chain(self.runs.get(key));
+        grants.filter_map(|(group, mode)| Some((*self.owners.get(group)?, *mode)))
     }
 
     fn blockers(&self, claim: Claim<'_>) -> impl Iterator<Item = TransactionId> {

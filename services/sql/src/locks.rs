@@ -1,13 +1,14 @@
 //! The commands that take, release and renew locks. None of them writes to the WAL.
 
+use crate::lock_runs::Run;
 use crate::lock_table::{Claim, Mode, TRANSACTIONS_MAX};
 use crate::moves::Key;
-use crate::request::{Request, list, timeout_ms};
+use crate::request::{Request, decline, list, timeout_ms};
 use crate::rows::{Location, locate};
 use crate::state::{expire_leases, release_locks, state, wake_waiters};
 use crate::{BATCH_KEYS_MAX, REPLY_BYTES, holds};
 use std::collections::BTreeSet;
-use store::{Args, Context, Error, Result, Revision, Value, Wake, array};
+use store::{Args, Context, Error, KeyRange, Result, Revision, Value, Wake, array};
 
 /// What to lock.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -20,6 +21,8 @@ enum Target {
     Row,
     /// The key if it is free. If it exists, the request only waits until nobody is removing it.
     New,
+    /// Packed keys of one table in ascending order, if no key from the first to the last exists, is in the snapshot or is locked.
+    Run,
 }
 
 /// What to do about a conflicting lock.
@@ -32,7 +35,7 @@ enum Conflict {
 
 const MODES: [(&str, Mode); 4] =
     [("KEYSHARE", Mode::KeyShare), ("SHARE", Mode::Share), ("NOKEYUPDATE", Mode::NoKeyUpdate), ("UPDATE", Mode::Update)];
-const POLICIES: [(&str, (Target, Conflict)); 8] = [
+const POLICIES: [(&str, (Target, Conflict)); 9] = [
     ("GUARD", (Target::Guard, Conflict::Wait)),
     ("ROWWAIT", (Target::Row, Conflict::Wait)),
     ("NEW", (Target::New, Conflict::Wait)),
@@ -41,6 +44,7 @@ const POLICIES: [(&str, (Target, Conflict)); 8] = [
     ("SKIP", (Target::Key, Conflict::Skip)),
     ("ROWNOWAIT", (Target::Row, Conflict::Fail)),
     ("ROWSKIP", (Target::Row, Conflict::Skip)),
+    ("RUN", (Target::Run, Conflict::Skip)),
 ];
 
 /// The reply for one key, if its lock is granted.
@@ -55,20 +59,26 @@ struct Answer {
 /// Locks keys in order. For as many as fit in a reply, returns `[newest value, changed since the snapshot]`, or null if skipped.
 /// A row that has moved also has its new key, which is empty if unknown.
 pub(crate) fn lock(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let mut request = Request::parse_write(ctx, args)?;
-    let timeout_ms = timeout_ms(args)?;
+    let mut request = Request::parse_write(ctx, args)?.or_try(args);
+    let timeout_ms = if request.is_try { 0 } else { timeout_ms(args)? };
     request.register(ctx, args)?;
     let savepoint = args.unsigned("savepoint")?;
     let wanted = list(args, BATCH_KEYS_MAX, |args| Ok((choice(args, &MODES)?, choice(args, &POLICIES)?, args.bytes("key")?)))?;
     // A commit that a previous leader began to apply has no locks to protect its keys.
     if let Some(hold) = request.active.iter().find(|hold| !state(ctx).locks.contains(hold.id)) {
-        return crate::commit::wait_until_applied(ctx, hold, timeout_ms);
+        return if request.is_try { Ok(decline(ctx)) } else { crate::commit::wait_until_applied(ctx, hold, timeout_ms) };
     }
     // A request without a snapshot gets a new one in each run, but must follow the rows that it first found.
     let first_snapshot = state(ctx).locks.snapshot_before_wait(request.id).filter(|first| *first < request.snapshot);
     let (mut results, mut bytes, mut left_a_key) = (Vec::with_capacity(wanted.len()), 0, false);
     let (now, bytes_max) = (ctx.now(), ctx.cache_bytes_max());
     for (mode, (target, conflict), key) in wanted {
+        if target == Target::Run {
+            let (run, claim) = (Run::parse(key)?, Claim { id: request.id, key, mode, now });
+            let is_granted = is_vacant(ctx, &mut request, &run)? && state(ctx).locks.try_acquire_run(claim, run, savepoint, bytes_max)?;
+            results.push(if is_granted { array![Value::Null, false] } else { Value::Null });
+            continue;
+        }
         let answer = if target == Target::Row { find_row(ctx, &mut request, key, first_snapshot)? } else { read(ctx, &mut request, key)? };
         let claim = Claim { id: request.id, key: answer.moved_to.as_deref().unwrap_or(key), mode, now };
         let locks = &mut state(ctx).locks;
@@ -82,6 +92,7 @@ pub(crate) fn lock(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> 
         };
         left_a_key |= claim.is_none_or(|claim| claim.mode != mode || claim.key != key);
         match (claim.filter(|_| !is_granted), conflict) {
+            (Some(_), Conflict::Fail | Conflict::Wait) if request.is_try => return Ok(decline(ctx)),
             (Some(_), Conflict::Fail) => return Err(Error::new("NOWAIT", "could not obtain lock")),
             (Some(_), Conflict::Skip) => results.push(Value::Null),
             (Some(claim), Conflict::Wait) => {
@@ -109,6 +120,17 @@ pub(crate) fn lock(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> 
         wake_waiters(ctx);
     }
     request.reply(ctx, results)
+}
+
+fn is_vacant(ctx: &Context<'_>, request: &mut Request, run: &Run) -> Result<bool> {
+    let (range, mut is_vacant) = (KeyRange { start: run.first().to_vec(), end: Some([run.last(), &[0]].concat()) }, true);
+    // The scan also visits the keys of all later revisions.
+    ctx.scan_at(&range, request.snapshot_of(run.first()), |_, _| {
+        is_vacant = false;
+        false
+    })?;
+    request.observe(ctx, &range, request.latest);
+    Ok(is_vacant)
 }
 
 fn read(ctx: &Context<'_>, request: &mut Request, key: &[u8]) -> Result<Answer> {

@@ -14,7 +14,7 @@ fn view(args: &mut Args<'_>) -> Result<fn(&Request, &[u8]) -> Revision> {
 
 /// Returns the values of as many leading keys as fit in a reply.
 pub(crate) fn get(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let mut request = Request::parse(ctx, args)?;
+    let mut request = Request::parse(ctx, args)?.or_try(args);
     let revision_of = view(args)?;
     let (mut values, mut bytes) = (Vec::new(), 0);
     for key in list(args, BATCH_KEYS_MAX, |args| args.bytes("key"))? {
@@ -31,7 +31,7 @@ pub(crate) fn get(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
 /// Returns the packed keys and values, and the last key examined unless the range is exhausted.
 /// The range must lie within one table, because large commits hold whole tables.
 pub(crate) fn scan(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let mut request = Request::parse(ctx, args)?;
+    let mut request = Request::parse(ctx, args)?.or_try(args);
     let (revision_of, range, reverse, limit) = (view(args)?, key_range(args)?, flag(args, "reverse")?, args.unsigned("limit")?);
     let revision = revision_of(&request, &range.start);
     let (mut page, mut last, mut found, mut examined) = (Vec::new(), None, 0, 0);
@@ -52,7 +52,7 @@ pub(crate) fn scan(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> 
 
 /// An estimate for the planner: it includes commits that are not yet visible or durable.
 pub(crate) fn count(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
-    let request = Request::parse(ctx, args)?;
+    let request = Request::parse(ctx, args)?.or_try(args);
     let count = ctx.count(&key_range(args)?);
     request.reply(ctx, count)
 }

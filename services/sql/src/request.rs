@@ -19,6 +19,8 @@ pub(crate) struct Request {
     durable: Revision,
     /// Whether the reply may reveal something newer than `durable`, and so must wait for the WAL.
     pub(crate) awaits_wal: bool,
+    /// Whether the reply is null if it would have to wait, because other requests share its connection.
+    pub(crate) is_try: bool,
 }
 
 impl Request {
@@ -37,7 +39,12 @@ impl Request {
         let (latest, active) = (ctx.revision(), holds::active(ctx));
         let snapshot = if snapshot == 0 { latest } else { snapshot };
         let finished = state(ctx).finished.partial_at(snapshot).cloned().collect();
-        Ok(Request { id, snapshot, latest, active, finished, durable, awaits_wal: false })
+        Ok(Request { id, snapshot, latest, active, finished, durable, awaits_wal: false, is_try: false })
+    }
+
+    /// Reads an optional `TRY`.
+    pub(crate) fn or_try(self, args: &mut Args<'_>) -> Request {
+        Request { is_try: args.keyword("TRY"), ..self }
     }
 
     /// The revision at which the snapshot reads `key`.
@@ -94,10 +101,18 @@ impl Request {
         let catalog = self.read(ctx, CATALOG, self.snapshot_of(CATALOG))?.map_or(0, |entry| entry.mod_revision);
         if !self.awaits_wal {
             ctx.skip_wal_wait();
+        } else if self.is_try {
+            return Ok(decline(ctx));
         }
         let durable = if self.awaits_wal { ctx.revision() } else { 0 };
         Ok(array![state(ctx).epoch, self.snapshot, durable, catalog, result.into()])
     }
+}
+
+/// The reply to a `TRY` request that would have to wait.
+pub(crate) fn decline(ctx: &mut Context<'_>) -> Value {
+    ctx.skip_wal_wait();
+    Value::Null
 }
 
 pub(crate) fn flag(args: &mut Args<'_>, what: &str) -> Result<bool> {

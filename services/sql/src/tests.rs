@@ -1,7 +1,7 @@
 //! The commands, through the store's test harness.
 
 use crate::SERVICE;
-use crate::layout::unpack;
+use crate::layout::{pack, unpack};
 use crate::state::LEASE_MS;
 use store::testing::{Harness, Rng};
 use store::{Attempt, Outcome, Stats, Stores, Value};
@@ -88,6 +88,58 @@ fn waiters_are_served_in_order_and_locks_are_not_logged() {
     assert_eq!(db.0.stores().digest(|_| true), digest);
     db.run(2, 0, "commit BLOCK 0 1 0 PUT a 2");
     assert_eq!(result(&db.0.reply(reader).unwrap()), "[[2 1]]");
+}
+
+fn packed(strings: &str) -> String {
+    let mut bytes = Vec::new();
+    strings.split(' ').for_each(|string| pack(&mut bytes, string.as_bytes()));
+    String::from_utf8(bytes).unwrap()
+}
+
+#[test]
+fn a_run_locks_exactly_its_keys_and_only_in_a_vacant_span() {
+    let mut db = Database::new();
+    let run = |keys| format!("NOKEYUPDATE RUN {}", packed(keys));
+    assert_eq!(db.lock(1, &run("c e g")), "[[nil 0]]");
+    assert_eq!(db.lock(2, "UPDATE SKIP c UPDATE SKIP d SHARE SKIP e KEYSHARE SKIP g UPDATE SKIP x"), "[nil [nil 0] nil [nil 0] [nil 0]]");
+    for occupied in ["aa bb", "ee f", "w y"] {
+        assert_eq!(db.lock(3, &run(occupied)), "[nil]");
+    }
+    db.write("DEL b");
+    assert_eq!(db.run(3, 2, &format!("lock BLOCK 0 0 0 {}", run("aa bb"))), "[nil]");
+    assert_eq!(["n m", "m m"].map(|keys| db.lock(3, &run(keys))), ["ERR", "ERR"]);
+    let waiter = db.wait_for(3, "NOKEYUPDATE NEW e");
+    db.run(1, 0, &format!("commit BLOCK 0 1 0 PUTS {}", packed("c 5 e 6")));
+    assert_eq!(result(&db.0.reply(waiter).unwrap()), "[[6 1]]");
+    assert_eq!(db.lock(3, &run("ee f")), "[[nil 0]]");
+}
+
+#[test]
+fn damaged_packed_arguments_are_applied_whole_or_not_at_all() {
+    let valid = packed("c 5 e 6").into_bytes();
+    for (position, byte) in (0..valid.len()).flat_map(|position| [0, 2, 5, 0x7f].map(|byte| (position, byte))) {
+        let (mut db, mut damaged) = (Database::new(), valid.clone());
+        damaged[position] = byte;
+        let damaged = String::from_utf8(damaged).unwrap();
+        assert!(["ERR", "[nil]", "[[nil 0]]"].contains(&&*db.lock(1, &format!("UPDATE RUN {damaged}"))));
+        assert_eq!(db.run(1, 0, &format!("commit BLOCK 0 0 0 PUTS {damaged}")) == "0", db.stats().keys > 2);
+    }
+}
+
+#[test]
+fn a_try_request_is_declined_instead_of_waiting_for_a_lock_or_the_wal() {
+    let mut db = Database::new();
+    db.lock(1, "UPDATE WAIT a");
+    for (durable, command, rest, expected) in [
+        (1, "get", "0 a", "nil"),
+        (2, "get", "0 a", "[1]"),
+        (2, "lock", "0 0 UPDATE WAIT a", "nil"),
+        (1, "lock", "0 0 UPDATE WAIT b", "nil"),
+        (2, "lock", "0 0 UPDATE WAIT b", "[[1 0]]"),
+    ] {
+        assert_eq!(result(&db.0.run(&format!("sql.{command} db 2 1 0 0 {durable} TRY {rest}"))), expected);
+        assert!(db.0.stores().skips_wal_wait());
+    }
 }
 
 #[test]
