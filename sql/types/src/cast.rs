@@ -237,6 +237,9 @@ impl Datum {
         let (ty, typmod) = ty.base_with(typmod);
         let ty = ty.element().unwrap_or(ty);
         let Some((precision, scale)) = ty.decode_typmod(typmod) else { return Ok(self) };
+        if let Datum::Numeric(number) = self {
+            return number.fit(precision, scale).map(Datum::Numeric);
+        }
         let length = precision as usize;
         let round = |micros: i64| {
             let unit = 10i64.pow(6 - precision.min(6) as u32);
@@ -247,6 +250,7 @@ impl Datum {
             Datum::Text(text) if ty.is_bits() => bits::fit(text, ty, length, explicit)?,
             Datum::Text(text) if text.len() <= length => self,
             Datum::Bpchar(text) if text.len() == length && text.is_ascii() => self,
+            Datum::Bpchar(text) if text.len() < length && text.is_ascii() => Datum::padded(text, length - text.len()),
             Datum::Text(text) | Datum::Bpchar(text) => {
                 let (head, excess) = text.split_at(text.char_indices().nth(length).map_or(text.len(), |(index, _)| index));
                 ensure!(
@@ -255,13 +259,8 @@ impl Datum {
                     "value too long for type {}",
                     ty.format(typmod)
                 );
-                if ty == Type::Bpchar {
-                    Datum::Bpchar([head, &" ".repeat(length - head.chars().count())].concat().into())
-                } else {
-                    head.into()
-                }
+                if ty == Type::Bpchar { Datum::padded(head, length - head.chars().count()) } else { head.into() }
             }
-            Datum::Numeric(number) => number.fit(precision, scale)?.into(),
             Datum::Time(micros) => Datum::Time(round(*micros)),
             Datum::Timestamp(micros) if datetime::is_finite(*micros) => Datum::Timestamp(round(*micros)),
             &Datum::Interval(Interval { months, days, micros }) => Datum::Interval(match Type::interval_fields(typmod).last().copied() {

@@ -100,6 +100,15 @@ impl Datum {
         size_of::<Datum>() + heap
     }
 
+    /// A `character` value with trailing spaces.
+    pub(crate) fn padded(text: &str, spaces: usize) -> Datum {
+        const SPACES: &str = "                                ";
+        let mut padded = String::with_capacity(text.len() + spaces + SPACES.len());
+        padded.push_str(text);
+        padded.extend(std::iter::repeat_n(SPACES, spaces.div_ceil(SPACES.len())));
+        Datum::Bpchar(padded[..text.len() + spaces].into())
+    }
+
     /// A `citext` is a record whose one field is named by the text, and holds it in lower case. Only that part is compared.
     pub(crate) fn citext(text: &str) -> Datum {
         Datum::Record([Field { name: text.into(), ty: Type::Text, value: text.to_ascii_lowercase().into() }].into())

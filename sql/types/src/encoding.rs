@@ -177,6 +177,12 @@ pub fn encode_value(value: &Datum, out: &mut Vec<u8>) {
         Datum::Numeric(Numeric::NegativeInfinity) => out.push(tag::NEGATIVE_INFINITY),
         Datum::Numeric(Numeric::Infinity) => out.push(tag::INFINITY),
         Datum::Numeric(Numeric::NaN) => out.push(tag::NAN),
+        Datum::Numeric(number) if let Some((digits, scale)) = number.as_scaled() => put_nested(tag::NUMERIC, out, |out| {
+            put_varint(scale.into(), out);
+            // Two's complement, without the bytes that only repeat the sign.
+            out.extend_from_slice(&digits.to_le_bytes());
+            out.truncate(out.len() - (digits.max(!digits).leading_zeros() as usize - 1) / 8);
+        }),
         Datum::Numeric(Numeric::Finite(number)) => put_nested(tag::NUMERIC, out, |out| {
             let (digits, scale) = number.as_bigint_and_scale();
             put_varint(scale, out);
@@ -184,7 +190,7 @@ pub fn encode_value(value: &Datum, out: &mut Vec<u8>) {
         }),
         Datum::Text(text) => put_bytes(text.as_bytes(), tagged(tag::TEXT, out)),
         Datum::Bpchar(text) => put_nested(tag::BPCHAR, out, |out| {
-            let padding = (text.len() - text.trim_end_matches(' ').len()).min(u16::MAX.into());
+            let padding = text.bytes().rev().take_while(|byte| *byte == b' ').count().min(u16::MAX.into());
             put_varint(padding as i64, out);
             out.extend_from_slice(&text.as_bytes()[..text.len() - padding]);
         }),
@@ -220,13 +226,17 @@ fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(bytes);
 }
 
-/// Writes a payload, then moves its length in front of it.
+/// Writes a payload after its length, which usually takes one byte.
 fn put_nested(tag: u8, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
-    let start = tagged(tag, out).len();
+    out.extend([tag, 0]);
+    let start = out.len();
     write(out);
     let length = out.len() - start;
     put_varint(length as i64, out);
-    out[start..].rotate_left(length);
+    out[start - 1] = out.pop().expect("a varint has at least one byte");
+    if out.len() > start + length {
+        out[start - 1..].rotate_left(length + 1);
+    }
 }
 
 /// Decodes all values of a row.
@@ -280,8 +290,8 @@ fn decode_payload(tag: u8, payload: &mut &[u8], depth: usize) -> Option<Datum> {
     Some(match tag {
         tag::TEXT => str::from_utf8(payload).ok()?.into(),
         tag::BPCHAR => {
-            let padding = " ".repeat(take_varint::<u16>(payload)?.into());
-            Datum::Bpchar([str::from_utf8(payload).ok()?, &padding].concat().into())
+            let spaces = take_varint::<u16>(payload)?.into();
+            Datum::padded(str::from_utf8(payload).ok()?, spaces)
         }
         tag::BYTEA => (*payload).into(),
         tag::NUMERIC => {

@@ -88,7 +88,7 @@ impl Numeric {
     /// `digits / 10^scale`
     #[doc(hidden)]
     pub fn from_scaled(digits: i128, scale: u8) -> Self {
-        Finite(Arc::new(BigDecimal::new(digits.into(), scale.into())))
+        Finite(Arc::new(BigDecimal::new(i64::try_from(digits).map_or_else(|_| digits.into(), BigInt::from), scale.into())))
     }
 
     /// The arguments of [`Self::from_scaled`], if they are small.
@@ -111,6 +111,9 @@ impl Numeric {
     }
 
     pub(crate) fn parse(text: &str) -> Result<Self> {
+        if let Some(value) = Self::parse_small(text.as_bytes()) {
+            return Ok(value);
+        }
         let invalid = || invalid_input(Type::Numeric, text);
         let lower = text.trim_ascii().to_ascii_lowercase();
         let unsigned = lower.strip_prefix(['+', '-']).unwrap_or(&lower);
@@ -131,6 +134,21 @@ impl Numeric {
         }
         let digits: BigInt = digits.parse().map_err(|_| invalid())?;
         Self::new(BigDecimal::new(if negative { -digits } else { digits }, fraction.len() as i64 - exponent as i64))
+    }
+
+    /// Reads `[-]digits[.digits]` if it fits in 64 bits.
+    fn parse_small(text: &[u8]) -> Option<Self> {
+        let (sign, unsigned) = text.strip_prefix(b"-").map_or((1, text), |rest| (-1, rest));
+        unsigned.first().filter(|first| first.is_ascii_digit() && unsigned.len() <= 18)?;
+        let (mut digits, mut scale) = (0_i64, None);
+        for (position, byte) in unsigned.iter().enumerate() {
+            match byte {
+                b'0'..=b'9' => digits = digits * 10 + i64::from(byte - b'0'),
+                b'.' if scale.is_none() => scale = Some((unsigned.len() - position - 1) as u8),
+                _ => return None,
+            }
+        }
+        Some(Self::from_scaled((sign * digits).into(), scale.unwrap_or(0)))
     }
 
     /// Converts a float, keeping `digits` significant digits.
@@ -202,6 +220,11 @@ impl Numeric {
     }
 
     pub(crate) fn mul(&self, other: &Self) -> Result<Self> {
+        if let Some(((a, scale_a), (b, scale_b))) = self.as_scaled().zip(other.as_scaled())
+            && let Some(scale) = scale_a.checked_add(scale_b)
+        {
+            return Ok(Self::from_scaled(i128::from(a) * i128::from(b), scale));
+        }
         let (Finite(a), Finite(b)) = (self, other) else { return Self::from_float(self.class() * other.class(), 1) };
         rounded(&(&**a * &**b), (self.scale() + other.scale()).min(MAX_SCALE))
     }
@@ -249,12 +272,13 @@ impl Numeric {
     }
 
     /// Rounds to `numeric(precision, scale)`.
-    pub(crate) fn fit(&self, precision: i32, scale: i32) -> Result<Self> {
+    pub(crate) fn fit(self, precision: i32, scale: i32) -> Result<Self> {
         if let Some((digits, own_scale)) = self.as_scaled()
-            && i32::from(own_scale) == scale
-            && digits.unsigned_abs().checked_ilog10().is_none_or(|exponent| (exponent as i32) < precision)
+            && let Ok(added @ ..=18) = u32::try_from(scale - i32::from(own_scale))
+            && let Ok(scale) = u8::try_from(scale)
+            && digits.unsigned_abs().checked_ilog10().is_none_or(|exponent| ((exponent + added) as i32) < precision)
         {
-            return Ok(self.clone());
+            return Ok(if added == 0 { self } else { Self::from_scaled(i128::from(digits) * i128::from(10_i64.pow(added)), scale) });
         }
         ensure!(!self.class().is_infinite(), NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow");
         let result = self.round(scale.into(), RoundingMode::HalfUp)?;
