@@ -26,3 +26,12 @@ discard temp; table model; table over_temp; create temp table kept (a int) on co
 begin; create temp table gone on commit drop as select 1; table gone; commit; table gone; create table public.bad (a int references kept (a));
 create temp table whole (a int) partition by list (a) on commit delete rows; create temp table part partition of whole default;
 insert into whole values (1); table whole;
+create table months (m int primary key) partition by list (m); create table january partition of months for values in (1);
+create table later partition of months default partition by hash (m); create table rest partition of later for values with (modulus 1, remainder 0);
+insert into months values (1), (2); truncate only months; truncate only rest; table months;
+drop table january; table january; table months; create table january partition of months for values in (1);
+drop table later; table rest; select count(*) from pg_class where relname in ('later', 'rest', 'rest_pkey');
+create temp table brief partition of whole for values in (2) on commit drop; table brief;
+create table calendar (m int primary key); alter table months add foreign key (m) references calendar; drop table calendar, months, january;
+begin; create temp table emptied (a int primary key) on commit delete rows; create temp table lasting (a int references emptied);
+insert into emptied values (1); insert into lasting values (1); commit;

@@ -35,7 +35,9 @@ impl Editor {
             } else {
                 let is_required = self.is_identity_sequence(&table);
                 ensure!(!is_required, DEPENDENT_OBJECTS_STILL_EXIST, "cannot drop sequence {name} because an identity column requires it");
-                relations.push(table.oid);
+                // A partition's foreign key must not keep another of the listed tables.
+                let family = self.catalog().family(table.oid);
+                relations.extend(family.into_iter().filter(|member| !relations.contains(member)).collect::<Vec<_>>());
             }
         }
         self.drop_all(relations, cascade).await
@@ -68,15 +70,18 @@ impl Editor {
                 self.drop_dependents(oid, &mut going, cascade).await?;
             }
             let catalog = self.catalog();
+            // This comes first, because it saves all partitions of a parent, including those that are going.
+            for object in going.iter().filter_map(|oid| catalog.objects().get(*oid)) {
+                let parent = object.options().and_then(|options| options.partition_of.as_ref()).map(|(parent, _)| *parent);
+                self.touch(parent.or(object.relation).filter(|relation| !going.contains(relation))).await?;
+            }
             for &oid in &going {
                 if let Some(table) = catalog.table(oid) {
                     self.require_no_pending_checks(table)?;
                     self.free_storage(table)?;
                     self.transaction().delete(layout::catalog_key(record::TABLE, oid))?;
                     self.transaction().delete(layout::catalog_key(record::STATISTICS, oid))?;
-                } else if let Some(object) = catalog.objects().get(oid) {
-                    let parent = object.options().and_then(|options| options.partition_of.as_ref()).map(|(parent, _)| *parent);
-                    self.touch(parent.or(object.relation).filter(|relation| !going.contains(relation))).await?;
+                } else if catalog.objects().get(oid).is_some() {
                     self.transaction().delete(layout::catalog_key(record::OBJECT, oid))?;
                 }
             }

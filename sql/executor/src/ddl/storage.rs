@@ -110,9 +110,18 @@ impl Editor {
         self.catalog().rules(oid).map(Cursor::whole_table)
     }
 
-    pub(super) async fn truncate(&mut self, names: &[Name], restart_identity: bool, cascade: bool) -> Result<()> {
+    pub(super) async fn truncate(&mut self, names: &[(Name, bool)], restart_identity: bool, cascade: bool) -> Result<()> {
         let catalog = self.catalog();
-        let mut pending = names.iter().rev().map(|name| self.context.require_relation(name)).collect::<Result<Vec<_>>>()?;
+        let mut pending = Vec::new();
+        for (name, recurses) in names.iter().rev() {
+            let table = self.context.require_relation(name)?;
+            ensure!(
+                *recurses || !catalog.objects().is_partitioned(table.oid),
+                WRONG_OBJECT_TYPE,
+                "cannot truncate only a partitioned table"
+            );
+            pending.push(table);
+        }
         let mut included: BTreeSet<_> = pending.iter().flat_map(|table| catalog.family(table.oid)).collect();
         let mut emptied = Vec::new();
         while let Some(table) = pending.pop() {

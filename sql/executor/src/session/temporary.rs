@@ -13,17 +13,21 @@ impl Session {
         let (catalog, transaction, mut emptied, mut dropped) =
             (self.scope.catalog.clone(), self.scope.transaction.clone(), Vec::new(), Vec::new());
         let schema = self.scope.session.temporary_schema.get().map(|schema| &schema.name);
+        let mut has_rows = false;
         for table in schema.into_iter().flat_map(|schema| catalog.tables_with(&Property::Schema(schema.clone()))) {
             let name = || Name { schema: Some(table.schema.clone()), name: table.name.clone() };
 
             match catalog.objects().options(table.oid).on_commit {
-                Some(OnCommit::DeleteRows) if transaction.has_written(&layout::range(table.storage)) => emptied.push(name()),
+                Some(OnCommit::DeleteRows) if !catalog.objects().is_partitioned(table.oid) => {
+                    has_rows |= transaction.has_written(&layout::range(table.storage));
+                    emptied.push((name(), false));
+                }
                 Some(OnCommit::Drop) => dropped.push(name()),
                 _ => {}
             }
         }
-        if !emptied.is_empty() {
-            self.run_internal(Ddl::Truncate { names: emptied, restart_identity: false, cascade: true }).await?;
+        if has_rows {
+            self.run_internal(Ddl::Truncate { names: emptied, restart_identity: false, cascade: false }).await?;
         }
         if !dropped.is_empty() {
             self.run_internal(Ddl::Drop { kind: ObjectKind::Table, names: dropped, if_exists: true, cascade: true }).await?;

@@ -114,7 +114,10 @@ pub(super) fn statement(tree: Node) -> Result<Tagged> {
             (Ddl::Drop { kind, names, if_exists: drop.missing_ok, cascade: drop.behavior == DropBehavior::Cascade }, tag)
         }
         Node::TruncateStmt(truncate) => {
-            let (names, cascade) = (truncate.relations.iter().map(Name::from).collect(), truncate.behavior == DropBehavior::Cascade);
+            let (names, cascade) = (
+                truncate.relations.iter().map(|table| (Name::from(table), table.inh)).collect(),
+                truncate.behavior == DropBehavior::Cascade,
+            );
             (Ddl::Truncate { names, restart_identity: truncate.restart_seqs, cascade }, "TRUNCATE TABLE")
         }
         Node::RefreshMatViewStmt(refresh) => {

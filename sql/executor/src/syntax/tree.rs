@@ -178,7 +178,8 @@ pub(crate) enum Ddl {
         cascade: bool,
     },
     Truncate {
-        names: Vec<Name>,
+        /// Each with whether it includes partitions.
+        names: Vec<(Name, bool)>,
         restart_identity: bool,
         cascade: bool,
     },
