@@ -65,6 +65,7 @@ impl Editor {
             parameters: self.recorded(&key.parameters).await?,
             ..IndexOptions::default()
         };
+        let given_name = name;
         if let Some(name) = &key.index {
             let index = table
                 .indexes
@@ -77,6 +78,11 @@ impl Editor {
             ensure!(is_valid, OBJECT_NOT_IN_PREREQUISITE_STATE, "index \"{name}\" is not valid");
             let found = index.columns().filter(|_| index.unique && index.predicate.is_none());
             columns = found.ok_or_else(|| error!(WRONG_OBJECT_TYPE, "\"{name}\" is not a unique index on columns of the whole table"))?;
+            let is_ascending = index.keys.iter().all(|key| !key.descending && !key.nulls_first);
+            // Rows are stored under their primary key, and a deferrable key has entries of another form.
+            if is_ascending && !key.primary && deferral.is_none() && !self.catalog().objects().is_partitioned(table.oid) {
+                return self.adopt_index(&table, index, given_name.unwrap_or(name), columns).await;
+            }
             options = IndexOptions { deferral, is_directed: false, ..self.catalog().objects().index_options(table.oid, index.oid) };
             self.drop_index(table.oid, index.oid, false).await?;
             table = self.table(table.oid)?;
@@ -101,6 +107,20 @@ impl Editor {
         };
         let index = self.new_index(name, columns.iter().map(part).collect()).await?;
         self.add_key_index(table, index, options, key.primary).await
+    }
+
+    /// Makes a unique index the one of a new constraint, whose name it takes.
+    async fn adopt_index(&mut self, table: &Table, index: &Index, name: &str, columns: Vec<usize>) -> Result<()> {
+        if name != index.name {
+            self.require_unused_name(&table.schema, name)?;
+        }
+        require_unused_constraint_name(table, name)?;
+        let (oid, kind) = (self.new_oid().await?, ConstraintKind::Unique(index.oid));
+        self.update(table.oid, |table| {
+            table.indexes.iter_mut().filter(|own| own.oid == index.oid).for_each(|own| name.clone_into(&mut own.name));
+            table.constraints.push(Constraint { oid, name: name.to_owned(), columns, kind, validated: true });
+        })
+        .await
     }
 
     async fn add_exclusion(&mut self, table: Table, name: Option<&str>, exclusion: &ExclusionDefinition) -> Result<()> {
