@@ -186,6 +186,11 @@ pub(crate) async fn rows(table: &Table, filter: Option<&Expr>, context: &Context
     }
 }
 
+/// Whether [`rows`] computes only a part of the table for this condition.
+pub(crate) fn narrows(table: &Table, test: &Expr, context: &Context) -> bool {
+    TABLES.get(&table.oid).is_some_and(|system| search::terms(test, &system.keys, context).is_some())
+}
+
 async fn compute_rows(system: &SystemTable, selection: &Selection<'_>) -> Result<Vec<Row>> {
     let context = selection.context;
     let rows = match system.source {

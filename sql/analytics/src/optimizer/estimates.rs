@@ -110,7 +110,8 @@ impl Relation {
         if is_system(&table) {
             let statistics = TableStatistics::of_size(catalog::estimated_rows(&table, context));
             let tests = filter.as_ref().map(Expr::conjuncts).unwrap_or_default();
-            let is_searched = tests.iter().any(|test| super::access::searched_column(&table, test).is_some());
+            let is_searched =
+                tests.iter().any(|test| super::access::searched_column(&table, test).is_some() || catalog::narrows(&table, test, context));
             let rows = (statistics.rows * selectivity(&tests, &|_| None)).clamp(1.0, if is_searched { FEW_ROWS } else { f64::MAX });
             let total = cost::SYSTEM_ROW * if is_searched { rows } else { statistics.rows };
             return Ok(Self {
