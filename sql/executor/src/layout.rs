@@ -141,6 +141,24 @@ pub(crate) fn missing_value(table: &Table, position: usize) -> Datum {
     table.columns[position].missing_value().unwrap_or(Datum::Null)
 }
 
+/// Overwrites the columns at some ascending positions of a row.
+pub(crate) fn decode_columns(table: &Table, mut value: &[u8], positions: &[usize], row: &mut [Datum]) -> Result<()> {
+    let mut next = 0;
+    for &position in positions {
+        while next < position && !value.is_empty() {
+            encoding::skip_value(&mut value)?;
+            next += 1;
+        }
+        next += 1;
+        row[position] = match table.columns[position].ty {
+            _ if value.is_empty() => missing_value(table, position),
+            ty if ty.user_type().is_some() => ty.restore(&encoding::decode_value(&mut value)?),
+            _ => encoding::decode_value(&mut value)?,
+        };
+    }
+    Ok(())
+}
+
 /// Returns the table's columns followed by the key. Positions that are not `wanted` are NULL.
 pub(crate) fn decode_row(table: &Table, key: &[u8], mut value: &[u8], wanted: impl Fn(usize) -> bool) -> Result<Row> {
     let mut row = Vec::with_capacity(table.columns.len() + 1);

@@ -178,7 +178,7 @@ impl Storage {
 
     /// Publishes the process's metrics, in the order of the engine's `telemetry::sql`.
     pub async fn report_metrics(&self, values: &[u64]) -> Result<()> {
-        self.call_node(values.iter().fold(Args::of(&["GATEWAY", "SQL", "METRICS"]), Args::number)).await.map(drop)
+        self.call_node(values.iter().copied().fold(Args::of(&["GATEWAY", "SQL", "METRICS"]), Args::number)).await.map(drop)
     }
 
     async fn call_node(&self, args: Args) -> Result<Reply> {

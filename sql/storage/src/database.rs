@@ -16,6 +16,9 @@ use tokio::runtime::Handle;
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 /// Connections close after this many intervals without a transaction.
 const IDLE_INTERVALS: u64 = 30;
+const BLOCKING_COMMANDS: [&str; 4] = ["SQL.LOCK", "SQL.COMMIT", "SQL.FORCECOMMIT", "SQL.SYNC"];
+/// A blocked request is repeated at this interval, which is when the engine notices expired leases.
+const BLOCK_MS: u64 = 500;
 
 static NEXT_TRANSACTION: AtomicU64 = AtomicU64::new(1);
 
@@ -94,7 +97,7 @@ impl Database {
     /// Estimates the committed keys in a range. O(log n).
     pub async fn count(&self, range: &KeyRange) -> Result<u64> {
         let args = Args::default().arg(&range.start).arg(&range.end);
-        self.call("SQL.COUNT", Position::default(), &args, Delivery::Pipelined).await?.result.unsigned()
+        self.call("SQL.COUNT", Position::default(), &args, Delivery::Immediate).await?.result.unsigned()
     }
 
     /// The newest keys and values at positions within a range, until they exceed `bytes_max`. It needs feature level 4.
@@ -102,7 +105,7 @@ impl Database {
     pub async fn sample(&self, range: &KeyRange, mut positions: &[u64], bytes_max: usize) -> Result<Vec<(Bytes, Bytes)>> {
         let (mut rows, mut bytes) = (Vec::new(), 0);
         while !positions.is_empty() && bytes < bytes_max {
-            let args = positions.iter().take(BATCH_KEYS_MAX).fold(Args::default().arg(&range.start).arg(&range.end), Args::number);
+            let args = positions.iter().copied().take(BATCH_KEYS_MAX).fold(Args::default().arg(&range.start).arg(&range.end), Args::number);
             let [packed, answered] = self.call("SQL.SAMPLE", Position::default(), &args, Delivery::Exclusive).await?.result.fields()?;
             positions = positions.get(answered.unsigned()?.max(1) as usize..).unwrap_or_default();
             let mut packed = packed.bytes()?;
@@ -167,18 +170,32 @@ impl Database {
     }
 
     /// Sends a command. The snapshot in the response stays pinned until the transaction's next one.
+    /// An immediate request that would have to wait is repeated where it can.
     pub(crate) async fn call(&self, command: &str, position: Position, args: &Args, delivery: Delivery) -> Result<Response> {
         self.call_on(&self.0.link, command, position, args, delivery).await
     }
 
     async fn call_on(&self, link: &Link, command: &str, at: Position, args: &Args, delivery: Delivery) -> Result<Response> {
-        let header = [self.0.client, at.transaction, at.epoch, at.snapshot, lock(&self.0.state).durable];
-        let request = [header.iter().fold(Args::of(&[command, &self.0.name]), Args::number).append(args).request()];
+        let may_block = BLOCKING_COMMANDS.contains(&command);
+        let fallback = match delivery {
+            Delivery::Immediate if may_block => Delivery::Exclusive,
+            Delivery::Immediate => Delivery::Pipelined,
+            other => other,
+        };
+        let mut delivery = if self.is_level_4() { delivery } else { fallback };
         let [epoch, snapshot, durable, catalog_version, result] = loop {
-            // Null means that the request is still blocked.
-            if let Some(fields) = link.call(&request, delivery).await?.optional(Reply::fields)? {
+            let header = [self.0.client, at.transaction, at.epoch, at.snapshot, lock(&self.0.state).durable];
+            let header = header.into_iter().fold(Args::of(&[command, &self.0.name]), Args::number);
+            let header = match delivery {
+                Delivery::Immediate => header.arg("TRY"),
+                _ if may_block => header.arg("BLOCK").number(BLOCK_MS),
+                _ => header,
+            };
+            // Null means that the request has to wait, or is still blocked.
+            if let Some(fields) = link.call(&[header.append(args).request()], delivery).await?.optional(Reply::fields)? {
                 break fields;
             }
+            delivery = fallback;
         };
         let position = Position { epoch: epoch.unsigned()?, snapshot: snapshot.unsigned()?, ..at };
         let mut state = lock(&self.0.state);
@@ -193,7 +210,7 @@ impl Database {
         let (transaction, args) = {
             let state = lock(&self.0.state);
             let oldest_snapshot = state.open.values().filter(|snapshot| **snapshot != 0).min().unwrap_or(&0);
-            let args = state.open.keys().fold(Args::default().number(oldest_snapshot), Args::number);
+            let args = state.open.keys().copied().fold(Args::default().number(*oldest_snapshot), Args::number);
             (NEXT_TRANSACTION.fetch_add(1, Ordering::Relaxed), args)
         };
         let position = Position { transaction, ..Position::default() };

@@ -4,10 +4,12 @@ mod control;
 mod database;
 mod link;
 mod moves;
+mod parts;
 mod range;
 mod resp;
 #[doc(hidden)]
 pub mod scram;
+mod sorted_rows;
 mod transaction;
 mod write_buffer;
 
@@ -15,6 +17,8 @@ pub use control::{Identity, Storage, TlsSettings, User};
 pub use database::Database;
 pub use link::Config;
 pub use range::KeyRange;
+#[doc(hidden)]
+pub use sorted_rows::SortedRows;
 pub use transaction::{
     Isolation, LockMode, LockWait, Locked, Savepoint, Scan, ScanOptions, SequenceOptions, Transaction, View, is_stale_catalog,
 };

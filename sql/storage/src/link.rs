@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::{MissedTickBehavior, sleep, timeout};
 
 /// How long a request waits for an election, recovery or partition move.
 const RETRY_WINDOW: Duration = Duration::from_secs(15);
@@ -42,6 +42,8 @@ pub(crate) enum Target {
 pub(crate) enum Delivery {
     /// On a connection that all sessions share, for requests with quick replies.
     Pipelined,
+    /// On another shared connection, for `TRY` requests, whose replies wait for neither a lock nor the WAL.
+    Immediate,
     /// On a connection of its own. Dropping the future cancels a blocked request.
     Exclusive,
     /// The same, but not repeated if it may have run.
@@ -56,12 +58,13 @@ pub(crate) struct Link {
     /// The store's hash slot, once a redirect has named it.
     slot: OnceLock<u16>,
     idle: Mutex<Vec<Connection>>,
-    pipeline: Mutex<Option<mpsc::Sender<Call>>>,
+    /// For [`Delivery::Pipelined`] and [`Delivery::Immediate`].
+    pipelines: Mutex<[Option<mpsc::Sender<Call>>; 2]>,
 }
 
 impl Link {
     pub(crate) fn new(config: &Arc<Config>, target: Target) -> Link {
-        Link { config: config.clone(), target, slot: OnceLock::new(), idle: Mutex::default(), pipeline: Mutex::default() }
+        Link { config: config.clone(), target, slot: OnceLock::new(), idle: Mutex::default(), pipelines: Mutex::default() }
     }
 
     /// Sends requests in turn on one connection, stops at an error, and returns the last reply.
@@ -69,8 +72,13 @@ impl Link {
         let mut first_failure = None;
         loop {
             let mut is_sent = false;
-            let result = timeout(REPLY_TIMEOUT, self.attempt(requests, delivery, &mut is_sent)).await;
-            let cause = match result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            let result = match (delivery, requests) {
+                (Delivery::Pipelined | Delivery::Immediate, [request]) => self.send_shared(request, delivery).await,
+                _ => {
+                    Box::pin(timeout(REPLY_TIMEOUT, self.send_alone(requests, &mut is_sent))).await.unwrap_or_else(|late| Err(late.into()))
+                }
+            };
+            let cause = match result {
                 Ok(Reply::Error(error)) if self.should_retry(&error) => error,
                 Ok(Reply::Error(error)) => return Err(translate(&error)),
                 Ok(reply) => return Ok(reply),
@@ -91,7 +99,7 @@ impl Link {
     /// Closes the connections that are not in use.
     pub(crate) fn disconnect(&self) {
         lock(&self.idle).clear();
-        *lock(&self.pipeline) = None;
+        *lock(&self.pipelines) = [None, None];
     }
 
     /// These errors mean that the request did not run.
@@ -104,12 +112,13 @@ impl Link {
         }
     }
 
-    async fn attempt(&self, requests: &[Bytes], delivery: Delivery, is_sent: &mut bool) -> io::Result<Reply> {
-        if let (Delivery::Pipelined, [request]) = (delivery, requests) {
-            let (sender, reply) = oneshot::channel();
-            _ = self.pipeline().await?.send((request.clone(), sender)).await;
-            return reply.await.map_err(|_| io::ErrorKind::ConnectionReset.into());
-        }
+    async fn send_shared(&self, request: &Bytes, delivery: Delivery) -> io::Result<Reply> {
+        let (sender, reply) = oneshot::channel();
+        _ = self.pipeline(usize::from(delivery == Delivery::Immediate)).await?.send((request.clone(), sender)).await;
+        reply.await.map_err(|_| io::ErrorKind::ConnectionReset.into())
+    }
+
+    async fn send_alone(&self, requests: &[Bytes], is_sent: &mut bool) -> io::Result<Reply> {
         let (mut connection, mut reply) = (self.connection().await?, Reply::Null);
         for request in requests {
             connection.stream.write_all(request).await?;
@@ -126,13 +135,13 @@ impl Link {
         Ok(reply)
     }
 
-    async fn pipeline(&self) -> io::Result<mpsc::Sender<Call>> {
-        if let Some(sender) = lock(&self.pipeline).clone() {
+    async fn pipeline(&self, number: usize) -> io::Result<mpsc::Sender<Call>> {
+        if let Some(sender) = lock(&self.pipelines)[number].clone() {
             return Ok(sender);
         }
         let (sender, calls) = mpsc::channel(PIPELINE_DEPTH_MAX);
         tokio::spawn(self.connection().await?.run_pipeline(calls));
-        Ok(lock(&self.pipeline).get_or_insert(sender).clone())
+        Ok(lock(&self.pipelines)[number].get_or_insert(sender).clone())
     }
 
     async fn connection(&self) -> io::Result<Connection> {
@@ -203,21 +212,33 @@ impl Connection {
     async fn run_pipeline(mut self, mut calls: mpsc::Receiver<Call>) -> Option<()> {
         let (mut reader, mut writer) = self.stream.split();
         let (mut output, mut waiting) = (BytesMut::new(), VecDeque::new());
+        // One timer for the connection costs less than one for each request.
+        let (mut checks, mut is_stalled, mut batch) = (tokio::time::interval(REPLY_TIMEOUT / 2), false, Vec::new());
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 biased;
                 call = calls.recv(), if waiting.len() < PIPELINE_DEPTH_MAX => {
-                    let (request, sender) = call?;
-                    output.extend_from_slice(&request);
-                    waiting.push_back(sender);
+                    batch.push(call?);
+                    // The other sessions that are ready add their requests, so that one write carries them all.
+                    tokio::task::yield_now().await;
+                    batch.extend(std::iter::from_fn(|| calls.try_recv().ok()).take(PIPELINE_DEPTH_MAX - waiting.len() - 1));
+                    for (request, sender) in batch.drain(..) {
+                        output.extend_from_slice(&request);
+                        waiting.push_back(sender);
+                    }
                 }
                 written = writer.write_buf(&mut output), if !output.is_empty() => written.map(drop).ok()?,
                 read = reader.read_buf(&mut self.decoder.input) => {
                     read.ok().filter(|bytes| *bytes > 0)?;
+                    is_stalled = false;
                     while let Some(reply) = self.decoder.decode().ok()? {
                         _ = waiting.pop_front()?.send(reply);
                     }
                 }
+                _ = checks.tick() => if std::mem::replace(&mut is_stalled, !waiting.is_empty()) {
+                    return None;
+                },
             }
         }
     }

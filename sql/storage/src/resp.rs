@@ -2,7 +2,6 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 use sql_types::{Error, Result};
-use std::fmt::Display;
 use std::io::{self, Write};
 
 /// Far above the engine's page size.
@@ -18,7 +17,7 @@ pub(crate) struct Args {
 
 impl Args {
     pub(crate) fn of(args: &[&str]) -> Args {
-        args.iter().fold(Args { count: 0, encoded: Vec::with_capacity(160) }, Args::arg)
+        args.iter().fold(Args { count: 0, encoded: Vec::with_capacity(256) }, Args::arg)
     }
 
     pub(crate) fn arg(mut self, arg: impl AsRef<[u8]>) -> Args {
@@ -35,10 +34,8 @@ impl Args {
         self
     }
 
-    pub(crate) fn number(self, number: impl Display) -> Args {
-        let mut digits = io::Cursor::new([0; 20]);
-        write!(digits, "{number}").expect("a 64-bit number fits");
-        self.arg(&digits.get_ref()[..digits.position() as usize])
+    pub(crate) fn number(self, number: impl itoa::Integer) -> Args {
+        self.arg(itoa::Buffer::new().format(number))
     }
 
     pub(crate) fn flag(self, flag: bool) -> Args {
@@ -56,8 +53,20 @@ impl Args {
     }
 
     pub(crate) fn request(&self) -> Bytes {
-        [format!("*{}\r\n", self.count).as_bytes(), &self.encoded].concat().into()
+        [b"*", itoa::Buffer::new().format(self.count).as_bytes(), b"\r\n", &self.encoded].concat().into()
     }
+}
+
+/// Appends a string with its 32-bit length.
+pub(crate) fn pack(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
+    out.extend_from_slice(bytes);
+}
+
+/// Reads the next string that [`pack`] wrote.
+pub(crate) fn take_packed<'a>(packed: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let len = u32::from_be_bytes(*packed.split_off(..4)?.first_chunk()?);
+    packed.split_off(..len as usize)
 }
 
 #[derive(Debug, PartialEq)]

@@ -4,6 +4,7 @@ mod changes;
 mod commit;
 mod locks;
 mod nested;
+mod reader;
 mod reads;
 mod sequences;
 
@@ -20,7 +21,7 @@ use crate::link::Delivery;
 use crate::range::ReadSet;
 use crate::resp::{Args, Reply};
 use crate::write_buffer::{Operation, WriteBuffer};
-use crate::{Database, KeyRange, lock};
+use crate::{Database, KeyRange, SortedRows, lock};
 use bytes::Bytes;
 use sql_types::{Error, Memory, Result, sqlstate};
 use std::collections::BTreeMap;
@@ -29,8 +30,8 @@ use std::time::Duration;
 
 /// The engine's limit on the keys of a request.
 pub(crate) const BATCH_KEYS_MAX: usize = 512;
-/// A blocked request is repeated at this interval, which is when the engine notices expired leases.
-const BLOCK: [&str; 2] = ["BLOCK", "500"];
+/// A larger page or lock request would delay the point reads of other sessions on the shared connection.
+const PIPELINED_KEYS_MAX: usize = 64;
 const STALE_CATALOG: &str = "could not serialize access due to a concurrent schema change";
 
 /// An isolation level.
@@ -80,6 +81,8 @@ struct State {
     isolation: Isolation,
     position: Position,
     is_finished: bool,
+    /// See [`Transaction::reader`].
+    is_reader: bool,
     /// As of the last snapshot.
     catalog_version: Option<u64>,
     expected_catalog: Option<u64>,
@@ -117,6 +120,9 @@ impl State {
     }
 
     fn write(&mut self, key: Bytes, value: Option<Bytes>) -> Result<()> {
+        if self.is_reader {
+            return Err(Error::unsupported("a write by a stable function of a cursor's query"));
+        }
         self.keys.written += 1;
         self.writes.write(key, value)
     }
@@ -247,10 +253,11 @@ impl Transaction {
         self.state().writes.change_schema(Operation::DropRange(range));
     }
 
-    /// Like [`Transaction::put`] for each pair, in linear time if the keys are sorted.
+    /// Gives a range its first contents. It must have been [assumed empty](Transaction::assume_empty), and have no writes.
     #[doc(hidden)]
-    pub fn put_sorted(&self, pairs: impl Iterator<Item = (Bytes, Bytes)>) -> Result<()> {
-        self.state().writes.write_all(pairs.map(|(key, value)| (key, Some(value))).collect())
+    pub fn load(&self, range: KeyRange, rows: SortedRows) -> Result<()> {
+        self.state().keys.written += rows.len() as u64;
+        self.state().writes.load(range, rows)
     }
 
     /// The work so far, including what was rolled back.
@@ -271,7 +278,7 @@ impl Transaction {
 
     async fn take_snapshot(&self) -> Result<()> {
         if self.state().position.snapshot == 0 {
-            self.request("SQL.GET", &Args::default().flag(false), Delivery::Pipelined).await?;
+            self.request("SQL.GET", &Args::default().flag(false), Delivery::Immediate).await?;
         }
         Ok(())
     }

@@ -2,22 +2,21 @@
 
 use crate::Transaction;
 use crate::moves::Move;
+use crate::parts::{self, PART_BYTES};
 use crate::range::{KEY_BYTES_MAX, whole_tables};
 use crate::resp::Args;
-use crate::{KeyRange, View};
+use crate::{KeyRange, SortedRows, View};
 use bytes::Bytes;
 use sql_types::{Budget, Error, Memory, Result, sqlstate};
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::Arc;
 
 /// Leaves room for the rest of a staged part within the store's 2 MiB.
 const VALUE_BYTES_MAX: usize = 2_000_000;
 const BUFFER_BYTES_MAX: usize = 8 << 30;
 /// Estimated memory of a write beside its key and value.
 const WRITE_BYTES: usize = 128;
-/// One part occupies the engine's core for about a millisecond.
-const PART_OPERATIONS_MAX: usize = 512;
-const PART_BYTES: usize = 64 * 1024;
 
 /// The catalog changes that may accompany a drop when the server is out of memory.
 const DROP_BYTES_MAX: usize = 1 << 20;
@@ -32,7 +31,6 @@ type Writes = BTreeMap<Bytes, Option<Bytes>>;
 pub(crate) type CommitHook = for<'a> fn(&'a Transaction) -> Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
 
 pub(crate) enum Operation {
-    Write(Bytes, Option<Bytes>),
     DropRange(KeyRange),
     DropSequence(Vec<u8>),
     ChangeCatalog,
@@ -46,6 +44,7 @@ pub(crate) struct Mark {
     undo: usize,
     schema_changes: usize,
     moves: usize,
+    loads: usize,
     bytes: usize,
 }
 
@@ -57,6 +56,10 @@ pub(crate) struct WriteBuffer {
     enclosing: Vec<Writes>,
     schema_changes: Vec<Operation>,
     moves: Vec<Move>,
+    /// The first contents of new ranges. Every view sees them, below the other writes.
+    loads: Vec<(KeyRange, Arc<SortedRows>)>,
+    /// Stays set after a rollback.
+    has_deleted: bool,
     /// The replaced entries of `published`, from the first savepoint on.
     undo: Option<Vec<(Bytes, Option<Option<Bytes>>)>>,
     statement_start: Mark,
@@ -71,11 +74,9 @@ pub(crate) fn check_key(key: &[u8]) -> Result<()> {
     check_size("index row", key.len(), KEY_BYTES_MAX)
 }
 
-/// Checks the sizes of a write, and returns its memory.
-fn write_bytes(key: &[u8], value: Option<&Bytes>) -> Result<usize> {
-    let value_bytes = value.map_or(0, Bytes::len);
+pub(crate) fn check_sizes(key: &[u8], value: &[u8]) -> Result<()> {
     check_key(key)?;
-    check_size("row", value_bytes, VALUE_BYTES_MAX).map(|()| WRITE_BYTES + key.len() + value_bytes)
+    check_size("row", value.len(), VALUE_BYTES_MAX)
 }
 
 fn check_size(what: &str, size: usize, max: usize) -> Result<()> {
@@ -88,20 +89,31 @@ fn check_size(what: &str, size: usize, max: usize) -> Result<()> {
 
 impl WriteBuffer {
     pub(crate) fn is_empty(&self) -> bool {
-        self.published.is_empty() && self.pending.is_empty() && self.schema_changes.is_empty()
+        self.published.is_empty() && self.pending.is_empty() && self.schema_changes.is_empty() && self.loads.is_empty()
     }
 
     pub(crate) fn write(&mut self, key: Bytes, value: Option<Bytes>) -> Result<()> {
-        self.charge(write_bytes(&key, value.as_ref())?)?;
+        check_sizes(&key, value.as_deref().unwrap_or_default())?;
+        self.charge(WRITE_BYTES + key.len() + value.as_ref().map_or(0, Bytes::len))?;
+        self.has_deleted |= value.is_none();
         self.pending.insert(key, value);
         Ok(())
     }
 
-    /// Takes linear time if the keys are sorted.
-    pub(crate) fn write_all(&mut self, writes: Vec<(Bytes, Option<Bytes>)>) -> Result<()> {
-        self.charge(writes.iter().map(|(key, value)| write_bytes(key, value.as_ref())).sum::<Result<_>>()?)?;
-        self.pending.append(&mut Writes::from_iter(writes));
+    pub(crate) fn load(&mut self, range: KeyRange, rows: SortedRows) -> Result<()> {
+        // The floor keeps `is_large` true for rows that need several parts.
+        self.charge(rows.bytes().max(PART_BYTES.min(WRITE_BYTES * rows.len())))?;
+        self.loads.extend((rows.len() > 0).then(|| (range, Arc::new(rows))));
         Ok(())
+    }
+
+    /// The first contents of the range that has `key`.
+    pub(crate) fn loaded(&self, key: &[u8]) -> Option<&SortedRows> {
+        self.loads.iter().find(|(range, _)| range.contains(key)).map(|(_, rows)| &**rows)
+    }
+
+    pub(crate) fn copy_published(&self) -> WriteBuffer {
+        WriteBuffer { published: self.published.clone(), loads: self.loads.clone(), ..WriteBuffer::default() }
     }
 
     fn charge(&mut self, bytes: usize) -> Result<()> {
@@ -130,7 +142,7 @@ impl WriteBuffer {
 
     /// Records that a row is about to be written under a new key, from another one or from nowhere.
     pub(crate) fn place_row(&mut self, from: Option<&Bytes>, to: &Bytes) {
-        let replaced = (self.get(to, View::Latest) == Some(None)).then(|| (to.clone(), None));
+        let replaced = (self.has_deleted && self.get(to, View::Latest) == Some(None)).then(|| (to.clone(), None));
         for change in replaced.into_iter().chain(from.map(|from| (from.clone(), Some(to.clone())))) {
             self.bytes += WRITE_BYTES;
             self.moves.push(change);
@@ -147,13 +159,14 @@ impl WriteBuffer {
     }
 
     pub(crate) fn get(&self, key: &[u8], view: View) -> Option<Option<Bytes>> {
-        self.layers(view).rev().find_map(|writes| writes.get(key)).cloned()
+        let written = self.layers(view).rev().find_map(|writes| writes.get(key)).cloned();
+        written.or_else(|| Some(Some(Bytes::copy_from_slice(self.loaded(key)?.get(key)?))))
     }
 
     /// Starts a statement inside the current one, which sees all writes so far.
     pub(crate) fn nest(&mut self) -> Mark {
         self.enclosing.extend([std::mem::take(&mut self.pending), Writes::new()]);
-        Mark { undo: 0, schema_changes: self.schema_changes.len(), moves: self.moves.len(), bytes: self.bytes }
+        Mark { undo: 0, schema_changes: self.schema_changes.len(), moves: self.moves.len(), loads: self.loads.len(), bytes: self.bytes }
     }
 
     /// Ends a nested statement. Its writes become those of the enclosing one, unless they are rolled back to the mark.
@@ -173,13 +186,14 @@ impl WriteBuffer {
         }
         match &mut self.undo {
             Some(undo) => undo.extend(pending.into_iter().map(|(key, value)| (key.clone(), self.published.insert(key, value)))),
-            None if pending.len() > self.published.len() / 8 => self.published.append(&mut pending),
+            None if self.published.is_empty() || pending.len() > 16 + self.published.len() / 8 => self.published.append(&mut pending),
             None => self.published.extend(pending),
         }
         self.statement_start = Mark {
             undo: self.undo.as_ref().map_or(0, Vec::len),
             schema_changes: self.schema_changes.len(),
             moves: self.moves.len(),
+            loads: self.loads.len(),
             bytes: self.bytes,
         };
     }
@@ -197,6 +211,7 @@ impl WriteBuffer {
     fn forget_since(&mut self, mark: Mark) {
         self.schema_changes.truncate(mark.schema_changes);
         self.moves.truncate(mark.moves);
+        self.loads.truncate(mark.loads);
         self.budget.iter_mut().for_each(|budget| budget.resize(mark.bytes));
         self.bytes = mark.bytes;
     }
@@ -216,7 +231,7 @@ impl WriteBuffer {
     /// Whether committing drops a table or only deletes, and so must work when the server is out of memory.
     pub(crate) fn frees_memory(&self) -> bool {
         (self.dropped().next().is_some() && self.bytes <= DROP_BYTES_MAX)
-            || self.layers(View::Latest).flat_map(Writes::values).all(Option::is_none)
+            || (self.loads.is_empty() && self.layers(View::Latest).flat_map(Writes::values).all(Option::is_none))
     }
 
     fn dropped(&self) -> impl Iterator<Item = &KeyRange> {
@@ -225,7 +240,11 @@ impl WriteBuffer {
 
     /// The tables that the commit changes, and those of `reads` other than the catalog.
     pub(crate) fn tables(&self, reads: &[KeyRange]) -> Vec<KeyRange> {
-        let written = self.layers(View::Latest).flat_map(Writes::keys).map(|key| (&key[..], &key[..]));
+        let written = self.layers(View::Latest).flat_map(|writes| {
+            let in_next_table = |key: &&Bytes| Some(writes.range(KeyRange::prefix(&key[..key.len().min(4)]).end..).next()?.0);
+            std::iter::successors(writes.keys().next(), in_next_table)
+        });
+        let written = written.chain(self.loads.iter().map(|(range, _)| &range.start)).map(|key| (&key[..], &key[..]));
         // The engine keeps the catalog version under the empty key.
         let catalog = self.schema_changes.iter().any(|change| matches!(change, Operation::ChangeCatalog)).then_some((&[][..], CATALOG));
         let ranges = self.dropped().chain(reads.iter().filter(|range| !range.end.starts_with(CATALOG)));
@@ -242,31 +261,17 @@ impl WriteBuffer {
         std::mem::take(&mut self.moves)
     }
 
-    /// Encodes the operations in parts that each fit one store transaction.
-    pub(crate) fn into_parts(mut self) -> Box<dyn Iterator<Item = Args> + Send> {
+    /// See [`parts::encode`]. No key is written twice, because the engine applies the last part first.
+    pub(crate) fn parts(&mut self, packs: bool) -> Box<dyn Iterator<Item = Args> + Send + '_> {
         self.undo = None;
         self.publish();
-        let dropped: Vec<_> = self.dropped().cloned().collect();
-        let writes = self.published.into_iter().filter(move |(key, _)| !dropped.iter().any(|range| range.contains(key)));
-        let (mut operations, budget) = (writes.map(|(key, value)| Operation::Write(key, value)).chain(self.schema_changes), self.budget);
-        Box::new(std::iter::from_fn(move || {
-            let _reserved = &budget;
-            let mut part = Args::default();
-            for operation in operations.by_ref().take(PART_OPERATIONS_MAX) {
-                part = match operation {
-                    Operation::Write(key, Some(value)) => part.arg("PUT").arg(key).arg(value),
-                    Operation::Write(key, None) => part.arg("DEL").arg(key),
-                    Operation::DropRange(range) => part.arg("DROP").arg(range.start).arg(range.end),
-                    Operation::DropSequence(id) => part.arg("DROPSEQUENCE").arg(id),
-                    Operation::ChangeCatalog => part.arg("CATALOG"),
-                    Operation::BeforeCommit(_) => part,
-                };
-                if part.bytes() >= PART_BYTES {
-                    break;
-                }
-            }
-            (part.bytes() > 0).then_some(part)
-        }))
+        let (published, dropped) = (&self.published, Vec::from_iter(self.dropped()));
+        let loaded = self.loads.iter().flat_map(move |(range, rows)| {
+            let is_unchanged = published.range::<Bytes, _>(&range.start..&range.end).next().is_none();
+            rows.iter().filter(move |(key, _)| is_unchanged || !published.contains_key(*key)).map(|(key, value)| (key, Some(value)))
+        });
+        let writes = published.iter().map(|(key, value)| (&key[..], value.as_deref())).chain(loaded);
+        parts::encode(writes.filter(move |(key, _)| !dropped.iter().any(|range| range.contains(key))), &self.schema_changes, packs)
     }
 }
 

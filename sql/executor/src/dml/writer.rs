@@ -165,6 +165,9 @@ impl Writer {
                 self.claimed.extend(removed.into_iter().zip(locked));
             }
         }
+        if self.claimed.is_empty() && added.len() > 1 {
+            Box::pin(self.context.transaction().lock_vacant_keys(&mut added)).await?;
+        }
         self.claim_new(added).await?;
         changes.iter().try_for_each(|change| self.apply(change))
     }

@@ -170,8 +170,11 @@ impl BoundIndex {
 
     /// `None` if the predicate excludes the row.
     pub(crate) fn values_if_included(&self, context: &Context, row: &[Datum]) -> Result<Option<Vec<Datum>>> {
-        let is_included = self.predicate.as_ref().map_or(Ok(true), |predicate| predicate.is_true(row, &context.eval()))?;
-        is_included.then(|| self.values(context, row)).transpose()
+        self.includes(context, row)?.then(|| self.values(context, row)).transpose()
+    }
+
+    pub(crate) fn includes(&self, context: &Context, row: &[Datum]) -> Result<bool> {
+        self.predicate.as_ref().map_or(Ok(true), |predicate| predicate.is_true(row, &context.eval()))
     }
 
     pub(crate) fn can_conflict(&self, values: &[Datum]) -> bool {

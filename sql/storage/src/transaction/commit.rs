@@ -1,6 +1,6 @@
 //! Savepoints, commit and rollback.
 
-use super::{BLOCK, Transaction};
+use super::Transaction;
 use crate::database::Position;
 use crate::link::{Delivery, serialization_failure};
 use crate::moves::{Move, compose};
@@ -128,7 +128,7 @@ impl Transaction {
         let is_level_4 = database.is_level_4();
         let tables = if is_level_4 && writes.is_large() { writes.tables(&reads) } else { Vec::new() };
         let moves = writes.take_moves();
-        let (mut parts, mut staged) = (writes.into_parts(), 0);
+        let (mut parts, mut staged) = (writes.parts(is_level_4), 0);
         let mut last = parts.next().unwrap_or_default();
         for next in parts {
             check()?;
@@ -136,7 +136,7 @@ impl Transaction {
             database.call(stage, position, &args, Delivery::Exclusive).await?;
             (last, staged) = (next, staged + 1);
         }
-        let args = Args::of(&BLOCK).flag(is_registered).number(staged).append(&last);
+        let args = Args::default().flag(is_registered).number(staged).append(&last);
         let args = reads.iter().fold(args, |args, range| args.arg("READ").arg(&range.start).arg(&range.end));
         let args = tables.iter().filter(|_| staged > 0).fold(args, |args, range| args.arg("HOLD").arg(&range.start).arg(&range.end));
         // The engine does not follow the rows of a large commit, and restarts the statements that waited for them.
@@ -159,7 +159,7 @@ impl Transaction {
 
     async fn sync(&self, position: Position) -> Result<()> {
         let position = Position { snapshot: 0, ..position };
-        Box::pin(self.0.database.call("SQL.SYNC", position, &Args::of(&BLOCK), Delivery::Exclusive)).await.map(drop)
+        Box::pin(self.0.database.call("SQL.SYNC", position, &Args::default(), Delivery::Exclusive)).await.map(drop)
     }
 }
 

@@ -1,9 +1,10 @@
 //! Row and table locks. A lock request also reads its keys.
 
-use super::{BATCH_KEYS_MAX, BLOCK, Isolation, Transaction, View, stale_catalog};
+use super::{BATCH_KEYS_MAX, Isolation, PIPELINED_KEYS_MAX, Transaction, View, stale_catalog};
 use crate::KeyRange;
 use crate::link::{Delivery, serialization_failure};
-use crate::resp::{Args, Reply};
+use crate::range::successor;
+use crate::resp::{Args, Reply, pack};
 use crate::write_buffer::check_key;
 use bytes::Bytes;
 use sql_types::{Error, Result, sqlstate};
@@ -57,6 +58,11 @@ pub struct LockedRow {
 
 /// The result for one key, and for a row that was followed, its new key. That is empty if the engine does not know it.
 type Answer = (Locked, Option<Bytes>);
+
+/// The numbers of keys that are locked as one run.
+const RUN_KEYS_MIN: usize = 32;
+const RUN_KEYS_MAX: usize = 2048;
+const RUN_BYTES_MAX: usize = 256 << 10;
 
 const WAITS: [&str; 3] = ["WAIT", "NOWAIT", "SKIP"];
 const ROW_WAITS: [&str; 3] = ["ROWWAIT", "ROWNOWAIT", "ROWSKIP"];
@@ -154,6 +160,37 @@ impl Transaction {
         Ok(self.with_own_writes(keys, self.request_locks(keys, &|_| (mode, policy)).await?))
     }
 
+    /// A shortcut for [`Transaction::lock_new_keys`]. It locks the keys of an index together if they are distinct and no other key lies among
+    /// them, as in a load in key order. Those keys are free, and are removed from the list.
+    #[doc(hidden)]
+    pub async fn lock_vacant_keys(&self, keys: &mut Vec<Bytes>) -> Result<()> {
+        if keys.len() < RUN_KEYS_MIN || !self.0.database.is_level_4() {
+            return Ok(());
+        }
+        self.take_guards().await?;
+        let (mut sorted, mut locked) = (Vec::from_iter(keys.iter().map(|key| &key[..])), Vec::new());
+        sorted.sort();
+        let runs: Vec<_> = sorted.chunk_by(|a, b| a.first_chunk::<4>() == b.first_chunk()).collect();
+        for run in runs {
+            let span = KeyRange { start: Bytes::copy_from_slice(run[0]), end: successor(run[run.len() - 1]) };
+            let qualifies =
+                (RUN_KEYS_MIN..=RUN_KEYS_MAX).contains(&run.len()) && run.is_sorted_by(|a, b| a < b) && !self.has_written(&span);
+            let is_private = self.state().is_known_empty(run[0]);
+            if qualifies && (is_private || self.lock_run(run).await?) {
+                locked.push(span);
+            }
+        }
+        keys.retain(|key| !locked.iter().any(|span| span.contains(key)));
+        Ok(())
+    }
+
+    async fn lock_run(&self, keys: &[&[u8]]) -> Result<bool> {
+        let mut packed = Vec::new();
+        keys.iter().try_for_each(|key| check_key(key).map(|()| pack(&mut packed, key)))?;
+        let _locking = self.0.locking.lock().await;
+        Ok(packed.len() <= RUN_BYTES_MAX && self.lock_batch(&[("NOKEYUPDATE", "RUN", &packed.into())]).await? != [Reply::Null])
+    }
+
     /// Like [`Transaction::lock_keys`], but a transaction without a snapshot stays without one.
     pub async fn lock_tables(&self, keys: &[Bytes], mode: LockMode, wait: LockWait) -> Result<Vec<Locked>> {
         let had_snapshot = self.state().catalog_version.is_some();
@@ -230,10 +267,11 @@ impl Transaction {
         let (args, limit) = {
             let mut state = self.state();
             state.needs_release = true;
-            (Args::of(&BLOCK).flag(state.is_registered).number(state.savepoints), state.lock_timeout)
+            (Args::of(&[]).flag(state.is_registered).number(state.savepoints), state.lock_timeout)
         };
         let args = wanted.iter().take(BATCH_KEYS_MAX).fold(args, |args, (mode, wait, key)| args.arg(mode).arg(wait).arg(key));
-        let request = self.request("SQL.LOCK", &args, Delivery::Exclusive);
+        let delivery = if wanted.len() <= PIPELINED_KEYS_MAX { Delivery::Immediate } else { Delivery::Exclusive };
+        let request = self.request("SQL.LOCK", &args, delivery);
         let timed_out = |_| Error::new(sqlstate::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout");
         let reply = match limit {
             Some(limit) => tokio::time::timeout(limit, request).await.map_err(timed_out)?,

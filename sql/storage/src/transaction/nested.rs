@@ -63,7 +63,9 @@ impl Transaction {
 
     /// Whether the transaction has written to any key of the range.
     pub fn has_written(&self, range: &KeyRange) -> bool {
-        self.state().writes.layers(View::Latest).any(|writes| writes.range::<Bytes, _>(&range.start..&range.end).next().is_some())
+        let buffer = &self.state().writes;
+        buffer.loaded(&range.start).is_some()
+            || buffer.layers(View::Latest).any(|writes| writes.range::<Bytes, _>(&range.start..&range.end).next().is_some())
     }
 
     /// Like [`Transaction::get`], without the transaction's own writes. A serializable commit does not depend on these keys.

@@ -1,18 +1,33 @@
 //! Point reads and scans, merged with the transaction's own writes.
 
-use super::{BATCH_KEYS_MAX, Transaction};
+use super::{BATCH_KEYS_MAX, PIPELINED_KEYS_MAX, Transaction};
 use crate::KeyRange;
 use crate::link::Delivery;
 use crate::range::successor;
-use crate::resp::{Args, Reply, malformed};
+use crate::resp::{Args, Reply, malformed, pack, take_packed};
 use bytes::{Buf, Bytes};
 use sql_types::Result;
 use std::collections::BTreeMap;
 
-/// A larger page would delay the point reads of other sessions on the shared connection.
-const PIPELINED_KEYS_MAX: usize = 64;
-
 type Page = Vec<(Bytes, Bytes)>;
+
+/// Keys and values in one buffer.
+#[doc(hidden)]
+pub struct PackedPage(Bytes);
+
+impl PackedPage {
+    fn new<'a>(mut rows: impl DoubleEndedIterator<Item = (&'a [u8], &'a [u8])>, reverse: bool, limit: usize) -> Self {
+        let (rows, mut packed) = (std::iter::from_fn(|| if reverse { rows.next_back() } else { rows.next() }), Vec::new());
+        rows.take(limit).flat_map(<[_; 2]>::from).for_each(|bytes| pack(&mut packed, bytes));
+        Self(packed.into())
+    }
+
+    /// In the order of the scan.
+    pub fn rows(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let mut packed = &self.0[..];
+        std::iter::from_fn(move || take_packed(&mut packed).zip(take_packed(&mut packed)))
+    }
+}
 
 /// The data that a read sees.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,7 +77,7 @@ impl Transaction {
         while !missing.as_slice().is_empty() {
             let batch = missing.as_slice().iter().take(BATCH_KEYS_MAX);
             let args = batch.fold(Args::of(&[]).flag(view == View::Latest), |args, index| args.arg(&keys[*index]));
-            for (value, index) in self.request("SQL.GET", &args, Delivery::Pipelined).await?.list()?.into_iter().zip(&mut missing) {
+            for (value, index) in self.request("SQL.GET", &args, Delivery::Immediate).await?.list()?.into_iter().zip(&mut missing) {
                 // Not before the reply, which may reveal that the statement was planned for a table that has been dropped.
                 self.state().note_read(view, || KeyRange::key(&keys[index]));
                 values[index] = value.optional(Reply::bytes)?;
@@ -94,6 +109,17 @@ impl Transaction {
 impl Scan {
     /// The next keys and values. Never an empty page.
     pub async fn next_page(&mut self) -> Result<Option<Page>> {
+        let Some(PackedPage(mut packed)) = self.next_packed_page().await? else { return Ok(None) };
+        let mut page = Vec::new();
+        while !packed.is_empty() {
+            page.push((unpack(&mut packed)?, unpack(&mut packed)?));
+        }
+        Ok(Some(page))
+    }
+
+    /// Like [`Scan::next_page`], for a caller that only borrows the rows.
+    #[doc(hidden)]
+    pub async fn next_packed_page(&mut self) -> Result<Option<PackedPage>> {
         self.transaction.take_guards().await?;
         while self.remaining.start < self.remaining.end {
             let mut window = self.window()?;
@@ -105,7 +131,7 @@ impl Scan {
                 self.remaining.start = window.end;
             }
             self.page_keys = (self.page_keys * 8).min(BATCH_KEYS_MAX);
-            if !page.is_empty() {
+            if !page.0.is_empty() {
                 return Ok(Some(page));
             }
         }
@@ -129,42 +155,50 @@ impl Scan {
     }
 
     /// Reads a page, and narrows the window to the keys that it covers.
-    async fn fetch(&self, window: &mut KeyRange) -> Result<Page> {
-        let (ScanOptions { view, reverse, .. }, mut page) = (self.options, Vec::new());
+    async fn fetch(&self, window: &mut KeyRange) -> Result<PackedPage> {
+        let ScanOptions { view, reverse, .. } = self.options;
         if self.transaction.state().empty_ranges.iter().any(|empty| empty.start <= window.start && window.end <= empty.end) {
             tokio::task::consume_budget().await;
-            return Ok(page);
+            return Ok(self.read_loaded(window));
         }
         let args = Args::of(&[]).flag(view == View::Latest).arg(&window.start).arg(&window.end).flag(reverse).number(self.page_keys);
-        let delivery = if self.page_keys <= PIPELINED_KEYS_MAX { Delivery::Pipelined } else { Delivery::Exclusive };
+        let delivery = if self.page_keys <= PIPELINED_KEYS_MAX { Delivery::Immediate } else { Delivery::Exclusive };
         let [packed, last] = self.transaction.request("SQL.SCAN", &args, delivery).await?.fields()?;
         if let Some(last) = last.optional(Reply::bytes)? {
             self.end_at(window, &last);
         }
         self.transaction.state().note_read(view, || window.clone());
-        let mut packed = packed.bytes()?;
-        while !packed.is_empty() {
-            page.push((unpack(&mut packed)?, unpack(&mut packed)?));
-        }
-        self.transaction.count_reads(page.len());
+        let page = PackedPage(packed.bytes()?);
+        self.transaction.count_reads(page.rows().count());
         Ok(page)
     }
 
-    fn overlay(&self, stored: Page, window: &KeyRange) -> Page {
+    /// Like [`Scan::fetch`], in a range that only this transaction knows.
+    fn read_loaded(&self, window: &mut KeyRange) -> PackedPage {
+        let state = self.transaction.state();
+        let rows = state.writes.loaded(&window.start).filter(|_| self.sees_own_writes).map(|rows| rows.range(window));
+        let page = PackedPage::new(rows.into_iter().flatten(), self.options.reverse, self.page_keys);
+        if let Some((last, _)) = page.rows().nth(self.page_keys - 1) {
+            self.end_at(window, &Bytes::copy_from_slice(last));
+        }
+        page
+    }
+
+    fn overlay(&self, stored: PackedPage, window: &KeyRange) -> PackedPage {
         let state = self.transaction.state();
         let layers = state.writes.layers(self.options.view);
         let mut own = layers.flat_map(|writes| writes.range::<Bytes, _>(&window.start..&window.end)).peekable();
         if own.peek().is_none() {
             return stored;
         }
-        let mut merged = BTreeMap::from_iter(stored);
+        let mut merged = BTreeMap::from_iter(stored.rows());
         for (key, value) in own {
             match value {
-                Some(value) => merged.insert(key.clone(), value.clone()),
-                None => merged.remove(key),
+                Some(value) => merged.insert(key, value),
+                None => merged.remove(&key[..]),
             };
         }
-        if self.options.reverse { merged.into_iter().rev().collect() } else { merged.into_iter().collect() }
+        PackedPage::new(merged.into_iter(), self.options.reverse, usize::MAX)
     }
 }
 

@@ -27,7 +27,7 @@ pub struct SequenceOptions {
 impl Transaction {
     /// Takes 1 to `count` values, and returns the first and their number. `None` if the sequence is exhausted.
     pub async fn next_values(&self, id: &[u8], options: &SequenceOptions, count: u64) -> Result<Option<(i64, u64)>> {
-        let args = [options.start, options.increment, options.min, options.max].iter().fold(Args::of(&["NEXT"]), Args::number);
+        let args = [options.start, options.increment, options.min, options.max].into_iter().fold(Args::of(&["NEXT"]), Args::number);
         self.call_sequence(id, args.flag(options.cycle).number(count)).await
     }
 

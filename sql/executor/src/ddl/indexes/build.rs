@@ -2,31 +2,24 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use bytes::Bytes;
 use sql_planner::objects::IndexOptions;
 use sql_planner::schema::{Index, Oid, Table};
-use sql_storage::{Isolation, ScanOptions, View};
-use sql_types::{Datum, Error, Result, sort_interruptibly};
+use sql_storage::{Isolation, ScanOptions, SortedRows, View};
+use sql_types::{Datum, Error, Result};
 
 use crate::ddl::Editor;
 use crate::rules::BoundIndex;
 use crate::{Context, dml, layout};
 
+/// Memory is reserved this far ahead, rather than for each entry.
+const RESERVED_BYTES: usize = 16 << 10;
+
 #[derive(Default)]
 struct Entries {
-    bytes: Vec<u8>,
-    items: Vec<Item>,
-}
-
-/// An entry, as offsets in the buffer. Its value follows its key.
-struct Item {
-    /// The start of the key after the storage identifier, which decides most comparisons.
-    head: u128,
-    start: usize,
-    /// The end of the part of the key that no other entry may share, or `start`.
-    unique_end: usize,
-    key_end: usize,
-    end: usize,
+    rows: SortedRows,
+    /// For a deferrable key, the entries that must be distinct, without the row's key that makes them so.
+    deferrable_keys: SortedRows,
+    key: Vec<u8>,
 }
 
 impl Editor {
@@ -35,23 +28,29 @@ impl Editor {
         self.lock(table.oid).await?;
         let (context, index) = (&*self.context, BoundIndex::new(&self.catalog(), table, index, options)?);
         let (wanted, mut entries, mut budget) = (index.wanted_columns(table), Entries::default(), context.budget());
+        let (positions, mut row) =
+            (Vec::from_iter((0..table.columns.len()).filter(|position| wanted[*position])), vec![Datum::Null; wanted.len()]);
         let mut scan = self.transaction().scan(layout::range(table.storage), ScanOptions { view: View::Latest, ..ScanOptions::default() });
-        while let Some(page) = scan.next_page().await? {
+        while let Some(page) = scan.next_packed_page().await? {
             context.check_interrupt()?;
-            for (key, value) in page {
-                entries.add(context, table, &index, &key, &layout::decode_row(table, &key, &value, |position| wanted[position])?)?;
-                budget.charge_bytes(entries.bytes.len() + entries.items.len() * size_of::<Item>() - budget.bytes())?;
+            for (key, value) in page.rows() {
+                layout::decode_columns(table, value, &positions, &mut row)?;
+                if wanted[table.key_position()] {
+                    row[table.key_position()] = key.into();
+                }
+                entries.add(context, table, &index, key, &row)?;
+                if let Some(excess) = (entries.rows.bytes() + entries.deferrable_keys.bytes()).checked_sub(budget.bytes()) {
+                    budget.charge_bytes(excess + RESERVED_BYTES)?;
+                }
             }
         }
-        if let Some(duplicate) = entries.sort(context)? {
+        if let Some(duplicate) = entries.sort(context, &index)? {
             let key = layout::referenced_key(table, duplicate);
             let value = self.transaction().get(std::slice::from_ref(&key), View::Latest).await?.remove(0).unwrap_or_default();
             return Err(duplicate_error(context, table, &index, &layout::decode_row(table, &key, &value, |_| true)?));
         }
         drop(budget);
-        let bytes = Bytes::from(entries.bytes);
-        let pairs = entries.items.into_iter().map(|item| (bytes.slice(item.start..item.key_end), bytes.slice(item.key_end..item.end)));
-        self.transaction().put_sorted(pairs)?;
+        self.transaction().load(layout::range(index.definition.storage), entries.rows)?;
         if self.transaction().isolation() != Isolation::ReadCommitted {
             // The entries describe the newest rows, and this transaction will use them to find those of its snapshot.
             self.transaction().publish_writes();
@@ -91,42 +90,34 @@ pub(super) fn duplicate_error(context: &Context, table: &Table, index: &BoundInd
 
 impl Entries {
     fn add(&mut self, context: &Context, table: &Table, index: &BoundIndex, row_key: &[u8], row: &[Datum]) -> Result<()> {
-        let Some(values) = index.values_if_included(context, row)? else { return Ok(()) };
         let suffix = &row_key[layout::PREFIX_BYTES..];
-        if index.has_terms() {
-            for term in index.terms(&values)? {
-                let start = self.bytes.len();
-                [&term, suffix, suffix].iter().for_each(|part| self.bytes.extend_from_slice(part));
-                self.push(start, start, self.bytes.len() - suffix.len());
-            }
+        if !index.includes(context, row)? {
             return Ok(());
+        } else if index.has_terms() {
+            return index.terms(&index.values(context, row)?)?.iter().try_for_each(|term| self.rows.push(&[term, suffix].concat(), suffix));
         }
-        let (start, can_conflict) = (self.bytes.len(), index.is_key() && index.can_conflict(&values));
-        self.bytes.extend_from_slice(&index.definition.storage.to_be_bytes());
-        values.iter().enumerate().for_each(|(part, value)| index.push_key(&mut self.bytes, part, value));
-        let unique_end = if can_conflict { self.bytes.len() } else { start };
+        self.key.clear();
+        self.key.extend_from_slice(&index.definition.storage.to_be_bytes());
+        let mut can_conflict = index.is_key();
+        for (part, key) in index.keys.iter().enumerate() {
+            let value = if let Some(position) = key.as_column() { &row[position] } else { &key.eval(row, &context.eval())? };
+            can_conflict &= index.can_conflict(std::slice::from_ref(value));
+            index.push_key(&mut self.key, part, value);
+        }
+        if can_conflict && !index.definition.unique {
+            self.deferrable_keys.push(&self.key, suffix)?;
+        }
         if !(can_conflict && index.definition.unique) {
-            self.bytes.extend_from_slice(suffix);
+            self.key.extend_from_slice(suffix);
         }
-        let key_end = self.bytes.len();
-        self.bytes.extend_from_slice(index.covering_value(table, row, row_key).as_deref().unwrap_or(suffix));
-        self.push(start, unique_end, key_end);
-        Ok(())
-    }
-
-    fn push(&mut self, start: usize, unique_end: usize, key_end: usize) {
-        let (key, mut head) = (&self.bytes[start + layout::PREFIX_BYTES..key_end], [0; 16]);
-        let length = key.len().min(head.len());
-        head[..length].copy_from_slice(&key[..length]);
-        self.items.push(Item { head: u128::from_be_bytes(head), start, unique_end, key_end, end: self.bytes.len() });
+        self.rows.push(&self.key, index.covering_value(table, row, row_key).as_deref().unwrap_or(suffix))
     }
 
     /// Returns the value of an entry that has a duplicate, if there is one.
-    fn sort(&mut self, context: &Context) -> Result<Option<&[u8]>> {
-        let bytes = &self.bytes;
-        let (key, unique) = (|item: &Item| &bytes[item.start..item.key_end], |item: &Item| &bytes[item.start..item.unique_end]);
-        sort_interruptibly(&mut self.items, context, |a, b| a.head.cmp(&b.head).then_with(|| key(a).cmp(key(b))))?;
-        let duplicate = self.items.array_windows().find(|[a, b]| a.start < a.unique_end && unique(a) == unique(b));
-        Ok(duplicate.map(|[_, item]| &bytes[item.key_end..item.end]))
+    fn sort(&mut self, context: &Context, index: &BoundIndex) -> Result<Option<&[u8]>> {
+        self.rows.sort(context)?;
+        self.deferrable_keys.sort(context)?;
+        let keys = if index.definition.unique { &self.rows } else { &self.deferrable_keys };
+        Ok(keys.iter().zip(keys.iter().skip(1)).find(|(a, b)| a.0 == b.0).map(|(_, (_, value))| value))
     }
 }

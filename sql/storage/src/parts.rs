@@ -1,0 +1,43 @@
+//! Encodes a transaction's writes in parts that each fit one store transaction.
+
+use crate::resp::{Args, pack};
+use crate::write_buffer::Operation;
+
+/// One part occupies the engine's core for about a millisecond.
+const OPERATIONS_MAX: usize = 512;
+pub(crate) const PART_BYTES: usize = 64 * 1024;
+
+/// A key with its value, or `None` to delete it.
+pub(crate) type Write<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// `packs` sends adjacent puts as one argument, which needs feature level 4.
+pub(crate) fn encode<'a>(
+    mut writes: impl Iterator<Item = Write<'a>> + Send + 'a,
+    operations: &'a [Operation],
+    packs: bool,
+) -> Box<dyn Iterator<Item = Args> + Send + 'a> {
+    let (mut operations, mut puts) = (operations.iter(), Vec::new());
+    Box::new(std::iter::from_fn(move || {
+        let (mut part, mut count) = (Args::default(), 0);
+        while count < OPERATIONS_MAX && part.bytes() + puts.len() < PART_BYTES {
+            match writes.next() {
+                Some((key, Some(value))) if packs => [key, value].iter().for_each(|bytes| pack(&mut puts, bytes)),
+                Some((key, Some(value))) => part = part.arg("PUT").arg(key).arg(value),
+                Some((key, None)) => part = end_puts(part, &mut puts).arg("DEL").arg(key),
+                None => match operations.next() {
+                    Some(Operation::DropRange(range)) => part = part.arg("DROP").arg(&range.start).arg(&range.end),
+                    Some(Operation::DropSequence(id)) => part = part.arg("DROPSEQUENCE").arg(id),
+                    Some(Operation::ChangeCatalog) => part = part.arg("CATALOG"),
+                    Some(Operation::BeforeCommit(_)) => continue,
+                    None => break,
+                },
+            }
+            count += 1;
+        }
+        (count > 0).then(|| end_puts(part, &mut puts))
+    }))
+}
+
+fn end_puts(part: Args, puts: &mut Vec<u8>) -> Args {
+    if puts.is_empty() { part } else { part.arg("PUTS").arg(puts.drain(..)) }
+}
