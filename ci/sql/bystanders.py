@@ -78,7 +78,7 @@ class Bystanders(unittest.TestCase):
         with self.server.engine.client() as engine:
             engine.call("ACL", "SETUSER", "ann", "on", ">pw", "role=read-write")
         greedy = [self.connect() for _ in range(8)]
-        hold = "BEGIN; DECLARE c CURSOR FOR SELECT repeat('x', 10000) || g FROM generate_series(1, 1000) g"
+        hold = "BEGIN; DECLARE c SCROLL CURSOR FOR SELECT repeat('x', 10000) || g FROM generate_series(1, 1000) g; MOVE ALL c"
         results = [outcome(connection, hold) for connection in greedy]
         self.assertEqual((results[0], results[-1]), ("BEGIN", "53200"))
         with self.server.connect(user="ann", password="pw") as tenant:

@@ -9,8 +9,6 @@ from _growth_shapes import DATA, SCHEMA, Dimension
 from judge.sql import Connection, Endpoint, Postgres, SqlServer
 
 QUICK = "--quick" in sys.argv
-# The shapes that still grow. One that has stopped must be removed from here.
-STILL_GROWING = {"class by pattern", "cursor", "unique using an index"}
 WORK = """SELECT coalesce(sum(shared_blks_hit + shared_blks_read + shared_blks_dirtied * %s), 0)
     FROM pg_stat_statements WHERE query !~ 'pg_stat'"""
 
@@ -71,9 +69,8 @@ def main() -> None:
         # The smaller size must exceed what a scan reads ahead.
         growing = compare(ours, reference, DATA, (4000, 9000) if QUICK else (10_000, 50_000), 0.05)
         growing |= compare(ours, reference, SCHEMA, (20, 150) if QUICK else (100, 1000), 0.5)
-    assert not growing - STILL_GROWING, f"these grow here but not on PostgreSQL: {sorted(growing - STILL_GROWING)}"
-    assert not STILL_GROWING - growing, f"remove these from STILL_GROWING: {sorted(STILL_GROWING - growing)}"
-    print(f"{len(DATA.shapes()) + len(SCHEMA.shapes())} shapes, of which {len(growing)} are known to grow")
+    assert not growing, f"these grow here but not on PostgreSQL: {sorted(growing)}"
+    print(f"{len(DATA.shapes()) + len(SCHEMA.shapes())} shapes grow no faster than on PostgreSQL")
 
 
 if __name__ == "__main__":

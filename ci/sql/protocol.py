@@ -63,6 +63,7 @@ CONVERSATIONS = [
     [parse(ROWS, "s"), parse(ROWS, "s"), SYNC, message("C", b"S", "s"), bind(statement="s"), SYNC, execute("none"), SYNC],
     [parse(ROWS, "s"), SYNC, query("DEALLOCATE s"), query("DEALLOCATE s"), parse("SELECT 1; SELECT 2"), SYNC],
     [parse(ROWS), bind(binary=1), message("D", b"P", ""), execute(rows=2), execute(rows=1), execute(), execute(), SYNC, execute(), SYNC],
+    [parse("SELECT generate_series(1, 1000000000000)"), bind(), execute("", 2), execute("", 9000), SYNC],
     [query("BEGIN"), parse(ROWS), bind(portal="p"), execute("p", 1), SYNC, query("DELETE FROM t"), execute("p"), SYNC, query("END")],
     [*run("INSERT INTO t VALUES (4)"), execute(), SYNC],
     [parse("SELECT * FROM t", "s"), SYNC, query("ALTER TABLE t ADD v int"), bind(statement="s"), execute(), SYNC],

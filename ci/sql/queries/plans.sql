@@ -66,3 +66,15 @@ select count(*), count(p.id) from users u left join posts p on p.id = u.id and e
 select count(*) from users u left join posts p on p.id = u.id and exists (select from spans s where s.low = p.user_id and 1 = 0)
 select u.id, l.id from users u left join lateral (select * from spans s where s.low = u.id and s.high > 50) l on l.id > 2
 select count(*), max(id) from posts where rank > 3 and null
+select p.*, u.code from posts p join users u on u.id = p.user_id where p.id = 9
+select u.name, p.price * 2 from users u, posts p where p.id = 9 and u.id = p.user_id and u.team >= p.rank
+select p.id, u.mood::text, s.low from posts p left join users u on u.id = p.user_id left join spans s on s.id = u.team where p.id = 2
+select p.id, u.mood::text, s.low from posts p left join users u on u.id = p.user_id join spans s on s.id = u.team where p.id = 5 order by 3 limit 1
+select p.id, u.name from posts p left join users u on u.id = p.user_id and u.team > 99 where p.id = 9 and u.id is null
+select p.id, u.name from posts p left join users u on u.id = 3 and p.rank < 0 where p.id = 9
+select p.id, u.name from posts p left join users u on u.id = p.user_id and p.id = 9 where p.id < 11
+select p.id, t.label from tags t right join posts p on t.post_id = p.id and t.position = 1 where p.id = 4
+select u.id, e.kind from users u join events e on e.id = u.id where u.id = 3
+select id, name, low from users u join spans s using (id) where u.id = 3 and u.id = 4
+select id, name, low from users u join spans s using (id) where u.id = 3 limit 0
+select id, (select u.name from users u, spans s where u.id = p.user_id and s.id = u.team limit 1) from posts p where id < 9

@@ -38,6 +38,7 @@ impl Tuning {
             !["off", "false", "f", "no", "n", "0"].iter().any(|word| value.eq_ignore_ascii_case(word))
         };
         let work_bytes = parse_size(context.hint("work_mem")).unwrap_or(usize::MAX);
+        let workers = context.hint("max_parallel_workers_per_gather").parse().unwrap_or(0);
         Self {
             hash_join: is_enabled("enable_hashjoin"),
             nested_loop: is_enabled("enable_nestloop"),
@@ -52,7 +53,8 @@ impl Tuning {
             round_trip: is_enabled("debug_serialize_plans"),
             min_columnar_rows: context.min_columnar_rows(),
             min_parallel_rows: context.hint("min_parallel_table_rows").parse().unwrap_or(f64::INFINITY),
-            workers: context.hint("max_parallel_workers_per_gather").parse().unwrap_or(0).min(WORKERS_MAX),
+            // An idle cursor would keep its workers from other queries.
+            workers: if context.is_suspendable() { 0 } else { workers.min(WORKERS_MAX) },
             work_bytes: work_bytes.min(context.memory().limit() / WORK_SHARE).max(WORK_BYTES_MIN),
             spill_bytes: parse_size(context.hint("temp_file_limit")),
         }

@@ -133,6 +133,12 @@ impl Context {
         self.scope.interrupt.check()
     }
 
+    /// Whether the statement belongs to a cursor or portal that is read a few rows at a time.
+    #[doc(hidden)]
+    pub fn is_suspendable(&self) -> bool {
+        self.scope.interrupt.is_resumed
+    }
+
     /// The schemas of the search path that exist and that the user may use.
     pub fn search_path(&self) -> Vec<String> {
         self.searched_schemas(None).into_iter().map(str::to_owned).collect()

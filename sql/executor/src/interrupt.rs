@@ -1,7 +1,7 @@
 //! Cancellation and the statement timeout.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt};
@@ -9,7 +9,7 @@ use sql_types::Result;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::RowStream;
+use crate::{RowStream, lock};
 
 /// Cancels the statement that a session is running.
 #[derive(Clone, Default)]
@@ -19,6 +19,8 @@ pub struct Canceller(Arc<Signal>);
 struct Signal {
     cancelled: AtomicBool,
     wake: Notify,
+    /// That of the newest statement.
+    deadline: Mutex<Option<Instant>>,
 }
 
 impl Canceller {
@@ -30,7 +32,9 @@ impl Canceller {
 
     pub(crate) fn start_statement(&self, timeout: Option<Duration>) -> Interrupt {
         self.0.cancelled.store(false, Ordering::SeqCst);
-        Interrupt { signal: self.0.clone(), deadline: timeout.map(|timeout| Instant::now() + timeout) }
+        let deadline = timeout.map(|timeout| Instant::now() + timeout);
+        *lock(&self.0.deadline) = deadline;
+        Interrupt { signal: self.0.clone(), deadline, is_resumed: false }
     }
 }
 
@@ -39,9 +43,15 @@ impl Canceller {
 pub(crate) struct Interrupt {
     signal: Arc<Signal>,
     deadline: Option<Instant>,
+    /// Later statements resume the work, each with its own timeout.
+    pub(crate) is_resumed: bool,
 }
 
 impl Interrupt {
+    fn deadline(&self) -> Option<Instant> {
+        if self.is_resumed { *lock(&self.signal.deadline) } else { self.deadline }
+    }
+
     /// The timeout does not apply to a commit.
     pub(crate) fn check_cancelled(&self) -> Result<()> {
         ensure!(!self.signal.cancelled.load(Ordering::SeqCst), QUERY_CANCELED, "canceling statement due to user request");
@@ -50,7 +60,7 @@ impl Interrupt {
 
     pub(crate) fn check(&self) -> Result<()> {
         self.check_cancelled()?;
-        ensure!(self.deadline.is_none_or(|at| Instant::now() < at), QUERY_CANCELED, "canceling statement due to statement timeout");
+        ensure!(self.deadline().is_none_or(|at| Instant::now() < at), QUERY_CANCELED, "canceling statement due to statement timeout");
         Ok(())
     }
 
@@ -60,7 +70,7 @@ impl Interrupt {
             loop {
                 let woken = self.signal.wake.notified();
                 self.check()?;
-                match self.deadline {
+                match self.deadline() {
                     Some(deadline) => _ = tokio::time::timeout_at(deadline, woken).await,
                     None => woken.await,
                 }

@@ -29,6 +29,7 @@ mod inheritance;
 mod instance;
 mod interrupt;
 mod layout;
+mod lookup;
 mod notifications;
 mod offload;
 mod outcome;
@@ -74,7 +75,7 @@ pub use crate::outcome::{CopyOptions, Field, Notice, Outcome, Row, RowStream, Ro
 pub use crate::row_locks::Fate;
 pub use crate::session::{Login, Parsed, Prepared, Session, Status};
 #[doc(hidden)]
-pub use crate::short::is_plain;
+pub use crate::short::is_plain_parameter;
 #[doc(hidden)]
 pub use crate::statistics::{ColumnSummary, TableStatistics, selectivity};
 #[doc(hidden)]

@@ -10,6 +10,7 @@ use sql_types::{Function, Result, Type};
 
 use crate::access::AccessPath;
 use crate::dml::{Insert, Merge, Modify, copied_columns};
+use crate::lookup::Lookup;
 use crate::scope::Scope;
 use crate::select::{Attempt, Select};
 use crate::short::is_plain;
@@ -53,7 +54,7 @@ impl Plan {
             Planned::Table(name, columns) => binder::bind(&copied_rows(context, name, columns)?, context, declared)?,
         };
         let mut inferred = bound.parameters.iter().enumerate().filter(|(position, _)| declared.get(*position).copied().flatten().is_none());
-        let has_plain_input = bound.modifying_ctes.is_empty() && inferred.all(|(_, ty)| is_plain(*ty));
+        let has_plain_input = bound.modifying_ctes.is_empty() && inferred.all(|(_, ty)| is_plain(*ty) || *ty == Type::Numeric);
         let mut checks = checks.into_iter();
         let ctes = bound
             .modifying_ctes
@@ -104,6 +105,11 @@ impl Plan {
     /// The input of `CALL`.
     pub(crate) async fn arguments(&self, context: &Context) -> Result<crate::Row> {
         Ok(self.operation.run(context).await?.2.collect(context).await?.pop().unwrap_or_default())
+    }
+
+    /// Whether its rows can be computed later, between other statements, with the same result.
+    pub(crate) fn can_suspend(&self) -> bool {
+        self.ctes.is_empty() && self.call.is_none() && matches!(self.operation, Operation::Query { is_volatile: false, .. })
     }
 
     /// Whether the plan reads one table and depends on no other definition.
@@ -185,6 +191,7 @@ impl Operation {
     fn is_short(&self) -> bool {
         match self {
             Self::Query { plan: QueryPlan::Simple(select), .. } => select.is_short(),
+            Self::Query { plan: QueryPlan::Lookup(lookup), .. } => lookup.is_short(),
             Self::Query { plan: QueryPlan::General(_), .. } | Self::Merge(_) => false,
             Self::Insert(insert) => insert.is_short(),
             Self::Modify(modify) => modify.is_short(),
@@ -252,6 +259,7 @@ pub(crate) enum Input<'a> {
 /// A query and the engine that runs it.
 pub(crate) enum QueryPlan {
     Simple(Arc<Select>),
+    Lookup(Box<Lookup>),
     General(Box<Query>),
 }
 
@@ -259,13 +267,16 @@ impl QueryPlan {
     pub(crate) fn new(catalog: &Catalog, query: &Query) -> Result<Self> {
         Ok(match query.as_simple() {
             Some(simple) => Self::Simple(Arc::new(Select::new(catalog, simple, query)?)),
+            None if let Some(lookup) = Lookup::new(catalog, query) => Self::Lookup(Box::new(lookup)),
             None => Self::General(Box::new(query.clone())),
         })
     }
 
     pub(crate) async fn run(&self, context: &Context) -> Result<Rows> {
         let query = match self {
-            Self::Simple(select) => match select.run(context).await? {
+            Self::Lookup(lookup) => return lookup.run(context).await.map(Rows::Ready),
+            Self::Simple(select) if let Some(lookup) = &select.lookup => return lookup.run(context).await.map(Rows::Ready),
+            Self::Simple(select) => match Box::pin(select.run(context)).await? {
                 Attempt::Done(rows) => return Ok(rows),
                 Attempt::TooLarge(query) => query,
             },
@@ -279,6 +290,7 @@ impl QueryPlan {
 
     async fn describe(&self, context: &Context, analyze: bool) -> Result<PlanNode> {
         let query = match self {
+            Self::Lookup(lookup) => return Ok(lookup.describe(context)),
             Self::Simple(select) => match select.describe(context).await? {
                 Attempt::Done(plan) => return Ok(plan),
                 Attempt::TooLarge(query) => query,

@@ -9,7 +9,8 @@ use sql_types::{Datum, Error, Result};
 
 use crate::access::{AccessPath, Keys};
 use crate::context::restart;
-use crate::{Context, Row, layout};
+use crate::short::SHORT_READ_BYTES;
+use crate::{Context, Row, layout, leave_io_thread};
 
 pub(crate) type Request = (LockMode, LockWait);
 
@@ -62,11 +63,12 @@ impl Context {
 
     /// `None` for a row that is gone, skipped, or already changed by another part of the statement.
     async fn follow(&self, keys: &[Bytes], (mode, wait): Request) -> Result<Vec<Option<LockedRow>>> {
-        match self.transaction().follow_rows(keys, mode, wait).await? {
-            Some(rows) => Ok(rows.into_iter().map(|row| row.filter(|row| !self.has_written(&row.key))).collect()),
-            // A row may have moved to another primary key, where only a new snapshot finds it.
-            None => Err(restart()),
+        // A row may have moved to another primary key, where only a new snapshot finds it.
+        let rows = self.transaction().follow_rows(keys, mode, wait).await?.ok_or_else(restart)?;
+        if rows.iter().flatten().map(|row| row.value.len()).sum::<usize>() > SHORT_READ_BYTES {
+            leave_io_thread().await;
         }
+        Ok(rows.into_iter().map(|row| row.filter(|row| !self.has_written(&row.key))).collect())
     }
 
     /// Locks rows by storage key, and returns false for each skipped one. The caller must pass an error on unchanged: if a row has changed,

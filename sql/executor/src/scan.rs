@@ -12,11 +12,14 @@ use sql_types::{Datum, Result};
 use crate::access::{AccessPath, Keys, Needs};
 use crate::partitions::convert;
 use crate::rules::Rules;
+use crate::short::SHORT_READ_BYTES;
 use crate::usage::ScanReport;
 use crate::{Context, Row, layout, leave_io_thread};
 
 /// The number of rows that are fetched, locked or written together.
 pub(crate) const BATCH_ROWS: usize = 1024;
+/// A scan ends its batch early at this size.
+const BATCH_BYTES: usize = 1 << 20;
 /// How many key ranges are opened in one round trip, and the size of their first pages.
 const PARALLEL_RANGES: usize = 64;
 /// A statement that reads more rows leaves the I/O thread.
@@ -31,6 +34,7 @@ pub(crate) struct Cursor {
     first_page: usize,
     started: bool,
     rows_read: usize,
+    bytes_read: usize,
     /// Whether the keys imply the index conditions, which leaves only the residual filter.
     exact: bool,
     points: VecDeque<Bytes>,
@@ -51,7 +55,22 @@ impl Cursor {
     pub(crate) fn new(path: Arc<AccessPath>, view: View, expected_rows: Option<usize>) -> Self {
         let first_page = expected_rows.unwrap_or(0).min(BATCH_ROWS);
         let (points, ranges, open, entries, seen, partitions, report) = Default::default();
-        Self { path, view, first_page, started: false, rows_read: 0, exact: true, points, ranges, open, entries, seen, partitions, report }
+        Self {
+            path,
+            view,
+            first_page,
+            started: false,
+            rows_read: 0,
+            bytes_read: 0,
+            exact: true,
+            points,
+            ranges,
+            open,
+            entries,
+            seen,
+            partitions,
+            report,
+        }
     }
 
     /// Reads the newest version of every row that the table itself stores.
@@ -122,7 +141,8 @@ impl Cursor {
         let is_indirect = self.path.is_secondary() || self.path.may_repeat();
         let page = if is_indirect { Box::pin(self.next_indexed_rows(context)).await? } else { self.next_page(context).await? };
         self.rows_read += page.as_ref().map_or(0, Vec::len);
-        if self.rows_read > SHORT_SCAN_ROWS {
+        self.bytes_read += page.iter().flatten().map(|(_, value)| value.len()).sum::<usize>();
+        if self.rows_read > SHORT_SCAN_ROWS || self.bytes_read > SHORT_READ_BYTES {
             leave_io_thread().await;
             context.check_interrupt()?;
         }
@@ -179,7 +199,8 @@ impl Cursor {
         context.check_interrupt()?;
         tokio::task::consume_budget().await;
         if self.open.is_empty() {
-            let first_page = if self.first_page == 0 && self.ranges.len() > 1 { PARALLEL_RANGES } else { self.first_page };
+            let first_page =
+                if self.first_page == 0 && (self.ranges.len() > 1 || self.path.uses_index()) { PARALLEL_RANGES } else { self.first_page };
             let opening = self.ranges.drain(..self.ranges.len().min(PARALLEL_RANGES)).map(|range| {
                 let mut scan =
                     context.transaction().scan(range, ScanOptions { view: self.view, reverse: self.path.is_backward(), first_page });
@@ -187,12 +208,13 @@ impl Cursor {
             });
             self.open = futures::future::try_join_all(opening.collect::<Vec<_>>()).await?.into();
         }
-        let mut page = Page::new();
+        let (mut page, mut bytes) = (Page::new(), 0);
         while page.len() < if self.first_page > 0 { self.first_page } else { BATCH_ROWS }
+            && bytes < BATCH_BYTES
             && let Some((first, scan)) = self.open.front_mut()
         {
             match if first.is_some() { first.take() } else { scan.next_page().await? } {
-                Some(entries) => page.extend(entries),
+                Some(entries) => page.extend(entries.into_iter().inspect(|(_, value)| bytes += value.len())),
                 None => _ = self.open.pop_front(),
             }
         }

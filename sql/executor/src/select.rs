@@ -13,6 +13,7 @@ use sql_storage::View;
 use sql_types::{Datum, Result, quote_ident, sort_interruptibly};
 
 use crate::access::AccessPath;
+use crate::lookup::Lookup;
 use crate::row_locks::{self, Request, lock_and_recheck};
 use crate::scan::{BATCH_ROWS, Cursor};
 use crate::short::are_short;
@@ -35,13 +36,17 @@ pub(crate) struct Select {
     reads_extreme: bool,
     /// Set if it may read many rows before it returns any, and can be started again.
     whole: Option<Box<Query>>,
+    /// A faster way to run it.
+    pub(crate) lookup: Option<Lookup>,
 }
 
 impl Select {
     pub(crate) fn new(catalog: &Catalog, query: SimpleSelect, whole: &Query) -> Result<Self> {
         let locks = whole.plan.nodes().find_map(|node| if let Node::Lock(locks) = node { TableLock::decode(locks).pop() } else { None });
         let lock = locks.map(|lock| row_locks::request(lock.strength, lock.wait));
-        let Some(table) = &query.table else { return Ok(Self { query, path: None, lock, reads_extreme: false, whole: None }) };
+        let Some(table) = &query.table else {
+            return Ok(Self { query, path: None, lock, reads_extreme: false, whole: None, lookup: None });
+        };
         let mut columns: BTreeSet<_> = if query.aggregates.is_empty() {
             query.output.iter().chain(query.order.iter().map(|key| &key.expr)).flat_map(Expr::columns).collect()
         } else {
@@ -62,8 +67,9 @@ impl Select {
         let filters_all = !path.uses_index()
             && query.limit.is_none()
             && (query.filter.is_some() || query.distinct || query.output.iter().any(Expr::needs_io));
+        let lookup = path.is_primary_key_lookup().then(|| Lookup::new(catalog, whole)).flatten();
         let whole = ((blocks || filters_all) && !whole.plan.is_volatile()).then(|| Box::new(whole.clone()));
-        Ok(Self { reads_extreme, path: Some(Arc::new(path)), lock, query, whole })
+        Ok(Self { reads_extreme, path: Some(Arc::new(path)), lock, query, whole, lookup })
     }
 
     /// Whether the query returns columns of one row, found by its primary key.

@@ -14,25 +14,26 @@ use pgwire::messages::startup::ParameterStatus;
 use results::Formats;
 use sql_executor::{Events, Outcome, Status, leave_io_thread, return_to_io_thread};
 use sql_types::{Budget, Error, Result, sqlstate};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 
 /// A longer message counts toward the session's memory, and is handled off the I/O threads.
 const SHORT_MESSAGE_BYTES: usize = 8 * 1024;
 
 /// A message's type, and its body with the reservation for it. The body is an error if there was no memory for it.
-type Message = (u8, Result<(Bytes, Budget)>);
+type Message = (u8, Result<(Bytes, Option<Budget>)>);
 
 struct Connection {
     wire: Wire,
     client: Client,
     events: Events,
-    statements: HashMap<String, extended::Statement>,
-    portals: HashMap<String, extended::Portal>,
+    statements: BTreeMap<String, extended::Statement>,
+    portals: BTreeMap<String, extended::Portal>,
 }
 
 pub(crate) async fn serve(wire: Wire, client: Client) {
-    let mut connection = Connection { wire, events: client.session.events(), client, statements: HashMap::new(), portals: HashMap::new() };
+    let mut connection =
+        Connection { wire, events: client.session.events(), client, statements: BTreeMap::new(), portals: BTreeMap::new() };
     let result = AssertUnwindSafe(connection.run()).catch_unwind().await;
     connection.client.session.disconnect().await;
     drop(connection.client);
@@ -48,7 +49,10 @@ impl Connection {
         // After an error, the extended protocol ignores messages until the next Sync.
         let mut is_skipping = false;
         loop {
-            let (kind, message) = self.next_request().await?;
+            let (kind, message) = match self.take_short_message() {
+                Some(message) => message,
+                None => self.next_request().await?,
+            };
             let body = Body(message.as_ref().map_or(&[], |(bytes, _)| bytes));
             let result = match kind {
                 b'X' => return Ok(()),
@@ -113,7 +117,17 @@ impl Connection {
         Ok(())
     }
 
+    fn take_short_message(&mut self) -> Option<Message> {
+        if self.client.revoked.is_cancelled() {
+            return None;
+        }
+        self.wire.take_buffered(SHORT_MESSAGE_BYTES).map(|(kind, body)| (kind, Ok((body, None))))
+    }
+
     async fn receive(&mut self) -> Result<Message> {
+        if let Some(message) = self.take_short_message() {
+            return Ok(message);
+        }
         let (wire, mut budget) = (&mut self.wire, self.client.session.memory().budget());
         let message = self.client.revoked.run_until_cancelled(async {
             let (kind, len) = wire.peek().await?;
@@ -124,7 +138,7 @@ impl Connection {
                     return wire.skip().await.map(|()| (kind, Err(error)));
                 }
             }
-            Ok((kind, Ok((wire.receive(MESSAGE_BYTES_MAX).await?.1, budget))))
+            Ok((kind, Ok((wire.receive(MESSAGE_BYTES_MAX).await?.1, Some(budget)))))
         });
         let message = message.await;
         message.unwrap_or_else(|| {

@@ -73,6 +73,10 @@ fn run() -> Result<(), Box<dyn Error>> {
     }
     let configure_log = logging::start();
     let mut builder = tokio::runtime::Builder::new_multi_thread();
+    // The engine needs CPUs too, and fewer I/O threads send it larger batches.
+    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        builder.worker_threads(std::thread::available_parallelism().map_or(1, |cpus| cpus.get().div_ceil(2)));
+    }
     // Each session may compute on one thread, and leave a cancelled parse behind on another.
     builder.max_blocking_threads(2 * setup.connections_max);
     let runtime = builder.thread_name("sql").thread_stack_size(sql_analytics::STACK_SIZE).enable_all().build()?;

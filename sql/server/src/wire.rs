@@ -4,7 +4,9 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use pgwire::messages::Message;
 use pgwire::messages::response::{ErrorResponse, NoticeResponse};
-use sql_types::{Datum, Env, Error, Result, Type, sqlstate, utf8};
+use sql_executor::Session;
+use sql_types::{Datum, DefaultEnv, Env, Error, Result, Type, sqlstate, utf8};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -54,6 +56,14 @@ impl Wire {
     pub(crate) async fn receive(&mut self, bytes_max: usize) -> Result<(u8, Bytes)> {
         let frame = self.frame(1, bytes_max).await?;
         Ok((frame[0], frame.slice(5..)))
+    }
+
+    /// Like [`Wire::receive`], for a message that has arrived whole and is shorter than `bytes_max`.
+    pub(crate) fn take_buffered(&mut self, bytes_max: usize) -> Option<(u8, Bytes)> {
+        let len = self.input.get(1..5)?.get_u32() as usize;
+        let kind = (4..bytes_max.min(self.input.len())).contains(&len).then(|| self.input[0])?;
+        self.input.advance(5);
+        Some((kind, self.input.split_to(len - 4).freeze()))
     }
 
     /// Whether [`Wire::peek`] would return without waiting.
@@ -149,7 +159,11 @@ impl Wire {
 
     pub(crate) async fn flush(&mut self) -> Result<()> {
         let is_large = self.output.len() > RETAINED_BYTES_MAX;
-        self.stream.write_all_buf(&mut self.output).await.map_err(disconnected)?;
+        // A vectored write would pass through the file layer of the kernel.
+        while !self.output.is_empty() {
+            let written = self.stream.write(&self.output).await.ok().filter(|written| *written > 0);
+            self.output.advance(written.ok_or_else(|| disconnected(()))?);
+        }
         if is_large {
             self.output = BytesMut::new();
         }
@@ -191,6 +205,13 @@ impl<'a> Body<'a> {
     pub(crate) fn finish(self) -> Result<()> {
         if self.0.is_empty() { Ok(()) } else { Err(violation("invalid message format")) }
     }
+}
+
+/// The session's environment, which takes time to make, unless the text of these types depends on no setting.
+pub(crate) fn environment(session: &Session, mut types: impl Iterator<Item = Type>) -> Arc<dyn Env> {
+    use Type::{Bool, Bpchar, Int2, Int4, Int8, Numeric, Text, Uuid, Varchar};
+    let is_fixed = |ty| matches!(ty, Bool | Int2 | Int4 | Int8 | Numeric | Text | Varchar | Bpchar | Uuid);
+    if types.all(is_fixed) { Arc::new(DefaultEnv) } else { session.environment() }
 }
 
 pub(crate) fn decode_value(value: Option<&[u8]>, ty: Type, is_binary: bool, env: &dyn Env) -> Result<Datum> {

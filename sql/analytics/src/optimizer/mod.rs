@@ -33,7 +33,7 @@ use crate::tuning::Tuning;
 const STEPS_MAX: usize = 20_000;
 /// The most leading sort keys that are tried as the order of an incremental sort's input.
 const PREFIXES_MAX: usize = 3;
-/// The assumed part of the input that a `LIMIT` of unknown size reads.
+/// The assumed part of the input that a cursor, or a `LIMIT` of unknown size, reads.
 const UNKNOWN_FRACTION: f64 = 0.1;
 
 #[derive(Clone, PartialEq)]
@@ -68,7 +68,7 @@ pub(crate) async fn optimize(plan: &Plan, execution: &Execution) -> Result<Tree>
     let estimates = Estimates::collect(&plan, execution).await?;
     let (known, steps, failure) = Default::default();
     let optimizer = Optimizer { context, tuning, estimates: &estimates, known, steps, failure };
-    let best = optimizer.search(&plan, &ALL);
+    let best = optimizer.search(&plan, &Goal { fraction: if context.is_suspendable() { UNKNOWN_FRACTION } else { 1.0 }, ..ALL });
     best.ok_or_else(|| optimizer.failure.take().map_or_else(|| Failure::internal("the optimizer found no plan"), Failure))
 }
 

@@ -6,6 +6,8 @@ use sql_types::{Datum, Result, Type};
 
 use super::interpreter::{Flow, Interpreter};
 use super::program::{Loop, Path, Source, Sql, Steps};
+use crate::Rows;
+use crate::session::{Fetched, Window};
 use crate::syntax::Direction;
 
 impl Interpreter<'_> {
@@ -100,7 +102,8 @@ impl Interpreter<'_> {
         let (mut executed, session) = (self.query(source)?, self.scope.session.clone());
         let name = self.cursor_name(cursor).unwrap_or_else(|_| format!("<unnamed portal {}>", session.variables().cursors.mark() + 1));
         let (columns, rows) = (executed.columns.take().unwrap_or_default(), std::mem::take(&mut executed.rows));
-        session.variables().cursors.declare(&name, false, columns, rows, session.memory.budget())?;
+        let window = self.context.wait(Window::new(Rows::Ready(rows), None, &session.memory))?;
+        session.variables().cursors.declare(&name, false, columns, window)?;
         self.frame.assign(&self.context, cursor, name.into(), Type::RefCursor)
     }
 
@@ -109,8 +112,9 @@ impl Interpreter<'_> {
             .evaluate_as(count, Type::Int8)?
             .as_int()
             .ok_or_else(|| error!(NULL_VALUE_NOT_ALLOWED, "relative or absolute cursor position is null"))?;
-        let (columns, mut rows) = self.scope.session.variables().cursors.fetch(&self.cursor_name(cursor)?, direction(count))?;
-        self.count(rows.len() as u64);
+        let name = self.cursor_name(cursor)?;
+        let Fetched { columns, count, mut rows } = self.context.wait(self.scope.fetch(&name, direction(count), !into.is_empty()))?;
+        self.count(count);
         ensure!(into.is_empty() || rows.len() <= 1, FEATURE_NOT_SUPPORTED, "FETCH statement cannot return multiple rows");
         self.assign_row(into, &columns, &mut None, rows.pop().unwrap_or_default())
     }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use sql_storage::{Isolation, User};
 use sql_types::{Datum, Result, Type};
 
-pub(crate) use self::cursors::Cursors;
+pub(crate) use self::cursors::{Cursors, Fetched, Window};
 use self::parsing::StatementCache;
 pub(crate) use self::parsing::reserve;
 use self::prepared::{Arguments, Source};
@@ -59,6 +59,8 @@ pub struct Session {
     open: Option<OpenTransaction>,
     /// The running statement is one of several in a simple query.
     in_batch: bool,
+    /// The running statement belongs to a portal with a row limit.
+    in_portal: bool,
     cache: StatementCache,
     /// The statements of SQL-level `PREPARE`.
     named: HashMap<String, Arc<Prepared>>,
@@ -122,6 +124,7 @@ impl Session {
             scope,
             open: None,
             in_batch: false,
+            in_portal: false,
             cache: StatementCache::default(),
             named: HashMap::new(),
             reported: None,
@@ -198,6 +201,21 @@ impl Session {
         self.fail_on_error(result).await
     }
 
+    /// Like [`Self::execute`], but the rows may be read after later statements of the transaction, following [`Self::resume`].
+    #[doc(hidden)]
+    pub async fn execute_suspendable(&mut self, prepared: &Arc<Prepared>, parameters: Vec<Datum>) -> Result<Outcome> {
+        self.in_portal = true;
+        let result = self.execute(prepared, parameters).await;
+        self.in_portal = false;
+        result
+    }
+
+    /// Restarts the statement timeout, and forgets a cancellation of the idle session.
+    #[doc(hidden)]
+    pub fn resume(&mut self) {
+        self.scope.interrupt = self.scope.session.canceller.start_statement(self.scope.session.settings().statement_timeout);
+    }
+
     /// Inserts a batch of `COPY` rows.
     pub async fn copy_rows(&mut self, target: &mut CopyIn, rows: Vec<Row>) -> Result<()> {
         let result = self.scope.interrupt.run(Box::pin(target.write(rows))).await;
@@ -272,5 +290,12 @@ impl Session {
     /// The columns of a cursor, which clients describe as a portal.
     pub fn cursor_columns(&self, name: &str) -> Option<Arc<[Field]>> {
         self.scope.session.variables().cursors.columns(name)
+    }
+}
+
+impl Drop for Session {
+    /// A cursor's query refers to the state that holds the cursor.
+    fn drop(&mut self) {
+        self.scope.session.variables().cursors.close_since(0);
     }
 }

@@ -8,6 +8,7 @@ use sql_types::{Datum, Error, Result, Type};
 use super::parsing::{Text, parse_one};
 use crate::plan::Plan;
 use crate::scope::Scope;
+use crate::short::{is_plain_parameter, is_short_value};
 use crate::syntax::{Destination, Statement};
 use crate::usage::CachedEntry;
 use crate::{Context, Field, lock};
@@ -84,7 +85,15 @@ impl Source {
 
     /// Whether the statement needs no planning, and takes a short time between its requests to the engine.
     pub(super) fn is_short(&self, scope: &Scope, arguments: &Arguments) -> bool {
-        self.cached_plan(scope).is_some_and(|plan| plan.is_short && (plan.is_generic || !matches!(arguments, Arguments::Extracted(..))))
+        let is_plain = |(value, ty): (&Datum, &Type)| match value {
+            Datum::Text(text) => is_plain_parameter(*ty, text.as_bytes(), false),
+            number => is_short_value(number),
+        };
+        self.cached_plan(scope).filter(|plan| plan.is_short).is_some_and(|plan| match arguments {
+            Arguments::None => true,
+            Arguments::Bound(_, values) => values.iter().all(is_short_value),
+            Arguments::Extracted(literals, _) => plan.is_generic && literals.iter().zip(&plan.parameters).all(is_plain),
+        })
     }
 
     pub(super) fn plan(&self, scope: &Scope) -> Result<Arc<Plan>> {

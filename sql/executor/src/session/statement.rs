@@ -12,6 +12,7 @@ use sql_planner::binder::bind_scalar;
 use sql_syntax::ast::Node;
 use sql_types::{Error, NO_TYPMOD, Result, Type};
 
+use super::cursors::{Window, run_suspendable, run_to_end};
 use super::utility::show_columns;
 use super::{Arguments, Login, Prepared, Session, Source};
 use crate::plan::Plan;
@@ -90,6 +91,7 @@ impl Session {
         context.authorize(&plan.accesses).await?;
         let outcome = match destination {
             Destination::Client if plan.call.is_some() => Box::pin(self.run_call(&plan, &context)).await?,
+            Destination::Client if self.in_portal => Box::pin(run_suspendable(&plan, &context)).await?,
             Destination::Client => plan.run(&context).await?,
             _ => Box::pin(self.redirect(&plan, &context, destination)).await?,
         };
@@ -132,13 +134,18 @@ impl Session {
             self.require_block("DECLARE CURSOR")?;
         }
         context.transaction().finish_statement().await?;
-        match (destination, plan.run(context).await?) {
+        let outcome = match destination {
+            Destination::Cursor { hold: false, .. } => run_suspendable(plan, context).await?,
+            Destination::Cursor { .. } => run_to_end(plan, context).await?,
+            _ => plan.run(context).await?,
+        };
+        match (destination, outcome) {
             (Destination::Copy(options), Outcome::Rows { columns, rows, .. }) => {
                 Ok(Outcome::CopyOut { columns, rows, options: options.clone() })
             }
-            (Destination::Cursor { name, hold }, Outcome::Rows { columns, rows, .. }) => {
-                let rows = rows.collect(context).await?;
-                context.session().variables().cursors.declare(name, *hold, columns, rows, context.session().memory.budget())?;
+            (Destination::Cursor { name, hold, scroll }, Outcome::Rows { columns, rows, .. }) => {
+                let window = Window::new(rows, *scroll, &context.session().memory).await?;
+                context.session().variables().cursors.declare(name, *hold, columns, window)?;
                 Ok(Outcome::done("DECLARE CURSOR"))
             }
             _ => bail!(FEATURE_NOT_SUPPORTED, "the statement must have a RETURNING clause"),

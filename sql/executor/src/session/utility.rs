@@ -7,7 +7,7 @@ use sql_planner::schema::{ConstraintKind, Oid, Privilege};
 use sql_storage::{LockMode, LockWait};
 use sql_types::{Result, Type, sqlstate};
 
-use super::{Session, Source};
+use super::{Fetched, Session, Source};
 use crate::context::restart;
 use crate::dml::verify_deferred;
 use crate::layout::{self, record};
@@ -150,8 +150,8 @@ impl Scope {
             Utility::DiscardPlans => (Ok(()), "DISCARD PLANS"),
             Utility::Show(name) => return self.show(name.as_deref()),
             Utility::Fetch { cursor, direction, returns_rows } => {
-                let (columns, rows) = session.variables().cursors.fetch(cursor, *direction)?;
-                let moved = Tag { command: "MOVE", rows: Some(rows.len() as u64) };
+                let Fetched { columns, count, rows } = self.fetch(cursor, *direction, *returns_rows).await?;
+                let moved = Tag { command: "MOVE", rows: Some(count) };
                 return Ok(if *returns_rows {
                     Outcome::Rows { columns, rows: Rows::Ready(rows), command: "FETCH" }
                 } else {

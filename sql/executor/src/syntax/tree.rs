@@ -62,7 +62,12 @@ pub(crate) enum Destination {
     Client,
     Explain(crate::ExplainOptions),
     Copy(CopyOptions),
-    Cursor { name: String, hold: bool },
+    /// `scroll` is `None` without `SCROLL` or `NO SCROLL`.
+    Cursor {
+        name: String,
+        hold: bool,
+        scroll: Option<bool>,
+    },
 }
 
 pub(crate) enum TransactionControl {

@@ -10,6 +10,8 @@ use crate::outcome::CopyOptions;
 
 /// The bits of `DeclareCursorStmt::options`.
 const CURSOR_BINARY: i32 = 0x1;
+const CURSOR_SCROLL: i32 = 0x2;
+const CURSOR_NO_SCROLL: i32 = 0x4;
 const CURSOR_HOLD: i32 = 0x20;
 
 /// `sql` is the statement's text.
@@ -32,7 +34,9 @@ pub(super) fn statement(tree: Node, sql: &str) -> Result<Statement> {
         Node::VacuumStmt(options) => return maintain(&options),
         Node::DeclareCursorStmt(cursor) => {
             reject(&[(cursor.options & CURSOR_BINARY != 0, "DECLARE BINARY")])?;
-            return Ok(planned(cursor.query, Destination::Cursor { name: cursor.portalname, hold: cursor.options & CURSOR_HOLD != 0 }));
+            let has = |option| cursor.options & option != 0;
+            let (hold, scroll) = (has(CURSOR_HOLD), has(CURSOR_SCROLL | CURSOR_NO_SCROLL).then(|| has(CURSOR_SCROLL)));
+            return Ok(planned(cursor.query, Destination::Cursor { name: cursor.portalname, hold, scroll }));
         }
         Node::VariableSetStmt(assignment) => set(&assignment)?,
         Node::VariableShowStmt(show) => Utility::Show(Some(show.name).filter(|name| name != "all")),

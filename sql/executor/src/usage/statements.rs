@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 use sql_planner::schema::Oid;
 use sql_storage::{KeyCounts, Transaction};
 use sql_types::Result;
@@ -13,7 +13,7 @@ use sql_types::Result;
 use super::normalize::normalize;
 use super::{EXTENSION, evict};
 use crate::scope::Scope;
-use crate::{Context, Outcome, Rows, lock};
+use crate::{Context, Outcome, Row, Rows, lock};
 
 const ENTRIES_MAX: usize = 5000;
 
@@ -122,15 +122,8 @@ impl Execution {
             Rows::Ready(rows) => return self.finish(rows.len() as u64),
             Rows::Stream(batches) => std::mem::replace(batches, stream::empty().boxed()),
         };
-        let counted = stream::try_unfold((self, batches, 0), |(execution, mut batches, count)| async move {
-            let Some(batch) = batches.try_next().await? else {
-                execution.finish(count);
-                return Ok(None);
-            };
-            let count = count + batch.len() as u64;
-            Ok(Some((batch, (execution, batches, count))))
-        });
-        *rows = Rows::Stream(counted.boxed());
+        let mut counter = RowCounter { execution: Some(self), rows: 0 };
+        *rows = Rows::Stream(batches.inspect(move |batch| counter.add(batch)).boxed());
     }
 
     pub(crate) fn finish(self, rows: u64) {
@@ -149,6 +142,27 @@ impl Execution {
         totals.keys_read += keys.read.saturating_sub(self.keys.read);
         totals.keys_written += keys.written.saturating_sub(self.keys.written);
         totals.last_end = now;
+    }
+}
+
+/// Counts an execution when its stream is dropped, because a client need not read a portal to its end.
+struct RowCounter {
+    execution: Option<Execution>,
+    rows: u64,
+}
+
+impl RowCounter {
+    fn add(&mut self, batch: &Result<Vec<Row>>) {
+        match batch {
+            Ok(rows) => self.rows += rows.len() as u64,
+            Err(_) => self.execution = None,
+        }
+    }
+}
+
+impl Drop for RowCounter {
+    fn drop(&mut self) {
+        self.execution.take().into_iter().for_each(|execution| execution.finish(self.rows));
     }
 }
 

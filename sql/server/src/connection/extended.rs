@@ -2,12 +2,12 @@
 
 use super::results::Formats;
 use super::{Connection, row_tag};
-use crate::wire::{Body, decode_value, violation};
+use crate::wire::{Body, decode_value, environment, violation};
 use pgwire::messages::data::ParameterDescription;
 use pgwire::messages::extendedquery::{BindComplete, CloseComplete, ParseComplete, PortalSuspended};
-use sql_executor::{Outcome, Prepared, Row, Rows, Status, is_plain, leave_io_thread};
+use sql_executor::{Outcome, Prepared, Row, Rows, Status, is_plain_parameter, leave_io_thread};
 use sql_types::{Budget, Datum, Error, Result, Type, sqlstate};
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 const STATEMENTS_MAX: usize = 16_384;
@@ -29,10 +29,11 @@ pub(super) struct Portal {
 
 enum State {
     Bound(Vec<Datum>),
-    /// Executed. Rows beyond a limit are buffered, because later statements would change what a running scan sees.
+    /// Executed. `rows` have been computed and not sent.
     Fetching {
         command: &'static str,
         rows: VecDeque<Row>,
+        rest: Option<Rows>,
     },
     Finished,
 }
@@ -68,10 +69,11 @@ impl Connection {
             )));
         }
         reserve_name(&mut self.portals, name, "portal", sqlstate::DUPLICATE_CURSOR, PORTALS_MAX)?;
-        if !types.iter().copied().all(is_plain) {
+        let is_plain = |index: usize| values[index].is_none_or(|value| is_plain_parameter(types[index], value, input.is_binary(index)));
+        if !(0..values.len()).all(is_plain) {
             leave_io_thread().await;
         }
-        let (env, mut budget) = (self.client.session.environment(), self.client.session.memory().budget());
+        let (env, mut budget) = (environment(&self.client.session, types.iter().copied()), self.client.session.memory().budget());
         let parameters = values.into_iter().enumerate().map(|(index, value)| {
             let datum = decode_value(value, types[index], input.is_binary(index), &*env);
             let datum = datum.and_then(|datum| budget.charge_bytes(datum.memory_size()).map(|()| datum));
@@ -110,7 +112,11 @@ impl Connection {
                 let parameters = std::mem::take(parameters);
                 self.start_portal(&mut portal, parameters, limit).await?;
             }
-            _ => self.fetch(&mut portal, limit).await?,
+            _ => {
+                self.client.session.resume();
+                leave_io_thread().await;
+                self.fetch(&mut portal, limit).await?;
+            }
         }
         self.portals.insert(name, portal);
         Ok(())
@@ -132,14 +138,18 @@ impl Connection {
 
     async fn start_portal(&mut self, portal: &mut Portal, parameters: Vec<Datum>, limit: Option<usize>) -> Result<()> {
         let _timer = self.client.time_statement();
-        let result = self.client.session.execute(&portal.statement.prepared, parameters).await;
+        let (session, prepared) = (&mut self.client.session, &portal.statement.prepared);
+        let result = match limit {
+            Some(_) => Box::pin(session.execute_suspendable(prepared, parameters)).await,
+            None => session.execute(prepared, parameters).await,
+        };
         let outcome = self.client.audit(&portal.statement.sql, result).await?;
         portal.state = match outcome {
             Outcome::Rows { rows, command, .. } if limit.is_some() => {
-                portal.state = buffer(rows, command, &mut portal.budget).await?;
+                portal.state = State::Fetching { command, rows: VecDeque::new(), rest: Some(rows) };
                 return self.fetch(portal, limit).await;
             }
-            Outcome::Rows { command, .. } => State::Fetching { command, rows: VecDeque::new() },
+            Outcome::Rows { command, .. } => State::Fetching { command, rows: VecDeque::new(), rest: None },
             _ => State::Finished,
         };
         let tag = self.send_outcome(outcome, &portal.formats).await?;
@@ -151,30 +161,30 @@ impl Connection {
             let message = "current transaction is aborted, commands ignored until end of transaction block";
             return Err(Error::new(sqlstate::IN_FAILED_SQL_TRANSACTION, message));
         }
-        let (State::Fetching { command, rows, .. }, Some(columns)) = (&mut portal.state, portal.statement.prepared.columns()) else {
+        let (State::Fetching { command, rows, rest }, Some(columns)) = (&mut portal.state, portal.statement.prepared.columns()) else {
             return Err(Error::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "portal cannot be run"));
         };
-        let batch: Vec<_> = rows.drain(..rows.len().min(limit.unwrap_or(usize::MAX))).collect();
-        if batch.len() > 1 {
-            leave_io_thread().await;
+        let mut count = 0;
+        while Some(count) != limit {
+            if !rows.is_empty() {
+                let batch: Vec<_> = rows.drain(..rows.len().min(limit.unwrap_or(usize::MAX) - count)).collect();
+                batch.iter().for_each(|row| portal.budget.release(row));
+                count += self.send_rows(Rows::Ready(batch), columns, &portal.formats).await?;
+            } else if let Some(mut source) = rest.take()
+                && let Some(batch) = source.next_batch().await?
+            {
+                batch.iter().try_for_each(|row| portal.budget.charge(row))?;
+                (*rows, *rest) = (batch.into(), Some(source));
+            } else {
+                break;
+            }
         }
-        batch.iter().for_each(|row| portal.budget.release(row));
-        let count = self.send_rows(Rows::Ready(batch), columns, &portal.formats).await?;
         if Some(count) == limit { self.wire.send(&PortalSuspended::new()) } else { self.complete(Some(row_tag(command, count))) }
     }
 }
 
-async fn buffer(mut source: Rows, command: &'static str, budget: &mut Budget) -> Result<State> {
-    let mut rows = VecDeque::new();
-    while let Some(batch) = source.next_batch().await? {
-        batch.iter().try_for_each(|row| budget.charge(row)).map_err(|error| error.with_hint("Without a fetch size, rows are streamed."))?;
-        rows.extend(batch);
-    }
-    Ok(State::Fetching { command, rows })
-}
-
 /// Checks that `name` can be added. The unnamed statement or portal is replaced.
-fn reserve_name<T>(names: &mut HashMap<String, T>, name: &str, what: &str, duplicate: &'static str, max: usize) -> Result<()> {
+fn reserve_name<T>(names: &mut BTreeMap<String, T>, name: &str, what: &str, duplicate: &'static str, max: usize) -> Result<()> {
     if name.is_empty() {
         names.remove(name);
     } else if names.contains_key(name) {

@@ -2,15 +2,15 @@
 
 use super::Connection;
 use crate::copy::{Decoder, Direction, Encoder, Layout};
-use crate::wire::{Body, encode_row, violation};
+use crate::wire::{Body, encode_row, environment, violation};
 use pgwire::messages::copy::{CopyDone, CopyInResponse, CopyOutResponse, MESSAGE_TYPE_BYTE_COPY_DATA};
 use pgwire::messages::data::{FieldDescription, MESSAGE_TYPE_BYTE_DATA_ROW, NoData, RowDescription};
 use sql_executor::{CopyIn, CopyOptions, Outcome, Rows};
 use sql_planner::OutputColumn;
 use sql_types::{Error, Result, row_size, sqlstate};
 
-/// COPY inserts a batch when it reaches either size.
-const COPY_BATCH_ROWS: usize = 2048;
+/// COPY inserts a batch when it reaches either size. Larger batches of decoded rows do not fit in the CPU's cache.
+const COPY_BATCH_ROWS: usize = 256;
 const COPY_BATCH_BYTES: usize = 2 << 20;
 
 /// Whether values are binary: no flag for all text, one for all values, or one for each.
@@ -68,7 +68,8 @@ impl Connection {
     }
 
     pub(super) async fn send_rows(&mut self, mut rows: Rows, columns: &[OutputColumn], formats: &Formats) -> Result<usize> {
-        let (env, mut count, mut body) = (self.client.session.environment(), 0, Vec::with_capacity(256));
+        let env = environment(&self.client.session, columns.iter().map(|column| column.ty));
+        let (mut count, mut body) = (0, Vec::with_capacity(256));
         while let Some(batch) = rows.next_batch().await? {
             count += batch.len();
             for row in batch {
