@@ -20,8 +20,8 @@ CREATE INDEX ON orders (user_id); CREATE INDEX orders_created ON orders (created
 CREATE TABLE items (
     order_id int REFERENCES orders ON DELETE CASCADE ON UPDATE CASCADE, line int, price numeric(8, 2), PRIMARY KEY (order_id, line)
 );
-CREATE TABLE jobs (id int PRIMARY KEY, priority int, done boolean, due timestamp);
-CREATE INDEX ON jobs (id) WHERE NOT done; CREATE INDEX ON jobs (priority DESC, id);
+CREATE TABLE jobs (id int PRIMARY KEY, priority int, done boolean, due timestamp, day date DEFAULT '2020-01-01');
+CREATE INDEX ON jobs (id) WHERE NOT done; CREATE INDEX ON jobs (priority DESC, id); CREATE INDEX ON jobs (day);
 CREATE TABLE coupons (email varchar(80) REFERENCES users (email)); CREATE INDEX ON coupons (email);
 CREATE VIEW order_details AS SELECT o.id, o.total, u.name FROM orders o JOIN users u ON u.id = o.user_id;
 CREATE VIEW user_totals AS SELECT user_id, sum(total) FROM orders GROUP BY user_id;

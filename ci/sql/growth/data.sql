@@ -10,6 +10,8 @@ count by index: SELECT count(*) FROM orders WHERE user_id = 7
 in list: SELECT * FROM orders WHERE id IN (3, 500, 77)
 any array: SELECT * FROM orders WHERE user_id = ANY ('{3,5}')
 between: SELECT * FROM orders WHERE created BETWEEN '2020-01-01 01:00' AND '2020-01-01 01:30'
+timestamp with a zoned bound: SELECT * FROM orders WHERE created < timestamptz '2020-01-01 00:30+00'
+date with a timestamp bound: SELECT * FROM jobs WHERE day > now() - interval '7 days'
 prefix: SELECT * FROM users WHERE email LIKE 'u77@%'
 or on one column: SELECT * FROM orders WHERE user_id = 3 OR user_id = 9
 or on two columns: SELECT * FROM orders WHERE id = 3 OR user_id = 9

@@ -61,3 +61,17 @@ select p + q, p - q, p * q, p / q, p <-> q, p <> q, p ?- q, p[0], p[1], p[2], p:
 select a # b, a # box '9,9,8,8', bound_box(a, b), area(a), width(a), height(a), center(a), @@ a, a::point, a[0], a[1], a = b, a < b, a <-> b, a + point(1, 1),
  a * point(0, 1), a <-> point(9, 7), point(1, 1) <-> a from (values (box '0,0,4,2', box '1,1,3,5')) v (a, b);
 select point(1, 1) / point(0, 0); select point(1e308, 0) * point(10, 0); select point(1, 1) = point(1, 1); select p from t order by p; select distinct b from t;
+CREATE TABLE moments (t timestamp PRIMARY KEY, d date, z timestamptz) PARTITION BY RANGE (t); CREATE INDEX ON moments (d);
+CREATE TABLE early PARTITION OF moments FOR VALUES FROM (MINVALUE) TO ('2011-12-31'); CREATE TABLE late PARTITION OF moments DEFAULT;
+INSERT INTO moments SELECT t, t, t FROM generate_series(timestamp '2011-12-28', '2012-01-02', '7 hours') t;
+INSERT INTO moments VALUES ('infinity', 'infinity', 'infinity'), ('-infinity', '-infinity', '-infinity'); SET enable_seqscan = off;
+SELECT (SELECT array_agg(t ORDER BY t) FROM moments WHERE d > o.t), (SELECT array_agg(t ORDER BY t) FROM moments WHERE o.t >= d),
+    (SELECT array_agg(t ORDER BY t) FROM moments WHERE d = o.t) FROM moments o ORDER BY o.t;
+SET TIME ZONE 'Asia/Tokyo';
+SELECT (SELECT array_agg(t ORDER BY t) FROM moments WHERE t >= o.z), (SELECT array_agg(t ORDER BY t) FROM moments WHERE t < o.z),
+    (SELECT array_agg(t ORDER BY t) FROM moments WHERE d <= o.z) FROM moments o ORDER BY o.t;
+SET TIME ZONE 'Pacific/Apia';
+SELECT t FROM moments WHERE t::timestamptz >= '2011-12-30 12:00+00' ORDER BY t; RESET TIME ZONE; RESET enable_seqscan;
+CREATE UNIQUE INDEX ON late (z) WHERE z >= '2012-01-01 00:00+00';
+INSERT INTO late VALUES ('2020-01-01', NULL, 'infinity') ON CONFLICT (z) WHERE z >= '2012-01-01T01:00+01' DO NOTHING;
+CREATE INDEX moments_only ON ONLY moments (d, t); SELECT indisvalid FROM pg_index WHERE indexrelid = 'moments_only'::regclass;

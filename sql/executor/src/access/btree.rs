@@ -53,7 +53,7 @@ impl BtreeSearch {
 
     /// The conjuncts that it uses, each with whether the keys imply it.
     pub(super) fn conjuncts(&self) -> impl Iterator<Item = (usize, bool)> {
-        let plain = self.equalities.iter().chain(&self.bounds).map(|condition| (condition.conjunct, condition.form != Form::Pattern));
+        let plain = self.equalities.iter().chain(&self.bounds).map(|condition| (condition.conjunct, condition.is_exact()));
         plain.chain(self.row_bounds.iter().map(|bound| (bound.conjunct, false)))
     }
 
@@ -139,7 +139,7 @@ impl BtreeSearch {
     async fn apply_bounds(&self, context: &Context, suffixes: &mut Suffixes<'_>) -> Result<()> {
         (suffixes.start, suffixes.end) = (vec![NOT_NULL.start], vec![NOT_NULL.end]);
         for bound in self.bounds.iter().filter(|bound| bound.form != Form::Null) {
-            let value = context.value(&bound.operand, &[]).await?;
+            let value = bound.value(context).await?;
             if value.is_null() {
                 suffixes.end.clear();
             } else if bound.form == Form::Pattern {

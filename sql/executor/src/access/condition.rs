@@ -1,7 +1,12 @@
 //! Recognizes the conditions that a B-tree can evaluate.
 
 use sql_planner::{Comparison, Expr, ExprKind};
-use sql_types::{Datum, Type, Volatility};
+use sql_types::{Datum, NO_TYPMOD, Result, Type, Volatility, cast};
+
+use crate::Context;
+
+const DAY_MICROS: i64 = 86_400_000_000;
+const NEAR_MICROS_MAX: u64 = 5000 * 365 * DAY_MICROS as u64;
 
 /// A conjunct that compares a key part with a value that is the same for all rows.
 pub(super) struct Condition {
@@ -21,6 +26,10 @@ pub(super) enum Form {
     List,
     /// A `LIKE` pattern. Its literal prefix bounds the key, and the conjunct stays in the filter.
     Pattern,
+    /// A bound on a `date` key that is compared as a timestamp. The conjunct stays in the filter.
+    Date,
+    /// The same for a `timestamp` key that is compared with a time zone.
+    LocalTime,
 }
 
 impl Condition {
@@ -54,7 +63,48 @@ impl Condition {
 
     /// The conditions on one key part.
     pub(super) fn all(key: &Expr, conjuncts: &[&Expr]) -> impl Iterator<Item = Self> {
-        conjuncts.iter().enumerate().filter_map(move |(position, conjunct)| Self::new(key, position, conjunct))
+        conjuncts.iter().enumerate().flat_map(move |(position, conjunct)| {
+            let converted =
+                [Comparison::GtEq, Comparison::LtEq].into_iter().filter_map(move |side| Self::converted(key, position, conjunct, side));
+            Self::new(key, position, conjunct).into_iter().chain(converted)
+        })
+    }
+
+    /// The bound on one side that follows from comparing the key after a cast to a wider time type.
+    fn converted(key: &Expr, conjunct: usize, expr: &Expr, side: Comparison) -> Option<Self> {
+        let is_cast = |arg: &&Expr| matches!(arg.kind, ExprKind::Cast { typmod: NO_TYPMOD, .. }) && same_value(key, &arg.args[0]);
+        let widened = expr.args.iter().find(is_cast)?;
+        let form = match (key.ty, widened.ty) {
+            (Type::Date, Type::Timestamp | Type::TimestampTz) => Form::Date,
+            (Type::Timestamp, Type::TimestampTz) => Form::LocalTime,
+            _ => return None,
+        };
+        let exact = Self::new(widened, conjunct, expr).filter(|exact| exact.form == Form::Value)?;
+        let beyond = if side == Comparison::GtEq { std::cmp::Ordering::Less } else { std::cmp::Ordering::Greater };
+        (!exact.comparison.holds(beyond)).then_some(Self { comparison: side, form, ..exact })
+    }
+
+    /// Whether the keys that meet it also meet its conjunct.
+    pub(super) fn is_exact(&self) -> bool {
+        matches!(self.form, Form::Value | Form::Null | Form::List)
+    }
+
+    /// The operand's value, in the type of the key.
+    pub(super) async fn value(&self, context: &Context) -> Result<Datum> {
+        let value = context.value(&self.operand, &[]).await?;
+        let (Form::Date | Form::LocalTime, &Datum::Timestamp(micros)) = (self.form, &value) else { return Ok(value) };
+        // Near a change of the zone's offset, either offset may apply. Infinite and remote times give no bound.
+        let local = [-2 * DAY_MICROS, 0, 2 * DAY_MICROS].map(|shift| {
+            let near = (micros.unsigned_abs() < NEAR_MICROS_MAX).then(|| micros + shift);
+            match near.map(|near| cast(Datum::Timestamp(near), self.operand.ty, Type::Timestamp, context)) {
+                Some(Ok(Datum::Timestamp(near))) => near.checked_sub(shift),
+                _ => None,
+            }
+        });
+        let (widest, open): (fn(i64, i64) -> i64, _) =
+            if self.comparison == Comparison::GtEq { (i64::min, i64::MIN) } else { (i64::max, i64::MAX) };
+        let bound = Datum::Timestamp(local.into_iter().map(|local| local.unwrap_or(open)).reduce(widest).unwrap_or(open));
+        if self.form == Form::Date { cast(bound, Type::Timestamp, Type::Date, context) } else { Ok(bound) }
     }
 
     /// Treats `key = a OR key = b` as a list.

@@ -171,11 +171,12 @@ impl AccessPath {
     /// The paths through the partitions that may have matching rows.
     pub(crate) async fn partitions(&self, context: &Context) -> Result<Vec<Arc<Self>>> {
         let Some(partitions) = &self.rules.partitions else { return Ok(Vec::new()) };
-        let found: Vec<_> =
-            Condition::all(&partitions.key[0], &self.conjuncts()).filter(|found| matches!(found.form, Form::Value | Form::List)).collect();
+        let found: Vec<_> = Condition::all(&partitions.key[0], &self.conjuncts())
+            .filter(|found| !matches!(found.form, Form::Null | Form::Pattern))
+            .collect();
         let mut conditions = Vec::new();
-        for Condition { comparison, operand, form, .. } in found {
-            let value = context.value(&operand, &[]).await?;
+        for condition @ Condition { comparison, form, .. } in found {
+            let value = condition.value(context).await?;
             conditions.push((comparison, if form == Form::List { value.as_array().unwrap_or_default().to_vec() } else { vec![value] }));
         }
         let catalog = context.planning_catalog();

@@ -131,6 +131,14 @@ impl Binder<'_> {
 fn is_fixed_literal(text: &str, ty: Type) -> bool {
     match ty {
         Type::Date | Type::Time | Type::Timestamp => !text.contains(char::is_alphabetic),
+        // A numeric offset or `Z` follows the time of day.
+        Type::TimestampTz => text.split_once(':').is_some_and(|(date, time)| {
+            let has_words = date.contains(|letter: char| letter.is_alphabetic() && letter != 'T');
+            date.matches('-').count() == 2
+                && !has_words
+                && time.contains(['+', '-', 'Z'])
+                && !time.trim_end_matches('Z').contains(char::is_alphabetic)
+        }),
         Type::RegClass => text.parse::<u32>().is_ok(),
         _ => false,
     }
