@@ -94,6 +94,13 @@ class Estimates(Case):
         top = explain(self.db, sql, analyze=True)[0]
         self.assertLess(max(top["Plan Rows"], top["Actual Rows"]), factor * min(top["Plan Rows"], top["Actual Rows"]), (sql, top))
 
+    def test_a_plan_shows_the_partitions_that_are_read(self) -> None:
+        self.db.execute("create table days (d date) partition by range (d)")
+        self.db.execute("create table recent partition of days for values from ('2024-01-01') to (maxvalue)")
+        self.db.execute("create table old partition of days for values from (minvalue) to ('2024-01-01')")
+        plan = explain(self.db, "select * from days where d > date '2024-03-01' - interval '7 days'")
+        self.assertEqual([node["Relation Name"] for node in plan], ["days", "recent"])
+
     def test_histograms_and_common_values_follow_the_table_without_analyze(self) -> None:
         self.db.execute("set enable_cardinality_feedback = off; create table s (n int, kind text, day date)")
         insert = "insert into s select {}, case when g % 10 < 7 then 'usual' when g % 10 < 9 then 'kind ' || g % 500 end, "

@@ -249,7 +249,8 @@ impl Catalog {
     }
 
     /// A table and all its partitions, each before its own.
-    pub(crate) fn family(&self, table: Oid) -> Vec<Oid> {
+    #[doc(hidden)]
+    pub fn family(&self, table: Oid) -> Vec<Oid> {
         std::iter::once(table).chain(self.objects.partitions(table).flat_map(|partition| self.family(partition))).collect()
     }
 

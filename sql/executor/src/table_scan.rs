@@ -240,6 +240,17 @@ impl AccessPath {
     pub(crate) async fn explain(self: &Arc<Self>, context: &Context) -> Result<PlanNode> {
         let scan = Scan { path: self.clone(), columns: (0..self.wanted.len()).filter(|position| self.wanted[*position]).collect() };
         let statistics = scan.statistics(context).await?;
-        Ok(scan.explain(scan.estimate(scan.extent(context, &statistics).await?, &statistics), &|_| None, context))
+        let estimate = scan.estimate(scan.extent(context, &statistics).await?, &statistics);
+        let Some(partitions) = scan.partitions(context).await? else { return Ok(scan.explain(estimate, &|_| None, context)) };
+        let mut inputs = Vec::new();
+        for partition in partitions {
+            let statistics = partition.statistics(context).await?;
+            inputs.push(partition.explain(
+                partition.estimate(partition.extent(context, &statistics).await?, &statistics),
+                &|_| None,
+                context,
+            ));
+        }
+        Ok(PlanNode { title: self.describe(), ..PlanNode::new("Append", estimate, inputs).on(&self.table().name) })
     }
 }
