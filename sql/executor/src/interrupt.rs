@@ -58,9 +58,16 @@ impl Interrupt {
         Ok(())
     }
 
+    /// Long computations call this often, so it is also where they share their CPU.
     pub(crate) fn check(&self) -> Result<()> {
+        let now = Instant::now();
+        crate::offload::share_cpu(now.into_std());
+        self.check_at(now)
+    }
+
+    fn check_at(&self, now: Instant) -> Result<()> {
         self.check_cancelled()?;
-        ensure!(self.deadline().is_none_or(|at| Instant::now() < at), QUERY_CANCELED, "canceling statement due to statement timeout");
+        ensure!(self.deadline().is_none_or(|at| now < at), QUERY_CANCELED, "canceling statement due to statement timeout");
         Ok(())
     }
 
@@ -69,7 +76,7 @@ impl Interrupt {
         let interrupted = async {
             loop {
                 let woken = self.signal.wake.notified();
-                self.check()?;
+                self.check_at(Instant::now())?;
                 match self.deadline() {
                     Some(deadline) => _ = tokio::time::timeout_at(deadline, woken).await,
                     None => woken.await,

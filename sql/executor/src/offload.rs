@@ -8,10 +8,17 @@ use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
+use std::time::{Duration, Instant};
+
+/// How often a computation offers its CPU to other threads.
+const YIELD_INTERVAL: Duration = Duration::from_micros(20);
+/// A thread that keeps the CPU for longer is another computation.
+const REQUEST_TIME: Duration = Duration::from_micros(300);
 
 thread_local! {
     /// Whether the task that is being polled has asked to leave. `None` outside [`with_offloading`].
     static HAS_LEFT: Cell<Option<bool>> = const { Cell::new(None) };
+    static NEXT_YIELD: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
 /// Runs a task within which [`leave_io_thread`] has an effect. It needs a multi-threaded runtime.
@@ -40,6 +47,17 @@ pub async fn leave_io_thread() {
         Poll::Pending
     })
     .await;
+}
+
+/// Lets a waiting thread run, such as a core of the engine with a cache request. Linux would make it wait for the rest of a time slice,
+/// which takes milliseconds. A lower priority would starve the statement while it holds locks.
+pub(crate) fn share_cpu(now: Instant) {
+    if HAS_LEFT.get() == Some(true) && NEXT_YIELD.get().is_none_or(|next| next <= now) {
+        std::thread::yield_now();
+        // After giving way to another computation, this one runs as long.
+        let resumed = Instant::now();
+        NEXT_YIELD.set(Some(resumed + YIELD_INTERVAL + (resumed - now).saturating_sub(REQUEST_TIME)));
+    }
 }
 
 /// Runs a future from synchronous code. The thread's other tasks move to another first.
